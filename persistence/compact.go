@@ -18,7 +18,8 @@ const compactStep = 4 << 20
 // writes a packed file, which older binaries could not read.
 var ErrOldFormat = fmt.Errorf("the shard does not use format %d yet", format.Blocks)
 
-// copying holds a compaction or a split that is in progress, and its result. Only the flusher uses it.
+// copying holds the copy of the shard file that a compaction or a split is making, and the copy's result.
+// Only the flusher goroutine uses it.
 type copying struct {
 	*filecopy.Copy
 	ended bool

@@ -33,7 +33,7 @@ type Selection struct {
 	Stateless bool
 }
 
-// Place is an entity's position in a selection. The zero value is the start.
+// Place is an entity's position in the listing of a [Selection]. The zero value is the start of the listing.
 type Place struct{ Value, ID string }
 
 // Compare orders two places as the store orders their keys: by index value, then by the length of the id,
@@ -114,8 +114,8 @@ func (s *Store) Select(sel Selection, after Place, visit Visitor) (step Step, er
 	if err = s.read(count); err != nil || !list {
 		return step, err
 	}
-	// Read the counts again while the view of the store is created, so that they are from the same moment as
-	// the listed entities.
+	// Run count a second time, while the view of the store is created, so that the entity counts in step are
+	// from the same moment as the listed entities.
 	err = s.readDetached(count, func(v *shardfile.View) error {
 		if sel.Index.Name != "" {
 			return step.byIndex(v, kind, sel, after, visit)
@@ -204,8 +204,8 @@ func (st *Step) byIndex(v *shardfile.View, kind string, sel Selection, after Pla
 // KeysOf yields an entity's idempotency keys as encoded Key messages, each with the version that its command
 // produced, until yield returns false. The callback must copy any bytes that it keeps.
 //
-// The generation that expires last comes first, and keys within a generation are unordered. After each
-// generation, KeysOf calls the function "enough", and stops if the result is true.
+// It goes through the key generations, starting with the one that expires last. Keys within a generation are
+// unordered. After each generation, KeysOf calls the function "enough", and stops if the result is true.
 func (s *Store) KeysOf(ref entity.Ref, yield func(version uint64, key []byte) bool, enough func() bool) error {
 	name := codec.AppendRef(nil, ref)
 	visit := func(record []byte) bool { return yield(codec.VersionOfKey(record), wire.BytesField(record, 1)) }

@@ -32,7 +32,8 @@ type Step struct {
 	Trouble error
 }
 
-// Mark is an event to be marked as applied, with the answer for its emitter if the emitter wants one.
+// Mark is an event that the sink is to mark as applied. It includes the sink's answer to the event's emitter,
+// if the emitter wants one.
 type Mark struct {
 	Row    *recordv1.Row
 	Answer *sinkv1.Answer
@@ -47,8 +48,8 @@ func (k *sink) transientError(wait time.Duration, format string, args ...any) *e
 	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", k.name, k.cfg.Node, fmt.Sprintf(format, args...)).Retry(min(wait, maxLaneSleep))
 }
 
-// retry returns the transient error for a failed call. Operators read the error, so its message avoids the
-// words "not executed" if the call may have taken effect.
+// retry returns the transient error for a failed call to the sink's receiver. Operators read the error, so
+// its message avoids the words "not executed" if the call may have taken effect.
 func (k *sink) retry(wait time.Duration, call *sinkv1.Call) error {
 	err := k.transientError(wait, "attempt %d: %s", call.GetAttempts(), call.GetReason())
 	if call.GetInDoubt() {
@@ -97,8 +98,9 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 }
 
 // batch returns the longest prefix of rows that can be sent together and marked as applied in one log record.
-// An event that a forced recovery has salvaged always begins a new batch: its cause may never have been
-// committed, and markInDoubt checks only the first event of a batch for that.
+// An event that a forced recovery has salvaged always begins a new batch. Such an event is in doubt, because
+// the record that emitted it may never have been committed, and markInDoubt checks only the first event of a
+// batch.
 func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
 	for i, row := range rows {
 		if row.GetEvent() == nil || i >= maxAnswers && k.cfg.answers(row) || i > 0 && row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
@@ -135,7 +137,7 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 		return k.unknown(d, call, fmt.Sprintf("it has been sent %d times", call.GetUnknownAttempts()))
 	}
 	if k.promise.MaxRepeats > 0 && !d.hasRoom(call) {
-		// The call's repetitions are counted in the ledger, so wait until the ledger has space for it.
+		// The ledger must count how often this call is repeated, so wait until it has space for the call.
 		return k.full()
 	}
 	first.InDoubt = call.GetInDoubt()
@@ -167,7 +169,8 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 		if !d.hasRoom(call) {
 			return k.full()
 		}
-		// Send only one event, because a crash would leave the outcome of every event in the call unknown.
+		// Send only one event. This connector cannot always repeat a call safely, and a crash would leave the
+		// outcome of every event in the call unknown.
 		a.rows = rows[:1]
 	}
 	if wait, reason := k.admit(a); wait > 0 {
@@ -196,8 +199,8 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 
 const waitingForReceiver = "backing off after the receiver's last failure"
 
-// admit returns how long the lane must wait before it may make the attempt, and why. A wait of 0 means that
-// the attempt may start now.
+// admit returns how long the lane must wait before it may make the given attempt to call the receiver, and
+// why. A wait of 0 means that the attempt may start now.
 func (k *sink) admit(a *Attempt) (time.Duration, string) {
 	wait, reason := k.throttle.admit(a)
 	if wait <= 0 {
@@ -233,7 +236,8 @@ func (k *sink) repeatable(call *sinkv1.Call, e *connectors.Event, now int64) (le
 	return left, ""
 }
 
-// full returns a step that makes the lane wait for space in the ledger.
+// full returns a step that makes the lane wait, because the sink's ledger already holds the maximum number of
+// calls that are open or have an unknown outcome.
 func (k *sink) full() Step {
 	return Step{Trouble: k.transientError(0, "this key has reached its limit of %d open or unknown calls", maxPending)}
 }

@@ -56,8 +56,8 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 	return nil
 }
 
-// concluded returns the event that tells the intake how a command ended, or nil if the intake need not know.
-// The rejection is nil if the command was executed.
+// concluded returns the event that tells a source's intake how one of its commands ended, or nil if the
+// intake need not know. Pass a nil rejection if the command was executed.
 func concluded(event proto.Message, rejection *entity.Rejection) proto.Message {
 	switch carried := event.(*sourcev1.Command); {
 	case rejection != nil:
@@ -76,7 +76,7 @@ func rejected(c *sourcev1.Command, rejection *entity.Rejection) *sourcev1.Proble
 	return markRejected(refusal(c, why), rejection, c.GetFormat())
 }
 
-// refusal builds the entry for the source's list of problems that describes a command that was not executed.
+// refusal describes a command that was not executed, as an entry for the source's list of problems.
 func refusal(c *sourcev1.Command, why error) *sourcev1.Problem {
 	content, _ := protojson.MarshalOptions{UseProtoNames: true}.Marshal(c.GetCommand()) // cannot fail: the command was parsed from JSON
 	p := problem(c.GetRecord(), content, fmt.Errorf("%s/%s: %w", c.GetKind(), c.GetId(), why))

@@ -104,8 +104,8 @@ func (w *worker) keepConnected(ctx context.Context, u url.URL, seed bool) {
 	})
 }
 
-// forget removes an address that no ping has listed for workerproto.SilenceTimeout, and reports whether it
-// has done so. The caller must then stop reconnecting to that address.
+// forget removes a node's address if none of the nodes' pings has listed it for workerproto.SilenceTimeout,
+// and reports whether it has done so. The caller must then stop reconnecting to that address.
 func (w *worker) forget(address string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -140,13 +140,13 @@ type link struct {
 	worker  *worker
 	url     url.URL
 	node    string // known after the first ping
-	owner   bool   // set if this is the worker's connection to that node, and not a duplicate
+	owner   bool   // set if the worker uses this connection for its node; false for a duplicate
 	current bool
 	conn    net.Conn
 	writing longlock.Mutex
 }
 
-// run connects, and answers frames until the connection ends. It always returns an error.
+// run connects to a node, and answers its frames until the connection ends. It always returns an error.
 func (l *link) run(ctx context.Context) error {
 	in, err := l.connect(ctx)
 	if l.conn != nil {

@@ -87,8 +87,8 @@ func (p *producer) Promise() connectors.Promise {
 	}
 }
 
-// Send keeps one record of the lane in flight at a time. With more, a later record could overtake one that
-// has failed. Records of different lanes share batches.
+// Send appends a lane's events to Kafka, one record at a time. If several were in flight, a later record
+// could overtake one that has failed. Records of different lanes can still share a Kafka batch.
 func (p *producer) Send(ctx context.Context, events []connectors.Event) []connectors.Result {
 	client, err := p.ready()
 	if err != nil {

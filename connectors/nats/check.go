@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// queryTimeout limits each request of a check. It is needed because the server never answers a request for
-// which the user lacks permission.
+// queryTimeout limits how long Check waits for each answer from the NATS server. It is needed because the
+// server never answers a request for which the user lacks permission.
 const queryTimeout = 3 * time.Second
 
 // Check tests that the user may publish to the subject, and that a stream accepts its messages. It publishes
@@ -91,9 +91,9 @@ func mayPublish(ctx context.Context, conn *nats.Conn, subject []string) bool {
 	return allowed && !slices.ContainsFunc(rules.Deny, func(rule string) bool { return matches(rule, subject, false) })
 }
 
-// matches reports whether a permission rule covers a subject, which is given as its dot-separated words. If
-// the subject contains the wildcard "*", the rule must cover every word that could take its place. If the
-// last argument is true, covering one such word is enough.
+// matches reports whether a permission rule covers a subject, which is given as its dot-separated words. A
+// wildcard "*" in the subject stands for any word. If the parameter "partly" is false, the rule must cover
+// all of those words; if it is true, one is enough.
 func matches(rule string, subject []string, partly bool) bool {
 	words := strings.Split(rule, ".")
 	for i, word := range words {

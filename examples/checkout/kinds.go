@@ -49,7 +49,7 @@ func place(c *entity.Context, o *checkoutv1.Order, cmd *checkoutv1.Place) (*chec
 	}
 	o.Status, o.Item, o.AmountMinor, o.Email = checkoutv1.Order_CHARGING, cmd.GetItem(), cmd.GetAmountMinor(), cmd.GetEmail()
 	callProcessor(c, o, "/charges", url.Values{"card": {cmd.GetCard()}})
-	// If the processor takes too long, the customer gets the order as it is now, and the charge goes on.
+	// If the payment processor takes too long, the reply is the order as it is now, and the charge continues.
 	return o, c.ReplyLater(replyTimeout)
 }
 

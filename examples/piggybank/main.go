@@ -17,7 +17,7 @@ import (
 
 func main() { cli.Main(append(account.Kinds(), PiggyBank())...) }
 
-// PiggyBank defines a kind that accepts deposits, and reports each one to the statement.
+// PiggyBank defines a kind that accepts deposits, and reports each one to the entity statement/all.
 func PiggyBank() entity.Definer {
 	k := entity.NewKind[*accountv1.Balance]("piggybank")
 	entity.Handle(k, func(c *entity.Context, s *accountv1.Balance, cmd *accountv1.Deposit) (*accountv1.Balance, error) {

@@ -35,14 +35,14 @@ const (
 	// again.
 	maxTimeoutResets = 5
 	// keepInterval is how often the backup asks the nodes to retain their Raft logs. It is much shorter than
-	// keepTimeout, after which such a request expires. A node also measures its own load at each request, and
-	// throttles its shard copies according to that load.
+	// keepTimeout, after which such a request expires. At each request, a node also measures its own load,
+	// which determines how much it throttles the copying of its shards for the backup.
 	keepInterval = 2 * time.Second
 	// maxParallelShards is the number of shards that are called at the same time.
 	maxParallelShards = 32
 )
 
-// gapError reports that a shard's Raft log cannot extend the archive, because an entry that the backup needs
+// gapError reports that the backup cannot go on archiving a shard's Raft log, because an entry that it needs
 // is gone or differs from the archived one.
 type gapError struct {
 	shard uint32
@@ -54,8 +54,8 @@ func (e *gapError) Error() string {
 }
 
 // client extends a backup to later points in time, by archiving the cluster's Raft logs and advancing the
-// backup's cut. Between two cuts, c.cut.Shards[i].Index is the last log entry that has been archived for that
-// shard. Only one goroutine may advance the cut.
+// backup's cut. While the client is on its way to the next cut, a shard's Index in c.cut is only the last log
+// entry that has been archived so far. Only one goroutine may advance the cut.
 type client struct {
 	Options
 	archive *Archive
@@ -67,8 +67,8 @@ type client struct {
 	leaderOnly bool
 }
 
-// wanted holds the content of the KeepLog requests: the nodes to send them to, and the first log index that
-// must be retained for each shard.
+// wanted holds what a backup needs in order to ask the nodes to retain their Raft logs (KeepLog): the nodes
+// to ask, and the first log index that must be retained for each shard.
 type wanted struct {
 	nodes           map[string]*nodev1.NodeEntry
 	first           []uint64
@@ -99,8 +99,8 @@ func (c *client) want() {
 		for above, ok := tree.Parent(s.Shard); ok; above, ok = tree.Parent(above) {
 			keep(above, 0)
 		}
-		// If a split created this shard and none of its log is archived yet, its log has no entry at s.Index.
-		// Retain the log from its first entry, which has the next index.
+		// A shard that a split created has no log entry at its initial index: its log begins at the next one.
+		// s.Index is still that initial index if none of the shard's log has been archived yet.
 		if s.Parent != nil && s.LogBytes == 0 {
 			s.Index++
 		}
@@ -115,8 +115,8 @@ func (c *client) want() {
 // request, at worst a shard has to be copied again.
 func (c *client) keep(ctx context.Context) { c.sendKeepLog(ctx, c.wanted.Load()) }
 
-// release tells all nodes that they may trim their logs. A node that misses the request keeps them for
-// keepTimeout.
+// release tells all nodes that the backup no longer needs their Raft logs, so that they may trim them. A node
+// that misses the request retains its log until keepTimeout has passed.
 func (c *client) release(ctx context.Context) {
 	c.sendKeepLog(ctx, &wanted{nodes: c.wanted.Load().nodes})
 }
@@ -309,8 +309,9 @@ func sumOf(e *nodev1.LogEntry) []byte {
 	return sum[:12]
 }
 
-// continues checks that the cluster's log can extend the archived shard s. It returns a gapError if the log
-// no longer has the entry at s.Index, or has a different entry there.
+// continues checks that the shard's Raft log in the cluster continues from where the archive ends, at
+// s.Index. It returns a gapError if the log no longer has the entry at that index, or has a different entry
+// there.
 func (c *client) continues(ctx context.Context, s ShardCut) error {
 	return c.visit(ctx, s.Shard, s.Index, s.Index, func(e *nodev1.LogEntry) error {
 		if !bytes.Equal(sumOf(e), s.Entry) {
@@ -320,8 +321,8 @@ func (c *client) continues(ctx context.Context, s ShardCut) error {
 	})
 }
 
-// fetch archives the log entries of the given shards up to the given indexes, in one file. It skips shards
-// whose copy has not begun. After an error, the cut is unchanged.
+// fetch archives the log entries of the given shards up to the given indexes, in one file. It skips a shard
+// if the backup has not begun to copy its shard file. After an error, the cut is unchanged.
 func (c *client) fetch(ctx context.Context, to map[uint32]uint64) (err error) {
 	var l Log
 	var lagging []*ShardCut
@@ -353,8 +354,8 @@ func (c *client) fetch(ctx context.Context, to map[uint32]uint64) (err error) {
 	return nil
 }
 
-// advance moves the client's cut forward to the present. It finds a new consistent cut, and archives the log
-// entries up to it and the meta state. The caller must then write the manifest.
+// advance moves the client's cut forward to the present. It finds a new consistent cut, and archives both the
+// meta state and the log entries up to that cut. The caller must then write the backup's manifest.
 func (c *client) advance(ctx context.Context) error {
 	var to map[uint32]uint64
 	var version uint64
@@ -383,8 +384,8 @@ func (c *client) advance(ctx context.Context) error {
 	return c.fetch(ctx, to)
 }
 
-// takeNotes asks all shards for their log index four times, and returns the four answers of each shard (see
-// cut.go). It starts over whenever a shard has split.
+// takeNotes asks all shards for their log index in four rounds, from which a consistent cut is computed (see
+// cut.go). It returns the four answers ("notes") of each shard. It starts over whenever a shard has split.
 func (c *client) takeNotes(ctx context.Context) (noted [][notes]uint64, metaVersion uint64, err error) {
 	for n := 0; n < notes; n++ {
 		if n == 0 {
@@ -436,8 +437,8 @@ func (c *client) find(ctx context.Context) (to map[uint32]uint64, metaVersion ui
 	return to, metaVersion, err
 }
 
-// announce reports the time of a backup or a recovery point to the cluster, for its metrics. A failure does
-// not affect the archive.
+// announce tells the cluster the time of a backup, or of a later point to which the archive can be restored.
+// The cluster uses it for its metrics. A failure does not affect the archive.
 func (c *client) announce(ctx context.Context, times *nodev1.BackupTimes) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -22,7 +22,7 @@ import (
 // The cut remains consistent across a split (see the proof in cut.go), because the parent's log ends before
 // the backup first asks the children for their log indexes.
 
-// tree returns the numbering scheme of the cut's shards.
+// tree returns the sharding.Tree of the cut, which computes a shard's parent and children from its number.
 func (c *Cut) tree() sharding.Tree {
 	return sharding.Tree(cmp.Or(c.InitialShards, uint32(len(c.Shards))))
 }
@@ -106,8 +106,8 @@ func (c *client) followSplits(ctx context.Context, sealed []uint32) error {
 	}
 	to := map[uint32]uint64{}
 	for i, shard := range sealed {
-		// Fetch the log up to the record that ended the shard (the seal). Keep the cut's index for the shard
-		// if it is already higher, which can happen when the shard's file was copied after the seal.
+		// Fetch the log up to the record that ended the shard (the seal). If the cut already has a higher
+		// index for the shard, use that. This can happen when the shard's file was copied after the seal.
 		to[shard] = max(seals[i], c.cut.shard(shard).Index)
 	}
 	if err := c.fetch(ctx, to); err != nil {
@@ -139,9 +139,10 @@ func (c *client) readFrame(ctx context.Context, req *nodev1.ReadLogRequest) (*no
 const replicaTimeout = callTimeout / 4
 
 // readAnyReplica asks one node after another for a shard's log entries. It asks all nodes, because the
-// placement may be outdated, and a shard that has split has no placement. Nodes that do not answer are retried
-// only for callTimeout, because they may be lost for good. It returns a gapError if no node provides the
-// entries and at least one is known to lack them. Set "gone" if an earlier call has already found such a node.
+// placement may be outdated, and a shard that has split has no placement. Nodes that do not answer are
+// retried only until callTimeout has passed, because they may be lost for good. It returns a gapError if no
+// node provides the entries and at least one is known to lack them. Pass true for "gone" if an earlier call
+// has already found a node that lacks them.
 func (c *client) readAnyReplica(ctx context.Context, req *nodev1.ReadLogRequest, gone bool) (*nodev1.ReadLogResponse, error) {
 	nodes := c.nodesFor(req.GetOf().GetShard())
 	for began := time.Now(); ; {

@@ -258,8 +258,8 @@ func (r *objectReader) continues(last, open byte) bool {
 	}
 }
 
-// other reads the rest of a line that does not start with a JSON object. The result holds a syntax error,
-// unless the line is a comment or a Markdown code fence.
+// other reads the rest of a line that does not start with a JSON object, given its first byte. The returned
+// fileObject holds a syntax error, unless the line is a comment or a Markdown code fence.
 func (r *objectReader) other(first byte) (fileObject, error) {
 	o := fileObject{position: position{line: r.line}, text: []byte{first}}
 	afterObject := r.afterObject
@@ -297,6 +297,6 @@ func (r *objectReader) skipLine(b byte) (err error) {
 	return err
 }
 
-// lineForm is the example shown after a line that is not a command.
+// lineForm is the example that is shown with the error for a line that is not a command.
 const lineForm = `a line looks like this: {"kind":"account","id":"alice","key":"order-1","command":{"@type":"type.googleapis.com/writ.account.v1.Deposit","amount_minor":500,"currency":"EUR"}}` +
 	" (for a CSV file, add --csv)"

@@ -19,7 +19,8 @@ type commandLine struct {
 	kind, id, key string
 	issuedAt      time.Time // zero means the time of sending
 	command       *anypb.Any
-	// texts are the command's string fields, which may name other entities.
+	// texts holds the command's string fields. They are checked for likely mistakes, and for ids of other
+	// entities, whose later commands must wait for this one.
 	texts []fieldText
 }
 
@@ -44,8 +45,8 @@ func (l *commandLine) commandType() string {
 	return l.command.GetTypeUrl()[strings.LastIndexByte(l.command.GetTypeUrl(), '/')+1:]
 }
 
-// parseLine validates one JSON object of a command file, without regard to the others. If the only problem is
-// an unknown command type, it returns both the parsed line and the error.
+// parseLine validates one JSON object of a command file, without regard to the file's other objects. If the
+// only problem is an unknown command type, it returns both the parsed command and the error.
 func parseLine(m *adminclient.Types, o fileObject) (*commandLine, error) {
 	if o.err != nil {
 		return nil, o.err

@@ -34,12 +34,12 @@ const (
 	// readingTTL is how long another node's clock reading stays valid. It is long because gossip probes only
 	// one member per second.
 	readingTTL = 5 * time.Minute
-	// maxAwaited limits how many members are assumed to disagree with the local clock because they have not
-	// answered a probe yet. Without a limit, a node of a large cluster would have to wait for many probes
-	// after each start before it could trust its clock.
+	// maxAwaited limits how many members count against the local clock while they have yet to answer a probe.
+	// Such members are assumed to disagree with it. Without a limit, a node of a large cluster would have to
+	// wait for many probes after each start before it could trust its clock.
 	maxAwaited = 2
-	// cacheFor is how long the result of evaluating the clock is cached. If the clock jumps by more than this
-	// duration, it is evaluated again at once.
+	// cacheFor is how long the monitor caches its verdict on whether the clock can be trusted. If the clock
+	// jumps by more than this duration, the clock is evaluated again at once.
 	cacheFor = 100 * time.Millisecond
 )
 
@@ -57,9 +57,9 @@ type Monitor struct {
 
 	mu    sync.Mutex
 	peers map[string]*peer
-	// accepted is the last trusted origin of the local clock, where an origin is the wall time minus the
-	// monotonic time (see [Monitor]). After the clock jumps, it keeps its old value until the new time is
-	// accepted.
+	// accepted is the last trusted origin of the local clock. An origin is the wall time minus the monotonic
+	// time (see [Monitor]). After a jump of the clock, accepted is not updated until the monitor trusts the
+	// new time.
 	accepted time.Time
 	// confirmed is true if a majority of the nodes' clocks has agreed with the local clock. It is reset if a
 	// majority disagrees, or if the monitor accepts a jump of the clock that no majority has confirmed.
@@ -85,9 +85,9 @@ type peer struct {
 type Status struct {
 	// Problem says why the clock is considered wrong. It is empty if the clock is considered correct.
 	Problem string
-	// Offset is how far the local clock is ahead of the other nodes. It is a median: the local clock's
-	// differences from all clocks, including 0 for itself, are sorted by absolute size, and the middle one is
-	// used.
+	// Offset is how far the local clock is ahead of the other nodes' clocks. It is the median, by absolute
+	// size, of the local clock's differences from every node's clock. The local node counts too, with a
+	// difference of 0.
 	Offset time.Duration
 	// Peers has, for each member that reports its clock, how far that clock is ahead of the local one.
 	Peers map[string]time.Duration
@@ -144,7 +144,7 @@ func (m *Monitor) ClusterTime() time.Time {
 	return wall.Add(-v.excess)
 }
 
-// Joined notes a member whose clock has not been read yet.
+// Joined records that a member has become alive, so that the monitor waits for its first clock reading.
 func (m *Monitor) Joined(name string) {
 	m.update(func() { m.peers[name] = &peer{updated: time.Since(m.created)} })
 }
@@ -249,8 +249,8 @@ func (m *Monitor) evaluate(before *verdict) *verdict {
 		m.confirmed = true
 	case step.Abs() > MaxOffset && now-m.lastStep < m.stepHold:
 		v.stepped, v.excess = true, step
-		// If the clock was already wrong before it jumped, estimate its error from its offset to the other
-		// clocks, and not from the size of the jump.
+		// If the local clock was already wrong before it jumped, estimate its error from how far it is from
+		// the other nodes' clocks, and not from the size of the jump.
 		if !m.confirmed && agree < disagree {
 			v.excess = v.Offset
 		}
@@ -272,8 +272,9 @@ func (m *Monitor) evaluate(before *verdict) *verdict {
 	return v
 }
 
-// poll counts the clocks that agree with the local one (including itself), those that disagree, and
-// those whose first reading is still awaited. It also sets the offsets in v.
+// poll counts the nodes' clocks that agree with the local clock (which counts as one of them), those that
+// disagree, and those whose first reading is still awaited. It also stores in v how far the other clocks are
+// from the local one.
 func (m *Monitor) poll(v *verdict) (agree, disagree, awaited int) {
 	agree, v.Peers = 1, map[string]time.Duration{}
 	for name, p := range m.peers {

@@ -164,9 +164,9 @@ func refused(err error, calls int) result {
 	case e.Details[entity.PendingUntil] != "":
 		return result{outcomeUnknown, "REPLY_PENDING", "the command has begun, and its reply is pending until " + e.Details[entity.PendingUntil] + " at the latest", calls}
 	case e.Details[entityext.Unconvertible] != "":
-		// The entity's state cannot be read, so the job gives up on this entity. Only a rewrite or a dry run
-		// gets this error detail. A real command is retried instead, because an earlier attempt may have
-		// executed it on a node whose binary could read the state.
+		// The entity's state cannot be read, so the job gives up on this entity. This happens only in a job
+		// that rewrites entities, or in a dry run. A job that sends real commands retries instead, because an
+		// earlier attempt may have executed the command on a node whose binary could read the state.
 		return result{outcomeFailed, "UNREADABLE", "the state cannot be decoded or upgraded: see the log of its shard's leader", calls}
 	// KeyReused cannot come from another client, because only this job uses the idempotency key. It means
 	// that an earlier attempt has a stored outcome, and that a deploy has since changed the command's

@@ -13,25 +13,26 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// These times are in ticks. A leader sends heartbeats at every tick, unless its group is idle. Safety does
-// not depend on any of them.
+// These times are in ticks. A leader sends heartbeats at every tick, unless its group is idle. Raft's safety
+// does not depend on any of these times.
 const (
 	// SilenceTicks is how long a follower waits for its leader before it treats the leader as lost.
 	SilenceTicks = 10
 	// quorumTicks is the timeout of a leader. A leader steps down if it has not heard from a majority for
 	// between quorumTicks and 2*quorumTicks. It also abandons a leadership transfer after quorumTicks.
 	quorumTicks = 8
-	// retryTicks is the pause between two rounds of pre-votes, which do not disrupt a working leader. When
-	// the leader is lost, it is also the delay between one voter's campaign and the next voter's.
+	// retryTicks is the pause before a replica repeats its pre-vote. It can be short, because a pre-vote does
+	// not disrupt a working leader. When the leader is lost, the voters campaign one after another, and
+	// retryTicks is also the delay between them.
 	retryTicks = 2
 	// QuiescentTicks is the heartbeat interval of an idle group. It is short enough that one heartbeat can be
 	// lost without an election.
 	QuiescentTicks = 4
 	// spreadTicks is the maximum random delay of a campaign, which makes simultaneous campaigns rare.
 	spreadTicks = 3
-	// maxBackoff is how many times a candidate can double its wait for votes. The longest wait gives any
-	// voter enough time to sync its vote to disk, because a replica whose disk is slower than that is
-	// suspended.
+	// maxBackoff is how many times a candidate can double its wait for votes. The longest wait must give a
+	// voter with a slow disk enough time to sync its vote. No longer wait is needed, because a replica whose
+	// disk is even slower is suspended: it stops sending and receiving messages.
 	maxBackoff = 3
 )
 
@@ -62,8 +63,8 @@ type election struct {
 
 func (e *election) campaignIn(ticks int) { e.campaignAt = e.now + ticks + e.dice.IntN(spreadTicks+1) }
 
-// Tick advances the Core's time by one tick. The driver passes the same tick number to all its groups, so
-// that idle groups send their heartbeats together.
+// Tick advances the Core's time by one tick. The caller passes the same tick number to the Cores of all its
+// Raft groups, so that idle groups send their heartbeats together.
 func (c *Core) Tick(number uint64) {
 	c.now++
 	c.still++
@@ -93,9 +94,9 @@ func (c *Core) Tick(number uint64) {
 	}
 }
 
-// Quiescent reports whether the group is so idle that ticks would have no effect until the tick number is
-// next a multiple of QuiescentTicks. The driver may then postpone those ticks. It must deliver them when that
-// multiple is reached, or before it next calls the Core if that is sooner.
+// Quiescent reports whether the group is so idle that ticks would have no effect until the tick number
+// reaches the next multiple of QuiescentTicks. The caller may then postpone its calls of Tick. It must make
+// up for them at that multiple, or before it calls any other method of the Core, whichever comes first.
 func (c *Core) Quiescent() bool {
 	if c.status.Leads {
 		return c.seen == c.status.Commit && c.rests()
@@ -104,9 +105,9 @@ func (c *Core) Quiescent() bool {
 	return c.status.Leader.Node != "" && until-c.contact <= SilenceTicks && until <= c.campaignAt
 }
 
-// rests reports whether a leader's group is idle: nothing has been committed for a while, and every member
-// has answered the last heartbeat. One missing answer restores the full heartbeat rate, which the library's
-// quorum check relies on.
+// rests reports whether the group that this replica leads is idle: nothing has been committed for a while,
+// and every member has answered the last heartbeat. An idle group sends fewer heartbeats. One missing answer
+// restores the full rate, which the Raft library's quorum check relies on.
 func (c *Core) rests() bool {
 	rests := c.still > SilenceTicks && c.status.Commit == c.log.last && len(c.reads) == 0 && !c.status.HandsOver
 	if rests {
@@ -137,9 +138,9 @@ func (c *Core) CampaignIfNew() {
 	}
 }
 
-// Lost tells the Core that all connections from a node have ended. If that node was the leader, the first of
-// the remaining voters campaigns at once. A false alarm does no harm, because the campaign succeeds only if a
-// majority of the voters have also lost the leader.
+// Lost tells the Core that all connections from a node have ended. If that node was the leader, the remaining
+// voters campaign in the order of the configuration, the first one at once. A false alarm does no harm,
+// because a campaign succeeds only if a majority of the voters have also lost the leader.
 func (c *Core) Lost(node string) {
 	maps.DeleteFunc(c.acked, func(id uint64, _ int) bool { return c.servers[id].Node == node })
 	if c.status.Leads || c.status.Leader.Node != node {
@@ -163,7 +164,7 @@ func (c *Core) forgetLeader() {
 	}
 }
 
-// observeMessage updates the election timer after the library has processed a message.
+// observeMessage updates the election timer after the Raft library has processed a message.
 func (c *Core) observeMessage(m Message) {
 	c.lastContact[m.raft.GetFrom()] = c.now
 	kind, current := m.raft.GetType(), m.raft.GetTerm() == c.status.Term
@@ -180,7 +181,7 @@ func (c *Core) observeMessage(m Message) {
 			c.Campaign() // campaign now, because the sender's log is behind and it cannot win
 		} else {
 			c.orphan = false
-			c.campaignIn(retryTicks) // let the sender campaign first, but yield only once: it may never get our votes
+			c.campaignIn(retryTicks) // let the sender campaign first, but only once, as votes may never reach it
 		}
 	case current && kind == pb.MsgVoteResp && m.raft.GetReject() && c.state == raft.StateCandidate:
 		c.campaignIn(retryTicks) // the votes may be split

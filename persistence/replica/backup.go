@@ -12,15 +12,15 @@ import (
 // ErrNotInLog means that a requested entry was trimmed from the log, or has not been applied on this replica.
 var ErrNotInLog = errors.New("the log does not have this entry")
 
-// Copy returns a verified copy of the shard file and the index of its last entry. The replica must have a
-// store.
+// Copy returns a verified copy of the shard file, the index of the last log entry that the copy includes, and
+// its size. Call it only if [Replica.Store] is not nil.
 func (r *Replica) Copy() (file io.ReadCloser, index uint64, size int64, err error) {
 	header, file, err := r.copies.open()
 	return file, header.Index, header.Size, err
 }
 
 // Entries returns the applied log entries with indexes from first to last, inclusive. It stops early once
-// their total size is about the given number of bytes. The replica must have a store.
+// their total size is about the given number of bytes. Call it only if [Replica.Store] is not nil.
 func (r *Replica) Entries(first, last uint64, bytes int) ([]consensus.Entry, error) {
 	last = min(last, r.Store().Meta().GetIndex())
 	if first > last {

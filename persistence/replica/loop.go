@@ -20,9 +20,9 @@ import (
 // iteration.
 const inboxEvents = 1024
 
-// loop is the event loop that drives the Raft cores of all groups of a node. Only its goroutine uses a core.
-// It passes work on through queues, so it never waits for a write, a peer or a state machine. It does block
-// to read entries that are no longer in memory.
+// loop is the event loop that drives all Raft groups of a node. Only its goroutine uses a group's
+// consensus.Core. The loop passes work on through queues, so it never waits for a write, a peer or a state
+// machine. It does block to read entries that are no longer in memory.
 type loop struct {
 	host   *Host
 	inbox  chan func()
@@ -31,7 +31,7 @@ type loop struct {
 
 	// Only the loop's goroutine uses these fields.
 	groups  map[uint32]*group
-	touched []*group // the groups whose cores were called in this iteration
+	touched []*group // the groups whose Raft cores were called in this iteration of the loop
 	ticks   uint64
 	// active holds the groups that need every tick. Idle groups get several ticks at once instead, so that an
 	// idle node does not load the state of hundreds of groups into the CPU's caches at each tick.
@@ -54,9 +54,9 @@ func (l *loop) post(ctx context.Context, f func()) {
 }
 
 // run is the event loop, and ends when the host closes. Each iteration handles all waiting events, and then
-// passes on the output of the Raft cores. If the process was starved of CPU and has missed ticks, run skips
-// them. If it delivered them all at once, followers would conclude that their leaders had been silent for
-// that long.
+// passes on the output of the Raft cores. If the process was starved of CPU and has missed clock ticks, run
+// skips those ticks. Delivering them all at once would make followers conclude that their leaders had been
+// silent during the stall.
 func (l *loop) run() {
 	ticker := time.NewTicker(l.host.config.Timing.ElectionTimeout / consensus.SilenceTicks)
 	defer ticker.Stop()
@@ -122,7 +122,7 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 		f(g.core)
 		return nil
 	})
-	if errors.Is(err, consensus.ErrForgotten) { // this group has lost log entries; fail the whole shared log, because other groups may have too
+	if errors.Is(err, consensus.ErrForgotten) { // this group has lost log entries; others may have too, so fail the log that they share
 		l.host.log.Fail(fmt.Errorf("%w: shard %d: %w", raftlog.ErrCorrupt, g.key.Shard, errors.Unwrap(err)))
 	}
 	if err != nil {
@@ -141,8 +141,8 @@ func (l *loop) receive(messages []transport.Envelope) {
 	}
 }
 
-// finishTurn ends an iteration of the event loop. It collects the output of the Raft cores that were called,
-// and passes it to the transport, the log writer and the groups' appliers.
+// finishTurn ends an iteration of the event loop. It collects the output of each Raft group that was active
+// in this iteration, and passes it on to be sent, written to the log, or applied.
 func (l *loop) finishTurn() {
 	var writes []groupWrite
 	now := time.Now()
@@ -197,8 +197,8 @@ func (l *loop) runWriter() {
 	}
 }
 
-// write commits writes in one synced batch. It drops the writes of a stopped group, as a crash would, because
-// a reopened replica may already be using that group's log.
+// write appends the groups' writes to the Raft log in one synced batch. It drops the writes of a stopped
+// group, as a crash would, because the replica may have been reopened and be using that group's log again.
 func (l *loop) write(writes []groupWrite) {
 	b := l.host.log.NewBatch()
 	for _, w := range writes {

@@ -16,7 +16,7 @@ type notice struct {
 
 func newNotice(logger *slog.Logger) *notice { return &notice{logger: logger} }
 
-// set replaces the text. An empty text is not logged.
+// set replaces the control loop's status text, and logs the new text if it has changed and is not empty.
 func (n *notice) set(text string) {
 	n.mu.Lock()
 	changed := n.last != text

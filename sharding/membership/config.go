@@ -34,7 +34,8 @@ type Member struct {
 type Clocks interface {
 	// Reading returns this node's encoded clock reading, which gossip attaches to its answer to a probe.
 	Reading() []byte
-	// Probed receives a member's answer to a probe. The reading is empty if the member attaches none.
+	// Probed receives the clock reading with which a member has answered a probe. The reading is empty if the
+	// member attached none.
 	Probed(member string, roundTrip time.Duration, reading []byte)
 	// Joined is called when another member has become alive, and Left when one has stopped or failed.
 	Joined(member string)

@@ -179,9 +179,9 @@ func printSplits(w io.Writer, s *nodev1.StatusResponse) {
 	}
 }
 
-// withChildren returns the placements of all shards, for display. If a shard is being split and the given
-// statuses already include its children, the children are listed after it, and it is added to the returned
-// set of sealed shards.
+// withChildren returns the placements of all shards, for display. If a shard is being split and its children
+// already appear in statuses, the children are listed after their parent. The second result is the set of
+// those parents, which have been sealed.
 func withChildren(meta *nodev1.MetaState, statuses map[uint32]*nodev1.ShardStatus) (places []*nodev1.ShardPlacement, sealed map[uint32]bool) {
 	children := map[uint32][]*nodev1.ShardPlacement{}
 	for _, split := range meta.GetSplits() {

@@ -12,7 +12,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// jobsCommand groups the subcommands for batch jobs that have been started.
+// jobsCommand groups the subcommands that inspect and control existing batch jobs.
 type jobsCommand struct {
 	List   jobsListCommand   `cmd:"" help:"List the batch jobs of all tenants, newest first."`
 	Show   jobsShowCommand   `cmd:"" help:"Show a job's progress, and the entities that need attention."`

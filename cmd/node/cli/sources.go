@@ -148,8 +148,8 @@ func openAndUnknown(p *sourcev1.Problem) bool {
 	return p.GetState() == sourcev1.Problem_OPEN && source.OutcomeUnknown(p)
 }
 
-// warnOfUnknown prints a warning if any open problem has an unknown outcome. "writ sources retry" skips those
-// records by default, because they may already have been executed.
+// warnOfUnknown prints a warning if any of a source's open problems is a record whose outcome is unknown.
+// "writ sources retry" skips such records by default, because they may already have been executed.
 func warnOfUnknown(out io.Writer, problems []*sourcev1.Problem) {
 	if n := len(slices.DeleteFunc(slices.Clone(problems), func(p *sourcev1.Problem) bool { return !openAndUnknown(p) })); n > 0 {
 		fmt.Fprintf(out, "%s may have taken effect, and a retry could execute them twice: check the entity and its receivers. "+

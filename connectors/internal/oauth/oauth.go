@@ -28,8 +28,8 @@ type Client struct {
 	Scopes       []string          `json:"scopes"`
 	Params       map[string]string `json:"params"`
 
-	// cache holds the current token. It is empty while a token is being requested, so other lanes wait for
-	// that request instead of making their own.
+	// cache is a channel that holds the current token, and also acts as its lock. It is empty while a token
+	// is being requested, so other callers wait for that request instead of making their own.
 	cache chan grant
 }
 
@@ -45,9 +45,9 @@ type grant struct {
 }
 
 // These constants slow down token requests, which identity providers limit or charge for. If a receiver
-// rejects several tokens that are younger than freshFor, another token is unlikely to help. The time between
-// token requests then doubles from firstBackoff to maxBackoff. The rejected token stays in use meanwhile, so
-// calls succeed as soon as the receiver accepts it.
+// rejects several tokens, each within freshFor of being issued, another token is unlikely to help. The time
+// between token requests then starts at firstBackoff and doubles up to maxBackoff. The rejected token stays
+// in use meanwhile, so calls succeed as soon as the receiver accepts it.
 const (
 	freshFor     = time.Minute
 	firstBackoff = 30 * time.Second
@@ -165,7 +165,7 @@ func (c *Client) Rejected(token string) {
 		}
 		c.cache <- g
 	default:
-		// Another goroutine is using the cache. Skip this rejection; if the token is still in use, its next
-		// rejection is recorded.
+		// Another goroutine is using the cache, so do not record this rejection. If the token stays in use,
+		// the receiver will reject it again, and that rejection can be recorded instead.
 	}
 }

@@ -1,4 +1,4 @@
-// Package report reads the books through the Go client.
+// Package report reads the billing example's data through the Go client.
 package report
 
 import (

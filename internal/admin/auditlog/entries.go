@@ -10,7 +10,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// These limits keep the log small, because it is part of the meta state that every node holds.
+// These limits keep the audit log small, because it is part of the meta state that every node holds.
 const (
 	logBytes     = 96 << 10
 	refusedBytes = 8 << 10
@@ -34,12 +34,12 @@ func Add(log *nodev1.AuditLog, entries ...*nodev1.Order) {
 	}
 }
 
-// dropOne drops one entry if the log exceeds the given budget in bytes, and reports whether it did. Refused
-// operations have a budget of their own. If the parameter "refused" is true, dropOne considers only their
-// entries; otherwise it considers only the other entries.
+// dropOne drops one entry if the log exceeds the given budget in bytes, and reports whether it did.
+// Operations that were refused as DENIED or UNAUTHENTICATED have a budget of their own. If the parameter
+// "refused" is true, dropOne considers only their entries; otherwise it considers only the other entries.
 //
-// It drops the oldest entry of the largest group. A group consists of the entries with the same caller,
-// outcome and method. For refused operations, the method is ignored.
+// It groups the entries by caller, outcome and method, and drops the oldest entry of the largest group.
+// Refused operations are grouped by caller and outcome only.
 func dropOne(log *nodev1.AuditLog, refused bool, budget int) bool {
 	counts, oldest := map[call]int{}, map[call]int{}
 	var busiest call

@@ -42,8 +42,8 @@ type Warning struct {
 	Title  string `json:"title"`
 	Text   string `json:"text"`
 	Shards bool   `json:"shards,omitempty"`
-	// Lanes is set if the warning is about lanes. It holds the entity kind of their destinations, and State
-	// holds the state that those lanes are in.
+	// Lanes is set if the warning is about lanes, and names the kind of entity that they deliver to. State is
+	// then the state of those lanes.
 	Lanes  string        `json:"lanes,omitempty"`
 	State  State         `json:"state,omitempty"`
 	Entity *recordv1.Ref `json:"entity,omitempty"`
@@ -58,7 +58,7 @@ type Pause struct {
 	Destination string `json:"to,omitempty"`
 }
 
-// Look builds the overview. Anything that it cannot check becomes a warning, not an error.
+// Look builds an [Overview] of the cluster. Anything that it cannot check becomes a warning, not an error.
 func Look(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse, g *writv1.Guarantee) *Overview {
 	o := &Overview{Shards: Shards(cluster, g), Held: g.GetHeld()}
 	o.Nodes = nodesOf(cluster, g, o.Shards)

@@ -49,7 +49,7 @@ func (c *check) messages() error {
 	return nil
 }
 
-// amounts returns the amount of stored data by its message type.
+// amounts returns, for each message type, how much stored data has that type.
 func (c *check) amounts() map[string]Amount {
 	byType := map[string]Amount{}
 	add := func(message string, amount Amount) { byType[message] = byType[message].plus(amount) }
@@ -74,15 +74,15 @@ func (c *check) amounts() map[string]Amount {
 	return byType
 }
 
-// pair names a deployed message type, and holds the type with which the new binary will have to read that
-// message's stored data. The two are to be compared.
+// pair holds two message types to compare: the name of a deployed type, and the type with which the new
+// binary will read the data that was stored with the deployed one.
 type pair struct {
 	deployed protoreflect.FullName
 	next     protoreflect.MessageDescriptor
 }
 
-// pairs matches each message with the deployed message of the same name. It also matches each renamed command
-// with the messages of its former names.
+// pairs lists the message types to compare. It pairs each of this binary's messages with the deployed message
+// of the same name. It also pairs each renamed command with the messages of its former names.
 func (c *check) pairs(all messageSet) (pairs []pair) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		// Skip the entry type of a map, which is compared as a part of the map's field.

@@ -32,8 +32,8 @@ func (s *CatalogService) GetProjection(ctx context.Context, req *writv1.GetProje
 	if err != nil {
 		return nil, s.api.status(err)
 	}
-	// Hide p.Reason unless the caller may read every kind from whose journals the read model is computed. The
-	// reason names entities of those kinds, and may quote their journal entries.
+	// Hide the reason why the projection is stuck, unless the caller may read all kinds whose journals feed
+	// the read model. The reason names entities of those kinds, and may quote their journal entries.
 	for _, revision := range s.api.validator.registry.Kind(req.GetKind()).Projections() {
 		if slices.ContainsFunc(revision.Folds, func(f *entity.JournalFold) bool { return s.api.permit(id, auth.Read, f.Kind) != nil }) {
 			p.Reason = "the reason is shown only to tokens that may read the kinds of its journals"

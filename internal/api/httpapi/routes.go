@@ -16,8 +16,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// route is one call of the API for an entity. The same table of routes serves the requests and generates the
-// OpenAPI description.
+// route describes one endpoint of the HTTP API for entities. The same table of routes is used to serve
+// requests and to generate the OpenAPI description.
 type route struct {
 	name, summary string
 	// path is the part after /v1/{kind}/{id}. In it, * is the name of a command or query.

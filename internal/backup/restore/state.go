@@ -19,8 +19,8 @@ import (
 // successor returns the first meta state of the new cluster.
 func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaState, err error) {
 	s = proto.CloneOf(m.Meta)
-	// If the old cluster was itself restored and never resumed, remove the pauses of that restore first. They
-	// would otherwise look like an operator's pauses, and would remain after Resume.
+	// If the old cluster was itself restored and never resumed, first undo the pauses that the earlier
+	// restore set. They would otherwise look like an operator's pauses, and would remain after Resume.
 	if lineage.Latest(s).GetPaused() {
 		unpause(s)
 	}
@@ -40,7 +40,7 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 	}
 	active := max(s.GetActiveFormat(), format.Backups)
 	// If any shard has split, store the initial number of shards, and raise the format to one that supports
-	// splits. Both are missing if the recovered meta state is older than the first split.
+	// splits. The recovered meta state lacks that number and that format if it is older than the first split.
 	if initial := uint32(shardmap.Tree(s)); int(initial) != len(m.Shards) {
 		s.InitialShards, active = initial, max(active, format.Splits)
 	}
@@ -67,7 +67,8 @@ func successor(m *Material, self cluster.Server, now time.Time) (s *nodev1.MetaS
 }
 
 // stableKeys reports whether a sink call that is repeated after the restore gets the same idempotency key as
-// in the old cluster. That is so if the old cluster has sinks, and derived their keys from the events' causes.
+// in the old cluster. That is so if the old cluster had sinks, and derived each call's key from the cause of
+// its event: a hash that stays the same when the work is repeated.
 func stableKeys(s *nodev1.MetaState) bool {
 	return s.GetActiveFormat() >= format.Causes && len(s.GetSinks()) > 0
 }
@@ -85,7 +86,8 @@ func pause(definitions map[string]*nodev1.Definition) (paused []string) {
 }
 
 // Resume changes the meta state of a restored cluster to end its pause. Calling it declares that the former
-// cluster has stopped. Timers still do not fire until lanes and sources have caught up.
+// cluster has stopped. Timers still do not fire until lanes and sources have caught up, unless the request
+// releases the timers too.
 func Resume(s *nodev1.MetaState, req *nodev1.ResumeRequest, now time.Time) (*nodev1.ResumeResponse, error) {
 	r := lineage.Latest(s)
 	if r == nil {

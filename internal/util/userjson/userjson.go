@@ -71,8 +71,8 @@ func Twice(text []byte) string {
 	return twice
 }
 
-// Explain turns an error of encoding/json into advice on what to fix in the text. at is the offset of the
-// offending byte, or -1 if no single byte is at fault.
+// Explain turns an error of encoding/json into advice on what to fix in the text. The second result is the
+// offset of the offending byte, or -1 if no single byte is at fault.
 func Explain(text []byte, err error) (what string, at int) {
 	const short = "it ends too early: a } or a quotation mark is missing, or a part of the line"
 	syntax, ok := errors.AsType[*json.SyntaxError](err)

@@ -34,8 +34,8 @@ const (
 	// minBlock is the size below which a changed block is joined with the next one.
 	minBlock = maxBlock / 4
 	// lastBound is the exclusive upper bound of the keys in a bucket's last block, which always exists. Every
-	// real key sorts before it: a key that began with these bytes would have a tenant name longer than
-	// codec.MaxKeySize.
+	// real key sorts before it, because a key begins with the length of its tenant name, and these bytes
+	// would encode a length above codec.MaxKeySize.
 	lastBound = "\xff\xff\xff\xff"
 	crcSize   = 4
 )

@@ -45,7 +45,7 @@ func ContentHash(m *recordv1.ShardMeta) uint64 {
 	for _, h := range m.Hashes {
 		b = binary.LittleEndian.AppendUint64(b, h)
 	}
-	if m.ChangeOffset != 0 || m.Seal != nil { // skipped if unset, so that the hash matches that of older versions
+	if m.ChangeOffset != 0 || m.Seal != nil { // omit if unset, to get the same hash as older binaries
 		b = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(b, m.ChangeOffset), m.Seal.GetIndex())
 	}
 	for _, h := range m.KeyHorizons {

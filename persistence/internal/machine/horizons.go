@@ -19,11 +19,11 @@ import (
 const (
 	// maxAllowance limits the margin, in nanoseconds, that raiseHorizon adds to an idempotency key's
 	// acceptance time. The margin is also limited to a quarter of the key's lifetime. It allows for a client
-	// whose clock is ahead. Without it, a cancelled command from that client could look newer than the key
-	// horizon, and be executed once the key that Cancel stored has expired.
+	// whose clock is ahead. Without the margin, a cancelled command from that client could look newer than
+	// the key horizon. It would then be executed if it arrived after the key that Cancel stored had expired.
 	maxAllowance = 60e9
-	// timerCommands is the prefix of the command type in a timer's idempotency key. Such keys do not advance
-	// a key horizon, because no client can retry their commands.
+	// timerCommands begins the command type that is stored with the idempotency key of a timer's command.
+	// Such keys do not advance a key horizon, because no client can retry their commands.
 	timerCommands = "timer "
 )
 

@@ -48,8 +48,8 @@ func (sm *Machine) removeIdleLanes(lanes []logentry.IdleLane) {
 			}
 			horizon = max(horizon, lane.UsedAt)
 		}
-		// The lanes of one emitter are adjacent in the list. Write the emitter's record only once, after the
-		// last of them, because the record may be large.
+		// The lanes of one emitter are adjacent in the list. Update the emitter's stored entity only once,
+		// after its last lane, because the entity may be large.
 		if retired > 0 && (i+1 == len(lanes) || !lanes[i+1].Source.Equal(idle.Source)) {
 			codec.Must(sm.planEntity(idle.Source)) // cannot fail, because the shard has stored a lane of this entity
 			v := sm.plan.value
@@ -63,9 +63,10 @@ func (sm *Machine) removeIdleLanes(lanes []logentry.IdleLane) {
 	}
 }
 
-// removeIdleMarks removes the applied marks of lanes that their emitters have removed. Without its mark, a
-// late duplicate could look like the start of a new lane. To reject such duplicates, removeIdleMarks also
-// raises the purge fence, which is the lowest stamp that a delivery needs to begin a lane.
+// removeIdleMarks removes the applied marks of lanes that their emitters have removed. Once a lane's mark is
+// gone, a late duplicate of its events could look like the start of a new lane. To reject such duplicates,
+// removeIdleMarks also raises the purge fence, which is the lowest stamp that a delivery needs to begin a
+// lane.
 func (sm *Machine) removeIdleMarks(r *logentry.Purge) error {
 	if bytes.Compare(r.Fence, []byte(codec.NoFence)) <= 0 || r.RemovedThrough < 0 {
 		return refuse("record", "the record has no fence, or its time is negative")
@@ -77,9 +78,9 @@ func (sm *Machine) removeIdleMarks(r *logentry.Purge) error {
 		old := sm.view.Get(codec.AppliedBucket, key)
 		mark, err := codec.ParseMark(old.Value)
 		codec.Must(err)
-		// Remove the applied mark only if it is still at the position that the record lists. If it has moved,
-		// the emitter has since begun a new lane to this destination. That lane needs the mark, because the
-		// purge fence would not reject its duplicates.
+		// Remove the applied mark only if it is still at the position that the purge record lists. If it has
+		// moved, the emitter has since begun a new lane to this destination. The new lane needs the mark to
+		// detect duplicates, because the purge fence rejects only deliveries that are older.
 		if old.Exists() && mark.Sequence == idle.Position && r.Sources.Contains(sharding.Hash(idle.Source.Ref())) {
 			sm.delete(codec.AppliedBucket, key, old)
 			events, removed = events+mark.Events(), true

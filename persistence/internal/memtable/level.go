@@ -138,15 +138,15 @@ func (l *Level) Forget(b codec.Bucket, key string) {
 	if transient(b) {
 		l.bytes -= int64(len(key)) + itemOverhead
 	} else {
-		l.bytes += int64(len(key)) + itemOverhead // the memtable's list of writes grows by an entry for the removal
+		l.bytes += int64(len(key)) + itemOverhead // the memtable records the removal as one more write
 	}
 }
 
 // Snapshot returns a read-only, copy-on-write copy of the level. Nothing else may use the level during the
 // call.
 //
-// The arguments name buckets to sort before copying, so that later snapshots need not sort the same writes
-// again. Any other bucket is sorted separately by each copy that reads it.
+// The given buckets are sorted in the level itself before it is copied, so that later snapshots need not sort
+// the same writes again. Any other bucket is sorted again in each snapshot that reads it.
 func (l *Level) Snapshot(sorted ...codec.Bucket) *Level {
 	for _, b := range sorted {
 		l.Sorted(b)

@@ -24,7 +24,8 @@ const metaName = "meta"
 
 var errNoHeader = errors.New("is not a shard file: no header")
 
-// checker verifies the pairs of a shard file and builds its Summary. It must see the meta bucket first.
+// checker verifies the key-value pairs of a shard file and builds the file's Summary. It must be given the
+// pairs of the meta bucket first, because they tell it the file's format.
 type checker struct {
 	Summary
 	generationHeaders map[uint64]*recordv1.Generation
@@ -224,7 +225,8 @@ func (c *checker) meta(key string, value []byte) error {
 	return nil
 }
 
-// finish compares the counted content with the headers.
+// finish compares the counts and hashes that were computed from the file's content with those that are stored
+// in the headers of the shard and of its key generations.
 func (c *checker) finish() error {
 	switch h := c.Header; {
 	case h == nil:
@@ -282,8 +284,9 @@ func (c *checker) finishPacked() error {
 	return c.blocks.Finish()
 }
 
-// trustHeaders takes each key generation's count and hash from its stored header, without reading the keys.
-// To detect a missing generation, it compares their sums with the key count and hash in the shard's header.
+// trustHeaders takes each key generation's key count and hash from the generation's stored header, without
+// reading the keys. To detect a missing generation, it adds up these counts and hashes, and compares the
+// totals with those in the shard's header.
 func (c *checker) trustHeaders() error {
 	var keys, hash uint64
 	for n, header := range c.generationHeaders {

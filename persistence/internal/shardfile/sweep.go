@@ -10,8 +10,9 @@ import (
 // garbage. Sweep deletes them later, in small steps. Deleting is slow, because bbolt reads every page that it
 // frees, and these pages are rarely cached.
 const (
-	// sweepParts is the number of bbolt pairs that one Sweep deletes from an expired key generation. Each
-	// pair costs at most one page read. Most pairs are blocks of command outcomes, of up to 16 KiB.
+	// sweepParts is the number of bbolt key-value pairs that one Sweep deletes from an expired key
+	// generation. Deleting a pair costs at most one page read. Most pairs hold a block of command outcomes,
+	// of up to 16 KiB.
 	sweepParts = 300
 	// minSweepChunks is the number of chunks (pieces of large values) that one Sweep deletes, unless the
 	// caller asks for more.
@@ -25,9 +26,10 @@ func (f *File) sweeps() bool { return f.packed && f.format >= format.Chunks }
 // HasGarbage reports whether Sweep has work to do.
 func (f *File) HasGarbage() bool { return f.garbage }
 
-// Sweep deletes a limited amount of garbage in one transaction, and returns the file's new state. Readers see
-// the same data afterwards. After a write, pass the size of the written changes as levelBytes, so that old
-// values are deleted at least as fast as new ones arrive.
+// Sweep deletes a limited amount of garbage (expired idempotency keys and obsolete values) in one
+// transaction, and returns the file's new state. Readers see the same data afterwards. After a write, pass
+// the size of the written changes as levelBytes, so that old values are deleted at least as fast as new ones
+// arrive.
 func (f *File) Sweep(levelBytes int64) (*File, error) {
 	w := f.newWriter(&Batch{})
 	next, err := w.run(func() error {
@@ -35,8 +37,9 @@ func (f *File) Sweep(levelBytes int64) (*File, error) {
 		if err != nil {
 			return err
 		}
-		// Delete enough chunks to hold twice the bytes that were just written. The factor of two allows for a
-		// value's last chunk being almost empty: a value of just over two chunks takes three.
+		// Large values are stored in chunks. Delete enough obsolete chunks to hold twice the bytes that were
+		// just written. The factor of two allows for a value whose last chunk is almost empty: a value that
+		// is slightly larger than two chunks takes three.
 		moreChunks, err := block.Sweep(w.root, uint64(max(minSweepChunks, 2*levelBytes/block.ChunkSize)))
 		w.file.garbage = moreKeys || moreChunks
 		return err
@@ -47,7 +50,8 @@ func (f *File) Sweep(levelBytes int64) (*File, error) {
 	return next, err
 }
 
-// sweepGenerations deletes the oldest expired generation, or a part of it. It reports whether more is left.
+// sweepGenerations deletes the oldest expired key generation, or a part of it. It reports whether there is
+// more to delete.
 func (w *writer) sweepGenerations() (more bool, err error) {
 	names := expiredGenerations(w.root, w.file.expired)
 	if len(names) == 0 {
@@ -73,9 +77,9 @@ func (w *writer) sweepGenerations() (more bool, err error) {
 	return true, err
 }
 
-// PrepareExpiry reads the key generations that the next write will delete into the page cache. These are the
-// generations up to and including the given number. The caller thus waits for the disk before the write
-// begins, and not during it. PrepareExpiry does nothing if the file's format leaves the deletion to Sweep.
+// PrepareExpiry loads into the page cache the key generations that the next write will delete: those up to
+// and including the given number. The caller thus waits for the disk before the write begins, and not during
+// it. PrepareExpiry does nothing if the file's format leaves the deletion to Sweep.
 func (f *File) PrepareExpiry(expired uint64) {
 	if f.sweeps() || f.empty || expired <= f.expired {
 		return
