@@ -29,8 +29,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Meta is the meta group's state machine, and holds its state in memory. Each command names the version of
-// the state that it was computed from, and is applied only if that version is still current.
+// This file implements the meta group's state machine. Each command names the version of the state that it
+// was computed from, and is applied only if that version is still current.
+
 var _ machine = (*Meta)(nil)
 
 // metaState is the meta group's state as of one Raft log entry. It is immutable.

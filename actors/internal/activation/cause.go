@@ -20,8 +20,9 @@ import (
 
 // An event's cause is a hash of what led to the event: a command's key, an occurrence of a timer, or a
 // source's record, plus the chain of events since then. It includes no version, sequence number or clock
-// reading, so a restored cluster that repeats the work computes the same cause. Sinks derive their
-// idempotency keys from causes. Receivers remember those keys, so the input of the hash must never change.
+// reading, unless the command has no key. A restored cluster that repeats the work therefore computes the
+// same cause. Sinks derive their idempotency keys from causes. Receivers remember those keys, so the input of
+// the hash must never change.
 
 const (
 	causeBytes = 16
