@@ -84,10 +84,12 @@ func TestDriverNetwork(t *testing.T) {
 	must(t, n.Kill("b"))
 	must(t, n.Start("b"))
 	must(t, AwaitReady(ctx, n, "b"))
-	if hears("a", "b") {
-		t.Error("b hears a over a cut wire")
-	}
-	must(t, n.inside("b", "sh", "-c", "iptables -w -nvxL INPUT | awk '$3 == \"DROP\" && $1 > 0 { lost = 1 } END { exit !lost }'"))
+	must(t, eventually(ctx, "a dropped packet", func(context.Context) error { // an attempt can time out before it sends one
+		if hears("a", "b") {
+			return &finalError{errors.New("b hears a over a cut wire")}
+		}
+		return n.inside("b", "sh", "-c", "iptables -w -nvxL INPUT | awk '$3 == \"DROP\" && $1 > 0 { lost = 1 } END { exit !lost }'")
+	}))
 	if n.inside("a", "sh", "-c", "iptables -w -nL INPUT | grep -q DROP") == nil {
 		t.Error("a loses what comes from b, too")
 	}

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -157,14 +158,27 @@ func TestProcessRefill(t *testing.T) {
 // the word of the shard's leader.
 func (r *rig) wantVotes(ctx context.Context, node string) {
 	r.t.Helper()
+	own, err := r.links.Status(ctx, node)
+	must(r.t, err)
+	committed := map[uint32]uint64{}
+	for _, s := range own.GetShards() {
+		committed[s.GetShard()] = max(s.GetCommitIndex(), s.GetAppliedIndex())
+	}
 	checked := 0
 	for _, leader := range r.cluster.Nodes() {
-		status, err := r.links.Status(ctx, leader)
-		must(r.t, err)
-		for _, s := range status.GetShards() {
-			if s.GetLeader() != leader {
-				continue
+		var led []*nodev1.ShardStatus
+		// A leader reports the voters that it has applied, and the node may apply its promotion first.
+		must(r.t, eventually(ctx, leader+" to catch up with "+node, func(ctx context.Context) error {
+			status, err := r.links.Status(ctx, leader)
+			led = slices.DeleteFunc(status.GetShards(), func(s *nodev1.ShardStatus) bool { return s.GetLeader() != leader })
+			for _, s := range led {
+				if s.GetAppliedIndex() < committed[s.GetShard()] {
+					return fmt.Errorf("shard %d: applied %d of %d", s.GetShard(), s.GetAppliedIndex(), committed[s.GetShard()])
+				}
 			}
+			return err
+		}))
+		for _, s := range led {
 			checked++
 			if !slices.Contains(s.GetVoters(), node) {
 				r.t.Errorf("%s is ready, and does not vote in shard %d: voters %v, learners %v", node, s.GetShard(), s.GetVoters(), s.GetLearners())

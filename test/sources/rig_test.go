@@ -74,7 +74,8 @@ func (r *rig) in(t *testing.T) *rig {
 }
 
 func (r *rig) connect() {
-	conn, err := grpc.NewClient(r.Addresses(r.running[0]).GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
+	conn, err := grpc.NewClient(r.Addresses(r.running[0]).GRPC, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
+		grpc.WithDefaultServiceConfig(adminclient.Retries)) // like the command line, repeat admin calls during an election
 	r.must(err)
 	r.t.Cleanup(func() { _ = conn.Close() })
 	r.admin, r.sources = nodev1.NewAdminServiceClient(conn), sourcev1.NewSourceServiceClient(conn)

@@ -62,7 +62,9 @@ func (w webhooks) send(lose *ackLoss, events ...event) error {
 }
 
 // A sender that has lost its records delivers everything again.
-func (w webhooks) replace(events ...event) { w.must(w.send(nil, events...)) }
+func (w webhooks) replace(events ...event) {
+	w.await(func(context.Context) error { return w.send(nil, events...) })
+}
 
 type topic struct {
 	*rig
