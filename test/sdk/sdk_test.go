@@ -197,7 +197,7 @@ func (d driver) closedPort() string {
 	if err != nil {
 		d.Fatal(err)
 	}
-	defer listener.Close()
+	defer func() { _ = listener.Close() }()
 	must(net.Dial("tcp", listener.Addr().String()))
 	must(listener.Accept())
 	return "http://" + listener.Addr().String()
