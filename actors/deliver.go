@@ -97,7 +97,9 @@ func (r *Runtime) routeBatch(
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if r.shards[s.Number] != s { // the shard was dropped meanwhile, so the calls need not be taken out of its counts
+	// The shard may have been dropped meanwhile. Its counters of calls in progress then no longer matter, so
+	// the admitted calls need not be subtracted from them.
+	if r.shards[s.Number] != s {
 		return nil, activation.ErrNoReplica(r.cfg.Node, s.Number)
 	}
 	r.system.Send(s.shardActor, b) // sent under the lock, so that no call arrives after shutdown

@@ -68,13 +68,14 @@ const (
 	maxStepBytes = 1 << 20
 )
 
-// stepFull reports whether one step of a long read must end, given how many key-value pairs it has visited.
+// stepFull reports whether a long read must end its current step, because the step has reached maxStepPairs
+// key-value pairs or maxStepBytes.
 func stepFull(v *shardfile.View, pairs int) bool {
 	return pairs >= maxStepPairs || pairs > 0 && v.BytesRead() >= maxStepBytes
 }
 
-// stepVisitor is called with a cursor that points at a key-value pair. It returns the key from which to
-// continue, or "" to stop.
+// stepVisitor is the function that inSteps calls, with a cursor that points at a key-value pair. It returns
+// the key from which to continue, or "" to stop.
 type stepVisitor func(*shardfile.View, *shardfile.Cursor) (next string, err error)
 
 // inSteps calls visit for the pairs of bucket b whose keys begin with prefix, starting at the key "from". It
@@ -133,9 +134,9 @@ func (s *Store) Rows(source, destination entity.Ref, from uint64, maxEvents, max
 	return events, nil
 }
 
-// PendingSources returns up to limit entities that have unacknowledged events in active lanes. They are in
-// key order, after the given entity, or from the start if that is the zero Ref. The cost depends only on the
-// lanes that currently have events.
+// PendingSources returns up to "limit" emitters that have unacknowledged events in a lane that is neither
+// parked nor paused. It lists them in key order, starting after the given entity, or at the beginning if that
+// is the zero Ref. The cost depends only on the lanes that currently have events.
 func (s *Store) PendingSources(after entity.Ref, limit int) ([]entity.Ref, error) {
 	from := ""
 	if after != (entity.Ref{}) {

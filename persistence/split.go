@@ -15,7 +15,7 @@ import (
 	"writ/sharding"
 )
 
-// splitStep is the number of bytes that a split copies between two flushes.
+// splitStep is the number of bytes that a split copies at a time. The store can flush between these steps.
 const splitStep = 1 << 20
 
 var (

@@ -40,7 +40,7 @@ func readAs[M proto.Message](ctx context.Context, c *Client, kind, id string, qu
 
 // TypeError means that a call succeeded, but returned a different message type than was declared. This
 // happens if the nodes run another version of the kind, or if another version stored the reply. [IsUnknown]
-// reports true for it, because a retry with a new key would execute the command twice.
+// reports true for it, so that callers do not retry with a new key, which would execute the command twice.
 type TypeError struct{ Got, Want string }
 
 func (e *TypeError) Error() string {

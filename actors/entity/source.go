@@ -4,9 +4,9 @@ package entity
 // of [Source.Route] is passed as an option to a command's handler.
 type Source struct{ declaration }
 
-// NewSource declares a source. settings is the part of the source's JSON definition that is the
-// same in every cluster, and may be empty. The operator's definition adds the rest, usually a
-// secret or an address.
+// NewSource declares a source. The parameter "settings" is the part of the source's JSON definition that is
+// the same in every cluster, and may be empty. The operator's definition adds the rest, usually a secret or
+// an address.
 //
 //	var Hooks = entity.NewSource("processor-hooks",
 //		`{"webhook": {"retry_horizon": "3d"}, "routes": {"*": "ignore"}}`)
@@ -16,8 +16,9 @@ func NewSource(name, settings string) Source { return Source{declaration{name, s
 func (s Source) Name() string { return s.name }
 
 // Route returns a [HandleOption] that turns the source's records of one type into the handler's command. The
-// parameter "route" is JSON in the form of a route in a source definition, without "kind" and "command", and
-// may be empty. The source may send the command even if it is [Private].
+// parameter "route" is a JSON object, and may be empty. It has the same fields as a route in an operator's
+// source definition, except for "kind" and "command". The source may send the command even if the command is
+// [Private].
 //
 //	Refund.Handle(k, refund, entity.Private(),
 //		Hooks.Route("charge.refunded", `{"id": "/customer", "fields": "/data"}`))

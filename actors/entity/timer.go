@@ -23,9 +23,8 @@ type Timer struct {
 	Event   proto.Message
 	// To is the destination of Event.
 	To Address
-	// Every makes the timer repeat at this interval, which must be at least a
-	// millisecond. Set at most one of Every, Cron and Months. A firing that is
-	// rejected does not end the series.
+	// Every makes the timer repeat at this interval, which must be at least a millisecond. Set at most one of
+	// Every, Cron and Months. The timer keeps repeating even if a handler rejects its command.
 	Every time.Duration
 	// Cron makes the timer fire at the times of a five-field cron expression, such as "0 3 * * MON", starting
 	// from the time that At or After specifies. Sunday is 0, 7 or SUN, "L" is the month's last day, "TUE#1"
@@ -36,9 +35,9 @@ type Timer struct {
 	// same time. In a month that lacks that day, it fires on the last day. If neither At nor After is set, it
 	// is first due this many months from now.
 	Months int
-	// Anchor sets the day and time from which Months are counted, such as the start of an imported
-	// subscription. The timer skips all occurrences before the time that At or After specifies, or before now
-	// if neither is set. The skipped occurrences do not count as missed.
+	// Anchor is the day and time from which a timer with Months counts its months, such as the start of an
+	// imported subscription. The timer skips all occurrences before the time that At or After specifies, or
+	// before now if neither is set. The skipped occurrences do not count as missed (see CatchUp).
 	Anchor time.Time
 	// Zone is the IANA time zone of Cron or Months, such as "Europe/Berlin".
 	// Empty means UTC.

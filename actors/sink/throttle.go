@@ -15,7 +15,7 @@ const (
 	rateStep    = 0.1
 	ratePenalty = 2
 	rateFloor   = 5
-	// The limit is lifted after this long without a 429.
+	// slowdownFor is how long the limit on the rate of calls stays in effect after the last HTTP 429.
 	slowdownFor = 30 * time.Second
 )
 
@@ -32,14 +32,16 @@ type tenantThrottle struct {
 	reason                 string
 	rate                   float64 // calls per second until slowUntil
 	schedule               schedule
-	// The field "second" is the current Unix time in seconds. The next two fields count the calls that the
-	// receiver has accepted in that second and in the previous one.
+	// The field "second" is the Unix time, in seconds, for which calls are being counted. The field
+	// "accepted" counts the calls that the receiver accepted in that second, and "before" those in the
+	// previous second.
 	second           int64
 	accepted, before float64
 }
 
-// admit accepts an attempt, possibly with fewer events and a later start, or returns how long its lane must
-// wait and why.
+// admit decides whether an attempt to call the receiver may go ahead. If not, it returns how long the lane
+// must wait, and why. If so, it may still remove events from the attempt and delay its start, to keep to the
+// rate limit.
 func (t *throttle) admit(a *Attempt) (wait time.Duration, reason string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

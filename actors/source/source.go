@@ -42,8 +42,8 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// Limits holds the runtime's limits on one command and its effects. A batch of records is one command to the
-// intake, so it must stay within them.
+// Limits holds the runtime's limits on one command and its effects. A source sends each batch of records to
+// its intake as one command, so a batch must stay within these limits.
 type Limits struct {
 	// Message is the maximum size of a command or event, and ID is that of an entity's id. Both are in bytes.
 	Message, ID int
@@ -52,9 +52,9 @@ type Limits struct {
 	Rows, Entries int
 }
 
-// record returns the maximum size of one source record in bytes, which is a quarter of l.Message. A batch is
-// also closed once it exceeds that size. It therefore stays within l.Message even if its last record counts
-// twice, once as a command and once as a copy of the record.
+// record returns the maximum size of one source record in bytes, which is a quarter of l.Message. A batch
+// also takes no more records once it exceeds that size. The rest of l.Message is for the batch's last record,
+// which the batch may hold twice: translated into a command, and in its original form.
 func (l Limits) record() int { return l.Message / 4 }
 
 // batch returns the maximum number of records in a batch.
@@ -70,7 +70,7 @@ type Sources struct {
 	refusals refusals
 	parsed   sync.Map // name → parsed
 	caughtUp sync.Map // set of the names of sources that were read to their end
-	lag      sync.Map // maps a source's name to a *stopwatch, reset whenever its reader reaches the end
+	lag      sync.Map // by source name, a *stopwatch with the time since the source was last read to its end
 }
 
 type parsed struct {
@@ -83,8 +83,8 @@ type parsed struct {
 // New returns a node's Sources. It reads nothing until [Sources.Run] is called.
 func New(cfg Config) *Sources { return &Sources{cfg: cfg, webhooks: newWebhookCounter()} }
 
-// extended reports whether the cluster's active format is at least 4, so that all nodes know the source
-// messages and fields that this format added.
+// extended reports whether sources may use the protobuf messages and fields that format 4 added. They may
+// once the cluster's active format is at least 4, because all nodes then know them.
 func extended(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= format.SourceProblems }
 
 // definition returns the parsed definition of a stored source, from a cache if possible.
@@ -131,7 +131,8 @@ func (s *Sources) readIntake(ctx context.Context, ref entity.Ref) (*sourcev1.Int
 	return in, s.read(ctx, ref, writv1.Consistency_LINEARIZABLE, nil, in)
 }
 
-// read fetches an entity's state, or the answer to the query if query is not nil.
+// read decodes an entity's state into the message "into". If the parameter "query" is not nil, it decodes the
+// entity's answer to that query instead.
 func (s *Sources) read(ctx context.Context, ref entity.Ref, fresh writv1.Consistency, query, into proto.Message) (err error) {
 	req := &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}, Consistency: fresh}
 	if query != nil {
@@ -146,7 +147,7 @@ func (s *Sources) read(ctx context.Context, ref entity.Ref, fresh writv1.Consist
 	return res.GetRead().GetState().UnmarshalTo(into)
 }
 
-// submit sends a command to an intake. reply may be nil.
+// submit sends a command to an intake, and decodes the response into the message "reply" unless that is nil.
 func (s *Sources) submit(ctx context.Context, ref entity.Ref, key string, command, reply proto.Message) error {
 	packed, err := anypb.New(command)
 	if err != nil {

@@ -78,8 +78,9 @@ func (d *database) current(url connectors.Secret, secrets connectors.Secrets) (*
 	return pool, nil
 }
 
-// reconnect discards each connection when it is next released. After a failover, existing connections may
-// lead to a standby, although the host name already leads to the new primary.
+// reconnect discards the pool's connections, so that later calls open new ones. A connection that is in use
+// is discarded when it is released. After a failover, existing connections may lead to a standby, although
+// the host name already resolves to the new primary.
 func (d *database) reconnect() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -55,8 +55,8 @@ const (
 )
 
 // ErrIgnored is the error that Context.Ignore returns in an event's handler. It tells the runtime to drop the
-// handler's changes and count the event as applied. Its text describes a misuse because Ignore reuses it: in
-// any other handler, Ignore returns a new error with this text, which the runtime treats as a failure.
+// handler's changes and count the event as applied. Its text is meant for another case: if any other handler
+// calls Ignore, it gets a different error with the same text, which the runtime treats as a failure.
 var ErrIgnored = errors.New("only the handler of an event can call Ignore")
 
 // Renamed returns a read-only view of a message that reports a different full name. A command's fingerprint

@@ -26,8 +26,8 @@ func (n *Node) CacheBytes() int64 { return n.perStore(n.Memory.CacheBytes()) }
 // idempotency keys.
 func (n *Node) FilterBytes() int64 { return n.perStore(n.Memory.FilterBytes()) }
 
-// perStore divides a budget among the stores. It is called with a store's lock held, so it must not call the
-// replica.Host.
+// perStore divides a memory budget equally among the node's shard stores. It is called with a store's lock
+// held, so it must not call the replica.Host.
 func (n *Node) perStore(bytes int64) int64 { return bytes / max(1, n.stores.Load()) }
 
 // StoreBytes estimates the heap that all stores hold.

@@ -129,10 +129,10 @@ func (r *Replicas) Kept(shard uint32, epoch uint64) uint64 { return r.parts.Host
 func (r *Replicas) Drop(shard uint32) error {
 	r.closeActor(shard)
 	err := r.parts.Host.Drop(shard)
-	// Forget the replica's leader once the replica is closed, even if Drop failed to delete its file.
+	// Once the replica is closed, forget which leader it last reported, even if Drop failed to delete its
+	// file.
 	if r.parts.Host.Replica(shard) == nil {
-		// Forget the shard's leader only after Host.Drop, because a replica that is still open could report
-		// it again.
+		// Do this only after Host.Drop, because an open replica could report the shard's leader again.
 		r.parts.node.Table.forget(shard)
 	}
 	return err
@@ -149,8 +149,8 @@ func (r *Replicas) Group(shard uint32) cluster.Group {
 	return nil
 }
 
-// These are states that a node reports for its healthy replicas, in place of "serving", when it should not
-// lead. The cluster makes a replica a leader or a voter only if its state is "serving".
+// These are states that a node reports for its replicas when they are healthy, but the node should not lead.
+// They replace the state "serving", which a replica must have for the cluster to make it a leader or a voter.
 const (
 	stateLowDisk  = cluster.StateLowDisk
 	stateStopping = "stopping"
@@ -222,8 +222,8 @@ func ServerNodes(servers []replica.Server) []string {
 	return names
 }
 
-// ShedLeaderships wakes the cluster agent, which transfers this node's leaderships to healthier nodes while
-// the node keeps running.
+// ShedLeaderships wakes this node's cluster.Agent, which transfers the node's leaderships to healthier nodes.
+// The node keeps running.
 func (n *Node) ShedLeaderships() {
 	if p := n.Parts(); p != nil {
 		p.Agent.Poke()

@@ -35,8 +35,8 @@ type page struct {
 	size            int
 }
 
-// readPage reads a page of about the given size that starts at the key "from". The page covers that key even
-// if its entry exceeds the size. The parameter tables may be nil.
+// readPage reads a table's entries, starting at the key "from", up to about the given size in bytes. The
+// entry at that key is included even if it alone exceeds the size. The parameter "tables" may be nil.
 func readPage(tables entity.Entries, table, from string, size int) (page, error) {
 	p, prefix := page{table: table, from: from, size: len(from) + stepOverhead}, table+"\x00"
 	for at := prefix + from; tables != nil; {
@@ -76,7 +76,8 @@ func (t *task) addSmallTables(tables entity.Entries) {
 }
 
 // addPending adds the entity's pending (deferred) replies to the task. If the parameter "all" is false, it
-// adds only the reply to the command that caused the current message. The parameter "stored" may be nil.
+// adds at most one: that of the command that led to the message being handled. The parameter "stored" may be
+// nil.
 func (t *task) addPending(stored entity.StoredReplies, all bool) error {
 	if stored == nil {
 		t.pending, t.allPending = []entity.StoredReply{}, []entity.StoredReply{}

@@ -106,8 +106,9 @@ type Entry struct {
 	Value *Message `json:"value,omitempty"`
 }
 
-// Step is one message that a worker must handle as part of a [Task]. The fields Pending and AllPending list
-// deferred replies, and are nil if the node has not included those lists.
+// Step is one message that a worker must handle as part of a [Task]. The field AllPending lists all of the
+// entity's deferred replies, and Pending only that of the command that led to this message. A nil list means
+// that the node has not sent it, not that it is empty.
 type Step struct {
 	Handler    Role        `json:"handler"`
 	Message    Message     `json:"message"`
@@ -187,15 +188,16 @@ type FieldError struct {
 	Problem string `json:"problem"`
 }
 
-// NotYet asks for the message to be retried after a pause.
+// NotYet is a handler's request that the node retry the step's message after a pause.
 type NotYet struct {
 	Pause   int64  `json:"pause"`
 	Reason  string `json:"reason"`
 	Message string `json:"message"`
 }
 
-// Need is a worker's request for data that a handler needs but the task did not include: either the entity's
-// pending replies, or the page of a table that covers the key in the field From.
+// Need is a worker's request for data that a handler needs but that the node did not send with the [Task]. It
+// asks either for the entity's pending replies, or for the [Page] of a table that covers the key in the field
+// From.
 type Need struct {
 	Pending bool   `json:"pending,omitempty"`
 	Table   string `json:"table,omitempty"`

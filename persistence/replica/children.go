@@ -134,7 +134,7 @@ func (h *Host) childConfig(c Child, epoch uint64) (ShardConfig, bool) {
 	return ShardConfig{Shard: c.Shard, Range: c.Range, Epoch: epoch, Generation: c.Members[i].Generation}, true
 }
 
-// openChild opens a child, unless it is already open or was dropped.
+// openChild opens this node's replica of a child shard in a split, unless it is already open or was dropped.
 func (h *Host) openChild(c ShardConfig, from *childFile, campaign bool) error {
 	switch err := h.open(c, from); {
 	case errors.Is(err, ErrHeld) || errors.Is(err, ErrDropped):
@@ -185,7 +185,8 @@ func (h *Host) neverCreated(l *raftlog.Log) bool {
 
 // adoptChildFile installs the file that a split has prepared (r.childFile) as the replica's shard file. It
 // does so only for a new replica (see Host.neverCreated). It initializes the replica's log before it moves
-// the file, because a file without a log is taken to mean that the replica's votes are lost.
+// the file. Otherwise a crash could leave a file without a log, and the next start would conclude that the
+// replica has lost its log, and its Raft votes with it.
 func (r *Replica) adoptChildFile() (created bool, err error) {
 	point := r.host.config.splitPoint
 	created = r.childFile != nil && r.host.neverCreated(r.log)
@@ -202,7 +203,9 @@ func (r *Replica) adoptChildFile() (created bool, err error) {
 			return false, err
 		}
 	}
-	if r.log.OnlySeeded() { // sync the rename before the replica votes; an earlier process may have crashed just after it
+	// Sync the directory before the replica first votes, so that the rename of its file is durable. Do so
+	// even if this call renamed nothing, because an earlier process may have crashed between rename and sync.
+	if r.log.OnlySeeded() {
 		err = durable.SyncDir(filepath.Dir(r.path()))
 	}
 	return created, err
@@ -286,8 +289,8 @@ func (h *Host) reopenParent(shard uint32) error {
 	})
 }
 
-// retiringFor returns how long the deletion of the parent shard has been waiting for a backup. The first call
-// starts the clock.
+// retiringFor returns how long a backup has delayed the deletion of this shard, which has split. The time is
+// measured from the first call of retiringFor.
 func (s *splitter) retiringFor() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -87,10 +87,10 @@ type Replica struct {
 	splitter   *splitter
 	childFile  *childFile   // the file that a child of a split starts from, or nil
 	checked    atomic.Int64 // when the whole shard file was last verified, in Unix nanoseconds, or 0
-	packFailed time.Time    // when packing the shard file last failed; used only by runMaintenance
-	ageSavedAt time.Time    // when Replica.expire last saved the log's age to disk; used only by that method
+	packFailed time.Time    // when converting to a packed file last failed; used only by runMaintenance
+	ageSavedAt time.Time    // when Replica.expire last saved the age of old log entries; used only there
 	closing    func() error // runs closeNow once
-	closed     atomic.Bool  // set when close has returned; the Raft group's work may still be running
+	closed     atomic.Bool  // set when closeNow returns; the Raft group's goroutines may still be running
 
 	mu     sync.Mutex
 	state  State

@@ -94,7 +94,8 @@ func decodeEntry(n *memberlist.Node) (Member, entry, error) {
 	return m, e, nil
 }
 
-// atHost fills in the gossip host if an address has no host.
+// atHost returns the address with its host set to the parameter "gossip", the host of the node's gossip
+// address. It changes only an address that does not name a specific host.
 func atHost(address, gossip string) string {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil || !unspecified(host) {

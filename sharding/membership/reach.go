@@ -26,8 +26,9 @@ func keysDiffer(err error) bool {
 
 // CutOff returns the reason why this node knows too little from gossip to route calls, or "" if it knows
 // enough. The node must know the address of every node in "leaders", and must see a majority of "voters" as
-// alive. A majority is enough, because otherwise one voter's loss of gossip would make every node report
-// itself as cut off. If "voters" is empty, the node is also cut off if a peer has a different gossip key.
+// alive. It does not require all voters, because every node would then report itself as cut off when a single
+// voter dropped out of gossip. If "voters" is empty, the node is also cut off if a peer has a different
+// gossip key.
 func (g *Gossip) CutOff(leaders, voters []string) string {
 	missing := slices.DeleteFunc(slices.Clone(voters), func(name string) bool {
 		m, _ := g.Lookup(name)

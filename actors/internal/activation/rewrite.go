@@ -19,7 +19,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// One step of a rewrite reads up to rewriteEntries table entries, and ends once it has written rewriteBytes.
+// These constants limit one step of a batch job that converts an entity's data to the current message types.
+// The step ends once it has read rewriteEntries table entries, or has written rewriteBytes bytes.
 const (
 	rewriteEntries = 256
 	rewriteBytes   = 256 << 10
@@ -54,8 +55,8 @@ func upgraded(def *entity.Definition, e *entity.Entry) (*entity.Entry, error) {
 	return &entity.Entry{Key: e.Key, Type: string(u.To.Descriptor().FullName()), Data: data}, nil
 }
 
-// answerJob answers a batch job's call that has committed nothing. It first waits for a barrier, which
-// confirms that the answer is based on the entity's current state.
+// answerJob answers a call from a batch job when the call has nothing to commit. It first waits for a
+// barrier, which confirms that the answer is based on the entity's current state.
 func answerJob(a *activation, c *admission.Call, answer *nodev1.JobAnswer) {
 	a.barrier(func(err error) { c.Answer(clientmsg.ForwardJob(answer), asNotExecuted(err)) })
 }
@@ -119,8 +120,9 @@ func (t *tables) rewrite(c *admission.Call, job *nodev1.JobCall) {
 	}
 }
 
-// upgradeEntries converts the next table entries that have a former message type, and writes them to ctx. It
-// starts at the given key, and returns the key at which to continue, or "" at the end.
+// upgradeEntries converts one page of table entries from their table's former message types to its current
+// one, and adds the results to the changes in ctx. It starts at the given key, and returns the key at which
+// to continue, or "" at the end.
 func (t *tables) upgradeEntries(ctx *entity.Context, from string) (next string, err error) {
 	a := t.a
 	entries, bytes := min(rewriteEntries, a.cfg.Limits.Entries), rewriteBytes

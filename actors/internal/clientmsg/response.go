@@ -52,7 +52,8 @@ func rejectionStatus(result *recordv1.Outcome) *spb.Status {
 	return st
 }
 
-// Details returns the details of a rejection, which are stored as alternating names and values.
+// Details converts a rejection's details from their stored form, a list of alternating names and values, to a
+// map.
 func Details(pairs []string) entity.Details {
 	details := make(entity.Details, len(pairs)/2)
 	for ; len(pairs) >= 2; pairs = pairs[2:] {

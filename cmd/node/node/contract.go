@@ -46,7 +46,8 @@ func (n *Node) checkStart() {
 	if p == nil {
 		return
 	}
-	ready, _ := p.Meta.Ready() // call Ready before State, so that the state is at least as new as this answer
+	// Call Ready before State, so that the state is not from before the meta replica became ready.
+	ready, _ := p.Meta.Ready()
 	if ready {
 		p.CaughtUp() // called for its side effect: it records that the node has caught up with the meta group
 	}

@@ -112,7 +112,7 @@ func (c *Conn) Close() error {
 	return c.node.Close()
 }
 
-// endpoint is one of the nodes that an address resolves to.
+// endpoint is one node to connect to. A single configured address can resolve to several endpoints.
 type endpoint struct {
 	address string
 	dial    func(context.Context, string) (net.Conn, error)

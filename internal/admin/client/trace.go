@@ -12,25 +12,25 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// Hop is a node in the tree that traces a command or an event.
+// Hop is one element of a trace, the tree that shows what a command or an event has led to.
 type Hop struct {
 	// Role is "command", "event", "entity", "sink" or "receiver".
 	Role  string `json:"role"`
 	Name  string `json:"name"`
 	State State  `json:"state,omitempty"`
 	Text  string `json:"text,omitempty"`
-	// Via describes the lane that leads to this hop, by an event type or a count of events. The field From is
+	// Via labels the lane that leads to this hop, with an event type or a number of events. The field From is
 	// that lane's emitter, and the field Entity is its destination.
 	Via    string        `json:"via,omitempty"`
 	From   *recordv1.Ref `json:"from,omitempty"`
 	Entity *recordv1.Ref `json:"entity,omitempty"`
-	// Maybe is set if it is uncertain whether the traced command or event caused this lane's events. That
-	// cannot be checked for acknowledged events, because their cause is not recorded.
+	// Maybe is set if it is uncertain whether the traced command or event caused the events that lead to this
+	// hop. That cannot be checked for acknowledged events, because their cause is not recorded.
 	Maybe bool   `json:"maybe,omitempty"`
 	Next  []*Hop `json:"next,omitempty"`
 
-	// The field event holds the type of the lane's first waiting event, and the field why holds the full
-	// reason for its wait.
+	// The field "event" is the type of the first undelivered event in the lane that leads to this hop. The
+	// field "why" explains in full why that event is waiting.
 	event, why string
 	// position is set in the hop of a sink call. It is the number of the call's event within its lane.
 	position uint64

@@ -32,9 +32,9 @@ type operation struct {
 	Destination *nodev1.PausedDestination `json:"destination,omitempty"`
 	Class       nodev1.Definition_Class   `json:"class,omitempty"`
 	Name        string                    `json:"name,omitempty"`
-	// Name and Problems are set to retry records that a source could not process. RepeatUnknown is set to
-	// retry a record whose outcome is unknown. In that case Problems lists only that record, and Attempts
-	// says how often it has been retried so far.
+	// Problems lists the records to retry, which the source in the field Name could not process.
+	// RepeatUnknown is set to retry a record whose outcome is unknown. In that case Problems lists only that
+	// record, and the field Attempts says how often it has been retried so far.
 	Problems      []uint64 `json:"problems,omitempty"`
 	RepeatUnknown bool     `json:"repeat_unknown,omitempty"`
 }

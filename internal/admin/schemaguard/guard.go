@@ -39,7 +39,8 @@ type Config struct {
 	Store func(context.Context, *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error)
 	// Count counts a kind's data in this node's replicas. It fails until they have caught up.
 	Count func(ctx context.Context, kind string) (*nodev1.KindStorage, error)
-	// Changed is called when the node is admitted, and when it begins to refuse to serve.
+	// Changed is called when the guard allows the node to serve, and when it begins to keep the node from
+	// serving.
 	Changed func()
 	Logger  *slog.Logger
 }
@@ -62,7 +63,7 @@ type comparison struct {
 	misreads    []string
 }
 
-// New returns a guard that has not admitted its node yet.
+// New returns a guard that does not let its node serve yet. [Guard.Run] decides when it may.
 func New(cfg Config) (*Guard, error) {
 	g := &Guard{cfg: cfg, own: map[string]*nodev1.KindRecord{}, compared: map[string]comparison{}, stored: map[string]*nodev1.KindStorage{}}
 	for _, kind := range cfg.Registry.Kinds() {
@@ -101,8 +102,8 @@ func (g *Guard) misreads(state *nodev1.MetaState, kind string) []string {
 	return texts
 }
 
-// knows reports whether this binary's schema (the second argument) equals the recorded one, or is a
-// compatible predecessor of it, as after a rollback.
+// knows reports whether this binary's schema (the second argument) is already recorded: either as the current
+// schema, or as one of its compatible predecessors. The latter happens after a rollback.
 func knows(record, own *nodev1.KindRecord) bool {
 	return record.GetFingerprint() == own.GetFingerprint() || slices.Contains(record.GetPredecessors(), own.GetFingerprint())
 }
@@ -115,9 +116,9 @@ func (g *Guard) allMisreads(state *nodev1.MetaState) (all []string) {
 }
 
 // count counts the stored data of each kind that this binary might misread, and reports whether all counts
-// succeeded. A count can show that a schema change is harmless, such as removing the upgrade from an old type
-// of which no data remains. Until the counts are known, the node refuses to serve, and other nodes lead its
-// shards.
+// succeeded. A count can show that a schema change is harmless. For example, a binary no longer needs to
+// convert an old message type if no data of that type remains. Until the counts are known, the node refuses
+// to serve, and other nodes lead its shards.
 func (g *Guard) count(ctx context.Context, state *nodev1.MetaState) bool {
 	for kind := range g.own {
 		if g.stored[kind] != nil || len(g.misreads(state, kind)) == 0 { // only this goroutine writes g.stored
@@ -173,11 +174,11 @@ func (g *Guard) Check(kind string) error {
 
 const (
 	// startPause is the interval at which a starting node checks whether its meta state has caught up. It is
-	// short, because the node's shards cannot serve until the node is admitted.
+	// short, because the node's shards cannot serve until the guard has checked the schemas in that state.
 	startPause = 10 * time.Millisecond
 	retryPause = 200 * time.Millisecond
-	// formatPause is the interval at which an admitted node checks whether the cluster's active format has
-	// been raised to one that can store schemas.
+	// formatPause is the interval between checks of the cluster's active format while that format is too old
+	// to store schemas. The node serves in the meantime.
 	formatPause  = time.Second
 	storeTimeout = 5 * time.Second
 )
@@ -252,8 +253,8 @@ func (g *Guard) record(ctx context.Context, state *nodev1.MetaState, accepted []
 	return nil
 }
 
-// Accept lists the schema changes that keep the node from serving. If the request names exactly those
-// changes, Accept records the node's schemas and admits the node.
+// Accept returns the schema changes that keep the node from serving. If the request lists exactly those
+// changes, an operator has accepted them. Accept then records the node's schemas and lets the node serve.
 func (g *Guard) Accept(ctx context.Context, req *nodev1.AcceptKindsRequest) (*nodev1.AcceptKindsResponse, error) {
 	if g.Admitted() {
 		return &nodev1.AcceptKindsResponse{}, nil

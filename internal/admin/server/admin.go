@@ -29,7 +29,8 @@ type admin struct {
 }
 
 const (
-	// maxProbeSamples and maxProbePause limit the length of a disk probe.
+	// maxProbeSamples and maxProbePause limit a request to measure the disk's latency: its number of samples,
+	// and the pause between them.
 	maxProbeSamples = 2000
 	maxProbePause   = 10 * time.Millisecond
 )
@@ -227,8 +228,7 @@ func awaitBarrier(ctx context.Context, leadership *replica.Leadership) error {
 	}
 }
 
-// SetNodeState implements AdminService. The registry is changed on the leader of
-// the meta group.
+// SetNodeState implements AdminService. It runs on the meta group's leader, which changes the node registry.
 func (a *admin) SetNodeState(ctx context.Context, req *nodev1.SetNodeStateRequest) (*nodev1.SetNodeStateResponse, error) {
 	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.SetNodeState, func(p *localnode.Parts) (*nodev1.SetNodeStateResponse, error) {
 		err := p.Controller.SetNodeState(ctx, req)

@@ -14,7 +14,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// classOf returns the component that validates the definitions of a class: the sinks or the sources.
+// classOf returns the node's parts, and the component that validates either sink definitions or source
+// definitions, as the given class selects.
 func (a *admin) classOf(class nodev1.Definition_Class) (*localnode.Parts, definitions.Class, error) {
 	p := a.node.Parts()
 	switch {

@@ -27,7 +27,8 @@ import (
 type Credentials struct {
 	anybody Identity // the identity of all callers while no token table is loaded
 	table   atomic.Pointer[tokenTable]
-	// otherTenantSeen is set once a caller without a token has named a tenant other than the default.
+	// otherTenantSeen is set once a caller has named a tenant other than the default while no token table is
+	// loaded. [Credentials.Shared] then assumes that there are several tenants.
 	otherTenantSeen atomic.Bool
 }
 
@@ -43,7 +44,7 @@ type tokenTable struct {
 	// byHash is keyed by each token's SHA-256, so that the timing of a lookup reveals nothing about the
 	// tokens.
 	byHash   map[[sha256.Size]byte]Identity
-	hash     [sha256.Size]byte // a hash of the access that the table grants, which nodes compare
+	hash     [sha256.Size]byte // covers the tokens and what they allow; nodes use it to compare their tables
 	replaced chan struct{}
 	limits   map[string]TenantLimits // by tenant; the entry allTenants is the default
 	// onlyTenant is the one tenant that all tokens act for, or "" if there are several.
@@ -105,8 +106,8 @@ func (t *tokenTable) summarize() {
 	tenants := map[string]bool{}
 	for hash, id := range t.byHash {
 		permissions := id.Permissions
-		// Newer versions give "admin" more permissions. Hash only those that it has in version 0.3.0, so that
-		// all versions get the same hash.
+		// Newer versions of Writ give an "admin" token more permissions. Hash only those that it has in
+		// version 0.3.0, so that nodes of all versions compute the same hash for the same token table.
 		if id.admin {
 			permissions = permissions[:slices.Index(permissions, ManageBackups)+1]
 		}
@@ -170,7 +171,9 @@ func (t *tokenTable) add(dec *json.Decoder) error {
 		return errors.New("the token is already in an earlier entry")
 	case sha256.Sum256([]byte(id.Name)) == hash:
 		return errors.New("the name is the token itself, and operators see names: choose another")
-	case id.Name == "": // number the entry, because a name derived from the hash would help to guess a weak token
+	// Name an unnamed entry after its position. A name derived from the token's hash would help to guess a
+	// weak token.
+	case id.Name == "":
 		id.Name = fmt.Sprintf("entry %d (%s)", len(t.byHash)+1, id.Tenant)
 	}
 	t.byHash[hash] = id

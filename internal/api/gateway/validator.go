@@ -37,7 +37,7 @@ func newValidator(registry *entity.Registry, limits apilimits.Limits, names apil
 	return &validator{registry: registry, limits: limits, names: names}
 }
 
-// commandsOf returns a kind's public commands, as a list for error messages.
+// commandsOf lists the commands of a kind that clients may send, as text for error messages.
 func commandsOf(def *entity.Definition) string {
 	return joinNames(slices.DeleteFunc(def.Commands(), func(name string) bool { return def.Command(name).Private() }))
 }
@@ -342,8 +342,8 @@ func plain(err error) string {
 	return strings.TrimPrefix(strings.ReplaceAll(err.Error(), "\u00a0", " "), "proto: ")
 }
 
-// issued checks that issued_at is a valid time. The leader checks whether it is too far in the future, after
-// it has looked up the key.
+// issued checks that a request's issued_at is a valid time. It does not check whether the time is too far in
+// the future. The shard's leader does that, after it has looked up the idempotency key.
 func issued(at *timestamppb.Timestamp) error {
 	if at == nil {
 		return nil

@@ -52,7 +52,7 @@ const (
 	control
 	searches
 	backups
-	tunnels // carries tunnels to other nodes, and is itself always direct
+	tunnels // for connections that the peer relays to a third node; this traffic never uses a tunnel itself
 )
 
 // PoolConfig says how to connect to other nodes.
@@ -168,8 +168,8 @@ func (p *Pool) Close() error {
 // certificate and secret. Calls in progress finish on the old ones.
 func (p *Pool) Renew() { p.retire(func(*link) bool { return true }, false) }
 
-// retire removes the selected links, so that later calls open new ones. If abort is true, the calls in
-// progress on those links fail at once, as they do when a connection breaks.
+// retire removes the selected connections from the pool, so that later calls open new ones. If "abort" is
+// true, the calls in progress on them fail at once, as they do when a connection breaks.
 func (p *Pool) retire(which func(*link) bool, abort bool) {
 	p.mu.Lock()
 	var old []*link
@@ -182,15 +182,16 @@ func (p *Pool) retire(which func(*link) bool, abort bool) {
 	p.mu.Unlock()
 	for _, l := range old {
 		if abort {
-			// Close only the gRPC connection. The link's command stream is closed when its last user releases
-			// the link.
+			// Close only the gRPC connection. The shared stream that carries commands over it is closed
+			// later, when the last call releases the connection.
 			_ = l.conn.Close()
 		}
 		p.release(l)
 	}
 }
 
-// acquire returns the link to a node, and creates it if necessary. Its error is always NOT_EXECUTED.
+// acquire returns the connection to a node for one class of traffic, and creates it if necessary. Its error
+// is always NOT_EXECUTED.
 func (p *Pool) acquire(node string, t traffic) (*link, error) {
 	address, ok := p.addresses.Address(node)
 	if !ok {

@@ -24,7 +24,7 @@ type Network struct {
 	current  atomic.Pointer[certificates]
 
 	mu   sync.Mutex
-	open map[*conn]bool // the connections without TLS, and those with other nodes
+	open map[*conn]bool // every open connection that either has no TLS or is with another node
 }
 
 // New returns a network. Call [Network.Use] before any other method.

@@ -20,8 +20,9 @@ func (c *Copy) ReadyFor(children [2]codec.Child) bool {
 	return c.Done() && children[0].Range.Last == c.middle
 }
 
-// FinishSplit turns the target files into the first snapshots of the two child shards, and closes them. The
-// batch "last" holds the changes and headers that have not been flushed to the source file.
+// FinishSplit completes and closes the files of the two child shards, which become their first snapshots. The
+// parameter "source" is the parent's file, and "last" holds the changes and headers that have not been
+// flushed to it.
 func (c *Copy) FinishSplit(source *shardfile.File, last *shardfile.Batch, children [2]codec.Child) error {
 	var shared *unowned
 	err := shardfile.Guard(source.Path(), func() error {
@@ -65,9 +66,10 @@ func (t *target) finish(parent *shardfile.Batch, share portion, child codec.Chil
 	header.Counters, header.ChangeOffset = share.counters, codec.ChangeNumber(parent.Header)-share.counters.Changes
 	return t.write(&shardfile.Batch{
 		Level: share.pairs, Header: header, Generations: parent.Generations, Stats: t.tally.stats.TakeChanges(true),
-		// A write with Final set also rewrites the header of every key generation, here with the parent's
-		// version. The child's own headers may be stale: an idempotency key that went to the other child has
-		// advanced its generation's AcceptedLast time in the parent, but not in this file.
+		// Setting Final also makes the write store the header of every key generation. These headers come
+		// from the parent, because the ones in the child's file may be stale. An idempotency key that went to
+		// the other child has advanced its generation's AcceptedLast time in the parent, but not in this
+		// file.
 		Final: func(keys *keyindex.Set) {
 			for _, b := range codec.BucketsOf(header.Format) {
 				header.Hashes[b-1] = t.tally.hash(b, keys)
@@ -85,8 +87,8 @@ func packedHeader(header *recordv1.ShardMeta) *recordv1.ShardMeta {
 	return header
 }
 
-// divide distributes the key-value pairs of an in-memory level between the two child shards. Pairs that belong
-// to no entity go to the first child.
+// divide distributes the key-value pairs of a memtable.Level (a set of writes in memory) between the two
+// child shards. Pairs that belong to no entity go to the first child.
 func (c *Copy) divide(l *memtable.Level) [2]*memtable.Level {
 	levels := [2]*memtable.Level{memtable.NewLevel(), memtable.NewLevel()}
 	for _, b := range codec.Buckets {
@@ -102,7 +104,7 @@ func (c *Copy) divide(l *memtable.Level) [2]*memtable.Level {
 	return levels
 }
 
-// inBoth runs work for both targets concurrently, so that their syncs overlap.
+// inBoth runs the given function for both children's files concurrently, so that their syncs overlap.
 func (c *Copy) inBoth(work func(i int, t *target) error) error {
 	var errs [2]error
 	var both sync.WaitGroup

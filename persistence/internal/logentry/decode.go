@@ -54,8 +54,8 @@ type Record struct {
 	Seal        []byte // an encoded Seal
 }
 
-// TermStart is the first record of a new leader. It carries the state hash that the leader had at the given
-// log index, so that other replicas can compare theirs.
+// TermStart is the first record of a new leader. It carries a hash of the leader's shard data as of the log
+// index in the field Index, so that the other replicas can compare their own hashes with it.
 type TermStart struct {
 	Node  []byte
 	Index uint64
@@ -473,7 +473,8 @@ func (l *LaneUpdate) decode(b []byte) error {
 	return s.Err
 }
 
-// decodeChange decodes an Attempt, a Park or a Pause.
+// decodeChange decodes the body of a lane update that records a failed delivery attempt, parks the lane or
+// pauses it.
 func (l *LaneUpdate) decodeChange(b []byte) error {
 	s := wire.Scanner{Rest: b}
 	for s.Next() {

@@ -14,7 +14,8 @@ import (
 //	PAUSED → PARKED (park), ACTIVE (resume)
 //	PARKED → ACTIVE (resume)
 //
-// Acks, attempts and skips are accepted in every status, and do not change it.
+// The other updates (an acknowledgement, a failed delivery attempt or a skip) are accepted in every status,
+// and do not change it.
 func (sm *Machine) updateLane(u *logentry.LaneUpdate) error {
 	sm.key = codec.AppendName(sm.key[:0], u.Source)
 	if err := sm.checkOwner(sm.key, u.Source); err != nil {
@@ -81,7 +82,7 @@ func (sm *Machine) ack(key string, lane *codec.Lane, through uint64) error {
 	events := through - lane.Acked
 	lane.Acked, lane.Attempts, lane.UsedAt = through, 0, sm.useTime()
 	if lane.Status == recordv1.Lane_ACTIVE {
-		lane.Reason = nil // the reason belonged to an event that is now deleted
+		lane.Reason = nil // it explained a failed delivery of an event that is now acknowledged
 	}
 	sm.Header.Counters.Confirmed += events
 	sm.Header.Counters.RowsPending -= events

@@ -2,11 +2,11 @@ package memtable
 
 import "github.com/tidwall/btree"
 
-// gaps holds key ranges of the tables bucket that contain no entry, in this level or in any older one. A
-// cursor jumps over such a range. This matters for a table that is used as a queue: without gaps, each read
-// of its first entry would step through all entries deleted since the last flush.
+// gaps holds key ranges of the tables bucket that contain no entry, either in the [Level] that owns the gaps
+// or in any older data. A cursor jumps over such a range. This matters for a table that is used as a queue:
+// without gaps, each read of its first entry would step through all entries deleted since the last flush.
 type gaps struct {
-	ends  btree.Map[string, string] // the exclusive end of each range, by its start; ranges do not overlap
+	ends  btree.Map[string, string] // maps each range's start to its exclusive end; ranges do not overlap
 	bytes int64
 }
 

@@ -30,7 +30,8 @@ const (
 
 var errUnfinished = errors.New("a write to the shard file has failed and is unfinished")
 
-// savepointLock is held while a file has a savepoint. All File values for the same open file share it.
+// savepointLock is held during a write that spans several transactions. Such a write keeps a savepoint, which
+// describes the file before the write. All File values for the same open file share the lock.
 type savepointLock struct {
 	sync.Mutex
 	failed bool // the write has failed, so the savepoint stays until the file is opened again
@@ -74,9 +75,9 @@ func (w *writer) putSavepoint() error {
 		return err
 	}
 	w.file.savepoint.Lock()
-	// Until the write ends, make the header name a format that has savepoints. A binary that does not know
-	// savepoints then refuses the file as too new, instead of serving the partial content or discarding the
-	// file as corrupt.
+	// Until the write ends, store a format number in the header that is high enough for savepoints. A binary
+	// that does not know savepoints then refuses the file as too new, instead of serving the partial content
+	// or discarding the file as corrupt.
 	return errors.Join(
 		block.PutSummed(meta, savepointSeed, []byte(savepointKey), before.Savepoint()),
 		putHeader(w.root, &recordv1.ShardMeta{Format: max(format.Chunks, w.Header.Format)}))
@@ -94,9 +95,9 @@ func (w *writer) dropSavepoint() error {
 	return meta.Delete([]byte(savepointKey))
 }
 
-// releaseSavepoint ends the read transaction that preserves the pages from before the write, so that later
-// writes can reuse them. That is safe even if this write has failed, because the file is then not written
-// again.
+// releaseSavepoint ends the read transaction that has kept the file's old pages intact during this write.
+// Later writes can then reuse those pages. That is safe even if this write has failed, because the file is
+// then not written again.
 func (w *writer) releaseSavepoint(committed bool) {
 	if w.saved != nil {
 		_ = w.saved.Rollback() // fails only if the transaction has ended
@@ -120,8 +121,8 @@ func (s *Scan) checkNoSavepoint() error {
 	return ErrReopened
 }
 
-// openPages opens a file for checking. If the file has a savepoint, the result shows the file as of that
-// savepoint, and rewound is true.
+// openPages opens a file so that its pages can be checked. If an unfinished write has left a savepoint in the
+// file, the result shows the file as it was before that write, and "rewound" is true.
 func openPages(f io.ReaderAt, length int64) (pages *boltcheck.File, rewound bool, err error) {
 	if pages, err = boltcheck.Open(f, length); err != nil {
 		return nil, false, err

@@ -12,8 +12,8 @@ import (
 	"writ/sharding"
 )
 
-// These are the names of the values that a replica stores durably besides its log entries. A stored vote
-// counts only if it was cast in the current term.
+// These are the names of the values that a replica stores durably besides its log entries. The first three
+// hold the Raft term and vote. The vote counts only if stableVoteTerm equals stableTerm.
 const (
 	stableTerm     = "CurrentTerm"
 	stableVoteTerm = "LastVoteTerm"
@@ -25,14 +25,16 @@ const (
 	// the log normally means that log entries were lost, but a snapshot file may be ahead. The value is
 	// therefore written before the file is swapped in, so that the next start can tell the two cases apart.
 	stableInstalled = "writ/installed"
-	// stableReplaced is the index of an earlier snapshot file that is being replaced, or 0. Until the swap is
-	// complete, that file may also be ahead of the log.
+	// stableReplaced is the previous value of stableInstalled if the shard file that a new snapshot replaces
+	// is itself an installed snapshot, and otherwise 0. A crash during the swap can leave that older file in
+	// place, and it too may be ahead of the log.
 	stableReplaced = "writ/replaced"
 	// stableEmptied is the index of the last snapshot whose installation emptied the log. Without this value,
 	// a replica that then lost the snapshot file would have neither log nor data, and would look like a new
 	// one.
 	stableEmptied = "writ/emptied"
-	// stableCommitted is the commit index as of the last append. Only Salvage reads it.
+	// stableCommitted is the commit index as of the last append. Only a forced recovery reads it (see
+	// replica.Salvage).
 	stableCommitted = "writ/committed"
 	// stableSeeded is the term with which a split initialized the log of a child shard.
 	stableSeeded = "writ/seeded"
@@ -134,8 +136,8 @@ func (l *Log) set(b *pebble.Batch, name string, value []byte) {
 	l.node.must("set stable value", func() error { return b.Set(l.key.stable([]byte(name)), value, nil) })
 }
 
-// Seed initializes the log of a shard that a split has created. The index and term are those of the shard's
-// first file.
+// Seed initializes the log of a shard that a split has created. The index and term are those in the shard
+// file that the split has prepared for it.
 func (l *Log) Seed(index, term uint64) {
 	b := l.node.db.NewBatch()
 	l.set(b, stableCreated, []byte{1})
@@ -171,7 +173,7 @@ func (l *Log) Lags(index, term uint64) string {
 // MarkCreated records that the replica exists. It must be called before the replica's file is created.
 func (l *Log) MarkCreated() { l.Put(stableCreated, []byte{1}) }
 
-// Created reports whether [Log.MarkCreated] or [Log.Seed] was ever called for the replica.
+// Created reports whether the log records that the replica was created, by [Log.MarkCreated] or [Log.Seed].
 func (l *Log) Created() bool { return l.Value(stableCreated) != nil }
 
 // Dropped reports whether the replica was deleted with [Store.Drop].
@@ -183,8 +185,10 @@ func (l *Log) Committed() uint64 { return l.number(stableCommitted) }
 // LastInstalled returns the index of the last snapshot that was installed, or 0.
 func (l *Log) LastInstalled() uint64 { return l.number(stableInstalled) }
 
-// AgeMark returns the log's last index as of the last call of [Log.SetAgeMark], and how long the replica has
-// run since then, as stored by [Log.SetAge]. The result "marked" is false if SetAgeMark was never called.
+// AgeMark returns a log index and its age, which tell whether the entries up to that index are old enough to
+// remove. The index was the log's last one when [Log.SetAgeMark] was last called. The age is how long the
+// replica has run since then, as stored by [Log.SetAge]. The result "marked" is false if SetAgeMark was never
+// called.
 func (l *Log) AgeMark() (index uint64, age time.Duration, marked bool) {
 	return l.number(stableAgeIndex), time.Duration(l.number(stableAge)), l.number(stableAgeTime) != 0
 }
