@@ -47,8 +47,8 @@ func (s *Shard) HoldSinkCalls(ctx context.Context) (open int, release func()) {
 // because they are used only to judge whether a split would divide the load.
 type halfLoads [2]atomic.Uint32
 
-// halvesWindow limits the two counts of recent changes in a halfLoads. When either count reaches it, both are
-// divided by two, so that old changes lose weight.
+// halvesWindow is the limit for the count of recent changes in each half of a shard's hash range (see
+// halfLoads). When either count reaches the limit, both are divided by two, so that old changes lose weight.
 const halvesWindow = 1 << 13
 
 // count adds a commit to the count for the given half of the hash range. A busy entity applies hundreds of

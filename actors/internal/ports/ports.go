@@ -27,8 +27,9 @@ type Leadership interface {
 	// ProposeWithin is like Propose, but the record may wait up to timeout for other records to share its log
 	// entry.
 	ProposeWithin(timeout time.Duration, rec *recordv1.Record, done func(error))
-	// Barrier calls done after the results of all earlier proposals. done gets nil if this node was still the
-	// leader at some moment after Barrier was called.
+	// Barrier makes a read linearizable. It calls the function "done" after the callbacks of all earlier
+	// proposals have run. A nil error means that this node was still the leader at some moment after Barrier
+	// was called.
 	Barrier(done func(error))
 	// Load returns the number and size of the records that are queued or in flight.
 	Load() (records, bytes int)

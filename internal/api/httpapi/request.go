@@ -130,8 +130,9 @@ func (o *options) set(name, text string) (err error) {
 	return nil
 }
 
-// readBody reads a request's body, and refuses one of more than "maximum" bytes with an error that names the
-// given limit. It ignores the Content-Type, because curl -d labels JSON as a form.
+// readBody reads a request's body. If the body is longer than "maximum" bytes, it returns a TOO_LARGE error.
+// The argument "limit" is the name of the limit in that error. readBody ignores the Content-Type, because
+// curl -d labels JSON as a form.
 func readBody(r *http.Request, limit string, maximum int) ([]byte, error) {
 	if packed := r.Header.Get("Content-Encoding"); packed != "" && packed != "identity" {
 		return nil, invalid(http.StatusUnsupportedMediaType, "the body has the Content-Encoding %.32q: send it uncompressed", packed)
