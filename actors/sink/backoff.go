@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"writ/connectors"
+	"writ/internal/base/util/pause"
 )
 
 const (
@@ -28,7 +29,7 @@ const (
 // far. If it is safe to repeat a call only within p.KeyWindow (see p.OpenMark), the delay is capped so that
 // several attempts fit into that time.
 func backoff(attempts uint32, p connectors.Promise) time.Duration {
-	d := min(firstBackoff<<min(attempts-1, 20), maxBackoff)
+	d := pause.Nth(int(attempts), firstBackoff, maxBackoff)
 	if p.OpenMark && p.KeyWindow > 0 {
 		d = min(d, p.KeyWindow/8)
 	}

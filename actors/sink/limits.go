@@ -28,7 +28,8 @@ const (
 	ticketTTL = 5 * time.Second
 )
 
-// schedule enforces a rate limit by giving calls evenly spaced start times.
+// schedule enforces a rate limit by giving calls evenly spaced start times. A rate.Limiter would let a burst or
+// a rounding error exceed the limit, which a strict receiver answers with HTTP 429.
 type schedule struct{ next time.Time }
 
 // backlog returns how long a new call must wait before it may reserve a start time. The result is positive

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
@@ -96,7 +97,9 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		s.lag.Store(name, atEnd)
 		defer s.lag.CompareAndDelete(name, atEnd)
 	}
-	for wait := time.Duration(0); ctx.Err() == nil && pause.For(ctx, wait); wait = min(max(2*wait, minBackoff), maxBackoff) {
+	delays := backoff.ExponentialBackOff{InitialInterval: minBackoff, Multiplier: 2, MaxInterval: maxBackoff}
+	for wait := time.Duration(0); ctx.Err() == nil && pause.For(ctx, wait); {
+		wait = delays.NextBackOff()
 		in, err := s.readIntake(ctx, d.intake)
 		if err != nil {
 			continue
@@ -113,7 +116,8 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 			return
 		}
 		if storedtext.SourceStopped(in.GetFailure()) {
-			wait = stoppedPoll / 2
+			wait = stoppedPoll
+			delays.Reset()
 			continue
 		}
 		r := &reading{sources: s, definition: d, extended: extended(state), batches: in.GetBatches(), failure: in.GetFailure()}
@@ -129,7 +133,8 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 			err = d.reader.Read(notifying, in.GetPositions(), func(records []connectors.Record) error {
 				err := r.take(ctx, records)
 				if err == nil {
-					wait = 0
+					delays.Reset()
+					wait = delays.NextBackOff()
 				}
 				return err
 			})

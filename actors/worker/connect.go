@@ -18,6 +18,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
+
 	"writ/actors/entity"
 	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/longlock"
@@ -183,7 +185,8 @@ func (w *worker) keepConnected(ctx context.Context, u url.URL, origin string) {
 	w.dialing[u.Host] = true
 	w.loops.Go(func() {
 		var logged, node string
-		for wait := firstPause; ctx.Err() == nil && (origin == "" || !w.forget(u.Host)); wait = min(2*wait, maxPause) {
+		delays := backoff.ExponentialBackOff{InitialInterval: firstPause, Multiplier: 2, MaxInterval: maxPause}
+		for ctx.Err() == nil && (origin == "" || !w.forget(u.Host)) {
 			if !w.isConnected(node) {
 				l := &link{worker: w, url: u}
 				err := l.run(ctx)
@@ -193,14 +196,15 @@ func (w *worker) keepConnected(ctx context.Context, u url.URL, origin string) {
 					err = l.run(ctx)
 				}
 				if l.node != "" {
-					node, wait, logged = l.node, firstPause, ""
+					node, logged = l.node, ""
+					delays.Reset()
 				}
 				if ctx.Err() == nil && (l.owner || l.node == "") && err.Error() != logged {
 					logged = err.Error()
 					w.cfg.Logger.Warn("no connection to a node", slog.String("address", u.Host), slog.Any("error", err))
 				}
 			}
-			pause.For(ctx, wait)
+			pause.For(ctx, delays.NextBackOff())
 		}
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"writ/actors/internal/timerqueue"
 	"writ/internal/base/format"
 	"writ/internal/base/storedtext"
+	"writ/internal/base/util/pause"
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/trace"
 	"writ/internal/base/util/truncate"
@@ -666,12 +667,8 @@ func (t *timers) fail(c *admission.Call, fired *firedTimer, now time.Time, reaso
 	if fired.crashed {
 		limit = a.cfg.MaxCrashes
 	}
-	retry := a.cfg.Retry
-	pause := retry.First
-	for range timer.GetAttempts() {
-		pause = min(2*pause, retry.Most)
-	}
-	timer.Next, timer.Term = now.Add(pause).UnixNano(), a.leadership.Term()
+	delay := pause.Nth(int(timer.GetAttempts())+1, a.cfg.Retry.First, a.cfg.Retry.Most)
+	timer.Next, timer.Term = now.Add(delay).UnixNano(), a.leadership.Term()
 	parked := park || int(timer.GetAttempts()) >= limit
 	if parked {
 		timer.Next = 0

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/oauth2/clientcredentials"
 
 	"writ/connectors"
+	"writ/internal/base/util/pause"
 )
 
 // Client obtains and caches OAuth access tokens. Its exported fields are decoded from a connector's "oauth"
@@ -67,7 +68,7 @@ func (g *grant) usable() bool {
 	if g.rejected.IsZero() {
 		return true
 	}
-	return g.rejectedFresh() && g.futile > 0 && time.Since(g.issued) < min(firstBackoff<<min(g.futile-1, 10), maxBackoff)
+	return g.rejectedFresh() && time.Since(g.issued) < pause.Nth(g.futile, firstBackoff, maxBackoff)
 }
 
 // UnmarshalJSON implements [encoding/json.Unmarshaler].

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/util/pause"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -34,7 +35,7 @@ type routeNotifier struct {
 	leaders       []string // the leaders that were sent last
 	stale         <-chan struct{}
 	checked, sent time.Time
-	pause         time.Duration
+	unchanged     int // how often in a row the same leaders were sent
 	repeat        atomic.Bool
 }
 
@@ -50,7 +51,7 @@ func (t *routeNotifier) due(source routeSource) *writv1.Routes {
 		return nil
 	}
 	t.checked = time.Now()
-	repeat := t.repeat.Swap(false) || t.checked.Sub(t.sent) >= t.pause
+	repeat := t.repeat.Swap(false) || t.checked.Sub(t.sent) >= pause.Nth(t.unchanged, 2*routesInterval, maxRoutesRepeat)
 	select {
 	case <-t.stale:
 	default:
@@ -63,9 +64,9 @@ func (t *routeNotifier) due(source routeSource) *writv1.Routes {
 	routes := source.routes()
 	switch {
 	case !slices.Equal(routes.GetLeaders(), t.leaders):
-		t.pause = 2 * routesInterval
+		t.unchanged = 1
 	case repeat:
-		t.pause = min(2*max(t.pause, routesInterval), maxRoutesRepeat)
+		t.unchanged++
 	default:
 		return nil
 	}

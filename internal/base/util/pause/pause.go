@@ -1,9 +1,11 @@
-// Package pause sleeps until a duration has passed or a context is done.
+// Package pause computes the pause before a retry, and sleeps until a duration has passed or a context is done.
 package pause
 
 import (
 	"context"
 	"time"
+
+	"github.com/cenkalti/backoff/v5"
 )
 
 // For waits for d and reports true. It reports false as soon as ctx is done.
@@ -16,4 +18,14 @@ func For(ctx context.Context, d time.Duration) bool {
 	case <-ctx.Done():
 		return false
 	}
+}
+
+// Nth returns the nth delay, counted from 1, of a backoff that doubles from first to most. It is for callers
+// that store a count of failures, which outlives the process, instead of a [backoff.ExponentialBackOff].
+func Nth(n int, first, most time.Duration) (delay time.Duration) {
+	delays := backoff.ExponentialBackOff{InitialInterval: first, Multiplier: 2, MaxInterval: most}
+	for ; n > 0 && first > 0 && delay < most; n-- {
+		delay = delays.NextBackOff()
+	}
+	return min(delay, most)
 }
