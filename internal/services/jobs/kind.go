@@ -35,6 +35,8 @@ const (
 	maxBytes      = 256 << 20
 	// maxForgotten limits the old jobs that the start of a new one removes.
 	maxForgotten = 8
+	// maxForgottenPages limits the pages of failures that one command removes, to stay below entities.Entries.
+	maxForgottenPages = 512
 	// maxProblems limits the problems that are stored in the job itself.
 	maxProblems = 100
 	// maxTargets limits the entities that a job has in progress.
@@ -100,13 +102,22 @@ func (r record) grow(bytes int) {
 	r.Bytes, r.all.Bytes = r.GetBytes()+uint64(bytes), r.all.GetBytes()+uint64(bytes)
 }
 
-// forget removes a finished job.
-func (r record) forget() {
-	for page := r.GetFirstPage(); page < r.GetEndPage(); page++ {
-		failurePages.Delete(r.c, pageKey(r.key, page))
+// forget removes a finished job. If it has more than maxPages pages of failures, forget removes only that many,
+// and the job stays until a further call. It returns the number of removed pages.
+func (r record) forget(maxPages uint64) uint64 {
+	pages := r.GetEndPage() - r.GetFirstPage()
+	for range min(pages, maxPages) {
+		failurePages.Delete(r.c, pageKey(r.key, r.GetFirstPage()))
+		r.FirstPage++
+	}
+	if pages > maxPages {
+		r.grow(-int(r.GetBytes() * maxPages / pages)) // an estimate, which saves reading the pages
+		table.Put(r.c, r.key, r.StoredJob)
+		return maxPages
 	}
 	r.all.Finished, r.all.Bytes = without(r.all.GetFinished(), r.key), r.all.GetBytes()-r.GetBytes()
 	table.Delete(r.c, r.key)
+	return pages
 }
 
 // expired reports whether a finished job may be forgotten. Only the name of a job with a real command protects
@@ -128,11 +139,10 @@ func forgetExpired(c *entity.Context, all *nodev1.JobList) {
 	if len(older) > 2*maxForgotten && !full(all) {
 		older = slices.Delete(older, maxForgotten, len(older)-maxForgotten)
 	}
-	forgotten := 0
+	forgotten, pages := 0, uint64(0)
 	for _, key := range older {
 		if r, _ := open(c, all, key); r.expired() {
-			r.forget()
-			forgotten++
+			forgotten, pages = forgotten+1, pages+r.forget(maxForgottenPages-pages)
 			if forgotten == maxForgotten {
 				return
 			}
@@ -148,7 +158,7 @@ func start(c *entity.Context, all *nodev1.JobList, s *nodev1.StoredJob) (*nodev1
 	case !proto.Equal(existing.GetJob().GetSpec(), spec):
 		return nil, c.Reject(entity.AlreadyExists, "NAME_TAKEN", "another job has the name %s: choose a new name", spec.GetName())
 	case spec.GetRemoveTenant() && Finished(existing.GetJob()): // the tenant may have new entities
-		existing.forget()
+		existing.forget(0) // a removal has no pages
 	default:
 		return existing.StoredJob, nil
 	}
@@ -202,7 +212,7 @@ func change(c *entity.Context, all *nodev1.JobList, req *nodev1.ChangeJobRequest
 	before := job.GetState()
 	switch {
 	case action == nodev1.ChangeJobRequest_FORGET && Finished(job):
-		r.forget()
+		r.forget(maxForgottenPages)
 		return r.StoredJob, nil
 	case action == nodev1.ChangeJobRequest_FORGET:
 		return nil, c.Reject(entity.FailedPrecondition, "JOB_UNFINISHED", "job %s has not ended: cancel it first", req.GetName())

@@ -1,6 +1,7 @@
 package jobs
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -8,7 +9,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
 )
 
 // store runs the handlers on one context, which keeps the table between them.
@@ -122,4 +125,41 @@ func TestNamesAreRememberedByTime(t *testing.T) {
 		t.Error("too many jobs are unfinished")
 	}
 	s.must(s.start("running0")) // a retry is no further job
+}
+
+// A command that deleted too many table entries would be refused, and so would the start of every later job.
+func TestManyFailuresAreForgottenInSteps(t *testing.T) {
+	s, left := newStore(t), 3*maxForgottenPages+1
+	for i := range recentJobs + 1 {
+		s.advance(s.must(s.start(fmt.Sprint("done", i))), &nodev1.JobStep{Page: &nodev1.JobPage{Last: true}})
+	}
+	r, _ := open(s.c, s.all, "t/done0")
+	for ; r.GetEndPage() < uint64(left); r.EndPage++ {
+		failurePages.Put(s.c, pageKey(r.key, r.GetEndPage()), &nodev1.ListJobFailuresResponse{})
+		r.grow(100)
+	}
+	r.Job.Spec.DryRun = true // so that it has expired
+	s.must(r.save())
+	inOneStep := func(reply *nodev1.StoredJob, err error) *nodev1.StoredJob {
+		before := left
+		left = 0
+		for range failurePages.Range(s.c, "", "") {
+			left++
+		}
+		if left == before || before-left > maxForgottenPages {
+			t.Fatalf("one command left %d of %d pages", left, before)
+		}
+		return s.must(reply, err)
+	}
+	inOneStep(s.start("next"))
+
+	forget := &nodev1.ChangeJobRequest{Tenant: "t", Name: "done0", Action: nodev1.ChangeJobRequest_FORGET}
+	service := New(Config{Format: func() uint32 { return format.JobRetries }, Forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+		reply, err := anypb.New(inOneStep(change(s.c, s.all, forget)))
+		return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Submit{Submit: &writv1.SubmitResponse{Reply: reply}}}, err
+	}})
+	_, err := service.Change(t.Context(), forget)
+	if _, stored := table.Get(s.c, r.key); err != nil || stored || left > 0 || s.all.GetBytes() > 0 {
+		t.Errorf("after forgetting the job: %v; stored: %v, with %d pages and %d bytes", err, stored, left, s.all.GetBytes())
+	}
 }

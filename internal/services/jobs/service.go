@@ -228,6 +228,11 @@ func (s *Service) Change(ctx context.Context, req *nodev1.ChangeJobRequest) (*no
 			return nil, err
 		}
 	}
+	for req.GetAction() == nodev1.ChangeJobRequest_FORGET { // a job with many failures needs several commands
+		if stored, err := s.submit(ctx, req); err != nil || stored.GetFirstPage() == stored.GetEndPage() {
+			return stored.GetJob(), err
+		}
+	}
 	return s.submitAndWake(ctx, req)
 }
 
