@@ -56,6 +56,8 @@ type Result struct {
 	Items int
 	// Cost is the CPU time that the step has caused, which may be an estimate.
 	Cost time.Duration
+	// Commands is the number of commands that the step has sent. They are paced by the node's load, not by a Cost.
+	Commands int
 	// Rest is the time until the next step is needed.
 	Rest time.Duration
 	// Done ends the task.
@@ -119,7 +121,7 @@ func Run[P any](ctx context.Context, r *Runner, t Task[P]) {
 		if r.record(failed, result.Items, err) {
 			r.log.Warn("background work keeps failing", slog.String("task", t.Name), t.Subject, slog.Any("error", err))
 		}
-		if result.Done || r.pacer.Yield(ctx, result.Cost) != nil {
+		if result.Done || r.pacer.Yield(ctx, result.Cost) != nil || r.pacer.YieldChanges(ctx, result.Commands) != nil {
 			return
 		}
 		t.rest(ctx, result.Rest)

@@ -62,6 +62,24 @@ func TestTasksShareOneBudgetWhileTheNodeIsBusy(t *testing.T) {
 	}
 }
 
+func TestCommandsFollowTheLoad(t *testing.T) {
+	t.Parallel()
+	for others, want := range map[float64]float64{0: 1000 / 0.2, 1000: 200, 10_000: 1000} {
+		synctest.Test(t, func(t *testing.T) {
+			began, sent := time.Now(), 0.0
+			r := task.NewRunner(func() uint64 { return uint64(others*time.Since(began).Seconds() + sent) }, slog.Default())
+			task.Run(t.Context(), r, task.Task[int]{Name: "t", Step: func(_ context.Context, at int) (int, task.Result, error) {
+				<-time.After(100 * time.Millisecond)
+				sent += 1000
+				return at + 1, task.Result{Commands: 1000, Done: at == 99}, nil
+			}})
+			if got := sent / time.Since(began).Seconds(); got < 0.8*want || got > 1.2*want {
+				t.Errorf("beside %v changes per second, the task sent %v commands per second, want %v", others, got, want)
+			}
+		})
+	}
+}
+
 func TestForEachFollowsWhatTheNodeOwns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -183,7 +183,7 @@ func (s *Service) deletePage(ctx context.Context, tenant string, at *removal, de
 		at.kinds, at.after = at.kinds[1:], ""
 	}
 	deleted[kind] += n.Load()
-	return task.Result{Items: int(n.Load()), Cost: time.Duration(n.Load()) * callCost}, err
+	return task.Result{Items: int(n.Load()), Commands: int(n.Load())}, err
 }
 
 // resetLedger clears the internal entity that tracks the tenant's read models. It counts the journal entries of

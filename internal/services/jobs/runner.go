@@ -23,8 +23,6 @@ const (
 	poll = time.Second
 	// callTimeout limits a call that lists entities, and a call to the entity that stores the jobs.
 	callTimeout = 15 * time.Second
-	// callCost estimates the CPU time of one call to an entity.
-	callCost = 100 * time.Microsecond
 )
 
 // runner runs one job on one node.
@@ -186,7 +184,7 @@ func (r *runner) work(ctx context.Context, s *nodev1.StoredJob, step *nodev1.Job
 	step.Progressed, step.Last = calls > 0, job.GetState() == nodev1.Job_CANCELLING
 	result := task.Result{Items: calls}
 	if job.GetRate() == 0 {
-		result.Cost = time.Duration(calls) * callCost
+		result.Commands = calls
 	}
 	if calls == 0 && len(due) > 0 && !step.GetLast() { // one more entity shows whether only these are stuck
 		size, result.Rest = 1, poll

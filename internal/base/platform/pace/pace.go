@@ -20,6 +20,9 @@ const (
 	// maxRest limits how long one call to Throttle waits. Pauses add up, so without a limit many concurrent
 	// requests would wait long enough to time out.
 	maxRest = time.Second
+	// changesShare is the fraction that YieldChanges lets a worker add to the changes of a busy node. The worker
+	// may always make minChanges per second.
+	changesShare, minChanges = 0.1, 200
 )
 
 // Pacer limits the CPU time of a group of workers. It is safe for concurrent use.
@@ -30,7 +33,7 @@ type Pacer struct {
 	mu       sync.Mutex
 	measured time.Time
 	counted  uint64
-	wasBusy  bool
+	rate     float64
 }
 
 // New returns a Pacer that limits its workers to the given share of one CPU while the node is busy. It does
@@ -64,15 +67,29 @@ func (p *Pacer) Throttle(ctx context.Context, worked time.Duration) error {
 	return ctx.Err()
 }
 
-func (p *Pacer) busy() bool {
+// YieldChanges is like Yield, but for a worker that has made changes as a client does. Its pace follows that of
+// the other changes, and does not depend on the Pacer's other workers.
+func (p *Pacer) YieldChanges(ctx context.Context, made int) error {
+	for owed := float64(made); owed > 0 && p.busy() && pause.For(ctx, measureEvery); {
+		owed -= max(changesShare*p.changesPerSecond(), minChanges) * measureEvery.Seconds()
+	}
+	return ctx.Err()
+}
+
+func (p *Pacer) busy() bool { return p.changesPerSecond() >= busyRate }
+
+func (p *Pacer) changesPerSecond() float64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
 	if since := now.Sub(p.measured); since >= measureEvery {
 		// The total number of applied changes can decrease, which happens when a replica is removed.
 		n := p.changes()
-		p.wasBusy = since < staleAfter && n > p.counted && float64(n-p.counted) >= busyRate*since.Seconds()
+		p.rate = 0
+		if since < staleAfter && n > p.counted {
+			p.rate = float64(n-p.counted) / since.Seconds()
+		}
 		p.measured, p.counted = now, n
 	}
-	return p.wasBusy
+	return p.rate
 }
