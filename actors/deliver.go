@@ -124,6 +124,26 @@ func (r *Runtime) admitDelivery(s *shard, c *admission.Call, lane *nodev1.Delive
 	return c.EnterShard(&s.events, s.Number, &r.cfg.Limits)
 }
 
+// sinkGrant tells a shard actor that a delivery to a sink has its memory.
+type sinkGrant struct{ call *admission.Call }
+
+// awaitSinkMemory reserves the memory in which a sink's call encodes a delivery's events. The delivery is routed
+// once it has that memory, so no activation is started for it before.
+func (s *shardActor) awaitSinkMemory(call *admission.Call) {
+	system, self := s.rt.system, s.shard.shardActor
+	s.forSinks[call] = struct{}{}
+	call.Loan = s.rt.node.Memory().RequestForSink(call.Ref.Kind, activation.WorkBytes(call.Size),
+		func(*admission.Loan) { system.Send(self, sinkGrant{call}) })
+}
+
+// onSinkGrant routes a delivery, unless the end of a term has answered it.
+func (s *shardActor) onSinkGrant(c actor.Context, call *admission.Call) {
+	if _, waits := s.forSinks[call]; waits {
+		delete(s.forSinks, call)
+		s.take(c, call)
+	}
+}
+
 // takeBatch routes deliveries to their activations. Adjacent deliveries for one entity travel in one message.
 func (s *shardActor) takeBatch(c actor.Context, b *batch) {
 	if !s.leads() {

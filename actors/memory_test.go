@@ -3,6 +3,7 @@ package actors_test
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -22,8 +23,8 @@ const (
 )
 
 // documents is a kind with large states. A positive number sets the size of the state, and an event or a
-// timer adds a byte. The text "timer" sets a timer, "large" sends large events to a sink, "hang" blocks
-// until the channel is closed, and any other text names the "kind/id" to emit to.
+// timer adds a byte. The text "timer" sets a timer, "hang" blocks until the channel is closed, and any
+// other text names the "kind/id" to emit to.
 func documents(hang <-chan struct{}) *entity.Kind[*text] {
 	k := entity.NewKind[*text]("doc")
 	entity.Handle(k, func(_ *entity.Context, s *text, size *num) (*flag, error) {
@@ -34,10 +35,6 @@ func documents(hang <-chan struct{}) *entity.Kind[*text] {
 		switch what := cmd.GetValue(); what {
 		case "timer":
 			c.SetTimer("t", entity.Timer{At: c.Time().Truncate(time.Hour).Add(time.Hour), Command: &num{Value: 1}})
-		case "large":
-			for i := range 40 {
-				c.Emit(entity.To(outlet.Kind, fmt.Sprint(i)), &text{Value: strings.Repeat("x", largeState)})
-			}
 		case "hang":
 			<-hang
 		default:
@@ -157,6 +154,36 @@ func TestWorkWaitsForMemory(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Timers that are due together start no more activations than a small budget holds.
+func TestTimersFollowTheBudget(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		const sleepers, fit = 40, 16
+		k := kind("sleeper", hooks{command: func(c *entity.Context, _ *num, what string) error {
+			if what == "set" {
+				c.SetTimer("t", entity.Timer{After: time.Hour, Command: &text{Value: "wake"}})
+			}
+			return nil
+		}})
+		w := newWorld(t, worldConfig{kinds: []entity.Definer{k}, change: func(c *actors.Config) { c.WorkBytes = func() int64 { return fit * 16 << 10 } }})
+		for i := range sleepers {
+			w.must(ref("sleeper", fmt.Sprint(i)), "k", &text{Value: "set"})
+		}
+		w.lead(0)
+		synctest.Wait()
+		w.leaderships[0].hold()
+		before := w.metrics.get("activations")
+		pause(time.Hour + time.Second/2)
+		if started := w.metrics.get("activations") - before; started == 0 || started > fit {
+			t.Errorf("%d entities were started", started)
+		}
+		w.leaderships[0].release()
+		pause(time.Second)
+		if rec, _ := w.stores[0].Entity(ref("sleeper", fmt.Sprint(sleepers-1))); rec.GetVersion() != 2 {
+			t.Errorf("the last entity has version %d", rec.GetVersion())
+		}
+	})
 }
 
 // One hot entity does not keep a copy of its large state for each waiting command, and reads wait too.
@@ -297,19 +324,31 @@ func TestBacklogPassesFailingLanes(t *testing.T) {
 	})
 }
 
-// A call to a sink holds several copies of its events, so few large ones are in flight while the sink hangs.
-func TestSlowSinkHoldsFewEvents(t *testing.T) {
-	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
-		w := newBudgetWorld(t, 0)
-		defer close(w.hang)
-		w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
-			<-w.hang
-			return nil, errors.New("down")
-		})
-		w.must(document(0), "emit", &text{Value: "large"})
-		pause(100 * time.Millisecond)
-		if sent := w.metrics.get("rows_sent"); sent == 0 || sent*largeState > workBudget/4 {
-			t.Errorf("%d events are in flight", sent)
+// Calls to a sink that hangs wait for its share of the memory, and do not delay another sink.
+func TestCallsToSinksWaitForMemory(t *testing.T) {
+	t.Parallel()
+	const calls, fit = 20, 8
+	back := make(chan struct{})
+	w := newSinkWorld(t, hookSink, func(_ int, _ http.ResponseWriter, r *http.Request) int {
+		if r.URL.Path != "/other" {
+			select {
+			case <-back:
+			case <-r.Context().Done():
+			}
 		}
-	})
+		return http.StatusOK
+	}, func(c *actors.Config) { c.WorkBytes, c.Patience = func() int64 { return 2 * fit << 10 }, time.Hour })
+	w.change(&nodev1.ChangeDefinitionsRequest{Set: map[string]string{"other": fmt.Sprintf(`{"tenants": ["t"], "webhook": {"url": "%s/other"}}`, w.url)}})
+	w.must(teller, "hang", emitTo("out", 0, calls))
+	w.awaitRequests(fit)
+	w.must(teller, "pass", emitTo("other", 0, 1))
+	w.drained(teller, ref("other", "0"), 1)
+	if waiting, _ := w.rt.MemoryWaits(); len(w.requests()) != fit+1 || waiting != calls-fit {
+		t.Errorf("%d calls were made, and %d wait", len(w.requests()), waiting)
+	}
+	w.lead(0) // the calls of the old term must give their memory back
+	close(back)
+	for i := range calls {
+		w.drained(teller, ref("out", fmt.Sprint(i)), 1)
+	}
 }

@@ -46,32 +46,21 @@ func (s *shardActor) touch(e *entry) {
 	e.list.MoveToBack(e.place)
 }
 
-// excess is the amount by which the idle activations of a shard exceed their limits on number, state size and
-// memory. Busy activations are not counted. If they were, activations that keep retrying events to an
-// unreachable destination could fill the limits, and all others would be evicted.
-type excess struct {
-	count          int
-	states, memory int64
-}
-
-func (s *shardActor) excess() excess {
+// excess returns the bytes by which the idle activations of a shard exceed Limits.ActivationBytes, or their
+// equal share of Config.IdleBytes. Busy activations are not counted. If they were, activations that keep
+// retrying events to an unreachable destination could fill the limit, and all others would be evicted.
+func (s *shardActor) excess() int64 {
 	cfg := &s.rt.cfg
-	count, states := len(s.entries)-s.busy, s.shard.States.Load()-s.busyBytes
-	x := excess{count: count - cfg.Limits.Activations, states: states - cfg.Limits.ActivationBytes}
+	limit := cfg.Limits.ActivationBytes
 	if cfg.IdleBytes != nil {
-		x.memory = int64(count)*activationBytes + activation.StateFactor*states - s.idleBytes()
+		limit = min(limit, cfg.IdleBytes()/max(1, s.rt.hosted.Load()))
 	}
-	return x
+	return heapBytes(int64(len(s.entries)-s.busy), s.shard.States.Load()-s.busyBytes) - limit
 }
 
-// idleBytes returns the memory that this shard's idle entities may use: an equal share of Config.IdleBytes.
-func (s *shardActor) idleBytes() int64 { return s.rt.cfg.IdleBytes() / max(1, s.rt.hosted.Load()) }
-
-func (x *excess) none() bool { return x.count <= 0 && x.states <= 0 && x.memory <= 0 }
-
-func (x *excess) subtract(e *entry) {
-	state := e.Bytes.Load()
-	x.count, x.states, x.memory = x.count-1, x.states-state, x.memory-activationBytes-activation.StateFactor*state
+// heapBytes estimates the memory of idle activations, given their number and the encoded size of their states.
+func heapBytes(activations, states int64) int64 {
+	return activations*activationBytes + activation.StateFactor*states
 }
 
 // unused reports whether an activation has no work that the shard actor knows of.
@@ -84,9 +73,9 @@ func (e *entry) unused() bool {
 // periodic sweeps. Evicting two lets it catch up after earlier runs that found only busy entities.
 func (s *shardActor) evictIfNeeded() {
 	for range 2 {
-		from := &s.probation
-		if from.Len() < probationSize {
-			if s.excess().memory <= 0 {
+		from, short := &s.probation, s.probation.Len() < probationSize
+		if short {
+			if s.excess() <= 0 {
 				return
 			}
 			if from.Len() < s.used.Len() {
@@ -98,21 +87,22 @@ func (s *shardActor) evictIfNeeded() {
 		}
 		e := from.Front().Value.(*entry)
 		from.MoveToBack(e.place)
-		if e.unused() && e.UnreadResumes.Load() == 0 && e.Relaying.Load() == 0 {
+		// An entity that is sending declines to stop. Ask it only if memory is short: it then drops its state,
+		// and no longer counts as idle.
+		if e.unused() && e.UnreadResumes.Load() == 0 && (e.Relaying.Load() == 0 || short && !e.busy) {
 			s.retire(e)
 		}
 	}
 }
 
 // sweep asks idle activations to stop, least recently used first. It picks all that have not been used since
-// the given time, and as many others as are needed to meet the shard's limits on the number of activations
-// and on their memory.
+// the given time, and as many others as are needed to meet the shard's limit on their memory.
 func (s *shardActor) sweep(oldest time.Time) {
 	over := s.excess()
 	for _, from := range []*list.List{&s.probation, &s.used} {
 		for range from.Len() {
 			e := from.Front().Value.(*entry)
-			if e.usedAt.After(oldest) && over.none() {
+			if e.usedAt.After(oldest) && over <= 0 {
 				break
 			}
 			// Move the entry to the back of the list, so that this sweep does not visit it again even if it
@@ -121,7 +111,7 @@ func (s *shardActor) sweep(oldest time.Time) {
 			from.MoveToBack(e.place)
 			if e.unused() {
 				if !e.busy {
-					over.subtract(e)
+					over -= heapBytes(1, e.Bytes.Load())
 				}
 				s.retire(e)
 			}

@@ -28,7 +28,10 @@ type restarts struct {
 	due      time.Time
 }
 
-// startBacklog returns the backlog of a new term. The node's shards have equal shares of Config.WorkBytes.
+// shardShare returns one shard's equal share of Config.WorkBytes.
+func (r *Runtime) shardShare() int64 { return r.cfg.WorkLimit() / max(1, r.hosted.Load()) }
+
+// startBacklog returns the backlog of a new term.
 func (s *shardActor) startBacklog() *relay.Backlog {
 	rt, leadership, self := s.rt, s.leadership, s.shard.shardActor
 	outbox := relay.Outbox{
@@ -36,7 +39,7 @@ func (s *shardActor) startBacklog() *relay.Backlog {
 		Resume: func(page relay.Page) { rt.system.Send(self, &resumable{leadership, page}) },
 	}
 	if rt.cfg.WorkBytes != nil {
-		outbox.Limit = func() int64 { return rt.cfg.WorkBytes() / max(1, rt.hosted.Load()) }
+		outbox.Limit = rt.shardShare
 	}
 	return relay.StartBacklog(&rt.cfg, rt.system, leadership, outbox)
 }

@@ -203,6 +203,7 @@ func (r *Runtime) keepTime() {
 		case now := <-ticker.C:
 			r.node.WatchHandlers(now)
 			r.sender.Tidy(now)
+			r.node.Memory().Tidy()
 			r.mu.RLock()
 			for _, s := range r.shards {
 				r.system.Send(s.shardActor, tick{now: now})
@@ -215,7 +216,17 @@ func (r *Runtime) keepTime() {
 // ReservedBytes returns the memory that work in progress has reserved.
 func (r *Runtime) ReservedBytes() int64 { return r.node.Memory().Reserved() }
 
-// MemoryWaits returns the number of entities and reads that wait for memory, and the longest of their waits.
+// ReserveForSearch waits until there is memory for a search's answer of the given encoded size. The caller must
+// hold no other reservation, and must call release. The only error is that of ctx.
+func (r *Runtime) ReserveForSearch(ctx context.Context, size int64) (release func(), err error) {
+	loan := r.node.Memory().Searches().Await(ctx, activation.WorkBytes(size))
+	if loan == nil {
+		return nil, ctx.Err()
+	}
+	return loan.Return, nil
+}
+
+// MemoryWaits returns the number of entities, reads and calls to sinks that wait for memory, and the longest of their waits.
 func (r *Runtime) MemoryWaits() (waiting int, longest time.Duration) {
 	return r.node.Memory().Waiting()
 }
@@ -225,7 +236,7 @@ func (r *Runtime) MemoryBytes() (sum int64) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	for _, s := range r.shards {
-		sum += s.activations.Load()*activationBytes + s.States.Load()*activation.StateFactor
+		sum += heapBytes(s.activations.Load(), s.States.Load())
 	}
 	return sum
 }

@@ -31,6 +31,8 @@ type shardActor struct {
 	// children holds every activation that has not terminated, by the id of its PID. It includes those of
 	// earlier terms.
 	children map[string]*entry
+	// forSinks holds the deliveries to sinks that wait for memory.
+	forSinks map[*admission.Call]struct{}
 	// probation and used are two LRU lists of the entries, least recently used first. Every entry starts in
 	// s.probation. It moves to s.used once its entity counts as frequently used: it has received
 	// probationUses calls, and not all of them within one tick.
@@ -91,7 +93,10 @@ const (
 )
 
 func newShardActor(rt *Runtime, s *shard) *shardActor {
-	return &shardActor{rt: rt, shard: s, entries: map[entity.Ref]*entry{}, children: map[string]*entry{}, now: time.Now()}
+	return &shardActor{
+		rt: rt, shard: s, entries: map[entity.Ref]*entry{}, children: map[string]*entry{},
+		forSinks: map[*admission.Call]struct{}{}, now: time.Now(),
+	}
 }
 
 // Receive handles one message. It recovers from a panic, so that a failure loses only that message and never
@@ -112,6 +117,8 @@ func (s *shardActor) Receive(c actor.Context) {
 		s.take(c, m)
 	case *batch:
 		s.takeBatch(c, m)
+	case sinkGrant:
+		s.onSinkGrant(c, m.call)
 	case *lead:
 		s.begin(m.leadership)
 	case *leadershipEnded:
@@ -194,6 +201,7 @@ func (s *shardActor) begin(leadership Leadership) {
 	cfg, system, number, store, self := &s.rt.cfg, s.rt.system, s.shard.Number, s.shard.store, s.shard.shardActor
 	s.timers = timerqueue.Start(cfg, system, timerqueue.Shard{
 		Number: number, Store: store, Leadership: leadership, Actor: self, Refusals: &s.shard.timerRefusals,
+		Memory: s.rt.shardShare,
 	})
 	s.purger = purge.New(cfg, system, s.rt.sender, purge.Shard{
 		Number: number, Store: store, Leadership: leadership, Actor: self, Failures: &s.shard.purgeFailures,
@@ -225,6 +233,10 @@ func (s *shardActor) endTerm(now bool) {
 			s.rt.system.Send(e.pid, activation.Revoke{Now: true})
 		}
 	}
+	for call := range s.forSinks {
+		call.Refuse(s.refusal())
+	}
+	clear(s.forSinks)
 	clear(s.entries)
 	s.busy, s.busyBytes = 0, 0
 	s.shard.crowded.clear()
@@ -262,6 +274,11 @@ func (s *shardActor) admit(c actor.Context, call *admission.Call) *entry {
 		s.purger.Take(call, req)
 		return nil
 	}
+	_, isEvent := call.Work.(*activation.Delivery)
+	if isEvent && call.Loan == nil && s.rt.cfg.Registry.Kind(call.Ref.Kind) == nil {
+		s.awaitSinkMemory(call)
+		return nil
+	}
 	e := s.entries[call.Ref]
 	if e == nil {
 		var err error
@@ -273,7 +290,7 @@ func (s *shardActor) admit(c actor.Context, call *admission.Call) *entry {
 		}
 	}
 	count, limits := &e.calls, &s.rt.cfg.Limits
-	if _, isEvent := call.Work.(*activation.Delivery); isEvent {
+	if isEvent {
 		count = &e.events
 	}
 	if full := call.EnterEntity(count, limits); full != nil {

@@ -246,36 +246,26 @@ func TestMoreThanMayLive(t *testing.T) {
 		return s, nil
 	})
 	const entities, most = 50, 10
-	for _, test := range []struct {
-		name   string
-		change func(*actors.Limits)
-	}{
-		{"count", func(l *actors.Limits) { l.Activations = most }},
-		{"bytes", func(l *actors.Limits) { l.ActivationBytes = most * 1010 }}, // a state is 1,000 bytes and a few
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			limits := actors.DefaultLimits()
-			test.change(&limits)
-			w := newWorld(t, worldConfig{
-				kinds:  []entity.Definer{note},
-				change: func(c *actors.Config) { c.Limits, c.Passivation = limits, 80*time.Hour }, // a tick is a second
-			})
-			id := func(i int) entity.Ref { return ref("note", fmt.Sprint(i)) }
-			for i := range entities {
-				w.must(id(i), "k", &text{Value: strings.Repeat("x", 1000)})
-			}
-			w.metrics.until(t, func() bool { return w.metrics.get("activations")-w.metrics.get("passivations") == most })
-			for i := entities - most; i < entities; i++ {
-				w.must(id(i), "k", &text{Value: strings.Repeat("x", 1000)}) // replayed
-			}
-			if n := w.metrics.get("activations"); n != entities {
-				t.Errorf("the last %d entities to be used have been passivated, the others not: %d activations of %d entities", most, n, entities)
-			}
-			w.must(id(0), "k2", &text{Value: "y"})
-			if n := w.metrics.get("activations"); n != entities+1 {
-				t.Errorf("%d activations, want %d: the first entity was not passivated, or another one too", n, entities+1)
-			}
-		})
+	limits := actors.DefaultLimits()
+	limits.ActivationBytes = most * 4600 // an entity takes 1,536 bytes, and three times its state
+	w := newWorld(t, worldConfig{
+		kinds:  []entity.Definer{note},
+		change: func(c *actors.Config) { c.Limits, c.Passivation = limits, 80*time.Hour }, // a tick is a second
+	})
+	id := func(i int) entity.Ref { return ref("note", fmt.Sprint(i)) }
+	for i := range entities {
+		w.must(id(i), "k", &text{Value: strings.Repeat("x", 1000)})
+	}
+	w.metrics.until(t, func() bool { return w.metrics.get("activations")-w.metrics.get("passivations") == most })
+	for i := entities - most; i < entities; i++ {
+		w.must(id(i), "k", &text{Value: strings.Repeat("x", 1000)}) // replayed
+	}
+	if n := w.metrics.get("activations"); n != entities {
+		t.Errorf("the last %d entities to be used have been passivated, the others not: %d activations of %d entities", most, n, entities)
+	}
+	w.must(id(0), "k2", &text{Value: "y"})
+	if n := w.metrics.get("activations"); n != entities+1 {
+		t.Errorf("%d activations, want %d: the first entity was not passivated, or another one too", n, entities+1)
 	}
 }
 
@@ -284,7 +274,7 @@ func TestBusyOnesTakeNoPlace(t *testing.T) {
 	t.Parallel()
 	const busy, idle = 50, 10
 	limits := actors.DefaultLimits()
-	limits.Activations = idle
+	limits.ActivationBytes = idle * 1600
 	w := newWorld(t, worldConfig{
 		kinds:  []entity.Definer{emitter("a"), kind("b", hooks{})},
 		change: func(c *actors.Config) { c.Limits, c.Passivation = limits, 80*time.Hour }, // a tick is a second

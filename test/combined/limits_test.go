@@ -40,7 +40,7 @@ func (w *world) drawLimits() {
 	w.limits = node.DefaultLimits()
 	l := &w.limits.Entities
 	l.Entries, l.Timers = maxTableWrites, maxTableWrites
-	l.Activations = draw("Activations", l.Activations, 2)
+	l.ActivationBytes = int64(draw("ActivationBytes", int(l.ActivationBytes), 4<<10))
 	l.EntityCalls = draw("EntityCalls", l.EntityCalls, 16)
 	slices.Sort(shrunk)
 	w.printf("", "limits: %s", strings.Join(shrunk, " "))

@@ -69,7 +69,9 @@ func withBoxes(ctx context.Context, o options, flags []string, experiment func(*
 		}
 		results, err := experiment(c)
 		if err == nil {
+			began := time.Now()
 			err = c.watch(ctx, 0, nodes[0].audit)
+			log.Printf("the audit took %.0f s", time.Since(began).Seconds())
 		}
 		return append(results, result{name: "peak anonymous memory, MB", value: c.peak / 1e6}), err
 	})
@@ -172,7 +174,8 @@ func (c *boxCluster) fill(ctx context.Context, n, size int) error {
 // so many calls. It fails if there are more.
 func (c *boxCluster) awaitCounts(ctx context.Context, n, counted, calls int) error {
 	for wait := time.Duration(0); pause.For(ctx, wait); wait = killInterval {
-		if !c.drained(ctx) {
+		events, err := c.waiting(ctx)
+		if err != nil || events > 0 {
 			continue
 		}
 		var sum atomic.Int64
@@ -198,15 +201,42 @@ func (c *boxCluster) awaitCounts(ctx context.Context, n, counted, calls int) err
 	return ctx.Err()
 }
 
-// drained reports whether all nodes are ready and no event waits.
-func (c *boxCluster) drained(ctx context.Context) bool {
+// search makes many lists and change streams read the states of the boxes 0 to n-1 at the same time.
+func (c *boxCluster) search(ctx context.Context, n int) error {
+	const lists, kindStreams, entityStreams = 8, 8, 1000
+	work, ctx := errgroup.WithContext(ctx)
+	for i := range lists + kindStreams + entityStreams {
+		work.Go(func() error {
+			if i < lists {
+				_, err := client.ListPage(ctx, c.client, boxes, client.ListOptions{States: true})
+				return err
+			}
+			options := client.WatchOptions{Existing: true}
+			if i >= lists+kindStreams {
+				options.ID = fmt.Sprint(i % n)
+			}
+			for batch, err := range client.Watch(ctx, c.client, boxes, options) {
+				if err != nil || len(batch.Entities) > 0 {
+					return err
+				}
+			}
+			return errors.New("a change stream has ended without a change")
+		})
+	}
+	return work.Wait()
+}
+
+// waiting returns the number of events in the outboxes. It fails if a node is not ready.
+func (c *boxCluster) waiting(ctx context.Context) (events float64, _ error) {
 	for _, n := range c.nodes {
 		_, unready := n.get(ctx, "/readyz")
-		if m, err := n.metrics(ctx); unready != nil || err != nil || m["writ_outbox_rows"] > 0 {
-			return false
+		m, err := n.metrics(ctx)
+		if unready != nil || err != nil {
+			return 0, errors.Join(unready, err)
 		}
+		events += m["writ_outbox_rows"]
 	}
-	return true
+	return events, nil
 }
 
 // content returns what one node stores, in bytes. It restarts that node to flush it.

@@ -18,7 +18,8 @@ const burstKills = 3
 
 func (o options) scaled(n int) int { return max(1, int(o.scale*float64(n))) }
 
-// broadcast checks that one small command to many large entities does not exhaust a node, also after kills.
+// broadcast checks that one small command to many large entities does not exhaust a node, also after kills,
+// and that many lists and change streams of those entities do not either.
 func broadcast(ctx context.Context, o options) ([]result, error) {
 	return withBoxes(ctx, o, nil, func(c *boxCluster) ([]result, error) {
 		n := o.scaled(10_000)
@@ -29,6 +30,9 @@ func broadcast(ctx context.Context, o options) ([]result, error) {
 			return nil, err
 		}
 		err := c.watch(ctx, burstKills, func(ctx context.Context) error { return c.awaitCounts(ctx, n, n, 0) })
+		if err == nil {
+			err = c.watch(ctx, 0, func(ctx context.Context) error { return c.search(ctx, n) })
+		}
 		return []result{
 			{name: "entities of 500 kB that got their event once", value: float64(n)},
 			{"kills meanwhile", float64(c.kills), "≥", 1, true},
@@ -67,6 +71,7 @@ func outage(ctx context.Context, o options) (results []result, _ error) {
 	}{{"small entities, each event with its own key", 10, maxEmitted}, {"entities of 300 kB, each with one key", 300_000, 1}} {
 		more, err := withBoxes(ctx, o, nil, func(c *boxCluster) ([]result, error) {
 			n := o.scaled(1000)
+			c.nodes[0].auditWait = 2 * time.Second // the events never arrive
 			if err := c.fill(ctx, n, from.size); err != nil {
 				return nil, err
 			}
@@ -80,8 +85,13 @@ func outage(ctx context.Context, o options) (results []result, _ error) {
 				return nil, err
 			}
 			after, cpuAfter, err := c.throughput(ctx, o.brief/4)
+			if err != nil {
+				return nil, err
+			}
+			waiting, err := c.waiting(ctx)
 			return []result{
-				{name: "waiting events from " + from.name, value: float64(n * maxEmitted)},
+				{"waiting events from " + from.name, waiting, "≥", float64(n * maxEmitted), false},
+				{name: "commands per second before", value: before},
 				{"throughput of other entities ÷ before", after / before, "≥", 0.8, true},
 				{name: "the nodes' CPU time per command ÷ before", value: cpuAfter / cpuBefore},
 			}, err

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,8 @@ type node struct {
 	flags   []string
 	id      string
 	cluster []*node // all of its nodes
+	// auditWait, if set, shortens the time for which an audit waits for events in flight.
+	auditWait time.Duration
 
 	cmd    *exec.Cmd
 	exited chan struct{}
@@ -199,7 +202,7 @@ func (n *node) stop(ctx context.Context, signal syscall.Signal) {
 
 // audit fails unless "writ audit" finds the node's data consistent.
 func (n *node) audit(ctx context.Context) error {
-	_, err := n.command(ctx, "audit", "--addr", n.address(grpcPort), "--wait", "2m")
+	_, err := n.command(ctx, "audit", "--addr", n.address(grpcPort), "--wait", cmp.Or(n.auditWait, 2*time.Minute).String())
 	return err
 }
 

@@ -29,8 +29,8 @@ const (
 	StateFactor = 3
 )
 
-// workBytes returns the memory that it takes to work on data of the given encoded size.
-func workBytes(size int64) int64 { return copies * (size + itemBytes) }
+// WorkBytes returns the memory that it takes to work on data of the given encoded size.
+func WorkBytes(size int64) int64 { return copies * (size + itemBytes) }
 
 // memory is the part of an activation that reserves the bytes of its work from the node's budget. A call
 // that finds no room waits here, with all later calls behind it. The activation joins the queue of a pool
@@ -64,7 +64,12 @@ func classOf(c *admission.Call) admission.Class {
 }
 
 // cost returns the bytes that a call needs. The state counts as empty until its size is known.
-func (m *memory) cost(c *admission.Call) int64 { return workBytes(m.a.stateSize + c.Size) }
+func (m *memory) cost(c *admission.Call) int64 {
+	if timer, ok := c.Work.(*timerqueue.Firing); ok {
+		return WorkBytes(m.a.stateSize + timer.Bytes)
+	}
+	return WorkBytes(m.a.stateSize + c.Size)
+}
 
 // reserve makes sure that the activation holds the memory for a call, in addition to that of its commits in
 // flight. It returns false if the call must wait.
@@ -148,7 +153,7 @@ func (m *memory) settle() {
 // after it has run, so it is later work that waits.
 func (m *memory) charge(p *proposal) {
 	p.size = payloadBytes(p.commit)
-	m.proposed += workBytes(p.size)
+	m.proposed += WorkBytes(p.size)
 	if held := &m.a.usage.Memory; held.Bytes() < m.proposed {
 		held.Set(m.pool, m.proposed)
 	}
@@ -158,9 +163,9 @@ func (m *memory) charge(p *proposal) {
 // its bytes stay reserved until they have left the store's memory too.
 func (m *memory) discharge(p *proposal) {
 	a := m.a
-	m.proposed -= workBytes(p.size)
+	m.proposed -= WorkBytes(p.size)
 	if p.size >= 2*tinyState && p.err == nil && a.shard.Store.Backlogged() {
-		a.shard.unflushed.keep(a, m.pool.Lend(workBytes(p.size)))
+		a.shard.unflushed.keep(a, m.pool.Lend(WorkBytes(p.size)))
 	}
 }
 

@@ -203,7 +203,7 @@ func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest)
 	defer q.Close()
 	rec, size, err := store.EntityWithin(q.ref, smallState)
 	if size > smallState {
-		if err := q.awaitMemory(workBytes(size)); err != nil {
+		if err := q.awaitMemory(WorkBytes(size)); err != nil {
 			return nil, err
 		}
 		rec, err = store.Entity(q.ref)
@@ -247,7 +247,7 @@ func versionNotReached(have, want uint64) *entity.Error {
 // older than r.minVersion, the read waits for a later commit.
 func (rs *reads) read(c *admission.Call, r *read) {
 	if size := rs.a.stateSize; size >= smallState {
-		r.loan.Swap(rs.a.memory.pool.Lend(workBytes(size))).Return()
+		r.loan.Swap(rs.a.memory.pool.Lend(WorkBytes(size))).Return()
 	}
 	rs.a.barrier(func(err error) {
 		switch {

@@ -26,6 +26,8 @@ type Call struct {
 	// buffered channel.
 	Reply chan Answer
 	Done  func(Answer)
+	// Loan is memory that the answer returns, or nil.
+	Loan *Loan
 
 	shard, entity *Gauge // the counters of work in progress that include this call; either may be nil
 	answered      bool
@@ -44,6 +46,7 @@ func (c *Call) Answer(value any, err error) {
 		return
 	}
 	c.answered = true
+	c.Loan.Return()
 	c.leaveEntity()
 	if c.shard != nil {
 		c.shard.leave(c.Size)

@@ -2,6 +2,7 @@ package admission
 
 import (
 	"context"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,18 +30,31 @@ const (
 )
 
 // Memory is a node's budget for work in progress (decision 0069). It consists of four equal pools, for the
-// small and the large work of each Class, so that none of these can starve another. It is safe for
+// small and the large work of each Class, so that none of these can starve another. Searches and calls to
+// sinks have further pools, because they hold their memory while they wait for other systems. It is safe for
 // concurrent use.
 type Memory struct {
 	limit    func() int64
 	patience time.Duration
 	pools    [poolCount]Pool
+	searches Pool
+
+	mu        sync.Mutex
+	sinks     map[sinkPool]*Pool
+	sinkPools atomic.Int64 // len(sinks), for readers that do not take the lock
+}
+
+// sinkPool names the pool for the small or the large calls to one sink.
+type sinkPool struct {
+	sink  string
+	large bool
 }
 
 // NewMemory returns a budget of limit() bytes, which may change at any time. A Loan ends by itself after the
 // time given as patience.
 func NewMemory(limit func() int64, patience time.Duration) *Memory {
-	m := &Memory{limit: limit, patience: patience}
+	m := &Memory{limit: limit, patience: patience, sinks: map[sinkPool]*Pool{}}
+	m.searches.memory = m
 	for i := range m.pools {
 		m.pools[i].memory, m.pools[i].index = m, int64(i)
 	}
@@ -55,18 +69,55 @@ func (m *Memory) Pool(class Class, bytes int64) *Pool {
 	return &m.pools[2*class]
 }
 
+// Searches returns the pool for the large answers of lists and change streams. It makes only loans.
+func (m *Memory) Searches() *Pool { return &m.searches }
+
+// RequestForSink is like [Pool.Request], but uses a pool of the named sink, so that a sink that hangs delays no
+// other.
+func (m *Memory) RequestForSink(sink string, bytes int64, granted func(*Loan)) *Loan {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	name := sinkPool{sink, bytes >= LargeWork}
+	if m.sinks[name] == nil {
+		m.sinks[name] = &Pool{memory: m, sink: true}
+		m.sinkPools.Add(1)
+	}
+	return m.sinks[name].Request(bytes, granted)
+}
+
+// Tidy removes the unused pools of sinks, which leaves more for the others.
+func (m *Memory) Tidy() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.sinks, func(_ sinkPool, p *Pool) bool { return p.waiters.Load() == 0 && p.used.Load() == 0 })
+	m.sinkPools.Store(int64(len(m.sinks)))
+}
+
+// all yields every pool.
+func (m *Memory) all(yield func(*Pool) bool) {
+	for i := range m.pools {
+		if !yield(&m.pools[i]) {
+			return
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if yield(&m.searches) {
+		maps.Values(m.sinks)(yield)
+	}
+}
+
 // Reserved returns the number of bytes that are reserved in all pools.
 func (m *Memory) Reserved() (bytes int64) {
-	for i := range m.pools {
-		bytes += m.pools[i].used.Load()
+	for p := range m.all {
+		bytes += p.used.Load()
 	}
 	return bytes
 }
 
 // Waiting returns the number of requests that wait for memory, and how long the oldest has waited.
 func (m *Memory) Waiting() (requests int, longest time.Duration) {
-	for i := range m.pools {
-		p := &m.pools[i]
+	for p := range m.all {
 		p.mu.Lock()
 		requests += p.queue.Len()
 		for _, oldest := range p.queue.Peek(1) {
@@ -82,6 +133,7 @@ func (m *Memory) Waiting() (requests int, longest time.Duration) {
 type Pool struct {
 	memory  *Memory
 	index   int64
+	sink    bool
 	used    atomic.Int64
 	waiters atomic.Int64 // the length of the queue, for readers that do not take the lock
 
@@ -92,7 +144,12 @@ type Pool struct {
 // Large reports whether the pool is for large work.
 func (p *Pool) Large() bool { return p.index&1 == 1 }
 
-func (p *Pool) limit() int64 { return max(1, p.memory.limit()/poolCount) }
+func (p *Pool) limit() int64 {
+	if p.sink { // the sinks' pools share twice the size of another pool
+		return max(1, p.memory.limit()/(poolCount/2)/max(1, p.memory.sinkPools.Load()))
+	}
+	return max(1, p.memory.limit()/poolCount)
+}
 
 // add changes the number of reserved bytes, and returns the previous number.
 func (p *Pool) add(bytes int64) (before int64) {

@@ -47,11 +47,10 @@ type Limits struct {
 	ShardBytes  int64
 	EntityCalls int
 	EntityBytes int64
-	// Activations and ActivationBytes bound the number of a shard's entities
-	// that stay in memory, and the encoded size of their states. Above either
-	// limit, the least recently used entities are deactivated, except those
-	// with work in progress or events in transit.
-	Activations     int
+	// Activations has no effect, because ActivationBytes has replaced it.
+	Activations int
+	// ActivationBytes bounds the memory of a shard's idle entities. Above it, the least recently used ones are
+	// deactivated, except those with work in progress or events in transit.
 	ActivationBytes int64
 	// Waits limits how many reads in one shard may be waiting for their entity to reach a version. These
 	// reads are counted apart from other calls, so that they never cause a command to be refused.

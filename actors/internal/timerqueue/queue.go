@@ -22,6 +22,8 @@ import (
 type Firing struct {
 	Name string
 	Set  uint64
+	// Bytes is the size of the timer's message, which the entity reads.
+	Bytes int64
 }
 
 // EarliestFiring returns the earliest time at which the leader of the given term may fire a timer. If the
@@ -35,10 +37,13 @@ func EarliestFiring(timer *recordv1.Timer, term uint64, skew time.Duration) int6
 }
 
 const (
-	// maxFiring limits the number of a shard's timers that fire at once.
-	maxFiring = 256
-	// timerPage is the number of timers read at once.
-	timerPage = 128
+	// firingBytes is the approximate heap size of a timer that has been passed to its entity, with that
+	// entity's activation. The activation reserves the memory for the state and the message.
+	firingBytes = 4 << 10
+	// A shard's firing timers may take 1/firingShare of Shard.Memory, but at most maxFiringBytes. Reading further
+	// ahead would not fire them sooner, and would only put them in front of clients' commands.
+	firingShare    = 4
+	maxFiringBytes = 1 << 20
 	// retryTimer is the delay before the queue tries again to fire a timer or to read the due timers.
 	retryTimer = time.Second
 	// slowTimers is how long a pass over the due timers may be stalled because too many timers are still
@@ -72,7 +77,7 @@ type Queue struct {
 	// because the timer may have been moved or set again meanwhile.
 	firing map[timerID]bool
 	// fires counts the firing timers of each entity. The map "slow" holds the entities whose timers are
-	// taking so long that they no longer count against maxFiring (see Queue.relieve). The value in that map
+	// taking so long that they no longer count against the queue's memory (see relieve). The value in that map
 	// is true if another due timer of the entity has been skipped meanwhile.
 	fires map[entity.Ref]int
 	slow  map[entity.Ref]bool
@@ -91,7 +96,8 @@ type timerID struct {
 
 type dueTimer struct {
 	timerID
-	timer *recordv1.Timer
+	timer *recordv1.Timer // without its message
+	bytes int64           // the size of that message
 }
 
 // Shard describes the shard and the term that a queue works for.
@@ -103,6 +109,8 @@ type Shard struct {
 	Actor *actor.PID
 	// Refusals receives the reasons why due timers could not be fired.
 	Refusals *Refusals
+	// Memory returns the shard's share of the node's memory for work in progress.
+	Memory func() int64
 }
 
 // Store is the part of a shard's store that the queue reads.
@@ -134,6 +142,7 @@ type (
 	timerRead struct {
 		inTerm
 		due      []dueTimer
+		limit    int // the number of timers that was asked for
 		position string
 		next     int64
 		err      error
@@ -240,16 +249,21 @@ func (t *Queue) pass() {
 	t.read()
 }
 
+// pageSize returns the number of timers to read at once, which is half of those that fit into memory.
+func (t *Queue) pageSize() int {
+	return int(max(1, min(t.Memory()/firingShare, maxFiringBytes)/firingBytes/2))
+}
+
 // read reads the next page of due timers in a separate goroutine.
 func (t *Queue) read() {
 	t.reading, t.stalled = true, false
-	after, until := t.position, t.cfg.Clock().UnixNano()
+	after, until, limit := t.position, t.cfg.Clock().UnixNano(), t.pageSize()
 	t.system.Go(func() {
-		page := &timerRead{inTerm: inTerm{t.Leadership}}
-		page.next, page.err = t.Store.DueTimers(after, until, timerPage,
+		page := &timerRead{inTerm: inTerm{t.Leadership}, limit: limit}
+		page.next, page.err = t.Store.DueTimers(after, until, limit,
 			func(position string, ref entity.Ref, name string, timer *recordv1.Timer) {
+				page.due = append(page.due, dueTimer{timerID{ref, name}, timer, int64(len(timer.GetMessage().GetData()))})
 				page.position, timer.Message = position, nil // drop the message to save memory; the entity reads it again
-				page.due = append(page.due, dueTimer{timerID{ref, name}, timer})
 			})
 		t.tell(page)
 	})
@@ -269,7 +283,7 @@ func (t *Queue) timersRead(p *timerRead, route func(*admission.Call)) {
 	for _, due := range p.due {
 		t.fire(due, route)
 	}
-	if len(p.due) < timerPage {
+	if len(p.due) < p.limit {
 		t.remember(p.next)
 		t.conclude()
 		return
@@ -281,7 +295,7 @@ func (t *Queue) timersRead(p *timerRead, route func(*admission.Call)) {
 // readOn reads the next page of due timers. If too many timers are firing, it marks the queue as stalled
 // instead.
 func (t *Queue) readOn() {
-	room := maxFiring - timerPage - len(t.firing)
+	room := t.pageSize() - len(t.firing)
 	for ref := range t.slow {
 		room += t.fires[ref]
 	}
@@ -295,8 +309,8 @@ func (t *Queue) readOn() {
 
 // relieve unblocks a queue that has been waiting too long (slowTimers) for firing timers to finish. It marks
 // the entity with the most firing timers as slow. That entity's firing timers then stop counting against
-// maxFiring, and until they have finished, its other timers are skipped. Without this, one hanging handler
-// would block all timers of the shard.
+// the queue's memory, and until they have finished, its other timers are skipped. Without this, one hanging
+// handler would block all timers of the shard.
 func (t *Queue) relieve(now time.Time) {
 	if !t.passing || !t.stalled || t.reading || now.Sub(t.since) < slowTimers {
 		return
@@ -353,7 +367,7 @@ func (t *Queue) fire(due dueTimer, route func(*admission.Call)) {
 	t.fires[due.ref]++
 	id := due.timerID
 	route(&admission.Call{
-		Ref: due.ref, Work: &Firing{Name: due.name, Set: due.timer.GetSet()}, Metrics: t.cfg.Metrics,
+		Ref: due.ref, Work: &Firing{Name: due.name, Set: due.timer.GetSet(), Bytes: due.bytes}, Metrics: t.cfg.Metrics,
 		Done: func(a admission.Answer) { t.tell(&timerDone{inTerm{t.Leadership}, id, a.Err}) },
 	})
 }

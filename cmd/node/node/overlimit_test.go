@@ -496,10 +496,10 @@ func limitRows() map[string]limitRow {
 			req := l.large("a", "none", 900)
 			return req, send(l.t, l.cl, req)
 		}},
-		"entities.Activations": {func(l *node.Limits) { l.Entities.Activations = 2 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
-			return l.passivated("none", 0)
+		"entities.Activations": {func(l *node.Limits) { l.Entities.Activations, l.Entities.ActivationBytes = 1, 4000 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
+			return l.passivated("none", 0) // only the bytes count
 		}},
-		"entities.ActivationBytes": {func(l *node.Limits) { l.Entities.ActivationBytes = 2100 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
+		"entities.ActivationBytes": {func(l *node.Limits) { l.Entities.ActivationBytes = 10_000 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			return l.passivated("state", 1000)
 		}},
 		"entities.Waits": {func(l *node.Limits) { l.Entities.Waits = 1 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {

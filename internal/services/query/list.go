@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -75,7 +76,7 @@ func (s *Service) Count(ctx context.Context, tenant string, req *writv1.CountReq
 	return all, err
 }
 
-// gather sends a list request to all shards. It returns their responses, and the sum of their counts.
+// gather sends a list request to all shards. It returns the responses to merge, and the sum of their counts.
 func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map, consistency writv1.Consistency, list *nodev1.SearchList) (
 	parts []*nodev1.SearchResponse, all *writv1.CountResponse, err error,
 ) {
@@ -86,13 +87,29 @@ func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 	if list.Selection.Value != nil {
 		list.Selection.Value = new(entity.IndexValue(list.GetSelection().GetValue()))
 	}
+	// Each shard returns at least one entity, however large. Merge such answers as they arrive, and keep only
+	// what fits into the page.
+	var mu sync.Mutex
+	large := &nodev1.SearchResponse{}
 	if parts, err = shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.SearchResponse, error) {
-		return s.part(ctx, &nodev1.SearchRequest{
-			Shard: shard, Tenant: tenant, Leader: consistency != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_List{List: shareOf(list, shards.Tree(), shard)},
+		var held reservation
+		defer held.free()
+		share := shareOf(list, shards.Tree(), shard)
+		res, err := s.part(ctx, &held, &nodev1.SearchRequest{
+			Shard: shard, Tenant: tenant, Leader: consistency != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_List{List: share},
+			MaxBytes: max(2*uint64(share.GetBytes()), smallAnswer),
 		})
+		if held.release != nil {
+			mu.Lock()
+			defer mu.Unlock()
+			large.Entities, large.Last = merge([]*nodev1.SearchResponse{large, res}, int(list.GetLimit()), s.bytes)
+			large.Entities, res.Entities = slices.Clone(large.GetEntities()), nil
+		}
+		return res, err
 	}); err != nil {
 		return nil, nil, err
 	}
+	parts = append(parts, large)
 	var failed uint64
 	var age int64
 	all = &writv1.CountResponse{}
@@ -128,10 +145,10 @@ func shareOf(page *nodev1.SearchList, tree sharding.Tree, shard uint32) *nodev1.
 
 // part sends a search request to one shard, and returns the response. If the request only counts entities,
 // part repeats it until the whole shard is counted.
-func (s *Service) part(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
+func (s *Service) part(ctx context.Context, held *reservation, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	var before *nodev1.SearchResponse
 	for {
-		res, err := s.ask(ctx, req)
+		res, err := s.askWithin(ctx, req, held)
 		if err != nil {
 			return nil, err
 		}

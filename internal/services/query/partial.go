@@ -26,6 +26,8 @@ type partialResult struct {
 	states          bool
 	// continued is true if this is not the first page of its list.
 	continued bool
+	// room is SearchRequest.max_bytes. needed is set to the size of a result that exceeds it.
+	room, needed uint64
 
 	entities       []*writv1.Entity
 	bytes, scanned int
@@ -33,7 +35,7 @@ type partialResult struct {
 }
 
 func (p *partialResult) hasSpace() bool {
-	return p.scanned < maxScanned && (len(p.entities) == 0 || len(p.entities) < p.limit && p.bytes < p.maxBytes)
+	return p.needed == 0 && p.scanned < maxScanned && (len(p.entities) == 0 || len(p.entities) < p.limit && p.bytes < p.maxBytes)
 }
 
 // take adds an entity to the result without decoding its state. It is a persistence.Visitor.
@@ -44,7 +46,12 @@ func (p *partialResult) take(s persistence.Selected) bool {
 		if p.typeURL == "" || p.typeURL[len(typePrefix):] != string(message) {
 			p.typeURL = typePrefix + string(message)
 		}
-		e.State = &anypb.Any{TypeUrl: p.typeURL, Value: bytes.Clone(data)}
+		e.State = &anypb.Any{TypeUrl: p.typeURL, Value: data}
+		if size := uint64(p.bytes + sizeOf(e)); p.room > 0 && size > p.room {
+			p.needed = size
+			return false
+		}
+		e.State.Value = bytes.Clone(data)
 	}
 	p.entities = append(p.entities, e)
 	p.bytes += sizeOf(e)

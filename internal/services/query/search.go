@@ -48,9 +48,9 @@ func (s *Service) search(ctx context.Context, req *nodev1.SearchRequest) (res *n
 	}
 	switch {
 	case req.GetList() != nil:
-		res, err = s.searchList(ctx, r.Store, req.GetTenant(), req.GetList())
+		res, err = s.searchList(ctx, r.Store, req.GetTenant(), req.GetList(), req.GetMaxBytes())
 	case req.GetShow() != nil:
-		res, err = s.searchShow(ctx, r.Store, req.GetTenant(), req.GetShow())
+		res, err = s.searchShow(ctx, r.Store, req.GetTenant(), req.GetShow(), req.GetMaxBytes())
 	case req.GetUsage() != nil:
 		res, err = s.searchUsage(ctx, r.Store, req.GetUsage())
 	case req.GetStored() != nil:
@@ -64,7 +64,7 @@ func (s *Service) search(ctx context.Context, req *nodev1.SearchRequest) (res *n
 	case req.GetProjection() != nil:
 		res, err = s.searchProjection(req.GetShard(), r.Store, journal.Model{Tenant: req.GetTenant(), Kind: req.GetProjection().GetKind()})
 	case changes.GetPlace() != nil:
-		res, err = s.searchChanges(ctx, r.Store, req.GetTenant(), changes)
+		res, err = s.searchChanges(ctx, r.Store, req.GetTenant(), changes, req.GetMaxBytes())
 	default:
 		err = r.ensureChangeNumbers(ctx)
 		res = &nodev1.SearchResponse{Place: protoPlace(r.Store.ChangePlace())}
@@ -109,7 +109,7 @@ func awaitCommit(ctx context.Context, start func(done func(error))) error {
 	}
 }
 
-func (s *Service) searchList(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchList) (*nodev1.SearchResponse, error) {
+func (s *Service) searchList(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchList, room uint64) (*nodev1.SearchResponse, error) {
 	asked := req.GetSelection()
 	sel := persistence.Selection{
 		Tenant: tenant, Kind: asked.GetKind(), Prefix: asked.GetPrefix(), Deleted: asked.GetDeleted(),
@@ -123,7 +123,7 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 	if value := asked.GetValue(); value != "" {
 		sel.From, sel.To = value, value+"\x00"
 	}
-	p := partialResult{limit: int(min(req.GetLimit(), maxPage)), maxBytes: int(req.GetBytes()), states: req.GetStates(), continued: req.GetAfter().GetId() != ""}
+	p := partialResult{limit: int(min(req.GetLimit(), maxPage)), maxBytes: int(req.GetBytes()), states: req.GetStates(), room: room, continued: req.GetAfter().GetId() != ""}
 	var visit persistence.Visitor
 	if p.limit > 0 {
 		visit = p.take
@@ -141,6 +141,9 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 			s.Poke()
 			return res, nil // the index is incomplete: Service.gather sees res.Unindexed and refuses the request
 		}
+	}
+	if p.needed > 0 {
+		return &nodev1.SearchResponse{NeededBytes: p.needed}, nil
 	}
 	if step.More {
 		res.Last = &nodev1.ListPlace{Value: step.Last.Value, Id: step.Last.ID}
@@ -171,15 +174,21 @@ func protoPlace(at persistence.ChangePlace) *nodev1.ChangePlace {
 	return &nodev1.ChangePlace{Epoch: at.Epoch, Next: at.Next, Id: at.ID, Then: at.Then, Seen: at.Seen}
 }
 
-func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchChanges) (*nodev1.SearchResponse, error) {
+// changesBytes returns the size at which a shard ends an answer with changes.
+func (s *Service) changesBytes() int { return s.bytes / 16 }
+
+func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchChanges, room uint64) (*nodev1.SearchResponse, error) {
 	of, from := entity.Ref{Tenant: tenant, Kind: req.GetKind(), ID: req.GetId()}, req.GetPlace()
 	at := persistence.ChangePlace{Epoch: from.GetEpoch(), Next: from.GetNext(), ID: from.GetId(), Then: from.GetThen(), Seen: from.GetSeen()}
-	p := partialResult{limit: maxPage, maxBytes: s.bytes / 16, states: true}
+	p := partialResult{limit: maxPage, maxBytes: s.changesBytes(), states: true, room: room}
 	more := true
 	for wait := req.GetWait(); more && p.hasSpace(); {
 		step, err := store.Changes(of, &at, p.take)
 		if err != nil {
 			return nil, err
+		}
+		if p.needed > 0 {
+			return &nodev1.SearchResponse{NeededBytes: p.needed}, nil
 		}
 		p.scanned += step.Looked
 		more = step.More

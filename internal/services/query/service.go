@@ -61,6 +61,8 @@ type Config struct {
 	// Admit is called before index values are written to a shard, and returns an error if the shard should
 	// not take writes now. It may be nil.
 	Admit func(shard uint32) error
+	// Reserve waits until there is memory for an answer of the given size. If it is nil, nothing is reserved.
+	Reserve func(ctx context.Context, bytes int64) (release func(), err error)
 	// Journals must be the same journal.Keeper that the node's runtime uses. If it is nil, New creates one.
 	Journals *journal.Keeper
 	// Forward sends a call to its entity's leader. Maintain asks a local entity to do background work. Both
@@ -100,6 +102,9 @@ const readingShare = 0.01
 func New(cfg Config) *Service {
 	if cfg.Journals == nil {
 		cfg.Journals = journal.New(cfg.Registry)
+	}
+	if cfg.Reserve == nil {
+		cfg.Reserve = func(context.Context, int64) (func(), error) { return func() {}, nil }
 	}
 	c := &Service{cfg: cfg, bytes: 1 << 20, poked: make(chan struct{}, 1), indexing: semaphore.NewWeighted(1), rebuilder: rebuilder{turn: make(chan struct{}, 1)}}
 	if cfg.Message > 0 {
@@ -157,10 +162,73 @@ func (s *Service) ask(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.S
 	return s.cfg.Route(ctx, req, s.Search)
 }
 
+// smallAnswer is the size up to which a shard's answer never needs a reservation.
+const smallAnswer = 16 << 10
+
+// reservation is the memory for a shard's answer that is larger than the gateway has allowed for its call. The
+// zero value holds nothing.
+type reservation struct {
+	// turn, if set, is a lock that is held together with the memory.
+	turn    chan struct{}
+	release func()
+}
+
+// free returns the memory, if any is held.
+func (r *reservation) free() {
+	if r.release == nil {
+		return
+	}
+	r.release()
+	r.release = nil
+	if r.turn != nil {
+		<-r.turn
+	}
+}
+
+// reserve replaces what r holds. It holds no memory while it waits, so waiting cannot deadlock.
+func (s *Service) reserve(ctx context.Context, r *reservation, bytes uint64) (err error) {
+	r.free()
+	if r.turn != nil {
+		select {
+		case r.turn <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	r.release, err = s.cfg.Reserve(ctx, int64(bytes))
+	if err != nil && r.turn != nil {
+		<-r.turn
+	}
+	return err
+}
+
+// askWithin is like ask. If the answer exceeds req.MaxBytes, it reserves memory for it in held, and asks again.
+// The caller must free held once it has passed the answer on, and must not ask with it before.
+func (s *Service) askWithin(ctx context.Context, req *nodev1.SearchRequest, held *reservation) (*nodev1.SearchResponse, error) {
+	for {
+		res, err := s.ask(ctx, req)
+		if err != nil {
+			held.free()
+		}
+		if res.GetNeededBytes() == 0 {
+			return res, err
+		}
+		req.MaxBytes = res.GetNeededBytes() + res.GetNeededBytes()/4 // a state may grow meanwhile
+		if changes := req.GetChanges(); changes != nil {
+			changes.Wait = false
+		}
+		if err := s.reserve(ctx, held, req.GetMaxBytes()); err != nil {
+			return nil, err
+		}
+	}
+}
+
 // askOwner sends a request to the shard that owns an entity.
 func (s *Service) askOwner(ctx context.Context, shards sharding.Map, ref entity.Ref, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
 	return shardwalk.Owner(ctx, shards, ref, func(shard uint32) (*nodev1.SearchResponse, error) {
+		var held reservation
+		defer held.free()
 		req.Shard = shard
-		return s.ask(ctx, req)
+		return s.askWithin(ctx, req, &held)
 	})
 }

@@ -42,7 +42,7 @@ func (s *Service) Show(ctx context.Context, tenant string, req *writv1.ShowReque
 		return nil, entity.Errorf(entity.Invalid, `showing a table needs format %d: run this version on all nodes, then "writ cluster upgrade"`, format.ShownTables)
 	}
 	res, err := s.askOwner(ctx, shards, refOf(tenant, req.GetEntity()), &nodev1.SearchRequest{
-		Tenant: tenant, Leader: req.GetConsistency() != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_Show{Show: req},
+		Tenant: tenant, Leader: req.GetConsistency() != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_Show{Show: req}, MaxBytes: uint64(s.bytes),
 	})
 	if err != nil {
 		return nil, err
@@ -68,7 +68,7 @@ type history struct {
 	scanned int
 }
 
-func (s *Service) searchShow(ctx context.Context, store *persistence.Store, tenant string, req *writv1.ShowRequest) (*nodev1.SearchResponse, error) {
+func (s *Service) searchShow(ctx context.Context, store *persistence.Store, tenant string, req *writv1.ShowRequest, room uint64) (*nodev1.SearchResponse, error) {
 	h := history{ShowResponse: &writv1.ShowResponse{}, store: store, ref: refOf(tenant, req.GetEntity()), limit: int(min(cmp.Or(req.GetLimit(), defaultShow), maxShow))}
 	h.visible = journal.Reader(func(from, to string) (*entity.Entry, error) { return store.FirstEntry(h.ref, from, to) })
 	if journal.Newest(s.cfg.Registry.Kind(h.ref.Kind)) != nil {
@@ -76,6 +76,9 @@ func (s *Service) searchShow(ctx context.Context, store *persistence.Store, tena
 	}
 	if err := errors.Join(h.record(), h.commands(), h.pending(), h.outgoing(), h.incoming(), h.timers(), h.tables(), h.entries(req.GetTable(), req.GetTableFrom())); err != nil {
 		return nil, err
+	}
+	if size := uint64(proto.Size(h.ShowResponse)); room > 0 && size > room {
+		return &nodev1.SearchResponse{NeededBytes: size}, nil
 	}
 	s.upgraded(h.ref.Kind, []*writv1.Entity{h.GetEntity()})
 	return &nodev1.SearchResponse{Show: h.ShowResponse}, s.throttle(ctx, &partialResult{scanned: h.scanned})

@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/entity"
 	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
@@ -32,6 +34,7 @@ type splitting struct {
 	now      sharding.Map
 	stores   sync.Map // *alone by shard
 	versions map[string]uint64
+	state    []byte // what write stores
 	// beforeCall runs on the way of each call to a shard.
 	beforeCall func(*nodev1.SearchRequest)
 }
@@ -90,7 +93,7 @@ func (s *splitting) write(ids ...string) {
 		ref := entity.Ref{Tenant: "t", Kind: "memo", ID: id}
 		s.leader(s.now.Locate(ref)).Propose(&recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
 			Entity: protoref.Of(ref), BaseVersion: s.versions[id],
-			Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Told"}}},
+			Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Told", Data: s.state}}},
 		}}}, s.must)
 		s.versions[id]++
 	}
@@ -203,6 +206,48 @@ func TestOpenStreamFollowsSplitsAtOnce(t *testing.T) {
 				t.Errorf("after the split of %d: %v, want %v", shard, seen, s.versions)
 			}
 			mu.Unlock()
+		}
+	})
+}
+
+// No shard returns a large state before there is memory for it. Here only one reservation fits at a time, so a
+// search that waited while it held one would deadlock.
+func TestLargeAnswersReserveMemory(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const size = 300 << 10
+		s := newSplitting(t, 8, 30)
+		s.state, s.bytes = make([]byte, size), 256<<10
+		want := slices.Sorted(maps.Keys(s.versions))
+		s.write(want[5:20]...)
+		memory := make(chan int64, 1)
+		s.cfg.Reserve = func(_ context.Context, bytes int64) (func(), error) {
+			memory <- bytes
+			return func() { <-memory }, nil
+		}
+		s.cfg.Route = func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error) {
+			res, err := local(ctx, req)
+			if proto.Size(res) > size && (req.GetMaxBytes() < size || len(memory) == 0) {
+				t.Errorf("%v got a large answer without a reservation", req)
+			}
+			return res, err
+		}
+		var listed []string
+		for req := (&writv1.ListRequest{Selection: &writv1.Selection{Kind: "memo"}, States: true}); listed == nil || req.GetPageToken() != ""; {
+			page, err := s.List(t.Context(), "t", req)
+			s.must(err)
+			for _, e := range page.GetEntities() {
+				listed = append(listed, e.GetId())
+			}
+			req.PageToken = page.GetNextPageToken()
+		}
+		if watched, _ := s.catchUp(&writv1.WatchRequest{Kind: "memo", Existing: true}); !slices.Equal(listed, want) || !slices.Equal(watched, want) {
+			t.Errorf("listed %v, watched %v", listed, watched)
+		}
+		one, _ := s.catchUp(&writv1.WatchRequest{Kind: "memo", Id: want[5], Existing: true})
+		shown, err := s.Show(t.Context(), "t", &writv1.ShowRequest{Entity: &writv1.EntityRef{Kind: "memo", Id: want[5]}})
+		if len(one) != 1 || len(shown.GetEntity().GetState().GetValue()) != size || len(memory) > 0 {
+			t.Errorf("one entity: watched %v, shown with %v; %d reservations are left", one, err, len(memory))
 		}
 	})
 }

@@ -46,6 +46,10 @@ type watch struct {
 	placedIn    []uint32
 	caughtUp    []bool
 	changeBatch chan changeBatch
+	// turn lets the stream reserve memory for one large response at a time, so that a slow receiver holds
+	// little. sending is the reservation of the batch that is being sent.
+	turn    chan struct{}
+	sending reservation
 	// start starts a goroutine that polls the shard of the cursor's nth position for changes. If "opening" is
 	// true, its first request goes to the shard's leader.
 	start func(nth int, opening bool)
@@ -56,6 +60,7 @@ type watch struct {
 type changeBatch struct {
 	nth     int
 	opening bool
+	held    reservation
 	*nodev1.SearchResponse
 }
 
@@ -64,11 +69,12 @@ func errRestored() error {
 }
 
 // Watch sends batches of changes until an error occurs or the context ends. A slow receiver delays only its
-// own stream.
+// own stream, unless its states are so large that they need a reservation.
 func (s *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
 	w := &watch{
 		Service: s, of: entity.Ref{Tenant: tenant, Kind: req.GetKind(), ID: req.GetId()},
 		scope: scopeOf("watch", tenant, req.GetKind(), req.GetId()), cursor: &nodev1.ChangeCursor{}, changeBatch: make(chan changeBatch),
+		turn: make(chan struct{}, 1),
 	}
 	if err := w.begin(ctx, req); err != nil {
 		return err
@@ -77,6 +83,7 @@ func (s *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchReq
 	defer followers.Wait()
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
+	defer w.sending.free()
 	defer context.AfterFunc(s.serving, func() { end(errStopping()) })()
 	w.start = func(nth int, opening bool) {
 		shard, place := w.placedIn[nth], proto.CloneOf(w.cursor.GetShards()[nth])
@@ -97,6 +104,7 @@ func (s *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchReq
 		if err := send(batch); err != nil {
 			return err
 		}
+		w.sending.free()
 		if w.of.ID == "" && batch.GetCaughtUp() && len(batch.GetEntities()) > 0 {
 			pause.For(ctx, linger)
 		}
@@ -146,7 +154,7 @@ func (w *watch) locatePlaces(shards sharding.Map) bool {
 
 func (w *watch) beginNow(ctx context.Context, shards sharding.Map, existing bool) (err error) {
 	now := func(ctx context.Context, shard uint32) (*nodev1.ChangePlace, error) {
-		res, err := w.changes(ctx, shard, &nodev1.SearchChanges{Opening: true})
+		res, err := w.changes(ctx, shard, &nodev1.SearchChanges{Opening: true}, &reservation{})
 		if err != nil {
 			return nil, err
 		}
@@ -206,26 +214,36 @@ func (w *watch) split(nth int, opening bool) {
 // changes asks a shard for changes. A stream's first request goes to the leader, because only the leader
 // knows the current position. Requests for a single entity also go to the leader, to reduce latency. All
 // other requests go to any replica.
-func (w *watch) changes(ctx context.Context, shard uint32, question *nodev1.SearchChanges) (*nodev1.SearchResponse, error) {
+func (w *watch) changes(ctx context.Context, shard uint32, question *nodev1.SearchChanges, held *reservation) (*nodev1.SearchResponse, error) {
 	question.Kind, question.Id = w.of.Kind, w.of.ID
-	return w.ask(ctx, &nodev1.SearchRequest{
+	room := smallAnswer
+	if w.of.ID == "" {
+		room = max(room, 2*w.changesBytes())
+	}
+	return w.askWithin(ctx, &nodev1.SearchRequest{
 		Shard: shard, Tenant: w.of.Tenant, Leader: question.GetOpening() || w.of.ID != "",
-		Call: &nodev1.SearchRequest_Changes{Changes: question},
-	})
+		Call: &nodev1.SearchRequest_Changes{Changes: question}, MaxBytes: uint64(room),
+	}, held)
 }
 
 // follow polls one shard for changes until the shard splits. It does not poll again until the stream has
 // taken the previous response.
 func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1.ChangePlace, opening bool) error {
+	held := reservation{turn: w.turn}
 	deliver := func(res *nodev1.SearchResponse) {
+		if len(res.GetEntities()) == 0 {
+			held.free()
+		}
 		select {
-		case w.changeBatch <- changeBatch{nth, opening, res}:
+		case w.changeBatch <- changeBatch{nth, opening, held, res}:
+			held.release = nil
 		case <-ctx.Done():
+			held.free()
 		}
 	}
 	var failingSince time.Time
 	for wait := false; ctx.Err() == nil; {
-		res, err := w.changes(ctx, shard, &nodev1.SearchChanges{Place: place, Wait: wait, Opening: opening})
+		res, err := w.changes(ctx, shard, &nodev1.SearchChanges{Place: place, Wait: wait, Opening: opening}, &held)
 		switch {
 		case err == nil:
 			failingSince, opening = time.Time{}, false
@@ -262,6 +280,9 @@ func (w *watch) next(ctx context.Context) *writv1.WatchResponse {
 		if n.SearchResponse == nil {
 			w.split(n.nth, n.opening)
 			return
+		}
+		if n.held.release != nil {
+			w.sending = n.held
 		}
 		w.move(n.nth, n.GetPlace())
 		w.caughtUp[n.nth] = n.GetCaughtUp()

@@ -241,9 +241,9 @@ func AwaitDelivery(ctx context.Context, admin nodev1.AdminServiceClient, wait ti
 		if err != nil {
 			return 0, err
 		}
-		if pending, err := PendingEvents(ctx, admin); err != nil {
+		if pending, err := anyPending(ctx, admin); err != nil {
 			return 0, err
-		} else if pending > 0 {
+		} else if pending {
 			return wait, nil
 		}
 		after, err := countEvents(ctx, admin)
@@ -254,12 +254,35 @@ func AwaitDelivery(ctx context.Context, admin nodev1.AdminServiceClient, wait ti
 	})
 }
 
+// anyPending reports whether PendingEvents would find any. It stops at the first, because a sink that is down
+// can have millions of lanes.
+func anyPending(ctx context.Context, admin nodev1.AdminServiceClient) (pending bool, _ error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	err := EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l Lane) error {
+		pending = pendingIn(l) > 0
+		if pending {
+			return context.Canceled
+		}
+		return nil
+	})
+	if pending {
+		return true, nil
+	}
+	return false, err
+}
+
+func pendingIn(l Lane) uint64 {
+	if lane := l.Info.GetLane(); lane.GetStatus() == recordv1.Lane_ACTIVE {
+		return lane.GetNumbered() - lane.GetConfirmed()
+	}
+	return 0
+}
+
 // PendingEvents counts the unacknowledged events in all lanes that are neither parked nor paused.
 func PendingEvents(ctx context.Context, admin nodev1.AdminServiceClient) (pending uint64, _ error) {
 	err := EachLane(ctx, admin, &nodev1.ListLanesRequest{}, func(l Lane) error {
-		if lane := l.Info.GetLane(); lane.GetStatus() == recordv1.Lane_ACTIVE {
-			pending += lane.GetNumbered() - lane.GetConfirmed()
-		}
+		pending += pendingIn(l)
 		return nil
 	})
 	return pending, err

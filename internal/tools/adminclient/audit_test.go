@@ -14,6 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -68,6 +69,8 @@ type troubled struct {
 	first *nodev1.AuditShardResponse
 	// emitted holds the answers to CountEvents. The last one is repeated.
 	emitted []uint64
+	// backlog makes the lanes with waiting events too many to list.
+	backlog bool
 }
 
 func (c *troubled) Status(context.Context, *nodev1.StatusRequest, ...grpc.CallOption) (*nodev1.StatusResponse, error) {
@@ -85,7 +88,10 @@ func (c *troubled) CountEvents(context.Context, *nodev1.CountEventsRequest, ...g
 	return res, nil
 }
 
-func (*troubled) ListLanes(context.Context, *nodev1.ListLanesRequest, ...grpc.CallOption) (grpc.ServerStreamingClient[nodev1.LaneInfo], error) {
+func (c *troubled) ListLanes(context.Context, *nodev1.ListLanesRequest, ...grpc.CallOption) (grpc.ServerStreamingClient[nodev1.LaneInfo], error) {
+	if c.backlog {
+		return &waitingLanes{}, nil
+	}
 	return nothing[nodev1.LaneInfo]{}, nil
 }
 
@@ -102,6 +108,21 @@ func (c *troubled) AuditShard(context.Context, *nodev1.AuditShardRequest, ...grp
 type nothing[T any] struct{ grpc.ServerStreamingClient[T] }
 
 func (nothing[T]) Recv() (*T, error) { return nil, io.EOF }
+
+// waitingLanes lists lanes with an event each, which takes a minute after the first.
+type waitingLanes struct {
+	nothing[nodev1.LaneInfo]
+	begun bool
+}
+
+func (w *waitingLanes) Recv() (*nodev1.LaneInfo, error) {
+	if w.begun {
+		<-time.After(time.Minute)
+		return nil, io.EOF
+	}
+	w.begun = true
+	return &nodev1.LaneInfo{Lane: &recordv1.Lane{Numbered: 1}}, nil
+}
 
 func TestAuditWaitsByItself(t *testing.T) {
 	t.Parallel()
@@ -121,6 +142,7 @@ func TestAuditWaitsByItself(t *testing.T) {
 		"a node is down":         {troubled{first: without(0)}, 60 * s, 9 * s, 3 * s, false},
 		"told not to wait":       {troubled{first: without(0)}, 0, s, 0, false},
 		"a finding stands":       {troubled{first: without(1)}, 60 * s, s, 0, false},
+		"a sink is down":         {troubled{backlog: true}, s, 0, s, true},
 		"events evade a listing": {troubled{emitted: []uint64{1, 2, 2, 3}}, 60 * s, 0, 2 * s / 5, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {

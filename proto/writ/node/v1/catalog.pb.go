@@ -44,7 +44,10 @@ type SearchRequest struct {
 	//	*SearchRequest_Projection
 	//	*SearchRequest_Commands
 	//	*SearchRequest_Groups
-	Call          isSearchRequest_Call `protobuf_oneof:"call"`
+	Call isSearchRequest_Call `protobuf_oneof:"call"`
+	// The size of the largest list, changes or show that the caller has memory for, or 0 for no limit. Versions
+	// before 0.5.0 ignore it.
+	MaxBytes      uint64 `protobuf:"varint,160,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -193,6 +196,13 @@ func (x *SearchRequest) GetGroups() *SearchGroups {
 		}
 	}
 	return nil
+}
+
+func (x *SearchRequest) GetMaxBytes() uint64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
 }
 
 type isSearchRequest_Call interface {
@@ -989,18 +999,20 @@ type SearchResponse struct {
 	Last *ListPlace `protobuf:"bytes,3,opt,name=last,proto3" json:"last,omitempty"`
 	// The number of entities that are missing from the index, and how many of them are missing because
 	// the index function failed.
-	Unindexed     uint64                  `protobuf:"varint,4,opt,name=unindexed,proto3" json:"unindexed,omitempty"`
-	Failed        uint64                  `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
-	AgeNanos      int64                   `protobuf:"varint,6,opt,name=age_nanos,json=ageNanos,proto3" json:"age_nanos,omitempty"`
-	Show          *v1.ShowResponse        `protobuf:"bytes,7,opt,name=show,proto3" json:"show,omitempty"`
-	Place         *ChangePlace            `protobuf:"bytes,8,opt,name=place,proto3" json:"place,omitempty"`
-	CaughtUp      bool                    `protobuf:"varint,9,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
-	Usage         *SearchUsage            `protobuf:"bytes,10,opt,name=usage,proto3" json:"usage,omitempty"`
-	Stored        *StoredPart             `protobuf:"bytes,11,opt,name=stored,proto3" json:"stored,omitempty"`
-	Journal       *v1.ReadJournalResponse `protobuf:"bytes,30,opt,name=journal,proto3" json:"journal,omitempty"`
-	Projection    *ProjectionPart         `protobuf:"bytes,31,opt,name=projection,proto3" json:"projection,omitempty"`
-	Commands      *CommandsPart           `protobuf:"bytes,140,opt,name=commands,proto3" json:"commands,omitempty"`
-	Groups        *GroupsPart             `protobuf:"bytes,150,opt,name=groups,proto3" json:"groups,omitempty"`
+	Unindexed  uint64                  `protobuf:"varint,4,opt,name=unindexed,proto3" json:"unindexed,omitempty"`
+	Failed     uint64                  `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
+	AgeNanos   int64                   `protobuf:"varint,6,opt,name=age_nanos,json=ageNanos,proto3" json:"age_nanos,omitempty"`
+	Show       *v1.ShowResponse        `protobuf:"bytes,7,opt,name=show,proto3" json:"show,omitempty"`
+	Place      *ChangePlace            `protobuf:"bytes,8,opt,name=place,proto3" json:"place,omitempty"`
+	CaughtUp   bool                    `protobuf:"varint,9,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
+	Usage      *SearchUsage            `protobuf:"bytes,10,opt,name=usage,proto3" json:"usage,omitempty"`
+	Stored     *StoredPart             `protobuf:"bytes,11,opt,name=stored,proto3" json:"stored,omitempty"`
+	Journal    *v1.ReadJournalResponse `protobuf:"bytes,30,opt,name=journal,proto3" json:"journal,omitempty"`
+	Projection *ProjectionPart         `protobuf:"bytes,31,opt,name=projection,proto3" json:"projection,omitempty"`
+	Commands   *CommandsPart           `protobuf:"bytes,140,opt,name=commands,proto3" json:"commands,omitempty"`
+	Groups     *GroupsPart             `protobuf:"bytes,150,opt,name=groups,proto3" json:"groups,omitempty"`
+	// The size of the answer, if it exceeds SearchRequest.max_bytes. No other field is then valid.
+	NeededBytes   uint64 `protobuf:"varint,160,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1138,6 +1150,13 @@ func (x *SearchResponse) GetGroups() *GroupsPart {
 		return x.Groups
 	}
 	return nil
+}
+
+func (x *SearchResponse) GetNeededBytes() uint64 {
+	if x != nil {
+		return x.NeededBytes
+	}
+	return 0
 }
 
 // ProjectionPart is one shard's part of a read model's status.
@@ -1289,7 +1308,7 @@ var File_writ_node_v1_catalog_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x1bwrit/node/v1/commands.proto\x1a\x1awrit/node/v1/tenants.proto\x1a\x15writ/v1/catalog.proto\"\xe7\x04\n" +
+	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x1bwrit/node/v1/commands.proto\x1a\x1awrit/node/v1/tenants.proto\x1a\x15writ/v1/catalog.proto\"\x85\x05\n" +
 	"\rSearchRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -1306,7 +1325,8 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"projection\x18\x1f \x01(\v2\x1d.writ.v1.GetProjectionRequestH\x00R\n" +
 	"projection\x12;\n" +
 	"\bcommands\x18\x8c\x01 \x01(\v2\x1c.writ.node.v1.SearchCommandsH\x00R\bcommands\x125\n" +
-	"\x06groups\x18\x96\x01 \x01(\v2\x1a.writ.node.v1.SearchGroupsH\x00R\x06groupsB\x06\n" +
+	"\x06groups\x18\x96\x01 \x01(\v2\x1a.writ.node.v1.SearchGroupsH\x00R\x06groups\x12\x1c\n" +
+	"\tmax_bytes\x18\xa0\x01 \x01(\x04R\bmaxBytesB\x06\n" +
 	"\x04call\"E\n" +
 	"\fSearchGroups\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12!\n" +
@@ -1371,7 +1391,7 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\fChangeCursor\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x121\n" +
-	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\"\x91\x05\n" +
+	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\"\xb5\x05\n" +
 	"\x0eSearchResponse\x12+\n" +
 	"\bentities\x18\x01 \x03(\v2\x0f.writ.v1.EntityR\bentities\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12+\n" +
@@ -1390,7 +1410,8 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"projection\x18\x1f \x01(\v2\x1c.writ.node.v1.ProjectionPartR\n" +
 	"projection\x127\n" +
 	"\bcommands\x18\x8c\x01 \x01(\v2\x1a.writ.node.v1.CommandsPartR\bcommands\x121\n" +
-	"\x06groups\x18\x96\x01 \x01(\v2\x18.writ.node.v1.GroupsPartR\x06groups\"\xf3\x01\n" +
+	"\x06groups\x18\x96\x01 \x01(\v2\x18.writ.node.v1.GroupsPartR\x06groups\x12\"\n" +
+	"\fneeded_bytes\x18\xa0\x01 \x01(\x04R\vneededBytes\"\xf3\x01\n" +
 	"\x0eProjectionPart\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\rR\brevision\x12\x1a\n" +
 	"\bentities\x18\x02 \x01(\x04R\bentities\x12\x16\n" +
