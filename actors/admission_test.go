@@ -91,11 +91,7 @@ func TestOverload(t *testing.T) {
 	w.held(0, 6)
 	refused("d", "shard")
 	leadership.release()
-	for _, call := range calls {
-		if r := <-call; r.err != nil {
-			t.Error(r.err)
-		}
-	}
+	wantExecuted(t, calls...)
 	w.must(ref("counter", "a"), "x", &num{Value: 1})
 }
 
@@ -188,9 +184,7 @@ func TestCrowdedBeforeTheShardActor(t *testing.T) {
 	hold <- struct{}{}
 	w.leaderships[0].release()
 	for _, call := range []<-chan result{first, other} {
-		if r := <-call; r.err != nil {
-			t.Error(r.err)
-		}
+		wantExecuted(t, call)
 	}
 	w.must(a, "next", &num{Value: 1})
 }
@@ -247,12 +241,8 @@ func TestDeadlineWhileQueued(t *testing.T) {
 	_, err = w.rt.Forward(gone, w.request(submitted{ref: e, key: "gone", command: &num{Value: 1}}))
 	wantGone(t, err, context.Canceled)
 	close(free)
-	if r := <-slow; r.err != nil {
-		t.Error(r.err)
-	}
-	if value, version := w.read(e); value != 0 || version != 1 {
-		t.Errorf("value %d, version %d", value, version)
-	}
+	wantExecuted(t, slow)
+	w.wantState(e, 0, 1)
 }
 
 // Once begun, a command does not depend on its caller.

@@ -39,9 +39,7 @@ func TestSubmitOnce(t *testing.T) {
 		t.Errorf("replay %v is not verbatim %v", again, first)
 	}
 	w.must(e, "k2", &num{Value: 1})
-	if value, version := w.read(e); value != 6 || version != 2 {
-		t.Errorf("value %d, version %d", value, version)
-	}
+	w.wantState(e, 6, 2)
 	if _, rec := w.stored(e); rec.GetDecided() != 2 {
 		t.Errorf("%d decided", rec.GetDecided())
 	}
@@ -124,12 +122,8 @@ func TestInFlight(t *testing.T) {
 	}
 	w.leaderships[0].release()
 	wantReason(t, (<-reused).err, entity.KeyReused)
-	if r := <-first; r.err != nil {
-		t.Error(r.err)
-	}
-	if r := <-behind; r.err != nil {
-		t.Error(r.err)
-	}
+	wantExecuted(t, first)
+	wantExecuted(t, behind)
 }
 
 // The entity does not wait for the log: commands work on the state before them,
@@ -238,9 +232,7 @@ func TestRejection(t *testing.T) {
 	if !proto.Equal(first, again) {
 		t.Errorf("%v, replayed as %v", first, again)
 	}
-	if value, version := w.read(e); value != 10 || version != 2 {
-		t.Errorf("value %d, version %d", value, version)
-	}
+	w.wantState(e, 10, 2)
 }
 
 func TestHandlerFails(t *testing.T) {
@@ -287,14 +279,10 @@ func TestHandlerFails(t *testing.T) {
 			}
 		}
 	}
-	if value, version := w.read(e); value != 1 || version != 1 {
-		t.Errorf("value %d, version %d", value, version)
-	}
+	w.wantState(e, 1, 1)
 	w.must(e, "k", &text{Value: "fine"})
 	w.must(e, "1", &num{Value: 1})
-	if value, _ := w.read(e); value != 667 {
-		t.Errorf("value %d", value)
-	}
+	w.wantValue(e, 667)
 }
 
 // A panic is answered as soon as what is in flight before it has committed: only then
@@ -311,9 +299,7 @@ func TestPanicAmongOthers(t *testing.T) {
 	panics := w.later(submitted{ref: e, key: "panic", command: &text{}})
 	after := w.later(submitted{ref: e, key: "after", command: &num{Value: 1}})
 	w.must2(ref("counter", "b"), w.leaderships[0])
-	if r := <-before; r.err != nil {
-		t.Error(r.err)
-	}
+	wantExecuted(t, before)
 	wantReason(t, (<-panics).err, entity.HandlerPanic)
 	if r := <-after; r.err != nil || unpack(t, r.answer.GetReply()) != 2 {
 		t.Errorf("%v, %v", r.answer, r.err)
@@ -328,9 +314,7 @@ func TestPanicAmongOthers(t *testing.T) {
 		wg.Go(func() { w.must(ref("counter", fmt.Sprint("other", i)), "k", &num{Value: 1}) })
 	}
 	wg.Wait()
-	if value, _ := w.read(e); value != 22 {
-		t.Errorf("value %d", value)
-	}
+	w.wantValue(e, 22)
 }
 
 // A leader whose leadership ends cannot know that nothing is stored: its successor may have
@@ -353,9 +337,7 @@ func (w *world) must2(other entity.Ref, l *leadership) {
 	done := w.later(submitted{ref: other, key: "k", command: &num{Value: 1}})
 	w.held(0, 2)
 	l.release()
-	if r := <-done; r.err != nil {
-		w.t.Error(r.err)
-	}
+	wantExecuted(w.t, done)
 }
 
 func TestInvalid(t *testing.T) {
@@ -446,9 +428,7 @@ func TestExpired(t *testing.T) {
 		_, err = w.submit(submitted{ref: e, key: "ahead", command: &num{Value: 1}, change: issued(at)})
 		wantReason(t, err, entity.Invalid)
 	}
-	if value, _ := w.read(e); value != 2 {
-		t.Errorf("value is %d", value)
-	}
+	w.wantValue(e, 2)
 }
 
 // Whatever the wall clocks of clients and leaders say, a command that was executed
@@ -545,9 +525,7 @@ func TestExpiredOnlyWhenRight(t *testing.T) {
 			}()
 			w.held(0, 2)
 			w.leaderships[0].release()
-			if err := cmp.Or((<-executed).err, <-cancelled); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, cmp.Or((<-executed).err, <-cancelled))
 			offset.Store(int64(later))
 			w.metrics.until(t, func() bool { return w.stores[0].ExpiredThrough() != 0 })
 			if _, err := w.submit(submitted{ref: e, key: "new", command: &num{Value: 1}, change: issuedNow}); err != nil {
@@ -555,9 +533,7 @@ func TestExpiredOnlyWhenRight(t *testing.T) {
 			}
 			_, err := w.submit(first)
 			wantReason(t, err, entity.Expired)
-			if value, _ := w.read(e); value != 2 {
-				t.Errorf("value is %d", value)
-			}
+			w.wantValue(e, 2)
 		})
 	}
 }

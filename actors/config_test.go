@@ -12,9 +12,7 @@ import (
 func TestConfigInvalid(t *testing.T) {
 	t.Parallel()
 	registry, err := entity.NewRegistry(kind("counter", hooks{}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	limits := func(change func(*actors.Limits)) actors.Limits {
 		l := actors.DefaultLimits()
 		change(&l)

@@ -118,14 +118,8 @@ func TestDeleteInFlight(t *testing.T) {
 		w.held(0, i+1)
 	}
 	leadership.release()
-	for _, answer := range answers {
-		if r := <-answer; r.err != nil {
-			t.Error(r.err)
-		}
-	}
-	if value, _ := w.read(e); value != 2 {
-		t.Errorf("value is %d", value)
-	}
+	wantExecuted(t, answers...)
+	w.wantValue(e, 2)
 	if names, err := w.stores[0].TimerNames(e, 10); err != nil || len(names) > 0 {
 		t.Errorf("timers left: %v, %v", names, err)
 	}

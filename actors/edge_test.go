@@ -46,9 +46,7 @@ func TestFailureDropsActivation(t *testing.T) {
 	if n := w.metrics.get("activations"); n != 8 { // a's, and one more after each panic
 		t.Errorf("%d activations", n)
 	}
-	if value, _ := w.read(b); value != 5 {
-		t.Errorf("value %d", value)
-	}
+	w.wantValue(b, 5)
 }
 
 // What a handler did to the state before it rejected is dropped, and what is
@@ -77,22 +75,14 @@ func TestStatesAreApart(t *testing.T) {
 	if value := <-reads; value != 1 {
 		t.Errorf("read %d", value)
 	}
-	for _, call := range calls {
-		if r := <-call; r.err != nil {
-			t.Error(r.err)
-		}
-	}
-	if value, _ := w.read(e); value != 2 {
-		t.Errorf("value %d", value)
-	}
+	wantExecuted(t, calls...)
+	w.wantValue(e, 2)
 }
 
 // rowsOf makes a source emit n rows that are not delivered, and returns them.
 func (w *world) rowsOf(from, to entity.Ref, n int) []*recordv1.Row {
 	w.t.Helper()
-	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
-		return nil, errors.New("no way")
-	})
+	w.transport.cut()
 	w.must(from, "rows", &text{Value: strings.Repeat(to.Kind+"/"+to.ID+" ", n)})
 	rows, err := w.stores[w.shard(from)].Rows(from, to, 1, n, 0)
 	if err != nil || len(rows) != n {
@@ -215,9 +205,7 @@ func TestRestoredSource(t *testing.T) {
 			batch = append(batch, row)
 		}
 		answer, err := w.rt.Deliver(t.Context(), &nodev1.DeliverRequest{Rows: batch})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		return answer
 	}
 	for i, step := range []struct {
@@ -357,9 +345,7 @@ func TestStoreFails(t *testing.T) {
 		_, err := w.submit(submitted{ref: b, key: "2", command: &num{Value: 1}})
 		return err == nil
 	})
-	if value, _ := w.read(a); value != 2 {
-		t.Errorf("value %d", value)
-	}
+	w.wantValue(a, 2)
 }
 
 // A record whose outcome is unknown may have been applied: a read behind it does not
@@ -386,9 +372,7 @@ func TestReadBehindUnknown(t *testing.T) {
 	leadership.release()
 	wantReason(t, (<-write).err, entity.OutcomeUnknown)
 	wantReason(t, <-read, entity.NotExecuted)
-	if value, _ := w.read(e); value != 2 {
-		t.Errorf("value %d", value)
-	}
+	w.wantValue(e, 2)
 }
 
 // Lane updates that fail are proposed again, and nothing is lost or counted twice.

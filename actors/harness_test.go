@@ -117,9 +117,7 @@ func newWorld(tb testing.TB, c worldConfig) *world {
 		c.kinds = []entity.Definer{kind("counter", hooks{})}
 	}
 	registry, err := entity.NewRegistry(c.kinds...)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, err)
 	w := &world{t: tb, shards: c.shards, metrics: newMetrics()}
 	w.transport = &transport{world: w}
 	cfg := actors.Config{
@@ -141,9 +139,7 @@ func newWorld(tb testing.TB, c worldConfig) *world {
 			Path: filepath.Join(tb.TempDir(), "shard"), ClusterID: "test", Shard: uint32(i), Range: r,
 			Epoch: 1, Generation: 1, GenerationWidth: c.generation, Logger: slog.New(slog.DiscardHandler),
 		})
-		if err != nil {
-			tb.Fatal(err)
-		}
+		noError(tb, err)
 		w.stores = append(w.stores, store)
 		w.logs = append(w.logs, &log{t: tb, store: store, poke: w.metrics.poke, format: w.format.Load})
 		w.leaderships = append(w.leaderships, nil)
@@ -151,9 +147,7 @@ func newWorld(tb testing.TB, c worldConfig) *world {
 		if c.wrap != nil {
 			seen = c.wrap(store)
 		}
-		if err := w.rt.Open(uint32(i), seen); err != nil {
-			tb.Fatal(err)
-		}
+		noError(tb, w.rt.Open(uint32(i), seen))
 		w.lead(i)
 	}
 	tb.Cleanup(func() {
@@ -206,9 +200,7 @@ func ref(kind, id string) entity.Ref { return entity.Ref{Tenant: "t", Kind: kind
 func pack(tb testing.TB, m proto.Message) *anypb.Any {
 	tb.Helper()
 	a, err := anypb.New(m)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, err)
 	return a
 }
 
@@ -284,9 +276,7 @@ func (w *world) readWith(ref entity.Ref, change func(*writv1.ReadRequest)) (*wri
 func unpack(tb testing.TB, a *anypb.Any) int64 {
 	tb.Helper()
 	n := &num{}
-	if err := a.UnmarshalTo(n); err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, a.UnmarshalTo(n))
 	return n.GetValue()
 }
 
@@ -294,22 +284,16 @@ func unpack(tb testing.TB, a *anypb.Any) int64 {
 func (w *world) stored(ref entity.Ref) (value int64, rec *recordv1.EntityRecord) {
 	w.t.Helper()
 	rec, err := w.stores[w.shard(ref)].Entity(ref)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, err)
 	n := &num{}
-	if err := proto.Unmarshal(rec.GetState().GetData(), n); err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, proto.Unmarshal(rec.GetState().GetData(), n))
 	return n.GetValue(), rec
 }
 
 func (w *world) lane(from, to entity.Ref) *recordv1.Lane {
 	w.t.Helper()
 	lane, err := w.stores[w.shard(from)].Lane(from, to)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, err)
 	return lane
 }
 
@@ -317,6 +301,36 @@ func (w *world) lane(from, to entity.Ref) *recordv1.Lane {
 func (w *world) drained(from, to entity.Ref, n uint64) {
 	w.t.Helper()
 	w.metrics.until(w.t, func() bool { return w.lane(from, to).GetConfirmed() >= n })
+}
+
+func (w *world) wantValue(ref entity.Ref, want int64) {
+	w.t.Helper()
+	if value, _ := w.read(ref); value != want {
+		w.t.Errorf("%v has the value %d, want %d", ref, value, want)
+	}
+}
+
+func (w *world) wantState(ref entity.Ref, wantValue int64, wantVersion uint64) {
+	w.t.Helper()
+	if value, version := w.read(ref); value != wantValue || version != wantVersion {
+		w.t.Errorf("%v has the value %d at version %d, want %d at %d", ref, value, version, wantValue, wantVersion)
+	}
+}
+
+func wantExecuted(tb testing.TB, calls ...<-chan result) {
+	tb.Helper()
+	for _, call := range calls {
+		if r := <-call; r.err != nil {
+			tb.Error(r.err)
+		}
+	}
+}
+
+func noError(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
 }
 
 func wantReason(tb testing.TB, err error, want entity.Reason) {
@@ -404,6 +418,13 @@ func (c *transport) set(via func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.D
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.via = via
+}
+
+// cut makes every delivery fail.
+func (c *transport) cut() {
+	c.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+		return nil, errors.New("no way")
+	})
 }
 
 func (c *transport) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {

@@ -202,9 +202,7 @@ func (w *world) fill(kind string, n int) {
 	w.t.Helper()
 	leadership := w.leaderships[0]
 	state, err := proto.Marshal(&num{Value: 1})
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, err)
 	for i := 0; i < n; {
 		var records []*recordv1.Record
 		for ; i < n && len(records) < 1000; i++ {
@@ -216,9 +214,7 @@ func (w *world) fill(kind string, n int) {
 			}}})
 		}
 		for _, err := range w.logs[0].apply(leadership.Term(), leadership.LogTime(), records...) {
-			if err != nil {
-				w.t.Fatal(err)
-			}
+			noError(w.t, err)
 		}
 	}
 }
@@ -240,9 +236,7 @@ func TestTakeoverOfIdleEntities(t *testing.T) {
 			before := w.metrics.get("activations")
 			began := time.Now()
 			w.lead(0)
-			if value, _ := w.read(ref("counter", "7")); value != 1 {
-				t.Errorf("value %d", value)
-			}
+			w.wantValue(ref("counter", "7"), 1)
 			best = min(best, time.Since(began))
 			if woken := w.metrics.get("activations") - before; woken != 1 {
 				t.Errorf("round %d: %d activations", round, woken)

@@ -18,9 +18,7 @@ func TestRetryInAProgramWithOtherTypes(t *testing.T) {
 	link := func(types []proto.Message) {
 		protoregistry.GlobalTypes = new(protoregistry.Types)
 		for _, m := range types {
-			if err := protoregistry.GlobalTypes.RegisterMessage(m.ProtoReflect().Type()); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, protoregistry.GlobalTypes.RegisterMessage(m.ProtoReflect().Type()))
 		}
 	}
 	call := func(key string, n int64) submitted {

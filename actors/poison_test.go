@@ -166,9 +166,7 @@ func (p *poisoned) repair(t *testing.T) {
 		Source: &recordv1.Ref{Tenant: "t", Kind: "a", Id: "1"}, Destination: &recordv1.Ref{Tenant: "t", Kind: "refuses", Id: "1"},
 		Change: &recordv1.LaneUpdate_Resume{Resume: true},
 	}
-	if err := p.rt.UpdateLane(t.Context(), p.shard(p.source), replay); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, p.rt.UpdateLane(t.Context(), p.shard(p.source), replay))
 	for _, to := range []string{"refuses", "far"} {
 		p.drained(p.source, ref(to, "1"), badRows)
 	}

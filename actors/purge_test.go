@@ -365,9 +365,7 @@ func TestSinkEntityStaysDueAfterItsLastMark(t *testing.T) {
 		step.Entity = protoref.Of(outlet)
 		done := make(chan error, 1)
 		w.leaderships[0].Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}}, func(err error) { done <- err })
-		if err := <-done; err != nil {
-			t.Fatal(err)
-		}
+		noError(t, <-done)
 	}
 	if rec, err := w.stores[0].Entity(outlet); rec.GetDue() == 0 {
 		t.Errorf("the entity has left the queue, and would stay forever: %v, %v", rec, err)

@@ -59,12 +59,8 @@ func TestRead(t *testing.T) {
 	if value := <-read; value != 7 {
 		t.Errorf("read %d", value)
 	}
-	if r := <-write; r.err != nil {
-		t.Error(r.err)
-	}
-	if value, _ := w.read(e); value != 7 { // the query's doubling was on a copy
-		t.Errorf("read %d", value)
-	}
+	wantExecuted(t, write)
+	w.wantValue(e, 7) // the query's doubling was on a copy
 }
 
 // A read that waits gives its place up when its caller leaves.
@@ -241,9 +237,7 @@ func TestOutcomeAndCancel(t *testing.T) {
 	w.held(0, 2)
 	behind := w.later(submitted{ref: e, key: "gone", command: &num{Value: 1}})
 	leadership.release()
-	if r := <-running; r.err != nil {
-		t.Error(r.err)
-	}
+	wantExecuted(t, running)
 	if state := <-late; state != writv1.OutcomeResponse_EXECUTED {
 		t.Errorf("cancel of a running command: %v", state)
 	}
@@ -251,9 +245,7 @@ func TestOutcomeAndCancel(t *testing.T) {
 		t.Error(err)
 	}
 	wantReason(t, (<-behind).err, entity.Cancelled)
-	if value, _ := w.read(e); value != 6 {
-		t.Errorf("value %d", value)
-	}
+	w.wantValue(e, 6)
 	leadership.fail(func(*recordv1.Record) (error, bool) { return entity.Errorf(entity.OutcomeUnknown, "?"), false })
 	_, err = ask("unsure", true)
 	wantReason(t, err, entity.OutcomeUnknown)

@@ -48,9 +48,7 @@ func TestRefusalsLeaveTheKeyFree(t *testing.T) {
 		r := <-w.begin(func(c *entity.Context, _ *num) error { return c.RejectWith(details, entity.NotFound, "NO", "") })
 		wantReason(t, r.err, entity.HandlerPanic)
 	}
-	if value, version := w.read(w.ref); value != 0 || version != 2 {
-		t.Errorf("%d at version %d", value, version)
-	}
+	w.wantState(w.ref, 0, 2)
 }
 
 func TestEventsAndTimersWaitForNotYet(t *testing.T) {

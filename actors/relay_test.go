@@ -72,12 +72,8 @@ func TestChain(t *testing.T) {
 	}
 	w.drained(ref("a", "1"), ref("b", "1"), n)
 	w.drained(ref("b", "1"), ref("c", "1"), n)
-	if value, _ := w.read(ref("b", "1")); value != n {
-		t.Errorf("b is %d", value)
-	}
-	if value, version := w.read(ref("c", "1")); value != 10*n || version != n {
-		t.Errorf("c is %d at version %d", value, version)
-	}
+	w.wantValue(ref("b", "1"), n)
+	w.wantState(ref("c", "1"), 10*n, n)
 	mu.Lock()
 	defer mu.Unlock()
 	if len(ids) != 2*n {
@@ -158,9 +154,7 @@ func TestOrder(t *testing.T) {
 func TestGap(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
-	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
-		return nil, errors.New("no way")
-	})
+	w.transport.cut()
 	for i := range 5 {
 		w.must(ref("a", "1"), fmt.Sprint(i), &text{Value: "b/1"})
 	}
@@ -171,9 +165,7 @@ func TestGap(t *testing.T) {
 	deliver := func(rows []*recordv1.Row) *nodev1.DeliverResponse {
 		t.Helper()
 		answer, err := w.rt.Deliver(t.Context(), &nodev1.DeliverRequest{Rows: rows})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		return answer
 	}
 	for _, tt := range []struct {
@@ -189,9 +181,7 @@ func TestGap(t *testing.T) {
 		}
 	}
 	// A batch that overtakes the one before it waits for it a moment.
-	if value, version := w.read(ref("b", "1")); value != 5 || version != 5 {
-		t.Errorf("value %d, version %d", value, version)
-	}
+	w.wantState(ref("b", "1"), 5, 5)
 	w.transport.set(nil)
 	w.drained(ref("a", "1"), ref("b", "1"), 5)
 }
@@ -364,28 +354,16 @@ func TestOperator(t *testing.T) {
 	}
 	parked := func() bool { return w.lane(a, b).GetStatus() == recordv1.Lane_PARKED }
 	w.metrics.until(t, parked)
-	if err := change(resume()); err != nil { // still broken: parked again
-		t.Fatal(err)
-	}
+	noError(t, change(resume())) // still broken: parked again
 	w.metrics.until(t, func() bool { return w.metrics.get("parks") == 2 })
-	if err := change(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: 1}}); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, change(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: 1}}))
 	broken.Store(false)
-	if err := change(resume()); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, change(resume()))
 	w.drained(a, b, 3)
-	if value, version := w.read(b); value != 2 || version != 3 {
-		t.Errorf("value %d, version %d", value, version)
-	}
-	if err := change(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Pause{Pause: &recordv1.Pause{Reason: "wait"}}}); err != nil {
-		t.Fatal(err)
-	}
+	w.wantState(b, 2, 3)
+	noError(t, change(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Pause{Pause: &recordv1.Pause{Reason: "wait"}}}))
 	w.must(a, "4", &text{Value: "b/1"})
-	if err := change(resume()); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, change(resume()))
 	w.drained(a, b, 4)
 	wantReason(t, change(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Confirm{Confirm: 9}}), entity.Invalid)
 }
@@ -405,9 +383,7 @@ func TestManyLanes(t *testing.T) {
 	change := func(u *recordv1.LaneUpdate) {
 		t.Helper()
 		u.Source, u.Destination = &recordv1.Ref{Tenant: "t", Kind: "a", Id: "1"}, &recordv1.Ref{Tenant: "t", Kind: "b", Id: "7"}
-		if err := w.rt.UpdateLane(t.Context(), 0, u); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, w.rt.UpdateLane(t.Context(), 0, u))
 	}
 	for round := range uint64(rounds) {
 		if round == 2 {
@@ -426,9 +402,7 @@ func TestManyLanes(t *testing.T) {
 	}
 	change(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Resume{Resume: true}})
 	w.drained(a, stands, rounds)
-	if value, _ := w.read(stands); value != rounds {
-		t.Errorf("value %d", value)
-	}
+	w.wantValue(stands, rounds)
 }
 
 func TestHopLimit(t *testing.T) {

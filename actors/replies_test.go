@@ -280,9 +280,7 @@ func TestReplyDeadlines(t *testing.T) {
 	change := &nodev1.ChangeTimerRequest{Entity: protoref.Of(desk), Name: name, Set: rec.GetVersion(), Action: nodev1.ChangeTimerRequest_CANCEL}
 	wantReason(t, w.rt.ChangeTimer(t.Context(), 0, change), entity.Invalid)
 	change.Action = nodev1.ChangeTimerRequest_FIRE
-	if err := w.rt.ChangeTimer(t.Context(), 0, change); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, w.rt.ChangeTimer(t.Context(), 0, change))
 	w.awaitCount("replies_completed deadline", 3)
 	w.wantEnded("o", entity.ReplyTimeout)
 }
@@ -415,9 +413,7 @@ func TestForcedDeletionDatesItsReports(t *testing.T) {
 		accepted.Store(req.GetRows()[0].GetAcceptedAt())
 		return deliver()
 	})
-	if err := w.rt.Delete(t.Context(), 0, desk); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, w.rt.Delete(t.Context(), 0, desk))
 	w.drained(desk, ref("intake", "i"), 1)
 	if accepted.Load() == 0 {
 		t.Error("the report has no time")

@@ -18,17 +18,13 @@ func (w *world) deploy(down time.Duration, kinds ...entity.Definer) {
 	if w.cfg.Registry, err = entity.NewRegistry(kinds...); err != nil {
 		w.t.Fatal(err)
 	}
-	if err := w.rt.Close(w.t.Context()); err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, w.rt.Close(w.t.Context()))
 	<-time.After(down)
 	if w.rt, err = actors.New(w.cfg); err != nil {
 		w.t.Fatal(err)
 	}
 	for i, store := range w.stores {
-		if err := w.rt.Open(uint32(i), store); err != nil {
-			w.t.Fatal(err)
-		}
+		noError(w.t, w.rt.Open(uint32(i), store))
 		w.lead(i)
 	}
 }
@@ -94,7 +90,5 @@ func TestUpgradeOfAStoredState(t *testing.T) {
 	}
 	w.must(x, "2", &num{Value: 1})
 	w.deploy(0, kind("counter", hooks{}))
-	if value, _ := w.read(x); value != 4 {
-		t.Errorf("stored: %d", value)
-	}
+	w.wantValue(x, 4)
 }

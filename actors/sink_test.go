@@ -110,9 +110,7 @@ func TestSinkParksWhatItCannotRepeat(t *testing.T) {
 				w.wantRequests(1, 1)
 
 				wantReason(t, w.settle(2, commitResult), entity.Invalid)
-				if err := errors.Join(w.settle(1, commitResult), w.settle(1, commitResult)); err != nil {
-					t.Fatal(err)
-				}
+				noError(t, errors.Join(w.settle(1, commitResult), w.settle(1, commitResult)))
 				wantReason(t, w.settle(1, sinkv1.Call_REFUSED), entity.Invalid)
 				w.replay(asker)
 				if a := w.answered(2); !a.GetTaken() || a.GetSettled() != (commitResult == sinkv1.Call_TAKEN) {
@@ -157,9 +155,7 @@ func TestSinkParksAStoredFailureAsUnknown(t *testing.T) {
 	w := newSinkWorld(t, keyedSink, statuses(500, 500))
 	w.emit(asker, 1)
 	w.wantParked(asker, "UNKNOWN_EFFECT")
-	if err := w.settle(2, sinkv1.Call_REFUSED); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, w.settle(2, sinkv1.Call_REFUSED))
 	w.replay(asker)
 	if a := w.answered(1); a.GetTaken() || !a.GetSettled() {
 		t.Errorf("answer: %v", a)

@@ -169,13 +169,9 @@ func (w *sinkWorld) emit(from entity.Ref, n int) {
 func (w *sinkWorld) ledger() *sinkv1.Ledger {
 	w.t.Helper()
 	rec, err := w.stores[0].Entity(outlet)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, err)
 	l, err := sink.LedgerOf(rec)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, err)
 	return l
 }
 
@@ -206,9 +202,7 @@ func (w *sinkWorld) awaitTrouble(from entity.Ref, reason string) {
 func (w *sinkWorld) operate(from entity.Ref, u *recordv1.LaneUpdate) {
 	w.t.Helper()
 	u.Source, u.Destination = &recordv1.Ref{Tenant: "t", Kind: from.Kind, Id: from.ID}, &recordv1.Ref{Tenant: "t", Kind: "out", Id: "1"}
-	if err := w.rt.UpdateLane(w.t.Context(), 0, u); err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, w.rt.UpdateLane(w.t.Context(), 0, u))
 }
 
 func (w *sinkWorld) replay(from entity.Ref) {

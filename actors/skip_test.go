@@ -1,7 +1,6 @@
 package actors_test
 
 import (
-	"errors"
 	"testing"
 
 	"writ/actors/entity"
@@ -34,9 +33,7 @@ func (w *skipped) skip() error {
 
 func (w *skipped) must(err error) {
 	w.t.Helper()
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, err)
 }
 
 func (w *skipped) pause() {
@@ -59,9 +56,7 @@ func (w *skipped) resumed(rows uint64) {
 func (w *skipped) mark() *recordv1.Applied {
 	w.t.Helper()
 	mark, err := w.stores[0].Applied(w.x, w.a)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, err)
 	return mark
 }
 
@@ -69,18 +64,14 @@ func (w *skipped) mark() *recordv1.Applied {
 func (w *skipped) rows() []*recordv1.Row {
 	w.t.Helper()
 	rows, err := w.stores[0].Rows(w.a, w.x, 1, 0, 0)
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, err)
 	return rows
 }
 
 func (w *skipped) deliver(rows ...*recordv1.Row) *nodev1.DeliverResponse {
 	w.t.Helper()
 	answer, err := w.rt.Deliver(w.t.Context(), &nodev1.DeliverRequest{Rows: rows})
-	if err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, err)
 	return answer
 }
 
@@ -172,9 +163,7 @@ func TestSkipWithoutItsDestination(t *testing.T) {
 	w := newSkipped(t)
 	_, proceed := w.onTheWay("x/1 x/2")
 	w.pause()
-	w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
-		return nil, errors.New("no way")
-	})
+	w.transport.cut()
 	wantReason(t, w.skip(), entity.OutcomeUnknown)
 	if lane, mark := w.lane(w.a, w.x), w.mark(); lane.GetSkipped() != 0 || mark != nil {
 		t.Errorf("lane %v, mark %v", lane, mark)

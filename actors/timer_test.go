@@ -181,11 +181,7 @@ func TestTimerInFlight(t *testing.T) {
 		w.held(int(w.shard(a)), i+1)
 	}
 	leadership.release()
-	for _, answer := range answers {
-		if r := <-answer; r.err != nil {
-			t.Error(r.err)
-		}
-	}
+	wantExecuted(t, answers...)
 	w.metrics.until(t, func() bool { return w.metrics.get("timers_fired") == 1 })
 	if len(k.times("a t")) != 1 || len(k.times("a u")) != 0 {
 		t.Errorf("fired: %v", k.fired)
@@ -208,9 +204,7 @@ func TestTimerFails(t *testing.T) {
 	k.bad.Store(false)
 	w.must(a, "2", &text{Value: "move t 1ms"})
 	w.metrics.until(t, func() bool { return w.metrics.get("timers_fired") == 1 })
-	if value, _ := w.read(a); value != 1 {
-		t.Errorf("value is %d", value)
-	}
+	w.wantValue(a, 1)
 }
 
 // The timers of an entity whose handler does not come back leave the other timers of
@@ -233,9 +227,7 @@ func TestHungTimersLeaveTheOthers(t *testing.T) {
 	w.metrics.until(t, func() bool { return len(k.times(b.ID+" v")) == 1 })
 	w.metrics.until(t, func() bool { return w.metrics.get("timers_fired") >= 2 })
 	close(k.proceed)
-	if r := <-blocked; r.err != nil {
-		t.Error(r.err)
-	}
+	wantExecuted(t, blocked)
 	w.metrics.until(t, func() bool { return w.metrics.get("timers_fired") == many+2 })
 	for i := range many {
 		if n := len(k.times(fmt.Sprint("a t", i))); n != 1 {
@@ -472,9 +464,7 @@ func TestTimerTriedAgainAfterTheClockWasSetBack(t *testing.T) {
 	w.metrics.until(t, func() bool { return w.metrics.get("refused") > 0 })
 	offset.Store(0)
 	w.leaderships[0].release()
-	if r := <-crowd; r.err != nil {
-		t.Error(r.err)
-	}
+	wantExecuted(t, crowd)
 	w.metrics.until(t, func() bool { return w.metrics.get("timers_fired") == 1 })
 }
 
@@ -585,9 +575,7 @@ func TestTimerInRollingUpgrade(t *testing.T) {
 				return w.metrics.get("refused NOT_EXECUTED") > 0 || w.metrics.get("timers_parked") > 0
 			})
 			timer, err := w.stores[0].Timer(e, "t")
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			parked := timer.GetNext() == 0
 			if parked != (name == "parked") || parked && !strings.Contains(timer.GetReason(), "does not know: 99") || fired.Load() != 0 {
 				t.Errorf("timer %v, fired %d times", timer, fired.Load())

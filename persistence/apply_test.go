@@ -260,9 +260,7 @@ func TestWhatCannotBeDecodedStopsTheStore(t *testing.T) {
 func mustMarshal(tb testing.TB, m proto.Message) []byte {
 	tb.Helper()
 	b, err := proto.Marshal(m)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, err)
 	return b
 }
 
@@ -287,9 +285,7 @@ func TestTermStartComparesHashes(t *testing.T) {
 	t.Parallel()
 	cfg := config(t)
 	s, err := persistence.Create(cfg) // not audited at the end
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	t.Cleanup(func() { _ = s.Close() })
 	h := newShard(t, s)
 	h.must(h.command(ref("a"), "k"))
@@ -475,9 +471,7 @@ func TestFurtherVersions(t *testing.T) {
 		s.mark(c, ref("c"))
 		c.FurtherVersions = uint64(further)
 		results, err := s.Apply(s.index+1, s.term, encode(t, s.logTime, r))
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		if stored, _ := s.Entity(ref("a")); stored.GetVersion() != want || (results[0] != nil) != (want == 0) {
 			t.Errorf("%d further versions: %v, version %d, want %d", further, results[0], stored.GetVersion(), want)
 		}

@@ -77,16 +77,12 @@ func TestCompactionBesideFlushes(t *testing.T) {
 				}
 			}
 			steps = 0
-			if err := s.CompactInSteps(t.Context(), 12<<10, step); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, s.CompactInSteps(t.Context(), 12<<10, step))
 			if steps < 10 || !s.Packed() || s.Dump() != other.Dump() {
 				t.Fatalf("after %d steps the content differs, or is not packed", steps)
 			}
 			_ = step()
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, s.Close())
 			if open(t, cfg).Dump() != other.Dump() {
 				t.Error("the content differs after a restart")
 			}
@@ -115,13 +111,9 @@ func TestCompactionEndsThoughKeysArriveFaster(t *testing.T) {
 		return nil
 	}
 	_ = arrive()
-	if err := s.CompactInSteps(t.Context(), 1, arrive); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.CompactInSteps(t.Context(), 1, arrive))
 	want := s.Dump()
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.Close())
 	if open(t, cfg).Dump() != want {
 		t.Error("the content differs after a restart")
 	}
@@ -143,9 +135,7 @@ func TestCompactionReturnsSpaceAndErases(t *testing.T) {
 		flush(t, s.Store)
 	}
 	before, _ := s.FileBytes()
-	if err := s.Compact(t.Context(), noPause); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.Compact(t.Context(), noPause))
 	content, err := os.ReadFile(cfg.Path)
 	if err != nil || int64(len(content)) > before/10 || bytes.Contains(content, secret[:14]) {
 		t.Errorf("%d of %d bytes are left, or deleted data is: %v", len(content), before, err)
@@ -173,9 +163,7 @@ func TestCompactionThatEndsEarlyLeavesNothing(t *testing.T) {
 		if err := s.CompactInSteps(ctx, 1<<10, func() error { return end(s, cancel) }); err == nil {
 			t.Errorf("%s: it was finished", name)
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, s.Close())
 		if files, _ := filepath.Glob(cfg.Path + "*"); len(files) != 1 || open(t, cfg).Dump() != want {
 			t.Errorf("%s: the content has changed, or files are left: %v", name, files)
 		}

@@ -21,9 +21,7 @@ import (
 func filled(tb testing.TB, cfg persistence.Config) {
 	tb.Helper()
 	st, err := persistence.Create(cfg)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, err)
 	s := newShard(tb, st)
 	for i := range 300 {
 		from := ref(fmt.Sprint("from", i%50))
@@ -42,9 +40,7 @@ func filled(tb testing.TB, cfg persistence.Config) {
 			flush(tb, st)
 		}
 	}
-	if err := st.Close(); err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, st.Close())
 }
 
 // wantDamage opens a file that must not be served from. Nothing may panic.
@@ -71,15 +67,11 @@ func TestDamagedFiles(t *testing.T) {
 	cfg := config(t)
 	filled(t, cfg)
 	good, err := os.ReadFile(cfg.Path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	page := os.Getpagesize()
 	foreign := filepath.Join(t.TempDir(), "foreign")
 	db, err := bolt.Open(foreign, 0o600, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	if err := errors.Join(db.Update(func(tx *bolt.Tx) error {
 		_, err := tx.CreateBucket([]byte("other"))
 		return err
@@ -87,9 +79,7 @@ func TestDamagedFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	otherDB, err := os.ReadFile(foreign)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	tests := map[string][]byte{
 		"no bytes":          {},
 		"one byte":          {1},
@@ -109,9 +99,7 @@ func TestDamagedFiles(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			cfg := cfg
 			cfg.Path = filepath.Join(t.TempDir(), "shard")
-			if err := os.WriteFile(cfg.Path, content, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, os.WriteFile(cfg.Path, content, 0o600))
 			wantDamage(t, cfg)
 			after, err := os.ReadFile(cfg.Path)
 			if err != nil || !bytes.Equal(content, after) {
@@ -138,21 +126,15 @@ func TestEveryDamagedPageIsNoticed(t *testing.T) {
 	filled(t, cfg)
 	s := open(t, cfg)
 	want := s.Dump()
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.Close())
 	good, err := os.ReadFile(cfg.Path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	random := rand.New(rand.NewPCG(1, 2))
 	page := os.Getpagesize()
 	noticed := 0
 	check := func(content []byte, what string) {
 		cfg.Path = filepath.Join(t.TempDir(), "shard")
-		if err := os.WriteFile(cfg.Path, content, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(cfg.Path, content, 0o600))
 		s, err := persistence.Open(cfg)
 		var d *persistence.CorruptionError
 		switch {
@@ -204,17 +186,13 @@ func TestATornMetaIsNoDamage(t *testing.T) {
 	cfg := config(t)
 	filled(t, cfg)
 	good, err := os.ReadFile(cfg.Path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	page := os.Getpagesize()
 	var opened []uint64
 	for _, torn := range []int{0, 1} {
 		b := bytes.Clone(good)
 		clear(b[torn*page+20 : torn*page+60])
-		if err := os.WriteFile(cfg.Path, b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(cfg.Path, b, 0o600))
 		s, err := persistence.Open(cfg)
 		if err != nil {
 			t.Fatalf("meta %d torn: %v", torn, err)
@@ -265,9 +243,7 @@ func TestSwappedFiles(t *testing.T) {
 	filled(t, two)
 	aside := one.Path + ".aside"
 	for _, move := range [][2]string{{one.Path, aside}, {two.Path, one.Path}, {aside, two.Path}} {
-		if err := os.Rename(move[0], move[1]); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.Rename(move[0], move[1]))
 	}
 	wantDamage(t, one)
 	wantDamage(t, two)
@@ -362,12 +338,8 @@ func TestFileCutWhileOpen(t *testing.T) {
 	filled(t, cfg)
 	cfg.OnFailure = nil
 	st, err := persistence.Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Truncate(cfg.Path, int64(2*os.Getpagesize())); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
+	noError(t, os.Truncate(cfg.Path, int64(2*os.Getpagesize())))
 	var d *persistence.CorruptionError
 	if _, err := st.Entity(ref("from1")); !errors.As(err, &d) {
 		t.Errorf("entity: %v", err)
@@ -393,14 +365,10 @@ func TestFileCutBeforeAFlush(t *testing.T) {
 	failed := make(chan error, 1)
 	cfg.OnFailure = func(err error) { failed <- err }
 	st, err := persistence.Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	s := newShard(t, st)
 	s.must(s.command(ref("new"), "k", ref("x")))
-	if err := os.Truncate(cfg.Path, int64(2*os.Getpagesize())); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.Truncate(cfg.Path, int64(2*os.Getpagesize())))
 	if err := st.WaitFlushed(t.Context(), s.index); !errors.Is(err, persistence.ErrFailed) {
 		t.Errorf("flushed into a cut file: %v", err)
 	}

@@ -28,13 +28,6 @@ func newDocs(tb testing.TB, cfg persistence.Config, f uint32) *docs {
 	return d
 }
 
-func noError(tb testing.TB, err error) {
-	tb.Helper()
-	if err != nil {
-		tb.Fatal(err)
-	}
-}
-
 func (d *docs) reopen() {
 	d.tb.Helper()
 	d.Store = open(d.tb, d.cfg)

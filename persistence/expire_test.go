@@ -89,9 +89,7 @@ func TestExpiryLeavesNothing(t *testing.T) {
 				}
 				flush(t, s.Store)
 				if when == "in the file" {
-					if err := s.Close(); err != nil {
-						t.Fatal(err)
-					}
+					noError(t, s.Close())
 					s.Store = open(t, cfg)
 				}
 			}
@@ -123,9 +121,7 @@ func TestReplayAfterExpiry(t *testing.T) {
 	add(encode(t, s.logTime, s.expire(uint64(s.logTime/int64(width))-1)))
 	want := s.Dump()
 	for _, from := range []int{0, 7, 100, 200, 201} {
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, s.Close())
 		s.Store = open(t, cfg)
 		for i, entry := range log[from:] {
 			if _, err := s.Apply(uint64(from+i+1), 1, entry); err != nil {

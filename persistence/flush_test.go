@@ -74,9 +74,7 @@ func TestFlushHappensByItself(t *testing.T) {
 		s := newShard(t, create(t, cfg))
 		s.must(s.command(ref("a"), "k"))
 		want := s.Dump()
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, s.Close())
 		if diff := cmp.Diff(want, open(t, cfg).Dump()); diff != "" {
 			t.Error(diff)
 		}
@@ -176,9 +174,7 @@ func TestApplyGoesOnDuringAFlush(t *testing.T) {
 	audit(t, s.Store)
 
 	close(goOn)
-	if err := <-done; err != nil {
-		t.Fatal(err)
-	}
+	noError(t, <-done)
 	hold = false
 	after := s.Dump()
 	if index, _ := s.FlushedIndex(); index != 1 {
@@ -292,9 +288,7 @@ func TestClosed(t *testing.T) {
 	s := newShard(t, create(t, config(t)))
 	s.must(s.command(ref("a"), "k"))
 	for range 2 {
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, s.Close())
 	}
 	_, applyErr := s.Apply(9, 1, encode(t, 0))
 	_, entityErr := s.Entity(ref("a"))

@@ -55,20 +55,14 @@ func TestFormat1IsReadForEver(t *testing.T) {
 		s := newShard(t, create(t, cfg))
 		s.format = 1
 		goldenLog(t, s)
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, s.Close())
 		copyFile(t, cfg.Path, file)
-		if err := os.WriteFile(words, []byte(open(t, cfg).Dump()), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(words, []byte(open(t, cfg).Dump()), 0o600))
 	}
 	cfg.Path = filepath.Join(t.TempDir(), "shard")
 	copyFile(t, file, cfg.Path)
 	want, err := os.ReadFile(words)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	s := open(t, cfg)
 	if diff := cmp.Diff(string(want), s.Dump()); diff != "" {
 		t.Error(diff)

@@ -44,9 +44,7 @@ func config(tb testing.TB) persistence.Config {
 func create(tb testing.TB, cfg persistence.Config) *persistence.Store {
 	tb.Helper()
 	s, err := persistence.Create(cfg)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, err)
 	maintain(tb, s)
 	return s
 }
@@ -55,9 +53,7 @@ func create(tb testing.TB, cfg persistence.Config) *persistence.Store {
 func open(tb testing.TB, cfg persistence.Config) *persistence.Store {
 	tb.Helper()
 	s, err := persistence.Open(cfg)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, err)
 	maintain(tb, s)
 	return s
 }
@@ -76,17 +72,13 @@ func maintain(tb testing.TB, s *persistence.Store) {
 
 func flush(tb testing.TB, s *persistence.Store) {
 	tb.Helper()
-	if err := s.WaitFlushed(tb.Context(), math.MaxUint64); err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, s.WaitFlushed(tb.Context(), math.MaxUint64))
 }
 
 func audit(tb testing.TB, s *persistence.Store) *persistence.Audit {
 	tb.Helper()
 	a, err := s.Audit(tb.Context())
-	if err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, err)
 	for _, f := range a.Findings {
 		tb.Errorf("audit: %s", f)
 	}
@@ -126,9 +118,7 @@ func encode(tb testing.TB, logTime int64, records ...*recordv1.Record) []byte {
 func encodeAs(tb testing.TB, f uint32, logTime int64, records ...*recordv1.Record) []byte {
 	tb.Helper()
 	b, err := proto.Marshal(&recordv1.Entry{Format: f, LogTime: logTime, Records: records})
-	if err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, err)
 	return b
 }
 
@@ -281,9 +271,7 @@ func (s *shard) try(records ...*recordv1.Record) []error {
 	s.tb.Helper()
 	s.index++
 	results, err := s.Apply(s.index, s.term, encodeAs(s.tb, s.format, s.logTime, records...))
-	if err != nil {
-		s.tb.Fatal(err)
-	}
+	noError(s.tb, err)
 	if len(results) != len(records) {
 		s.tb.Fatalf("%d results for %d records", len(results), len(records))
 	}
@@ -296,6 +284,11 @@ func copyFile(tb testing.TB, from, to string) {
 	if err == nil {
 		err = os.WriteFile(to, b, 0o600)
 	}
+	noError(tb, err)
+}
+
+func noError(tb testing.TB, err error) {
+	tb.Helper()
 	if err != nil {
 		tb.Fatal(err)
 	}

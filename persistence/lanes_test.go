@@ -96,9 +96,7 @@ func checkLane(t *testing.T, s *persistence.Store, a, b entity.Ref, want *record
 		t.Errorf("lane: %v %s", err, diff)
 	}
 	rows, err := s.Rows(a, b, 0, 0, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	var texts []string
 	for _, r := range rows {
 		text := "-"
@@ -165,9 +163,7 @@ func TestRowsAreBounded(t *testing.T) {
 	}
 	for _, tt := range tests {
 		rows, err := s.Rows(a, b, tt.from, tt.maxRows, tt.maxBytes)
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		var got []uint64
 		for _, r := range rows {
 			got = append(got, r.LaneSequence)

@@ -320,14 +320,10 @@ func againstModel(t *testing.T, seed uint64, entries int) {
 	m, s := newModel(), create(t, config(t))
 	for i, e := range l {
 		entry := &recordv1.Entry{}
-		if err := proto.Unmarshal(e.bytes, entry); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, proto.Unmarshal(e.bytes, entry))
 		want := m.apply(e.term, entry)
 		results, err := s.Apply(indexOf(i), e.term, e.bytes)
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		for j, r := range results {
 			if got := persistence.Refused(r); got != want[j] {
 				t.Fatalf("entry %d record %d refused %q, want %q: %v\n%v", i, j, got, want[j], r, entry.Records[j])

@@ -15,9 +15,7 @@ import (
 func zeroPages(tb testing.TB, path, text string) {
 	tb.Helper()
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, err)
 	content, err := os.ReadFile(path)
 	page, zeroed := os.Getpagesize(), 0
 	for at := 2 * page; err == nil && at < len(content); at += page {
@@ -59,9 +57,7 @@ func TestReadThatMeetsDamageGivesTheStoreUp(t *testing.T) {
 			copyFile(t, cfg.Path, path)
 			cfg.Path, cfg.OnFailure = path, func(err error) { reports <- err }
 			s, err := persistence.Open(cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			text := "" // every page
 			if name == "the file" {
 				text = "from1 at" // one that copying need not look into

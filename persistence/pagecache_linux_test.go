@@ -21,14 +21,10 @@ import (
 func cachedShare(t *testing.T, path string) float64 {
 	t.Helper()
 	f, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer func() { _ = f.Close() }()
 	info, err := f.Stat()
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	var stat unix.Cachestat_t
 	if err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{}, &stat, 0); err != nil {
 		t.Skip("SKIP: cachestat needs Linux 6.5:", err)

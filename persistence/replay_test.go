@@ -51,9 +51,7 @@ func makeLog(tb testing.TB, seed uint64, entries int) log {
 		}
 		l = append(l, logEntry{term: g.term, bytes: encode(tb, g.logTime, records...)})
 		results, err := scratch.Apply(indexOf(i), g.term, l[i].bytes)
-		if err != nil {
-			tb.Fatal(err)
-		}
+		noError(tb, err)
 		for _, r := range results {
 			if r != nil {
 				refused++
@@ -78,19 +76,13 @@ func (g *generator) resync(tb testing.TB, s *persistence.Store) {
 	tb.Helper()
 	for _, on := range g.names() {
 		r, err := s.Entity(on)
-		if err != nil {
-			tb.Fatal(err)
-		}
+		noError(tb, err)
 		g.versions[on], g.sequences[on] = r.GetVersion(), r.GetSourceSequence()
 		lanes, err := lanesOf(s, on)
-		if err != nil {
-			tb.Fatal(err)
-		}
+		noError(tb, err)
 		for _, other := range g.names() {
 			a, err := s.Applied(on, other)
-			if err != nil {
-				tb.Fatal(err)
-			}
+			noError(tb, err)
 			g.lanes[[2]entity.Ref{on, other}] = lanes[other].GetNumbered()
 			g.applied[[2]entity.Ref{on, other}] = a.GetLaneSequence()
 		}
@@ -281,9 +273,7 @@ func TestBatchingLaw(t *testing.T) {
 	index := uint64(0)
 	for _, e := range l {
 		entry := &recordv1.Entry{}
-		if err := proto.Unmarshal(e.bytes, entry); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, proto.Unmarshal(e.bytes, entry))
 		for _, r := range entry.Records {
 			index++
 			if _, err := other.Apply(index, e.term, encode(t, entry.LogTime, r)); err != nil {

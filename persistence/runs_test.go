@@ -77,9 +77,7 @@ func TestKeysInRuns(t *testing.T) {
 			s.logTime = window + int64(width)
 			s.must(s.expire(uint64(s.logTime / int64(width))))
 			s.wantKeys(0, ends[0], entities, false)
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, s.Close())
 			cfg.QuickOpen = 1
 			s.Store = open(t, cfg)
 			s.wantKeys(0, ends[0], entities, false)
@@ -132,9 +130,7 @@ func TestBytesPerKey(t *testing.T) {
 		flush(t, s.Store)
 	}
 	info, err := os.Stat(cfg.Path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	size := info.Size() / (flushes * perFlush)
 	t.Logf("%d bytes per key", size)
 	if size > 200 {

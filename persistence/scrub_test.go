@@ -69,18 +69,14 @@ func TestNoAnswerFromDamagedData(t *testing.T) {
 		t.Fatalf("a healthy file is not verified: %v", err)
 	}
 	good, err := os.ReadFile(cfg.Path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	random, page := rand.New(rand.NewPCG(seed, 0)), os.Getpagesize()
 	byRead, byScrub := 0, 0
 	for range 300 {
 		b := bytes.Clone(good)
 		at := (2+random.IntN(len(b)/page-2))*page + random.IntN([]int{64, page, page}[random.IntN(3)])
 		b[at] ^= 1 << random.IntN(8)
-		if err := os.WriteFile(cfg.Path, b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(cfg.Path, b, 0o600))
 		_, fullCheck := persistence.Verify(cfg.Path, cfg)
 		s, err := persistence.Open(cfg)
 		if err == nil {

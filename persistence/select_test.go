@@ -37,9 +37,7 @@ func indexedAs(value string) []byte {
 func (s *shard) putIndexed(on entity.Ref, value string) {
 	r, c := s.commit(on)
 	c.Mutations[0].Indexed, c.Tombstone = indexedAs(value), value == "deleted"
-	if err := s.tryIndexed(r); err != nil {
-		s.tb.Fatal(err)
-	}
+	noError(s.tb, s.tryIndexed(r))
 }
 
 // Lists, counts and streams of several speeds agree with a map, through flushes and restarts.
@@ -64,9 +62,7 @@ func TestSelectionsAndChangesAgainstModel(t *testing.T) {
 			told[i][e.ID] = e.Version
 			return random.IntN(50) > 0
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		return step.More
 	}
 	for round := range 12 {

@@ -33,9 +33,7 @@ func TestWalksInSteps(t *testing.T) {
 		var lanes, marks []persistence.LaneName
 		for at := (persistence.LaneName{}); ; {
 			list, err := s.LanesOf(persistence.EveryLane, at, step)
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			if len(list) == 0 {
 				break
 			}
@@ -48,9 +46,7 @@ func TestWalksInSteps(t *testing.T) {
 		}
 		for at := (persistence.LaneName{}); ; {
 			list, err := s.MarksAfter(at, step)
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			if len(list) == 0 {
 				break
 			}
@@ -146,9 +142,7 @@ func TestOldestRow(t *testing.T) {
 	oldest := func() int64 {
 		t.Helper()
 		at, err := s.OldestEvent(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		return at
 	}
 	if at := oldest(); at != 0 {
@@ -190,9 +184,7 @@ func TestFileBytesAndFlushHook(t *testing.T) {
 	if total, live := s.FileBytes(); live <= 0 || total < live {
 		t.Errorf("file of %d bytes, %d of them live", total, live)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.Close())
 	if total, _ := s.FileBytes(); total != 0 {
 		t.Errorf("closed: %d", total)
 	}

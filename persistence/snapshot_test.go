@@ -67,12 +67,8 @@ func TestReplace(t *testing.T) {
 	to.must(to.command(ref("old"), "in memory", ref("y")))
 
 	path, _, err := from.CopyFile(filepath.Dir(toCfg.Path))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := to.Replace(path); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
+	noError(t, to.Replace(path))
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the received file is still there: %v", err)
 	}
@@ -89,9 +85,7 @@ func TestReplace(t *testing.T) {
 		if k, err := to.Key(ref("old"), "test.Do", []byte("in memory")); k != nil || err != nil {
 			t.Errorf("%s: old key %v %v", when, k, err)
 		}
-		if err := to.Close(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, to.Close())
 		to.Store = open(t, toCfg)
 	}
 	// The log goes on behind the snapshot, on both.
@@ -117,21 +111,15 @@ func TestReplaceRefused(t *testing.T) {
 	want := s.Dump()
 	dir := filepath.Dir(cfg.Path)
 	good, _, err := s.CopyFile(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	content, err := os.ReadFile(good)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	foreign := config(t)
 	foreign.ClusterID = "other"
 	create(t, foreign)
 	empty, half, cut := filepath.Join(dir, "empty"), filepath.Join(dir, "half"), filepath.Join(dir, "cut")
 	for path, b := range map[string][]byte{empty: nil, half: content[:len(content)/2], cut: content[:len(content)-1]} {
-		if err := os.WriteFile(path, b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(path, b, 0o600))
 	}
 	for _, path := range []string{empty, half, cut, foreign.Path, filepath.Join(dir, "nowhere")} {
 		err := s.Replace(path)
@@ -173,16 +161,12 @@ func TestReplaceAtRandomPoints(t *testing.T) {
 		flush(t, to)
 		log.play(t, to, own/2, own)
 		path, _, err := from.CopyFile(filepath.Dir(toCfg.Path))
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		if crash == 1 { // before the swap
 			to.Abandon()
 			to = open(t, toCfg)
 		}
-		if err := to.Replace(path); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, to.Replace(path))
 		if crash == 2 { // after it
 			to.Abandon()
 			to = open(t, toCfg)

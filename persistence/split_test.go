@@ -46,9 +46,7 @@ func openChildren(tb testing.TB, children [2]persistence.Child) (stores [2]*pers
 func halve(tb testing.TB, s *persistence.Store) [2]*persistence.Store {
 	tb.Helper()
 	children := childrenOf(tb)
-	if err := s.Halve(tb.Context(), children); err != nil {
-		tb.Fatal(err)
-	}
+	noError(tb, s.Halve(tb.Context(), children))
 	return openChildren(tb, children)
 }
 
@@ -62,9 +60,7 @@ func richLog(t *testing.T, seed uint64, entries, older int) log {
 	l, dice := makeLog(t, seed, entries), rand.New(rand.NewPCG(seed, 1))
 	for i := range l {
 		entry := &recordv1.Entry{}
-		if err := proto.Unmarshal(l[i].bytes, entry); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, proto.Unmarshal(l[i].bytes, entry))
 		if i < older {
 			entry.Format = format.Catalog
 		}
@@ -114,9 +110,7 @@ func TestHalvingLaw(t *testing.T) {
 			l.play(t, parent, 0, at)
 			children := childrenOf(t)
 			halving, err := parent.BeginSplitInSteps(children, 4<<10)
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			goOn := func() error {
 				next := min(at+dice.IntN(8), sealAt)
 				l.play(t, parent, at, next)
@@ -129,9 +123,7 @@ func TestHalvingLaw(t *testing.T) {
 			for err = halving.Copy(t.Context(), goOn); err == nil && at < sealAt; {
 				err = goOn()
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			l.play(t, other, 0, sealAt)
 			l.play(t, unsplit, 0, sealAt)
 			for _, s := range []*persistence.Store{parent, other} {
@@ -142,9 +134,7 @@ func TestHalvingLaw(t *testing.T) {
 				}
 			}
 			l.play(t, other, sealAt, entries) // all refused
-			if err := halving.Finish(children); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, halving.Finish(children))
 			early, late := openChildren(t, children), halve(t, other)
 			for i := range early {
 				if early[i].Dump() != late[i].Dump() {
@@ -265,9 +255,7 @@ func TestSealedStoreRefuses(t *testing.T) {
 		if index, hash := s.StateHash(); index != s.index || !bytes.Equal(hash, sealed) || s.Seal().GetIndex() != 2 {
 			t.Errorf("the sealed head has changed: %v", s.Meta())
 		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, s.Close())
 		s.Store = open(t, cfg)
 	}
 }
@@ -336,9 +324,7 @@ func TestFencesAgainstModel(t *testing.T) {
 	for round := range 40 {
 		source, shards, stamp := ref(fmt.Sprint("source", dice.IntN(64))), uint32(3)<<dice.IntN(4), byte(1+round+dice.IntN(30))
 		sources := sharding.Split(shards)[sharding.Locate(shards, source)]
-		if err := s.fence(ref("a"), source, sources, stamp); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, s.fence(ref("a"), source, sources, stamp))
 		if round%10 == 0 {
 			flush(t, s.Store)
 		}
@@ -363,9 +349,7 @@ func TestPurgesAcrossASplit(t *testing.T) {
 	for half := range uint32(2) {
 		gone := inHalf(half, "gone")
 		s.must(s.command(gone, "key", source), s.confirm(gone, source, 1))
-		if err := s.fence(gone, source, sharding.Range{Last: math.MaxUint64}, byte(5+half)); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, s.fence(gone, source, sharding.Range{Last: math.MaxUint64}, byte(5+half)))
 		for _, p := range []*recordv1.Purge{
 			{Step: recordv1.Purge_CLOSE_LANE, Number: 1}, {Step: recordv1.Purge_REMOVE_LANE}, {Step: recordv1.Purge_REMOVE_ENTITY, Number: 2},
 		} {
@@ -428,9 +412,7 @@ func TestChangesAcrossASplit(t *testing.T) {
 				return true
 			})
 			more = step.More
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 		}
 		slices.Sort(told)
 		if want := []string{inHalf(uint32(i), "after").ID, inHalf(uint32(i), "before").ID}; !slices.Equal(slices.Compact(told), want) {
@@ -453,15 +435,11 @@ func TestHalvingEnds(t *testing.T) {
 	} {
 		children := childrenOf(t)
 		h, err := s.BeginSplit(children)
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		if s.Compact(t.Context(), noPause) == nil {
 			t.Error("a compaction ran beside a halving")
 		}
-		if err := errors.Join(h.Copy(t.Context(), noPause), end(h)); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, errors.Join(h.Copy(t.Context(), noPause), end(h)))
 		_, left := os.Stat(children[1].Path)
 		if h.Sync() == nil || h.Finish(children) == nil || !errors.Is(left, os.ErrNotExist) {
 			t.Errorf("%s: the halving goes on; its file: %v", name, left)
@@ -475,16 +453,12 @@ func TestHalvesMustAddUp(t *testing.T) {
 	cfg := config(t)
 	s := newShard(t, create(t, cfg))
 	s.must(s.command(ref("a"), "k"))
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.Close())
 	persistence.RewriteHead(t, cfg.Path, func(m *recordv1.ShardMeta) { m.Hashes[0]++ })
 	failed := false
 	cfg.QuickOpen, cfg.OnFailure = 1, func(error) { failed = true }
 	damaged, err := persistence.Open(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer damaged.Abandon()
 	children := childrenOf(t)
 	err = damaged.Halve(t.Context(), children)

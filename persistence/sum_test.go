@@ -28,9 +28,7 @@ func rewriteMeta(t *testing.T, path string, change func(key string, value []byte
 	t.Helper()
 	values := metaOf(t, path)
 	db, err := bolt.Open(path, 0o600, &bolt.Options{NoFreelistSync: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	err = db.Update(func(tx *bolt.Tx) (err error) {
 		for key, value := range values {
 			err = errors.Join(err, tx.Bucket([]byte("meta")).Put([]byte(key), change(key, value)))
@@ -46,9 +44,7 @@ func rewriteMeta(t *testing.T, path string, change func(key string, value []byte
 func metaOf(t *testing.T, path string) map[string][]byte {
 	t.Helper()
 	db, err := bolt.Open(path, 0, &bolt.Options{ReadOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	values := map[string][]byte{}
 	err = db.View(func(tx *bolt.Tx) error {
 		return tx.Bucket([]byte("meta")).ForEach(func(key, value []byte) error {
@@ -68,9 +64,7 @@ func golden(t *testing.T) persistence.Config {
 	cfg := config(t)
 	s := newShard(t, create(t, cfg))
 	goldenLog(t, s)
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.Close())
 	return cfg
 }
 
@@ -80,13 +74,9 @@ func TestEveryBitOfTheHeadsIsNoticed(t *testing.T) {
 	cfg := golden(t)
 	entries := metaOf(t, cfg.Path)
 	content, err := os.ReadFile(cfg.Path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	f, err := os.OpenFile(cfg.Path, os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer func() { _ = f.Close() }()
 	write := func(b byte, at int) {
 		t.Helper()

@@ -20,9 +20,7 @@ func TestFirstEntryEndsWithItsRange(t *testing.T) {
 		for i := range n {
 			c.Mutations = append(c.Mutations, &recordv1.Mutation{Bucket: recordv1.Bucket_TABLES, Subkey: fmt.Append(nil, "b", i), Value: value, Delete: value == nil})
 		}
-		if err := s.tryIndexed(r); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, s.tryIndexed(r))
 	}
 	began := time.Now()
 	for i := range n {

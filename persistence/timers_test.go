@@ -18,9 +18,7 @@ import (
 func timerPayload(t *testing.T, timer *recordv1.Timer) *recordv1.Payload {
 	t.Helper()
 	data, err := proto.Marshal(timer)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	return &recordv1.Payload{Type: string(timer.ProtoReflect().Descriptor().FullName()), Schema: 1, Data: data}
 }
 
@@ -36,9 +34,7 @@ func due(t *testing.T, s *persistence.Store, until int64, page int) (names []str
 			position = at
 			names = append(names, fmt.Sprintf("%d %s %s", timer.GetNext(), ref.ID, name))
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		if n < page {
 			return names, next
 		}
@@ -51,9 +47,7 @@ func TestTimersByTime(t *testing.T) {
 	t.Parallel()
 	cfg := config(t)
 	s, err := persistence.Create(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	g := rand.New(rand.NewPCG(1, 2))
 	want := map[string]int64{} // "id name"
 	versions := map[string]uint64{}
@@ -79,35 +73,27 @@ func TestTimersByTime(t *testing.T) {
 		entry, err := proto.Marshal(&recordv1.Entry{Format: 1, Records: []*recordv1.Record{{Epoch: 1, Term: 1, Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
 			Entity: &recordv1.Ref{Tenant: "t", Kind: "k", Id: id}, BaseVersion: versions[id], Mutations: []*recordv1.Mutation{m},
 		}}}}})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		results, err := s.Apply(index, 1, entry)
 		if err != nil || results[0] != nil {
 			t.Fatal(err, results)
 		}
 		versions[id]++
 		if step%97 == 0 {
-			if err := s.WaitFlushed(t.Context(), index); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, s.WaitFlushed(t.Context(), index))
 		}
 		if step%59 != 0 && step != 599 {
 			continue
 		}
 		if step%118 == 0 {
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, s.Close())
 			if s, err = persistence.Open(cfg); err != nil {
 				t.Fatal(err)
 			}
 		}
 		compareDue(t, s, want)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.Close())
 }
 
 // All timers of an entity, or of all, are listed with those that wait for no time,

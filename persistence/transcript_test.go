@@ -41,16 +41,12 @@ func TestTranscripts(t *testing.T) {
 	for _, path := range paths {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".transcript"), func(t *testing.T) {
 			text, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			cfg := config(t)
 			s := &script{t: t, cfg: cfg, store: create(t, cfg)}
 			got := s.run(string(text))
 			if *update {
-				if err := os.WriteFile(path, []byte(got), 0o600); err != nil {
-					t.Fatal(err)
-				}
+				noError(t, os.WriteFile(path, []byte(got), 0o600))
 			} else if got != string(text) {
 				t.Errorf("the transcript is now:\n%s", got)
 			}
@@ -146,9 +142,7 @@ func (s *script) entry(words, lines []string) string {
 	}
 	s.log = append(s.log, e)
 	results, err := s.store.Apply(e.index, e.term, mustMarshal(s.t, e.entry))
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	noError(s.t, err)
 	var out strings.Builder
 	for _, r := range results {
 		if r == nil {
@@ -164,17 +158,13 @@ func (s *script) ref(id string) *recordv1.Ref { return &recordv1.Ref{Tenant: "t"
 
 func (s *script) number(text string) uint64 {
 	n, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	noError(s.t, err)
 	return n
 }
 
 func (s *script) duration(text string) int64 {
 	d, err := time.ParseDuration(text)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	noError(s.t, err)
 	return int64(d)
 }
 
@@ -271,9 +261,7 @@ func (s *script) show() string {
 	var out strings.Builder
 	for _, id := range s.names() {
 		r, err := s.store.Entity(id)
-		if err != nil {
-			s.t.Fatal(err)
-		}
+		noError(s.t, err)
 		if r != nil {
 			fmt.Fprintf(&out, "%s version=%d sequence=%d decided=%d state=%q deleted=%t\n", id.ID, r.Version, r.SourceSequence, r.Decided, r.State.GetData(), r.Deleted)
 		}

@@ -16,8 +16,7 @@ import (
 func TestFailedSwapFailsTheReplica(t *testing.T) { virtual.Test(t, testFailedSwapFailsTheReplica) }
 
 func testFailedSwapFailsTheReplica(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	c.startAll(1)
+	c := startCluster(t, 1, nil)
 	c.write(0, "e", 0, "x")
 	r := c.host("a").Replica(0)
 	leader, term := c.server("b", 1), r.view().Term+1
@@ -42,8 +41,7 @@ func TestConfigurationThatCannotBeReadIsDamage(t *testing.T) {
 }
 
 func testConfigurationThatCannotBeReadIsDamage(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	c.startAll(1)
+	c := startCluster(t, 1, nil)
 	c.write(0, "e", 0, "x")
 	r := c.host("a").Replica(0)
 	r.store.SetConfiguration(1<<20, []byte{0xc1}) // no value begins with this byte
@@ -61,17 +59,13 @@ func testConfigurationThatCannotBeReadIsDamage(t *testing.T) {
 	want("sent", err)
 
 	path, _, err := r.store.CopyFile(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	want("received", r.verify(path, transport.SnapshotHeader{}))
 	if names := filesIn(t, s.dir); len(names) != 0 {
 		t.Errorf("files are left: %v", names)
 	}
 
-	if err := c.stop("a"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("a"))
 	c.start("a")
 	if s := c.open("a", shardConfig(0, 1, nil)).Status(); s.State != Quarantined || !strings.Contains(s.Reason, "configuration") {
 		t.Errorf("opened it stands as %s: %s", s.State, s.Reason)

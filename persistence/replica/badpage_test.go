@@ -23,20 +23,14 @@ func testLeaderThatReadsADamagedPageStepsDown(t *testing.T) {
 	r := c.host(node).Replica(0)
 	flush(t, r)
 	info, err := os.Stat(r.path())
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	f, err := os.OpenFile(r.path(), os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	heads := int64(2 * os.Getpagesize())
 	if _, err := f.WriteAt(make([]byte, info.Size()-heads), heads); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, f.Close())
 	if got, err := r.Store().Entity(refOf("e")); err == nil {
 		t.Errorf("read %v from a damaged file", got)
 	}

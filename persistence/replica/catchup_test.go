@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"fmt"
 	"net"
 	"strings"
@@ -102,9 +101,7 @@ func testVoterFarBehindIsNotReady(t *testing.T) {
 	c.wantEverywhere(0, "e", "x")
 	old := c.host("c").Replica(0)
 	eventually(t, "c to be ready", func() bool { ok, _ := old.Ready(); return ok })
-	if err := c.stop("c"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("c"))
 	before := old.applied.Load() // the next replica may apply entries as soon as it is open
 	value := strings.Repeat("x", 24<<10)
 	for i := range 120 {
@@ -158,14 +155,10 @@ func testReadyAfterARestartOfAll(t *testing.T) {
 	c.openAll(0)
 	c.write(0, "e", 0, "x")
 	for _, name := range c.nodes {
-		if err := c.stop(name); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.stop(name))
 	}
 	meta, err := c.start("c").OpenMeta(MetaConfig{Generation: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	alone := c.open("c", shardConfig(0, 1, c.servers(1)))
 	for _, ready := range []func() (bool, string){alone.Ready, meta.Ready} {
 		if ok, reason := ready(); ok || reason != "no leader is known" {
@@ -192,8 +185,7 @@ func testReadyAfterARestartOfAll(t *testing.T) {
 func TestLeaderReceivesNothing(t *testing.T) { virtual.Test(t, testLeaderReceivesNothing) }
 
 func testLeaderReceivesNothing(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	c.startAll(1)
+	c := startCluster(t, 1, nil)
 	c.leadership(0, 0)
 	r := c.host("a").Replica(0)
 	r.receiving.Store(&reception{size: 10})
@@ -222,11 +214,8 @@ func testReceptionIsShown(t *testing.T) {
 	}
 	shorten(t, leader)
 	r := c.open("b", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	if err := leader.AddLearner(ctx, c.server("b", 2)); err != nil {
-		t.Fatal(err)
-	}
+	ctx := bounded(t)
+	noError(t, leader.AddLearner(ctx, c.server("b", 2)))
 	eventually(t, "the snapshot to be on its way", func() bool {
 		ok, reason := r.Ready()
 		var got, size int
@@ -312,9 +301,7 @@ func testLeaderFrozenWhileItSendsAFileIsReplaced(t *testing.T) {
 	c.startAll(1)
 	c.write(0, "e", 0, "x")
 	c.wantEverywhere(0, "e", "x")
-	if err := c.stop("c"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("c"))
 	for n := range 120 {
 		c.write(0, fmt.Sprintf("late%d", n), 0, strings.Repeat("x", 4<<10))
 	}

@@ -60,18 +60,14 @@ func testClosedReplicaLeavesNoCopy(t *testing.T) {
 	}
 	drop := func(shard uint32) {
 		t.Helper()
-		if err := c.host("a").Drop(shard); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.host("a").Drop(shard))
 	}
 	open := func(shard uint32) (*copies, io.Closer) {
 		t.Helper()
 		c.write(shard, "e", 0, "x")
 		s := c.host("a").Replica(shard).copies
 		_, sent, err := s.open()
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		return s, sent
 	}
 
@@ -120,16 +116,13 @@ func TestClosedReplicaLeavesNoReceivedFile(t *testing.T) {
 }
 
 func testClosedReplicaLeavesNoReceivedFile(t *testing.T) {
-	c := newCluster(t, 1, patientDials)
-	c.startAll(1)
+	c := startCluster(t, 1, patientDials)
 	r := c.host("a").Replica(0)
 	content, more := io.Pipe()
 	result := make(chan error)
 	go func() { result <- sendTo(t, r.group, offerFor(r.group, transport.SnapshotHeader{Size: 100}), content) }()
 	eventually(t, "the file to begin", func() bool { return len(filesIn(t, r.copies.dir)) == 1 })
-	if err := errors.Join(c.host("a").Drop(0), more.Close()); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, errors.Join(c.host("a").Drop(0), more.Close()))
 	if names, err := filesIn(t, r.copies.dir), <-result; len(names) != 0 || err == nil {
 		t.Errorf("left are %v, the sender hears %v", names, err)
 	}
@@ -147,9 +140,7 @@ func testReadingKeepsTheLog(t *testing.T) {
 	r := c.host("a").Replica(0)
 	s := r.copies
 	meta, sent, err := s.open()
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for i := range 100 {
 		c.write(0, fmt.Sprint("e", i), 0, "x")
 	}
@@ -219,9 +210,7 @@ func testOneCopyIsMadeAtATime(t *testing.T) {
 	}
 	for shard := range uint32(2) {
 		_, sent, err := h.Replica(shard).copies.open()
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		defer func() {
 			if err := sent.Close(); err != nil {
 				t.Error(err)
@@ -245,8 +234,7 @@ func TestSnapshotsReachOnlyTheirReplica(t *testing.T) {
 }
 
 func testSnapshotsReachOnlyTheirReplica(t *testing.T) {
-	c := newCluster(t, 1, patientDials)
-	c.startAll(1)
+	c := startCluster(t, 1, patientDials)
 	c.write(0, "e", 0, "x")
 	r := c.host("a").Replica(0)
 	for want, change := range map[string]func(*transport.Offer){
@@ -256,9 +244,7 @@ func testSnapshotsReachOnlyTheirReplica(t *testing.T) {
 		"the sender announced":         func(o *transport.Offer) { o.Head.Index++ },
 	} {
 		header, content, err := r.snapshot()
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		o := offerFor(r.group, header)
 		change(&o)
 		if err := errors.Join(sendTo(t, r.group, o, content), content.Close()); err == nil || !strings.Contains(err.Error(), want) {

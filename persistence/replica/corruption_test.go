@@ -34,18 +34,14 @@ func grown(t *testing.T) *cluster {
 		put(t, metas, "n", fmt.Sprint(i))
 		c.write(0, fmt.Sprintf("e%d", i), 0, "x")
 		if i == 40 {
-			if err := c.host("a").log.Flush(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, c.host("a").log.Flush(t.Context()))
 		}
 	}
 	trimNow(t, metas["a"].group)
 	if first, _ := metas["a"].log.Bounds(); first < 2 {
 		t.Fatal("the meta group's log is not trimmed")
 	}
-	if err := c.stop("a"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("a"))
 	return c
 }
 
@@ -101,12 +97,8 @@ func TestDamageToLogOrMetaIsLogCorruption(t *testing.T) {
 	} {
 		virtual.Run(t, damage.name, func(t *testing.T) {
 			c.dirs["a"] = filepath.Join(t.TempDir(), "a")
-			if err := os.CopyFS(c.dirs["a"], os.DirFS(healthy)); err != nil {
-				t.Fatal(err)
-			}
-			if err := forEach(filepath.Join(c.dirs["a"], damage.pattern), damage.do); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, os.CopyFS(c.dirs["a"], os.DirFS(healthy)))
+			noError(t, forEach(filepath.Join(c.dirs["a"], damage.pattern), damage.do))
 			h := c.start("a")
 			defer func() { _ = c.stop("a") }()
 			m, err := h.OpenMeta(MetaConfig{Generation: 1, Bootstrap: c.servers(1)})
@@ -147,17 +139,13 @@ func testMissingMetaDirectoryIsRefused(t *testing.T) {
 		if err != nil || len(paths) != 1 {
 			t.Fatal(paths, err)
 		}
-		if err := os.Rename(paths[0], aside); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.Rename(paths[0], aside))
 		_, err = c.start("a").OpenMeta(MetaConfig{Generation: 1, Bootstrap: c.servers(1)})
 		if loss := new(LogCorruptionError); err == nil || errors.As(err, &loss) || !strings.Contains(err.Error(), "the disk may not be mounted") ||
 			!strings.Contains(err.Error(), filepath.Join(c.dirs["a"], metaDir)+" ") {
 			t.Errorf("without %s: %v, want a refusal that names the directory", gone, err)
 		}
-		if err := errors.Join(c.stop("a"), os.Rename(aside, paths[0])); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, errors.Join(c.stop("a"), os.Rename(aside, paths[0])))
 		if m, err := c.start("a").OpenMeta(MetaConfig{Generation: 1}); err != nil || m.State().GetNodes()["n"].GetZone() != "79" {
 			t.Errorf("with %s again: %v", gone, err)
 		}
@@ -182,9 +170,7 @@ func holed(t *testing.T) (c *cluster, m *Meta, shard *Replica) {
 func pierce(t *testing.T, l *raftlog.Log, index uint64) {
 	t.Helper()
 	db, key, _ := l.Locate(index)
-	if err := db.Delete(key, pebble.Sync); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, db.Delete(key, pebble.Sync))
 }
 
 // An entry that is missing within the log is damage, too: of the meta group for the
@@ -194,9 +180,7 @@ func TestHoleInALogIsDamage(t *testing.T) {
 	virtual.Run(t, "meta group, at the start", func(t *testing.T) {
 		c, m, _ := holed(t)
 		pierce(t, m.log, 5)
-		if err := c.stop("a"); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.stop("a"))
 		_, err := c.start("a").OpenMeta(MetaConfig{Generation: 1})
 		if loss := new(LogCorruptionError); !errors.As(err, &loss) || !strings.Contains(loss.Reason, "no entry 5") {
 			t.Errorf("%v, want a loss of memory that names the entry", err)
@@ -217,12 +201,8 @@ func TestHoleInALogIsDamage(t *testing.T) {
 	virtual.Run(t, "shard", func(t *testing.T) {
 		c, _, r := holed(t)
 		pierce(t, r.log, 5)
-		if err := copyFile(r.path(), r.path()+".crash"); err != nil { // a stop flushes
-			t.Fatal(err)
-		}
-		if err := errors.Join(c.stop("a"), os.Rename(r.path()+".crash", r.path())); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, copyFile(r.path(), r.path()+".crash")) // a stop flushes
+		noError(t, errors.Join(c.stop("a"), os.Rename(r.path()+".crash", r.path())))
 		h := c.start("a")
 		if s := c.open("a", shardConfig(0, 1, nil)).Status(); s.State != Quarantined || !strings.Contains(s.Reason, "no entry 5") {
 			t.Errorf("the replica stands as %s (%s)", s.State, s.Reason)
@@ -244,16 +224,10 @@ func testSenselessConfigurationEntryIsDamage(t *testing.T) {
 	scratch.Write(consensus.Write{Entries: []consensus.Entry{senseless}})
 	from, key, _ := scratch.Locate(5)
 	value, closer, err := from.Get(key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	db, _, _ := m.log.Locate(5)
-	if err := errors.Join(db.Set(key, value, pebble.Sync), closer.Close()); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.stop("a"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, errors.Join(db.Set(key, value, pebble.Sync), closer.Close()))
+	noError(t, c.stop("a"))
 	_, err = c.start("a").OpenMeta(MetaConfig{Generation: 1})
 	if loss := new(LogCorruptionError); !errors.As(err, &loss) || !strings.Contains(loss.Reason, "configuration of index 5") {
 		t.Errorf("%v, want a loss of memory", err)
@@ -362,9 +336,7 @@ func testForeignMetaReplicaIsRefusedByName(t *testing.T) {
 		t.Fatal(err)
 	}
 	trimNow(t, m.group)
-	if err := c.stop("a"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("a"))
 	_, err := c.start("a").OpenMeta(MetaConfig{Generation: 1})
 	if loss := new(LogCorruptionError); err == nil || errors.As(err, &loss) || !strings.Contains(err.Error(), "cluster cluster-2") {
 		t.Errorf("%v, want a refusal that names cluster-2", err)
@@ -390,9 +362,7 @@ func testOlderCopyOfADirectoryIsLogCorruption(t *testing.T) {
 			c.write(0, "e", version, fmt.Sprint(version))
 			c.wantEverywhere(0, "e", fmt.Sprint(version))
 		}
-		if err := errors.Join(c.stop("b"), os.CopyFS(filepath.Join(copies, fmt.Sprint(round)), os.DirFS(c.dirs["b"]))); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, errors.Join(c.stop("b"), os.CopyFS(filepath.Join(copies, fmt.Sprint(round)), os.DirFS(c.dirs["b"]))))
 	}
 	c.dirs["b"] = filepath.Join(copies, "0")
 	h := c.start("b")

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -45,9 +44,7 @@ func TestDamageQuarantinesTheReplica(t *testing.T) {
 			c.wantEverywhere(0, "e", "x")
 			r := c.host("a").Replica(0)
 			flush(t, r)
-			if err := copyFile(r.path(), r.path()+".old"); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, copyFile(r.path(), r.path()+".old"))
 			for shard := range uint32(2) {
 				for i := range 80 {
 					c.write(shard, fmt.Sprintf("e%d", i), 0, "x")
@@ -56,12 +53,8 @@ func TestDamageQuarantinesTheReplica(t *testing.T) {
 				shorten(t, c.host("a").Replica(shard))
 			}
 			other := c.host("a").Replica(1).path()
-			if err := c.stop("a"); err != nil {
-				t.Fatal(err)
-			}
-			if err := damage.do(c.dirs["a"], r.path(), other); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, c.stop("a"))
+			noError(t, damage.do(c.dirs["a"], r.path(), other))
 
 			c.start("a")
 			s := c.open("a", shardConfig(0, 1, c.servers(1))).Status()
@@ -88,24 +81,16 @@ func TestQuarantinedReplicaIsReplacedByANewGeneration(t *testing.T) {
 }
 
 func testQuarantinedReplicaIsReplacedByANewGeneration(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	c.startAll(1)
+	c := startCluster(t, 3, nil)
 	c.write(0, "e", 0, "x")
 	path := c.host("a").Replica(0).path()
-	if err := c.stop("a"); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Truncate(path, 0); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("a"))
+	noError(t, os.Truncate(path, 0))
 	c.start("a")
 	c.open("a", shardConfig(0, 1, c.servers(1)))
-	if err := c.host("a").Drop(0); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.host("a").Drop(0))
 	c.open("a", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
+	ctx := bounded(t)
 	c.onLeader("removal", func(r *Replica) error { return r.Remove(ctx, c.server("a", 1)) })
 	c.onLeader("addition", func(r *Replica) error { return r.AddLearner(ctx, c.server("a", 2)) })
 	c.onLeader("promotion", func(r *Replica) error { return r.Promote(ctx, c.server("a", 2)) })
@@ -116,8 +101,7 @@ func testQuarantinedReplicaIsReplacedByANewGeneration(t *testing.T) {
 func TestFailedReplicaHandsOver(t *testing.T) { virtual.Test(t, testFailedReplicaHandsOver) }
 
 func testFailedReplicaHandsOver(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	c.startAll(1)
+	c := startCluster(t, 3, nil)
 	c.write(0, "e", 0, "x")
 	c.wantEverywhere(0, "e", "x")
 	node, l := c.leadership(0, 0)
@@ -268,8 +252,7 @@ func TestReplicaThatEndsLateIsOpenedAnew(t *testing.T) {
 
 func testReplicaThatEndsLateIsOpenedAnew(t *testing.T) {
 	var disk breakable
-	c := newCluster(t, 1, func(config *Config) { config.fs = disk.fs() })
-	c.startAll(1)
+	c := startCluster(t, 1, func(config *Config) { config.fs = disk.fs() })
 	c.write(0, "e", 0, "x")
 	_, l := c.leadership(0, 0)
 	r := c.host("a").Replica(0)
@@ -336,11 +319,8 @@ func testTakeoverWhenTheFirstInLineIsBehind(t *testing.T) {
 
 func flush(t *testing.T, r *Replica) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	if err := r.store.WaitFlushed(ctx, r.store.Meta().GetIndex()); err != nil {
-		t.Fatal(err)
-	}
+	ctx := bounded(t)
+	noError(t, r.store.WaitFlushed(ctx, r.store.Meta().GetIndex()))
 }
 
 // halve cuts off the second half of a file.
@@ -447,17 +427,12 @@ func TestDirectoryThatLostItsLogIsRefused(t *testing.T) {
 		}},
 	} {
 		virtual.Run(t, loss.name, func(t *testing.T) {
-			c := newCluster(t, 3, nil)
-			c.startAll(1)
+			c := startCluster(t, 3, nil)
 			c.write(0, "e", 0, "x")
-			if err := c.stop("a"); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, c.stop("a"))
 			config := c.config("a")
 			config.HeldLog = true
-			if err := loss.do(c.dirs["a"]); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, loss.do(c.dirs["a"]))
 			h, err := NewHost(config)
 			if err == nil {
 				_ = h.Close(t.Context())
@@ -479,12 +454,9 @@ func TestDirectoryWithItsLogIsAccepted(t *testing.T) {
 
 func testDirectoryWithItsLogIsAccepted(t *testing.T) {
 	held := false
-	c := newCluster(t, 1, func(config *Config) { config.HeldLog = held })
-	c.startAll(1)
+	c := startCluster(t, 1, func(config *Config) { config.HeldLog = held })
 	c.write(0, "e", 0, "x")
-	if err := c.stop("a"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("a"))
 	held = true
 	c.startAll(1)
 	c.wantEverywhere(0, "e", "x")
@@ -502,20 +474,14 @@ func testHostTellsWhatItsDiskHolds(t *testing.T) {
 	if got := c.host("a").Kept(0, 1); got != 0 {
 		t.Errorf("generation %d was there before the first start", got)
 	}
-	if err := c.host("a").Drop(1); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.stop("a"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.host("a").Drop(1))
+	noError(t, c.stop("a"))
 	h := c.start("a")
 	if held, dropped, other, never := h.Kept(0, 1), h.Kept(1, 1), h.Kept(0, 2), h.Kept(2, 1); held != 1 || dropped+other+never != 0 {
 		t.Errorf("held %d, dropped %d, of another epoch %d, never held %d", held, dropped, other, never)
 	}
 	c.open("a", shardConfig(0, 1, nil))
-	if err := h.Drop(0); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, h.Drop(0))
 	if got := h.Kept(0, 1); got != 0 {
 		t.Errorf("generation %d is told of after it was dropped", got)
 	}

@@ -40,9 +40,7 @@ func newDeferringGroup(t *testing.T, distances ...time.Duration) *deferringGroup
 	for i, distance := range append([]time.Duration{0}, distances...) {
 		first := consensus.Bootstrap(voters)
 		stored := &consensus.Stored{Vote: *first.Vote}
-		if err := stored.Add(first.Entries[0]); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, stored.Add(first.Entries[0]))
 		g := &group{ctx: t.Context(), committed: syncutil.NewQueue[applyTask](), core: consensus.New(consensus.Config{
 			Self: voters[i], Stored: stored, Read: func(uint64, uint64, int) ([]consensus.Entry, error) { return first.Entries, nil },
 		})}

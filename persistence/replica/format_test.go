@@ -70,9 +70,7 @@ func testANewerEntryStopsItsReplicaOnly(t *testing.T) {
 	c.write(1, "a", 0, "v")
 	_, l := c.leadership(0, 0)
 	entry, err := encodeEntry(format.Max+1, 0, &recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	name := c.nodes[0]
 	c.host(name).Replica(0).submit(l.Term(), entry)
 	stopped := func() bool {
@@ -108,9 +106,7 @@ func TestANewerMetaStateStopsTheMetaReplica(t *testing.T) {
 			put(t, metas, "a", "z")
 			leader := metaLeader(t, metas)
 			encoded, err := proto.Marshal(command)
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			leader.submit(leader.view().Term, encoded)
 			eventually(t, "the end of the meta replica", func() bool {
 				ok, reason := leader.Ready()
@@ -143,9 +139,7 @@ func testMetaCommandsAreOfTheActiveFormat(t *testing.T) {
 	for i := first; i <= last; i++ {
 		if e := entryAt(t, leader.group, i); len(e) > 0 {
 			command := &nodev1.MetaCommand{}
-			if err := proto.Unmarshal(e, command); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, proto.Unmarshal(e, command))
 			got = append(got, command.GetFormat())
 		}
 	}
@@ -162,9 +156,7 @@ func testMetaCommandsAreOfTheActiveFormat(t *testing.T) {
 func entryAt(t *testing.T, g *group, index uint64) []byte {
 	t.Helper()
 	found, err := g.log.Read(index, index+1, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	if found[0].Kind != consensus.KindCommand {
 		return nil
 	}

@@ -64,6 +64,29 @@ func newCluster(tb testing.TB, size int, change func(*Config)) *cluster {
 	return c
 }
 
+// startCluster returns a cluster whose nodes run shard 0.
+func startCluster(tb testing.TB, size int, change func(*Config)) *cluster {
+	tb.Helper()
+	c := newCluster(tb, size, change)
+	c.startAll(1)
+	return c
+}
+
+// bounded returns a context that ends after the timeout.
+func bounded(tb testing.TB) context.Context {
+	tb.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	tb.Cleanup(cancel)
+	return ctx
+}
+
+func noError(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}
+
 func (c *cluster) close() {
 	for _, name := range c.nodes {
 		if h := c.host(name); h != nil {
@@ -96,9 +119,7 @@ func (c *cluster) servers(generation uint64) (all []Server) {
 func (c *cluster) start(name string) *Host {
 	c.t.Helper()
 	h, err := NewHost(c.config(name))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, err)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.hosts[name] = h
@@ -107,9 +128,7 @@ func (c *cluster) start(name string) *Host {
 
 func (c *cluster) config(name string) Config {
 	listener, err := socket.Listen("127.0.0.1:0")
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, err)
 	c.mu.Lock()
 	c.addrs[name] = listener.Addr().String()
 	c.mu.Unlock()
@@ -172,9 +191,7 @@ func (c *cluster) openAll(shard uint32) {
 func (c *cluster) open(name string, config ShardConfig) *Replica {
 	c.t.Helper()
 	h := c.host(name)
-	if err := h.Open(config); err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, h.Open(config))
 	return h.Replica(config.Shard)
 }
 
@@ -241,9 +258,7 @@ func (c *cluster) reopen(node string) *Replica {
 		err = h.Reopen(shardConfig(0, 1, nil))
 		return err == nil || h.Replica(0) == nil
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, err)
 	return h.Replica(0)
 }
 

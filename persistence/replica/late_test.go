@@ -2,7 +2,6 @@ package replica
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"net"
 	"strings"
@@ -107,11 +106,8 @@ func testLateSnapshotOfAShardIsNotInstalled(t *testing.T) {
 	}
 	shorten(t, leader)
 	learner := c.open("b", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	if err := leader.AddLearner(ctx, c.server("b", 2)); err != nil {
-		t.Fatal(err)
-	}
+	ctx := bounded(t)
+	noError(t, leader.AddLearner(ctx, c.server("b", 2)))
 	<-late.held
 	eventually(t, "b to catch up by a second one", func() bool {
 		_, reason := learner.Ready()
@@ -126,9 +122,7 @@ func testLateSnapshotOfAShardIsNotInstalled(t *testing.T) {
 	c.wantEverywhere(0, "after", "x")
 	// The status changes after the store.
 	eventually(t, fmt.Sprint("b to apply more than ", applied, " entries"), func() bool { return learner.Status().AppliedIndex > applied })
-	if err := c.stop("b"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("b"))
 	c.start("b")
 	if s := c.open("b", shardConfig(0, 2, nil)).Status(); s.State != Serving {
 		t.Errorf("opened again b stands as %s: %s", s.State, s.Reason)
@@ -147,23 +141,16 @@ func testLateSnapshotOfTheMetaGroupIsNotInstalled(t *testing.T) {
 		c.start(name)
 	}
 	a, err := c.host("a").OpenMeta(MetaConfig{Generation: 1, Bootstrap: []Server{c.server("a", 1)}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	metas := map[string]*Meta{"a": a}
 	for i := range 100 {
 		put(t, metas, "n", fmt.Sprint(i))
 	}
 	trimNow(t, a.group)
 	b, err := c.host("b").OpenMeta(MetaConfig{Generation: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	if err := a.AddLearner(ctx, c.server("b", 1)); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
+	ctx := bounded(t)
+	noError(t, a.AddLearner(ctx, c.server("b", 1)))
 	same := func() bool { return b.State().GetVersion() == a.State().GetVersion() }
 	<-late.held
 	eventually(t, "b to catch up by a second one", same)
@@ -173,9 +160,7 @@ func testLateSnapshotOfTheMetaGroupIsNotInstalled(t *testing.T) {
 	<-late.answered
 	put(t, metas, "n", "after")
 	eventually(t, "b to hear of a change", same)
-	if err := c.stop("b"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("b"))
 	if _, err := c.start("b").OpenMeta(MetaConfig{Generation: 1}); err != nil {
 		t.Errorf("opened again: %v", err)
 	}
@@ -201,11 +186,8 @@ func testSnapshotWhoseAnswerIsLostCounts(t *testing.T) {
 	}
 	shorten(t, leader)
 	learner := c.open("b", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	if err := leader.AddLearner(ctx, c.server("b", 2)); err != nil {
-		t.Fatal(err)
-	}
+	ctx := bounded(t)
+	noError(t, leader.AddLearner(ctx, c.server("b", 2)))
 	<-lost.answered
 	eventually(t, "b to catch up", func() bool {
 		_, reason := learner.Ready()

@@ -58,11 +58,8 @@ func testLargeEntriesReachAReplicaOnASlowLink(t *testing.T) {
 		c.write(0, fmt.Sprint("e", i), 0, strings.Repeat("x", 300<<10))
 	}
 	learner := c.open("b", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	if err := leader.AddLearner(ctx, c.server("b", 2)); err != nil {
-		t.Fatal(err)
-	}
+	ctx := bounded(t)
+	noError(t, leader.AddLearner(ctx, c.server("b", 2)))
 	eventually(t, "b to catch up", func() bool {
 		_, reason := learner.Ready()
 		return strings.Contains(reason, "caught up and has no vote")

@@ -26,21 +26,13 @@ func takeEntry(t *testing.T, l *raftlog.Log, index uint64) (giveBack func()) {
 	t.Helper()
 	db, key, _ := l.Locate(index)
 	value, closer, err := db.Get(key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	value = slices.Clone(value)
-	if err := closer.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if err := db.Delete(key, pebble.Sync); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, closer.Close())
+	noError(t, db.Delete(key, pebble.Sync))
 	return func() {
 		t.Helper()
-		if err := db.Set(key, value, pebble.Sync); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, db.Set(key, value, pebble.Sync))
 	}
 }
 
@@ -73,9 +65,7 @@ func testReplicaThatCannotReadItsLogIsOpenedAnew(t *testing.T) {
 func loseEnd(t *testing.T, l *raftlog.Log, index uint64) {
 	t.Helper()
 	db, key, end := l.Locate(index)
-	if err := db.DeleteRange(key, end, pebble.Sync); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, db.DeleteRange(key, end, pebble.Sync))
 }
 
 func TestDamagedLogIsAnError(t *testing.T) {
@@ -98,12 +88,8 @@ func TestDamagedLogIsAnError(t *testing.T) {
 			for i := uint64(1); i <= 100; i++ {
 				l.Write(consensus.Write{Entries: []consensus.Entry{{Index: i, Term: 1, Data: make([]byte, 4<<10)}}})
 			}
-			if err := node.Close(); err != nil {
-				t.Fatal(err)
-			}
-			if err := damage.do(dir); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, node.Close())
+			noError(t, damage.do(dir))
 			if _, err := raftlog.Open(dir, nil, slog.New(slog.DiscardHandler)); err == nil {
 				t.Error("it was opened")
 			} else {
@@ -136,9 +122,7 @@ func TestSlowDiskUnderTheLogIsWarnedOf(t *testing.T) {
 		return nil
 	}))
 	log, err := raftlog.Open(t.TempDir(), fs, slog.New(slog.NewTextHandler(logs, nil)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	slow.Store(true)
 	written := make(chan error)
 	go func() { written <- syncutil.Isolate(func() error { log.NodeValues().Put("k", nil); return nil }) }()
@@ -154,9 +138,7 @@ func TestSlowDiskUnderTheLogIsWarnedOf(t *testing.T) {
 func openTestLog(t *testing.T, dir string) *raftlog.Store {
 	t.Helper()
 	l, err := raftlog.Open(dir, nil, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	return l
 }

@@ -33,16 +33,12 @@ func testFileIsConvertedAndScrubbed(t *testing.T) {
 	c.wantEverywhere(0, "cold", "nobody reads this")
 
 	restart := func(change func([]byte) []byte) {
-		if err := c.stop(node); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.stop(node))
 		content, err := os.ReadFile(r.path())
 		if err == nil {
 			err = os.WriteFile(r.path(), change(content), 0o600)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		c.start(node)
 		r = c.open(node, shardConfig(0, 1, nil))
 	}

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -53,8 +52,7 @@ func testLearnerGetsTheFileWhenTheLogIsTrimmed(t *testing.T) {
 	}
 	shorten(t, leader)
 
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
+	ctx := bounded(t)
 	second := c.server("b", 5)
 	learner := c.open("b", shardConfig(0, 5, nil))
 	if ok, reason := learner.Ready(); ok {
@@ -98,9 +96,7 @@ func testLearnerGetsTheFileWhenTheLogIsTrimmed(t *testing.T) {
 	})
 
 	// The received file is this replica's own across a restart.
-	if err := c.stop("b"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("b"))
 	c.start("b")
 	c.open("b", shardConfig(0, 5, nil))
 	c.write(0, "e101", 0, "101")
@@ -112,9 +108,7 @@ func testLearnerGetsTheFileWhenTheLogIsTrimmed(t *testing.T) {
 
 	// A removed replica is dropped, and its generation does not come back.
 	c.onLeader("removal", func(leader *Replica) error { return leader.Remove(ctx, second) })
-	if err := c.host("b").Drop(0); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.host("b").Drop(0))
 	if err := c.host("b").Open(shardConfig(0, 5, nil)); !errors.Is(err, ErrDropped) || c.host("b").Replica(0) != nil {
 		t.Errorf("a dropped generation: %v", err)
 	}
@@ -125,15 +119,12 @@ func TestCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 }
 
 func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
-	c := newCluster(t, 1, fewTrailingLogs)
-	c.startAll(1)
+	c := startCluster(t, 1, fewTrailingLogs)
 	c.write(0, "e", 0, "x")
 	r := c.host("a").Replica(0)
 	s := r.copies
 	meta, first, err := s.open()
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	more := func(name string) {
 		for i := range 100 {
 			c.write(0, fmt.Sprintf("%s%d", name, i), 0, "x")
@@ -141,9 +132,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	}
 	more("first")
 	again, second, err := s.open()
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	if again.Index != meta.Index || len(filesIn(t, s.dir)) != 1 {
 		t.Errorf("a second copy was made at once: index %d and %d", meta.Index, again.Index)
 	}
@@ -158,9 +147,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	}
 	s.age()
 	later, third, err := s.open()
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	if later.Index <= meta.Index || len(filesIn(t, s.dir)) != 2 {
 		t.Errorf("an old copy was given out: index %d", later.Index)
 	}
@@ -187,14 +174,10 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	}
 	// The reader of an older copy may be the last one, when the latest is gone.
 	_, slow, err := s.open()
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	s.age()
 	_, quick, err := s.open()
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	if err := quick.Close(); err != nil {
 		t.Error(err)
 	}
@@ -211,9 +194,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 func filesIn(t *testing.T, dir string) (names []string) {
 	t.Helper()
 	found, err := os.ReadDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for _, f := range found {
 		names = append(names, f.Name())
 	}
@@ -225,8 +206,7 @@ func TestMessagesForAnOlderGenerationAreRefused(t *testing.T) {
 }
 
 func testMessagesForAnOlderGenerationAreRefused(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	c.startAll(1)
+	c := startCluster(t, 3, nil)
 	c.write(0, "e", 0, "x")
 	c.wantEverywhere(0, "e", "x")
 	// The disk of one follower is replaced by a new replica: the group's leader
@@ -236,13 +216,10 @@ func testMessagesForAnOlderGenerationAreRefused(t *testing.T) {
 	if node == "a" {
 		victim = "b"
 	}
-	if err := c.host(victim).Drop(0); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.host(victim).Drop(0))
 	fresh := c.open(victim, shardConfig(0, 2, nil))
 	c.write(0, "e", 1, "y") // the other two are enough
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
+	ctx := bounded(t)
 	other := c.host(strings.Trim("abc", node+victim)).Replica(0)
 	heard := other.view().Contacts
 	eventually(t, "some more heartbeats", func() bool { return other.view().Contacts > heard+3 || other.view().Leads })
@@ -261,8 +238,7 @@ func TestUnflushedEntriesAreReplayedAfterACrash(t *testing.T) {
 }
 
 func testUnflushedEntriesAreReplayedAfterACrash(t *testing.T) {
-	c := newCluster(t, 3, func(config *Config) { config.Store.FlushInterval = time.Hour })
-	c.startAll(1)
+	c := startCluster(t, 3, func(config *Config) { config.Store.FlushInterval = time.Hour })
 	for i := range 20 {
 		c.write(0, fmt.Sprintf("e%d", i), 0, fmt.Sprint(i))
 	}
@@ -273,15 +249,9 @@ func testUnflushedEntriesAreReplayedAfterACrash(t *testing.T) {
 		if index, _ := c.host(name).Replica(0).Store().FlushedIndex(); index != 0 {
 			t.Fatalf("%s has flushed up to %d", name, index)
 		}
-		if err := copyFile(path, path+".crash"); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.stop(name); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Rename(path+".crash", path); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, copyFile(path, path+".crash"))
+		noError(t, c.stop(name))
+		noError(t, os.Rename(path+".crash", path))
 	}
 	c.startAll(1)
 	for i := range 20 {
@@ -295,8 +265,7 @@ func TestCrashWhileASnapshotIsSwappedIn(t *testing.T) {
 }
 
 func testCrashWhileASnapshotIsSwappedIn(t *testing.T) {
-	c := newCluster(t, 2, nil)
-	c.startAll(1)
+	c := startCluster(t, 2, nil)
 	for i := range 10 {
 		c.write(0, fmt.Sprintf("e%d", i), 0, fmt.Sprint(i))
 	}
@@ -307,15 +276,10 @@ func testCrashWhileASnapshotIsSwappedIn(t *testing.T) {
 		follower = "b"
 	}
 	r := c.host(follower).Replica(0)
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	if err := r.store.WaitFlushed(ctx, r.store.Meta().GetIndex()); err != nil {
-		t.Fatal(err)
-	}
+	ctx := bounded(t)
+	noError(t, r.store.WaitFlushed(ctx, r.store.Meta().GetIndex()))
 	index, _ := r.store.FlushedIndex()
-	if err := c.stop(follower); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop(follower))
 	// The file has been swapped in, the log has not been emptied yet: it ends
 	// before the file.
 	h := c.start(follower)
@@ -324,14 +288,10 @@ func testCrashWhileASnapshotIsSwappedIn(t *testing.T) {
 	if r := c.open(follower, shardConfig(0, 1, c.servers(1))); r.Status().State != Quarantined {
 		t.Fatalf("a log that ends before its file stands as %s", r.Status().State)
 	}
-	if err := c.stop(follower); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop(follower))
 	log := openTestLog(t, filepath.Join(c.dirs[follower], logDir))
 	log.Log(r.key, 0).Installing(index, 0)
-	if err := log.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, log.Close())
 	c.start(follower)
 	c.open(follower, shardConfig(0, 1, c.servers(1)))
 	c.write(0, "e10", 0, "10")
@@ -346,8 +306,7 @@ func TestCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
 }
 
 func testCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
-	c := newCluster(t, 2, nil)
-	c.startAll(1)
+	c := startCluster(t, 2, nil)
 	c.write(0, "e", 0, "x")
 	c.wantEverywhere(0, "e", "x")
 	leader, _ := c.leadership(0, 0)
@@ -356,16 +315,12 @@ func testCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
 		follower = "b"
 	}
 	r := c.host(follower).Replica(0)
-	if err := errors.Join(c.stop(leader), c.stop(follower)); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, errors.Join(c.stop(leader), c.stop(follower)))
 	log := openTestLog(t, filepath.Join(c.dirs[follower], logDir))
 	l := log.Log(r.key, 0)
 	index, _ := r.store.FlushedIndex()
 	l.Reset(index)
-	if err := log.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, log.Close())
 	for attempt := range uint64(3) {
 		c.start(follower)
 		r = c.open(follower, shardConfig(0, 1, c.servers(1)))
@@ -376,9 +331,7 @@ func testCrashBeforeASecondSnapshotIsSwappedIn(t *testing.T) {
 		if err := r.swapIn(gone); err == nil {
 			t.Fatal("a file that is not there was swapped in")
 		}
-		if err := c.stop(follower); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.stop(follower))
 	}
 	c.startAll(1)
 	c.write(0, "e", 1, "y")

@@ -24,9 +24,7 @@ func startMeta(t *testing.T, c *cluster) map[string]*Meta {
 	metas := map[string]*Meta{}
 	for _, name := range c.nodes {
 		m, err := c.start(name).OpenMeta(MetaConfig{Generation: 1, Bootstrap: c.servers(1)})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		metas[name] = m
 	}
 	return metas
@@ -50,8 +48,7 @@ func metaLeader(t *testing.T, metas map[string]*Meta) *Meta {
 // put sets a node's zone through whichever replica leads.
 func put(t *testing.T, metas map[string]*Meta, node, zone string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
+	ctx := bounded(t)
 	eventually(t, "an update", func() bool {
 		return metaLeader(t, metas).Update(ctx, func(s *nodev1.MetaState) error {
 			if s.Nodes == nil {
@@ -132,9 +129,7 @@ func testMetaSurvivesRestartsAndTheLossOfItsLeader(t *testing.T) {
 	for round := range 3 {
 		put(t, metas, "n", fmt.Sprint(round))
 		for _, name := range c.nodes {
-			if err := c.stop(name); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, c.stop(name))
 		}
 		metas = startMeta(t, c)
 		for _, m := range metas {
@@ -156,21 +151,16 @@ func testMetaMembersGrowAndShrink(t *testing.T) {
 		c.start(name)
 	}
 	first, err := c.host("a").OpenMeta(MetaConfig{Generation: 1, Bootstrap: []Server{c.server("a", 1)}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	metas["a"] = first
 	for i := range 80 {
 		put(t, metas, "n", fmt.Sprint(i))
 	}
 	trimNow(t, first.group)
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
+	ctx := bounded(t)
 	for _, name := range []string{"b", "c"} {
 		m, err := c.host(name).OpenMeta(MetaConfig{Generation: 2})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		metas[name] = m
 		// With two voters there may be elections.
 		eventually(t, name+" to be in", func() bool {
@@ -209,9 +199,7 @@ func testMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 		c.start(name)
 	}
 	m, err := c.host("a").OpenMeta(MetaConfig{Generation: 1, Bootstrap: []Server{c.server("a", 1)}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for i := range 80 {
 		put(t, map[string]*Meta{"a": m}, "n", fmt.Sprint(i))
 	}
@@ -221,9 +209,7 @@ func testMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 		t.Error("a snapshot of its own passes for a received one")
 	}
 	learner, err := c.host("b").OpenMeta(MetaConfig{Generation: 2})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	eventually(t, "a learner", func() bool { return m.AddLearner(ctx, c.server("b", 2)) == nil })
@@ -232,31 +218,23 @@ func testMetaLogThatEndsBeforeItsSnapshot(t *testing.T) {
 		t.Error("a received snapshot has left no mark")
 	}
 	eventually(t, "its removal", func() bool { return m.Remove(ctx, c.server("b", 2)) == nil })
-	if err := c.stop("a"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("a"))
 
 	change := func(what func(*raftlog.Log)) {
 		t.Helper()
 		log := openTestLog(t, filepath.Join(c.dirs["a"], logDir))
 		what(log.Log(m.key, 0))
-		if err := log.Close(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, log.Close())
 	}
 	change(func(l *raftlog.Log) { loseEnd(t, l, snapshot.Index) })
 	var lost *LogCorruptionError
 	if _, err := c.start("a").OpenMeta(MetaConfig{Generation: 1}); !errors.As(err, &lost) || !strings.Contains(err.Error(), "the end of the log is lost") {
 		t.Errorf("a log without its end: %v", err)
 	}
-	if err := c.stop("a"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("a"))
 	change(func(l *raftlog.Log) { l.Installing(snapshot.Index, 0) })
 	m, err = c.start("a").OpenMeta(MetaConfig{Generation: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	put(t, map[string]*Meta{"a": m}, "n", "after")
 	if got := m.State().GetNodes()["n"].GetZone(); got != "after" {
 		t.Errorf("after an interrupted installation the state is %q", got)
@@ -285,9 +263,7 @@ func testMetaLogIsBoundedInBytes(t *testing.T) {
 	})
 	put(t, metas, "last", "z")
 	want := m.State()
-	if err := c.stop(c.nodes[0]); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop(c.nodes[0]))
 	m = metaLeader(t, startMeta(t, c))
 	eventually(t, "the state after a restart", func() bool { return proto.Equal(m.State(), want) })
 }

@@ -28,13 +28,9 @@ func TestDirectoriesOfTheFirstProtocolAreConverted(t *testing.T) {
 
 func testDirectoriesOfTheFirstProtocolAreConverted(t *testing.T) {
 	archive, err := zip.OpenReader("testdata/protocol1.zip")
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	c := newCluster(t, 4, nil)
-	if err := errors.Join(os.CopyFS(filepath.Dir(c.dirs["a"]), archive), archive.Close()); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, errors.Join(os.CopyFS(filepath.Dir(c.dirs["a"]), archive), archive.Close()))
 	metas := map[string]*Meta{}
 	start := func(name string) (held []consensus.Configuration) {
 		if metas[name], err = c.start(name).OpenMeta(MetaConfig{Generation: 1}); err != nil {

@@ -213,8 +213,7 @@ func (c mortalConn) Read(b []byte) (int, error) {
 func TestLinksToADepartedNodeEnd(t *testing.T) { virtual.Test(t, testLinksToADepartedNodeEnd) }
 
 func testLinksToADepartedNodeEnd(t *testing.T) {
-	c := newCluster(t, 2, nil)
-	c.startAll(1)
+	c := startCluster(t, 2, nil)
 	c.write(0, "e", 0, "x")
 	c.onLeader("removal", func(r *Replica) error { return r.Remove(t.Context(), c.server("b", 1)) })
 	c.sever("b")

@@ -53,15 +53,12 @@ func testThreeReplicasApplyTheSame(t *testing.T) {
 func TestRestartsKeepTheContent(t *testing.T) { virtual.Test(t, testRestartsKeepTheContent) }
 
 func testRestartsKeepTheContent(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	c.startAll(1)
+	c := startCluster(t, 3, nil)
 	for round := range 4 {
 		c.write(0, "counter", uint64(round), fmt.Sprintf("round %d", round))
 		c.write(0, fmt.Sprintf("e%d", round), 0, "x")
 		for _, name := range c.nodes {
-			if err := c.stop(name); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, c.stop(name))
 		}
 		c.startAll(1)
 		c.wantEverywhere(0, "counter", fmt.Sprintf("round %d", round))
@@ -78,8 +75,7 @@ func testRestartsKeepTheContent(t *testing.T) {
 func TestTakeoverFencesTheDeadLeader(t *testing.T) { virtual.Test(t, testTakeoverFencesTheDeadLeader) }
 
 func testTakeoverFencesTheDeadLeader(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	c.startAll(1)
+	c := startCluster(t, 3, nil)
 	c.write(0, "e", 0, "one")
 	c.wantEverywhere(0, "e", "one")
 	node, old := c.leadership(0, 0)
@@ -111,8 +107,7 @@ func TestOldTermIsRefusedByTheStateMachine(t *testing.T) {
 }
 
 func testOldTermIsRefusedByTheStateMachine(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	c.startAll(1)
+	c := startCluster(t, 1, nil)
 	_, l := c.leadership(0, 0)
 	// A leadership that does not know that its term is over, on the node that leads.
 	stale := newLeadership(t.Context(), new(rounds), 0, 1, l.Term()-1, 0, func() uint32 { return format.Base }, func(_ uint64, entry []byte) *request {
@@ -136,8 +131,7 @@ func TestLeadershipRestartsWhenItsTermIsRefused(t *testing.T) {
 }
 
 func testLeadershipRestartsWhenItsTermIsRefused(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	c.startAll(1)
+	c := startCluster(t, 1, nil)
 	_, l := c.leadership(0, 0)
 	l.end(errSuperseded)
 	eventually(t, "another leadership", func() bool {
@@ -156,20 +150,16 @@ func testLeadershipRestartsWhenItsTermIsRefused(t *testing.T) {
 func TestTransferOfLeadership(t *testing.T) { virtual.Test(t, testTransferOfLeadership) }
 
 func testTransferOfLeadership(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	c.startAll(1)
+	c := startCluster(t, 3, nil)
 	c.write(0, "e", 0, "one")
 	c.wantEverywhere(0, "e", "one")
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
+	ctx := bounded(t)
 	node, l := c.leadership(0, 0)
 	to := "c" // raft by itself would choose the first of equals
 	if node == "c" {
 		to = "b"
 	}
-	if err := c.host(node).Replica(0).TransferLeadership(ctx, to); err != nil { // it has an election timeout for it
-		t.Fatal(err)
-	}
+	noError(t, c.host(node).Replica(0).TransferLeadership(ctx, to)) // it has an election timeout for it
 	<-l.Context().Done()
 	got, next := c.leadership(0, l.Term()+1)
 	if next.LogTime() < l.logTime {
@@ -192,8 +182,7 @@ func TestBarrierComesBehindWhatWasProposedBefore(t *testing.T) {
 }
 
 func testBarrierComesBehindWhatWasProposedBefore(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	c.startAll(1)
+	c := startCluster(t, 1, nil)
 	_, l := c.leadership(0, 0)
 	store := c.host("a").Replica(0).Store()
 	var order []int
@@ -246,9 +235,7 @@ func testClosingWhileOpening(t *testing.T) {
 			}
 		})
 	}
-	if err := c.stop("a"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.stop("a"))
 	opening.Wait()
 	if err := h.Open(shardConfig(9, 1, nil)); !errors.Is(err, ErrClosed) {
 		t.Errorf("opening on a closed host: %v", err)
@@ -258,8 +245,7 @@ func testClosingWhileOpening(t *testing.T) {
 func TestBarriersWriteNothing(t *testing.T) { virtual.Test(t, testBarriersWriteNothing) }
 
 func testBarriersWriteNothing(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	c.startAll(1)
+	c := startCluster(t, 3, nil)
 	node, l := c.leadership(0, 0)
 	r := c.host(node).Replica(0)
 	before := r.Status().LastLogIndex

@@ -31,24 +31,19 @@ func logHolds(t *testing.T, c *cluster, node, text string) bool {
 func TestPurgeLeavesNoBytes(t *testing.T) { virtual.Test(t, testPurgeLeavesNoBytes) }
 
 func testPurgeLeavesNoBytes(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	c.startAll(1)
+	c := startCluster(t, 1, nil)
 	node := c.nodes[0]
 	inTable, inWAL := rand.Text(), rand.Text()
 	c.write(0, "a", 0, inTable)
 	for range 3 { // into a table, and into write-ahead logs that wait for reuse
-		if err := c.host(node).log.Flush(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.host(node).log.Flush(t.Context()))
 	}
 	c.write(0, "a", 1, string(make([]byte, 8<<10))+inWAL) // behind what a reuse overwrites
 	c.write(0, "a", 2, "kept")
 	if !logHolds(t, c, node, inTable) || !logHolds(t, c, node, inWAL) {
 		t.Fatal("the search does not find what is there")
 	}
-	if err := c.host(node).PurgeLog(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.host(node).PurgeLog(t.Context()))
 	if logHolds(t, c, node, inTable) || logHolds(t, c, node, inWAL) {
 		t.Error("the log's files still hold a purged entry")
 	}
@@ -60,8 +55,7 @@ func testPurgeLeavesNoBytes(t *testing.T) {
 func TestOldEntriesExpireOnAllNodes(t *testing.T) { virtual.Test(t, testOldEntriesExpireOnAllNodes) }
 
 func testOldEntriesExpireOnAllNodes(t *testing.T) {
-	c := newCluster(t, 3, func(config *Config) { config.LogRetention = time.Second })
-	c.startAll(1)
+	c := startCluster(t, 3, func(config *Config) { config.LogRetention = time.Second })
 	secret := rand.Text()
 	c.write(0, "a", 0, secret)
 	c.write(0, "a", 1, "kept")
@@ -77,8 +71,7 @@ func testOldEntriesExpireOnAllNodes(t *testing.T) {
 func TestPurgeEndsWithItsCaller(t *testing.T) { virtual.Test(t, testPurgeEndsWithItsCaller) }
 
 func testPurgeEndsWithItsCaller(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	c.startAll(1)
+	c := startCluster(t, 1, nil)
 	h := c.host(c.nodes[0])
 	c.write(0, "a", 0, "first")
 	first, _ := h.Replica(0).log.Bounds()
@@ -95,8 +88,7 @@ func testPurgeEndsWithItsCaller(t *testing.T) {
 func TestLogAgesByRunningTime(t *testing.T) { virtual.Test(t, testLogAgesByRunningTime) }
 
 func testLogAgesByRunningTime(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	c.startAll(1)
+	c := startCluster(t, 1, nil)
 	c.write(0, "a", 0, "first")
 	c.write(0, "a", 1, "second")
 	r := c.host(c.nodes[0]).Replica(0)

@@ -25,14 +25,10 @@ func TestRollbackDetectorKnowsItsOwnStamps(t *testing.T) {
 		"one beyond the newest made": {1000, ahead, true},
 	} {
 		h := idleHost(Config{Dir: t.TempDir()})
-		if err := h.prepareDir(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, h.prepareDir())
 		for _, first := range []bool{true, false} {
 			h = idleHost(h.config)
-			if err := h.openLog(); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, h.openLog())
 			if first {
 				h.rollbackDetector.stamps.Last = c.last
 				h.rollbackDetector.commit(h.log.NewBatch(), nil)

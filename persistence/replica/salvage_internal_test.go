@@ -24,9 +24,7 @@ func TestSalvageMarksWhatMayBeUncommitted(t *testing.T) {
 	t.Parallel()
 	check := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 	}
 	dir, file, key := t.TempDir(), filepath.Join(t.TempDir(), "shard.db"), raftlog.Key{Shard: 0, Epoch: 2, Generation: 1}
 	store, err := persistence.Create(persistence.Config{Path: file, ClusterID: "c", Epoch: 1, Generation: 1, Range: sharding.Range{Last: 1<<64 - 1}, GenerationWidth: time.Hour})

@@ -30,9 +30,7 @@ func leaderWithShortLog(t *testing.T, c *cluster) *Replica {
 func addLearner(t *testing.T, c *cluster, leader *Replica) *Replica {
 	t.Helper()
 	learner := c.open("b", shardConfig(0, 2, nil))
-	if err := leader.AddLearner(t.Context(), c.server("b", 2)); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, leader.AddLearner(t.Context(), c.server("b", 2)))
 	return learner
 }
 

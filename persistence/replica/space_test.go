@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -26,9 +25,7 @@ func TestDiskSpaceIsReservedOnce(t *testing.T) {
 	promise := func(bytes int64) *reservation {
 		t.Helper()
 		p, err := r.reserve(bytes)
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		return p
 	}
 	first := promise(60)
@@ -82,11 +79,8 @@ func testFilesAreSentWhenThereIsSpace(t *testing.T) {
 	full[0].Store(true)
 	full[1].Store(true)
 	learner := c.open("b", shardConfig(0, 2, nil))
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
-	if err := leader.AddLearner(ctx, c.server("b", 2)); err != nil {
-		t.Fatal(err)
-	}
+	ctx := bounded(t)
+	noError(t, leader.AddLearner(ctx, c.server("b", 2)))
 	refused := func(node int) {
 		t.Helper()
 		eventually(t, "some attempts of "+c.nodes[node], func() bool { return attempts[node].Load() > 2 })

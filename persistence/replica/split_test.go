@@ -61,9 +61,7 @@ func (s *splitting) tell(seal bool, nodes ...string) {
 	s.t.Helper()
 	s.order.Seal = seal
 	for _, name := range nodes {
-		if err := s.host(name).SetSplits([]Split{s.order}); err != nil {
-			s.t.Fatal(err)
-		}
+		noError(s.t, s.host(name).SetSplits([]Split{s.order}))
 	}
 }
 
@@ -316,9 +314,7 @@ func testSplitWaitsForSpaceAndIsCancelled(t *testing.T) {
 	full.Store(false)
 	s.await(SplitReady, s.nodes...)
 	for _, name := range s.nodes {
-		if err := s.host(name).SetSplits(nil); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, s.host(name).SetSplits(nil))
 	}
 	s.await(NotSplitting, s.nodes...)
 	s.wantNoHalves()
@@ -437,9 +433,7 @@ func testChildIsBornOnce(t *testing.T) {
 	s.wantChildren(0)
 	h := s.host("c")
 	lost := h.Replica(1).path()
-	if err := errors.Join(h.Drop(2), s.stop("c"), os.Remove(lost)); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, errors.Join(h.Drop(2), s.stop("c"), os.Remove(lost)))
 	s.restart("c")
 	s.await(SplitCreated, "c")
 	h = s.host("c")

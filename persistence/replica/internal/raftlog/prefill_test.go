@@ -25,15 +25,11 @@ func TestLogIsFilledAhead(t *testing.T) {
 		fs := prefillFS{vfs.Default, new(atomic.Bool)}
 		create := func() (vfs.File, error) { return fs.Create(name, "wal") }
 		if before > 0 {
-			if err := os.WriteFile(name+"-old", bytes.Repeat([]byte{7}, before), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, os.WriteFile(name+"-old", bytes.Repeat([]byte{7}, before), 0o600))
 			create = func() (vfs.File, error) { return fs.ReuseForWrite(name+"-old", name, "wal") }
 		}
 		f, err := create()
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		var want []byte
 		longer := 0
 		for i := range 5000 {
@@ -43,25 +39,17 @@ func TestLogIsFilledAhead(t *testing.T) {
 				t.Fatal(err)
 			}
 			if i%100 == 0 {
-				if err := f.SyncData(); err != nil {
-					t.Fatal(err)
-				}
+				noError(t, f.SyncData())
 				info, err := f.Stat()
-				if err != nil {
-					t.Fatal(err)
-				}
+				noError(t, err)
 				if info.Size() > int64(len(want)) {
 					longer++
 				}
 			}
 		}
-		if err := f.Close(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, f.Close())
 		got, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		if !bytes.HasPrefix(got, want) {
 			t.Error("the file does not hold what was appended")
 		}
@@ -98,9 +86,7 @@ func TestFailedFillingIsNoFailure(t *testing.T) {
 	}))
 	filling.Store(true)
 	node, err := Open(t.TempDir(), fs, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	l := node.Log(Key{Shard: 1}, 0)
 	store(t, l, entries(1, 5, 1))
 	<-failed

@@ -22,9 +22,7 @@ import (
 func openTestLog(t *testing.T, dir string) *Store {
 	t.Helper()
 	l, err := Open(dir, nil, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	t.Cleanup(func() { _ = l.close() })
 	return l
 }
@@ -50,9 +48,7 @@ func entries(from, to, term uint64) (logs []consensus.Entry) {
 
 func store(t *testing.T, l *Log, logs []consensus.Entry) {
 	t.Helper()
-	if err := tryWrite(l, consensus.Write{Entries: logs}); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, tryWrite(l, consensus.Write{Entries: logs}))
 }
 
 func wantBounds(t *testing.T, l *Log, first, last uint64) {
@@ -86,9 +82,7 @@ func TestLogKeepsEntriesAcrossReopening(t *testing.T) {
 	store(t, l, corrupt)
 	other := testGroup(node, 2)
 	store(t, other, entries(1, 3, 9))
-	if err := node.close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, node.close())
 
 	node = openTestLog(t, dir)
 	l = testGroup(node, 1)
@@ -114,9 +108,7 @@ func TestCutAtTheBeginningStopsAtTheFloor(t *testing.T) {
 	floor := uint64(0)
 	cut := func(to, first uint64) {
 		t.Helper()
-		if err := tryWrite(l, consensus.Write{Trim: l.FirstNeeded(100-to, floor)}); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, tryWrite(l, consensus.Write{Trim: l.FirstNeeded(100-to, floor)}))
 		wantBounds(t, l, first, 100)
 	}
 	cut(50, 1) // nothing is flushed
@@ -128,9 +120,7 @@ func TestCutAtTheBeginningStopsAtTheFloor(t *testing.T) {
 	l.Pin(60, time.Now())
 	cut(70, 71)
 	wantEntry(t, l, 71, 1)
-	if err := node.close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, node.close())
 	wantBounds(t, testGroup(openTestLog(t, dir), 1), 71, 100)
 }
 
@@ -142,9 +132,7 @@ func TestCutAtTheEnd(t *testing.T) {
 	store(t, l, entries(1, 100, 1))
 	store(t, l, entries(61, 62, 2))
 	wantEntry(t, l, 61, 2)
-	if err := node.close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, node.close())
 	l = testGroup(openTestLog(t, dir), 1)
 	wantBounds(t, l, 1, 62)
 	wantEntry(t, l, 60, 1)
@@ -164,9 +152,7 @@ func TestEmptiedLogContinuesBehindASnapshot(t *testing.T) {
 	wantBounds(t, l, 0, 0)
 	store(t, l, entries(501, 502, 2))
 	wantBounds(t, l, 501, 502)
-	if err := node.close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, node.close())
 	wantBounds(t, testGroup(openTestLog(t, dir), 1), 501, 502)
 }
 
@@ -216,9 +202,7 @@ func TestStableValues(t *testing.T) {
 		t.Error("a new log is not pristine")
 	}
 	for _, vote := range []consensus.Vote{{Term: 5, For: sharding.Server{Node: "a", Incarnation: "i", Generation: 1}}, {Term: 6}} {
-		if err := errors.Join(tryWrite(l, consensus.Write{Vote: &vote}), l.node.close()); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, errors.Join(tryWrite(l, consensus.Write{Vote: &vote}), l.node.close()))
 		l = openTestLog(t, dir).Log(l.key, 0)
 		if l.vote() != vote {
 			t.Errorf("the vote is %v, want %v", l.vote(), vote)
@@ -266,9 +250,7 @@ func TestFailingDiskFailsTheNodeAndEndsGoroutines(t *testing.T) {
 		return nil
 	}))
 	node, err := Open(t.TempDir(), fs, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	l := node.Log(Key{Shard: 1}, 0)
 	store(t, l, entries(1, 5, 1))
 	broken.Store(true)
@@ -299,29 +281,21 @@ func TestAcknowledgedEntriesSurviveAPowerCut(t *testing.T) {
 	t.Parallel()
 	disk := vfs.NewCrashableMem()
 	node, err := Open("log", disk, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer func() { _ = node.close() }()
 	l := testGroup(node, 1)
 	for n := range uint64(20) {
 		store(t, l, entries(n+1, n+1, 3))
-		if err := tryWrite(l, consensus.Write{Vote: &consensus.Vote{Term: n + 1}}); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, tryWrite(l, consensus.Write{Vote: &consensus.Vote{Term: n + 1}}))
 		after, err := Open("log", disk.CrashClone(vfs.CrashCloneCfg{}), slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		found := testGroup(after, 1)
 		wantBounds(t, found, 1, n+1)
 		wantEntry(t, found, n+1, 3)
 		if term := found.vote().Term; term != n+1 {
 			t.Errorf("remembered term %d, want %d", term, n+1)
 		}
-		if err := after.close(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, after.close())
 		if t.Failed() {
 			return
 		}
@@ -352,4 +326,11 @@ func TestMarksOfASnapshot(t *testing.T) {
 	want("in the place of a flushed file", 40)
 	l.Installing(50, 0)
 	want("in the place of nothing", 50)
+}
+
+func noError(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
 }
