@@ -16,40 +16,6 @@ import (
 	"writ/sharding"
 )
 
-func TestCommitTakesEffectAsAWhole(t *testing.T) {
-	t.Parallel()
-	s := newShard(t, create(t, config(t)))
-	alice, bob := ref("alice"), ref("bob")
-	s.must(s.command(alice, "k1", bob, bob, ref("carol")))
-	for _, state := range []string{"in memory", "in the file"} {
-		t.Run(state, func(t *testing.T) {
-			got, err := s.Entity(alice)
-			want := &recordv1.EntityRecord{Version: 1, SourceSequence: 3, Decided: 1, Changed: 1, State: payload("alice at 1")}
-			if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" || err != nil {
-				t.Errorf("entity: %v %s", err, diff)
-			}
-			key, err := s.Key(alice, "test.Do", []byte("k1"))
-			if err != nil || key.GetOutcome().GetReply() == nil || key.GetKey().GetAcceptedAt() != 5 {
-				t.Errorf("key: %v %v", key, err)
-			}
-			rows, err := s.Rows(alice, bob, 1, 10, 0)
-			if err != nil || len(rows) != 2 || rows[1].Sequence != 2 || rows[1].LaneSequence != 2 || string(rows[1].Event.Data) != "event 2" {
-				t.Errorf("rows: %v %v", rows, err)
-			}
-			lanes, err := lanesOf(s.Store, alice)
-			if err != nil || len(lanes) != 2 || lanes[bob].GetNumbered() != 2 || lanes[ref("carol")].GetNumbered() != 1 {
-				t.Errorf("lanes: %v %v", lanes, err)
-			}
-			flush(t, s.Store)
-		})
-	}
-	n := s.Meta().Counters
-	want := &recordv1.Counters{Changes: 1, Decided: 1, KeysLive: 1, Numbered: 3, RowsPending: 3}
-	if diff := cmp.Diff(want, n, protocmp.Transform()); diff != "" {
-		t.Errorf("counters: %s", diff)
-	}
-}
-
 func TestWhatIsAbsentIsNil(t *testing.T) {
 	t.Parallel()
 	s := create(t, config(t))

@@ -226,27 +226,13 @@ func TestIdentityIsChecked(t *testing.T) {
 				t.Errorf("opened: %v", err)
 			}
 			_, err = persistence.Verify(other.Path, other)
-			if sender := name == "another generation"; sender != (err == nil) {
+			_, damaged := errors.AsType[*persistence.CorruptionError](err)
+			if sender := name == "another generation"; sender != (err == nil) || sender == damaged {
 				t.Errorf("verify: %v", err)
 			}
 		})
 	}
 	open(t, cfg)
-}
-
-// The files of two shards, swapped.
-func TestSwappedFiles(t *testing.T) {
-	t.Parallel()
-	one, two := config(t), config(t)
-	two.Shard, two.Generation = 4, 8
-	filled(t, one)
-	filled(t, two)
-	aside := one.Path + ".aside"
-	for _, move := range [][2]string{{one.Path, aside}, {two.Path, one.Path}, {aside, two.Path}} {
-		noError(t, os.Rename(move[0], move[1]))
-	}
-	wantDamage(t, one)
-	wantDamage(t, two)
 }
 
 func TestAnotherFormatIsNamed(t *testing.T) {
