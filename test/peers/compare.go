@@ -16,10 +16,11 @@ import (
 type figures [figureCount]float64
 
 const (
-	perSecond = iota
-	p50       // ms
-	p99       // ms
-	processor // seconds of all servers for 1,000 calls
+	perSecond   = iota
+	p50         // ms
+	p99         // ms
+	processor   // seconds of all servers for 1,000 calls
+	allocations // of Writ's nodes, per command; 0 if not measured
 	figureCount
 )
 
@@ -41,6 +42,8 @@ const (
 	onRelease       = ", last release"
 	loneClient      = ", lone client"
 	oneHotEntity    = ", one hot entity"
+	fewEntities     = ", a thousand entities"
+	manyEntities    = ", two million entities"
 )
 
 func comparison() []row {
@@ -63,6 +66,14 @@ func extremes() []row {
 		{writOne + oneHotEntity, writ(1, "--entities=1")},
 		{writOne + loneClient, writ(1, "--clients=1")},
 		{writThree + loneClient, writ(3, "--clients=1")},
+	}
+}
+
+// sizes shows how the throughput depends on the number of entities.
+func sizes() []row {
+	return []row{
+		{writOne + fewEntities, writ(1, "--entities=1000")},
+		{writOne + manyEntities, writ(1, "--entities=2000000")},
 	}
 }
 
@@ -100,7 +111,7 @@ func compare(ctx context.Context, o options, rows []row, w io.Writer) error {
 				delete(all, r.name)
 				continue
 			}
-			log.Printf("round %d: %s: %.0f/s", round+1, r.name, f[perSecond])
+			log.Printf("round %d: %s: %.0f/s, %.0f µs of CPU each", round+1, r.name, f[perSecond], 1e3*f[processor])
 			all[r.name] = append(all[r.name], f)
 		}
 	}
@@ -137,19 +148,23 @@ func (r results) median(name string, figure int) float64 {
 
 func (r results) table(rows []row) string {
 	var b strings.Builder
-	b.WriteString("| | per second (range) | p50 / p99, ms | servers' CPU seconds per 1,000 | share of the bare log |\n|---|---|---|---|---|\n")
+	b.WriteString("| | per second (range) | p50 / p99, ms | servers' CPU per command, µs | allocations per command | share of the bare log |\n|---|---|---|---|---|---|\n")
 	for _, row := range rows {
 		least, median, most := r.spread(row.name, perSecond)
 		if math.IsNaN(median) {
-			fmt.Fprintf(&b, "| %s | failed | | | |\n", row.name)
+			fmt.Fprintf(&b, "| %s | failed | | | | |\n", row.name)
 			continue
 		}
 		latency := "–"
 		if r.median(row.name, p50) > 0 {
 			latency = fmt.Sprintf("%.2f / %.1f", r.median(row.name, p50), r.median(row.name, p99))
 		}
-		fmt.Fprintf(&b, "| %s | %.1fk (%.1f–%.1f) | %s | %.3f | %s |\n",
-			row.name, median/1e3, least/1e3, most/1e3, latency, r.median(row.name, processor), r.shareOfLimit(row.name))
+		allocated := ""
+		if n := r.median(row.name, allocations); n > 0 {
+			allocated = fmt.Sprintf("%.0f", n)
+		}
+		fmt.Fprintf(&b, "| %s | %.1fk (%.1f–%.1f) | %s | %.0f | %s | %s |\n",
+			row.name, median/1e3, least/1e3, most/1e3, latency, 1e3*r.median(row.name, processor), allocated, r.shareOfLimit(row.name))
 	}
 	return b.String()
 }

@@ -76,6 +76,7 @@ func main() {
 	if o.long {
 		o.entities, o.warmup, o.duration, o.rounds = 1_000_000, 45*time.Second, 45*time.Second, 1
 		flag.Parse() // flags that were given still count
+		rows = append(rows, sizes()...)
 	} else {
 		rows = append(rows, extremes()...)
 	}

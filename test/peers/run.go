@@ -20,6 +20,7 @@ type run struct {
 	server    string   // the binary of Writ's nodes
 	output    *os.File // of all servers
 	processes []*exec.Cmd
+	http      []string // the HTTP addresses of Writ's nodes
 }
 
 func runOnce(ctx context.Context, o options, row row) (f figures, err error) {

@@ -31,6 +31,8 @@ func (r results) targets(o options) []target {
 		{"three nodes ÷ etcd", r.ratio(writThree, onEtcd, perSecond), "≥", 2},
 		{"three nodes ÷ JetStream", r.ratio(writThree, onJetStream, perSecond), "≥", 2.2},
 		{"one node ÷ last release: CPU per command", r.ratio(writOne, writOne+onRelease, processor), "≤", 0.75},
+		{"one node: allocations per command, with its event", r.median(writOne, allocations), "≤", 120},
+		{"one node: two million entities ÷ a thousand", r.ratio(writOne+manyEntities, writOne+fewEntities, perSecond), "≥", 0.85},
 		{"three nodes ÷ last release: CPU per command", r.ratio(writThree, writThree+onRelease, processor), "≤", 0.75},
 		{"one node ÷ last release: p99", r.ratio(writOne, writOne+onRelease, p99), "≤", 1},
 		{"three nodes ÷ last release: p99", r.ratio(writThree, writThree+onRelease, p99), "≤", 1},
@@ -38,10 +40,17 @@ func (r results) targets(o options) []target {
 }
 
 func (r results) transferTargets(delay time.Duration) []target {
-	if delay >= 10*time.Millisecond {
+	switch {
+	case delay >= 10*time.Millisecond:
 		return []target{{threeAtRate + ": p50 ÷ round trip", r.median(threeAtRate, p50) / (1e3 * delay.Seconds()), "≤", 1.15}}
+	case delay > 0:
+		return nil
 	}
-	return []target{{"time until the receiver shows a transfer ÷ until the reply", r.ratio(loneEvent, loneTransfer, p50), "≤", 3}}
+	return []target{
+		{oneBusy + " ÷ last release: CPU per transfer", r.ratio(oneBusy, oneBusy+onRelease, processor), "≤", 0.75},
+		{threeBusy + " ÷ last release: CPU per transfer", r.ratio(threeBusy, threeBusy+onRelease, processor), "≤", 0.75},
+		{"time until the receiver shows a transfer ÷ until the reply", r.ratio(loneEvent, loneTransfer, p50), "≤", 3},
+	}
 }
 
 func (r results) workerTargets() (targets []target) {

@@ -6,16 +6,18 @@ import (
 
 // These name the rows of -transfers, whose program is test/wallet.
 const (
-	oneAtRate    = "one node, 4,000 transfers per second"
+	oneBusy      = "one node, 64 clients"
+	threeBusy    = "three nodes, 64 clients"
 	threeAtRate  = "three nodes, 500 transfers per second"
 	loneTransfer = "three nodes, one client, until the reply"
 	loneEvent    = "three nodes, one client, until the receiver shows it"
 )
 
-// transferRows measures transfers between random entities at a moderate load, in turns with the last release.
+// transferRows measures transfers between random entities, in turns with the last release.
 func transferRows() (rows []row) {
 	for _, r := range []row{
-		{oneAtRate, writ(1, "--load=transfers", "--open", "--rate=4000")},
+		{oneBusy, writ(1, "--load=transfers")},
+		{threeBusy, writ(3, "--load=transfers")},
 		{threeAtRate, writ(3, "--load=transfers", "--open", "--rate=500")},
 		{loneTransfer, writ(3, "--load=transfers", "--clients=1")},
 		{loneEvent, writ(3, "--load=events", "--clients=1")},
