@@ -1,9 +1,12 @@
 package persistence_test
 
 import (
+	"errors"
 	"fmt"
 	"math"
+	"runtime"
 	"testing"
+	"weak"
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/proto"
@@ -33,6 +36,29 @@ func TestWhatIsAbsentIsNil(t *testing.T) {
 	}
 	if r, err := pendingSources(s, 10); len(r) != 0 || err != nil {
 		t.Errorf("pending: %v %v", r, err)
+	}
+}
+
+// The store reuses its lists of decoded records, which must not keep the entries in memory.
+func TestAppliedEntriesAreNotKept(t *testing.T) {
+	t.Parallel()
+	s, l := create(t, config(t)), newLeader()
+	var entries []weak.Pointer[byte]
+	for size := 8; size > 0; size-- {
+		var records []*recordv1.Record
+		for i := range size {
+			records = append(records, l.command(ref(fmt.Sprint(size, "-", i)), "k", ref("b")))
+		}
+		entry := encode(t, 0, records...)
+		results, err := s.Apply(s.Meta().GetIndex()+1, l.term, entry)
+		noError(t, errors.Join(append(results, err)...))
+		entries = append(entries, weak.Make(&entry[0]))
+	}
+	runtime.GC()
+	for i, entry := range entries[:len(entries)-1] {
+		if entry.Value() != nil {
+			t.Errorf("entry %d is still in memory", i)
+		}
 	}
 }
 

@@ -249,6 +249,17 @@ func (c *Core) Trim(index uint64) {
 	}
 }
 
+// shrinkCache evicts the cached entries that have been applied, and that all connected followers have.
+func (c *Core) shrinkCache() {
+	if c.log.cached <= spareBytes {
+		return
+	}
+	done := min(c.status.Applied, c.NeededByFollowers(0))
+	for c.log.cached > spareBytes && c.log.cache[0].GetIndex() <= done {
+		c.log.evict()
+	}
+}
+
 // NeededByFollowers returns the index of the oldest entry that a leader must keep so that its followers can
 // catch up from the log, or math.MaxUint64 if they need none. It ignores followers that have accepted no
 // entries within catchUpTicks, and followers whose log ends before the index "limit".

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	pb "go.etcd.io/raft/v3/raftpb"
 )
 
 // calmWorld has a leader, and its two followers in the order in which they would stand.
@@ -44,6 +46,24 @@ func TestTakeoverAfterADeathTakesNoTick(t *testing.T) {
 		}
 		if next := w.leader(50); w.now-began > tick || next.core.Status().Term != term+1 {
 			t.Errorf("seed %d: %d elections in %d hundredths of a tick", seed, next.core.Status().Term-term, w.now-began)
+		}
+	}
+}
+
+// A node may have hundreds of shards, so an idle one must not keep its last large entries.
+func TestIdleReplicasCacheLittle(t *testing.T) {
+	t.Parallel()
+	w, leader, _ := calmWorld(1)
+	for _, n := range w.nodes[:3] {
+		last := n.core.log.cache[len(n.core.log.cache)-1]
+		n.core.log.cached += 1 << 20
+		n.core.log.cache[len(n.core.log.cache)-1] = &pb.Entry{Index: last.Index, Term: last.Term, Data: make([]byte, len(last.GetData())+1<<20)}
+	}
+	leader.propose()
+	w.run(2 * QuiescentTicks * tick)
+	for _, n := range w.nodes[:3] {
+		if n.core.log.cached > spareBytes || n.core.Status().Applied != leader.core.log.last {
+			t.Errorf("%s caches %d bytes, and is at %+v", n.self.Node, n.core.log.cached, n.core.Status())
 		}
 	}
 }

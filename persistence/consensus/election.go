@@ -68,6 +68,7 @@ func (e *election) campaignIn(ticks int) { e.campaignAt = e.now + ticks + e.dice
 func (c *Core) Tick(number uint64) {
 	c.now++
 	c.ticksSinceCommit++
+	c.shrinkCache()
 	if c.lastCommit != c.status.Commit {
 		c.lastCommit, c.ticksSinceCommit = c.status.Commit, 0
 	}

@@ -181,6 +181,8 @@ const (
 	cacheEntries = 64
 	cacheBytes   = 4 << 20
 	minCache     = 2 // this many entries stay cached even above cacheBytes, because that many can be in flight
+	// spareBytes is how much may stay cached that no replica still needs. Every shard of a node has a cache.
+	spareBytes = 64 << 10
 )
 
 // storage implements raft.Storage. The indexes and terms that it reports include entries that are not on disk
@@ -205,10 +207,15 @@ func (s *storage) append(entries []*pb.Entry) []Entry {
 		s.cache, s.cached = append(s.cache, e), s.cached+len(e.GetData())
 	}
 	for len(s.cache) > cacheEntries || s.cached > cacheBytes && len(s.cache) > minCache {
-		s.cached -= len(s.cache[0].GetData())
-		s.cache[0], s.cache = nil, s.cache[1:]
+		s.evict()
 	}
 	return unpacked
+}
+
+// evict removes the oldest entry from the cache.
+func (s *storage) evict() {
+	s.cached -= len(s.cache[0].GetData())
+	s.cache[0], s.cache = nil, s.cache[1:]
 }
 
 func (s *storage) InitialState() (*pb.HardState, *pb.ConfState, error) {

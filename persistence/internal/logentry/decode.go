@@ -162,6 +162,19 @@ func (e *Entry) Decode(b []byte) error {
 	return nil
 }
 
+// Release empties the entry, and drops its references to the encoded bytes. Otherwise each unused element of a
+// reused list could keep another earlier entry in memory.
+func (e *Entry) Release() {
+	for i := range e.Records {
+		c := &e.Records[i].Commit
+		clear(c.Mutations)
+		clear(c.Events)
+		clear(c.Marks)
+		e.Records[i] = Record{Commit: Commit{Mutations: c.Mutations, Events: c.Events, Marks: c.Marks}}
+	}
+	e.Records = e.Records[:0]
+}
+
 // grow appends an empty record. It reuses slices that are left over from a previously decoded entry.
 func (e *Entry) grow() *Record {
 	if n := len(e.Records); n < cap(e.Records) {

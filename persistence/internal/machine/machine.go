@@ -78,6 +78,7 @@ func (sm *Machine) Apply(v *shardfile.View, index, term uint64) []error {
 		results[i] = sm.applyRecord(&sm.entry.Records[i], index, term)
 	}
 	header.Index, header.Term = index, term
+	sm.entry.Release()
 	return results
 }
 

@@ -147,6 +147,7 @@ func (sm *Machine) checkKey(c *logentry.Commit) error {
 // a gap.
 func (sm *Machine) checkEvents(c *logentry.Commit) error {
 	p := &sm.plan
+	clear(p.lanes) // unused elements must not keep earlier data in memory
 	p.lanes, p.laneOf = p.lanes[:0], p.laneOf[:0]
 	if len(c.Events) == 0 {
 		return nil
@@ -223,6 +224,7 @@ func (sm *Machine) lane(key string) (shardfile.Found, codec.Lane) {
 // leave a gap. Its events are recognized by having a higher epoch than the lane's applied mark.
 func (sm *Machine) checkMarks(c *logentry.Commit) error {
 	p := &sm.plan
+	clear(p.marks)
 	p.marks = p.marks[:0]
 	if c.FurtherVersions > 0 && c.FurtherVersions >= uint64(len(c.Marks)) {
 		return refuse("applied", "the record has %d further versions for %d events", c.FurtherVersions, len(c.Marks))
