@@ -170,6 +170,15 @@ func testOldClusterIsFenced(t *testing.T) {
 	if _, err := r.Client().Submit(t.Context(), "account", "x", "k", euro, client.SubmitOptions{IssuedAt: issued}); !strings.Contains(fmt.Sprint(err), "EXPIRED") {
 		t.Errorf("a command from between restore and resume: %v", err)
 	}
+	// A file's lines are new unless they say when they were issued.
+	file := filepath.Join(t.TempDir(), "commands")
+	const line = `{"kind":"account","id":"x","key":"%s","command":{"@type":"writ.account.v1.Deposit","%[1]s":1}}`
+	noError(t, os.WriteFile(file, fmt.Appendf(nil, line, "amount_minor"), 0o600))
+	wait.Until(t, "the time of the resume has passed", func() bool {
+		return strings.Contains(r.writ("submit", "--file", file, "--check").out, "would execute 1,")
+	})
+	noError(t, os.WriteFile(file, fmt.Appendf(nil, line, "misspelled"), 0o600))
+	call(t, "submit", "--file", file, "--addr", r.Addresses("n1").GRPC).says(t, 4, "nothing was sent")
 
 	// The client fails over if a connection is slow to open, so it can reach only the old cluster at first.
 	var reachesNew atomic.Bool

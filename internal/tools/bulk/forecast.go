@@ -123,7 +123,7 @@ func (f *forecaster) counterFor(ctx context.Context, l lookup) *int64 {
 	if f.down.Load() {
 		return &f.counts.Unknown
 	}
-	res, err := f.client.Outcome(ctx, l.kind, l.id, l.key, l.command, client.KeyOptions{IssuedAt: l.issuedAt})
+	res, err := f.client.Outcome(ctx, l.kind, l.id, l.key, l.command, client.KeyOptions{IssuedAt: issuedOr(l.issuedAt, time.Now())})
 	switch e, _ := errors.AsType[*client.Error](err); {
 	case e != nil && keepsNoOutcome(e):
 		return &f.counts.Execute

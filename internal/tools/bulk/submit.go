@@ -17,11 +17,8 @@ import (
 // is the zero time, the current time is used.
 func Submit(ctx context.Context, cl *client.Client, kind, id, key string, command *anypb.Any, issued time.Time) (*client.Outcome, error) {
 	began := time.Now()
-	if issued.IsZero() {
-		issued = began
-	}
 	own := func(attempts int, accepted time.Time) bool { return attempts > 1 && !accepted.Before(began) }
-	out, err := cl.Submit(ctx, kind, id, key, command, client.SubmitOptions{IssuedAt: issued})
+	out, err := cl.Submit(ctx, kind, id, key, command, client.SubmitOptions{IssuedAt: issuedOr(issued, began)})
 	if r, ok := errors.AsType[*client.RejectedError](err); ok {
 		r.Replayed = r.Replayed && !own(r.Attempts, r.AcceptedAt)
 	}
@@ -31,10 +28,19 @@ func Submit(ctx context.Context, cl *client.Client, kind, id, key string, comman
 	return out, err
 }
 
+// issuedOr returns the time with which a command is sent. A lookup of its key needs it too, because a restored
+// cluster calls every unknown key without a time expired.
+func issuedOr(issued, now time.Time) time.Time {
+	if issued.IsZero() {
+		return now
+	}
+	return issued
+}
+
 // KeyUsed reports whether a command that no current schema accepts may have been executed before. Sending it
 // then gives the first outcome.
 func KeyUsed(ctx context.Context, cl *client.Client, kind, id, key string, command *anypb.Any, issued time.Time) (bool, error) {
-	res, err := cl.Outcome(ctx, kind, id, key, string(command.MessageName()), client.KeyOptions{IssuedAt: issued})
+	res, err := cl.Outcome(ctx, kind, id, key, string(command.MessageName()), client.KeyOptions{IssuedAt: issuedOr(issued, time.Now())})
 	if e, ok := errors.AsType[*client.Error](err); ok && slices.Contains([]string{client.ReasonInvalid, client.ReasonDenied, client.ReasonTooLarge}, e.Reason) {
 		return false, nil
 	}
