@@ -257,16 +257,17 @@ const (
 // again reports whether a combination of entity, command type and idempotency key (see commandLine.scope) has
 // been seen before, and remembers it.
 func (f *keyFilter) again(scope []byte) bool {
-	if f.n%keyFilterSize == 0 {
-		f.begin()
-	}
-	for _, filter := range f.all[1:] {
+	for _, filter := range f.all {
 		if filter.Test(scope) {
 			return true
 		}
 	}
+	if f.n%keyFilterSize == 0 {
+		f.begin()
+	}
 	f.n++
-	return f.all[0].TestAndAdd(scope)
+	f.all[0].Add(scope)
+	return false
 }
 
 // begin adds an empty Bloom filter for new keys, and drops the oldest filter if there are too many.

@@ -24,3 +24,15 @@ func TestAtLeastOnceIsRecognizedByItsDetail(t *testing.T) {
 		}
 	}
 }
+
+func TestRepeatedKeysEvictNoFilter(t *testing.T) {
+	t.Parallel()
+	var f keyFilter
+	f.again([]byte("k"))
+	f.n = keyFilterSize
+	for i := range 2 * keyFilters {
+		if !f.again([]byte("k")) {
+			t.Fatalf("repetition %d is not noticed", i)
+		}
+	}
+}
