@@ -121,8 +121,13 @@ func pending[C, R proto.Message](c *Context, all bool) (list []*Pending[C, R]) {
 		if err := proto.Unmarshal(r.Data, command); err != nil {
 			c.fail(fmt.Errorf("the deferred command %s: %w", r.Type, err))
 		}
-		if path, found := DropReserved(command); found && !entityext.Of(c).Registry.DropRemoved(c.self.Kind, command) { // a newer binary deferred it
-			c.fail(Errorf(NotExecuted, "the deferred command %s has a field that this node does not know: %.256s (finish the deploy or the rollback on all nodes)", r.Type, path))
+		if path, found := DropReserved(command); found {
+			switch known, err := entityext.Of(c).DropRemoved(c.self.Kind, command); {
+			case err != nil:
+				c.fail(err)
+			case !known: // a newer binary deferred it
+				c.fail(Errorf(NotExecuted, "the deferred command %s has a field that this node does not know: %.256s (finish the deploy or the rollback on all nodes)", r.Type, path))
+			}
 		}
 		list = append(list, &Pending[C, R]{c, r.Name, command.(C)})
 	}

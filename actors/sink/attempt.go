@@ -76,8 +76,9 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 		return one(connectors.Trouble, "the sink has just changed")
 	}
 	defer k.inUse.Leave()
+	caughtUp := false
 	for _, row := range a.rows[1:] {
-		e, err := k.event(row)
+		e, err := k.event(row, &caughtUp)
 		if err != nil {
 			// This event cannot be converted for the connector, so send only the events before it. Begin will
 			// refuse it later, when it is the first in its lane.

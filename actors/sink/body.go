@@ -21,7 +21,7 @@ func (k *sink) eventOf(call *sinkv1.Call, row *recordv1.Row) (connectors.Event, 
 		call.Body = nil
 	}
 	if len(call.GetBody()) == 0 {
-		return k.event(row)
+		return k.event(row, new(bool))
 	}
 	e := k.envelope(row)
 	e.Body = call.GetBody()

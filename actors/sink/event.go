@@ -97,7 +97,7 @@ func (k *sink) envelope(row *recordv1.Row) connectors.Event {
 }
 
 // event converts an event from the outbox to the form that connectors send.
-func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
+func (k *sink) event(row *recordv1.Row, caughtUp *bool) (connectors.Event, error) {
 	e := k.envelope(row)
 	t, err := entityext.Of(k.cfg.Registry).FindMessageByName(protoreflect.FullName(e.Type))
 	if err != nil {
@@ -109,8 +109,13 @@ func (k *sink) event(row *recordv1.Row) (connectors.Event, error) {
 	}
 	// Refuse an event with a field that this node does not know, because the conversion to JSON would
 	// silently drop the field.
-	if path, found := entity.DropReserved(message); found && !entityext.Of(k.cfg.Registry).DropRemoved(row.GetSource().GetKind(), message) {
-		return e, fmt.Errorf("field %.200s: %w", path, protoregistry.NotFound)
+	if path, found := entity.DropReserved(message); found {
+		switch known, err := entityext.Of(k.cfg.Registry).DropRemoved(row.GetSource().GetKind(), message, caughtUp); {
+		case err != nil:
+			return e, err
+		case !known:
+			return e, fmt.Errorf("field %.200s: %w", path, protoregistry.NotFound)
+		}
 	}
 	if r, ok := message.(*sinkv1.Request); ok {
 		e.Method, e.Path, e.Headers, e.Body = r.GetMethod(), r.GetPath(), r.GetHeaders(), r.GetBody()

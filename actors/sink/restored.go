@@ -82,7 +82,7 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 			continue
 		}
 		if !guarded(call) {
-			e, _ := k.event(row) // ignore the error; sink.begin encodes the event again and reports it
+			e, _ := k.event(row, new(bool)) // ignore the error; sink.begin encodes the event again and reports it
 			call.FirstAt = earliestCall(row, r)
 			call.LastAt, call.RequestSha256 = call.GetFirstAt(), k.digest(&e)
 		}

@@ -121,6 +121,15 @@ func (k *sink) dropAll(d draft, rows []*recordv1.Row) Step {
 	return step
 }
 
+// notYet returns the step for a call that this node cannot make yet.
+func (k *sink) notYet(call *sinkv1.Call, why string) Step {
+	err := k.transientError(time.Second, "%s", why)
+	if call.GetInDoubt() {
+		err.Reason = entity.OutcomeUnknown
+	}
+	return Step{Trouble: err}
+}
+
 // begin returns a step that attempts the call to the external system. If the call must wait or cannot be
 // made, it returns a step that delays or parks the lane instead.
 func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody bool) Step {
@@ -129,16 +138,14 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 		// This node does not know the event's type. Refuse it as unknown, which makes the lane wait for the
 		// node's upgrade.
 		return Step{Refusal: refusal(nodev1.Refusal_UNKNOWN_KIND, "node %s does not know event %s: %v", k.cfg.Node, first.Type, err)}
+	} else if entity.ReasonOf(err) == entity.NotExecuted {
+		return k.notYet(call, err.Error())
 	} else if err != nil {
 		return Step{Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, "event %s cannot be written as JSON: %v", first.Type, err)}
 	}
 	now := k.cfg.Clock().UnixNano()
 	if k.promise.KeyWindow > 0 && k.cfg.ClockUnconfirmed != nil && k.cfg.ClockUnconfirmed() {
-		err := k.transientError(time.Second, "the age of a key cannot be measured until the node trusts its clock")
-		if call.GetInDoubt() {
-			err.Reason = entity.OutcomeUnknown
-		}
-		return Step{Trouble: err}
+		return k.notYet(call, "the age of a key cannot be measured until the node trusts its clock")
 	}
 	if k.repeatsExhausted(call) {
 		return k.unknown(d, call, fmt.Sprintf("it has been sent %d times", call.GetUnknownAttempts()))

@@ -33,8 +33,14 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 	if err := proto.Unmarshal(carried.GetCommand().GetValue(), command); err != nil {
 		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node cannot decode the command %s", name)
 	}
-	if path, found := entity.DropReserved(command); found && !entityext.Of(c).Registry.DropRemoved(def.Name(), command) {
-		return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the field %s of %s", path, name)
+	if path, found := entity.DropReserved(command); found {
+		switch known, err := entityext.Of(c).DropRemoved(def.Name(), command); {
+		case err != nil:
+			c.Abort(err)
+			return err
+		case !known:
+			return c.Reject(entity.NotFound, "UNKNOWN_COMMAND", "this node does not know the field %s of %s", path, name)
+		}
 	}
 	from := entity.Caller{Source: c.Source().ID}
 	if err := h.Admit(from); err != nil {

@@ -241,6 +241,28 @@ func (a *activation) errRead(what string, err error) error {
 		"the %s could not be read: retry with the same key; the log of node %s says why", what, a.cfg.Node)
 }
 
+// keyMemory tells whether the absence of one of a kind's keys proves that its command was not executed.
+type keyMemory struct {
+	cfg   *config.Config
+	store ports.Store
+	def   *entity.Definition
+}
+
+func (cmds *commands) memory() keyMemory {
+	return keyMemory{cmds.a.cfg, cmds.a.shard.Store, cmds.a.def}
+}
+
+// check returns EXPIRED if a command whose key is not stored may have been executed.
+func (k keyMemory) check(at time.Time) error {
+	switch {
+	case at.IsZero(): // a retry cannot be told from a new command, so a check would refuse new commands too
+		return nil
+	case k.mayBeForgotten(at):
+		return errExpired()
+	}
+	return k.lostInRestore(at)
+}
+
 // mayBeForgotten reports whether a command may have been executed so long ago that its idempotency key has
 // expired. It is called when the key is not in the store. The argument is the command's issued_at, or zero if
 // it has none.
@@ -248,12 +270,12 @@ func (a *activation) errRead(what string, err error) error {
 // It compares issued_at with the kind's key horizon: the keys of commands that were accepted up to that time
 // may have been removed. A command's acceptance time is never earlier than its issued_at (see
 // commands.accepted), so the comparison finds every expired key, even if clocks are wrong.
-func (cmds *commands) mayBeForgotten(at time.Time) bool {
+func (k keyMemory) mayBeForgotten(at time.Time) bool {
 	if at.IsZero() {
 		return false
 	}
-	cfg, def := cmds.a.cfg, cmds.a.def
-	dated, undated, shared := cmds.a.shard.Store.KeyHorizon(def.Name())
+	cfg, def := k.cfg, k.def
+	dated, undated, shared := k.store.KeyHorizon(def.Name())
 	if undated != 0 {
 		// The value "undated" is the time up to which the keys of commands without issued_at may have
 		// expired. If it lies in the future, a clock is or was wrong, and every command would be refused
@@ -274,16 +296,8 @@ func (cmds *commands) mayBeForgotten(at time.Time) bool {
 // an earlier issued_at are refused as too old. If that issued_at were in the future, other clients' new
 // commands would be refused too.
 func (cmds *commands) checkIssued(at time.Time) error {
-	if cmds.mayBeForgotten(at) {
-		return errExpired()
-	}
-	// Refuse a command whose outcome may have been lost in a restore. Skip that check if the command has no
-	// issued_at. Without that time, a retry cannot be told from a new command, so the check would refuse new
-	// commands too.
-	if !at.IsZero() {
-		if err := cmds.lostInRestore(at); err != nil {
-			return err
-		}
+	if err := cmds.memory().check(at); err != nil {
+		return err
 	}
 	ahead := at.Sub(cmds.a.cfg.Clock())
 	if limit := cmds.a.cfg.Slack(cmds.a.def); ahead > limit {
@@ -511,12 +525,11 @@ func (cmds *commands) settled(p *proposal) {
 // The original cluster is assumed to have run until the restore's fence time. Every command issued before
 // that time is refused. That includes commands issued before the backup, because they may still have been in
 // transit. A command without an issued_at is refused until one idempotency window after the fence time.
-func (cmds *commands) lostInRestore(issued time.Time) error {
-	a := cmds.a
-	at := lineage.FenceTime(a.cfg.Restore())
+func (k keyMemory) lostInRestore(issued time.Time) error {
+	at := lineage.FenceTime(k.cfg.Restore())
 	switch fence := time.Unix(0, at).UTC(); {
 	case at == 0:
-	case issued.IsZero() && a.cfg.Clock().Sub(fence) < a.cfg.WindowOf(a.def):
+	case issued.IsZero() && k.cfg.Clock().Sub(fence) < k.cfg.WindowOf(k.def):
 		return entity.Errorf(entity.Expired,
 			"this cluster was restored, and it is not known whether the old one executed the key before %s: if the key is newer, give its issued_at", fence.Format(time.RFC3339))
 	case !issued.IsZero() && !issued.After(fence):

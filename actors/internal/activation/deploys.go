@@ -41,23 +41,31 @@ func (n *Node) unlessOutdated(def *entity.Definition, refusal error) error {
 	return refusal
 }
 
-// dropRemoved drops the fields that a deploy has removed from a stored message, and reports whether the kind
-// knows the rest.
-func (a *activation) dropRemoved(m proto.Message) bool {
-	return entityext.Of(a.cfg.Registry).DropRemoved(a.ref.Kind, m)
+// dropRemoved drops the fields that a deploy has removed from a stored message, and returns the path of a field
+// that the kind does not know, or "". See [entityext.Registry.DropRemoved].
+func (a *activation) dropRemoved(m proto.Message, caughtUp *bool) (unknown string, _ error) {
+	path, found := entity.DropReserved(m)
+	if !found {
+		return "", nil
+	}
+	if known, err := entityext.Of(a.cfg.Registry).DropRemoved(a.ref.Kind, m, caughtUp); known || err != nil {
+		return "", err
+	}
+	return path, nil
 }
 
 // withoutRemoved is like dropRemoved for an encoded command. It returns the command unchanged if it has
 // anything else that the kind does not know.
-func (a *activation) withoutRemoved(h *entity.Handler, data []byte) []byte {
+func (a *activation) withoutRemoved(h *entity.Handler, data []byte, caughtUp *bool) ([]byte, error) {
 	m := h.Type.New().Interface()
 	if proto.Unmarshal(data, m) != nil {
-		return data
+		return data, nil //nolint:nilerr // the reader of the command reports it
 	}
-	if _, found := entity.DropReserved(m); found && a.dropRemoved(m) {
-		if known, err := proto.Marshal(m); err == nil {
-			return known
-		}
+	if _, found := entity.DropReserved(m); !found {
+		return data, nil
 	}
-	return data
+	if known, err := entityext.Of(a.cfg.Registry).DropRemoved(a.ref.Kind, m, caughtUp); !known {
+		return data, err
+	}
+	return proto.Marshal(m)
 }

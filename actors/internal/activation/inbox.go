@@ -179,6 +179,7 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 		c.Refuse(err)
 		return
 	}
+	caughtUp := false
 	for i, event := range d.events {
 		switch s.orderOf(event) {
 		case known:
@@ -194,7 +195,7 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 			}
 			a.ahead.events = d.events[i+1:]
 			span := in.applySpan(event)
-			refusal, err := in.apply(s, event, span)
+			refusal, err := in.apply(s, event, span, &caughtUp)
 			if err != nil {
 				endSpan(span, err)
 				in.postpone(c, d, i, err)
@@ -278,15 +279,22 @@ func (in *inbox) refuseEvent(c *admission.Call, d *Delivery, sequence uint64, re
 // apply runs the handler of one event and proposes the result. It returns a refusal if the event is at fault,
 // and an error for a transient failure. If it proposes a commit, the trace span ends when the commit's result
 // arrives.
-func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span) (*nodev1.Refusal, error) {
+func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span, caughtUp *bool) (*nodev1.Refusal, error) {
 	a := in.a
 	commit, state, timers := a.emptyCommit(), a.current.state, (*timerChanges)(nil)
 	d := &decision{}
 	if event.GetEvent() != nil { // an event that an operator has skipped has no payload, and only advances the applied mark
 		inFlightID := eventInFlight(a.ref, event)
-		h, message, refusal := in.openEvent(event, inFlightID)
-		if refusal != nil {
-			return refusal, nil
+		h, message, refused := in.openEvent(event, inFlightID)
+		if refused != nil {
+			return refused, nil
+		}
+		if path, err := a.dropRemoved(message, caughtUp); err != nil {
+			return nil, err
+		} else if path != "" {
+			// The event has an unknown field, which a newer node wrote. Dropping it would lose information.
+			return refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s",
+				event.GetEvent().GetType(), a.cfg.Node, truncate.UTF8(path, 256), reserveHint), nil
 		}
 		from := derived(event)
 		from.trace = traceAfter(span, from.trace)
@@ -373,11 +381,6 @@ func (in *inbox) openEvent(event *recordv1.Row, inFlightID string) (*entity.Hand
 	message := h.Type.New().Interface()
 	if err := proto.Unmarshal(event.GetEvent().GetData(), message); err != nil {
 		return nil, nil, refusal(nodev1.Refusal_REJECTED, "the event's bytes are not a %s", name)
-	}
-	if path, found := entity.DropReserved(message); found && !a.dropRemoved(message) {
-		// The event has an unknown field, which a newer node wrote. Dropping it would lose information.
-		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s",
-			name, a.cfg.Node, truncate.UTF8(path, 256), reserveHint)
 	}
 	if a.cfg.InFlight.Count(inFlightID) {
 		// The process has crashed earlier while it was handling this event. Refuse the event once for each

@@ -69,7 +69,7 @@ func (cmds *commands) outcome(c *admission.Call, o *outcome) {
 		return
 	}
 	if o.cancel {
-		if err := cmp.Or(cmds.lostInRestore(o.issuedAt), cmds.checkIssued(o.issuedAt)); err != nil {
+		if err := cmp.Or(cmds.memory().lostInRestore(o.issuedAt), cmds.checkIssued(o.issuedAt)); err != nil {
 			cmds.a.refuseFinally(c, err)
 			return
 		}
@@ -121,7 +121,7 @@ func (cmds *commands) neverSeen(c *admission.Call, o *outcome, err error) {
 	case cmds.answerStored(c, o), cmds.answerPending(c, o):
 	case cmds.keys.Get(o.id) != nil:
 		c.Answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
-	case cmds.mayBeForgotten(o.issuedAt), cmds.lostInRestore(o.issuedAt) != nil:
+	case cmds.memory().mayBeForgotten(o.issuedAt), cmds.memory().lostInRestore(o.issuedAt) != nil:
 		c.Answer(outcomeState(writv1.OutcomeResponse_EXPIRED), nil)
 	case o.refusal != nil:
 		c.Refuse(o.refusal)

@@ -102,10 +102,12 @@ func (r currentReplies) Find(all bool) (found []entity.StoredReply, err error) {
 	} else {
 		list, err = r.a.replies.awaited(r.awaited)
 	}
+	caughtUp := false
 	for _, p := range list {
 		command, data := p.timer.GetMessage().GetType(), p.timer.GetMessage().GetData()
-		if h := r.a.def.Command(command); h != nil { // the reply may be stored under a former name
-			command, data = string(h.Type.Descriptor().FullName()), r.a.withoutRemoved(h, data)
+		if h := r.a.def.Command(command); h != nil && err == nil { // the reply may be stored under a former name
+			command = string(h.Type.Descriptor().FullName())
+			data, err = r.a.withoutRemoved(h, data, &caughtUp)
 		}
 		found = append(found, entity.StoredReply{Name: p.name, Type: command, Data: data})
 	}

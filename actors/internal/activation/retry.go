@@ -1,9 +1,12 @@
 package activation
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
+	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
@@ -53,8 +56,7 @@ func (n *Node) openRetry(c *admission.Call, ref entity.Ref, def *entity.Definiti
 }
 
 // RecallRemoved answers a command, or a request for an outcome, from the store if its kind has been removed.
-// Such an entity cannot be activated, and its keys cannot change. In any other case, and if the key is not
-// stored, it returns the refusal.
+// Such an entity cannot be activated. In any other case, and if the key was never used, it returns the refusal.
 func (n *Node) RecallRemoved(req *nodev1.ForwardRequest, refusal error) (*nodev1.ForwardResponse, error) {
 	body := req.GetSubmit()
 	name, command, key := body.GetEntity(), typeName(body.GetCommand()), keyOf(body)
@@ -73,17 +75,37 @@ func (n *Node) RecallRemoved(req *nodev1.ForwardRequest, refusal error) (*nodev1
 		return nil, ErrNoReplica(n.cfg.Node, req.GetShard())
 	}
 	stored, err := store.Key(ref, keyName, []byte(key))
-	switch {
-	case err != nil:
-		return nil, n.errUnread(err)
-	case stored != nil && body == nil:
-		return outcomeResponse(stored.GetKey(), stored.GetOutcome()), nil
-	case stored != nil:
-		if s := n.asRetry(body, keyName, refusal); s != nil {
-			return replay(s, stored)
-		}
+	var pending *recordv1.Timer
+	if err == nil && stored == nil {
+		pending, err = store.Timer(ref, entity.ReplyTimer(keyName, key))
 	}
-	return nil, refusal
+	if err != nil {
+		return nil, n.errUnread(err)
+	}
+	memory := keyMemory{n.cfg, store, entity.NewKind[*emptypb.Empty](ref.Kind).Definition()}
+	if body == nil {
+		switch issued, err := parseIssuedAt(req.GetOutcome().GetIssuedAt()); {
+		case stored != nil:
+			return outcomeResponse(stored.GetKey(), stored.GetOutcome()), nil
+		case pending != nil:
+			return outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil
+		case err == nil && (memory.mayBeForgotten(issued) || memory.lostInRestore(issued) != nil):
+			return outcomeState(writv1.OutcomeResponse_EXPIRED), nil
+		}
+		return nil, refusal
+	}
+	switch s := n.asRetry(body, keyName, refusal); {
+	case s == nil:
+		return nil, refusal
+	case stored != nil:
+		return replay(s, stored)
+	case pending == nil:
+		return nil, cmp.Or(memory.check(s.issuedAt()), refusal)
+	case !sameCommand(s, pending.GetReply().GetKey()):
+		return nil, errKeyReused(nil)
+	}
+	return nil, entity.Errorf(entity.OutcomeUnknown,
+		"the command has deferred its reply, which cannot come until kind %q is deployed again: keep the key", ref.Kind)
 }
 
 // replay returns the answer to a command whose key is stored.

@@ -509,7 +509,10 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 		t.fail(c, fired, now, "the command's bytes are not a "+name, true)
 		return
 	}
-	if path, found := entity.DropReserved(command); found && !a.dropRemoved(command) {
+	if path, err := a.dropRemoved(command, new(bool)); err != nil {
+		c.Refuse(err)
+		return
+	} else if path != "" {
 		t.awaitUpgrade(c, fired, now, late,
 			"command "+name+" has a field that the node does not know: "+truncate.UTF8(path, 256)+reserveHint)
 		return

@@ -120,10 +120,6 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 	err = changeApp(ctx, cluster, std, &nodev1.DeployRequest{
 		App: next.Name, Change: &nodev1.DeployRequest_Version{Version: version}, MinWorkers: o.MinWorkers, Replaces: replaces,
 	})
-	// A meta leader of version 0.4.0 takes the connector of sink functions for a misspelled one.
-	if len(next.Functions) > 0 && strings.Contains(status.Convert(err).Message(), `"worker" is not known`) {
-		return apps.FunctionsNeedFormat(next)
-	}
 	if err != nil {
 		return err
 	}
@@ -137,6 +133,9 @@ func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev
 		return nil, err
 	}
 	c, err := deploycheck.Read(ctx, cluster, map[string]*nodev1.App{next.Name: deployed}, skipCount)
+	if err == nil {
+		err = next.CheckFormat(c.Format) // a meta leader of version 0.4.0 would not check it
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -272,14 +272,17 @@ func TestSinkReplyChangesItsEncoding(t *testing.T) { virtual.Test(t, testSinkRep
 
 func testSinkReplyChangesItsEncoding(t *testing.T) {
 	writ := towards("--addr", nodetest.Start(t, 1, account.Kinds).Addresses("n1").GRPC)
+	settings := ""
 	deploy := func(status, balance string) result {
 		line := bankManifest("piggy", balance+" } enum Status { NEW = 0; } message Receipt { "+status+" status = 1;")
-		line = strings.Replace(line, `"commands"`, `"sinks":[{"name":"bank","request":"bank.v1.Deposit","reply":"bank.v1.Receipt","answered":true}],"commands"`, 1)
+		line = strings.Replace(line, `"commands"`, `"sinks":[{"name":"bank","request":"bank.v1.Deposit","reply":"bank.v1.Receipt","answered":true`+settings+`}],"commands"`, 1)
 		return writ(t, "deploy", "--file", manifestFile(t, line), "--min-workers", "0")
 	}
 	deploy("Status", "").says(t, 0)
 	deploy("string", "Receipt last = 1;").says(t, 1, "cannot read stored values")
 	deploy("string", "").says(t, 0, "stored as JSON")
+	settings = `,"settings":"{\"worker\":{\"key_window\":\"24h\"}}"` // the reply of a function is stored as protobuf
+	deploy("int64", "").says(t, 1, "cannot read stored values")
 }
 
 func TestDevUndoesAnEdit(t *testing.T) {

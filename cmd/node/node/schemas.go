@@ -14,7 +14,6 @@ import (
 func (n *Node) openSchemaGuard() (err error) {
 	n.local.Schemas, err = schemaguard.New(schemaguard.Config{
 		Node: n.cfg.ID, Registry: n.local.Registry, AcceptAll: n.cfg.AcceptChanges, Store: n.admin.RecordKinds, Count: n.countLocal, Logger: n.log,
-		CatchUp: n.admin.CatchUpApps,
 		State: func() (*nodev1.MetaState, bool) {
 			if state := n.local.CurrentMeta(); state != nil {
 				return state, true

@@ -27,6 +27,8 @@ type Kind struct {
 	Portable any
 	// Tables has the message type of each declared table, by the table's name.
 	Tables map[string]protoreflect.MessageType
+	// FunctionReplies names the replies of the kind's sink functions, which are stored as protobuf.
+	FunctionReplies []string
 	// KeyedIndexes holds the field of each index on an enum, number or time. See package indexkey.
 	KeyedIndexes map[string]protoreflect.FieldDescriptor
 	// TableUpgrades holds the conversions of table entries from former message types. It is indexed by the
@@ -51,6 +53,12 @@ type Context[D any] struct {
 	Existence Existence
 	// Registry is nil outside a node.
 	Registry *Registry[D]
+	caughtUp bool
+}
+
+// DropRemoved calls [Registry.DropRemoved] for a message that was stored before the handler began.
+func (c *Context[D]) DropRemoved(kind string, m proto.Message) (known bool, _ error) {
+	return c.Registry.DropRemoved(kind, m, &c.caughtUp)
 }
 
 // Existence tells whether an entity has a state.

@@ -35,8 +35,23 @@ type History interface {
 }
 
 // DropRemoved calls [History.DropRemoved], or returns false if there is no history. The registry may be nil.
-func (r *Registry[D]) DropRemoved(kind string, m proto.Message) bool {
-	return r != nil && r.History != nil && r.History.DropRemoved(kind, m)
+//
+// A deploy that this node has not seen yet may have brought a field back, so it first catches up, and returns
+// NOT_EXECUTED if it cannot. Messages that are all stored already can share caughtUp, and so one request.
+func (r *Registry[D]) DropRemoved(kind string, m proto.Message, caughtUp *bool) (known bool, _ error) {
+	if r == nil || r.History == nil {
+		return false, nil
+	}
+	if !*caughtUp {
+		if !r.History.DropRemoved(kind, proto.Clone(m)) {
+			return false, nil
+		}
+		if err := r.CatchUp(); err != nil {
+			return false, err
+		}
+		*caughtUp = true
+	}
+	return r.History.DropRemoved(kind, m), nil
 }
 
 // KeyName returns the name under which a kind stores or has stored a command's idempotency keys, or "".

@@ -59,18 +59,8 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 	if err != nil {
 		return err
 	}
-	if len(v.Functions) > 0 && s.GetActiveFormat() < format.SinkFunctions {
-		return FunctionsNeedFormat(v)
-	}
-	for _, k := range v.Definitions {
-		if len(entityext.Of(k.Definition()).KeyedIndexes) > 0 && s.GetActiveFormat() < format.KeyedIndexes {
-			return fmt.Errorf(`an index on an enum, number or time needs format %d: run this version on all nodes, then "writ cluster upgrade"`, format.KeyedIndexes)
-		}
-	}
-	for _, k := range v.Manifest.GetKinds() {
-		if slices.ContainsFunc(k.GetSinks(), (*appv1.Sink).GetAcceptUnknownEnums) && s.GetActiveFormat() < format.UnknownEnums {
-			return fmt.Errorf(`a sink that accepts unknown enum names needs format %d: run this version on all nodes, then "writ cluster upgrade"`, format.UnknownEnums)
-		}
+	if err := v.CheckFormat(s.GetActiveFormat()); err != nil {
+		return err
 	}
 	if err := r.checkNames(s, name, v); err != nil {
 		return err
@@ -95,9 +85,25 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 	return r.CheckSwitch(s, name)
 }
 
-// FunctionsNeedFormat returns the error that refuses a version with sink functions in a cluster of an older format.
-func FunctionsNeedFormat(v *Version) error {
-	return fmt.Errorf(`the function of sink %s needs format %d: run this version on all nodes, then "writ cluster upgrade"`, v.Functions[0].Sink, format.SinkFunctions)
+// CheckFormat returns an error if the version uses something that needs a newer format than the active one.
+func (v *Version) CheckFormat(active uint32) error {
+	needs := func(what string, needed uint32) error {
+		return fmt.Errorf(`%s needs format %d: run this version on all nodes, then "writ cluster upgrade"`, what, needed)
+	}
+	if len(v.Functions) > 0 && active < format.SinkFunctions {
+		return needs("the function of sink "+v.Functions[0].Sink, format.SinkFunctions)
+	}
+	for _, k := range v.Definitions {
+		if len(entityext.Of(k.Definition()).KeyedIndexes) > 0 && active < format.KeyedIndexes {
+			return needs("an index on an enum, number or time", format.KeyedIndexes)
+		}
+	}
+	for _, k := range v.Manifest.GetKinds() {
+		if slices.ContainsFunc(k.GetSinks(), (*appv1.Sink).GetAcceptUnknownEnums) && active < format.UnknownEnums {
+			return needs("a sink that accepts unknown enum names", format.UnknownEnums)
+		}
+	}
+	return nil
 }
 
 // checkNames returns an error if the manifest is for another app than the named one, or if one of its kinds

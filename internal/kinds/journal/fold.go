@@ -95,7 +95,9 @@ func (a *attempt) decode() error {
 			return a.stuckAt(i, errNoFold)
 		}
 		event, err := a.decodeEntry(a.rule, e)
-		if err != nil {
+		if entity.ReasonOf(err) == entity.NotExecuted {
+			return err
+		} else if err != nil {
 			return a.stuckAt(i, err)
 		}
 		a.events = append(a.events, event)

@@ -144,8 +144,13 @@ func (t *Turn) decodeEntry(f *entity.JournalFold, e *journalv1.Entry) (proto.Mes
 	if err := proto.Unmarshal(e.GetData(), event); err != nil {
 		return nil, err
 	}
-	if path, found := entity.DropReserved(event); found && !entityext.Of(t.Context).Registry.DropRemoved(t.Context.Self().Kind, event) {
-		return nil, fmt.Errorf("it has a field that this binary does not know: %.256s (finish the deploy or the rollback on all nodes)", path)
+	if path, found := entity.DropReserved(event); found {
+		switch known, err := entityext.Of(t.Context).DropRemoved(t.Context.Self().Kind, event); {
+		case err != nil:
+			return nil, err
+		case !known:
+			return nil, fmt.Errorf("it has a field that this binary does not know: %.256s (finish the deploy or the rollback on all nodes)", path)
+		}
 	}
 	return event, nil
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	"writ/internal/base/util/plural"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -69,6 +70,19 @@ func (c *check) concerns(kind string) bool {
 	return c.own[kind] != nil || owner == c.program
 }
 
+// waitingFor counts the waiting messages that the program must decode, whoever sent them. A sink has no message
+// types of its own, and uses those of the sender.
+func (c *check) waitingFor() map[waitingType]Amount {
+	own := map[waitingType]Amount{}
+	for t, amount := range c.waiting {
+		if kind, _ := c.History.Kind(t.kind); c.concerns(t.kind) || kind == nil && c.concerns(t.sender) {
+			t.sender = ""
+			own[t] = own[t].plus(amount)
+		}
+	}
+	return own
+}
+
 // unchecked adds a warning for everything that the check could not compare.
 func (c *check) unchecked() {
 	d := &diff{subject: "cluster"}
@@ -99,11 +113,9 @@ func (c *check) unchecked() {
 // handle.
 func (c *check) waitingMessages() {
 	deployed := c.deployed()
-	for t, amount := range c.waiting {
+	for t, amount := range c.waitingFor() {
 		change, def := Change{Breaks: true, Subject: t.message, Amount: amount}, c.registry.Kind(t.kind)
 		switch {
-		case !c.concerns(t.kind):
-			continue
 		case def == nil && deployed[t.kind] != nil:
 			change.Text = fmt.Sprintf("its kind %q is not in this version", t.kind)
 		case def == nil && messageIn(c.registry, protoreflect.FullName(t.message)) == nil:
@@ -228,6 +240,7 @@ func (c *check) messages() error {
 			}
 		}
 	}
+	used := members(all, isCurrent)
 	for i, from := range sources {
 		walk, old := newSchemaWalk(), maps.Clone(from.messages)
 		for _, p := range from.pairs(kinds, all) {
@@ -245,7 +258,12 @@ func (c *check) messages() error {
 		if i == 0 {
 			walk.removed(c.registry, old)
 		}
-		for number, is := range members(all, isCurrent) {
+		// A rollback may take a reserved number back for the field that had it.
+		walk.changes = slices.DeleteFunc(walk.changes, func(change Change) bool {
+			was := from.removed[change.reserved[0]]
+			return was != "" && was == used[change.reserved[1]]
+		})
+		for number, is := range used {
 			if was, reused := from.removed[number]; reused && was != is {
 				walk.changes = append(walk.changes, Change{Breaks: true, Subject: number[strings.LastIndexByte(number, ' ')+1:], Text: reuse(number, was, is)})
 			}
@@ -289,7 +307,7 @@ func (c *check) addMessageChanges(changes []Change, affected map[protoreflect.Fu
 	for _, change := range changes {
 		subject := protoreflect.FullName(change.Subject)
 		change.Amount = affected[subject]
-		if change.needsReservation != "" && !c.Reserves {
+		if change.needsReservation != "" && c.Format < format.SchemaHistory {
 			change.Text = change.Text[:strings.IndexByte(change.Text, ';')] + ` but not reserved, so timers and events that hold it stop; run "writ cluster upgrade" first`
 			if c.program == Compiled {
 				change.Text += ", or add " + change.needsReservation
@@ -319,8 +337,8 @@ func (c *check) amounts() map[string]Amount {
 			byType[message] = byType[message].plus(amount)
 		}
 	}
-	for t, amount := range c.waiting {
-		add(t.kind, t.message, amount)
+	for t, amount := range c.waitingFor() {
+		byType[t.message] = byType[t.message].plus(amount)
 	}
 	for name, kind := range c.Stored {
 		for message, n := range kind.GetStates() {

@@ -13,8 +13,8 @@ import (
 // Cluster holds what [Cluster.Judge] needs to know about a cluster.
 type Cluster struct {
 	History *History
-	// Reserves is set if the cluster's format lets it reserve the numbers of removed fields by itself.
-	Reserves bool
+	// Format is the cluster's active format. It is 0 if the nodes are too old to have a history.
+	Format uint32
 	// Contract holds the cluster's idempotency windows.
 	Contract *nodev1.Contract
 	// Stored holds the counts of stored states, table entries and journal entries, by kind. It is valid only
@@ -50,7 +50,7 @@ func Reported(kinds map[string]*nodev1.KindSchema) *History {
 func (c *Cluster) AddJob(job *nodev1.JobSpec) {
 	c.jobs = append(c.jobs, job)
 	if job.GetCommand() != nil {
-		c.count(waitingType{string(job.GetCommand().MessageName()), job.GetKind(), true}, Amount{Jobs: 1})
+		c.count(waitingType{message: string(job.GetCommand().MessageName()), kind: job.GetKind(), command: true}, Amount{Jobs: 1})
 	}
 }
 
@@ -61,11 +61,11 @@ func (c *Cluster) count(of waitingType, amount Amount) {
 	c.waiting[of] = c.waiting[of].plus(amount)
 }
 
-// waitingType is a key for counting timers and waiting events: a message type, and the kind that will handle
-// it.
+// waitingType is a key for counting timers and waiting events: a message type, the kind that will handle it,
+// and the kind that sent it.
 type waitingType struct {
-	message, kind string
-	command       bool
+	message, kind, sender string
+	command               bool
 }
 
 // AddWaiting counts timers and waiting events by the handler that they need.
@@ -74,13 +74,13 @@ func (c *Cluster) AddWaiting(timers []*nodev1.TimerInfo, events []*nodev1.Outbox
 		// Ignore the timers of schedules, because a deploy replaces them.
 		if !strings.HasPrefix(t.GetName(), entity.SchedulePrefix) {
 			to := t.GetTimer().GetDestination()
-			of := waitingType{t.GetTimer().GetMessage().GetType(), cmp.Or(to, t.GetEntity()).GetKind(), to == nil}
+			of := waitingType{t.GetTimer().GetMessage().GetType(), cmp.Or(to, t.GetEntity()).GetKind(), t.GetEntity().GetKind(), to == nil}
 			c.count(of, Amount{Timers: 1})
 		}
 	}
 	for _, e := range events {
 		if event := e.GetRow().GetEvent(); event != nil { // a skipped event has no payload
-			of := waitingType{message: event.GetType(), kind: e.GetRow().GetDestination().GetKind()}
+			of := waitingType{message: event.GetType(), kind: e.GetRow().GetDestination().GetKind(), sender: e.GetRow().GetSource().GetKind()}
 			c.count(of, Amount{Events: 1})
 		}
 	}

@@ -46,6 +46,7 @@ func compareMessage(old, next protoreflect.MessageDescriptor) []Change {
 		is := next.Fields().Get(i)
 		if old.ReservedRanges().Has(is.Number()) {
 			d.field(true, is, "reuses a reserved number, which stored data may hold with another meaning")
+			d.last().reserved = [2]string{member(is.Number(), old), member(is.Number(), next)}
 		}
 		switch required := old.RequiredNumbers().Has(is.Number()); {
 		case is.Cardinality() == protoreflect.Required && !required:
@@ -161,6 +162,7 @@ func compareEnum(old, next protoreflect.EnumDescriptor) []Change {
 		switch is := next.Values().Get(i); {
 		case old.ReservedRanges().Has(is.Number()):
 			d.add(true, "value %d (%s) reuses a reserved number, which stored data may hold with another meaning", is.Number(), is.Name())
+			d.last().reserved = [2]string{member(is.Number(), old), member(is.Number(), next)}
 		case !isDeployed(old.Values().ByNumber(is.Number())) && !isDeployed(old.Values().ByName(is.Name())) && isDeployed(old.Values().Get(0)):
 			d.add(false, "value %d (%s) is new; during the deploy and after a rollback, the deployed handlers may get it as a bare number", is.Number(), is.Name())
 		}

@@ -10,7 +10,9 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 )
 
@@ -53,7 +55,7 @@ func giftBinary(t *testing.T, options ...entity.HandleOption) *entity.Registry {
 func giftCluster(t *testing.T) *Cluster {
 	t.Helper()
 	return &Cluster{
-		History: Reported(DescribeAll(giftBinary(t))), Reserves: true,
+		History: Reported(DescribeAll(giftBinary(t))), Format: format.Max,
 		Message: func(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {
 			return linkedMessage(name), nil
 		},
@@ -173,6 +175,20 @@ func TestKindChanges(t *testing.T) {
 		}
 		wantChanges(t, name, report.Changes, tt.want...)
 	}
+}
+
+func TestAppKeepsTheMessagesThatWaitForSinks(t *testing.T) {
+	t.Parallel()
+	c := &Cluster{History: Load(&nodev1.SchemaHistory{Programs: map[string]*nodev1.ProgramHistory{"bank": {Kinds: map[string]*nodev1.KindHistory{"piggy": {Removed: true}}}}})}
+	for _, sender := range []string{"piggy", "another"} {
+		row := &recordv1.Row{Source: &recordv1.Ref{Kind: sender}, Destination: &recordv1.Ref{Kind: "pay"}, Event: &recordv1.Payload{Type: "bank.Charge"}}
+		c.AddWaiting(nil, []*nodev1.OutboxRow{{Row: row}})
+	}
+	report, err := c.Judge("bank", giftBinary(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantChanges(t, "a request is removed", report.Changes, "!lacks the message. Affects 0 timers and 1 waiting event.")
 }
 
 func TestNewUpgradeIsOneWay(t *testing.T) {

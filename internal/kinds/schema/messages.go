@@ -40,7 +40,7 @@ func storedMessages(registry *entity.Registry, def *entity.Definition) messageSe
 	return all
 }
 
-// encodedMessages is like storedMessages, but leaves out the replies of sinks, which are stored as JSON.
+// encodedMessages is like storedMessages, but leaves out the replies that sinks store as JSON.
 func encodedMessages(registry *entity.Registry, def *entity.Definition) messageSet {
 	types := slices.Collect(maps.Values(entityext.Of(def).Tables))
 	for _, j := range def.Journals() {
@@ -65,6 +65,7 @@ func encodedMessages(registry *entity.Registry, def *entity.Definition) messageS
 		}
 	}
 	all.addNamed(registry, def, def.FormerStates()...)
+	all.addNamed(registry, def, entityext.Of(def).FunctionReplies...)
 	for requestAndReply := range slices.Chunk(def.SinkMessages(), 2) {
 		all.addNamed(registry, def, requestAndReply[0])
 	}

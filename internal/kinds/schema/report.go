@@ -50,6 +50,8 @@ type Change struct {
 	keepsValues bool
 	// needsReservation is the statement that reserves a removed number in a proto file.
 	needsReservation string
+	// reserved is set if the change only takes a reserved number. It holds the [member] in both versions.
+	reserved [2]string
 	Amount
 }
 

@@ -41,8 +41,6 @@ type Config struct {
 	// Store records schemas in the meta state, through the meta group's leader. It returns once the local
 	// meta state includes them.
 	Store func(context.Context, *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error)
-	// CatchUp waits until the local meta state has every change that was finished before the call.
-	CatchUp func() error
 	// Count counts a kind's data in this node's replicas. It fails until they have caught up.
 	Count func(ctx context.Context, kind string) (*nodev1.KindStorage, error)
 	// Changed is called when the guard allows the node to serve, and when it begins to keep the node from
@@ -195,12 +193,8 @@ func (g *Guard) History() (*schema.History, error) {
 
 // DropRemoved implements entityext.History.
 func (g *Guard) DropRemoved(kind string, m proto.Message) bool {
-	drop := func(m proto.Message) bool {
-		state, _ := g.cfg.State()
-		return state.GetSchemaHistory() != nil && g.judge(state).history.DropRemoved(kind, m)
-	}
-	// A deploy that this node has not seen yet may have brought a field back, so catch up before dropping it.
-	return drop(proto.Clone(m)) && g.cfg.CatchUp() == nil && drop(m)
+	state, _ := g.cfg.State()
+	return state.GetSchemaHistory() != nil && g.judge(state).history.DropRemoved(kind, m)
 }
 
 // Message implements entityext.History.

@@ -39,7 +39,7 @@ func startAs(t *testing.T, node string, state *nodev1.MetaState, acceptAll bool,
 		t.Fatal(err)
 	}
 	g, err := New(Config{
-		Node: node, CatchUp: func() error { return nil }, Registry: registry, AcceptAll: acceptAll, Changed: func() {}, Logger: slog.New(slog.DiscardHandler),
+		Node: node, Registry: registry, AcceptAll: acceptAll, Changed: func() {}, Logger: slog.New(slog.DiscardHandler),
 		Count: func(context.Context, string) (*nodev1.KindStorage, error) { return nil, nil },
 		State: func() (*nodev1.MetaState, bool) { return proto.CloneOf(state), true },
 		Store: func(_ context.Context, req *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error) {
@@ -98,6 +98,11 @@ func TestDeploysAndRollbacks(t *testing.T) {
 		"fields": {
 			with("int32 n = 1;", ""), with("int32 n = 1; int64 debt = 17;", ""), with("int32 n = 1;", ""), with("int32 n = 1; int64 bonus = 17;", "was debt"),
 			with("int32 n = 1; int64 debt = 17;", ""), with("int64 m = 1;", ""), with("int32 m = 1;", "alters the stored values"), with("int64 m = 2;", "moves to number 2"),
+		},
+		"reserved numbers": {
+			with("enum E { NONE = 0; VIP = 1; } E e = 1; int64 debt = 2;", ""), with("enum E { NONE = 0; reserved 1; } E e = 1; reserved 2, 3;", ""),
+			with("enum E { NONE = 0; } E e = 1; int64 bonus = 2;", "field 2"), with("enum E { NONE = 0; } E e = 1; int64 old = 3;", "a reserved number"),
+			with("enum E { NONE = 0; VIP = 1; } E e = 1; int64 debt = 2;", ""),
 		},
 	} {
 		for upgradeAt := range len(steps) + 1 {

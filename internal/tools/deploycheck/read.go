@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/internal/base/util/pause"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/schema"
@@ -76,7 +75,7 @@ func readHistory(ctx context.Context, cluster *adminclient.Cluster, deployed map
 	admin := nodev1.NewAdminServiceClient(cluster.Conn(adminclient.AnswersReflection))
 	res, err := admin.GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
 	if err == nil {
-		return &schema.Cluster{History: schema.Load(res.GetHistory()), Reserves: res.GetFormat() >= format.SchemaHistory}, nil
+		return &schema.Cluster{History: schema.Load(res.GetHistory()), Format: res.GetFormat()}, nil
 	} else if status.Code(err) != codes.Unimplemented {
 		return nil, err
 	}

@@ -231,6 +231,11 @@ func (a *App) Kinds(runner Runner) (kinds []entity.Definer) {
 		k := entity.NewKind[proto.Message](kind.GetName())
 		part := entityext.Of(k.Definition())
 		part.App, part.Hash = a.Name, a.Hash
+		for _, s := range kind.GetSinks() {
+			if slices.Contains(a.Functions, Function{kind.GetName(), s.GetName(), s.GetRequest()}) {
+				part.FunctionReplies = append(part.FunctionReplies, s.GetReply())
+			}
+		}
 		portableOf(k).Define(entityext.Deployed[Func]{
 			Kind: kind, State: runner.StateType(a.Message(kind.GetState())), Message: a.Message,
 			Handler: runner.Handlers(a, kind.GetName()),

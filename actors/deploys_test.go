@@ -1,0 +1,97 @@
+package actors_test
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"writ/actors"
+	"writ/actors/entity"
+	"writ/internal/base/entityext"
+	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+// removals is a history in which every kind has had the command text, and every unknown field was removed.
+type removals struct{}
+
+func (removals) Message(string, protoreflect.FullName) protoreflect.MessageDescriptor { return nil }
+
+func (removals) KeyNames(string) map[string]string {
+	return map[string]string{"google.protobuf.StringValue": "google.protobuf.StringValue"}
+}
+
+func (removals) DropRemoved(_ string, m proto.Message) bool {
+	m.ProtoReflect().SetUnknown(nil)
+	return true
+}
+
+// Messages with a removed field wait while the meta group has no leader, and then share a request to it.
+func TestRemovedFieldsWaitForTheMetaGroup(t *testing.T) {
+	t.Parallel()
+	const events, outage = 50, 6
+	var asked atomic.Int32
+	old := &num{Value: 1}
+	old.ProtoReflect().SetUnknown([]byte("\x98\x06\x01"))
+	w := newWorld(t, worldConfig{kinds: []entity.Definer{kind("counter", hooks{command: func(c *entity.Context, _ *num, what string) error {
+		for i := 0; i < events && what == "emit"; i++ {
+			c.Emit(entity.To("counter", "b"), old)
+		}
+		if what == "timer" {
+			c.SetTimer("t", entity.Timer{Command: old})
+		}
+		return nil
+	}})}, change: func(c *actors.Config) {
+		c.UpgradePatience, entityext.Of(c.Registry).History = time.Nanosecond, removals{}
+		entityext.Of(c.Registry).CatchUp = func() error {
+			if asked.Add(1) <= outage {
+				return entity.Errorf(entity.NotExecuted, "no leader")
+			}
+			return nil
+		}
+	}})
+	a, b := ref("counter", "a"), ref("counter", "b")
+	w.must(a, "1", &text{Value: "emit"})
+	w.metrics.until(t, func() bool {
+		l := w.lane(a, b)
+		return l.GetConfirmed() == events || l.GetStatus() == recordv1.Lane_PARKED
+	})
+	if n, _ := w.read(b); n != events || asked.Load() > events/2 {
+		t.Errorf("%d events were applied after %d requests: %v", n, asked.Load(), w.lane(a, b))
+	}
+	asked.Store(outage - 1)
+	w.must(a, "2", &text{Value: "timer"})
+	var timer *recordv1.Timer
+	w.metrics.until(t, func() bool { timer, _ = w.stores[0].Timer(a, "t"); return timer == nil || timer.GetReason() != "" })
+	if timer != nil {
+		t.Errorf("the timer has not fired: %v", timer)
+	}
+}
+
+// The kind's removal must not turn a command that took effect into one that was not executed.
+func TestRetryAfterItsKindIsRemoved(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, worldConfig{kinds: deskKinds(), change: func(c *actors.Config) {
+		c.Window, c.Passivation = func(string) time.Duration { return 20 * time.Millisecond }, 80*time.Millisecond
+		entityext.Of(c.Registry).History = removals{}
+	}})
+	forgotten, issued := asking("forgotten", "all"), timestamppb.Now()
+	forgotten.change = func(r *writv1.SubmitRequest) { r.IssuedAt = issued }
+	if _, err := w.submit(forgotten); err != nil {
+		t.Fatal(err)
+	}
+	w.metrics.until(t, func() bool { return w.stores[0].ExpiredThrough() != 0 })
+	w.begin("pending", "wait")
+	entityext.Of(w.cfg.Registry).Store(&entityext.Snapshot[*entity.Definition]{})
+	for reason, s := range map[entity.Reason]submitted{entity.Expired: forgotten, entity.OutcomeUnknown: asking("pending", "wait"), entity.Invalid: asking("new", "")} {
+		_, err := w.submit(s)
+		wantReason(t, err, reason)
+	}
+	if res, err := w.keyState("pending", false); res.GetState() != writv1.OutcomeResponse_IN_FLIGHT {
+		t.Errorf("the outcome of a pending reply is %v, %v", res, err)
+	}
+}
