@@ -25,9 +25,7 @@ func TestReader(t *testing.T) {
 	defer cancel()
 	ok := func(err error) {
 		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 	}
 	cluster := servers.Kafka(t, 1, "in")
 	reader, err := kafka.OpenReader(fmt.Appendf(nil, `{"brokers": [%q], "topic": "in", "start": "latest"}`, cluster.ListenAddrs()[0]), nil)
@@ -103,15 +101,11 @@ func twoPartitions(t *testing.T) (cluster *kfake.Cluster, client *kgo.Client, fi
 	t.Helper()
 	cluster, first = servers.Kafka(t, 2, "in"), time.Now().Add(-time.Hour).Truncate(time.Second)
 	client, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	t.Cleanup(client.Close)
 	for i := range 6 {
 		r := &kgo.Record{Topic: "in", Partition: int32(i % 2), Value: fmt.Appendf(nil, "%c%d", 'a'+i%2, i/2), Timestamp: first.Add(time.Duration(i/2) * time.Minute)}
-		if err := client.ProduceSync(t.Context(), r).FirstErr(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, client.ProduceSync(t.Context(), r).FirstErr())
 	}
 	return cluster, client, first
 }
@@ -119,9 +113,7 @@ func twoPartitions(t *testing.T) (cluster *kfake.Cluster, client *kgo.Client, fi
 func startingAt(t *testing.T, cluster *kfake.Cluster, start string) connectors.Reader {
 	t.Helper()
 	reader, err := kafka.OpenReader(fmt.Appendf(nil, `{"brokers": [%q], "topic": "in", "start": %q}`, cluster.ListenAddrs()[0], start), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	return reader
 }
 
@@ -183,9 +175,7 @@ func TestPartitionWithoutLeaderStopsNoOther(t *testing.T) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: new("in")}}
 	metadata, err := req.RequestWith(t.Context(), client)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for i, p := range metadata.Topics[0].Partitions {
 		if p.Partition == 0 {
 			metadata.Topics[0].Partitions[i].Leader, metadata.Topics[0].Partitions[i].ErrorCode = -1, kerr.LeaderNotAvailable.Code
@@ -204,9 +194,7 @@ func TestReaderCheckNeedsPermissionToRead(t *testing.T) {
 	t.Parallel()
 	cluster := servers.Kafka(t, 1, "in")
 	reader := startingAt(t, cluster, "earliest")
-	if err := reader.Check(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, reader.Check(t.Context()))
 	cluster.ControlKey(int16(kmsg.Fetch), func(req kmsg.Request) (kmsg.Response, error, bool) {
 		res := req.ResponseKind().(*kmsg.FetchResponse)
 		res.Topics = []kmsg.FetchResponseTopic{{Partitions: []kmsg.FetchResponseTopicPartition{{ErrorCode: kerr.TopicAuthorizationFailed.Code}}}}
@@ -222,13 +210,9 @@ func TestReaderThatFallsBehindHasNotCaughtUp(t *testing.T) {
 	t.Parallel()
 	cluster := servers.Kafka(t, 1, "in")
 	reader, err := kafka.OpenReader(fmt.Appendf(nil, `{"brokers": [%q], "topic": "in"}`, cluster.ListenAddrs()[0]), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	producer, err := kgo.NewClient(kgo.SeedBrokers(cluster.ListenAddrs()...), kgo.DefaultProduceTopic("in"), kgo.ProducerBatchCompression(kgo.NoCompression()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer producer.Close()
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
@@ -255,5 +239,12 @@ func TestReaderThatFallsBehindHasNotCaughtUp(t *testing.T) {
 	})
 	if readWhenTold != backlog {
 		t.Errorf("it has caught up after %d of %d records", readWhenTold, backlog)
+	}
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
 	}
 }

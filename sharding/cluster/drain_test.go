@@ -11,9 +11,7 @@ import (
 func (w *world) drain(node string) {
 	w.t.Helper()
 	req := &nodev1.SetNodeStateRequest{Node: node, State: nodev1.NodeEntry_DRAINING}
-	if err := w.nodes[w.meta.leader.Node].controller.SetNodeState(w.t.Context(), req); err != nil {
-		w.t.Fatal(err)
-	}
+	noError(w.t, w.nodes[w.meta.leader.Node].controller.SetNodeState(w.t.Context(), req))
 }
 
 func (w *world) wantNoShardLedBy(nodes ...string) {

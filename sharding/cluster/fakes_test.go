@@ -125,9 +125,7 @@ func (n *fakeNode) server(generation uint64) Server {
 func (w *world) found(names ...string) {
 	for _, name := range names {
 		n := w.nodes[name]
-		if err := n.id.promise("c", "hash"); err != nil {
-			w.t.Fatal(err)
-		}
+		noError(w.t, n.id.promise("c", "hash"))
 		w.meta.voters = append(w.meta.voters, n.server(MetaGeneration))
 	}
 	w.tick()
@@ -530,4 +528,11 @@ func (s fakeShard) TransferLeadership(_ context.Context, to string) error {
 	s.n.w.mu.Lock()
 	defer s.n.w.mu.Unlock()
 	return s.change(s.n.name, s.live, func() error { return s.transfer(to, s.live) })
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }

@@ -244,12 +244,8 @@ func TestForeignClusterIsNamed(t *testing.T) {
 	w := threeNodes(t)
 	other := w.add("n2", three...)
 	other.start()
-	if err := other.id.promise("beefbeefbeefbeef", other.formation.listHash); err != nil {
-		t.Fatal(err)
-	}
-	if err := other.id.join("beefbeefbeefbeef"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, other.id.promise("beefbeefbeefbeef", other.formation.listHash))
+	noError(t, other.id.join("beefbeefbeefbeef"))
 	w.nodes["n1"].start()
 	w.nodes["n3"].start()
 	w.run(3, three...)

@@ -13,17 +13,13 @@ import (
 func openIdentity(t *testing.T, dir, name string) *Identity {
 	t.Helper()
 	id, err := OpenIdentity(dir, name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	return id
 }
 
 func closeIdentity(t *testing.T, id *Identity) {
 	t.Helper()
-	if err := id.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.Close())
 }
 
 func TestIdentityKeepsTheClusterName(t *testing.T) {
@@ -35,9 +31,7 @@ func TestIdentityKeepsTheClusterName(t *testing.T) {
 			t.Errorf("name %q before any promise: %v", name, err)
 		}
 	}
-	if err := id.promise("c", "hash"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.promise("c", "hash"))
 	closeIdentity(t, id)
 	id = openIdentity(t, dir, "n1")
 	defer closeIdentity(t, id)
@@ -57,20 +51,14 @@ func TestIdentityStaysWithItsDirectory(t *testing.T) {
 	if len(incarnation) != 16 || id.Name() != "n1" || id.ClusterID() != "" || id.Member() {
 		t.Errorf("got %+v", id.snapshot())
 	}
-	if err := id.promise("c", "hash"); err != nil {
-		t.Fatal(err)
-	}
-	if err := id.found([]Server{{Node: "n1", Incarnation: incarnation, Generation: 1}, {Node: "n2", Incarnation: "x", Generation: 1}}); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.promise("c", "hash"))
+	noError(t, id.found([]Server{{Node: "n1", Incarnation: incarnation, Generation: 1}, {Node: "n2", Incarnation: "x", Generation: 1}}))
 	closeIdentity(t, id)
 	id = openIdentity(t, dir, "n1")
 	if id.Incarnation() != incarnation || id.ClusterID() != "c" || len(id.snapshot().Bootstrap) != 2 {
 		t.Errorf("got %+v", id.snapshot())
 	}
-	if err := id.join("c"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.join("c"))
 	closeIdentity(t, id)
 	id = openIdentity(t, dir, "n1")
 	defer closeIdentity(t, id)
@@ -91,9 +79,7 @@ func TestIdentityIsBoundOnce(t *testing.T) {
 	if err := id.found(nil); err == nil {
 		t.Error("founded without a promise")
 	}
-	if err := id.promise("c", "hash"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.promise("c", "hash"))
 	for name, err := range map[string]error{
 		"same promise":  id.promise("c", "hash"),
 		"other cluster": id.promise("d", "hash"),
@@ -111,9 +97,7 @@ func TestIdentityInADirectoryWithSeparateDisks(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for _, name := range []string{"log", "shards/lost+found", "meta"} {
-		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.MkdirAll(filepath.Join(dir, name), 0o700))
 	}
 	closeIdentity(t, openIdentity(t, dir, "n1"))
 }
@@ -122,9 +106,7 @@ func TestIdentityRefusals(t *testing.T) {
 	t.Parallel()
 	write := func(t *testing.T, dir, name, content string) {
 		t.Helper()
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600))
 	}
 	for name, c := range map[string]struct {
 		prepare func(t *testing.T, dir string) string
@@ -143,9 +125,7 @@ func TestIdentityRefusals(t *testing.T) {
 		}, []string{"in use by another process", "in use by another process"}},
 		"data without identity": {func(t *testing.T, dir string) string {
 			t.Helper()
-			if err := os.MkdirAll(filepath.Join(dir, "shards", "3"), 0o700); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, os.MkdirAll(filepath.Join(dir, "shards", "3"), 0o700))
 			return dir
 		}, []string{"holds data (shards)", identityFile}},
 		"empty file": {func(t *testing.T, dir string) string {
@@ -239,9 +219,7 @@ func TestIdentityRemembersThatItHeldData(t *testing.T) {
 	if id.HeldData() {
 		t.Error("a new directory has held data")
 	}
-	if err := id.NoteData(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.NoteData())
 	closeIdentity(t, id)
 	id = openIdentity(t, dir, "n1")
 	defer closeIdentity(t, id)
@@ -274,12 +252,8 @@ func TestIdentityNoticesThatItsDirectoryIsGone(t *testing.T) {
 			if err := id.UseClusterName("c"); err != nil { // writes the file again
 				t.Fatal(err)
 			}
-			if err := id.InPlace(); err != nil {
-				t.Fatal(err)
-			}
-			if err := x.do(dir); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, id.InPlace())
+			noError(t, x.do(dir))
 			if err := id.InPlace(); (err == nil) != (x.want == "") || (err != nil && !strings.Contains(err.Error(), x.want)) {
 				t.Errorf("it says %v, want %q", err, x.want)
 			}

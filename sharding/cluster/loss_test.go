@@ -21,9 +21,7 @@ func member(t *testing.T) (dir, incarnation string) {
 	id := openIdentity(t, dir, "n1")
 	defer closeIdentity(t, id)
 	for _, err := range []error{id.promise("c", "hash"), id.join("c"), id.NoteFormat(1), id.NoteData()} {
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 	}
 	fill(t, dir, "first")
 	return dir, id.Incarnation()
@@ -32,9 +30,7 @@ func member(t *testing.T) (dir, incarnation string) {
 func fill(t *testing.T, dir, text string) {
 	t.Helper()
 	for _, name := range dataDirs() {
-		if err := errors.Join(os.MkdirAll(filepath.Join(dir, name), 0o750), os.WriteFile(filepath.Join(dir, name, "data"), []byte(text), 0o600)); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, errors.Join(os.MkdirAll(filepath.Join(dir, name), 0o750), os.WriteFile(filepath.Join(dir, name, "data"), []byte(text), 0o600)))
 	}
 }
 
@@ -43,9 +39,7 @@ func lose(t *testing.T, dir, reason string) {
 	t.Helper()
 	id := openIdentity(t, dir, "n1")
 	defer closeIdentity(t, id)
-	if err := id.NoteLoss(reason); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.NoteLoss(reason))
 }
 
 // wantSetAside checks a directory after a loss: nothing of the old incarnation is in
@@ -53,9 +47,7 @@ func lose(t *testing.T, dir, reason string) {
 func wantSetAside(t *testing.T, dir, former string, empty ...string) {
 	t.Helper()
 	r, err := readIdentity(filepath.Join(dir, identityFile))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	if r.Incarnation == former || r.Name != "n1" || r.ClusterID != "c" || !r.Member || r.HeldData || !r.rejoins() || r.Bootstrap != nil {
 		t.Errorf("the identity is %+v", r)
 	}
@@ -102,9 +94,7 @@ func TestLossIsSetAsideAtTheNextStart(t *testing.T) {
 	if id.Incarnation() != now {
 		t.Error("a restart has drawn another incarnation")
 	}
-	if err := id.rejoined(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.rejoined())
 	closeIdentity(t, id)
 	id = openIdentity(t, dir, "n1")
 	defer closeIdentity(t, id)
@@ -122,9 +112,7 @@ func TestLossCrashAtEveryStep(t *testing.T) {
 		t.Run(step, func(t *testing.T) {
 			dir, former := member(t)
 			id := openIdentity(t, dir, "n1")
-			if err := id.NoteLoss("the log is damaged"); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, id.NoteLoss("the log is damaged"))
 			id.fault = func(s string) error {
 				if s == step {
 					return crash
@@ -157,9 +145,7 @@ func TestLossWhereADirectoryCannotBeMoved(t *testing.T) {
 			t.Run(kind+" "+name, func(t *testing.T) {
 				dir, former := member(t)
 				path := filepath.Join(dir, name)
-				if err := os.RemoveAll(path); err != nil {
-					t.Fatal(err)
-				}
+				noError(t, os.RemoveAll(path))
 				put(t, path)
 				fill(t, dir, "first")
 				lose(t, dir, "the log is damaged")
@@ -180,14 +166,10 @@ func TestLossWhereADirectoryCannotBeMoved(t *testing.T) {
 				for _, err := range []error{ // what the message says
 					os.MkdirAll(to, 0o750), os.WriteFile(filepath.Join(to, "data"), []byte("first"), 0o600), os.Remove(filepath.Join(path, "data")),
 				} {
-					if err != nil {
-						t.Fatal(err)
-					}
+					noError(t, err)
 				}
 				was, err := os.Lstat(path)
-				if err != nil {
-					t.Fatal(err)
-				}
+				noError(t, err)
 				closeIdentity(t, openIdentity(t, dir, "n1"))
 				wantSetAside(t, dir, former, name)
 				if is, err := os.Lstat(path); err != nil || !os.SameFile(is, was) {
@@ -204,20 +186,14 @@ func TestLossAndWhatALinkLeadsTo(t *testing.T) {
 	t.Parallel()
 	dir, former := member(t)
 	path := filepath.Join(dir, "log")
-	if err := os.RemoveAll(path); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.RemoveAll(path))
 	lose(t, dir, "the log is damaged")
 	disk := filepath.Join(t.TempDir(), "disk")
-	if err := os.Symlink(disk, path); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.Symlink(disk, path))
 	if _, err := OpenIdentity(dir, "n1"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a link that leads nowhere: %v", err)
 	}
-	if err := os.MkdirAll(filepath.Join(disk, "lost+found"), 0o750); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.MkdirAll(filepath.Join(disk, "lost+found"), 0o750))
 	id := openIdentity(t, dir, "n1")
 	defer closeIdentity(t, id)
 	if id.Incarnation() == former {
@@ -228,9 +204,7 @@ func TestLossAndWhatALinkLeadsTo(t *testing.T) {
 // mountTemp makes path a file system of its own.
 func mountTemp(t *testing.T, path string) {
 	t.Helper()
-	if err := os.Mkdir(path, 0o750); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.Mkdir(path, 0o750))
 	if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size=64k", "tmpfs", path).CombinedOutput(); err != nil {
 		t.Skipf("SKIP: a file system cannot be mounted here: %v: %s", err, out)
 	}
@@ -243,9 +217,7 @@ func mountTemp(t *testing.T, path string) {
 
 func linkTemp(t *testing.T, path string) {
 	t.Helper()
-	if err := os.Symlink(t.TempDir(), path); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.Symlink(t.TempDir(), path))
 }
 
 // aside makes directories of the quarantine by their names.
@@ -253,9 +225,7 @@ func aside(t *testing.T, dir string, names ...string) (paths []string) {
 	t.Helper()
 	for _, name := range names {
 		path := filepath.Join(dir, quarantineDir, name)
-		if err := os.MkdirAll(path, 0o750); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.MkdirAll(path, 0o750))
 		paths = append(paths, path)
 	}
 	return paths
@@ -277,9 +247,7 @@ func TestQuarantineKeepsTheFirstAndTheLast(t *testing.T) {
 	}
 	want := func(want ...string) {
 		t.Helper()
-		if err := id.Prune(); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, id.Prune())
 		if list, err := id.Quarantine(); err != nil || !slices.Equal(list, want) {
 			t.Errorf("%v, %v; want %v", list, err, want)
 		}
@@ -316,9 +284,7 @@ func (c *citizen) lose(t *testing.T) {
 	t.Helper()
 	c.stop()
 	id := openIdentity(t, c.dir, c.name)
-	if err := id.NoteLoss("the log is damaged"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.NoteLoss("the log is damaged"))
 	closeIdentity(t, id)
 	c.configured = false
 }
@@ -392,13 +358,9 @@ func TestNodeThatLostAPromiseSaysHowToBeginAnew(t *testing.T) {
 		w := threeNodes(t)
 		n := w.nodes["n2"]
 		n.start()
-		if err := n.id.promise("c", n.formation.listHash); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, n.id.promise("c", n.formation.listHash))
 		if joined {
-			if err := n.id.join("c"); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, n.id.join("c"))
 		}
 		n.lose(t)
 		for _, c := range w.nodes {

@@ -9,16 +9,12 @@ func TestReplacedNodeDoesNotStartAgain(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	id, err := OpenIdentity(dir, "n1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	const want = "has replaced by cluster later"
 	if err := id.NoteReplaced("later"); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("the node is not told to exit: %v", err)
 	}
-	if err := id.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.Close())
 	if _, err := OpenIdentity(dir, "n1"); err == nil || !strings.Contains(err.Error(), want) {
 		t.Fatalf("the next start: %v", err)
 	}

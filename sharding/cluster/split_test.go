@@ -118,9 +118,7 @@ func (r *splitRig) run(d time.Duration) {
 			r.t.Fatal(err)
 		}
 		m, err := shardmap.Of(r.state)
-		if err != nil {
-			r.t.Fatal(err)
-		}
+		noError(r.t, err)
 		for i, p := range r.state.GetShards() {
 			if got := (sharding.Range{First: p.GetRangeFirst(), Last: p.GetRangeLast()}); m.Shards()[i] != p.GetShard() || m.Tree().Range(p.GetShard()) != got || p.GetEpoch() != 1 {
 				r.t.Fatalf("placement %d is %v", i, p)
@@ -141,9 +139,7 @@ func (r *splitRig) run(d time.Duration) {
 func (r *splitRig) order(req *nodev1.SplitRequest) *nodev1.SplitResponse {
 	r.t.Helper()
 	res, err := r.c.Split(r.t.Context(), req)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	noError(r.t, err)
 	return res
 }
 

@@ -518,9 +518,7 @@ func TestRemovedNodeHearsOfItByAsking(t *testing.T) {
 	t.Parallel()
 	id := openIdentity(t, t.TempDir(), "me")
 	defer closeIdentity(t, id)
-	if err := id.join("c"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.join("c"))
 	old := &nodev1.MetaState{ClusterId: "c", Nodes: map[string]*nodev1.NodeEntry{"me": {Name: "me", Incarnation: id.Incarnation()}}}
 	removed := entity.Errorf(entity.Denied, "node me has been removed")
 	for name, x := range map[string]struct {

@@ -119,15 +119,11 @@ func TestADirectoryOfANewerFormatIsRefused(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "n1")
 	id := openIdentity(t, dir, "n1")
 	for _, active := range []uint32{format.Max, 0} { // it never falls
-		if err := id.NoteFormat(active); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, id.NoteFormat(active))
 	}
 	closeIdentity(t, id)
 	id = openIdentity(t, dir, "n1")
-	if err := id.NoteFormat(format.Max + 1); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, id.NoteFormat(format.Max+1))
 	closeIdentity(t, id)
 	if _, err := OpenIdentity(dir, "n1"); err == nil || !strings.Contains(err.Error(), "start a newer version") {
 		t.Errorf("got %v", err)

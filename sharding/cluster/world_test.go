@@ -420,16 +420,12 @@ func TestDrainAndRemove(t *testing.T) {
 			return w.nodes[w.meta.leader.Node].controller.SetNodeState(t.Context(), &nodev1.SetNodeStateRequest{Node: "n1", State: state})
 		}
 		held := len(w.nodes["n1"].replicas)
-		if err := order(nodev1.NodeEntry_DRAINING); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, order(nodev1.NodeEntry_DRAINING))
 		w.settle("drained")
 		if len(w.nodes["n1"].replicas) != held {
 			t.Errorf("a draining node holds %d replicas, held %d", len(w.nodes["n1"].replicas), held)
 		}
-		if err := order(nodev1.NodeEntry_REMOVED); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, order(nodev1.NodeEntry_REMOVED))
 		w.settle("removed")
 		if len(w.nodes["n1"].replicas) > 0 || w.meta.leader.Node == "n1" {
 			t.Error("n1 still has a part")
@@ -459,9 +455,7 @@ func TestRemoveWithoutSubstitute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := threeServing(t)
 		err := w.nodes[w.meta.leader.Node].controller.SetNodeState(t.Context(), &nodev1.SetNodeStateRequest{Node: "n3", State: nodev1.NodeEntry_REMOVED})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		w.settle("removed")
 	})
 }
@@ -480,9 +474,7 @@ func TestMoveShard(t *testing.T) {
 			}
 		}
 		c := w.nodes[w.meta.leader.Node].controller
-		if err := c.MoveShard(t.Context(), &nodev1.MoveShardRequest{Shard: 0, From: from, To: to}); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.MoveShard(t.Context(), &nodev1.MoveShardRequest{Shard: 0, From: from, To: to}))
 		w.settle("moved")
 		if holders := servers(w.state.GetShards()[0]); !slices.ContainsFunc(holders, func(s Server) bool { return s.Node == to }) {
 			t.Errorf("%s has no replica: %v", to, holders)
@@ -588,9 +580,7 @@ func TestReplicaOutsideThePlacementIsOpenedAgain(t *testing.T) {
 		w.nodes["n3"].stop()
 		w.rounds(3)
 		err := w.nodes[w.meta.leader.Node].controller.SetNodeState(t.Context(), &nodev1.SetNodeStateRequest{Node: "n2", State: nodev1.NodeEntry_REMOVED})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		w.rounds(6)
 		if !slices.ContainsFunc(w.state.GetShards(), func(p *nodev1.ShardPlacement) bool {
 			n2 := w.nodes["n2"].replicas[p.GetShard()].server

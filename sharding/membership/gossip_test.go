@@ -35,9 +35,7 @@ func config(name string, seeds ...string) Config {
 func start(t *testing.T, c Config) *Gossip {
 	t.Helper()
 	g, err := Start(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	t.Cleanup(func() {
 		if err := g.Close(); err != nil {
 			t.Error(err)
@@ -141,18 +139,12 @@ func TestMembersOfAnotherClusterAreRefused(t *testing.T) {
 		await(t, g, fmt.Sprintf("the foreign nodes %v", want), func() bool { return maps.EqualFunc(g.ForeignNodes(), want, slices.Equal) })
 	}
 
-	if err := fresh.SetClusterID("cluster-1"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, fresh.SetClusterID("cluster-1"))
 	await(t, fresh, "the other cluster gone", sees(fresh, "a", "c"))
 	await(t, a, "the new member's cluster", func() bool { m, _ := a.Lookup("c"); return m.ClusterID == "cluster-1" })
 	await(t, b, "the fresh one gone", sees(b, "b"))
-	if err := b.Leave(30 * time.Second); err != nil {
-		t.Fatal(err)
-	}
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, b.Leave(30*time.Second))
+	noError(t, b.Close())
 	expired := time.After(30 * time.Second)
 	for tick := time.Tick(10 * time.Millisecond); len(a.ForeignNodes()) > 0; { // nothing tells of what is not heard
 		select {
@@ -197,16 +189,12 @@ func TestLeaveIsSeenAtOnce(t *testing.T) {
 	b := start(t, config("b", addr(a)))
 	await(t, a, "two members", sees(a, "a", "b"))
 	await(t, b, "two members", sees(b, "a", "b"))
-	if err := b.Leave(30 * time.Second); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, b.Leave(30*time.Second))
 	await(t, a, "being alone", sees(a, "a"))
 	if m, ok := a.Lookup("b"); !ok || m.Alive {
 		t.Errorf("got %+v %v", m, ok)
 	}
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, b.Close())
 	if err := b.Leave(0); err == nil {
 		t.Error("left after closing")
 	}
@@ -284,9 +272,7 @@ func TestSecondProcessWithOneNameGivesUp(t *testing.T) {
 	case <-second.Settled():
 		t.Fatal("settled under a name that is taken")
 	}
-	if err := second.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, second.Close())
 	if m, _ := a.Lookup("b"); m.Gossip != addr(b) || !m.Alive {
 		t.Errorf("the first suffered: %+v", m)
 	}
@@ -305,9 +291,7 @@ func TestFirstProcessAnswersWhileItWaits(t *testing.T) {
 	first := start(t, config("b"))
 	settled(t, first)
 	second, err := create(t.Context(), config("b").withDefaults()) // does only what it is told
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	t.Cleanup(func() {
 		if err := second.list.Shutdown(); err != nil {
 			t.Error(err)
@@ -437,9 +421,7 @@ func TestLeaderHintsReachEverybody(t *testing.T) {
 	// One that comes late, and learns its cluster later still.
 	c := start(t, config("c", addr(a)))
 	await(t, c, "the others", sees(c, "a", "b", "c"))
-	if err := c.SetClusterID("x"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.SetClusterID("x"))
 	await(t, c, "the hints", knows(c))
 	if _, ok := c.Hint(5); ok {
 		t.Error("a hint from nowhere")
@@ -488,5 +470,12 @@ func TestManyNodes(t *testing.T) {
 	}
 	for _, g := range all {
 		await(t, g, "all members", sees(g, names...))
+	}
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
 	}
 }

@@ -59,9 +59,7 @@ func TestNodesBehindABrokenLinkMeetThroughAReturningNode(t *testing.T) {
 	cut.Store("c>"+addr(a), nil)
 	again := configure("b", addr(a))
 	again.Bind = addr(b)
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, b.Close())
 	for _, g := range []*Gossip{a, c} {
 		await(t, g, "being alone", sees(g, g.name))
 	}

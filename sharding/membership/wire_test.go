@@ -36,9 +36,7 @@ func TestEntryRoundTrip(t *testing.T) {
 func TestUnspecifiedHostIsTheGossipHost(t *testing.T) {
 	t.Parallel()
 	b, err := encodeEntry(Member{Incarnation: "i", GRPC: "0.0.0.0:1", HTTP: ":2", Raft: "[::]:3"}, "p", 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	got, _, err := decodeEntry(&memberlist.Node{Name: "n", Addr: net.ParseIP("fd00::1"), Port: 7, Meta: b})
 	if err != nil || got.GRPC != "[fd00::1]:1" || got.HTTP != "[fd00::1]:2" || got.Raft != "[fd00::1]:3" {
 		t.Errorf("got %+v, %v", got, err)

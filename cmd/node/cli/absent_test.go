@@ -34,9 +34,7 @@ func testVerbOutlivesItsFirstNode(t *testing.T) {
 	if _, err := admin.Status(t.Context(), &nodev1.StatusRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := first.Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, first.Stop(t.Context()))
 	if _, err := admin.DiskProbe(t.Context(), &nodev1.DiskProbeRequest{}); err != nil {
 		t.Error(err)
 	}

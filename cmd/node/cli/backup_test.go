@@ -27,9 +27,7 @@ func TestBackupSubcommands(t *testing.T) {
 	}
 	write := func(path string, content []byte) {
 		t.Helper()
-		if err := os.WriteFile(path, content, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(path, content, 0o600))
 	}
 	const (
 		create  = "backup create --addr NODE --to PLACE --token "

@@ -83,9 +83,7 @@ func clusterAt(t *testing.T, addrs ...string) *adminclient.Cluster {
 func withTokens(t *testing.T, tokens string) func(*node.Config) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "tokens.json")
-	if err := os.WriteFile(file, []byte(tokens), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.WriteFile(file, []byte(tokens), 0o600))
 	return func(cfg *node.Config) {
 		cfg.Tokens, cfg.GossipKey = file, base64.StdEncoding.EncodeToString(make([]byte, 32))
 	}
@@ -215,9 +213,7 @@ func TestMessagesThatTheProgramLacks(t *testing.T) {
 		return fmt.Sprintf(`{"kind":"shop","id":"b","key":%q,"command":{"@type":"type.googleapis.com/%s",%s}}`+"\n", key, typ, fields)
 	}
 	write := func(text string) {
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(file, []byte(text), 0o600))
 	}
 	write(line("1", order, `"amount_minor":1`) + line("2", order, `"amount_minor":2`) + line("3", act, `"what":"emit","to_id":"x","text":"hello"`))
 	call("submit", "--file", file).says(t, 0, "executed 3, replayed 0")
@@ -240,9 +236,7 @@ func TestCommandLines(t *testing.T) {
 	t.Parallel()
 	call := towards("--addr", startNode(t, nil).Addresses().GRPC)
 	limits := filepath.Join(t.TempDir(), "limits.json")
-	if err := os.WriteFile(limits, []byte(`{"entities":{"Row":5}}`), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.WriteFile(limits, []byte(`{"entities":{"Row":5}}`), 0o600))
 	const registered = "is not registered; registered: account, shop, statement"
 	one := "submit --kind account --id a --key k --command writ.account.v1.Deposit "
 	for line, want := range map[string]struct {
@@ -322,14 +316,10 @@ func TestCommandLines(t *testing.T) {
 func nobody(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	conn, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	return conn.LocalAddr().String()
 }
@@ -370,9 +360,7 @@ func TestWrongPorts(t *testing.T) {
 func TestNobodySpeaks(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer func() { _ = l.Close() }()
 	start := time.Now()
 	call(t, "health", "--http", l.Addr().String(), "--wait", "200ms").says(t, 1, "no node answers")
@@ -439,9 +427,7 @@ func TestExpired(t *testing.T) {
 	}
 	file := filepath.Join(t.TempDir(), "commands.jsonl")
 	line := strings.Replace(lineOf("a", "late"), `"key"`, fmt.Sprintf(`"issued_at":%q,"key"`, issued), 1)
-	if err := os.WriteFile(file, []byte(line), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.WriteFile(file, []byte(line), 0o600))
 	r := call(t, "submit", "--file", file)
 	r.says(t, exitcode.Unknown, "EXPIRED", "1 were issued so long ago")
 	if strings.Contains(r.err, "run the same file again") || strings.Contains(r.err, "retry with the same key") {

@@ -31,9 +31,7 @@ func freePorts(t *testing.T) string {
 		}
 	})
 	first, err := held.TakeRow(4)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	return strconv.Itoa(first)
 }
 
@@ -145,9 +143,7 @@ func TestDevSaysWhatItWaitsFor(t *testing.T) {
 		t.Fatalf("no manifest: %v", err)
 	}
 	for _, path := range manifests {
-		if err := os.Truncate(path, 0); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.Truncate(path, 0))
 	}
 	if said, err := dev(func(string) bool { return false }); !errors.Is(err, node.ErrMemoryLost) {
 		t.Fatalf("%v:\n%s", err, said)
@@ -181,9 +177,7 @@ func TestDevWithTokens(t *testing.T) {
 	for _, tokens := range []string{"", "tokens.json"} {
 		var out strings.Builder
 		c := devCommand{clusterFlags: clusterFlags{Tokens: tokens}}
-		if err := c.announce(&out, readyFile{Nodes: []readyNode{{GRPC: "127.0.0.1:1"}}}, account.Kinds()); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.announce(&out, readyFile{Nodes: []readyNode{{GRPC: "127.0.0.1:1"}}}, account.Kinds()))
 		if got := strings.Contains(out.String(), "export WRIT_TOKEN="); got != (tokens != "") {
 			t.Errorf("--tokens %q:\n%s", tokens, out.String())
 		}
@@ -195,9 +189,7 @@ func TestDevGuidesOwnKinds(t *testing.T) {
 	t.Parallel()
 	guide := func(kinds ...entity.Definer) string {
 		var out strings.Builder
-		if err := new(devCommand).announce(&out, readyFile{Nodes: []readyNode{{GRPC: "127.0.0.1:1"}}}, kinds); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, new(devCommand).announce(&out, readyFile{Nodes: []readyNode{{GRPC: "127.0.0.1:1"}}}, kinds))
 		return out.String()
 	}
 	own := entity.NewKind[*testingv1.Sum]("account") // another one than the example's
@@ -225,12 +217,8 @@ func TestDevRefuses(t *testing.T) {
 	}
 	dir := t.TempDir()
 	for _, name := range []string{"n1", "n3"} {
-		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name, "node.json"), nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.Mkdir(filepath.Join(dir, name), 0o700))
+		noError(t, os.WriteFile(filepath.Join(dir, name, "node.json"), nil, 0o600))
 	}
 	call(t, "dev", "--dir", dir, "--nodes", "1").says(t, 2, "this directory holds a cluster of 3 nodes (n1, n2, n3): give --nodes 3, or another --dir")
 	for _, nodes := range []int{3, 5} {
@@ -239,9 +227,7 @@ func TestDevRefuses(t *testing.T) {
 		}
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer func() { _ = l.Close() }()
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	call(t, "dev", "--dir", t.TempDir(), "--nodes", "1", "--base-port", port).says(t, 1, "127.0.0.1:"+port, "in use", "--base-port")

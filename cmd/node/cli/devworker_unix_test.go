@@ -21,9 +21,7 @@ func TestRunGroupEndsTheWorkerBehindAWrapper(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, w, err := os.Pipe()
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			defer func() { _ = r.Close() }()
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()

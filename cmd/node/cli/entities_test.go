@@ -53,9 +53,7 @@ func testEntities(t *testing.T) {
 		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+n.Addresses().HTTP+"/v1/account"+path, nil)
 		req.Header.Set("Authorization", "Bearer shop"+token)
 		res, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		res.Body.Close()
 		if res.StatusCode != http.StatusForbidden {
 			t.Errorf("%s: %s", req.URL, res.Status)

@@ -45,9 +45,7 @@ func customerKind() entity.Definer {
 func filesWith(t *testing.T, dir, text string) (names []string) {
 	t.Helper()
 	unpack, err := zstd.NewReader(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer unpack.Close()
 	_ = filepath.WalkDir(dir, func(name string, _ fs.DirEntry, _ error) error {
 		content, _ := os.ReadFile(name) // a directory, or gone by now
@@ -73,9 +71,7 @@ func TestEraseACustomer(t *testing.T) {
 	}
 	dir := t.TempDir()
 	log, err := os.Create(filepath.Join(dir, "nodes.txt"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	t.Cleanup(func() { _ = log.Close() })
 	c := nodetest.Start(t, 3, func() []entity.Definer { return []entity.Definer{customerKind()} }, func(cfg *node.Config) {
 		cfg.Dir, cfg.Shards = filepath.Join(dir, cfg.ID), 2

@@ -24,9 +24,7 @@ func testExplainWhatIsConfirmed(t *testing.T) {
 	defer cancel()
 	at := clusterAt(t, n.Addresses().GRPC)
 	cl, err := at.Client()
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	admin := at.Admin()
 	if _, err := cl.Submit(ctx, "account", "alice", "open", &accountv1.Deposit{AmountMinor: 9, Currency: "EUR"}, client.SubmitOptions{}); err != nil {
 		t.Fatal(err)
@@ -40,9 +38,7 @@ func testExplainWhatIsConfirmed(t *testing.T) {
 		}()
 	}
 	for range cap(errs) {
-		if err := <-errs; err != nil {
-			t.Fatal(err)
-		}
+		noError(t, <-errs)
 	}
 	if _, err := cl.Submit(ctx, "account", "alice", "pay", &accountv1.Transfer{To: "bob", AmountMinor: 4, Currency: "EUR"}, client.SubmitOptions{}); err != nil {
 		t.Fatal(err)
@@ -52,9 +48,7 @@ func testExplainWhatIsConfirmed(t *testing.T) {
 		c.Tenant = "default"
 		var out strings.Builder
 		c.cluster = clusterAt(t)
-		if err := c.Run(ctx, streams{out: &out}, admin); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.Run(ctx, streams{out: &out}, admin))
 		return out.String()
 	}
 	tick := time.NewTicker(20 * time.Millisecond)
@@ -95,9 +89,7 @@ func testExplainWhatIsConfirmed(t *testing.T) {
 func pendingOf(ctx context.Context, t *testing.T, admin nodev1.AdminServiceClient, id string) (n uint64) {
 	t.Helper()
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: ref(id)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for _, l := range seen.GetOutgoing() {
 		n += l.GetLane().GetNumbered() - l.GetLane().GetConfirmed()
 	}

@@ -37,9 +37,7 @@ func TestDevOnANarrowHost(t *testing.T) {
 	dev := exec.CommandContext(t.Context(), "sh", "-c", `ulimit -n $0 && exec "$@"`, strconv.Itoa(files),
 		program(t), "dev", "--public", "--verbose", "--nodes", "1", "--dir", t.TempDir(), "--base-port", strconv.Itoa(port))
 	dev.Stderr = &log
-	if err := dev.Start(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, dev.Start())
 	t.Cleanup(func() { _ = dev.Wait() })
 	call(t, "health", "--http", at(1), "--wait", "60s").says(t, 0)
 	// Silent connections time out, so the open files are counted after each new one.
@@ -47,16 +45,12 @@ func TestDevOnANarrowHost(t *testing.T) {
 	flood := func(address, greeting string) {
 		for range files {
 			conn, err := net.Dial("tcp", address)
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			t.Cleanup(func() { _ = conn.Close() })
 			_, _ = conn.Write([]byte(greeting))
 			_, _ = conn.Read(make([]byte, 1)) // it is answered or turned away
 			open, err := os.ReadDir("/proc/" + strconv.Itoa(dev.Process.Pid) + "/fd")
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			peak = max(peak, len(open))
 		}
 	}

@@ -25,9 +25,7 @@ const (
 func TestReference(t *testing.T) {
 	t.Parallel()
 	parser, err := kong.New(&commands{}, listsAsWritten, kong.NamedMapper("word", kong.MapperFunc(wordAsWritten)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	leaves := parser.Model.Leaves(true)
 	pages.Generated(t, referenceDir+"cli.md", subcommandsPage(t, leaves))
 	pages.Generated(t, referenceDir+"environment.md", environmentPage(leaves))

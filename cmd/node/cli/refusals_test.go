@@ -60,15 +60,11 @@ func TestRefusalsAtEveryEntryPoint(t *testing.T) {
 	t.Run("command line", func(t *testing.T) { t.Parallel(); refusalsOnTheCommandLine(t, towards("--addr", at.GRPC)) })
 
 	conn, err := virtual.DialGRPC(at.GRPC)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer func() { _ = conn.Close() }()
 	service := writv1.NewEntityServiceClient(conn)
 	stream, err := service.SubmitStream(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for _, tt := range []struct {
 		what, reason, name, value string
 		status                    int
@@ -82,15 +78,11 @@ func TestRefusalsAtEveryEntryPoint(t *testing.T) {
 		_, unary := service.Submit(t.Context(), req)
 		_ = stream.Send(req) // Recv tells
 		streamed, err := stream.Recv()
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		post, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+at.HTTP+"/v1/desk/raw/Act", strings.NewReader(`{"what":"`+tt.what+`"}`))
 		post.Header.Set("Idempotency-Key", "k")
 		res, err := http.DefaultClient.Do(post)
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		body, _ := io.ReadAll(res.Body)
 		_ = res.Body.Close()
 		if res.StatusCode != tt.status || (res.Header.Get("Retry-After") == "1") != (tt.what == "never") || !strings.Contains(string(body), `"executed":"no"`) {
@@ -106,9 +98,7 @@ func typedCalls(t *testing.T, addr string) {
 	t.Helper()
 	ctx := t.Context()
 	cl, err := client.New(client.Config{Addresses: []string{addr}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer func() { _ = cl.Close() }()
 	_, _, err = client.Call(ctx, cl, deskAct(), "a", "k", &testingv1.Act{What: "invalid"})
 	if e, ok := errors.AsType[*client.Error](err); !ok || fmt.Sprint(e.Fields()) != "map[lines[2].sku:is empty to:is 0]" {
@@ -152,8 +142,6 @@ func refusalsOnTheCommandLine(t *testing.T, call caller) {
 		lines = fmt.Appendf(lines, `{"kind":"desk","id":%q,"key":"%d","command":{"@type":"writ.testing.v1.Act","what":%q}}`+"\n", l[0], i, l[1])
 	}
 	file := filepath.Join(t.TempDir(), "commands")
-	if err := os.WriteFile(file, lines, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.WriteFile(file, lines, 0o600))
 	call(t, "submit", "--file", file, "--timeout", "8s").says(t, exitcode.NotExecuted, `key "0": NOT_YET`, `key "1": HELD`, `free="3"`, `key "3": INVALID`, "executed 1,")
 }

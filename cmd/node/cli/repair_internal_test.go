@@ -85,9 +85,7 @@ func TestRepairAndPrivateImport(t *testing.T) { virtual.Test(t, testRepairAndPri
 func testRepairAndPrivateImport(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) string {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 		return filepath.Join(dir, name)
 	}
 	cfg := testnode.Config(dir, "repair", "n1", []string{"n1"})
@@ -209,9 +207,7 @@ func testNodeRefusesWithoutANeededUpgrade(t *testing.T) {
 	var n *node.Node
 	restart := func(kind entity.Definer) {
 		if n != nil {
-			if err := n.Stop(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, n.Stop(t.Context()))
 		}
 		cfg.Kinds = []entity.Definer{kind}
 		n = startUntilCleanup(t, cfg)

@@ -43,15 +43,11 @@ func TestSettingsAsWritten(t *testing.T) {
 	dir := t.TempDir()
 	path := func(name, text string) string {
 		file := filepath.Join(dir, name)
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(file, []byte(text), 0o600))
 		return file
 	}
 	port, err := strconv.Atoi(freePorts(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	grpc, http := fmt.Sprint("127.0.0.1:", port), fmt.Sprint("127.0.0.1:", port+1)
 	for name, value := range map[string]string{
 		"WRIT_ID": " n1", "WRIT_CLUSTER": "shop ", "WRIT_DIR": filepath.Join(dir, "n1"), "WRIT_INITIAL_NODES": "n1 , ", "WRIT_JOIN": " 127.0.0.1:1,\n 127.0.0.1:2 ",
@@ -76,9 +72,7 @@ func TestSettingsAsWritten(t *testing.T) {
 	read("new").says(t, exitcode.Refused, "not recognized")
 
 	path("tokens.json", `{"new": "shop"}`)
-	if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, syscall.Kill(os.Getpid(), syscall.SIGHUP))
 	for read("new").status != 0 {
 		if ctx.Err() != nil {
 			t.Fatalf("the new token is not known:\n%v", &logs)
@@ -99,9 +93,7 @@ func TestSettingsAsWritten(t *testing.T) {
 // TestSettingsRefused covers what cannot be meant.
 func TestSettingsRefused(t *testing.T) {
 	empty := filepath.Join(t.TempDir(), "empty")
-	if err := os.WriteFile(empty, []byte("\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.WriteFile(empty, []byte("\n"), 0o600))
 	const serve = "serve --id n1 --dir %s/n1 --cluster c --initial-nodes n1"
 	for name, test := range map[string]struct {
 		args, variable, value, says string

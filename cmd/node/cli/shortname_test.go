@@ -46,9 +46,7 @@ func testShortNamesAndQueries(t *testing.T) {
 
 	req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+n.Addresses().HTTP+"/v1/till/a/Told", nil)
 	res, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer res.Body.Close()
 	if body, _ := io.ReadAll(res.Body); !strings.Contains(string(body), "/Told/query") {
 		t.Errorf("a query sent as a command: %s", body)

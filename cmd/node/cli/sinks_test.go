@@ -43,9 +43,7 @@ func testSinks(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, func(cfg *node.Config) { cfg.Secrets = dir })
 	write := func(name, text string) string {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 		return filepath.Join(dir, name)
 	}
 	set := func(setting string) string {

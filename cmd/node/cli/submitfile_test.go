@@ -44,9 +44,7 @@ func balance(t *testing.T, addr, id string) string {
 func resultsIn(t *testing.T, path string) (all []bulk.LineResult) {
 	t.Helper()
 	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for line := range strings.Lines(string(text)) {
 		var r bulk.LineResult
 		if err := json.Unmarshal([]byte(line), &r); err != nil {
@@ -116,9 +114,7 @@ func TestCommandFiles(t *testing.T) {
 	})
 	t.Run("results over the commands", func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "commands")
-		if err := os.WriteFile(path, []byte(lineOf("a", "1")), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(path, []byte(lineOf("a", "1")), 0o600))
 		call(t, "submit", "--addr", addr, "--results", path, "--file", path).says(t, exitcode.Failed, "this is the input file")
 		if text, err := os.ReadFile(path); err != nil || string(text) != lineOf("a", "1") {
 			t.Errorf("the commands are %q, %v", text, err)
@@ -169,9 +165,7 @@ func testLinesThatWait(t *testing.T) {
 	file, results := filepath.Join(dir, "commands"), filepath.Join(dir, "results")
 	send := func(text []string, more ...string) (r result, became []string) {
 		t.Helper()
-		if err := os.WriteFile(file, []byte(strings.Join(text, "\n")), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(file, []byte(strings.Join(text, "\n")), 0o600))
 		r = call(t, append([]string{"submit", "--addr", addr, "--file", file, "--results", results, "--json"}, more...)...)
 		for _, l := range resultsIn(t, results) {
 			became = append(became, fmt.Sprintf("%d %s %s", l.Line, l.Executed, l.Reason))
@@ -219,9 +213,7 @@ func TestPipe(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			pipe, results := filepath.Join(dir, "pipe"), filepath.Join(dir, "results")
-			if err := syscall.Mkfifo(pipe, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, syscall.Mkfifo(pipe, 0o600))
 			ctx, interrupt := context.WithCancel(t.Context())
 			defer interrupt()
 			var out bytes.Buffer
@@ -230,9 +222,7 @@ func TestPipe(t *testing.T) {
 				ended <- run(ctx, []string{"submit", "--addr", addr, "--file", pipe, "--results", results, "--json"}, ownKinds(), streams{&out, io.Discard})
 			}()
 			in, err := os.OpenFile(pipe, os.O_WRONLY, 0)
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			defer func() { _ = in.Close() }()
 			lines := func() int {
 				text, _ := os.ReadFile(results) // it may not be there yet

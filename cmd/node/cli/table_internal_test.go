@@ -11,13 +11,9 @@ func TestRowsStayRows(t *testing.T) {
 	var out strings.Builder
 	table := newTable(&out)
 	for _, cells := range [][]any{{"ENTITY", "REASON"}, {"account/å b", 7}, {"account/a\tb", "first\nsecond \x1b[2J"}} {
-		if err := row(table, cells...); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, row(table, cells...))
 	}
-	if err := table.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, table.Flush())
 	const want = "ENTITY        REASON\n" +
 		"account/å b   7\n" +
 		`account/a\tb  first\nsecond \x1b[2J` + "\n"

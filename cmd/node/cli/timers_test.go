@@ -63,9 +63,7 @@ func testOperateTimers(t *testing.T) {
 	web := func(method, path string) string {
 		req, _ := http.NewRequestWithContext(t.Context(), method, "http://"+n.Addresses().HTTP+path, nil)
 		res, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		defer res.Body.Close()
 		body, _ := io.ReadAll(res.Body)
 		return res.Status + string(body)

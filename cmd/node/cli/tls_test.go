@@ -24,9 +24,7 @@ func TestThroughTLS(t *testing.T) {
 	server.StartTLS()
 	pair := server.TLS.Certificates[0]
 	ca := filepath.Join(t.TempDir(), "ca.pem")
-	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Certificate[0]}), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Certificate[0]}), 0o600))
 	server.Close()
 	front := endTLS(t, &tls.Config{Certificates: []tls.Certificate{pair}, NextProtos: []string{"h2"}}, startNode(t, nil).Addresses().GRPC)
 
@@ -42,9 +40,7 @@ func TestThroughTLS(t *testing.T) {
 func endTLS(t *testing.T, config *tls.Config, node string) (address string) {
 	t.Helper()
 	l, err := tls.Listen("tcp", "127.0.0.1:0", config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for {

@@ -30,9 +30,7 @@ func testWithoutALeaderSubcommandsSayOfWhat(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	admin := c.admin() // of n1
 	for _, name := range []string{"n2", "n3"} {
-		if err := c.nodes[name].Stop(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.nodes[name].Stop(t.Context()))
 	}
 	alice := &recordv1.Ref{Tenant: "default", Kind: "account", Id: "alice"}
 	for name, call := range map[string]struct {

@@ -36,9 +36,7 @@ func newBackedUp(t *testing.T, size int) backedUp {
 	t.Helper()
 	place := t.TempDir()
 	archive, err := backup.Open(t.Context(), backup.Place{URL: place})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	return backedUp{newCluster(t, size, func(cfg *node.Config) { cfg.Kinds = account.Kinds() }), archive, place}
 }
 
@@ -52,9 +50,7 @@ func (b backedUp) options(beforeNote func()) backup.Options {
 			}
 			return invoke(ctx, method, req, res, conn, opts...)
 		}))
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	noError(b.t, err)
 	b.t.Cleanup(func() { _ = conn.Close() })
 	return backup.Options{Cluster: nodev1.NewBackupServiceClient(conn), Share: 100}
 }
@@ -62,9 +58,7 @@ func (b backedUp) options(beforeNote func()) backup.Options {
 func (b backedUp) create(o backup.Options) *backup.Cut {
 	b.t.Helper()
 	cut, err := b.archive.Create(b.t.Context(), o)
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	noError(b.t, err)
 	return cut
 }
 
@@ -72,9 +66,7 @@ func (b backedUp) create(o backup.Options) *backup.Cut {
 func (b backedUp) keys(p backup.Point) uint64 {
 	b.t.Helper()
 	_, found, err := b.archive.Verify(b.t.Context(), p, b.t.TempDir(), func(backup.Progress) {})
-	if err != nil {
-		b.t.Fatal(err)
-	}
+	noError(b.t, err)
 	return found.Keys
 }
 
@@ -106,9 +98,7 @@ func testVerifyFindsLanesThatDisagree(t *testing.T) {
 		mixed.Shards, mixed.Logs = slices.Clone(late.Shards), append(slices.Clone(early.Logs), log)
 		mixed.Shards[shard] = early.Shards[shard]
 		text, _ := json.Marshal(mixed)
-		if err := os.WriteFile(filepath.Join(b.place, late.ID, "backup.json"), fmt.Appendf(nil, `{"sha256":"%x","cut":%s}`, sha256.Sum256(text), text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.WriteFile(filepath.Join(b.place, late.ID, "backup.json"), fmt.Appendf(nil, `{"sha256":"%x","cut":%s}`, sha256.Sum256(text), text), 0o600))
 		_, _, err := b.archive.Verify(t.Context(), backup.Point{}, t.TempDir(), func(backup.Progress) {})
 		found = errors.Join(found, err)
 	}
@@ -137,9 +127,7 @@ func testArchivedLogAndItsGaps(t *testing.T) {
 	b := newBackedUp(t, 1)
 	older := t.TempDir()
 	b.stop()
-	if err := os.CopyFS(older, os.DirFS(b.dir)); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.CopyFS(older, os.DirFS(b.dir)))
 	b.start()
 	var gaps, made atomic.Int32
 	run := func() (stop func()) {

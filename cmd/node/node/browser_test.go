@@ -25,9 +25,7 @@ func TestBrowser(t *testing.T) {
 		t.Skip("it needs WRIT_LONG=1 and chromium")
 	}
 	manual, err := os.ReadFile("../../../docs/guides/http.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	script := regexp.MustCompile("(?s)```js\n(.*?)```").FindSubmatch(manual)[1]
 	told := make(chan string, 2)
 	site := http.NewServeMux()
@@ -59,9 +57,7 @@ func TestBrowser(t *testing.T) {
 		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--user-data-dir="+t.TempDir(), other.URL)
 	browser.Cancel = func() error { return browser.Process.Signal(os.Interrupt) }
 	browser.Stderr, browser.WaitDelay = t.Output(), 30*time.Second
-	if err := browser.Start(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, browser.Start())
 	defer func() { cancel(); _ = browser.Wait() }()
 	for _, want := range []string{"TypeError", "yes false"} {
 		select {

@@ -128,9 +128,7 @@ func testCatalogFindsWhatThereIs(t *testing.T) {
 	}
 
 	page, err := client.ListPage(t.Context(), cl, memos, client.ListOptions{PageSize: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for _, n := range c.nodes {
 		eventually(t, func(ctx context.Context) (string, error) {
 			return webCall{"GET /v1/memo:count?stale=true", "", "", 200, `"count":120,"age_seconds":0.`}.try(ctx, n.Addresses().HTTP)
@@ -227,9 +225,7 @@ func testCatalogStreamResumes(t *testing.T) {
 	// A new client begins at its first address, so the node that stops is the stream's.
 	round := 0
 	for batch, err := range client.Watch(t.Context(), c.client(), memos, client.WatchOptions{Existing: true}) {
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		for _, e := range batch.Entities {
 			if e.Version < versions[e.ID] {
 				t.Errorf("%+v after version %d", e, versions[e.ID])
@@ -245,9 +241,7 @@ func testCatalogStreamResumes(t *testing.T) {
 			break
 		}
 		if round == 2 {
-			if err := c.nodes["n1"].Stop(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			noError(t, c.nodes["n1"].Stop(t.Context()))
 		}
 		writeMemos(t, cl, fmt.Sprint(round), ids...)
 	}
@@ -260,9 +254,7 @@ func testCatalogStreamResumes(t *testing.T) {
 	c.start()
 	deleted := map[string]bool{}
 	for batch, err := range client.Watch(t.Context(), c.client(), entity.Name[proto.Message]("memo"), client.WatchOptions{Cursor: cursor}) {
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		for _, e := range batch.Entities {
 			deleted[e.ID] = e.Deleted
 		}
@@ -277,9 +269,7 @@ func testCatalogStreamResumes(t *testing.T) {
 	req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+c.nodes["n2"].Addresses().HTTP+"/v1/memo:watch", nil)
 	req.Header.Set("Last-Event-ID", cursor)
 	res, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer res.Body.Close()
 	lines := bufio.NewScanner(res.Body)
 	comes := func(text string) {

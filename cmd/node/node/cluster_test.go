@@ -133,9 +133,7 @@ func (c *testCluster) addresses() []string {
 func (c *testCluster) client() *client.Client {
 	c.t.Helper()
 	cl, err := client.New(client.Config{Addresses: c.addresses()})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, err)
 	c.t.Cleanup(func() { _ = cl.Close() })
 	return cl
 }
@@ -148,9 +146,7 @@ func (c *testCluster) admin() nodev1.AdminServiceClient {
 func (c *testCluster) adminOf(name string) nodev1.AdminServiceClient {
 	c.t.Helper()
 	conn, err := virtual.DialGRPC(c.nodes[name].Addresses().GRPC)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, err)
 	c.t.Cleanup(func() { _ = conn.Close() })
 	return nodev1.NewAdminServiceClient(conn)
 }
@@ -234,4 +230,20 @@ func reasonOf(err error) string {
 		return e.Reason
 	}
 	return ""
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// stopNodes stops some of the nodes, which restart can start again.
+func (c *testCluster) stopNodes(names ...string) {
+	c.t.Helper()
+	for _, name := range names {
+		noError(c.t, c.nodes[name].Stop(c.t.Context()))
+		delete(c.nodes, name)
+	}
 }

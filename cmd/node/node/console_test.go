@@ -17,9 +17,7 @@ func TestWhoGetsToTheConsole(t *testing.T) { virtual.Test(t, testWhoGetsToTheCon
 
 func testWhoGetsToTheConsole(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens")
-	if err := os.WriteFile(tokens, []byte(`{"operator": {"tenant": "default", "admin": true}, "viewer": {"tenant": "default", "may": ["view"]}, "client": "default"}`), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.WriteFile(tokens, []byte(`{"operator": {"tenant": "default", "admin": true}, "viewer": {"tenant": "default", "may": ["view"]}, "client": "default"}`), 0o600))
 	open := newCluster(t, 1, func(cfg *node.Config) { cfg.Web.API = "127.0.0.1:0" }).nodes["n1"]
 	guarded := newCluster(t, 1, func(cfg *node.Config) { cfg.Tokens, cfg.GossipKey = tokens, "MDEyMzQ1Njc4OWFiY2RlZg==" }).nodes["n1"].Addresses().HTTP
 	api, _ := open.WebAddresses()
@@ -46,9 +44,7 @@ func testWhoGetsToTheConsole(t *testing.T) {
 	} {
 		method, path, _ := strings.Cut(tt.call, " ")
 		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+tt.addr+"/console/"+path, strings.NewReader(`{"action": "resume", "destination": {"kind": "account"}}`))
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		req.Header.Set("Writ-Console", "1")
 		if tt.token != "" {
 			req.Header.Set("Authorization", "Bearer "+tt.token)
@@ -58,9 +54,7 @@ func testWhoGetsToTheConsole(t *testing.T) {
 		}
 		req.Host = req.Header.Get("Host")
 		res, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		body, _ := io.ReadAll(res.Body)
 		res.Body.Close()
 		if res.StatusCode != tt.status || !strings.Contains(string(body), tt.text) {

@@ -18,13 +18,8 @@ func TestInitialNodeOnANewDiskNeedsNoRetryHorizon(t *testing.T) {
 func testInitialNodeOnANewDiskNeedsNoRetryHorizon(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Window, cfg.RetryHorizon = 30*time.Second, 10*time.Second })
 	c.settle()
-	if err := c.nodes["n1"].Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	delete(c.nodes, "n1")
-	if err := os.RemoveAll(c.config("n1").Dir); err != nil {
-		t.Fatal(err)
-	}
+	c.stopNodes("n1")
+	noError(t, os.RemoveAll(c.config("n1").Dir))
 	c.conf = func(cfg *node.Config) { cfg.Window = 30 * time.Second }
 	c.restart("n1")
 

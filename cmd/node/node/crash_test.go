@@ -139,9 +139,7 @@ func (s *supervised) start(name string) {
 	t := s.t
 	t.Helper()
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -183,9 +181,7 @@ func ports(t *testing.T, n int) (list []string) {
 		}
 	})
 	numbers, err := held.Take(n)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for _, number := range numbers {
 		list = append(list, net.JoinHostPort("127.0.0.1", strconv.Itoa(number)))
 	}
@@ -202,17 +198,13 @@ func (s *supervised) grpc() (list []string) {
 // repair has the handlers end nothing any more.
 func (s *supervised) repair() {
 	s.t.Helper()
-	if err := os.WriteFile(filepath.Join(s.dir, fixed), nil, 0o600); err != nil {
-		s.t.Fatal(err)
-	}
+	noError(s.t, os.WriteFile(filepath.Join(s.dir, fixed), nil, 0o600))
 }
 
 func (s *supervised) client() *client.Client {
 	s.t.Helper()
 	cl, err := client.New(client.Config{Addresses: s.grpc()})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	noError(s.t, err)
 	s.t.Cleanup(func() { _ = cl.Close() })
 	return cl
 }
@@ -236,9 +228,7 @@ func TestWhatEndsTheProcessIsStopped(t *testing.T) {
 	if _, err := cl.Submit(ctx, "account", "alice", "1", &accountv1.Deposit{AmountMinor: 5, Currency: "EUR"}, client.SubmitOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.submit(ctx, cl, "source", "good"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.submit(ctx, cl, "source", "good"))
 
 	err := s.submit(ctx, cl, "command", "exit") // the client goes on until it has an answer
 	if e, ok := errors.AsType[*client.Error](err); !ok || e.Reason != string(entity.HandlerPanic) || !strings.Contains(e.Error(), "have crashed") {
@@ -248,9 +238,7 @@ func TestWhatEndsTheProcessIsStopped(t *testing.T) {
 		t.Errorf("the command ended the process %d times", n)
 	}
 
-	if err := s.submit(ctx, cl, "source", "event"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.submit(ctx, cl, "source", "event"))
 	lane := s.parked(ctx)
 	if !strings.Contains(lane.GetReason(), "CRASHED") || lane.GetAttempts() != 3 {
 		t.Errorf("lane: %v", lane)
@@ -259,9 +247,7 @@ func TestWhatEndsTheProcessIsStopped(t *testing.T) {
 		t.Errorf("command and event ended the process %d times", n)
 	}
 
-	if err := s.submit(ctx, cl, "timed", "timer"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.submit(ctx, cl, "timed", "timer"))
 	version := s.version(ctx, cl, "timed", 4) // the command, and three failures of the timer
 	if n := s.deaths.Load(); n != 9 || version != 4 {
 		t.Errorf("with the timer the process ended %d times, version %d", n, version)
@@ -281,9 +267,7 @@ func TestWhatEndsTheProcessIsStopped(t *testing.T) {
 	if res, err := cl.Read(ctx, "account", "alice", client.ReadOptions{}); err != nil || res.Version != 1 {
 		t.Errorf("account: %v, %v", res, err)
 	}
-	if err := s.submit(ctx, cl, "source2", "good"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.submit(ctx, cl, "source2", "good"))
 	if version := s.version(ctx, cl, "other", 2); version != 2 {
 		t.Errorf("good events: version %d", version)
 	}
@@ -291,9 +275,7 @@ func TestWhatEndsTheProcessIsStopped(t *testing.T) {
 	// The operator sees what is refused and lifts it.
 	admin := s.admin(0)
 	crashes, err := admin.ListCrashes(ctx, &nodev1.ListCrashesRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	var refused []string
 	for _, c := range crashes.GetCrashes() {
 		if c.GetRefused() {
@@ -330,9 +312,7 @@ func TestCrashesAreCountedTogether(t *testing.T) {
 	defer cancel()
 	s := supervise(t, 3)
 	cl := s.client()
-	if err := s.submit(ctx, cl, "source", "good"); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, s.submit(ctx, cl, "source", "good"))
 	s.version(ctx, cl, "other", 1) // a crash during the event's handler would be counted against the event too
 	var err error
 	for { // while no process is up, or no quorum, the client may give up
@@ -411,9 +391,7 @@ func (s *supervised) version(ctx context.Context, cl *client.Client, id string, 
 func (s *supervised) admin(i int) nodev1.AdminServiceClient {
 	s.t.Helper()
 	conn, err := grpc.NewClient(s.grpc()[i], grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	noError(s.t, err)
 	s.t.Cleanup(func() { _ = conn.Close() })
 	return nodev1.NewAdminServiceClient(conn)
 }

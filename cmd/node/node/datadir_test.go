@@ -39,21 +39,15 @@ func testIdentityWithoutItsDataIsRefused(t *testing.T) {
 	c.stop()
 	dir := filepath.Join(c.dir, "n1")
 	entries, err := os.ReadDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for _, e := range entries {
 		if e.Name() == "node.json" {
 			continue
 		}
-		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.RemoveAll(filepath.Join(dir, e.Name())))
 	}
 	n, err := node.Start(t.Context(), c.config("n1"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	c.nodes["n1"] = n
 	awaitFailure(t, n, "clear the whole data directory")
 }
@@ -65,9 +59,7 @@ func TestNodeExitsWhenItsDirectoryIsDeleted(t *testing.T) {
 
 func testNodeExitsWhenItsDirectoryIsDeleted(t *testing.T) {
 	c := newCluster(t, 3, nil)
-	if err := os.Rename(filepath.Join(c.dir, "n2"), filepath.Join(c.dir, "away")); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.Rename(filepath.Join(c.dir, "n2"), filepath.Join(c.dir, "away")))
 	awaitFailure(t, c.nodes["n2"], "was deleted or moved")
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()

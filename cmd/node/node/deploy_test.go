@@ -44,9 +44,7 @@ func testRulesAndDashboardNameRealMetrics(t *testing.T) {
 	word := regexp.MustCompile(`\bwrit_[a-z0-9_]+`)
 	for _, file := range []string{"prometheus/rules.yml", "prometheus/rules_test.yml", "prometheus/clusters_test.yml", "grafana/writ.json"} {
 		content, err := os.ReadFile(filepath.Join(deployDir, file))
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		found := word.FindAllString(string(content), -1)
 		if len(found) == 0 {
 			t.Errorf("%s names no metric", file)
@@ -58,9 +56,7 @@ func testRulesAndDashboardNameRealMetrics(t *testing.T) {
 		}
 	}
 	dashboard, err := os.ReadFile(filepath.Join(deployDir, "grafana/writ.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	if !json.Valid(dashboard) {
 		t.Error("the dashboard is no JSON")
 	}
@@ -121,10 +117,7 @@ func TestPrometheusFiresAnAlert(t *testing.T) {
 		"Preconditions not met": `"0"]`, "Inconsistencies found": `"0"]`, "Effects per key, worst shard": `"value"`, "Batch jobs": `"running"`,
 	})
 	stop := func(name string) {
-		if err := c.nodes[name].Stop(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		delete(c.nodes, name)
+		c.stopNodes(name)
 	}
 	stop("n2")
 	stop("n3")
@@ -215,9 +208,7 @@ func (c *testCluster) watchAlerts(program string) *alerts {
 		return nil
 	}
 	rules, err := filepath.Abs(filepath.Join(deployDir, "prometheus/rules.yml"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	var targets []string
 	for _, name := range c.names {
 		targets = append(targets, c.nodes[name].Addresses().HTTP)
@@ -225,16 +216,12 @@ func (c *testCluster) watchAlerts(program string) *alerts {
 	config := filepath.Join(t.TempDir(), "prometheus.yml")
 	text := fmt.Sprintf("global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [%q]\nscrape_configs:\n  - job_name: writ\n    static_configs: [{targets: [%s]}]\n",
 		rules, strings.Join(targets, ", "))
-	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.WriteFile(config, []byte(text), 0o600))
 	addr := ports(t, 1)[0]
 	ctx, cancel := context.WithCancel(context.Background())
 	cmd := exec.CommandContext(ctx, program, "--config.file="+config, "--storage.tsdb.path="+t.TempDir(), "--web.listen-address="+addr, "--log.level=warn")
 	cmd.Stdout, cmd.Stderr = io.Discard, io.Discard
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, cmd.Start())
 	t.Cleanup(func() { cancel(); _ = cmd.Wait() })
 	a := &alerts{t: t, url: "http://" + addr}
 	eventually(t, func(ctx context.Context) (string, error) { // it begins some seconds after its start

@@ -80,17 +80,11 @@ func backwards(o *testingv1.Order) []byte {
 func fromJSON(t *testing.T, o *testingv1.Order) []byte {
 	t.Helper()
 	text, err := protojson.MarshalOptions{EmitUnpopulated: true}.Marshal(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	m := dynamicpb.NewMessage(o.ProtoReflect().Descriptor())
-	if err := protojson.Unmarshal(text, m); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, protojson.Unmarshal(text, m))
 	b, err := proto.Marshal(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	return b
 }
 
@@ -109,9 +103,7 @@ func senders(t *testing.T, c *testCluster) map[string]sender {
 	all := map[string]sender{
 		"go": with(func(o *testingv1.Order) []byte {
 			b, err := proto.Marshal(o)
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			return b
 		}),
 		"other order, defaults written out": with(backwards),
@@ -148,9 +140,7 @@ func startPython(t *testing.T, python, addr string) sender {
 	cmd.Stderr = &stderr
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
-	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, errors.Join(inErr, outErr, cmd.Start()))
 	t.Cleanup(func() {
 		_ = in.Close()
 		_ = cmd.Wait()
@@ -170,9 +160,7 @@ func startPython(t *testing.T, python, addr string) sender {
 			t.Fatalf("python: %v: %s", err, stderr.String())
 		}
 		a := answer{reason: out.Reason, replayed: out.Replayed}
-		if err := a.code.UnmarshalJSON([]byte(strconv.Quote(out.Code))); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, a.code.UnmarshalJSON([]byte(strconv.Quote(out.Code))))
 		return a
 	}
 }
@@ -197,9 +185,7 @@ func files(t *testing.T) string {
 	add(writv1.File_writ_v1_entity_proto)
 	add(testingv1.File_writ_testing_v1_testing_proto)
 	b, err := proto.Marshal(set)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	return base64.StdEncoding.EncodeToString(b)
 }
 
@@ -248,9 +234,7 @@ func TestUnknownFieldStoresNothing(t *testing.T) {
 	cl := writv1.NewEntityServiceClient(c.dial("n1"))
 	unknown := protowire.AppendVarint(protowire.AppendTag(nil, 99, protowire.VarintType), 1)
 	good, err := proto.Marshal(orderOf(1, nil))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	nested := protowire.AppendBytes(protowire.AppendTag(slices.Clone(good), 6, protowire.BytesType), unknown)
 	inMap := protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), 7)
 	inMap = protowire.AppendBytes(protowire.AppendTag(inMap, 2, protowire.BytesType), unknown)

@@ -27,9 +27,7 @@ func (c *testCluster) arm(point fault.Name, action fault.Action) {
 	c.t.Helper()
 	form := url.Values{"point": {string(point)}, "action": {string(action)}}
 	res, err := http.PostForm("http://"+c.nodes["n1"].Addresses().HTTP+"/debug/fault", form)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, err)
 	defer res.Body.Close()
 	if res.StatusCode != http.StatusOK {
 		c.t.Fatalf("arm %s: %s", point, res.Status)

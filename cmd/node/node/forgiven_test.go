@@ -42,9 +42,7 @@ func testForgivenEverywhere(t *testing.T) {
 		if err == nil {
 			err = os.WriteFile(file, text, 0o600)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 	})
 	// counted waits until each node counts what one of the given states says.
 	counted := func(states ...map[string]uint32) map[string]uint32 {
@@ -85,10 +83,7 @@ func testForgivenEverywhere(t *testing.T) {
 			return nil, err
 		})
 	}
-	if err := c.nodes["n1"].Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	delete(c.nodes, "n1")
+	c.stopNodes("n1")
 	c.restart("n1")
 	counted(own)
 }

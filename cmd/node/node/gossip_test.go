@@ -27,9 +27,7 @@ func testNodeWithoutGossipIsNotReady(t *testing.T) {
 		"gossip key of this node differs": func(cfg *node.Config) { cfg.GossipKey = base64.StdEncoding.EncodeToString(make([]byte, 32)) },
 		"no gossip with n1, n2":           func(cfg *node.Config) { cfg.Join = nil }, // and nobody knows its new port
 	} {
-		if err := c.nodes["n3"].Stop(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, c.nodes["n3"].Stop(t.Context()))
 		cfg := c.config("n3")
 		cfg.Join = cfg.Join[:2]
 		change(&cfg)

@@ -130,9 +130,7 @@ func testBrokenPreconditionsShow(t *testing.T) {
 	set := func(req *nodev1.SetContractRequest) error {
 		return second(patiently(t, func(ctx context.Context) (*nodev1.SetContractResponse, error) { return admin.SetContract(ctx, req) }))
 	}
-	if err := set(&nodev1.SetContractRequest{Window: new(int64(time.Hour)), WindowByKind: map[string]int64{"account": int64(2 * time.Hour)}}); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, set(&nodev1.SetContractRequest{Window: new(int64(time.Hour)), WindowByKind: map[string]int64{"account": int64(2 * time.Hour)}}))
 	c.awaitPrecondition("n2", "window_agreed", false)
 	eventually(t, func(ctx context.Context) (*writv1.Guarantee, error) { // n2 may hear of it later than n1
 		g, err := c.guarantee(ctx, "n2")
@@ -155,9 +153,7 @@ func testBrokenPreconditionsShow(t *testing.T) {
 			t.Errorf("%s: %v, want INVALID", name, err)
 		}
 	}
-	if err := set(&nodev1.SetContractRequest{Window: new(int64(24 * time.Hour)), WindowByKind: map[string]int64{"account": 0}}); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, set(&nodev1.SetContractRequest{Window: new(int64(24 * time.Hour)), WindowByKind: map[string]int64{"account": 0}}))
 	c.awaitPrecondition("n2", "window_agreed", true)
 
 	c.settle()

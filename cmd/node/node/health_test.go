@@ -39,9 +39,7 @@ func TestGRPCHealth(t *testing.T) {
 	start := func(name string) {
 		t.Helper()
 		n, err := node.Start(t.Context(), c.config(name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		c.nodes[name] = n
 		c.join = append(c.join, n.Addresses().Gossip)
 	}

@@ -75,9 +75,7 @@ func (c *testCluster) lanes(filter *nodev1.LaneFilter, standing bool) []*nodev1.
 func (c *testCluster) state(kind, id string) int64 {
 	c.t.Helper()
 	res, err := c.client().Read(c.t.Context(), kind, id, client.ReadOptions{})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, err)
 	n, _ := res.State.(*wrapperspb.Int64Value)
 	return n.GetValue()
 }
@@ -143,9 +141,7 @@ func testOperatorsSubcommands(t *testing.T) {
 				Lane: &nodev1.LaneName{Source: pickyRef(id), Destination: pickyRef("x-" + id)}, Payloads: true,
 			})
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		return res
 	}
 	before := show("a")
@@ -242,9 +238,7 @@ func outboxOf(t *testing.T, c *testCluster, filter *nodev1.LaneFilter) []*nodev1
 			}
 			return rows, err
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		list = append(list, rows...)
 	}
 	return list

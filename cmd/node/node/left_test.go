@@ -27,9 +27,7 @@ func testFindingsLeaveWithTheShard(t *testing.T) {
 	c.settle()
 	const shard = 0
 	st, err := c.admin().Status(t.Context(), &nodev1.StatusRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	var holders []string
 	for _, r := range st.GetMeta().GetShards()[shard].GetReplicas() {
 		holders = append(holders, r.GetNode())

@@ -65,9 +65,7 @@ func TestLimitsAreBounded(t *testing.T) {
 func TestLimitsAreDocumented(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../../docs/reference/limits.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for part, v := range reflect.ValueOf(node.DefaultLimits()).Fields() {
 		for i := range v.NumField() {
 			name := part.Tag.Get("json") + "." + v.Type().Field(i).Name

@@ -24,9 +24,7 @@ func damageLog(t *testing.T, dir string) (incarnation string) {
 		t.Fatalf("no manifest: %v", err)
 	}
 	for _, path := range manifests {
-		if err := os.Truncate(path, 0); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, os.Truncate(path, 0))
 	}
 	return incarnationIn(t, dir)
 }
@@ -34,9 +32,7 @@ func damageLog(t *testing.T, dir string) (incarnation string) {
 func incarnationIn(t *testing.T, dir string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(dir, "node.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	_, rest, _ := strings.Cut(string(text), `"incarnation": "`)
 	incarnation, _, _ := strings.Cut(rest, `"`)
 	return incarnation
@@ -47,9 +43,7 @@ func incarnationIn(t *testing.T, dir string) string {
 func (c *testCluster) startAnew(name string) {
 	c.t.Helper()
 	n, err := node.Start(c.t.Context(), c.config(name))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, err)
 	ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
 	defer cancel()
 	select {
@@ -60,9 +54,7 @@ func (c *testCluster) startAnew(name string) {
 	if !errors.Is(err, node.ErrMemoryLost) {
 		c.t.Fatalf("it fails with %v", err)
 	}
-	if err := n.Stop(ctx); err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, n.Stop(ctx))
 	if n, err = node.Start(c.t.Context(), c.config(name)); err != nil {
 		c.t.Fatal(err)
 	}
@@ -84,10 +76,7 @@ func testNodeWithADamagedLogIsFilledByTheOthers(t *testing.T) {
 		}
 	}
 	before := c.audit()
-	if err := c.nodes["n2"].Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	delete(c.nodes, "n2")
+	c.stopNodes("n2")
 	dir := filepath.Join(c.dir, "n2")
 	former := damageLog(t, dir)
 	c.join = nil

@@ -29,9 +29,7 @@ func testNodeThatStartsOnALowDiskDoesNotLead(t *testing.T) {
 	t.Cleanup(c.stop)
 	for _, name := range c.names { // n1 has a lead
 		n, err := node.Start(t.Context(), c.config(name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		c.nodes[name] = n
 		c.join = append(c.join, n.Addresses().Gossip)
 	}

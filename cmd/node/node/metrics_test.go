@@ -14,9 +14,7 @@ func clientOptions() client.SubmitOptions { return client.SubmitOptions{} }
 func (c *testCluster) metrics(ctx context.Context, name string) string {
 	c.t.Helper()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+c.nodes[name].Addresses().HTTP+"/metrics", nil)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, err)
 	res, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return ""

@@ -17,9 +17,7 @@ func testRequestMetrics(t *testing.T) {
 	for _, unary := range []bool{false, true} {
 		// An attempt that times out could be counted in addition to its retry.
 		cl, err := client.New(client.Config{Addresses: c.addresses(), Unary: unary, AttemptTimeout: wait.Timeout})
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		t.Cleanup(func() { _ = cl.Close() })
 		for _, amount := range []int64{1, 1, 1, 2} {
 			if _, err := cl.Submit(t.Context(), "account", "a", "k", eur(amount), clientOptions()); (err == nil) != (amount == 1) {

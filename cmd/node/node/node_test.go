@@ -113,9 +113,7 @@ func testRestartsChangeNothing(t *testing.T) {
 		sum += balance(t, cl, fmt.Sprint("a", i))
 	}
 	res, err := cl.Read(t.Context(), "statement", "all", client.ReadOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	if total := res.State.(*accountv1.Statement).GetByCurrency()["EUR"].GetAmountMinor(); sum != accounts*money || total != sum {
 		t.Errorf("sum of balances %d, statement %d, want %d", sum, total, accounts*money)
 	}
@@ -124,9 +122,7 @@ func testRestartsChangeNothing(t *testing.T) {
 func TestBadStartIsRefusedByName(t *testing.T) {
 	t.Parallel()
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer func() { _ = busy.Close() }()
 	good := func() node.Config {
 		return node.Config{
@@ -135,9 +131,7 @@ func TestBadStartIsRefusedByName(t *testing.T) {
 		}
 	}
 	occupied := filepath.Join(t.TempDir(), "file")
-	if err := os.WriteFile(occupied, nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.WriteFile(occupied, nil, 0o600))
 	for name, tc := range map[string]struct {
 		spoil func(*node.Config)
 		want  string

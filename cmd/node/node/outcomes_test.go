@@ -36,9 +36,7 @@ func (c *testCluster) dial(name string) *grpc.ClientConn {
 	c.t.Helper()
 	conn, err := virtual.DialGRPC(c.nodes[name].Addresses().GRPC,
 		grpc.WithDisableRetry(), grpc.WithDefaultCallOptions(grpc.MaxCallSendMsgSize(64<<20)))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, err)
 	c.t.Cleanup(func() { _ = conn.Close() })
 	return conn
 }
@@ -46,9 +44,7 @@ func (c *testCluster) dial(name string) *grpc.ClientConn {
 func command(t *testing.T, kind, id, key string, m proto.Message) *writv1.SubmitRequest {
 	t.Helper()
 	packed, err := anypb.New(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	return &writv1.SubmitRequest{Entity: &writv1.EntityRef{Kind: kind, Id: id}, IdempotencyKey: key, Command: packed}
 }
 
@@ -313,12 +309,7 @@ func testQuorumLost(t *testing.T) {
 	acts := newActing()
 	c := newCluster(t, 3, acts.conf)
 	cl := writv1.NewEntityServiceClient(c.dial("n1"))
-	for _, name := range []string{"n2", "n3"} {
-		if err := c.nodes[name].Stop(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		delete(c.nodes, name)
-	}
+	c.stopNodes("n2", "n3")
 	// Without a quorum: unknown if the record was proposed under a leadership that then
 	// ended, else not executed; always UNAVAILABLE, always with a hint.
 	answers := make(chan answer)
@@ -393,12 +384,7 @@ func testOutcomeUnknown(t *testing.T) {
 		<-begun
 	}
 	stopping.Store(true)
-	for _, name := range []string{"n2", "n3"} {
-		if err := c.nodes[name].Stop(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		delete(c.nodes, name)
-	}
+	c.stopNodes("n2", "n3")
 	unknown := 0
 	ends := make([]last, clients)
 	for range clients {
@@ -441,9 +427,7 @@ func TestCredentials(t *testing.T) { virtual.Test(t, testCredentials) }
 
 func testCredentials(t *testing.T) {
 	tokens := filepath.Join(t.TempDir(), "tokens.json")
-	if err := os.WriteFile(tokens, []byte(`{"token-a": "acme", "token-b": "other", "token-o": {"tenant": "acme", "admin": true}}`), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, os.WriteFile(tokens, []byte(`{"token-a": "acme", "token-b": "other", "token-o": {"tenant": "acme", "admin": true}}`), 0o600))
 	acts := newActing()
 	key := base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32))
 	c := newCluster(t, 3, func(cfg *node.Config) { acts.conf(cfg); cfg.Tokens, cfg.GossipKey = tokens, key })
@@ -478,9 +462,7 @@ func testCredentials(t *testing.T) {
 	// The service between nodes takes the tenant from the request: no token opens
 	// it, nor does the knowledge of the cluster's id.
 	st, err := nodev1.NewAdminServiceClient(conn).Status(as("token-o"), &nodev1.StatusRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	forward := &nodev1.ForwardRequest{
 		ClusterId: st.GetClusterId(), Shard: sharding.Locate(4, entity.Ref{Tenant: "other", Kind: "actor", ID: "a"}), Tenant: "other",
 		Call: &nodev1.ForwardRequest_Read{Read: &writv1.ReadRequest{Entity: req.GetEntity()}},

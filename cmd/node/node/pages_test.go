@@ -70,9 +70,7 @@ func kindByName(name string) string {
 func addGathered(t *testing.T, registry *prometheus.Registry, metrics map[string]metric) {
 	t.Helper()
 	families, err := registry.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	for _, family := range families {
 		name, kind := family.GetName(), strings.ToLower(family.GetType().String())
 		if !strings.HasPrefix(name, "writ_") {
@@ -131,7 +129,5 @@ func TestReference(t *testing.T) {
 		}
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 }

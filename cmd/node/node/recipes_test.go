@@ -99,9 +99,7 @@ func TestRecipesSurviveALostAnswer(t *testing.T) {
 func loseFirstAnswer(t *testing.T, addr string) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	var lost atomic.Bool
 	var running sync.WaitGroup
 	t.Cleanup(func() { _ = l.Close(); running.Wait() })
@@ -134,20 +132,14 @@ func loseFirstAnswer(t *testing.T, addr string) string {
 func TestServiceConfigRetries(t *testing.T) {
 	t.Parallel()
 	published, err := os.ReadFile(deployDir + "/grpc/service_config.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	command, err := anypb.New(eur(1))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	c := newCluster(t, 1, nil)
 	balance(t, c.client(), "a") // its shard answers
 	for config, want := range map[string]codes.Code{"{}": codes.Unavailable, string(published): codes.OK} {
 		conn, err := grpc.NewClient(loseFirstAnswer(t, c.addresses()[0]), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultServiceConfig(config))
-		if err != nil {
-			t.Fatal(err)
-		}
+		noError(t, err)
 		res, err := writv1.NewEntityServiceClient(conn).Submit(t.Context(), &writv1.SubmitRequest{
 			Entity: &writv1.EntityRef{Kind: "account", Id: "a"}, IdempotencyKey: want.String(), Command: command,
 		})

@@ -31,13 +31,9 @@ func testRemovedNodeSaysThatItIsRemoved(t *testing.T) {
 		return struct{}{}, nil
 	}
 	eventually(t, says)
-	if err := c.nodes["n4"].Stop(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.nodes["n4"].Stop(t.Context()))
 	n, err := node.Start(t.Context(), c.config("n4"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	c.nodes["n4"] = n
 	eventually(t, says)
 	eventually(t, func(context.Context) (struct{}, error) { // it takes over what n4 held

@@ -60,9 +60,7 @@ func testReplaysWriteNothing(t *testing.T) {
 	}
 	pay := &accountv1.Transfer{To: "receiver", AmountMinor: 30, Currency: "EUR"}
 	first, err := cl.Submit(t.Context(), "account", "payer", "pay", pay, client.SubmitOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	c.audit() // until nothing is pending
 	// A change of leadership and the background audit write, whoever asks: then all of it
 	// is done again. A replay that writes does so each time.

@@ -26,9 +26,7 @@ func TestTwoClustersOfOneNameAreNotBothReady(t *testing.T) {
 			theirs.stop()
 			join = []string{ours.nodes["n1"].Addresses().Gossip}
 			stray, err := node.Start(t.Context(), theirs.config("n1"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			theirs.nodes["n1"] = stray
 			blames := func(n *node.Node, other string) error {
 				r := n.Readiness()

@@ -28,9 +28,7 @@ func testRefusalNamesTheLeader(t *testing.T) {
 	c.settle()
 	ref := entity.Ref{Tenant: "default", Kind: "account", ID: "a"}
 	st, err := c.admin().Status(t.Context(), &nodev1.StatusRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	eventually(t, func(ctx context.Context) (any, error) {
 		shard, leader := c.leader(ref.Kind, ref.ID)
 		follower := c.names[0]
@@ -60,9 +58,7 @@ func testReplicaMovedAwayIsForgotten(t *testing.T) {
 	c.settle()
 	const shard = 0
 	st, err := c.admin().Status(t.Context(), &nodev1.StatusRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	leader := eventually(t, func(ctx context.Context) (string, error) {
 		st, err = c.admin().Status(ctx, &nodev1.StatusRequest{})
 		if err != nil || st.GetShards()[shard].GetLeader() == "" {

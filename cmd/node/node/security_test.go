@@ -48,7 +48,7 @@ type guarded struct {
 func TestSecurity(t *testing.T) {
 	t.Parallel()
 	g := guarded{tokens: filepath.Join(t.TempDir(), "tokens.json")}
-	g.must(t, os.WriteFile(g.tokens, []byte(guardedTokens), 0o600))
+	noError(t, os.WriteFile(g.tokens, []byte(guardedTokens), 0o600))
 	g.testCluster = newCluster(t, 3, func(cfg *node.Config) { cfg.Tokens, cfg.GossipKey, cfg.Shards = g.tokens, strings.Repeat("A", 32), 2 })
 	t.Run("audit log", g.auditLog)
 	t.Run("every method", g.everyMethod)
@@ -58,17 +58,10 @@ func TestSecurity(t *testing.T) {
 	t.Run("open stream", g.openStream)
 }
 
-func (guarded) must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func (g guarded) conn(t *testing.T, name string) *grpc.ClientConn {
 	t.Helper()
 	conn, err := virtual.DialGRPC(g.nodes[name].Addresses().GRPC)
-	g.must(t, err)
+	noError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	return conn
 }
@@ -86,20 +79,20 @@ func (guarded) as(ctx context.Context, caller string) context.Context {
 func (g guarded) everyMethod(t *testing.T) {
 	conn := g.conn(t, "n1")
 	list, err := reflection.NewServerReflectionClient(conn).ServerReflectionInfo(t.Context())
-	g.must(t, err)
-	g.must(t, list.Send(&reflection.ServerReflectionRequest{MessageRequest: &reflection.ServerReflectionRequest_ListServices{}}))
+	noError(t, err)
+	noError(t, list.Send(&reflection.ServerReflectionRequest{MessageRequest: &reflection.ServerReflectionRequest_ListServices{}}))
 	served, err := list.Recv()
-	g.must(t, err)
+	noError(t, err)
 	for _, service := range served.GetListServicesResponse().GetService() {
 		found, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(service.GetName()))
-		g.must(t, err)
+		noError(t, err)
 		methods := found.(protoreflect.ServiceDescriptor).Methods()
 		for i := range methods.Len() {
 			g.method(t, conn, methods.Get(i))
 		}
 	}
 	res, err := nodev1.NewAdminServiceClient(conn).GetSchemaHistory(g.as(t.Context(), "statements"), &nodev1.GetSchemaHistoryRequest{})
-	g.must(t, err)
+	noError(t, err)
 	if kinds := res.GetHistory().GetPrograms()[""].GetKinds(); len(kinds) != 1 || kinds["statement"] == nil {
 		t.Errorf("a token for statements gets the schemas %v", kinds)
 	}
@@ -140,7 +133,7 @@ func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.Meth
 	_ = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal([]byte(`{"kind": "account", "entity": {"kind": "account", "id": "a"}, "selection": {"kind": "account"}}`), req)
 	for _, caller := range refused {
 		stream, err := conn.NewStream(g.as(t.Context(), caller), &grpc.StreamDesc{ServerStreams: true}, name)
-		g.must(t, err)
+		noError(t, err)
 		_ = stream.SendMsg(req)
 		var res writv1.SubmitResponse // a stream of commands refuses in its answers
 		if err = stream.RecvMsg(&res); err == nil {
@@ -155,7 +148,7 @@ func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.Meth
 func (g guarded) tenants(t *testing.T) {
 	for _, unary := range []bool{false, true} {
 		cl, err := client.New(client.Config{Addresses: g.addresses()[:1], Token: "portal", Tenant: "acme", Unary: unary})
-		g.must(t, err)
+		noError(t, err)
 		defer func() { _ = cl.Close() }()
 		deposit := func(ctx context.Context, n int) (*client.Outcome, error) {
 			return cl.Submit(ctx, "account", fmt.Sprint(unary), fmt.Sprint(n), &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"}, client.SubmitOptions{})
@@ -189,14 +182,14 @@ func (g guarded) http(t *testing.T) {
 		method, path, _ := strings.Cut(call, " ")
 		for caller, allowed := range map[string]bool{"portal@acme": true, "reader": method == "GET", "viewer@acme": method == "GET", "statements": false, "operator": false, "shop@acme": false} {
 			req, err := http.NewRequestWithContext(t.Context(), method, "http://"+g.nodes["n1"].Addresses().HTTP+"/v1/account"+path, strings.NewReader(`{"amount_minor": 1, "currency": "EUR"}`))
-			g.must(t, err)
+			noError(t, err)
 			token, tenant, named := strings.Cut(caller, "@")
 			req.Header = http.Header{"Authorization": {"Bearer " + token}, "Idempotency-Key": {"k"}, "Content-Type": {"application/json"}}
 			if named {
 				req.Header.Set("Writ-Tenant", tenant)
 			}
 			res, err := http.DefaultClient.Do(req)
-			g.must(t, err)
+			noError(t, err)
 			res.Body.Close()
 			if allowed && res.StatusCode == http.StatusServiceUnavailable {
 				continue // it was let in, and met a change of leader
@@ -223,7 +216,7 @@ func (g guarded) auditLog(t *testing.T) {
 		_, err := patiently(t, func(ctx context.Context) (any, error) {
 			return nil, noteRetry(second(admin.PauseDestination(g.as(ctx, "lanes"), &nodev1.PauseDestinationRequest{Resume: true})))
 		})
-		g.must(t, err)
+		noError(t, err)
 		want = append(want, name+" on-call 127.0.0.1 PauseDestination [resume=true] OK 1")
 	}
 	admin := nodev1.NewAdminServiceClient(g.conn(t, "n1"))
@@ -260,9 +253,9 @@ func (g guarded) openStream(t *testing.T) {
 		}
 		return stream, err
 	})
-	g.must(t, err)
-	g.must(t, os.WriteFile(g.tokens, []byte(`{"shop": "shop"}`), 0o600))
-	g.must(t, g.nodes["n1"].ReloadTokens())
+	noError(t, err)
+	noError(t, os.WriteFile(g.tokens, []byte(`{"shop": "shop"}`), 0o600))
+	noError(t, g.nodes["n1"].ReloadTokens())
 	for err == nil {
 		_, err = stream.Recv()
 	}
@@ -277,7 +270,7 @@ func (g guarded) operate(t *testing.T) {
 	conn := g.conn(t, "n2")
 	admin := nodev1.NewAdminServiceClient(conn)
 	command, err := anypb.New(&accountv1.Deposit{AmountMinor: 1, Currency: "EUR"})
-	g.must(t, err)
+	noError(t, err)
 	eventually(t, func(ctx context.Context) (*writv1.SubmitResponse, error) {
 		return writv1.NewEntityServiceClient(conn).Submit(g.as(ctx, "shop"),
 			&writv1.SubmitRequest{Entity: &writv1.EntityRef{Kind: "account", Id: id}, IdempotencyKey: "k", Command: command})
@@ -310,10 +303,10 @@ func (g guarded) operate(t *testing.T) {
 		"/console/api/lanes": 200, "/console/api/lane" + entity: 403, "/console/api/preview" + entity + "&action=replay": 403,
 	} {
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+g.nodes["n2"].Addresses().HTTP+path, nil)
-		g.must(t, err)
+		noError(t, err)
 		req.Header = http.Header{"Authorization": {"Bearer operator"}, "Writ-Console": {"1"}}
 		res, err := http.DefaultClient.Do(req)
-		g.must(t, err)
+		noError(t, err)
 		body, _ := io.ReadAll(res.Body)
 		res.Body.Close()
 		if res.StatusCode != want || res.StatusCode == http.StatusOK && strings.Contains(string(body), id) {

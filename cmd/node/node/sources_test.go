@@ -21,9 +21,7 @@ func (c *testCluster) setDefinition(class nodev1.Definition_Class, text string) 
 	_, err := patiently(c.t, func(ctx context.Context) (*nodev1.ChangeDefinitionsResponse, error) {
 		return admin.ChangeDefinitions(ctx, &nodev1.ChangeDefinitionsRequest{Class: class, Set: map[string]string{"edge": text}})
 	})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	noError(c.t, err)
 }
 
 // A sink that subscribes to all of a kind gets what a source's command emits, but not the

@@ -149,9 +149,7 @@ func testRoutesCoverSplitShards(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards = 2 })
 	c.splitTo(3)
 	shards, err := shardmap.Of(c.awaitShards(3))
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	admin, entities := c.admin(), writv1.NewEntityServiceClient(c.dial("n1"))
 	eventually(t, func(ctx context.Context) (any, error) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -229,9 +227,7 @@ func TestSplitWhileANodeIsAway(t *testing.T) {
 	// second split must seal before the grace period ends, because a shard with a dead replica does not split.
 	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards, cfg.DeadNodeGrace = 1, time.Minute })
 	load, admin := c.startPayers(), c.admin()
-	if err := c.nodes["n3"].Kill(); err != nil {
-		t.Fatal(err)
-	}
+	noError(t, c.nodes["n3"].Kill())
 	delete(c.nodes, "n3")
 	load.awaitRound(t)
 

@@ -43,7 +43,7 @@ func TestTenantsShareACluster(t *testing.T) {
 	free := make(chan struct{})
 	g := tenantCluster{guarded{tokens: filepath.Join(t.TempDir(), "tokens.json")}, sync.OnceFunc(func() { close(free) })}
 	defer g.release()
-	g.must(t, os.WriteFile(g.tokens, []byte(tenantTokens), 0o600))
+	noError(t, os.WriteFile(g.tokens, []byte(tenantTokens), 0o600))
 	g.testCluster = newCluster(t, 2, func(cfg *node.Config) {
 		cfg.Tokens, cfg.GossipKey, cfg.Shards = g.tokens, strings.Repeat("A", 32), 2
 		cfg.Kinds, cfg.Limits = append(account.Kinds(), tillKind(func() { <-free })), node.DefaultLimits()
@@ -129,7 +129,7 @@ func (g tenantCluster) limitedTokens(t *testing.T) {
 	conn := g.conn(t, "n1")
 	for token, sees := range map[string]bool{"admin": true, "beta": false} {
 		res, err := writv1.NewGuaranteeServiceClient(conn).Get(g.as(t.Context(), token), &writv1.GetGuaranteeRequest{})
-		g.must(t, err)
+		noError(t, err)
 		if strings.Contains(res.String(), "n2") != sees || len(res.GetClauses()) != 5 {
 			t.Errorf("the guarantee for %s: %v", token, res)
 		}
@@ -169,8 +169,8 @@ func (g tenantCluster) definitions(t *testing.T) {
 		}
 	}
 	set := &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SINK, Set: map[string]string{"out": `{"tenants": ["shop"], ` + sink}, Confirmed: true}
-	g.must(t, change("admin", set))
-	g.must(t, change("pauser", &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SINK, Pause: []string{"out"}}))
+	noError(t, change("admin", set))
+	noError(t, change("pauser", &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SINK, Pause: []string{"out"}}))
 	set.Resume = []string{"out"}
 	for _, req := range []*nodev1.ChangeDefinitionsRequest{set, {Class: nodev1.Definition_SINK, Remove: []string{"out"}}} {
 		if err := change("pauser", req); status.Code(err) != codes.PermissionDenied {
@@ -186,7 +186,7 @@ func (g tenantCluster) operatorsCommands(t *testing.T) {
 	reads := expectWebPatiently(t, addr, []webCall{{"GET /v1/account/bob", admin + "Writ-Tenant: beta", "", 200, ""}})
 	expectWebPatiently(t, addr, []webCall{{"GET /v1/account/own", admin, "", 200, ""}})
 	res, err := nodev1.NewSecurityServiceClient(g.conn(t, "n1")).ListOrders(g.as(t.Context(), "admin"), &nodev1.ListOrdersRequest{})
-	g.must(t, err)
+	noError(t, err)
 	var got []string
 	for _, o := range res.GetOrders() {
 		if o.GetOutcome() == "ALLOWED" {
@@ -208,13 +208,12 @@ func (g tenantCluster) idleConnections(t *testing.T) {
 	for range 25 {
 		for _, addr := range []string{at.GRPC, at.HTTP} {
 			conn, err := socket.Dial(t.Context(), addr)
-			g.must(t, err)
+			noError(t, err)
 			defer func() { _ = conn.Close() }()
 		}
 	}
 	expectWebPatiently(t, at.HTTP, []webCall{{"GET /v1/account/a", "Authorization: Bearer beta\nConnection: close", "", 200, ""}})
-	g.must(t, g.nodes["n2"].Stop(t.Context()))
-	delete(g.nodes, "n2")
+	g.stopNodes("n2")
 	g.restart("n2")
 	for _, name := range g.names {
 		security := nodev1.NewSecurityServiceClient(g.conn(t, name))
@@ -245,9 +244,7 @@ func testEventStreamOfAStartingNode(t *testing.T) {
 		cfg.Web = node.WebConfig{API: "on", Origins: []string{"https://shop.example"}}
 	}}
 	n, err := node.Start(t.Context(), c.config("n1")) // alone, it never gets further
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer func() { _ = n.Stop(t.Context()) }()
 	const browser = "Accept: text/event-stream\nOrigin: https://shop.example\nLast-Event-ID: abc"
 	expectWeb(t, n.Addresses().HTTP, []webCall{

@@ -130,9 +130,7 @@ func testTimersAreListed(t *testing.T) {
 		}
 		for shard := range uint32(4) { // at most, and the earliest come first
 			stream, err := admin.ListTimers(t.Context(), &nodev1.ListTimersRequest{Shard: shard, Limit: 7})
-			if err != nil {
-				t.Fatal(err)
-			}
+			noError(t, err)
 			n, last := 0, int64(0)
 			for info, err := stream.Recv(); err == nil; info, err = stream.Recv() {
 				if info.GetTimer().GetDue() < last {

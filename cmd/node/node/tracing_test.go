@@ -180,9 +180,7 @@ func (r *trial) await(name string, attrs map[string]string) span {
 func newCollector(t *testing.T) *collector {
 	t.Helper()
 	l, err := socket.Listen("127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	c := &collector{url: "http://" + l.Addr().String()}
 	server := grpc.NewServer()
 	coltracepb.RegisterTraceServiceServer(server, c)
@@ -465,9 +463,7 @@ func TestCollectorAway(t *testing.T) { virtual.Test(t, testCollectorAway) }
 func testCollectorAway(t *testing.T) {
 	col := newCollector(t)
 	l, err := socket.Listen("127.0.0.1:0") // takes connections and never answers
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	defer func() { _ = l.Close() }()
 	col.url = "http://" + l.Addr().String()
 	c := newCluster(t, 1, col.conf)

@@ -70,9 +70,7 @@ func testRestartedNodeDoesNotCallItsClusterUnformed(t *testing.T) {
 	c.stop()
 	c.join = nil
 	n, err := node.Start(t.Context(), c.config("n1")) // alone, it never learns of its shards
-	if err != nil {
-		t.Fatal(err)
-	}
+	noError(t, err)
 	c.nodes["n1"] = n
 	if _, err := c.submitPlainly("k"); status.Code(err) != codes.Unavailable || strings.Contains(err.Error(), "not formed") {
 		t.Errorf("got %v", err)
