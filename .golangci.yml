@@ -225,7 +225,7 @@ linters:
       - {path: '_test\.go', linters: [gochecknoglobals, unparam]}
       # What the test kit runs is a test, not a helper.
       - {path: '_test\.go', linters: [thelper], source: 'entitytest\.World\) \{'}
-      - {path: '_test\.go', linters: [thelper], source: 'withRig\('}
+      - {path: '_test\.go', linters: [thelper], source: 'with(Rig|Three)\('}
       # So is what runs in virtual time.
       - {path: '_test\.go', linters: [thelper], source: '^func test[A-Z]|virtual\.(Test|Run)\('}
       # The steps of the pods' test are subtests, not helpers.

@@ -25,9 +25,7 @@ func (w *world) wantNoShardLedBy(nodes ...string) {
 
 // The plan prefers n2 for some of n1's shards, and n1 gets no answer from n2.
 func TestDrainWithoutThePreferredLeader(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		w.nodes["n1"].blocked, w.nodes["n2"].blocked = []string{"n2"}, []string{"n1"}
 		w.drain("n1")
 		w.rounds(15)
@@ -36,11 +34,8 @@ func TestDrainWithoutThePreferredLeader(t *testing.T) {
 }
 
 func TestDrainOfAllNodesOfAShard(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
-		w.add("n4", "", config(three...))
-		w.settle("four")
+	withThree(t, func(t *testing.T, w *world) {
+		w.growBy("n4")
 		nodes := holders(w.state.GetShards()[0])
 		for _, node := range nodes {
 			w.drain(node)

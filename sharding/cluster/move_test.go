@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"testing"
-	"testing/synctest"
 
 	"google.golang.org/protobuf/proto"
 )
@@ -15,9 +14,7 @@ func (w *world) prefer(node string) {
 }
 
 func TestMovedLeadershipDoesNotBounce(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		w.rounds(15)
 		from, to := w.nodes[w.groups[0].leader.Node], w.nodes[three[0]]
 		if to == from {

@@ -51,9 +51,7 @@ func TestUpgrade(t *testing.T) {
 // A cluster goes from one format to the next: nothing rises by itself, a node may
 // go back until an operator has raised the format, and none may afterwards.
 func TestRollingUpgrade(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		restart := func(name string, reads uint32) {
 			w.nodes[name].stop()
 			w.nodes[name].reads = reads

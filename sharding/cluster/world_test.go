@@ -166,10 +166,23 @@ func threeServing(t *testing.T) *world {
 	return w
 }
 
-func TestClusterBegins(t *testing.T) {
+// withThree runs a parallel test in virtual time, on a cluster of three nodes that has settled.
+func withThree(t *testing.T, test func(*testing.T, *world)) {
+	t.Helper()
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	synctest.Test(t, func(t *testing.T) { test(t, threeServing(t)) })
+}
+
+func (w *world) growBy(names ...string) {
+	w.t.Helper()
+	for _, name := range names {
+		w.add(name, "", config(three...))
+	}
+	w.settle(fmt.Sprint(names, " have joined"))
+}
+
+func TestClusterBegins(t *testing.T) {
+	withThree(t, func(t *testing.T, w *world) {
 		if w.state.GetClusterId() != "c" || w.state.GetReplication() != 3 || w.state.GetContract().GetWindow() != int64(time.Hour) || len(w.state.GetShards()) != 8 {
 			t.Errorf("got %v", w.state)
 		}
@@ -232,11 +245,8 @@ func TestGrowFromOneToSeven(t *testing.T) {
 }
 
 func TestDeadNodeIsReplacedAfterGraceOnly(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
-		w.add("n4", "", config(three...))
-		w.settle("four")
+	withThree(t, func(t *testing.T, w *world) {
+		w.growBy("n4")
 		w.nodes["n2"].stop()
 		w.rounds(20)
 		if !placed(w.state, "n2") {
@@ -260,12 +270,8 @@ func TestDeadNodeIsReplacedAfterGraceOnly(t *testing.T) {
 // Two of five nodes die for good, one after the other, and later a third one: each
 // time the living ones are enough for every shard, and for the meta group.
 func TestDeadVotersGo(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
-		w.add("n4", "", config(three...))
-		w.add("n5", "", config(three...))
-		w.settle("five")
+	withThree(t, func(t *testing.T, w *world) {
+		w.growBy("n4", "n5")
 		for _, name := range []string{"n4", "n5"} {
 			w.nodes[name].stop()
 			w.rounds(60)
@@ -292,9 +298,7 @@ func TestDeadVotersGo(t *testing.T) {
 // Gossip reaches a node that Raft does not: with a vote it would stop a group of two,
 // and weigh on a group of three.
 func TestNoVoteForWhoDoesNotFollow(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		w.add("n4", "", config(three...)).deaf = true
 		w.rounds(60)
 		if len(w.meta.voters) != 3 || len(w.meta.learners) != 1 {
@@ -309,11 +313,8 @@ func TestNoVoteForWhoDoesNotFollow(t *testing.T) {
 }
 
 func TestNewMetaLeaderGivesTheFullGraceTime(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
-		w.add("n4", "", config(three...))
-		w.settle("four")
+	withThree(t, func(t *testing.T, w *world) {
+		w.growBy("n4")
 		lead := func(name string) { w.meta.leader = w.nodes[name].server(MetaGeneration) }
 		lead("n1")
 		before := w.state.GetReplicaGeneration()
@@ -334,11 +335,8 @@ func TestNewMetaLeaderGivesTheFullGraceTime(t *testing.T) {
 }
 
 func TestPausedNodeKeepsItsReplicas(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
-		w.add("n4", "", config(three...))
-		w.settle("four")
+	withThree(t, func(t *testing.T, w *world) {
+		w.growBy("n4")
 		before := w.state.GetReplicaGeneration()
 		for range 10 {
 			w.nodes["n3"].stop()
@@ -375,9 +373,7 @@ func TestWipedNodeIsTakenInAsNewIncarnation(t *testing.T) {
 }
 
 func TestQuarantinedReplicaIsReplaced(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		old := w.nodes["n2"].replicas[3].server
 		w.nodes["n2"].replicas[3].broken = true
 		w.rounds(2)
@@ -393,9 +389,7 @@ func TestQuarantinedReplicaIsReplaced(t *testing.T) {
 }
 
 func TestReplicasThatBreakAgainAndAgain(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		before := w.state.GetReplicaGeneration()
 		for range 25 {
 			if r := w.nodes["n2"].replicas[3]; r != nil {
@@ -411,11 +405,8 @@ func TestReplicasThatBreakAgainAndAgain(t *testing.T) {
 }
 
 func TestDrainAndRemove(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
-		w.add("n4", "", config(three...))
-		w.settle("four")
+	withThree(t, func(t *testing.T, w *world) {
+		w.growBy("n4")
 		order := func(state nodev1.NodeEntry_State) error {
 			return w.nodes[w.meta.leader.Node].controller.SetNodeState(t.Context(), &nodev1.SetNodeStateRequest{Node: "n1", State: state})
 		}
@@ -450,22 +441,9 @@ func TestDrainAndRemove(t *testing.T) {
 	})
 }
 
-func TestRemoveWithoutSubstitute(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
-		err := w.nodes[w.meta.leader.Node].controller.SetNodeState(t.Context(), &nodev1.SetNodeStateRequest{Node: "n3", State: nodev1.NodeEntry_REMOVED})
-		noError(t, err)
-		w.settle("removed")
-	})
-}
-
 func TestMoveShard(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
-		w.add("n4", "", config(three...))
-		w.settle("four")
+	withThree(t, func(t *testing.T, w *world) {
+		w.growBy("n4")
 		p := w.state.GetShards()[0]
 		from, to := p.GetReplicas()[0].GetNode(), ""
 		for name := range w.nodes {
@@ -494,9 +472,7 @@ func TestMoveShard(t *testing.T) {
 // A failed replica is opened again under its own generation, with growing pauses as
 // long as that does not help.
 func TestFailedReplicaIsOpenedAnew(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		r := w.nodes["n2"].replicas[3]
 		before := w.state.GetReplicaGeneration()
 		r.failed, r.hard = true, 5
@@ -514,9 +490,7 @@ func TestFailedReplicaIsOpenedAnew(t *testing.T) {
 // A failed replica that opening again cannot help, since a newer program has written
 // it, is not said to be opened.
 func TestFailedReplicaThatStaysIsNotOpened(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		n := w.nodes["n2"]
 		n.log.Reset()
 		n.replicas[3].failed, n.replicas[3].newer = true, true
@@ -535,12 +509,8 @@ func TestFailedReplicaThatStaysIsNotOpened(t *testing.T) {
 // A node whose replicas have all failed waits for somebody to fix it. Meanwhile what
 // another node's death took is replaced.
 func TestFailedReplicasHoldNothingUp(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
-		w.add("n4", "", config(three...))
-		w.add("n5", "", config(three...))
-		w.settle("five")
+	withThree(t, func(t *testing.T, w *world) {
+		w.growBy("n4", "n5")
 		if len(w.nodes["n5"].replicas) < 3 {
 			t.Fatalf("n5 has %d replicas: as many shards may be moving at once", len(w.nodes["n5"].replicas))
 		}
@@ -574,9 +544,7 @@ func (w *world) led() string {
 // A voter counts until the group's leader has taken its vote away, whatever the
 // placement says: after a restart it must be there again.
 func TestReplicaOutsideThePlacementIsOpenedAgain(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		w.nodes["n3"].stop()
 		w.rounds(3)
 		err := w.nodes[w.meta.leader.Node].controller.SetNodeState(t.Context(), &nodev1.SetNodeStateRequest{Node: "n2", State: nodev1.NodeEntry_REMOVED})
@@ -602,9 +570,7 @@ func TestReplicaOutsideThePlacementIsOpenedAgain(t *testing.T) {
 
 // The replica that is being moved away within one node, too: its successor waits.
 func TestReplicaThatIsReplacedIsOpenedAgain(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		w.nodes["n3"].stop()
 		w.rounds(1)
 		old := w.nodes["n2"].replicas[3].server
@@ -642,9 +608,7 @@ func (w *world) ledBy(name string) (list []string) {
 // A node whose disk is low refuses commands: whatever it leads, and whenever it
 // came to lead it, goes to a node that takes them.
 func TestNodeOnALowDiskLeadsNothing(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		w.nodes["n1"].low = true
 		w.rounds(15)
 		if list := w.ledBy("n1"); len(list) > 0 {
@@ -670,9 +634,7 @@ func TestNodeOnALowDiskLeadsNothing(t *testing.T) {
 
 // If all disks are low nobody is better, and leaderships stay where they are.
 func TestLowDisksEverywhereMoveNothing(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := threeServing(t)
+	withThree(t, func(t *testing.T, w *world) {
 		for _, n := range w.nodes {
 			n.low = true
 		}

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -10,7 +9,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -18,24 +16,6 @@ import (
 	"writ/actors/account"
 	"writ/internal/tools/exitcode"
 )
-
-// lines collects what several goroutines write.
-type lines struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (l *lines) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
-}
-
-func (l *lines) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
 
 // TestSettingsAsWritten starts a node from variables as people leave them in files, and
 // sends it SIGHUP: it ends nothing, and brings the new tokens.
@@ -61,7 +41,7 @@ func TestSettingsAsWritten(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	var logs lines
+	var logs locked
 	ended := make(chan error, 1)
 	go func() { ended <- run(ctx, []string{"serve"}, account.Kinds(), streams{out: &logs, err: &logs}) }()
 	call(t, "health", "--http", http, "--wait", "40s").says(t, 0)

@@ -21,12 +21,9 @@ func TestTenants(t *testing.T) {
 	creds, err := auth.ParseCredentials([]byte(`{"ta": "a", "tb": {"tenant": "b"}, "to": {"tenant": "a", "admin": true}}`))
 	must(t, err)
 	tenants := make(chan string, 1)
-	host := echoes(1)
-	answer := host.forward
-	host.forward = func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	host := watched(func(_ context.Context, req *nodev1.ForwardRequest) {
 		tenants <- req.GetTenant()
-		return answer(c, req)
-	}
+	})
 	cl := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", credentials: creds})
 	client := cl.client("n1")
 	tests := map[string]struct {

@@ -357,3 +357,14 @@ func must(tb testing.TB, err error) {
 		tb.Fatal(err)
 	}
 }
+
+// watched is like echoes(1), but first shows each forwarded call to a function.
+func watched(see func(context.Context, *nodev1.ForwardRequest)) *fakeHost {
+	host := echoes(1)
+	answer := host.forward
+	host.forward = func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+		see(c, req)
+		return answer(c, req)
+	}
+	return host
+}

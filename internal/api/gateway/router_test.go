@@ -51,15 +51,12 @@ func TestForwardGoesToTheLeader(t *testing.T) {
 	t.Parallel()
 	for _, leader := range []string{"n1", "n2"} {
 		var got *nodev1.ForwardRequest
-		host := echoes(1)
-		answer := host.forward
-		host.forward = func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+		host := watched(func(c context.Context, req *nodev1.ForwardRequest) {
 			got = req
 			if _, ok := c.Deadline(); !ok {
 				t.Error("the deadline is lost")
 			}
-			return answer(c, req)
-		}
+		})
 		hosts := map[string]route.Executor{"n1": fails(errors.New("not me")), "n2": fails(errors.New("not me"))}
 		hosts[leader] = host
 		c := start(t, setup{hosts: hosts, leader: leader})

@@ -119,15 +119,12 @@ func TestPanic(t *testing.T) {
 func TestOverload(t *testing.T) {
 	t.Parallel()
 	entered, finish := make(chan struct{}), make(chan struct{})
-	host := echoes(1)
-	answer := host.forward
-	host.forward = func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	host := watched(func(_ context.Context, req *nodev1.ForwardRequest) {
 		if req.GetSubmit().GetIdempotencyKey() == "slow" {
 			entered <- struct{}{}
 			<-finish
 		}
-		return answer(c, req)
-	}
+	})
 	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *apilimits.Limits) { l.InFlight = 1 }})
 	client := c.client("n1")
 	slow := make(chan error, 1)
@@ -151,15 +148,12 @@ func TestOverload(t *testing.T) {
 func TestWaitingReads(t *testing.T) {
 	t.Parallel()
 	entered := make(chan struct{})
-	host := echoes(1)
-	answer := host.forward
-	host.forward = func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	host := watched(func(c context.Context, req *nodev1.ForwardRequest) {
 		if req.GetRead().GetMinVersion() > 0 {
 			entered <- struct{}{}
 			<-c.Done()
 		}
-		return answer(c, req)
-	}
+	})
 	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *apilimits.Limits) { l.InFlight = 8 }})
 	client := c.client("n1")
 	waiting, cancel := context.WithCancel(ctx(t))
@@ -189,13 +183,10 @@ func TestWaitingReads(t *testing.T) {
 func TestOverloadInBytes(t *testing.T) {
 	t.Parallel()
 	entered, finish := make(chan struct{}), make(chan struct{})
-	host := echoes(1)
-	answer := host.forward
-	host.forward = func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	host := watched(func(_ context.Context, _ *nodev1.ForwardRequest) {
 		entered <- struct{}{}
 		<-finish
-		return answer(c, req)
-	}
+	})
 	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", limits: func(l *apilimits.Limits) {
 		l.Command, l.Message, l.InFlightBytes = 64<<10, 128<<10, 128<<10
 	}})
@@ -272,13 +263,10 @@ func TestShutdownBesideSilence(t *testing.T) {
 func TestControlBesideCommands(t *testing.T) {
 	t.Parallel()
 	entered, finish := make(chan struct{}), make(chan struct{})
-	host := echoes(1)
-	answer := host.forward
-	host.forward = func(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	host := watched(func(_ context.Context, _ *nodev1.ForwardRequest) {
 		entered <- struct{}{}
 		<-finish
-		return answer(c, req)
-	}
+	})
 	c := start(t, setup{hosts: map[string]route.Executor{"n1": host, "n2": echoes(1)}, leader: "n1", limits: func(l *apilimits.Limits) { l.ConnectionStreams = 1 }})
 	answered := make(chan error, 1)
 	go func() { _, err := c.client("n2").Submit(ctx(t), deposit("slow")); answered <- err }()
