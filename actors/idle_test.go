@@ -310,15 +310,23 @@ func (b *bank) Send(_ context.Context, events []connectors.Event) (results []con
 	return results
 }
 
-// newBankWorld has payers, buyers and carts. The command n calls the sink under the key n % 5. A payer counts the
-// answers, a buyer is deleted and purged, and a cart expires.
+// newBankWorld has payers, buyers and carts. The command n calls the sink under the key n % 5, or asks a payer
+// if n is negative. A payer counts the answers, a buyer is deleted and purged, and a cart expires.
 func newBankWorld(t *testing.T, c worldConfig) (*world, *bank) {
 	t.Helper()
 	for name, options := range map[string][]entity.KindOption{"payer": nil, "buyer": {entity.PurgeDeleted()}, "cart": {entity.ExpireIdle(time.Minute)}} {
 		k := entity.NewKind[*num](name, options...)
 		entity.Handle(k, func(c *entity.Context, s, n *num) (*num, error) {
-			c.Emit(entity.To(outlet.Kind, fmt.Sprint(n.GetValue()%5)), n)
+			to := outlet.Kind
+			if n.GetValue() < 0 {
+				to = "payer"
+			}
+			c.Emit(entity.To(to, fmt.Sprint(n.GetValue()%5)), n)
 			return s, nil
+		})
+		entity.On(k, func(c *entity.Context, _, _ *num) error {
+			c.Emit(entity.To(c.Source().Kind, c.Source().ID), &sinkv1.Answer{})
+			return nil
 		})
 		entity.On(k, func(c *entity.Context, s *num, _ *sinkv1.Answer) error {
 			s.Value++
@@ -402,11 +410,17 @@ func TestIdleLanesToASink(t *testing.T) {
 
 // A request and then its answer each wait for longer than the entity may be idle, and than a lane may be unused.
 func TestAnEntityThatWaitsIsNotIdle(t *testing.T) {
+	t.Run("sink", func(t *testing.T) { testWaitingIsNotIdle(t, outlet.Kind, 1) })
+	t.Run("entity", func(t *testing.T) { testWaitingIsNotIdle(t, "payer", -1) })
+}
+
+func testWaitingIsNotIdle(t *testing.T, asked string, command int64) {
+	t.Helper()
 	inVirtualTime(t, func(t *testing.T) {
 		t.Helper()
 		w, _ := newBankWorld(t, worldConfig{shards: 3})
 		var held atomic.Value
-		held.Store(outlet.Kind)
+		held.Store(asked)
 		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 			if req.GetPurge() == nil && req.GetRows()[0].GetDestination().GetKind() == held.Load() {
 				return nil, entity.Errorf(entity.NotExecuted, "held").Retry(time.Second)
@@ -414,8 +428,8 @@ func TestAnEntityThatWaitsIsNotIdle(t *testing.T) {
 			return deliver()
 		})
 		cart := ref("cart", "1")
-		w.must(cart, "k", &num{Value: 1})
-		for _, kind := range []string{outlet.Kind, cart.Kind} {
+		w.must(cart, "k", &num{Value: command})
+		for _, kind := range []string{asked, cart.Kind} {
 			held.Store(kind)
 			pause(2*time.Minute + idleTime)
 			if _, rec := w.stored(cart); rec.GetDeleted() {

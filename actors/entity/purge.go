@@ -11,7 +11,7 @@ import "time"
 func PurgeDeleted() KindOption { return func(def *Definition) { def.purgesDeleted = true } }
 
 // ExpireIdle deletes an entity that has committed nothing for the given time, as [Context.Delete] would. No
-// handler runs. A timer, an undelivered event or a sink's outstanding answer keeps the entity alive, but reads
+// handler runs. A timer, an undelivered event or an undelivered answer to one keeps the entity alive, but reads
 // do not. Combine it with [PurgeDeleted] to leave nothing behind.
 func ExpireIdle(after time.Duration) KindOption {
 	return func(def *Definition) {

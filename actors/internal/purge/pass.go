@@ -36,7 +36,7 @@ type pass struct {
 	drained  []*recordv1.IdleLane // the lanes of due entities that are removed as idle
 	entities []*recordv1.Purge
 	idle     []*admission.Call // deletions of idle entities
-	calls    []laneName        // the lanes from those entities to sinks
+	calls    []laneName        // the lanes from those entities
 	ledgers  []*admission.Call // removals of sinks' ledgers
 }
 

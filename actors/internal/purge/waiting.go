@@ -14,9 +14,10 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// An entity is not idle while one of its events is undelivered, or while a sink holds an answer for it. A sink
-// emits its answer in the commit that applies the request. So once a request is acknowledged, its answer is either
-// in the lane from the sink, or has changed the entity's version. The checks must run in that order.
+// An entity is not idle while one of its events is undelivered, or while a sink or an entity to which it has
+// sent events holds an answer for it. An answer is emitted in the commit that applies the request. So once a request
+// is acknowledged, its answer is either in the opposite lane, or has changed the entity's version. The checks must
+// run in that order. An answer that a later commit will emit cannot be foreseen.
 
 // planExpiry plans to delete an idle entity, unless it has undelivered events.
 func (p *pass) planExpiry(ref entity.Ref, version uint64) error {
@@ -29,9 +30,7 @@ func (p *pass) planExpiry(ref entity.Ref, version uint64) error {
 		return err
 	}
 	for _, to := range destinations {
-		if p.cfg.Registry.Kind(to.Kind) == nil {
-			p.calls = append(p.calls, laneName{ref, to})
-		}
+		p.calls = append(p.calls, laneName{ref, to})
 	}
 	p.idle = append(p.idle, &admission.Call{Ref: ref, Work: &IdleExpiry{Version: version}})
 	return nil
@@ -48,13 +47,13 @@ func (p *pass) expireIdle(ctx context.Context) error {
 	return err
 }
 
-// keepUnanswered drops from a list of idle lanes those whose emitter can expire and may still get a sink's answer.
-// Without the lane, the emitter's shard would not know which sink to ask.
+// keepUnanswered drops from a list of idle lanes those whose emitter can expire and may still get an answer.
+// Without the lane, the emitter's shard would not know whom to ask.
 func (t *term) keepUnanswered(ctx context.Context, lanes []*recordv1.IdleLane) ([]*recordv1.IdleLane, error) {
 	var calls []laneName
 	for _, lane := range lanes {
-		from, to := t.cfg.Registry.Kind(lane.GetSource().GetKind()), t.cfg.Registry.Kind(lane.GetDestination().GetKind())
-		if from != nil && from.IdleExpiry() > 0 && to == nil {
+		from := t.cfg.Registry.Kind(lane.GetSource().GetKind())
+		if from != nil && from.IdleExpiry() > 0 {
 			calls = append(calls, nameOf(lane))
 		}
 	}
@@ -66,8 +65,8 @@ func nameOf(lane *recordv1.IdleLane) laneName {
 	return laneName{protoref.Entity(lane.GetSource()), protoref.Entity(lane.GetDestination())}
 }
 
-// unanswered returns those of the given lanes whose sink may hold an undelivered answer. That includes all whose
-// sink's shard could not be asked.
+// unanswered returns those of the given lanes whose destination may hold an undelivered answer. That includes all
+// whose destination's shard could not be asked.
 func (t *term) unanswered(ctx context.Context, calls []laneName) (open map[laneName]bool, failed error) {
 	open, byShard := map[laneName]bool{}, map[uint32][]*recordv1.IdleLane{}
 	for _, call := range calls {
