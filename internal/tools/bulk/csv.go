@@ -62,6 +62,7 @@ type csvReader struct {
 	id, key    int // the columns of the entity id and the idempotency key; -1 if all rows share one value
 	fields     []csvField
 	numbered   int // how many rows have had their own number as their key, or -1 after one that has not
+	firstKey   int // the number of the first row
 }
 
 // csvField maps a CSV column to the command field that it sets. Its path leads through any nested messages

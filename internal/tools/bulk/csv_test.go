@@ -125,15 +125,26 @@ func TestCSVColumnsAndTypes(t *testing.T) {
 func TestNamesThatASpreadsheetRewrites(t *testing.T) {
 	t.Parallel()
 	for names, want := range map[string]bool{
-		"0002 123456789012 1.50 12E3 +4930 5% 2026-01-05 2026-01 1/2 5.1.2026 10:30 MARCH1 Jan-26 TRUE =1+1": true,
-		"2 10500 anna wage-2026-01 INV-0002 may market1 4f1c-77a0":                                           false,
+		"0002 123456789012 1.50 12E3 +4930 5% 2026-01-05 2026-01 1/2 5.1.2026 10:30 MARCH1 Jan-26 TRUE =1+1 $5 5€ 12. 1/5/2026_9:00_AM 1_1/2": true,
+		"2 10500 anna wage-2026-01 INV-0002 may market1 4f1c-77a0":                                                                            false,
 	} {
 		for name := range strings.FieldsSeq(names) {
+			name = strings.ReplaceAll(name, "_", " ")
 			for _, row := range []string{name + ",k", "a," + name} {
 				if got := readCSV(t, layoutFor(&accountv1.Deposit{}), "id,key\n"+row); strings.Contains(got, "may rewrite") != want {
 					t.Errorf("%s gives %s", row, got)
 				}
 			}
+		}
+	}
+}
+
+func TestKeysThatNumberTheRows(t *testing.T) {
+	t.Parallel()
+	for first, want := range map[int]bool{0: true, 1: true, 2: true, 1001: false} {
+		got := readCSV(t, layoutFor(&accountv1.Deposit{}), fmt.Sprintf("id,key\na,%d\nb,%d\nc,%d", first, first+1, first+2))
+		if strings.Contains(got, "numbers the rows") != want {
+			t.Errorf("keys from %d give %s", first, got)
 		}
 	}
 }

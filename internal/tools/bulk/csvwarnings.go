@@ -10,8 +10,9 @@ import (
 // rewritten matches the cells that a spreadsheet reads as something other than text, and may save differently.
 var rewritten = regexp.MustCompile(`(?i)^(` + strings.Join([]string{
 	`-?0\d+`, `\+[\d ]+`, `-?\d{12,}`, `\(\d+\)`, // integers
-	`[-+]?[\d.,]*[.,]\d+`, `[-+]?[\d.,]+(e[-+]?\d+|%)`, // other numbers
-	`\d{1,4}[-/.]\d{1,4}([-/.]\d{1,4})?([ T]\d\d?:[\d:.]+)?`, `\d\d?:[\d:.]+( ?[ap]m)?`, // dates and times
+	`[-+]?[\d.,]*[.,]\d+`, `[-+]?[\d.,]+(e[-+]?\d+| ?%|\.)`, `\d+ \d+/\d+`, // other numbers
+	`-?\p{Sc} ?[\d.,]+`, `-?[\d.,]+ ?\p{Sc}`, // amounts
+	`\d{1,4}[-/.]\d{1,4}([-/.]\d{1,4})?([ T]\d\d?:[\d:.]+( ?[ap]m)?)?`, `\d\d?:[\d:.]+( ?[ap]m)?`, // dates and times
 	`(\d{1,4}[-/. ]?)?` + monthName + `[-/. ]?\d{1,4}(,? \d{4})?`, `\d{1,4}[-/. ]?` + monthName,
 	`true|false|=[^"].*`,
 }, "|") + `)$`)
@@ -30,12 +31,7 @@ func (r *csvReader) warnings(cells []string, spansLines bool) (all []string) {
 				"edit this file only with a text editor, or open the column as text", r.header[column]))
 		}
 	}
-	if r.key >= 0 && r.numbered >= 0 && cells[r.key] == strconv.Itoa(r.numbered+1) {
-		r.numbered++
-	} else {
-		r.numbered = -1
-	}
-	if r.numbered == 3 {
+	if r.key >= 0 && r.numbersRows(cells[r.key]) {
 		all = append(all, fmt.Sprintf("column %q numbers the rows: if they are sorted or numbered again, they would be executed again", r.header[r.key]))
 	}
 	for i := range r.fields {
@@ -50,6 +46,21 @@ func (r *csvReader) warnings(cells []string, spansLines bool) (all []string) {
 		}
 	}
 	return all
+}
+
+// numbersRows takes the next key. It returns true once, if the first three keys count up from 0, from 1, or from
+// the number of their line.
+func (r *csvReader) numbersRows(key string) bool {
+	n, err := strconv.Atoi(key)
+	if r.numbered == 0 {
+		r.firstKey = n
+	}
+	if err != nil || r.numbered < 0 || n != r.firstKey+r.numbered || r.firstKey > r.headerLine+1 {
+		r.numbered = -1
+		return false
+	}
+	r.numbered++
+	return r.numbered == 3
 }
 
 // runningSums recognizes the totals and subtotals of a column by their amounts, whatever their rows are called.
