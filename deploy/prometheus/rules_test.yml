@@ -540,6 +540,19 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writpurgefailing
               summary: Node n1 cannot finish removing deleted entities
+  - name: background work keeps failing
+    interval: 1m
+    input_series:
+      - {series: 'writ_background_failing_seconds{instance="n1", task="index"}', values: 0+60x20}
+      - {series: 'writ_background_failing_seconds{instance="n2", task="index"}', values: 5x20}
+    alert_rule_test:
+      - eval_time: 17m
+        alertname: WritTaskFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, task: index}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writtaskfailing
+              summary: Background work (index) on n1 keeps failing
   - name: a scrub that does not finish
     interval: 1m
     input_series:

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"encoding/base64"
 	"net/http"
 	"slices"
 	"strings"
@@ -30,7 +31,12 @@ func TestProblemsShowEverywhere(t *testing.T) {
 			[]string{problem.CommandsRefused, problem.DiskCapReached},
 			true,
 		},
-		"dead node":   {cause: func(c operated) { c.Kill("n3") }, codes: []string{problem.NodeDown, problem.ShardDegraded}, degraded: true},
+		"dead node": { // with a key, the nodes compare their keys
+			func(cfg *node.Config) { cfg.GossipKey = base64.StdEncoding.EncodeToString(make([]byte, 32)) },
+			func(c operated) { c.Kill("n3"); <-time.After(20 * time.Second) },
+			[]string{problem.NodeDown, problem.ShardDegraded},
+			true,
+		},
 		"no worker":   {cause: func(c operated) { c.writ("deploy", "--file", manifestFileOf(c.t, visitsApp(false))) }, codes: []string{problem.AppNoWorkers}},
 		"parked lane": {cause: func(c operated) { act(c, `{"what": "emit", "to_id": "x"}`) }, codes: []string{problem.LanesParked}},
 		"paused destination": {

@@ -258,6 +258,12 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writpurgefailing
           summary: Node {{ $labels.instance }} cannot finish removing deleted entities
+      - alert: WritTaskFailing
+        expr: writ_background_failing_seconds > 900
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writtaskfailing
+          summary: Background work ({{ $labels.task }}) on {{ $labels.instance }} keeps failing
       - alert: WritJobStuck
         expr: max by (job, namespace, cluster) (writ_job_stalled_seconds) > 600
         labels: {severity: ticket}

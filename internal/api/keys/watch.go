@@ -3,6 +3,7 @@ package keys
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +20,8 @@ const (
 	// hangUpPause spaces out the closing of connections to a node whose certificate authority is no longer
 	// trusted. If all connections to that node were closed at once, Raft would treat it as dead.
 	hangUpPause = 250 * time.Millisecond
+	// notKnown begins the problem of a node that has not answered.
+	notKnown = "its keys are not known: "
 )
 
 // Cluster fetches a description of each node's certificates, gossip keys and tokens, including this node's.
@@ -107,7 +110,7 @@ func (w *Watch) Compare(ctx context.Context) *nodev1.KeysResponse {
 		wg.Go(func() {
 			var err error
 			if nodes[i], err = w.cluster.KeysOf(asking, name); err != nil {
-				nodes[i] = &nodev1.NodeKeys{Problems: []string{"its keys are not known: " + err.Error()}}
+				nodes[i] = &nodev1.NodeKeys{Problems: []string{notKnown + err.Error()}}
 			}
 			nodes[i].Node = name
 		})
@@ -123,8 +126,9 @@ func (w *Watch) Compare(ctx context.Context) *nodev1.KeysResponse {
 }
 
 // Remarks returns what the last [Watch.Compare] found: problems with the nodes' certificates, gossip keys or
-// tokens, and unfinished rotations of them.
+// tokens, and unfinished rotations of them. It leaves out nodes that did not answer, which says nothing about
+// their keys and is reported as a problem of its own.
 func (w *Watch) Remarks() []string {
 	last := w.last.Load()
-	return slices.Concat(last.GetProblems(), last.GetUnfinished())
+	return slices.DeleteFunc(slices.Concat(last.GetProblems(), last.GetUnfinished()), func(text string) bool { return strings.Contains(text, notKnown) })
 }

@@ -129,7 +129,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	AppNoWorkers:      {critical, "workers", "writworkersunavailable", public, "App {app} has no worker on {node}"},
 	AppNotLoaded:      {critical, "workers", "app_not_loaded", public, "Node {node} cannot load app {app}"},
 	JobStalled:        {warning, "jobs", "writjobstuck", private, "Job {job} makes no progress"},
-	TaskFailing:       {warning, "background", "task_failing", public, "Background work on {node} keeps failing"},
+	TaskFailing:       {warning, "background", "writtaskfailing", public, "Background work on {node} keeps failing"},
 	ReadModelFailing:  {warning, "projections", "writprojectionfailing", public, "The read model or journal of {kind} needs attention"},
 	BackupOld:         {critical, "backups", "writbackupold", public, "The last backup is too old"},
 	BackupLogBehind:   {critical, "backups", "writbackuplogbehind", public, "The log is not being archived"},
