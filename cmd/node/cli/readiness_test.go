@@ -2,14 +2,20 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"writ/actors/account"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
+	"writ/internal/base/problem"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	"writ/test/virtual"
@@ -56,4 +62,29 @@ func testNodeStaysReadyBesideAShardWithoutMajority(t *testing.T) {
 			testnode.AwaitReady(t, c.Node(name))
 		}
 	}
+}
+
+// A directory stands in for a file that belongs to root, because the tests may run as root.
+func TestShardFileThatCannotBeOpened(t *testing.T) { virtual.Test(t, testShardFileThatCannotBeOpened) }
+
+func testShardFileThatCannotBeOpened(t *testing.T) {
+	dir := t.TempDir()
+	c := operate(t, 3, ownKinds, on(dir))
+	c.Kill("n1")
+	files, err := filepath.Glob(filepath.Join(dir, "shards", "*"))
+	noError(t, err)
+	aside := filepath.Join(t.TempDir(), "file")
+	noError(t, errors.Join(os.Rename(files[0], aside), os.Mkdir(files[0], 0o700)))
+	var restarting sync.WaitGroup
+	restarting.Go(func() { c.Restart("n1") }) // it returns when the node is ready
+	<-time.After(10 * time.Second)
+	const cause = "is a directory: remove that cause"
+	ready := getPage(t, c.Addresses("n1").HTTP+"/readyz")
+	if !strings.Contains(ready, cause) {
+		t.Errorf("readiness: %s", ready)
+	}
+	call(t, "cluster", "status", "--addr", c.Addresses("n2").GRPC).says(t, 0, problem.ReplicaFailed, cause)
+	c.writ("cluster", "shards").says(t, 0, "failed: ", cause)
+	noError(t, errors.Join(os.Remove(files[0]), os.Rename(aside, files[0])))
+	restarting.Wait()
 }

@@ -132,6 +132,7 @@ func observeShard(n *localnode.Node, p *localnode.Parts, shard uint32) guarantee
 			s.Dead = append(s.Dead, node)
 		}
 	}
+	s.Problem = p.Replicas.Unopened(shard)
 	r := p.Host.Replica(shard)
 	if r == nil {
 		s.Missing = n.MissingChild(shard)

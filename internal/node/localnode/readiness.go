@@ -180,6 +180,9 @@ func (n *Node) splitBrain() string {
 // shardReason returns why this node's replica of a shard is not ready. It returns "" if the replica is ready,
 // or if the node should have none.
 func (n *Node) shardReason(p *Parts, place *nodev1.ShardPlacement) string {
+	if reason := p.Replicas.Unopened(place.GetShard()); reason != "" {
+		return reason
+	}
 	if r := p.Host.Replica(place.GetShard()); r != nil {
 		_, reason := r.Ready()
 		voters, _ := r.Members()

@@ -3,7 +3,11 @@ package localnode
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io/fs"
 	"log/slog"
+	"os"
+	"slices"
 	"sync"
 
 	"writ/actors"
@@ -21,12 +25,13 @@ type Replicas struct {
 
 	mu          sync.Mutex
 	leaderships map[uint32]*replica.Leadership // the latest leadership that each open shard actor was given
+	unopened    map[uint32]string              // why the latest attempt to open a replica has failed
 }
 
 // NewReplicas returns the manager of p's replicas. Each Leadership is passed through the function wrap before
 // the runtime gets it.
 func NewReplicas(p *Parts, wrap func(l *replica.Leadership, shard uint32) actors.Leadership) *Replicas {
-	return &Replicas{parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}}
+	return &Replicas{parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}, unopened: map[uint32]string{}}
 }
 
 // Lead passes a new leadership to the shard's actor, unless the actor already has it. If the shard actor is
@@ -85,10 +90,41 @@ func (r *Replicas) Open(c cluster.ReplicaConfig) error {
 	if errors.Is(err, replica.ErrHeld) {
 		return nil // a split has just opened this replica
 	}
+	r.noteOpen(c.Shard, err)
 	if err != nil {
 		return err
 	}
 	return r.openActor(c)
+}
+
+// noteOpen records the result of an attempt to open a replica, and logs a new failure.
+func (r *Replicas) noteOpen(shard uint32, err error) {
+	reason := ""
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		reason = fmt.Sprintf("%v: give the data directory and its files to the node's user (uid %d), for example with chown -R", err, os.Geteuid())
+	case err != nil:
+		reason = fmt.Sprintf("%v: remove that cause, and the node opens the replica by itself", err)
+	}
+	r.mu.Lock()
+	known := r.unopened[shard] == reason
+	r.unopened[shard] = reason
+	r.mu.Unlock()
+	if err != nil && !known {
+		r.parts.node.Log.Error("cannot open a replica", slog.Int("shard", int(shard)), slog.String("reason", reason))
+	}
+}
+
+// Unopened says why a replica that this node should have cannot be opened, and what to do. It returns "" if there
+// is no such replica.
+func (r *Replicas) Unopened(shard uint32) string {
+	n, open := r.parts.node, r.parts.Host.Replica(shard)
+	if open != nil && open.Status().State != replica.Opening || !slices.Contains(n.Table.Replicas(shard), n.ID) {
+		return ""
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.unopened[shard]
 }
 
 // Reopen implements cluster.Replicas. It closes the shard actor first, because that actor still uses the

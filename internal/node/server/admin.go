@@ -172,7 +172,9 @@ func memberStatus(m membership.Member) *nodev1.MemberStatus {
 // shardStatus returns the local replica's status, with the most recent leader that this node knows.
 func (a *admin) shardStatus(p *localnode.Parts, shard uint32) *nodev1.ShardStatus {
 	out := &nodev1.ShardStatus{Shard: shard}
-	if r := p.Host.Replica(shard); r != nil {
+	if reason := p.Replicas.Unopened(shard); reason != "" {
+		out.State, out.Reason = string(replica.Failed), reason
+	} else if r := p.Host.Replica(shard); r != nil {
 		reconciled := p.Agent.ReconciledVersion() // before the status, so that it shows the transfers' results
 		out = localnode.ReplicaStatus(r)
 		out.FileBytes, out.ReconciledVersion = r.FileBytes(), &reconciled
