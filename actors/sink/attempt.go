@@ -9,6 +9,7 @@ import (
 
 	"writ/connectors"
 	"writ/internal/base/fault"
+	"writ/internal/base/util/signtime"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -97,7 +98,7 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 			results = []connectors.Result{connectors.Unknown.Because("the connector panicked: %v", p)}
 		}
 	}()
-	results = k.out.Send(ctx, a.events)
+	results = k.out.Send(signtime.With(ctx, k.cfg.SigningTime), a.events)
 	if err := fault.Point(fault.AfterCall); err != nil {
 		return one(connectors.Unknown, err)
 	}

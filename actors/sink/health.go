@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"writ/connectors"
+	"writ/internal/base/util/signtime"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -146,6 +147,7 @@ func (k *sink) check(ctx context.Context) (err error) {
 			k.health.checked(problem)
 		}
 	}()
+	ctx = signtime.With(ctx, k.cfg.SigningTime)
 	if checker, ok := k.out.(connectors.SampleChecker); ok {
 		return checker.CheckSamples(ctx, k.samples())
 	}

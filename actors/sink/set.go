@@ -17,7 +17,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Config holds the dependencies of a node's sinks. All fields but ClockUnconfirmed must be set.
+// Config holds the dependencies of a node's sinks. All fields but ClockUnconfirmed and SigningTime must be set.
 type Config struct {
 	Node       string
 	Registry   *entity.Registry
@@ -29,6 +29,8 @@ type Config struct {
 	// Clock is the node's trusted time. ClockUnconfirmed reports whether it may be wrong nevertheless.
 	Clock            func() time.Time
 	ClockUnconfirmed func() bool
+	// SigningTime is the time with which Writ's own connectors sign their calls. The default is time.Now.
+	SigningTime func() time.Time
 	// Count reports the outcome of each attempt to call a sink. The last argument is true if an earlier
 	// attempt for the same event is in doubt, which means that it may have taken effect.
 	Count func(sink string, outcome connectors.Outcome, repeated bool)

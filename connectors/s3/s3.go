@@ -12,7 +12,6 @@ import (
 	"io/fs"
 	"net/http"
 	"strings"
-	"time"
 
 	"golang.org/x/net/http/httpguts"
 
@@ -20,6 +19,7 @@ import (
 	"writ/connectors/internal/web"
 	"writ/internal/base/format"
 	"writ/internal/base/util/awsauth"
+	"writ/internal/base/util/signtime"
 )
 
 type bucket struct {
@@ -164,7 +164,7 @@ func (b *bucket) call(ctx context.Context, method, key, query string, header htt
 	r, err := http.NewRequestWithContext(ctx, method, b.URL+"/"+connectors.Escape(key, "./~"), bytes.NewReader(body))
 	if err = cmp.Or(noCredentials, err); err == nil {
 		r.Header, r.URL.RawQuery = header, query
-		err = credentials.SignS3(r, body, b.Region, time.Now())
+		err = credentials.SignS3(r, body, b.Region, signtime.Now(ctx))
 	}
 	if err != nil {
 		return nil, connectors.Trouble.Because("%v", err)
@@ -202,7 +202,7 @@ func (b *bucket) CheckSamples(ctx context.Context, samples []connectors.Event) e
 		return fmt.Errorf(`the bucket answers %d %s: check "url", "region" and the credentials`, reply.Status, http.StatusText(reply.Status))
 	}
 	sample := samples[0]
-	sample.Time = time.Now()
+	sample.Time = signtime.Now(ctx)
 	key := b.Object.Expand(&sample, func(value string) string { return segment(cmp.Or(value, "writ-check")) })
 	switch reply, failure := b.call(ctx, http.MethodPut, key, "partNumber=1&uploadId=writ-check", http.Header{}, nil); {
 	case reply == nil:

@@ -15,6 +15,7 @@ import (
 
 	"writ/connectors"
 	"writ/connectors/internal/web"
+	"writ/internal/base/util/signtime"
 )
 
 type settings struct {
@@ -101,7 +102,7 @@ func (s *sender) Send(ctx context.Context, events []connectors.Event) []connecto
 		if e.IdempotencyKey != "" {
 			r.Header.Set(connectors.KeyHeader, e.IdempotencyKey)
 		}
-		sign(r.Header, keys, e.ID, body)
+		sign(r.Header, keys, e.ID, body, signtime.Now(ctx))
 		reply, failure := s.Do(r)
 		if reply == nil {
 			return failure
@@ -130,8 +131,8 @@ func describe(h http.Header, e *connectors.Event) {
 	h.Set("Ce-Sequence", e.Position())
 }
 
-func sign(h http.Header, keys [][]byte, id string, body []byte) {
-	now := strconv.FormatInt(time.Now().Unix(), 10) // the time of this attempt, because receivers refuse old timestamps
+func sign(h http.Header, keys [][]byte, id string, body []byte, at time.Time) {
+	now := strconv.FormatInt(at.Unix(), 10) // the time of this attempt, because receivers refuse old timestamps
 	h.Set("Webhook-Id", id)
 	h.Set("Webhook-Timestamp", now)
 	var signatures []string

@@ -52,6 +52,7 @@ func TestHTTPStatuses(t *testing.T) {
 		{status: 429, header: "Retry-After: 99999999999999999999", call: "trouble", webhook: "trouble", wait: time.Hour},
 		{status: 500, call: "unknown", webhook: "unknown"},
 		{status: 500, header: "Idempotent-Replayed: true", call: "unknown", webhook: "unknown", park: true},
+		{status: 503, header: "Retry-After: Tue, 01 Jan 1991 00:00:07 GMT", call: "unknown", webhook: "unknown", wait: 7 * time.Second},
 		{status: 503, header: "Retry-After: Fri, 01 Jan 2100 00:00:00 GMT", call: "unknown", webhook: "unknown", wait: time.Hour},
 	} {
 		t.Run(fmt.Sprint(c.status, c.header), func(t *testing.T) {
@@ -62,6 +63,7 @@ func TestHTTPStatuses(t *testing.T) {
 				if name, value, ok := strings.Cut(c.header, ": "); ok {
 					w.Header().Set(name, value)
 				}
+				w.Header().Set("Date", "Tue, 01 Jan 1991 00:00:00 GMT")
 				w.WriteHeader(c.status)
 			})
 			got := send(t, open(t, "http", `{"url": "http://`+addr+`", "key_window": "1d"}`, nil), c.call, lane("a", 1)...)

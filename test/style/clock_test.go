@@ -15,8 +15,8 @@ var (
 		"actors/(client|worker|entitytest)/", "cmd/node/(cli|testruntime)/", "examples/", "internal/tools/", "internal/services/backup/",
 		// This is the raw clock, which .golangci.yml guards.
 		"internal/base/fault/",
-		// Other systems check signatures and credentials, and refuse them if the clock is wrong.
-		"connectors/", "internal/api/keys/",
+		// This reports what TLS decides. TLS must work before clocks can be compared, so it uses the machine's.
+		"internal/api/keys/compare.go",
 		// These times name files or pace local work, and no other node reads them as dates.
 		"persistence/replica/", "sharding/cluster/loss.go", "actors/sink/throttle.go", "internal/kinds/remote/suspects.go",
 	}, "|") + ")")

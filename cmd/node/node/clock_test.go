@@ -3,7 +3,9 @@ package node_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -57,7 +59,7 @@ func testClockJumpFiresNoTimer(t *testing.T) {
 }
 
 // The clocks start an hour behind, and are corrected together. That shortens no timer and no deadline, whether
-// it was set before the correction or while the new time was not trusted yet.
+// it was set before the correction or while the new time was not trusted yet, and although all nodes restart.
 func TestCorrectedClockShortensNoDelay(t *testing.T) {
 	t.Parallel()
 	const delay = 3 * time.Minute
@@ -71,13 +73,17 @@ func TestCorrectedClockShortensNoDelay(t *testing.T) {
 					return s, nil
 				}
 				c.SetTimer("t", entity.Timer{After: delay, Command: wrapperspb.String("fire")})
+				if cmd.GetValue() == "timer" {
+					return s, nil
+				}
 				return s, c.ReplyLater(delay)
 			})
 			wrong := &clocks{}
 			wrong.set(map[string]time.Duration{"n1": -time.Hour, "n2": -time.Hour, "n3": -time.Hour})
-			cl := newCluster(t, size, func(cfg *node.Config) {
+			c := newCluster(t, size, func(cfg *node.Config) {
 				cfg.Kinds, cfg.Clock, cfg.ClockStepHold, cfg.Shards = []entity.Definer{order}, wrong.of(cfg.ID), time.Minute, 1
-			}).client()
+			})
+			cl := c.client()
 			var due []time.Time
 			for _, id := range []string{"before", "after"} {
 				due = append(due, time.Now().Add(delay), time.Now().Add(delay))
@@ -98,7 +104,59 @@ func TestCorrectedClockShortensNoDelay(t *testing.T) {
 					t.Errorf("a delay of %v took %v", delay, delay+late)
 				}
 			}
+
+			want := time.Now().Add(delay)
+			if _, err := cl.Submit(t.Context(), "order", "restart", "k", wrapperspb.String("timer"), client.SubmitOptions{}); err != nil {
+				t.Fatal(err)
+			}
+			wrong.set(map[string]time.Duration{"n1": time.Hour, "n2": time.Hour, "n3": time.Hour})
+			<-time.After(10 * time.Second)
+			c.stop()
+			c.start()
+			if late := (<-ended).Sub(want); late < 0 || late > 10*time.Second {
+				t.Errorf("across a restart, a delay of %v took %v", delay, delay+late)
+			}
 		})
+	}
+}
+
+// newPayerCluster has one shard, and a kind that sends each command to the sink "edge".
+func newPayerCluster(t *testing.T, size int, wrong *clocks) *testCluster {
+	t.Helper()
+	payer := entity.NewKind[*wrapperspb.Int64Value]("payer")
+	entity.Handle(payer, func(c *entity.Context, s *wrapperspb.Int64Value, cmd *wrapperspb.StringValue) (*wrapperspb.Int64Value, error) {
+		c.Emit(entity.To("edge", "a"), cmd)
+		return s, nil
+	})
+	return newCluster(t, size, func(cfg *node.Config) {
+		cfg.Kinds, cfg.Clock, cfg.ClockStepHold, cfg.Shards = []entity.Definer{payer}, wrong.of(cfg.ID), time.Minute, 1
+	})
+}
+
+// A leader whose clock is wrong signs a webhook with the time of the other nodes.
+func TestWrongClockSignsNothing(t *testing.T) { virtual.Test(t, testWrongClockSignsNothing) }
+
+func testWrongClockSignsNothing(t *testing.T) {
+	wrong, stamps := &clocks{}, make(chan string, 1)
+	receiver := virtual.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { stamps <- r.Header.Get("Webhook-Timestamp") }))
+	defer receiver.Close()
+	off := map[string]time.Duration{"n1": time.Hour, "n2": time.Hour, "n3": time.Hour}
+	wrong.set(maps.Clone(off))
+	c := newPayerCluster(t, 3, wrong)
+	c.setDefinition(nodev1.Definition_SINK, `{"webhook": {"url": "`+receiver.URL+`"}}`)
+	<-time.After(10 * time.Second)
+	status, err := c.admin().Status(t.Context(), &nodev1.StatusRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	off[status.GetShards()[0].GetLeader()] = 0
+	wrong.set(off)
+	if _, err := c.client().Submit(t.Context(), "payer", "a", "k", wrapperspb.String("pay"), client.SubmitOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	stamp, _ := strconv.ParseInt(<-stamps, 10, 64)
+	if ahead := time.Until(time.Unix(stamp, 0)); ahead.Round(time.Minute) != time.Hour {
+		t.Errorf("the signature's time is %v ahead of the leader's clock, want an hour", ahead)
 	}
 }
 
@@ -116,14 +174,7 @@ func testClockJumpParksNoCall(t *testing.T) {
 		calls <- time.Now()
 	}))
 	defer receiver.Close()
-	payer := entity.NewKind[*wrapperspb.Int64Value]("payer")
-	entity.Handle(payer, func(c *entity.Context, s *wrapperspb.Int64Value, cmd *wrapperspb.StringValue) (*wrapperspb.Int64Value, error) {
-		c.Emit(entity.To("edge", "a"), cmd)
-		return s, nil
-	})
-	c := newCluster(t, 1, func(cfg *node.Config) {
-		cfg.Kinds, cfg.Clock, cfg.ClockStepHold, cfg.Shards = []entity.Definer{payer}, wrong.of(cfg.ID), time.Minute, 1
-	})
+	c := newPayerCluster(t, 1, wrong)
 	c.setDefinition(nodev1.Definition_SINK, `{"http": {"key_window": "24h", "url": "`+receiver.URL+`"}}`)
 	if _, err := c.client().Submit(t.Context(), "payer", "a", "k", wrapperspb.String("pay"), client.SubmitOptions{}); err != nil {
 		t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -144,6 +145,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.catalog.RunJournals(ctx) })
 	n.wg.Go(func() { n.auditor.Run(ctx, n.catalog.Tasks(), cfg.AuditInterval) })
 	n.wg.Go(func() { n.keyWatch.Run(ctx) })
+	n.wg.Go(func() { n.local.Clocks.Keep(ctx, n.clockFile()) })
 	n.wg.Go(func() { n.auditLog.Run(ctx) })
 	n.wg.Go(func() { n.local.Disk.Run(ctx) })
 	n.wg.Go(func() { n.local.MemoryCap.Run(ctx, n.log) })
@@ -168,6 +170,9 @@ func (n *Node) open() (err error) {
 		return err
 	}
 	n.pruneQuarantine()
+	if err := n.local.Clocks.Load(n.clockFile()); err != nil {
+		n.log.Error("cannot read the clock's earlier jumps: timers that were set before them can fire early", slog.Any("error", err))
+	}
 	if n.crashLog, err = crashloop.Open(n.cfg.Dir, n.cfg.ID, n.local.Clocks.ClusterTime(), n.admin.CrashMeta(), n.log); err != nil {
 		return err
 	}
@@ -197,6 +202,8 @@ func (n *Node) open() (err error) {
 	})
 	return err
 }
+
+func (n *Node) clockFile() string { return filepath.Join(n.cfg.Dir, "clock-jumps") }
 
 func (n *Node) bind() (err error) {
 	for _, l := range []struct {

@@ -54,6 +54,7 @@ func (n *Node) openSinks() {
 	n.sinks = sink.NewSet(sink.Config{
 		Node: n.cfg.ID, Registry: n.local.Registry, Connectors: n.cfg.connectors(workers), Secrets: n.secrets,
 		State: n.local.CurrentMeta, Clock: n.local.Clocks.ClusterTime, ClockUnconfirmed: n.local.Clocks.Unconfirmed, Count: n.metrics.CountSinkCall,
+		SigningTime: n.local.Clocks.SigningTime,
 	})
 }
 
@@ -109,6 +110,7 @@ func (n *Node) openKeys() (err error) {
 		}
 		n.pool.Renew()
 	}, n.log)
+	n.keys.Credentials.Clock = n.local.Clocks.ClusterTime
 	n.auditLog = auditlog.New(n.cfg.ID, n.local.Clocks.ClusterTime, n.admin.WriteAuditLog, n.log)
 	return err
 }

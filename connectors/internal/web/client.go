@@ -162,7 +162,7 @@ func (r *Reply) Failure(outcome connectors.Outcome) connectors.Result {
 		detail = `redirects are not followed: set "url" to the final address`
 	}
 	result := outcome.Because("%d %s: %s", r.Status, http.StatusText(r.Status), cmp.Or(detail, "no body"))
-	result.RetryAfter = retryAfter(r.Headers["retry-after"])
+	result.RetryAfter = retryAfter(r.Headers["retry-after"], r.Headers["date"])
 	result.Throttled = r.Status == http.StatusTooManyRequests
 	result.LaneOnly = !result.Throttled && r.Status != http.StatusServiceUnavailable
 	return result
@@ -171,12 +171,15 @@ func (r *Reply) Failure(outcome connectors.Outcome) connectors.Result {
 // maxRetryAfter caps the delay in a Retry-After header, so that one wrong header cannot stop a sink for days.
 const maxRetryAfter = time.Hour
 
-func retryAfter(header string) time.Duration {
+// retryAfter returns the delay in a Retry-After header. A date counts from the receiver's own Date header, because
+// the two clocks may differ.
+func retryAfter(header, date string) time.Duration {
 	if seconds, err := strconv.ParseFloat(header, 64); err == nil && seconds > 0 {
 		return time.Duration(min(seconds, maxRetryAfter.Seconds()) * float64(time.Second))
 	}
 	if at, err := http.ParseTime(header); err == nil {
-		return min(max(time.Until(at), 0), maxRetryAfter)
+		now, _ := http.ParseTime(date)
+		return min(max(at.Sub(cmp.Or(now, time.Now())), 0), maxRetryAfter)
 	}
 	return 0
 }

@@ -25,6 +25,10 @@ import (
 
 // Credentials turn a bearer token into an identity. They are safe for concurrent use.
 type Credentials struct {
+	// Clock is the node's trusted time, by which tokens expire. The default is time.Now. Set it before the first
+	// call.
+	Clock func() time.Time
+
 	anybody Identity // the identity of all callers while no token table is loaded
 	table   atomic.Pointer[tokenTable]
 	// otherTenantSeen is set once a caller has named a tenant other than the default while no token table is
@@ -194,7 +198,7 @@ func (c *Credentials) Warnings() (warnings []string) {
 	}
 	var expired []string
 	for _, id := range table.byHash {
-		if id.expired() {
+		if c.expired(id) {
 			expired = append(expired, id.Name)
 		}
 	}
@@ -212,12 +216,23 @@ func (c *Credentials) Warnings() (warnings []string) {
 func (c *Credentials) NextExpiry() (next time.Time) {
 	if table := c.table.Load(); table != nil {
 		for _, id := range table.byHash {
-			if !id.expires.IsZero() && !id.expired() && (next.IsZero() || id.expires.Before(next)) {
+			if !id.expires.IsZero() && !c.expired(id) && (next.IsZero() || id.expires.Before(next)) {
 				next = id.expires
 			}
 		}
 	}
 	return next
+}
+
+func (c *Credentials) expired(id Identity) bool {
+	return !id.expires.IsZero() && !c.now().Before(id.expires)
+}
+
+func (c *Credentials) now() time.Time {
+	if c.Clock == nil {
+		return time.Now()
+	}
+	return c.Clock()
 }
 
 // Required reports whether callers need a token.
@@ -272,7 +287,7 @@ func (c *Credentials) Bearer(ctx context.Context) (Identity, error) {
 		return Identity{}, entity.Errorf(entity.Unauthenticated,
 			"the token is not recognized: check it, or have it added to the token table of every node")
 	}
-	if id.expired() {
+	if c.expired(id) {
 		return Identity{}, entity.Errorf(entity.Unauthenticated, "the token %q expired at %s: ask an operator for a new one", id.Name, id.expires.UTC().Format(time.RFC3339))
 	}
 	return id, nil
@@ -290,7 +305,7 @@ func (c *Credentials) AwaitLoss(ctx context.Context, permission Permission) erro
 		}
 		var expiry <-chan time.Time
 		if !id.expires.IsZero() {
-			expiry = time.After(time.Until(id.expires))
+			expiry = time.After(min(id.expires.Sub(c.now()), time.Minute)) // the time may jump meanwhile
 		}
 		select {
 		case <-ctx.Done():

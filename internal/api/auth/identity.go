@@ -45,8 +45,6 @@ type Identity struct {
 // Expires returns when the token stops being valid, or the zero time if it never does.
 func (id Identity) Expires() time.Time { return id.expires }
 
-func (id Identity) expired() bool { return !id.expires.IsZero() && !time.Now().Before(id.expires) }
-
 // May reports whether the caller has a permission.
 func (id Identity) May(permission Permission) bool {
 	if slices.Contains(id.Permissions, permission) {

@@ -41,8 +41,6 @@ const (
 	// cacheFor is how long the monitor caches its verdict on whether the clock can be trusted. If the clock
 	// jumps by more than this duration, the clock is evaluated again at once.
 	cacheFor = 100 * time.Millisecond
-	// maxPeriods limits how many jumps of the cluster's time are remembered.
-	maxPeriods = 16
 )
 
 // Monitor watches the wall clock of one node. It is safe for concurrent use.
@@ -71,10 +69,11 @@ type Monitor struct {
 	leftTrusted bool
 	// since is when [Monitor.ClusterTime] last jumped, counted from created.
 	since time.Duration
+	// periods holds the periods that have ended. Verdicts share it, so it is replaced instead of changed.
+	periods []period
+	// anchored is true once the estimate is known to have been the cluster's time.
+	anchored bool
 }
-
-// period is a time during which [Monitor.ClusterTime] ran steadily. Its bounds are readings of that clock.
-type period struct{ origin, from, to time.Time }
 
 // peer is what the monitor knows about the clock of a live member.
 type peer struct {
@@ -90,6 +89,7 @@ type peer struct {
 	stepped bool
 	// confirmed is true if a majority has agreed with the member's clock.
 	confirmed bool
+	periods   []period // those that the member knows to have ended
 }
 
 // Status describes the local clock.
@@ -164,6 +164,16 @@ func (m *Monitor) ClusterTime() time.Time {
 	return wall.Add(-v.excess)
 }
 
+// SigningTime returns the time for a signature that another system checks against its own clock. That is the
+// machine's time, unless other nodes confirm that it is wrong. After a jump that none of them can judge, such as
+// a suspension or a correction, the machine is more often right than the estimate.
+func (m *Monitor) SigningTime() time.Time {
+	if v, wall := m.current(); v.backed {
+		return wall.Add(-v.excess)
+	}
+	return time.Now()
+}
+
 // Unsure reports whether [Monitor.ClusterTime] is only a guess, because the node has not compared its clock
 // yet, or disagrees with others that no majority has confirmed either.
 func (m *Monitor) Unsure() bool {
@@ -178,18 +188,6 @@ func (m *Monitor) Unconfirmed() bool {
 	return v.unsure || v.Problem != "" && !v.backed
 }
 
-// Lag returns how far [Monitor.ClusterTime] has jumped forward since it gave the given reading. A delay that
-// began at that reading must end that much later. The result is 0 if the time has not jumped.
-func (m *Monitor) Lag(reading time.Time) (lag time.Duration) {
-	v, _ := m.current()
-	for _, p := range v.periods {
-		if jump := v.estimate().Sub(p.origin); jump > MaxOffset && !reading.Before(p.from) && !reading.After(p.to) {
-			lag = max(lag, jump)
-		}
-	}
-	return lag
-}
-
 // Joined records that a member has become alive, so that the monitor waits for its first clock reading.
 func (m *Monitor) Joined(name string) {
 	m.update(func() { m.peers[name] = &peer{updated: time.Since(m.created)} })
@@ -202,7 +200,7 @@ func (m *Monitor) Left(name string) {
 
 // readingSize is the size of an encoded clock reading. It holds the time in Unix microseconds, followed by a
 // byte that is 1 if the clock has stepped recently. Versions after 0.4.0 append a byte that is 1 if a majority
-// has confirmed the clock. A later version may append more.
+// has confirmed the clock, a byte with the number of periods, and those periods. A later version may append more.
 const readingSize = 9
 
 // Reading encodes the local clock for the answer to a probe.
@@ -212,7 +210,8 @@ func (m *Monitor) Reading() []byte {
 	}
 	v, wall := m.current()
 	reading := binary.BigEndian.AppendUint64(nil, uint64(wall.UnixMicro()))
-	return append(reading, flag(v.stepped), flag(v.confirmed))
+	reading = append(reading, flag(v.stepped), flag(v.confirmed), byte(len(v.periods)))
+	return appendPeriods(reading, v.periods, v.origin)
 }
 
 func flag(set bool) byte {
@@ -230,7 +229,14 @@ func (m *Monitor) Probed(name string, roundTrip time.Duration, reading []byte) {
 		p.origin = time.UnixMicro(int64(binary.BigEndian.Uint64(reading))).Add(p.uncertainty - p.updated)
 		p.stepped, p.confirmed = reading[8] != 0, len(reading) == readingSize || reading[9] != 0
 	}
-	m.update(func() { m.peers[name] = p })
+	// A slow answer says too little about the member's clock to place its periods.
+	if at := readingSize + 2; len(reading) >= at && p.uncertainty < MaxOffset/4 {
+		p.periods = readPeriods(reading[at:min(len(reading), at+int(reading[at-1])*periodSize)], p.origin)
+	}
+	m.update(func() {
+		m.peers[name] = p
+		m.adopt(p.periods)
+	})
 }
 
 // read returns the local clock's origin (wall time minus monotonic time, see [Monitor]), and the time since
@@ -267,7 +273,9 @@ func (m *Monitor) update(change func()) *verdict {
 	change()
 	before := m.verdict.Load()
 	v := m.evaluate(before)
-	v.confirmed, v.periods = m.confirmed, m.periods(before, v)
+	m.noteJump(before, v)
+	m.anchored = m.anchored || m.confirmed || v.backed
+	v.confirmed, v.periods = m.confirmed, m.periods
 	level, message := slog.LevelInfo, ""
 	switch {
 	case v.Problem != "" && before.Problem == "":
@@ -282,21 +290,6 @@ func (m *Monitor) update(change func()) *verdict {
 		m.log.LogAttrs(context.Background(), level, message, slog.String("reason", cmp.Or(v.Problem, before.Problem)))
 	}
 	return v
-}
-
-// periods returns the periods that have ended, including one that a jump between the two verdicts has ended.
-// The caller holds m.mu.
-func (m *Monitor) periods(before, v *verdict) []period {
-	origin, ended := before.estimate(), before.periods
-	if m.stepHold < 0 || v.estimate().Sub(origin).Abs() <= MaxOffset {
-		return ended
-	}
-	if !before.unsure { // no delay begins while the node is unsure
-		p := period{origin, origin.Add(m.since - MaxOffset), origin.Add(v.at)}
-		ended = slices.Concat(ended[max(0, len(ended)+1-maxPeriods):], []period{p})
-	}
-	m.since = v.at
-	return ended
 }
 
 // evaluate decides whether the local clock is correct. The caller holds m.mu.

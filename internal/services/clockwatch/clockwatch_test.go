@@ -1,7 +1,10 @@
 package clockwatch_test
 
 import (
+	"context"
 	"log/slog"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -249,4 +252,79 @@ func TestUncheckedClockIsTrustedAndHasNoVote(t *testing.T) {
 			t.Errorf("the time is %v, want %v", got, stopped)
 		}
 	})
+}
+
+// restart replaces a monitor. While it is stopped, its clock changes to the given offset.
+func (c *cluster) restart(i int, offset time.Duration, keepsDisk bool) {
+	file := filepath.Join(c.t.TempDir(), "jumps")
+	stopped, stop := context.WithCancel(c.t.Context())
+	stop()
+	if keepsDisk {
+		c.monitors[i].Keep(stopped, file)
+	}
+	c.offsets[i] = offset
+	m := clockwatch.New(func() time.Time { return time.Now().Add(c.offsets[i]) }, 0, slog.New(slog.DiscardHandler))
+	if err := m.Load(file); err != nil {
+		c.t.Fatal(err)
+	}
+	for other := range c.monitors {
+		if other != i {
+			m.Joined(strconv.Itoa(other))
+		}
+	}
+	c.monitors[i] = m
+	c.run(3 * time.Second)
+}
+
+// All clocks are an hour behind when a delay begins. In the end, every node must know how far the time has jumped.
+func TestJumpsOutliveTheProcess(t *testing.T) {
+	t.Parallel()
+	const behind = -time.Hour
+	jump := func(c *cluster, to, wait time.Duration) {
+		for i := range c.offsets {
+			c.offsets[i] = to
+		}
+		c.run(wait)
+		c.monitors[0].Untrusted() // a single node has no probes that look at its clock
+	}
+	correct := func(c *cluster) { jump(c, 0, time.Second); jump(c, 0, 2*time.Minute) }
+	each := func(c *cluster, offset time.Duration, keepsDisk bool) {
+		for i := range c.monitors {
+			c.restart(i, offset, keepsDisk)
+		}
+	}
+	for name, tt := range map[string]struct {
+		sizes  []int
+		events func(*cluster)
+		want   time.Duration
+	}{
+		"no jump":                   {[]int{1, 3}, func(c *cluster) { each(c, behind, true) }, 0},
+		"restarts after the jump":   {[]int{1, 3}, func(c *cluster) { correct(c); each(c, 0, true); each(c, 0, true) }, time.Hour},
+		"restarts before the jump":  {[]int{1, 3}, func(c *cluster) { each(c, behind, true); correct(c) }, time.Hour},
+		"restarts during the jump":  {[]int{1, 3}, func(c *cluster) { jump(c, 0, 2*time.Second); each(c, 0, true) }, time.Hour},
+		"new disks":                 {[]int{2, 3}, func(c *cluster) { correct(c); each(c, 0, false) }, time.Hour},
+		"corrected while stopped":   {[]int{3, 5}, func(c *cluster) { each(c, 0, true) }, time.Hour},
+		"undone while stopped":      {[]int{1}, func(c *cluster) { jump(c, year, time.Second); each(c, behind, true) }, 0},
+		"one starts far behind":     {[]int{3}, func(c *cluster) { c.restart(0, -year, true); c.offsets[0] = behind }, 0},
+		"one starts far ahead":      {[]int{3}, func(c *cluster) { correct(c); c.restart(0, year, true) }, time.Hour},
+		"one jumps alone, restarts": {[]int{3}, func(c *cluster) { c.offsets[0] = 0; c.run(5 * time.Second); c.restart(0, behind, true) }, 0},
+	} {
+		for _, size := range tt.sizes {
+			t.Run(name+"/"+strconv.Itoa(size), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := start(t, slices.Repeat([]time.Duration{behind}, size)...)
+					c.run(10 * time.Second)
+					began := c.monitors[0].ClusterTime()
+					c.run(10 * time.Second)
+					tt.events(c)
+					c.run(2 * time.Minute)
+					for i, m := range c.monitors {
+						if lag, later := m.Lag(began), m.Lag(m.ClusterTime()); lag != tt.want || later != 0 {
+							t.Errorf("node %d: the delay moves by %v, want %v; a new one moves by %v", i, lag, tt.want, later)
+						}
+					}
+				})
+			})
+		}
+	}
 }
