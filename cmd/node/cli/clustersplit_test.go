@@ -1,10 +1,13 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"writ/cmd/node/node"
+	"writ/internal/tools/exitcode"
 	"writ/test/virtual"
 )
 
@@ -36,5 +39,27 @@ func testClusterSplit(t *testing.T) {
 				t.Errorf("%s: want %q, got %s", step.line, want, got)
 			}
 		}
+	}
+}
+
+// The meta group's leader loses its majority while it commits a split. The subcommand outlasts the election, or
+// says that it does not know the outcome.
+func TestSplitDuringAnElection(t *testing.T) {
+	t.Parallel()
+	for outage, want := range map[time.Duration]int{10 * time.Second: 0, time.Minute: exitcode.Unknown} {
+		virtual.Run(t, outage.String(), func(t *testing.T) {
+			c := operate(t, 3, ownKinds)
+			st, err := clusterAt(t, c.Addresses("n1").GRPC).Status(t.Context())
+			noError(t, err)
+			followers := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(name string) bool { return name == st.GetMetaLeader() })
+			address, ended := c.Addresses(st.GetMetaLeader()).GRPC, make(chan result)
+			for _, name := range followers {
+				c.Kill(name)
+			}
+			go func() { ended <- call(t, "cluster", "split", "0", "--addr", address) }()
+			<-time.After(outage)
+			c.Restart(followers...)
+			(<-ended).says(t, want)
+		})
 	}
 }

@@ -143,7 +143,17 @@ func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev
 }
 
 func changeApp(ctx context.Context, cluster *adminclient.Cluster, std streams, req *nodev1.DeployRequest) error {
-	res, err := deploycheck.Retry(ctx, func() (*nodev1.DeployResponse, error) { return appsAdmin(cluster).Deploy(ctx, req) })
+	var doubt error
+	res, err := deploycheck.Retry(ctx, func() (*nodev1.DeployResponse, error) {
+		res, err := appsAdmin(cluster).Deploy(ctx, req)
+		if errors.Is(err, adminclient.ErrUnknown) {
+			doubt = err
+		}
+		return res, err
+	})
+	if err != nil && doubt != nil {
+		return doubt
+	}
 	if len(res.GetBehind()) > 0 {
 		fmt.Fprintf(std.err, "WARNING: these nodes have not confirmed the change yet: %s\n", strings.Join(res.GetBehind(), ", "))
 	}
@@ -158,7 +168,7 @@ func awaitSwitch(ctx context.Context, cluster *adminclient.Cluster, std streams,
 	for end := time.Now().Add(o.Wait); ; {
 		all, err := listApps(ctx, cluster, false)
 		if err != nil {
-			return err
+			return fmt.Errorf(`the deploy was accepted, but %w: see "writ apps list": %w`, adminclient.ErrUnknown, err)
 		}
 		switch info := all[v.Name]; {
 		case info.GetApp().GetCurrent().GetHash() == v.Hash:

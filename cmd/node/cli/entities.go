@@ -91,6 +91,7 @@ func (c *entitiesCountCommand) Run(ctx context.Context, std streams, cl *client.
 	if err != nil {
 		return err
 	}
+	c.doubtTenant(ctx, std, cl, c.Kind, n.Entities == 0)
 	if c.JSON {
 		return printJSON(std.out, catalogjson.Count{Count: n.Entities, Age: n.Age.Seconds(), Unindexed: n.Unindexed})
 	}
@@ -132,6 +133,7 @@ func (c *entitiesListCommand) Run(ctx context.Context, std streams, cl *client.C
 		listed += uint64(len(page.Entities))
 		all.Next, all.Age, all.Unindexed = page.Next, max(all.Age, page.Age), max(all.Unindexed, page.Unindexed)
 	}
+	c.doubtTenant(ctx, std, cl, c.Kind, listed == 0)
 	return c.conclude(std, all, listed)
 }
 

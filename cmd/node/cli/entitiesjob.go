@@ -9,7 +9,6 @@ import (
 
 	"writ/actors/client"
 	"writ/internal/tools/adminclient"
-	"writ/internal/tools/exitcode"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -54,9 +53,6 @@ func (f *jobFlags) start(ctx context.Context, std streams, cluster *adminclient.
 	fmt.Fprintf(std.err, "starting job %s; to repeat this command without starting another, give --name %[1]s\n", shellWord(spec.GetName()))
 	jobs := cluster.Jobs()
 	job, err := jobs.Start(ctx, &nodev1.StartJobRequest{Spec: spec, Rate: f.Rate})
-	if errors.Is(err, adminclient.ErrJobMayExist) {
-		return &exitcode.StatusError{Status: exitcode.Unknown, Err: err}
-	}
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"writ/actors/client"
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/userjson"
 	"writ/internal/services/backup"
@@ -54,7 +55,8 @@ func (c *entitiesRepairCommand) Validate() error {
 }
 
 // Run implements the subcommand.
-func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, admin nodev1.AdminServiceClient, types *adminclient.Types) (err error) {
+func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cl *client.Client, admin nodev1.AdminServiceClient, types *adminclient.Types) (err error) {
+	cluster := c.cluster
 	if c.DryRun {
 		c.IfVersion = nil
 	}
@@ -74,6 +76,7 @@ func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cluster *a
 	if err != nil {
 		return err
 	}
+	c.doubtTenant(ctx, std, cl, c.Kind, c.IfVersion == nil || *c.IfVersion == 0)
 	res, err := admin.RepairEntity(ctx, req)
 	switch {
 	case err != nil:

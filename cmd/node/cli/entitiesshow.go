@@ -42,6 +42,7 @@ func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.C
 		return err
 	}
 	h := catalogjson.HistoryOf(res, nil)
+	c.doubtTenant(ctx, std, cl, c.Kind, h.Version == 0)
 	if state := res.GetEntity().GetState(); state != nil {
 		h.State = types.JSON(state)
 	}

@@ -29,8 +29,8 @@ func printHelp(options kong.HelpOptions, parsed *kong.Context) error {
 Run "writ <command> --help" for its subcommands and flags.
 Use --entity KIND/ID to name an entity, and --dry-run to preview a change.
 
-Exit status: 0 success, 1 failure, 2 invalid command line. Commands and reads
-also use 3 rejected, 4 invalid, 5 not executed and 6 outcome unknown.
+Exit status: 0 success, 1 failure, 2 invalid command line, 6 outcome unknown.
+Commands and reads also use 3 rejected, 4 invalid and 5 not executed.
 `)
 	return err
 }

@@ -56,6 +56,7 @@ func (c *journalReadCommand) Run(ctx context.Context, std streams, cl *client.Cl
 		printed += uint64(len(page.Entries))
 		opts.Cursor, opts.From, more = page.Cursor, 0, page.More() && printed != c.Limit
 	}
+	c.doubtTenant(ctx, std, cl, c.Kind, printed == 0)
 	fmt.Fprintf(std.err, "%d read; continue with --cursor %s\n", printed, opts.Cursor)
 	return nil
 }

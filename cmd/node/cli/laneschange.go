@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -119,7 +120,7 @@ func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminS
 	}
 	table := newLaneTable(std.out, c.JSON)
 	table.shown = lanesShown
-	failed := 0
+	failed, inDoubt := 0, false
 	var before int // lanes whose first event has already been skipped
 	var skippedEvents uint64
 	for _, l := range lanes {
@@ -137,7 +138,7 @@ func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminS
 			skippedEvents += l.Waiting()
 		case c.Yes:
 			if table.note, err = change.Apply(ctx, admin, &l); err != nil {
-				failed++
+				failed, inDoubt = failed+1, inDoubt || errors.Is(err, adminclient.ErrUnknown)
 				if failed <= lanesShown {
 					fmt.Fprintln(std.err, oneLine(fmt.Sprintf("%s to %s: %v", nameOf(l.Info.GetSource()), nameOf(l.Info.GetDestination()), err)))
 				}
@@ -156,6 +157,8 @@ func (c laneAction) change(ctx context.Context, std streams, admin nodev1.AdminS
 	}
 	changed := number(uint64(table.lanes-before), "lane", "lanes")
 	switch {
+	case inDoubt:
+		return fmt.Errorf("%w for up to %d of %s: run the command again", adminclient.ErrUnknown, failed, count(len(lanes), "lane"))
 	case failed > 0:
 		return fmt.Errorf("%d of %s not changed", failed, count(len(lanes), "lane"))
 	case before == len(lanes): // nothing is left to do

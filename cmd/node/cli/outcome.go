@@ -119,6 +119,7 @@ func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client
 	if err != nil {
 		return err
 	}
+	c.doubtTenant(ctx, std, cl, c.Kind, res.Outcome == nil && res.Rejected == nil)
 	return c.print(std, types, res)
 }
 
@@ -134,6 +135,7 @@ type cancelCommand struct {
 func (c *cancelCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
+	c.doubtTenant(ctx, std, cl, c.Kind, true) // first, because a cancellation is stored in the entity
 	res, err := c.ask(ctx, cl.Cancel)
 	if err != nil {
 		return err

@@ -49,6 +49,7 @@ func (c *readCommand) Run(ctx context.Context, std streams, cl *client.Client, t
 	if err != nil {
 		return err
 	}
+	c.doubtTenant(ctx, std, cl, c.Kind, res.Version == 0)
 	if c.JSON {
 		return printJSON(std.out, readResult{State: types.JSON(res.State), Version: res.Version, LogIndex: res.LogIndex, AgeMS: float64(res.Age.Microseconds()) / 1e3})
 	}

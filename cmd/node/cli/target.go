@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"writ/actors/client"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/export"
 	_ "writ/proto/writ/account/v1" // link in the example's types, so the CLI need not ask a node for them
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -84,6 +86,20 @@ func (t *tenantTarget) ProvideCluster(std streams) (*adminclient.Cluster, error)
 		c.Tenant = *t.Tenant
 	}
 	return c, err
+}
+
+// doubtTenant warns if a result is empty and --tenant may be misspelled. That is no error, because a tenant
+// exists as soon as it is named.
+func (t *tenantTarget) doubtTenant(ctx context.Context, std streams, cl *client.Client, kind string, empty bool) {
+	t.cluster.Answered()
+	if t.Tenant == nil || !empty {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // the list needs all shards, but the result did not
+	defer cancel()
+	if export.HasNone(ctx, cl, kind) {
+		fmt.Fprintf(std.err, "warning: tenant %q has no entities of kind %s: check its name with \"writ tenants\"\n", *t.Tenant, oneLine(kind))
+	}
 }
 
 // entityFlags name one entity. After resolveEntity, Kind and ID are set.

@@ -7,8 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"writ/cmd/node/node"
 	"writ/test/virtual"
 )
 
@@ -22,7 +25,16 @@ func testSubcommandsUseTheTokensTenant(t *testing.T) {
 	if err := json.Unmarshal([]byte(call(t, "security", "token", "--json").out), &token); err != nil {
 		t.Fatal(err)
 	}
-	n := startNode(t, withTokens(t, fmt.Sprintf(`{%q: {"tenant": "acme", "admin": true, "expires": "2999-01-01T00:00:00Z", "limits": {"streams": 9}}, "weak": "acme"}`, token.Hash)))
+	tokens := withTokens(t, fmt.Sprintf(`{%q: {"tenant": "acme", "admin": true, "expires": "2999-01-01T00:00:00Z", "limits": {"streams": 9}},
+		"weak": {"tenant": "acme", "expires": %q}}`, token.Hash, time.Now().Add(time.Hour).Format(time.RFC3339)))
+	var ahead atomic.Int64
+	n := startNode(t, func(cfg *node.Config) {
+		tokens(cfg)
+		cfg.Clock = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	})
+	ahead.Store(int64(time.Hour)) // tokens expire by the node's trusted time
+	call(t, "security", "whoami", "--addr", n.Addresses().GRPC, "--token", "weak").says(t, 1, "expired")
+	ahead.Store(0)
 	call := towards("--addr", n.Addresses().GRPC, "--token", token.Token)
 	call(t, "security", "whoami").says(t, 0, "acme", "expires  2999")
 	call(t, "security", "status").says(t, 0, "warning: n1: tokens shorter than")
@@ -129,4 +141,22 @@ func testOperatorWithoutAccessToData(t *testing.T) {
 		}
 	}
 	as("client", "read --kind account --id a").says(t, 0, "7")
+}
+
+func TestMisspelledTenantIsNoted(t *testing.T) { virtual.Test(t, testMisspelledTenantIsNoted) }
+
+func testMisspelledTenantIsNoted(t *testing.T) {
+	call := towards("--addr", startNode(t, nil).Addresses().GRPC, "--kind", "account")
+	call(t, "submit", "--tenant", "acme", "--id", "a", "--key", "k", "--command", "Deposit", "--data", `{"amount_minor": 5, "currency": "EUR"}`).says(t, 0)
+	for _, line := range []string{
+		"read --id b --json", "entities repair --id b --state {}", "entities show --id b", "entities list --prefix b", "entities count --prefix b",
+		"outcome --id b --key k --command Deposit", "cancel --id b --key k --command Deposit",
+	} {
+		for tenant, warns := range map[string]bool{"acme": false, "acne": true} {
+			res := call(t, append(strings.Fields(line), "--tenant", tenant)...)
+			if res.status != 0 || strings.Contains(res.err, "has no entities") != warns {
+				t.Errorf("%s for %s: %v", line, tenant, res)
+			}
+		}
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"writ/internal/base/dial"
 	"writ/internal/base/shardwalk"
 	"writ/internal/base/util/longlock"
+	"writ/internal/base/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -54,14 +56,38 @@ func (c *Conn) Connect(ctx context.Context) error {
 
 // Invoke implements grpc.ClientConnInterface. A call of the admin service is repeated on another
 // node if the connection fails, or if the node cannot reach a leader; see [Retries] for why that is safe.
+// If a call that changes the cluster fails but may have taken effect, the error wraps [ErrUnknown].
 func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	repeatable := strings.HasPrefix(method, "/"+nodev1.AdminService_ServiceDesc.ServiceName+"/") ||
 		strings.HasPrefix(method, "/"+nodev1.TenantService_ServiceDesc.ServiceName+"/") // it only reads
-	invoke := func(n *nodeConn) error { return n.Invoke(ctx, method, req, reply, opts...) }
+	if !changes(req) {
+		return c.invoke(ctx, repeatable, func(n *nodeConn) error { return n.Invoke(ctx, method, req, reply, opts...) })
+	}
+	// Without a buffer, gRPC makes no retries of its own, which would hide an attempt with an unknown outcome.
+	opts = append(slices.Clip(opts), grpc.MaxRetryRPCBufferSize(0))
+	inDoubt := false
+	attempt := func(n *nodeConn) error {
+		err := n.Invoke(ctx, method, req, reply, opts...)
+		inDoubt = inDoubt || unknown(err)
+		return err
+	}
+	for began := time.Now(); ; {
+		err := c.invoke(ctx, repeatable, attempt)
+		patience, transient := electionPatience, leaderless(err)
+		if inDoubt {
+			patience, transient = doubtPatience, transient || Unreachable(err)
+		}
+		if !repeatable || !transient || time.Since(began) > patience || !pause.For(ctx, connectBackoff) {
+			return withDoubt(err, inDoubt)
+		}
+	}
+}
+
+func (c *Conn) invoke(ctx context.Context, repeatable bool, attempt func(*nodeConn) error) error {
 	return c.call(ctx, repeatable, func(n *nodeConn) error {
-		err := invoke(n)
+		err := attempt(n)
 		if repeatable && leaderless(err) {
-			return c.askOthers(ctx, n, invoke, err)
+			return c.askOthers(ctx, n, attempt, err)
 		}
 		return err
 	})

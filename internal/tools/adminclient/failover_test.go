@@ -4,8 +4,11 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +18,7 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
+	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/certs"
 )
@@ -69,5 +73,35 @@ func TestFailoverTriesTheFailedNodeLast(t *testing.T) {
 			t.Fatalf("%v, %v; want an answer from %s", s, err, want)
 		}
 		_ = conn.node.Close()
+	}
+}
+
+// A change fails only if no attempt can have taken effect.
+func TestChangeInDoubtIsNoFailure(t *testing.T) {
+	t.Parallel()
+	lost, leaderless, refused := entity.Errorf(entity.OutcomeUnknown, "lost"), entity.Errorf(entity.NotExecuted, "no leader"), entity.Errorf(entity.Invalid, "no")
+	for name, tt := range map[string]struct {
+		answers       []error
+		fails, doubts bool
+	}{
+		"long election":         {slices.Concat([]error{lost}, slices.Repeat([]error{leaderless}, 12), []error{nil}), false, false},
+		"refused":               {[]error{leaderless, refused}, true, false},
+		"refused when repeated": {[]error{lost, leaderless, refused}, true, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n1, n2, w := fakeNodes(t)
+			defer w.cluster.Close()
+			var calls atomic.Int32
+			n1.split = func() error { return tt.answers[calls.Add(1)-1] }
+			n2.split = n1.split
+			admin, err := w.Connect(t.Context())
+			if err == nil {
+				_, err = admin.Split(t.Context(), &nodev1.SplitRequest{})
+			}
+			if (err != nil) != tt.fails || errors.Is(err, ErrUnknown) != tt.doubts || int(calls.Load()) != len(tt.answers) {
+				t.Errorf("after %d attempts: %v", calls.Load(), err)
+			}
+		})
 	}
 }

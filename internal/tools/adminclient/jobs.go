@@ -2,7 +2,6 @@ package adminclient
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -25,9 +24,6 @@ const (
 	jobTimeout  = 30 * time.Second
 )
 
-// ErrJobMayExist reports that a failed [Jobs.Start] may have started the job.
-var ErrJobMayExist = errors.New("the job may have started")
-
 // Jobs starts, changes and shows batch jobs. All its calls are safe to repeat, so it retries them during a
 // failover. In a request, an empty tenant means the token's own.
 type Jobs struct{ service nodev1.JobServiceClient }
@@ -37,22 +33,18 @@ func (c *Cluster) Jobs() Jobs { return Jobs{nodev1.NewJobServiceClient(c.Conn(Ha
 
 // Start creates a job, or returns the existing one with the same name and specification.
 func (j Jobs) Start(ctx context.Context, req *nodev1.StartJobRequest) (*nodev1.Job, error) {
-	uncertain := false
-	res, err := retryJobCall(ctx, func(ctx context.Context) (*nodev1.StartJobResponse, error) {
-		res, err := j.service.StartJob(ctx, req)
-		uncertain = uncertain || jobCallMayPass(err) || status.Code(err) == codes.Canceled
-		return res, err
-	})
-	if err != nil && uncertain { // an earlier attempt may have started the job, whatever the last error says
-		return nil, fmt.Errorf("%w: repeat the request with the name %s (%s)", ErrJobMayExist, req.GetSpec().GetName(), status.Convert(err).Message())
+	res, inDoubt, err := changeJobs(ctx, func(ctx context.Context) (*nodev1.StartJobResponse, error) { return j.service.StartJob(ctx, req) })
+	if err != nil && inDoubt { // an earlier attempt may have started the job, whatever the last error says
+		return nil, WithText(ErrUnknown, fmt.Sprintf("the job may have started: repeat the request with the name %s (%s)",
+			req.GetSpec().GetName(), status.Convert(err).Message()))
 	}
 	return res.GetJob(), err
 }
 
 // Change pauses, resumes, cancels or retries a job, or changes its rate.
 func (j Jobs) Change(ctx context.Context, req *nodev1.ChangeJobRequest) (*nodev1.Job, error) {
-	res, err := retryJobCall(ctx, func(ctx context.Context) (*nodev1.ChangeJobResponse, error) { return j.service.ChangeJob(ctx, req) })
-	return res.GetJob(), err
+	res, inDoubt, err := changeJobs(ctx, func(ctx context.Context) (*nodev1.ChangeJobResponse, error) { return j.service.ChangeJob(ctx, req) })
+	return res.GetJob(), withDoubt(err, inDoubt)
 }
 
 // Get returns one job with its problems.
@@ -103,8 +95,8 @@ func (j Jobs) Failures(ctx context.Context, tenant, name string, yield func(*nod
 // RemoveTenant starts the job that deletes a tenant's entities, or returns the one that is running.
 func (j Jobs) RemoveTenant(ctx context.Context, req *nodev1.RemoveTenantRequest) (*nodev1.Job, error) {
 	// No timeout, because a cluster that cannot store such a job deletes the entities within the call.
-	res, err := retryJobCall(ctx, func(context.Context) (*nodev1.RemoveTenantResponse, error) { return j.service.RemoveTenant(ctx, req) })
-	return res.GetJob(), err
+	res, inDoubt, err := changeJobs(ctx, func(context.Context) (*nodev1.RemoveTenantResponse, error) { return j.service.RemoveTenant(ctx, req) })
+	return res.GetJob(), withDoubt(err, inDoubt && !req.GetDryRun())
 }
 
 // Follow reports a job's progress until the job has ended or is paused, and returns its last known state.
@@ -127,6 +119,16 @@ func (j Jobs) Follow(ctx context.Context, job *nodev1.Job, report func(*nodev1.J
 func JobHandled(job *nodev1.Job) uint64 {
 	c := job.GetCounts()
 	return c.GetExecuted() + c.GetSkipped() + c.GetRejected() + c.GetFailed() + c.GetUnknown()
+}
+
+// changeJobs is like retryJobCall, and also reports whether a failed attempt may have taken effect.
+func changeJobs[Res any](ctx context.Context, call func(context.Context) (*Res, error)) (res *Res, inDoubt bool, err error) {
+	res, err = retryJobCall(ctx, func(ctx context.Context) (*Res, error) {
+		res, err := call(ctx)
+		inDoubt = inDoubt || jobCallMayPass(err) || status.Code(err) == codes.Canceled
+		return res, err
+	})
+	return res, inDoubt, err
 }
 
 func retryJobCall[Res any](ctx context.Context, call func(context.Context) (*Res, error)) (*Res, error) {

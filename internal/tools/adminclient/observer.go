@@ -31,10 +31,14 @@ type Observer struct {
 func (c *Cluster) Observe(leaving string) *Observer { return &Observer{cluster: c, leaving: leaving} }
 
 // Connect returns a client with which to start an admin operation. It connects to the first node that
-// answers, is up to date, and is not the node that the operation removes.
+// answers, is up to date, and is not the node that the operation removes. If that node fails, the client uses
+// another.
 func (w *Observer) Connect(ctx context.Context) (nodev1.AdminServiceClient, error) {
-	_, err := w.choose(ctx)
-	return nodev1.NewAdminServiceClient(w.conn), err
+	conn := w.cluster.Conn(func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		_, err := w.ask(ctx, conn)
+		return err
+	})
+	return nodev1.NewAdminServiceClient(conn), conn.Connect(ctx)
 }
 
 // Require makes Status skip nodes whose meta state is older than version.

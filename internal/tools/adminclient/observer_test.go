@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -23,6 +24,11 @@ type fakeNode struct {
 	mute    atomic.Bool // calls hang, but the connection stays open
 	broken  atomic.Bool
 	forming atomic.Bool
+	split   func() error
+}
+
+func (d *fakeNode) Split(context.Context, *nodev1.SplitRequest) (*nodev1.SplitResponse, error) {
+	return &nodev1.SplitResponse{}, grpcerr.ToStatus(d.split())
 }
 
 func (d *fakeNode) Status(ctx context.Context, _ *nodev1.StatusRequest) (*nodev1.StatusResponse, error) {

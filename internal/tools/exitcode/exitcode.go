@@ -54,6 +54,9 @@ func Of(err error) int {
 	if e, ok := errors.AsType[*StatusError](err); ok {
 		return e.Status
 	}
+	if errors.Is(err, adminclient.ErrUnknown) {
+		return Unknown
+	}
 	return Failed
 }
 

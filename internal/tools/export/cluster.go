@@ -92,16 +92,20 @@ func checkTenant(ctx context.Context, from Cluster, tenant string, kinds []strin
 	ctx, cancel := context.WithTimeout(ctx, from.Timeout)
 	defer cancel()
 	for _, kind := range kinds {
-		page, err := client.ListPage(ctx, from.Client, entity.Name[proto.Message](kind), client.ListOptions{PageSize: 1})
-		for err == nil && len(page.Entities) == 0 && page.Next != "" {
-			page, err = client.ListPage(ctx, from.Client, entity.Name[proto.Message](kind), client.ListOptions{PageSize: 1, PageToken: page.Next})
-		}
-		// An error is no evidence. The export reports it if it concerns a selected kind.
-		if err != nil || len(page.Entities) > 0 {
+		if !HasNone(ctx, from.Client, kind) { // after an error, the export reports it if it concerns a selected kind
 			return nil
 		}
 	}
 	return fmt.Errorf("the cluster has no entities of tenant %q", tenant)
+}
+
+// HasNone reports whether the client's tenant is known to have no entities of a kind. An error is no evidence.
+func HasNone(ctx context.Context, cl *client.Client, kind string) bool {
+	page, err := client.ListPage(ctx, cl, entity.Name[proto.Message](kind), client.ListOptions{PageSize: 1})
+	for err == nil && len(page.Entities) == 0 && page.Next != "" {
+		page, err = client.ListPage(ctx, cl, entity.Name[proto.Message](kind), client.ListOptions{PageSize: 1, PageToken: page.Next})
+	}
+	return err == nil && len(page.Entities) == 0
 }
 
 func (r *clusterReader) send(ctx context.Context, l Line, m proto.Message) error {
