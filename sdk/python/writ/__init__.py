@@ -11,6 +11,7 @@ from ._app import App, Empty
 from ._async import AsyncClient
 from ._codec import marshal, unmarshal
 from ._context import Address, Answer, Caller, Code, Context, Ignore, Invalid, Journal, NotYet, Pending, Reject, Table
+from ._cron import check_calendar
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._functions import SinkCall
 from ._json import Json, decode
@@ -54,6 +55,7 @@ __all__ = [
     "Table",
     "Worker",
     "WritError",
+    "check_calendar",
     "decode",
     "marshal",
     "unmarshal",

@@ -18,7 +18,7 @@ _MONTH_DAYS = (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
 
 
 @functools.lru_cache(maxsize=256)
-def check_calendar(cron: str, zone: str) -> None:
+def check_calendar(cron: str = "", zone: str = "") -> None:
     """Raises ValueError for an invalid cron expression or time zone. Either may be empty."""
     try:
         if cron:

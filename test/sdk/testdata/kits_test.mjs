@@ -1,6 +1,6 @@
 // Runs the same tests in World and on the real runtime, so that the two cannot differ.
 import { deepStrictEqual as equal, rejects, throws } from "assert";
-import { App, Empty, Reject, Runtime, World, choice, int, marshal, oneof, str, unmarshal } from "writ";
+import { App, Empty, Reject, Runtime, World, checkCalendar, choice, int, marshal, oneof, str, unmarshal } from "writ";
 import * as suite from "./conformance.mjs";
 
 const app = new App("kits.v1");
@@ -78,6 +78,7 @@ async function main() {
   }
   await rejects(runtime.close(), /in place/);
   throws(() => new World(app).call(clock, "a", {}), /depends on more/);
+  throws(() => checkCalendar("0 0 * * FRI-MON"), RangeError);
 
   // A spread must not carry unknown fields into another message.
   const Bid = app.message("Bid", { n: int(1) }), Sale = app.message("Sale", { n: int(1), fee: int(3) });

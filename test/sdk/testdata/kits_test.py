@@ -134,6 +134,10 @@ class Kits(unittest.TestCase):
     def test_clients_run_constructors(self):
         self.assertRaisesRegex(ValueError, "unlucky", writ.decode, Thing, {"@type": "kits.v1.Thing", "value": "CA0="})
 
+    def test_a_handler_can_check_a_calendar(self):
+        writ.check_calendar("0 0 * * MON-FRI")
+        self.assertRaisesRegex(ValueError, "FRI-MON", writ.check_calendar, "0 0 * * FRI-MON")
+
     def test_slots_keep_unknown_fields(self):
         thing = writ.unmarshal(Thing, b"\x78\x01")
         self.assertEqual(thing, Thing())
