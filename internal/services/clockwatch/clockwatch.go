@@ -168,8 +168,9 @@ func (m *Monitor) ClusterTime() time.Time {
 // machine's time, unless other nodes confirm that it is wrong. After a jump that none of them can judge, such as
 // a suspension or a correction, the machine is more often right than the estimate.
 func (m *Monitor) SigningTime() time.Time {
-	if v, wall := m.current(); v.backed {
-		return wall.Add(-v.excess)
+	v, _ := m.current()
+	if v.backed {
+		return m.ClusterTime()
 	}
 	return time.Now()
 }
