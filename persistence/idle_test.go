@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"runtime"
 	"testing"
 
 	"writ/actors/entity"
@@ -136,6 +137,23 @@ func TestIdleLanesAcrossASplit(t *testing.T) {
 	}
 	if numbered != 4 || applied != 4 {
 		t.Errorf("the children count %d events emitted and %d applied, want 4", numbered, applied)
+	}
+}
+
+// Each new leader reviews the due times of its entities, which must not load their states. The test is not
+// parallel, because it measures the allocations of the process.
+func TestScanDueLoadsNoState(t *testing.T) {
+	const size = 4 << 20
+	d := newDocs(t, config(t), format.RetiredApart)
+	d.putState("large", size)
+	flush(t, d.Store)
+	var before, after runtime.MemStats
+	var found *recordv1.EntityRecord
+	runtime.ReadMemStats(&before)
+	_, err := d.ScanDue("", 10, func(string) bool { return true }, func(_ entity.Ref, rec *recordv1.EntityRecord) { found = rec })
+	runtime.ReadMemStats(&after)
+	if allocated := after.TotalAlloc - before.TotalAlloc; err != nil || found.GetVersion() != 1 || found.GetState() == nil || allocated > size/2 {
+		t.Errorf("found %v with %d bytes of memory: %v", found, allocated, err)
 	}
 }
 

@@ -171,15 +171,13 @@ func (s *Store) ScanDue(
 		if err != nil || subkey != "\x00" {
 			return c.Key() + "\x00", err
 		}
-		v, err := codec.ParseEntity(c.Value())
+		v := c.EntityHead()
 		rec := &recordv1.EntityRecord{Version: v.Version, Due: v.Due, UsedAt: v.UsedAt}
 		if v.State != nil {
 			rec.State = &recordv1.Payload{}
 		}
-		if err == nil {
-			yield(ref, rec)
-		}
-		return c.Key() + "\x00", err
+		yield(ref, rec)
+		return c.Key() + "\x00", nil
 	})
 	return next, err
 }

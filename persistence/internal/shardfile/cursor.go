@@ -96,6 +96,11 @@ func (c *Cursor) Value() []byte {
 	return c.value
 }
 
+// EntityHead is like [View.EntityHead], for the entity record at the cursor.
+func (c *Cursor) EntityHead() codec.Entity {
+	return c.view.EntityHead(Found{Value: c.value, chunked: c.chunked})
+}
+
 // Seek moves to the first pair at or after a key, and reports whether there is one.
 func (c *Cursor) Seek(key string) bool {
 	if key < c.prefix {
