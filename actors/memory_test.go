@@ -24,7 +24,7 @@ const (
 
 // documents is a kind with large states. A positive number sets the size of the state, and an event or a
 // timer adds a byte. The text "timer" sets a timer, "hang" blocks until the channel is closed, and any
-// other text names the "kind/id" to emit to.
+// other text names the "kind/id" to emit to. An event to a new document waits for the channel, and then fills it.
 func documents(hang <-chan struct{}) *entity.Kind[*text] {
 	k := entity.NewKind[*text]("doc")
 	entity.Handle(k, func(_ *entity.Context, s *text, size *num) (*flag, error) {
@@ -45,7 +45,14 @@ func documents(hang <-chan struct{}) *entity.Kind[*text] {
 		}
 		return &flag{}, nil
 	})
-	entity.On(k, func(_ *entity.Context, s *text, _ *num) error { s.Value += "x"; return nil })
+	entity.On(k, func(_ *entity.Context, s *text, _ *num) error {
+		if s.GetValue() == "" {
+			<-hang
+			s.Value = strings.Repeat("x", largeState)
+		}
+		s.Value += "x"
+		return nil
+	})
 	return k
 }
 
@@ -154,6 +161,34 @@ func TestWorkWaitsForMemory(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Small messages whose handlers create large states do not overrun the budget, although all of them are admitted
+// before the first has a result.
+func TestCreatedDataWaitsForMemory(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		const docs, fit = 60, 8 + 3 // in the overdrawn pool of small work, and in that of large work
+		w := newBudgetWorld(t, 0)
+		w.leaderships[0].holdOnly(func(r *recordv1.Record) bool { return r.GetCommit().GetEntity().GetKind() == "doc" })
+		w.must(ref("a", "1"), "k", emitTo("doc", 0, docs))
+		pause(time.Second)
+		for range docs {
+			w.hang <- struct{}{}
+			synctest.Wait()
+		}
+		close(w.hang)
+		pause(2 * time.Second)
+		if n := w.leaderships[0].waiting(); n == 0 || n > fit {
+			t.Errorf("%d large commits are in flight", n)
+		}
+		w.leaderships[0].release()
+		pause(10 * time.Second)
+		for i := range docs {
+			if rec, _ := w.stores[0].Entity(document(i)); rec.GetVersion() != 1 {
+				t.Fatalf("document %d has version %d", i, rec.GetVersion())
+			}
+		}
+	})
 }
 
 // Timers that are due together start no more activations than a small budget holds.

@@ -48,7 +48,7 @@ func (t *timers) fireDeadline(c *admission.Call, h *entity.Handler, fired *fired
 	var commit *recordv1.Commit
 	err := a.run(d, h, ctx, h.Type.New().Interface(), inFlightID) // the handler reads the command from its Pending
 	if err == nil {
-		commit, err = a.compose(d, from)
+		commit, err = a.composeHandled(d, from)
 	}
 	if size := proto.Size(commit); err == nil && size > a.cfg.Limits.Record {
 		err = config.TooLarge("record", "Record", size, a.cfg.Limits.Record)

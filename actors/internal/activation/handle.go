@@ -166,7 +166,7 @@ func (a *activation) execute(d *decision, h *entity.Handler, ctx *entity.Context
 	if err != nil {
 		return nil, nil, err
 	}
-	commit, err := a.compose(d, from)
+	commit, err := a.composeHandled(d, from)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -243,6 +243,15 @@ func (a *activation) encode(m proto.Message) (*recordv1.Payload, error) {
 // emptyCommit returns a commit that only increments the entity's version.
 func (a *activation) emptyCommit() *recordv1.Commit {
 	return &recordv1.Commit{Entity: a.name, BaseVersion: a.current.version}
+}
+
+// composeHandled is like compose, for the result of a kind's handler. It fails if there is no memory for that.
+func (a *activation) composeHandled(d *decision, from origin) (*recordv1.Commit, error) {
+	commit, err := a.compose(d, from)
+	if err != nil {
+		return nil, err
+	}
+	return commit, a.memory.checkResult(commit, d.reply)
 }
 
 // compose builds the commit that stores the handler's result d. It does not modify the activation, because

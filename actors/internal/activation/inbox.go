@@ -303,7 +303,7 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span, cau
 		entityext.SetTraceparent(ctx, from.trace)
 		err := a.run(d, h, ctx, message, inFlightID)
 		if err == nil && !d.ignored {
-			commit, err = a.compose(d, from)
+			commit, err = a.composeHandled(d, from)
 		}
 		if mustWait(err) {
 			return nil, err

@@ -3,7 +3,9 @@ package activation
 import (
 	"context"
 	"sync"
+	"time"
 
+	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/small"
@@ -27,6 +29,8 @@ const (
 	tinyState = 1 << 10
 	// StateFactor is the approximate ratio of an idle state's size in memory to its encoded size.
 	StateFactor = 3
+	// retryResult is the delay before a handler runs again whose result found no memory.
+	retryResult = 200 * time.Millisecond
 )
 
 // WorkBytes returns the memory that it takes to work on data of the given encoded size.
@@ -41,6 +45,8 @@ type memory struct {
 	pool *admission.Pool
 	// proposed is the number of bytes that the commits in flight need.
 	proposed int64
+	// expected is the size of the result that checkResult has last refused. It is 0 again after the next commit.
+	expected int64
 	// waiting holds the calls that wait for memory, oldest first. running is set while the first of them is
 	// being executed.
 	waiting []*admission.Call
@@ -65,10 +71,11 @@ func classOf(c *admission.Call) admission.Class {
 
 // cost returns the bytes that a call needs. The state counts as empty until its size is known.
 func (m *memory) cost(c *admission.Call) int64 {
+	size := c.Size
 	if timer, ok := c.Work.(*timerqueue.Firing); ok {
-		return WorkBytes(m.a.stateSize + timer.Bytes)
+		size = timer.Bytes
 	}
-	return WorkBytes(m.a.stateSize + c.Size)
+	return WorkBytes(max(m.a.stateSize+size, m.expected))
 }
 
 // reserve makes sure that the activation holds the memory for a call, in addition to that of its commits in
@@ -83,6 +90,11 @@ func (m *memory) reserve(c *admission.Call) bool {
 		}
 	case cost >= admission.LargeWork && !m.pool.Large():
 		return false // change the pool once the commits in flight have ended
+	}
+	if m.granted && !m.pool.Large() && m.pool.Overdrawn(0) {
+		// A pool grants thousands of small requests at once, and the first of them have created too much.
+		m.withdraw()
+		return false
 	}
 	if m.granted {
 		held.Set(m.pool, m.proposed+cost)
@@ -149,10 +161,21 @@ func (m *memory) settle() {
 	}
 }
 
+// checkResult returns a transient error if a handler has created far more than was reserved for it, and others
+// have done the same. The caller then drops the result, and the next attempt reserves its size beforehand.
+func (m *memory) checkResult(commit *recordv1.Commit, reply *recordv1.Payload) error {
+	held, size := m.a.usage.Memory.Bytes(), payloadBytes(commit)+int64(len(reply.GetData()))
+	if m.proposed+WorkBytes(size) < held+admission.LargeWork || !m.pool.Overdrawn(held) {
+		return nil
+	}
+	m.expected = size
+	return entity.Errorf(entity.NotExecuted, "node %s has no memory free for the handler's result: retry", m.a.cfg.Node).Retry(retryResult)
+}
+
 // charge adds a commit to the reservation, even if the pool is full. What a handler creates is known only
 // after it has run, so it is later work that waits.
 func (m *memory) charge(p *proposal) {
-	p.size = payloadBytes(p.commit)
+	p.size, m.expected = payloadBytes(p.commit), 0
 	m.proposed += WorkBytes(p.size)
 	if held := &m.a.usage.Memory; held.Bytes() < m.proposed {
 		held.Set(m.pool, m.proposed)

@@ -151,6 +151,13 @@ func (p *Pool) limit() int64 {
 	return max(1, p.memory.limit()/poolCount)
 }
 
+// overdraft is how many times its limit a pool may hold of what handlers have created after they were admitted.
+const overdraft = 3
+
+// Overdrawn reports whether others than the caller, who holds the given bytes, have taken the pool far beyond its
+// limit.
+func (p *Pool) Overdrawn(own int64) bool { return (p.used.Load()-own)/overdraft >= p.limit() }
+
 // add changes the number of reserved bytes, and returns the previous number.
 func (p *Pool) add(bytes int64) (before int64) {
 	before = p.used.Add(bytes) - bytes
