@@ -37,10 +37,9 @@ def name_of(cls: type) -> str:
 
 def typed(request: Request[T], message: object = None) -> Request[T]:
     """Makes a request carry protobuf, which matches fields by their numbers as workers do."""
-    if message is None:
-        return dataclasses.replace(request, protobuf=b"")
+    path = request.path + ("&" if "?" in request.path else "?") + "encoding=protobuf"
     try:
-        return dataclasses.replace(request, protobuf=marshal(message), json=lambda: encode(message))
+        return dataclasses.replace(request, path=path, body=None if message is None else marshal(message))
     except ValueError:  # the node converts a value of another type, such as "5", or refuses it as INVALID
         return dataclasses.replace(request, body=encode(message))
 

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Generic, NamedTuple, NoReturn, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 from urllib.parse import quote, unquote, urlsplit
 
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
@@ -36,9 +36,6 @@ MAX_SILENCE = 20.0
 # The most idle connections that a client keeps per node.
 MAX_IDLE = 64
 
-# A node of version 0.4.0 refuses the parameter "encoding". It then gets JSON for this many seconds.
-JSON_TIME = 60.0
-
 
 class Node(NamedTuple):
     url: str
@@ -60,7 +57,6 @@ class Cluster:
         traceparent: Callable[[], str | None] | None = None,
     ) -> None:
         self.traceparent = traceparent
-        self.json_until: dict[Node, float] = {}
         urls = [u.strip() for u in (urls.split(",") if isinstance(urls, str) else urls) if u.strip()]
         if not urls:
             raise ValueError("give the URL of at least one node, such as http://localhost:7401")
@@ -105,10 +101,6 @@ class Request(Generic[T]):
     issued_at: datetime | None = None
     subject: tuple[str, str] = ("", "")
     """What the response must repeat: the entity as kind/id, and the key."""
-    protobuf: bytes | None = None
-    """The body of a typed request. The field "body" is then unused."""
-    json: Callable[[], bytes] | None = None
-    """Returns the body of a typed request for a node that lacks protobuf."""
 
 
 class Response(NamedTuple):
@@ -172,26 +164,13 @@ class Call(Generic[T]):
         self._pause = MIN_PAUSE
         self._in_doubt = False
         self._untrusted: set[int] = set()
-        self.path, self.body = request.path, request.body
         if cluster.traceparent and (traceparent := cluster.traceparent()):
             self.headers["traceparent"] = printable("the traceparent", traceparent)
 
     def begin(self) -> tuple[Node, float]:
         """Returns the node and the time limit of the next attempt."""
         self._attempts += 1
-        node, request = self._cluster.nodes[self._index], self.request
-        if request.protobuf is not None and time.monotonic() >= self._cluster.json_until.get(node, 0):
-            self.path = request.path + ("&" if "?" in request.path else "?") + "encoding=protobuf"
-            self.body = request.protobuf if request.method == "POST" else None
-        elif request.protobuf is not None:
-            self.path, self.body = request.path, self._json_body()
-        return node, max(0.001, min(self._attempt_limit, self._deadline - time.monotonic()))
-
-    def _json_body(self) -> bytes | None:
-        try:
-            return self.request.json() if self.request.json else None
-        except (TypeError, ValueError) as error:
-            self._give_up(("INVALID", f"a node of version 0.4.0 needs JSON: {error}", {}))
+        return self._cluster.nodes[self._index], max(0.001, min(self._attempt_limit, self._deadline - time.monotonic()))
 
     def check_subject(self, response: Response) -> None:
         """Raises TransportError if the response belongs to another request. A node of 0.4.0 does not say."""
@@ -236,10 +215,9 @@ class Call(Generic[T]):
             self.unanswered()
             detail = f"{self._cluster.nodes[self._index].url} answered with status {response.status}, but not as Writ"
             return self._retry(("", detail, {}), response.status >= 500 or response.status in (408, 429))
-        if self.path != self.request.path and str(body.get("detail")).startswith('parameter "encoding"'):
-            self._cluster.json_until[self._cluster.nodes[self._index]] = time.monotonic() + JSON_TIME
-            self._attempts -= 1
-            return 0
+        if str(body.get("detail")).startswith('parameter "encoding"'):
+            detail = f"{self._cluster.nodes[self._index].url} is of version 0.4.0: upgrade the nodes before the library"
+            return self._retry(("NOT_EXECUTED", detail, {}), True)
         if body.get("rejected"):
             raise self._describe(stored_error(body))
         self._in_doubt |= body["executed"] == "unknown"
@@ -263,9 +241,6 @@ class Call(Generic[T]):
             self._index = (self._index + 1) % len(self._cluster.nodes)
             log.debug("writ: retrying %s in %.2f s: %s %s", self.request.path, wait, *problem[:2])
             return wait
-        self._give_up(problem)
-
-    def _give_up(self, problem: tuple[str, str, dict[str, str]]) -> NoReturn:
         if self.request.key is None:
             raise self._describe(WritError(*problem))
         # A later refusal says nothing about an attempt whose answer was lost.

@@ -51,10 +51,10 @@ class Connection:
     async def send(self, call: Call[T]) -> None:
         """Sends a request, and reads the status and the headers of its response."""
         request, node = call.request, self.node
-        body = call.body or b""
+        body = call.request.body or b""
         host = f"[{node.host}]" if ":" in node.host else node.host
         headers = {**call.headers, "Host": f"{host}:{node.port}", "Content-Length": str(len(body))}
-        lines = [f"{request.method} {node.prefix}{call.path} HTTP/1.1", *(f"{k}: {v}" for k, v in headers.items())]
+        lines = [f"{request.method} {node.prefix}{request.path} HTTP/1.1", *(f"{k}: {v}" for k, v in headers.items())]
         self._writer.write("\r\n".join(lines).encode() + b"\r\n\r\n" + body)
         await self._writer.drain()
 

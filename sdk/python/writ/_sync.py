@@ -292,7 +292,7 @@ def _send(
 ) -> http.client.HTTPResponse:
     try:
         connection.sock.settimeout(timeout)
-        connection.request(call.request.method, node.prefix + call.path, call.body, call.headers)
+        connection.request(call.request.method, node.prefix + call.request.path, call.request.body, call.headers)
         return connection.getresponse()
     except _IO_ERRORS as error:
         raise TransportError(error, sent=True) from error

@@ -15,9 +15,6 @@ const MAX_PAUSE_MS = 2_000;
 // No retry starts this close to the deadline. Cutting it off would turn "not executed" into "unknown".
 const LAST_ATTEMPT_MS = 250;
 
-// A node of version 0.4.0 refuses the parameter "encoding". It then gets JSON for this long.
-const JSON_MS = 60_000;
-
 // Node.js gives these codes to failures before a request is sent. A browser gives none, so there every
 // failure counts as possibly sent.
 const NOT_CONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$/;
@@ -27,14 +24,14 @@ export interface Request {
   method: "GET" | "POST";
   path: string;
   headers?: Record<string, string>;
-  body?: string;
+  body?: string | Uint8Array;
   /** Set only for a command. */
   key?: string;
   issuedAt?: Date;
   /** What the response must repeat: the entity as kind/id, and the key. */
   subject?: readonly [string, string];
-  /** Makes the request carry protobuf. json returns its body for a node that lacks that. */
-  typed?: { body?: Uint8Array; json?: () => string };
+  /** Makes the request and its response carry protobuf. */
+  typed?: true;
 }
 
 /** One HTTP request. It is aborted when its timer runs out, or when the caller's signal fires. */
@@ -71,7 +68,6 @@ export class Call {
   private attemptMs = MIN_ATTEMPT_MS;
   private pauseMs = MIN_PAUSE_MS;
   private inDoubt = false;
-  private sentProtobuf = false;
   private readonly headers: Record<string, string>;
   private readonly untrusted = new Set<number>();
 
@@ -120,10 +116,8 @@ export class Call {
   }
 
   send({ signal }: Attempt): Promise<Response> {
-    const { method, path, typed } = this.request;
-    this.sentProtobuf = typed !== undefined && performance.now() >= (this.cluster.jsonUntil.get(this.node()) ?? 0);
-    const body = this.sentProtobuf ? typed?.body : typed?.json?.() ?? this.request.body;
-    const encoding = this.sentProtobuf ? `${path.includes("?") ? "&" : "?"}encoding=protobuf` : "";
+    const { method, path, body, typed } = this.request;
+    const encoding = typed ? `${path.includes("?") ? "&" : "?"}encoding=protobuf` : "";
     return this.cluster.fetch(this.node() + path + encoding, { method, body: body as BodyInit | undefined, signal, redirect: "manual", headers: this.headers });
   }
 
@@ -144,10 +138,8 @@ export class Call {
 
   /** Handles a response that is not a success. */
   refused(status: number, body?: JsonObject, retryAfter?: string | null): Promise<void> {
-    if (this.sentProtobuf && String(body?.detail).startsWith('parameter "encoding"')) {
-      this.cluster.jsonUntil.set(this.node(), performance.now() + JSON_MS);
-      this.attempts--;
-      return Promise.resolve();
+    if (String(body?.detail).startsWith('parameter "encoding"')) {
+      return this.retry({ reason: "NOT_EXECUTED", detail: `${this.node()} is of version 0.4.0: upgrade the nodes before the library` }, true);
     }
     if (!body?.reason || (body.executed !== "no" && body.executed !== "unknown")) {
       this.inDoubt = true; // a proxy may have passed the request on before it failed

@@ -4,7 +4,7 @@ import { marshal } from "./codec.js";
 import type { Journal } from "./context.js";
 import { WritError } from "./errors.js";
 import { MAX_SILENCE_MS, events } from "./events.js";
-import { Json, JsonObject, decode, encode, encodeAs, isObject, parseObject } from "./json.js";
+import { Json, JsonObject, decode, encode, isObject, parseObject } from "./json.js";
 import type { Command, Query } from "./kind.js";
 import type { Input, Message } from "./schema.js";
 import type * as T from "./types.js";
@@ -72,7 +72,7 @@ export class Client {
   ): AsyncGenerator<E, void, undefined> {
     for (let cursor: string | undefined; ; ) {
       const path = `${pathOf([kind.name])}:journal${search({ id, journal: journal.name, cursor })}`;
-      const call: Call = new Call(this.cluster, { method: "GET", path, typed: {} }, options), page = await call.run("entries");
+      const call: Call = new Call(this.cluster, { method: "GET", path, typed: true }, options), page = await call.run("entries");
       const entries = (Array.isArray(page.entries) ? page.entries : []).filter(isObject);
       if (entries.length === 0) return;
       yield* call.decode(() => entries.map(({ event }) => decode(journal.event, event)));
@@ -200,13 +200,13 @@ type Convert = (state: Json | undefined) => unknown;
 function readerOf(kind: AnyKind): { name: string; typed?: Request["typed"]; convert: Convert } {
   if (!isObject(kind)) return { name: kind as string, convert: (state) => state };
   const { name, state: type } = kind as unknown as KindRef<object>;
-  return { name, typed: {}, convert: (state) => (state === undefined ? state : decode(type, state)) };
+  return { name, typed: true, convert: (state) => (state === undefined ? state : decode(type, state)) };
 }
 
 /** Typed calls carry protobuf, which matches fields by their numbers as workers do. */
 function typedBody<M extends object>(type: Message<M>, fields: Partial<M>): Pick<Request, "body" | "typed"> {
   try {
-    return { typed: { body: marshal(type, fields), json: () => encodeAs(type, fields) } };
+    return { typed: true, body: marshal(type, fields) };
   } catch { // the node converts a value of another type, such as "5", or refuses it as INVALID
     return { body: encode(fields) };
   }

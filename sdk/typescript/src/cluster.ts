@@ -8,8 +8,6 @@ export class Cluster {
   readonly fetch: typeof fetch;
   /** The index of the node that answered last. */
   preferred: number;
-  /** For each node of version 0.4.0, the time until which typed calls use JSON. */
-  readonly jsonUntil = new Map<string, number>();
   readonly traceparent: ClientOptions["traceparent"];
 
   constructor({ nodes, token, tenant, timeoutMs, traceparent, fetch: ownFetch }: ClientOptions) {

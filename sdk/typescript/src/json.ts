@@ -27,19 +27,6 @@ export function encode(fields: object): string {
   });
 }
 
-/** Encodes a typed message for a node of version 0.4.0, which lacks protobuf over HTTP. */
-export function encodeAs(type: Message<object>, fields: object): string {
-  const convertOne = (of: ValueType, value: unknown): unknown => (of.name === "message" ? convert(of.of(), value as Record<string, unknown>)
-    : typeof value === "number" && (of.name === "double" || of.name === "float") && !(Math.abs(value) <= Number.MAX_SAFE_INTEGER) ? String(value) : value);
-  const convert = (message: Message<object>, values: Record<string, unknown>) => Object.fromEntries([...message.fields.values()].map(([name, field]) => {
-    const { variant } = field.traits, union = values[name] as { case: string; value: unknown } | undefined;
-    const value = !variant ? values[name] : union?.case === variant ? union.value : undefined;
-    return [variant ?? name, value instanceof Map ? new Map([...value].map(([k, v]) => [k, convertOne(field.type, v)]))
-      : Array.isArray(value) ? value.map((item) => convertOne(field.type, item)) : value === undefined ? value : convertOne(field.type, value)];
-  }));
-  return encode(convert(type, fields as Record<string, unknown>));
-}
-
 export function isObject(value: unknown): value is JsonObject {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
