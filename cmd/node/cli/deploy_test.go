@@ -77,6 +77,22 @@ func expectOutput(t *testing.T, r result, status int, text string) {
 	}
 }
 
+// runWorker runs an app's worker until stop is called or the test ends.
+func runWorker(t *testing.T, address string, app worker.App) (stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() {
+		done <- worker.Run(ctx, worker.Config{URLs: []string{"http://" + address}, Logger: testnode.Logger(t, "worker")}, app)
+	}()
+	stop = sync.OnceFunc(func() {
+		cancel()
+		noError(t, <-done)
+	})
+	t.Cleanup(stop)
+	return stop
+}
+
 func withAPI(cfg *node.Config) { cfg.Web.API = "on" }
 
 // TestRollingDeployOfWorkers replaces workers under load, with and without a new manifest, and goes back.
@@ -87,21 +103,7 @@ func TestRollingDeployOfWorkers(t *testing.T) {
 	t.Parallel()
 	c := nodetest.Start(t, 3, account.Kinds, withAPI)
 	writ := towards("--addr", c.Addresses("n2").GRPC)
-	start := func(second bool) (stop func()) {
-		ctx, cancel := context.WithCancel(t.Context())
-		done := make(chan error, 1)
-		go func() {
-			done <- worker.Run(ctx, worker.Config{URLs: []string{"http://" + c.Addresses("n1").HTTP}, Logger: testnode.Logger(t, "worker")}, visitsApp(second))
-		}()
-		stop = sync.OnceFunc(func() {
-			cancel()
-			if err := <-done; err != nil {
-				t.Error(err)
-			}
-		})
-		t.Cleanup(stop)
-		return stop
-	}
+	start := func(second bool) (stop func()) { return runWorker(t, c.Addresses("n1").HTTP, visitsApp(second)) }
 	awaitWorkers := func(n uint32) {
 		eventually(t, func() bool {
 			var all map[string]appJSON
@@ -299,6 +301,18 @@ func TestDevUndoesAnEdit(t *testing.T) {
 		if err := w.reload(t.Context()); (err != nil) != edit.refused {
 			t.Fatalf("%s: %v", edit.fields, err)
 		}
+	}
+}
+
+func TestDevTakesABuildForNoEdit(t *testing.T) {
+	n := nodetest.Start(t, 1, account.Kinds).Addresses("n1")
+	w := &devWorker{nodes: []readyNode{{GRPC: n.GRPC}}, std: streams{io.Discard, io.Discard}, end: func() {}}
+	w.argv = []string{"sh", "-c", `touch built.js; cat "$0"`, manifestFile(t, bankManifest("piggy", ""))}
+	t.Chdir(t.TempDir())
+	noError(t, w.reload(t.Context()))
+	w.end()
+	if w.seen != w.sources() {
+		t.Errorf("a reload would follow, because the sources were %q", w.seen)
 	}
 }
 

@@ -29,6 +29,7 @@ type devWorker struct {
 	nodes   []readyNode
 	std     streams
 	hashes  map[fileVersion][sha256.Size]byte
+	seen    string // the sources before the latest manifest was written
 	// deployed has the hashes of the latest manifests that this process has deployed.
 	deployed []string
 
@@ -47,15 +48,13 @@ func (w *devWorker) start(ctx context.Context) error {
 	}
 	ctx, w.cancel = context.WithCancel(ctx)
 	w.end = func() {}
-	seen := w.sources()
 	if err := w.reload(ctx); err != nil {
 		return err
 	}
 	w.running.Go(func() {
-		for last := seen; pause.For(ctx, 300*time.Millisecond); {
+		for last := w.seen; pause.For(ctx, 300*time.Millisecond); {
 			now := w.sources()
-			if now != seen && now == last { // reload only once the files have stopped changing
-				seen = now
+			if now != w.seen && now == last { // reload only once the files have stopped changing
 				fmt.Fprintln(w.std.err, "a source file has changed: reloading the worker")
 				if err := w.reload(ctx); err != nil && ctx.Err() == nil {
 					fmt.Fprintf(w.std.err, "the worker was not reloaded: %v\n", err)
@@ -76,7 +75,14 @@ func (w *devWorker) stop() {
 
 // reload deploys the app and replaces the worker process. If the deploy fails, the old process keeps running.
 func (w *devWorker) reload(ctx context.Context) error {
+	w.seen = w.sources()
 	line, err := manifestOf(ctx, w.std, w.argv)
+	// A build's output looks like an edit during the build. Run the command again now, because a later reload
+	// would stop the new worker at once, and would rebuild its files while it loads them.
+	if now := w.sources(); err == nil && now != w.seen {
+		w.seen = now
+		line, err = manifestOf(ctx, w.std, w.argv)
+	}
 	if err != nil {
 		return err
 	}

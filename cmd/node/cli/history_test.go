@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -19,7 +18,6 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/nodetest"
 	appv1 "writ/proto/writ/app/v1"
 	testingv1 "writ/proto/writ/testing/v1"
@@ -60,11 +58,7 @@ func TestDataOutlivesItsSchema(t *testing.T) {
 		return cmd, nil
 	})
 	app := worker.App{Name: "purses", Kinds: []entity.Definer{k}}
-	ctx, stop := context.WithCancel(t.Context())
-	done := make(chan error, 1)
-	go func() {
-		done <- worker.Run(ctx, worker.Config{URLs: []string{"http://" + c.Addresses("n1").HTTP}, Logger: testnode.Logger(t, "worker")}, app)
-	}()
+	stop := runWorker(t, c.Addresses("n1").HTTP, app)
 	expectOutput(t, writ(t, "deploy", "--file", manifestFileOf(t, app), "--wait", "1m"), 0, "is at version")
 
 	submit := func(id, key, command, data string) result {
@@ -90,7 +84,6 @@ func TestDataOutlivesItsSchema(t *testing.T) {
 	expectOutput(t, submit("a", "k", "Told", `{"text":"hi"}`), 0, "executed")
 	expectOutput(t, submit("b", "k", "Order", `{"amount_minor":1}`), 0, "executed")
 	stop()
-	noError(t, <-done)
 
 	retry := func(when string) {
 		t.Helper()
