@@ -5,7 +5,9 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -13,7 +15,8 @@ import (
 )
 
 // secureWorker runs the meter on a node with tokens and TLS. The meter's own client checks the typed methods and
-// the schedule, and then sends a command whose handler never returns.
+// the schedule, and then sends two commands whose handler never returns. The first is refused in the end, and may
+// cost a worker only in TypeScript. The second ends the last worker.
 func secureWorker(t *testing.T, program, script string) {
 	t.Helper()
 	node := startSecureNode(t)
@@ -43,20 +46,19 @@ func secureWorker(t *testing.T, program, script string) {
 	}
 	_, _ = refused.Process.Kill(), refused.Wait()
 
-	var log strings.Builder
-	worker := command("token-of-a-worker")
-	worker.Stderr = &log
-	if err := worker.Start(); err != nil {
-		t.Fatal(err)
-	}
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	workers.Go(func() {
+		for range map[string]int{".py": 1, ".mjs": 2}[filepath.Ext(script)] {
+			if log, err := command("token-of-a-worker").CombinedOutput(); err == nil || ctx.Err() != nil || !strings.Contains(string(log), "so the worker exits") {
+				t.Errorf("the watchdog did not end the worker: %v\n%s", err, log)
+			}
+		}
+	})
 	client := command("token-of-the-shop", "client")
 	client.Env = append(client.Env, "NODE_EXTRA_CA_CERTS="+node.ca)
 	if out, err := client.CombinedOutput(); err != nil {
 		t.Errorf("the client: %v\n%s", err, out)
 		cancel()
-	}
-	// Python prints the stack of the handler.
-	if err := worker.Wait(); err == nil || ctx.Err() != nil || !strings.Contains(log.String(), "five seconds") && !strings.Contains(log.String(), "in spin") {
-		t.Errorf("the watchdog did not end the worker: %v\n%s", err, &log)
 	}
 }

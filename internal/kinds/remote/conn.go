@@ -312,7 +312,7 @@ func (c *conn) handle(f *workerproto.Frame) error {
 		c.signal()
 	case workerproto.Started:
 		if len(c.sent) > 0 {
-			c.sent[0].tasks[0].started = true
+			c.sent[0].tasks[0].started = time.Now()
 		}
 	case workerproto.Results:
 		return c.deliver(f)

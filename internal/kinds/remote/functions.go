@@ -37,7 +37,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	// never refused, because the other calls that died with that worker look alike.
 	t := &task{
 		kind: kind, ref: entity.Ref{Tenant: call.Tenant, Kind: kind.Name, ID: call.Source.ID}, function: true,
-		steps: []step{{name: "sink " + call.Sink, data: []byte(call.Key)}}, offered: 1, started: true,
+		steps: []step{{name: "sink " + call.Sink, data: []byte(call.Key)}}, offered: 1,
 	}
 	var record suspect
 	record, t.suspect = p.suspects.find(t, &t.steps[0])

@@ -186,7 +186,7 @@ func (h *call) exchange(t *task) error {
 		t.killedAt = record.killedAt
 		if record.kills >= maxKills {
 			p.count(t.kind.App, Poison)
-			return fmt.Errorf("%d workers died or hung while running the message, or others of its type for this entity: it is not run again for up to %v", record.kills, suspectTime)
+			return fmt.Errorf("workers died or hung while running the message, or others of its type for this entity: it is not run again for up to %v", suspectTime)
 		}
 		if t.suspect {
 			t.steps = t.steps[:1]

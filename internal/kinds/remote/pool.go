@@ -172,7 +172,7 @@ func (p *Pool) run(t *task) error {
 	if total := p.bytes.Add(size); total > p.cfg.MaxBytes && total > size {
 		return errOverloaded
 	}
-	t.queued, t.started = time.Now(), false
+	t.queued, t.started = time.Now(), time.Time{}
 	p.mu.Lock()
 	best, err := p.choose(t)
 	if err != nil {

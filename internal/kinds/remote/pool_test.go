@@ -254,6 +254,26 @@ func TestOnlyTheMessageThatKillsWorkersIsRefused(t *testing.T) {
 	})
 }
 
+func TestAMessageThatHangsIsRetriedOnce(t *testing.T) {
+	withRig(t, func(t *testing.T, r rig) {
+		// The second message is a suspect from the start, because it has the first one's type and entity.
+		for i, test := range []struct {
+			n       int64
+			refused bool
+		}{{1, false}, {1, false}, {1, true}, {2, false}, {2, true}} {
+			<-time.After(time.Second)
+			r.connect(func(c net.Conn, f *workerproto.Frame) {
+				if f.Announce {
+					send(c, workerproto.Started)
+				}
+			})
+			if err := r.add(test.n); err == nil || (entity.ReasonOf(err) == "") != test.refused {
+				t.Fatalf("attempt %d: %v", i, err)
+			}
+		}
+	})
+}
+
 func TestSkippedTasksAreSentAgain(t *testing.T) {
 	withRig(t, func(t *testing.T, r rig) {
 		r.connect(func(c net.Conn, f *workerproto.Frame) {

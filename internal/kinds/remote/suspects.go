@@ -7,12 +7,17 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"writ/internal/base/workerproto"
 )
 
 const (
-	// maxKills is the number of workers that may die or hang while running one message. After that many, the
-	// node refuses the message.
+	// maxKills is the number of workers that may die while running one message. After that many, the node
+	// refuses the message.
 	maxKills = 3
+	// hangTime is how long a suspect must have run, when its worker is lost, to be refused at once. A worker can
+	// die for many reasons, but it hardly hangs twice on the same message by chance.
+	hangTime = workerproto.AnswerTimeout - time.Second
 	// suspectTime is how long a message stays suspected of killing workers. A deploy clears the suspicion
 	// only if it changes the hash of the app's manifest. A fix to the worker's code alone does not change
 	// that hash, so the suspicion must also expire.
@@ -87,7 +92,8 @@ func (all *suspects) add(t *task) {
 	if all.known == nil || len(all.known) >= maxSuspects {
 		all.known = map[suspectID]suspect{}
 	}
-	killed := t.suspect && t.started
+	announced := !t.started.IsZero()
+	killed, hung := t.suspect && (announced || t.function), announced && now.Sub(t.started) >= hangTime
 	mark := func(id suspectID) {
 		one := all.known[id]
 		if now.After(one.expires) {
@@ -95,6 +101,9 @@ func (all *suspects) add(t *task) {
 		}
 		if killed {
 			one.kills, one.killedAt = one.kills+1, now
+			if hung {
+				one.kills = max(one.kills, maxKills)
+			}
 		}
 		one.expires = now.Add(suspectTime)
 		all.known[id] = one

@@ -33,8 +33,8 @@ type task struct {
 	// The worker's connection owns the following fields from the time that Pool.run queues the task until the
 	// connection sends on the channel "done".
 	queued  time.Time
-	offered int  // the number of steps that were sent
-	started bool // set if the worker has announced the task
+	offered int       // the number of steps that were sent
+	started time.Time // when the worker has announced the task; zero if it has not
 	frame   *received
 	results []workerproto.Result
 	done    chan error

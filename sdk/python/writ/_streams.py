@@ -51,7 +51,7 @@ class Connection:
     async def send(self, call: Call[T]) -> None:
         """Sends a request, and reads the status and the headers of its response."""
         request, node = call.request, self.node
-        body = call.request.body or b""
+        body = request.body or b""
         host = f"[{node.host}]" if ":" in node.host else node.host
         headers = {**call.headers, "Host": f"{host}:{node.port}", "Content-Length": str(len(body))}
         lines = [f"{request.method} {node.prefix}{request.path} HTTP/1.1", *(f"{k}: {v}" for k, v in headers.items())]

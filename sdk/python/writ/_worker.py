@@ -19,11 +19,20 @@ from ._connections import Connections
 from ._link import Frame, Link, encode_frame, encode_results
 from ._retry import Cluster, log
 
-# A node waits this long for an answer. A handler that takes longer cannot be interrupted, so the process ends.
+# A node waits this long for an answer. A handler that takes longer is interrupted.
 _STUCK = 5.0
+# If it still runs this much later, because it blocks or has caught the exception, the process ends.
+_INTERRUPT_TIME = 1.0
 _TICK = 0.1
 # After this many seconds, a frame's remaining tasks are left to the node, so that its answer is not late.
 _FRAME_TIME = 0.5
+
+
+class HandlerTimeout(BaseException):
+    """Interrupts a handler. It is no Exception, so that the handler does not catch it by accident."""
+
+    def __str__(self) -> str:
+        return "the handler has run for five seconds"
 
 
 class Worker:
@@ -46,6 +55,7 @@ class Worker:
         self._handling = threading.Lock()
         self._handler_thread: int | None = None
         self._steps = 0
+        self._debugged = False  # set once a handler has waited in a debugger
 
     def __enter__(self) -> "Worker":
         return self
@@ -72,7 +82,7 @@ class Worker:
         while supervisor.is_alive():
             # The supervisor cannot act while a handler holds the interpreter lock. faulthandler's timer can.
             if not _debugger_attached():
-                faulthandler.dump_traceback_later(_STUCK + 10 * _TICK, exit=True)
+                faulthandler.dump_traceback_later(_STUCK + 2 * _INTERRUPT_TIME, exit=True)
             else:
                 faulthandler.cancel_dump_traceback_later()
             supervisor.join(_TICK)
@@ -92,6 +102,7 @@ class Worker:
 
     def _supervise(self, probe: ThreadingHTTPServer | None) -> None:
         seen, ticks = -1, 0
+        stuck, lost = round(_STUCK / _TICK), round((_STUCK + _INTERRUPT_TIME) / _TICK)
         while not self._stopping or any(connections.connected() for connections in self._connections):
             if self._stopping:
                 for connections in self._connections:
@@ -100,9 +111,12 @@ class Worker:
                 self._offer_former_manifest()
             thread = self._handler_thread
             seen, ticks = self._steps, ticks + 1 if thread and seen == self._steps else 0
-            if thread and ticks * _TICK >= _STUCK:
-                _exit_unless_debugging(thread)
-                ticks = 0
+            if thread and ticks >= stuck and _in_debugger(thread):
+                self._debugged, ticks = True, 0
+            elif thread and ticks == stuck:
+                _interrupt(thread)
+            elif thread and ticks >= lost:
+                _exit(thread)
             time.sleep(_TICK)
         for connections in self._connections:
             connections.stop()
@@ -126,7 +140,7 @@ class Worker:
         results: list[list[wire.Result]] = []
         end, may_skip = time.monotonic() + _FRAME_TIME, frame.get("may_skip", False)
         with self._handling:
-            if frame.get("announce"):
+            if frame.get("announce") and not self._debugged:  # the node would take a breakpoint for an endless loop
                 link.signal("started")
             try:
                 for task in frame.get("tasks", []):
@@ -156,14 +170,27 @@ def _debugger_attached() -> bool:
     return "pydevd" in sys.modules or sys.gettrace() is not None
 
 
-def _exit_unless_debugging(thread: int) -> None:
+def _stack(thread: int) -> traceback.StackSummary:
     top = sys._current_frames().get(thread)
-    if top is None or "pydevd" in sys.modules:
-        return
-    if not any(frame.f_globals.get("__name__") in ("bdb", "pdb") for frame, _ in traceback.walk_stack(top)):
-        stack = "".join(traceback.format_stack(top))
-        log.critical("writ: a handler has run for five seconds, so the worker exits\n%s", stack)
-        os._exit(1)
+    return traceback.extract_stack(top) if top else traceback.StackSummary()
+
+
+def _in_debugger(thread: int) -> bool:
+    return "pydevd" in sys.modules or any(os.path.basename(f.filename) in ("bdb.py", "pdb.py") for f in _stack(thread))
+
+
+def _interrupt(thread: int) -> None:
+    """Raises HandlerTimeout in a thread, as soon as that runs Python code."""
+    with suppress(ImportError, AttributeError):  # only CPython can
+        import ctypes
+
+        ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(HandlerTimeout))
+
+
+def _exit(thread: int) -> None:
+    threading.Timer(1, os._exit, [1]).start()  # the handler may hold the log's lock
+    log.critical("writ: a handler has run for five seconds, so the worker exits\n%s", "".join(_stack(thread).format()))
+    os._exit(1)
 
 
 def _serve_readiness(worker: Worker, address: str) -> ThreadingHTTPServer:

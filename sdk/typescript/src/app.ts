@@ -66,7 +66,7 @@ export class App {
   }
 
   /** Only the library uses this. */
-  runTask(task: Task, { beginStep, checks }: Host = {}): Result[] {
+  runTask(task: Task, { beginStep, limit, checks }: Host = {}): Result[] {
     const results: Result[] = [];
     const changes = new Changes(), end = performance.now() + MAX_TASK_MS;
     let { state = EMPTY, exists = false } = task;
@@ -78,7 +78,7 @@ export class App {
         turn = new Turn(task, step, state, exists, changes);
         let result: Result;
         try {
-          result = this.runStep(turn);
+          result = limit ? limit(() => this.runStep(turn)) : this.runStep(turn);
         } catch (error) {
           if (beginStep && !turn.need) console.error(`writ: the handler of ${step.message.type} failed for ${task.kind}/${task.id}:`, error);
           result = { error: ((error instanceof Error && error.stack) || `the handler threw ${typeof error === "object" ? "an object that is not an Error" : String(error)}`).slice(0, 8000) };

@@ -24,7 +24,7 @@ export class Connections {
 
   constructor(
     private readonly cluster: Cluster, private readonly path: string, private readonly ca: string | undefined,
-    private readonly work: (frame: Frame) => Uint8Array | Promise<Uint8Array>, private readonly runCall: RunCall,
+    private readonly work: (frame: Frame, link: Link) => Promise<Uint8Array>, private readonly runCall: RunCall,
   ) {
     for (const url of cluster.nodes) this.spawn(url, () => this.keep(url, "", url));
   }
@@ -122,8 +122,7 @@ export class Connections {
           idle = frame.current ? 0 : idle + 1;
           if (idle === 2 && !this.quiet) console.error(`writ: ${url} sends no tasks, because this version is not current: run "writ deploy"`);
         } else if (frame.type === "tasks") {
-          if (frame.announce) await new Promise<void>((flushed) => link.send(encodeFrame({ type: "started" }), flushed));
-          link.send(await this.work(frame));
+          link.send(await this.work(frame, link));
         } else if (frame.type === "call" && frame.call) {
           const { number } = frame.call;
           void this.runCall(frame.call).then((result) => link.send(encodeFrame({ type: "return", return: { number, result } })));

@@ -59,6 +59,7 @@ interface Modules {
   os: { hostname(): string };
   inspector: { url(): string | undefined };
   v8: PromiseHooks;
+  vm: { runInContext(code: string, context: object, options: { timeout: number; displayErrors: boolean }): unknown; createContext<C>(globals: C): C };
   worker_threads: { Worker: new (code: string, options: { eval: true; workerData: Int32Array; execArgv: string[] }) => { unref(): void; terminate(): Promise<number> } };
 }
 

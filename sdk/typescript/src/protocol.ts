@@ -94,6 +94,8 @@ export interface Result {
 export interface Host {
   /** A worker passes this, and gets the handlers' exceptions in its log too. */
   beginStep?: () => void;
+  /** Runs a step, and throws if it has to interrupt it. */
+  limit?: (step: () => Result) => Result;
   /** Gets a promise for each result that is not final until then. Without it, a handler that creates a promise fails. */
   checks?: Promise<void>[];
 }

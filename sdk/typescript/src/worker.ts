@@ -2,7 +2,7 @@
 import { Cluster } from "./cluster.js";
 import { Connections } from "./connections.js";
 import type { RunCall } from "./functions.js";
-import { Frame, encodeResults } from "./link.js";
+import { Frame, Link, encodeFrame, encodeResults } from "./link.js";
 import { loadPromiseHooks } from "./mistakes.js";
 import { Server, load, process, sleep } from "./node.js";
 import { Host, Result, Task } from "./protocol.js";
@@ -26,17 +26,22 @@ const FRAME_MS = 500;
 // After a signal, the rest of the program has this long to end by itself.
 const EXIT_MS = 10_000;
 
-// The slots that the watchdog's thread shares with the handlers' thread.
-const STEPS = 0, RUNNING = 1, DEBUGGING = 2;
+// A node waits this long for an answer.
+const ANSWER_MS = 5000;
+// After that, the watchdog waits this long for an interruption, which cannot end a blocking call such as execSync.
+const INTERRUPT_MS = 1000;
 
-// A node waits five seconds for an answer, and a handler that takes longer cannot be interrupted, so the process ends.
+// The slots that the watchdog's thread shares with the handlers' thread. LIMIT_MS is 0 while no handler runs.
+const STEPS = 0, LIMIT_MS = 1, DEBUGGING = 2;
+
+// The watchdog ends the process if a handler exceeds its limit.
 const WATCHDOG = `Promise.all([import("node:worker_threads"), import("node:fs")]).then(([{ workerData }, fs]) => {
-  let seen = 0, ticks = 0;
+  let seen = 0, ms = 0;
   setInterval(() => {
-    const now = Atomics.load(workerData, ${STEPS});
-    ticks = now === seen && Atomics.load(workerData, ${RUNNING}) && !Atomics.load(workerData, ${DEBUGGING}) ? ticks + 1 : 0;
+    const now = Atomics.load(workerData, ${STEPS}), limit = Atomics.load(workerData, ${LIMIT_MS});
+    ms = now === seen && limit && !Atomics.load(workerData, ${DEBUGGING}) ? ms + 500 : 0;
     seen = now;
-    if (ticks < 10) return;
+    if (!limit || ms < limit) return;
     fs.writeSync(2, "writ: a handler has run for five seconds, so the worker exits\\n");
     process.kill(process.pid, "SIGKILL");
   }, 500);
@@ -48,6 +53,7 @@ export class Worker {
   private connections: Connections[] = [];
   private finished?: Promise<void>; // undefined if the process was started only for its manifest
   private readonly progress = new Int32Array(new SharedArrayBuffer(12));
+  private limit?: Host["limit"];
 
   private constructor(private readonly runTask: RunTask) {}
 
@@ -64,9 +70,13 @@ export class Worker {
     const name = encodeURIComponent(`${(await load("os")).hostname()}-${process.pid}`).slice(-255), { createHash } = await load("crypto");
     const connect = (manifest: string) => {
       const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1" });
-      return new Connections(cluster, `/worker?${query}`, ca, (frame) => worker.work(frame), runCall);
+      return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), runCall);
     };
     await loadPromiseHooks();
+    worker.limit = await load("vm").then((vm) => {
+      const globals = vm.createContext<{ step?: () => Result }>({});
+      return (step: () => Result) => vm.runInContext("step()", Object.assign(globals, { step }), { timeout: ANSWER_MS, displayErrors: false }) as Result;
+    }, () => undefined);
     worker.finished = worker.supervise(connect, manifests, WRIT_READY_ADDR ? await serveReadiness(worker, WRIT_READY_ADDR) : undefined);
     return worker;
   }
@@ -113,14 +123,20 @@ export class Worker {
     await watchdog.terminate();
   }
 
-  private work({ tasks = [], may_skip: maySkip }: Frame): Uint8Array | Promise<Uint8Array> {
+  /**
+   * Answers a frame. A time limit costs a thread for each step, so only suspects get one. Under a debugger they
+   * are not announced, because the node would take a breakpoint for an endless loop.
+   */
+  private async work({ tasks = [], may_skip: maySkip, announce }: Frame, link: Link): Promise<Uint8Array> {
+    const suspect = announce && !Atomics.load(this.progress, DEBUGGING), limit = suspect ? this.limit : undefined;
+    if (suspect) await new Promise<void>((flushed) => link.send(encodeFrame({ type: "started" }), flushed));
     const end = performance.now() + FRAME_MS, beginStep = () => void Atomics.add(this.progress, STEPS, 1), checks: Promise<void>[] = [];
-    Atomics.store(this.progress, RUNNING, 1);
+    Atomics.store(this.progress, LIMIT_MS, ANSWER_MS + (limit ? INTERRUPT_MS : 0));
     try {
-      const results = tasks.map((task, i) => (maySkip && i > 0 && performance.now() > end ? [] : this.runTask(task, { beginStep, checks })));
+      const results = tasks.map((task, i) => (maySkip && i > 0 && performance.now() > end ? [] : this.runTask(task, { beginStep, limit, checks })));
       return checks.length === 0 ? encodeResults(results, maySkip) : Promise.all(checks).then(() => encodeResults(results, maySkip));
     } finally {
-      Atomics.store(this.progress, RUNNING, 0);
+      Atomics.store(this.progress, LIMIT_MS, 0);
     }
   }
 }

@@ -37,7 +37,9 @@ async function check() {
   // Storing a schedule makes a version too.
   for (let minVersion = 1; !(await client.get(meter, "clock")).ticked; minVersion++) await client.read("meter", "clock", { minVersion });
   equal((await client.get(meter, "clock")).ticked, "tick writ.schedule/often");
-  await rejects(client.call(spin, "stuck", {}, { timeoutMs: 3000 }), WritError);
+  await rejects(client.call(spin, "stuck", {}), { reason: "HANDLER_PANIC" });
+  equal(await client.call(record, "stuck", full), { last: full, ticked: "" });
+  await rejects(client.call(spin, "blocked", {}, { timeoutMs: 3000 }), WritError);
 }
 
 if (process.argv[2] === "client") check();

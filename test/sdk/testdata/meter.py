@@ -76,7 +76,7 @@ def tick(c: writ.Context, s: Meter, cmd: Tick) -> writ.Empty:
 @meter.command
 def spin(c: writ.Context, s: Meter, cmd: Spin) -> writ.Empty:
     while True:
-        time.sleep(1)
+        time.sleep(1000 if c.id == "blocked" else 0.01)
 
 
 def equal(got, want):
@@ -101,8 +101,13 @@ async def check():
             version += 1
             client.read("meter", "clock", min_version=version)
         equal(client.get(meter, "clock"), Meter(None, "tick writ.schedule/often"))
+        try:
+            client.call(spin, "stuck", Spin())
+        except writ.WritError as error:
+            equal(error.reason, "HANDLER_PANIC")
+        equal(client.call(record, "stuck", full), Meter(full, ""))
         with suppress(writ.WritError):
-            client.call(spin, "stuck", Spin(), timeout=3)
+            client.call(spin, "blocked", Spin(), timeout=3)
 
 
 if sys.argv[1:] == ["client"]:
