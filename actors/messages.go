@@ -3,7 +3,6 @@ package actors
 import (
 	"time"
 
-	"writ/actors/internal/activation"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
@@ -23,10 +22,7 @@ type (
 		entry *entry
 		call  *admission.Call
 	}
-	finished struct {
-		entry *entry
-		exit  activation.Exit
-	}
+	finished struct{ entry *entry }
 
 	// resumable carries lanes with undelivered events that the backlog of a term has read from the store.
 	resumable struct {
@@ -55,4 +51,4 @@ func (e *entry) TimerSet(leadership Leadership, next int64) {
 }
 
 // Finished implements activation.Supervisor.
-func (e *entry) Finished(exit activation.Exit) { e.tell(&finished{e, exit}) }
+func (e *entry) Finished() { e.tell(&finished{e}) }

@@ -12,11 +12,11 @@ import (
 
 // An activation is stopped without losing work, by the following exchange of messages. The shard actor sends
 // Retire, and holds back new work from then on. All earlier work is ahead of Retire in the activation's
-// mailbox. If the activation answers Busy, it keeps running and receives the held work. If it answers
-// Finished, it is stopped.
+// mailbox. If the activation answers Busy, it keeps running and receives the held work. Otherwise it
+// stops.
 //
 // An activation that fails sends Broken to the shard actor. Until Retire arrives, it passes every call back
-// to the shard actor. It finishes once all of its proposed records have succeeded or failed.
+// to the shard actor. Once all of its proposed records have succeeded or failed, it sends Finished, and is stopped.
 //
 // The entity's next activation starts only after the shard actor has received Terminated for the old one.
 

@@ -67,11 +67,10 @@ type entry struct {
 	usedAt       time.Time         // time of the activation's last call, or of its last check for idleness
 	list         *list.List        // the shard actor's LRU list that holds this entry: "probation" or "used"
 	place        *list.Element
-	uses         uint8           // number of calls, up to probationUses
-	recurs       bool            // set if the activation has received a call after the tick in which it started
-	busy         bool            // set if the activation is stopping, or declined to stop and has had no call since
-	countedBytes int64           // the state size that this entry has added to shardActor.busyBytes
-	exit         activation.Exit // why the activation has finished
+	uses         uint8 // number of calls, up to probationUses
+	recurs       bool  // set if the activation has received a call after the tick in which it started
+	busy         bool  // set if the activation is stopping, or declined to stop and has had no call since
+	countedBytes int64 // the state size that this entry has added to shardActor.busyBytes
 	// reserved is the activation's reservation of memory when it was last looked at, and reservedAt is since
 	// when it has had that size. See writeOffHung.
 	reserved   int64
@@ -132,10 +131,6 @@ func (s *shardActor) Receive(c actor.Context) {
 	case *bounced:
 		s.onBounced(c, m.entry, m.call)
 	case *finished:
-		m.entry.exit = m.exit
-		if m.exit.Idle {
-			s.rt.cfg.Metrics.Add(Passivations, "", 1)
-		}
 		c.Stop(m.entry.pid)
 	case *actor.Terminated:
 		s.onTerminated(c, m.Who)
@@ -336,6 +331,9 @@ func (s *shardActor) onTerminated(c actor.Context, who *actor.PID) {
 	}
 	delete(s.children, who.Id)
 	s.shard.activations.Add(-1)
+	if e.Exit.Idle {
+		s.rt.cfg.Metrics.Add(Passivations, "", 1)
+	}
 	if e.state == orphaned {
 		s.stopIfDrained(c)
 		return
@@ -351,8 +349,8 @@ func (s *shardActor) onTerminated(c actor.Context, who *actor.PID) {
 	for _, call := range calls {
 		s.take(c, call)
 	}
-	if (e.exit.Undelivered || e.exit.Failed) && s.leads() {
-		s.restart(c, e.ref, e.exit)
+	if (e.Exit.Undelivered || e.Exit.Failed) && s.leads() {
+		s.restart(c, e.ref, e.Exit)
 	}
 }
 

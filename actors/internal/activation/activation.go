@@ -96,8 +96,7 @@ const (
 	leaving
 	// revoked means that this node no longer leads the shard. The next phase is "over".
 	revoked
-	// over is the final phase. The activation has told the shard actor that it has nothing in flight and can
-	// be stopped.
+	// over is the final phase. The activation has nothing in flight, and is about to stop.
 	over
 )
 
@@ -140,12 +139,15 @@ func (a *activation) Receive(c actor.Context) {
 			a.memory.settle()
 			// Try to complete the shutdown now. The panic has skipped the usual call of a.leave at the end of
 			// Receive, and no further message may arrive.
-			a.leave()
+			a.leave(c)
 		}
 	}()
 	switch m := c.Message().(type) {
 	case *actor.Started:
 		a.self = c.Self()
+	case *actor.Stopping:
+		a.out.killRelay(c)
+		return
 	case *actor.Stopped:
 		a.memory.withdraw()
 		a.memory.release()
@@ -188,7 +190,7 @@ func (a *activation) Receive(c actor.Context) {
 	a.proposeShared()
 	a.memory.settle()
 	a.out.wakeRelay(c)
-	a.leave()
+	a.leave(c)
 }
 
 func (a *activation) attr() slog.Attr { return slog.String("entity", a.ref.String()) }
@@ -434,8 +436,9 @@ func (a *activation) revoke(now bool) {
 }
 
 // leave completes the shutdown of a stopping activation: once nothing is in flight, it tells the shard actor.
-// It is called after every message.
-func (a *activation) leave() {
+// An idle activation stops itself instead, because it has returned no call that its termination could overtake.
+// leave is called after every message.
+func (a *activation) leave(c actor.Context) {
 	if a.phase != leaving && a.phase != revoked {
 		return
 	}
@@ -454,5 +457,10 @@ func (a *activation) leave() {
 	a.reads.waits = nil
 	a.replies.dropWaits()
 	a.phase = over
-	a.supervisor.Finished(Exit{Idle: a.idle, Undelivered: a.usage.Relaying.Load() > 0, Failed: a.loadErr != nil || a.out.failed})
+	a.usage.Exit = Exit{Idle: a.idle, Undelivered: a.usage.Relaying.Load() > 0, Failed: a.loadErr != nil || a.out.failed}
+	if a.idle {
+		c.Stop(a.self)
+	} else {
+		a.supervisor.Finished()
+	}
 }

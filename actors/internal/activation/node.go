@@ -81,6 +81,8 @@ type Usage struct {
 	Memory admission.Reservation
 	// UnreadResumes counts the Resume messages in the activation's mailbox.
 	UnreadResumes atomic.Int32
+	// Exit may be read once the activation has terminated.
+	Exit Exit
 }
 
 // Supervisor is an activation's link to its shard actor. Each method sends a message and returns.
@@ -94,7 +96,7 @@ type Supervisor interface {
 	// TimerSet reports that a commit has set timers. The parameter "next" is the earliest of their due times.
 	TimerSet(leadership ports.Leadership, next int64)
 	// Finished reports that the activation has ended its work, so the shard actor can stop it.
-	Finished(Exit)
+	Finished()
 }
 
 // Exit describes why an activation has finished, and whether it must be started again.

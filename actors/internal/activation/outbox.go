@@ -246,6 +246,18 @@ func (o *outbox) endRelay(now bool) {
 	o.a.node.system.Send(o.relay, relay.Stop{Now: now})
 }
 
+// killRelay stops the relay of an activation that its supervisor has stopped after a failure. It waits, so that
+// the entity never has two relays.
+func (o *outbox) killRelay(c actor.Context) {
+	if o.relay == nil {
+		return
+	}
+	err := c.StopFuture(o.relay).Wait()
+	if err != nil {
+		o.a.cfg.Logger.Error("a relay has not stopped", o.a.attr(), slog.Any("error", err))
+	}
+}
+
 // relayEnded handles the termination of the relay.
 func (o *outbox) relayEnded() {
 	if !o.stopping { // nobody asked the relay to stop, so it has failed: restart the entity after a delay

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -60,9 +59,6 @@ func (s *System) Close() {
 	s.dispatcher.close()
 }
 
-// rootPrefix starts the name of every root actor, and therefore the names of its descendants.
-const rootPrefix = "shard-"
-
 // SpawnRoot starts an actor that has no parent.
 func (s *System) SpawnRoot(a actor.Actor) (*actor.PID, error) {
 	// Give the root actor a spawner (a reusable actor.Props) of its own instead of one from the pool.
@@ -70,13 +66,13 @@ func (s *System) SpawnRoot(a actor.Actor) (*actor.PID, error) {
 	// not be reused for another actor.
 	own := s.newSpawner()
 	own.next = a
-	return s.proto.Root.SpawnNamed(own.props, rootPrefix+s.name())
+	return s.proto.Root.SpawnNamed(own.props, s.name())
 }
 
 // Actors returns the number of live actors.
 func (s *System) Actors() (n int) {
 	for _, name := range s.proto.ProcessRegistry.LocalPIDs.LocalPIDs[0].Keys() {
-		if strings.HasPrefix(name, rootPrefix) {
+		if name[0] == namePrefix {
 			n++
 		}
 	}
@@ -106,18 +102,26 @@ func (s *System) newSpawner() *spawner {
 	return sp
 }
 
-// Spawn starts a child actor. Each actor gets a name that was never used before, because late messages for a
-// stopped actor would otherwise reach its successor.
+// Spawn starts a child actor. Its parent supervises it, and is told when it has terminated. But a parent that
+// stops must itself stop its children and wait for them: Spawn leaves out protoactor's set of children, which
+// costs more than the rest of the spawn.
 func (s *System) Spawn(parent actor.SpawnerContext, child actor.Actor) (*actor.PID, error) {
 	sp, _ := s.spawners.Get().(*spawner)
 	if sp == nil {
 		sp = s.newSpawner()
 	}
 	sp.next = child
-	pid, err := parent.SpawnNamed(sp.props, s.name())
+	pid, err := actor.DefaultSpawner(s.proto, s.name(), sp.props, parent)
 	sp.next = nil
 	s.spawners.Put(sp)
 	return pid, err
 }
 
-func (s *System) name() string { return strconv.FormatUint(s.names.Add(1), 36) }
+// namePrefix tells actors from protoactor's own processes.
+const namePrefix = '#'
+
+// name returns a name that was never used before, because late messages for a stopped actor would otherwise
+// reach its successor.
+func (s *System) name() string {
+	return string(strconv.AppendUint(append(make([]byte, 0, 16), namePrefix), s.names.Add(1), 32))
+}
