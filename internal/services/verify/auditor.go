@@ -46,6 +46,8 @@ type Auditor struct {
 	shards map[uint32]*shardAudit
 }
 
+const taskName = "audit"
+
 const (
 	// reportWait limits the wait for another node's shard status. hashWait limits the wait for a replica's
 	// state hash, which the replica computes when it applies the checkpoint record that an audit writes to
@@ -63,6 +65,8 @@ const (
 	// lanesPerStep limits how many of a shard's outgoing lanes one round of audits checks. The same limit
 	// applies separately to its incoming lanes.
 	lanesPerStep = 5000
+	// laneCost is the CPU time that it takes to look up and compare the other end of a lane, on both nodes.
+	laneCost = 5 * time.Microsecond
 	// auditTimeout limits the time that one round of audits spends on one shard.
 	auditTimeout = time.Minute
 )
@@ -176,7 +180,7 @@ type round struct {
 
 // Run audits the shards that this node leads, one per step, until the context ends.
 func (a *Auditor) Run(ctx context.Context, tasks *task.Runner, interval time.Duration) {
-	task.Run(ctx, tasks, task.Task[round]{Name: "audit", Wake: a.leads, Step: func(ctx context.Context, at round) (round, task.Result, error) {
+	task.Run(ctx, tasks, task.Task[round]{Name: taskName, Wake: a.leads, Step: func(ctx context.Context, at round) (round, task.Result, error) {
 		switch wait := time.Until(at.due); {
 		case len(at.left) > 0:
 		case at.due.IsZero():
@@ -187,7 +191,7 @@ func (a *Auditor) Run(ctx context.Context, tasks *task.Runner, interval time.Dur
 		default:
 			at = a.newRound()
 		}
-		result, err := a.auditNext(ctx, &at)
+		result, err := a.auditNext(ctx, tasks, &at)
 		if len(at.left) == 0 {
 			result.Rest = max(interval, auditThrottle*at.worked)
 			at = round{due: time.Now().Add(result.Rest)}
@@ -204,7 +208,7 @@ func (a *Auditor) Lead() { task.Signal(a.leads) }
 // Round audits every shard that this node leads, without yielding to clients.
 func (a *Auditor) Round(ctx context.Context) {
 	for at := a.newRound(); len(at.left) > 0; {
-		_, _ = a.auditNext(ctx, &at) // logged there
+		_, _ = a.auditNext(ctx, nil, &at) // logged there
 	}
 }
 
@@ -214,8 +218,8 @@ func (a *Auditor) newRound() round {
 	return round{left: replicas, reports: map[string][]*nodev1.ShardStatus{}}
 }
 
-// auditNext audits a round's next shard, if this node leads it.
-func (a *Auditor) auditNext(ctx context.Context, at *round) (task.Result, error) {
+// auditNext audits a round's next shard, if this node leads it. Without a runner, it does not yield to clients.
+func (a *Auditor) auditNext(ctx context.Context, tasks *task.Runner, at *round) (task.Result, error) {
 	if len(at.left) == 0 {
 		return task.Result{}, nil
 	}
@@ -228,7 +232,7 @@ func (a *Auditor) auditNext(ctx context.Context, at *round) (task.Result, error)
 	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
 	defer context.AfterFunc(leadership.Context(), cancel)()
-	p := &pass{Auditor: a, replica: r, leadership: leadership}
+	p := &pass{Auditor: a, replica: r, leadership: leadership, tasks: tasks}
 	err := p.exclusively(ctx, func() error { return p.background(ctx, at.reports) })
 	if ctx.Err() != nil {
 		err = nil
@@ -236,7 +240,7 @@ func (a *Auditor) auditNext(ctx context.Context, at *round) (task.Result, error)
 		a.log.Warn("audit not finished", slog.Uint64("shard", uint64(r.Shard())), slog.Any("error", err))
 	}
 	at.worked += p.worked
-	return task.Result{Items: 1, Cost: p.worked}, err
+	return task.Result{Items: 1, Cost: p.worked + p.unpaid}, err
 }
 
 // AuditNow audits a shard immediately, regardless of earlier results. If the parameter lanes is true, it also

@@ -142,6 +142,10 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 				}
 				p.recordEnd(end, claimed, here[end].GetBase(), there[name])
 			}
+			err = p.yield(ctx, len(names))
+			if err != nil {
+				return err
+			}
 		}
 	}
 	return failed

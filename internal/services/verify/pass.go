@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/task"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -23,6 +24,20 @@ type pass struct {
 	known      *shardAudit
 	requested  *nodev1.LaneComparison // collects the result of a requested audit; nil in a background audit
 	worked     time.Duration          // the time spent reading the store
+	tasks      *task.Runner           // nil if the pass does not yield to clients
+	unpaid     time.Duration          // the cost of the lookups since the pass last yielded
+}
+
+// yield counts lanes that have been looked up, and lets clients go first after every maxLookup of them. A recount
+// cannot yield like that, because its snapshot keeps the shard file from reusing pages.
+func (p *pass) yield(ctx context.Context, lanes int) error {
+	p.unpaid += time.Duration(lanes) * laneCost
+	if p.tasks == nil || p.unpaid < maxLookup*laneCost {
+		return nil
+	}
+	step := task.Result{Cost: p.unpaid}
+	p.unpaid = 0
+	return p.tasks.Account(ctx, taskName, step)
 }
 
 // exclusively waits until no other pass is auditing the same shard, and then calls the function work.
