@@ -16,7 +16,7 @@ import (
 // exist.
 func (c *contents) value(b codec.Bucket, key string, to proto.Message) (ok bool, err error) {
 	err = c.read(func(v *shardfile.View) error {
-		f := v.Get(b, key)
+		f := v.Load(v.Prepare(b, key))
 		ok = f.Exists()
 		if !ok {
 			return nil
@@ -40,7 +40,7 @@ func (s *Store) Entity(ref entity.Ref) (*recordv1.EntityRecord, error) {
 func (s *Store) EntityWithin(ref entity.Ref, maxBytes int64) (rec *recordv1.EntityRecord, size int64, err error) {
 	key := codec.StateKey(ref)
 	err = s.read(func(v *shardfile.View) error {
-		f := v.Probe(codec.StateBucket, key)
+		f := v.Prepare(codec.StateBucket, key)
 		size = f.Size()
 		if !f.Exists() || size > maxBytes {
 			return nil

@@ -99,7 +99,7 @@ func (sm *Machine) planEntity(n codec.Name) error {
 	if len(p.key) > codec.MaxKeySize {
 		return refuse("size", "the entity's name is too long")
 	}
-	p.old, p.value = sm.view.Get(codec.StateBucket, p.key), codec.Entity{}
+	p.old, p.value = sm.view.Recall(codec.StateBucket, p.key), codec.Entity{}
 	if p.old.Exists() {
 		var err error
 		if p.value, err = codec.ParseEntity(p.old.Value); err != nil {
@@ -200,7 +200,9 @@ func (sm *Machine) planLane(destination codec.Name) (int, error) {
 		return 0, refuse("size", "the lane's names are too long")
 	}
 	lane := lanePlan{key: string(key)}
-	lane.old, lane.value = sm.lane(lane.key)
+	if p.old.Exists() { // an entity without a record has no lanes, because a purge removes them first
+		lane.old, lane.value = sm.lane(lane.key)
+	}
 	p.index[lane.key] = len(p.lanes)
 	p.lanes = append(p.lanes, lane)
 	return len(p.lanes) - 1, nil
@@ -208,7 +210,7 @@ func (sm *Machine) planLane(destination codec.Name) (int, error) {
 
 // lane looks a lane up. It returns the zero Lane if there is none.
 func (sm *Machine) lane(key string) (shardfile.Found, codec.Lane) {
-	old := sm.view.Get(codec.LanesBucket, key)
+	old := sm.view.Recall(codec.LanesBucket, key)
 	if !old.Exists() {
 		return old, codec.Lane{}
 	}
@@ -286,7 +288,7 @@ func (sm *Machine) planMark(source codec.Name) (int, error) {
 		return 0, refuse("size", "the lane's names are too long")
 	}
 	m := markPlan{key: string(key)}
-	m.old = sm.view.Get(codec.AppliedBucket, m.key)
+	m.old = sm.view.Recall(codec.AppliedBucket, m.key)
 	if m.old.Exists() {
 		var err error
 		if m.value, err = codec.ParseMark(m.old.Value); err != nil {

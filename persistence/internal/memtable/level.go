@@ -3,6 +3,7 @@ package memtable
 
 import (
 	"slices"
+	"sync/atomic"
 
 	"github.com/tidwall/btree"
 
@@ -29,6 +30,7 @@ type Level struct {
 	bytes       int64
 	gaps        gaps
 	slabs       slabs
+	lookups     atomic.Pointer[lookups] // nil until the first call of Remember
 }
 
 // itemOverhead is the approximate memory that an item needs in addition to its key and value.

@@ -151,17 +151,50 @@ func (v *View) Load(f Found) Found {
 // Probe is like Get, but does not load a large value, which is stored separately in chunks. It is for callers
 // that only overwrite or delete the key. They must not use the result's Value field.
 func (v *View) Probe(b codec.Bucket, key string) Found {
-	if it, ok := v.active.Get(b, key); ok {
-		return Found{Value: it.Value, origin: inActive, item: it}
+	if f, ok := v.fromLevels(b, key); ok {
+		return f
 	}
-	if it, ok := v.frozen.Get(b, key); ok {
-		return Found{Value: it.Value, origin: inFrozen, item: it}
-	}
-	f := v.fromFile(b, key)
-	if f.Exists() {
-		f.origin = inFile
+	return v.fromFile(b, key)
+}
+
+// Prepare is like Probe, for a key that a record is about to change. If it reads the file, it keeps the result
+// for [View.Recall].
+func (v *View) Prepare(b codec.Bucket, key string) Found {
+	f := v.Probe(b, key)
+	if f.item == nil && !f.chunked {
+		v.active.Remember(b, key, f.Value)
 	}
 	return f
+}
+
+// Recall is like Get, but does not read the file if [View.Prepare] has just done so. Only the state machine may
+// call it, because no other view of the active level may be in use.
+func (v *View) Recall(b codec.Bucket, key string) Found {
+	if f, ok := v.fromLevels(b, key); ok {
+		return f
+	}
+	if value, ok := v.active.Recall(b, key); ok {
+		return foundInFile(value)
+	}
+	return v.Load(v.fromFile(b, key))
+}
+
+func (v *View) fromLevels(b codec.Bucket, key string) (Found, bool) {
+	if it, ok := v.active.Get(b, key); ok {
+		return Found{Value: it.Value, origin: inActive, item: it}, true
+	}
+	if it, ok := v.frozen.Get(b, key); ok {
+		return Found{Value: it.Value, origin: inFrozen, item: it}, true
+	}
+	return Found{}, false
+}
+
+// foundInFile returns the result of a lookup in the file. The value is nil if the key does not exist.
+func foundInFile(value []byte) Found {
+	if value == nil {
+		return Found{}
+	}
+	return Found{Value: value, origin: inFile}
 }
 
 func (v *View) fromFile(b codec.Bucket, key string) Found {
@@ -170,16 +203,16 @@ func (v *View) fromFile(b codec.Bucket, key string) Found {
 	case v.file.empty:
 		return Found{}
 	case !v.file.packed:
-		return Found{Value: v.plainValue(b, v.key)}
+		return foundInFile(v.plainValue(b, v.key))
 	}
 	c := &v.blocks
 	c.Reset(v.bucket(b), uint32(b))
 	value := c.Get(v.key)
 	v.read += c.TakeBytesRead()
 	if value == nil || !c.Chunked() {
-		return Found{Value: value}
+		return foundInFile(value)
 	}
-	return Found{Value: value, chunked: true, hash: block.ParseReference(value).Hash}
+	return Found{Value: value, origin: inFile, chunked: true, hash: block.ParseReference(value).Hash}
 }
 
 // load reads the value that an encoded block.Reference refers to.
