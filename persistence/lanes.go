@@ -172,9 +172,5 @@ func (s *Store) OldestEvent(ctx context.Context) (acceptedAt int64, err error) {
 
 // Lane returns one lane, or nil if it does not exist.
 func (s *Store) Lane(source, destination entity.Ref) (*recordv1.Lane, error) {
-	lane := &recordv1.Lane{}
-	if ok, err := s.value(codec.LanesBucket, codec.LaneKey(source, destination), lane); !ok {
-		return nil, err
-	}
-	return lane, nil
+	return lookUp[recordv1.Lane](s, codec.LanesBucket, codec.AppendLaneKey(make([]byte, 0, codec.KeyCapacity), source, destination))
 }

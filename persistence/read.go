@@ -12,33 +12,34 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// value looks a key up and decodes its value into the given message. It returns false if the key does not
-// exist.
-func (c *contents) value(b codec.Bucket, key string, to proto.Message) (ok bool, err error) {
-	err = c.read(func(v *shardfile.View) error {
-		f := v.Load(v.Prepare(b, key))
-		ok = f.Exists()
-		if !ok {
+// lookUp returns the decoded value of a key, or nil if the key does not exist.
+func lookUp[M any, P interface {
+	*M
+	proto.Message
+}](s *Store, b codec.Bucket, key []byte) (message P, err error) {
+	err = s.read(func(v *shardfile.View) error {
+		f := v.Load(v.Prepare(b, codec.Borrow(key)))
+		if !f.Exists() {
 			return nil
 		}
-		return proto.Unmarshal(f.Value, to)
+		message = new(M)
+		return proto.Unmarshal(f.Value, message)
 	})
-	return ok && err == nil, err
+	if err != nil {
+		return nil, err
+	}
+	return message, nil
 }
 
 // Entity returns an entity's record, or nil if it has none.
 func (s *Store) Entity(ref entity.Ref) (*recordv1.EntityRecord, error) {
-	r := &recordv1.EntityRecord{}
-	if ok, err := s.value(codec.StateBucket, codec.StateKey(ref), r); !ok {
-		return nil, err
-	}
-	return r, nil
+	return lookUp[recordv1.EntityRecord](s, codec.StateBucket, codec.AppendStateKey(make([]byte, 0, codec.KeyCapacity), ref))
 }
 
 // EntityWithin is like Entity, and also returns the record's stored size. If that exceeds maxBytes, it does not
 // read the record, and returns nil.
 func (s *Store) EntityWithin(ref entity.Ref, maxBytes int64) (rec *recordv1.EntityRecord, size int64, err error) {
-	key := codec.StateKey(ref)
+	key := codec.Borrow(codec.AppendStateKey(make([]byte, 0, codec.KeyCapacity), ref))
 	err = s.read(func(v *shardfile.View) error {
 		f := v.Prepare(codec.StateBucket, key)
 		size = f.Size()
@@ -57,11 +58,7 @@ func (s *Store) EntityWithin(ref entity.Ref, maxBytes int64) (rec *recordv1.Enti
 // Applied returns the applied mark that records how far a destination has applied the events from the emitter
 // "source". It returns nil if there is no such mark.
 func (s *Store) Applied(destination, source entity.Ref) (*recordv1.Applied, error) {
-	a := &recordv1.Applied{}
-	if ok, err := s.value(codec.AppliedBucket, codec.LaneKey(destination, source), a); !ok {
-		return nil, err
-	}
-	return a, nil
+	return lookUp[recordv1.Applied](s, codec.AppliedBucket, codec.AppendLaneKey(make([]byte, 0, codec.KeyCapacity), destination, source))
 }
 
 // Key returns the stored record of an entity's idempotency key, or nil if there is none.

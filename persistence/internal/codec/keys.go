@@ -6,6 +6,7 @@ package codec
 import (
 	"encoding/binary"
 	"errors"
+	"unsafe"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -144,15 +145,25 @@ func ReadNumber(b string) uint64 {
 	return binary.BigEndian.Uint64(buf[:])
 }
 
+// Borrow returns a key as a string, without copying it. The buffer must not change while the string is in use.
+// A view's lookups and writes accept such a string, because they do not keep it.
+func Borrow(key []byte) string { return unsafe.String(unsafe.SliceData(key), len(key)) }
+
 // StateKey returns the key of an entity's record in the state bucket: the entity's name and an empty subkey.
-func StateKey(ref entity.Ref) string {
-	return string(AppendPart(AppendRef(make([]byte, 0, KeyCapacity), ref), ""))
-}
+func StateKey(ref entity.Ref) string { return string(AppendStateKey(make([]byte, 0, KeyCapacity), ref)) }
+
+// AppendStateKey appends the [StateKey] of an entity.
+func AppendStateKey(key []byte, ref entity.Ref) []byte { return AppendPart(AppendRef(key, ref), "") }
 
 // LaneKey joins two entity names into a key. Pass the emitter first for the key of a lane, and the
 // destination first for the key of an applied mark.
 func LaneKey(first, second entity.Ref) string {
-	return string(AppendRef(AppendRef(make([]byte, 0, KeyCapacity), first), second))
+	return string(AppendLaneKey(make([]byte, 0, KeyCapacity), first, second))
+}
+
+// AppendLaneKey appends the [LaneKey] of two entities.
+func AppendLaneKey(key []byte, first, second entity.Ref) []byte {
+	return AppendRef(AppendRef(key, first), second)
 }
 
 // CutRef decodes the entity name at the start of a key, and returns the rest.

@@ -90,9 +90,17 @@ func ParseEntityHead(size int, read func(from, to int) []byte) (Entity, error) {
 	return ParseEntity(read(0, size))
 }
 
-// Encode returns the record as it is stored.
-func (v Entity) Encode() []byte {
-	b := make([]byte, 0, len(v.State)+len(v.Indexed)+32)
+// reuse returns an empty slice with the given capacity. It uses the buffer if that is large enough.
+func reuse(buffer []byte, capacity int) []byte {
+	if cap(buffer) < capacity {
+		return make([]byte, 0, capacity)
+	}
+	return buffer[:0]
+}
+
+// Encode returns the record as it is stored. It uses the buffer, which may be nil, if the record fits.
+func (v Entity) Encode(buffer []byte) []byte {
+	b := reuse(buffer, len(v.State)+len(v.Indexed)+32)
 	b = wire.AppendUint(b, 1, v.Version)
 	b = wire.AppendUint(b, 2, v.Sequence)
 	b = wire.AppendUint(b, 3, v.Decided)
@@ -155,9 +163,9 @@ func ParseLane(b []byte) (v Lane, err error) {
 	return v, s.Err
 }
 
-// Encode returns the lane as it is stored.
-func (v Lane) Encode() []byte {
-	b := make([]byte, 0, len(v.Reason)+32)
+// Encode is like [Entity.Encode], for a lane.
+func (v Lane) Encode(buffer []byte) []byte {
+	b := reuse(buffer, len(v.Reason)+32)
 	b = wire.AppendUint(b, 1, v.Numbered)
 	b = wire.AppendUint(b, 2, v.Acked)
 	b = wire.AppendUint(b, 3, v.Skipped)
@@ -204,9 +212,9 @@ func ParseMark(b []byte) (v Mark, err error) {
 	return v, s.Err
 }
 
-// Encode returns the mark as it is stored.
-func (v Mark) Encode() []byte {
-	b := wire.AppendUint(make([]byte, 0, 24+len(v.Opened)), 1, v.Epoch)
+// Encode is like [Entity.Encode], for a mark.
+func (v Mark) Encode(buffer []byte) []byte {
+	b := wire.AppendUint(reuse(buffer, 24+len(v.Opened)), 1, v.Epoch)
 	b = wire.AppendUint(wire.AppendUint(b, 2, v.Sequence), 3, v.Skipped)
 	if len(v.Opened) > 0 {
 		b = wire.AppendBytes(b, 4, v.Opened)
@@ -214,9 +222,9 @@ func (v Mark) Encode() []byte {
 	return wire.AppendUint(wire.AppendUint(b, 5, v.Base), 6, uint64(v.UsedAt))
 }
 
-// EncodeKeyRecord builds a KeyRecord from an encoded Key and an encoded Outcome.
-func EncodeKeyRecord(key, outcome []byte) []byte {
-	b := make([]byte, 0, len(key)+len(outcome)+12)
+// EncodeKeyRecord builds a KeyRecord from an encoded Key and an encoded Outcome, in the buffer if it fits.
+func EncodeKeyRecord(buffer, key, outcome []byte) []byte {
+	b := reuse(buffer, len(key)+len(outcome)+12)
 	b = wire.AppendBytes(b, 1, key)
 	if outcome != nil {
 		b = wire.AppendBytes(b, 2, outcome)

@@ -26,21 +26,21 @@ func TestValuesAgreeWithProtobuf(t *testing.T) {
 		t.Fatal(err)
 	}
 	e := Entity{Version: 300, Sequence: 2, Decided: 1, State: data, Deleted: true}
-	same(&recordv1.EntityRecord{Version: 300, SourceSequence: 2, Decided: 1, Deleted: true, State: &recordv1.Payload{Type: "T", Schema: 1, Data: []byte("d")}}, e.Encode())
-	same(&recordv1.EntityRecord{}, Entity{}.Encode())
+	same(&recordv1.EntityRecord{Version: 300, SourceSequence: 2, Decided: 1, Deleted: true, State: &recordv1.Payload{Type: "T", Schema: 1, Data: []byte("d")}}, e.Encode(nil))
+	same(&recordv1.EntityRecord{}, Entity{}.Encode(nil))
 	l := Lane{Numbered: 1, Acked: 2, Skipped: 3, Status: 2, Reason: []byte("r"), Attempts: 4, Base: 5, UsedAt: 6}
-	same(&recordv1.Lane{Numbered: 1, Confirmed: 2, Skipped: 3, Status: 2, Reason: "r", Attempts: 4, Base: 5, UsedAt: 6}, l.Encode())
-	same(&recordv1.Lane{}, Lane{}.Encode())
-	same(&recordv1.Applied{Epoch: 1, LaneSequence: 2, Skipped: 3, Opened: []byte{4}, Base: 5, UsedAt: 6}, Mark{1, 2, 3, []byte{4}, 5, 6}.Encode())
+	same(&recordv1.Lane{Numbered: 1, Confirmed: 2, Skipped: 3, Status: 2, Reason: "r", Attempts: 4, Base: 5, UsedAt: 6}, l.Encode(nil))
+	same(&recordv1.Lane{}, Lane{}.Encode(nil))
+	same(&recordv1.Applied{Epoch: 1, LaneSequence: 2, Skipped: 3, Opened: []byte{4}, Base: 5, UsedAt: 6}, Mark{1, 2, 3, []byte{4}, 5, 6}.Encode(nil))
 	same(&recordv1.Park{LaneSequence: 1, Reason: "r"}, EncodeParked(1, []byte("r")))
 
-	if got, err := ParseEntity(e.Encode()); err != nil || words(got) != words(e) {
+	if got, err := ParseEntity(e.Encode(nil)); err != nil || words(got) != words(e) {
 		t.Errorf("entity %v %v", got, err)
 	}
-	if got, err := ParseLane(l.Encode()); err != nil || words(got) != words(l) {
+	if got, err := ParseLane(l.Encode(nil)); err != nil || words(got) != words(l) {
 		t.Errorf("lane %v %v", got, err)
 	}
-	if got, err := ParseMark(Mark{1, 2, 3, []byte{4}, 5, 6}.Encode()); err != nil || !reflect.DeepEqual(got, Mark{1, 2, 3, []byte{4}, 5, 6}) {
+	if got, err := ParseMark(Mark{1, 2, 3, []byte{4}, 5, 6}.Encode(nil)); err != nil || !reflect.DeepEqual(got, Mark{1, 2, 3, []byte{4}, 5, 6}) {
 		t.Errorf("applied %v %v", got, err)
 	}
 	for _, b := range [][]byte{{0xff}, {0x7a, 0}, protowire.AppendTag(nil, 1, protowire.BytesType), {8, 1, 8, 1}} {

@@ -63,10 +63,10 @@ func (sm *Machine) commit(c *logentry.Commit) {
 		sm.put(codec.OutboxBucket, sm.eventKey(p.lanes[p.laneOf[i]].key, event.LaneSequence), codec.Clone(event.Raw), shardfile.Found{})
 	}
 	for i := range p.lanes {
-		sm.put(codec.LanesBucket, p.lanes[i].key, p.lanes[i].value.Encode(), p.lanes[i].old)
+		sm.put(codec.LanesBucket, p.lanes[i].key, p.lanes[i].value.Encode(sm.value[:]), p.lanes[i].old)
 	}
 	for i := range p.marks {
-		sm.put(codec.AppliedBucket, p.marks[i].key, p.marks[i].value.Encode(), p.marks[i].old)
+		sm.put(codec.AppliedBucket, p.marks[i].key, p.marks[i].value.Encode(sm.value[:]), p.marks[i].old)
 	}
 	n.Changes += 1 + c.FurtherVersions
 	n.Numbered += uint64(len(c.Events))
@@ -106,7 +106,8 @@ func (sm *Machine) putKey(c *logentry.Commit) {
 	sm.raiseHorizon(&c.Key, c.Undated)
 	g := sm.Generations.At(p.generation)
 	sm.key = append(codec.AppendNumber(sm.key[:0], p.generation), p.tuple...)
-	g.Hash += sm.put(codec.IdemBucket, string(sm.key), codec.EncodeKeyRecord(c.Key.Raw, c.Outcome), shardfile.Found{})
+	record := codec.EncodeKeyRecord(sm.value[:], c.Key.Raw, c.Outcome)
+	g.Hash += sm.put(codec.IdemBucket, codec.Borrow(sm.key), record, shardfile.Found{})
 	if g.Keys == 0 {
 		g.AcceptedLast = c.Key.AcceptedAt
 	}
@@ -117,10 +118,10 @@ func (sm *Machine) putKey(c *logentry.Commit) {
 	}
 }
 
-// eventKey returns the key of an event in the outbox.
+// eventKey returns the key of an event in the outbox. It is valid until sm.key changes.
 func (sm *Machine) eventKey(lane string, sequence uint64) string {
 	sm.key = codec.AppendNumber(append(sm.key[:0], lane...), sequence)
-	return string(sm.key)
+	return codec.Borrow(sm.key)
 }
 
 // indexTimer updates the index of due times when a timer changes. The parameters "old" and "now" are the

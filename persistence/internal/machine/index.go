@@ -42,7 +42,7 @@ func (sm *Machine) putEntity(v codec.Entity) {
 		sm.Stats.Change(p.key, p.value, v)
 	}
 	sm.moveDue(v.Due)
-	sm.put(codec.StateBucket, p.key, v.Encode(), p.old)
+	sm.put(codec.StateBucket, p.key, v.Encode(sm.value[:]), p.old)
 }
 
 func (sm *Machine) moveInIndexes(from, to []string) {

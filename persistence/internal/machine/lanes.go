@@ -17,12 +17,13 @@ import (
 // The other updates (an acknowledgement, a failed delivery attempt or a skip) are accepted in every status,
 // and do not change it.
 func (sm *Machine) updateLane(u *logentry.LaneUpdate) error {
-	sm.key = codec.AppendName(sm.key[:0], u.Source)
-	if err := sm.checkOwner(sm.key, u.Source); err != nil {
+	p := &sm.plan
+	p.keys = codec.AppendName(p.keys[:0], u.Source)
+	if err := sm.checkOwner(p.keys, u.Source); err != nil {
 		return err
 	}
-	sm.key = codec.AppendName(sm.key, u.Destination)
-	key := string(sm.key)
+	p.keys = codec.AppendName(p.keys, u.Destination)
+	key := codec.Borrow(p.keys)
 	old, lane := sm.lane(key)
 	if !old.Exists() {
 		return refuse("lane", "lane %v to %v does not exist", u.Source.Ref(), u.Destination.Ref())
@@ -35,7 +36,7 @@ func (sm *Machine) updateLane(u *logentry.LaneUpdate) error {
 		return err
 	}
 	sm.indexLane(key, &before, &lane)
-	sm.put(codec.LanesBucket, key, lane.Encode(), old)
+	sm.put(codec.LanesBucket, key, lane.Encode(sm.value[:]), old)
 	return nil
 }
 

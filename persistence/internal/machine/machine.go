@@ -16,6 +16,7 @@ import (
 	"writ/internal/base/format"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
+	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -46,6 +47,8 @@ type Machine struct {
 	plan   plan
 	digest *xxhash.Digest
 	key    []byte
+	// value is the buffer in which a value is encoded for Machine.put. The view copies a value of this size.
+	value [memtable.MaxInSlab]byte
 }
 
 // New returns a Machine. The caller must set its Summary before applying entries.

@@ -134,7 +134,7 @@ func (sm *Machine) closeLane(key string, acked uint64) {
 	case lane.Closing:
 	case old.Exists() && lane.Status == recordv1.Lane_ACTIVE && lane.Acked == acked && lane.Pending() == 0:
 		lane.Closing = true
-		sm.put(codec.LanesBucket, key, lane.Encode(), old)
+		sm.put(codec.LanesBucket, key, lane.Encode(sm.value[:]), old)
 		sm.setPurge(codec.PurgeLane+key, []byte(codec.Present))
 	default:
 		sm.setPurge(codec.PurgeLane+key, nil)

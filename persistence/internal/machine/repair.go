@@ -37,7 +37,7 @@ func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error 
 		lane.Status, lane.Reason = recordv1.Lane_ACTIVE, nil
 	}
 	sm.indexLane(key, &before, &lane)
-	sm.put(codec.LanesBucket, key, lane.Encode(), old)
+	sm.put(codec.LanesBucket, key, lane.Encode(sm.value[:]), old)
 	sm.Header.Counters.Numbered += more
 	sm.Header.Counters.Confirmed += more
 
@@ -47,7 +47,7 @@ func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error 
 		record.Sequence, record.Retired = lane.Base, lane.Base
 	}
 	record.Sequence += more
-	sm.put(codec.StateBucket, codec.StateKey(source), record.Encode(), old)
+	sm.put(codec.StateBucket, codec.StateKey(source), record.Encode(sm.value[:]), old)
 	return err
 }
 
@@ -59,7 +59,7 @@ func (e Editor) RaiseMark(source, destination entity.Ref, acked uint64) error {
 	mark, err := codec.ParseMark(old.Value)
 	sm.Header.Counters.Applied += acked - mark.Sequence
 	mark.Epoch, mark.Sequence, mark.Skipped = max(mark.Epoch, 1), acked, acked
-	sm.put(codec.AppliedBucket, key, mark.Encode(), old)
+	sm.put(codec.AppliedBucket, key, mark.Encode(sm.value[:]), old)
 	return err
 }
 
@@ -69,7 +69,7 @@ func (e Editor) CountSkipped(source, destination entity.Ref, events uint64) {
 	old, lane := sm.lane(key)
 	lane.Skipped += events
 	sm.Header.Counters.Skipped += events
-	sm.put(codec.LanesBucket, key, lane.Encode(), old)
+	sm.put(codec.LanesBucket, key, lane.Encode(sm.value[:]), old)
 }
 
 // PutEntity overwrites an entity's stored record. It keeps the hash of the state bucket correct, but updates
@@ -87,7 +87,7 @@ func (e Editor) AdvanceMark(source, destination entity.Ref, position uint64) err
 	mark, err := codec.ParseMark(old.Value)
 	if position > mark.Sequence {
 		mark.Epoch, mark.Sequence, mark.Base = max(mark.Epoch, 1), position, mark.Base+position-mark.Sequence
-		sm.put(codec.AppliedBucket, key, mark.Encode(), old)
+		sm.put(codec.AppliedBucket, key, mark.Encode(sm.value[:]), old)
 	}
 	return err
 }
@@ -99,5 +99,5 @@ func (e Editor) ParkLane(source, destination entity.Ref, reason string) {
 	before := lane
 	lane.Status, lane.Reason = recordv1.Lane_PARKED, []byte(reason)
 	sm.indexLane(key, &before, &lane)
-	sm.put(codec.LanesBucket, key, lane.Encode(), old)
+	sm.put(codec.LanesBucket, key, lane.Encode(sm.value[:]), old)
 }

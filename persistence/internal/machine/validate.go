@@ -14,6 +14,7 @@ import (
 type plan struct {
 	name       []byte // the entity's encoded name, which is the prefix of its keys
 	key        string // key of the entity's record
+	keys       []byte // holds the bytes of all keys in the plan, which are valid until the next record
 	old        shardfile.Found
 	value      codec.Entity
 	tuple      []byte // tuple of the idempotency key
@@ -95,7 +96,8 @@ func (sm *Machine) planEntity(n codec.Name) error {
 	if err := sm.checkOwner(p.name, n); err != nil {
 		return err
 	}
-	p.key = string(codec.AppendPart(p.name, ""))
+	p.keys = codec.AppendPart(append(p.keys[:0], p.name...), "")
+	p.key = codec.Borrow(p.keys)
 	if len(p.key) > codec.MaxKeySize {
 		return refuse("size", "the entity's name is too long")
 	}
@@ -199,7 +201,7 @@ func (sm *Machine) planLane(destination codec.Name) (int, error) {
 	if len(key)+codec.NumberSize > codec.MaxKeySize {
 		return 0, refuse("size", "the lane's names are too long")
 	}
-	lane := lanePlan{key: string(key)}
+	lane := lanePlan{key: p.keep(key)}
 	if p.old.Exists() { // an entity without a record has no lanes, because a purge removes them first
 		lane.old, lane.value = sm.lane(lane.key)
 	}
@@ -287,7 +289,7 @@ func (sm *Machine) planMark(source codec.Name) (int, error) {
 	if len(key) > codec.MaxKeySize {
 		return 0, refuse("size", "the lane's names are too long")
 	}
-	m := markPlan{key: string(key)}
+	m := markPlan{key: p.keep(key)}
 	m.old = sm.view.Recall(codec.AppliedBucket, m.key)
 	if m.old.Exists() {
 		var err error
@@ -321,6 +323,12 @@ func (sm *Machine) checkMutations(c *logentry.Commit) error {
 		}
 	}
 	return nil
+}
+
+// keep returns a copy of a key that is valid until the next record.
+func (p *plan) keep(key []byte) string {
+	p.keys = append(p.keys, key...)
+	return codec.Borrow(p.keys[len(p.keys)-len(key):])
 }
 
 // reset empties the plan's index.

@@ -3,6 +3,7 @@ package memtable
 
 import (
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/tidwall/btree"
@@ -79,11 +80,12 @@ func (l *Level) Set(b codec.Bucket, key string, it *Item) *Item {
 }
 
 // Put is like Set, but first copies the key and value into the level's large shared buffers (see slabs). It
-// does not copy outbox events, because most of them are deleted before the flush.
+// always copies the key. It keeps the caller's value if that is larger than MaxInSlab, or is an outbox event,
+// because most of those are deleted before the flush.
 func (l *Level) Put(b codec.Bucket, key string, it Item) (stored, old *Item) {
 	it.epoch = l.memtables[b].epoch
 	if transient(b) {
-		stored = new(it)
+		key, stored = strings.Clone(key), new(it)
 	} else {
 		key, it.Value = l.slabs.key(key), l.slabs.value(it.Value)
 		stored = l.slabs.item(it)
@@ -97,7 +99,7 @@ func transient(b codec.Bucket) bool { return b == codec.OutboxBucket }
 // freed returns how many bytes of memory are freed when a level drops a value. It returns 0 for a value that
 // was copied into one of the level's shared buffers (slabs), because those live as long as the level.
 func freed(b codec.Bucket, value []byte) int64 {
-	if transient(b) || len(value) > maxInSlab {
+	if transient(b) || len(value) > MaxInSlab {
 		return int64(len(value))
 	}
 	return 0
@@ -132,6 +134,9 @@ func (l *Level) Change(b codec.Bucket, key string, it *Item, value []byte, hash 
 // Forget removes a key that exists only in this level (see Item.Fresh), so that the flush has nothing to
 // write for it.
 func (l *Level) Forget(b codec.Bucket, key string) {
+	if !transient(b) {
+		key = l.slabs.key(key)
+	}
 	old := l.memtables[b].set(key, nil)
 	if old == nil {
 		return

@@ -1,6 +1,9 @@
 package memtable
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // slabs allocates keys, values and items from large buffers, called slabs. It serves one Level, which holds
 // the writes between two flushes. All this data lives until it is flushed, and as separate objects it would
@@ -16,17 +19,17 @@ type slabs struct {
 }
 
 const (
-	// maxInSlab is the size of the largest key or value that is copied into a slab (a large shared buffer).
-	maxInSlab = 512
+	// MaxInSlab is the size of the largest key or value that is copied into a slab (a large shared buffer).
+	MaxInSlab = 512
 	maxSlab   = 32 << 10
 )
 
-func (s *slabs) nextSize() int { return min(max(s.copiedBytes/4, maxInSlab), maxSlab) }
+func (s *slabs) nextSize() int { return min(max(s.copiedBytes/4, MaxInSlab), maxSlab) }
 
-// key copies a key into a slab, unless it is large.
+// key copies a key. The copy is in a slab, unless it is large.
 func (s *slabs) key(key string) string {
-	if len(key) > maxInSlab {
-		return key
+	if len(key) > MaxInSlab {
+		return strings.Clone(key)
 	}
 	if s.keys.Cap()-s.keys.Len() < len(key) {
 		s.keys.Reset()
@@ -40,8 +43,8 @@ func (s *slabs) key(key string) string {
 // value returns a copy of its argument that is stored in a slab. A large, empty or nil argument is returned
 // unchanged.
 func (s *slabs) value(value []byte) []byte {
-	if len(value) == 0 || len(value) > maxInSlab {
-		return value
+	if len(value) == 0 || len(value) > MaxInSlab {
+		return slices.Clip(value)
 	}
 	if cap(s.values)-len(s.values) < len(value) {
 		s.values = make([]byte, 0, s.nextSize())

@@ -21,7 +21,7 @@ func TestLevelCountsWhatItsSlabsHold(t *testing.T) {
 	for step := range 20_000 {
 		n := random.IntN(50)
 		key := fmt.Sprint(n, strings.Repeat("k", n*n/4))
-		value := bytes.Repeat([]byte{byte(step)}, random.IntN(maxInSlab+100))
+		value := bytes.Repeat([]byte{byte(step)}, random.IntN(MaxInSlab+100))
 		switch it, ok := l.Get(codec.StateBucket, key); {
 		case !ok:
 			l.Put(codec.StateBucket, key, Item{Value: value})

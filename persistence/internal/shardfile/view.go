@@ -296,7 +296,7 @@ func (v *View) FindKey(live keyindex.Generations, tuple []byte) []byte {
 				continue
 			}
 			v.key = append(codec.AppendNumber(v.key[:0], n), tuple...)
-			if it, ok := l.Get(codec.IdemBucket, string(v.key)); ok {
+			if it, ok := l.Get(codec.IdemBucket, codec.Borrow(v.key)); ok {
 				return it.Value
 			}
 		}
