@@ -187,8 +187,8 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 // Refused takes a record's result from Apply, and returns the name of the check that the record failed, such
 // as "term", "version" or "key". It returns "" if the result is not such a failure.
 func Refused(result error) string {
-	var e *entity.Error
-	if !errors.As(result, &e) || e.Reason != entity.NotExecuted {
+	e, ok := errors.AsType[*entity.Error](result)
+	if !ok || e.Reason != entity.NotExecuted {
 		return ""
 	}
 	return e.Details["refused"]

@@ -101,7 +101,7 @@ func (w *walker) command(command proto.Message) []byte {
 // their length, and the field number 0 ends a message.
 type walker struct {
 	sum hash.Hash
-	buf [8]byte
+	buf [64]byte
 
 	opaque []string // types that are hashed as raw bytes when found in an Any, as if they were not linked in
 	opened []string // types that were found in an Any and unpacked
@@ -109,12 +109,16 @@ type walker struct {
 
 func (w *walker) number(n uint64) {
 	binary.BigEndian.PutUint64(w.buf[:], n)
-	w.sum.Write(w.buf[:]) // a hash never fails
+	w.sum.Write(w.buf[:8]) // a hash never fails
 }
 
 func (w *walker) text(s string) {
 	w.number(uint64(len(s)))
-	w.sum.Write([]byte(s))
+	for s != "" { // in pieces, because converting the whole text to bytes would allocate
+		n := copy(w.buf[:], s)
+		w.sum.Write(w.buf[:n])
+		s = s[n:]
+	}
 }
 
 func (w *walker) message(m protoreflect.Message, depth int) {

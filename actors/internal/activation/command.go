@@ -198,7 +198,7 @@ func (cmds *commands) join(c *admission.Call, s *submit, p *proposal) {
 			c.Refuse(errCancelled())
 		case err == nil && same:
 			cmds.a.cfg.Metrics.Add(ports.Attached, "", 1)
-			c.Answer(forwardSubmit(submitResponse(key, result, s.tag, true)), nil)
+			c.Answer(submitResponse(key, result, s.tag, true), nil)
 		case err == nil:
 			c.Refuse(errKeyReused(result))
 		case same:
@@ -387,7 +387,7 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 	}
 	if s.dryRun {
 		endSpan(span, nil)
-		c.Answer(forwardSubmit(submitResponse(nil, result, s.tag, false)), nil)
+		c.Answer(submitResponse(nil, result, s.tag, false), nil)
 		return
 	}
 	if err := cmds.checkDiskCap(d); err != nil {
@@ -475,7 +475,7 @@ func (cmds *commands) finish(c *admission.Call, s *submit, key *recordv1.Key, re
 	} else {
 		cmds.a.cfg.Metrics.Add(ports.Executed, "", 1)
 	}
-	c.Answer(forwardSubmit(submitResponse(key, result, s.tag, false)), nil)
+	c.Answer(submitResponse(key, result, s.tag, false), nil)
 }
 
 // undecided answers a command that produced no record, because its handler refused it, failed, or exceeded a

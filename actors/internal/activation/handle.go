@@ -233,11 +233,18 @@ func (a *activation) logFailure(f *handlerError) error {
 }
 
 func (a *activation) encode(m proto.Message) (*recordv1.Payload, error) {
-	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	p := &recordv1.Payload{}
+	err := a.encodeInto(p, m)
 	if err != nil {
 		return nil, err
 	}
-	return &recordv1.Payload{Type: string(m.ProtoReflect().Descriptor().FullName()), Schema: a.def.Schema(), Data: data}, nil
+	return p, nil
+}
+
+func (a *activation) encodeInto(p *recordv1.Payload, m proto.Message) (err error) {
+	p.Type, p.Schema = string(m.ProtoReflect().Descriptor().FullName()), a.def.Schema()
+	p.Data, err = proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	return err
 }
 
 // emptyCommit returns a commit that only increments the entity's version.
@@ -257,8 +264,15 @@ func (a *activation) composeHandled(d *decision, from origin) (*recordv1.Commit,
 // compose builds the commit that stores the handler's result d. It does not modify the activation, because
 // the record may still turn out to be too large.
 func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error) {
-	commit := a.emptyCommit()
-	state, err := a.encode(d.state)
+	var m struct { // one allocation
+		commit    recordv1.Commit
+		mutations [1]*recordv1.Mutation
+		mutation  recordv1.Mutation
+		state     recordv1.Payload
+	}
+	commit, state := &m.commit, &m.state
+	commit.Entity, commit.BaseVersion = a.name, a.current.version
+	err := a.encodeInto(state, d.state)
 	if err != nil {
 		return nil, a.handlerFailed("its state: %v", err)
 	}
@@ -268,7 +282,8 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 	}
 	commit.Tombstone = d.deleted
 	if !d.deleted {
-		commit.Mutations = []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: state, Indexed: d.indexed}}
+		m.mutation = recordv1.Mutation{Bucket: recordv1.Bucket_STATE, Value: state, Indexed: d.indexed}
+		commit.Mutations = append(m.mutations[:0], &m.mutation)
 	}
 	d.trace = from.trace
 	if err := a.tables.compose(commit, d); err != nil {
@@ -323,15 +338,21 @@ func (a *activation) newEvent(e entity.Emission, nth uint64, from origin) (*reco
 		return nil, a.handlerFailed("it emitted %s to an id of kind %q that begins with %q and has %d bytes: an id is a text of 1 to %d bytes, so reject commands that would produce an invalid one",
 			eventName(e), e.To.Kind, truncate.UTF8(e.To.ID, 32), len(e.To.ID), limit)
 	}
-	payload, err := a.encode(e.Event)
+	var m struct { // one allocation
+		event   recordv1.Row
+		to      recordv1.Ref
+		payload recordv1.Payload
+	}
+	event, payload := &m.event, &m.payload
+	err := a.encodeInto(payload, e.Event)
 	if err != nil {
 		return nil, a.handlerFailed("its event: %v", err)
 	}
 	if size, limit := len(payload.GetData()), a.cfg.Limits.Event; size > limit {
 		return nil, config.TooLarge("event", "Event", size, limit)
 	}
-	event := &recordv1.Row{
-		Source: a.name, Epoch: a.leadership.Epoch(), Destination: protoref.Of(e.To), Event: payload,
+	m.event = recordv1.Row{
+		Source: a.name, Epoch: a.leadership.Epoch(), Destination: protoref.Set(&m.to, e.To), Event: payload,
 		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace, Awaited: from.awaited,
 	}
 	return event, a.setEventCause(event, e, nth, from)

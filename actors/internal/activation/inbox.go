@@ -281,7 +281,8 @@ func (in *inbox) refuseEvent(c *admission.Call, d *Delivery, sequence uint64, re
 // arrives.
 func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span, caughtUp *bool) (*nodev1.Refusal, error) {
 	a := in.a
-	commit, state, timers := a.emptyCommit(), a.current.state, (*timerChanges)(nil)
+	var commit *recordv1.Commit
+	state, timers := a.current.state, (*timerChanges)(nil)
 	d := &decision{}
 	if event.GetEvent() != nil { // an event that an operator has skipped has no payload, and only advances the applied mark
 		inFlightID := eventInFlight(a.ref, event)
@@ -312,6 +313,9 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span, cau
 			return in.refusalOf(err), nil
 		}
 		state, timers = d.state, d.changes
+	}
+	if commit == nil {
+		commit = a.emptyCommit()
 	}
 	commit.Applied = []*recordv1.AppliedMark{s.mark(event)}
 	size := proto.Size(commit)

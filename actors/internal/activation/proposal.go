@@ -218,7 +218,8 @@ func (a *activation) gather(p *proposal, size int) {
 	}
 	a.applySpeculatively(p)
 	shared.commit.FurtherVersions++
-	shared.commit.Mutations[0] = commit.GetMutations()[0]
+	state, latest := shared.commit.GetMutations()[0], commit.GetMutations()[0]
+	state.Value.Data, state.Indexed = latest.GetValue().GetData(), latest.GetIndexed()
 	shared.commit.Mutations = append(shared.commit.Mutations, commit.GetMutations()[1:]...)
 	shared.timers = shared.timers.then(p.timers)
 	shared.commit.Rows = append(shared.commit.Rows, commit.GetRows()...)

@@ -165,7 +165,7 @@ func (rs *replies) answerWaits(done completion) {
 			if !w.first {
 				rs.a.cfg.Metrics.Add(ports.Attached, "", 1)
 			}
-			w.call.Answer(forwardSubmit(submitResponse(key, result, s.tag, !w.first)), nil)
+			w.call.Answer(submitResponse(key, result, s.tag, !w.first), nil)
 		}
 	}
 }

@@ -19,27 +19,28 @@ const domain = "writ"
 
 const typeURL = "type.googleapis.com/"
 
-func toAny(p *recordv1.Payload) *anypb.Any {
-	if p == nil {
-		return nil
+// submitResponse builds the response to a command from its idempotency key and stored outcome, wrapped for the
+// node that forwarded it. The first call and all its retries get the same response, except for the fields
+// Replayed and Tag.
+func submitResponse(key *recordv1.Key, result *recordv1.Outcome, tag uint64, replayed bool) *nodev1.ForwardResponse {
+	var m struct { // one allocation
+		forward  nodev1.ForwardResponse
+		answer   nodev1.ForwardResponse_Submit
+		submit   writv1.SubmitResponse
+		reply    anypb.Any
+		accepted timestamppb.Timestamp
 	}
-	return &anypb.Any{TypeUrl: typeURL + p.GetType(), Value: p.GetData()}
-}
-
-// submitResponse builds the response to a command from its idempotency key and stored outcome. The first call
-// and all its retries get the same response, except for the fields Replayed and Tag.
-func submitResponse(key *recordv1.Key, result *recordv1.Outcome, tag uint64, replayed bool) *writv1.SubmitResponse {
-	answer := &writv1.SubmitResponse{
-		Reply:      toAny(result.GetReply()),
-		Replayed:   replayed,
-		AcceptedAt: timestamppb.New(time.Unix(0, key.GetAcceptedAt())),
-		Version:    result.GetVersion(),
-		Tag:        tag,
+	accepted := time.Unix(0, key.GetAcceptedAt())
+	m.accepted.Seconds, m.accepted.Nanos = accepted.Unix(), int32(accepted.Nanosecond())
+	m.submit = writv1.SubmitResponse{Replayed: replayed, AcceptedAt: &m.accepted, Version: result.GetVersion(), Tag: tag}
+	if reply := result.GetReply(); reply != nil {
+		m.reply.TypeUrl, m.reply.Value, m.submit.Reply = typeURL+reply.GetType(), reply.GetData(), &m.reply
 	}
 	if result.GetDecision() == recordv1.Outcome_REJECTED {
-		answer.Rejection = rejectionStatus(result)
+		m.submit.Rejection = rejectionStatus(result)
 	}
-	return answer
+	m.answer.Submit, m.forward.Answer = &m.submit, &m.answer
+	return &m.forward
 }
 
 func rejectionStatus(result *recordv1.Outcome) *spb.Status {
@@ -62,11 +63,6 @@ func detailsOf(pairs []string) entity.Details {
 	return details
 }
 
-// forwardSubmit wraps the response to a command for the node that forwarded it.
-func forwardSubmit(s *writv1.SubmitResponse) *nodev1.ForwardResponse {
-	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Submit{Submit: s}}
-}
-
 // outcomeResponse answers a request for the stored outcome of an idempotency key.
 func outcomeResponse(key *recordv1.Key, result *recordv1.Outcome) *nodev1.ForwardResponse {
 	body := &writv1.OutcomeResponse{}
@@ -74,9 +70,9 @@ func outcomeResponse(key *recordv1.Key, result *recordv1.Outcome) *nodev1.Forwar
 	case recordv1.Outcome_CANCELLED:
 		body.State = writv1.OutcomeResponse_CANCELLED
 	case recordv1.Outcome_REJECTED:
-		body.State, body.Outcome = writv1.OutcomeResponse_REJECTED, submitResponse(key, result, 0, true)
+		body.State, body.Outcome = writv1.OutcomeResponse_REJECTED, submitResponse(key, result, 0, true).GetSubmit()
 	case recordv1.Outcome_EXECUTED:
-		body.State, body.Outcome = writv1.OutcomeResponse_EXECUTED, submitResponse(key, result, 0, true)
+		body.State, body.Outcome = writv1.OutcomeResponse_EXECUTED, submitResponse(key, result, 0, true).GetSubmit()
 	case recordv1.Outcome_DECISION_UNSPECIFIED: // an unknown outcome, stored by a newer binary
 	}
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Outcome{Outcome: body}}

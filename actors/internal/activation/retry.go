@@ -120,7 +120,7 @@ func replay(s *submit, stored *recordv1.KeyRecord) (*nodev1.ForwardResponse, err
 	case !sameCommand(s, key):
 		return nil, errKeyReused(result)
 	}
-	return forwardSubmit(submitResponse(key, result, s.tag, true)), nil
+	return submitResponse(key, result, s.tag, true), nil
 }
 
 // errKeyReused says what became of the key's first command, because sending a corrected copy under a new key

@@ -20,35 +20,37 @@ type runningHandler[S comparable] struct {
 // runningHandlers holds the running handlers. Its zero value is ready, and it is safe for concurrent use.
 type runningHandlers[S comparable] struct {
 	mu   sync.Mutex
-	runs map[*runningHandler[S]]struct{}
+	runs []runningHandler[S] // an element whose Since is zero is unused
+	free []int               // the positions of the unused elements
 }
 
 // Begin records that a handler has started. The caller must pass the result to End when the handler returns.
-func (h *runningHandlers[S]) Begin(shard S, ref entity.Ref, message string) *runningHandler[S] {
-	one := &runningHandler[S]{Shard: shard, Ref: ref, Message: message, Since: time.Now()}
+func (h *runningHandlers[S]) Begin(shard S, ref entity.Ref, message string) (position int) {
+	now := time.Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.runs == nil {
-		h.runs = map[*runningHandler[S]]struct{}{}
+	if len(h.free) == 0 {
+		h.free, h.runs = append(h.free, len(h.runs)), append(h.runs, runningHandler[S]{})
 	}
-	h.runs[one] = struct{}{}
-	return one
+	position, h.free = h.free[len(h.free)-1], h.free[:len(h.free)-1]
+	h.runs[position] = runningHandler[S]{Shard: shard, Ref: ref, Message: message, Since: now}
+	return position
 }
 
 // End removes a handler that has returned.
-func (h *runningHandlers[S]) End(one *runningHandler[S]) {
+func (h *runningHandlers[S]) End(position int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.runs, one)
+	h.runs[position], h.free = runningHandler[S]{}, append(h.free, position)
 }
 
 // Hanging returns the handlers that have run for at least timeout. It returns each of them only once.
-func (h *runningHandlers[S]) Hanging(now time.Time, timeout time.Duration) (list []*runningHandler[S]) {
+func (h *runningHandlers[S]) Hanging(now time.Time, timeout time.Duration) (list []runningHandler[S]) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for one := range h.runs {
-		if !one.logged && now.Sub(one.Since) >= timeout {
-			one.logged = true
+	for i, one := range h.runs {
+		if !one.Since.IsZero() && !one.logged && now.Sub(one.Since) >= timeout {
+			h.runs[i].logged = true
 			list = append(list, one)
 		}
 	}
@@ -56,11 +58,11 @@ func (h *runningHandlers[S]) Hanging(now time.Time, timeout time.Duration) (list
 }
 
 // Of returns the handlers that are running in a shard.
-func (h *runningHandlers[S]) Of(shard S) (list []*runningHandler[S]) {
+func (h *runningHandlers[S]) Of(shard S) (list []runningHandler[S]) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for one := range h.runs {
-		if one.Shard == shard {
+	for _, one := range h.runs {
+		if !one.Since.IsZero() && one.Shard == shard {
 			list = append(list, one)
 		}
 	}

@@ -95,8 +95,19 @@ func (r *relay) maxAttempts(d *verdict) int {
 func (r *relay) propose(l *Lane, u *recordv1.LaneUpdate) {
 	l.writing = true
 	r.records++
-	rec := &recordv1.Record{Body: &recordv1.Record_Lane{Lane: &recordv1.LaneUpdate{Source: r.Name, Destination: protoref.Of(l.to), Change: u.GetChange()}}}
-	then := func(err error) { r.tell(&written{l, u, err}) }
+	m := &struct { // one allocation
+		written
+		record recordv1.Record
+		body   recordv1.Record_Lane
+		named  recordv1.LaneUpdate
+		to     recordv1.Ref
+	}{written: written{lane: l, update: u}}
+	m.named = recordv1.LaneUpdate{Source: r.Name, Destination: protoref.Set(&m.to, l.to), Change: u.GetChange()}
+	m.body.Lane, m.record.Body = &m.named, &m.body
+	rec, then := &m.record, func(err error) {
+		m.err = err
+		r.tell(&m.written)
+	}
 	if l.awaited() {
 		r.Leadership.Propose(rec, then)
 		return

@@ -337,8 +337,10 @@ func (s *Sender) request(p *batch) *nodev1.DeliverBatchRequest {
 		return CompareRefs(&a.relay.Ref, &b.relay.Ref)
 	})
 	req, events := &nodev1.DeliverBatchRequest{Shard: p.route.key.shard, Lanes: make([]*nodev1.DeliverRequest, len(jobs))}, 0
+	lanes := make([]nodev1.DeliverRequest, len(jobs))
 	for i, j := range jobs {
-		req.Lanes[i], j.spans = &nodev1.DeliverRequest{Rows: j.events, Stamp: j.stamp}, s.sendSpans(j, j.events)
+		lanes[i].Rows, lanes[i].Stamp = j.events, j.stamp
+		req.Lanes[i], j.spans = &lanes[i], s.sendSpans(j, j.events)
 		events += len(j.events)
 	}
 	s.cfg.Metrics.Add(ports.RowsSent, "", events)

@@ -1,13 +1,11 @@
 package telemetry
 
 import (
-	"errors"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/actors/entity"
 	"writ/persistence"
 	"writ/persistence/replica"
 	recordv1 "writ/proto/writ/record/v1"
@@ -156,11 +154,7 @@ func (l *meteredLeadership) oldest() (since time.Time, ok bool) {
 // name of the failed check, from a fixed list in package persistence. The parameter "mark" is true for a
 // record that updates a lane. Such a record is also counted in a metric of its own.
 func (m *meter) countRefused(err error, mark bool) {
-	var e *entity.Error
-	if err == nil || !errors.As(err, &e) {
-		return
-	}
-	check := persistence.Refused(e)
+	check := persistence.Refused(err)
 	if check == "" {
 		return
 	}

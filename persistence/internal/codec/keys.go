@@ -150,7 +150,9 @@ func ReadNumber(b string) uint64 {
 func Borrow(key []byte) string { return unsafe.String(unsafe.SliceData(key), len(key)) }
 
 // StateKey returns the key of an entity's record in the state bucket: the entity's name and an empty subkey.
-func StateKey(ref entity.Ref) string { return string(AppendStateKey(make([]byte, 0, KeyCapacity), ref)) }
+func StateKey(ref entity.Ref) string {
+	return string(AppendStateKey(make([]byte, 0, KeyCapacity), ref))
+}
 
 // AppendStateKey appends the [StateKey] of an entity.
 func AppendStateKey(key []byte, ref entity.Ref) []byte { return AppendPart(AppendRef(key, ref), "") }

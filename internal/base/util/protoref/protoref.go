@@ -6,8 +6,12 @@ import (
 )
 
 // Of returns the record form of r.
-func Of(r entity.Ref) *recordv1.Ref {
-	return &recordv1.Ref{Tenant: r.Tenant, Kind: r.Kind, Id: r.ID}
+func Of(r entity.Ref) *recordv1.Ref { return Set(&recordv1.Ref{}, r) }
+
+// Set is like [Of], but fills and returns an existing message.
+func Set(to *recordv1.Ref, r entity.Ref) *recordv1.Ref {
+	to.Tenant, to.Kind, to.Id = r.Tenant, r.Kind, r.ID
+	return to
 }
 
 // Entity is the reverse of [Of]. It returns the zero Ref for nil.
