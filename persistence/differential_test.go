@@ -86,6 +86,8 @@ func (d *differential) value() []byte {
 
 // change applies one random record.
 func (d *differential) change() {
+	_, err := d.Entity(ref(d.anyID())) // as a leader does, so that Apply may reuse the result much later
+	noError(d.t, err)
 	id := d.anyID()
 	if d.want[id] == nil {
 		d.want[id] = &document{table: map[string][]byte{}}
