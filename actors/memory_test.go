@@ -23,8 +23,9 @@ const (
 )
 
 // documents is a kind with large states. A positive number sets the size of the state, and an event or a
-// timer adds a byte. The text "timer" sets a timer, "hang" blocks until the channel is closed, and any
-// other text names the "kind/id" to emit to. An event to a new document waits for the channel, and then fills it.
+// timer adds a byte. The text "timer" sets a timer, "large" sends large events to a sink, "hang" blocks
+// until the channel is closed, and any other text names the "kind/id" to emit to. An event to a new document
+// waits for the channel too, and then fills it.
 func documents(hang <-chan struct{}) *entity.Kind[*text] {
 	k := entity.NewKind[*text]("doc")
 	entity.Handle(k, func(_ *entity.Context, s *text, size *num) (*flag, error) {
@@ -35,6 +36,10 @@ func documents(hang <-chan struct{}) *entity.Kind[*text] {
 		switch what := cmd.GetValue(); what {
 		case "timer":
 			c.SetTimer("t", entity.Timer{At: c.Time().Truncate(time.Hour).Add(time.Hour), Command: &num{Value: 1}})
+		case "large":
+			for i := range 40 {
+				c.Emit(entity.To(outlet.Kind, fmt.Sprint(i)), &text{Value: strings.Repeat("x", largeState)})
+			}
 		case "hang":
 			<-hang
 		default:
@@ -386,4 +391,21 @@ func TestCallsToSinksWaitForMemory(t *testing.T) {
 	for i := range calls {
 		w.drained(teller, ref("out", fmt.Sprint(i)), 1)
 	}
+}
+
+// A call to a sink holds several copies of its events, so few large ones are in flight while the sink hangs.
+func TestSlowSinkHoldsFewEvents(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		w := newBudgetWorld(t, 0)
+		defer close(w.hang)
+		w.transport.set(func(*nodev1.DeliverRequest, deliverFunc) (*nodev1.DeliverResponse, error) {
+			<-w.hang
+			return nil, errors.New("down")
+		})
+		w.must(document(0), "emit", &text{Value: "large"})
+		pause(100 * time.Millisecond)
+		if sent := w.metrics.get("rows_sent"); sent == 0 || sent*largeState > workBudget/4 {
+			t.Errorf("%d events are in flight", sent)
+		}
+	})
 }

@@ -96,6 +96,10 @@ type routeKey struct {
 // outsideTimeouts is the factor by which the timeout of a batch to sinks exceeds Config.SendTimeout.
 const outsideTimeouts = 4
 
+// outsideCopies is how many times its size a call to a sink reserves. Routes to sinks send that much less at once,
+// because further deliveries would only wait for memory at their destination, and time out there.
+const outsideCopies = 4
+
 // unanswered counts deliveries in flight.
 type unanswered struct {
 	lanes int
@@ -176,13 +180,16 @@ func (s *Sender) offer(r *route, t *recipient) {
 // caller holds mu.
 func (s *Sender) sendable(r *route) bool {
 	limits := &s.cfg.Limits
-	return len(r.ready) > 0 && 2*r.lanes < limits.ShardCalls && 2*r.bytes < s.shardBytes() && s.life.Err() == nil
+	return len(r.ready) > 0 && 2*r.lanes < limits.ShardCalls && 2*r.bytes < s.shardBytes(r) && s.life.Err() == nil
 }
 
 // shardBytes returns Limits.ShardBytes, or less if the node's memory does not suffice for that many bytes on
 // each route. The caller holds mu.
-func (s *Sender) shardBytes() int64 {
+func (s *Sender) shardBytes(r *route) int64 {
 	share := max(4*maxBatchBytes, s.cfg.WorkLimit()/int64(max(1, len(s.routes))))
+	if r.key.outside {
+		share /= outsideCopies
+	}
 	return min(s.cfg.Limits.ShardBytes, share)
 }
 
@@ -201,7 +208,7 @@ func (s *Sender) pack(r *route) *batch {
 	for len(p.jobs) < MaxBatchLanes && p.bytes < maxBatchBytes && s.sendable(r) {
 		t := small.Shift(&r.ready)
 		j, limit := small.Shift(&t.jobs), maxBatchBytes
-		if 4*r.bytes >= s.shardBytes() {
+		if 4*r.bytes >= s.shardBytes(r) {
 			limit = smallLaneBytes
 		}
 		r.lanes, t.lanes = r.lanes+1, t.lanes+1
