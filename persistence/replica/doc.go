@@ -15,6 +15,8 @@
 //   - batcher.go: the Leadership packs waiting records into one log entry.
 //   - loop.go: one goroutine steps the cores of all groups. Another writes their entries and
 //     votes with one sync (internal/raftlog), while internal/transport sends their messages.
+//   - rounds.go: a busy node proposes the entries of its shards together. A congested one also syncs them
+//     together with those of its peers (sharedsync.go).
 //   - deferral.go: work that a commit does not depend on is done later, in batches. That work is sending
 //     entries to the followers outside the fastest majority (roundtrips.go), and applying entries on followers.
 //   - apply.go: one goroutine per group applies committed entries and answers their proposers.

@@ -163,6 +163,7 @@ func (g *group) ask(f func(*consensus.Core, *request)) *request {
 // linearizable read instead.
 func (g *group) submit(term uint64, entry []byte) *request {
 	return g.ask(func(c *consensus.Core, r *request) {
+		g.host.loop.sync.expected--
 		if entry == nil {
 			c.Read(term, r)
 		} else {

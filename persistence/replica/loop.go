@@ -37,6 +37,7 @@ type loop struct {
 	// idle node does not load the state of hundreds of groups into the CPU's caches at each tick.
 	active   map[*group]struct{}
 	deferral deferral
+	sync     sharedSync
 }
 
 // groupWrite is a write on its way to the shared log.
@@ -62,6 +63,8 @@ func (l *loop) run() {
 	defer ticker.Stop()
 	l.ticks, l.active, l.deferral = 1, map[*group]struct{}{}, newDeferral()
 	defer l.deferral.timer.Stop()
+	l.sync = newSharedSync()
+	defer l.sync.timer.Stop()
 	for {
 		select {
 		case f := <-l.inbox:
@@ -69,6 +72,8 @@ func (l *loop) run() {
 		case <-ticker.C:
 			l.tick()
 		case <-l.deferral.timer.C:
+		case <-l.sync.timer.C:
+			l.sync.due = true
 		case <-l.host.ctx.Done():
 			return
 		}
@@ -78,6 +83,7 @@ func (l *loop) run() {
 		for range len(l.inbox) {
 			(<-l.inbox)()
 		}
+		l.sync.gather(&l.rounds, l.inbox)
 		l.finishTurn()
 	}
 }
@@ -136,6 +142,7 @@ func (l *loop) receive(messages []transport.Envelope) {
 	for _, m := range messages {
 		if g := l.groups[m.Shard]; g != nil && g.key.Epoch == m.Epoch && !g.suspended.Load() {
 			l.deferral.peers.received(m.Shard, m.Message)
+			l.sync.received(m.Message)
 			l.step(g, func(c *consensus.Core) { c.Receive(m.Message) })
 		}
 	}
@@ -176,7 +183,7 @@ func (l *loop) finishTurn() {
 	clear(l.touched)
 	l.touched = l.touched[:0]
 	l.host.transport.Send(l.deferral.finishTurn(now))
-	l.writes.Put(writes...)
+	l.writes.Put(l.sync.finishTurn(writes)...)
 }
 
 // runWriter writes the log for all groups. Writes that arrive during one sync are combined into the next. It

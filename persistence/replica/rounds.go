@@ -37,18 +37,33 @@ const (
 	pacedEntries    = 8
 )
 
+// These constants let a congested node sync its own entries together with those of its peers (see
+// rounds.peerWait).
+const (
+	// minPeerWait is the resolution of Go's timers on an idle CPU.
+	minPeerWait, maxPeerWait = time.Millisecond, 2 * time.Millisecond
+	// lately is how long a node counts as busy after its last full round, and expects more entries from its peers
+	// after their last ones.
+	lately = 20 * time.Millisecond
+)
+
 // rounds implements group commit across the shards that a node leads. On a busy node, the shards wait until
 // their previous log entries have been answered, and then propose their next entries together, as one round.
 // The entries of a round share one disk sync on each node, and one packet to each peer. Rounds affect only
 // performance. The zero value is ready for use.
 type rounds struct {
 	mu sync.Mutex
-	// current is the round in progress, and next is the round that begins after it. The field next is non-nil
-	// only while the current round has entries in flight.
+	// current is the round in progress, and next is the round that begins after it, or nil if no entry waits.
 	current, next *round
 	// fastest estimates how long a commit takes when it does not have to wait behind others. It is 0 before
 	// the first commit.
 	fastest time.Duration
+	// usual is the average duration of recent commits, each counted as at most maxRoundWait.
+	usual time.Duration
+	// These are the last times at which a round was full, a round was answered, and a peer's entries arrived.
+	fullAt, answeredAt, receivedAt time.Time
+	// released counts the entries for which the event loop should wait (see rounds.expect).
+	released int
 }
 
 // round is a set of entries that are proposed together.
@@ -68,9 +83,9 @@ func (r *rounds) join(inFlight int, take func() *batch) *batch {
 	if r.current == nil {
 		r.current = &round{}
 	}
-	if r.next == nil && (r.full() || inFlight > pacedEntries) {
+	if wait := r.delay(inFlight); r.next == nil && wait > 0 {
 		next := &round{begun: make(chan struct{})}
-		next.overdue = time.AfterFunc(r.wait(), func() {
+		next.overdue = time.AfterFunc(wait, func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			if r.next == next {
@@ -97,6 +112,49 @@ func (r *rounds) join(inFlight int, take func() *batch) *batch {
 	return b
 }
 
+// delay returns how long a new entry may wait for the next round, or 0 if it should be proposed at once. The
+// caller holds r.mu.
+func (r *rounds) delay(inFlight int) time.Duration {
+	if r.full() {
+		r.fullAt = time.Now()
+	}
+	switch wait := r.peerWait(); {
+	case r.full(), inFlight > pacedEntries, wait > 0 && r.current.entries > 0:
+		return r.wait()
+	case wait > 0:
+		return max(0, wait-time.Since(r.answeredAt))
+	}
+	return 0
+}
+
+// peerWait returns how long a round, and then its write to the log, may wait for the entries of a peer, which
+// cause a sync anyway. It is half of the time that commits lose in queues. It is therefore 0 on a node that keeps
+// up with its load or whose replicas are distant, where waiting would only add latency. The caller holds r.mu.
+func (r *rounds) peerWait() time.Duration {
+	wait := (r.usual - r.fastest) / 2
+	if wait < minPeerWait || time.Since(r.fullAt) > lately || time.Since(r.receivedAt) > lately {
+		return 0
+	}
+	return min(wait, maxPeerWait)
+}
+
+// expect is called by the event loop in each iteration, and is told whether a peer's entries have arrived. If so,
+// it begins a round that waits only for them. It returns peerWait, and the number of entries that have been
+// released since the last call and should share one sync.
+func (r *rounds) expect(received bool) (entries int, wait time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if received {
+		r.receivedAt = time.Now()
+	}
+	wait = r.peerWait()
+	if wait > 0 && received && r.next != nil && r.current.entries == 0 {
+		r.begin()
+	}
+	entries, r.released = r.released, 0
+	return entries, wait
+}
+
 func (r *rounds) answered(b *batch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,17 +163,26 @@ func (r *rounds) answered(b *batch) {
 	}
 	b.round.entries--
 	b.round.records -= len(b.items)
-	if r.current.entries == 0 && r.next != nil {
+	if r.current.entries > 0 {
+		return
+	}
+	r.answeredAt = time.Now()
+	switch wait := r.peerWait(); {
+	case r.next == nil:
+	case wait > 0:
+		r.next.overdue.Reset(wait)
+	default:
 		r.begin()
 	}
 }
 
-// observe updates r.fastest, the estimated commit latency, with the duration of one commit. Any commit can
-// lower the estimate. Only a commit that ran alone, with no other entry in flight on the node, can raise it.
-// Otherwise an overloaded node would mistake queueing delay for network latency, and add to its load by
-// proposing more and smaller entries. The caller holds r.mu.
+// observe updates r.usual and r.fastest with the duration of one commit. Any commit can lower r.fastest. Only a
+// commit that ran alone, with no other entry in flight on the node, can raise it. Otherwise an overloaded node
+// would mistake queueing delay for network latency, and add to its load by proposing more and smaller entries.
+// The caller holds r.mu.
 func (r *rounds) observe(took time.Duration, alone bool) {
 	const smoothing = 16
+	r.usual += (min(took, maxRoundWait) - r.usual) / smoothing
 	switch {
 	case r.fastest == 0 || took < r.fastest:
 		r.fastest = max(took, 1)
@@ -157,5 +224,6 @@ func (r *rounds) full() bool {
 func (r *rounds) begin() {
 	r.current, r.next = r.next, nil
 	r.current.overdue.Stop()
+	r.released += r.current.entries
 	close(r.current.begun)
 }

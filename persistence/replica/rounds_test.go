@@ -50,6 +50,65 @@ func TestRounds(t *testing.T) {
 	})
 }
 
+// A round and its write wait for a peer's entries only on a congested node, and only for a limited time.
+func TestRoundsShareSyncsWithPeers(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		fastest, commit time.Duration
+		records         int
+		follows         bool          // whether peers have sent entries lately
+		peer            time.Duration // when a peer's entries arrive, counted from the end of the last round
+		proposed        time.Duration
+		written         time.Duration
+	}{
+		"the peer comes first":  {ms, 8 * ms, 64, true, ms, ms, ms},
+		"the round comes first": {ms, 8 * ms, 64, true, 3 * ms, 2 * ms, 3 * ms},
+		"the peer is silent":    {ms, 8 * ms, 64, true, time.Hour, 2 * ms, 4 * ms},
+		"no other leader":       {ms, 8 * ms, 64, false, time.Hour, 0, 0},
+		"no queues":             {ms, 2 * ms, 64, true, ms, 0, 0},
+		"one client":            {ms, 8 * ms, 1, true, ms, 0, 0},
+		"distant replicas":      {30 * ms, 40 * ms, 1024, true, ms, 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r, s, inbox := &rounds{fastest: c.fastest}, newSharedSync(), make(chan func(), 2)
+				take := func() *batch { return &batch{items: make([]item, c.records), bytes: 1} }
+				for range 50 {
+					b := r.join(1, take)
+					b.alone = false // or the commit would count as distance
+					<-time.After(c.commit)
+					r.delay(1) // another shard has records
+					r.expect(c.follows)
+					r.answered(b)
+				}
+				began := time.Now()
+				var writes []groupWrite
+				var proposed time.Duration
+				go func() {
+					r.join(1, take)
+					inbox <- func() { s.expected, proposed, writes = s.expected-1, time.Since(began), make([]groupWrite, 1) }
+				}()
+				defer time.AfterFunc(c.peer, func() { inbox <- func() { s.entries, s.due = true, true } }).Stop()
+				for synced := 0; synced == 0; writes = nil {
+					select {
+					case f := <-inbox:
+						f()
+					case <-s.timer.C:
+						s.due = true
+					}
+					s.gather(r, inbox)
+					synced = len(s.finishTurn(writes))
+				}
+				if written := time.Since(began); proposed != c.proposed || written != c.written {
+					t.Errorf("proposed after %v and written after %v, want %v and %v", proposed, written, c.proposed, c.written)
+				}
+			})
+		})
+	}
+}
+
 // slowLatency proposes 500 records per second to a leadership whose commits take the given time. It
 // returns the 95th percentile of their latency.
 func slowLatency(t *testing.T, shared *rounds, commit time.Duration) (p95 time.Duration, entries int) {
