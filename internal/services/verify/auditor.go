@@ -65,7 +65,7 @@ const (
 	// lanesPerStep limits how many of a shard's outgoing lanes one round of audits checks. The same limit
 	// applies separately to its incoming lanes.
 	lanesPerStep = 5000
-	// laneCost is the CPU time that it takes to look up and compare the other end of a lane, on both nodes.
+	// laneCost estimates the CPU time that it takes to look up and compare the other end of a lane, on both nodes.
 	laneCost = 5 * time.Microsecond
 	// auditTimeout limits the time that one round of audits spends on one shard.
 	auditTimeout = time.Minute
