@@ -333,9 +333,6 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
 ci-stages := chaos-quick lint -lint-sdk test-next +test-slow faults -sim -combined -model -check-generate -compat +pages +console +race
 
-# On a busy machine, a seed's second run occasionally differs from its first. "make nightly" compares them.
-ci ci-rest: export COMBINED_REPEAT := 0
-
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
 	@CI=1 scripts/stages 2 +test $(ci-stages)

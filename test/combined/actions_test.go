@@ -5,9 +5,11 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // action is something that happens to the cluster. The driver calls do, which should take all its
@@ -21,7 +23,7 @@ type action struct {
 
 // allActions returns the actions. Each seed enables a random subset of them.
 func allActions() []action {
-	return append(faultActions(), []action{
+	return slices.Concat(coreActions(), faultActions(), []action{
 		{"deploy", 5, 1, deployChange},
 		{"roll back", 1, 1, rollBack},
 		{"deploy a breaking change", 1, 1, deployBreaking},
@@ -36,13 +38,13 @@ func allActions() []action {
 		{"compact", 1, 1, compact},
 		{"drain a node", 1, 3, drain},
 		{"pause delivery", 2, 1, pauseDelivery},
-		{"run a job", 4, 1, runJob},
+		{"run a job", 3, 1, runJob},
 		{"back up", 1, 1, backUp},
 		{"restore", 1, 1, restore},
 		{"force a recovery", 2, 3, forceRecovery},
 		{"repair", 1, 1, func(w *world, _ *rand.Rand) { _, _ = w.repair() }},
 		{"settle", 1, 1, func(w *world, _ *rand.Rand) { w.settle(); w.startClients() }},
-	}...)
+	})
 }
 
 func deployChange(w *world, r *rand.Rand) {
@@ -145,15 +147,35 @@ func (w *world) pauseCommands() []string {
 
 func pauseDelivery(w *world, r *rand.Rand) {
 	defer w.begin(paused)()
-	times, longest := 1, time.Minute
-	if r.IntN(2) == 0 {
-		times, longest = 5, 2*time.Second
-		delayCommits(w, r, 40*time.Second)
+	command := pick(r, w.pauseCommands()...)
+	w.toggle(between(r, time.Second, time.Minute), fmt.Sprintf(command, "pause"), fmt.Sprintf(command, "resume"))
+}
+
+// pauseAmidSlowCommits pauses each lane while the leaders' own work waits in the same queues. A lane stays paused
+// until it is resumed, however idle it is.
+func pauseAmidSlowCommits(w *world, r *rand.Rand) {
+	defer w.begin(paused)()
+	const duration = 25 * time.Second
+	delayCommits(w, r, duration)
+	var changed []*nodev1.LaneInfo
+	var operators sync.WaitGroup
+	for _, ref := range w.application.refs {
+		if ref.ID == idOf(0) {
+			operators.Go(func() {
+				lanes, _ := list[nodev1.LaneInfo](w, "lanes", "pause", "--tenant", ref.Tenant, "--kind", ref.Kind, "--yes") // some may be gone
+				changed = append(changed, lanes...)
+			})
+		}
 	}
-	for range times {
-		command := pick(r, w.pauseCommands()...)
-		w.toggle(between(r, time.Second, longest), fmt.Sprintf(command, "pause"), fmt.Sprintf(command, "resume"))
+	w.pass(duration)
+	operators.Wait()
+	still, err := list[nodev1.LaneInfo](w, "lanes", "resume", "--all", "--dry-run")
+	for _, l := range changed {
+		if err == nil && l.GetLane().GetStatus() == recordv1.Lane_PAUSED && !slices.ContainsFunc(still, func(s *nodev1.LaneInfo) bool { return laneOf(s) == laneOf(l) }) {
+			w.report(violated("a lane stays paused", "%v is not among the %d paused lanes", l, len(still)))
+		}
 	}
+	w.insist("lanes", "resume", "--all", "--yes")
 }
 
 // resumeDelivery ends the pauses that a restore may have brought back. They outlast "writ cluster resume".

@@ -126,7 +126,7 @@ func (w *world) checkFailure(q *request, failure *client.Error, began time.Time,
 	case failure.Reason == client.ReasonInvalid && w.lacksField(q.command, began):
 	default:
 		w.checkFinal(q.String(), failure)
-		if timeout >= callTimeout && w.serves(q.kind, began) && failure.Details[entity.PendingUntil] == "" {
+		if timeout >= callTimeout && w.serves(q.Ref, began) && failure.Details[entity.PendingUntil] == "" {
 			w.report(violated("a connected majority decides every command", "%v: %v", q, failure))
 		}
 	}
@@ -138,14 +138,19 @@ func (w *world) checkExpired(q *request, failure *client.Error) error {
 	if q.kind != nil {
 		window = q.kind.shortestWindow(w, q.issuedAt.Add(-time.Minute))
 	}
-	if q.decidedAt.IsZero() { // a new command is refused somewhat earlier
+	stored := !q.decidedAt.IsZero()
+	if !stored { // a new command is refused somewhat earlier
 		window -= window / 4
 	}
-	age := time.Since(q.issuedAt)
-	if age >= window-clockTolerance || w.was(rolledBack, q.issuedAt, time.Now()) || w.application.wasAhead(q.kind) {
-		return nil
+	earliest := q.issuedAt.Add(window - clockTolerance)
+	switch {
+	case w.was(rolledBack, q.issuedAt, time.Now()), !stored && w.application.wasAhead(q.kind, q.issuedAt):
+	case time.Now().Before(earliest):
+		return violated("a key does not expire within its window", "%v, %v after it was issued: %v", q, time.Since(q.issuedAt), failure)
+	case stored && w.lasted(allClocksWrong, earliest) && !w.was(clockBelieved|clockHeld, earliest, time.Now()):
+		return violated("a node that distrusts its clock removes nothing by age", "%v, %v after it was issued: %v", q, time.Since(q.issuedAt), failure)
 	}
-	return violated("a key does not expire within its window", "%v, %v after it was issued: %v", q, age, failure)
+	return nil
 }
 
 // isFinal reports whether an error tells a well-behaved client to give up.

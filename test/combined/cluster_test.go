@@ -29,6 +29,8 @@ const (
 		"` + clientToken + `": {"tenant": "default", "tenants": ["acme", "` + limitedTenant + `"]},
 		"the-token-of-a-small-tenant": {"tenant": "` + limitedTenant + `", "limits": {"in_flight": 4}}}`
 
+	// clusterWindow is the window of sinks, and of kinds that have none.
+	clusterWindow = time.Minute
 	// retryHorizon is short enough to allow the shortest window that a kind of the application has.
 	retryHorizon = 5 * time.Second
 	// maxTableWrites is low, so that short histories reach the limit on table writes per message.
@@ -100,6 +102,10 @@ func (w *world) setUp(size int) {
 	w.printf(stepMark, "0. start %d nodes with %s", size, w.changes(nil, first))
 	w.writeFile("tokens.json", tokenTable)
 	w.must(os.MkdirAll(w.path("secrets"), 0o700))
+	w.tree = 2
+	if size == 4 {
+		w.tree = 4 // with three replicas each, every node then lacks a shard
+	}
 	for i := 1; i <= size; i++ {
 		w.addMachine(fmt.Sprint("n", i), first)
 	}
@@ -145,20 +151,13 @@ func (w *world) startNode(m *machine) {
 	config := node.Config{
 		ID: m.name, Dir: filepath.Join(mount, filepath.Base(m.dir)), InitialNodes: m.initialNodes,
 		FreeMin: 1 << 20, DeadNodeGrace: drawn(w, "dead node grace", 5*time.Minute, 10*time.Second, 30*time.Second),
-		Cluster: "combined", Shards: 2, Join: w.addresses(gossipPortNumber),
+		Cluster: "combined", Shards: uint32(w.tree), Join: w.addresses(gossipPortNumber),
 		GRPC: m.address(grpcPort), HTTP: m.address(httpPort), Gossip: m.address(gossipPortNumber), Raft: m.address(raftPort),
 		Tokens: w.path("tokens.json"), GossipKey: "dGhlLWtleS1vZi1nb3NzaQ==", Secrets: w.path("secrets"),
-		Window: 2 * time.Minute, RetryHorizon: retryHorizon, Kinds: w.kinds(m.release), Limits: w.limits,
+		Window: clusterWindow, RetryHorizon: retryHorizon, Kinds: w.kinds(m.release), Limits: w.limits,
 		Clock: func() time.Time { return time.Now().Add(time.Duration(m.clockError.Load())).Round(0) }, ClockStepHold: clockStepHold,
 	}
-	if len(w.nodes) == 4 {
-		config.Shards = 4 // with three replicas each, every node then lacks a shard
-	}
-	level := slog.LevelError
-	if w.verbose {
-		level = slog.LevelInfo
-	}
-	config.Logger = slog.New(slog.NewTextHandler(nodeLog{w}, &slog.HandlerOptions{Level: level})).With(slog.String("node", m.name))
+	config.Logger = slog.New(slog.NewTextHandler(nodeLog{w}, nil)).With(slog.String("node", m.name))
 	var err error
 	if m.endRestart != nil {
 		defer m.endRestart()

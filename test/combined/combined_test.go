@@ -245,12 +245,13 @@ func runChild(t *testing.T) {
 		_ = pprof.StartCPUProfile(profile) // no other profile is running
 	}
 	cryptotest.SetGlobalRandom(t, p.seed)
-	simulation.running = true
+	runtime.MemProfileRate = 0
+	simulation.channels = 1
 	synctest.Test(t, func(*testing.T) {
 		collectGarbage()
 		simulation.random = p.seed
 		go func() {
-			for range time.Tick(20 * time.Second) {
+			for range time.Tick(30 * time.Second) {
 				collectGarbage()
 			}
 		}()
@@ -264,8 +265,18 @@ func runChild(t *testing.T) {
 func collectGarbage() {
 	synctest.Wait()
 	runtime.GC()
-	for range 8 { // finalizers and the sweeper finish
-		runtime.Gosched()
+	simulation.runOthers() // finalizers and the sweeper
+	shiftAddresses()
+}
+
+// shiftAddresses gives later objects other addresses in each run. If a history depends on them, two runs then
+// differ at once, and not only on a busy machine.
+func shiftAddresses() {
+	var objects [][]*byte
+	for words := 2; words <= 64; words += 2 {
+		for range os.Getpid() * words % 61 {
+			objects = append(objects, make([]*byte, words))
+		}
 	}
-	simulation.resetTurn()
+	runtime.KeepAlive(objects)
 }

@@ -17,7 +17,8 @@ const (
 	entityRepaired     = "an entity is repaired"
 	laneParked         = "a lane is parked"
 	laneReopened       = "a lane is used after two windows"
-	sinkLaneChecked    = "a lane to a sink has been idle for two windows"
+	sinkLaneChecked    = "a lane to a sink has been idle for its window"
+	ledgerChecked      = "a ledger has been idle for its window"
 	callSettled        = "a call is settled"
 	journalTrimmed     = "retention has removed entries"
 	jobChecked         = "a job's report is checked"
@@ -30,8 +31,8 @@ const (
 
 func rareEvents() []string {
 	return []string{
-		keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, callSettled,
-		journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
+		keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
+		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}
 }

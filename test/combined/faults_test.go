@@ -3,20 +3,31 @@ package combined
 import (
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"time"
 
+	"writ/actors/entity"
 	points "writ/internal/base/fault"
 	"writ/test/virtual"
 )
 
-// faultActions returns the actions that affect machines and links.
+// coreActions returns the actions that every plan has. Each is a whole family of faults, and meets all kinds of work.
+func coreActions() []action {
+	return []action{
+		{"lose answers", 1, 1, amidWork(loseAnswers)},
+		{"refuse steps", 1, 1, amidWork(refuseSteps)},
+		{"delay commits", 1, 1, amidWork(pauseAmidSlowCommits)},
+		{"kill all nodes", 1, 1, amidWork(killAll)},
+		{"step a clock", 1, 1, amidWork(stepClock)},
+		{"step all clocks", 1, 1, amidWork(stepAllClocks)},
+	}
+}
+
+// faultActions returns the other actions that affect machines and links.
 func faultActions() []action {
 	return []action{
 		{"storm", 2, 3, storm},
-		{"lose answers", 3, 1, amidWork(loseAnswers)},
-		{"refuse steps", 2, 1, amidWork(refuseSteps)},
-		{"kill a node", 2, 1, func(w *world, r *rand.Rand) { w.takeDown(r, faultDuration(r), pick(r, w.nodes...)) }},
-		{"kill all nodes", 2, 1, amidWork(killAll)},
+		{"kill a node", 2, 1, func(w *world, r *rand.Rand) { w.takeDown(r, faultDuration(r), w.victim(r)) }},
 		{"crash a node at its work", 3, 1, crashAtWork},
 		{"freeze a node", 2, 1, freeze},
 		{"stall a disk", 1, 1, stallDisk},
@@ -24,19 +35,35 @@ func faultActions() []action {
 		{"isolate a node", 2, 3, isolate},
 		{"break a link", 2, 3, breakLink},
 		{"slow a node's links", 1, 3, slowLinks},
-		{"step a clock", 3, 1, amidWork(stepClock)},
 		{"start with a wrong clock", 1, 1, startWithWrongClock},
 		{"add or remove a node", 1, 3, resize},
 		{"lose a node", 1, 3, loseNode},
 	}
 }
 
-// amidWork makes a fault meet a repaired entity, a job and a burst of commands.
+// victim returns the node that a fault strikes. Mostly that is a leader: the node that has run the latest handler.
+func (w *world) victim(r *rand.Rand) *machine {
+	if m, busy := pick(r, w.nodes...), w.application.busy; r.IntN(3) == 0 || !slices.Contains(w.nodes, busy) {
+		return m
+	}
+	return w.application.busy
+}
+
+// amidWork makes a fault meet a repaired entity, and in each kind a job and a burst of commands.
 func amidWork(inject func(*world, *rand.Rand)) func(*world, *rand.Rand) {
 	return func(w *world, r *rand.Rand) {
+		for len(w.affected(faulty, time.Now(), time.Now())) > w.minority() {
+			w.pass(time.Second)
+		}
+		a := w.application
 		repairEntity(w, r)
-		runJob(w, r)
-		burst(w, r)
+		for _, k := range a.all {
+			a.startJob(r, k)
+		}
+		w.pass(between(r, 0, 2*time.Second))
+		for _, k := range a.all {
+			a.burst(r, entity.Ref{Tenant: tenants()[0], Kind: k.name, ID: idOf(r.IntN(busyEntities))}, 12)
+		}
 		w.pass(between(r, 0, 30*time.Millisecond))
 		inject(w, r)
 	}
@@ -45,7 +72,6 @@ func amidWork(inject func(*world, *rand.Rand)) func(*world, *rand.Rand) {
 // storm injects short faults in quick succession, each in the middle of a burst. Leaderships then end with
 // entries in flight, and begin before the previous election has had all its effects.
 func storm(w *world, r *rand.Rand) {
-	defer w.begin(faulty)()
 	for range 6 {
 		burst(w, r)
 		w.pass(between(r, 0, 30*time.Millisecond))
@@ -84,13 +110,13 @@ func (w *world) failSteps(r *rand.Rand, flaky, outage time.Duration, names ...po
 
 // loseAnswers lets work take effect without its caller learning of it, often for longer than a window.
 func loseAnswers(w *world, r *rand.Rand) {
-	w.failSteps(r, between(r, 2*time.Second, 8*time.Second), between(r, 20*time.Second, 90*time.Second),
+	w.failSteps(r, between(r, 4*time.Second, 8*time.Second), between(r, 25*time.Second, 70*time.Second),
 		points.AfterCommit, pick(r, points.AfterSend, points.MidBatch, points.AfterReply, points.AfterCall))
 }
 
 // refuseSteps makes work fail before it has an effect, while the work behind it goes on.
 func refuseSteps(w *world, r *rand.Rand) {
-	w.failSteps(r, faultDuration(r), 0, points.BeforePropose, points.BeforeSend, points.ConsumerBeforeCommit, points.BeforeReply,
+	w.failSteps(r, time.Second+faultDuration(r), 0, points.BeforePropose, points.BeforeSend, points.ConsumerBeforeCommit, points.BeforeReply,
 		points.BeforeCall, points.LanesRemoved, points.Tended, points.BeforeSwitch, points.AfterSwitch, points.Receive)
 }
 
@@ -131,10 +157,22 @@ func (w *world) affected(kinds periodKind, from, to time.Time) (nodes []string) 
 	return slices.Compact(nodes)
 }
 
-// majorityConnected reports whether every group has had a healthy, connected majority between from and to,
-// and for recoveryTime before.
+// minority returns the number of nodes that every group can do without.
+func (w *world) minority() int { return min(1, (len(w.nodes)-1)/2) }
+
+// majorityConnected reports whether every group has had a healthy, connected majority between from and to.
 func (w *world) majorityConnected(from, to time.Time) bool {
-	return len(w.affected(faulty|restarting, from.Add(-recoveryTime), to)) <= min(1, (len(w.nodes)-1)/2)
+	return w.hadMajority(func(string) bool { return true }, from, to)
+}
+
+// hadMajority reports whether only a minority of a group's members was affected at any instant between from and to.
+// A fault affects its nodes for recoveryTime after its end.
+func (w *world) hadMajority(isMember func(node string) bool, from, to time.Time) bool {
+	lost := func(at time.Time) bool {
+		members := slices.DeleteFunc(w.affected(faulty|restarting, at.Add(-recoveryTime), at), func(node string) bool { return !isMember(node) })
+		return len(members) > w.minority()
+	}
+	return !lost(from) && !slices.ContainsFunc(w.timeline.periods, func(p *period) bool { return p.from.After(from) && !p.from.After(to) && lost(p.from) })
 }
 
 // takeDown kills those of the nodes that run, all at the same instant, and starts them again later. Half of
@@ -174,7 +212,7 @@ func (w *world) atWork(r *rand.Rand, m *machine, kind ioKind, strike func()) {
 }
 
 func crashAtWork(w *world, r *rand.Rand) {
-	if m := pick(r, w.nodes...); m.node != nil {
+	if m := w.victim(r); m.node != nil {
 		kind := pick(r, networkWrite, fileWrite, logSync, fileSync, directorySync, directorySync, rareStep, rareStep)
 		w.atWork(r, m, kind, func() { w.count("crashes at a " + string(kind)); w.takeDown(r, faultDuration(r), m) })
 	}
@@ -182,14 +220,14 @@ func crashAtWork(w *world, r *rand.Rand) {
 
 // killAll cuts the power of the whole cluster, just as a node sends something.
 func killAll(w *world, r *rand.Rand) {
-	if m := pick(r, w.nodes...); m.node != nil {
+	if m := w.victim(r); m.node != nil {
 		w.atWork(r, m, networkWrite, func() { w.takeDown(r, faultDuration(r), w.nodes...) })
 	}
 }
 
 // freeze stops a node's process for a while, as SIGSTOP or the migration of a virtual machine would.
 func freeze(w *world, r *rand.Rand) {
-	m, duration := pick(r, w.nodes...), faultDuration(r)
+	m, duration := w.victim(r), faultDuration(r)
 	if m.node == nil || m.process.frozen {
 		return
 	}
@@ -207,7 +245,7 @@ func freeze(w *world, r *rand.Rand) {
 }
 
 func stallDisk(w *world, r *rand.Rand) {
-	m, duration := pick(r, w.nodes...), faultDuration(r)
+	m, duration := w.victim(r), faultDuration(r)
 	w.describe("the disk of %s stalls for %v", m.name, duration)
 	until := later(m.disk.stalledUntil, time.Now().Add(duration))
 	m.disk.stalledUntil = until
@@ -291,7 +329,7 @@ func (w *world) linksOf(m *machine, direction string) (links []virtual.Link) {
 }
 
 func isolate(w *world, r *rand.Rand) {
-	m, duration, direction := pick(r, w.nodes...), faultDuration(r), pick(r, "send or receive", "send", "receive")
+	m, duration, direction := w.victim(r), faultDuration(r), pick(r, "send or receive", "send", "receive")
 	w.describe("%s cannot %s for %v", m.name, direction, duration)
 	w.inject(faulty, duration, w.network.Cut(w.linksOf(m, direction)...), m)
 }
@@ -305,7 +343,7 @@ func breakLink(w *world, r *rand.Rand) {
 }
 
 func slowLinks(w *world, r *rand.Rand) {
-	m, duration, delay := pick(r, w.nodes...), faultDuration(r), between(r, 20*time.Millisecond, 600*time.Millisecond)
+	m, duration, delay := w.victim(r), faultDuration(r), between(r, 20*time.Millisecond, 600*time.Millisecond)
 	w.describe("the links of %s take %v longer for %v", m.name, delay, duration)
 	m.linkDelay += delay
 	w.inject(faulty, duration, func() { m.linkDelay -= delay }, m)
@@ -314,33 +352,48 @@ func slowLinks(w *world, r *rand.Rand) {
 // clockStepHold is how long a node distrusts a clock that has jumped.
 const clockStepHold = time.Minute
 
-func stepClock(w *world, r *rand.Rand) { w.shiftClock(r, pick(r, w.nodes...), faultDuration(r)) }
+func stepClock(w *world, r *rand.Rand) { w.shiftClocks(r, faultDuration(r), w.victim(r)) }
+
+// stepAllClocks is the fault of a time server. It outlasts most windows, and ends before the nodes accept the new time.
+func stepAllClocks(w *world, r *rand.Rand) {
+	w.shiftClocks(r, between(r, clockStepHold/2, clockStepHold-5*time.Second), w.nodes...)
+}
 
 func startWithWrongClock(w *world, r *rand.Rand) {
 	m, down := pick(r, w.nodes...), between(r, 0, 3*time.Second)
 	w.takeDown(r, down, m)
-	w.shiftClock(r, m, down+faultDuration(r))
+	w.shiftClocks(r, down+faultDuration(r), m)
 }
 
-func (w *world) shiftClock(r *rand.Rand, m *machine, duration time.Duration) {
+func (w *world) shiftClocks(r *rand.Rand, duration time.Duration, machines ...*machine) {
 	step := pick(r, 3*time.Second, 10*time.Minute, 24*time.Hour, 365*24*time.Hour) * pick[time.Duration](r, 1, 1, -1)
-	w.describe("the clock of %s is off by %v for %v", m.name, step, duration)
 	overlaps := w.was(clockWrong|clockHeld, time.Now().Add(-clockStepHold), time.Now())
-	m.clockError.Add(int64(step))
-	w.noteGuess(m)
+	for _, m := range machines {
+		w.describe("the clock of %s is off by %v for %v", m.name, step, duration)
+		m.clockError.Add(int64(step))
+		w.noteGuess(m)
+	}
 	if overlaps { // together, the steps can last long enough to be accepted
 		w.noteWrongClocks()
 	}
-	began := time.Now()
-	w.inject(faulty|clockWrong, duration, func() {
-		m.clockError.Add(-int64(step))
+	began, endDistrust := time.Now(), func() {}
+	if len(machines) == len(w.nodes) {
+		endDistrust = w.begin(allClocksWrong)
+	}
+	correct := sync.OnceFunc(func() {
+		endDistrust()
+		for _, m := range machines {
+			m.clockError.Add(-int64(step))
+		}
 		if w.was(clockBelieved|clockHeld, began, time.Now()) { // the correction then looks like a jump
 			time.AfterFunc(clockStepHold, w.begin(faulty|clockHeld))
 		}
 		if !slices.ContainsFunc(w.nodes, func(m *machine) bool { return m.clockError.Load() != 0 }) {
 			w.endAll(clockBelieved)
 		}
-	}, m)
+	})
+	time.AfterFunc(duration, correct) // the driver may be busy
+	w.inject(faulty|clockWrong, duration, correct, machines...)
 }
 
 // noteGuess records the time in which a node that has just started cannot know that its clock is wrong.

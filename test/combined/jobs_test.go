@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"writ/actors/entity"
+	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -29,16 +30,10 @@ type job struct {
 
 func jobCause(job, id string) string { return job + ":" + id }
 
-// runJob starts a slow job, so that the next actions happen while it runs. It may pause or cancel the job, or
-// have a fault follow at once. It may also retry an earlier job, or repeat its command line.
+// runJob starts a job, and may pause or cancel it, or have a fault follow at once. It may also retry an earlier
+// job, or repeat its command line.
 func runJob(w *world, r *rand.Rand) {
 	a := w.application
-	j := &job{name: w.newCause(pick(r, "job", plainPrefix+"job")), kind: pick(r, a.all...), rate: pick(r, 1, 1, 2), rewrite: r.IntN(8) == 0, began: time.Now()}
-	j.args = append([]string{"entities", "send"}, a.commandFlags(j.kind, j.name)...)
-	if j.rewrite {
-		j.args = []string{"entities", "rewrite", "--kind", j.kind.name}
-	}
-	j.args = append(j.args, "--name", j.name, "--rate", fmt.Sprint(j.rate), "--detach")
 	if len(a.jobs) > 0 && r.IntN(2) == 0 {
 		if earlier := pick(r, a.jobs...); !w.was(rolledBack, earlier.began, time.Now()) {
 			retry := []string{"jobs", "retry", earlier.name, "--detach"}
@@ -46,16 +41,7 @@ func runJob(w *world, r *rand.Rand) {
 			earlier.checked = false
 		}
 	}
-	a.jobs = append(a.jobs, j)
-	w.describe("writ %s", strings.Join(j.args, " "))
-	out := w.writ(j.args...)
-	if out.status != 0 {
-		if !strings.Contains(out.stderr, "are unfinished") {
-			w.expect(out, j.began)
-		}
-		return
-	}
-	j.startedAt = time.Now()
+	j := a.startJob(r, pick(r, a.all...))
 	w.pass(between(r, 0, 5*time.Second))
 	if r.IntN(2) == 0 {
 		pick(r, killAll, freeze, stallDisk, killWorkers)(w, r)
@@ -66,14 +52,55 @@ func runJob(w *world, r *rand.Rand) {
 	}
 }
 
+// startJob tries to start a slow job, so that the next actions happen while it runs.
+func (a *application) startJob(r *rand.Rand, k *kind) *job {
+	w := a.w
+	j := &job{name: w.newCause(pick(r, "job", plainPrefix+"job")), kind: k, rate: pick(r, 1, 1, 2), rewrite: r.IntN(8) == 0, began: time.Now()}
+	j.args = append([]string{"entities", "send"}, a.commandFlags(k, j.name)...)
+	if j.rewrite {
+		j.args = []string{"entities", "rewrite", "--kind", k.name}
+	}
+	j.args = append(j.args, "--name", j.name, "--rate", fmt.Sprint(j.rate), "--detach")
+	a.jobs = append(a.jobs, j)
+	w.describe("writ %s", strings.Join(j.args, " "))
+	if out := w.writ(j.args...); out.status == 0 {
+		j.startedAt = time.Now()
+	} else if !strings.Contains(out.stderr, "are unfinished") {
+		w.expect(out, j.began)
+	}
+	return j
+}
+
+// listJobs requires that no job, finished or not, counts more than it can have done.
+func (a *application) listJobs() ([]*nodev1.Job, output) {
+	out, listed := a.w.writ("jobs", "list", "--json"), &nodev1.ListJobsResponse{}
+	if out.status == 0 {
+		a.w.report(protojson.Unmarshal([]byte(out.stdout), listed))
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, job := range listed.GetJobs() {
+		var accepted uint64
+		for i := range population {
+			if slices.ContainsFunc(a.message(jobCause(job.GetSpec().GetName(), idOf(i)), 0).runs, func(s *handlerRun) bool { return !s.refused }) {
+				accepted++
+			}
+		}
+		if job.GetCounts().GetExecuted() > accepted || adminclient.JobHandled(job) > population {
+			a.w.report(violated("a job counts each entity once", "%d entities have accepted its command: %v", accepted, job))
+		}
+	}
+	return listed.GetJobs(), out
+}
+
 // unfinishedJobs resumes the paused jobs, and requires that all jobs have ended.
 func (a *application) unfinishedJobs() error {
 	if !slices.ContainsFunc(a.jobs, func(j *job) bool { return !j.checked }) {
 		return nil
 	}
-	out, listed := a.w.writ("jobs", "list", "--json"), &nodev1.ListJobsResponse{}
-	err := errors.Join(out.err(), protojson.Unmarshal([]byte(out.stdout), listed))
-	for _, job := range listed.GetJobs() {
+	listed, out := a.listJobs()
+	err := out.err()
+	for _, job := range listed {
 		if job.GetState() == nodev1.Job_PAUSED {
 			a.w.writ("jobs", "resume", job.GetSpec().GetName())
 		}

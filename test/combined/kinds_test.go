@@ -42,12 +42,12 @@ type kind struct {
 }
 
 // drawKind draws the features of a kind. The first kind feeds the read model and may get webhooks, so it is
-// compiled in, has a journal and keeps its entities.
+// compiled in, has a journal and keeps its entities. The last kind runs in a worker.
 func drawKind(seed uint64, number int) *kind {
 	r, first := random(seed, "kind", number), number == 0
 	often := func() bool { return r.IntN(3) > 0 }
 	k := &kind{
-		name: fmt.Sprint("k", number), inWorker: !first && r.IntN(2) == 0, journal: first || often(), deletes: !first && often(),
+		name: fmt.Sprint("k", number), inWorker: number == 2 || number == 1 && r.IntN(4) == 0, journal: first || often(), deletes: !first && often(),
 		table: often(), index: often(), calls: often() || number == 1, timers: often(), repeats: often(), defers: often(), handlesDeadline: r.IntN(2) == 0,
 	}
 	short := between(r, 10*time.Second, 25*time.Second).Round(time.Second)
@@ -323,6 +323,9 @@ func (h handler) handle(c *entity.Context, state proto.Message, in input) (*v1.M
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if p := currentProcess(); p != nil {
+		h.busy = p.machine
+	}
 	s := h.begin(c.Self(), h.message(in.cause, in.sender), record)
 	s.refused, s.skew = true, c.Time().Sub(s.at)
 	s.wrong = errors.Join(s.wrong, in.wrong, h.checkTime(c, s), h.updateFields(s, state, in.command))

@@ -48,6 +48,7 @@ func (a *application) sendWebhook(u *user) {
 		if status == http.StatusOK {
 			w.learn(q, check.Executed, "", nil)
 		} else {
+			a.webhookFailed = true
 			w.learn(q, check.Unknown, fmt.Sprint("webhook ", status, " ", err), nil)
 		}
 		if status/100 == 4 && status != http.StatusTooManyRequests && !w.was(clockBelieved|clockHeld, began, time.Now()) {

@@ -42,8 +42,12 @@ func newPlan(seed uint64) plan {
 		}
 	}
 	r := random(seed, "steps")
-	for number := range stepsPerSeed {
-		p.steps = append(p.steps, step{number + 1, pick(r, enabled...)})
+	actions := coreActions()
+	for len(actions) < stepsPerSeed {
+		actions = append(actions, pick(r, enabled...))
+	}
+	for number, i := range r.Perm(len(actions)) {
+		p.steps = append(p.steps, step{number + 1, actions[i]})
 	}
 	return p
 }

@@ -60,7 +60,7 @@ func (a *application) checkProblems() error {
 		return violated("an audit has no finding", "%v", list)
 	case calm && problem.Has(list, problem.NodeDown, problem.MetaUnavailable, problem.NodesDisconnected, problem.ClockWrong, problem.ReplicaFailed, problem.CommitsSlow):
 		return violated("a fault that has ended is no problem", "%v", list)
-	case a.app.current != nil && a.app.stop == nil && a.app.downSince.Before(since) && !problem.Has(list, problem.AppNoWorkers):
+	case a.app.stop == nil && a.app.downSince.Before(since) && !problem.Has(list, problem.AppNoWorkers):
 		return violated("refused work is a problem", "the app has no workers, and the problems are %v", list)
 	case late == nil || late != a.lateEvent():
 	case len(list) == 0, calm && !problem.Has(list, problem.EventsDelayed, problem.LanesParked, problem.LanesPaused, problem.CallsUnknown,
@@ -77,6 +77,9 @@ func (w *world) checkNoProblems(lanes []*nodev1.LaneInfo) error {
 	caused := []string{problem.ZonesAtRisk, problem.ReadModelFailing, problem.SourceRecords} // totals checks the read model
 	if len(lanes) > 0 {
 		caused = append(caused, problem.LanesParked, problem.EventsDelayed)
+	}
+	if w.application.webhookFailed { // the warning lasts for an hour
+		caused = append(caused, problem.WebhooksRefused)
 	}
 	if w.was(contractChanged, w.start, time.Now()) { // the nodes keep their flags
 		caused = append(caused, problem.ContractDiffers)

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -30,12 +31,14 @@ import (
 
 //go:linkname simulation runtime.simulation
 var simulation struct {
-	running   bool
+	running   bool   // childVariable is set
+	stackSize uint32 // the least with which a goroutine starts
 	random    uint64
+	channels  uintptr          // numbers the channels, unless it is 0
 	current   func() **process // the calling goroutine's process, which is nil outside the nodes
 	awaitThaw func()           // blocks while the calling goroutine's process is frozen
 	thaw      func(*process)
-	resetTurn func() // makes the scheduler forget how many goroutines it has run
+	runOthers func() // returns when no other goroutine can run, and makes the scheduler forget how many it has run
 }
 
 //go:linkname diskHooks syscall.diskHooks
@@ -119,12 +122,13 @@ func (w *world) simulate() {
 	diskHooks.write = func(fd int, offset int64, size int) {
 		if p := currentProcess(); p != nil && fd > syscall.Stderr {
 			p.before(fileWrite)
-			p.machine.disk.file(fd).noteWrite(fd, offset, size)
+			s := stat(fd)
+			p.machine.disk.file(fd, s.Ino).noteWrite(fd, offset, size, s.Size)
 		}
 	}
 	diskHooks.sync = func(fd int) {
 		if p := currentProcess(); p != nil {
-			f := p.machine.disk.file(fd)
+			f := p.machine.disk.file(fd, stat(fd).Ino)
 			covered := f.synced + len(f.unsynced)
 			<-time.After(max(diskDelay(), time.Until(p.machine.disk.stalledUntil)))
 			p.before(f.syncKind)
@@ -132,6 +136,9 @@ func (w *world) simulate() {
 				f.unsynced, f.synced = f.unsynced[covered-f.synced:], covered
 			}
 		}
+	}
+	grammarFor = func(root any, args []string) any {
+		return reflect.New(selectedBy(reflect.TypeOf(root).Elem(), args)).Interface()
 	}
 	w.repeatBatches()
 	watchPoints()
@@ -224,16 +231,15 @@ func stat(fd int) (s syscall.Stat_t) {
 	return s
 }
 
-func (d *disk) file(fd int) *file {
-	s := stat(fd)
-	if f := d.byInode[s.Ino]; f != nil {
+func (d *disk) file(fd int, inode uint64) *file {
+	if f := d.byInode[inode]; f != nil {
 		return f
 	}
 	f, path := &file{syncKind: directorySync}, fmt.Sprint("/proc/self/fd/", fd)
 	name, err := os.Readlink(path)
 	panicOn(err)
 	flag := os.O_RDONLY
-	if s.Mode&syscall.S_IFMT != syscall.S_IFDIR {
+	if stat(fd).Mode&syscall.S_IFMT != syscall.S_IFDIR {
 		f.syncKind, flag = fileSync, os.O_RDWR
 	}
 	if filepath.Ext(name) == ".log" {
@@ -244,17 +250,17 @@ func (d *disk) file(fd int) *file {
 	if d.byInode == nil {
 		d.byInode = map[uint64]*file{}
 	}
-	d.files, d.byInode[s.Ino] = append(d.files, f), f
+	d.files, d.byInode[inode] = append(d.files, f), f
 	return f
 }
 
-func (f *file) noteWrite(fd int, offset int64, size int) {
+func (f *file) noteWrite(fd int, offset int64, size int, sizeBefore int64) {
 	var err error
 	if offset < 0 {
 		offset, err = syscall.Seek(fd, 0, io.SeekCurrent)
 		panicOn(err)
 	}
-	w := write{offset: offset, size: int64(size), sizeBefore: stat(fd).Size}
+	w := write{offset: offset, size: int64(size), sizeBefore: sizeBefore}
 	w.overwritten = make([]byte, max(0, min(w.size, w.sizeBefore-offset)))
 	_, err = f.own.ReadAt(w.overwritten, offset)
 	panicOn(err)

@@ -15,6 +15,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/internal/base/util/protoref"
+	"writ/internal/tools/adminclient"
 	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -33,6 +35,8 @@ func (a *application) inspect(u *user) {
 		out = a.export(ref.Tenant, a.kindOf(ref))
 	case n == 9:
 		out = w.checkStatus()
+	case n == 11:
+		_, out = a.listJobs()
 	case n >= 16:
 		w.report(a.checkProblems())
 	case n == 10:
@@ -42,14 +46,14 @@ func (a *application) inspect(u *user) {
 		}
 	default:
 		out = w.writ(strings.Fields(strings.NewReplacer("KIND", ref.Kind, "ID", ref.ID).Replace(pick(u.Rand,
-			"lanes list", "outbox list", "timers list", "jobs list", "apps list", "sinks list", "sinks settle "+sinkName, "sources list",
+			"lanes list", "outbox list", "timers list", "apps list", "sinks list", "sinks settle "+sinkName, "sources list",
 			"entities list --kind KIND", "entities count --kind KIND", "entities types", "entities commands --kind KIND", "explain --entity KIND/ID",
 			"entities show --kind KIND --id ID", "read --kind KIND --id ID", "contract show", "cluster shards", "projections status", "tenants",
 		)))...)
 	}
 	// These two exit with 1 after they have answered that something is stuck or degraded.
 	answered := out.status == 1 && out.stdout != "" && (out.args[0] == "projections" || out.args[0] == "contract")
-	if out.status != 0 && !answered && w.serves(a.kindOf(ref), began) {
+	if out.status != 0 && !answered && w.majorityConnected(began, time.Now()) && w.hasWorkers(ref, began) {
 		w.report(violated("a connected majority answers writ "+out.args[0], "%v", out))
 	}
 }
@@ -316,30 +320,59 @@ func (a *application) checkIndexes() error {
 	return nil
 }
 
-// checkSinkLanes requires that the lane of a call is gone a few windows after its answer.
-func (a *application) checkSinkLanes() error {
-	a.mu.Lock()
-	var oldest *handlerRun
-	for _, s := range a.steps[1:] {
-		if m := s.message; oldest == nil && m.is == callMessage && m.key == m.cause && s.confirmed() {
-			// A window counts only while its shard has a leader.
-			needed := 2*a.kindOf(s.ref).longestWindow(a.w, m.sender.at) + time.Minute
-			quiet := time.Now().Add(-needed)
-			if s.at.Before(quiet) && !a.w.was(faulty, quiet, time.Now()) && !a.w.was(contractChanged|unrelatedCuts, a.w.start, time.Now()) {
-				oldest = s
-			}
+// idleFor returns for how long since a time the shards have had leaders that could deliver and remove things.
+func (w *world) idleFor(since time.Time) (idle time.Duration) {
+	const tick = 5 * time.Second
+	for at := time.Now(); at.After(since) && !w.was(rolledBack, at.Add(-tick), at); at = at.Add(-tick) {
+		if !w.was(faulty|paused, at.Add(-tick), at) {
+			idle += tick
 		}
 	}
-	a.mu.Unlock()
-	if oldest == nil {
+	return idle
+}
+
+// checkSinkLanes requires that a call under a key of its own leaves nothing behind. Its lane is gone after the
+// window of its kind, and its ledger after the lane of the answer, which has the cluster's window.
+func (a *application) checkSinkLanes() error {
+	w := a.w
+	if w.was(contractChanged|unrelatedCuts, w.start, time.Now()) {
 		return nil
 	}
-	a.w.count(sinkLaneChecked)
-	out := a.w.writ("explain", "--tenant", oldest.ref.Tenant, "--entity", oldest.ref.Kind+"/"+oldest.ref.ID)
-	if strings.Contains(out.stdout, "Outgoing to "+sinkName+"/"+oldest.message.key+":") {
-		return violated("a call to a sink leaves no lane behind", "the lane of %v still exists %v after the answer", oldest.message, time.Since(oldest.at))
+	a.mu.Lock()
+	answers := slices.DeleteFunc(slices.Clone(a.steps[1:]), func(s *handlerRun) bool {
+		return s.message.is != callMessage || s.message.key != s.message.cause || !s.confirmed()
+	})
+	a.mu.Unlock()
+	cluster := adminclient.NewCluster(adminclient.Config{Addresses: w.addresses(grpcPort), Token: operatorToken})
+	defer cluster.Close()
+	admin := cluster.Admin()
+	for _, s := range answers {
+		m, idle, window := s.message, w.idleFor(s.at)-noticeTime, a.kindOf(s.ref).longestWindow(w, s.message.sender.at)
+		if idle < window+window/2 {
+			continue
+		}
+		w.count(sinkLaneChecked)
+		sink := entity.Ref{Tenant: s.ref.Tenant, Kind: sinkName, ID: m.key}
+		caller, err := admin.Inspect(w.ctx, &nodev1.InspectRequest{Entity: protoref.Of(s.ref)})
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(caller.GetOutgoing(), func(l *nodev1.InspectedLane) bool { return protoref.Entity(l.GetDestination()) == sink }) {
+			return violated("a call to a sink leaves no lane behind", "the lane of %v still exists %v after the answer", m, time.Since(s.at))
+		}
+		if window = max(window, clusterWindow); idle < window+window/2 {
+			continue
+		}
+		w.count(ledgerChecked)
+		ledger, err := admin.Inspect(w.ctx, &nodev1.InspectRequest{Entity: protoref.Of(sink)})
+		if err != nil {
+			return err
+		}
+		if ledger.GetEntity() != nil || ledger.GetLedger() != nil || len(ledger.GetIncoming())+len(ledger.GetOutgoing()) > 0 {
+			return violated("a call to a sink leaves no ledger behind", "%v was answered %v ago: %v", m, time.Since(s.at), ledger)
+		}
 	}
-	return out.err()
+	return nil
 }
 
 // mayHaveLost reports whether a recovery, which may be nil, admits that a message may be at only one of its ends.

@@ -1,8 +1,14 @@
 package combined
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
+
+	"writ/actors/entity"
+	"writ/sharding"
 )
 
 // timeline records what was done to the cluster and when, by the true time. The checks use it to
@@ -11,6 +17,7 @@ type timeline struct {
 	periods    []*period
 	deploys    []*deploy
 	recoveries []*restoreReport
+	replicas   map[string][]uint32 // by node: the shards that it has had so far
 }
 
 // periodKind is a set of reasons for which a period is not normal.
@@ -27,6 +34,8 @@ const (
 	contractChanged
 	// clockWrong means that the clock of at least one node is wrong.
 	clockWrong
+	// allClocksWrong means that no node has the right time.
+	allClocksWrong
 	// clockBelieved means that a clock is wrong, and the nodes may have no way to tell.
 	clockBelieved
 	// clockHeld means that a node has believed a wrong clock, and does not trust the corrected one yet.
@@ -61,6 +70,7 @@ type deploy struct {
 func (w *world) begin(kind periodKind) (end func()) { return w.beginAt(kind, time.Now()) }
 
 func (w *world) beginAt(kind periodKind, from time.Time) (end func()) {
+	w.noteReplicas()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	p := &period{kind: kind, from: from}
@@ -100,9 +110,40 @@ func (w *world) endAll(kind periodKind) {
 	}
 }
 
-// serves reports whether the entities of a kind, which may be nil, must have been available since a time.
-func (w *world) serves(k *kind, since time.Time) bool {
-	return w.majorityConnected(since, time.Now()) && (k == nil || !k.inWorker || !w.was(workersDown, since.Add(-recoveryTime), time.Now()))
+// lasted reports whether one period of a kind has lasted from a time until now.
+func (w *world) lasted(kind periodKind, since time.Time) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.ContainsFunc(w.timeline.periods, func(p *period) bool { return p.kind&kind != 0 && p.from.Before(since) && p.to.IsZero() })
+}
+
+// serves reports whether an entity must have been available since a time. Only the faults of nodes that have had
+// a replica of its shard count, and those of its workers.
+func (w *world) serves(ref entity.Ref, since time.Time) bool {
+	w.noteReplicas()
+	holds := func(node string) bool {
+		return slices.ContainsFunc(w.timeline.replicas[node], func(shard uint32) bool { return w.tree.Range(shard).Contains(sharding.Hash(ref)) })
+	}
+	return w.hadMajority(holds, since, time.Now()) && w.hasWorkers(ref, since)
+}
+
+// hasWorkers reports whether an entity needs no workers, or has had them since a time.
+func (w *world) hasWorkers(ref entity.Ref, since time.Time) bool {
+	h := w.application.entities[ref]
+	return h == nil || !h.kind.inWorker || !w.was(workersDown, since.Add(-recoveryTime), time.Now())
+}
+
+// noteReplicas records the shards whose files the nodes have.
+func (w *world) noteReplicas() {
+	for _, m := range w.nodes {
+		files, _ := os.ReadDir(filepath.Join(m.dir, "shards")) // a new node has none
+		for _, f := range files {
+			var shard uint32
+			if n, _ := fmt.Sscanf(f.Name(), "shard-%d-", &shard); n == 1 && !slices.Contains(w.timeline.replicas[m.name], shard) {
+				w.timeline.replicas[m.name] = append(w.timeline.replicas[m.name], shard)
+			}
+		}
+	}
 }
 
 // beginDeploy records that a release may run from now on. finish records that it has replaced the previous one, or

@@ -185,9 +185,6 @@ func (a *application) newVersion(r release) *version {
 }
 
 func (a *application) setUpWorkers() {
-	if len(a.definitions(a.w.release(), true)) == 0 {
-		return
-	}
 	a.app = app{versions: map[string]*version{}, usedFields: map[protowire.Number]bool{}}
 	for _, n := range fieldNumbers() {
 		a.app.usedFields[n] = a.w.release()[fieldOption(n).name] != unused
@@ -307,9 +304,6 @@ func (a *application) deployVersion(v *version, safe bool) bool {
 
 // restoreWorkers starts the workers of the version that a restore has brought back.
 func (a *application) restoreWorkers() {
-	if a.app.current == nil {
-		return
-	}
 	var apps map[string]struct{ Current, Next string }
 	a.w.must(json.Unmarshal([]byte(a.w.insist("apps", "list", "--json").stdout), &apps))
 	v := a.app.versions[apps[appName].Current]

@@ -33,11 +33,13 @@ const (
 // application is the generated kinds with their clients.
 type application struct {
 	witness
-	all       []*kind
-	refs      []entity.Ref
-	processor *processor
-	app       app
-	jobs      []*job
+	all           []*kind
+	refs          []entity.Ref
+	processor     *processor
+	app           app
+	jobs          []*job
+	webhookFailed bool
+	busy          *machine // where a compiled handler has run last
 
 	// The witness's mutex guards these fields.
 	requests []*request
@@ -233,11 +235,16 @@ func (a *application) commandFlags(k *kind, cause string) []string {
 	return []string{"--kind", k.name, "--command", name, "--data", data}
 }
 
-// retry sends an earlier request again, or cancels it. It prefers recent ones, whose keys are still remembered.
+// retry sends an earlier request again, or cancels it. It prefers recent ones, and those whose window has just ended.
 func (a *application) retry(u *user) {
 	defer u.wait(2 * time.Second)
 	a.mu.Lock()
 	i := len(a.requests) - 1 - u.IntN(min(len(a.requests), pick(u.Rand, 5, 20, 20, 1000)))
+	if past := between(u.Rand, 0, 15*time.Second); u.IntN(3) == 0 {
+		for i = len(a.requests) - 1; i > 0 && time.Since(a.requests[i].issuedAt) < a.requests[i].kind.window.of(a.w.release())+past; {
+			i--
+		}
+	}
 	q := a.requests[i]
 	if q.once {
 		a.mu.Unlock()
@@ -265,15 +272,17 @@ func (a *application) retry(u *user) {
 	a.send(q, 0)
 }
 
-// burst sends many commands to one entity at the same time, in the background.
 func burst(w *world, r *rand.Rand) {
-	a := w.application
-	ref := a.anyEntity(r, tenants()[0])
-	w.describe("%v gets a burst", ref)
-	for range 40 {
+	w.application.burst(r, w.application.anyEntity(r, tenants()[0]), 40)
+}
+
+// burst sends many commands to one entity at the same time, in the background.
+func (a *application) burst(r *rand.Rand, ref entity.Ref, commands int) {
+	a.w.describe("%v gets a burst", ref)
+	for range commands {
 		q, delay := a.anyCommand(r, ref), between(r, 0, 20*time.Millisecond)
 		q.inBurst = true
-		w.operations.Go(func() {
+		a.w.operations.Go(func() {
 			<-time.After(delay)
 			a.send(q, callTimeout)
 		})
@@ -286,7 +295,7 @@ func (a *application) readRecent(u *user) {
 	s := a.steps[len(a.steps)-1-u.IntN(min(len(a.steps)-1, 10))]
 	a.mu.Unlock()
 	began := time.Now()
-	if _, err := a.read(s.ref); err != nil && a.w.serves(a.kindOf(s.ref), began) {
+	if _, err := a.read(s.ref); err != nil && a.w.serves(s.ref, began) {
 		a.w.report(violated("a connected majority answers reads", "%v", err))
 	}
 	u.wait(2 * time.Second)
@@ -341,12 +350,14 @@ func (a *application) followRestore(intactUntil time.Time) {
 	a.restartHistory()
 }
 
-// wasAhead reports whether a handler of a kind has got a time in the future. Keys from that time can make the kind's
-// later commands expire.
-func (a *application) wasAhead(k *kind) bool {
+// wasAhead reports whether a handler of a kind has got a time that was in the future, and later than another time.
+// Keys from then can make the kind's commands of the other time expire.
+func (a *application) wasAhead(k *kind, of time.Time) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.ContainsFunc(a.steps[1:], func(s *handlerRun) bool { return s.skew > clockTolerance && a.kindOf(s.ref) == k })
+	return slices.ContainsFunc(a.steps[1:], func(s *handlerRun) bool {
+		return s.skew > clockTolerance && a.kindOf(s.ref) == k && s.at.Add(s.skew+k.longestWindow(a.w, s.at)).After(of)
+	})
 }
 
 // repairEntity replaces a state by one that keeps only the balance and the group.

@@ -18,6 +18,7 @@ import (
 	"writ/actors/client"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
 	"writ/test/virtual"
 )
 
@@ -39,7 +40,8 @@ type world struct {
 	verbose     bool
 	network     *virtual.Network
 	limits      node.Limits
-	history     hash.Hash64 // of the time and link of each network write
+	tree        sharding.Tree // the number of shards with which the cluster has begun
+	history     hash.Hash64   // of the time and link of each network write
 	client      *client.Client
 	features    []feature
 	application *application
@@ -75,7 +77,7 @@ func run(ctx context.Context, p plan, dir string) {
 	w := &world{
 		ctx: ctx, seed: p.seed, dir: dir, start: time.Now(), verbose: os.Getenv(verboseVariable) != "",
 		network: virtual.NewNetwork(), history: fnv.New64a(),
-		reported: map[string]bool{}, counts: map[string]int{},
+		reported: map[string]bool{}, counts: map[string]int{}, timeline: timeline{replicas: map[string][]uint32{}},
 	}
 	ended, end := context.WithCancel(ctx)
 	w.end = end
@@ -114,9 +116,10 @@ func (w *world) printf(mark, format string, args ...any) {
 // describe adds a line to the list of actions that a failure prints.
 func (w *world) describe(format string, args ...any) { w.printf(stepMark+"- ", format, args...) }
 
+// debugf always formats its text. That can draw random numbers, and a verbose run must have the same history.
 func (w *world) debugf(format string, args ...any) {
-	if w.verbose {
-		w.printf("  ", format, args...)
+	if text := fmt.Sprintf(format, args...); w.verbose {
+		w.printf("  ", "%s", text)
 	}
 }
 

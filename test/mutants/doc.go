@@ -16,7 +16,7 @@
 // "test" names a package and a pattern for -run, and "failure" is a regular expression that the
 // output of the failing run must match. A "long test" runs only with WRIT_LONG=1. "simulation" is
 // optional, and gives the number of seeds among which test/sim must find the bug. "combined" does the
-// same for test/combined.
+// same for test/combined, and can take the place of "test".
 //
 // A hunk starts with "@@" and a file. As in a diff, its lines are context (" "), removed ("-") or
 // added ("+"). The context and the removed lines must occur exactly once in the file; comments,

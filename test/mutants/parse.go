@@ -69,7 +69,7 @@ func parse(name, text string) (Mutant, error) {
 		}
 	}
 	switch {
-	case len(m.Checks) == 0:
+	case len(m.Checks) == 0 && m.CombinedSeeds == 0:
 		return m, errors.New(`a line "test: PACKAGE PATTERN" is missing`)
 	case len(m.hunks) == 0:
 		return m, errors.New(`a hunk "@@ FILE" is missing`)

@@ -9,8 +9,10 @@ func (o *overlay) changeGo(src string) {
 	proc, timers := src+"/runtime/proc.go", src+"/runtime/time.go"
 
 	// Random numbers come from the seed: those of maps, math/rand, select, and timers that are due together.
+	// Goroutine 1 makes the packages' maps. A new thread draws nothing, because the machine's load decides when one starts.
 	o.replace(src+"/runtime/rand.go", `globalRand\.state\.Init\(\*seed\)`, "clear(seed[:]); $0")
-	o.prepend(src+"/runtime/rand.go", "rand", "if getg().bubble != nil { return simulatedRand() }")
+	o.prepend(src+"/runtime/rand.go", "rand", "if simulation.running && (getg().bubble != nil || getg().goid == 1) { return simulatedRand() }")
+	o.replace(src+"/runtime/rand.go", `mp\.cheaprand = rand\(\)`, "mp.cheaprand = seed[0]")
 	o.replace(src+"/runtime/select.go", `j := cheaprandn\(`, "j := randn(")
 	o.replace(timers, `t\.rand = cheaprand\(\)`, "t.rand = rand32()")
 
@@ -20,6 +22,16 @@ func (o *overlay) changeGo(src string) {
 	o.prepend(src+"/runtime/alg.go", "alginit", "for i := range hashkey { hashkey[i] = uintptr(bootstrapRand()) }; return")
 	o.prepend(src+"/runtime/hash64.go", "r8", "if a := readUnaligned64(p) >> 36; a == 0xc || a == 0x4 { return 0 }")
 	o.replace(src+"/internal/runtime/maps/table.go", `^const maxTableCapacity = 1024`, "const maxTableCapacity = 1 << 13")
+
+	// A select starts its timers in the order of their channels, which must not be that of their addresses.
+	o.replace(src+"/runtime/chan.go", `^\tbubble +\*synctestBubble$`, "$0; number uintptr")
+	o.replace(src+"/runtime/chan.go", `^\t\tc\.bubble = b$`, "$0; if simulation.channels > 0 { simulation.channels++; c.number = simulation.channels }")
+	o.prepend(src+"/runtime/select.go", "(c *hchan) sortkey", "if c.number != 0 { return c.number }")
+
+	// Only the test collects garbage, and the size of the heap is constant.
+	o.prepend(src+"/runtime/mgc.go", "GC", "if getg().process != nil { return }")
+	o.replace(src+"/runtime/metrics.go", `data\.compute\(&agg, &sample\.value\)`, "$0; if simulation.running { sample.value.scalar = 0 }")
+	o.replace(src+"/runtime/stack.go", `uint32\(round2\(int32\(avg\)\)\)`, "max($0, simulation.stackSize)")
 
 	// Real time has no influence: no preemption, no scavenger, and no starvation mode of mutexes.
 	o.prepend(proc, "retake", "if simulation.running { return 0 }")
@@ -41,7 +53,7 @@ func (o *overlay) changeGo(src string) {
 			"newg.process = gp.process; if frozen { gp.process.waiting.pushBack(newg); return }")
 	o.replace(proc, `^\tmcall\(park_m\)$`, "$0; if gp.process != nil && gp.bubble != nil && reason.isIdleInSynctest() { awaitThaw() }")
 
-	// The test sees each write and sync. Free space and CPU time are constant.
+	// The test sees each write and sync. Free space and CPU time are constant, and no space is set aside.
 	o.declare(src+"/syscall", syscallDeclarations)
 	calls := src + "/syscall/zsyscall_linux_" + runtime.GOARCH + ".go"
 	o.prepend(calls, "write", "if diskHooks.write != nil { diskHooks.write(fd, -1, len(p)) }")
@@ -50,6 +62,7 @@ func (o *overlay) changeGo(src string) {
 	o.prepend(calls, "Getrusage", "if diskHooks.write != nil { return nil }")
 	o.prepend(src+"/syscall/syscall_linux.go", "Syscall",
 		"if diskHooks.sync != nil && (trap == SYS_FSYNC || trap == SYS_FDATASYNC) { diskHooks.sync(int(a1)); return 0, 0, 0 }")
+	o.prepend(src+"/syscall/syscall_linux.go", "Syscall6", "if diskHooks.sync != nil && trap == SYS_FALLOCATE && a2 != 0 { return 0, 0, 0 }")
 }
 
 const runtimeDeclarations = `
@@ -61,14 +74,17 @@ type simulatedProcess struct {
 //go:linkname simulation
 var simulation struct {
 	running   bool
+	stackSize uint32
 	random    uint64
+	channels  uintptr
 	current   func() **simulatedProcess
 	awaitThaw func()
 	thaw      func(*simulatedProcess)
-	resetTurn func()
+	runOthers func()
 }
 
 func init() {
+	simulation.running = gogetenv("COMBINED_CHILD") != ""
 	simulation.current = func() **simulatedProcess { return &getg().process }
 	simulation.awaitThaw = awaitThaw
 	simulation.thaw = func(p *simulatedProcess) {
@@ -76,7 +92,12 @@ func init() {
 			goready(p.waiting.pop(), 0)
 		}
 	}
-	simulation.resetTurn = func() { getg().m.p.ptr().schedtick = 1 }
+	simulation.runOthers = func() {
+		for !runqempty(getg().m.p.ptr()) || !sched.runq.empty() || gcCleanups.needsWake() || fingStatus.Load()&(fingWait|fingWake) == fingWait|fingWake {
+			Gosched()
+		}
+		getg().m.p.ptr().schedtick = 1
+	}
 }
 
 func awaitThaw() {
