@@ -50,10 +50,13 @@ func (p *Parts) CaughtUp() (ok bool, reason string) {
 	return ok, reason
 }
 
-// Window returns how long a kind's idempotency keys are remembered.
+// Window returns how long a kind's idempotency keys are remembered. For "", it returns the contract's default.
 func (p *Parts) Window(kind string) time.Duration {
 	if p.Meta == nil {
 		return 0
+	}
+	if kind == "" {
+		return time.Duration(p.Meta.State().GetContract().GetWindow())
 	}
 	def := p.node.Registry.Kind(kind)
 	if def == nil {
