@@ -94,7 +94,8 @@ func (t *tables) rewrite(c *admission.Call, job *nodev1.JobCall) {
 		a.commands.undecided(c, err, nil)
 		return
 	}
-	answer.Changed = len(d.entries) > 0 || stored.GetState().GetType() != string(proto.MessageName(d.state))
+	// If no state is stored, the commit that creates the entity is in flight, and has the current type.
+	answer.Changed = len(d.entries) > 0 || stored.GetState() != nil && stored.GetState().GetType() != string(proto.MessageName(d.state))
 	if !answer.GetChanged() {
 		answerJob(a, c, answer)
 		return
