@@ -21,6 +21,7 @@ import (
 	"writ/connectors"
 	"writ/internal/base/entityext"
 	"writ/internal/base/lineage"
+	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -158,7 +159,13 @@ const (
 // kind does not know about that copy, and would misinterpret the answer.
 func (c *Config) answers(row *recordv1.Row) bool {
 	def := c.Registry.Kind(row.GetSource().GetKind())
-	return !row.GetCopy() && def != nil && def.WantsAnswer(row.GetDestination().GetKind(), row.GetEvent().GetType())
+	switch {
+	case row.GetCopy():
+		return false
+	case def == nil: // the kind is removed, or this node lacks it: the answer waits in its lane
+		return schema.HandlesAnswers(c.State().GetSchemaHistory(), row.GetSource().GetKind())
+	}
+	return def.WantsAnswer(row.GetDestination().GetKind(), row.GetEvent().GetType())
 }
 
 // answer returns the event that tells the emitter how a call ended, or nil if the emitter wants no answer.

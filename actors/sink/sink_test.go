@@ -15,10 +15,36 @@ import (
 	"writ/connectors/webhook"
 	"writ/internal/base/format"
 	"writ/internal/kinds/definitions"
+	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
+
+// A call can end while the app of its emitter is removed. The app gets the answer when it is deployed again.
+func TestRemovedKindStillGetsAnswers(t *testing.T) {
+	t.Parallel()
+	const payer entity.Name[*sinkv1.Counts] = "payer"
+	k := payer.Kind()
+	entity.NewSink[*sinkv1.Call, *sinkv1.Counts](payer, "fake", "{}").OnAnswer(k,
+		func(*entity.Context, *sinkv1.Counts, entity.Answer[*sinkv1.Call, *sinkv1.Counts]) error { return nil })
+	registry, err := entity.NewRegistry(k, entity.NewKind[*sinkv1.Counts]("teller"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	version, err := schema.Version(registry, schema.Compiled)
+	if err != nil {
+		t.Fatal(err)
+	}
+	state := &nodev1.MetaState{SchemaHistory: &nodev1.SchemaHistory{Programs: map[string]*nodev1.ProgramHistory{"removed": version}}}
+	empty, _ := entity.NewRegistry() // it has nothing to refuse
+	cfg := Config{Registry: empty, State: func() *nodev1.MetaState { return state }}
+	for kind, want := range map[string]bool{"payer": true, "teller": false} {
+		if got := cfg.answers(&recordv1.Row{Source: &recordv1.Ref{Kind: kind}}); got != want {
+			t.Errorf("%s gets an answer: %v, want %v", kind, got, want)
+		}
+	}
+}
 
 // careless is a user's own connector that panics with its secret.
 type careless struct{ connectors.Connector }

@@ -84,6 +84,19 @@ func (s messageSet) addNamed(registry *entity.Registry, def *entity.Definition, 
 	}
 }
 
+// answerEvent is the event that tells an entity how its call to a sink has ended.
+const answerEvent = "writ.sink.v1.Answer"
+
+// HandlesAnswers reports whether the last version of a kind, which may have been removed, handles answers of sinks.
+func HandlesAnswers(h *nodev1.SchemaHistory, kind string) bool {
+	for _, p := range h.GetPrograms() {
+		if slices.Contains(p.GetKinds()[kind].GetSchema().GetEvents(), answerEvent) {
+			return true
+		}
+	}
+	return false
+}
+
 // describeKinds describes the kinds in a registry that belong to a program. It also returns all messages in the
 // files that define what they store, and their queries. For an app, the registry must have no other app.
 func describeKinds(registry *entity.Registry, program string) (map[string]*nodev1.KindHistory, messageSet) {
@@ -95,6 +108,9 @@ func describeKinds(registry *entity.Registry, program string) (map[string]*nodev
 	}
 	for name, def := range kindsOf(registry, program) {
 		kinds[name] = &nodev1.KindHistory{Schema: Describe(def)}
+		if events := &kinds[name].Schema.Events; def.Event(answerEvent) != nil && !slices.Contains(*events, answerEvent) {
+			*events = append(*events, answerEvent)
+		}
 		stored := storedMessages(registry, def)
 		for _, message := range slices.Sorted(maps.Keys(stored)) {
 			kinds[name].Stored = append(kinds[name].Stored, string(message))
