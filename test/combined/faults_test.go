@@ -354,9 +354,19 @@ const clockStepHold = time.Minute
 
 func stepClock(w *world, r *rand.Rand) { w.shiftClocks(r, faultDuration(r), w.victim(r)) }
 
-// stepAllClocks is the fault of a time server. It outlasts most windows, and ends before the nodes accept the new time.
+// stepAllClocks is the fault of a time server. It outlasts most windows, and ends before the nodes accept the new
+// time. Other actions seldom overlap with it, because a node that restarts believes its clock.
 func stepAllClocks(w *world, r *rand.Rand) {
-	w.shiftClocks(r, between(r, clockStepHold/2, clockStepHold-5*time.Second), w.nodes...)
+	for w.clockSteppedLately() {
+		w.pass(time.Second)
+	}
+	duration := between(r, clockStepHold/2, clockStepHold-5*time.Second)
+	w.shiftClocks(r, duration, w.nodes...)
+	w.pass(pick(r, 0, duration, duration, duration))
+}
+
+func (w *world) clockSteppedLately() bool {
+	return w.was(clockWrong|clockHeld, time.Now().Add(-clockStepHold), time.Now())
 }
 
 func startWithWrongClock(w *world, r *rand.Rand) {
@@ -367,7 +377,7 @@ func startWithWrongClock(w *world, r *rand.Rand) {
 
 func (w *world) shiftClocks(r *rand.Rand, duration time.Duration, machines ...*machine) {
 	step := pick(r, 3*time.Second, 10*time.Minute, 24*time.Hour, 365*24*time.Hour) * pick[time.Duration](r, 1, 1, -1)
-	overlaps := w.was(clockWrong|clockHeld, time.Now().Add(-clockStepHold), time.Now())
+	overlaps := w.clockSteppedLately()
 	for _, m := range machines {
 		w.describe("the clock of %s is off by %v for %v", m.name, step, duration)
 		m.clockError.Add(int64(step))

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -103,6 +104,10 @@ func (a *application) unfinishedJobs() error {
 	for _, job := range listed {
 		if job.GetState() == nodev1.Job_PAUSED {
 			a.w.writ("jobs", "resume", job.GetSpec().GetName())
+		}
+		k := a.kindOf(entity.Ref{Tenant: tenants()[0], Kind: job.GetSpec().GetKind(), ID: idOf(0)})
+		if strings.Contains(job.GetWaitingFor(), client.ReasonExpired) && a.wasAhead(k, time.Now()) { // it would wait for that time
+			a.w.writ("jobs", "cancel", job.GetSpec().GetName())
 		}
 		if job.GetState() < nodev1.Job_CANCELLED {
 			err = violated("a job ends", "%v", job)

@@ -340,7 +340,8 @@ func (a *application) checkSinkLanes() error {
 	}
 	a.mu.Lock()
 	answers := slices.DeleteFunc(slices.Clone(a.steps[1:]), func(s *handlerRun) bool {
-		return s.message.is != callMessage || s.message.key != s.message.cause || !s.confirmed()
+		m := s.message // a late batch can deliver an answer whose lane stays parked
+		return m.is != callMessage || m.key != m.cause || !s.confirmed() || a.kindOf(s.ref).endingOf(w.seed, m.cause) == failsAtFirst
 	})
 	a.mu.Unlock()
 	cluster := adminclient.NewCluster(adminclient.Config{Addresses: w.addresses(grpcPort), Token: operatorToken})
