@@ -28,7 +28,11 @@ func TestRemovedKindStillGetsAnswers(t *testing.T) {
 	k := payer.Kind()
 	entity.NewSink[*sinkv1.Call, *sinkv1.Counts](payer, "fake", "{}").OnAnswer(k,
 		func(*entity.Context, *sinkv1.Counts, entity.Answer[*sinkv1.Call, *sinkv1.Counts]) error { return nil })
-	registry, err := entity.NewRegistry(k, entity.NewKind[*sinkv1.Counts]("teller"))
+	teller := entity.NewKind[*sinkv1.Counts]("teller")
+	for _, k := range []*entity.Kind[*sinkv1.Counts]{k, teller} {
+		entity.On(k, func(*entity.Context, *sinkv1.Counts, *sinkv1.Call) error { return nil })
+	}
+	registry, err := entity.NewRegistry(k, teller)
 	if err != nil {
 		t.Fatal(err)
 	}
