@@ -1,6 +1,7 @@
 package combined
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -240,10 +241,12 @@ func (a *application) retry(u *user) {
 	defer u.wait(2 * time.Second)
 	a.mu.Lock()
 	i := len(a.requests) - 1 - u.IntN(min(len(a.requests), pick(u.Rand, 5, 20, 20, 1000)))
-	if past := between(u.Rand, 0, 15*time.Second); u.IntN(3) == 0 {
-		for i = len(a.requests) - 1; i > 0 && time.Since(a.requests[i].issuedAt) < a.requests[i].kind.window.of(a.w.release())+past; {
-			i--
+	if u.IntN(3) == 0 {
+		past, current := between(u.Rand, 0, 20*time.Second), a.w.release()
+		distance := func(q *request) time.Duration {
+			return (time.Since(q.issuedAt) - q.kind.window.of(current) - past).Abs()
 		}
+		i = slices.Index(a.requests, slices.MinFunc(a.requests, func(p, q *request) int { return cmp.Compare(distance(p), distance(q)) }))
 	}
 	q := a.requests[i]
 	if q.once {
