@@ -109,9 +109,11 @@ func (w *world) failSteps(r *rand.Rand, flaky, outage time.Duration, names ...po
 }
 
 // loseAnswers lets work take effect without its caller learning of it, often for longer than a window.
+// The next action seldom begins before then, because it might end the fault.
 func loseAnswers(w *world, r *rand.Rand) {
-	w.failSteps(r, between(r, 4*time.Second, 8*time.Second), between(r, 25*time.Second, 70*time.Second),
-		points.AfterCommit, pick(r, points.AfterSend, points.MidBatch, points.AfterReply, points.AfterCall))
+	flaky, outage := between(r, 4*time.Second, 8*time.Second), between(r, 25*time.Second, time.Minute)
+	w.failSteps(r, flaky, outage, points.AfterCommit, pick(r, points.AfterSend, points.MidBatch, points.AfterReply, points.AfterCall))
+	w.pass(flaky + pick(r, 0, outage, outage, outage))
 }
 
 // refuseSteps makes work fail before it has an effect, while the work behind it goes on.
