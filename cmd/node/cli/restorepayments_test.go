@@ -22,6 +22,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/actors/worker"
 	"writ/cmd/node/node"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
@@ -235,6 +236,70 @@ func (l *lostCluster) restore(t *testing.T, seed uint64, backup string) (replays
 		}
 	}
 	return books.replays, lanes["cash"]
+}
+
+// One request waits in the backup, and another is made after it. The old cluster and two restored ones call both.
+func TestASinkFunctionKeepsItsKeysAcrossRestores(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		const payer entity.Name[*testingv1.Sum] = "payer"
+		k, card := payer.Kind(), entity.NewSink[*testingv1.Told, *testingv1.Told](payer, "card", `{"worker": {"key_window": "24h"}}`)
+		entity.Handle(k, func(c *entity.Context, s *testingv1.Sum, cmd *testingv1.Told) (*testingv1.Sum, error) {
+			card.Emit(c, c.ID(), cmd)
+			return s, nil
+		})
+		card.OnAnswer(k, func(_ *entity.Context, s *testingv1.Sum, _ entity.Answer[*testingv1.Told, *testingv1.Told]) error {
+			s.Orders++
+			return nil
+		})
+		calls := make(chan worker.SinkCall, 100)
+		app := worker.App{Name: "payers", Kinds: []entity.Definer{k}, Functions: []worker.SinkFunction{
+			worker.Function(card, func(_ context.Context, call worker.SinkCall, request *testingv1.Told) (*testingv1.Told, error) {
+				calls <- call
+				return request, nil
+			}),
+		}}
+		keys, archive := map[string]string{}, t.TempDir()
+		for restores := range 3 {
+			dir := t.TempDir()
+			if restores > 0 {
+				dir, _ = restoreBackup(t, archive)
+			}
+			c := operate(t, 1, ownKinds, on(dir), withAPI)
+			stop := runWorker(t, c.Addresses("n1").HTTP, app)
+			pay := func(id string) {
+				c.writ("submit", "--kind", "payer", "--id", id, "--key", "k", "--command", "Told", "--data", "{}")
+			}
+			if restores == 0 {
+				c.writ("deploy", "--file", manifestFileOf(t, app), "--wait", "1m")
+				c.define("sinks", `{"card": {}}`)
+				c.writ("sinks", "pause", "card")
+				pay("waiting")
+			}
+			archive = t.TempDir() // the second restore is from a backup of the first
+			c.backUp(archive)
+			pay("later")
+			if restores > 0 {
+				c.writ("cluster", "resume", "--wait", "0s")
+			}
+			c.writ("sinks", "resume", "card")
+			if n := c.Audit(); len(calls) != 2 {
+				t.Fatalf("after %d restores, there are %d calls: %+v", restores, len(calls), n)
+			}
+			for range 2 {
+				call := <-calls
+				keys[call.ID] = cmp.Or(keys[call.ID], call.Key)
+				state, _, err := client.Get(t.Context(), c.Client(), payer, call.ID)
+				if call.Key != keys[call.ID] || call.InDoubt != (restores > 0) || state.GetOrders() != 1 {
+					t.Errorf("after %d restores, the call is %+v, and the keys are %v; the state is %v, %v", restores, call, keys, state, err)
+				}
+			}
+			stop()
+			c.Kill("n1")
+		}
+		if keys["waiting"] == keys["later"] {
+			t.Errorf("two requests share a key: %v", keys)
+		}
+	})
 }
 
 // Commands, timers and a source lead to payments. CHAOS_SEED repeats the payments and faults of a run.
