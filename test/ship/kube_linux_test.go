@@ -1,6 +1,8 @@
 package ship_test
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -42,6 +44,7 @@ type kube struct {
 	all       manifests
 	set       *appsv1.StatefulSet
 	pods      map[string]pod
+	wasReady  map[string]bool // by address
 	// minReady is the lowest number of ready pods that the deletion of a pod has left.
 	minReady int
 }
@@ -53,23 +56,26 @@ func newKube(t *testing.T) *kube {
 	if exec.Command("docker", "info").Run() != nil {
 		t.Skip("no Docker engine answers")
 	}
-	k := &kube{shell: newShell(t), t: t, pods: map[string]pod{}, addresses: 1}
+	k := &kube{shell: newShell(t), t: t, pods: map[string]pod{}, wasReady: map[string]bool{}, addresses: 1}
 	k.id, k.subnet = fmt.Sprintf("writ-ship-%d", rand.Uint32()), fmt.Sprintf("10.%d.%d.", 200+rand.N(50), rand.N(256))
 	t.Cleanup(k.cleanUp)
 	server := httptest.NewServer(http.HandlerFunc(k.kubectl))
 	t.Cleanup(server.Close)
 	k.env = append(k.env, "ID="+k.id, "PATH="+k.dir+"/bin:"+os.Getenv("PATH"))
-	// The volume for backups gets its owner from the image's /data.
-	k.run(t, `mkdir bin; cp "$PROGRAM" bin/writ; "$TREE/scripts/image" bin/writ $ID
+	// The volume for backups gets its owner from the image's /data. The image "next" counts as another build,
+	// because its binary names another commit, and differs in a spare byte of its header.
+	k.run(t, `mkdir bin; cp "$PROGRAM" bin/writ; "$TREE/scripts/image" bin/writ $ID:dev
+		cp bin/writ next; LC_ALL=C sed -i -E 's/(vcs.revision=)[0-9a-f]{4}/\1next/g' next; printf 1 | dd of=next bs=1 seek=15 conv=notrunc
+		"$TREE/scripts/image" ./next $ID:next
 		printf '#!/bin/sh\nexec curl -sSN --noproxy "*" --fail-with-body --data-raw "$*" `+server.URL+`\n' >bin/kubectl; chmod +x bin/kubectl
 		docker network create --internal --subnet `+k.subnet+`0/24 $ID
-		docker run --rm --network none -v $ID-bucket:/data $ID version`)
+		docker run --rm --network none -v $ID-bucket:/data $ID:dev version`)
 	return k
 }
 
 func (k *kube) cleanUp() {
 	script := `for c in $(docker ps -aq -f name=$0-); do docker logs --tail 15 $c; docker rm -fv $c; done
-		docker volume rm $(docker volume ls -q -f name=$0-); docker network rm $0; docker rmi $0`
+		docker volume rm $(docker volume ls -q -f name=$0-); docker network rm $0; docker rmi $0:dev $0:next`
 	if out, err := exec.Command("sh", "-c", script, k.id).CombinedOutput(); err != nil || k.t.Failed() {
 		k.t.Errorf("cleaning up: %v\n%s", err, out)
 	}
@@ -161,7 +167,7 @@ func (k *kube) runArgs(name string, spec corev1.PodSpec, flags ...string) (args 
 		}
 		args, references = append(args, "-e", v.Name+"="+v.Value), append(references, "$("+v.Name+")", v.Value)
 	}
-	args = append(args, k.id)
+	args = append(args, k.id+strings.TrimPrefix(c.Image, "writ"))
 	for _, arg := range c.Args {
 		args = append(args, strings.NewReplacer(references...).Replace(arg))
 	}
@@ -188,22 +194,36 @@ func (k *kube) probe(name string, probe *corev1.Probe) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	url := fmt.Sprintf("http://%s:%d%s", p.ip, port(k.t, k.container(), probe.HTTPGet.Port.StrVal), probe.HTTPGet.Path)
-	return exec.CommandContext(ctx, "curl", "-sf", "--noproxy", "*", url).Run() == nil
+	out, err := exec.CommandContext(ctx, "curl", "-s", "--fail-with-body", "--noproxy", "*", url).Output()
+	if err != nil {
+		k.t.Logf("%s of %s: %v %.200s", probe.HTTPGet.Path, name, err, bytes.TrimSpace(out))
+	}
+	return err == nil
 }
 
 func (k *kube) container() corev1.Container { return k.set.Spec.Template.Spec.Containers[0] }
 
-func (k *kube) ready(name string) bool { return k.probe(name, k.container().ReadinessProbe) }
+// ready returns a pod's condition Ready. As with a kubelet, a ready pod must fail several probes in a row to lose
+// it. One probe would not do, because a node is not ready for a moment whenever a shard changes its leader.
+func (k *kube) ready(name string) bool {
+	probe, ip := k.container().ReadinessProbe, k.pods[name].ip
+	period := time.NewTicker(time.Duration(probe.PeriodSeconds) * time.Second)
+	defer period.Stop()
+	for failures := int32(1); !k.probe(name, probe); failures++ {
+		if !k.wasReady[ip] || failures == cmp.Or(probe.FailureThreshold, 3) {
+			delete(k.wasReady, ip)
+			return false
+		}
+		<-period.C
+	}
+	k.wasReady[ip] = true
+	return true
+}
 
 // replace deletes a pod, notes how many are ready without it, and creates the pod again with the current spec.
 func (k *kube) replace(name string) {
 	k.stop(name)
-	// Pods that have a majority may first have to elect a leader. Without one, they never become ready.
-	ready := k.readyBesides(name)
-	for deadline := time.Now().Add(10 * time.Second); ready < len(k.pods) && time.Now().Before(deadline); {
-		ready = k.readyBesides(name)
-	}
-	k.minReady = min(k.minReady, ready)
+	k.minReady = min(k.minReady, k.readyBesides(name))
 	k.scale()
 }
 

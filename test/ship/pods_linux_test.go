@@ -30,6 +30,7 @@ func (k *kube) awaitReady(t *testing.T) {
 	t.Helper()
 	for name, p := range k.pods {
 		k.run(t, "writ health --wait 120s --http "+p.ip+":7401")
+		k.wasReady[p.ip] = true
 		if c := k.container(); !k.probe(name, c.StartupProbe) || !k.probe(name, c.LivenessProbe) {
 			t.Fatalf("a probe of %s fails", name)
 		}
@@ -55,6 +56,10 @@ func TestPodsRun(t *testing.T) {
 			t.FailNow()
 		}
 	}
+	curl := func(port int, path string) string {
+		name := podMonitor(t).Spec.PodMetricsEndpoints[0].TLSConfig.ServerName
+		return fmt.Sprintf("curl -sSf --noproxy '*' --cacert ca.crt --resolve %s:%d:%s https://%[1]s:%[2]d%[4]s", name, port, k.pods["writ-0"].ip, path)
+	}
 	const rollout = `"$TREE/deploy/kubernetes/rollout" `
 	// A frozen pod stays down, because the controller replaces only pods that have ended.
 	freeze, thaw := "docker pause $ID-writ-0", "docker unpause $ID-writ-0"
@@ -64,10 +69,7 @@ func TestPodsRun(t *testing.T) {
 		k.awaitReady(t)
 		k.writ(t, deposit+"; writ cluster nodes", "executed", "zone-0", "zone-2")
 	})
-	step("Prometheus verifies the certificate", func(t *testing.T) {
-		name := podMonitor(t).Spec.PodMetricsEndpoints[0].TLSConfig.ServerName
-		k.run(t, fmt.Sprintf("curl -sSf --noproxy '*' --cacert ca.crt --resolve %s:7401:%s https://%[1]s:7401/metrics", name, k.pods["writ-0"].ip), "writ_build_info")
-	})
+	step("Prometheus verifies the certificate", func(t *testing.T) { k.run(t, curl(7401, "/metrics"), "writ_build_info") })
 	step("RollingUpdate loses the majority while a pod is down", func(t *testing.T) {
 		k.run(t, freeze)
 		all := nodes("extraArgs={--heap-floor-mb=64}")
@@ -81,15 +83,20 @@ func TestPodsRun(t *testing.T) {
 	})
 	step("the hook keeps the majority while a pod is down", func(t *testing.T) {
 		k.run(t, freeze)
-		k.apply(nodes("extraArgs={--heap-floor-mb=32}"))
+		k.apply(nodes("image.tag=next"))
 		k.hook(t, k.all, true, "evicted writ-1")
 		keptMajority(t)
 	})
 	step("nothing is evicted out of turn", func(t *testing.T) {
-		earlier := nodes("extraArgs={--heap-floor-mb=32}", "rollout.wait=1s")
+		earlier := nodes("image.tag=next", "rollout.wait=1s")
 		k.apply(nodes("extraArgs={--heap-floor-mb=48}", "rollout.wait=1s"))
 		k.run(t, "kubectl delete pod writ-0 --ignore-not-found")
 		k.awaitReady(t)
+		for _, view := range []string{
+			"writ cluster status", curl(7401, "/metrics"), curl(7404, `/console/api/overview -H 'Writ-Console: 1' --oauth2-bearer $(cat admin.token)`),
+		} {
+			k.writ(t, "for _ in {1..30}; do "+view+" >view || true; grep mixed_builds view && exit; sleep 1; done; cat view; exit 1")
+		}
 		before := maps.Clone(k.pods)
 		k.hook(t, earlier, false, "does not have the spec of this release")
 		k.writ(t, "writ cluster can-stop writ-1 --reserve 1h --holder alice --wait 1m")
@@ -168,6 +175,9 @@ func TestPodsRun(t *testing.T) {
 			k.stop(name)
 		}
 		k.apply(nodes("storage.claim=pruned"))
-		k.run(t, "! writ health --wait 15s --http "+k.pods["writ-0"].ip+":7401", "--join-only")
+		k.run(t, `[ "$(timeout 120 docker wait $ID-writ-0)" = 1 ]; docker logs --tail 1 $ID-writ-0`, "--join-only")
+		if k.readyBesides("") > 0 {
+			t.Error("a pod is ready")
+		}
 	})
 }

@@ -127,6 +127,9 @@ func TestBrokenStoresShow(t *testing.T) {
 			if !strings.Contains(g.String(), tt.want) {
 				t.Errorf("no reason says %q: %v", tt.want, g)
 			}
+			if tt.precondition == "storage_sound" && !strings.Contains(c.metrics(t.Context(), "n1"), `writ_problem{code="replica_failed"`) {
+				t.Error("the dashboard would not list the failed replica")
+			}
 			shown := time.Since(broken)
 			alerts.await(tt.precondition, true)
 			t.Logf("shown after %v, alert after %v", shown, time.Since(broken))
