@@ -65,7 +65,7 @@ type Monitor struct {
 	// majority disagrees, or if the monitor accepts a jump of the clock that no majority has confirmed.
 	confirmed bool
 	lastStep  time.Duration // since created
-	// leftTrusted is true if the clock's latest jumps began at a time that was trusted.
+	// leftTrusted is true if the clock's latest jumps began at a time that a majority had confirmed.
 	leftTrusted bool
 	// since is when [Monitor.ClusterTime] last jumped, counted from created.
 	since time.Duration
@@ -303,7 +303,7 @@ func (m *Monitor) evaluate(before *verdict) *verdict {
 	if origin.Sub(before.origin).Abs() > MaxOffset {
 		m.lastStep = now
 		if !before.stepped {
-			m.leftTrusted = before.Problem == ""
+			m.leftTrusted = before.Problem == "" && m.confirmed
 		}
 	}
 	agree, disagree, awaited := m.poll(v)

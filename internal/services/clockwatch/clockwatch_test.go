@@ -328,3 +328,17 @@ func TestJumpsOutliveTheProcess(t *testing.T) {
 		}
 	}
 }
+
+// A node starts with a wrong clock, which is corrected before it has met another node. Only one of those is up.
+func TestCorrectionOfAClockThatNobodyHasConfirmed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		offset, log := 10*time.Minute, slog.New(slog.DiscardHandler)
+		m := clockwatch.New(func() time.Time { return time.Now().Add(offset) }, 0, log)
+		offset = 0
+		m.Probed("other", 0, clockwatch.New(time.Now, 0, log).Reading())
+		if off := time.Until(m.ClusterTime()); off != 0 {
+			t.Errorf("the cluster's time is off by %v", off)
+		}
+	})
+}
