@@ -93,6 +93,16 @@ func (c *Conn) invoke(ctx context.Context, repeatable bool, attempt func(*nodeCo
 	})
 }
 
+// passOver makes the next call begin with another node. The connection stays open for the calls that use it.
+func (c *Conn) passOver() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.node != nil && !c.closed {
+		c.cluster.own(c.node)
+		c.node, c.first = nil, c.node.index+1
+	}
+}
+
 // leaderless reports whether a node has answered that it cannot serve a call just now.
 func leaderless(err error) bool {
 	st := status.Convert(err)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -29,7 +30,18 @@ const (
 type Jobs struct{ service nodev1.JobServiceClient }
 
 // Jobs returns the client for batch jobs.
-func (c *Cluster) Jobs() Jobs { return Jobs{nodev1.NewJobServiceClient(c.Conn(HasShards))} }
+func (c *Cluster) Jobs() Jobs { return Jobs{nodev1.NewJobServiceClient(jobsConn{c.Conn(HasShards)})} }
+
+// jobsConn sends a retry to another node if one finds no leader, because that node may be cut off.
+type jobsConn struct{ *Conn }
+
+func (c jobsConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	err := c.Conn.Invoke(ctx, method, req, reply, opts...)
+	if leaderless(err) {
+		c.passOver()
+	}
+	return err
+}
 
 // Start creates a job, or returns the existing one with the same name and specification.
 func (j Jobs) Start(ctx context.Context, req *nodev1.StartJobRequest) (*nodev1.Job, error) {
