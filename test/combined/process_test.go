@@ -31,8 +31,8 @@ import (
 
 //go:linkname simulation runtime.simulation
 var simulation struct {
-	running   bool   // childVariable is set
-	stackSize uint32 // the least with which a goroutine starts
+	_         bool   // whether childVariable is set
+	_         uint32 // the least size of a new stack
 	random    uint64
 	channels  uintptr          // numbers the channels, unless it is 0
 	current   func() **process // the calling goroutine's process, which is nil outside the nodes
