@@ -346,9 +346,14 @@ func TestBacklogPassesFailingLanes(t *testing.T) {
 			}
 			return nil, errors.New("down")
 		})
-		const sources = 400
+		// The last page of a pass has no failing lane, so only those of earlier pages can request the next pass.
+		const sources, failing = 700, 400
 		for i := range sources {
-			w.must(ref("a", fmt.Sprint(i)), "k", &text{Value: "b/1 b/2"})
+			to := "b/1"
+			if i < failing {
+				to += " b/2"
+			}
+			w.must(ref("a", fmt.Sprintf("%03d", i)), "k", &text{Value: to})
 		}
 		pause(10 * time.Second)
 		back.Store(true)
@@ -358,8 +363,8 @@ func TestBacklogPassesFailingLanes(t *testing.T) {
 		}
 		w.transport.set(nil)
 		pause(20 * time.Second)
-		if n, _ := w.stored(ref("b", "2")); n != sources {
-			t.Errorf("the other one has %d of %d events", n, sources)
+		if n, _ := w.stored(ref("b", "2")); n != failing {
+			t.Errorf("the other one has %d of %d events", n, failing)
 		}
 	})
 }
