@@ -103,6 +103,22 @@ func majorFaults() int64 {
 	return int64(usage.Majflt) //nolint:unconvert // 32 bits on some systems
 }
 
+// A large state that is not cached is read with few accesses to the disk. The test is not parallel, because it
+// counts the page faults of the whole process.
+func TestLargeStateIsPrefetched(t *testing.T) {
+	const size, maxFaults = 2 << 20, 50
+	d := newDocs(t, config(t), format.Chunks)
+	id := d.uuid()
+	d.putState(id, size)
+	flush(t, d.Store)
+	d.reopenCold()
+	before := majorFaults()
+	rec, err := d.Entity(ref(id))
+	if faults := majorFaults() - before; err != nil || len(rec.GetState().GetData()) < size || faults > maxFaults {
+		t.Errorf("%d major faults for %d bytes: %v", faults, len(rec.GetState().GetData()), err)
+	}
+}
+
 // The pages of expired keys are not read while a flush holds its slot. The test is not parallel,
 // because it counts the page faults of the whole process.
 func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {

@@ -7,11 +7,16 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"writ/internal/base/platform/system"
 	"writ/persistence/internal/codec"
 )
 
-// maxCachedBranches is the maximum number of branch pages that a Tx caches when it reads through a File.
-const maxCachedBranches = 256
+const (
+	// maxCachedBranches is the maximum number of branch pages that a Tx caches when it reads through a File.
+	maxCachedBranches = 256
+	// minPrefetch is the number of bytes below which prefetching is not worth a system call.
+	minPrefetch = 16 << 10
+)
 
 // Tx reads the trees of a file as they were when a bbolt transaction began. It does not see the
 // transaction's own writes. Its buckets and cursors panic if they meet a corrupt page.
@@ -139,9 +144,11 @@ type Cursor struct {
 	path  [6]step
 	deep  []step
 	depth int
-	// Ahead is a read-ahead hint: the number of bytes that the caller is about to read. A cursor that reads
-	// through a File, not the memory map, uses it to fetch adjacent pages together.
+	// Ahead is a read-ahead hint: the number of bytes that the caller is about to read. The cursor uses it to
+	// fetch adjacent pages together.
 	Ahead uint64
+	// leafDepth is the length of the path to a leaf. prefetched is how many of the next leaves have been prefetched.
+	leafDepth, prefetched int
 }
 
 // step is one page on a cursor's path from the root to a leaf, with the cursor's position in that page.
@@ -177,9 +184,33 @@ func (c *Cursor) child(p page, i int) page {
 	return t.node(p.child(i), p.key(i))
 }
 
+// prefetch asks the kernel for the leaves that Ahead announces, from child i of their parent on. The memory map
+// has no read-ahead, so each of them would otherwise be a separate read of the disk.
+func (c *Cursor) prefetch(parent page, i int) {
+	t := c.bucket.tx
+	if c.prefetched > 0 {
+		c.prefetched--
+		return
+	}
+	if t.mapped == nil || c.Ahead < minPrefetch {
+		return
+	}
+	end := min(parent.count(), i+int(c.Ahead/t.pageSize)+1)
+	c.prefetched = end - i - 1
+	for i < end {
+		first, pages := parent.child(i), uint64(0)
+		for ; i < end && parent.child(i) == first+pages; i++ {
+			pages++
+		}
+		if first < t.high && pages <= t.high-first { // reading a corrupt page reports it
+			system.Prefetch(t.mapped[first*t.pageSize:][:pages*t.pageSize])
+		}
+	}
+}
+
 // descend moves to the leaf in which bbolt would store a key, and reports whether the key exists.
 func (c *Cursor) descend(key []byte) bool {
-	c.depth = 0
+	c.depth, c.prefetched = 0, 0
 	for p := c.bucket.rootPage(); p != nil; {
 		i, found := p.search(key)
 		if p.isLeaf() {
@@ -206,8 +237,12 @@ func (c *Cursor) current() (key, value []byte) {
 				c.at(c.depth-1).index++
 			}
 		case s.page.isLeaf():
+			c.leafDepth = c.depth
 			return s.page.pair(s.index)
 		default:
+			if c.depth+1 == c.leafDepth {
+				c.prefetch(s.page, s.index)
+			}
 			c.push(c.child(s.page, s.index), 0)
 		}
 	}

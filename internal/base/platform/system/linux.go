@@ -43,6 +43,9 @@ func ReadUncached(f *os.File, b []byte, at int64) (int, error) {
 	return cached + n, err
 }
 
+// Prefetch advises the kernel to start reading the given pages of a memory map.
+func Prefetch(mapped []byte) { _ = unix.Madvise(mapped, unix.MADV_WILLNEED) }
+
 // Evict advises the kernel to drop a range of a synced file from the page cache. The parameter mapping is the
 // address at which this process has mapped the file. Later reads of the range go to the disk.
 func Evict(f *os.File, mapping uintptr, at, size int64) {

@@ -14,6 +14,9 @@ func SyncData(f *os.File) error { return f.Sync() }
 // ReadUncached calls f.ReadAt, because there is no portable way to bypass the page cache.
 func ReadUncached(f *os.File, b []byte, at int64) (int, error) { return f.ReadAt(b, at) }
 
+// Prefetch does nothing, and leaves read-ahead to the operating system.
+func Prefetch([]byte) {}
+
 // Evict does nothing, because there is no portable way to drop pages from the page cache.
 func Evict(*os.File, uintptr, int64, int64) {}
 
