@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -192,6 +193,37 @@ func TestCreatedDataWaitsForMemory(t *testing.T) {
 			if rec, _ := w.stores[0].Entity(document(i)); rec.GetVersion() != 1 {
 				t.Fatalf("document %d has version %d", i, rec.GetVersion())
 			}
+		}
+	})
+}
+
+// Only a few handlers run at once, because each may create megabytes. Those that block make way for the next,
+// but slowly while the heap is full.
+func TestHandlersTakeTurns(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		fit := int64(runtime.GOMAXPROCS(0))
+		var started atomic.Int64
+		var heapFull atomic.Bool
+		hang := make(chan struct{})
+		defer close(hang)
+		k := kind("slow", hooks{command: func(*entity.Context, *num, string) error { started.Add(1); <-hang; return nil }})
+		w := newWorld(t, worldConfig{kinds: []entity.Definer{k}, change: func(c *actors.Config) {
+			c.WorkBytes, c.Shed = func() int64 { return workBudget }, heapFull.Load
+		}})
+		heapFull.Store(true)
+		for i := range 10 * fit {
+			w.later(submitted{ref: ref("slow", fmt.Sprint(i)), key: "k", command: &text{}})
+		}
+		for _, want := range []int64{fit, 2 * fit} {
+			pause(700 * time.Millisecond)
+			if n := started.Load(); n != want {
+				t.Fatalf("%d handlers run in a full heap, want %d", n, want)
+			}
+		}
+		heapFull.Store(false)
+		pause(200 * time.Millisecond)
+		if n := started.Load(); n != 10*fit {
+			t.Errorf("handlers that block have let only %d start", n)
 		}
 	})
 }

@@ -81,6 +81,7 @@ func (f *handlerError) Error() string { return f.text }
 func (a *activation) run(
 	d *decision, h *entity.Handler, ctx *entity.Context, message proto.Message, inFlightID string,
 ) error {
+	beginTurn(&a.memory.turn, a.memory.pool, a.current.state)
 	d.state = proto.Clone(a.current.state)
 	a.handlerName = string(message.ProtoReflect().Descriptor().FullName())
 	leave, running := a.node.listInFlight(inFlightID, d.state), a.node.running.Begin(a.shard, a.ref, a.handlerName)
@@ -99,6 +100,7 @@ func (a *activation) run(
 	if err == nil {
 		a.journals.update(ctx, d)
 	}
+	a.memory.turn.HandlerReturned()
 	a.node.running.End(running)
 	leave()
 	if failure := ctx.Failure(); failure != nil {

@@ -5,11 +5,14 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/small"
 	"writ/actors/internal/timerqueue"
+	"writ/internal/base/entityext"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -55,6 +58,8 @@ type memory struct {
 	// its bytes.
 	request *admission.Loan
 	granted bool
+	// turn is held from the start of a handler until its result is counted.
+	turn admission.Turn
 }
 
 func classOf(c *admission.Call) admission.Class {
@@ -91,8 +96,7 @@ func (m *memory) reserve(c *admission.Call) bool {
 	case cost >= admission.LargeWork && !m.pool.Large():
 		return false // change the pool once the commits in flight have ended
 	}
-	if m.granted && !m.pool.Large() && m.pool.Overdrawn(0) {
-		// A pool grants thousands of small requests at once, and the first of them have created too much.
+	if m.granted && m.pool.Saturated() {
 		m.withdraw()
 		return false
 	}
@@ -145,6 +149,7 @@ func (m *memory) interrupted() *admission.Call {
 // called after every message.
 func (m *memory) settle() {
 	a := m.a
+	m.turn.End()
 	if !a.queue.empty() {
 		// The state cannot be unloaded while a proposal is in flight, even one that does not contain it.
 		a.usage.Memory.Set(m.pool, max(m.proposed, 2*a.stateSize))
@@ -161,11 +166,25 @@ func (m *memory) settle() {
 	}
 }
 
+// beginTurn waits until a handler may run on the given state. A handler in a worker needs no turn, because it
+// does not use this node's memory.
+func beginTurn(turn *admission.Turn, pool *admission.Pool, state proto.Message) {
+	if _, remote := state.(entityext.RemoteState); !remote {
+		turn.Begin(pool)
+	}
+}
+
 // checkResult returns a transient error if a handler has created far more than was reserved for it, and others
 // have done the same. The caller then drops the result, and the next attempt reserves its size beforehand.
 func (m *memory) checkResult(commit *recordv1.Commit, reply *recordv1.Payload) error {
+	defer m.turn.End()
 	held, size := m.a.usage.Memory.Bytes(), payloadBytes(commit)+int64(len(reply.GetData()))
-	if m.proposed+WorkBytes(size) < held+admission.LargeWork || !m.pool.Overdrawn(held) {
+	needed := m.proposed + WorkBytes(size)
+	if needed < held+admission.LargeWork {
+		return nil
+	}
+	if !m.pool.Overdrawn(held) {
+		m.a.usage.Memory.Set(m.pool, needed)
 		return nil
 	}
 	m.expected = size

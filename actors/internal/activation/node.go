@@ -42,7 +42,7 @@ type Node struct {
 func NewNode(
 	cfg *config.Config, system *actorsystem.System, sender *relay.Sender, storeOf func(shard uint32) ports.Store,
 ) *Node {
-	return &Node{cfg: cfg, system: system, sender: sender, storeOf: storeOf, memory: admission.NewMemory(cfg.WorkLimit, cfg.Patience)}
+	return &Node{cfg: cfg, system: system, sender: sender, storeOf: storeOf, memory: admission.NewMemory(cfg.WorkLimit, cfg.Shedding, cfg.Patience)}
 }
 
 // Memory returns the budget from which the activations reserve the memory for their work.

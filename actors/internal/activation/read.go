@@ -49,6 +49,7 @@ type Query struct {
 	message proto.Message
 	model   bool // set if the kind is a read model
 	read    read
+	turn    admission.Turn
 }
 
 // OpenRead validates and decodes a read request, and sets up the call c to fetch the entity's state from its
@@ -111,6 +112,8 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 	}
 	result := s.state
 	if q.handler != nil {
+		beginTurn(&q.turn, q.node.memory.Pool(admission.Client, 0), s.state)
+		defer q.turn.End()
 		if result, err = q.run(proto.Clone(s.state), unpinnedTables{}); errors.Is(err, errUnpinned) {
 			result, s.version, err = q.runPinned(s.version)
 		}

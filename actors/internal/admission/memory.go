@@ -35,6 +35,7 @@ const (
 // concurrent use.
 type Memory struct {
 	limit    func() int64
+	heapFull func() bool
 	patience time.Duration
 	pools    [poolCount]Pool
 	searches Pool
@@ -51,12 +52,14 @@ type sinkPool struct {
 }
 
 // NewMemory returns a budget of limit() bytes, which may change at any time. A Loan ends by itself after the
-// time given as patience.
-func NewMemory(limit func() int64, patience time.Duration) *Memory {
-	m := &Memory{limit: limit, patience: patience, sinks: map[sinkPool]*Pool{}}
+// time given as patience. heapFull reports whether the measured heap is near its limit.
+func NewMemory(limit func() int64, heapFull func() bool, patience time.Duration) *Memory {
+	m := &Memory{limit: limit, heapFull: heapFull, patience: patience, sinks: map[sinkPool]*Pool{}}
 	m.searches.memory = m
 	for i := range m.pools {
-		m.pools[i].memory, m.pools[i].index = m, int64(i)
+		p := &m.pools[i]
+		p.memory, p.index = m, int64(i)
+		p.turns.pool, p.turns.ended.L = p, &p.turns.mu
 	}
 	return m
 }
@@ -136,6 +139,7 @@ type Pool struct {
 	sink    bool
 	used    atomic.Int64
 	waiters atomic.Int64 // the length of the queue, for readers that do not take the lock
+	turns   turns
 
 	mu    sync.Mutex
 	queue small.Queue[*Loan]
@@ -158,6 +162,10 @@ const overdraft = 3
 // limit.
 func (p *Pool) Overdrawn(own int64) bool { return (p.used.Load()-own)/overdraft >= p.limit() }
 
+// Saturated reports whether the work that p has started since it granted a request leaves no room for that request.
+// A pool grants thousands of small requests at once.
+func (p *Pool) Saturated() bool { return p.turns.crowded() || !p.Large() && p.Overdrawn(0) }
+
 // add changes the number of reserved bytes, and returns the previous number.
 func (p *Pool) add(bytes int64) (before int64) {
 	before = p.used.Add(bytes) - bytes
@@ -171,7 +179,7 @@ func (p *Pool) add(bytes int64) (before int64) {
 func (p *Pool) grant() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.queue.Len() > 0 && p.used.Load() < p.limit() {
+	for p.queue.Len() > 0 && p.used.Load() < p.limit() && p.turns.admits() {
 		l := p.queue.Pop()
 		if !l.returned {
 			l.begin()
@@ -278,7 +286,7 @@ func (r *Reservation) set(p *Pool, bytes int64) (before int64) {
 // TryGrow is like Set, but changes nothing and returns false if p is full or others wait for it. The
 // reservation must be empty or in p.
 func (r *Reservation) TryGrow(p *Pool, bytes int64) bool {
-	if p.waiters.Load() > 0 {
+	if p.waiters.Load() > 0 || p.turns.crowded() {
 		return false
 	}
 	held := r.Bytes()
