@@ -8,6 +8,7 @@
 package jobs
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -128,6 +129,14 @@ func (r record) expired() bool {
 		r.c.Time().Sub(job.GetProgressedAt().AsTime()) >= max(minRemembered, time.Duration(r.GetWindow()))
 }
 
+// randomName matches the names that the command line gives to jobs without --name.
+var randomName = regexp.MustCompile(`^job-[a-z2-7]{10}$`)
+
+// makesRoom reports whether a finished job is forgotten early, so that a new one need not be refused.
+func (r record) makesRoom() bool {
+	return full(r.all) && randomName.MatchString(r.GetJob().GetSpec().GetName())
+}
+
 func full(all *nodev1.JobList) bool {
 	return len(all.GetFinished())+len(all.GetUnfinished()) >= maxJobs || all.GetBytes() >= maxBytes
 }
@@ -141,7 +150,7 @@ func forgetExpired(c *entity.Context, all *nodev1.JobList) {
 	}
 	forgotten, pages := 0, uint64(0)
 	for _, key := range older {
-		if r, _ := open(c, all, key); r.expired() {
+		if r, _ := open(c, all, key); r.expired() || r.makesRoom() {
 			forgotten, pages = forgotten+1, pages+r.forget(maxForgottenPages-pages)
 			if forgotten == maxForgotten {
 				return

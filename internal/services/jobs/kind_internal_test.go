@@ -1,8 +1,10 @@
 package jobs
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -125,6 +127,21 @@ func TestNamesAreRememberedByTime(t *testing.T) {
 		t.Error("too many jobs are unfinished")
 	}
 	s.must(s.start("running0")) // a retry is no further job
+}
+
+func TestUnnamedJobsMakeRoom(t *testing.T) {
+	s := newStore(t)
+	for i := range recentJobs + 3 {
+		name := cmp.Or(map[int]string{1: "job-aaaaaaaaaa", 2: "job-bbbbbbbbbb"}[i], fmt.Sprint("done", i))
+		s.advance(s.must(s.start(name)), &nodev1.JobStep{Page: &nodev1.JobPage{Last: true}})
+	}
+	r, _ := open(s.c, s.all, "t/job-aaaaaaaaaa")
+	r.grow(maxBytes)
+	s.must(r.save())
+	s.must(s.start("more"))
+	if oldest := s.all.GetFinished()[:2]; !slices.Equal(oldest, []string{"t/done0", "t/job-bbbbbbbbbb"}) {
+		t.Errorf("the oldest remembered jobs are %v", oldest)
+	}
 }
 
 // A command that deleted too many table entries would be refused, and so would the start of every later job.
