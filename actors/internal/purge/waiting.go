@@ -43,8 +43,7 @@ func (p *pass) expireIdle(ctx context.Context) error {
 	for lane := range unanswered {
 		waiting[lane.source] = true
 	}
-	_ = p.call(ctx, slices.DeleteFunc(p.idle, func(c *admission.Call) bool { return waiting[c.Ref] })) // a later pass tries again
-	return err
+	return cmp.Or(err, p.call(ctx, slices.DeleteFunc(p.idle, func(c *admission.Call) bool { return waiting[c.Ref] })))
 }
 
 // keepUnanswered drops from a list of idle lanes those whose emitter can expire and may still get an answer.

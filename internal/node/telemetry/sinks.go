@@ -32,7 +32,7 @@ func newSinkMetrics() *sinkMetrics {
 		open:   desc("writ_sink_open_calls", "Sink calls in progress on this node."),
 		ready:  desc("writ_sink_ready", "1 if this node has the sink's connector and secrets, and its latest calls and check have not failed."),
 		paused: desc("writ_sink_paused", "1 if an operator has paused the sink."),
-		parked: desc("writ_sink_parked_lanes", "Parked lanes to a sink from shards that this node leads, by cause: unknown or refused.", "cause"),
+		parked: desc("writ_sink_parked_lanes", "Parked lanes to a sink from shards that this node leads, by cause: unknown or refused. At most 10,000 are counted per shard.", "cause"),
 	}
 }
 

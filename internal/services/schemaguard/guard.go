@@ -156,22 +156,20 @@ func (v *verdict) allMisreads() (all []string) {
 	return all
 }
 
-// count counts the stored data of each kind that this binary might misread, and reports whether all counts
-// succeeded. A count can show that a schema change is harmless. For example, a binary no longer needs to
-// convert an old message type if no data of that type remains. Until the counts are known, the node refuses
-// to serve, and other nodes lead its shards.
-func (g *Guard) count(ctx context.Context, state *nodev1.MetaState) bool {
+// count counts the stored data of each kind that this binary might misread. A count can show that a schema
+// change is harmless. For example, a binary no longer needs to convert an old message type if no data of that
+// type remains. Until the counts are known, the node refuses to serve, and other nodes lead its shards.
+func (g *Guard) count(ctx context.Context, state *nodev1.MetaState) error {
 	for _, kind := range g.judge(state).uncounted {
 		stored, err := g.cfg.Count(ctx, kind)
 		if err != nil {
-			g.cfg.Logger.Debug("cannot count the stored data yet", slog.String("kind", kind), slog.Any("error", err))
-			return false
+			return fmt.Errorf("count the stored data of kind %s: %w", kind, err)
 		}
 		g.mu.Lock()
 		g.stored[kind], g.latest = cmp.Or(stored, &nodev1.KindStorage{}), nil
 		g.mu.Unlock()
 	}
-	return true
+	return nil
 }
 
 // History returns the history of schemas as this node knows it. It has the node's own kinds, even if the
@@ -252,14 +250,20 @@ const (
 	// watchPause is the interval at which a serving node checks whether the history needs an update.
 	watchPause   = time.Second
 	storeTimeout = 5 * time.Second
+	// warnAfter is how long the guard's work may keep failing before that is logged. Brief failures are normal
+	// during elections.
+	warnAfter = time.Minute
 )
 
 // Run lets the node serve as soon as it is known that its binary will not misread stored data. It then keeps
 // the node's entry in the history up to date, until the context ends.
 func (g *Guard) Run(ctx context.Context) {
-	for logged, recordedIn := "", uint32(0); ; {
+	for logged, recordedIn, warnAt := "", uint32(0), time.Now().Add(warnAfter); ; {
 		state, current := g.cfg.State()
-		counted := current && (g.Admitted() || g.cfg.AcceptAll || g.count(ctx, state))
+		var err error
+		if current && !g.Admitted() && !g.cfg.AcceptAll {
+			err = g.count(ctx, state)
+		}
 		next, changes := retryPause, g.judge(state).allMisreads()
 		switch active := state.GetActiveFormat(); {
 		case !current || len(state.GetShards()) == 0:
@@ -267,7 +271,7 @@ func (g *Guard) Run(ctx context.Context) {
 		case active < format.KindRecords:
 			g.admit()
 			next = watchPause
-		case !counted:
+		case err != nil:
 		case len(changes) > 0 && !g.cfg.AcceptAll && !g.Admitted():
 			if reason := g.explain(changes); reason != logged {
 				logged = reason
@@ -277,11 +281,16 @@ func (g *Guard) Run(ctx context.Context) {
 		case active < format.SchemaHistory && (recordedIn == active || g.Admitted() && len(changes) > 0):
 			next = watchPause
 		default:
-			if err := g.record(ctx, state, changes); err != nil {
-				g.cfg.Logger.Debug("cannot record the schemas of the kinds; will retry", slog.Any("error", err))
-			} else {
+			err = g.record(ctx, state, changes)
+			if err == nil {
 				next, recordedIn = watchPause, active
 			}
+		}
+		if err == nil {
+			warnAt = time.Now().Add(warnAfter)
+		} else if time.Now().After(warnAt) {
+			warnAt = time.Now().Add(warnAfter)
+			g.cfg.Logger.Warn("the check of the kinds' schemas keeps failing", slog.Any("error", err))
 		}
 		if !pause.For(ctx, next) {
 			return

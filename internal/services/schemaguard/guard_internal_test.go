@@ -56,6 +56,24 @@ func startAs(t *testing.T, node string, state *nodev1.MetaState, acceptAll bool,
 	return g
 }
 
+func TestLastingFailureIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		g := start(t, newState(format.SchemaHistory), false, sum())
+		g.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		g.cfg.State = func() (*nodev1.MetaState, bool) { return newState(format.SchemaHistory), true }
+		g.cfg.Store = func(context.Context, *nodev1.RecordKindsRequest) (*nodev1.RecordKindsResponse, error) {
+			return nil, context.DeadlineExceeded
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 5*warnAfter/2)
+		defer cancel()
+		g.Run(ctx)
+		if strings.Count(log.String(), "keeps failing") != 2 {
+			t.Errorf("want two warnings:\n%s", &log)
+		}
+	})
+}
+
 func sum() entity.Definer  { return withState[*testingv1.Sum]("k") }
 func told() entity.Definer { return withState[*testingv1.Told]("k") }
 
