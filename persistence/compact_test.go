@@ -192,3 +192,36 @@ func TestMapGrowsBesideAScrub(t *testing.T) {
 	flush(t, s.Store)
 	s.wantKeys(19_900, 20_002, 5000, true)
 }
+
+// bbolt remembers every rewritten page, so the file is reopened once there are many. That interrupts no read.
+func TestRewrittenFileIsReopened(t *testing.T) {
+	t.Parallel()
+	cfg := config(t)
+	cfg.CacheBytes = func() int64 { return 64 << 10 }
+	d := newDocs(t, cfg, format.Chunks)
+	var state []byte
+	reopens := func(flushes int) bool {
+		before := d.Bolt()
+		for range flushes {
+			state = d.putState("a", 1<<20)
+			flush(t, d.Store)
+		}
+		return d.Bolt() != before
+	}
+	if reopens(1) {
+		t.Error("a small file was reopened")
+	}
+	reading, end := context.WithCancel(t.Context())
+	_, _, err := d.PinEntity(reading, ref("a"))
+	noError(t, err)
+	if reopens(4) {
+		t.Error("the file was reopened during a read")
+	}
+	end()
+	if !reopens(10) {
+		t.Error("the file was not reopened")
+	}
+	if rec, err := d.Entity(ref("a")); err != nil || !bytes.Equal(rec.GetState().GetData(), state) {
+		t.Errorf("the state has changed: %v", err)
+	}
+}

@@ -201,6 +201,13 @@ func (s *Store) OutgrowMap() {
 	})
 }
 
+// Bolt returns the open database, which changes when the file is reopened.
+func (s *Store) Bolt() *bolt.DB {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.file.DB()
+}
+
 // KeyHash is the hash under which runs index an idempotency key.
 func KeyHash(ref entity.Ref, commandType, key string) uint64 {
 	return keyindex.KeyHash(codec.AppendPart(codec.AppendPart(codec.AppendRef(nil, ref), commandType), key))

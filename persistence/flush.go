@@ -246,7 +246,7 @@ func (f *flusher) write() *shardfile.Batch {
 	if err == nil {
 		f.publish(file, at)
 		f.mirror(b)
-		err = f.growMap()
+		err = f.reopenIfDue()
 	}
 	if err != nil {
 		f.failAndReport(err)
@@ -347,16 +347,27 @@ func (f *flusher) useFile(file *shardfile.File) {
 	}
 }
 
-// growMap reopens the file if it needs a larger memory map. That interrupts long reads, which start again.
-func (f *flusher) growMap() error {
-	if !f.file.OutgrowsMap() {
+// rewrittenFactor is the multiple of Config.CacheBytes that may be rewritten before the file is reopened. bbolt's
+// records of those pages then take a tenth of the memory budget.
+const rewrittenFactor = 32
+
+// reopenIfDue reopens the file if it needs a larger memory map. That interrupts long reads, which start again.
+// It also reopens the file to free bbolt's records of rewritten pages, but only while nothing reads it.
+func (f *flusher) reopenIfDue() error {
+	outgrown := f.file.OutgrowsMap()
+	switch {
+	case outgrown:
+		f.file.EndScans()
+		f.scans.Lock()
+	case f.file.RewrittenBytes()/rewrittenFactor <= f.cfg.CacheBytes() || f.copying != nil || !f.scans.TryLock():
 		return nil
 	}
-	f.file.EndScans()
-	f.scans.Lock()
 	defer f.scans.Unlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if !outgrown && f.file.HasReaders() {
+		return nil
+	}
 	file, err := f.file.Reopen()
 	if err == nil {
 		f.file = file

@@ -81,6 +81,9 @@ type File struct {
 	savepoint *savepointLock
 	// written is the size of the pages that the last flush wrote.
 	written int64
+	// rewritten is an upper bound on the size of the pages that were written since db was opened, and are still
+	// in use.
+	rewritten int64
 }
 
 // Packed reports whether the file has the layout of format 4 and later: checksummed blocks and sorted runs of
@@ -200,6 +203,21 @@ func mapFor(path string) int {
 // Apply until every long-running read (see [Scan]) has ended.
 func (f *File) OutgrowsMap() bool { return f.packed && mapFor(f.path) > 2*f.MapSize }
 
+// RewrittenBytes returns how much of a packed file may have been rewritten since it was opened. bbolt remembers
+// each such page in about 24 bytes of heap, until the file is reopened.
+func (f *File) RewrittenBytes() int64 {
+	if !f.packed {
+		return 0
+	}
+	return f.rewritten
+}
+
+// HasReaders reports whether a view of the file is open. It closes the idle ones first.
+func (f *File) HasReaders() bool {
+	f.views.drain()
+	return f.db.Stats().OpenTxN > 0
+}
+
 // Reopen closes the file and opens it with a memory map that fits its size. The caller must ensure that
 // nothing reads the file meanwhile.
 func (f *File) Reopen() (*File, error) {
@@ -212,7 +230,7 @@ func (f *File) Reopen() (*File, error) {
 	}
 	next := *f
 	next.db, next.raw, next.MapSize = opened.db, opened.raw, opened.MapSize
-	next.closing, next.views = opened.closing, opened.views
+	next.closing, next.views, next.rewritten = opened.closing, opened.views, 0
 	return &next, nil
 }
 

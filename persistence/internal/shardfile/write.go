@@ -128,11 +128,13 @@ func (w *writer) begin() error {
 
 func (w *writer) commit() error {
 	w.file.garbage = w.file.garbage || w.chunks.Discarded()
+	size := w.tx.Size()
 	if err := w.tx.Commit(); err != nil {
 		return err
 	}
 	stats := w.tx.Stats()
 	w.file.written += stats.GetPageAlloc()
+	w.file.rewritten = min(w.file.rewritten+stats.GetPageAlloc(), size)
 	return nil
 }
 
