@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -89,20 +88,8 @@ func deskDefinitions() []entity.Definer {
 	return []entity.Definer{desk, clerk}
 }
 
-// inquiries are commands that defer their replies.
-func (w *world) inquiries() action {
-	history := &check.Deferred{}
-	return action{kinds: deskDefinitions(), judge: func() { w.judgeDesks(history) }, load: func() {
-		var load sync.WaitGroup
-		for c := range callers {
-			load.Go(func() { w.caller(c, history) })
-		}
-		load.Wait()
-	}}
-}
-
 // caller sends each inquiry until it has had its outcome twice, and looks the key up in between.
-func (w *world) caller(c int, history *check.Deferred) {
+func (w *world) caller(c int) {
 	dice := w.dice("caller %d", c)
 	for i := range asks {
 		q := inquiry{key: fmt.Sprintf("q%d-%d", c, i), clerk: fmt.Sprint(w.roll(dice, 4)), within: time.Millisecond + w.span(dice, 2*time.Second)}
@@ -120,7 +107,7 @@ func (w *world) caller(c int, history *check.Deferred) {
 			g.Return = w.history.Now()
 			if g.Told != 0 {
 				w.note("caller: %s is told %d", q.key, g.Told)
-				history.Add(g)
+				w.deferred.Add(g)
 			}
 			if g.Told >= check.Ended {
 				outcomes++
@@ -178,7 +165,7 @@ func (l *ledger) completes(p *peer, index uint64, c *recordv1.Commit) {
 }
 
 // judgeDesks compares the steps that the desks have taken with what their callers were told.
-func (w *world) judgeDesks(history *check.Deferred) {
+func (w *world) judgeDesks() {
 	stored := map[string]check.Steps{}
 	for i := range desks {
 		s := &words{}
@@ -194,7 +181,7 @@ func (w *world) judgeDesks(history *check.Deferred) {
 			stored[key] = steps
 		}
 	}
-	if err := history.Check(stored); err != nil {
+	if err := w.deferred.Check(stored); err != nil {
 		w.fail("%v", err)
 	}
 }

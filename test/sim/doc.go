@@ -11,7 +11,7 @@
 // obeys that code's mutants.
 //
 // Shards split: the stores are halved and sealed by the real code, while the meta state
-// and the start of the children are modelled. Deleted entities are purged.
+// and the start of the children are modelled.
 //
 // TestSeeds demands safety under random faults, and progress once they have ended.
 // TestProgressDuringFaults holds one fault in place and demands progress while it lasts,

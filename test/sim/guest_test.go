@@ -83,7 +83,7 @@ func (w *world) host(h int) {
 	dice := w.dice("host %d", h)
 	for i := range visits {
 		v := visiting{
-			key: fmt.Sprintf("h%d-%d", h, i), kind: guestKind, id: guestID(w.roll(dice, guests)), text: w.visit(dice), issued: time.Now(),
+			key: fmt.Sprintf("h%d-%d", h, i), id: guestID(w.roll(dice, guests)), text: w.visit(dice), issued: time.Now(),
 		}
 		first := w.admit(dice, v)
 		if first == nil || w.roll(dice, 2) == 0 {
@@ -103,10 +103,10 @@ func (w *world) host(h int) {
 	}
 }
 
-// visiting is a command to an entity whose keys are kept for guestWindow.
+// visiting is a command to a guest.
 type visiting struct {
-	key, kind, id, text string
-	issued              time.Time
+	key, id, text string
+	issued        time.Time
 }
 
 // admit sends a command until it is answered; nil if it was refused as EXPIRED, which
@@ -122,9 +122,9 @@ func (w *world) admit(dice *rand.Rand, v visiting) *writv1.SubmitResponse {
 			break
 		}
 		name := fmt.Sprintf("%s-%d-%d", v.key, w.history.Now(), try)
-		answer, err := w.forward(name, refOf(v.kind, v.id), 1500*time.Millisecond, &nodev1.ForwardRequest{
+		answer, err := w.forward(name, refOf(guestKind, v.id), 1500*time.Millisecond, &nodev1.ForwardRequest{
 			Call: &nodev1.ForwardRequest_Submit{Submit: &writv1.SubmitRequest{
-				Entity: &writv1.EntityRef{Kind: v.kind, Id: v.id}, IdempotencyKey: v.key, Command: command, IssuedAt: timestamppb.New(v.issued),
+				Entity: &writv1.EntityRef{Kind: guestKind, Id: v.id}, IdempotencyKey: v.key, Command: command, IssuedAt: timestamppb.New(v.issued),
 			}},
 		})
 		if err == nil {

@@ -20,8 +20,8 @@ import (
 // log time never falls; a key takes effect once, and is not forgotten within its
 // window; an entity's versions, and the numbers of lanes and marks, are dense, also
 // behind its deletion; a timer fires once and not before its time, and dies with its
-// entity; a row is the same whenever it is sent. Only a purge lets numbers begin again,
-// and never those of events. All of that holds across splits, and nothing follows a seal.
+// entity; a row is the same whenever it is sent. Only the removal of a lane lets its
+// positions jump. All of that holds across splits, and nothing follows a seal.
 type ledger struct {
 	mu       sync.Mutex
 	facts    map[position]fact
@@ -32,9 +32,9 @@ type ledger struct {
 	rows     map[string]uint64 // by lane, the last number
 	marks    map[string]uint64
 	sent     map[string]uint64 // by lane and number, the sum of a row
-	// mayRestart holds the entities that a purge may have removed, and idle the lanes.
-	mayRestart, idle map[string]bool
-	sealed           [allShards]bool
+	// idle holds the lanes that may have been removed.
+	idle   map[string]bool
+	sealed [allShards]bool
 }
 
 // stamp is a key that has taken effect.
@@ -68,7 +68,7 @@ func newLedger() *ledger {
 	return &ledger{
 		facts: map[position]fact{}, keys: map[string]stamp{}, versions: map[string]uint64{}, counts: map[string]int64{},
 		timers: map[string]alarm{}, rows: map[string]uint64{}, marks: map[string]uint64{}, sent: map[string]uint64{},
-		mayRestart: map[string]bool{}, idle: map[string]bool{},
+		idle: map[string]bool{},
 	}
 }
 
@@ -108,37 +108,18 @@ func (l *ledger) applied(p *peer, e consensus.Entry, results []error) {
 			l.expired(p)
 		}
 		l.purge(p, r.GetPurge())
-		for _, a := range p.world.actions {
-			if a.applied != nil {
-				a.applied(p, r)
-			}
-		}
 	}
 }
 
-// purge notes what a step removes. Apply takes a step that finds nothing to remove, too.
+// purge notes the lanes that a step may remove.
 func (l *ledger) purge(p *peer, step *recordv1.Purge) {
-	own, other := nameOf(step.GetEntity()), nameOf(step.GetOther())
-	switch step.GetStep() { //nolint:exhaustive // the others remove nothing
-	case recordv1.Purge_REMOVE_ENTITY:
-		l.mayRestart[own] = true
-	case recordv1.Purge_REMOVE_LANE:
-		l.idle[own+" to "+other] = true
-		p.world.count("lanes purged")
-	case recordv1.Purge_REMOVE_IDLE_LANES:
-		for _, lane := range step.GetLanes() {
-			l.idle[nameOf(lane.GetSource())+" to "+nameOf(lane.GetDestination())] = true
-			p.world.count("idle lanes removed")
-		}
-	case recordv1.Purge_REMOVE_IDLE_MARKS:
-		p.world.count("idle marks removed")
+	if step.GetStep() != recordv1.Purge_REMOVE_IDLE_LANES {
+		return
 	}
-}
-
-// restarts reports whether a number may begin again, which it may once after a purge.
-func (l *ledger) restarts(name string) bool {
-	defer delete(l.mayRestart, name)
-	return l.mayRestart[name]
+	for _, lane := range step.GetLanes() {
+		l.idle[nameOf(lane.GetSource())+" to "+nameOf(lane.GetDestination())] = true
+		p.world.count("idle lanes removed")
+	}
 }
 
 // expired: what a replica has forgotten just now was accepted at least a window ago.
@@ -207,9 +188,7 @@ func (l *ledger) commit(p *peer, index uint64, c *recordv1.Commit) {
 		return
 	}
 	entityName := nameOf(c.GetEntity())
-	if l.restarts(entityName) && c.GetBaseVersion() == 0 {
-		p.world.count("purged entities created again")
-	} else if c.GetBaseVersion() != l.versions[entityName] {
+	if c.GetBaseVersion() != l.versions[entityName] {
 		p.fail("%s: version %d follows %d at index %d", entityName, c.GetBaseVersion()+1, l.versions[entityName], index)
 	}
 	l.versions[entityName] = c.GetBaseVersion() + 1 + c.GetFurtherVersions()

@@ -66,7 +66,6 @@ func (n *node) start() {
 		Logger: slog.New(slog.DiscardHandler),
 	}
 	w.settings.change(&cfg)
-	w.deploy.boot(n, &cfg, closed)
 	rt, err := actors.New(cfg)
 	if err != nil {
 		w.t.Fatal(err)

@@ -335,7 +335,6 @@ func (p *peer) grant(term uint64) {
 	w.wg.Go(p.leadership.run)
 	w.wg.Go(p.leadership.settle)
 	p.node.rt.Lead(p.shard, p.leadership)
-	w.deploy.lead(p)
 	for _, other := range w.nodes {
 		if rt, _ := other.process(); rt != nil {
 			rt.RoutesChanged()

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -156,9 +155,7 @@ func live(t *testing.T, seed uint64, dir string) (tally map[string]int, trace ui
 		t.Fatal(err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		s := faultySettings()
-		s.actions = true
-		w := newWorld(t, seed, dir, s)
+		w := newWorld(t, seed, dir, faultySettings())
 		w.load()
 		w.heal()
 		w.finishMoves()
@@ -202,8 +199,8 @@ func (w *world) load() {
 	for h := range hosts {
 		load.Go(func() { w.host(h) })
 	}
-	for _, a := range w.actions {
-		load.Go(a.load)
+	for c := range callers {
+		load.Go(func() { w.caller(c) })
 	}
 	load.Wait()
 	close(stop)
@@ -220,7 +217,6 @@ func (w *world) nemesis(stop <-chan struct{}) {
 		case <-time.After(20*time.Millisecond + w.span(dice, 300*time.Millisecond)):
 		}
 		w.replace()
-		w.deploy.roll()
 		if time.Since(w.began) > horizon {
 			w.heal()
 		} else {
@@ -280,9 +276,7 @@ func (w *world) judge() {
 	w.judgeStores()
 	w.judgeMoney(ops)
 	w.judgeGuests()
-	for _, a := range w.actions {
-		a.judge()
-	}
+	w.judgeDesks()
 }
 
 // rest waits until the world has settled.
@@ -300,7 +294,7 @@ func (w *world) rest() bool {
 // settled reports whether all replicas have applied the same, no row is on its way
 // and no timer waits.
 func (w *world) settled() bool {
-	if w.timersLeft() > 0 || slices.ContainsFunc(w.actions, func(a action) bool { return a.busy != nil && a.busy() }) {
+	if w.timersLeft() > 0 {
 		return false
 	}
 	for _, s := range w.meta().Shards() {

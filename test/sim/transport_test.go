@@ -80,7 +80,6 @@ func (c *transport) sendTo(ctx context.Context, shard uint32, lanes []*nodev1.De
 	to := w.guess(shard, dice)
 	lost, late := make([]bool, len(lanes)), make([]time.Duration, len(lanes))
 	for i, lane := range lanes {
-		w.keep(lane)
 		if lane.GetPurge() == nil {
 			w.ledgers[locateRef(lane.GetRows()[0].GetSource())].send(w, lane.GetRows())
 		}

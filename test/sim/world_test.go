@@ -40,8 +40,7 @@ type world struct {
 	nodes    []*node
 	ledgers  [shards]*ledger // of an initial shard and its descendants
 	history  *check.History
-	actions  []action
-	deploy   *deploy // nil: none
+	deferred check.Deferred
 	began    time.Time
 	slow     bool           // disks
 	busy     bool           // processors
@@ -59,16 +58,12 @@ type world struct {
 	placements [allShards]placement
 	splits     splits
 	network    faultyNetwork
-	// sent are deliveries that [orders] sends again much later.
-	sent []*nodev1.DeliverRequest
 }
 
 // settings are what a world may have otherwise than TestSeeds.
 type settings struct {
 	kinds  []entity.Definer
 	change func(*actors.Config)
-	// actions: the world also runs those of [actions].
-	actions bool
 	// calm: no faults, and disks and processors that are never slow.
 	calm bool
 	// mesh: nodes route around held faults.
@@ -86,7 +81,7 @@ type deliverFunc func() (*nodev1.DeliverResponse, error)
 
 func faultySettings() settings {
 	return settings{
-		kinds: append(account.Kinds(), guestDefinition()),
+		kinds: slices.Concat(account.Kinds(), deskDefinitions(), []entity.Definer{guestDefinition()}),
 		slice: guestWindow / 4,
 		change: func(c *actors.Config) {
 			c.SendTimeout = time.Second
@@ -104,12 +99,6 @@ func newWorld(t *testing.T, seed uint64, dir string, s settings) *world {
 	}
 	w.slow = w.lucky(w.dice("disks"), 4)
 	w.busy = w.lucky(w.dice("processors"), 4)
-	if s.actions {
-		w.actions = actions(w)
-	}
-	for _, a := range w.actions {
-		s.kinds = append(s.kinds, a.kinds...)
-	}
 	var err error
 	if w.registry, err = entity.NewRegistry(s.kinds...); err != nil {
 		t.Fatal(err)
