@@ -19,18 +19,10 @@ const (
 	Idle Victim = "idle"
 	// Mover: the leader of a shard of which a replica moves to another node.
 	Mover Victim = "mover"
-	// Filled: a node that has lost its disk and gets shard files from the leaders.
-	Filled Victim = "filled"
 	// Child: a process that works on a shard file and nothing else.
 	Child Victim = "child"
 	// Store: the same, while it merges runs and compacts its file.
 	Store Victim = "store"
-	// Replier: a node whose commands defer their replies.
-	Replier Victim = "replier"
-	// Purger: a node that removes deleted entities.
-	Purger Victim = "purger"
-	// Rebuilder: a node that rebuilds a read model.
-	Rebuilder Victim = "rebuilder"
 	// Splitter: a replica of a shard that splits, or the leader of the meta group.
 	Splitter Victim = "splitter"
 )
@@ -68,7 +60,16 @@ type Case struct {
 	Outcomes map[fault.Action]Outcome
 }
 
-// Cases are all points.
+// LeftToCombined returns the points that have no case here. They lie in work that needs a whole application
+// or a long log, and test/combined crashes nodes or fails steps at them.
+func LeftToCombined() []fault.Name {
+	return []fault.Name{
+		fault.ReplyDeferred, fault.BeforeReply, fault.AfterReply, fault.LanesRemoved,
+		fault.Tended, fault.BeforeSwitch, fault.AfterSwitch, fault.Receive,
+	}
+}
+
+// Cases are all other points.
 func Cases() []Case {
 	return []Case{
 		{fault.BeforePropose, Source, "before the producer's commit", outcomes(GoesOn, Hangs)},
@@ -82,9 +83,6 @@ func Cases() []Case {
 		{fault.MidBatch, Destination, "between the answers of one batch", outcomes(GoesOn, Hangs)},
 		{fault.BeforeCall, Caller, "after a call is recorded as open, before it is made", outcomes(GoesOn, Hangs)},
 		{fault.AfterCall, Caller, "after the effect outside, before the mark", outcomes(GoesOn, Hangs)},
-		{fault.ReplyDeferred, Replier, "after a command is committed with its reply pending", outcomes(GoesOn, Hangs)},
-		{fault.BeforeReply, Replier, "before the commit that completes a reply", outcomes(GoesOn, Hangs)},
-		{fault.AfterReply, Replier, "after that commit, before the answer", outcomes(GoesOn, Hangs)},
 		{fault.BeforeFlush, Source, "before a flush", outcomes(Fails, Yields)},
 		{fault.AfterFlush, Source, "behind a flush", outcomes(Fails, Yields)},
 		{fault.Move, Drained, "while leadership is handed over", outcomes(GoesOn, Hangs)},
@@ -94,15 +92,10 @@ func Cases() []Case {
 		{fault.LeaseLoss, Drained, "between the loss of leadership and the end of the lease", outcomes(GoesOn, Yields)},
 		{fault.Expiry, Idle, "while keys are forgotten", outcomes(Fails, Yields)},
 		{fault.Snapshot, Child, "while a shard file is copied", outcomes(Refuses, Hangs)},
-		{fault.Receive, Filled, "while a shard file comes in", outcomes(GoesOn, Hangs)},
 		{fault.Restore, Child, "before a received file is swapped in", outcomes(Refuses, Hangs)},
 		{fault.MergeRuns, Store, "while runs of keys are merged", outcomes(Refuses, Hangs)},
 		{fault.Compacting, Store, "in the middle of a compaction", outcomes(Refuses, Hangs)},
 		{fault.Compacted, Store, "after a compacted file was swapped in", outcomes(GoesOn, Hangs)},
-		{fault.LanesRemoved, Purger, "after a purge has removed lanes, before it removes their entities", outcomes(GoesOn, Hangs)},
-		{fault.Tended, Rebuilder, "in a rebuild, before an entity's step is committed", outcomes(GoesOn, Hangs)},
-		{fault.BeforeSwitch, Rebuilder, "after a revision was found complete, before it serves", outcomes(GoesOn, Hangs)},
-		{fault.AfterSwitch, Rebuilder, "after the ledger has switched, before the entities have", outcomes(GoesOn, Hangs)},
 		{fault.Halve, Splitter, "while the halves are copied", outcomes(GoesOn, Hangs)},
 		{fault.BeforeSeal, Splitter, "after the decision to seal, before the seal", outcomes(GoesOn, Hangs)},
 		{fault.AfterSeal, Splitter, "after the seal, before any child", outcomes(GoesOn, Hangs)},

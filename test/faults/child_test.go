@@ -63,18 +63,6 @@ func TestChild(t *testing.T) {
 	if os.Getenv(childLoop) != "" {
 		swapForEver(t, dir)
 	}
-	if mode := os.Getenv(childPurges); mode != "" {
-		purge(t, dir, mode == "first")
-		return
-	}
-	if mode := os.Getenv(childProjects); mode != "" {
-		project(t, dir, mode)
-		return
-	}
-	if os.Getenv(childReplies) != "" {
-		awaitReplies(t, dir)
-		return
-	}
 	if os.Getenv(childCompacts) != "" {
 		mergeAndCompact(t, dir)
 		return

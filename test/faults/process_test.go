@@ -119,9 +119,8 @@ func (w *town) leader(account string) string {
 	return leaders[shardOf(account)]
 }
 
-// awaitYield waits until the others, without those that are away, agree that one of
-// them leads an account's shard, and returns it.
-func (w *town) awaitYield(victim, account string, away ...string) string {
+// awaitYield waits until the others agree that one of them leads an account's shard.
+func (w *town) awaitYield(victim, account string) {
 	w.t.Helper()
 	ctx, cancel := w.within()
 	defer cancel()
@@ -130,7 +129,7 @@ func (w *town) awaitYield(victim, account string, away ...string) string {
 		leaders := map[string]bool{}
 		last := ""
 		for _, n := range w.nodes.Nodes() {
-			if n == victim || slices.Contains(away, n) {
+			if n == victim {
 				continue
 			}
 			status, err := w.links.StatusOnce(ctx, n)
@@ -146,7 +145,7 @@ func (w *town) awaitYield(victim, account string, away ...string) string {
 			}
 		}
 		if len(leaders) == 1 && last != victim && last != "" {
-			return last
+			return
 		}
 		select {
 		case <-time.After(20 * time.Millisecond):
@@ -399,13 +398,13 @@ func casesOf(victims ...faults.Victim) []faults.Case {
 	return slices.DeleteFunc(faults.Cases(), func(c faults.Case) bool { return !slices.Contains(victims, c.Victim) })
 }
 
-// actions are those to try: all with WRIT_LONG=1. Else what fails once is left out,
-// since it also fails until it is disarmed, and what is merely late.
+// actions returns the actions to try: all with WRIT_LONG=1, and otherwise only the crash. The combined test
+// has the milder ones on each change.
 func actions() []fault.Action {
 	if os.Getenv("WRIT_LONG") != "" {
 		return fault.Actions()
 	}
-	return []fault.Action{fault.Crash, fault.Stop, fault.Drop, fault.Hold}
+	return []fault.Action{fault.Crash}
 }
 
 // attack lets every action act at each boundary of the cases.

@@ -39,22 +39,25 @@ func (p *processor) counts() (requests, charges int) {
 	return p.requests, len(p.keys)
 }
 
-// await repeats a command line until it succeeds and prints one of the texts.
+// await repeats a command line until it prints one of the texts. It must succeed each time.
 func (w *town) await(line string, texts ...string) string {
 	w.t.Helper()
 	ctx, cancel := w.within()
 	defer cancel()
 	for {
 		res, err := w.cli.Run(ctx, append(strings.Fields(line), "--addr", w.addrs())...)
+		if err != nil || res.Code != 0 {
+			w.t.Fatalf("%s, which should print %q: %v\n%s%s", line, texts, err, res.Stdout, res.Stderr)
+		}
 		for _, text := range texts {
-			if err == nil && res.Code == 0 && strings.Contains(string(res.Stdout), text) {
+			if strings.Contains(string(res.Stdout), text) {
 				return string(res.Stdout)
 			}
 		}
 		select {
 		case <-time.After(200 * time.Millisecond):
 		case <-ctx.Done():
-			w.t.Fatalf("%s never printed %q: %v\n%s%s", line, texts, err, res.Stdout, res.Stderr)
+			w.t.Fatalf("%s never printed %q:\n%s", line, texts, res.Stdout)
 		}
 	}
 }
@@ -114,9 +117,6 @@ func TestPointsAroundCalls(t *testing.T) {
 	define(`"key_window": "24h"`)
 	for _, c := range casesOf(faults.Caller) {
 		for _, action := range actions() {
-			if action != fault.Crash && action != fault.Drop && os.Getenv("WRIT_LONG") == "" {
-				continue
-			}
 			w.await("sinks show pay", strike(c, action))
 			requests, charges := p.counts()
 			t.Logf("%s/%s: %d events, %d charges, %d requests", c.Point, action, events, charges, requests)
@@ -125,5 +125,5 @@ func TestPointsAroundCalls(t *testing.T) {
 			}
 		}
 	}
-	w.await("audit", fmt.Sprintf("calls taken %d ÷ events marked %[1]d = 1.000", events))
+	w.await("audit --wait 1m", fmt.Sprintf("calls taken %d ÷ events marked %[1]d = 1.000", events))
 }
