@@ -65,19 +65,14 @@ func (c *cluster) until(ctx context.Context, missing func() string) {
 	}
 }
 
-// writ runs a subcommand, again if it meets an election.
-func (c *cluster) writ(args ...string) (out []byte) {
+// writ runs a subcommand that must succeed.
+func (c *cluster) writ(args ...string) []byte {
 	c.tb.Helper()
-	c.until(within(c.tb), func() string {
-		result, err := c.cli.Run(c.tb.Context(), append(args, "--addr", c.addrs)...)
-		must(c.tb, err)
-		out = result.Stdout
-		if result.Code != 0 {
-			return fmt.Sprintf("writ %v: %s%s", args, out, result.Stderr)
-		}
-		return ""
-	})
-	return out
+	result, err := c.cli.Run(within(c.tb), append(args, "--addr", c.addrs)...)
+	if err != nil || result.Code != 0 {
+		c.tb.Fatalf("writ %v: %v: %s%s", args, err, result.Stdout, result.Stderr)
+	}
+	return result.Stdout
 }
 
 // subscribe defines sinks for the postings of all accounts, and waits until each node can use them.

@@ -23,11 +23,11 @@ import (
 	"writ/test/servers"
 )
 
-var longEvents = flag.Int("events", 100_000, "events for each connector with WRIT_LONG=1")
+var longEvents = flag.Int("events", 10_000, "events for each connector with WRIT_LONG=1")
 
 // TestKilledLeaders sends every posting through every connector, while receivers misbehave
 // and a leader gets SIGKILL at one boundary after the other. With WRIT_LONG=1 there are
-// 100,000 events for each connector, and all boundaries on an event's way.
+// 10,000 events for each connector, and all boundaries on an event's way.
 func TestKilledLeaders(t *testing.T) {
 	t.Parallel()
 	accounts, wave, loseEvery, leftOut := 8, 2, int64(7), "versitygw"

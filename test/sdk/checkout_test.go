@@ -1,7 +1,6 @@
 package sdk
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -15,16 +14,13 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/util/wait"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/deploycheck"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/conformance"
 )
@@ -177,11 +173,9 @@ func deploy(t *testing.T, to adminclient.Config, line []byte) {
 	}
 	admin := adminclient.NewCluster(to)
 	defer admin.Close()
-	wait.For(t, func(ctx context.Context) (*nodev1.DeployResponse, error) { // it is refused during an election
-		res, err := admin.Admin().Deploy(ctx, &nodev1.DeployRequest{App: app.Name, Change: &nodev1.DeployRequest_Version{Version: version}})
-		if status.Code(err) == codes.InvalidArgument {
-			err = &wait.FinalError{Err: err}
-		}
-		return res, err
-	})
+	if _, err := deploycheck.Retry(t.Context(), func() (*nodev1.DeployResponse, error) { // as "writ deploy" does
+		return admin.Admin().Deploy(t.Context(), &nodev1.DeployRequest{App: app.Name, Change: &nodev1.DeployRequest_Version{Version: version}})
+	}); err != nil {
+		t.Fatal(err)
+	}
 }
