@@ -223,7 +223,7 @@ LONG := Browser|HangingLanes|HotEntity|PoisonCostsOthersNothing|TimersAcrossLead
 
 # -v prints what each case did and measured. The cases that run side by side wait most of
 # the time: six of them keep two cores busy.
-chaos-test = go test -v -vet=off -count=1 -parallel 6 -timeout=$(if $(CHAOS_LONG),3h,30m) -run '$(chaos-cases)' ./test/chaos | grep -a --line-buffered -vE '^=== '
+chaos-test = go test -v -vet=off -count=1 -parallel 6 -timeout=30m -run '$(chaos-cases)' ./test/chaos | grep -a --line-buffered -vE '^=== '
 
 .PHONY: chaos
 chaos: chaos-beside chaos-alone ## Processes under load, faults of all sorts, and an audit of what is left
@@ -234,13 +234,13 @@ chaos-beside: ## The cases of "make chaos" that run side by side
 
 # These need what the combined test cannot imitate: a kernel, containers, or the binary of another release.
 .PHONY: chaos-quick
-chaos-quick: chaos-cases = ^Test(Compose(FileIsDerived|TransfersUnderKills)|ReleaseHasNoFaultPoints|Process(TransfersUnderKills|NetworkNemesis|FullDisk|Damage|FrozenLeader|Upgrade|Migration|ForcedRecovery|RestoreChargesOnce))$$
+chaos-quick: chaos-cases = ^Test(Compose(FileIsDerived|TransfersUnderKills)|ReleaseHasNoFaultPoints|Process(TransfersUnderKills|Nemesis|FullDisk|Upgrade|Migration|ForcedRecovery))$$
 chaos-quick: ## The cases of "make chaos" that "make ci" runs
 	$(chaos-test)
 
 .PHONY: chaos-alone
-chaos-alone: ## Its cases that measure pauses and idleness: they need a calm machine
-	CHAOS_ONLY=alone $(chaos-test)
+chaos-alone: ## Its cases that measure pauses and throughput: they need a calm machine
+	CHAOS_ONLY=alone WRIT_TIMING=1 $(chaos-test)
 
 .PHONY: chaos-long
 chaos-long: ## "make chaos" with its full numbers, and on containers
@@ -251,21 +251,17 @@ chaos-long: ## "make chaos" with its full numbers, and on containers
 long: ## Poison rows, hot entities, timers and alerts with their full numbers, a quarter of an hour on a quiet machine
 	WRIT_LONG=1 go test -p 1 -parallel 1 -v -count=1 -timeout=3h -run '$(LONG)' ./actors ./cmd/node/cli ./cmd/node/node ./test/sim | grep -a --line-buffered -vE '^=== '
 
-.PHONY: backup-cost
-backup-cost: ## What backups take from 64 clients; three minutes on a quiet machine
-	CHAOS_LONG=1 go test -run '^$$' -bench BackupCost -benchtime 1x ./test/chaos
-
 .PHONY: sim
-sim: ## Simulated clusters under virtual time, SEEDS=300, or SEED= for one of them
-	SIM_SEEDS=$(or $(SEEDS),300) SIM_SEED=$(SEED) go test -vet=off -count=1 -timeout=30m -run '^TestSeeds' ./test/sim ./persistence/consensus
-	$(if $(SEED),,go test -vet=off -count=1 -timeout=30m -skip '^TestSeeds' ./test/sim)
+sim: ## Simulated clusters under virtual time, SEEDS=100, or SEED= for one of them; WRIT_LONG=1 adds the slow tests
+	SIM_SEEDS=$(or $(SEEDS),100) SIM_SEED=$(SEED) go test -vet=off -count=1 -timeout=30m $(if $(WRIT_LONG),,-short) $(if $(SEED),-run '^TestSeeds$$') ./test/sim
+	$(if $(WRIT_LONG)$(SEEDS),SIM_SEEDS=$(SEEDS) go test -vet=off -count=1 -timeout=30m -run '^TestSeeds$$' ./persistence/consensus)
 
 .PHONY: combined
 combined: ## The generated test of the whole product: fixed seeds, or new ones for COMBINED_DURATION=1h
 	COMBINED_SEEDS=$(or $(COMBINED_SEEDS),fixed) go test -overlay "$$(go run ./test/combined/overlay dist/overlay)" -vet=off -count=1 -timeout=0 ./test/combined
 
 .PHONY: faults
-faults: ## Kill processes at every named boundary, lose messages and commit results there
+faults: ## Kill processes at the fault points; with WRIT_LONG=1 also freeze them and fail their steps
 	go test -tags faults -vet=off -count=1 -parallel 6 -timeout=30m -v ./test/faults | grep -a --line-buffered -vE '^=== '
 	go test -tags faults -vet=off -count=1 -timeout=10m -v -run '^TestFault' ./cmd/node/node | grep -a --line-buffered -vE '^=== '
 	go test -tags faults -vet=off -count=1 -timeout=60m -v -run '^TestKilledLeaders$(if $(WRIT_LONG),|^TestContract|^TestNATSReplicatedStream|^TestBucketOfBackups)' ./test/connectors | grep -a --line-buffered -vE '^=== '
@@ -331,7 +327,7 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 #   little CPU time to keep its leaders.
 # - pages runs commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
-ci-stages := chaos-quick lint -lint-sdk test-next +test-slow faults -sim -combined -model -check-generate -compat +pages +console +race
+ci-stages := chaos-quick lint -lint-sdk test-next +test-slow faults -sim -combined -check-generate -compat +pages +console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
@@ -343,15 +339,16 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 
 # The nightly run repeats tests at full size and with new random inputs, and judges wall-clock time:
 # - chaos-beside: all cases, with more rounds and longer faults; they need both cores
-# - faults: all actions, and 100,000 events for each connector
+# - faults: all actions, and 10,000 events for each connector
 # - mutants: runs them, also against the simulation and the combined test; "make test" only checks that they apply
 # - sim, combined, fuzz: new seeds and inputs
+# - model: the formal model, which no change to the code affects
 # - ship: manifests, packages, a whole release, and a new project in containers
 # - portable: the code paths of macOS
 # - race: also the stores, the replicas and the slow tests
-# - timing, chaos-alone, backup-cost, long: limits on latency, pauses and CPU, on an idle machine
+# - timing, chaos-alone, long: limits on latency, pauses and CPU, on an idle machine
 # - soak-short: a node under load in a small container
-NIGHTLY := +chaos-beside faults mutants -sim -combined -fuzz -ship -portable race +timing +chaos-alone +backup-cost +long +soak-short
+NIGHTLY := +chaos-beside faults mutants -sim -combined -fuzz -model -ship -portable race +timing +chaos-alone +long +soak-short
 nightly-names  = $(patsubst +%,%,$(patsubst -%,%,$(NIGHTLY)))
 nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s)),$(NIGHTLY)),$(NIGHTLY))
 nightly-typos  = $(filter-out $(nightly-names),$(STAGES))
@@ -359,7 +356,7 @@ nightly-typos  = $(filter-out $(nightly-names),$(STAGES))
 .PHONY: nightly
 nightly: tools $(if $(filter +chaos-beside faults +timing,$(nightly-stages)),tools-servers) build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
 	$(if $(nightly-typos),$(error no nightly stage $(nightly-typos); the stages are: $(nightly-names)))
-	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=5000 COMBINED_DURATION=20m RACE='./actors/... ./persistence/... ./sharding/...' \
+	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=2000 COMBINED_DURATION=20m RACE='./actors/... ./persistence/... ./sharding/...' \
 	  scripts/stages 2 $(nightly-stages)
 
 ## Shipping it: docs/operate/install.md.

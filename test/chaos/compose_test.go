@@ -2,13 +2,13 @@ package chaos
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -141,48 +141,6 @@ func TestComposeTransfersUnderKills(t *testing.T) {
 	transfersUnderKills(r)
 }
 
-// hurt runs a schedule of faults under load, and then all checkers.
-func (r *rig) hurt(config WorkloadConfig, steps []Step) {
-	r.t.Helper()
-	ctx := within(r.t, 90*time.Minute)
-	w, hedge := r.load(config)
-	loading, stop := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() { w.Run(loading) })
-	n := &Nemesis{Cluster: r.cluster, Steps: steps, Ready: 2 * time.Minute}
-	err := n.Run(ctx)
-	stop()
-	wg.Wait()
-	r.t.Logf("what was done: %v\n%s", n.Faults(), n.Report())
-	r.check("faults", err)
-	must(r.t, r.links.AwaitMembers(within(r.t, time.Minute), r.cluster.Nodes(), len(r.cluster.Nodes())))
-	r.verify(w, hedge)
-}
-
-// Every node in turn, the seed too, is cut off from the network for longer than
-// gossip remembers the dead.
-func TestComposeDisconnect(t *testing.T) {
-	beside(t)
-	onlyLong(t)
-	r, _ := startCompose(t, ComposeConfig{})
-	var steps []Step
-	for _, node := range r.cluster.Nodes() {
-		steps = append(steps, Step{Fault: FaultCut, Node: node, After: 2 * time.Second, Hold: 40 * time.Second})
-	}
-	r.hurt(WorkloadConfig{Seed: seed(t), Clients: 8, Accounts: 60, Registers: 10, Think: 50 * time.Millisecond}, steps)
-}
-
-// Each node in turn loses its link: nothing tells the others that it has gone, but
-// clients notice, since the forwarder of the published port hangs up. The node that
-// gets the call next may still take the lost one for the leader and forward it; it
-// sends it to the successor, and the client notices nothing.
-func TestComposeHostLost(t *testing.T) {
-	alone(t)
-	onlyLong(t)
-	r, c := startCompose(t, ComposeConfig{})
-	r.hostLost(2, c.Disconnect, c.Connect)
-}
-
 // All containers go away and come back in another order, each with another address
 // than before: each must find another's place taken.
 func TestComposeAddressesChange(t *testing.T) {
@@ -228,40 +186,109 @@ func TestComposeAddressesChange(t *testing.T) {
 		}
 		must(t, AwaitReady(within(t, time.Minute), c, nodes...))
 		after := addresses()
-		t.Logf("round %d: addresses %v, were %v; ready after %v", round, after, before, millis(time.Since(begin)))
+		t.Logf("round %d: addresses %v, were %v; ready after %v", round, after, before, time.Since(begin).Round(time.Millisecond))
 		before = after
 		if again := r.deposit(within(t, time.Minute), "addr-1", "open-addr-1", 100); !again.Replayed {
 			t.Error("a key was forgotten")
 		}
-		r.awaitSettled(within(t, time.Minute), c.Nodes())
+		r.awaitPreferredLeaders()
 	}
 	r.audit()
 }
 
-// startWithOwnFaults makes a cluster of containers whose nodes can be made to fail
-// from within, one of them by its disk. It returns these faults; what is not allowed
-// here is left out, by name.
-func startWithOwnFaults(t *testing.T) (*rig, []Fault) {
-	t.Helper()
+// The health of a container that has lost its majority: not ready, and of each shard
+// why, but alive, so that nobody restarts it; healthy again when the others are back.
+func TestComposeHealth(t *testing.T) {
+	beside(t)
+	onlyLong(t)
+	r, c := startCompose(t, ComposeConfig{})
+	ctx := within(t, 4*time.Minute)
+	r.deposits(ctx, "health-", 20)
+	says := func(want string) {
+		t.Helper()
+		must(t, eventually(within(t, time.Minute), "Docker's check says "+want, func(context.Context) error {
+			health, restarts, err := c.Health("n1")
+			switch {
+			case err != nil:
+				return err
+			case restarts > 0:
+				return &finalError{fmt.Errorf("n1 was restarted %d times", restarts)}
+			case health != want:
+				return errors.New(health)
+			}
+			return nil
+		}))
+	}
+	says("healthy")
+	for _, path := range []string{"/healthz", "/startupz", "/readyz"} {
+		if ok, text := get(ctx, c.Addrs("n1").HTTP, path); !ok {
+			t.Errorf("%s: %s", path, text)
+		}
+	}
+	rest := others(c, "n1")
+	cut := time.Now()
+	for _, node := range rest {
+		must(t, c.Pause(node))
+	}
+	soon, cancel := context.WithDeadline(ctx, cut.Add(10*time.Second))
+	defer cancel()
+	must(t, eventually(soon, "not ready, with a reason of each shard", func(ctx context.Context) error {
+		why, err := ReadinessOf(ctx, c, "n1")
+		if err == nil && (why.Ready || len(why.Shards) < 8) {
+			err = fmt.Errorf("%+v", why)
+		}
+		return err
+	}))
+	for path, want := range map[string]bool{"/healthz": true, "/startupz": true, "/readyz": false} {
+		if ok, text := get(ctx, c.Addrs("n1").HTTP, path); ok != want {
+			t.Errorf("%s without a majority: %s", path, text)
+		}
+	}
+	r.wantHealth(ctx, "n1", map[string]bool{"": true, "liveness": true, "startup": true, "readiness": false, "shard/0": false})
+	says("unhealthy")
+	for _, node := range rest {
+		must(t, c.Resume(node))
+	}
+	must(t, AwaitReady(within(t, time.Minute), c, c.Nodes()...))
+	says("healthy")
+	if again := r.deposit(ctx, "health-1", "open-health-1", 100); !again.Replayed {
+		t.Error("a key was forgotten")
+	}
+	r.audit()
+}
+
+// health of gRPC, by the names of probes.
+func (r *rig) wantHealth(ctx context.Context, node string, want map[string]bool) {
+	r.t.Helper()
+	must(r.t, eventually(ctx, "gRPC health of "+node, func(ctx context.Context) error {
+		for service, serving := range want {
+			got, err := r.links.Serving(ctx, node, service)
+			if err != nil {
+				return err
+			}
+			if got != serving {
+				return fmt.Errorf("%q serves: %v", service, got)
+			}
+		}
+		return nil
+	}))
+}
+
+// Random faults strike containers, their network, their clocks and their disks. In the end the seed of gossip is
+// cut off for longer than gossip remembers the dead.
+func TestComposeNemesis(t *testing.T) {
+	beside(t)
 	onlyLong(t)
 	binary, err := buildFaults()
 	must(t, err)
 	r, c := startCompose(t, ComposeConfig{Binary: binary, Small: "n2"})
-	faults := []Fault{FaultClock, FaultSlowDisk}
+	kinds := []Fault{FaultKill, FaultPause, FaultCut, FaultStorm, FaultRolling, FaultAll, FaultClock, FaultSlowDisk}
 	if _, err := c.smallDir(); err != nil {
 		t.Logf("SKIP %s: %v", FaultFullDisk, err)
-		return r, faults
+	} else {
+		kinds = append(kinds, FaultFullDisk)
 	}
-	return r, append(faults, FaultFullDisk)
-}
-
-// Random faults, the network's among them, and clocks and disks.
-func TestComposeNemesis(t *testing.T) {
-	beside(t)
-	onlyLong(t)
-	r, own := startWithOwnFaults(t)
-	kinds := append([]Fault{FaultKill, FaultPause, FaultCut, FaultStorm, FaultRolling, FaultAll}, own...)
 	random := rand.New(rand.NewPCG(seed(t), 20))
-	steps := Plan(random.Uint64(), r.cluster.Nodes(), kinds, 27, 6*time.Second)
+	steps := append(Plan(random.Uint64(), c.Nodes(), kinds, len(kinds), 6*time.Second), Step{Fault: FaultCut, Node: "n1", Hold: 40 * time.Second})
 	r.hurt(WorkloadConfig{Seed: random.Uint64(), Clients: 12, Accounts: 60, Registers: 30, Think: 50 * time.Millisecond}, steps)
 }

@@ -5,113 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 )
-
-// A follower loses its disk right after a write that only it and the leader
-// have, and comes back under its old name while the leader goes away: the write
-// is there or nobody answers, but it is never gone.
-func TestProcessWipedDisk(t *testing.T) {
-	beside(t)
-	for round := range pick(1, 6) {
-		t.Run(fmt.Sprint(round), func(t *testing.T) {
-			r := start(t, ProcessConfig{})
-			ctx := within(t, 4*time.Minute)
-			nodes := r.cluster.Nodes()
-			home := r.deposits(ctx, "wipe-", 1)
-			cut := nodes[(round+2)%3]
-			r.kill(cut) // it will not know of the write
-			left := others(r.cluster, cut)
-			leaders, err := r.links.Leaders(ctx, left)
-			must(t, err)
-			leader := leaders[home["wipe-0"]]
-			follower := left[0]
-			if follower == leader {
-				follower = left[1]
-			}
-			op := Op{Action: Deposit, Account: "wipe-0", Key: "precious", Amount: 5}
-			first := (&Rounds{Links: r.links, Nodes: left}).Do(ctx, op)
-			if first.Verdict != Executed {
-				t.Fatalf("write with two of three nodes: %+v", first)
-			}
-
-			r.kill(follower)
-			must(t, r.cluster.Wipe(follower))
-			must(t, r.cluster.Start(follower))
-			r.kill(leader)
-			must(t, r.cluster.Start(cut))
-			r.neverGone(ctx, []string{follower, cut}, pick(4*time.Second, 20*time.Second))
-
-			r.up(leader)
-			must(t, AwaitReady(ctx, r.cluster, nodes...))
-			again := (&Rounds{Links: r.links, Nodes: nodes}).Do(ctx, op)
-			if !again.Replayed || !again.Same(first) {
-				t.Errorf("key sent again: first %+v, then %+v", first, again)
-			}
-			if got := r.balances(ctx, []string{"wipe-0"})["wipe-0"].Amount; got != 105 {
-				t.Errorf("balance %d, want 105", got)
-			}
-			r.audit()
-		})
-	}
-}
-
-// neverGone reads for a while from nodes that may or may not have a leader: a
-// read that is answered shows the write.
-func (r *rig) neverGone(ctx context.Context, nodes []string, d time.Duration) {
-	r.t.Helper()
-	ctx, cancel := context.WithTimeout(ctx, d)
-	defer cancel()
-	answers := 0
-	for ctx.Err() == nil {
-		for _, node := range nodes {
-			one, cancel := context.WithTimeout(ctx, time.Second)
-			a := call(one, r.links.Entity(node), Op{Action: Read, Account: "wipe-0"})
-			cancel()
-			if a.Verdict != Executed {
-				continue
-			}
-			answers++
-			if a.Balance.Amount != 105 {
-				r.t.Errorf("an acknowledged write is gone: %s answers %+v", node, a)
-			}
-		}
-		pause(ctx, 100*time.Millisecond)
-	}
-	_, why := Ready(r.t.Context(), r.cluster, nodes[0])
-	r.t.Logf("without the old leader: %d reads answered; %s says: %s", answers, nodes[0], why)
-}
-
-// shardFiles finds the bbolt files of a data directory by their first bytes.
-func shardFiles(t *testing.T, dir string) []string {
-	t.Helper()
-	var files []string
-	must(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
-			return err
-		}
-		head := make([]byte, 32)
-		f, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = f.Close() }()
-		n, _ := f.Read(head)
-		// The magic number of bbolt's meta page, behind the page's header.
-		if bytes.Contains(head[:n], []byte{0xed, 0xda, 0x0c, 0xed}) {
-			files = append(files, path)
-		}
-		return nil
-	}))
-	slices.Sort(files)
-	return files
-}
 
 // shardOf is the shard that a file's name tells.
 func shardOf(t *testing.T, file string) uint32 {
@@ -148,7 +47,7 @@ func (r *rig) quarantined(ctx context.Context, node string, shard uint32) {
 		return fmt.Errorf("%+v", why)
 	})
 	must(r.t, err)
-	r.t.Logf("%s says after %v of shard %d: %s", node, millis(time.Since(begin)), shard, seen[len(seen)-1])
+	r.t.Logf("%s says after %v of shard %d: %s", node, time.Since(begin).Round(time.Millisecond), shard, seen[len(seen)-1])
 	r.wantAlive(ctx, node)
 }
 
@@ -187,158 +86,130 @@ func flipBits(file, _ string) error {
 	return os.WriteFile(file, content, 0o600)
 }
 
-// A shard's file is damaged while its node is down: that replica is set aside
-// and rebuilt from the others, the node serves its other shards, nothing is
-// served from the damaged file and nothing is forgotten.
-func TestProcessDamage(t *testing.T) {
-	beside(t)
-	r := start(t, ProcessConfig{})
-	ctx := within(t, 8*time.Minute)
-	r.deposits(ctx, "dam-", 200)
-	var names []string
-	for i := range 200 {
-		names = append(names, fmt.Sprintf("dam-%d", i))
-	}
-	money := r.balances(ctx, names)
-	keys := r.audit().Keys
-
-	for i, d := range damages() {
-		node := r.cluster.Nodes()[i%3]
-		t.Run(strings.ReplaceAll(d.name, " ", "-"), func(t *testing.T) {
-			r.t = t
-			stopping, cancel := context.WithTimeout(ctx, 15*time.Second)
-			_, _, err := r.cluster.Stop(stopping, node)
-			cancel()
-			must(t, err)
-			files := shardFiles(t, r.process.Dir(node))
-			if len(files) < 2 {
-				t.Fatalf("found %d shard files in %s", len(files), r.process.Dir(node))
-			}
-			must(t, d.do(files[i%len(files)], files[(i+1)%len(files)]))
-			must(t, r.cluster.Start(node))
-			r.quarantined(within(t, 30*time.Second), node, shardOf(t, files[i%len(files)]))
-			// The others serve all the while.
-			r.deposit(ctx, "dam-0", fmt.Sprintf("beside-%d", i), 1)
-			keys++
-			begin := time.Now()
-			must(t, AwaitReady(within(t, 90*time.Second), r.cluster, r.cluster.Nodes()...))
-			t.Logf("%s, %s of %s: all ready after %v", node, d.name, filepath.Base(files[i%len(files)]), time.Since(begin).Round(time.Millisecond))
-			if text := r.process.Since(node); !strings.Contains(text, "quarantined") {
-				t.Errorf("%s says nothing of a quarantined replica:\n%s", node, text)
-			}
-			report := r.audit()
-			if report.Keys != keys {
-				t.Errorf("%d keys, want %d", report.Keys, keys)
-			}
-			money["dam-0"] = Balance{Amount: 100 + int64(i) + 1}
-			for name, b := range r.balances(ctx, names) {
-				if b != money[name] {
-					t.Errorf("%s: %+v, was %+v", name, b, money[name])
-				}
-			}
-			if again := r.deposit(ctx, "dam-1", "open-dam-1", 100); !again.Replayed {
-				t.Error("a key was forgotten")
-			}
-		})
-		r.t = t
-		if t.Failed() {
-			break
-		}
-	}
-
-	// A node whose replica was rebuilt starts again without a word about the old one.
-	stopping, cancel := context.WithTimeout(ctx, 15*time.Second)
-	_, _, err := r.cluster.Stop(stopping, "n1")
-	cancel()
-	must(t, err)
-	r.up("n1")
-	if text := r.process.Since("n1"); strings.Contains(text, "quarantined") || strings.Contains(text, "dropped") {
-		t.Errorf("n1 speaks of what was dropped before: %s", text)
-	}
-}
-
 // copyDirectory copies a data directory.
 func copyDirectory(t *testing.T, from, to string) {
 	t.Helper()
 	must(t, os.CopyFS(to, os.DirFS(from)))
 }
 
-// A second process with a node's directory, a copy of it, another node's directory, or
-// another cluster's: each is refused with a reason, and nobody is disturbed.
-func TestProcessIdentity(t *testing.T) {
+// A node's files are damaged while it is down. It sets a shard's file aside and rebuilds that replica, or comes
+// back as a new incarnation if its log is damaged. The others serve meanwhile, and nothing is forgotten.
+func TestProcessDamage(t *testing.T) {
 	beside(t)
-	r := start(t, ProcessConfig{})
-	ctx := within(t, 3*time.Minute)
-	r.deposits(ctx, "id-", 20)
-	members := func() {
-		r.t.Helper()
-		must(r.t, r.links.AwaitMembers(ctx, r.cluster.Nodes()[:3], 3))
-	}
-	members()
-
-	// refused starts an intruder and wants it to end with a word of explanation.
-	refused := func(t *testing.T, intruder *rig, node string, words ...string) {
+	r, ctx := start(t, ProcessConfig{}), within(t, 8*time.Minute)
+	nodes := r.cluster.Nodes()
+	r.deposits(ctx, "dam-", 200)
+	deposits := 200
+	recovers := func(node, logged string) {
 		t.Helper()
-		must(t, intruder.cluster.Start(node))
-		code, err := intruder.process.Exit(within(t, 20*time.Second), node)
-		must(t, err)
-		text := intruder.cluster.Logs(node, 20)
-		if code == 0 {
-			t.Errorf("exit code 0: %s", text)
+		deposits++
+		r.deposits(ctx, fmt.Sprint("beside-", deposits), 1)
+		must(t, AwaitReady(ctx, r.cluster, nodes...))
+		r.awaitLog(node, logged)
+		if keys := r.audit().Keys; keys != uint64(deposits) || !r.deposit(ctx, "dam-1", "open-dam-1", 100).Replayed {
+			t.Fatalf("%d of %d keys are stored, or one is not replayed", keys, deposits)
 		}
-		if !containsAny(text, words...) {
-			t.Errorf("none of %q in: %s", words, text)
-		}
+		must(t, r.money(r.side.Ops(), touched(r.side.Ops())))
 	}
-	// foreignNode is one process of its own making.
-	foreignNode := func(t *testing.T, name, dir string, args ...string) *rig {
-		t.Helper()
-		s := prepare(t, ProcessConfig{Nodes: []string{name}})
-		s.process.SetArgs(name, append(args, "--join", r.cluster.Addrs("n1").Gossip)...)
-		if dir != "" {
-			s.process.SetDir(name, dir)
-		}
-		return s
+	for i, d := range damages() {
+		node := nodes[i%len(nodes)]
+		t.Logf("a shard file of %s: %s", node, d.name)
+		r.stop(node)
+		files := r.files(node, "shards/shard-*.db")
+		must(t, d.do(files[i], files[i+1]))
+		must(t, r.cluster.Start(node))
+		r.quarantined(within(t, 30*time.Second), node, shardOf(t, files[i]))
+		recovers(node, "quarantined")
 	}
 
-	t.Run("same directory", func(t *testing.T) {
-		refused(t, foreignNode(t, "n1", r.process.Dir("n1")), "n1", "lock", "in use", "another process", "another node")
-	})
-	t.Run("other node's directory", func(t *testing.T) {
-		// While the owner is away, so that only the name tells.
-		r.kill("n3")
-		refused(t, foreignNode(t, "n9", r.process.Dir("n3")), "n9", "n3")
-		r.up("n3")
-	})
-	t.Run("copy of the directory", func(t *testing.T) {
-		r.kill("n1")
-		dir := filepath.Join(t.TempDir(), "copy")
-		copyDirectory(t, r.process.Dir("n1"), dir)
-		r.up("n1")
-		refused(t, foreignNode(t, "n1", dir), "n1", "n1", "identity", "incarnation")
-	})
-	t.Run("other cluster's directory", func(t *testing.T) {
-		other := prepare(t, ProcessConfig{Nodes: []string{"x1"}, Cluster: "other"})
-		other.up("x1")
-		other.kill("x1")
-		refused(t, foreignNode(t, "x1", other.process.Dir("x1")), "x1", "cluster")
-	})
-	t.Run("other cluster name", func(t *testing.T) {
-		s := prepare(t, ProcessConfig{Nodes: []string{"n8"}, Cluster: "other"})
-		s.process.SetArgs("n8", "--join", r.cluster.Addrs("n1").Gossip)
-		must(t, s.cluster.Start("n8"))
-		pause(ctx, 2*time.Second)
-		if ok, text := Ready(ctx, s.cluster, "n8"); ok {
-			t.Errorf("a node of another cluster is ready: %s", text)
-		}
-		members()
-	})
-	members()
+	r.stop("n1")
+	r.up("n1")
+	if text := r.process.Since("n1"); strings.Contains(text, "quarantined") || strings.Contains(text, "dropped") {
+		t.Errorf("n1 speaks of a replica that was rebuilt before its restart: %s", text)
+	}
+
+	t.Log("the log of n2")
+	r.kill("n2")
+	r.truncate("n2", "log/MANIFEST-*")
+	must(t, r.cluster.Start("n2"))
+	recovers("n2", "starting again in this process")
+
+	t.Log("the logs of most nodes, which must not form a cluster again")
+	r.kill(nodes...)
+	r.truncate("n1", "log/MANIFEST-*")
+	r.truncate("n2", "log/MANIFEST-*")
+	for _, node := range nodes {
+		must(t, r.cluster.Start(node))
+	}
+	r.awaitUnready("n1", "the data was moved to")
+	r.awaitUnready("n2", "the data was moved to")
+	if ready, text := Ready(ctx, r.cluster, "n3"); ready {
+		t.Errorf("n3 is ready without a majority: %s", text)
+	}
+}
+
+// files returns the files in a node's directory that match a pattern. There must be one.
+func (r *rig) files(node, pattern string) []string {
+	r.t.Helper()
+	paths, err := filepath.Glob(filepath.Join(r.process.Dir(node), pattern))
+	if len(paths) == 0 {
+		r.t.Fatalf("%s has no %s: %v", node, pattern, err)
+	}
+	return paths
+}
+
+// truncate empties the files in a node's directory that match a pattern.
+func (r *rig) truncate(node, pattern string) {
+	r.t.Helper()
+	for _, path := range r.files(node, pattern) {
+		must(r.t, os.Truncate(path, 0))
+	}
+}
+
+// A follower loses its disk after a write that only it and the leader have, and comes back under its old name
+// while the leader is down. It must not form a majority with the node that lacks the write.
+func TestProcessWipedDisk(t *testing.T) {
+	beside(t)
+	r, ctx := start(t, ProcessConfig{Args: []string{"--shards", "1"}}), within(t, 4*time.Minute)
+	r.kill("n3")
+	op := Op{Action: Deposit, Account: "x", Key: "precious", Amount: 5}
+	first := (&Library{Client: r.client}).Do(ctx, op)
+	r.kill("n2")
+	must(t, r.cluster.Wipe("n2"))
+	must(t, r.cluster.Start("n2"))
+	r.kill("n1")
+	must(t, r.cluster.Start("n3"))
+	read := (&Rounds{Links: r.links, Nodes: []string{"n2", "n3"}}).Do(within(t, 10*time.Second), Op{Action: Read, Account: "x"})
+	if read.Verdict == Executed && read.Balance.Amount != op.Amount {
+		t.Errorf("an acknowledged write is gone: %+v", read)
+	}
+	r.up("n1")
 	must(t, AwaitReady(ctx, r.cluster, r.cluster.Nodes()...))
-	r.deposits(ctx, "id-", 20)
+	if again := (&Library{Client: r.client}).Do(ctx, op); first.Verdict != Executed || !again.Replayed || !again.Same(first) {
+		t.Errorf("the key was answered %+v, and then %+v", first, again)
+	}
 	r.audit()
 }
 
-func containsAny(text string, words ...string) bool {
-	return slices.ContainsFunc(words, func(w string) bool { return strings.Contains(text, w) })
+// A second process with the directory of a running node, a copy of it, or one of its ports exits with the
+// reason, and disturbs nobody.
+func TestProcessSecondProcessIsRefused(t *testing.T) {
+	beside(t)
+	r, copied := start(t, ProcessConfig{}), filepath.Join(t.TempDir(), "copy")
+	r.kill("n1")
+	copyDirectory(t, r.process.Dir("n1"), copied)
+	r.up("n1")
+	taken, free := r.cluster.Addrs("n1"), prepare(t, ProcessConfig{Nodes: []string{"n1"}}).cluster.Addrs("n1")
+	for _, c := range []struct{ dir, http, raft, want string }{
+		{r.process.Dir("n1"), free.HTTP, free.Raft, "in use by another process"},
+		{copied, free.HTTP, free.Raft, taken.Gossip},
+		{copied, taken.HTTP, free.Raft, "address already in use"},
+		{copied, free.HTTP, taken.Raft, "address already in use"},
+	} {
+		r.refuses(c.want, "serve", "--id", "n1", "--cluster", "chaos", "--join", taken.Gossip,
+			"--dir", c.dir, "--grpc", free.GRPC, "--http", c.http, "--gossip", free.Gossip, "--raft", c.raft)
+	}
+	must(t, AwaitReady(within(t, time.Minute), r.cluster, r.cluster.Nodes()...))
+	r.deposits(within(t, time.Minute), "id-", 20)
+	r.audit()
 }

@@ -3,11 +3,10 @@ package chaos
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -26,10 +25,11 @@ func fill(t *testing.T, dir string, left uint64) { t.Helper(); must(t, fillDisk(
 // again.
 func TestProcessFullDisk(t *testing.T) {
 	beside(t)
-	random := rand.New(rand.NewPCG(seed(t), 23))
 	r := prepare(t, ProcessConfig{Args: []string{"--free-min-mb", lowDiskMB}})
 	const node = "n2"
-	r.smallDisk(node)
+	if err := r.process.MakeSmall(node, smallDiskSize); err != nil {
+		t.Skipf("SKIP: %v", err)
+	}
 	dir := r.process.Dir(node)
 	ctx := within(t, 6*time.Minute)
 	nodes := r.cluster.Nodes()
@@ -37,11 +37,7 @@ func TestProcessFullDisk(t *testing.T) {
 	r.awaitLeads(ctx, node, true)
 	ballast := filepath.Join(dir, "ballast")
 	must(t, eventually(ctx, "the ballast", func(context.Context) error { _, err := os.Stat(ballast); return err }))
-	w, hedge := r.load(WorkloadConfig{Seed: random.Uint64(), Clients: 4, Accounts: 20, Registers: 4, Think: 20 * time.Millisecond})
-	loading, stop := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	wg.Go(func() { w.Run(loading) })
-	defer func() { stop(); wg.Wait() }()
+	_, finish := r.load(lightLoad(t))
 
 	begin := time.Now()
 	fill(t, dir, lowDisk)
@@ -70,24 +66,14 @@ func TestProcessFullDisk(t *testing.T) {
 	t.Logf("filled to the last byte: every shard is led elsewhere after %v", time.Since(begin).Round(time.Millisecond))
 	fill(t, dir, 0)
 	r.deposits(ctx, "full-", 64)
-	must(t, eventually(within(t, 30*time.Second), "the failure's name", func(ctx context.Context) error {
-		if ready, text := Ready(ctx, r.cluster, node); ready || !strings.Contains(text, "no space left on device") {
-			return errors.New(text)
-		}
-		return nil
-	}))
+	r.awaitUnready(node, "no space left on device")
 	r.wantAlive(ctx, node)
 	must(t, emptyDisk(dir))
-	stopping, cancel := context.WithTimeout(ctx, 15*time.Second)
-	code, took, err := r.cluster.Stop(stopping, node)
-	cancel()
+	_, _, err = r.cluster.Stop(within(t, 15*time.Second), node) // its status may tell of the failed replicas
 	must(t, err)
-	t.Logf("%s stopped with exit code %d after %v", node, code, took.Round(time.Millisecond))
 	r.up(node)
 	must(t, AwaitReady(within(t, time.Minute), r.cluster, nodes...))
-	stop()
-	wg.Wait()
-	r.verify(w, hedge)
+	finish()
 }
 
 // A log that has met a full disk needs a new process. Liveness asks for one, but not before
@@ -126,4 +112,30 @@ func TestProcessFailedLogAsksForARestart(t *testing.T) {
 	r.up(node)
 	r.wantAlive(ctx, node)
 	r.audit()
+}
+
+// leads counts the shards that a node leads.
+func (r *rig) leads(ctx context.Context, node string) (int, error) {
+	leaders, err := r.links.Leaders(ctx, r.cluster.Nodes())
+	n := 0
+	for _, leader := range leaders {
+		if leader == node {
+			n++
+		}
+	}
+	return n, err
+}
+
+// awaitLeads waits until a node leads something, or nothing.
+func (r *rig) awaitLeads(ctx context.Context, node string, something bool) {
+	r.t.Helper()
+	must(r.t, eventually(ctx, fmt.Sprintf("%s leads something: %v", node, something), func(ctx context.Context) error {
+		one, cancel := context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
+		n, err := r.leads(one, node)
+		if err == nil && (n > 0) != something {
+			err = fmt.Errorf("it leads %d", n)
+		}
+		return err
+	}))
 }

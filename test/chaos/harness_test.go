@@ -35,13 +35,6 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == "serve" {
-		if err := standIn(os.Args[1:]); err != nil {
-			_, _ = fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		return
-	}
 	if len(os.Args) > 1 && os.Args[1] == "lan" {
 		lanStandIn()
 		return
@@ -232,21 +225,6 @@ func (r *rig) wantAlive(ctx context.Context, node string) {
 	}))
 }
 
-// readiness is what a node says of it, the first answer that comes.
-func (r *rig) readiness(ctx context.Context, node string) (ready bool, text string) {
-	r.t.Helper()
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	must(r.t, eventually(ctx, "an answer of "+node, func(ctx context.Context) error {
-		ready, text = Ready(ctx, r.cluster, node)
-		if !ready && !strings.HasPrefix(text, "{") {
-			return errors.New(text)
-		}
-		return nil
-	}))
-	return ready, text
-}
-
 // kill ends nodes with SIGKILL.
 func (r *rig) kill(nodes ...string) {
 	r.t.Helper()
@@ -255,36 +233,41 @@ func (r *rig) kill(nodes ...string) {
 	}
 }
 
+// stop sends SIGTERM to a node, requires that it exits with status 0, and returns how long that took.
+func (r *rig) stop(node string) time.Duration {
+	r.t.Helper()
+	code, took, err := r.cluster.Stop(within(r.t, time.Minute), node)
+	if err != nil || code != 0 {
+		r.t.Fatalf("%s: exit status %d after %v: %v", node, code, took, err)
+	}
+	return took
+}
+
+// awaitUnready waits until a node says that it is not ready, for a reason that contains all the parts.
+func (r *rig) awaitUnready(node string, parts ...string) {
+	r.t.Helper()
+	must(r.t, eventually(within(r.t, time.Minute), fmt.Sprintf("%s says %q", node, parts), func(ctx context.Context) error {
+		if ready, text := Ready(ctx, r.cluster, node); ready || !contains(parts...)(text) {
+			return errors.New(text)
+		}
+		return nil
+	}))
+}
+
+// awaitLog waits until a node has logged a text since its last start.
+func (r *rig) awaitLog(node, text string) {
+	r.t.Helper()
+	must(r.t, eventually(within(r.t, 2*time.Minute), text, func(context.Context) error {
+		if !strings.Contains(r.process.Since(node), text) {
+			return fmt.Errorf("%s has not logged it", node)
+		}
+		return nil
+	}))
+}
+
 // addr is --addr for all nodes.
 func (r *rig) addr() string {
 	return strings.Join(endpoints(r.cluster, r.cluster.Nodes()...), ",")
-}
-
-// smallDisk gives a node that does not run yet a disk of its own, in memory. The
-// test is skipped where that is not allowed.
-func (r *rig) smallDisk(node string) {
-	r.t.Helper()
-	if err := r.process.MakeSmall(node, smallDiskSize); err != nil {
-		r.t.Skipf("SKIP: %v", err)
-	}
-}
-
-// ownFaults makes a cluster of processes, before it runs, one whose nodes can be
-// made to fail from within, and one of them by its disk. It returns these faults;
-// what is not allowed here is left out, by name.
-func (r *rig) ownFaults(small string) []Fault {
-	r.t.Helper()
-	binary, err := buildFaults()
-	must(r.t, err)
-	for _, node := range r.cluster.Nodes() {
-		r.process.SetBinary(node, binary)
-	}
-	faults := []Fault{FaultClock, FaultSlowDisk}
-	if err := r.process.MakeSmall(small, smallDiskSize); err != nil {
-		r.t.Logf("SKIP %s: %v", FaultFullDisk, err)
-		return faults
-	}
-	return append(faults, FaultFullDisk)
 }
 
 // audit recounts the cluster and fails the test unless everything is right.
@@ -298,15 +281,43 @@ func (r *rig) audit() AuditReport {
 	return report
 }
 
-// load makes a workload through all doors: most through the Go client, some
-// hedged, some with a lost first answer.
-func (r *rig) load(config WorkloadConfig) (*Workload, *Hedge) {
+// load runs a workload until the function that it returns is called. That function applies all checkers.
+// Most commands go through the Go client, some are hedged, and some lose their first answer.
+func (r *rig) load(config WorkloadConfig) (w *Workload, finish func()) {
 	nodes := r.cluster.Nodes()
 	library := &Library{Client: r.client}
 	hedge := &Hedge{Links: r.links, Nodes: nodes}
-	return NewWorkload(config, []WeightedDoor{
+	w = NewWorkload(config, []WeightedDoor{
 		{library, 80}, {hedge, 10}, {&Hasty{Links: r.links, Nodes: nodes, Then: library}, 10},
-	}), hedge
+	})
+	loading, stop := context.WithCancel(r.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { w.Run(loading) })
+	r.t.Cleanup(running.Wait)
+	return w, func() {
+		r.t.Helper()
+		stop()
+		running.Wait()
+		r.verify(w, hedge)
+	}
+}
+
+// lightLoad returns the load of a test that is about something else.
+func lightLoad(t *testing.T) WorkloadConfig {
+	t.Helper()
+	return WorkloadConfig{Seed: seed(t), Clients: 4, Accounts: 20, Registers: 4, Think: 20 * time.Millisecond, Patience: 40 * time.Second}
+}
+
+// hurt runs a schedule of faults under load, and then all checkers.
+func (r *rig) hurt(config WorkloadConfig, steps []Step) {
+	r.t.Helper()
+	_, finish := r.load(config)
+	n := &Nemesis{Cluster: r.cluster, Steps: steps, Ready: 2 * time.Minute}
+	err := n.Run(within(r.t, 30*time.Minute))
+	r.t.Logf("what was done: %v\n%s", n.Faults(), n.Report())
+	r.check("faults", err)
+	must(r.t, r.links.AwaitMembers(within(r.t, time.Minute), r.cluster.Nodes(), len(r.cluster.Nodes())))
+	finish()
 }
 
 // balances reads accounts.

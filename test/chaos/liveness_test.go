@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -128,12 +129,23 @@ func (r *rig) archiveLog() (archive string) {
 	return archive
 }
 
-func prepareSmallLAN(t *testing.T) (*rig, *Networked) {
-	t.Helper()
-	skipWithoutLAN(t)
-	n, err := NewNetworked(withDefaults(t, ProcessConfig{Args: []string{"--shards", pick("4", "8")}}))
-	must(t, err)
-	return rigOf(t, n, n.Process), n
+// awaitPoint waits until the archived log reaches beyond a time.
+func (r *rig) awaitPoint(ctx context.Context, archive string, at time.Time) {
+	r.t.Helper()
+	must(r.t, eventually(ctx, "the archived log", func(ctx context.Context) error {
+		pause(ctx, 300*time.Millisecond)
+		res, _ := r.cli.Run(ctx, "backup", "list", "--from", archive, "--json")
+		var list struct {
+			Backups []struct{ Log []struct{ To time.Time } }
+		}
+		_ = json.Unmarshal(res.Stdout, &list)
+		for _, b := range list.Backups {
+			if len(b.Log) > 0 && b.Log[len(b.Log)-1].To.After(at) {
+				return nil
+			}
+		}
+		return fmt.Errorf("%s%s", res.Stdout, res.Stderr)
+	}))
 }
 
 // cutLink drops all packets between two nodes.
@@ -151,7 +163,7 @@ func blockPort(n *Networked, node, address string, from ...string) (err error) {
 // n1 and n2 never exchange a packet, from before their first start to the end.
 func TestProcessNetworkBrokenLink(t *testing.T) {
 	beside(t)
-	r, n := prepareSmallLAN(t)
+	r, n := prepareLAN(t, ProcessConfig{Args: []string{"--shards", "4"}})
 	ctx := within(t, 10*time.Minute)
 	must(t, cutLink(n, "n1", "n2"))
 	r.up("n1", "n2", "n3")
@@ -188,13 +200,16 @@ func TestProcessNetworkBrokenLink(t *testing.T) {
 	}
 	b.wantProgress("n1", "n2", "n3")
 	must(t, AwaitReady(ctx, r.cluster, "n1", "n2", "n3"))
+	for _, node := range r.cluster.Nodes() { // the alert for a stalled backup depends on this metric
+		r.awaitMetric(node, `writ_backup_log_timestamp_seconds [1-9]`)
+	}
 	r.audit()
 }
 
 // One cluster meets one lasting fault after the other.
 func TestProcessNetworkHeldFaults(t *testing.T) {
 	beside(t)
-	r, n := prepareSmallLAN(t)
+	r, n := prepareLAN(t, ProcessConfig{Args: []string{"--shards", "4"}})
 	all := r.cluster.Nodes()
 	r.up(all...)
 	b := r.openBank()
@@ -238,8 +253,7 @@ func TestProcessNetworkHeldFaults(t *testing.T) {
 	r.audit()
 }
 
-// awaitPreferredLeaders waits until every node leads the shards that are meant for it, and
-// some are.
+// awaitPreferredLeaders waits until every shard is led by its preferred node, and these are spread over the nodes.
 func (r *rig) awaitPreferredLeaders() {
 	r.t.Helper()
 	must(r.t, eventually(within(r.t, progressLimit), "the preferred leaders", func(ctx context.Context) error {
@@ -251,7 +265,7 @@ func (r *rig) awaitPreferredLeaders() {
 				return fmt.Errorf("shard %d is not led by %s", place.GetShard(), place.GetPreferred())
 			}
 		}
-		if err == nil && len(leaders) < len(r.running()) {
+		if err == nil && len(leaders) < min(len(r.running()), len(status.GetShards())) {
 			return fmt.Errorf("only %v lead", leaders)
 		}
 		return err
@@ -261,9 +275,7 @@ func (r *rig) awaitPreferredLeaders() {
 // Each sync of n3 takes longer than an election timeout, and every majority needs n3.
 func TestProcessSlowDiskAndDeadNode(t *testing.T) {
 	beside(t)
-	binary, err := buildFaults()
-	must(t, err)
-	r := start(t, ProcessConfig{Binary: binary, Args: []string{"--shards", pick("3", "8")}})
+	r := startWithFaultPoints(t, "--shards", "3")
 	b := r.openBank()
 	r.awaitPreferredLeaders()
 	must(t, Arm(r.cluster, "n3", "before-append", "delay", 1500*time.Millisecond))

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -66,11 +65,7 @@ func startMigration(t *testing.T, config ProcessConfig) migration {
 func startRelease(t *testing.T, config ProcessConfig) migration {
 	t.Helper()
 	r := start(t, config)
-	w, hedge := r.load(WorkloadConfig{Seed: seed(t), Clients: 4, Accounts: 20, Registers: 4, Think: 20 * time.Millisecond})
-	loading, stop := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	wg.Go(func() { w.Run(loading) })
-	t.Cleanup(wg.Wait)
+	w, finish := r.load(lightLoad(t))
 	more := func() {
 		goal := w.History().Tally().Executed + 100
 		must(t, eventually(within(t, 2*time.Minute), "commands", func(context.Context) error {
@@ -83,9 +78,7 @@ func startRelease(t *testing.T, config ProcessConfig) migration {
 	more()
 	return migration{r, config.Binary, func() {
 		more()
-		stop()
-		wg.Wait()
-		r.verify(w, hedge)
+		finish()
 	}}
 }
 
@@ -98,22 +91,12 @@ func (m migration) run(binary string, nodes ...string) {
 
 func (m migration) upgrade(nodes ...string) { m.run(m.cli.Binary, nodes...) }
 
-func (m migration) says(node, words string) {
-	m.t.Helper()
-	must(m.t, eventually(within(m.t, 2*time.Minute), words, func(context.Context) error {
-		if !strings.Contains(m.process.Since(node), words) {
-			return fmt.Errorf("%s has not said so", node)
-		}
-		return nil
-	}))
-}
-
 func (m migration) refuses(node, words string) {
 	m.t.Helper()
 	if code, err := m.process.Exit(within(m.t, time.Minute), node); err != nil || code == 0 {
 		m.t.Fatalf("%s: exit code %d, %v", node, code, err)
 	}
-	m.says(node, words)
+	m.awaitLog(node, words)
 }
 
 // Shards that were written in format 3 split under load, once the cluster is upgraded.
@@ -186,7 +169,7 @@ func TestProcessMigration(t *testing.T) {
 			must(t, err)
 			m.upgrade(node)
 			if i == 0 {
-				m.says(node, "stop those of the older version")
+				m.awaitLog(node, "stop those of the older version")
 			}
 			m.deposits(within(t, time.Minute), node+"-", 32)
 		}
@@ -197,11 +180,11 @@ func TestProcessMigration(t *testing.T) {
 		m := startMigration(t, ProcessConfig{Args: []string{"--shards", "1", "--verbose"}})
 		m.kill("n3")
 		for _, node := range all[:2] {
-			m.says(node, "compacting logs")
+			m.awaitLog(node, "compacting logs")
 		}
 		m.kill(all[:2]...)
 		m.upgrade(all...)
-		m.says("n3", "snapshot installed")
+		m.awaitLog("n3", "snapshot installed")
 		m.finish()
 	})
 	t.Run("killed while replicas move", func(t *testing.T) {
@@ -209,7 +192,7 @@ func TestProcessMigration(t *testing.T) {
 		m := startMigration(t, ProcessConfig{})
 		must(t, m.process.Add("n4"))
 		m.run(m.first, "n4")
-		m.says("n4", "replica opened")
+		m.awaitLog("n4", "replica opened")
 		<-time.After(rand.N(time.Second))
 		m.kill(m.cluster.Nodes()...)
 		m.upgrade(m.cluster.Nodes()...)
@@ -224,13 +207,7 @@ func TestProcessMigration(t *testing.T) {
 			onlyLong(t)
 			m := startMigration(t, ProcessConfig{})
 			m.kill(all...)
-			paths, err := filepath.Glob(filepath.Join(m.process.Dir("n2"), pattern))
-			if len(paths) == 0 {
-				t.Fatalf("no %s: %v", pattern, err)
-			}
-			for _, path := range paths {
-				must(t, os.Truncate(path, 0))
-			}
+			m.truncate("n2", pattern)
 			m.upgrade(all...)
 			m.finish()
 		})

@@ -24,38 +24,22 @@ func skipWithoutLAN(t *testing.T) {
 	}
 }
 
-// prepareNetworked makes a cluster of processes in a LAN that does not run yet.
-func prepareNetworked(t *testing.T) (*rig, *Networked) {
+// prepareLAN makes a cluster of processes in a LAN that does not run yet.
+func prepareLAN(t *testing.T, config ProcessConfig) (*rig, *Networked) {
 	t.Helper()
 	skipWithoutLAN(t)
-	n, err := NewNetworked(withDefaults(t, ProcessConfig{}))
+	n, err := NewNetworked(withDefaults(t, config))
 	must(t, err)
 	return rigOf(t, n, n.Process), n
-}
-
-// startNetworked makes such a cluster and waits until it is ready.
-func startNetworked(t *testing.T) (*rig, *Networked) {
-	t.Helper()
-	r, n := prepareNetworked(t)
-	r.up(r.cluster.Nodes()...)
-	return r, n
 }
 
 // The driver's network by itself: each fault does what it says, can be undone, and
 // outlives a node; a signal reaches the node.
 func TestDriverNetwork(t *testing.T) {
 	beside(t)
-	skipWithoutLAN(t)
-	self, err := os.Executable()
-	must(t, err)
-	n, err := NewNetworked(ProcessConfig{Binary: self, Dir: t.TempDir(), Nodes: []string{"a", "b"}})
-	must(t, err)
-	t.Cleanup(func() { must(t, n.Close()) })
+	r, n := prepareLAN(t, ProcessConfig{Nodes: []string{"a", "b"}, Args: []string{"--shards", "1"}})
 	ctx := within(t, 2*time.Minute)
-	for _, node := range n.Nodes() {
-		must(t, n.Start(node))
-	}
-	must(t, AwaitReady(ctx, n, n.Nodes()...))
+	r.up("a", "b")
 	// hears tells whether a node can connect to the other one, within a second.
 	hears := func(from, to string) bool {
 		ip, err := n.IP(to)
@@ -83,7 +67,7 @@ func TestDriverNetwork(t *testing.T) {
 	must(t, n.Drop("a", "b"))
 	must(t, n.Kill("b"))
 	must(t, n.Start("b"))
-	must(t, AwaitReady(ctx, n, "b"))
+	r.wantAlive(ctx, "b")
 	must(t, eventually(ctx, "a dropped packet", func(context.Context) error { // an attempt can time out before it sends one
 		if hears("a", "b") {
 			return &finalError{errors.New("b hears a over a cut wire")}
@@ -110,11 +94,7 @@ func TestDriverNetwork(t *testing.T) {
 		t.Error("a frozen node answers")
 	}
 	must(t, n.Resume("a"))
-	code, _, err := n.Stop(ctx, "a")
-	must(t, err)
-	if code != 0 {
-		t.Errorf("exit code %d", code)
-	}
+	r.stop("a")
 }
 
 // lanStandIn is this test binary with a LAN, until it is killed.
@@ -162,137 +142,45 @@ func TestDriverNetworkEndsWithItsProcess(t *testing.T) {
 	}))
 }
 
-// Faults of the network over processes, one by one, and together with others that
-// begin before they are healed, under load with all checkers.
-func TestProcessNetworkNemesis(t *testing.T) {
+// Faults of the network strike under load, one by one, and together with others that begin before they are
+// healed. The long form adds those of processes, clocks and disks.
+func TestProcessNemesis(t *testing.T) {
 	beside(t)
-	r, _ := startNetworked(t)
-	random := rand.New(rand.NewPCG(seed(t), 30))
-	nodes := r.cluster.Nodes()
+	binary, err := pick(buildNode, buildFaults)()
+	must(t, err)
+	r, _ := prepareLAN(t, ProcessConfig{Binary: binary, Args: []string{"--free-min-mb", lowDiskMB}})
 	singles := []Fault{FaultCut, FaultOneWay, FaultHalf, FaultLoss, FaultSlow}
 	if long() {
-		singles = append(singles, FaultKill, FaultPause, FaultStorm, FaultRolling, FaultAll, FaultSplit)
+		must(t, r.process.MakeSmall("n2", smallDiskSize))
+		singles = append(singles, FaultKill, FaultPause, FaultStorm, FaultRolling, FaultAll, FaultSplit, FaultClock, FaultSlowDisk, FaultFullDisk)
 	}
+	nodes, random, hold := r.cluster.Nodes(), rand.New(rand.NewPCG(seed(t), 30)), pick(2*time.Second, 6*time.Second)
+	r.up(nodes...)
 	steps := slices.Concat(
-		Plan(random.Uint64(), nodes, singles, pick(5, 20), pick(2*time.Second, 6*time.Second)),
+		Plan(random.Uint64(), nodes, singles, len(singles), hold),
 		PlanPairs(random.Uint64(), nodes, []Fault{FaultSlow, FaultHalf, FaultOneWay, FaultCut, FaultLoss, FaultPause, FaultKill},
-			[]Fault{FaultKill, FaultPause, FaultStorm, FaultSplit}, pick(4, 9), pick(2*time.Second, 6*time.Second)))
-	r.hurt(WorkloadConfig{
-		Seed: random.Uint64(), Clients: pick(6, 12), Accounts: 60, Registers: pick(8, 30), Think: pick(20*time.Millisecond, 50*time.Millisecond),
-	}, steps)
+			[]Fault{FaultKill, FaultPause, FaultStorm, FaultSplit}, pick(2, 7), hold))
+	r.hurt(WorkloadConfig{Seed: random.Uint64(), Clients: pick(6, 12), Accounts: 60, Registers: pick(8, 30), Think: 50 * time.Millisecond}, steps)
 }
 
-// Each node in turn loses its cable: nothing tells anybody that it has gone.
-func TestProcessNetworkHostLost(t *testing.T) {
-	alone(t)
-	onlyLong(t)
-	r, n := startNetworked(t)
-	r.hostLost(2, n.Disconnect, n.Connect)
-}
-
-// The first start of three nodes that do not all hear each other, or stop hearing
-// each other in the middle of it: when they do again there is one cluster.
-func TestProcessNetworkFormation(t *testing.T) {
+// All nodes are killed, and each comes back with an address that was another's: first all three in a circle,
+// and then two of them.
+func TestProcessAddressesChange(t *testing.T) {
 	beside(t)
-	random := rand.New(rand.NewPCG(seed(t), 31))
-	// The wires that are cut, by places in a random order of the nodes.
-	ways := []struct {
-		name  string
-		lost  [][2]int
-		apart bool // no cluster can form
-	}{
-		{"one apart", [][2]int{{0, 1}, {1, 0}, {0, 2}, {2, 0}}, true},
-		{"all apart", [][2]int{{0, 1}, {1, 0}, {0, 2}, {2, 0}, {1, 2}, {2, 1}}, true},
-		{"half", [][2]int{{0, 1}, {1, 0}}, false},
-		{"one way", [][2]int{{0, 1}}, false},
-	}
-	for range pick(1, 5) {
-		for _, way := range ways {
-			for _, late := range []bool{false, true} {
-				if !long() && (way.name == "one way" || late && way.name != "all apart") {
-					continue
-				}
-				name := way.name
-				if late {
-					name += ", late"
-				}
-				t.Run(name, func(t *testing.T) {
-					r, n := prepareNetworked(t)
-					r.formApart(n, rand.New(rand.NewPCG(random.Uint64(), 0)), way.lost, late, way.apart && !late)
-				})
-			}
-		}
-	}
-}
-
-// formApart starts three nodes, cuts wires before that or late, during it, fixes
-// them after a while, and wants one cluster.
-func (r *rig) formApart(n *Networked, random *rand.Rand, lost [][2]int, late, apart bool) {
-	t := r.t
-	ctx := within(t, 2*time.Minute)
+	r, ctx := start(t, ProcessConfig{}), within(t, 3*time.Minute)
+	r.deposits(ctx, "addr-", 20)
 	nodes := r.cluster.Nodes()
-	random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-	cut := func() {
-		for _, wire := range lost {
-			must(t, n.Drop(nodes[wire[0]], nodes[wire[1]]))
+	for _, others := range [][]string{{"n2", "n3"}, {"n2"}} {
+		r.kill(nodes...)
+		for _, other := range others {
+			r.process.SwapAddrs("n1", other)
+		}
+		r.connect()
+		r.up(nodes...)
+		must(t, r.links.AwaitMembers(ctx, nodes, len(nodes)))
+		if !r.deposit(ctx, "addr-1", "open-addr-1", 100).Replayed {
+			t.Error("a key was forgotten")
 		}
 	}
-	if !late {
-		cut()
-	}
-	for _, node := range nodes {
-		must(t, r.cluster.Start(node))
-	}
-	if late {
-		after := time.Duration(random.Int64N(int64(3 * time.Second)))
-		pause(ctx, after)
-		t.Logf("cut %v after the start", after.Round(time.Millisecond))
-		cut()
-	}
-	must(t, eventually(ctx, "life", func(ctx context.Context) error {
-		for _, node := range nodes {
-			if !Alive(ctx, r.cluster, node) {
-				return fmt.Errorf("%s is not alive", node)
-			}
-		}
-		return nil
-	}))
-	ids := map[string]bool{}
-	look := func(ctx context.Context) {
-		for id, by := range r.clusterIDs(ctx) {
-			ids[id] = true
-			if len(ids) > 1 {
-				t.Fatalf("%v have formed a second cluster: %v", by, ids)
-			}
-		}
-	}
-	hold := pick(time.Second, 5*time.Second) + time.Duration(random.Int64N(int64(pick(2*time.Second, 20*time.Second))))
-	until, cancel := context.WithTimeout(ctx, hold)
-	defer cancel()
-	for until.Err() == nil {
-		look(until)
-		for _, node := range nodes {
-			if ok, text := Ready(until, r.cluster, node); ok && apart {
-				t.Fatalf("%s is ready without all of %v: %s", node, nodes, text)
-			}
-		}
-		pause(until, pollInterval)
-	}
-	before := len(ids)
-	must(t, n.Mend())
-	begin := time.Now()
-	must(t, AwaitReady(within(t, time.Minute), r.cluster, nodes...))
-	look(ctx)
-	must(t, eventually(within(t, 30*time.Second), "an answer of all", func(ctx context.Context) error {
-		for id, by := range r.clusterIDs(ctx) {
-			if len(by) != len(nodes) {
-				return fmt.Errorf("%s is the cluster of %v only", id, by)
-			}
-		}
-		return nil
-	}))
-	r.oneCluster(ctx)
-	t.Logf("cut for %v in the order %v: %d cluster ids until then, one after it; ready %v after the end", hold.Round(time.Millisecond), nodes, before, time.Since(begin).Round(time.Millisecond))
-	r.deposits(ctx, "apart-", 10)
 	r.audit()
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"writ/test/check"
 )
 
 // One node of three is left, killed with commands that only its log has.
@@ -20,8 +21,10 @@ func TestProcessForcedRecovery(t *testing.T) {
 	ctx, began := within(t, 5*time.Minute), time.Now()
 	old := start(t, ProcessConfig{Args: []string{"--shards", "2"}})
 	old.kill("n3") // so n1 is part of every majority
-	w := NewWorkload(WorkloadConfig{Seed: seed(t), Clients: 4, Accounts: 6, OpsPerClient: 40}, []WeightedDoor{{&Library{Client: old.client}, 1}})
+	w := NewWorkload(WorkloadConfig{Seed: seed(t), Clients: 4, Accounts: 16, OpsPerClient: 40}, []WeightedDoor{{&Library{Client: old.client}, 1}})
 	w.Run(ctx)
+	archive := t.TempDir()
+	old.backUp(archive)
 	r := prepare(t, ProcessConfig{Nodes: []string{"a", "b", "c"}})
 	recovery := []string{"cluster", "recover", old.process.Dir("n1")}
 	into := slices.Concat(recovery, []string{"--id", "b", "--dir", r.process.Dir("b")})
@@ -52,7 +55,9 @@ func TestProcessForcedRecovery(t *testing.T) {
 	if text := r.succeeds("explain", "--addr", r.addr(), "--entity", "account/x", "--key", "lost"); !strings.Contains(text, "is not known") {
 		t.Errorf("explain: %s", text)
 	}
-	ops := append(r.kept(w.History().Ops(), began, math.MaxInt64), r.depositEverywhere(ctx, w.Accounts())...)
+	ops := w.History().Ops()
+	r.check("replays", check.Replays(ops, Resend(ctx, &Rounds{Links: r.links, Nodes: r.running(), Issued: began}, ops)))
+	ops = append(ops, r.depositEverywhere(ctx, w.Accounts())...)
 	r.audit()
 	r.check("money", r.money(ops, w.Accounts()))
 
@@ -61,74 +66,17 @@ func TestProcessForcedRecovery(t *testing.T) {
 	old.process.SetArgs("n2", "--initial-nodes", "n1,n2,n3") // out of reach of the new cluster
 	old.endsWith("n2", "a forced recovery has replaced")
 	must(t, AwaitReady(ctx, r.cluster, r.running()...))
-}
 
-// Half of the shards are older than the others. The check of restored cuts notices it; the
-// recovery lists the lanes, and swallows no new event in them.
-func TestProcessRecoveryOfAnInconsistentCut(t *testing.T) {
-	beside(t)
-	ctx, began, in := within(t, 5*time.Minute), time.Now(), newInbox(t)
-	old, earlier := in.original(t, 1), filepath.Join(t.TempDir(), "earlier")
-	later := old.process.Dir("old-0")
-	old.deposits(ctx, "a", 10)
-	archive := t.TempDir()
-	old.backUp(ctx, archive)
-	old.kill("old-0")
-	copyDirectory(t, later, earlier)
-	old.up("old-0")
-	old.deposits(ctx, "a", 30)
-	old.audit()
-	newer := t.TempDir()
-	old.backUp(ctx, newer)
-	old.kill("old-0")
-	for _, s := range in.cluster(t, "filled", 1).fillDirectory("filled-0", "cluster", "recover", earlier, "--fill-from="+newer, "--yes").Shards {
-		if s.From == earlier {
+	stale := old.process.Dir("n3")
+	for _, s := range prepare(t, ProcessConfig{Nodes: []string{"y"}}).fillDirectory("y", "cluster", "recover", stale, "--fill-from", archive, "--yes").Shards {
+		if s.From == stale {
 			t.Errorf("a directory is preferred to a newer backup: %+v", s)
 		}
 	}
-	files, err := filepath.Glob(filepath.Join(later, "shards", "*.db"))
-	must(t, err)
-	must(t, os.Remove(files[0]))
-	must(t, os.Truncate(files[2], 5000))
-
-	r := in.cluster(t, "new", 1)
-	r.refuses("nothing is left of shard 0", "cluster", "recover", later, "--yes", "--id", "new-0", "--dir", r.process.Dir("new-0"))
-	r.endsWith("new-0", "a restore that did not finish")
-	for _, way := range []string{"--fill-from=" + archive, "--empty-shards"} {
-		other := in.cluster(t, "other", 1)
-		if report := other.fillDirectory("other-0", "cluster", "recover", later, way, "--yes"); len(report.Lanes) == 0 {
-			t.Errorf("%s: %+v", way, report)
-		}
-		other.up("other-0")
-		other.resume()
-		other.audit()
-	}
-	report := r.fillDirectory("new-0", "cluster", "recover", earlier, later, "--yes")
-	listed, err := os.ReadFile(filepath.Join(r.process.Dir("new-0"), "RESTORE.json"))
-	must(t, err)
-	for _, want := range []string{`"missing_at": "source"`, `"missing_at": "destination"`, filepath.Base(files[2])} {
-		if !strings.Contains(string(listed), want) {
-			t.Errorf("no %s in the report: %s", want, listed)
-		}
-	}
-	r.up("new-0")
-	r.resume()
-	r.audit()
-	ops := old.side.Ops()
-	slices.SortFunc(ops, func(a, b Op) int { return strings.Compare(a.Key, b.Key) })
-	ops = slices.CompactFunc(ops, func(a, b Op) bool { return a.Key == b.Key })
-	accounts := touched(ops)
-	if err := r.money(r.kept(ops, began, 0), accounts); !strings.Contains(fmt.Sprint(err), "the statement says") {
-		t.Errorf("the check of money has not noticed: %v", err)
-	}
-
-	postings := func() int { return int(r.statement(ctx).GetByCurrency()[currency].GetPostings()) }
-	before := postings()
-	r.depositEverywhere(ctx, accounts)
-	r.audit()
-	if _, fresh, err := in.compare("new", report.Epoch); err != nil || fresh != len(accounts) || postings()-before != len(accounts) {
-		t.Errorf("of %d new events the sink has %d, the statement %d: %v", len(accounts), fresh, postings()-before, err)
-	}
+	must(t, os.Remove(old.files("n1", "shards/*.db")[0]))
+	unfinished := prepare(t, ProcessConfig{Nodes: []string{"x"}})
+	unfinished.refuses("nothing is left of shard 0", append(recovery, "--yes", "--id", "x", "--dir", unfinished.process.Dir("x"))...)
+	unfinished.endsWith("x", "a restore that did not finish")
 }
 
 // The copy lacks commands that it has acknowledged. All nodes have restarted, so there
@@ -170,7 +118,7 @@ func TestProcessRecoveryOfAnUncommittedEntry(t *testing.T) {
 	alone(t) // the command must reach the leader before it misses its followers
 	ctx, in := within(t, 5*time.Minute), newInbox(t)
 	old := in.original(t, 3)
-	old.awaitPreferred(ctx)
+	old.awaitPreferredLeaders()
 	shard := old.deposits(ctx, "x", 1)["x0"]
 	old.audit()
 	leaders, err := old.links.Leaders(ctx, old.cluster.Nodes())

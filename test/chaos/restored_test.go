@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,7 +23,6 @@ type restoreReport struct {
 	Shards []struct{ From string }
 	Done   bool
 	Epoch  uint64
-	Cut    time.Time
 	Sinks  map[string]int
 	Lanes  []struct{ Source, Destination string }
 	Damage []string
@@ -75,25 +73,6 @@ func (r *rig) resume() {
 	r.succeeds("cluster", "resume", "--addr", r.addr())
 }
 
-// kept sends the commands of a former cluster again, as issued before the restore. Each must be
-// replayed as it was, or be unknown; it returns the former. Those that were answered before a
-// time of their history must be among them.
-func (r *rig) kept(ops []Op, issued time.Time, before time.Duration) (kept []Op) {
-	r.t.Helper()
-	again := Resend(within(r.t, 3*time.Minute), &Rounds{Links: r.links, Nodes: r.running(), Issued: issued}, ops)
-	for _, op := range ops {
-		switch a, answered := again[op.Key], op.Answer.Verdict != Unknown; {
-		case op.Key == "":
-		case a.Replayed && (!answered || a.Same(op.Answer)):
-			op.Answer = a
-			kept = append(kept, op)
-		case a.Reason != "EXPIRED" || answered && op.Return < before:
-			r.t.Fatalf("key %q was answered at %v with %+v; after a cut at %v: %+v", op.Key, op.Return, op.Answer, before, a)
-		}
-	}
-	return kept
-}
-
 // money compares all accounts and the statement with the commands that a cluster has.
 func (r *rig) money(ops []Op, accounts []string) error {
 	r.t.Helper()
@@ -103,26 +82,18 @@ func (r *rig) money(ops []Op, accounts []string) error {
 
 // inbox is the receiver of a sink. It tells clusters apart by their secrets.
 type inbox struct {
-	url  string
-	slow atomic.Bool // with one account's events, so that some wait at every cut
-	// binary and shards are those of each cluster; the default binary if empty.
-	binary string
-	shards int
-
+	url    string
 	mu     sync.Mutex
 	events map[string]map[string]string // by cluster and id
 }
 
 func newInbox(t *testing.T) *inbox {
 	t.Helper()
-	in := &inbox{shards: 4, events: map[string]map[string]string{}}
+	in := &inbox{events: map[string]map[string]string{}}
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
 		body, err := io.ReadAll(req.Body)
 		if err != nil {
 			return // its sender was killed
-		}
-		if in.slow.Load() && strings.Contains(string(body), `"key":"acct-0"`) {
-			pause(req.Context(), time.Second)
 		}
 		in.mu.Lock()
 		defer in.mu.Unlock()
@@ -139,8 +110,8 @@ func (in *inbox) cluster(t *testing.T, name string, nodes int) *rig {
 	secrets := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(secrets, "who"), []byte(name), 0o600))
 	config := ProcessConfig{
-		Binary: in.binary, Cluster: fmt.Sprintf("%s-%d", name, time.Now().UnixNano()),
-		Args: []string{"--secrets", secrets, "--shards", fmt.Sprint(in.shards)},
+		Cluster: fmt.Sprintf("%s-%d", name, time.Now().UnixNano()),
+		Args:    []string{"--secrets", secrets, "--shards", "4"},
 	}
 	for i := range nodes {
 		config.Nodes = append(config.Nodes, fmt.Sprintf("%s-%d", name, i))

@@ -80,7 +80,7 @@ func TestRotation(t *testing.T) {
 	r.mount("n3", now.key, now)
 	r.up("n3")
 	stop()
-	r.await("the audit passes", func() bool { return r.writ("audit", "--wait", "60s").Code == 0 })
+	r.says(0, "OK", "audit", "--wait", "60s")
 	r.says(0, fmt.Sprintf(`"%d"`, r.done.Load()), "read", "--kind", "statement", "--id", "all", "--json")
 }
 

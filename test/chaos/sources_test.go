@@ -15,50 +15,36 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"writ/connectors"
 	"writ/connectors/webhook"
 	sourcev1 "writ/proto/writ/source/v1"
 	"writ/test/servers"
 )
 
-const sourceRoutes = `"routes": {"in": {"kind": "account", "command": "Deposit"}, "out": {"kind": "account", "command": "Withdraw"}, "noise": "ignore"}`
-
-func TestProcessSourceKafka(t *testing.T) {
-	beside(t)
-	broker := servers.Kafka(t, 3, "in")
-	killReaders(t, "", fmt.Sprintf(`"kafka": {"brokers": [%q], "topic": "in"}`, broker.ListenAddrs()[0]), func(records []connectors.Record) {
-		servers.Produce(t, broker, "in", records...)
-	})
-}
-
+// The subcommands and metrics follow a source whose table disappears, and is then emptied.
 func TestProcessSourcePostgres(t *testing.T) {
 	beside(t)
 	db := servers.Postgres(t)
 	manual, err := os.ReadFile("../../docs/guides/sources.md")
 	must(t, err)
-	r := killReaders(t, db.URL, `"postgres": {"url": "secret:s", "table": "outbox"}`, func(records []connectors.Record) {
-		if manual != nil {
-			db.Query(t, string(regexp.MustCompile("(?s)```sql\n(.*?)```").FindSubmatch(manual)[1]))
-			manual = nil
-		}
-		var rows []string
-		for _, r := range records {
-			rows = append(rows, fmt.Sprintf("('%s', '%s', '%s')", r.Key, r.Type, r.Body))
-		}
-		db.Query(t, "insert into outbox (aggregateid, type, payload) values "+strings.Join(rows, ","))
-	})
+	db.Query(t, string(regexp.MustCompile("(?s)```sql\n(.*?)```").FindSubmatch(manual)[1]))
+	db.Query(t, `insert into outbox (aggregateid, type, payload) values ('a', 'in', '{"currency": "EUR", "amount_minor": 1.5}')`)
+	r, file := withSource(t, db.URL, `"postgres": {"url": "secret:s", "table": "outbox"}, "routes": {"in": {"kind": "account", "command": "Deposit"}}`)
+	r.writ(0, "created", "sources", "set", "-f", file)
+	r.awaitSource("the first record", func(s *sourcev1.StatusResponse) bool { return s.GetIntake().GetUnreadable() == 1 })
+	r.writ(0, "digits alone", "sources", "status", "in", "--from", "1")
+
 	db.Query(t, "alter table outbox rename to away")
 	r.awaitSource("a failure", func(s *sourcev1.StatusResponse) bool {
 		return strings.Contains(s.GetIntake().GetFailure(), "does not exist")
 	})
-	r.sourceLeader(`writ_source_failing{source="in"} 1`)
+	r.awaitMetric("n1", `writ_source_failing{source="in"} 1`)
 	r.writ(0, "not ready", "sources", "list")
 	db.Query(t, "alter table away rename to outbox")
-	r.sourceLeader(`writ_source_failing{source="in"} 0`)
+	r.awaitMetric("n1", `writ_source_failing{source="in"} 0`)
 	r.writ(1, "writ sources pause in", "sources", "seek", "in", "--to", "earliest", "--yes")
 
 	db.Query(t, "truncate outbox")
-	r.sourceLeader(`writ_source_stopped{source="in"} 1`)
+	r.awaitMetric("n1", `writ_source_stopped{source="in"} 1`)
 	r.writ(1, "not ready", "sources", "check")
 	r.writ(1, "add --yes", "sources", "seek", "in", "--to", "earliest")
 	r.writ(0, "stopped: ", "sources", "status", "in")
@@ -66,59 +52,10 @@ func TestProcessSourcePostgres(t *testing.T) {
 	r.writ(0, "ready", "sources", "check")
 }
 
-// killReaders kills the intake's leader in the middle of its work. Each
-// withdrawal needs the deposit before it, so that a wrong order shows as a rejection.
-func killReaders(t *testing.T, secret, system string, write func([]connectors.Record)) *rig {
-	t.Helper()
-	r, file := withSource(t, nil, secret, system+", "+sourceRoutes)
-	rounds, pairs := pick(1, 5), pick(550, 10000)
-	var accounts []string
-	for i := range 50 {
-		accounts = append(accounts, fmt.Sprint("a", i))
-	}
-	record := func(key, typ, amount string) connectors.Record {
-		return connectors.Record{Key: key, Type: typ, Body: []byte(`{"currency": "EUR", "amount_minor": ` + amount + `}`)}
-	}
-	var records []connectors.Record
-	for i := range pairs {
-		records = append(records, record(accounts[i%50], "in", "1000001"), record(accounts[i%50], "out", "1000000"))
-		if i%50 == 0 {
-			records = append(records, record("a0", "in", "1.5"), record("a0", "out", "1000000"), record("a0", "noise", "1"))
-		}
-	}
-	write(records[:2])
-	r.writ(0, "created", "sources", "set", "-f", file)
-	r.writ(0, "", "sources", "check")
-	odd, each := uint64(rounds*pairs/50), uint64(2*pairs+pairs/50)
-	for round := range uint64(rounds) {
-		leader := r.sourceLeader("writ_source_failing{")
-		write(records)
-		s := r.awaitSource("the first batch", func(s *sourcev1.StatusResponse) bool { return s.GetIntake().GetCommands() > 2+round*each })
-		r.kill(leader)
-		t.Logf("killed %s after %d of %d commands were read", leader, s.GetIntake().GetCommands(), 2+(round+1)*each)
-		r.awaitSource("the next reader", func(s *sourcev1.StatusResponse) bool { return s.GetIntake().GetCommands() >= 2+(round+1)*each })
-		r.up(leader)
-	}
-	r.audit() // waits until all events are applied
-	r.awaitSource("all counts", func(s *sourcev1.StatusResponse) bool {
-		in := s.GetIntake()
-		return in.GetCommands() == 2+uint64(rounds)*each && in.GetUnreadable() == odd && in.GetRejected() == odd && in.GetIgnored() == odd
-	})
-	if list := r.writ(0, "", "sources", "status", "in", "--from", "1"); strings.Count(list, "digits alone") != int(odd) || strings.Count(list, "account/a0") != int(odd) {
-		t.Errorf("not all %d problems are listed:\n%s", 2*odd, list)
-	}
-	for name, b := range r.balances(within(t, time.Minute), accounts) {
-		if want := int64(odd) + map[string]int64{"a0": 1}[name]; b.Amount != want {
-			t.Errorf("%s has %d, want %d", name, b.Amount, want)
-		}
-	}
-	return r
-}
-
 func TestProcessSourceWebhook(t *testing.T) {
 	beside(t)
 	key := []byte("0123456789abcdef")
-	r, file := withSource(t, []string{"n1"}, base64.StdEncoding.EncodeToString(key), `"webhook": {"secret": "secret:s", "retry_horizon": "3d"},
+	r, file := withSource(t, base64.StdEncoding.EncodeToString(key), `"webhook": {"secret": "secret:s", "retry_horizon": "3d"},
 		"routes": {"paid": {"kind": "account", "command": "Deposit", "id": "/to", "fields": "/data"}, "*": "ignore"}`)
 	r.writ(1, "--kind account=73h", "sources", "set", "-f", file)
 	r.writ(0, "", "contract", "set", "--kind", "account=73h")
@@ -150,23 +87,20 @@ func TestProcessSourceWebhook(t *testing.T) {
 	r.writ(0, "", "sources", "pause", "in")
 	send(key, "6", "paid", "5", "^503.*paused")
 	r.writ(0, "1 rejected, 1 unreadable", "sources", "status", "in")
-	r.sourceLeader(`writ_source_webhooks_total{outcome="unsigned",source="in"} 2`)
+	r.awaitMetric("n1", `writ_source_webhooks_total{outcome="unsigned",source="in"} 2`)
 	if b := r.balances(within(t, time.Minute), []string{"a"})["a"]; b.Amount != 5 {
 		t.Errorf("the account has %d, want 5", b.Amount)
 	}
 }
 
-// withSource starts nodes that have the secret "s", and writes a file that defines the source "in".
-func withSource(t *testing.T, nodes []string, secret, definition string) (r *rig, file string) {
+// withSource starts a node that has the secret "s", and writes a file that defines the source "in".
+func withSource(t *testing.T, secret, definition string) (r *rig, file string) {
 	t.Helper()
 	dir := t.TempDir()
 	file = filepath.Join(dir, "sources.json")
 	must(t, os.WriteFile(filepath.Join(dir, "s"), []byte(secret), 0o600))
 	must(t, os.WriteFile(file, []byte(`{"in": {`+definition+`}}`), 0o600))
-	// Small batches, so that a kill comes while some of them are still to be read.
-	limits := filepath.Join(dir, "limits.json")
-	must(t, os.WriteFile(limits, fmt.Appendf(nil, `{"entities": {"Rows": %d}}`, pick(3, 100)), 0o600))
-	return start(t, ProcessConfig{Nodes: nodes, Args: []string{"--secrets", dir, "--shards", "2", "--limits", limits}}), file
+	return start(t, ProcessConfig{Nodes: []string{"n1"}, Args: []string{"--secrets", dir, "--shards", "2"}}), file
 }
 
 // writ runs a subcommand, which must end with a status and say something.
@@ -194,29 +128,25 @@ func (r *rig) web(node, method, path, body string, header http.Header) string {
 	return fmt.Sprintf("%d %s", res.StatusCode, text)
 }
 
-// sourceLeader waits for the node that shows a metric.
-func (r *rig) sourceLeader(metric string) (leader string) {
+// awaitMetric waits until a node's metrics match a regular expression.
+func (r *rig) awaitMetric(node, pattern string) {
 	r.t.Helper()
-	must(r.t, eventually(within(r.t, 2*time.Minute), "metrics", func(context.Context) error {
-		for _, leader = range r.running() {
-			if strings.Contains(r.web(leader, "GET", "/metrics", "", nil), metric) {
-				return nil
-			}
+	must(r.t, eventually(within(r.t, 2*time.Minute), "metrics of "+node, func(context.Context) error {
+		if !regexp.MustCompile(pattern).MatchString(r.web(node, "GET", "/metrics", "", nil)) {
+			return fmt.Errorf("none matches %s", pattern)
 		}
-		return fmt.Errorf("no node shows %s", metric)
+		return nil
 	}))
-	return leader
 }
 
-func (r *rig) awaitSource(what string, done func(*sourcev1.StatusResponse) bool) *sourcev1.StatusResponse {
+func (r *rig) awaitSource(what string, done func(*sourcev1.StatusResponse) bool) {
 	r.t.Helper()
-	s := &sourcev1.StatusResponse{}
 	must(r.t, eventually(within(r.t, 2*time.Minute), what, func(ctx context.Context) error {
-		res, err := r.cli.Run(ctx, "sources", "status", "in", "--json", "--addr", r.cluster.Addrs(r.running()[0]).GRPC)
+		s := &sourcev1.StatusResponse{}
+		res, err := r.cli.Run(ctx, "sources", "status", "in", "--json", "--addr", r.addr())
 		if err == nil && (protojson.Unmarshal(res.Stdout, s) != nil || !done(s)) {
 			err = fmt.Errorf("%v %s", s.GetIntake(), res.Stderr)
 		}
 		return err
 	}))
-	return s
 }

@@ -2,19 +2,18 @@ package chaos
 
 import (
 	"context"
-	"errors"
+	"crypto/rand"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"writ/internal/base/format"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // A rolling upgrade in both directions under load: nodes of two versions serve
@@ -26,7 +25,6 @@ func TestProcessUpgrade(t *testing.T) {
 	const from, to = format.Max, format.Max + 1
 	next, err := buildNext()
 	must(t, err)
-	random := rand.New(rand.NewPCG(seed(t), 21))
 	r := start(t, ProcessConfig{})
 	old := r.process.config.Binary
 	nodes := r.cluster.Nodes()
@@ -35,14 +33,11 @@ func TestProcessUpgrade(t *testing.T) {
 	// phase does something under load, and then everything is checked.
 	phase := func(name string, do func()) {
 		t.Helper()
-		w, hedge := r.load(WorkloadConfig{Seed: random.Uint64(), Clients: 4, Accounts: 20, Registers: 4, Think: 20 * time.Millisecond, Prefix: name + "-"})
-		loading, stop := context.WithCancel(ctx)
-		var wg sync.WaitGroup
-		wg.Go(func() { w.Run(loading) })
+		config := lightLoad(t)
+		config.Prefix = name + "-"
+		w, finish := r.load(config)
 		do()
-		stop()
-		wg.Wait()
-		r.verify(w, hedge)
+		finish()
 		for _, op := range w.History().Ops() {
 			r.side.Add(op) // the next check is of everything so far
 		}
@@ -50,13 +45,7 @@ func TestProcessUpgrade(t *testing.T) {
 	roll := func(binary string, nodes ...string) {
 		t.Helper()
 		for _, node := range nodes {
-			stopping, cancel := context.WithTimeout(ctx, 15*time.Second)
-			code, took, err := r.cluster.Stop(stopping, node)
-			cancel()
-			must(t, err)
-			if code != 0 {
-				t.Errorf("%s: exit code %d after %v", node, code, took)
-			}
+			r.stop(node)
 			r.process.SetBinary(node, binary)
 			r.up(node)
 			r.awaitRegistered(ctx, node, map[string]uint32{old: from, next: to}[binary])
@@ -104,19 +93,10 @@ func TestProcessUpgrade(t *testing.T) {
 	r.wantFormats(ctx, to)
 	r.audit()
 
-	refused := func(node string) {
-		t.Helper()
-		must(t, r.cluster.Start(node))
-		code, err := r.process.Exit(within(t, 30*time.Second), node)
-		must(t, err)
-		if text := r.process.Since(node); code == 0 || !strings.Contains(text, "start a newer version of the program") {
-			t.Errorf("%s: exit code %d: %s", node, code, text)
-		}
-	}
-	_, _, err = r.cluster.Stop(within(t, 15*time.Second), nodes[2])
-	must(t, err)
+	const tooOld = "start a newer version of the program"
+	r.stop(nodes[2])
 	r.process.SetBinary(nodes[2], old)
-	refused(nodes[2])
+	r.endsWith(nodes[2], tooOld)
 
 	// A directory that does not know of the rise: the node was away, and is put back to
 	// the old version. It serves nothing, ends nothing, and disturbs nobody.
@@ -129,12 +109,7 @@ func TestProcessUpgrade(t *testing.T) {
 	}
 	must(t, os.WriteFile(identity, []byte(forgotten), 0o600))
 	must(t, r.cluster.Start(nodes[2]))
-	must(t, eventually(within(t, 30*time.Second), "its reason", func(ctx context.Context) error {
-		if ready, text := Ready(ctx, r.cluster, nodes[2]); ready || !strings.Contains(text, "start a newer version of the program") {
-			return errors.New(text)
-		}
-		return nil
-	}))
+	r.awaitUnready(nodes[2], tooOld)
 	r.deposits(ctx, "beside-", 64)
 	r.wantAlive(ctx, nodes[2])
 	_, why := Ready(ctx, r.cluster, nodes[2])
@@ -143,7 +118,7 @@ func TestProcessUpgrade(t *testing.T) {
 
 	must(t, r.process.Add("n4"))
 	r.process.SetDir("n4", filepath.Join(t.TempDir(), "n4"))
-	refused("n4")
+	r.endsWith("n4", tooOld)
 	r.process.Remove("n4")
 	r.process.SetBinary(nodes[2], next)
 	r.up(nodes[2])
@@ -208,4 +183,50 @@ func (r *rig) wantFormats(ctx context.Context, want uint32) {
 		}
 		return nil
 	}))
+}
+
+// content is what a shard holds, apart from Raft's own index and term.
+type content struct {
+	Entities, Live, Expired, Effects, Numbered, Pending, Applied uint64
+	Hash                                                         string
+}
+
+// contents audits every shard; all replicas must be equal. It waits for those that
+// cannot be asked or are no replicas yet.
+func (r *rig) contents(ctx context.Context) map[uint32]content {
+	r.t.Helper()
+	all := map[uint32]content{}
+	node := r.running()[0]
+	status, err := r.links.Status(ctx, node)
+	must(r.t, err)
+	for _, s := range status.GetMeta().GetShards() {
+		var a *nodev1.AuditShardResponse
+		must(r.t, eventually(ctx, fmt.Sprintf("audit of shard %d", s.GetShard()), func(ctx context.Context) (err error) {
+			a, err = r.links.Admin(node).AuditShard(ctx, &nodev1.AuditShardRequest{Shard: s.GetShard(), Audit: rand.Text()})
+			if err != nil || len(a.GetFindings()) > 0 {
+				return err
+			}
+			for _, replica := range a.GetReplicas() {
+				if replica.GetError() != "" {
+					return fmt.Errorf("%s: %s", replica.GetNode(), replica.GetError())
+				}
+			}
+			if have, want := len(a.GetReplicas()), len(s.GetReplicas()); have < want {
+				return fmt.Errorf("%d of %d replicas", have, want)
+			}
+			return nil
+		}))
+		if !a.GetReplicasEqual() || len(a.GetFindings()) > 0 || len(a.GetReplicas()) != len(s.GetReplicas()) {
+			r.t.Errorf("shard %d: replicas equal %v, findings %v, replicas %v", s.GetShard(), a.GetReplicasEqual(), a.GetFindings(), a.GetReplicas())
+		}
+		c := content{
+			Entities: a.GetEntities(), Live: a.GetKeysLive(), Expired: a.GetKeysExpired(), Effects: a.GetEffects(),
+			Numbered: a.GetRowsNumbered(), Pending: a.GetRowsPending(), Applied: a.GetApplied(),
+		}
+		if len(a.GetReplicas()) > 0 {
+			c.Hash = fmt.Sprintf("%x", a.GetReplicas()[0].GetHash())
+		}
+		all[s.GetShard()] = c
+	}
+	return all
 }
