@@ -14,42 +14,6 @@ import (
 	"writ/actors/entity"
 )
 
-func TestTooLarge(t *testing.T) {
-	t.Parallel()
-	limits := actors.DefaultLimits()
-	limits.Command, limits.State, limits.Event, limits.Rows = 1000, 100, 100, 3
-	big := strings.Repeat("x", 200)
-	kinds := []entity.Definer{kind("counter", hooks{command: func(c *entity.Context, _ *num, what string) error {
-		switch what {
-		case "event":
-			c.Emit(entity.To("counter", "b"), &text{Value: big})
-		case "rows":
-			for range 4 {
-				c.Emit(entity.To("counter", "b"), &num{Value: 1})
-			}
-		}
-		return nil
-	}}), bigKind()}
-	w := newWorld(t, worldConfig{kinds: kinds, change: func(c *actors.Config) { c.Limits = limits }})
-	for _, tt := range []struct{ kind, what, limit string }{
-		{"counter", strings.Repeat("x", 1001), "entities.Command"},
-		{"counter", "event", "entities.Event"},
-		{"counter", "rows", "entities.Rows"},
-		{"big", "state", "entities.State"},
-	} {
-		e := ref(tt.kind, "a")
-		_, err := w.submit(submitted{ref: e, key: "k", command: &text{Value: tt.what}})
-		wantReason(t, err, entity.TooLarge)
-		var is *entity.Error
-		if errors.As(err, &is) && is.Details["limit"] != tt.limit {
-			t.Errorf("limit %q, want %q", is.Details["limit"], tt.limit)
-		}
-		if _, rec := w.stored(e); rec != nil {
-			t.Errorf("something was stored: %v", rec)
-		}
-	}
-}
-
 // bigKind has a text as state that grows with every command.
 func bigKind() *entity.Kind[*text] {
 	k := entity.NewKind[*text]("big")

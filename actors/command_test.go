@@ -30,7 +30,11 @@ func TestSubmitOnce(t *testing.T) {
 	if unpack(t, first.GetReply()) != 5 || first.GetVersion() != 1 || first.GetReplayed() || first.GetAcceptedAt() == nil {
 		t.Errorf("first answer is %v", first)
 	}
+	written := w.logs[0].last()
 	again := w.must(e, "k1", &num{Value: 5})
+	if n := w.logs[0].last() - written; n != 0 {
+		t.Errorf("the replay has written %d log entries", n)
+	}
 	if !again.GetReplayed() {
 		t.Error("the second answer is not flagged")
 	}

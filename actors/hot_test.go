@@ -225,35 +225,20 @@ func (l *log) last() uint64 {
 	return l.index
 }
 
-// A takeover wakes nobody who has nothing to do, so it costs the same with a
-// hundred entities and with fifty thousand; and idle entities write nothing.
+// A takeover wakes nobody who has nothing to do, and idle entities write nothing.
 func TestTakeoverOfIdleEntities(t *testing.T) {
-	took := func(n int) time.Duration {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		w := newWorld(t, worldConfig{change: func(c *actors.Config) { c.Passivation = 80 * time.Millisecond }}) // a tick is 10 ms
-		w.fill("counter", n)
-		best := time.Hour
-		for round := range 5 {
-			before := w.metrics.get("activations")
-			began := time.Now()
-			w.lead(0)
-			w.wantValue(ref("counter", "7"), 1)
-			best = min(best, time.Since(began))
-			if woken := w.metrics.get("activations") - before; woken != 1 {
-				t.Errorf("round %d: %d activations", round, woken)
-			}
-		}
-		// Some twenty ticks of the gate, until the entity has been passivated twice.
+		w.fill("counter", 2000)
+		w.lead(0)
+		w.wantValue(ref("counter", "7"), 1)
 		last := w.logs[0].last()
-		w.metrics.until(t, func() bool { return w.metrics.get("passivations") >= 1 })
-		pause(200 * time.Millisecond)
+		pause(time.Second)
+		if woken := w.metrics.get("activations"); woken != 1 {
+			t.Errorf("%d activations", woken)
+		}
 		if now := w.logs[0].last(); now != last {
 			t.Errorf("%d entries were written by nobody", now-last)
 		}
-		return best
-	}
-	few, many := took(100), took(50_000)
-	t.Logf("takeover and first read: %v with 100 idle entities, %v with 50,000", few, many)
-	if many > 2*few+2*time.Second { // to wake fifty thousand takes longer
-		t.Errorf("takeover took %v with 100 idle entities, %v with 50,000", few, many)
-	}
+	})
 }

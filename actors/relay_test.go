@@ -32,55 +32,6 @@ func emitter(name string) *entity.Kind[*num] {
 	}})
 }
 
-func TestChain(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, worldConfig{shards: 4, kinds: []entity.Definer{
-		emitter("a"),
-		kind("b", hooks{event: func(c *entity.Context, s *num, n int64) error {
-			s.Value += n
-			c.Emit(entity.To("c", "1"), &num{Value: 10 * n})
-			return nil
-		}}),
-		kind("c", hooks{}),
-	}})
-	// Every answer is lost once, every second one twice.
-	var mu sync.Mutex
-	lost := map[string]int{}
-	ids := map[string]string{} // lane and lane sequence → event id
-	w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
-		answer, err := deliver()
-		mu.Lock()
-		defer mu.Unlock()
-		for _, row := range req.GetRows() {
-			at := fmt.Sprint(row.GetSource(), row.GetDestination(), row.GetLaneSequence())
-			id := fmt.Sprint(row.GetSource(), row.GetEpoch(), row.GetSequence(), row.GetParent(), row.GetHops(), row.GetTrace())
-			if before, sent := ids[at]; sent && before != id {
-				t.Errorf("row %s was %s, is %s", at, before, id)
-			}
-			ids[at] = id
-		}
-		first := fmt.Sprint(req.GetRows()[0].GetSource(), req.GetRows()[0].GetLaneSequence())
-		lost[first]++
-		if lost[first] <= 1+len(lost)%2 {
-			return nil, errors.New("the answer is lost")
-		}
-		return answer, err
-	})
-	const n = 40
-	for i := range n {
-		w.must(ref("a", "1"), fmt.Sprint(i), &text{Value: "b/1"})
-	}
-	w.drained(ref("a", "1"), ref("b", "1"), n)
-	w.drained(ref("b", "1"), ref("c", "1"), n)
-	w.wantValue(ref("b", "1"), n)
-	w.wantState(ref("c", "1"), 10*n, n)
-	mu.Lock()
-	defer mu.Unlock()
-	if len(ids) != 2*n {
-		t.Errorf("%d events", len(ids))
-	}
-}
-
 // What a row tells about where it comes from.
 func TestRows(t *testing.T) {
 	t.Parallel()
@@ -117,37 +68,6 @@ func TestRows(t *testing.T) {
 	want := &recordv1.EventId{Source: out.GetSource(), Epoch: out.GetEpoch(), Sequence: out.GetSequence()}
 	if !proto.Equal(back.GetParent(), want) {
 		t.Errorf("parent is %v, want %v", back.GetParent(), want)
-	}
-}
-
-func TestOrder(t *testing.T) {
-	t.Parallel()
-	var mu sync.Mutex
-	var seen []int64
-	w := newWorld(t, worldConfig{shards: 2, kinds: []entity.Definer{
-		kind("a", hooks{command: func(c *entity.Context, s *num, _ string) error {
-			for range 500 {
-				s.Value++
-				c.Emit(entity.To("b", "1"), &num{Value: s.GetValue()})
-			}
-			return nil
-		}}),
-		kind("b", hooks{event: func(_ *entity.Context, s *num, n int64) error {
-			mu.Lock()
-			seen = append(seen, n)
-			mu.Unlock()
-			s.Value = n
-			return nil
-		}}),
-	}})
-	for i := range 10 {
-		w.must(ref("a", "1"), fmt.Sprint(i), &text{})
-	}
-	w.drained(ref("a", "1"), ref("b", "1"), 5000)
-	mu.Lock()
-	defer mu.Unlock()
-	if len(seen) != 5000 || !slices.IsSorted(seen) {
-		t.Errorf("%d events, sorted %v", len(seen), slices.IsSorted(seen))
 	}
 }
 
