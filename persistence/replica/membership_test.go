@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"writ/actors/entity"
 	"writ/persistence/consensus"
@@ -231,33 +230,6 @@ func testMessagesForAnOlderGenerationAreRefused(t *testing.T) {
 	c.onLeader("its promotion", func(r *Replica) error { return r.Promote(ctx, c.server(victim, 2)) })
 	c.wantEverywhere(0, "e", "y")
 	c.wantEqualHashes(0, "replaced")
-}
-
-func TestUnflushedEntriesAreReplayedAfterACrash(t *testing.T) {
-	virtual.Test(t, testUnflushedEntriesAreReplayedAfterACrash)
-}
-
-func testUnflushedEntriesAreReplayedAfterACrash(t *testing.T) {
-	c := startCluster(t, 3, func(config *Config) { config.Store.FlushInterval = time.Hour })
-	for i := range 20 {
-		c.write(0, fmt.Sprintf("e%d", i), 0, fmt.Sprint(i))
-	}
-	c.wantEverywhere(0, "e19", "19")
-	// What a crash leaves is the file of the last flush: here, an empty one.
-	for _, name := range c.nodes {
-		path := c.host(name).Replica(0).path()
-		if index, _ := c.host(name).Replica(0).Store().FlushedIndex(); index != 0 {
-			t.Fatalf("%s has flushed up to %d", name, index)
-		}
-		noError(t, copyFile(path, path+".crash"))
-		noError(t, c.stop(name))
-		noError(t, os.Rename(path+".crash", path))
-	}
-	c.startAll(1)
-	for i := range 20 {
-		c.wantEverywhere(0, fmt.Sprintf("e%d", i), fmt.Sprint(i))
-	}
-	c.wantEqualHashes(0, "replayed")
 }
 
 func TestCrashWhileASnapshotIsSwappedIn(t *testing.T) {

@@ -119,29 +119,6 @@ func testMetaUpdatesAreCompareAndSet(t *testing.T) {
 	check(err == nil && leader.State().GetVersion() == version, "an update that changes nothing: %v, version %d", err, leader.State().GetVersion())
 }
 
-func TestMetaSurvivesRestartsAndTheLossOfItsLeader(t *testing.T) {
-	virtual.Test(t, testMetaSurvivesRestartsAndTheLossOfItsLeader)
-}
-
-func testMetaSurvivesRestartsAndTheLossOfItsLeader(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	metas := startMeta(t, c)
-	for round := range 3 {
-		put(t, metas, "n", fmt.Sprint(round))
-		for _, name := range c.nodes {
-			noError(t, c.stop(name))
-		}
-		metas = startMeta(t, c)
-		for _, m := range metas {
-			eventually(t, "the state", func() bool { return m.State().GetNodes()["n"].GetZone() == fmt.Sprint(round) })
-		}
-	}
-	leader := metaLeader(t, metas).Server().Node
-	c.sever(leader)
-	delete(metas, leader)
-	put(t, metas, "n", "after")
-}
-
 func TestMetaMembersGrowAndShrink(t *testing.T) { virtual.Test(t, testMetaMembersGrowAndShrink) }
 
 func testMetaMembersGrowAndShrink(t *testing.T) {

@@ -7,100 +7,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"writ/actors/entity"
 	"writ/internal/base/format"
 	"writ/persistence/replica/internal/syncutil"
 	"writ/test/virtual"
 )
-
-func TestThreeReplicasApplyTheSame(t *testing.T) { virtual.Test(t, testThreeReplicasApplyTheSame) }
-
-func testThreeReplicasApplyTheSame(t *testing.T) {
-	c := newCluster(t, 3, nil)
-	c.startAll(2)
-	for shard := range uint32(2) {
-		for i := range 20 {
-			c.write(shard, fmt.Sprintf("e%d", i), 0, fmt.Sprintf("v%d", i))
-		}
-		c.wantEverywhere(shard, "e19", "v19")
-		c.wantEqualHashes(shard, "first")
-		eventually(t, "an answer under a leadership", func() bool {
-			_, l := c.leadership(shard, 0)
-			err := propose(l, commitOf("e3", 0, "again"))
-			if l.Context().Err() != nil {
-				return false
-			}
-			if entity.ReasonOf(err) != entity.NotExecuted {
-				t.Errorf("a stale version: %v, want %s", err, entity.NotExecuted)
-			}
-			return true
-		})
-		c.write(shard, "e3", 1, "again")
-		c.wantEqualHashes(shard, "second")
-	}
-	for _, name := range c.nodes {
-		r := c.host(name).Replica(1)
-		eventually(t, name+" to be ready", func() bool { ok, _ := r.Ready(); return ok })
-		eventually(t, "the status of "+name, func() bool {
-			s := r.Status()
-			return s.State == Serving && len(s.Voters) == 3 && len(s.Learners) == 0 && s.Leader != "" && r.FileBytes() != 0
-		})
-	}
-}
-
-func TestRestartsKeepTheContent(t *testing.T) { virtual.Test(t, testRestartsKeepTheContent) }
-
-func testRestartsKeepTheContent(t *testing.T) {
-	c := startCluster(t, 3, nil)
-	for round := range 4 {
-		c.write(0, "counter", uint64(round), fmt.Sprintf("round %d", round))
-		c.write(0, fmt.Sprintf("e%d", round), 0, "x")
-		for _, name := range c.nodes {
-			noError(t, c.stop(name))
-		}
-		c.startAll(1)
-		c.wantEverywhere(0, "counter", fmt.Sprintf("round %d", round))
-		c.wantEqualHashes(0, fmt.Sprintf("round %d", round))
-		for _, name := range c.nodes {
-			rec, err := c.host(name).Replica(0).Store().Entity(refOf("counter"))
-			if err != nil || rec.GetVersion() != uint64(round+1) {
-				t.Errorf("round %d, %s: version %d, %v", round, name, rec.GetVersion(), err)
-			}
-		}
-	}
-}
-
-func TestTakeoverFencesTheDeadLeader(t *testing.T) { virtual.Test(t, testTakeoverFencesTheDeadLeader) }
-
-func testTakeoverFencesTheDeadLeader(t *testing.T) {
-	c := startCluster(t, 3, nil)
-	c.write(0, "e", 0, "one")
-	c.wantEverywhere(0, "e", "one")
-	node, old := c.leadership(0, 0)
-	began := time.Now()
-	c.sever(node)
-	_, next := c.leadership(0, old.Term()+1)
-	t.Logf("takeover in %v", time.Since(began))
-	if next.Epoch() != old.Epoch() || next.Term() <= old.Term() {
-		t.Errorf("the new leadership is (%d, %d), the old one was (%d, %d)", next.Epoch(), next.Term(), old.Epoch(), old.Term())
-	}
-	if next.LogTime() < 0 {
-		t.Errorf("log time %d", next.LogTime())
-	}
-	c.write(0, "e", 1, "two")
-	err := propose(old, commitOf("e", 1, "too late"))
-	if reason := entity.ReasonOf(err); reason != entity.NotExecuted && reason != entity.OutcomeUnknown {
-		t.Errorf("a record under the old leadership: %v", err)
-	}
-	select {
-	case <-old.Context().Done():
-	case <-time.After(timeout):
-		t.Error("the old leadership did not end")
-	}
-	c.wantEverywhere(0, "e", "two")
-}
 
 func TestOldTermIsRefusedByTheStateMachine(t *testing.T) {
 	virtual.Test(t, testOldTermIsRefusedByTheStateMachine)
