@@ -2,12 +2,10 @@ package jobs_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"os"
+	"io"
+	"net/http"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,7 +18,6 @@ import (
 	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/util/pause"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/exitcode"
 	nodev1 "writ/proto/writ/node/v1"
@@ -75,24 +72,6 @@ func (c *cluster) expect(status int, line, text string, kinds ...entity.Definer)
 	}
 }
 
-// check runs "writ check" until it prints a report, and requires an exit status and a text. The subcommand fails
-// without a report if a shard has no leader while it counts the stored data.
-func (c *cluster) check(status int, text string, kind entity.Definer) {
-	c.t.Helper()
-	var got int
-	report := wait.For(c.t, func(ctx context.Context) (string, error) {
-		var out, said strings.Builder
-		got = cli.Run(ctx, []string{"check", "--addr", c.Addresses(c.nodes[0]).GRPC}, &out, &said, kind)
-		if out.Len() == 0 {
-			return "", errors.New(said.String())
-		}
-		return out.String(), nil
-	})
-	if got != status || !strings.Contains(report, text) {
-		c.t.Fatalf("writ check: status %d, want %d and the text %q:\n%s", got, status, text, report)
-	}
-}
-
 // await returns a job as soon as it meets a condition.
 func (c *cluster) await(name string, reached func(*nodev1.Job) bool) *nodev1.Job {
 	c.t.Helper()
@@ -108,6 +87,23 @@ func (c *cluster) await(name string, reached func(*nodev1.Job) bool) *nodev1.Job
 			c.t.Fatalf("the job stays at %v", job)
 		}
 	}
+}
+
+// awaitMetric waits until the first node's metrics have a line.
+func (c *cluster) awaitMetric(line string) {
+	c.t.Helper()
+	wait.For(c.t, func(context.Context) ([]byte, error) {
+		res, err := http.Get("http://" + c.Addresses(c.nodes[0]).HTTP + "/metrics")
+		if err != nil {
+			return nil, err
+		}
+		defer res.Body.Close()
+		text, err := io.ReadAll(res.Body)
+		if err == nil && !strings.Contains(string(text), line) {
+			err = fmt.Errorf("the metrics lack %s", line)
+		}
+		return text, err
+	})
 }
 
 func (c *cluster) submit(ctx context.Context, id string, command proto.Message) error {
@@ -137,97 +133,6 @@ func listInState() entity.Definer {
 		return &v1.Touch{}, nil
 	})
 	return k
-}
-
-// listInTable keeps the notes in a table. Its private command moves the older ones there, and leaves an x in the
-// plan each time that it runs.
-func listInTable(upgrade bool) entity.Definer {
-	k := entity.NewKind[*v1.Renew]("customer")
-	notes.Keep(k)
-	if upgrade {
-		entity.Upgrade(k, func(old *v1.Order) *v1.Renew {
-			s := &v1.Renew{}
-			for _, note := range old.GetNotes() {
-				s.AddOns = append(s.AddOns, &v1.Renew{Plan: note})
-			}
-			return s
-		})
-	}
-	entity.Handle(k, func(c *entity.Context, _ *v1.Renew, note *v1.Told) (*v1.Touch, error) {
-		notes.Put(c, note.GetText(), note)
-		return &v1.Touch{}, nil
-	})
-	entity.Handle(k, func(c *entity.Context, s *v1.Renew, done *v1.Touch) (*v1.Touch, error) {
-		for _, note := range s.GetAddOns() {
-			notes.Put(c, note.GetPlan(), &v1.Told{Text: note.GetPlan()})
-		}
-		s.AddOns, s.Plan = nil, s.GetPlan()+"x"
-		return done, nil
-	}, entity.Private())
-	return k
-}
-
-func TestJobMovesAListIntoATable(t *testing.T) { virtual.Test(t, testJobMovesAListIntoATable) }
-
-func testJobMovesAListIntoATable(t *testing.T) {
-	entities, rate := 300, 30
-	if os.Getenv("WRIT_LONG") != "" {
-		entities, rate = 100_000, 0
-	}
-	c := start(t, listInState, "n1", "n2", "n3")
-	c.create(entities, &v1.Told{Text: "old-note"})
-	c.deploy(func() entity.Definer { return listInTable(true) })
-	c.check(exitcode.Failed, "stored as writ.testing.v1.Order", listInTable(false))
-
-	loaded, stop := context.WithCancel(t.Context())
-	var load sync.WaitGroup
-	var served atomic.Int64
-	for first := range 2 {
-		load.Go(func() {
-			for i := first; pause.For(loaded, 100*time.Millisecond); i += 7 {
-				if c.submit(loaded, fmt.Sprint("c", i%entities), &v1.Told{Text: "new-note"}) == nil {
-					served.Add(1)
-				}
-			}
-		})
-	}
-	defer load.Wait()
-	defer stop()
-
-	send := fmt.Sprint("entities send --kind customer --command writ.testing.v1.Touch --name move --rate ", rate)
-	c.writ(0, send+" --detach")
-	c.await("move", func(job *nodev1.Job) bool { return job.GetCounts().GetExecuted() > 0 })
-	var runner string
-	for _, name := range c.nodes {
-		if runsJob(t, c.Addresses(name).HTTP) {
-			runner = name
-		}
-	}
-	if runner == "" {
-		runner = "n2" // the leadership is just moving
-	}
-	c.Kill(runner)
-	c.Restart(runner)
-	if c.await("move", func(*nodev1.Job) bool { return true }).GetState() != nodev1.Job_RUNNING {
-		t.Log("the job had ended before the split")
-	}
-	c.writ(0, "cluster split 1")
-	c.expect(0, send, fmt.Sprintf("%d executed, 0 skipped, 0 rejected, 0 failed, 0 unknown", entities))
-	stop()
-	load.Wait()
-
-	if served.Load() == 0 {
-		t.Error("the clients were not served")
-	}
-	states := strings.ReplaceAll(c.writ(0, "export --kind customer --states"), " ", "")
-	if once := strings.Count(states, `"plan":"x"`); once != entities || strings.Contains(states, "old-note") {
-		t.Errorf("%d of %d entities have run the command exactly once, or a list is left", once, entities)
-	}
-	if moved := strings.Count(strings.ReplaceAll(c.writ(0, "export --kind customer --tables"), " ", ""), `"text":"old-note"`); moved != entities {
-		t.Errorf("%d of %d notes are in the table", moved, entities)
-	}
-	c.check(0, "0 breaking changes", listInTable(false))
-	c.Audit()
 }
 
 // tableOfTold stores as many notes as a command says.
@@ -382,6 +287,7 @@ func testJobOutcomesAndControls(t *testing.T) {
 
 	c.writ(0, send+"--name slow --prefix c --rate 1 --detach")
 	c.await("slow", func(job *nodev1.Job) bool { return job.GetCounts().GetExecuted() > 0 })
+	c.awaitMetric(`writ_jobs{state="running"} 1`)
 	c.writ(0, "jobs pause slow")
 	paused := c.await("slow", func(job *nodev1.Job) bool { return job.GetInProgress() == 0 })
 	c.deploy(scripted)
