@@ -6,10 +6,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"writ/test/virtual"
 )
 
-func TestBackupSubcommands(t *testing.T) {
-	t.Parallel()
+func TestBackupSubcommands(t *testing.T) { virtual.Test(t, testBackupSubcommands) }
+
+func testBackupSubcommands(t *testing.T) {
 	n := startNode(t, withTokens(t, `{"user": {"tenant": "default"}, "viewer": {"tenant": "default", "may": ["view"]}, "job": {"tenant": "default", "may": ["backup"]}}`))
 	dir := t.TempDir()
 	words := strings.NewReplacer("DIR", dir, "PLACE", filepath.Join(dir, "my backups"), "NODE", n.Addresses().GRPC)
@@ -55,7 +57,7 @@ func TestBackupSubcommands(t *testing.T) {
 	want("backup list --from PLACE", 0, "encrypted")
 	want(verify+"--json", 0, `"keys": 2`)
 	want(verify+"--at 14:30", 2, "zone")
-	want(verify+"--at 2001-01-01T00:00:00Z", 1, "nothing is kept")
+	want(verify+"--at 1999-01-01T00:00:00Z", 1, "nothing is kept")
 	want("backup verify --from PLACE --key-file DIR/public", 1, "secret key")
 	want("backup create --to PLACE --addr "+startNode(t, nil).Addresses().GRPC, 1, "a directory of its own")
 

@@ -99,6 +99,71 @@ func testArchivedLogIsReadFromAReplicaThatHasIt(t *testing.T) {
 	}
 }
 
+func TestBrokenOffBackupLeavesNothing(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		archive, place := openArchive(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		_, err := archive.Create(ctx, operate(t, 1, account.Kinds).backupOptions(func(req any) {
+			if _, note := req.(*nodev1.NoteIndexRequest); note {
+				cancel()
+			}
+		}))
+		if left, _ := os.ReadDir(place); err == nil || len(left) > 0 {
+			t.Errorf("%v, and %v is left", err, left)
+		}
+	})
+}
+
+// The log of a directory that was put back has the same indexes for other entries.
+func TestArchivedLogAndItsGaps(t *testing.T) { virtual.Test(t, testArchivedLogAndItsGaps) }
+
+func testArchivedLogAndItsGaps(t *testing.T) {
+	dir, older := t.TempDir(), t.TempDir()
+	c := operate(t, 1, account.Kinds, twoShards, namedShop, on(dir))
+	c.Kill("n1")
+	noError(t, os.CopyFS(older, os.DirFS(dir)))
+	c.Restart("n1")
+
+	archive, place := openArchive(t)
+	var gaps, made atomic.Int32
+	run := func() (stop func()) {
+		o := c.backupOptions(func(any) {})
+		o.Remark = func(text string) {
+			if strings.Contains(text, "has a gap from") {
+				gaps.Add(1)
+			}
+		}
+		return runBackups(t, archive, o, func(*backup.Cut) { made.Add(1) })
+	}
+	rounds := map[time.Time]int{}
+	for round := range 2 { // the second run continues where the first has stopped
+		stop := run()
+		rounds[nextPoint(t, archive)] = round
+		c.depositRound()
+		rounds[nextPoint(t, archive)] = round + 1
+		stop()
+	}
+	if gaps.Load() != 0 || made.Load() != 1 {
+		t.Errorf("%d gaps and %d backups, want one backup", gaps.Load(), made.Load())
+	}
+
+	c.Kill("n1")
+	c = operate(t, 1, account.Kinds, twoShards, namedShop, on(older))
+	for range 3 {
+		c.depositRound()
+	}
+	stop := run()
+	rounds[nextPoint(t, archive)] = 3
+	stop()
+	if gaps.Load() != 1 || made.Load() != 2 {
+		t.Errorf("%d gaps and %d backups, want a gap and a second backup", gaps.Load(), made.Load())
+	}
+	for at, n := range rounds {
+		call(t, "backup", "verify", "--from", place, "--at", at.Format(backup.TimeLayout), "--json").says(t, 0, fmt.Sprintf(`"keys": %d,`, n*splitAccounts))
+	}
+}
+
 // silentReplicas answers as if only n2 had the log, and did not answer.
 type silentReplicas struct {
 	nodev1.BackupServiceClient

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/account"
+	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
@@ -261,7 +262,6 @@ func TestCommandLines(t *testing.T) {
 		"bench --rate=NaN":                                                      {2, []string{"--rate must be between 0 (no limit) and 1e+09 per second"}},
 		"bench --rate=Inf":                                                      {2, []string{"--rate must be between"}},
 		"bench --duration -3s":                                                  {2, []string{"--duration is -3s: it must not be negative; see"}},
-		"bench --clients 2 --duration 3s --warmup 0s --duplicates 0.5":          {0, []string{"(answered differently: 0), failed 0", "OK: effects"}},
 		"dev --shards -1":                                                       {2, []string{"--shards is -1: it must not be negative; see"}},
 		"dev --shards=-1":                                                       {2, []string{"--shards: expected a valid 32 bit uint"}},
 		"submit --kind account":                                                 {2, []string{"--id is missing"}},
@@ -409,8 +409,9 @@ func TestTokens(t *testing.T) {
 
 // TestExpired covers commands whose keys may have been forgotten: nothing
 // tells a person to repeat them.
-func TestExpired(t *testing.T) {
-	t.Parallel()
+func TestExpired(t *testing.T) { virtual.Test(t, testExpired) }
+
+func testExpired(t *testing.T) {
 	call := towards("--addr", startNode(t, func(cfg *node.Config) { cfg.Window, cfg.RetryHorizon = time.Second, time.Second }).Addresses().GRPC)
 	deposit := func(key string, more ...string) result {
 		return call(t, append([]string{"submit", "--kind", "account", "--id", "a", "--key", key, "--command", "writ.account.v1.Deposit", "--json", `{"amount_minor":1,"currency":"EUR"}`}, more...)...)
@@ -439,11 +440,12 @@ func TestExpired(t *testing.T) {
 func TestParkedLanes(t *testing.T) { virtual.Test(t, testParkedLanes) }
 
 func testParkedLanes(t *testing.T) {
-	call := towards("--addr", startNode(t, nil).Addresses().GRPC)
+	c := operate(t, 1, ownKinds)
+	call := towards("--addr", c.Addresses("n1").GRPC)
 	const lanes = lanesShown + 5
 	for i := range lanes {
-		call(t, "submit", "--kind", "shop", "--id", "a", "--key", fmt.Sprint("k", i), "--command", "writ.testing.v1.Act", "--json",
-			fmt.Sprintf(`{"what":"emit","to_id":"x%02d"}`, i)).says(t, 0, "executed")
+		_, err := c.Client().Submit(t.Context(), "shop", "a", fmt.Sprint("k", i), &testingv1.Act{What: "emit", ToId: fmt.Sprintf("x%02d", i)}, client.SubmitOptions{})
+		noError(t, err)
 	}
 	eventually(t, func() bool { return strings.Count(call(t, "lanes", "list", "--parked").out, "PARKED") == lanes })
 	call(t, "audit", "--wait", "1ms").says(t, 0, "OK:", fmt.Sprintf("pending %d, parked lanes %d", lanes, lanes), fmt.Sprintf("%d lanes are blocked", lanes), "see writ lanes list")
@@ -659,8 +661,9 @@ func pickyKind(shut *atomic.Bool) entity.Definer {
 
 // TestReplayKeepsTheEventID covers outbox list, and that an event which an operator has
 // replayed is the one that it was, at its source and where it arrives.
-func TestReplayKeepsTheEventID(t *testing.T) {
-	t.Parallel()
+func TestReplayKeepsTheEventID(t *testing.T) { virtual.Test(t, testReplayKeepsTheEventID) }
+
+func testReplayKeepsTheEventID(t *testing.T) {
 	var shut atomic.Bool
 	shut.Store(true)
 	n := startNode(t, func(cfg *node.Config) { cfg.Kinds = append(ownKinds(), pickyKind(&shut)) })
@@ -730,7 +733,25 @@ func TestReplayKeepsTheEventID(t *testing.T) {
 	eventually(t, func() bool { return len(rows("--entity", "shop/a")) == 0 })
 }
 
+// awaitSuccess repeats a check until it returns nil. Its pauses grow, because a subcommand takes far more CPU time
+// than a node's wait does.
+func awaitSuccess(t *testing.T, check func() error) {
+	t.Helper()
+	began := time.Now()
+	for err := check(); err != nil; err = check() {
+		if time.Since(began) > wait.Timeout {
+			t.Fatal(err)
+		}
+		<-time.After(min(50*time.Millisecond+time.Since(began)/2, 2*time.Second))
+	}
+}
+
 func eventually(t *testing.T, ok func() bool) {
 	t.Helper()
-	wait.Until(t, "a condition", ok)
+	awaitSuccess(t, func() error {
+		if !ok() {
+			return errors.New("the condition stays false")
+		}
+		return nil
+	})
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"sync"
@@ -12,7 +11,6 @@ import (
 	"writ/actors/account"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-	"writ/internal/base/util/wait"
 	"writ/test/virtual"
 )
 
@@ -52,8 +50,9 @@ func testCanStop(t *testing.T) {
 	canStop("n2", "--wait", "1m").says(t, 0, "n2 can stop")
 }
 
-func TestStatusWarnsOfClocksAndZones(t *testing.T) {
-	t.Parallel()
+func TestStatusWarnsOfClocksAndZones(t *testing.T) { virtual.Test(t, testStatusWarnsOfClocksAndZones) }
+
+func testStatusWarnsOfClocksAndZones(t *testing.T) {
 	var offset atomic.Int64
 	offset.Store(int64(24 * time.Hour))
 	c := operate(t, 3, account.Kinds, func(cfg *node.Config) {
@@ -65,12 +64,11 @@ func TestStatusWarnsOfClocksAndZones(t *testing.T) {
 	})
 	await := func(line string, present bool) {
 		t.Helper()
-		wait.For(t, func(context.Context) (string, error) {
-			out := c.writ("cluster", "status").out
-			if strings.Contains(out, line) != present {
-				return "", fmt.Errorf("%q must be present: %v\n%s", line, present, out)
+		awaitSuccess(t, func() error {
+			if out := c.writ("cluster", "status").out; strings.Contains(out, line) != present {
+				return fmt.Errorf("%q must be present: %v\n%s", line, present, out)
 			}
-			return out, nil
+			return nil
 		})
 	}
 	await("clock: n2: its clock is 24h0m0s ahead of the other nodes", true)
@@ -88,11 +86,5 @@ func testStatusNamesAFullDisk(t *testing.T) {
 	cfg.FreeMin = 1 << 50
 	n := testnode.Start(t, cfg)
 	defer func() { _ = n.Kill() }()
-	wait.For(t, func(context.Context) (result, error) {
-		res := call(t, "cluster", "status", "--addr", n.Addresses().GRPC)
-		if !strings.Contains(res.out, "\ndisk: n1: ") {
-			return res, fmt.Errorf("no full disk is named: %v", res)
-		}
-		return res, nil
-	})
+	awaitText(t, func() string { return call(t, "cluster", "status", "--addr", n.Addresses().GRPC).out }, "\ndisk: n1: ")
 }

@@ -12,6 +12,7 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/virtual"
 )
 
 // startThree runs a cluster of three nodes, for calls.
@@ -46,8 +47,9 @@ func (call caller) object(t *testing.T, status int, into any, args ...string) {
 
 // TestOrders covers what the subcommands say that change nodes and shards, for scripts and
 // for people.
-func TestOrders(t *testing.T) {
-	t.Parallel()
+func TestOrders(t *testing.T) { virtual.Test(t, testOrders) }
+
+func testOrders(t *testing.T) {
 	call := startThree(t)
 	var n nodeResult
 	call.object(t, 0, &n, "cluster", "drain", "n2", "--wait", "0")

@@ -20,7 +20,6 @@ import (
 	"writ/actors/entitytest"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/exitcode"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/virtual"
@@ -104,17 +103,18 @@ func fetch(t *testing.T, method, url string) (status int, text string) {
 // awaitText waits until read returns a text with all of these parts.
 func awaitText(t *testing.T, read func() string, parts ...string) {
 	t.Helper()
-	wait.For(t, func(context.Context) (string, error) {
+	awaitSuccess(t, func() error {
 		text := read()
 		for _, part := range parts {
 			if !strings.Contains(text, part) {
-				return "", fmt.Errorf("no %q in: %s", part, text)
+				return fmt.Errorf("no %q in: %s", part, text)
 			}
 		}
-		return text, nil
+		return nil
 	})
 }
 
+// It runs in real time, because "writ sources send" opens a real socket.
 func TestDeclaredSinksAndSources(t *testing.T) {
 	t.Parallel()
 	dir, settings := t.TempDir(), bankSettings
@@ -191,10 +191,11 @@ func TestDeclaredSinksAndSources(t *testing.T) {
 }
 
 // The lanes are in all shards, and one node is replaced while they are parked.
-func TestParkedLanesResumeOnAllNodes(t *testing.T) {
-	t.Parallel()
+func TestParkedLanesResumeOnAllNodes(t *testing.T) { virtual.Test(t, testParkedLanesResumeOnAllNodes) }
+
+func testParkedLanesResumeOnAllNodes(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it starts three nodes")
+		t.Skip("slow")
 	}
 	const lanes = 600 // more than a page for each shard
 	c := nodetest.Start(t, 3, func() []entity.Definer { return customerKinds(bankSettings, "") })

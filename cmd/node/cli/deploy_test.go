@@ -23,7 +23,7 @@ import (
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/util/wait"
+	"writ/internal/base/util/pause"
 	"writ/internal/tools/adminclient"
 	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -96,11 +96,9 @@ func runWorker(t *testing.T, address string, app worker.App) (stop func()) {
 func withAPI(cfg *node.Config) { cfg.Web.API = "on" }
 
 // TestRollingDeployOfWorkers replaces workers under load, with and without a new manifest, and goes back.
-func TestRollingDeployOfWorkers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it runs three nodes under load")
-	}
-	t.Parallel()
+func TestRollingDeployOfWorkers(t *testing.T) { virtual.Test(t, testRollingDeployOfWorkers) }
+
+func testRollingDeployOfWorkers(t *testing.T) {
 	c := nodetest.Start(t, 3, account.Kinds, withAPI)
 	writ := towards("--addr", c.Addresses("n2").GRPC)
 	start := func(second bool) (stop func()) { return runWorker(t, c.Addresses("n1").HTTP, visitsApp(second)) }
@@ -125,7 +123,7 @@ func TestRollingDeployOfWorkers(t *testing.T) {
 	defer stopLoad()
 	for i := range 2 * entities {
 		clients.Go(func() {
-			for load.Err() == nil {
+			for pause.For(load, 50*time.Millisecond) {
 				if _, err := c.Client().Submit(t.Context(), "visits", fmt.Sprint(i%entities), client.NewKey(), &v1.Open{Cause: "load"}, client.SubmitOptions{}); err != nil {
 					t.Error(err)
 					return
@@ -175,8 +173,7 @@ func TestRollingDeployOfWorkers(t *testing.T) {
 			t.Errorf("entity %d: %v, %v after %d commands", i, state, err, executed[i].Load())
 		}
 	}
-	// On an overloaded machine, elections happen without a deploy too.
-	if terms := settledTerms(t, c); wait.Timed() && !maps.Equal(terms, termsBefore) {
+	if terms := settledTerms(t, c); !maps.Equal(terms, termsBefore) {
 		t.Errorf("there were elections: the shards' terms went from %v to %v", termsBefore, terms)
 	}
 	awaitText(t, func() string { return writ(t, "security", "log").out }, "switched") // the meta leader may store it later

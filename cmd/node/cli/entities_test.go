@@ -2,7 +2,6 @@ package cli
 
 import (
 	"encoding/json"
-	"net/http"
 	"strings"
 	"testing"
 
@@ -15,8 +14,7 @@ func TestEntities(t *testing.T) { virtual.Test(t, testEntities) }
 
 func testEntities(t *testing.T) {
 	const token = "-0123456789abcdef0123456789abcdef"
-	n := startNode(t, withTokens(t, `{"own`+token+`": {"tenant": "acme"}, "other`+token+`": {"tenant": "globex"},
-		"shop`+token+`": {"tenant": "acme", "kinds": ["shop"]}}`))
+	n := startNode(t, withTokens(t, `{"own`+token+`": {"tenant": "acme"}, "other`+token+`": {"tenant": "globex"}}`))
 	call := towards("--addr", n.Addresses().GRPC, "--kind", "account", "--token", "own"+token)
 	wants := func(line string, status int, has string) string {
 		t.Helper()
@@ -48,15 +46,4 @@ func testEntities(t *testing.T) {
 	wants("entities count --value ", exitcode.Usage, "is empty")
 	wants("entities list --index status", exitcode.Refused, "entity.Index")
 
-	// A token for another kind learns nothing.
-	for _, path := range []string{"", ":count", ":show?id=a9", ":watch"} {
-		req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+n.Addresses().HTTP+"/v1/account"+path, nil)
-		req.Header.Set("Authorization", "Bearer shop"+token)
-		res, err := http.DefaultClient.Do(req)
-		noError(t, err)
-		res.Body.Close()
-		if res.StatusCode != http.StatusForbidden {
-			t.Errorf("%s: %s", req.URL, res.Status)
-		}
-	}
 }

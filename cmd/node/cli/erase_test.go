@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bytes"
-	"context"
 	"crypto/rand"
 	"fmt"
 	"io/fs"
@@ -19,8 +18,8 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
-	"writ/internal/base/util/wait"
 	testingv1 "writ/proto/writ/testing/v1"
+	"writ/test/virtual"
 )
 
 // customerKind keeps a text in its state, in a table, in an index, in its reply and in an event.
@@ -64,11 +63,9 @@ func filesWith(t *testing.T, dir, text string) (names []string) {
 
 // TestEraseACustomer follows the procedure of docs/operate/security.md on three nodes, and then searches
 // their data directories, their logs and the retained backups.
-func TestEraseACustomer(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("it waits for a window to pass")
-	}
+func TestEraseACustomer(t *testing.T) { virtual.Test(t, testEraseACustomer) }
+
+func testEraseACustomer(t *testing.T) {
 	dir := t.TempDir()
 	log, err := os.Create(filepath.Join(dir, "nodes.txt"))
 	noError(t, err)
@@ -85,14 +82,14 @@ func TestEraseACustomer(t *testing.T) {
 	}
 	backups := filepath.Join(dir, "backups")
 	at(t, "backup", "create", "--to", backups).says(t, 0)
-	wait.For(t, func(context.Context) ([]string, error) { // one follower may receive the entry later
+	awaitSuccess(t, func() error { // one follower may receive the entry later
 		found := filesWith(t, dir, erased)
 		for _, place := range []string{"/n1/log/", "/n2/log/", "/n3/log/", "/shards/", "/backups/"} {
 			if !slices.ContainsFunc(found, func(name string) bool { return strings.Contains(name, place) }) {
-				return nil, fmt.Errorf("the search misses the text in %s: %q", place, found)
+				return fmt.Errorf("the search misses the text in %s: %q", place, found)
 			}
 		}
-		return found, nil
+		return nil
 	})
 
 	at(t, "submit", "--kind", "customer", "--id", "7f3a91", "--key", "erase", "--command", "writ.testing.v1.Touch", "--json", "{}").says(t, 0)

@@ -21,6 +21,7 @@ import (
 	"writ/cmd/node/nodetest"
 	appv1 "writ/proto/writ/app/v1"
 	testingv1 "writ/proto/writ/testing/v1"
+	"writ/test/virtual"
 )
 
 // withoutCurrency returns a manifest whose messages lack the field currency, and whose kind lacks Told.
@@ -45,8 +46,9 @@ func withoutCurrency(t *testing.T, app worker.App) string {
 }
 
 // Retries and tools see what an earlier version has stored, after a rollback and after the app is removed.
-func TestDataOutlivesItsSchema(t *testing.T) {
-	t.Parallel()
+func TestDataOutlivesItsSchema(t *testing.T) { virtual.Test(t, testDataOutlivesItsSchema) }
+
+func testDataOutlivesItsSchema(t *testing.T) {
 	c, dir := nodetest.Start(t, 1, account.Kinds, withAPI), t.TempDir()
 	writ := towards("--addr", c.Addresses("n1").GRPC)
 	k := entity.Name[*testingv1.Order]("purse").Kind()

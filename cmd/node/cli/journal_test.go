@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -30,29 +28,19 @@ func testJournalsAndProjections(t *testing.T) {
 	entitytest.Call(t, cluster.Client(), readmodel.Write(), "j0", &readmodel.Count{Value: 3})
 	wants := func(line string, status int, has string) string {
 		t.Helper()
-		return wait.For(t, func(context.Context) (string, error) {
-			r := call(t, append(strings.Fields(line), "--addr", cluster.Addresses("n1").GRPC)...)
+		var r result
+		awaitSuccess(t, func() error {
+			r = call(t, append(strings.Fields(line), "--addr", cluster.Addresses("n1").GRPC)...)
 			if r.status != status || !strings.Contains(r.out+r.err, has) {
-				return "", fmt.Errorf("%s: %v\nwant exit %d with %q", line, r, status, has)
+				return fmt.Errorf("%s: %v\nwant exit %d with %q", line, r, status, has)
 			}
-			return r.out + r.err, nil
+			return nil
 		})
+		return r.out + r.err
 	}
 	serves := func(path, has string) {
 		t.Helper()
-		wait.For(t, func(ctx context.Context) (bool, error) {
-			req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+cluster.Addresses("n1").HTTP+path, nil)
-			req.Header.Set("Writ-Console", "1")
-			res, err := http.DefaultClient.Do(req)
-			if err != nil {
-				return false, err
-			}
-			defer res.Body.Close()
-			if body, _ := io.ReadAll(res.Body); !strings.Contains(string(body), has) {
-				return false, fmt.Errorf("%s: %.500s\nwant %q", path, body, has)
-			}
-			return true, nil
-		})
+		awaitText(t, func() string { return getPage(t, cluster.Addresses("n1").HTTP+path) }, has)
 	}
 	const read = "journal read --kind diary --id j0 "
 	words := strings.Fields(wants(read+"--limit 2", 0, "2 read"))

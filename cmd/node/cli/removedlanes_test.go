@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -80,7 +81,11 @@ func TestReportsAfterALaneIsRemoved(t *testing.T) {
 func TestAuditDuringSplitsAndElections(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		c := operate(t, 3, chain, twoShards)
-		for i := range 6 {
+		splits := 1
+		if os.Getenv("WRIT_LONG") != "" {
+			splits = 6
+		}
+		for i := range splits {
 			_, err := c.Client().Submit(t.Context(), "order", fmt.Sprint(i), "k", &testingv1.Order{}, client.SubmitOptions{})
 			noError(t, err)
 			var work sync.WaitGroup

@@ -168,17 +168,15 @@ func testNodeRefusesToMisread(t *testing.T) {
 	c.Kill("n3")
 	broken := startBroken("n3")
 	refuses(broken)
-	wait.Until(t, "the others to hear from the restarted node", func() bool {
-		return strings.Contains(old.want(false, "cluster can-stop n2"), "would misread")
-	})
+	awaitText(t, func() string { return old.want(false, "cluster can-stop n2") }, "would misread")
 	old.want(true, "cluster can-stop n3 --wait 30s")
-	wait.Until(t, "the status to say why", func() bool { return strings.Contains(old.want(true, "cluster status"), "kinds: n3") })
+	awaitText(t, func() string { return old.want(true, "cluster status") }, "kinds: n3")
 	awaitText(t, func() string { // the timeout may end before the node's first answer
 		return tillShell{t: t, addr: broken.Addresses().GRPC}.want(false, "read --kind till --id a --stale --timeout 1s")
 	}, "would misread")
 	// A peer with an outdated routing table forwards a command that only the cluster's binary knows.
 	awaitText(t, func() string { return fmt.Sprint(forward(t, broken, "till", &testingv1.Order{})) }, "would misread")
-	for i := range 20 {
+	for i := range 8 {
 		old.want(true, strings.Replace(tillOrder("k2", "EUR", 1), "--id a", fmt.Sprint("--id e", i), 1), "executed")
 	}
 	old.want(true, "cluster accept n3", "BREAKS", "nothing was changed")

@@ -148,9 +148,7 @@ func TestTimersWaitForWhatWouldCancelThem(t *testing.T) {
 	topic.Close()
 	dir, _ = restoreBackup(t, archive)
 	r = operate(t, 1, kinds, on(dir))
-	wait.Until(t, "the reason is named", func() bool {
-		return strings.Contains(r.writ("cluster", "resume", "--wait", "1s").out, "TIMERS ARE HELD: they wait for source in")
-	})
+	awaitText(t, func() string { return r.writ("cluster", "resume", "--wait", "1s").out }, "TIMERS ARE HELD: they wait for source in")
 	r.writ("cluster", "status").says(t, 0, "TIMERS ARE HELD")
 	r.writ("cluster", "resume", "--timers").says(t, 0, "timers are running")
 }
@@ -174,9 +172,7 @@ func testOldClusterIsFenced(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "commands")
 	const line = `{"kind":"account","id":"x","key":"%s","command":{"@type":"writ.account.v1.Deposit","%[1]s":1}}`
 	noError(t, os.WriteFile(file, fmt.Appendf(nil, line, "amount_minor"), 0o600))
-	wait.Until(t, "the time of the resume has passed", func() bool {
-		return strings.Contains(r.writ("submit", "--file", file, "--check").out, "would execute 1,")
-	})
+	awaitText(t, func() string { return r.writ("submit", "--file", file, "--check").out }, "would execute 1,")
 	noError(t, os.WriteFile(file, fmt.Appendf(nil, line, "misspelled"), 0o600))
 	call(t, "submit", "--file", file, "--addr", r.Addresses("n1").GRPC).says(t, 4, "nothing was sent")
 
@@ -296,13 +292,10 @@ func testBackupOfLanesThatDisagree(t *testing.T) {
 	noError(t, store.Close())
 
 	c := operate(t, 1, account.Kinds, on(dir), func(cfg *node.Config) { cfg.AuditInterval = time.Second })
-	wait.For(t, func(context.Context) (res result, err error) {
-		res = c.writ("backup", "create", "--to", archive)
-		if !strings.Contains(res.err, "WARNING: the ends of some lanes disagree") {
-			err = fmt.Errorf("no warning: %v", res)
-		}
-		return res, err
-	})
+	awaitText(t, func() string { return getPage(t, c.Addresses("n1").HTTP+"/metrics") }, `writ_guarantee_precondition_met{precondition="lanes_agree"} 0`)
+	if res := c.writ("backup", "create", "--to", archive); !strings.Contains(res.err, "WARNING: the ends of some lanes disagree") {
+		t.Fatalf("no warning: %v", res)
+	}
 	call(t, "backup", "restore", "--from", archive, "--id", "n1", "--dir", t.TempDir()).says(t, 1, "the ends of 1 lanes disagree", "add --force")
 	dir, report := restoreBackup(t, archive, "--force", "--yes")
 	if len(report.Lanes) != 1 || report.Lanes[0].MissingAt != restore.AtSource {

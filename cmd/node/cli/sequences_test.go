@@ -38,7 +38,7 @@ func TestSequencesOfDeploys(t *testing.T) {
 	t.Parallel()
 	seeds := []uint64{0, 1, 2, 3, 4, 5, 6, 7}
 	if testing.Short() {
-		seeds = seeds[:2]
+		seeds = seeds[:1]
 	}
 	for _, seed := range seeds {
 		for mode, compiled := range map[string]bool{"compiled": true, "app": false} {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"writ/cmd/node/node"
-	"writ/internal/base/util/wait"
 	"writ/test/virtual"
 )
 
@@ -52,7 +51,7 @@ func testSinks(t *testing.T) {
 	}
 	try := func(within time.Duration, line string, parts []string) {
 		t.Helper()
-		for over := time.Now().Add(within); ; <-time.After(50 * time.Millisecond) {
+		for over := time.Now().Add(within); ; <-time.After(500 * time.Millisecond) {
 			got := towards("--addr", n.Addresses().GRPC)(t, strings.Fields(line)...).String()
 			all := true
 			for _, part := range parts {
@@ -69,7 +68,7 @@ func testSinks(t *testing.T) {
 	await := func(line string, parts ...string) { t.Helper(); try(time.Minute, line, parts) }
 	wantMetric := func(line string) {
 		t.Helper()
-		wait.Until(t, "the metric "+line, func() bool { return strings.Contains(getPage(t, n.Addresses().HTTP+"/metrics"), "\n"+line+"\n") })
+		awaitText(t, func() string { return getPage(t, n.Addresses().HTTP+"/metrics") }, "\n"+line+"\n")
 	}
 	const deposit = `submit --kind account --id alice --command writ.account.v1.Deposit --json {"amount_minor":5,"currency":"EUR"} --key `
 

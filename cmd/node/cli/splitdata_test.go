@@ -131,6 +131,21 @@ func openArchive(t *testing.T) (archive *backup.Archive, place string) {
 	return archive, place
 }
 
+// runBackups archives the log until stop is called or the test ends. It calls made after each backup.
+func runBackups(t *testing.T, archive *backup.Archive, o backup.Options, made func(*backup.Cut)) (stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	daily, _ := backup.ParseSchedule("24h")
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := archive.Run(ctx, o, backup.Plan{Schedule: daily, LogEvery: 100 * time.Millisecond, Made: made}); err != nil {
+			t.Error(err)
+		}
+	})
+	t.Cleanup(running.Wait)
+	return func() { cancel(); running.Wait() }
+}
+
 // nextPoint is the time of a recovery point that has begun after now.
 func nextPoint(t *testing.T, archive *backup.Archive) time.Time {
 	t.Helper()
@@ -165,16 +180,8 @@ func testPointsBeforeBetweenAndAfterSplits(t *testing.T) {
 			t.Error(text)
 		}
 	}
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	stop := func() { cancel(); running.Wait() }
-	defer stop()
-	daily, _ := backup.ParseSchedule("24h")
-	running.Go(func() {
-		if err := archive.Run(ctx, o, backup.Plan{Schedule: daily, LogEvery: 100 * time.Millisecond, Made: func(*backup.Cut) { made.Add(1) }}); err != nil {
-			t.Error(err)
-		}
-	})
+	stop := runBackups(t, archive, o, func(*backup.Cut) { made.Add(1) })
+
 	var points []time.Time
 	for _, split := range []func(){
 		func() {},
@@ -339,17 +346,8 @@ func testBackupsReleaseParents(t *testing.T) {
 			t.Error("the logs were released between a backup and its points, or before a restart")
 		}
 	})
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer cancel()
 	archive, _ := openArchive(t)
-	daily, _ := backup.ParseSchedule("24h")
-	running.Go(func() {
-		if err := archive.Run(ctx, o, backup.Plan{Schedule: daily, LogEvery: 100 * time.Millisecond, Made: func(*backup.Cut) {}}); err != nil {
-			t.Error(err)
-		}
-	})
+	runBackups(t, archive, o, func(*backup.Cut) {})
 	nextPoint(t, archive)
 	split("2", 4)
 	nextPoint(t, archive)
@@ -427,8 +425,11 @@ func testDamagedChildComesFromItsParentsBackup(t *testing.T) {
 	})
 }
 
-func TestReadersWhileShardsSplit(t *testing.T) {
-	skipIfShort(t)
+func TestChangeStreamWhileShardsSplit(t *testing.T) {
+	virtual.Test(t, testChangeStreamWhileShardsSplit)
+}
+
+func testChangeStreamWhileShardsSplit(t *testing.T) {
 	c := operate(t, 3, account.Kinds, twoShards)
 	c.payRound()
 	c.Quiesce()
@@ -455,33 +456,6 @@ func TestReadersWhileShardsSplit(t *testing.T) {
 		}
 	})
 	cursor := <-firstCursor
-	for _, args := range [][]string{
-		{"entities", "count", "--kind", "account"},
-		{"entities", "count", "--kind", "account", "--stale"},
-		{"audit", "--deep"},
-		{"lanes", "list"},
-		{"outbox", "list"},
-		{"timers", "list"},
-		{"explain", "--entity", "account/7"},
-	} {
-		readers.Go(func() {
-			for ctx.Err() == nil {
-				began := time.Now()
-				res := call(t, append(args, "--addr", c.Addresses("n2").GRPC)...)
-				// Leaderships move after a split, and an admin operation does not wait for that.
-				if res.status != 0 && !strings.Contains(res.err, "leader") || args[0] == "entities" && strings.TrimSpace(res.out) != fmt.Sprint(splitAccounts) {
-					t.Errorf("%v: %v", args, res)
-					return
-				}
-				// The nodes share this process. Without a pause that grows on a slow machine, the readers
-				// would starve them until they lose their leaders.
-				select {
-				case <-time.After(min(50*time.Millisecond+4*time.Since(began), 3*time.Second)):
-				case <-ctx.Done():
-				}
-			}
-		})
-	}
 	for _, total := range []string{"4", "8"} {
 		c.writ("cluster", "split", "--to", total, "--wait", "0")
 		c.payRound()

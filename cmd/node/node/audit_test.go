@@ -64,3 +64,26 @@ func testOrderedAuditFindsEveryPhantom(t *testing.T) {
 		t.Errorf("%d ends were listed, %v", applied, err)
 	}
 }
+
+// An operator's call is made again when its answer is lost: replicas are compared at
+// the index of the new try, not at that of the first.
+func TestAuditAskedAgain(t *testing.T) { virtual.Test(t, testAuditAskedAgain) }
+
+func testAuditAskedAgain(t *testing.T) {
+	c := newCluster(t, 3, nil)
+	c.settle()
+	admin, last := c.admin(), uint64(0)
+	for range 5 {
+		res := eventually(t, func(ctx context.Context) (*nodev1.AuditShardResponse, error) {
+			return compared(ctx, admin, 0, "again")
+		})
+		if !res.GetReplicasEqual() || len(res.GetReplicas()) != 3 {
+			t.Fatalf("replicas seem to differ: %v", res.GetReplicas())
+		}
+		index := res.GetReplicas()[0].GetIndex()
+		if index <= last {
+			t.Fatalf("compared at index %d, and at %d before", index, last)
+		}
+		last = index
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -19,6 +20,28 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/virtual"
 )
+
+// clocks are the wall clocks of nodes.
+type clocks struct {
+	mu  sync.Mutex
+	off map[string]time.Duration // by so much they are wrong
+}
+
+// of is a node's clock. It has no monotonic reading.
+func (w *clocks) of(name string) func() time.Time {
+	return func() time.Time {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return time.Now().Round(0).Add(w.off[name])
+	}
+}
+
+// set says by how much each node's clock is off; the others are right.
+func (w *clocks) set(off map[string]time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.off = off
+}
 
 // A clock that is a year ahead for a moment is reported, and fires no timer early, even on a single node.
 func TestClockJumpFiresNoTimer(t *testing.T) { virtual.Test(t, testClockJumpFiresNoTimer) }

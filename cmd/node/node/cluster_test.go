@@ -11,12 +11,17 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"writ/actors/client"
+	"writ/actors/entity"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/internal/base/util/wait"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
 	"writ/test/virtual"
 )
 
@@ -151,6 +156,25 @@ func (c *testCluster) adminOf(name string) nodev1.AdminServiceClient {
 	return nodev1.NewAdminServiceClient(conn)
 }
 
+// shardOf returns the shard of an entity, in a cluster that has four.
+func shardOf(kind, id string) uint32 {
+	return sharding.Locate(4, entity.Ref{Tenant: "default", Kind: kind, ID: id})
+}
+
+// leader is who leads the shard of an entity.
+func (c *testCluster) leader(kind, id string) (shard uint32, leader string) {
+	c.t.Helper()
+	shard = shardOf(kind, id)
+	status := eventually(c.t, func(ctx context.Context) (*nodev1.StatusResponse, error) {
+		st, err := c.admin().Status(ctx, &nodev1.StatusRequest{})
+		if err == nil && st.GetShards()[shard].GetLeader() == "" {
+			err = fmt.Errorf("shard %d has no leader", shard)
+		}
+		return st, err
+	})
+	return shard, status.GetShards()[shard].GetLeader()
+}
+
 // content is a shard's content in numbers and hash.
 type content struct {
 	Keys, Effects, Numbered, Applied, Entities uint64
@@ -247,3 +271,17 @@ func (c *testCluster) stopNodes(names ...string) {
 		delete(c.nodes, name)
 	}
 }
+
+// patiently repeats a call while there is no leader, as the command line does.
+func patiently[T any](t *testing.T, call func(context.Context) (T, error)) (res T, err error) {
+	t.Helper()
+	eventually(t, func(ctx context.Context) (any, error) {
+		if res, err = call(ctx); status.Code(err) == codes.Unavailable {
+			return nil, err
+		}
+		return nil, nil
+	})
+	return res, err
+}
+
+func second[T any](_ T, err error) error { return err }

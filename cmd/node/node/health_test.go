@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"writ/cmd/node/node"
+	"writ/test/virtual"
 )
 
 // wantHealth waits until gRPC health says of each name whether it serves.
@@ -32,8 +33,9 @@ func (c *testCluster) wantHealth(name string, want map[string]bool) {
 // Liveness, startup and readiness are told apart, and each shard has a name of its
 // own: a probe of liveness, or one that names nothing, restarts neither a node that
 // waits for others nor one that has lost its quorum.
-func TestGRPCHealth(t *testing.T) {
-	t.Parallel()
+func TestGRPCHealth(t *testing.T) { virtual.Test(t, testGRPCHealth) }
+
+func testGRPCHealth(t *testing.T) {
 	c := &testCluster{t: t, dir: t.TempDir(), names: []string{"n1", "n2", "n3"}, nodes: map[string]*node.Node{}}
 	t.Cleanup(c.stop)
 	start := func(name string) {

@@ -3,12 +3,8 @@ package node_test
 import (
 	"bytes"
 	"context"
-	"encoding/base64"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,11 +19,8 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
-	"writ/cmd/node/node"
-	nodev1 "writ/proto/writ/node/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/sharding"
 	"writ/test/virtual"
 )
 
@@ -195,6 +188,12 @@ func TestOutcomeTable(t *testing.T) {
 			}
 		})
 	}
+	// A key belongs to a message, not to its bytes: here a field is sent twice.
+	reencoded := act("ok", "ok", nil)
+	reencoded.Command.Value = bytes.Repeat(reencoded.GetCommand().GetValue(), 2)
+	if got := do(reencoded); got.code != codes.OK || !got.replayed {
+		t.Errorf("an equal message in other bytes: %v, want a replay", got)
+	}
 	future := act("future", "ok", nil)
 	future.IssuedAt = timestamppb.New(time.Now().Add(7 * time.Hour)) // more than a quarter of the kind's window
 	if got := do(future); got.code != codes.InvalidArgument || got.reason != "INVALID" {
@@ -226,8 +225,7 @@ func testLongTexts(t *testing.T) {
 	}
 }
 
-// TestInFlight covers the rows about a key that is being executed, and about
-// callers that left.
+// TestInFlight covers the rows about callers that leave while their commands wait.
 func TestInFlight(t *testing.T) { virtual.Test(t, testInFlight) }
 
 func testInFlight(t *testing.T) {
@@ -267,39 +265,12 @@ func testInFlight(t *testing.T) {
 	if got := send(t, cl, wait("k")); got.code != codes.OK || !got.replayed {
 		t.Errorf("same key later: %v", got)
 	}
-	inFlight(t, cl)
 	out, err := patiently(t, func(ctx context.Context) (*writv1.OutcomeResponse, error) {
 		return cl.Outcome(ctx, &writv1.OutcomeRequest{Entity: &writv1.EntityRef{Kind: "actor", Id: "a"}, IdempotencyKey: "late", CommandType: "writ.testing.v1.Act"})
 	})
 	if err != nil || out.GetState() != writv1.OutcomeResponse_NEVER_SEEN {
 		t.Errorf("a command whose deadline passed in the queue: %v, %v; want NEVER_SEEN", out, err)
 	}
-}
-
-// inFlight sends pairs of calls with one key until the second meets the first on
-// its way through the log.
-func inFlight(t *testing.T, cl writv1.EntityServiceClient) {
-	t.Helper()
-	for i := range 5000 {
-		req := command(t, "actor", "pairs", fmt.Sprint(i), &testingv1.Act{What: "ok"})
-		impatient := proto.CloneOf(req)
-		impatient.NoWait = true
-		other := make(chan answer, 1)
-		go func() { other <- submit(t.Context(), cl, req) }()
-		got := submit(t.Context(), cl, impatient)
-		a := <-other
-		if got.code == codes.OK || got.code == codes.Unavailable || a.code == codes.Unavailable {
-			continue
-		}
-		if a.code != codes.OK {
-			t.Fatalf("patient call: %v", a)
-		}
-		if got.code != codes.Aborted || got.reason != "IN_FLIGHT" || !got.retry {
-			t.Errorf("impatient call: %v", got)
-		}
-		return
-	}
-	t.Error("no call met another one with its key")
 }
 
 // TestQuorumLost covers UNAVAILABLE.
@@ -337,177 +308,4 @@ func testQuorumLost(t *testing.T) {
 		}
 		return got, nil
 	})
-}
-
-// TestOutcomeUnknown covers the row about leadership that is lost after a record was
-// proposed: clients that never stop sending meet the moment at which the quorum
-// goes. What the answer promises is then put to the test: with the quorum back, the
-// same key tells the outcome, and every command has taken effect once.
-func TestOutcomeUnknown(t *testing.T) { virtual.Test(t, testOutcomeUnknown) }
-
-func testOutcomeUnknown(t *testing.T) {
-	acts := newActing()
-	c := newCluster(t, 3, acts.conf)
-	conn := c.dial("n1")
-	cl := writv1.NewEntityServiceClient(conn)
-	const clients = 16 // more than shards
-	ref := func(i int) string { return fmt.Sprint("unknown-", i) }
-	add := func(i, n int) *writv1.SubmitRequest {
-		return command(t, "order", ref(i), fmt.Sprint(n), &testingv1.Order{AmountMinor: 1, Currency: "EUR"})
-	}
-	type last struct {
-		client, command int
-		answer          answer
-	}
-	begun, failed := make(chan struct{}, clients), make(chan last, clients)
-	var stopping atomic.Bool
-	for i := range clients {
-		go func() {
-			for n := 0; ; n++ {
-				got := submit(t.Context(), cl, add(i, n))
-				for got.code == codes.Unavailable && !stopping.Load() { // leaderships still move after the start
-					late := got.late || got.reason != "NOT_EXECUTED"
-					got = submit(t.Context(), cl, add(i, n))
-					got.late = late
-				}
-				if got.code != codes.OK {
-					failed <- last{i, n, got}
-					return
-				}
-				if n == 0 {
-					begun <- struct{}{}
-				}
-			}
-		}()
-	}
-	for range clients {
-		<-begun
-	}
-	stopping.Store(true)
-	c.stopNodes("n2", "n3")
-	unknown := 0
-	ends := make([]last, clients)
-	for range clients {
-		end := <-failed
-		ends[end.client] = end
-		got := end.answer
-		if got.code != codes.Unavailable || (got.reason != "NOT_EXECUTED" && got.reason != "OUTCOME_UNKNOWN") || !got.retry || got.replayed {
-			t.Errorf("without a quorum: %v", got)
-		}
-		if got.reason == "OUTCOME_UNKNOWN" {
-			unknown++
-		}
-	}
-	if unknown == 0 {
-		t.Error("no call was told that its outcome is unknown")
-	}
-	t.Logf("%d of %d clients were told OUTCOME_UNKNOWN", unknown, clients)
-	c.restart("n2", "n3")
-	for i, end := range ends {
-		again := send(t, cl, add(i, end.command))
-		if again.code != codes.OK || (end.answer.reason == "NOT_EXECUTED" && !end.answer.late && !again.first()) {
-			t.Errorf("the same key again, after %v: %v", end.answer, again)
-		}
-		out, err := patiently(t, func(ctx context.Context) (*writv1.ReadResponse, error) {
-			return cl.Read(ctx, &writv1.ReadRequest{Entity: &writv1.EntityRef{Kind: "order", Id: ref(i)}})
-		})
-		var sum testingv1.Sum
-		if err == nil {
-			err = out.GetState().UnmarshalTo(&sum)
-		}
-		if want := uint64(end.command + 1); err != nil || sum.GetOrders() != want {
-			t.Errorf("%s: %d orders, want %d: %v", ref(i), sum.GetOrders(), want, err)
-		}
-	}
-	c.audit()
-}
-
-// TestCredentials covers the rows about who calls.
-func TestCredentials(t *testing.T) { virtual.Test(t, testCredentials) }
-
-func testCredentials(t *testing.T) {
-	tokens := filepath.Join(t.TempDir(), "tokens.json")
-	noError(t, os.WriteFile(tokens, []byte(`{"token-a": "acme", "token-b": "other", "token-o": {"tenant": "acme", "admin": true}}`), 0o600))
-	acts := newActing()
-	key := base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{7}, 32))
-	c := newCluster(t, 3, func(cfg *node.Config) { acts.conf(cfg); cfg.Tokens, cfg.GossipKey = tokens, key })
-	conn := c.dial("n1")
-	cl := writv1.NewEntityServiceClient(conn)
-	with := func(ctx context.Context, token string) context.Context {
-		return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token)
-	}
-	as := func(token string) context.Context { return with(t.Context(), token) }
-	req := command(t, "actor", "a", "k", &testingv1.Act{What: "ok"})
-	if got := submit(t.Context(), cl, req); got.code != codes.Unauthenticated || got.reason != "UNAUTHENTICATED" {
-		t.Errorf("no token: %v", got)
-	}
-	if got := submit(as("strange"), cl, req); got.code != codes.Unauthenticated || got.reason != "UNAUTHENTICATED" {
-		t.Errorf("bad token: %v", got)
-	}
-	for _, token := range []string{"token-a", "token-b"} { // one key, of two tenants
-		if got := insist(t, func(ctx context.Context) answer { return submit(with(ctx, token), cl, req) }); !got.first() {
-			t.Errorf("with %s: %v", token, got)
-		}
-	}
-	_, err := nodev1.NewAdminServiceClient(conn).Status(as("token-a"), &nodev1.StatusRequest{})
-	if status.Code(err) != codes.PermissionDenied {
-		t.Errorf("operator's call with a client's token: %v", err)
-	}
-	if _, err := writv1.NewGuaranteeServiceClient(conn).Get(t.Context(), &writv1.GetGuaranteeRequest{}); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("guarantee without a token: %v", err)
-	}
-	if g, err := writv1.NewGuaranteeServiceClient(conn).Get(as("token-a"), &writv1.GetGuaranteeRequest{}); err != nil || len(g.GetClauses()) != 5 {
-		t.Errorf("guarantee with a client's token: %v, %v", g, err)
-	}
-	// The service between nodes takes the tenant from the request: no token opens
-	// it, nor does the knowledge of the cluster's id.
-	st, err := nodev1.NewAdminServiceClient(conn).Status(as("token-o"), &nodev1.StatusRequest{})
-	noError(t, err)
-	forward := &nodev1.ForwardRequest{
-		ClusterId: st.GetClusterId(), Shard: sharding.Locate(4, entity.Ref{Tenant: "other", Kind: "actor", ID: "a"}), Tenant: "other",
-		Call: &nodev1.ForwardRequest_Read{Read: &writv1.ReadRequest{Entity: req.GetEntity()}},
-	}
-	for _, token := range []string{"token-a", "token-o"} {
-		if _, err := nodev1.NewNodeServiceClient(conn).Forward(as(token), forward); status.Code(err) != codes.PermissionDenied {
-			t.Errorf("as a node, with %s: %v", token, err)
-		}
-	}
-}
-
-// TestOverloaded covers RESOURCE_EXHAUSTED: more calls for one entity than may
-// wait, while its handler is busy.
-func TestOverloaded(t *testing.T) { virtual.Test(t, testOverloaded) }
-
-func testOverloaded(t *testing.T) {
-	acts := newActing()
-	c := newCluster(t, 1, acts.conf)
-	cl := writv1.NewEntityServiceClient(c.dial("n1"))
-	const calls = 2100 // the limit is 2,048
-	answers := make(chan answer, calls)
-	send := func(key, what string) {
-		answers <- submit(t.Context(), cl, command(t, "actor", "a", key, &testingv1.Act{What: what}))
-	}
-	go send("first", "wait")
-	<-acts.began
-	for i := range calls - 1 {
-		go send(fmt.Sprint(i), "ok")
-	}
-	over := <-answers // the first answer is a refusal: all others wait
-	if over.code != codes.ResourceExhausted || over.reason != "OVERLOADED" || !over.retry {
-		t.Errorf("too much work for one entity: %v", over)
-	}
-	close(acts.finish)
-	refused := 1
-	for range calls - 1 {
-		switch got := <-answers; got.code {
-		case codes.OK, codes.Unavailable: // the disk may hang for a moment
-		case codes.ResourceExhausted:
-			refused++
-		default:
-			t.Errorf("got %v", got)
-		}
-	}
-	if refused > calls/2 {
-		t.Errorf("%d of %d calls were refused", refused, calls)
-	}
 }

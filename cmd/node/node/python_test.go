@@ -37,3 +37,16 @@ func TestPythonExample(t *testing.T) {
 		}
 	}
 }
+
+// findPython is a Python that can import grpc, "" if there is none. Debian's comes
+// with the packages python3-grpcio and python3-protobuf.
+func findPython(t *testing.T) string {
+	t.Helper()
+	for _, python := range []string{"/usr/bin/python3", "python3"} {
+		if exec.CommandContext(t.Context(), python, "-c", "import grpc, google.protobuf.message_factory").Run() == nil {
+			return python
+		}
+	}
+	t.Log("SKIP python: no python3 imports grpc (Debian: python3-grpcio, python3-protobuf)")
+	return ""
+}

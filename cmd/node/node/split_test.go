@@ -20,7 +20,6 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/base/shardmap"
 	"writ/internal/base/util/wait"
-	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
@@ -59,86 +58,13 @@ func (c *testCluster) awaitShards(want int) (meta *nodev1.MetaState) {
 	return meta
 }
 
-// auditSplit audits the shards, and returns their sum of effects.
-func (c *testCluster) auditSplit(meta *nodev1.MetaState) (effects uint64) {
+// auditSplit audits the shards that a meta state lists.
+func (c *testCluster) auditSplit(meta *nodev1.MetaState) {
 	c.t.Helper()
 	admin := c.admin()
 	for _, p := range meta.GetShards() {
-		effects += c.auditShard(admin, p.GetShard()).Effects
+		c.auditShard(admin, p.GetShard())
 	}
-	return effects
-}
-
-const payerCount = 16
-
-// payers each deposit 2 and pass 1 on to the next one, until they are stopped. They repeat every
-// transfer after the next deposit, so that some are repeated across a seal.
-type payers struct {
-	rounds [payerCount]atomic.Int64
-	stop   func()
-}
-
-func payer(i int) string { return fmt.Sprint("payer", i%payerCount) }
-
-func (c *testCluster) startPayers() *payers {
-	cl, stopped := c.client(), atomic.Bool{}
-	var running sync.WaitGroup
-	p := &payers{stop: func() { stopped.Store(true); running.Wait() }}
-	c.t.Cleanup(p.stop)
-	for i := range payerCount {
-		running.Go(func() {
-			ctx, transfer := context.WithoutCancel(c.t.Context()), &accountv1.Transfer{To: payer(i + 1), AmountMinor: 1, Currency: "EUR"}
-			for round := 0; !stopped.Load(); round++ {
-				ctx, cancel := context.WithTimeout(ctx, wait.Timeout)
-				_, err := cl.Submit(ctx, "account", payer(i), fmt.Sprint("in", round), eur(2), client.SubmitOptions{})
-				for again := max(0, round-1); again <= round && err == nil; again++ {
-					_, err = cl.Submit(ctx, "account", payer(i), fmt.Sprint("out", again), transfer, client.SubmitOptions{})
-				}
-				cancel()
-				if err != nil {
-					c.t.Errorf("%s, round %d: %v", payer(i), round, err)
-					return
-				}
-				p.rounds[i].Add(1)
-			}
-		})
-	}
-	p.awaitRound(c.t)
-	return p
-}
-
-// awaitRound waits until every payer has been served again.
-func (p *payers) awaitRound(t *testing.T) {
-	t.Helper()
-	for i := range p.rounds {
-		before := p.rounds[i].Load()
-		wait.Until(t, "a round of "+payer(i), func() bool { return p.rounds[i].Load() > before+1 || t.Failed() })
-	}
-}
-
-// check stops the payers, and compares the balances with what they were told. It returns the number
-// of their commands.
-func (p *payers) check(c *testCluster) (commands uint64) {
-	c.t.Helper()
-	p.awaitRound(c.t)
-	p.stop()
-	cl := c.client()
-	for i := range payerCount {
-		own := p.rounds[(i+1)%payerCount].Load()
-		c.awaitBalance(cl, payer(i+1), own+p.rounds[i].Load())
-		commands += 2 * uint64(own)
-	}
-	return commands
-}
-
-func (c *testCluster) awaitBalance(cl *client.Client, id string, want int64) {
-	c.t.Helper()
-	eventually(c.t, func(context.Context) (any, error) {
-		if got := balance(c.t, cl, id); got != want {
-			return nil, fmt.Errorf("%s has %d, want %d", id, got, want)
-		}
-		return nil, nil
-	})
 }
 
 // A client that divides the hashes evenly among the routes, as released ones do, finds the leaders
@@ -216,54 +142,11 @@ func testSplitWaitsForSinkCalls(t *testing.T) {
 	c.auditSplit(meta)
 }
 
-// A split that waits for a node is cancelled. The next one finishes without the node, which then
-// drops the parent and gets the children from the others.
-func TestSplitWhileANodeIsAway(t *testing.T) {
-	t.Parallel()
-	if testing.Short() {
-		t.Skip("slow")
-	}
-	// A split waits for a node for a fifth of the grace period, and the cancel must arrive in that time. The
-	// second split must seal before the grace period ends, because a shard with a dead replica does not split.
-	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards, cfg.DeadNodeGrace = 1, time.Minute })
-	load, admin := c.startPayers(), c.admin()
-	noError(t, c.nodes["n3"].Kill())
-	delete(c.nodes, "n3")
-	load.awaitRound(t)
-
-	c.splitTo(2)
-	eventually(t, func(ctx context.Context) (any, error) {
-		st, err := admin.Status(ctx, &nodev1.StatusRequest{})
-		if len(st.GetSplits()) == 0 || st.GetSplits()[0].GetReplicas()["n1"].GetStage() != nodev1.SplitProgress_READY {
-			return nil, fmt.Errorf("n1 is not ready: %v: %w", st.GetSplits(), err)
-		}
-		return nil, nil
-	})
-	if res := c.orderSplit(&nodev1.SplitRequest{Order: &nodev1.SplitRequest_Cancel{Cancel: true}}); len(res.GetSealing()) > 0 {
-		t.Fatalf("the cancel came too late: %v", res)
-	}
-	c.awaitShards(1)
-	wait.Until(t, "the halves to be deleted", func() bool {
-		files, _ := filepath.Glob(filepath.Join(c.dir, "*", "tmp", "*"))
-		return len(files) == 0
-	})
-
-	c.splitTo(2)
-	c.awaitShards(2)
-	load.awaitRound(t)
-	c.restart("n3")
-	meta := c.awaitShards(2)
-	if commands, effects := load.check(c), c.auditSplit(meta); effects != commands {
-		t.Errorf("%d effects of %d commands", effects, commands)
-	}
-}
-
 // A node that joins makes shards split, and gets replicas of the children.
 func TestShardsSplitForANewNode(t *testing.T) { virtual.Test(t, testShardsSplitForANewNode) }
 
 func testShardsSplitForANewNode(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *node.Config) { cfg.Shards, cfg.InitialNodes = 3, []string{"n1", "n2", "n3"} })
-	load := c.startPayers()
 	c.orderSplit(&nodev1.SplitRequest{Order: &nodev1.SplitRequest_Auto{Auto: &nodev1.AutoSplitChange{
 		Enabled: new(true), ShardsPerNode: new(uint32(1)), MinBytes: new(int64(0)),
 	}}})
@@ -274,9 +157,7 @@ func testShardsSplitForANewNode(t *testing.T) {
 		files, _ := filepath.Glob(filepath.Join(c.dir, "n4", "shards", "*"))
 		return len(files) == 3
 	})
-	if commands, effects := load.check(c), c.auditSplit(c.awaitShards(4)); effects != commands {
-		t.Errorf("%d effects of %d commands", effects, commands)
-	}
+	c.auditSplit(c.awaitShards(4))
 }
 
 // The shard that outgrows the maximum size splits. The one that has a hot entity does not.

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/wait"
@@ -26,7 +25,6 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/sharding"
 	"writ/test/virtual"
 )
 
@@ -211,12 +209,9 @@ func within(ctx context.Context, trace, flags string) context.Context {
 
 // accountApart is the id of an account in another shard than those given.
 func accountApart(prefix string, others ...string) string {
-	shardOf := func(id string) uint32 {
-		return sharding.Locate(4, entity.Ref{Tenant: "default", Kind: "account", ID: id})
-	}
 	for i := 0; ; i++ {
 		id := fmt.Sprint(prefix, "-", i)
-		if !slices.ContainsFunc(others, func(other string) bool { return shardOf(other) == shardOf(id) }) {
+		if !slices.ContainsFunc(others, func(other string) bool { return shardOf("account", other) == shardOf("account", id) }) {
 			return id
 		}
 	}

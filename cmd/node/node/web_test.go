@@ -213,8 +213,7 @@ func TestWebPorts(t *testing.T) {
 			{"GET /v1/account/alice", "Authorization: Bearer b", "", 200, `"amount_minor":"0"`},
 		}, nil},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		virtual.Run(t, name, func(t *testing.T) {
 			n := newCluster(t, 1, tc.conf).nodes["n1"]
 			api, _ := n.WebAddresses()
 			expectWeb(t, n.Addresses().HTTP, tc.shared)

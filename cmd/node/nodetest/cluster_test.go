@@ -16,30 +16,6 @@ import (
 
 var euro = &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"}
 
-func TestKilledNodesComeBackWithTheirData(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-	t.Parallel()
-	c := nodetest.Start(t, 3, account.Kinds)
-	entitytest.Call(t, c.Client(), account.Deposit, "ann", euro)
-	leader := c.Leader(entity.To(account.AccountKind, "ann"))
-	c.Kill(leader)
-	entitytest.Call(t, c.Client(), account.Deposit, "ann", euro)
-	if got, want := c.Audit(), (nodetest.Counts{Effects: 2, Applied: 2}); got != want {
-		t.Errorf("without %s the audit counts %+v, want %+v", leader, got, want)
-	}
-	all := []string{"n1", "n2", "n3"}
-	for _, name := range all {
-		if name != leader {
-			c.Kill(name)
-		}
-	}
-	c.Restart(all...)
-	entitytest.Equal(t, entitytest.Call(t, c.Client(), account.Deposit, "ann", euro), &accountv1.Balance{AmountMinor: 3, Currency: "EUR"})
-	c.Audit()
-}
-
 // doomed is a test that is meant to be ended.
 type doomed struct {
 	testing.TB

@@ -22,6 +22,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
+	"writ/test/virtual"
 )
 
 const gates entity.Name[*testingv1.Sum] = "gate"
@@ -65,11 +66,9 @@ func fetch(ctx context.Context, method, url, key, body string) (string, error) {
 	return fmt.Sprint(res.StatusCode, " ", string(text)), err
 }
 
-func TestPendingKeyAcrossAFailover(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-	t.Parallel()
+func TestPendingKeyAcrossAFailover(t *testing.T) { virtual.Test(t, testPendingKeyAcrossAFailover) }
+
+func testPendingKeyAcrossAFailover(t *testing.T) {
 	c := nodetest.Start(t, 3, gateKinds, func(cfg *node.Config) { cfg.Web.API = "on" })
 	const long = `{"amount_minor": 3600000}`
 	nodes := []string{"n1", "n2", "n3"}
@@ -118,9 +117,12 @@ func TestPendingKeyAcrossAFailover(t *testing.T) {
 	see("GET", "/metrics", "", "", "writ_replies_pending 1\n", `writ_replies_completed_total{by="deadline"} 1`)
 	awaitIdle := func(want int) {
 		t.Helper()
-		wait.Until(t, fmt.Sprint(want, " nodes have no pending key"), func() bool {
-			text, err := all(t.Context(), "GET", "/metrics", "", "")
-			return err == nil && strings.Count(text, "writ_idempotency_oldest_pending_age_seconds 0\n") == want
+		wait.For(t, func(ctx context.Context) (string, error) {
+			text, err := all(ctx, "GET", "/metrics", "", "")
+			if idle := strings.Count(text, "writ_idempotency_oldest_pending_age_seconds 0\n"); err == nil && idle != want {
+				err = fmt.Errorf("%d nodes have no pending key, want %d", idle, want)
+			}
+			return text, err
 		})
 	}
 	awaitIdle(1)
