@@ -63,7 +63,7 @@ func Test(t *testing.T, f func(*testing.T)) {
 	case !strings.HasSuffix(string(output), passed):
 		t.Fatalf("the test did not run in its process:\n%s", output)
 	}
-	t.Logf("%s", output)
+	t.Logf("%sand used %v of CPU time", output, (child.ProcessState.UserTime() + child.ProcessState.SystemTime()).Round(time.Millisecond))
 }
 
 // Run runs f as a subtest in virtual time.
