@@ -142,6 +142,8 @@ build: ## Build the program, dist/writ, a static binary; dist/node is its name o
 
 # Tests mostly wait, so packages run concurrently, with the slowest ones first.
 gotestsum = WRIT_NODE='$(CURDIR)/dist/writ' bin/gotestsum --format pkgname-and-test-fails --format-hide-empty-pkg --format-icons text
+# $(call cached-link,name of a set of build flags)
+cached-link = -toolexec "'$(CURDIR)/scripts/cached-link' '$(shell go env GOCACHE)/writ-tests/$(1)'"
 # Go reruns only the packages that a change affects, unless CI is set.
 test-flags = -vet=off $(if $(CI),-shuffle=on -count=1) -p 4 -parallel 8 -timeout=15m
 test-packages = ./cmd/node/node ./cmd/node/cli $(packages)
@@ -150,15 +152,15 @@ test-packages = ./cmd/node/node ./cmd/node/cli $(packages)
 .PHONY: test
 test: build tools-test ## The quick tests: actors, stores, replicas and real clusters
 	@echo 'Testing actors, stores, replicas and clusters of real nodes. The first time this takes a few minutes.'
-	@$(gotestsum) --hide-summary skipped --jsonfile dist/test.json -- $(test-flags) -short $(test-packages)
+	@$(gotestsum) --hide-summary skipped --jsonfile dist/test.json -- $(test-flags) $(call cached-link,plain) -short $(test-packages)
 
 .PHONY: test-slow
 test-slow: build tools-test ## The tests that the last "make test" skipped
-	@skipped=$$(scripts/skipped-tests dist/test.json); $(gotestsum) -- $(test-flags) $$skipped
+	@skipped=$$(scripts/skipped-tests dist/test.json); $(gotestsum) -- $(test-flags) $(call cached-link,plain) $$skipped
 
 .PHONY: test-next
 test-next: tools-test ## The stores with a format that is newer than this version's
-	@$(gotestsum) -- $(test-flags) -tags next -run 'Format|Newer|Note' ./persistence/...
+	@$(gotestsum) -- $(test-flags) $(call cached-link,next) -tags next -run 'Format|Newer|Note' ./persistence/...
 
 .PHONY: test-full
 test-full: build tools-test ## The quick and the slow tests in one run
@@ -173,9 +175,10 @@ portable: ## What nodes do on macOS in place of Linux's own calls, run on Linux
 	go test -tags portable -vet=off -count=1 -timeout=10m -run 'Allocate|Lock|Map|Disk|Counts|Dev' ./internal/base/platform/system ./internal/base/platform/disk ./internal/services/crashloop ./cmd/node/node ./cmd/node/cli
 
 # Never the long forms, not at night either: they measure, and would measure the detector.
+# Except at night, tests with many seeds run only one or two of them.
 .PHONY: race
 race: ## The concurrent packages under the race detector
-	WRIT_LONG= CGO_ENABLED=1 go test -race $(if $(WRIT_LONG),,-short) -shuffle=on -vet=off -count=1 -parallel=8 -timeout=20m $(RACE)
+	WRIT_LONG= CGO_ENABLED=1 go test -race $(call cached-link,race) $(if $(WRIT_LONG),,-short -skip '(UnderLateCopies|LanesToASink)/seed[1-7]') -shuffle=on -vet=off -count=1 -parallel=8 -timeout=20m $(RACE)
 
 .PHONY: cover
 cover: ## Test coverage by function, in coverage.out
@@ -219,7 +222,7 @@ ship: build tools-helm ## The Helm chart and its pods in Docker, the systemd uni
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m . | grep -a --line-buffered -vE '^=== '
 
 # Tests that have a long form, which WRIT_LONG=1 runs.
-LONG := Browser|HangingLanes|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert|RandomRestores
+LONG := Browser|HangingLanes|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|AuditDuringSplits|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert|RandomRestores
 
 # -v prints what each case did and measured. The cases that run side by side wait most of
 # the time: six of them keep two cores busy.
