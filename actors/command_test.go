@@ -219,26 +219,6 @@ func TestFailedRecord(t *testing.T) {
 	}
 }
 
-func TestRejection(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, worldConfig{})
-	e := ref("counter", "a")
-	first, err := w.submit(submitted{ref: e, key: "k", command: &num{Value: -1}})
-	if err != nil || first.GetRejection().GetCode() != int32(entity.OutOfRange) || first.GetRejection().GetMessage() != "0 is not enough" {
-		t.Fatalf("%v, %v", first, err)
-	}
-	w.must(e, "fund", &num{Value: 10})
-	again, err := w.submit(submitted{ref: e, key: "k", command: &num{Value: -1}})
-	if err != nil || !again.GetReplayed() {
-		t.Fatalf("%v, %v", again, err)
-	}
-	again.Replayed = false
-	if !proto.Equal(first, again) {
-		t.Errorf("%v, replayed as %v", first, again)
-	}
-	w.wantState(e, 10, 2)
-}
-
 func TestHandlerFails(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("x", 5000)

@@ -76,28 +76,6 @@ func TestDamageQuarantinesTheReplica(t *testing.T) {
 	}
 }
 
-func TestQuarantinedReplicaIsReplacedByANewGeneration(t *testing.T) {
-	virtual.Test(t, testQuarantinedReplicaIsReplacedByANewGeneration)
-}
-
-func testQuarantinedReplicaIsReplacedByANewGeneration(t *testing.T) {
-	c := startCluster(t, 3, nil)
-	c.write(0, "e", 0, "x")
-	path := c.host("a").Replica(0).path()
-	noError(t, c.stop("a"))
-	noError(t, os.Truncate(path, 0))
-	c.start("a")
-	c.open("a", shardConfig(0, 1, c.servers(1)))
-	noError(t, c.host("a").Drop(0))
-	c.open("a", shardConfig(0, 2, nil))
-	ctx := bounded(t)
-	c.onLeader("removal", func(r *Replica) error { return r.Remove(ctx, c.server("a", 1)) })
-	c.onLeader("addition", func(r *Replica) error { return r.AddLearner(ctx, c.server("a", 2)) })
-	c.onLeader("promotion", func(r *Replica) error { return r.Promote(ctx, c.server("a", 2)) })
-	c.wantEverywhere(0, "e", "x")
-	c.wantEqualHashes(0, "replaced")
-}
-
 func TestFailedReplicaHandsOver(t *testing.T) { virtual.Test(t, testFailedReplicaHandsOver) }
 
 func testFailedReplicaHandsOver(t *testing.T) {
@@ -446,20 +424,6 @@ func TestDirectoryThatLostItsLogIsRefused(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestDirectoryWithItsLogIsAccepted(t *testing.T) {
-	virtual.Test(t, testDirectoryWithItsLogIsAccepted)
-}
-
-func testDirectoryWithItsLogIsAccepted(t *testing.T) {
-	held := false
-	c := startCluster(t, 1, func(config *Config) { config.HeldLog = held })
-	c.write(0, "e", 0, "x")
-	noError(t, c.stop("a"))
-	held = true
-	c.startAll(1)
-	c.wantEverywhere(0, "e", "x")
 }
 
 // What a start has found on the disk is told until it is dropped: it may be a

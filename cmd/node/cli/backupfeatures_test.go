@@ -369,16 +369,6 @@ func recoverReadModel(t *testing.T, writeAgain bool, idle time.Duration) {
 	binary := func(revision uint32) func() []entity.Definer {
 		return func() []entity.Definer { return readmodel.Kinds(revision) }
 	}
-	await := func(c operated, state writv1.Projection_State) {
-		t.Helper()
-		wait.For(t, func(ctx context.Context) (bool, error) {
-			p, err := c.Client().Projection(ctx, "digest")
-			if err == nil && p.GetState() != state {
-				err = fmt.Errorf("the read model is {%v}, want %v", p, state)
-			}
-			return true, err
-		})
-	}
 	old, archive := t.TempDir(), t.TempDir()
 	c := operate(t, 1, binary(1), twoShards, on(old), func(cfg *node.Config) { cfg.RetryHorizon = time.Second })
 	c.writ("contract", "set", "--window", "1m")
@@ -389,7 +379,7 @@ func recoverReadModel(t *testing.T, writeAgain bool, idle time.Duration) {
 		c.Quiesce()
 	}
 	write()
-	await(c, writv1.Projection_CURRENT)
+	c.awaitReadModel("digest", writv1.Projection_CURRENT)
 	<-time.After(10 * time.Second)
 	c.Audit() // it writes to the logs, so that the shards are newer than their lanes
 	c.backUp(archive)
@@ -410,8 +400,8 @@ func recoverReadModel(t *testing.T, writeAgain bool, idle time.Duration) {
 	}
 	r := operate(t, 1, binary(1), twoShards, namedShop, on(dir))
 	r.writ("cluster", "resume")
-	await(r, state)
+	r.awaitReadModel("digest", state)
 	r.Audit()
 	r.Kill("n1")
-	await(operate(t, 1, binary(2), twoShards, namedShop, on(dir)), writv1.Projection_CURRENT)
+	operate(t, 1, binary(2), twoShards, namedShop, on(dir)).awaitReadModel("digest", writv1.Projection_CURRENT)
 }

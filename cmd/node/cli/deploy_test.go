@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -214,15 +213,7 @@ func testDeployOfUnlinkedMessages(t *testing.T) {
 	writ := func(args ...string) result {
 		return call(t, append([]string{args[0], "--addr", c.Addresses("n1").GRPC}, args[1:]...)...)
 	}
-	get := func(path string) string {
-		res, err := http.Get("http://" + c.Addresses("n1").HTTP + "/v1/" + path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer res.Body.Close()
-		body, _ := io.ReadAll(res.Body) // the callers check it
-		return string(body)
-	}
+	get := func(path string) string { return getPage(t, c.Addresses("n1").HTTP+"/v1/"+path) }
 	first := manifestFile(t, bankManifest("piggy", "int64 cents = 1;"))
 	expectOutput(t, writ("deploy", "--", "cat", "-u", first), 0, "is at version")
 	expectOutput(t, writ("deploy", "--", "true"), 1, "has no manifest")

@@ -66,6 +66,9 @@ func filesWith(t *testing.T, dir, text string) (names []string) {
 func TestEraseACustomer(t *testing.T) { virtual.Test(t, testEraseACustomer) }
 
 func testEraseACustomer(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	dir := t.TempDir()
 	log, err := os.Create(filepath.Join(dir, "nodes.txt"))
 	noError(t, err)

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -13,7 +12,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/entitytest"
-	"writ/internal/base/util/wait"
 	"writ/internal/tools/export"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/virtual"
@@ -60,13 +58,7 @@ func testExportOfAClusterAndOfItsBackup(t *testing.T) {
 	for id, n := range map[string]int64{"a": 1200, "b": 2, "c": 0} { // more than a page
 		entitytest.Call(t, c.Client(), exportAdd(), id, &tally{Value: n})
 	}
-	wait.For(t, func(ctx context.Context) (bool, error) {
-		p, err := c.Client().Projection(ctx, "total")
-		if err == nil && p.GetState() != writv1.Projection_CURRENT {
-			err = fmt.Errorf("the read model is {%v}", p)
-		}
-		return true, err
-	})
+	c.awaitReadModel("total", writv1.Projection_CURRENT)
 	c.Quiesce()
 	id := c.backUp(archive)
 	sorted := func(res result, summary string) []string {

@@ -67,6 +67,17 @@ func (o operated) writeDiary(id string, entries int64) {
 	entitytest.Call(o.t, o.Client(), readmodel.Write(), id, &readmodel.Count{Value: entries})
 }
 
+func (o operated) awaitReadModel(kind string, state writv1.Projection_State) {
+	o.t.Helper()
+	wait.For(o.t, func(ctx context.Context) (bool, error) {
+		p, err := o.Client().Projection(ctx, kind)
+		if err == nil && p.GetState() != state {
+			err = fmt.Errorf("the read model is {%v}, want %v", p, state)
+		}
+		return true, err
+	})
+}
+
 // awaitDigest waits until the read model is current, and a revision has folded these entries of diary j0.
 func (o operated) awaitDigest(revision uint32, entries string) {
 	o.t.Helper()

@@ -20,6 +20,7 @@ import (
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
+	"writ/connectors"
 	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/wait"
 	"writ/internal/services/backup/restore"
@@ -126,7 +127,7 @@ func TestTimersWaitForWhatWouldCancelThem(t *testing.T) {
 	}
 	old.backUp(archive)
 	old.Kill("n1")
-	produce(t, topic.ListenAddrs(), "paid", `{"what": "paid"}`)
+	servers.Produce(t, topic, "in", connectors.Record{Key: "paid", Body: []byte(`{"what": "paid"}`)})
 
 	dir, _ := restoreBackup(t, archive)
 	r := operate(t, 1, kinds, on(dir), func(cfg *node.Config) { cfg.Clock = func() time.Time { return time.Now().Add(2 * time.Hour) } })

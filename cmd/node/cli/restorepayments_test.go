@@ -18,12 +18,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
 	"writ/cmd/node/node"
+	"writ/connectors"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -101,14 +100,6 @@ func (p *processor) fork(t *testing.T, seed uint64) (*processor, func(*node.Conf
 	return own, func(cfg *node.Config) { cfg.Secrets = secrets }
 }
 
-func produce(t *testing.T, brokers []string, key, value string) {
-	t.Helper()
-	producer, err := kgo.NewClient(kgo.SeedBrokers(brokers...))
-	noError(t, err)
-	defer producer.Close()
-	noError(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: "in", Key: []byte(key), Value: []byte(value)}).FirstErr())
-}
-
 // payment is a client's command, or a record of the topic if it was never issued.
 type payment struct {
 	*testingv1.Act
@@ -137,7 +128,8 @@ func payUnderFaults(t *testing.T, seed uint64, backups int) *lostCluster {
 			sink := []string{"card", "card", "cash"}[random.IntN(3)]
 			p := payment{Act: &testingv1.Act{What: ways[random.IntN(len(ways))], Text: fmt.Sprint(sink, len(l.payments)), ToKind: sink, Bytes: random.Uint32N(600)}}
 			if random.IntN(3) == 0 {
-				produce(t, topic.ListenAddrs(), p.Text, fmt.Sprintf(`{"what": %q, "text": %q, "to_kind": %q, "bytes": %d}`, p.What, p.Text, sink, p.Bytes))
+				body := fmt.Appendf(nil, `{"what": %q, "text": %q, "to_kind": %q, "bytes": %d}`, p.What, p.Text, sink, p.Bytes)
+				servers.Produce(t, topic, "in", connectors.Record{Key: p.Text, Body: body})
 			} else {
 				p.issued = time.Now()
 				_, err := old.Client().Submit(t.Context(), "payer", p.Text, p.Text, p.Act, client.SubmitOptions{IssuedAt: p.issued})

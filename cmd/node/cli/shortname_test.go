@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -44,11 +43,7 @@ func testShortNamesAndQueries(t *testing.T) {
 	writ(`read --query Tolt`).says(t, exitcode.Refused, "registered: writ.testing.v1.Told")
 	writ(`read --query Told --data {"txt":"ab"}`).says(t, exitcode.Refused, "txt")
 
-	req, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+n.Addresses().HTTP+"/v1/till/a/Told", nil)
-	res, err := http.DefaultClient.Do(req)
-	noError(t, err)
-	defer res.Body.Close()
-	if body, _ := io.ReadAll(res.Body); !strings.Contains(string(body), "/Told/query") {
+	if _, body := fetch(t, http.MethodPost, "http://"+n.Addresses().HTTP+"/v1/till/a/Told"); !strings.Contains(body, "/Told/query") {
 		t.Errorf("a query sent as a command: %s", body)
 	}
 }

@@ -3,7 +3,7 @@ package cli
 import (
 	"bytes"
 	"errors"
-	"io"
+	"fmt"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -61,12 +61,8 @@ func testOperateTimers(t *testing.T) {
 	}
 	problems := func() string { return writ("timers list --problems").out }
 	web := func(method, path string) string {
-		req, _ := http.NewRequestWithContext(t.Context(), method, "http://"+n.Addresses().HTTP+path, nil)
-		res, err := http.DefaultClient.Do(req)
-		noError(t, err)
-		defer res.Body.Close()
-		body, _ := io.ReadAll(res.Body)
-		return res.Status + string(body)
+		status, body := fetch(t, method, "http://"+n.Addresses().HTTP+path)
+		return fmt.Sprint(status, " ", body)
 	}
 
 	writ("submit --kind plan --id a --key 1 --command writ.testing.v1.Act --json {}").says(t, 0)

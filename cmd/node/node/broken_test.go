@@ -101,12 +101,6 @@ func TestBrokenStoresShow(t *testing.T) {
 			alerts := c.watchAlerts(prometheus)
 			alerts.await(tt.precondition, false)
 
-			stop := func() {
-				if err := c.nodes[tt.victim].Stop(t.Context()); err != nil {
-					t.Fatal(err)
-				}
-				delete(c.nodes, tt.victim)
-			}
 			start := func() {
 				for _, n := range c.nodes {
 					c.join = append(c.join, n.Addresses().Gossip)
@@ -117,7 +111,7 @@ func TestBrokenStoresShow(t *testing.T) {
 				}
 				c.nodes[tt.victim] = n
 			}
-			stop()
+			c.stopNodes(tt.victim)
 			dir := filepath.Join(c.dir, tt.victim)
 			good := copyShardFiles(t, dir)
 			change = func(cfg *node.Config) { tt.spoil(t, dir, haunted, cfg) }
@@ -135,7 +129,7 @@ func TestBrokenStoresShow(t *testing.T) {
 			t.Logf("shown after %v, alert after %v", shown, time.Since(broken))
 			soon(t, "the alert", time.Since(broken))
 
-			stop()
+			c.stopNodes(tt.victim)
 			for path, content := range good {
 				if err := os.WriteFile(path, content, 0o600); err != nil {
 					t.Fatal(err)

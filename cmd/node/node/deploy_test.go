@@ -116,11 +116,8 @@ func TestPrometheusFiresAnAlert(t *testing.T) {
 		"Nodes up": `"3"]`, "Critical problems": `"0"]`, "Warnings": `"0"]`, "Builds": `"1"]`, "Problems": noData,
 		"Preconditions not met": `"0"]`, "Inconsistencies found": `"0"]`, "Effects per key, worst shard": `"value"`, "Batch jobs": `"running"`,
 	})
-	stop := func(name string) {
-		c.stopNodes(name)
-	}
-	stop("n2")
-	stop("n3")
+	c.stopNodes("n2")
+	c.stopNodes("n3")
 	broken := time.Now()
 	for _, alert := range []string{"WritPreconditionUnmet", "WritShardWithoutLeader", "WritNodeDown"} {
 		eventually(t, func(ctx context.Context) (string, error) {
@@ -136,7 +133,7 @@ func TestPrometheusFiresAnAlert(t *testing.T) {
 		}
 	}
 	watched.awaitPanels(map[string]string{"Nodes up": `"1"]`, "Problems": `"code":"shard_no_leader"`})
-	stop("n1")
+	c.stopNodes("n1")
 	watched.awaitPanels(map[string]string{
 		"Nodes up": `"0"]`, "Critical problems": noData, "Warnings": noData, "Builds": noData, "Problems": "no node delivers data",
 		"Preconditions not met": noData, "Inconsistencies found": noData, "Effects per key, worst shard": noData,

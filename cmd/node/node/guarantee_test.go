@@ -163,13 +163,7 @@ func testBrokenPreconditionsShow(t *testing.T) {
 		t.Errorf("no reason: %v", g)
 	}
 
-	stop := func(name string) {
-		if err := c.nodes[name].Stop(t.Context()); err != nil {
-			t.Error(err)
-		}
-		delete(c.nodes, name)
-	}
-	stop("n3")
+	c.stopNodes("n3")
 	c.awaitPrecondition("n1", "replicas_complete", false)
 	eventually(t, func(ctx context.Context) (bool, error) { // new leaders know what n3 knew of its shards
 		g, err := c.guarantee(ctx, "n1")
@@ -182,7 +176,7 @@ func testBrokenPreconditionsShow(t *testing.T) {
 		}
 		return true, err
 	})
-	stop("n2")
+	c.stopNodes("n2")
 	c.awaitPrecondition("n1", "leaders_known", false)
 	g = c.awaitPrecondition("n1", "meta_group", false)
 	if strings.Join(g.GetSilent(), " ") != "n2 n3" {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc/health/grpc_health_v1"
 
@@ -54,14 +53,7 @@ func testGRPCHealth(t *testing.T) {
 		"": true, "liveness": true, "startup": true, "readiness": true, "writ.v1.EntityService": true,
 		"shard/0": true, "shard/1": true, "shard/2": true, "shard/3": true,
 	})
-	for _, name := range []string{"n2", "n3"} {
-		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-		if err := c.nodes[name].Stop(ctx); err != nil {
-			t.Error(err)
-		}
-		cancel()
-		delete(c.nodes, name)
-	}
+	c.stopNodes("n2", "n3")
 	c.wantHealth("n1", map[string]bool{
 		"": true, "liveness": true, "startup": true, "readiness": false, "writ.v1.EntityService": false,
 		"shard/0": false, "shard/1": false, "shard/2": false, "shard/3": false,

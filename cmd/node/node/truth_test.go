@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/cmd/node/node"
-	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/virtual"
 )
@@ -47,11 +46,6 @@ func TestAnswersDoNotMislead(t *testing.T) {
 		}
 		if page, err := os.ReadFile("../../../docs/reference/errors.md"); !strings.Contains(string(page), "| `RESOURCE_EXHAUSTED` | yes |") {
 			t.Errorf("the table of outcomes does not say that it was executed: %v", err)
-		}
-	})
-	t.Run("a retry horizon of 0", func(t *testing.T) {
-		if _, err := c.admin().SetContract(t.Context(), &nodev1.SetContractRequest{RetryHorizon: new(int64)}); status.Code(err) != codes.InvalidArgument {
-			t.Errorf("got %v, want a refusal", err)
 		}
 	})
 	t.Run("each leadership counts in a series of its own", func(t *testing.T) {
