@@ -45,5 +45,4 @@ func testEntities(t *testing.T) {
 	wants("entities list --kind acount --json", exitcode.Refused, `"reason": "INVALID"`)
 	wants("entities count --value ", exitcode.Usage, "is empty")
 	wants("entities list --index status", exitcode.Refused, "entity.Index")
-
 }
