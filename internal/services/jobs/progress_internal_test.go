@@ -1,0 +1,60 @@
+package jobs
+
+import (
+	"context"
+	"testing"
+
+	"golang.org/x/time/rate"
+
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// A job's name is remembered from the time of its last progress. The end must count as progress, or a job that
+// was stuck for long would be forgotten at once, and could be started a second time.
+func TestProgressAndTheEndAreDated(t *testing.T) {
+	s := newStore(t)
+	job := s.must(s.start("a"))
+	for _, tt := range []struct {
+		name  string
+		step  *nodev1.JobStep
+		dated bool
+	}{
+		{"no progress", &nodev1.JobStep{}, false},
+		{"progress", &nodev1.JobStep{Progressed: true}, true},
+		{"the end", &nodev1.JobStep{Page: &nodev1.JobPage{Last: true}}, true},
+	} {
+		job.Job.ProgressedAt = nil
+		table.Put(s.c, keyOf("t", "a"), job)
+		job = s.advance(job, tt.step)
+		at := job.GetJob().GetProgressedAt()
+		if at.AsTime().Equal(s.c.Time()) != tt.dated {
+			t.Errorf("after a step with %s, the last progress was at %v", tt.name, at)
+		}
+	}
+}
+
+// A job yields to the clients of a busy node by the commands that its steps report. One with a rate keeps its rate.
+func TestOnlyAJobWithoutARateYields(t *testing.T) {
+	service := New(Config{Forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+		return &nodev1.ForwardResponse{}, nil
+	}})
+	for perSecond, want := range map[uint32]int{0: 2, 1000: 0} {
+		r := &runner{Service: service, limiter: rate.NewLimiter(1, 1)}
+		result := r.work(t.Context(), &nodev1.StoredJob{
+			Job: &nodev1.Job{Rate: perSecond}, Listed: true, Targets: []*nodev1.JobTarget{{Id: "a", IssuedAt: 1}, {Id: "b", IssuedAt: 1}},
+		}, &nodev1.JobStep{Counts: &nodev1.JobCounts{}})
+		if result.Items != 2 || result.Commands != want {
+			t.Errorf("at rate %d, the job yields for %d of %d commands", perSecond, result.Commands, result.Items)
+		}
+	}
+}
+
+// The step that ends a job after a restore must not begin an attempt on an entity that was given back.
+func TestARestoreDoubtsOnlyEntitiesInProgress(t *testing.T) {
+	s := newStore(t)
+	targets := []*nodev1.JobTarget{{Id: "in progress", IssuedAt: 1}, {Id: "given back"}}
+	job := s.advance(s.must(s.start("a")), &nodev1.JobStep{Epoch: 1, Targets: targets}).GetJob()
+	if job.GetCounts().GetUnknown() != 1 {
+		t.Errorf("want one unknown outcome: %v", job.GetProblems())
+	}
+}
