@@ -324,18 +324,18 @@ func TestWaitForMemoryEnds(t *testing.T) {
 // their number. Other destinations are not delayed, and a new leader sends without loading any state.
 func TestBacklogWaitsOnDisk(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
-		const docs, each = 10, 300
+		const docs, each, events = 10, 300, 3
 		w := newBudgetWorld(t, docs)
-		var attempts atomic.Int64
+		var attempts atomic.Int64 // counted in events
 		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 			if req.GetRows()[0].GetDestination().GetKind() == "b" {
-				attempts.Add(1)
+				attempts.Add(int64(len(req.GetRows())))
 				return nil, errors.New("down")
 			}
 			return deliver()
 		})
 		for i := range docs {
-			w.must(document(i), "emit", emitTo("b", 0, each))
+			w.must(document(i), "emit", &text{Value: strings.Repeat(emitTo("b", 0, each).GetValue(), events)})
 		}
 		for term := range 2 {
 			pause(30 * time.Second)
@@ -357,8 +357,8 @@ func TestBacklogWaitsOnDisk(t *testing.T) {
 		w.transport.set(nil)
 		pause(10 * time.Second)
 		for i := range each {
-			if n, _ := w.stored(ref("b", fmt.Sprint(i))); n != docs {
-				t.Fatalf("destination %d has %d of %d events", i, n, docs)
+			if n, _ := w.stored(ref("b", fmt.Sprint(i))); n != docs*events {
+				t.Fatalf("destination %d has %d of %d events", i, n, docs*events)
 			}
 		}
 		if n := w.loads.Load(); n > 0 {

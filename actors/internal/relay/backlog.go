@@ -281,6 +281,13 @@ func (b *Backlog) keepRetrying(l *Lane) bool {
 	return true
 }
 
+// backsOff reports whether most recent deliveries to a busy lane's destination have failed.
+func (b *Backlog) backsOff(l *Lane) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return l.counted != nil && l.counted.delay > b.cfg.Retry.First
+}
+
 // delivered records that a lane's delivery has succeeded.
 func (b *Backlog) delivered(l *Lane) {
 	if l.counted == nil || !l.resumed && !l.retrying {

@@ -148,6 +148,7 @@ func (r *relay) send(l *Lane, fresh []*recordv1.Row) {
 		len(fresh[0].GetEvent().GetData()) <= smallLaneBytes {
 		j.events = fresh // the common case needs no read of the store
 	}
+	j.probe = j.attempt > 1 || l.resumed && r.Backlog.backsOff(l)
 	j.single = r.single && len(fresh) == 1
 	l.sending = j
 	r.sender.queue(j)

@@ -50,6 +50,7 @@ type job struct {
 	from    uint64
 	attempt int             // 1 plus the number of failures and refusals since the lane's last success
 	events  []*recordv1.Row // if nil, the events are read when the batch is packed
+	probe   bool            // set if the delivery is likely to fail, so that it takes only one event
 	single  bool            // set if the job carries the only event of a commit that has just succeeded
 	// outdated is set by the relay when an operator has changed the lane after this delivery was created. An
 	// outdated delivery is not put into a batch. If it was already sent, its answer still advances
@@ -259,8 +260,8 @@ func (j *job) read(bytes int) error {
 	j.base = stored.GetBase()
 	if j.events == nil {
 		limit := maxLaneEvents
-		if j.attempt > 1 {
-			limit = 1 // send only one event, because a retry is likely to fail again
+		if j.probe {
+			limit = 1
 		}
 		events, err := j.relay.Store.Rows(j.relay.Ref, j.to, j.from, limit, bytes)
 		if err != nil {
