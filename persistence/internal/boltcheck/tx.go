@@ -2,6 +2,7 @@ package boltcheck
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"unsafe"
 
@@ -16,6 +17,8 @@ const (
 	maxCachedBranches = 256
 	// minPrefetch is the number of bytes below which prefetching is not worth a system call.
 	minPrefetch = 16 << 10
+	// maxReadAhead limits the bytes that a cursor prefetches without a hint.
+	maxReadAhead = 512 << 10
 )
 
 // Tx reads the trees of a file as they were when a bbolt transaction began. It does not see the
@@ -149,6 +152,8 @@ type Cursor struct {
 	Ahead uint64
 	// leafDepth is the length of the path to a leaf. prefetched is how many of the next leaves have been prefetched.
 	leafDepth, prefetched int
+	// walked is the size of the leaves that the cursor has passed since its last seek.
+	walked uint64
 }
 
 // step is one page on a cursor's path from the root to a leaf, with the cursor's position in that page.
@@ -184,18 +189,21 @@ func (c *Cursor) child(p page, i int) page {
 	return t.node(p.child(i), p.key(i))
 }
 
-// prefetch asks the kernel for the leaves that Ahead announces, from child i of their parent on. The memory map
-// has no read-ahead, so each of them would otherwise be a separate read of the disk.
+// prefetch asks the kernel for the next leaves, from child i of their parent on: those that Ahead announces, or
+// else as many as the cursor has passed. The memory map has no read-ahead, so each of them would otherwise be a
+// separate read of the disk.
 func (c *Cursor) prefetch(parent page, i int) {
 	t := c.bucket.tx
+	c.walked += t.pageSize
 	if c.prefetched > 0 {
 		c.prefetched--
 		return
 	}
-	if t.mapped == nil || c.Ahead < minPrefetch {
+	ahead := cmp.Or(c.Ahead, min(c.walked, maxReadAhead))
+	if t.mapped == nil || ahead < minPrefetch {
 		return
 	}
-	end := min(parent.count(), i+int(c.Ahead/t.pageSize)+1)
+	end := min(parent.count(), i+int(ahead/t.pageSize)+1)
 	c.prefetched = end - i - 1
 	for i < end {
 		first, pages := parent.child(i), uint64(0)
@@ -210,7 +218,7 @@ func (c *Cursor) prefetch(parent page, i int) {
 
 // descend moves to the leaf in which bbolt would store a key, and reports whether the key exists.
 func (c *Cursor) descend(key []byte) bool {
-	c.depth, c.prefetched = 0, 0
+	c.depth, c.prefetched, c.walked = 0, 0, 0
 	for p := c.bucket.rootPage(); p != nil; {
 		i, found := p.search(key)
 		if p.isLeaf() {
