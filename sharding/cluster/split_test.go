@@ -333,13 +333,15 @@ func TestAutomaticSplits(t *testing.T) {
 		change         func(*splitRig)
 		want, withheld int
 	}{
-		"small and idle":                 {initial: 8, report: holding(63 * mib), want: 8},
-		"too few for the nodes":          {initial: 8, report: holding(65 * mib), want: 12},
-		"a node is added":                {initial: 12, report: holding(65 * mib), change: (*splitRig).addNode, want: 16},
-		"large":                          {initial: 12, report: holding(1025 * mib), want: 24},
-		"large, from an earlier release": {initial: 12, report: holding(1025 * mib), change: func(r *splitRig) { r.state.AutoSplit = nil }, want: 12},
-		"large, a node is down":          {initial: 12, report: holding(1025 * mib), change: func(r *splitRig) { r.down["n3"] = true }, want: 12},
-		"large, but few cores":           {initial: 62, report: holding(1025 * mib), change: func(r *splitRig) { r.cores = 1 }, want: 64, withheld: 60},
+		"small and idle":                       {initial: 8, report: holding(63 * mib), want: 8},
+		"too few for the nodes":                {initial: 8, report: holding(65 * mib), want: 12},
+		"a node is added":                      {initial: 12, report: holding(65 * mib), change: (*splitRig).addNode, want: 16},
+		"large":                                {initial: 12, report: holding(1025 * mib), want: 24},
+		"large, from an earlier release":       {initial: 12, report: holding(1025 * mib), change: func(r *splitRig) { r.state.AutoSplit = nil }, want: 12},
+		"large, a node is down":                {initial: 12, report: holding(1025 * mib), change: func(r *splitRig) { r.down["n3"] = true }, want: 12},
+		"large, but few cores":                 {initial: 62, report: holding(1025 * mib), change: func(r *splitRig) { r.cores = 1 }, want: 64, withheld: 60},
+		"too few, but only a backlog is large": {initial: 8, want: 8, report: func(s shard) { s.LiveBytes, s.WaitingEvents = 65*mib, 100_000 }},
+		"too few, beside a backlog":            {initial: 8, want: 12, report: func(s shard) { s.LiveBytes, s.WaitingEvents = 200*mib>>s.depth, 100_000 }},
 		"one large entity": {initial: 8, want: 8, report: func(s shard) {
 			if s.hot {
 				s.LiveBytes = 5000 * mib

@@ -28,6 +28,8 @@ const (
 	// lopsidedFactor times the usual size, the excess must belong to a few large entities, which a split
 	// cannot divide.
 	lopsidedFactor = 2
+	// waitingEventBytes estimates the size of an event in the outbox.
+	waitingEventBytes = 1 << 10
 
 	minMaxBytes      = 1 << 20
 	maxShardsPerNode = 256
@@ -112,7 +114,7 @@ func (c *Controller) wantedSplits(s *nodev1.MetaState, seen *observation, now ti
 	c.withhold(withheld)
 	if missing := u.nodes*int(auto.GetShardsPerNode()) - plannedShards(s); len(wanted) == 0 && missing > 0 {
 		for _, place := range widest(s) {
-			if size := u.divisibleBytes(place.GetShard()); len(wanted) < missing && size > 0 && size >= auto.GetMinBytes() && splitObstacle(s, seen, place) == "" {
+			if size := u.lastingBytes(place.GetShard()); len(wanted) < missing && size > 0 && size >= auto.GetMinBytes() && splitObstacle(s, seen, place) == "" {
 				wanted = append(wanted, wantedSplit{place, fmt.Sprintf("the cluster has fewer than %d shards per node", auto.GetShardsPerNode())})
 			}
 		}
@@ -210,6 +212,13 @@ func (u shardUsage) divisibleBytes(shard uint32) int64 {
 		return 0
 	}
 	return min(u.seen.usage[shard].Bytes, lopsidedFactor*u.usualBytes>>u.tree.Depth(shard))
+}
+
+// lastingBytes is divisibleBytes without the waiting events. A split cannot be undone and slows down all entities,
+// so the outage of a sink should not cause one that is not urgent.
+func (u shardUsage) lastingBytes(shard uint32) int64 {
+	waiting := int64(u.seen.leader(shard).GetWaitingEvents()) * waitingEventBytes
+	return min(u.divisibleBytes(shard), u.seen.usage[shard].Bytes-waiting)
 }
 
 func (u shardUsage) busy(shard uint32, auto *nodev1.AutoSplit) bool {

@@ -260,7 +260,8 @@ func ReplicaStatus(r *replica.Replica) *nodev1.ShardStatus {
 		view.HashIndex, view.Hash = store.StateHash()
 		if r.Leadership() != nil {
 			_, view.LiveBytes = store.FileBytes()
-			view.Changes = store.Meta().GetCounters().GetChanges()
+			counters := store.Meta().GetCounters()
+			view.Changes, view.WaitingEvents = counters.GetChanges(), counters.GetRowsPending()
 		}
 	}
 	return view

@@ -4370,10 +4370,11 @@ type ShardStatus struct {
 	Voters            []string `protobuf:"bytes,11,rep,name=voters,proto3" json:"voters,omitempty"`
 	Learners          []string `protobuf:"bytes,12,rep,name=learners,proto3" json:"learners,omitempty"`
 	FileBytes         int64    `protobuf:"varint,13,opt,name=file_bytes,json=fileBytes,proto3" json:"file_bytes,omitempty"`
-	// The bytes in use in the shard file, and the number of changes to entities so far. Only the leader
-	// sets them.
-	LiveBytes int64  `protobuf:"varint,80,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
-	Changes   uint64 `protobuf:"varint,81,opt,name=changes,proto3" json:"changes,omitempty"`
+	// The bytes in use in the shard file, the number of changes to entities so far, and the number of events
+	// in the outbox. Only the leader sets them.
+	LiveBytes     int64  `protobuf:"varint,80,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
+	Changes       uint64 `protobuf:"varint,81,opt,name=changes,proto3" json:"changes,omitempty"`
+	WaitingEvents uint64 `protobuf:"varint,82,opt,name=waiting_events,json=waitingEvents,proto3" json:"waiting_events,omitempty"`
 	// Newest format of the entries that the local replica has applied.
 	Format uint32 `protobuf:"varint,14,opt,name=format,proto3" json:"format,omitempty"`
 	// The state hash of the local replica, and the log index at which it was computed.
@@ -4525,6 +4526,13 @@ func (x *ShardStatus) GetLiveBytes() int64 {
 func (x *ShardStatus) GetChanges() uint64 {
 	if x != nil {
 		return x.Changes
+	}
+	return 0
+}
+
+func (x *ShardStatus) GetWaitingEvents() uint64 {
+	if x != nil {
+		return x.WaitingEvents
 	}
 	return 0
 }
@@ -8799,7 +8807,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aschemas\x18F \x03(\v2).writ.node.v1.StatusResponse.SchemasEntryR\aschemas\x1aT\n" +
 	"\fSchemasEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.KindSchemaR\x05value:\x028\x01\"\xc4\x05\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.KindSchemaR\x05value:\x028\x01\"\xeb\x05\n" +
 	"\vShardStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -8818,7 +8826,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"file_bytes\x18\r \x01(\x03R\tfileBytes\x12\x1d\n" +
 	"\n" +
 	"live_bytes\x18P \x01(\x03R\tliveBytes\x12\x18\n" +
-	"\achanges\x18Q \x01(\x04R\achanges\x12\x16\n" +
+	"\achanges\x18Q \x01(\x04R\achanges\x12%\n" +
+	"\x0ewaiting_events\x18R \x01(\x04R\rwaitingEvents\x12\x16\n" +
 	"\x06format\x18\x0e \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
 	"hash_index\x18\x0f \x01(\x04R\thashIndex\x12\x12\n" +
