@@ -52,7 +52,7 @@ func (f *jobFlags) start(ctx context.Context, std streams, cluster *adminclient.
 	spec.Name = or(text(f.Name), "job-"+strings.ToLower(rand.Text()[:10]))
 	fmt.Fprintf(std.err, "starting job %s; to repeat this command without starting another, give --name %[1]s\n", shellWord(spec.GetName()))
 	jobs := cluster.Jobs()
-	job, err := jobs.Start(ctx, &nodev1.StartJobRequest{Spec: spec, Rate: f.Rate})
+	job, err := jobs.Start(ctx, &nodev1.StartJobRequest{Spec: spec, Rate: f.Rate, GeneratedName: text(f.Name) == ""})
 	if err != nil {
 		return err
 	}

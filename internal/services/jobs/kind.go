@@ -8,7 +8,6 @@
 package jobs
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -129,13 +128,8 @@ func (r record) expired() bool {
 		r.c.Time().Sub(job.GetProgressedAt().AsTime()) >= max(minRemembered, time.Duration(r.GetWindow()))
 }
 
-// randomName matches the names that the command line gives to jobs without --name.
-var randomName = regexp.MustCompile(`^job-[a-z2-7]{10}$`)
-
 // makesRoom reports whether a finished job is forgotten early, so that a new one need not be refused.
-func (r record) makesRoom() bool {
-	return full(r.all) && randomName.MatchString(r.GetJob().GetSpec().GetName())
-}
+func (r record) makesRoom() bool { return full(r.all) && r.GetGeneratedName() }
 
 func full(all *nodev1.JobList) bool {
 	return len(all.GetFinished())+len(all.GetUnfinished()) >= maxJobs || all.GetBytes() >= maxBytes

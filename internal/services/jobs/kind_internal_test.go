@@ -132,14 +132,17 @@ func TestNamesAreRememberedByTime(t *testing.T) {
 func TestUnnamedJobsMakeRoom(t *testing.T) {
 	s := newStore(t)
 	for i := range recentJobs + 3 {
-		name := cmp.Or(map[int]string{1: "job-aaaaaaaaaa", 2: "job-bbbbbbbbbb"}[i], fmt.Sprint("done", i))
+		name := cmp.Or(map[int]string{0: "job-newsletter"}[i], fmt.Sprint("done", i))
 		s.advance(s.must(s.start(name)), &nodev1.JobStep{Page: &nodev1.JobPage{Last: true}})
+		r, _ := open(s.c, s.all, "t/"+name)
+		r.GeneratedName = i > 0
+		s.must(r.save())
 	}
-	r, _ := open(s.c, s.all, "t/job-aaaaaaaaaa")
+	r, _ := open(s.c, s.all, "t/done1")
 	r.grow(maxBytes)
 	s.must(r.save())
 	s.must(s.start("more"))
-	if oldest := s.all.GetFinished()[:2]; !slices.Equal(oldest, []string{"t/done0", "t/job-bbbbbbbbbb"}) {
+	if oldest := s.all.GetFinished()[:2]; !slices.Equal(oldest, []string{"t/job-newsletter", "t/done2"}) {
 		t.Errorf("the oldest remembered jobs are %v", oldest)
 	}
 }

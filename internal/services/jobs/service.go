@@ -112,6 +112,7 @@ func (s *Service) Start(ctx context.Context, caller auth.Identity, req *nodev1.S
 	stored = &nodev1.StoredJob{Job: &nodev1.Job{Spec: spec, Rate: req.GetRate(), StartedBy: caller.Name, Total: total}, Epoch: lineage.Of(meta).Epoch}
 	if active >= format.JobRetries {
 		stored.ListsFailures, stored.Window = true, int64(guarantee.WindowOf(meta.GetContract(), def))
+		stored.GeneratedName = req.GetGeneratedName()
 	}
 	return s.submitAndWake(ctx, stored)
 }

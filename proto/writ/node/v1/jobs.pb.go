@@ -594,9 +594,11 @@ func (x *JobProblem) GetIssuedAt() int64 {
 
 // StartJobRequest creates a job.
 type StartJobRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Spec          *JobSpec               `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
-	Rate          uint32                 `protobuf:"varint,2,opt,name=rate,proto3" json:"rate,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Spec  *JobSpec               `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
+	Rate  uint32                 `protobuf:"varint,2,opt,name=rate,proto3" json:"rate,omitempty"`
+	// Set if the name is random. The cluster then forgets the finished job early, rather than refuse new ones.
+	GeneratedName bool `protobuf:"varint,3,opt,name=generated_name,json=generatedName,proto3" json:"generated_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -643,6 +645,13 @@ func (x *StartJobRequest) GetRate() uint32 {
 		return x.Rate
 	}
 	return 0
+}
+
+func (x *StartJobRequest) GetGeneratedName() bool {
+	if x != nil {
+		return x.GeneratedName
+	}
+	return false
 }
 
 // StartJobResponse is the new or the existing job.
@@ -1306,7 +1315,9 @@ type StoredJob struct {
 	// The size of the job's specification and of its pages of failures.
 	Bytes uint64 `protobuf:"varint,13,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// The idempotency window of the job's kind, in nanoseconds.
-	Window        int64 `protobuf:"varint,14,opt,name=window,proto3" json:"window,omitempty"`
+	Window int64 `protobuf:"varint,14,opt,name=window,proto3" json:"window,omitempty"`
+	// As in StartJobRequest.
+	GeneratedName bool `protobuf:"varint,15,opt,name=generated_name,json=generatedName,proto3" json:"generated_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1437,6 +1448,13 @@ func (x *StoredJob) GetWindow() int64 {
 		return x.Window
 	}
 	return 0
+}
+
+func (x *StoredJob) GetGeneratedName() bool {
+	if x != nil {
+		return x.GeneratedName
+	}
+	return false
 }
 
 // JobTarget is an entity in progress. It is stored before the first attempt.
@@ -1800,10 +1818,11 @@ const file_writ_node_v1_jobs_proto_rawDesc = "" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x04 \x01(\tR\amessage\x12\x16\n" +
 	"\x06tenant\x18\x05 \x01(\tR\x06tenant\x12\x1b\n" +
-	"\tissued_at\x18\x06 \x01(\x03R\bissuedAt\"P\n" +
+	"\tissued_at\x18\x06 \x01(\x03R\bissuedAt\"w\n" +
 	"\x0fStartJobRequest\x12)\n" +
 	"\x04spec\x18\x01 \x01(\v2\x15.writ.node.v1.JobSpecR\x04spec\x12\x12\n" +
-	"\x04rate\x18\x02 \x01(\rR\x04rate\"7\n" +
+	"\x04rate\x18\x02 \x01(\rR\x04rate\x12%\n" +
+	"\x0egenerated_name\x18\x03 \x01(\bR\rgeneratedName\"7\n" +
 	"\x10StartJobResponse\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.writ.node.v1.JobR\x03job\"\xfb\x01\n" +
 	"\x10ChangeJobRequest\x12\x16\n" +
@@ -1851,7 +1870,7 @@ const file_writ_node_v1_jobs_proto_rawDesc = "" +
 	"unfinished\x18\x01 \x03(\tR\n" +
 	"unfinished\x12\x1a\n" +
 	"\bfinished\x18\x02 \x03(\tR\bfinished\x12\x14\n" +
-	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"\xa4\x03\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"\xcb\x03\n" +
 	"\tStoredJob\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.writ.node.v1.JobR\x03job\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x14\n" +
@@ -1868,7 +1887,8 @@ const file_writ_node_v1_jobs_proto_rawDesc = "" +
 	"\bend_page\x18\v \x01(\x04R\aendPage\x12\x1b\n" +
 	"\tretry_end\x18\f \x01(\x04R\bretryEnd\x12\x14\n" +
 	"\x05bytes\x18\r \x01(\x04R\x05bytes\x12\x16\n" +
-	"\x06window\x18\x0e \x01(\x03R\x06window\"\x99\x01\n" +
+	"\x06window\x18\x0e \x01(\x03R\x06window\x12%\n" +
+	"\x0egenerated_name\x18\x0f \x01(\bR\rgeneratedName\"\x99\x01\n" +
 	"\tJobTarget\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tissued_at\x18\x02 \x01(\x03R\bissuedAt\x12\x12\n" +
