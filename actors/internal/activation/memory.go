@@ -162,7 +162,7 @@ func (m *memory) settle() {
 	if len(m.waiting) > 0 && m.request == nil {
 		c, system, self := m.waiting[0], a.node.system, a.self
 		cost := m.cost(c)
-		m.request = a.node.memory.Pool(classOf(c), cost).Request(cost, func(l *admission.Loan) { system.Send(self, l) })
+		m.request = a.node.memory.Pool(classOf(c), cost).RequestWakeup(cost, func(l *admission.Loan) { system.Send(self, l) })
 	}
 }
 

@@ -112,7 +112,7 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 	}
 	result := s.state
 	if q.handler != nil {
-		beginTurn(&q.turn, q.node.memory.Pool(admission.Client, 0), s.state)
+		beginTurn(&q.turn, q.node.memory.Pool(admission.Client, q.read.loan.Load().Bytes()), s.state)
 		defer q.turn.End()
 		if result, err = q.run(proto.Clone(s.state), unpinnedTables{}); errors.Is(err, errUnpinned) {
 			result, s.version, err = q.runPinned(s.version)

@@ -143,6 +143,7 @@ type Pool struct {
 
 	mu    sync.Mutex
 	queue small.Queue[*Loan]
+	woken int // the granted loans of RequestWakeup that have not been returned
 }
 
 // Large reports whether the pool is for large work.
@@ -163,7 +164,6 @@ const overdraft = 3
 func (p *Pool) Overdrawn(own int64) bool { return (p.used.Load()-own)/overdraft >= p.limit() }
 
 // Saturated reports whether the work that p has started since it granted a request leaves no room for that request.
-// A pool grants thousands of small requests at once.
 func (p *Pool) Saturated() bool { return p.turns.crowded() || !p.Large() && p.Overdrawn(0) }
 
 // add changes the number of reserved bytes, and returns the previous number.
@@ -179,7 +179,7 @@ func (p *Pool) add(bytes int64) (before int64) {
 func (p *Pool) grant() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.queue.Len() > 0 && p.used.Load() < p.limit() && p.turns.admits() {
+	for p.queue.Len() > 0 && p.used.Load() < p.limit() && p.woken < maxWoken && p.turns.admits() {
 		l := p.queue.Pop()
 		if !l.returned {
 			l.begin()
@@ -195,6 +195,7 @@ type Loan struct {
 	bytes     int64
 	requested time.Time
 	granted   func(*Loan)
+	wakeup    bool // made by RequestWakeup
 
 	// The pool's mutex guards these fields.
 	expiry   *time.Timer // nil until the bytes are reserved
@@ -204,7 +205,20 @@ type Loan struct {
 // Request queues a request for memory. The callback runs once the bytes are reserved, and must not block or
 // use the pool. The caller must hold no other memory while it waits, or waiting could deadlock.
 func (p *Pool) Request(bytes int64, granted func(*Loan)) *Loan {
-	l := &Loan{pool: p, bytes: bytes, requested: time.Now(), granted: granted}
+	return p.enqueue(&Loan{bytes: bytes, granted: granted})
+}
+
+// maxWoken limits the callers of RequestWakeup that a pool wakes at once. The memory suffices for thousands of
+// small calls, but most of them would find no turn, and would lose their place in the queue.
+const maxWoken = 64
+
+// RequestWakeup is like Request, for a caller that returns the loan as soon as it has seen it granted.
+func (p *Pool) RequestWakeup(bytes int64, granted func(*Loan)) *Loan {
+	return p.enqueue(&Loan{bytes: bytes, granted: granted, wakeup: true})
+}
+
+func (p *Pool) enqueue(l *Loan) *Loan {
+	l.pool, l.requested = p, time.Now()
 	p.mu.Lock()
 	p.queue.Push(l)
 	p.waiters.Add(1)
@@ -239,7 +253,18 @@ func (p *Pool) Lend(bytes int64) *Loan {
 // hangs cannot block the pool. The caller holds the pool's mutex.
 func (l *Loan) begin() {
 	l.pool.used.Add(l.bytes)
+	if l.wakeup {
+		l.pool.woken++
+	}
 	l.expiry = time.AfterFunc(l.pool.memory.patience, l.Return)
+}
+
+// Bytes returns the size of the loan, which may be nil.
+func (l *Loan) Bytes() int64 {
+	if l == nil {
+		return 0
+	}
+	return l.bytes
 }
 
 // Return gives the bytes back, or withdraws the request if it still waits. Only the first call has an effect,
@@ -253,6 +278,9 @@ func (l *Loan) Return() {
 	l.returned = true
 	if held {
 		l.expiry.Stop()
+		if l.wakeup {
+			l.pool.woken--
+		}
 	}
 	l.pool.mu.Unlock()
 	if held {

@@ -1,0 +1,37 @@
+package admission
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+const poolBytes = 1 << 20
+
+func newPool() *Pool {
+	return NewMemory(func() int64 { return poolCount * poolBytes }, func() bool { return false }, time.Hour).Pool(Client, 0)
+}
+
+func TestWaitersAreWokenInOrderAndFewAtATime(t *testing.T) {
+	p := newPool()
+	full := p.Lend(poolBytes)
+	var asked, woken []*Loan
+	for range 3 * maxWoken {
+		asked = append(asked, p.RequestWakeup(1, func(l *Loan) { woken = append(woken, l) }))
+	}
+	full.Return()
+	for i, l := range asked {
+		if want := asked[:min(i+maxWoken, len(asked))]; !slices.Equal(woken, want) {
+			t.Fatalf("after %d have returned their loans, %d are woken, want the first %d", i, len(woken), len(want))
+		}
+		l.Return()
+	}
+}
+
+func TestOnlyTheBytesOfOthersOverdrawAPool(t *testing.T) {
+	p := newPool()
+	defer p.Lend(overdraft * poolBytes).Return()
+	if !p.Overdrawn(0) || p.Overdrawn(1) {
+		t.Errorf("overdrawn by others: %t, and with one byte of the caller's: %t", p.Overdrawn(0), p.Overdrawn(1))
+	}
+}
