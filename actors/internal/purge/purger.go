@@ -212,7 +212,7 @@ func (p *Purger) runPass(ctx context.Context, after laneName) (laneName, task.Re
 	next, unread := p.Store.NextDue()
 	p.nextDue.Store(next)
 	result.Items = len(pass.entities) + len(pass.ledgers)
-	if pass.more && err == nil {
+	if pass.more { // after an error, the runner backs off
 		result.Rest = 0
 	}
 	return pass.after, result, errors.Join(err, unread)
