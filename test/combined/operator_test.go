@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
-	_ "unsafe" // for go:linkname
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -19,20 +17,6 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
-
-//go:linkname grammarFor
-var grammarFor func(root any, args []string) any
-
-// selectedBy returns a group of subcommands without those that the arguments do not select.
-func selectedBy(group reflect.Type, args []string) reflect.Type {
-	for f := range group.Fields() {
-		if _, isCommand := f.Tag.Lookup("cmd"); isCommand && len(args) > 0 && strings.EqualFold(f.Name, strings.ReplaceAll(args[0], "-", "")) {
-			f.Type = selectedBy(f.Type, args[1:])
-			return reflect.StructOf([]reflect.StructField{f})
-		}
-	}
-	return group
-}
 
 // output is the result of a subcommand.
 type output struct {

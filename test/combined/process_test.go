@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -136,9 +135,6 @@ func (w *world) simulate() {
 				f.unsynced, f.synced = f.unsynced[covered-f.synced:], covered
 			}
 		}
-	}
-	grammarFor = func(root any, args []string) any {
-		return reflect.New(selectedBy(reflect.TypeOf(root).Elem(), args)).Interface()
 	}
 	w.repeatBatches()
 	watchPoints()

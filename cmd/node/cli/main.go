@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -65,6 +66,21 @@ type commands struct {
 	Version  versionCommand  `cmd:"" group:"Verify and measure" help:"Print the version."`
 
 	VersionFlag kong.VersionFlag `name:"version" help:"Print the version."`
+}
+
+// grammarFor returns a struct with only the subcommand that the arguments name, or else c. Building the parser
+// of all subcommands takes longer than running most of them.
+func (c *commands) grammarFor(args []string) any {
+	all := reflect.ValueOf(c).Elem()
+	for field, value := range all.Fields() {
+		if _, isCommand := field.Tag.Lookup("cmd"); isCommand && len(args) > 0 && strings.EqualFold(field.Name, strings.ReplaceAll(args[0], "-", "")) {
+			version, _ := all.Type().FieldByName("VersionFlag")
+			one := reflect.New(reflect.StructOf([]reflect.StructField{field, version}))
+			one.Elem().Field(0).Set(value)
+			return one.Interface()
+		}
+	}
+	return c
 }
 
 // streams holds the outputs of a subcommand. Results go to the field out, and progress and logs go to the
@@ -125,7 +141,7 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 	if err := e.addFlags(&root); err != nil {
 		return err
 	}
-	parser, err := kong.New(&root,
+	parser, err := kong.New(root.grammarFor(args),
 		listsAsWritten,
 		kong.NamedMapper("word", kong.MapperFunc(wordAsWritten)),
 		kong.Name("writ"),

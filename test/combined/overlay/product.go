@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// changeProduct lets the test shrink some constants, see the batches that nodes send, act at fault points,
-// and parse command lines faster.
+// changeProduct lets the test shrink some constants, see the batches that nodes send, and act at fault points.
 func (o *overlay) changeProduct() {
 	for _, l := range []struct {
 		dir, name, typ string
@@ -43,11 +42,6 @@ func (o *overlay) changeProduct() {
 	const fault = "internal/base/fault"
 	o.declare(fault, "//go:linkname atPoint writ/test/combined.atPoint\nvar atPoint func(Name) error")
 	o.replace(fault+"/off.go", `^func Point\(Name\) error \{ return nil \}$`, "func Point(name Name) error { return atPoint(name) }")
-
-	// Building the parser of all subcommands for each command line would take a third of a seed's time.
-	const cli = "cmd/node/cli"
-	o.declare(cli, "//go:linkname grammarFor writ/test/combined.grammarFor\nvar grammarFor func(any, []string) any")
-	o.replace(cli+"/main.go", `kong\.New\(&root,`, "kong.New(grammarFor(&root, args),")
 
 	const route = "internal/api/route"
 	o.declare(route, "import nodev1 \"writ/proto/writ/node/v1\"\n//go:linkname sentBatch writ/test/combined.sentBatch\nvar sentBatch func(*Router, *nodev1.DeliverBatchRequest)")
