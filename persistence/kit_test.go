@@ -17,6 +17,7 @@ import (
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
+	"writ/test/virtual"
 )
 
 const (
@@ -24,8 +25,18 @@ const (
 	window = int64(10 * time.Minute)
 )
 
-// config is a store of its own in a fresh directory; it is flushed when asked only.
+// config describes a store in a fresh directory, which is flushed only on request. The file of a test is in
+// memory, which is faster, and that of a benchmark is on a disk.
 func config(tb testing.TB) persistence.Config {
+	tb.Helper()
+	cfg := configOnDisk(tb)
+	if t, isTest := tb.(*testing.T); isTest {
+		cfg.Path = filepath.Join(virtual.TempDir(t), "shard")
+	}
+	return cfg
+}
+
+func configOnDisk(tb testing.TB) persistence.Config {
 	tb.Helper()
 	return persistence.Config{
 		Path:            filepath.Join(tb.TempDir(), "shard"),

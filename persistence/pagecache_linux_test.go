@@ -39,7 +39,7 @@ func TestOutcomesOfALargeFileLeaveThePageCache(t *testing.T) {
 		t.Skip("SKIP: file systems other than ext4 may ignore the advice")
 	}
 	for cacheBytes, evicted := range map[int64]bool{64 << 10: true, 1 << 30: false} {
-		cfg := config(t)
+		cfg := configOnDisk(t)
 		cfg.CacheBytes = func() int64 { return cacheBytes }
 		s := newShard(t, create(t, cfg))
 		var records []*recordv1.Record
@@ -83,7 +83,7 @@ func (d *docs) reopenCold() {
 
 func TestScrubLeavesThePageCacheAlone(t *testing.T) {
 	t.Parallel()
-	d := newDocs(t, config(t), format.Chunks)
+	d := newDocs(t, configOnDisk(t), format.Chunks)
 	for range 5000 {
 		d.putState(d.uuid(), 1000)
 	}
@@ -107,7 +107,7 @@ func majorFaults() int64 {
 // counts the page faults of the whole process.
 func TestLargeStateIsPrefetched(t *testing.T) {
 	const size, maxFaults = 2 << 20, 50
-	d := newDocs(t, config(t), format.Chunks)
+	d := newDocs(t, configOnDisk(t), format.Chunks)
 	id := d.uuid()
 	d.putState(id, size)
 	flush(t, d.Store)
@@ -125,7 +125,7 @@ func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 	const keys, replyBytes, maxFaults = 8000, 2000, 200
 	for _, f := range []uint32{format.Blocks, format.Chunks} {
 		var worst atomic.Int64
-		cfg := config(t)
+		cfg := configOnDisk(t)
 		cfg.Flushing = func() func() {
 			before := majorFaults()
 			return func() { worst.Store(max(worst.Load(), majorFaults()-before)) }
@@ -167,7 +167,7 @@ func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 // A quick open reads the branch pages, and at most one leaf for each free page. The test is not parallel,
 // because it counts the disk reads of the whole process.
 func TestQuickOpenReadsFewPages(t *testing.T) {
-	d := newDocs(t, config(t), format.Chunks)
+	d := newDocs(t, configOnDisk(t), format.Chunks)
 	ids := make([]string, 10_000)
 	for i := range ids {
 		ids[i] = d.uuid()

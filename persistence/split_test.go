@@ -424,12 +424,13 @@ func TestChangesAcrossASplit(t *testing.T) {
 // A halving that ends early leaves no file, and says so.
 func TestHalvingEnds(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	cfg := config(t)
+	s := newShard(t, create(t, cfg))
 	s.must(s.command(ref("a"), "k"))
 	for name, end := range map[string]func(*persistence.Split) error{
 		"abort": func(h *persistence.Split) error { h.Abort(); return nil },
 		"snapshot": func(*persistence.Split) error {
-			path, _, err := s.CopyFile(t.TempDir())
+			path, _, err := s.CopyFile(filepath.Dir(cfg.Path))
 			return errors.Join(err, s.Replace(path))
 		},
 	} {

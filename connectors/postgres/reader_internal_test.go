@@ -134,6 +134,9 @@ func (o *outbox) on(db *servers.Database) *outbox {
 }
 
 func TestOutbox(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	db := servers.Postgres(t)
 	// One after the other: a transaction that one leaves open would hold up those that read by txid.

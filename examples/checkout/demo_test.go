@@ -16,6 +16,9 @@ func TestMain(m *testing.M) {
 
 // The demo fails unless processor, database, topic and mailbox hold what they should.
 func TestCheckout(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	demo(t.Context(), t)
 }

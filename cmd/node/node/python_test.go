@@ -9,6 +9,9 @@ import (
 
 // TestPythonExample runs the client of examples/python as its first lines say.
 func TestPythonExample(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	python := findPython(t)
 	if python == "" {
