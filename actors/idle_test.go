@@ -322,6 +322,9 @@ func newBankWorld(t *testing.T, c worldConfig) (*world, *bank) {
 				to = "payer"
 			}
 			c.Emit(entity.To(to, fmt.Sprint(n.GetValue()%5)), n)
+			for i := 0; n.GetValue() == withManyLanes && i < 300; i++ { // these sort first, and do not answer
+				c.Emit(entity.To("buyer", fmt.Sprint(i)), &sinkv1.Answer{})
+			}
 			return s, nil
 		})
 		entity.On(k, func(c *entity.Context, _, _ *num) error {
@@ -412,7 +415,11 @@ func TestIdleLanesToASink(t *testing.T) {
 func TestAnEntityThatWaitsIsNotIdle(t *testing.T) {
 	t.Run("sink", func(t *testing.T) { testWaitingIsNotIdle(t, outlet.Kind, 1) })
 	t.Run("entity", func(t *testing.T) { testWaitingIsNotIdle(t, "payer", -1) })
+	t.Run("many lanes", func(t *testing.T) { testWaitingIsNotIdle(t, "payer", withManyLanes) })
 }
+
+// withManyLanes is a command that opens more lanes than a purge pass reads at once.
+const withManyLanes = -1_000_001
 
 func testWaitingIsNotIdle(t *testing.T, asked string, command int64) {
 	t.Helper()

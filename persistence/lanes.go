@@ -79,6 +79,16 @@ func (s *Store) WaitingLanes(source entity.Ref, yield func(destination entity.Re
 	return s.walk(codec.OutboxBucket, string(codec.AppendRef(nil, source)), source, entity.Ref{}, math.MaxInt, visit)
 }
 
+// Destinations returns up to limit destinations of an emitter's lanes that follow the given one, which may be
+// empty. If the parameter "waiting" is true, it leaves out the lanes without unacknowledged events.
+func (s *Store) Destinations(source, after entity.Ref, waiting bool, limit int) (list []entity.Ref, err error) {
+	lanes, err := s.LanesFrom(LaneName{source, after}, waiting, limit)
+	for _, lane := range lanes {
+		list = append(list, lane.Destination)
+	}
+	return list, err
+}
+
 // MarksAfter returns up to limit applied marks, starting after that of the lane "at". They are ordered by
 // destination and then by emitter.
 func (s *Store) MarksAfter(at LaneName, limit int) ([]MarkState, error) {

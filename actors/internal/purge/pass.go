@@ -38,6 +38,8 @@ type pass struct {
 	idle     []*admission.Call // deletions of idle entities
 	calls    []laneName        // the lanes from those entities
 	ledgers  []*admission.Call // removals of sinks' ledgers
+	// fullPages holds the last of the calls of each entity that may have further lanes.
+	fullPages []laneName
 }
 
 func (p *pass) run(ctx context.Context) error {

@@ -10,7 +10,7 @@ import (
 type Store interface {
 	Entity(ref entity.Ref) (*recordv1.EntityRecord, error)
 	Lane(source, destination entity.Ref) (*recordv1.Lane, error)
-	WaitingLanes(source entity.Ref, yield func(destination entity.Ref, lane *recordv1.Lane)) error
+	Destinations(source, after entity.Ref, waiting bool, limit int) ([]entity.Ref, error)
 	// Range returns the range of hashes that the shard owns.
 	Range() sharding.Range
 	Expirable(logTime int64) (throughGeneration uint64, ok bool)

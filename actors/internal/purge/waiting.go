@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"math"
 	"slices"
 
 	"writ/actors/entity"
@@ -21,29 +20,46 @@ import (
 
 // planExpiry plans to delete an idle entity, unless it has undelivered events.
 func (p *pass) planExpiry(ref entity.Ref, version uint64) error {
-	waiting := false
-	if err := p.Store.WaitingLanes(ref, func(entity.Ref, *recordv1.Lane) { waiting = true }); err != nil || waiting {
+	waiting, err := p.Store.Destinations(ref, entity.Ref{}, true, 1)
+	if err != nil || len(waiting) > 0 {
 		return err
 	}
-	destinations, _, err := p.Store.Peers(ref, math.MaxInt32)
-	if err != nil {
+	if err := p.planQuestions(laneName{source: ref}); err != nil {
 		return err
-	}
-	for _, to := range destinations {
-		p.calls = append(p.calls, laneName{ref, to})
 	}
 	p.idle = append(p.idle, &admission.Call{Ref: ref, Work: &IdleExpiry{Version: version}})
 	return nil
 }
 
-// expireIdle deletes the planned entities that wait for no answer.
-func (p *pass) expireIdle(ctx context.Context) error {
-	unanswered, err := p.unanswered(ctx, p.calls)
-	waiting := map[entity.Ref]bool{}
-	for lane := range unanswered {
-		waiting[lane.source] = true
+// planQuestions plans to ask for answers on one page of an entity's lanes, which follows the given lane.
+func (p *pass) planQuestions(after laneName) error {
+	destinations, err := p.Store.Destinations(after.source, after.destination, false, maxPeers)
+	for _, to := range destinations {
+		p.calls = append(p.calls, laneName{after.source, to})
 	}
-	return cmp.Or(err, p.call(ctx, slices.DeleteFunc(p.idle, func(c *admission.Call) bool { return waiting[c.Ref] })))
+	if len(destinations) == maxPeers {
+		p.fullPages = append(p.fullPages, p.calls[len(p.calls)-1])
+	}
+	return err
+}
+
+// expireIdle deletes the planned entities that wait for no answer.
+func (p *pass) expireIdle(ctx context.Context) (failed error) {
+	waiting := map[entity.Ref]bool{}
+	for len(p.calls) > 0 {
+		unanswered, err := p.unanswered(ctx, p.calls)
+		for lane := range unanswered {
+			waiting[lane.source] = true
+		}
+		continued := slices.DeleteFunc(p.fullPages, func(last laneName) bool { return waiting[last.source] })
+		p.calls, p.fullPages, failed = nil, nil, cmp.Or(failed, err)
+		for _, last := range continued {
+			if err := p.planQuestions(last); err != nil {
+				return err
+			}
+		}
+	}
+	return cmp.Or(failed, p.call(ctx, slices.DeleteFunc(p.idle, func(c *admission.Call) bool { return waiting[c.Ref] })))
 }
 
 // keepUnanswered drops from a list of idle lanes those whose emitter can expire and may still get an answer.
