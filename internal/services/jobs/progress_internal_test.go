@@ -2,11 +2,14 @@ package jobs
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"testing"
 
 	"golang.org/x/time/rate"
 
 	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
 )
 
 // A job's name is remembered from the time of its last progress. The end must count as progress, or a job that
@@ -56,5 +59,40 @@ func TestARestoreDoubtsOnlyEntitiesInProgress(t *testing.T) {
 	job := s.advance(s.must(s.start("a")), &nodev1.JobStep{Epoch: 1, Targets: targets}).GetJob()
 	if job.GetCounts().GetUnknown() != 1 {
 		t.Errorf("want one unknown outcome: %v", job.GetProblems())
+	}
+}
+
+// endlessCatalog has any number of entities, whose ids have idBytes bytes.
+type endlessCatalog struct {
+	Catalog
+	idBytes int
+}
+
+func (c endlessCatalog) IDs(_ context.Context, _ string, _ *writv1.Selection, _ string, limit int) ([]string, bool, error) {
+	return slices.Repeat([]string{strings.Repeat("x", c.idBytes)}, limit), true, nil
+}
+
+func TestHowManyNewEntitiesAStepTakes(t *testing.T) {
+	running := &nodev1.Job{State: nodev1.Job_RUNNING}
+	givenBack := slices.Repeat([]*nodev1.JobTarget{{Id: "a"}}, maxTargets)
+	for name, tt := range map[string]struct {
+		job           *nodev1.StoredJob
+		idBytes, want int
+	}{
+		"as many as fit":         {&nodev1.StoredJob{Job: running}, 1, maxTargets},
+		"long ids":               {&nodev1.StoredJob{Job: running}, 256, pageBytes / 256},
+		"half of the rate":       {&nodev1.StoredJob{Job: &nodev1.Job{State: nodev1.Job_RUNNING, Rate: 10}}, 1, 5},
+		"one place is free":      {&nodev1.StoredJob{Job: running, Targets: givenBack[1:]}, 1, 1},
+		"no place is free":       {&nodev1.StoredJob{Job: running, Targets: givenBack}, 1, 0},
+		"cancelled":              {&nodev1.StoredJob{Job: &nodev1.Job{State: nodev1.Job_CANCELLING}}, 1, 0},
+		"the list has ended":     {&nodev1.StoredJob{Job: running, Listed: true}, 1, 0},
+		"failures await a retry": {&nodev1.StoredJob{Job: running, RetryEnd: 1}, 1, 0},
+	} {
+		r := &runner{Service: New(Config{Catalog: endlessCatalog{idBytes: tt.idBytes}}), limiter: rate.NewLimiter(1, 1)}
+		step := &nodev1.JobStep{Counts: &nodev1.JobCounts{}}
+		r.work(t.Context(), tt.job, step)
+		if got := len(step.GetPage().GetIds()); got != tt.want || tt.want == 0 && step.GetPage() != nil {
+			t.Errorf("%s: the step takes %d entities, want %d", name, got, tt.want)
+		}
 	}
 }
