@@ -6,8 +6,6 @@
 package virtual
 
 import (
-	"context"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -15,7 +13,6 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -49,11 +46,9 @@ func Test(t *testing.T, f func(*testing.T)) {
 	for name := range strings.SplitSeq(t.Name(), "/") {
 		pattern = append(pattern, "^"+regexp.QuoteMeta(name)+"$")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), hangTimeout)
-	defer cancel()
-	child := exec.CommandContext(ctx, os.Args[0], "-test.v", "-test.run="+strings.Join(pattern, "/"))
+	// The child has its own timeout, so that it also ends if this process is killed.
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.timeout="+hangTimeout.String(), "-test.run="+strings.Join(pattern, "/"))
 	child.Env = append(os.Environ(), childVariable+"=1", "TMPDIR="+TempDir(t))
-	child.Cancel = func() error { return child.Process.Signal(syscall.SIGQUIT) } // it prints its goroutines
 	output, err := child.CombinedOutput()
 	switch {
 	case child.ProcessState.ExitCode() == exitSkipped:
@@ -82,9 +77,7 @@ func runInBubble(t *testing.T, f func(*testing.T)) {
 	runtime.GOMAXPROCS(1) // the cheapest way to run a bubble
 	synctest.Test(t, func(t *testing.T) {
 		socket.Replace(NewNetwork())
-		http.DefaultTransport = &http.Transport{DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			return socket.Dial(ctx, address)
-		}}
+		http.DefaultTransport = &http.Transport{DialContext: socket.DialHTTP}
 		returned := false
 		t.Cleanup(func() {
 			switch {

@@ -79,7 +79,7 @@ func (c *healthCommand) ask(ctx context.Context) (ok bool, text string, err erro
 		return false, "", err
 	}
 	// Use a new transport, so that HTTP_PROXY is ignored.
-	res, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req)
+	res, err := (&http.Client{Transport: &http.Transport{DialContext: socket.DialHTTP, DisableKeepAlives: true}}).Do(req)
 	if err != nil {
 		if speaksFirst(ctx, c.HTTP) {
 			return false, "", fmt.Errorf("the server at %s does not speak HTTP: check that this is the node's HTTP port and not its gRPC port", c.HTTP)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"writ/actors/source"
+	"writ/internal/base/platform/socket"
 	"writ/internal/kinds/definitions"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -66,7 +67,7 @@ func (c *sourceSendCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	if err != nil {
 		return err
 	}
-	res, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: secure, DisableKeepAlives: true}}).Do(req)
+	res, err := (&http.Client{Transport: &http.Transport{DialContext: socket.DialHTTP, TLSClientConfig: secure, DisableKeepAlives: true}}).Do(req)
 	if err != nil && !connected.Load() {
 		return fmt.Errorf("the webhook was not sent; check that --http names a node's HTTP or webhook address: %w", err)
 	}

@@ -51,6 +51,9 @@ func Dial(ctx context.Context, address string) (net.Conn, error) {
 	return DialTimeout(ctx, address, 0)
 }
 
+// DialHTTP is Dial in the form of http.Transport.DialContext.
+func DialHTTP(ctx context.Context, _, address string) (net.Conn, error) { return Dial(ctx, address) }
+
 // DialTimeout is Dial with a time limit. A timeout of 0 means no limit.
 func DialTimeout(ctx context.Context, address string, timeout time.Duration) (net.Conn, error) {
 	n := Replacement()
