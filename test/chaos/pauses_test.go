@@ -15,7 +15,7 @@ import (
 
 // The tests of this file measure for how long shards do not answer. No round is left out: the limit applies to
 // the median round, so that one slow sync of the machine does not decide, and longestPause applies to all.
-const longestPause = 5 * time.Second
+const longestPause = 3 * time.Second
 
 // disturbance is something that happens to one node, and is then undone.
 type disturbance struct {
@@ -48,7 +48,7 @@ func TestProcessPauses(t *testing.T) {
 		{name: "a kill", limit: 500 * time.Millisecond, do: n.Kill, undo: n.Start},
 		{name: "a freeze", limit: 3 * time.Second, do: n.Pause, undo: n.Resume, avoided: true},
 		{name: "a pulled cable", limit: 3 * time.Second, do: n.Disconnect, undo: n.Connect, avoided: true},
-		{name: "a freeze of a node that the client calls", limit: longestPause, do: n.Pause, undo: n.Resume},
+		{name: "a freeze of a node that the client calls", limit: 5 * time.Second, do: n.Pause, undo: n.Resume},
 		{name: "a restart", limit: 500 * time.Millisecond, do: stop, undo: n.Start, planned: true},
 		{name: "a drain", limit: 500 * time.Millisecond, do: drain("--wait=30s"), undo: drain("--undo"), planned: true},
 	} {
@@ -59,12 +59,13 @@ func TestProcessPauses(t *testing.T) {
 			pauses, elsewhere, attempts = append(pauses, own), append(elsewhere, other), append(attempts, most)
 		}
 		t.Logf("%s: pauses of %v, delays at other shards of %v, and at most %v attempts", d.name, pauses, elsewhere, attempts)
-		judgePauses(t, d.name, pauses, d.limit, longestPause)
+		judgePauses(t, d.name, pauses, d.limit, max(d.limit, longestPause))
 		if slices.Sort(attempts); !d.planned && wait.Timed() && attempts[len(attempts)/2] > 2 {
 			t.Errorf("%s costs a command more than one retry", d.name)
 		}
 		if d.name == "a kill" { // far less than any failover takes
-			wait.AtMost(t, "the least delay at shards with other leaders", slices.Min(elsewhere), 40*time.Millisecond)
+			median, _ := spread(elsewhere)
+			wait.AtMost(t, "the median delay at shards with other leaders", median, 40*time.Millisecond)
 		}
 	}
 	r.audit()
