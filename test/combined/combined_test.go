@@ -92,8 +92,10 @@ func selectedSeeds(t *testing.T) func(int) (uint64, bool) {
 		if err != nil {
 			t.Fatalf("%s: %v", durationVariable, err)
 		}
-		start := time.Now()
-		return func(i int) (uint64, bool) { return uint64(start.UnixMilli() + int64(i)), time.Since(start) < duration }
+		start, nightly := time.Now(), os.Getenv("WRIT_LONG") != ""
+		return func(i int) (uint64, bool) {
+			return uint64(start.UnixMilli() + int64(i)), time.Since(start) < duration || nightly && i < seedsForRareEvents
+		}
 	}
 	var seeds []uint64
 	for text := range strings.SplitSeq(os.Getenv(seedsVariable), ",") {

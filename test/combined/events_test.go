@@ -3,6 +3,9 @@ package combined
 import (
 	"strings"
 	"testing"
+
+	points "writ/internal/base/fault"
+	"writ/test/faults"
 )
 
 // countMark begins each line in which a child process says how often something has happened.
@@ -29,12 +32,18 @@ const (
 	recoveryLostEvents = "a recovery has lost events"
 )
 
+func faultAt(point points.Name) string { return "a fault at " + string(point) }
+
 func rareEvents() []string {
-	return []string{
+	events := []string{
 		keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}
+	for _, point := range faults.LeftToCombined() {
+		events = append(events, faultAt(point))
+	}
+	return events
 }
 
 // seedsForRareEvents is the length of a run in which every rare event must occur.

@@ -216,7 +216,12 @@ func (w *world) atWork(r *rand.Rand, m *machine, kind ioKind, strike func()) {
 func crashAtWork(w *world, r *rand.Rand) {
 	if m := w.victim(r); m.node != nil {
 		kind := pick(r, networkWrite, fileWrite, logSync, fileSync, directorySync, directorySync, rareStep, rareStep)
-		w.atWork(r, m, kind, func() { w.count("crashes at a " + string(kind)); w.takeDown(r, faultDuration(r), m) })
+		w.atWork(r, m, kind, func() {
+			if w.count("crashes at a " + string(kind)); kind == rareStep {
+				w.count(faultAt(m.process.point))
+			}
+			w.takeDown(r, faultDuration(r), m)
+		})
 	}
 }
 

@@ -60,6 +60,7 @@ type process struct {
 	dead    bool
 	machine *machine
 	router  *route.Router // nil until it has sent a batch
+	point   points.Name   // its latest rare step
 }
 
 func currentProcess() *process { return *simulation.current() }
@@ -137,11 +138,11 @@ func (w *world) simulate() {
 		}
 	}
 	w.repeatBatches()
-	watchPoints()
+	w.watchPoints()
 }
 
 // watchPoints lets faults act at the product's fault points.
-func watchPoints() {
+func (w *world) watchPoints() {
 	passes := map[points.Name]int{}
 	atPoint = func(name points.Name) error {
 		p := currentProcess()
@@ -149,12 +150,18 @@ func watchPoints() {
 			return nil
 		}
 		if passes[name]++; passes[name] <= 30 {
+			p.point = name
 			p.before(rareStep)
 		}
-		if harm := p.machine.harms[name]; harm != nil {
-			return harm()
+		harm := p.machine.harms[name]
+		if harm == nil {
+			return nil
 		}
-		return nil
+		err := harm()
+		if err != nil {
+			w.count(faultAt(name))
+		}
+		return err
 	}
 }
 
