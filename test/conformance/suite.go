@@ -17,9 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
@@ -29,6 +26,7 @@ import (
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/deploycheck"
 	v1 "writ/proto/writ/conformance/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -130,13 +128,11 @@ func deploy(t *testing.T, to adminclient.Config, line []byte) {
 	admin := adminclient.NewCluster(to)
 	defer admin.Close()
 	version := &nodev1.DeployRequest_Version{Version: stored}
-	wait.For(t, func(ctx context.Context) (*nodev1.DeployResponse, error) { // it is refused during an election
-		res, err := admin.Admin().Deploy(ctx, &nodev1.DeployRequest{App: app.Name, Change: version})
-		if status.Code(err) == codes.InvalidArgument {
-			err = &wait.FinalError{Err: err}
-		}
-		return res, err
-	})
+	if _, err := deploycheck.Retry(t.Context(), func() (*nodev1.DeployResponse, error) { // as "writ deploy" does
+		return admin.Admin().Deploy(t.Context(), &nodev1.DeployRequest{App: app.Name, Change: version})
+	}); err != nil {
+		t.Fatal(err)
+	}
 }
 
 func (s suite) defineProcessorAndHooks(t *testing.T) {

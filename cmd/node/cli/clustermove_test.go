@@ -27,11 +27,7 @@ func startThree(t *testing.T) caller {
 // standard output.
 func (call caller) object(t *testing.T, status int, into any, args ...string) {
 	t.Helper()
-	var r result
-	eventually(t, func() bool { // an election may be on; each order can be given again
-		r = call(t, append(slices.Clip(args), "--json")...)
-		return !strings.Contains(r.String(), "no leader just now")
-	})
+	r := call(t, append(slices.Clip(args), "--json")...)
 	if r.status != status {
 		t.Fatalf("%v: exit %d, want %d: %v", args, r.status, status, r)
 	}

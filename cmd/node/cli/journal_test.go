@@ -28,14 +28,10 @@ func testJournalsAndProjections(t *testing.T) {
 	entitytest.Call(t, cluster.Client(), readmodel.Write(), "j0", &readmodel.Count{Value: 3})
 	wants := func(line string, status int, has string) string {
 		t.Helper()
-		var r result
-		awaitSuccess(t, func() error {
-			r = call(t, append(strings.Fields(line), "--addr", cluster.Addresses("n1").GRPC)...)
-			if r.status != status || !strings.Contains(r.out+r.err, has) {
-				return fmt.Errorf("%s: %v\nwant exit %d with %q", line, r, status, has)
-			}
-			return nil
-		})
+		r := call(t, append(strings.Fields(line), "--addr", cluster.Addresses("n1").GRPC)...)
+		if r.status != status || !strings.Contains(r.out+r.err, has) {
+			t.Fatalf("%s: %v\nwant exit %d with %q", line, r, status, has)
+		}
 		return r.out + r.err
 	}
 	serves := func(path, has string) {
@@ -49,7 +45,8 @@ func testJournalsAndProjections(t *testing.T) {
 	wants(read+"--from 9", exitcode.Refused, "3 entries so far")
 	wants("journal read --kind digest --id d0", exitcode.Refused, "keeps no journal")
 	wants("projections status --kind diary", 1, "not a read model")
-	t.Log(wants("projections status", 0, "current"))
+	serves("/v1/digest:projection", `"state":"CURRENT"`)
+	wants("projections status", 0, "current")
 	serves("/v1/diary:journal?id=j0&cursor="+cursor, `[{"sequence":3,`)
 	serves("/v1/digest:projection", `"serving_revision":2`)
 	serves("/v1/openapi.json", "/v1/diary:journal")
@@ -57,8 +54,8 @@ func testJournalsAndProjections(t *testing.T) {
 	revision = 1
 	cluster.Kill("n1")
 	cluster.Restart("n1")
-	wants("projections status", 1, "these functions as revision 3")
 	serves("/console/api/projections", `"state":"STUCK"`)
+	wants("projections status", 1, "these functions as revision 3")
 	serves("/metrics", `writ_projection_tenants{kind="digest",state="stuck"} 1`)
 }
 

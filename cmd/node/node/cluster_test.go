@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
@@ -88,12 +89,12 @@ func (c *testCluster) awaitReady() {
 }
 
 // settle waits until every shard is led by the node that should, as all nodes see it:
-// no leadership moves by itself then.
-func (c *testCluster) settle() {
+// no leadership moves by itself then. Its calls have the given metadata.
+func (c *testCluster) settle(pairs ...string) {
 	c.t.Helper()
 	for _, name := range c.names {
 		eventually(c.t, func(ctx context.Context) (any, error) {
-			st, err := c.adminOf(name).Status(ctx, &nodev1.StatusRequest{})
+			st, err := c.adminOf(name).Status(metadata.AppendToOutgoingContext(ctx, pairs...), &nodev1.StatusRequest{})
 			if err != nil {
 				return nil, err
 			}

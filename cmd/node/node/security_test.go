@@ -45,17 +45,16 @@ type guarded struct {
 	tokens string
 }
 
-func TestSecurity(t *testing.T) {
-	t.Parallel()
+func TestSecurity(t *testing.T) { virtual.Test(t, testSecurity) }
+
+func testSecurity(t *testing.T) {
 	g := guarded{tokens: filepath.Join(t.TempDir(), "tokens.json")}
 	noError(t, os.WriteFile(g.tokens, []byte(guardedTokens), 0o600))
 	g.testCluster = newCluster(t, 3, func(cfg *node.Config) { cfg.Tokens, cfg.GossipKey, cfg.Shards = g.tokens, strings.Repeat("A", 32), 2 })
-	t.Run("audit log", g.auditLog)
-	t.Run("every method", g.everyMethod)
-	t.Run("tenants", g.tenants)
-	t.Run("HTTP", g.http)
-	t.Run("operate", g.operate)
-	t.Run("open stream", g.openStream)
+	g.settle("authorization", "Bearer admin")
+	for _, check := range []func(*testing.T){g.auditLog, g.everyMethod, g.tenants, g.http, g.operate, g.openStream} {
+		check(t)
+	}
 }
 
 func (g guarded) conn(t *testing.T, name string) *grpc.ClientConn {
@@ -168,9 +167,7 @@ func (g guarded) tenants(t *testing.T) {
 	}
 	for caller, want := range map[string]uint64{"reader": 2, "portal@100%25%20caf%C3%A9": 2, "viewer@acme": 2, "viewer@other": 0} {
 		catalog := writv1.NewCatalogServiceClient(g.conn(t, "n2"))
-		res, err := patiently(t, func(ctx context.Context) (*writv1.CountResponse, error) {
-			return catalog.Count(g.as(ctx, caller), &writv1.CountRequest{Selection: &writv1.Selection{Kind: "account"}})
-		})
+		res, err := catalog.Count(g.as(t.Context(), caller), &writv1.CountRequest{Selection: &writv1.Selection{Kind: "account"}})
 		if err != nil || res.GetCount() != want {
 			t.Errorf("accounts of %s: %v, %v", caller, res, err)
 		}
@@ -191,9 +188,6 @@ func (g guarded) http(t *testing.T) {
 			res, err := http.DefaultClient.Do(req)
 			noError(t, err)
 			res.Body.Close()
-			if allowed && res.StatusCode == http.StatusServiceUnavailable {
-				continue // it was let in, and met a change of leader
-			}
 			if res.StatusCode != map[bool]int{true: 200, false: 403}[allowed] {
 				t.Errorf("%s as %s: %s", call, caller, res.Status)
 			}
@@ -204,18 +198,9 @@ func (g guarded) http(t *testing.T) {
 // auditLog: an order is recorded once, by the node that took it, and every node shows it.
 func (g guarded) auditLog(t *testing.T) {
 	var want []string
-	retried := map[string]bool{} // the outcomes of attempts that met a change of leader, which have entries of their own
-	noteRetry := func(err error) error {
-		if status.Code(err) == codes.Unavailable {
-			retried[answerOf(err).reason] = true
-		}
-		return err
-	}
 	for _, name := range g.names {
 		admin := nodev1.NewAdminServiceClient(g.conn(t, name))
-		_, err := patiently(t, func(ctx context.Context) (any, error) {
-			return nil, noteRetry(second(admin.PauseDestination(g.as(ctx, "lanes"), &nodev1.PauseDestinationRequest{Resume: true})))
-		})
+		_, err := admin.PauseDestination(g.as(t.Context(), "lanes"), &nodev1.PauseDestinationRequest{Resume: true})
 		noError(t, err)
 		want = append(want, name+" on-call 127.0.0.1 PauseDestination [resume=true] OK 1")
 	}
@@ -223,18 +208,13 @@ func (g guarded) auditLog(t *testing.T) {
 	passedOn := metadata.AppendToOutgoingContext(t.Context(), header.Hop, "n2", header.From, "elsewhere:1") // only nodes may say so
 	_, _ = admin.Upgrade(g.as(passedOn, "shop"), &nodev1.UpgradeRequest{})
 	_, _ = admin.Upgrade(t.Context(), &nodev1.UpgradeRequest{})
-	_, _ = patiently(t, func(ctx context.Context) (any, error) {
-		return nil, noteRetry(second(admin.MoveShard(g.as(ctx, "admin"), &nodev1.MoveShardRequest{To: "n9"})))
-	})
+	_, _ = admin.MoveShard(g.as(t.Context(), "admin"), &nodev1.MoveShardRequest{To: "n9"})
 	want = append(want, "n1 entry 1 (shop) 127.0.0.1 Upgrade [] DENIED 1", "n1  127.0.0.1 Upgrade [] UNAUTHENTICATED 1", `n1 root 127.0.0.1 MoveShard [shard=0 to="n9"] INVALID 1`)
 	security := nodev1.NewSecurityServiceClient(g.conn(t, "n3"))
 	eventually(t, func(ctx context.Context) (any, error) {
 		res, err := security.ListOrders(g.as(ctx, "viewer"), &nodev1.ListOrdersRequest{})
 		var got []string
 		for _, o := range slices.Backward(res.GetOrders()) {
-			if retried[o.GetOutcome()] {
-				continue
-			}
 			got = append(got, fmt.Sprintf("%s %s %s %s %s %s %d", o.GetNode(), o.GetWho(), o.GetFrom(), o.GetMethod(), o.GetRequests(), o.GetOutcome(), o.GetCount()))
 		}
 		if err == nil && !slices.Equal(got, want) {
@@ -246,14 +226,9 @@ func (g guarded) auditLog(t *testing.T) {
 
 func (g guarded) openStream(t *testing.T) {
 	catalog, reader := writv1.NewCatalogServiceClient(g.conn(t, "n1")), g.as(t.Context(), "reader")
-	stream, err := patiently(t, func(context.Context) (writv1.CatalogService_WatchClient, error) {
-		stream, err := catalog.Watch(reader, &writv1.WatchRequest{Kind: "account"}) // the stream must outlive the wait
-		if err == nil {
-			_, err = stream.Recv()
-		}
-		return stream, err
-	})
+	stream, err := catalog.Watch(reader, &writv1.WatchRequest{Kind: "account"})
 	noError(t, err)
+	noError(t, second(stream.Recv()))
 	noError(t, os.WriteFile(g.tokens, []byte(`{"shop": "shop"}`), 0o600))
 	noError(t, g.nodes["n1"].ReloadTokens())
 	for err == nil {
