@@ -38,12 +38,16 @@ func (o *overlay) changeGo(src string) {
 	o.prepend(src+"/runtime/mgcscavenge.go", "(s *scavengerState) wake", "if simulation.running { return }")
 	o.prepend(src+"/runtime/sema.go", "internal_sync_nanotime", "if simulation.running { return 1 }")
 
+	// Allocations preempt a goroutine instead, because gRPC spins until another one has seen a connection close.
+	o.prepend(src+"/runtime/malloc.go", "newobject", "countAllocation()")
+	o.replace(proc, `^\tmp\.waitlock = lock$`, "$0; gp.allocations = 0")
+
 	// Virtual time advances while a goroutine waits for a mutex, whose holder may be waiting for a disk.
 	o.replace(src+"/runtime/runtime2.go", `^var isIdleInSynctest = .*\{$`,
 		"$0 waitReasonSyncMutexLock: true, waitReasonSyncRWMutexRLock: true, waitReasonSyncRWMutexLock: true,")
 
 	// Goroutines and timers inherit a process. The goroutines of a frozen process neither start nor wake.
-	o.replace(src+"/runtime/runtime2.go", `^\tbubble +\*synctestBubble$`, "$0; process *simulatedProcess")
+	o.replace(src+"/runtime/runtime2.go", `^\tbubble +\*synctestBubble$`, "$0; process *simulatedProcess; allocations uint32")
 	o.replace(timers, `^\tisFake +bool`, "process *simulatedProcess; $0")
 	o.replace(timers, `^\tt := new\(timeTimer\)$`, "$0; t.process = getg().process")
 	o.replace(timers, `^\t\tgp\.bubble = bubble$`, "$0; gp.process = t.process")
@@ -104,6 +108,15 @@ func awaitThaw() {
 	if gp := getg(); gp.process != nil && gp.process.frozen {
 		gp.process.waiting.pushBack(gp)
 		gopark(nil, nil, waitReasonSleep, traceBlockSleep, 1)
+	}
+}
+
+// countAllocation yields if the goroutine has allocated a million objects without blocking.
+func countAllocation() {
+	if gp := getg(); gp.bubble != nil && gp == gp.m.curg && canPreemptM(gp.m) {
+		if gp.allocations++; gp.allocations%(1<<20) == 0 {
+			Gosched()
+		}
 	}
 }
 
