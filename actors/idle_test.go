@@ -312,9 +312,13 @@ func (b *bank) Send(_ context.Context, events []connectors.Event) (results []con
 
 // newBankWorld has payers, buyers and carts. The command n calls the sink under the key n % 5, or asks a payer
 // if n is negative. A payer counts the answers, a buyer is deleted and purged, and a cart expires.
+// A crate expires while it has more lanes than a purge pass reads at once.
 func newBankWorld(t *testing.T, c worldConfig) (*world, *bank) {
 	t.Helper()
-	for name, options := range map[string][]entity.KindOption{"payer": nil, "buyer": {entity.PurgeDeleted()}, "cart": {entity.ExpireIdle(time.Minute)}} {
+	for name, options := range map[string][]entity.KindOption{
+		"payer": nil, "buyer": {entity.PurgeDeleted()}, "cart": {entity.ExpireIdle(time.Minute)},
+		"crate": {entity.ExpireIdle(time.Minute)},
+	} {
 		k := entity.NewKind[*num](name, options...)
 		entity.Handle(k, func(c *entity.Context, s, n *num) (*num, error) {
 			to := outlet.Kind
@@ -322,7 +326,7 @@ func newBankWorld(t *testing.T, c worldConfig) (*world, *bank) {
 				to = "payer"
 			}
 			c.Emit(entity.To(to, fmt.Sprint(n.GetValue()%5)), n)
-			for i := 0; n.GetValue() == withManyLanes && i < 300; i++ { // these sort first, and do not answer
+			for i := 0; name == "crate" && i < 300; i++ { // these lanes sort first, and bring no answer
 				c.Emit(entity.To("buyer", fmt.Sprint(i)), &sinkv1.Answer{})
 			}
 			return s, nil
@@ -349,7 +353,12 @@ func newBankWorld(t *testing.T, c worldConfig) (*world, *bank) {
 			Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
 		})
 		t.Cleanup(w.sinks.Close)
-		c.Sinks, c.Window = w.sinks, func(string) time.Duration { return idleWindow }
+		c.Sinks, c.Window = w.sinks, func(kind string) time.Duration {
+			if kind == "crate" {
+				return 5 * time.Minute
+			}
+			return idleWindow
+		}
 	}
 	w.world = newWorld(t, c)
 	w.define(`{"bank": {}}`)
@@ -413,15 +422,12 @@ func TestIdleLanesToASink(t *testing.T) {
 
 // A request and then its answer each wait for longer than the entity may be idle, and than a lane may be unused.
 func TestAnEntityThatWaitsIsNotIdle(t *testing.T) {
-	t.Run("sink", func(t *testing.T) { testWaitingIsNotIdle(t, outlet.Kind, 1) })
-	t.Run("entity", func(t *testing.T) { testWaitingIsNotIdle(t, "payer", -1) })
-	t.Run("many lanes", func(t *testing.T) { testWaitingIsNotIdle(t, "payer", withManyLanes) })
+	t.Run("sink", func(t *testing.T) { testWaitingIsNotIdle(t, "cart", outlet.Kind, 1) })
+	t.Run("entity", func(t *testing.T) { testWaitingIsNotIdle(t, "cart", "payer", -1) })
+	t.Run("many lanes", func(t *testing.T) { testWaitingIsNotIdle(t, "crate", "payer", -1) })
 }
 
-// withManyLanes is a command that opens more lanes than a purge pass reads at once.
-const withManyLanes = -1_000_001
-
-func testWaitingIsNotIdle(t *testing.T, asked string, command int64) {
+func testWaitingIsNotIdle(t *testing.T, asking, asked string, command int64) {
 	t.Helper()
 	inVirtualTime(t, func(t *testing.T) {
 		t.Helper()
@@ -434,7 +440,7 @@ func testWaitingIsNotIdle(t *testing.T, asked string, command int64) {
 			}
 			return deliver()
 		})
-		cart := ref("cart", "1")
+		cart := ref(asking, "1")
 		w.must(cart, "k", &num{Value: command})
 		for _, kind := range []string{asked, cart.Kind} {
 			held.Store(kind)
@@ -450,6 +456,7 @@ func testWaitingIsNotIdle(t *testing.T, asked string, command int64) {
 		if _, rec := w.stored(cart); !rec.GetDeleted() {
 			t.Errorf("the cart has not expired after its answer: %v", rec)
 		}
+		pause(15 * time.Minute)
 		w.wantLeftovers(0, 0)
 	})
 }

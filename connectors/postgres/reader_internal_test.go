@@ -147,12 +147,7 @@ func TestOutbox(t *testing.T) {
 		"failover with equal payloads": equalPayloads, "failover with a lost lower id": lostLowerID, "switched server": switchedServer,
 		"clean-up and restore": cleanUpAndRestore, "migration": migration, "partitions": partitions, "column grants": columnGrants,
 	} {
-		t.Run(name, func(t *testing.T) {
-			if testing.Short() && (strings.HasPrefix(name, "failover") || strings.HasSuffix(name, " server")) {
-				t.Skip("starts further servers")
-			}
-			test(newOutbox(t, db))
-		})
+		t.Run(name, func(t *testing.T) { test(newOutbox(t, db)) })
 	}
 }
 
