@@ -68,19 +68,17 @@ type commands struct {
 	VersionFlag kong.VersionFlag `name:"version" help:"Print the version."`
 }
 
-// grammarFor returns a struct with only the subcommand that the arguments name, or else c. Building the parser
-// of all subcommands takes longer than running most of them.
-func (c *commands) grammarFor(args []string) any {
-	all := reflect.ValueOf(c).Elem()
-	for field, value := range all.Fields() {
+// grammarFor returns a struct with only the subcommand that the arguments name, or else all of them. Building
+// the parser of all subcommands takes longer than running most of them.
+func grammarFor(args []string) any {
+	all := reflect.TypeFor[commands]()
+	for field := range all.Fields() {
 		if _, isCommand := field.Tag.Lookup("cmd"); isCommand && len(args) > 0 && strings.EqualFold(field.Name, strings.ReplaceAll(args[0], "-", "")) {
-			version, _ := all.Type().FieldByName("VersionFlag")
-			one := reflect.New(reflect.StructOf([]reflect.StructField{field, version}))
-			one.Elem().Field(0).Set(value)
-			return one.Interface()
+			version, _ := all.FieldByName("VersionFlag")
+			return reflect.New(reflect.StructOf([]reflect.StructField{field, version})).Interface()
 		}
 	}
-	return c
+	return &commands{}
 }
 
 // streams holds the outputs of a subcommand. Results go to the field out, and progress and logs go to the
@@ -137,11 +135,11 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 	}
 	out := &written{Writer: &escaping{to: std.out}}
 	std.out, std.err = out, &escaping{to: std.err}
-	var root commands
-	if err := e.addFlags(&root); err != nil {
+	grammar, err := e.grammar(args)
+	if err != nil {
 		return err
 	}
-	parser, err := kong.New(root.grammarFor(args),
+	parser, err := kong.New(grammar,
 		listsAsWritten,
 		kong.NamedMapper("word", kong.MapperFunc(wordAsWritten)),
 		kong.Name("writ"),

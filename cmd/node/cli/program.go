@@ -37,15 +37,18 @@ func withKinds(kinds []entity.Definer) embedder {
 	return embedder{kinds: func() ([]entity.Definer, error) { return kinds, nil }}
 }
 
-func (e embedder) addFlags(root *commands) error {
+// grammar returns the subcommands for the parser. A program with flags of its own gets all of them, because the
+// parser then gives those flags their defaults, which "writ export" needs to build the kinds.
+func (e embedder) grammar(args []string) (any, error) {
 	if e.flags == nil {
-		return nil
+		return grammarFor(args), nil
 	}
 	if v := reflect.ValueOf(e.flags); v.Kind() != reflect.Pointer || v.Elem().Kind() != reflect.Struct {
-		return fmt.Errorf("the flags given to cli.MainWith are a %T: pass a pointer to a struct", e.flags)
+		return nil, fmt.Errorf("the flags given to cli.MainWith are a %T: pass a pointer to a struct", e.flags)
 	}
+	root := &commands{}
 	root.Dev.Plugins, root.Serve.Plugins, root.Check.Plugins = kong.Plugins{e.flags}, kong.Plugins{e.flags}, kong.Plugins{e.flags}
-	return nil
+	return root, nil
 }
 
 func (e embedder) definers() (kinds definers, err error) {

@@ -34,6 +34,9 @@ func TestOwnFlags(t *testing.T) {
 		if flags.Word == "bad" {
 			return nil, fmt.Errorf("--word is %s", flags.Word)
 		}
+		if flags.Word == "" {
+			return nil, fmt.Errorf("--every is %v", flags.Every)
+		}
 		k := entity.NewKind[*testingv1.Sum]("job")
 		entity.Handle(k, func(c *entity.Context, s *testingv1.Sum, a *testingv1.Act) (*testingv1.Sum, error) {
 			if strings.Contains(out.String(), "Ctrl-C") {
@@ -55,6 +58,7 @@ func TestOwnFlags(t *testing.T) {
 		status  int
 		says    string
 	}{
+		{own, []string{"export", "--tenant", "t", "--from", t.TempDir()}, exitcode.Usage, "--every is 50ms"},
 		{own, []string{"version"}, 0, "<nil>"},
 		{own, dev, exitcode.Usage, "missing flags: --word"},
 		{own, []string{"serve", "--id", "n1", "--dir", t.TempDir(), "--word", "bad"}, exitcode.Usage, "--word is bad"},
