@@ -218,7 +218,7 @@ func (u shardUsage) divisibleBytes(shard uint32) int64 {
 // so the outage of a sink should not cause one that is not urgent.
 func (u shardUsage) lastingBytes(shard uint32) int64 {
 	waiting := int64(u.seen.leader(shard).GetWaitingEvents()) * waitingEventBytes
-	return min(u.divisibleBytes(shard), u.seen.usage[shard].Bytes-waiting)
+	return min(u.divisibleBytes(shard), max(1, u.seen.usage[shard].Bytes-waiting))
 }
 
 func (u shardUsage) busy(shard uint32, auto *nodev1.AutoSplit) bool {

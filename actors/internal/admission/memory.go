@@ -175,7 +175,7 @@ func (p *Pool) add(bytes int64) (before int64) {
 	return before
 }
 
-// grant serves the oldest requests until the pool is full.
+// grant serves the oldest requests until the pool is full, has no turn, or has woken enough callers.
 func (p *Pool) grant() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -82,7 +82,7 @@ func (p *pass) plan() error {
 	}
 	p.more = p.more || len(due) == maxPage
 	for _, ref := range due {
-		if len(p.lanes)+len(p.requests)+len(p.drained)+len(p.calls) >= 2*maxPage {
+		if len(p.lanes)+len(p.requests)+len(p.drained)+len(p.calls)+len(p.fullPages)*maxPage >= 2*maxPage {
 			p.more = true
 			break
 		}

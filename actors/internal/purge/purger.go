@@ -32,7 +32,8 @@ const (
 	// maxPage limits how many entities one purge pass handles. It also limits how many lanes the pass takes
 	// from the store's queue of lanes that are waiting to be removed.
 	maxPage = 2048
-	// maxPeers limits how many of an entity's lanes, and how many of its applied marks, one pass handles.
+	// maxPeers limits how many of an entity's lanes, and how many of its applied marks, one pass removes. Expiry
+	// reads the lanes in pages of this size.
 	maxPeers = 256
 	// maxDropSteps limits how many records one purge pass proposes in order to empty the tables of deleted
 	// entities.

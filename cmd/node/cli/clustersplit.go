@@ -25,7 +25,7 @@ type clusterSplitCommand struct {
 
 	MaxSizeMB     *uint32        `name:"max-size-mb" placeholder:"MIB" help:"With --auto: split a shard that holds more than this. Initially 1024."`
 	ShardsPerNode *uint32        `placeholder:"N" help:"With --auto: split shards until there are this many for each node. Initially 4."`
-	MinSizeMB     *uint32        `name:"min-size-mb" placeholder:"MIB" help:"With --auto: --shards-per-node splits only shards that hold at least this much. Initially 64."`
+	MinSizeMB     *uint32        `name:"min-size-mb" placeholder:"MIB" help:"With --auto: --shards-per-node splits only shards that hold at least this much, without waiting events. Initially 64."`
 	MaxRate       *uint32        `placeholder:"N" help:"With --auto: split a shard that has this many changes per second, and three times as many as the others. Initially 2000."`
 	BusyFor       *time.Duration `placeholder:"DURATION" help:"With --auto: how long a shard must stay above --max-rate. Initially 5m."`
 }

@@ -47,6 +47,7 @@ func (x *Index) ReadBlock(idem *boltcheck.Bucket, n uint32, visit Visitor) {
 // with their outcomes. The results are slices of bbolt's memory map.
 func (x *Index) StoredBlocks(idem *boltcheck.Bucket, from, to uint32) (blocks [][]byte) {
 	c, end := partsOf(idem, x.Generation).bucket.Cursor(), partKey(outcomePart, 0, to)
+	c.Ahead = 1 // prefetch nothing, because the caller evicts these pages
 	for key, b := c.Seek(partKey(outcomePart, 0, from)); key != nil && bytes.Compare(key, end) < 0; key, b = c.Next() {
 		blocks = append(blocks, b)
 	}
