@@ -90,6 +90,41 @@ func TestCallsAfterARestore(t *testing.T) {
 	}
 }
 
+// A verdict of "not happened" must not turn into "failed" when a restore parks the call again.
+func TestSettledCallThatIsParkedAgain(t *testing.T) {
+	t.Parallel()
+	s, r := restoredSet(t, `"own": {}`, time.Now().Add(-time.Minute))
+	rows := rowsOf(1, time.Now().Add(-time.Minute))
+	ledger := s.Begin(nil, rows).Ledger
+	ledger, err := Settle(ledger, &nodev1.SettleCallRequest{EventId: ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.cfg.State().Restores = []*nodev1.Restore{r, {FormerClusterId: "second", Epoch: 200, CutAt: r.GetCutAt(), RestoredAt: r.GetRestoredAt()}}
+	ledger = s.Begin(ledger, rows).Ledger
+	if call := ledger.GetPending()[0]; call.GetState() != sinkv1.Call_UNKNOWN || call.GetSettled() {
+		t.Errorf("after another restore, the call is %v", call)
+	}
+	ledger.GetPending()[0].Settled = true // as version 0.4 has stored it
+	if step := s.Begin(ledger, rows); len(step.Marks) > 0 || step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
+		t.Errorf("a replay without a verdict ends the call: %+v", step)
+	}
+}
+
+func TestBackoffOfAWrongClockIsIgnored(t *testing.T) {
+	t.Parallel()
+	s, _ := restoredSet(t, `"own": {}`, time.Now().Add(-time.Hour))
+	rows := rowsOf(100, time.Now())
+	for ahead, attempts := range map[time.Duration]bool{time.Second: false, 10 * time.Minute: true} {
+		call := s.Begin(nil, rows).Attempt.call
+		call.LastAt, call.NotBefore = time.Now().Add(ahead).UnixNano(), time.Now().Add(ahead+time.Minute).UnixNano()
+		call.RequestSha256 = nil
+		if step := s.Begin(&sinkv1.Ledger{Pending: []*sinkv1.Call{call}}, rows); (step.Attempt != nil) != attempts {
+			t.Errorf("after an attempt that lies %v ahead: %+v", ahead, step)
+		}
+	}
+}
+
 func TestEveryCallThatARestoreParksCanBeSettled(t *testing.T) {
 	t.Parallel()
 	s, _ := restoredSet(t, `"own": {}`, time.Now())

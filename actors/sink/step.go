@@ -73,7 +73,7 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 		d.Counts.Skipped++
 		d.end(call, sinkv1.Call_DROPPED)
 		return Step{Ledger: d.Ledger, Marks: []Mark{{Row: row}}}
-	case call.GetSettled() && call.GetState() != sinkv1.Call_OPEN:
+	case call.GetSettled() && (call.GetState() == sinkv1.Call_TAKEN || call.GetState() == sinkv1.Call_REFUSED):
 		d.decide(call, call.GetState())
 		return Step{Ledger: d.Ledger, Marks: []Mark{{row, s.cfg.answer(row, call, nil)}}}
 	case k == nil:
@@ -173,10 +173,11 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 		d.end(call, sinkv1.Call_REFUSED)
 		return Step{Ledger: d.Ledger, Refusal: why}
 	}
-	// Wait until the call's backoff is over, with two exceptions. Do not wait if the sink's definition has
+	// Wait until the call's backoff is over, with some exceptions. Do not wait if the sink's definition has
 	// changed, because the change may have fixed the failure. Do not wait if the remaining delay exceeds
-	// maxRetryAfter, because only a wrong clock on a former leader can cause that.
-	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && wait <= maxRetryAfter && call.GetRevision() == k.stored.GetRevision() {
+	// maxRetryAfter, or if the last attempt lies in the future, because only a wrong clock can cause that.
+	wrongClock := time.Duration(call.GetNotBefore()-now) > maxRetryAfter || time.Duration(call.GetLastAt()-now) > time.Minute
+	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && !wrongClock && call.GetRevision() == k.stored.GetRevision() {
 		return Step{Trouble: k.retry(wait, call)}
 	}
 	if k.promise.OpenMark {
@@ -260,7 +261,7 @@ func (k *sink) full() Step {
 // call. It is for a call that may have taken effect and cannot safely be repeated. The last argument explains
 // why it cannot be repeated.
 func (k *sink) unknown(d draft, call *sinkv1.Call, why string) Step {
-	call.State = sinkv1.Call_UNKNOWN
+	call.State, call.Settled = sinkv1.Call_UNKNOWN, false
 	if !d.keep(call) {
 		// The ledger is full, which can happen after a restore. Wait for space instead of parking the lane,
 		// because an operator can settle only a call that is in the ledger.
