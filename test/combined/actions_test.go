@@ -197,7 +197,11 @@ func changeContract(w *world, r *rand.Rand) {
 func split(w *world, r *rand.Rand) {
 	const maxShards = 8 // each shard costs CPU time for the rest of the run
 	if shards := w.shards(); len(shards) > 0 && len(shards) < maxShards {
-		w.operateAs(splitting, "cluster", "split", "--to", fmt.Sprint(len(shards)+1+r.IntN(2)), "--wait", "4m")
+		to := len(shards) + 1 + r.IntN(2)
+		if w.was(splitting, time.Now(), time.Now()) { // fewer shards than an earlier order leads to would be refused
+			to = len(shards) + 2
+		}
+		w.operateAs(splitting, "cluster", "split", "--to", fmt.Sprint(to), "--wait", "4m")
 	}
 }
 

@@ -181,7 +181,7 @@ func (w *world) replaceCluster(first *machine, args []string, loss func(*restore
 		out := w.writ("cluster", "resume", "--json")
 		var resumed nodev1.ResumeResponse
 		if protojson.Unmarshal([]byte(out.stdout), &resumed) != nil || resumed.GetTimersHeld() {
-			return violated("a restored cluster resumes", "%v", out)
+			return violated("a restored cluster resumes", "%v; %v", out, w.writ("lanes", "list"))
 		}
 		return nil
 	}))

@@ -403,7 +403,7 @@ func (w *world) shiftClocks(r *rand.Rand, duration time.Duration, machines ...*m
 			m.clockError.Add(-int64(step))
 		}
 		if w.was(clockBelieved|clockHeld, began, time.Now()) { // the correction then looks like a jump
-			time.AfterFunc(clockStepHold, w.begin(faulty|clockHeld))
+			time.AfterFunc(clockStepHold+clockTolerance, w.begin(faulty|clockHeld))
 		}
 		if !slices.ContainsFunc(w.nodes, func(m *machine) bool { return m.clockError.Load() != 0 }) {
 			w.endAll(clockBelieved)

@@ -106,7 +106,9 @@ func (a *application) unfinishedJobs() error {
 			a.w.writ("jobs", "resume", job.GetSpec().GetName())
 		}
 		k := a.kindOf(entity.Ref{Tenant: tenants()[0], Kind: job.GetSpec().GetKind(), ID: idOf(0)})
-		if strings.Contains(job.GetWaitingFor(), client.ReasonExpired) && a.wasAhead(k, time.Now()) { // it would wait for that time
+		expired := strings.Contains(job.GetWaitingFor(), client.ReasonExpired) && a.wasAhead(k, time.Now())
+		ahead := strings.Contains(job.GetWaitingFor(), "ahead of the clock") && a.w.was(clockBelieved, a.w.start, time.Now())
+		if expired || ahead { // it would wait for the time of the wrong clock
 			a.w.writ("jobs", "cancel", job.GetSpec().GetName())
 		}
 		if job.GetState() < nodev1.Job_CANCELLED {

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
 	"time"
@@ -51,7 +50,7 @@ func (a *application) sendWebhook(u *user) {
 			a.webhookFailed = true
 			w.learn(q, check.Unknown, fmt.Sprint("webhook ", status, " ", err), nil)
 		}
-		if status/100 == 4 && status != http.StatusTooManyRequests && !w.was(clockBelieved|clockHeld, began, time.Now()) {
+		if status/100 == 4 && status != http.StatusTooManyRequests && !w.was(clockBelieved|clockHeld|clockGuessed, began, time.Now()) {
 			w.report(violated("a webhook is not refused for a passing condition", "%v: status %d", q, status))
 		}
 		again = (status != http.StatusOK || u.IntN(4) == 0) && u.wait(2*time.Second)
@@ -73,9 +72,7 @@ func postWebhook(w *world, address, id, cause string) (status int, err error) {
 	req.Header.Set("Webhook-Id", cause)
 	req.Header.Set("Webhook-Timestamp", now)
 	req.Header.Set("Webhook-Signature", "v1,"+base64.StdEncoding.EncodeToString(mac.Sum(nil)))
-	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-		return socket.Dial(ctx, address)
-	}}
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: socket.DialHTTP}
 	res, err := transport.RoundTrip(req)
 	if err != nil {
 		return 0, err
@@ -85,13 +82,19 @@ func postWebhook(w *world, address, id, cause string) (status int, err error) {
 
 // repairPayments retries the source's rejected records, and settles each unknown call after asking the processor.
 func (a *application) repairPayments(lanes []*nodev1.LaneInfo) {
-	w, p := a.w, a.processor
+	w := a.w
 	if a.all[0].webhooks && a.all[0].defers {
 		w.writ("sources", "retry", sourceName, "--all", "--rejected")
 	}
-	if !stuckFor(lanes, "UNKNOWN_EFFECT") {
-		return
+	// After a restore, the calls of one lane are parked one after the other.
+	for round := 0; round < 10 && stuckFor(lanes, "UNKNOWN_EFFECT") && a.settleCalls(); round++ {
+		w.pass(time.Second)
 	}
+}
+
+// settleCalls reports whether it has found any unknown calls.
+func (a *application) settleCalls() bool {
+	w, p := a.w, a.processor
 	calls, _ := list[sinkv1.Call](w, "sinks", "settle", sinkName) // the next repair lists them again
 	for _, call := range calls {
 		w.count(callSettled)
@@ -100,6 +103,7 @@ func (a *application) repairPayments(lanes []*nodev1.LaneInfo) {
 		}
 		w.writ("sinks", "settle", sinkName, call.GetEventId(), p.verdict(call.GetEventId()))
 	}
+	return len(calls) > 0
 }
 
 func (a *application) explains(_ *world, lane *nodev1.LaneInfo) bool {

@@ -144,6 +144,8 @@ func (w *world) simulate() {
 // watchPoints lets faults act at the product's fault points.
 func (w *world) watchPoints() {
 	passes := map[points.Name]int{}
+	// No action's fault would meet these steps, so they sometimes fail by themselves. That excuses nothing.
+	seldom := []points.Name{points.BeforeSwitch, points.AfterSwitch, points.Receive}
 	atPoint = func(name points.Name) error {
 		p := currentProcess()
 		if p == nil {
@@ -153,11 +155,12 @@ func (w *world) watchPoints() {
 			p.point = name
 			p.before(rareStep)
 		}
-		harm := p.machine.harms[name]
-		if harm == nil {
-			return nil
+		var err error
+		if harm := p.machine.harms[name]; harm != nil {
+			err = harm()
+		} else if slices.Contains(seldom, name) && passes[name] <= 30 && random(w.seed, string(name), passes[name]).IntN(8) == 0 {
+			err = points.ErrInjected
 		}
-		err := harm()
 		if err != nil {
 			w.count(faultAt(name))
 		}

@@ -101,7 +101,9 @@ func (p *processor) ServeHTTP(res http.ResponseWriter, req *http.Request) {
 		return // a node checks the connection
 	}
 	p.witness.mu.Lock()
-	p.witness.confirm(p.witness.step(charge.Step))
+	if s := p.witness.step(charge.Step); s != nil && !p.w.was(unrelatedCuts, s.at, time.Now()) { // the sink's shard may have kept a lost step's call
+		p.witness.confirm(s)
+	}
 	p.witness.mu.Unlock()
 	p.mu.Lock()
 	down := time.Now().Before(p.downUntil)

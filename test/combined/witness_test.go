@@ -172,8 +172,8 @@ func (t *witness) confirm(s *handlerRun) {
 	}
 	s.confirmedAt = time.Now()
 	t.confirm(s.parent)
-	if !t.w.was(unrelatedCuts, s.at, time.Now()) {
-		t.confirm(s.message.sender)
+	if sender := s.message.sender; sender != nil && !t.w.was(unrelatedCuts, sender.at, time.Now()) { // a lost step's call can still be answered
+		t.confirm(sender)
 	}
 	h := t.entities[s.ref]
 	if h.latest == nil || h.latest.number < s.number {

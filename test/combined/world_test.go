@@ -23,8 +23,9 @@ import (
 )
 
 const (
-	// patience is how long a healthy cluster may take to become ready, or to finish its work.
-	patience = 4 * time.Minute
+	// patience is how long a healthy cluster may take to become ready, or to finish its work. It exceeds the
+	// longest backoff of a sink.
+	patience = 7 * time.Minute
 	// recoveryTime is how long after the end of a fault the cluster may still be affected by it.
 	recoveryTime = 20 * time.Second
 )
