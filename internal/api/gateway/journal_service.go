@@ -34,7 +34,11 @@ func (s *CatalogService) GetProjection(ctx context.Context, req *writv1.GetProje
 	}
 	// Hide the reason why the projection is stuck, unless the caller may read all kinds whose journals feed
 	// the read model. The reason names entities of those kinds, and may quote their journal entries.
-	for _, revision := range s.api.validator.registry.Kind(req.GetKind()).Projections() {
+	def, err := s.api.validator.registry.Find(req.GetKind()) // a deploy may have removed it meanwhile
+	if err != nil {
+		return nil, s.api.status(err)
+	}
+	for _, revision := range def.Projections() {
 		if slices.ContainsFunc(revision.Folds, func(f *entity.JournalFold) bool { return s.api.permit(id, auth.Read, f.Kind) != nil }) {
 			p.Reason = "the reason is shown only to tokens that may read the kinds of its journals"
 		}
@@ -50,7 +54,7 @@ func (s *CatalogService) ListProjections(ctx context.Context, _ *writv1.ListProj
 	}
 	res, registry := &writv1.ListProjectionsResponse{}, s.api.validator.registry
 	for _, kind := range registry.Kinds() {
-		if len(registry.Kind(kind).Projections()) > 0 && s.api.permit(id, auth.Read, kind) == nil {
+		if def := registry.Kind(kind); def != nil && len(def.Projections()) > 0 && s.api.permit(id, auth.Read, kind) == nil {
 			res.Kinds = append(res.Kinds, kind)
 		}
 	}

@@ -17,6 +17,9 @@ func (a *API) describe() object {
 	})
 	for _, kind := range a.cfg.Registry.Kinds() {
 		def := a.cfg.Registry.Kind(kind)
+		if def == nil { // a deploy has just removed it
+			continue
+		}
 		for _, rt := range kindRoutes() {
 			if rt.offered(def) {
 				paths["/v1/"+kind+rt.suffix] = object{"get": all.kindOperation(def, rt)}

@@ -15,7 +15,9 @@ import (
 func DescribeAll(registry *entity.Registry) map[string]*nodev1.KindSchema {
 	all := map[string]*nodev1.KindSchema{}
 	for _, kind := range registry.Kinds() {
-		all[kind] = Describe(registry.Kind(kind))
+		if def := registry.Kind(kind); def != nil { // a deploy may have just removed it
+			all[kind] = Describe(def)
+		}
 	}
 	return all
 }

@@ -82,7 +82,7 @@ func (h *History) Kind(name string) (kind *nodev1.KindHistory, program string) {
 func kindsOf(registry *entity.Registry, program string) map[string]*entity.Definition {
 	own := map[string]*entity.Definition{}
 	for _, name := range registry.Kinds() {
-		if def := registry.Kind(name); entityext.Of(def).App == program {
+		if def := registry.Kind(name); def != nil && entityext.Of(def).App == program {
 			own[name] = def
 		}
 	}

@@ -35,7 +35,9 @@ func WindowOf(c *nodev1.Contract, def *entity.Definition) time.Duration {
 func Windows(c *nodev1.Contract, registry *entity.Registry) map[string]time.Duration {
 	all := map[string]time.Duration{}
 	for _, kind := range registry.Kinds() {
-		all[kind] = WindowOf(c, registry.Kind(kind))
+		if def := registry.Kind(kind); def != nil { // a deploy may have just removed it
+			all[kind] = WindowOf(c, def)
+		}
 	}
 	return all
 }

@@ -234,6 +234,9 @@ func (r *round) tenant(ctx context.Context, tenant string, held []tenantShard) {
 	for _, h := range held {
 		for _, n := range h.kinds {
 			plan := r.hidden(n.Kind)
+			if plan == nil { // a deploy has removed the kind during this round
+				continue
+			}
 			for _, t := range plan.Targets {
 				if _, seen := agreed[t.Kind]; !seen {
 					agreed[t.Kind] = r.model(ctx, journal.Model{Tenant: tenant, Kind: t.Kind}, held)
