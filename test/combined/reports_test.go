@@ -301,23 +301,35 @@ func (a *application) checkIndexes() error {
 			got[e.ID], err = got[e.ID]+e.IndexValue, listErr
 		}
 		cancel()
-		a.mu.Lock()
-		for i := range population {
-			var want string
-			s := a.entities[entity.Ref{Tenant: tenants()[0], Kind: k.name, ID: idOf(i)}].present
-			if s != nil {
-				want = k.indexValue(s.state, a.w.release())
-			}
-			if value := got[idOf(i)]; err == nil && value != want && (value != "" || !a.w.outlived(k.expireIdle, s.at, time.Now())) {
-				err = violated("an index equals the states", "%s/%s has %q instead of %q", k.name, idOf(i), value, want)
-			}
+		for i := 0; i < population && err == nil; i++ {
+			err = a.checkIndexValue(entity.Ref{Tenant: tenants()[0], Kind: k.name, ID: idOf(i)}, got[idOf(i)])
 		}
-		a.mu.Unlock()
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// checkIndexValue compares a listed value with the latest read, unless a further read shows that the entity has
+// changed since. A lane that was just replayed can do that.
+func (a *application) checkIndexValue(ref entity.Ref, value string) error {
+	present := func() *handlerRun {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		return a.entities[ref].present
+	}
+	k, s, want := a.kindOf(ref), present(), ""
+	if s != nil {
+		want = k.indexValue(s.state, a.w.release())
+	}
+	if value == want || value == "" && a.w.outlived(k.expireIdle, s.at, time.Now()) {
+		return nil
+	}
+	if _, err := a.read(ref); err != nil || present() != s {
+		return err
+	}
+	return violated("an index equals the states", "%v has %q instead of %q", ref, value, want)
 }
 
 // idleFor returns for how long since a time the shards have had leaders that could deliver and remove things.
