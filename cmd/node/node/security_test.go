@@ -52,9 +52,12 @@ func testSecurity(t *testing.T) {
 	noError(t, os.WriteFile(g.tokens, []byte(guardedTokens), 0o600))
 	g.testCluster = newCluster(t, 3, func(cfg *node.Config) { cfg.Tokens, cfg.GossipKey, cfg.Shards = g.tokens, strings.Repeat("A", 32), 2 })
 	g.settle("authorization", "Bearer admin")
-	for _, check := range []func(*testing.T){g.auditLog, g.everyMethod, g.tenants, g.http, g.operate, g.openStream} {
-		check(t)
-	}
+	testGuardedAuditLog(t, g)
+	testGuardedEveryMethod(t, g)
+	testGuardedTenants(t, g)
+	testGuardedHTTP(t, g)
+	testGuardedOperate(t, g)
+	testGuardedOpenStream(t, g)
 }
 
 func (g guarded) conn(t *testing.T, name string) *grpc.ClientConn {
@@ -74,8 +77,8 @@ func (guarded) as(ctx context.Context, caller string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token)
 }
 
-// everyMethod calls all that a node serves, as everybody who must be refused.
-func (g guarded) everyMethod(t *testing.T) {
+// testGuardedEveryMethod calls all that a node serves, as everybody who must be refused.
+func testGuardedEveryMethod(t *testing.T, g guarded) {
 	conn := g.conn(t, "n1")
 	list, err := reflection.NewServerReflectionClient(conn).ServerReflectionInfo(t.Context())
 	noError(t, err)
@@ -144,7 +147,7 @@ func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.Meth
 	}
 }
 
-func (g guarded) tenants(t *testing.T) {
+func testGuardedTenants(t *testing.T, g guarded) {
 	for _, unary := range []bool{false, true} {
 		cl, err := client.New(client.Config{Addresses: g.addresses()[:1], Token: "portal", Tenant: "acme", Unary: unary})
 		noError(t, err)
@@ -174,7 +177,7 @@ func (g guarded) tenants(t *testing.T) {
 	}
 }
 
-func (g guarded) http(t *testing.T) {
+func testGuardedHTTP(t *testing.T, g guarded) {
 	for _, call := range []string{"GET /a", "GET /a/Deposit/outcome", "GET ", "GET :count", "GET :show?id=true", "GET :watch", "POST /a/Deposit", "POST /a/Deposit/cancel"} {
 		method, path, _ := strings.Cut(call, " ")
 		for caller, allowed := range map[string]bool{"portal@acme": true, "reader": method == "GET", "viewer@acme": method == "GET", "statements": false, "operator": false, "shop@acme": false} {
@@ -195,8 +198,8 @@ func (g guarded) http(t *testing.T) {
 	}
 }
 
-// auditLog: an order is recorded once, by the node that took it, and every node shows it.
-func (g guarded) auditLog(t *testing.T) {
+// testGuardedAuditLog: an order is recorded once, by the node that took it, and every node shows it.
+func testGuardedAuditLog(t *testing.T, g guarded) {
 	var want []string
 	for _, name := range g.names {
 		admin := nodev1.NewAdminServiceClient(g.conn(t, name))
@@ -224,7 +227,7 @@ func (g guarded) auditLog(t *testing.T) {
 	})
 }
 
-func (g guarded) openStream(t *testing.T) {
+func testGuardedOpenStream(t *testing.T, g guarded) {
 	catalog, reader := writv1.NewCatalogServiceClient(g.conn(t, "n1")), g.as(t.Context(), "reader")
 	stream, err := catalog.Watch(reader, &writv1.WatchRequest{Kind: "account"})
 	noError(t, err)
@@ -239,8 +242,8 @@ func (g guarded) openStream(t *testing.T) {
 	}
 }
 
-// operate checks that the permission operate shows the cluster, and no entity's id, over gRPC and in the console.
-func (g guarded) operate(t *testing.T) {
+// testGuardedOperate checks that the permission operate shows the cluster, and no entity's id, over gRPC and in the console.
+func testGuardedOperate(t *testing.T, g guarded) {
 	const id = "a-private-id"
 	conn := g.conn(t, "n2")
 	admin := nodev1.NewAdminServiceClient(conn)
