@@ -88,10 +88,9 @@ func testLargestEventIsShownThroughAnyNode(t *testing.T) {
 		Source:      &recordv1.Ref{Tenant: "default", Kind: "large", Id: "a"},
 		Destination: &recordv1.Ref{Tenant: "default", Kind: "nobody", Id: "x"},
 	}
+	c.settle()
 	for _, name := range c.names {
-		res, err := patiently(t, func(ctx context.Context) (*nodev1.ShowLaneResponse, error) {
-			return c.adminOf(name).ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: lane, Payloads: true}, grpc.MaxCallRecvMsgSize(16<<20))
-		})
+		res, err := c.adminOf(name).ShowLane(t.Context(), &nodev1.ShowLaneRequest{Lane: lane, Payloads: true}, grpc.MaxCallRecvMsgSize(16<<20))
 		if rows := res.GetRows(); err != nil || len(rows) != 1 || len(rows[0].GetEvent().GetData()) < size {
 			t.Errorf("through %s: %d rows, %v", name, len(rows), err)
 		}

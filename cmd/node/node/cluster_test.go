@@ -11,9 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
 	"writ/actors/entity"
@@ -93,8 +91,9 @@ func (c *testCluster) awaitReady() {
 func (c *testCluster) settle(pairs ...string) {
 	c.t.Helper()
 	for _, name := range c.names {
+		admin := c.adminOf(name)
 		eventually(c.t, func(ctx context.Context) (any, error) {
-			st, err := c.adminOf(name).Status(metadata.AppendToOutgoingContext(ctx, pairs...), &nodev1.StatusRequest{})
+			st, err := admin.Status(metadata.AppendToOutgoingContext(ctx, pairs...), &nodev1.StatusRequest{})
 			if err != nil {
 				return nil, err
 			}
@@ -271,18 +270,6 @@ func (c *testCluster) stopNodes(names ...string) {
 		noError(c.t, c.nodes[name].Stop(c.t.Context()))
 		delete(c.nodes, name)
 	}
-}
-
-// patiently repeats a call while there is no leader, as the command line does.
-func patiently[T any](t *testing.T, call func(context.Context) (T, error)) (res T, err error) {
-	t.Helper()
-	eventually(t, func(ctx context.Context) (any, error) {
-		if res, err = call(ctx); status.Code(err) == codes.Unavailable {
-			return nil, err
-		}
-		return nil, nil
-	})
-	return res, err
 }
 
 func second[T any](_ T, err error) error { return err }

@@ -360,15 +360,15 @@ func TestCrashesAreCountedTogether(t *testing.T) {
 	}
 	for i, name := range names {
 		admin, unknown := s.admin((i+1)%3), false
-		res, err := patiently(t, func(ctx context.Context) (*nodev1.ForgetCrashesResponse, error) {
+		res := eventually(t, func(ctx context.Context) (*nodev1.ForgetCrashesResponse, error) {
 			res, err := admin.ForgetCrashes(ctx, &nodev1.ForgetCrashesRequest{Node: name})
 			unknown = unknown || answerOf(err).reason == "OUTCOME_UNKNOWN"
-			return res, err
+			return res, err // a process may still be starting
 		})
 		// An attempt with an unknown outcome may have left nothing for the next one to forget.
 		forgotten := res.GetForgotten() == 1 || unknown && res.GetForgotten() == 0
-		if err != nil || i == 0 && !forgotten || res.GetNode() != name { // the others may have none of their own
-			t.Errorf("forget on %s: %v, %v", name, res, err)
+		if i == 0 && !forgotten || res.GetNode() != name { // the others may have none of their own
+			t.Errorf("forget on %s: %v", name, res)
 		}
 	}
 	s.repair()

@@ -85,7 +85,7 @@ func testFaultOutcomeUnknown(t *testing.T) {
 	order := func(key string) *writv1.SubmitRequest {
 		return command(t, "order", "a", key, &testingv1.Order{AmountMinor: 5, Currency: "EUR"})
 	}
-	if got := send(t, cl, order("before")); got.code != codes.OK {
+	if got := submit(t.Context(), cl, order("before")); got.code != codes.OK {
 		t.Fatal(got)
 	}
 	// Entries of other shards may take the fault; nothing else proposes for long.
@@ -103,7 +103,7 @@ func testFaultOutcomeUnknown(t *testing.T) {
 		return got, nil
 	})
 	c.arm(fault.AfterCommit, fault.None)
-	if got := send(t, cl, order(key)); got.code != codes.OK || !got.replayed {
+	if got := submit(t.Context(), cl, order(key)); got.code != codes.OK || !got.replayed {
 		t.Errorf("the same key again: %v, want the stored answer", got)
 	}
 	out, err := cl.Outcome(t.Context(), &writv1.OutcomeRequest{Entity: &writv1.EntityRef{Kind: "order", Id: "a"}, IdempotencyKey: key, CommandType: "writ.testing.v1.Order"})

@@ -124,12 +124,11 @@ func testBrokenPreconditionsShow(t *testing.T) {
 		}
 	})
 	c.awaitPrecondition("n1", "replicas_complete", true)
+	c.settle()
 
 	// The contract goes away from what n1 was given.
 	admin := c.admin()
-	set := func(req *nodev1.SetContractRequest) error {
-		return second(patiently(t, func(ctx context.Context) (*nodev1.SetContractResponse, error) { return admin.SetContract(ctx, req) }))
-	}
+	set := func(req *nodev1.SetContractRequest) error { return second(admin.SetContract(t.Context(), req)) }
 	noError(t, set(&nodev1.SetContractRequest{Window: new(int64(time.Hour)), WindowByKind: map[string]int64{"account": int64(2 * time.Hour)}}))
 	c.awaitPrecondition("n2", "window_agreed", false)
 	eventually(t, func(ctx context.Context) (*writv1.Guarantee, error) { // n2 may hear of it later than n1
@@ -156,7 +155,6 @@ func testBrokenPreconditionsShow(t *testing.T) {
 	noError(t, set(&nodev1.SetContractRequest{Window: new(int64(24 * time.Hour)), WindowByKind: map[string]int64{"account": 0}}))
 	c.awaitPrecondition("n2", "window_agreed", true)
 
-	c.settle()
 	c.phantom()
 	g := c.awaitPrecondition("n2", "lanes_agree", false)
 	if !strings.Contains(g.String(), "phantom: lane") {
@@ -201,9 +199,7 @@ func (c *testCluster) phantom() {
 		}
 		return text, nil
 	})
-	res, err := patiently(c.t, func(ctx context.Context) (*nodev1.AuditFindingsResponse, error) {
-		return c.admin().AuditFindings(ctx, &nodev1.AuditFindingsRequest{Shard: shard})
-	})
+	res, err := c.admin().AuditFindings(c.t.Context(), &nodev1.AuditFindingsRequest{Shard: shard})
 	if err != nil || len(res.GetFindings()) == 0 || !strings.Contains(res.GetFindings()[0], "applied up to 1, but only 0 events were numbered") {
 		c.t.Errorf("findings %v, %v", res, err)
 	}
@@ -230,13 +226,11 @@ func testLostEventIsFound(t *testing.T) {
 	c := newCluster(t, 1, func(cfg *node.Config) { newActing().conf(cfg); cfg.AuditInterval = 100 * time.Millisecond })
 	cl := writv1.NewEntityServiceClient(c.dial("n1"))
 	req := command(t, "actor", "a", "k", &testingv1.Act{What: "emit", ToKind: "actor", ToId: "b", Text: "no"}) // refused by b
-	if got := send(t, cl, req); got.code != codes.OK {
+	if got := submit(t.Context(), cl, req); got.code != codes.OK {
 		t.Fatal(got)
 	}
 	ref := func(id string) *recordv1.Ref { return &recordv1.Ref{Tenant: "default", Kind: "actor", Id: id} }
-	explained, err := patiently(t, func(ctx context.Context) (*nodev1.InspectResponse, error) {
-		return c.admin().Inspect(ctx, &nodev1.InspectRequest{Entity: ref("a"), Key: []byte("k")})
-	})
+	explained, err := c.admin().Inspect(t.Context(), &nodev1.InspectRequest{Entity: ref("a"), Key: []byte("k")})
 	if err != nil || explained.GetKey().GetOutcome().GetDecision() != recordv1.Outcome_EXECUTED || len(explained.GetOutgoing()) != 1 || len(explained.GetOutgoing()[0].GetRows()) != 1 {
 		t.Errorf("inspection %v, %v", explained, err)
 	}

@@ -49,37 +49,14 @@ type answer struct {
 	replayed bool
 	details  map[string]string
 	text     string
-	late     bool // an earlier try of the same call may have been executed, see insist
 }
 
 func (a answer) String() string {
-	return fmt.Sprintf("%v %s, retry %v, replayed %v, late %v, %v: %.200q", a.code, a.reason, a.retry, a.replayed, a.late, a.details, a.text)
+	return fmt.Sprintf("%v %s, retry %v, replayed %v, %v: %.200q", a.code, a.reason, a.retry, a.replayed, a.details, a.text)
 }
 
 // first reports whether the call was executed, and not by a call before it.
-func (a answer) first() bool { return a.code == codes.OK && (!a.replayed || a.late) }
-
-// insist makes a call until it is answered: on any machine a leader may lose its
-// leadership for a moment, or its disk hang, and then calls are UNAVAILABLE.
-func insist(t *testing.T, call func(context.Context) answer) answer {
-	t.Helper()
-	late := false
-	return eventually(t, func(ctx context.Context) (answer, error) {
-		got := call(ctx)
-		got.late = late
-		if got.code == codes.Unavailable || got.code == codes.DeadlineExceeded {
-			late = late || got.reason != "NOT_EXECUTED"
-			return got, fmt.Errorf("%v", got)
-		}
-		return got, nil
-	})
-}
-
-// send submits a command until it is answered.
-func send(t *testing.T, cl writv1.EntityServiceClient, req *writv1.SubmitRequest) answer {
-	t.Helper()
-	return insist(t, func(ctx context.Context) answer { return submit(ctx, cl, req) })
-}
+func (a answer) first() bool { return a.code == codes.OK && !a.replayed }
 
 func submit(ctx context.Context, cl writv1.EntityServiceClient, req *writv1.SubmitRequest) answer {
 	var header, trailer metadata.MD
@@ -114,7 +91,7 @@ func TestOutcomeTable(t *testing.T) {
 	acts := newActing()
 	c := newCluster(t, 1, acts.conf)
 	cl := writv1.NewEntityServiceClient(c.dial("n1"))
-	do := func(req *writv1.SubmitRequest) answer { return send(t, cl, req) }
+	do := func(req *writv1.SubmitRequest) answer { return submit(t.Context(), cl, req) }
 	act := func(key, what string, change func(*testingv1.Act)) *writv1.SubmitRequest {
 		cmd := &testingv1.Act{What: what}
 		if change != nil {
@@ -132,8 +109,7 @@ func TestOutcomeTable(t *testing.T) {
 	atVersion := act("version", "ok", nil)
 	atVersion.IfVersion = new(uint64(12345))
 	cancelled := &writv1.OutcomeRequest{Entity: &writv1.EntityRef{Kind: "actor", Id: "a"}, IdempotencyKey: "cancelled", CommandType: "writ.testing.v1.Act"}
-	cancel := func(ctx context.Context) (*writv1.OutcomeResponse, error) { return cl.Cancel(ctx, cancelled) }
-	if out, err := patiently(t, cancel); err != nil || out.GetState() != writv1.OutcomeResponse_CANCELLED {
+	if out, err := cl.Cancel(t.Context(), cancelled); err != nil || out.GetState() != writv1.OutcomeResponse_CANCELLED {
 		t.Fatalf("cancel: %v, %v", out, err)
 	}
 	for _, row := range []struct {
@@ -173,7 +149,7 @@ func TestOutcomeTable(t *testing.T) {
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			got := do(row.req)
-			if got.code != row.code || got.reason != row.reason || got.retry != row.retry || got.replayed && !got.late {
+			if got.code != row.code || got.reason != row.reason || got.retry != row.retry || got.replayed {
 				t.Fatalf("got %v, want %v %s, retry %v", got, row.code, row.reason, row.retry)
 			}
 			if _, there := got.details[row.detail]; row.detail != "" && !there {
@@ -215,11 +191,11 @@ func testLongTexts(t *testing.T) {
 	cl := writv1.NewEntityServiceClient(c.dial("n1"))
 	for name, text := range map[string]string{"ascii": "x", "runes": "€", "percent": "%", "not printable": "\x01"} {
 		req := command(t, "actor", "a", name, &testingv1.Act{What: "reject", Code: uint32(entity.NotFound), Reason: strings.Repeat("R", 5000), Text: strings.Repeat(text, 1<<20)})
-		got := send(t, cl, req)
+		got := submit(t.Context(), cl, req)
 		if got.code != codes.NotFound || len(got.text) > 2<<10 || len(got.text) < 1000 || len(got.reason) > 64 {
 			t.Errorf("%s: text of %d bytes, reason of %d: %v", name, len(got.text), len(got.reason), got)
 		}
-		if again := send(t, cl, req); again.text != got.text || !again.replayed {
+		if again := submit(t.Context(), cl, req); again.text != got.text || !again.replayed {
 			t.Errorf("%s: the replay differs: %v", name, again)
 		}
 	}
@@ -253,21 +229,15 @@ func testInFlight(t *testing.T) {
 	}
 	// The server has a clock of its own for the deadline. It reads what comes over one
 	// connection in order: once this one is answered it knows that nobody waits.
-	send(t, cl, command(t, "actor", "b", "k", &testingv1.Act{What: "ok"}))
+	submit(t.Context(), cl, command(t, "actor", "b", "k", &testingv1.Act{What: "ok"}))
 	close(acts.finish)
-	got := <-first
-	if got.reason == "NOT_EXECUTED" {
-		got = send(t, cl, wait("k"))
-	}
-	if !got.first() {
+	if got := <-first; !got.first() {
 		t.Errorf("first call: %v", got)
 	}
-	if got := send(t, cl, wait("k")); got.code != codes.OK || !got.replayed {
+	if got := submit(t.Context(), cl, wait("k")); got.code != codes.OK || !got.replayed {
 		t.Errorf("same key later: %v", got)
 	}
-	out, err := patiently(t, func(ctx context.Context) (*writv1.OutcomeResponse, error) {
-		return cl.Outcome(ctx, &writv1.OutcomeRequest{Entity: &writv1.EntityRef{Kind: "actor", Id: "a"}, IdempotencyKey: "late", CommandType: "writ.testing.v1.Act"})
-	})
+	out, err := cl.Outcome(t.Context(), &writv1.OutcomeRequest{Entity: &writv1.EntityRef{Kind: "actor", Id: "a"}, IdempotencyKey: "late", CommandType: "writ.testing.v1.Act"})
 	if err != nil || out.GetState() != writv1.OutcomeResponse_NEVER_SEEN {
 		t.Errorf("a command whose deadline passed in the queue: %v, %v; want NEVER_SEEN", out, err)
 	}

@@ -172,14 +172,14 @@ func (l *limitWorld) request(id, what string, n int) *writv1.SubmitRequest {
 func (l *limitWorld) submit(id, what string, n int) (*writv1.SubmitRequest, answer) {
 	l.t.Helper()
 	req := l.request(id, what, n)
-	return req, send(l.t, l.cl, req)
+	return req, submit(l.t.Context(), l.cl, req)
 }
 
 // quietly sends a command that must not reach the log.
 func (l *limitWorld) quietly(req *writv1.SubmitRequest) (*writv1.SubmitRequest, answer) {
 	l.t.Helper()
 	return l.writing(0, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
-		got := send(l.t, l.cl, req)
+		got := submit(l.t.Context(), l.cl, req)
 		if got.replayed {
 			l.t.Errorf("stored under its key: %v", got)
 		}
@@ -269,7 +269,7 @@ func (l *limitWorld) atMost(most int, answered <-chan error, all int) {
 		<-l.began
 	}
 	// Another way is open all the same, and time passes on this one.
-	if got := send(l.t, writv1.NewEntityServiceClient(l.c.dial("n1")), l.request("other", "none", 0)); got.code != codes.OK {
+	if got := submit(l.t.Context(), writv1.NewEntityServiceClient(l.c.dial("n1")), l.request("other", "none", 0)); got.code != codes.OK {
 		l.t.Errorf("over another way: %v", got)
 	}
 	l.release()
@@ -298,12 +298,10 @@ func (l *limitWorld) forwarded(req *writv1.SubmitRequest) (*writv1.SubmitRequest
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	return req, insist(l.t, func(ctx context.Context) answer {
-		_, err := nodev1.NewNodeServiceClient(l.c.dial("n1")).Forward(ctx, &nodev1.ForwardRequest{
-			ClusterId: status.GetClusterId(), Tenant: "default", Call: &nodev1.ForwardRequest_Submit{Submit: req},
-		})
-		return answerOf(err)
+	_, err = nodev1.NewNodeServiceClient(l.c.dial("n1")).Forward(l.t.Context(), &nodev1.ForwardRequest{
+		ClusterId: status.GetClusterId(), Tenant: "default", Call: &nodev1.ForwardRequest_Submit{Submit: req},
 	})
+	return req, answerOf(err)
 }
 
 // parked waits for a parked lane whose reason has all texts.
@@ -437,7 +435,7 @@ func limitRows() map[string]limitRow {
 		"entities.Key": {nil, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			req := l.request("a", "none", 0)
 			req.IdempotencyKey = strings.Repeat("k", 300)
-			if got := send(l.t, l.cl, req); got.code != codes.OK {
+			if got := submit(l.t.Context(), l.cl, req); got.code != codes.OK {
 				l.t.Errorf("at the limit: %v", got)
 			}
 			req.IdempotencyKey += "k"
@@ -469,7 +467,7 @@ func limitRows() map[string]limitRow {
 		"entities.ShardBytes": {func(l *node.Limits) { small(l); l.Entities.ShardBytes = 1000 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			l.hold(l.large("a", "wait", 900))
 			req := l.large("b", "none", 900)
-			return req, send(l.t, l.cl, req)
+			return req, submit(l.t.Context(), l.cl, req)
 		}},
 		"entities.EntityCalls": {func(l *node.Limits) { l.Entities.EntityCalls = 1 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			l.hold(l.request("a", "wait", 0))
@@ -494,7 +492,7 @@ func limitRows() map[string]limitRow {
 		"entities.EntityBytes": {func(l *node.Limits) { small(l); l.Entities.EntityBytes = 1000 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			l.hold(l.large("a", "wait", 900))
 			req := l.large("a", "none", 900)
-			return req, send(l.t, l.cl, req)
+			return req, submit(l.t.Context(), l.cl, req)
 		}},
 		"entities.Activations": {func(l *node.Limits) { l.Entities.Activations, l.Entities.ActivationBytes = 1, 4000 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			return l.passivated("none", 0) // only the bytes count
@@ -524,7 +522,7 @@ func limitRows() map[string]limitRow {
 		"entities.ProposalBytes": {func(l *node.Limits) { l.Entities.ProposalBytes = 1 }, (*limitWorld).crowd},
 		"gateway.Command": {nil, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			req := l.large("a", "none", 1000)
-			return req, send(l.t, l.cl, req)
+			return req, submit(l.t.Context(), l.cl, req)
 		}},
 		"gateway.Message": {func(l *node.Limits) {
 			small(l)
@@ -546,7 +544,7 @@ func limitRows() map[string]limitRow {
 		}, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			l.hold(l.large("a", "wait", 50_000), l.large("b", "wait", 50_000))
 			req := l.large("c", "none", 50_000)
-			return req, send(l.t, l.cl, req)
+			return req, submit(l.t.Context(), l.cl, req)
 		}},
 		"gateway.StreamInFlight": {func(l *node.Limits) { l.Gateway.StreamInFlight = 2 }, func(l *limitWorld) (*writv1.SubmitRequest, answer) {
 			const all = 8

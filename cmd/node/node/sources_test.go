@@ -17,10 +17,7 @@ import (
 
 func (c *testCluster) setDefinition(class nodev1.Definition_Class, text string) {
 	c.t.Helper()
-	admin := c.admin()
-	_, err := patiently(c.t, func(ctx context.Context) (*nodev1.ChangeDefinitionsResponse, error) {
-		return admin.ChangeDefinitions(ctx, &nodev1.ChangeDefinitionsRequest{Class: class, Set: map[string]string{"edge": text}})
-	})
+	_, err := c.admin().ChangeDefinitions(c.t.Context(), &nodev1.ChangeDefinitionsRequest{Class: class, Set: map[string]string{"edge": text}})
 	noError(c.t, err)
 }
 

@@ -25,7 +25,7 @@ func TestStopSucceedsWhileAHandlerHangs(t *testing.T) {
 			t.Errorf("the stopped node has executed the command: %v", got)
 		}
 		c.restart("n1")
-		if got := send(t, writv1.NewEntityServiceClient(c.dial("n1")), req); !got.first() {
+		if got := submit(t.Context(), writv1.NewEntityServiceClient(c.dial("n1")), req); !got.first() {
 			t.Errorf("the retry after a restart: %v", got)
 		}
 	})

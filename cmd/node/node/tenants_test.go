@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -49,6 +48,7 @@ func TestTenantsShareACluster(t *testing.T) {
 		cfg.Kinds, cfg.Limits = append(account.Kinds(), tillKind(func() { <-free })), node.DefaultLimits()
 		cfg.Limits.Gateway.InFlight, cfg.Limits.Gateway.Connections = 32, 20
 	})
+	g.settle("authorization", "Bearer admin")
 	t.Run("overload", g.overload)
 	t.Run("use by tenant", g.use)
 	t.Run("limited tokens", g.limitedTokens)
@@ -92,10 +92,7 @@ func (g tenantCluster) overload(t *testing.T) {
 		beta := writv1.NewEntityServiceClient(g.conn(t, name))
 		for i := range 20 {
 			<-refused // acme goes on trying
-			err := errors.New("not sent")
-			for again := true; again; again = status.Code(err) == codes.Unavailable { // a change of leader is no overload
-				err = g.submit(t.Context(), beta, "beta", "account", fmt.Sprint(name, "-", i), &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"})
-			}
+			err := g.submit(t.Context(), beta, "beta", "account", fmt.Sprint(name, "-", i), &accountv1.Deposit{AmountMinor: 1, Currency: "EUR"})
 			if err != nil {
 				t.Fatalf("beta's command %d at %s: %v", i, name, err)
 			}
@@ -135,9 +132,7 @@ func (g tenantCluster) limitedTokens(t *testing.T) {
 		}
 	}
 	for token, sees := range map[string]bool{"beta": true, "statements": false} {
-		res, err := patiently(t, func(ctx context.Context) (*writv1.ShowResponse, error) {
-			return writv1.NewCatalogServiceClient(conn).Show(g.as(ctx, token), &writv1.ShowRequest{Entity: &writv1.EntityRef{Kind: "statement", Id: "all"}})
-		})
+		res, err := writv1.NewCatalogServiceClient(conn).Show(g.as(t.Context(), token), &writv1.ShowRequest{Entity: &writv1.EntityRef{Kind: "statement", Id: "all"}})
 		if err != nil || len(res.GetIncoming()) > 0 != sees {
 			t.Errorf("the statement for %s: %v, %v", token, res, err)
 		}
@@ -147,7 +142,7 @@ func (g tenantCluster) limitedTokens(t *testing.T) {
 		calls = append(calls, webCall{"GET " + path, "", "", 401, ""},
 			webCall{"GET " + path, "Authorization: Bearer beta", "", 403, "view"}, webCall{"GET " + path, "Authorization: Bearer admin", "", 200, ""})
 	}
-	expectWebPatiently(t, g.nodes["n1"].Addresses().HTTP, append(calls,
+	expectWeb(t, g.nodes["n1"].Addresses().HTTP, append(calls,
 		webCall{"GET /v1/writ.problems:watch", "Authorization: Bearer beta\nAccept: text/event-stream", "", 403, ""},
 		webCall{"GET /metrics", "", "", 200, `writ_auth_refusals_total{reason="UNAUTHENTICATED"} 6`}))
 }
@@ -155,9 +150,7 @@ func (g tenantCluster) limitedTokens(t *testing.T) {
 func (g tenantCluster) definitions(t *testing.T) {
 	admin := nodev1.NewAdminServiceClient(g.conn(t, "n2"))
 	change := func(token string, req *nodev1.ChangeDefinitionsRequest) error {
-		return second(patiently(t, func(ctx context.Context) (*nodev1.ChangeDefinitionsResponse, error) {
-			return admin.ChangeDefinitions(g.as(ctx, token), req)
-		}))
+		return second(admin.ChangeDefinitions(g.as(t.Context(), token), req))
 	}
 	const sink = `"subscribe": {"account": ["writ.account.v1.Posted"]}, "discard": true, "http": {"url": "http://127.0.0.1:1/", "unknown": "park"}}`
 	const source = `"webhook": {"secret": "secret:s", "retry_horizon": "1h"}, "routes": {"*": {"kind": "account", "command": "Deposit", "id": "/id"}}}`
@@ -182,9 +175,9 @@ func (g tenantCluster) definitions(t *testing.T) {
 func (g tenantCluster) operatorsCommands(t *testing.T) {
 	const admin = "Authorization: Bearer admin\n"
 	addr := g.nodes["n1"].Addresses().HTTP
-	deposits := expectWebPatiently(t, addr, slices.Repeat([]webCall{{webDeposit, admin + webKey + "1", fiveEuros, 200, ""}}, 12))
-	reads := expectWebPatiently(t, addr, []webCall{{"GET /v1/account/bob", admin + "Writ-Tenant: beta", "", 200, ""}})
-	expectWebPatiently(t, addr, []webCall{{"GET /v1/account/own", admin, "", 200, ""}})
+	expectWeb(t, addr, slices.Repeat([]webCall{{webDeposit, admin + webKey + "1", fiveEuros, 200, ""}}, 12))
+	expectWeb(t, addr, []webCall{{"GET /v1/account/bob", admin + "Writ-Tenant: beta", "", 200, ""}})
+	expectWeb(t, addr, []webCall{{"GET /v1/account/own", admin, "", 200, ""}})
 	res, err := nodev1.NewSecurityServiceClient(g.conn(t, "n1")).ListOrders(g.as(t.Context(), "admin"), &nodev1.ListOrdersRequest{})
 	noError(t, err)
 	var got []string
@@ -194,8 +187,8 @@ func (g tenantCluster) operatorsCommands(t *testing.T) {
 		}
 	}
 	if want := []string{
-		fmt.Sprintf(`root 127.0.0.1 Read entity="beta/account/bob" %d`, reads),
-		fmt.Sprintf(`root 127.0.0.1 Submit entity="shop/account/alice" command="writ.account.v1.Deposit" %d`, deposits),
+		`root 127.0.0.1 Read entity="beta/account/bob" 1`,
+		`root 127.0.0.1 Submit entity="shop/account/alice" command="writ.account.v1.Deposit" 12`,
 	}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -212,7 +205,7 @@ func (g tenantCluster) idleConnections(t *testing.T) {
 			defer func() { _ = conn.Close() }()
 		}
 	}
-	expectWebPatiently(t, at.HTTP, []webCall{{"GET /v1/account/a", "Authorization: Bearer beta\nConnection: close", "", 200, ""}})
+	expectWeb(t, at.HTTP, []webCall{{"GET /v1/account/a", "Authorization: Bearer beta\nConnection: close", "", 200, ""}})
 	g.stopNodes("n2")
 	g.restart("n2")
 	for _, name := range g.names {

@@ -417,7 +417,7 @@ func testSampling(t *testing.T) {
 	emit := func(id string, traced func(context.Context) context.Context) *recordv1.Row {
 		t.Helper()
 		req := command(t, "actor", id, "k", &testingv1.Act{What: "emit", ToKind: "actor", ToId: "b", Text: "no"})
-		if got := insist(t, func(ctx context.Context) answer { return submit(traced(ctx), cl, req) }); got.code != codes.OK {
+		if got := submit(traced(t.Context()), cl, req); got.code != codes.OK {
 			t.Fatal(got)
 		}
 		res := c.inspect("actor", id, "")

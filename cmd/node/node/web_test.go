@@ -3,7 +3,6 @@ package node_test
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -30,9 +29,6 @@ type webCall struct {
 	has     string // in headers or body
 }
 
-// errWebUnavailable marks an unexpected response with status 503.
-var errWebUnavailable = errors.New("unavailable")
-
 func (c webCall) try(ctx context.Context, addr string) (body string, err error) {
 	method, path, _ := strings.Cut(c.request, " ")
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+addr+path, strings.NewReader(c.body))
@@ -52,9 +48,6 @@ func (c webCall) try(ctx context.Context, addr string) (body string, err error) 
 	text, err := io.ReadAll(res.Body)
 	if all := fmt.Sprint(res.Header) + string(text); res.StatusCode != c.status || !strings.Contains(all, c.has) {
 		err = fmt.Errorf("%s %q %.100q: %d %s; want %d with %s", c.request, c.headers, c.body, res.StatusCode, all, c.status, c.has)
-		if res.StatusCode == http.StatusServiceUnavailable {
-			err = fmt.Errorf("%w: %w", errWebUnavailable, err)
-		}
 	}
 	return string(text), err
 }
@@ -66,26 +59,6 @@ func expectWeb(t *testing.T, addr string, calls []webCall) {
 			t.Error(err)
 		}
 	}
-}
-
-// expectWebPatiently is like expectWeb, but repeats a call while its shard has no leader. It returns the
-// number of requests that it has sent.
-func expectWebPatiently(t *testing.T, addr string, calls []webCall) (sent int) {
-	t.Helper()
-	for _, c := range calls {
-		eventually(t, func(ctx context.Context) (any, error) {
-			sent++
-			_, err := c.try(ctx, addr)
-			if errors.Is(err, errWebUnavailable) {
-				return nil, err
-			}
-			if err != nil {
-				t.Error(err)
-			}
-			return nil, nil
-		})
-	}
-	return sent
 }
 
 const (
