@@ -111,6 +111,28 @@ func TestSettledCallThatIsParkedAgain(t *testing.T) {
 	}
 }
 
+func TestDiscardingDeclinesNoCallThatTheOldClusterMayHaveMade(t *testing.T) {
+	t.Parallel()
+	s, _ := restoredSet(t, `"own": {}, "discard": true`, time.Now().Add(-time.Minute))
+	s.cfg.State().SchemaHistory = &nodev1.SchemaHistory{Programs: map[string]*nodev1.ProgramHistory{"app": {
+		Kinds: map[string]*nodev1.KindHistory{"payer": {Schema: &nodev1.KindSchema{Events: []string{"writ.sink.v1.Answer"}}}},
+	}}}
+	rows := append(rowsOf(1, time.Now().Add(-time.Minute)), rowsOf(1, time.Now().Add(-time.Minute))...)
+	rows[0].Source.Kind, rows[1].Source.Kind, rows[1].Sequence, rows[1].LaneSequence = "payer", "payer", 2, 2
+	ledger := s.Begin(nil, rows).Ledger
+	ledger, err := Settle(ledger, &nodev1.SettleCallRequest{EventId: ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
+	if err != nil {
+		t.Fatal(err)
+	}
+	step := s.Begin(ledger, rows)
+	if len(step.Marks) != 1 || step.Marks[0].Answer == nil {
+		t.Fatalf("one verdict has answered %d calls", len(step.Marks))
+	}
+	if step = s.Begin(step.Ledger, rows[1:]); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
+		t.Errorf("the second call is not parked: %+v", step)
+	}
+}
+
 func TestBackoffOfAWrongClockIsIgnored(t *testing.T) {
 	t.Parallel()
 	s, _ := restoredSet(t, `"own": {}`, time.Now().Add(-time.Hour))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -89,7 +90,7 @@ func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
 	case k.discard && (guarded(call) || call.GetInDoubt() && s.cfg.answers(row)):
 		return k.unknown(d, call, "the sink discards its events")
 	case k.discard:
-		return k.dropAll(d, k.batch(rows))
+		return k.dropAll(d, k.batch(rows), v.state.GetRestores())
 	}
 	if err := k.unready(); err != nil {
 		return Step{Trouble: k.transientError(0, "%v", err)}
@@ -110,9 +111,15 @@ func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
 	return rows
 }
 
-func (k *sink) dropAll(d draft, rows []*recordv1.Row) Step {
+// dropAll discards a batch whose first event is known not to be in doubt. It stops at an event whose emitter
+// would be told "declined" although the cluster before a restore may have made the call.
+func (k *sink) dropAll(d draft, rows []*recordv1.Row, restores []*nodev1.Restore) Step {
 	step := Step{Ledger: d.Ledger}
-	for _, row := range rows {
+	for i, row := range rows {
+		mayBeMade := func(r *nodev1.Restore) bool { return row.GetEpoch() < r.GetEpoch() || repeated(row, r) }
+		if i > 0 && k.cfg.answers(row) && slices.ContainsFunc(restores, mayBeMade) {
+			break
+		}
 		call := newCall(k.lineage, k, row)
 		d.Counts.Discarded++
 		d.end(call, sinkv1.Call_DROPPED)
