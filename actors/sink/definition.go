@@ -109,8 +109,9 @@ func (s *Set) checkNames(d definition) error {
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(d.subscribe)) {
-		if kinds := s.cfg.Registry.Kinds(); !slices.Contains(kinds, kind) {
-			return fmt.Errorf("subscribe: kind %.64q is not registered; registered: %s", kind, strings.Join(kinds, ", "))
+		def := s.cfg.Registry.Kind(kind)
+		if def == nil || def.Internal() {
+			return fmt.Errorf("subscribe: kind %.64q is not registered; registered: %s", kind, strings.Join(s.cfg.Registry.Kinds(), ", "))
 		}
 		if len(d.subscribe[kind]) == 0 {
 			return fmt.Errorf(`subscribe: name the events of %s, or write ["*"] for all`, kind)
@@ -119,7 +120,7 @@ func (s *Set) checkNames(d definition) error {
 			if _, err := entityext.Of(s.cfg.Registry).FindMessageByName(protoreflect.FullName(event)); err != nil && event != every {
 				return fmt.Errorf("subscribe: event %.100q is not known: give the full name of its message, such as writ.account.v1.Posted", event)
 			}
-			if s.cfg.Registry.Kind(kind).Command(event) != nil && !s.handled(event) {
+			if def.Command(event) != nil && !s.handled(event) {
 				return fmt.Errorf(`subscribe: %s is a command of %s: name an event that the kind emits, or write ["*"] for all`, event, kind)
 			}
 		}

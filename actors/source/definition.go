@@ -140,7 +140,7 @@ func (d *definition) addRoutes(recordType string, text []byte, key []location, r
 		return errors.New(`write one type exactly, or "*" for all others`)
 	}
 	for _, r := range routes {
-		if registry.Kind(r.Kind).Command(r.Command).Admit(entity.Caller{Source: d.intake.ID}) != nil {
+		if r.def.Command(r.Command).Admit(entity.Caller{Source: d.intake.ID}) != nil {
 			return fmt.Errorf(`"command": %s is private: to let this source send it, declare it with entity.Private(%q)`, r.Command, d.intake.ID)
 		}
 		if r.Key == nil {
@@ -154,7 +154,7 @@ func (d *definition) addRoutes(recordType string, text []byte, key []location, r
 			return errors.New(`"id" is missing: where the entity's id is in the body, such as "/data/customer"`)
 		case r.Key == nil && !d.verifier.HasID():
 			return errors.New(`these webhooks have no id: give the source an "idempotency_key", or its "webhook" an "id_header"`)
-		case !d.legacy && registry.Kind(r.Kind).Command(r.Command).AtLeastOnce && r.Key != nil:
+		case !d.legacy && r.def.Command(r.Command).AtLeastOnce && r.Key != nil:
 			return fmt.Errorf(`"idempotency_key": %s is declared at least once, so it keeps no keys`, r.Command)
 		}
 		if err := d.checkLocations(r.locations()...); err != nil {
@@ -199,7 +199,7 @@ func (s *Sources) checkWindows(d *definition, contract *nodev1.Contract) error {
 	horizon := time.Duration(d.verifier.RetryHorizon)
 	need := horizon + 2*webhook.Tolerance
 	for _, r := range d.allRoutes() {
-		if window := s.cfg.Window(contract, s.cfg.Registry.Kind(r.Kind)); window < max(need, horizon) {
+		if window := s.cfg.Window(contract, cmp.Or(s.cfg.Registry.Kind(r.Kind), r.def)); window < max(need, horizon) {
 			return fmt.Errorf(`the sender retries for %v, and its signatures hold for some minutes more, but the window of kind %s is %v: a late retry would be executed again; it needs "writ contract set --kind %[2]s=%.0[4]fh"`,
 				horizon, r.Kind, window, math.Ceil(need.Hours()))
 		}

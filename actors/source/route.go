@@ -38,6 +38,7 @@ type route struct {
 	Constants map[string]json.RawMessage `json:"constants"`
 	Unknown   string                     `json:"unknown_fields"`
 
+	def     *entity.Definition // looked up once, because a deploy may remove the kind at any time
 	message protoreflect.MessageDescriptor
 	legacy  bool
 }
@@ -176,13 +177,14 @@ func (r *route) parse(text []byte, registry *entity.Registry) (err error) {
 	if err := connectors.Decode(text, r); err != nil {
 		return err
 	}
-	if kinds := registry.Kinds(); !slices.Contains(kinds, r.Kind) {
-		return fmt.Errorf(`"kind": %q is not registered; registered: %s`, r.Kind, strings.Join(kinds, ", "))
+	r.def = registry.Kind(r.Kind)
+	if r.def == nil || r.def.Internal() {
+		return fmt.Errorf(`"kind": %q is not registered; registered: %s`, r.Kind, strings.Join(registry.Kinds(), ", "))
 	}
-	if r.Command, err = commandjson.FullName(r.Command, registry.Kind(r.Kind).Commands()); err != nil {
+	if r.Command, err = commandjson.FullName(r.Command, r.def.Commands()); err != nil {
 		return fmt.Errorf(`"command": %w`, err)
 	}
-	handler := registry.Kind(r.Kind).Command(r.Command)
+	handler := r.def.Command(r.Command)
 	r.message = handler.Type.Descriptor()
 	for _, name := range r.Optional {
 		if _, listed := r.Fields.each[name]; !listed {

@@ -153,7 +153,7 @@ func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Me
 	if q.model {
 		tables = journal.ShownTables(tables)
 	}
-	ctx.SetTables(upgrading(cfg.Registry.Kind(q.ref.Kind), tables))
+	ctx.SetTables(upgrading(q.def, tables))
 	ctx.SetReplies(queriedReplies{})
 	defer func() {
 		p := recover()

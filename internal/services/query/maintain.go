@@ -114,7 +114,8 @@ func (r *round) run(ctx context.Context, b backlog, h tenantShard) {
 // an older revision of the projection does not count, because the newest revision may have been deployed to
 // fix it.
 func (r *round) blocks(b backlog) bool {
-	return b.model != "" && (b.revision == 0 || b.revision == journal.Newest(r.cfg.Registry.Kind(b.model)).Revision)
+	newest := journal.Newest(r.cfg.Registry.Kind(b.model))
+	return newest != nil && (b.revision == 0 || b.revision == newest.Revision)
 }
 
 func (b backlog) page(h tenantShard, after persistence.Place) (page []persistence.Place, err error) {

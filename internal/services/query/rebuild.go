@@ -3,6 +3,7 @@ package query
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -293,6 +294,9 @@ func (r *round) model(ctx context.Context, m journal.Model, held []tenantShard) 
 func (r *round) advance(ctx context.Context, m journal.Model, held []tenantShard) (_ *writv1.Projection, err error) {
 	b, def := &r.rebuilder, r.cfg.Registry.Kind(m.Kind)
 	newest, parts, behind := journal.Newest(def), make([]*nodev1.ProjectionPart, len(held)), uint64(0)
+	if newest == nil {
+		return nil, errors.New("a deploy has just removed it")
+	}
 	for i, h := range held {
 		if parts[i], err = r.projectionPart(h.shard, h.store, m, h.kinds); err != nil {
 			return nil, err

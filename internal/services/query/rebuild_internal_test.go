@@ -3,6 +3,8 @@ package query
 import (
 	"testing"
 
+	"writ/actors/entity"
+	"writ/internal/kinds/journal"
 	"writ/persistence"
 )
 
@@ -11,5 +13,19 @@ func TestRoundSkipsAKindThatHasLostItsPlan(t *testing.T) {
 	r.tenant(t.Context(), "t", []tenantShard{{kinds: []persistence.IndexStats{{Kind: "removed", Live: 1}}}})
 	if r.activity != 0 || r.err != nil {
 		t.Errorf("the round has activity %v and the error %v", r.activity, r.err)
+	}
+}
+
+func TestRemovedReadModelIsNeitherAdvancedNorBlocked(t *testing.T) {
+	registry, err := entity.NewRegistry()
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &round{Service: &Service{cfg: Config{Registry: registry}}}
+	if _, err := r.advance(t.Context(), journal.Model{Tenant: "t", Kind: "removed"}, nil); err == nil {
+		t.Error("it has a status")
+	}
+	if r.blocks(backlog{model: "removed", revision: 1}) {
+		t.Error("its backlog blocks it")
 	}
 }

@@ -67,7 +67,11 @@ func (s *Service) checkServing(ctx context.Context, m journal.Model) error {
 	if err != nil {
 		return entity.Errorf(entity.NotExecuted, "cannot tell whether read model %q serves: %v", m.Kind, err)
 	}
-	p := projectionStatus(s.cfg.Registry.Kind(m.Kind), ledger, parts)
+	def := s.cfg.Registry.Kind(m.Kind)
+	if journal.Newest(def) == nil {
+		return entity.Errorf(entity.NotExecuted, "a deploy has just removed read model %q", m.Kind)
+	}
+	p := projectionStatus(def, ledger, parts)
 	// A shard's leader reports revision 0 if its binary lacks the read model. The status p then lacks that
 	// shard's entities, so its counts may be too low.
 	counted := !slices.ContainsFunc(parts, func(part *nodev1.ProjectionPart) bool { return part.GetRevision() == 0 })
