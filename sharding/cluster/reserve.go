@@ -20,7 +20,8 @@ const (
 func StopReserved(s *nodev1.MetaState, node, holder string, now time.Time) string {
 	r := s.GetStopReservation()
 	left := time.Unix(0, r.GetUntil()).Sub(now)
-	if left <= 0 || r.GetNode() == node && (holder == "" || holder == r.GetHolder()) {
+	misdated := left > maxReservation+time.Minute // by a clock that was ahead
+	if left <= 0 || misdated || r.GetNode() == node && (holder == "" || holder == r.GetHolder()) {
 		return ""
 	}
 	return fmt.Sprintf("%s has reserved the stop of %s for another %v", r.GetHolder(), r.GetNode(), left.Round(time.Second))
