@@ -80,7 +80,7 @@ func (c *sinksSettleCommand) Run(ctx context.Context, std streams, admin nodev1.
 	if err := u.Settle(ctx, admin, verdict); err != nil {
 		return err
 	}
-	fmt.Fprintf(std.err, "the call of event %s is resolved, and its lane continues\n", u.GetEventId())
+	fmt.Fprintf(std.err, "the verdict on the call of event %s is recorded, and its lane is replayed\n", u.GetEventId())
 	return nil
 }
 

@@ -76,7 +76,7 @@ func (c *submitCommand) runFile(ctx context.Context, std streams, cluster *admin
 		_, printErr = fmt.Fprintf(std.out, "executed %d, replayed %d, rejected %d, failed %d, retries %d, %.1f s\n",
 			sum.Executed, sum.Replayed, sum.Rejected, sum.Failed, sum.Retries, sum.Seconds)
 	case err == nil && sum.Checked > 0:
-		_, printErr = fmt.Fprintf(std.out, "%s checked, nothing is wrong; nothing was sent\n%v\n", count(sum.Checked, "command"), sum.Forecast)
+		_, printErr = fmt.Fprintf(std.out, "%s checked, the file is well-formed; nothing was sent\n%v\n", count(sum.Checked, "command"), sum.Forecast)
 	}
 	return errors.Join(printErr, err)
 }

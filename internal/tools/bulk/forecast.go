@@ -16,7 +16,7 @@ import (
 type Forecast struct {
 	// Execute counts the lines whose keys are new. Their handlers can still reject them.
 	Execute int64 `json:"execute"`
-	// Replay counts the lines that have been executed, and Reject those that were rejected or cancelled.
+	// Replay counts the lines whose keys have been executed, and Reject those that were rejected or cancelled.
 	Replay int64 `json:"replay"`
 	Reject int64 `json:"reject"`
 	// Expired counts the lines whose keys may have been forgotten, and Unknown those that could not be looked up.
@@ -38,9 +38,14 @@ func (f *Forecast) String() string {
 		}
 	}
 	if f.Create == nil {
-		return string(text) + "; new entities: not known"
+		text = append(text, "; new entities: not known"...)
+	} else {
+		text = fmt.Appendf(text, "; new entities: %d", *f.Create)
 	}
-	return fmt.Sprintf("%s; new entities: %d", text, *f.Create)
+	if f.Replay+f.Reject > 0 {
+		text = append(text, "; only keys were compared: a line that has changed since it was sent gets KEY_REUSED"...)
+	}
+	return string(text)
 }
 
 // forecaster looks up the keys and entities of a file's lines, several at a time.
