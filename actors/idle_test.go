@@ -427,6 +427,26 @@ func TestAnEntityThatWaitsIsNotIdle(t *testing.T) {
 	t.Run("many lanes", func(t *testing.T) { testWaitingIsNotIdle(t, "crate", "payer", -1) })
 }
 
+// A deploy can add ExpireIdle to the kind, which then needs the lane.
+func TestLaneStaysUntilItsAnswerHasArrived(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) {
+		t.Helper()
+		w, _ := newBankWorld(t, worldConfig{shards: 3})
+		payer := ref("payer", "1")
+		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+			if req.GetPurge() == nil && req.GetRows()[0].GetDestination().GetKind() == payer.Kind {
+				return nil, entity.Errorf(entity.NotExecuted, "held").Retry(time.Second)
+			}
+			return deliver()
+		})
+		w.must(payer, "k", &num{Value: 1})
+		pause(2*time.Minute + idleTime)
+		if w.lane(payer, ref(outlet.Kind, "1")).GetNumbered() == 0 {
+			t.Error("the lane to the sink is gone")
+		}
+	})
+}
+
 func testWaitingIsNotIdle(t *testing.T, asking, asked string, command int64) {
 	t.Helper()
 	inVirtualTime(t, func(t *testing.T) {

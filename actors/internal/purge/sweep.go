@@ -25,7 +25,7 @@ import (
 // the shard's outgoing lanes, and then the applied marks of all incoming lanes, one page at a time:
 //
 //  1. It removes each outgoing lane that has no waiting events and has been idle for the idempotency window
-//     of its emitter's kind. The destination is not involved.
+//     of its emitter's kind. The destination is asked only if it may hold an answer (see waiting.go).
 //  2. For the applied marks that are idle, it asks the emitters' shards whether they have removed the lanes.
 //     Each answer includes a fence, which identifies late copies of the lanes' events (see relay/stamp.go).
 //  3. It removes the applied marks of the removed lanes, and stores the fence in their place.
@@ -116,10 +116,8 @@ func (s *sweep) run(ctx context.Context) (err error) {
 	if s.marks {
 		return s.removeMarks(ctx, slices.Concat(batches...))
 	}
-	var failed error
+	failed := s.dropUnanswered(ctx, batches)
 	for _, lanes := range batches {
-		lanes, err := s.keepUnanswered(ctx, lanes)
-		failed = cmp.Or(failed, err)
 		if len(lanes) == 0 {
 			continue
 		}

@@ -45,9 +45,9 @@ func (p *pass) planQuestions(after laneName) error {
 
 // expireIdle deletes the planned entities that wait for no answer.
 func (p *pass) expireIdle(ctx context.Context) (failed error) {
-	waiting := map[entity.Ref]bool{}
+	waiting, unreachable := map[entity.Ref]bool{}, map[uint32]bool{}
 	for len(p.calls) > 0 {
-		unanswered, err := p.unanswered(ctx, p.calls)
+		unanswered, err := p.unanswered(ctx, p.calls, unreachable)
 		for lane := range unanswered {
 			waiting[lane.source] = true
 		}
@@ -62,18 +62,22 @@ func (p *pass) expireIdle(ctx context.Context) (failed error) {
 	return cmp.Or(failed, p.call(ctx, slices.DeleteFunc(p.idle, func(c *admission.Call) bool { return waiting[c.Ref] })))
 }
 
-// keepUnanswered drops from a list of idle lanes those whose emitter can expire and may still get an answer.
-// Without the lane, the emitter's shard would not know whom to ask.
-func (t *term) keepUnanswered(ctx context.Context, lanes []*recordv1.IdleLane) ([]*recordv1.IdleLane, error) {
+// dropUnanswered drops from batches of idle lanes those whose emitter may expire and still get an answer. Without
+// the lane, the emitter's shard would not know whom to ask. A deploy can bring back a removed kind, or add ExpireIdle
+// to one that calls a sink, so only lanes between known kinds without expiry need no question.
+func (s *sweep) dropUnanswered(ctx context.Context, batches [][]*recordv1.IdleLane) error {
 	var calls []laneName
-	for _, lane := range lanes {
-		from := t.cfg.Registry.Kind(lane.GetSource().GetKind())
-		if from != nil && from.IdleExpiry() > 0 {
+	for _, lane := range slices.Concat(batches...) {
+		from, to := s.cfg.Registry.Kind(lane.GetSource().GetKind()), s.cfg.Registry.Kind(lane.GetDestination().GetKind())
+		if from == nil || to == nil || from.IdleExpiry() > 0 {
 			calls = append(calls, nameOf(lane))
 		}
 	}
-	unanswered, err := t.unanswered(ctx, calls)
-	return slices.DeleteFunc(lanes, func(lane *recordv1.IdleLane) bool { return unanswered[nameOf(lane)] }), err
+	unanswered, err := s.unanswered(ctx, calls, s.unreachable)
+	for i, lanes := range batches {
+		batches[i] = slices.DeleteFunc(lanes, func(lane *recordv1.IdleLane) bool { return unanswered[nameOf(lane)] })
+	}
+	return err
 }
 
 func nameOf(lane *recordv1.IdleLane) laneName {
@@ -81,8 +85,8 @@ func nameOf(lane *recordv1.IdleLane) laneName {
 }
 
 // unanswered returns those of the given lanes whose destination may hold an undelivered answer. That includes all
-// whose destination's shard could not be asked.
-func (t *term) unanswered(ctx context.Context, calls []laneName) (open map[laneName]bool, failed error) {
+// whose destination's shard could not be asked. Such a shard is added to unreachable, and is not asked again.
+func (t *term) unanswered(ctx context.Context, calls []laneName, unreachable map[uint32]bool) (open map[laneName]bool, failed error) {
 	open, byShard := map[laneName]bool{}, map[uint32][]*recordv1.IdleLane{}
 	for _, call := range calls {
 		shard := t.cfg.ShardOf(call.destination)
@@ -91,13 +95,14 @@ func (t *term) unanswered(ctx context.Context, calls []laneName) (open map[laneN
 	}
 	for _, shard := range slices.Sorted(maps.Keys(byShard)) {
 		for lanes := range slices.Chunk(byShard[shard], relay.MaxBatchLanes) {
-			drained, err := t.ask(ctx, shard, recordv1.Purge_FIND_DRAINED_LANES, lanes)
-			if err != nil {
-				if entity.ReasonOf(err) != entity.Invalid { // an older version does not know the question
-					failed = cmp.Or(failed, err)
-				}
+			if unreachable[shard] {
 				break
 			}
+			drained, err := t.ask(ctx, shard, recordv1.Purge_FIND_DRAINED_LANES, lanes)
+			if entity.ReasonOf(err) == entity.Invalid { // an older version does not know the question
+				break
+			}
+			unreachable[shard], failed = err != nil, cmp.Or(failed, err)
 			for _, lane := range drained.GetLanes() {
 				answers := nameOf(lane)
 				delete(open, laneName{answers.destination, answers.source})
