@@ -152,13 +152,15 @@ func (a *application) audit(wait string, more ...string) output {
 }
 
 // checkAudit runs one audit of a settled cluster. It must pass, and count the events that the lanes hold.
-func (w *world) checkAudit(lanes []*nodev1.LaneInfo) error {
+func (w *world) checkAudit(lanes []*nodev1.LaneInfo, listedAt time.Time) error {
 	out := w.application.audit("30s", "--deep")
 	var report auditReport
 	if json.Unmarshal([]byte(out.stdout), &report) != nil || !strings.Contains(strings.ReplaceAll(out.stdout, " ", ""), `"ok":true`) {
 		return violated("the audit of a settled cluster passes", "%v", out)
 	}
-	if (report.Pending > 0) != (len(lanes) > 0) {
+	// The deadline of a reply can still run a handler.
+	emitted := slices.ContainsFunc(w.application.steps[1:], func(s *handlerRun) bool { return !s.at.Before(listedAt) && !isOccurrence(s.message) })
+	if report.Pending == 0 && len(lanes) > 0 || report.Pending > 0 && len(lanes) == 0 && !emitted {
 		return violated("an audit counts the waiting events", "the lanes are %v: %v", lanes, out)
 	}
 	return nil

@@ -150,6 +150,7 @@ func (t *witness) begin(ref entity.Ref, m *message, before *v1.Record) *handlerR
 		s.rows, s.journal = maps.Clone(s.parent.rows), slices.Clip(s.parent.journal)
 	}
 	s.wrong = t.checkState(ref, before)
+	t.w.debugf("%v", s)
 	t.steps, m.runs, t.entities[ref].runs = append(t.steps, s), append(m.runs, s), append(t.entities[ref].runs, s)
 	if n := len(m.runs); n > maxRuns && time.Since(m.runs[n-maxRuns].at) < time.Minute {
 		t.w.report(violated("a handler does not run in a loop", "%v has had %d runs within a minute, the last one %v", m, maxRuns, s))

@@ -280,7 +280,9 @@ func (w *world) settle() {
 	w.stopClients()
 	w.operations.Wait()
 	var lanes []*nodev1.LaneInfo
+	var listedAt time.Time
 	w.must(w.eventually(4*time.Second, func() (err error) {
+		listedAt = time.Now()
 		if lanes, err = w.repair(); err != nil {
 			return err
 		}
@@ -293,7 +295,7 @@ func (w *world) settle() {
 	for _, f := range w.features {
 		w.report(f.check(w))
 	}
-	w.report(w.checkAudit(lanes))
+	w.report(w.checkAudit(lanes, listedAt))
 	w.report(w.checkNoProblems(lanes))
 	w.settledAt, w.recovery = time.Now(), nil
 }
