@@ -49,6 +49,15 @@ func (r *rig) put(ctx context.Context, n int, shelf string) error {
 
 func shelfOf(n int) string { return strconv.Itoa(n % shelves) }
 
+// randomText returns 2,000 characters.
+func randomText(int) string {
+	var text strings.Builder
+	for text.Len() < 2000 {
+		text.WriteString(cryptorand.Text())
+	}
+	return text.String()
+}
+
 // keepsThroughput runs some work a number of times beside 64 clients. They must keep a share of the throughput
 // that they have before and after each time, because nodes get slower as their files grow.
 func (r *rig) keepsThroughput(share float64, times int, work func()) {
@@ -93,12 +102,13 @@ func (r *rig) keepsThroughput(share float64, times int, work func()) {
 	}
 }
 
+// The shards hold about 80 MB. With much less, a backup would mostly read the log, which is not throttled.
 func TestProcessBackupsBesideClients(t *testing.T) {
-	r, _ := startItems(t, "8", 1000, shelfOf)
+	r, _ := startItems(t, "8", 40_000, randomText)
 	dir := t.TempDir()
 	key, place := filepath.Join(dir, "key"), filepath.Join(dir, "backups")
 	r.succeeds("backup", "key", key)
-	r.keepsThroughput(0.9, 4, func() {
+	r.keepsThroughput(0.9, 3, func() {
 		r.succeeds("backup", "create", "--full", "--keep=1", "--addr", r.addr(), "--to", place, "--key-file", key)
 	})
 	r.succeeds("backup", "verify", "--from", place, "--key-file", key, "--scratch", dir)
@@ -147,14 +157,8 @@ func TestProcessReadersBesideClients(t *testing.T) {
 	}
 }
 
-// The shard holds about 300 MB of random text.
+// The shard holds about 80 MB, of which a busy node copies one or two each second.
 func TestProcessSplitBesideClients(t *testing.T) {
-	r, _ := startItems(t, "1", 150_000, func(int) string {
-		var text strings.Builder
-		for text.Len() < 2000 {
-			text.WriteString(cryptorand.Text())
-		}
-		return text.String()
-	})
+	r, _ := startItems(t, "1", 40_000, randomText)
 	r.keepsThroughput(0.8, 1, func() { r.succeeds("cluster", "split", "0", "--wait", "3m", "--addr", r.addr()) })
 }
