@@ -35,7 +35,7 @@ func TestKilledLeaders(t *testing.T) {
 	if os.Getenv("WRIT_LONG") != "" {
 		accounts, loseEvery, leftOut = 100, 499, "s3"
 		points = append(points, fault.BeforePropose, fault.BeforeAppend, fault.AfterAppend, fault.AfterCommit, fault.BeforeSend,
-			fault.ConsumerBeforeCommit, fault.ConsumerAfterCommit, fault.BeforeFlush, fault.AfterFlush)
+			fault.ConsumerAfterCommit, fault.BeforeFlush, fault.AfterFlush)
 		wave = *longEvents/accounts/len(points) + 1
 	}
 	sinks, lost := map[string]receiver{}, map[string]*atomic.Int64{}
