@@ -81,6 +81,9 @@ func (w *world) checkNoProblems(lanes []*nodev1.LaneInfo) error {
 	if w.application.webhookFailed { // the warning lasts for an hour
 		caused = append(caused, problem.WebhooksRefused)
 	}
+	if w.application.processor.wasFailing() {
+		caused = append(caused, problem.SinkFailing)
+	}
 	if w.was(contractChanged, w.start, time.Now()) { // the nodes keep their flags
 		caused = append(caused, problem.ContractDiffers)
 	}

@@ -21,7 +21,7 @@ const (
 	accept           behavior = iota
 	decline                   // answer 402
 	answerLate                // book, and answer after the reply's deadline
-	loseFirstAnswer           // book, and close the connection
+	loseFirstAnswers          // book, and close the connection, sometimes for several seconds
 	failFirstAttempt          // answer 500 without booking
 	answerUnreadably          // book, and answer with a body that does not fit the declared type
 )
@@ -71,7 +71,7 @@ func (p *processor) behavior(cause string) behavior {
 	case r.IntN(10) == 0 && p.w.seed%2 == 0:
 		return answerUnreadably
 	default:
-		return pick(r, decline, answerLate, answerLate, loseFirstAnswer, failFirstAttempt)
+		return pick(r, decline, answerLate, answerLate, loseFirstAnswers, failFirstAttempt)
 	}
 }
 
@@ -90,6 +90,20 @@ func (p *processor) firstAttempt(key string) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return append(p.attempts[key], p.w.start)[0]
+}
+
+// wasFailing reports whether a node may still remember that calls have failed in a row. It does so for six minutes,
+// unless it makes another call.
+func (p *processor) wasFailing() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	recent := func(t time.Time) bool { return time.Since(t) < 6*time.Minute+noticeTime }
+	for _, attempts := range p.attempts {
+		if len(attempts) > 2 && recent(attempts[len(attempts)-1]) {
+			return true
+		}
+	}
+	return recent(p.downUntil)
 }
 
 func (p *processor) ServeHTTP(res http.ResponseWriter, req *http.Request) {
@@ -113,7 +127,8 @@ func (p *processor) ServeHTTP(res http.ResponseWriter, req *http.Request) {
 		return
 	}
 	how := p.behavior(charge.Cause)
-	first, replayed := p.receive(req.Header.Get("Idempotency-Key"), charge.Cause, how)
+	key := req.Header.Get("Idempotency-Key")
+	first, replayed := p.receive(key, charge.Cause, how)
 	if replayed {
 		res.Header().Set("Idempotent-Replayed", "true")
 	}
@@ -124,7 +139,7 @@ func (p *processor) ServeHTTP(res http.ResponseWriter, req *http.Request) {
 		body = "{}"
 	case how == answerLate && first:
 		<-time.After(2 * replyDeadline)
-	case how == loseFirstAnswer && first:
+	case how == loseFirstAnswers && time.Since(p.firstAttempt(key)) <= pick(random(p.w.seed, "lost "+charge.Cause), 0, 8*time.Second):
 		panic(http.ErrAbortHandler)
 	case how == failFirstAttempt && first:
 		res.WriteHeader(http.StatusInternalServerError)

@@ -210,11 +210,11 @@ func (a *application) startWorker(v *version) (stop func()) {
 	return stop
 }
 
-// deployApp deploys a few versions of the app, one after the other. Each changes a field and perhaps an option,
-// or is a rollback.
+// deployApp deploys a few versions of the app, one after the other. Each changes the same field number and perhaps
+// an option, or is a rollback.
 func deployApp(w *world, r *rand.Rand) {
-	a := w.application
-	for range 1 + r.IntN(4) {
+	a, n := w.application, pick(r, fieldNumbers()...)
+	for range 2 + r.IntN(3) {
 		if a.app.stop == nil {
 			return
 		}
@@ -223,7 +223,7 @@ func deployApp(w *world, r *rand.Rand) {
 			w.count(appRolledBack)
 			a.deployVersion(current.previous, onlyAddsFields(current.previous.release, current.release))
 		} else {
-			a.deployEdit(r)
+			a.deployEdit(r, n)
 		}
 		w.pass(between(r, time.Second, 12*time.Second))
 	}
@@ -238,8 +238,8 @@ func onlyAddsFields(before, after release) bool {
 }
 
 // deployEdit deploys a new version. It sometimes removes the app first.
-func (a *application) deployEdit(r *rand.Rand) {
-	w, n, current := a.w, pick(r, fieldNumbers()...), a.app.current
+func (a *application) deployEdit(r *rand.Rand, n protowire.Number) {
+	w, current := a.w, a.app.current
 	was, use := current.release[fieldOption(n).name], pick(r, debt, bonus)
 	if was >= debt {
 		use = pick(r, unused, reserved, map[int]int{debt: renamedDebt, renamedDebt: debt, bonus: unused}[was])
