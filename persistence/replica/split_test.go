@@ -81,14 +81,7 @@ func (s *splitting) split(nodes ...string) {
 }
 
 // kill ends a node without a flush, and frees its directory.
-func (s *splitting) kill(name string) {
-	for _, r := range s.host(name).Replicas() {
-		if r.Store() != nil {
-			_, _ = r.Store().Apply(1<<62, 0, nil) // a store that has failed writes nothing more
-		}
-	}
-	_ = s.sever(name).Close(s.t.Context())
-}
+func (s *splitting) kill(name string) { _ = s.sever(name).Kill() }
 
 func (s *splitting) restart(nodes ...string) {
 	s.t.Helper()
@@ -250,7 +243,7 @@ func testSplitUnderWrites(t *testing.T) {
 
 	// A restart does not end the delay, although nothing else opens the parent again.
 	s.host("c").Replica(0).KeepLog("backup", seal, time.Hour)
-	s.kill("c")
+	_ = s.sever("c").Close(t.Context()) // its replicas report that they were cut off
 	h = s.start("c")
 	if gone, err := h.Retire(0); gone || err != nil {
 		t.Fatalf("retired after a restart: %t, %v", gone, err)
