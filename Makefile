@@ -168,7 +168,7 @@ test-full: build tools-test ## The quick and the slow tests in one run
 
 .PHONY: timing
 timing: build tools-test ## "make test-full" with its limits on wall-clock time enforced; needs an idle machine
-	@WRIT_LONG= WRIT_TIMING=1 $(gotestsum) -- $(test-flags) -p 1 -parallel 4 $(test-packages)
+	@WRIT_LONG= COMBINED_DURATION= WRIT_TIMING=1 $(gotestsum) -- $(test-flags) -p 1 -parallel 4 $(test-packages)
 
 .PHONY: portable
 portable: ## What nodes do on macOS in place of Linux's own calls, run on Linux
