@@ -58,8 +58,7 @@ func (c *Conn) Connect(ctx context.Context) error {
 // node if the connection fails, or if the node cannot reach a leader; see [Retries] for why that is safe.
 // If a call that changes the cluster fails but may have taken effect, the error wraps [ErrUnknown].
 func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
-	repeatable := strings.HasPrefix(method, "/"+nodev1.AdminService_ServiceDesc.ServiceName+"/") ||
-		strings.HasPrefix(method, "/"+nodev1.TenantService_ServiceDesc.ServiceName+"/") // it only reads
+	repeatable := isRepeatable(method)
 	if !changes(req) {
 		return c.invoke(ctx, repeatable, func(n *nodeConn) error { return n.Invoke(ctx, method, req, reply, opts...) })
 	}
@@ -83,11 +82,19 @@ func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, opts .
 	}
 }
 
+func isRepeatable(method string) bool {
+	return strings.HasPrefix(method, "/"+nodev1.AdminService_ServiceDesc.ServiceName+"/") ||
+		strings.HasPrefix(method, "/"+nodev1.TenantService_ServiceDesc.ServiceName+"/") // it only reads
+}
+
 func (c *Conn) invoke(ctx context.Context, repeatable bool, attempt func(*nodeConn) error) error {
 	return c.call(ctx, repeatable, func(n *nodeConn) error {
 		err := attempt(n)
 		if repeatable && leaderless(err) {
-			return c.askOthers(ctx, n, attempt, err)
+			return c.askOthers(ctx, n, err, func(other *nodeConn) error {
+				defer func() { _ = other.Close() }()
+				return attempt(other)
+			})
 		}
 		return err
 	})
@@ -110,25 +117,64 @@ func leaderless(err error) bool {
 }
 
 // askOthers repeats a call that one node has refused with err, because that node may be cut off from the
-// majority. It leaves that node's connection open, since other calls may be using it.
-func (c *Conn) askOthers(ctx context.Context, refused *nodeConn, invoke func(*nodeConn) error, err error) error {
+// majority. It leaves that node's connection open, since other calls may be using it. The function invoke must
+// close the connection that it gets.
+func (c *Conn) askOthers(ctx context.Context, refused *nodeConn, err error, invoke func(*nodeConn) error) error {
 	all := c.cluster.endpoints(ctx)
 	for i := 1; i < len(all) && leaderless(err); i++ {
 		if other, failed := c.cluster.try(ctx, all[(refused.index+i)%len(all)], c.probe); failed == nil {
 			err = invoke(other)
-			_ = other.Close()
 		}
 	}
 	return err
 }
 
-// NewStream implements grpc.ClientConnInterface. A stream that breaks after it was opened is not repeated.
-func (c *Conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (s grpc.ClientStream, err error) {
-	err = c.call(ctx, true, func(n *nodeConn) (err error) {
-		s, err = n.NewStream(ctx, desc, method, opts...)
+// NewStream implements grpc.ClientConnInterface. A listing of the admin service is repeated on another node if
+// its node cannot reach a leader. A stream that breaks after its first message is not repeated.
+func (c *Conn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	s := &listing{}
+	err := c.call(ctx, true, func(n *nodeConn) (err error) {
+		s.failOver = func(first any, refusal error) error {
+			return c.askOthers(ctx, n, refusal, func(other *nodeConn) error {
+				stream, err := other.NewStream(ctx, desc, method, opts...)
+				if err != nil {
+					_ = other.Close()
+					return err
+				}
+				_, _ = stream.SendMsg(s.request), stream.CloseSend() // RecvMsg reports why they have failed
+				s.ClientStream, err = stream, stream.RecvMsg(first)
+				context.AfterFunc(stream.Context(), func() { _ = other.Close() })
+				return err
+			})
+		}
+		s.ClientStream, err = n.NewStream(ctx, desc, method, opts...)
 		return err
 	})
-	return s, err
+	if err != nil || desc.ClientStreams || !isRepeatable(method) {
+		return s.ClientStream, err
+	}
+	return s, nil
+}
+
+// listing is a stream with one request, which can move to another node until its first answer.
+type listing struct {
+	grpc.ClientStream
+	request  any
+	failOver func(first any, refusal error) error // nil after the first answer
+}
+
+func (s *listing) SendMsg(request any) error {
+	s.request = request
+	return s.ClientStream.SendMsg(request)
+}
+
+func (s *listing) RecvMsg(answer any) error {
+	err := s.ClientStream.RecvMsg(answer)
+	if s.failOver != nil && leaderless(err) {
+		err = s.failOver(answer, err)
+	}
+	s.failOver = nil
+	return err
 }
 
 func (c *Conn) call(ctx context.Context, repeatable bool, do func(*nodeConn) error) error {

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"writ/actors/entity"
+	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/certs"
 )
@@ -73,6 +74,25 @@ func TestFailoverTriesTheFailedNodeLast(t *testing.T) {
 			t.Fatalf("%v, %v; want an answer from %s", s, err, want)
 		}
 		_ = conn.node.Close()
+	}
+}
+
+// ListLanes lists two lanes, except on n1, which is cut off.
+func (d *fakeNode) ListLanes(_ *nodev1.ListLanesRequest, stream grpc.ServerStreamingServer[nodev1.LaneInfo]) error {
+	if d.name == "n1" {
+		return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "no leader"))
+	}
+	return errors.Join(stream.Send(&nodev1.LaneInfo{}), stream.Send(&nodev1.LaneInfo{}))
+}
+
+func TestListingAsksAnotherNode(t *testing.T) {
+	t.Parallel()
+	_, _, w := fakeNodes(t)
+	defer w.cluster.Close()
+	lanes := 0
+	stream, err := w.cluster.Admin().ListLanes(t.Context(), &nodev1.ListLanesRequest{})
+	if err := Drain(stream, err, func(*nodev1.LaneInfo) error { lanes++; return nil }); err != nil || lanes != 2 {
+		t.Errorf("%d lanes, %v", lanes, err)
 	}
 }
 
