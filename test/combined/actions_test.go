@@ -86,7 +86,8 @@ func (w *world) deploy(r *rand.Rand, next release) {
 		shorter := func(o option[time.Duration]) bool {
 			return o.of(next) > 0 && (o.of(next) < o.of(current) || o.of(current) == 0)
 		}
-		if (shorter(k.window) || shorter(k.expireIdle) || shorter(k.retainFor)) && !strings.Contains(out.stdout, k.name) {
+		overridden := k == w.application.all[0] && w.was(contractChanged, w.start, time.Now())
+		if (shorter(k.window) && !overridden || shorter(k.expireIdle) || shorter(k.retainFor)) && !strings.Contains(out.stdout, k.name) {
 			w.report(violated("check warns of a shorter lifetime", "%v", out))
 		}
 	}
