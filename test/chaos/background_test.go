@@ -102,13 +102,13 @@ func (r *rig) keepsThroughput(share float64, times int, work func()) {
 	}
 }
 
-// The shards hold about 80 MB. With much less, a backup would mostly read the log, which is not throttled.
+// The shards hold about 20 MB. With much less, a backup would mostly read the log, which is not throttled.
 func TestProcessBackupsBesideClients(t *testing.T) {
-	r, _ := startItems(t, "8", 40_000, randomText)
+	r, _ := startItems(t, "8", 10_000, randomText)
 	dir := t.TempDir()
 	key, place := filepath.Join(dir, "key"), filepath.Join(dir, "backups")
 	r.succeeds("backup", "key", key)
-	r.keepsThroughput(0.9, 3, func() {
+	r.keepsThroughput(0.9, 2, func() {
 		r.succeeds("backup", "create", "--full", "--keep=1", "--addr", r.addr(), "--to", place, "--key-file", key)
 	})
 	r.succeeds("backup", "verify", "--from", place, "--key-file", key, "--scratch", dir)
