@@ -48,7 +48,7 @@ type clusterStatusCommand struct {
 
 // Run implements the subcommand.
 func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	s, err := adminclient.Ask(ctx, cluster, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{Links: true})
+	s, err := cluster.StatusWith(ctx, &nodev1.StatusRequest{Links: true})
 	if err != nil {
 		return err
 	}

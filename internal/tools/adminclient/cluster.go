@@ -178,9 +178,25 @@ func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
 	return who.GetTenant(), nil
 }
 
-// Status returns the status of the first node that answers, even if the cluster has not formed yet.
+// Status returns the status of the first node that knows the cluster's shards, because a node that is starting
+// would report an empty cluster without problems. If there is none, it returns that of the first node that answers.
 func (c *Cluster) Status(ctx context.Context) (*nodev1.StatusResponse, error) {
-	return Ask(ctx, c, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, &nodev1.StatusRequest{})
+	return c.StatusWith(ctx, &nodev1.StatusRequest{})
+}
+
+// StatusWith is like Status, for a request with options.
+func (c *Cluster) StatusWith(ctx context.Context, req *nodev1.StatusRequest) (*nodev1.StatusResponse, error) {
+	s, err := Ask(ctx, c, nodev1.NewAdminServiceClient, nodev1.AdminServiceClient.Status, req)
+	if err != nil || KnowsShards(s) == nil {
+		return s, err
+	}
+	for _, at := range c.endpoints(ctx) {
+		if conn, err := c.try(ctx, at, HasShards); err == nil {
+			s, err := nodev1.NewAdminServiceClient(conn).Status(ctx, req)
+			return s, errors.Join(err, conn.Close())
+		}
+	}
+	return s, nil
 }
 
 // Guarantee returns the contract and whether it holds. If local is true, only the answering node is

@@ -77,6 +77,17 @@ func TestFailoverTriesTheFailedNodeLast(t *testing.T) {
 	}
 }
 
+func TestStatusPrefersANodeThatKnowsTheCluster(t *testing.T) {
+	t.Parallel()
+	n1, n2, w := fakeNodes(t)
+	for i, want := range []string{"n2", "n1"} {
+		[]*fakeNode{n1, n2}[i].forming.Store(true)
+		if s, err := w.cluster.Status(t.Context()); err != nil || s.GetNode() != want {
+			t.Errorf("%v, %v; want an answer from %s", s, err, want)
+		}
+	}
+}
+
 // ListLanes lists two lanes, except on n1, which is cut off.
 func (d *fakeNode) ListLanes(_ *nodev1.ListLanesRequest, stream grpc.ServerStreamingServer[nodev1.LaneInfo]) error {
 	if d.name == "n1" {
