@@ -107,7 +107,7 @@ func (a *application) unfinishedJobs() error {
 		}
 		k := a.kindOf(entity.Ref{Tenant: tenants()[0], Kind: job.GetSpec().GetKind(), ID: idOf(0)})
 		expired := strings.Contains(job.GetWaitingFor(), client.ReasonExpired) && a.wasAhead(k, time.Now())
-		ahead := strings.Contains(job.GetWaitingFor(), "ahead of the clock") && a.w.was(clockBelieved, a.w.start, time.Now())
+		ahead := strings.Contains(job.GetWaitingFor(), "ahead of the clock") && a.w.was(clockBelieved|clockGuessed, a.w.start, time.Now())
 		if expired || ahead { // it would wait for the time of the wrong clock
 			a.w.writ("jobs", "cancel", job.GetSpec().GetName())
 		}
