@@ -79,6 +79,9 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 		}
 		if !k.promise.OpenMark {
 			call.InDoubt = call.GetInDoubt() || waited
+			if k.discard { // it is not repeated, so its outcome needs a verdict
+				call.InDoubt, call.Restored = true, r.GetEpoch()
+			}
 			continue
 		}
 		if !guarded(call) {

@@ -112,12 +112,16 @@ func TestSettledCallThatIsParkedAgain(t *testing.T) {
 }
 
 func TestDiscardingDeclinesNoCallThatTheOldClusterMayHaveMade(t *testing.T) {
-	t.Parallel()
-	s, _ := restoredSet(t, `"own": {}, "discard": true`, time.Now().Add(-time.Minute))
+	t.Run("waiting", func(t *testing.T) { testDiscarding(t, `"own": {}`, 1) })
+	t.Run("emitted again", func(t *testing.T) { testDiscarding(t, `"webhook": {"url": "http://a.invalid"}`, 100) })
+}
+
+func testDiscarding(t *testing.T, connector string, epoch uint64) {
+	s, _ := restoredSet(t, connector+`, "discard": true`, time.Now().Add(-time.Minute))
 	s.cfg.State().SchemaHistory = &nodev1.SchemaHistory{Programs: map[string]*nodev1.ProgramHistory{"app": {
 		Kinds: map[string]*nodev1.KindHistory{"payer": {Schema: &nodev1.KindSchema{Events: []string{"writ.sink.v1.Answer"}}}},
 	}}}
-	rows := append(rowsOf(1, time.Now().Add(-time.Minute)), rowsOf(1, time.Now().Add(-time.Minute))...)
+	rows := append(rowsOf(epoch, time.Now().Add(-time.Minute)), rowsOf(epoch, time.Now().Add(-time.Minute))...)
 	rows[0].Source.Kind, rows[1].Source.Kind, rows[1].Sequence, rows[1].LaneSequence = "payer", "payer", 2, 2
 	ledger := s.Begin(nil, rows).Ledger
 	ledger, err := Settle(ledger, &nodev1.SettleCallRequest{EventId: ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
