@@ -115,10 +115,10 @@ func (o Orphan) AdvanceMark(name LaneName, position uint64) error {
 	return o.edit(func(e machine.Editor) error { return e.AdvanceMark(name.Source, name.Destination, position) })
 }
 
-// SetLaneStatus parks or resumes a lane.
-func (o Orphan) SetLaneStatus(name LaneName, status recordv1.Lane_Status, reason string) error {
+// ParkLane stops a lane until an operator acts.
+func (o Orphan) ParkLane(name LaneName, reason string) error {
 	return o.edit(func(e machine.Editor) error {
-		e.SetLaneStatus(name.Source, name.Destination, status, reason)
+		e.ParkLane(name.Source, name.Destination, reason)
 		return nil
 	})
 }

@@ -86,6 +86,9 @@ func (a *application) repairPayments(lanes []*nodev1.LaneInfo) {
 	if a.all[0].webhooks && a.all[0].defers {
 		w.writ("sources", "retry", sourceName, "--all", "--rejected")
 	}
+	if stuckFor(lanes, "UNKNOWN_EFFECT") && strings.Contains(w.writ("sinks", "settle", sinkName).stderr, "whose record is lost") {
+		w.writ("lanes", "replay", "--destination", sinkName, "--reason", "UNKNOWN_EFFECT", "--yes")
+	}
 	// After a restore, the calls of one lane are parked one after the other.
 	for round := 0; round < 10 && stuckFor(lanes, "UNKNOWN_EFFECT") && a.settleCalls(); round++ {
 		w.pass(time.Second)

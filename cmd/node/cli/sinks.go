@@ -57,9 +57,16 @@ func (c *sinksSettleCommand) Run(ctx context.Context, std streams, admin nodev1.
 	if (c.Event != "") != (c.Happened || c.NotHappened || c.Failed) {
 		return usage("give an event's id with --happened, --not-happened or --failed; \"writ sinks settle %s\" lists the ids", c.Name)
 	}
-	calls, err := adminclient.UnknownCalls(ctx, admin, c.Name)
+	calls, unrecorded, err := adminclient.UnknownCalls(ctx, admin, c.Name)
 	if err != nil {
 		return err
+	}
+	for _, l := range unrecorded {
+		fmt.Fprintf(std.err, "warning: the lane from %s to %s of tenant %s is parked at an unknown call whose record is lost: see docs/operate/recover.md#calls-without-a-record\n",
+			oneLine(adminclient.NameOf(l.Info.GetSource())), oneLine(adminclient.NameOf(l.Info.GetDestination())), oneLine(l.Info.GetSource().GetTenant()))
+	}
+	if c.Event == "" && len(calls) == 0 && len(unrecorded) > 0 {
+		return nil
 	}
 	if c.Event == "" {
 		return c.list(std, calls)

@@ -81,22 +81,25 @@ type UnknownCall struct {
 
 // UnknownCalls lists a sink's calls whose outcome is unknown. It includes a call that has been settled if its
 // lane is still parked. [UnknownCall.Settle] was then interrupted before it replayed the lane, and can be
-// repeated.
-func UnknownCalls(ctx context.Context, admin nodev1.AdminServiceClient, name string) (calls []UnknownCall, err error) {
+// repeated. It also returns the lanes that are parked at such a call which the sink's ledger lacks, because a
+// recovery has taken it from an earlier moment.
+func UnknownCalls(ctx context.Context, admin nodev1.AdminServiceClient, name string) (calls []UnknownCall, unrecorded []Lane, err error) {
 	if _, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: nodev1.Definition_SINK, Name: name}); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	err = EachLane(ctx, admin, &nodev1.ListLanesRequest{ParkedOnly: true, Filter: &nodev1.LaneFilter{DestinationKind: name}}, func(l Lane) error {
 		if !storedtext.ParkedAsUnknown(l.Info.GetLane()) {
 			return nil
 		}
 		call, _, err := Calls(ctx, admin, l)
-		if call != nil {
+		if call.GetState() == sinkv1.Call_UNKNOWN || call.GetSettled() {
 			calls = append(calls, UnknownCall{call, l})
+		} else {
+			unrecorded = append(unrecorded, l)
 		}
 		return err
 	})
-	return calls, err
+	return calls, unrecorded, err
 }
 
 // EmitterOf names the entity whose event a call carries.

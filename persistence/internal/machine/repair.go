@@ -92,12 +92,12 @@ func (e Editor) AdvanceMark(source, destination entity.Ref, position uint64) err
 	return err
 }
 
-// SetLaneStatus parks or resumes an existing lane.
-func (e Editor) SetLaneStatus(source, destination entity.Ref, status recordv1.Lane_Status, reason string) {
+// ParkLane stops an existing lane until an operator acts.
+func (e Editor) ParkLane(source, destination entity.Ref, reason string) {
 	sm, key := e.sm, codec.LaneKey(source, destination)
 	old, lane := sm.lane(key)
 	before := lane
-	lane.Status, lane.Reason = status, []byte(reason)
+	lane.Status, lane.Reason = recordv1.Lane_PARKED, []byte(reason)
 	sm.indexLane(key, &before, &lane)
 	sm.put(codec.LanesBucket, key, lane.Encode(sm.value[:]), old)
 }

@@ -8,12 +8,10 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/format"
 	"writ/internal/base/lineage"
-	"writ/internal/base/storedtext"
 	"writ/internal/base/util/protoref"
 	"writ/internal/services/verify"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
-	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
 
@@ -134,9 +132,6 @@ func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Re
 	}
 	return verify.EachEnd(store.Store, false, func(end *nodev1.AuditLane) error {
 		name := nameOf(end)
-		if err := replayUnknownCall(store, end); err != nil {
-			return err
-		}
 		mark, err := all.of(name.Destination).Applied(name.Destination, name.Source)
 		if err == nil && mark == nil && all.force {
 			if settled, err := all.settleRemovedMark(end, r); settled || err != nil {
@@ -154,20 +149,6 @@ func (all stores) reconcile(ctx context.Context, store persistence.Orphan, r *Re
 		return errors.Join(destination.AdvanceMark(name, applied), destination.RaiseMark(name, confirmed),
 			store.CountSkipped(name, confirmed-applied))
 	})
-}
-
-// replayUnknownCall resumes a lane that is parked at a call with an unknown outcome. The sink's restored ledger may
-// lack the call, which nobody could then settle. The sink records it again, as one that the old cluster may have made.
-func replayUnknownCall(store persistence.Orphan, end *nodev1.AuditLane) error {
-	if end.GetPending() == 0 {
-		return nil
-	}
-	name := nameOf(end)
-	lane, err := store.Lane(name.Source, name.Destination)
-	if err != nil || !storedtext.ParkedAsUnknown(lane) {
-		return err
-	}
-	return store.SetLaneStatus(name, recordv1.Lane_ACTIVE, "")
 }
 
 // doubtReason is the reason with which settleRemovedMark parks a lane.
@@ -204,7 +185,7 @@ func (all stores) settleRemovedMark(end *nodev1.AuditLane, r *Report) (settled b
 	r.addWaiting(name.Destination.Kind, end.GetPending())
 	if inDoubt && end.GetPending() > 0 {
 		r.PossiblyApplied = append(r.PossiblyApplied, newLane(name, "", end.GetConfirmed()+1, end.GetNumbered()))
-		err = source.SetLaneStatus(name, recordv1.Lane_PARKED, doubtReason)
+		err = source.ParkLane(name, doubtReason)
 	}
 	return true, errors.Join(err, destination.AdvanceMark(name, end.GetConfirmed()))
 }

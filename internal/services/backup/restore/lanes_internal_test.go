@@ -64,34 +64,13 @@ func storeWith(t *testing.T, shard uint32, records []*recordv1.Record) persisten
 	return persistence.Orphan{Store: store}
 }
 
-// oneInEachShard returns an entity of each of two shards.
-func oneInEachShard() (refs [2]entity.Ref) {
-	for i := range 20 {
-		ref := entity.Ref{Tenant: "t", Kind: "k", ID: fmt.Sprint(i)}
-		refs[sharding.Locate(2, ref)] = ref
-	}
-	return refs
-}
-
-func TestOnlyUnknownCallsAreReplayed(t *testing.T) {
-	t.Parallel()
-	ends := oneInEachShard()
-	for reason, want := range map[string]recordv1.Lane_Status{"UNKNOWN_EFFECT: no reply": recordv1.Lane_ACTIVE, "REJECTED: no": recordv1.Lane_PARKED} {
-		source, _ := laneHistory(ends[0], ends[1], recordv1.Purge_REMOVE_IDLE_MARKS)
-		all := stores{shards: sharding.Unsplit(2), open: []persistence.Orphan{storeWith(t, 0, source[:1]), storeWith(t, 1, nil)}}
-		parked := all.open[0].SetLaneStatus(persistence.LaneName{Source: ends[0], Destination: ends[1]}, recordv1.Lane_PARKED, reason)
-		reconciled := all.reconcileAll(t.Context(), nil, &Report{})
-		lane, unread := all.open[0].Lane(ends[0], ends[1])
-		audit, unaudited := all.open[0].Audit(t.Context())
-		if err := errors.Join(parked, reconciled, unread, unaudited); err != nil || lane.GetStatus() != want || len(audit.Findings) > 0 {
-			t.Errorf("%s: the lane is %v, with the audit %v: %v", reason, lane, audit, err)
-		}
-	}
-}
-
 func TestForcedRecoveryOfIdleLanes(t *testing.T) {
 	t.Parallel()
-	ends := oneInEachShard()
+	var ends [2]entity.Ref
+	for i := range 20 {
+		ref := entity.Ref{Tenant: "t", Kind: "k", ID: fmt.Sprint(i)}
+		ends[sharding.Locate(2, ref)] = ref
+	}
 	for _, c := range []struct {
 		name                string
 		source, destination int  // the number of records that each shard has
