@@ -112,7 +112,10 @@ func guarded(call *sinkv1.Call) bool { return call.GetInDoubt() && len(call.GetR
 
 // expendable reports whether a call can safely be dropped from the ledger, because nothing would be lost but
 // its count of attempts.
-func expendable(call *sinkv1.Call) bool { return !guarded(call) && call.GetUnknownAttempts() == 0 }
+func expendable(call *sinkv1.Call) bool {
+	awaitsOrHasVerdict := call.GetState() == sinkv1.Call_UNKNOWN || call.GetSettled() && call.GetState() != sinkv1.Call_OPEN
+	return !guarded(call) && call.GetUnknownAttempts() == 0 && !awaitsOrHasVerdict
+}
 
 func sameEmitter(a, b *sinkv1.Call) bool {
 	return a.GetSourceId() == b.GetSourceId() && a.GetSourceKind() == b.GetSourceKind()

@@ -12,6 +12,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
+const restoredReason = "the cluster was restored, and the old one may have made the call"
+
 // originCluster returns the id and the epoch of the cluster that emitted an event. The event's id is derived
 // from these, so that it stays the same after a restore and a receiver still recognizes the event.
 //
@@ -80,7 +82,10 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 		if !k.promise.OpenMark {
 			call.InDoubt = call.GetInDoubt() || waited
 			if k.discard { // it is not repeated, so its outcome needs a verdict
-				call.InDoubt, call.Restored = true, r.GetEpoch()
+				call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), restoredReason
+				if !waited && (call.GetEventId() != call.GetIdempotencyKey() || !r.GetStableKeys()) {
+					call.Reason += " under another id, so look for it by its contents"
+				}
 			}
 			continue
 		}
@@ -89,7 +94,7 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 			call.FirstAt = earliestCall(row, r)
 			call.LastAt, call.RequestSha256 = call.GetFirstAt(), k.digest(&e)
 		}
-		call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), "the cluster was restored, and the old one may have made the call"
+		call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), restoredReason
 		switch sum := sha256.Sum256([]byte(k.stored.GetJson())); {
 		case !waited && (call.GetIdempotencyKey() == "" || !r.GetStableKeys() || !k.promise.SendsKey):
 			park = "it would have had another id there"

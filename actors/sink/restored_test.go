@@ -124,7 +124,11 @@ func testDiscarding(t *testing.T, connector string, epoch uint64) {
 	rows := append(rowsOf(epoch, time.Now().Add(-time.Minute)), rowsOf(epoch, time.Now().Add(-time.Minute))...)
 	rows[0].Source.Kind, rows[1].Source.Kind, rows[1].Sequence, rows[1].LaneSequence = "payer", "payer", 2, 2
 	ledger := s.Begin(nil, rows).Ledger
-	ledger, err := Settle(ledger, &nodev1.SettleCallRequest{EventId: ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
+	parked := ledger.GetPending()[0]
+	if expendable(parked) || !strings.HasPrefix(parked.GetReason(), restoredReason) || strings.Contains(parked.GetReason(), "another id") != (epoch > 1) {
+		t.Errorf("an operator cannot rely on the record %v", parked)
+	}
+	ledger, err := Settle(ledger, &nodev1.SettleCallRequest{EventId: parked.GetEventId(), Verdict: sinkv1.Call_OPEN})
 	if err != nil {
 		t.Fatal(err)
 	}

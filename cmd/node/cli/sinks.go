@@ -105,8 +105,11 @@ func (c *sinksSettleCommand) list(std streams, calls []adminclient.UnknownCall) 
 	table := newTable(std.out)
 	fmt.Fprintln(table, "EVENT\tTENANT\tEMITTER\tFIRST ATTEMPT\tATTEMPTS\tREASON")
 	for _, u := range calls {
-		err = errors.Join(err, row(table, u.GetEventId(), u.Lane.Info.GetSource().GetTenant(), adminclient.EmitterOf(u.Call),
-			time.Unix(0, u.GetFirstAt()).UTC().Format(time.RFC3339), u.GetAttempts(), u.GetReason()))
+		first := "unknown"
+		if u.GetFirstAt() != 0 {
+			first = time.Unix(0, u.GetFirstAt()).UTC().Format(time.RFC3339)
+		}
+		err = errors.Join(err, row(table, u.GetEventId(), u.Lane.Info.GetSource().GetTenant(), adminclient.EmitterOf(u.Call), first, u.GetAttempts(), u.GetReason()))
 	}
 	err = errors.Join(err, table.Flush())
 	fmt.Fprintf(std.err, "ask the receiver about each, then: writ sinks settle %s EVENT --happened, --not-happened or --failed\n", c.Name)

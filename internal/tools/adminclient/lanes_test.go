@@ -13,6 +13,8 @@ import (
 	"writ/internal/base/shardmap"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // splitsWhileListing is a cluster of one shard. It and its first child are each sealed after
@@ -67,5 +69,23 @@ func TestEachLaneOnceThoughItsShardSplits(t *testing.T) {
 	slices.Sort(got)
 	if err != nil || !slices.Equal(got, cluster.ids) {
 		t.Errorf("%v, %v", got, err)
+	}
+}
+
+// olderLedger is a sink that still has the call for the fifth event of a lane.
+type olderLedger struct{ nodev1.AdminServiceClient }
+
+func (olderLedger) Inspect(context.Context, *nodev1.InspectRequest, ...grpc.CallOption) (*nodev1.InspectResponse, error) {
+	call := &sinkv1.Call{SourceKind: ref("a").GetKind(), SourceId: "a", LaneSequence: 5}
+	return &nodev1.InspectResponse{Ledger: &sinkv1.Ledger{Pending: []*sinkv1.Call{call}}}, nil
+}
+
+func TestCallOfAnAcknowledgedEventIsNotPending(t *testing.T) {
+	t.Parallel()
+	for confirmed, want := range map[uint64]bool{4: true, 5: false} {
+		lane := Lane{Info: &nodev1.LaneInfo{Source: ref("a"), Lane: &recordv1.Lane{Confirmed: confirmed}}}
+		if call, _, err := Calls(t.Context(), olderLedger{}, lane); err != nil || (call != nil) != want {
+			t.Errorf("with %d events acknowledged: %v, %v", confirmed, call, err)
+		}
 	}
 }

@@ -124,5 +124,9 @@ func (u UnknownCall) Settle(ctx context.Context, admin nodev1.AdminServiceClient
 func Calls(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (pending *sinkv1.Call, ended []*sinkv1.Call, err error) {
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: l.Info.GetDestination()})
 	ended = slices.DeleteFunc(seen.GetLedger().GetEnded(), func(c *sinkv1.Call) bool { return EmitterOf(c) != NameOf(l.Info.GetSource()) })
-	return pendingCall(seen.GetLedger(), &recordv1.Row{Source: l.Info.GetSource()}), ended, err
+	pending = pendingCall(seen.GetLedger(), &recordv1.Row{Source: l.Info.GetSource()})
+	if pending.GetLaneSequence() <= l.Info.GetLane().GetConfirmed() { // a recovered ledger can be older than the lane
+		return nil, ended, err
+	}
+	return pending, ended, err
 }
