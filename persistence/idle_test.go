@@ -182,3 +182,22 @@ func TestLanesCostTheSameForAnyState(t *testing.T) {
 		audit(t, child)
 	}
 }
+
+func TestRecordsOfPurgesAreChecked(t *testing.T) {
+	t.Parallel()
+	d := newDocs(t, config(t), format.RetiredApart)
+	for through, want := range map[int64]string{-1: "record", 0: ""} {
+		step := &recordv1.Purge{Step: recordv1.Purge_REMOVE_IDLE_MARKS, Fence: []byte{7}, RemovedThrough: through}
+		if got := persistence.Refused(d.try(d.purgeStep(step))[0]); got != want {
+			t.Errorf("the time %d fails the check %q, want %q", through, got, want)
+		}
+	}
+	for f, want := range map[uint32]string{format.Purge - 1: "record", format.Purge: ""} {
+		d := newDocs(t, config(t), f)
+		r, c := d.commit(ref("a"))
+		c.ExpireAt = 1
+		if got := persistence.Refused(d.try(r)[0]); got != want {
+			t.Errorf("in format %d, an expiry fails the check %q, want %q", f, got, want)
+		}
+	}
+}

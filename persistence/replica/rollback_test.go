@@ -39,3 +39,34 @@ func TestRollbackDetectorKnowsItsOwnStamps(t *testing.T) {
 		}
 	}
 }
+
+func TestPeersRememberEachOthersNewestStamp(t *testing.T) {
+	t.Parallel()
+	detectors := map[string]*rollbackDetector{}
+	for _, name := range []string{"a", "b"} {
+		h := idleHost(Config{Dir: t.TempDir()})
+		noError(t, h.prepareDir())
+		noError(t, h.openLog())
+		defer h.log.Close()
+		h.rollbackDetector.synced, h.rollbackDetector.stamps.Last = 5, 9
+		detectors[name] = &h.rollbackDetector
+	}
+	send := func(from, to, incarnation string) uint64 {
+		e, _ := detectors[from].announce(Server{Node: to}, &stampsSent{})
+		e.From.Node, e.From.Incarnation = from, incarnation
+		noError(t, detectors[to].observe(e))
+		return detectors[to].stamps.Peers[from].Stamp
+	}
+	if got := send("a", "b", ""); got != 0 {
+		t.Errorf("a has sent the stamp %d before it was checked", got)
+	}
+	for _, c := range []struct {
+		incarnation  string
+		synced, want uint64
+	}{{"", 5, 5}, {"", 7, 7}, {"", 6, 7}, {"new", 3, 3}} {
+		detectors["b"].synced = c.synced
+		if got := send("b", "a", c.incarnation); got != c.want {
+			t.Errorf("%+v: a remembers %d", c, got)
+		}
+	}
+}

@@ -273,6 +273,7 @@ func testJobOutcomesAndControls(t *testing.T) {
 	for _, problem := range []string{"x-reject rejected NO_WAY", "x-panic failed HANDLER_PANIC", "x-timeout unknown REPLY_TIMEOUT", "x-pending unknown REPLY_PENDING"} {
 		c.expect(0, "jobs show odd", problem)
 	}
+	c.awaitMetric(`writ_job_entities_total{outcome="unknown"} 2`)
 	c.expect(exitcode.Failed, send+"--name odd", "another job has the name odd")
 	c.expect(exitcode.Failed, send+"--name a/b", "a job's name")
 	c.expect(exitcode.Failed, "jobs pause odd", "cannot be changed")

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -94,5 +95,19 @@ func TestHowManyNewEntitiesAStepTakes(t *testing.T) {
 		if got := len(step.GetPage().GetIds()); got != tt.want || tt.want == 0 && step.GetPage() != nil {
 			t.Errorf("%s: the step takes %d entities, want %d", name, got, tt.want)
 		}
+	}
+}
+
+func (endlessCatalog) Groups(context.Context, string) (*nodev1.GroupsPart, error) {
+	return &nodev1.GroupsPart{Groups: []*nodev1.GroupsPart_Group{{Kind: "k", Live: 1}}}, nil
+}
+
+func TestRemovalOfATenantInUseFails(t *testing.T) {
+	find := func(string) (*entity.Definition, error) { return &entity.Definition{}, nil }
+	r := &runner{Service: New(Config{Catalog: endlessCatalog{}, Find: find}), removal: removal{passes: maxPasses}}
+	step := &nodev1.JobStep{Counts: &nodev1.JobCounts{}}
+	r.removeSome(t.Context(), &nodev1.Job{}, step)
+	if !step.GetPage().GetLast() || step.GetCounts().GetFailed() != 1 || len(step.GetProblems()) != 1 {
+		t.Errorf("the removal does not end as failed: %v", step)
 	}
 }

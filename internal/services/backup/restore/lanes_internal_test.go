@@ -83,6 +83,7 @@ func TestForcedRecoveryOfIdleLanes(t *testing.T) {
 		{name: "the event waits", source: 1, destination: 0},
 		{name: "the acknowledgement is in transit", source: 1, destination: 1, mark: 1},
 		{name: "the event waits, but its mark is gone", source: 1, destination: 2, parked: true, incomplete: true},
+		{name: "the mark was removed as the source's data ends", source: 1, later: true, destination: 2, parked: true, incomplete: true},
 		{name: "the event is acknowledged, and its mark is gone", source: 2, later: true, destination: 2, mark: 1},
 		{name: "the event is acknowledged, and was never applied", source: 2, destination: 0, lanes: "destination 1-1", mark: 1},
 		{name: "only the mark is left", source: 3, destination: 1, mark: 1},
