@@ -149,10 +149,11 @@ test-flags = -vet=off $(if $(CI),-shuffle=on -count=1) -p 4 -parallel 8 -timeout
 test-packages = ./cmd/node/node ./cmd/node/cli $(packages)
 
 # A test that takes more than five seconds, or needs more than Go, skips itself if testing.Short().
+# The quick tests have small heaps, which Go would otherwise collect all the time.
 .PHONY: test
 test: build tools-test ## The quick tests: actors, stores, replicas and real clusters
 	@echo 'Testing actors, stores, replicas and clusters of real nodes. The first time this takes a few minutes.'
-	@$(gotestsum) --hide-summary skipped --jsonfile dist/test.json -- $(test-flags) $(call cached-link,plain) -short $(test-packages)
+	@GOGC=400 $(gotestsum) --hide-summary skipped --jsonfile dist/test.json -- $(test-flags) $(call cached-link,plain) -short $(test-packages)
 
 .PHONY: test-slow
 test-slow: build tools-test ## The tests that the last "make test" skipped

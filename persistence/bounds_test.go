@@ -39,6 +39,9 @@ func withLargeNeighbors(t *testing.T, cfg persistence.Config, f uint32) (d *docs
 // A transaction holds the pages that it writes in memory. Their size must not depend on the neighbors.
 func TestSmallWritesBetweenLargeValues(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	for f, limit := range map[uint32]int64{format.Tables: 16 << 20, format.Blocks: 16 << 20, format.Chunks: 1 << 20} {
 		t.Run(fmt.Sprint("format", f), func(t *testing.T) {
 			cfg, flushing := config(t), make(chan struct{}, 1)
@@ -77,6 +80,9 @@ func TestSmallWritesBetweenLargeValues(t *testing.T) {
 
 func TestInterruptedFlushIsUndone(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	for _, f := range []uint32{format.Tables, format.Blocks} {
 		t.Run(fmt.Sprint("format", f), func(t *testing.T) {
 			cfg := config(t)

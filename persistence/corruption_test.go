@@ -122,6 +122,9 @@ func reversed(good []byte, page int) []byte {
 // nothing panics. Pages that are free make no difference.
 func TestEveryDamagedPageIsNoticed(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	cfg := config(t)
 	filled(t, cfg)
 	s := open(t, cfg)

@@ -56,6 +56,9 @@ func TestScrubHurriesWhenTheFileGrows(t *testing.T) {
 // wrong. A scrub finds all that a full check does.
 func TestNoAnswerFromDamagedData(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	const seed = 5
 	cfg := config(t)
 	filled(t, cfg)

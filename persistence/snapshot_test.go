@@ -142,6 +142,9 @@ func TestReplaceRefused(t *testing.T) {
 // own, with a crash before or after; then the rest of the log.
 func TestReplaceAtRandomPoints(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	cfg := config(t)
 	log := makeLog(t, 11, 60)
 	random := rand.New(rand.NewPCG(5, 6))

@@ -256,6 +256,9 @@ func tryDeploy(t *testing.T, history []release, next release) (report *schema.Re
 // nothing, because the deployed options may remove data too.
 func TestCheckPredictsWhatADeployDoes(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	verdicts := map[string]int{}
 	for seed := range uint64(60) {
 		random := rand.New(rand.NewPCG(seed, 0))

@@ -19,6 +19,9 @@ var awkward = []string{"..", "a/../b", "a.b *>", "a%2Eb+?#", "x\r\nBcc: y", "O'B
 // TestContract holds every connector to what package connectors says of all of them.
 func TestContract(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("starts servers that are not written in Go")
+	}
 	for name, start := range receivers {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -11,6 +11,9 @@ import (
 
 func TestMail(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("starts servers that are not written in Go")
+	}
 	certificate, _ := trusted(t)
 	box := servers.SMTP(t, certificate)
 	c := open(t, "mail", `{"server": "`+box.Addr+`", "from": "Café <shop@example.com>", "user": "writ", "password": "secret:password"}`, secrets())

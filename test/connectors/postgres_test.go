@@ -11,6 +11,9 @@ import (
 
 func TestPostgres(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("starts servers that are not written in Go")
+	}
 	db := servers.Postgres(t)
 	// run gives a case a table t, and a connector with a statement, in a schema of its own.
 	run := func(name, columns, statement string, test func(t *testing.T, c connectors.Connector, query func(string) string)) {

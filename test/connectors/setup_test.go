@@ -144,6 +144,9 @@ func postgresSetup(t *testing.T, db *servers.Database) {
 
 func TestMailProviders(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("starts servers that are not written in Go")
+	}
 	box := servers.SMTPOffering(t, "LOGIN")
 	settings := func(box *servers.Mailbox, from, login string) string {
 		return `{"server": "` + box.Addr + `", "tls": "none", "user": "writ", "from": "` + from + `", ` + cmp.Or(login, `"password": "secret:password"`) + `}`

@@ -11,7 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
-	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -47,8 +47,10 @@ func Test(t *testing.T, f func(*testing.T)) {
 		pattern = append(pattern, "^"+regexp.QuoteMeta(name)+"$")
 	}
 	// The child has its own timeout, so that it also ends if this process is killed.
-	child := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.timeout="+hangTimeout.String(), "-test.run="+strings.Join(pattern, "/"))
-	child.Env = append(os.Environ(), childVariable+"=1", "TMPDIR="+TempDir(t))
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.timeout="+hangTimeout.String(),
+		"-test.short="+strconv.FormatBool(testing.Short()), "-test.run="+strings.Join(pattern, "/"))
+	// One thread is the cheapest way to run a bubble.
+	child.Env = append(os.Environ(), childVariable+"=1", "GOMAXPROCS=1", "TMPDIR="+TempDir(t))
 	output, err := child.CombinedOutput()
 	switch {
 	case child.ProcessState.ExitCode() == exitSkipped:
@@ -74,7 +76,6 @@ const passed = "passed in virtual time\n"
 // the bubble.
 func runInBubble(t *testing.T, f func(*testing.T)) {
 	t.Helper()
-	runtime.GOMAXPROCS(1) // the cheapest way to run a bubble
 	synctest.Test(t, func(t *testing.T) {
 		socket.Replace(NewNetwork())
 		http.DefaultTransport = &http.Transport{DialContext: socket.DialHTTP}

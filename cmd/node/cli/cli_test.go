@@ -171,6 +171,9 @@ func (r result) says(t *testing.T, status int, texts ...string) {
 // by reflection. It needs the program itself, since this one has their messages.
 func TestMessagesThatTheProgramLacks(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	dir := t.TempDir()
 	binary := program(t)
 	addr := startNode(t, withTokens(t, `{"op":{"tenant":"default","admin":true}}`)).Addresses().GRPC

@@ -308,6 +308,9 @@ func TestWhatEndsTheProcessIsStopped(t *testing.T) {
 // the others hear when it starts again.
 func TestCrashesAreCountedTogether(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	s := supervise(t, 3)

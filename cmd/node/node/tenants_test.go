@@ -39,6 +39,9 @@ type tenantCluster struct {
 
 func TestTenantsShareACluster(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	free := make(chan struct{})
 	g := tenantCluster{guarded{tokens: filepath.Join(t.TempDir(), "tokens.json")}, sync.OnceFunc(func() { close(free) })}
 	defer g.release()

@@ -23,6 +23,7 @@ func Config(dir, cluster, name string, initial []string) node.Config {
 	return node.Config{
 		ID: name, Dir: filepath.Join(dir, name), Cluster: cluster, InitialNodes: initial, Shards: 4,
 		GRPC: anyPort, HTTP: anyPort, Gossip: anyPort, Raft: anyPort,
+		FreeMin: 1 << 20, // by default, each node would reserve a file of 64 MiB
 	}
 }
 
