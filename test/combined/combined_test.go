@@ -40,8 +40,9 @@ const (
 	// historyMark begins the line with the hash of a run's history.
 	historyMark = "HISTORY "
 
-	// maxCPU ends a run that hangs. A limit on real time would depend on the machine's load.
-	maxCPU = 90 * time.Second
+	// maxCPU and maxMemory end a run that spins. A limit on real time would depend on the machine's load.
+	maxCPU    = 90 * time.Second
+	maxMemory = 4 << 30
 )
 
 // TestCombined runs the seeds that the environment selects, one on each CPU. Each run has a process
@@ -201,7 +202,7 @@ func execute(t *testing.T, p plan) result {
 		t.Fatal(err)
 	}
 	ctx, ended := context.WithCancel(t.Context())
-	go limitCPU(ctx, child.Process)
+	go limitUsage(ctx, child.Process)
 	err = child.Wait()
 	ended()
 	_, _ = fmt.Fprintf(&output, "CPU %v\n", (child.ProcessState.UserTime() + child.ProcessState.SystemTime()).Round(time.Millisecond))
@@ -212,14 +213,16 @@ func execute(t *testing.T, p plan) result {
 	return res
 }
 
-// limitCPU makes a process print its goroutines and exit once it has used maxCPU. The process cannot watch
-// itself, because a real timer would change its history.
-func limitCPU(ctx context.Context, p *os.Process) {
+// limitUsage makes a process print its goroutines and exit once it has used maxCPU or maxMemory. The process
+// cannot watch itself, because a real timer would change its history.
+func limitUsage(ctx context.Context, p *os.Process) {
 	for ctx.Err() == nil {
 		<-time.After(time.Second)
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Pid)) // the process may have ended
-		if fields := strings.Fields(string(stat)); len(fields) > 13 {
-			if ticks, _ := strconv.Atoi(fields[13]); time.Duration(ticks)*10*time.Millisecond > maxCPU {
+		if fields := strings.Fields(string(stat)); len(fields) > 23 {
+			ticks, _ := strconv.Atoi(fields[13])
+			pages, _ := strconv.Atoi(fields[23])
+			if time.Duration(ticks)*10*time.Millisecond > maxCPU || pages*os.Getpagesize() > maxMemory {
 				_ = p.Signal(syscall.SIGQUIT)
 			}
 		}

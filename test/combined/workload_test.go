@@ -18,6 +18,7 @@ import (
 
 	"writ/actors/client"
 	"writ/actors/entity"
+	"writ/internal/tools/adminclient"
 	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/check"
@@ -404,6 +405,11 @@ func (a *application) repair(w *world, lanes []*nodev1.LaneInfo) {
 		if slices.ContainsFunc(timers, func(t *nodev1.TimerInfo) bool { return t.GetProblem() == problem }) {
 			w.count("a timer is " + problem)
 			w.writ("timers", subcommand, "--all")
+		}
+	}
+	for _, t := range timers {
+		if t.GetProblem() == "late" && strings.Contains(adminclient.TimerReason(t), "writ timers retry") {
+			w.writ("timers", "retry", "--tenant", t.GetEntity().GetTenant(), "--entity", adminclient.NameOf(t.GetEntity()), "--name", t.GetName())
 		}
 	}
 	a.repairPayments(lanes)

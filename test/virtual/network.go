@@ -215,6 +215,8 @@ type segment struct {
 	arrival time.Time
 }
 
+func (s segment) inTransit() bool { return s.arrival.After(time.Now()) }
+
 func (c *conn) Read(p []byte) (int, error) {
 	for {
 		n, retryAt, err := c.tryRead(p)
@@ -243,7 +245,7 @@ func (c *conn) tryRead(p []byte) (n int, retryAt time.Time, err error) {
 	case !c.deadline.IsZero() && !now.Before(c.deadline):
 		return 0, now, os.ErrDeadlineExceeded
 	case len(c.inbox) == 0 || c.network.cuts[c.incoming] > 0:
-	case c.inbox[0].arrival.After(now):
+	case c.inbox[0].inTransit():
 		if retryAt.IsZero() || c.inbox[0].arrival.Before(retryAt) {
 			retryAt = c.inbox[0].arrival
 		}
@@ -266,7 +268,8 @@ func (c *conn) Write(p []byte) (int, error) {
 	switch {
 	case c.closed:
 		return 0, net.ErrClosed
-	case c.peer.closed && c.network.cuts[c.incoming] == 0:
+	case c.peer.closed && c.network.cuts[c.incoming] == 0 && !slices.ContainsFunc(c.inbox, segment.inTransit):
+		// Writes fail no earlier than reads, as with TCP. Between the two, gRPC retries its calls without a pause.
 		return 0, syscall.EPIPE
 	case len(p) > 0:
 		c.peer.receive(slices.Clone(p), latency)

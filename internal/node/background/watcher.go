@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"writ/actors/sink"
+	"writ/internal/base/problem"
 	"writ/internal/node/localnode"
 	"writ/internal/services/guarantee"
 	"writ/internal/services/verify"
@@ -33,7 +34,7 @@ type Watcher struct {
 	node WatcherConfig
 
 	last     atomic.Pointer[writv1.Guarantee] // never changed once stored
-	ticked   atomic.Bool
+	started  atomic.Bool                      // set a tick after the node has first seen the meta group
 	checking sync.Mutex
 	judge    *guarantee.Judge
 	survey   atomic.Pointer[Survey] // never changed once stored
@@ -65,16 +66,17 @@ func (w *Watcher) Run(ctx context.Context, after func()) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			w.ticked.Store(true)
+			if !problem.Has(w.last.Load().GetProblems(), problem.MetaUnavailable) {
+				w.started.Store(true)
+			}
 		}
 	}
 }
 
 // View returns this node's latest evaluation of the exactly-once guarantee. The caller must not modify it.
 func (w *Watcher) View() *writv1.Guarantee {
-	// Until Run's ticker has fired once, evaluate the guarantee on every call. The result that Run stored at
-	// startup may be from before the node became ready.
-	if !w.ticked.Load() {
+	// While the node starts, the stored result may be from before it became ready.
+	if !w.started.Load() {
 		w.check(time.Now())
 	}
 	return w.last.Load()

@@ -55,11 +55,18 @@ func TimerProblem(t *nodev1.TimerInfo) string {
 	return t.GetProblem()
 }
 
+// longestTimerRetry exceeds every delay after which a timer that has not fired is tried again.
+const longestTimerRetry = 6 * time.Minute
+
 // TimerReason returns why a timer has not fired, or why its last firing was rejected. It returns "" if there
 // is nothing to report.
 func TimerReason(t *nodev1.TimerInfo) string {
 	if t.GetProblem() == "ahead" {
 		return `it was set by a clock that was ahead, and does not fire before the date shown: see "writ timers reset --help"`
+	}
+	if next := t.GetTimer().GetNext(); t.GetProblem() == "late" && next-t.GetTimer().GetDue()-t.GetLate() > int64(longestTimerRetry) {
+		return fmt.Sprintf(`a clock that was ahead has put its next attempt at %s: run "writ timers retry" with --entity and --name`,
+			time.Unix(0, next).UTC().Format(time.RFC3339))
 	}
 	if reason := t.GetTimer().GetReason(); reason != "" || t.GetProblem() == "" {
 		return reason
