@@ -30,11 +30,12 @@ type Addresses interface {
 
 // These constants set the timing of pings and dials between nodes. Pings detect a dead peer within
 // pingInterval + pingTimeout, and a closed connection is detected at once. gRPC does not let a client ping
-// more often than every 10 s.
+// more often than every 10 s. A dial takes up to three round trips, and must succeed on any link over which
+// a node can still lead a shard.
 const (
 	pingInterval   = 10 * time.Second
 	pingTimeout    = 3 * time.Second
-	dialTimeout    = time.Second
+	dialTimeout    = 3 * time.Second
 	minRedialDelay = 50 * time.Millisecond
 	maxRedialDelay = time.Second
 	redialFactor   = 1.6

@@ -14,7 +14,9 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"writ/internal/base/apilimits"
+	"writ/internal/base/platform/socket"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/virtual"
 )
 
 // busyNode takes a call and does not come back from it.
@@ -103,5 +105,27 @@ func TestPassedOnCallsEndWithTheMachine(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// A node with such a link still wins elections, so its shards are available only if it can be called.
+func TestNodeIsCalledOverASlowLink(t *testing.T) { virtual.Test(t, testNodeIsCalledOverASlowLink) }
+
+func testNodeIsCalledOverASlowLink(t *testing.T) {
+	network, server := virtual.NewNetwork(), grpc.NewServer()
+	network.Latency = func(virtual.Link) time.Duration { return 400 * time.Millisecond }
+	socket.Replace(network)
+	nodev1.RegisterNodeServiceServer(server, &echoLeader{})
+	listener, err := socket.Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() { _ = server.Serve(listener) }()
+	pool, err := NewPool(PoolConfig{Addresses: addressBook{"leader": listener.Addr().String()}, Limits: apilimits.DefaultLimits()})
+	if err == nil {
+		_, err = (&triangle{caller: pool}).submit(t.Context(), nil)
+	}
+	if err != nil {
+		t.Fatal(err)
 	}
 }
