@@ -20,6 +20,7 @@ import (
 	"writ/internal/base/util/longlock"
 	"writ/internal/base/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
+	sourcev1 "writ/proto/writ/source/v1"
 )
 
 const (
@@ -54,7 +55,7 @@ func (c *Conn) Connect(ctx context.Context) error {
 	return err
 }
 
-// Invoke implements grpc.ClientConnInterface. A call of the admin service is repeated on another
+// Invoke implements grpc.ClientConnInterface. A read, or a call of the admin service, is repeated on another
 // node if the connection fails, or if the node cannot reach a leader; see [Retries] for why that is safe.
 // If a call that changes the cluster fails but may have taken effect, the error wraps [ErrUnknown].
 func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
@@ -82,7 +83,13 @@ func (c *Conn) Invoke(ctx context.Context, method string, req, reply any, opts .
 	}
 }
 
+// isRepeatable reports whether a call may be repeated on another node.
 func isRepeatable(method string) bool {
+	switch method {
+	case nodev1.JobService_GetJob_FullMethodName, nodev1.JobService_ListJobs_FullMethodName,
+		nodev1.JobService_ListJobFailures_FullMethodName, sourcev1.SourceService_Status_FullMethodName:
+		return true
+	}
 	return strings.HasPrefix(method, "/"+nodev1.AdminService_ServiceDesc.ServiceName+"/") ||
 		strings.HasPrefix(method, "/"+nodev1.TenantService_ServiceDesc.ServiceName+"/") // it only reads
 }

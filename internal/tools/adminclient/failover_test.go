@@ -96,6 +96,13 @@ func (d *fakeNode) ListLanes(_ *nodev1.ListLanesRequest, stream grpc.ServerStrea
 	return errors.Join(stream.Send(&nodev1.LaneInfo{}), stream.Send(&nodev1.LaneInfo{}))
 }
 
+func (d *fakeNode) ListJobs(context.Context, *nodev1.ListJobsRequest) (*nodev1.ListJobsResponse, error) {
+	if d.name == "n1" {
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "no leader"))
+	}
+	return &nodev1.ListJobsResponse{}, nil
+}
+
 func TestListingAsksAnotherNode(t *testing.T) {
 	t.Parallel()
 	_, _, w := fakeNodes(t)
@@ -104,6 +111,9 @@ func TestListingAsksAnotherNode(t *testing.T) {
 	stream, err := w.cluster.Admin().ListLanes(t.Context(), &nodev1.ListLanesRequest{})
 	if err := Drain(stream, err, func(*nodev1.LaneInfo) error { lanes++; return nil }); err != nil || lanes != 2 {
 		t.Errorf("%d lanes, %v", lanes, err)
+	}
+	if _, err := nodev1.NewJobServiceClient(w.cluster.Conn(HasShards)).ListJobs(t.Context(), &nodev1.ListJobsRequest{}); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 // fakeNode is a node whose answers to Status the test controls.
 type fakeNode struct {
 	nodev1.UnimplementedAdminServiceServer
+	nodev1.UnimplementedJobServiceServer
 	name    string
 	version atomic.Uint64
 	mute    atomic.Bool // calls hang, but the connection stays open
@@ -58,6 +59,7 @@ func fakeNodes(t *testing.T) (n1, n2 *fakeNode, w *Observer) {
 		}
 		server := grpc.NewServer()
 		nodev1.RegisterAdminServiceServer(server, d)
+		nodev1.RegisterJobServiceServer(server, d)
 		go func() { _ = server.Serve(listener) }()
 		t.Cleanup(server.Stop)
 		w.cluster.Addresses = append(w.cluster.Addresses, listener.Addr().String())
