@@ -86,7 +86,9 @@ func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row
 		// that made the first attempt, so accept both. Compare the emitter too, because several emitters can
 		// choose the same key.
 		if id := call.GetEventId(); sameEmitter(call, fresh) && (id == fresh.GetIdempotencyKey() || id == idOf(s, row)) {
-			return proto.CloneOf(call)
+			call = proto.CloneOf(call)
+			call.LaneSequence = row.GetLaneSequence() // a recovered ledger can hold an earlier event with the same key
+			return call
 		}
 	}
 	return fresh

@@ -101,7 +101,7 @@ func (a *application) settleCalls() bool {
 	calls, _ := list[sinkv1.Call](w, "sinks", "settle", sinkName) // the next repair lists them again
 	for _, call := range calls {
 		w.count(callSettled)
-		if since := p.firstAttempt(call.GetEventId()); p.keyWindow > time.Hour && !w.was(rolledBack|clockBelieved|clockHeld, since, time.Now()) {
+		if since := p.firstAttempt(call.GetEventId()); p.keyWindow > time.Hour && !w.was(rolledBack|clockBelieved|clockHeld|sinkUndeclared, since, time.Now()) {
 			w.report(violated("a call is parked only if it cannot be repeated", "%v", call))
 		}
 		w.writ("sinks", "settle", sinkName, call.GetEventId(), p.verdict(call.GetEventId()))

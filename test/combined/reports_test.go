@@ -175,7 +175,8 @@ func (w *world) checkStatus() output {
 	}
 	err := protojson.Unmarshal([]byte(out.stdout), status)
 	alive := slices.DeleteFunc(status.GetMembers(), func(m *nodev1.MemberStatus) bool { return !m.GetAlive() })
-	if err != nil || !status.GetReady() || len(alive) != len(w.addresses(grpcPort)) {
+	changing := len(w.affected(restarting, began.Add(-recoveryTime), time.Now())) // nodes that join or leave
+	if err != nil || !status.GetReady() || len(alive) < len(w.nodes)-changing || len(alive) > len(w.nodes)+changing {
 		w.report(violated("the status of a healthy cluster says so", "%v", out))
 	}
 	return out

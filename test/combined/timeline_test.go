@@ -30,6 +30,8 @@ const (
 	restarting
 	// workersDown means that the kinds of the app cannot handle messages.
 	workersDown
+	// sinkUndeclared means that the app is removed, and with it the only declaration of the sink's settings.
+	sinkUndeclared
 	// contractChanged means that the contract may give a kind a longer window.
 	contractChanged
 	// clockWrong means that the clock of at least one node is wrong.

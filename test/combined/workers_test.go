@@ -257,7 +257,11 @@ func (a *application) deployEdit(r *rand.Rand, n protowire.Number) {
 	w.describe("the app is removed")
 	w.stopClients()
 	w.operations.Wait()
-	end := w.begin(workersDown)
+	period := workersDown
+	if !slices.ContainsFunc(a.all, func(k *kind) bool { return k.calls && !k.inWorker }) {
+		period |= sinkUndeclared
+	}
+	end := w.begin(period)
 	w.insist("apps", "remove", appName, "--yes")
 	if !a.deployVersion(a.newVersion(next.with(fieldOption(n).name, pick(r, debt, bonus))), false) {
 		w.insist("deploy", "--file", current.file)
