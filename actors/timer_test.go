@@ -188,6 +188,22 @@ func TestTimerInFlight(t *testing.T) {
 	}
 }
 
+func TestTimerOfACommitWithAnUnknownResultFires(t *testing.T) {
+	t.Parallel()
+	_, w := newClockworld(t, nil)
+	a := ref("clock", "a")
+	w.must(a, "1", &text{Value: "nothing"})
+	w.leaderships[w.shard(a)].fail(func(rec *recordv1.Record) (error, bool) {
+		if string(rec.GetCommit().GetKey().GetKey()) == "2" {
+			return entity.Errorf(entity.OutcomeUnknown, "lost"), true
+		}
+		return nil, true
+	})
+	_, err := w.submit(submitted{ref: a, key: "2", command: &text{Value: "set t 1ms"}})
+	wantReason(t, err, entity.OutcomeUnknown)
+	w.metrics.until(t, func() bool { return w.metrics.get("timers_fired") == 1 })
+}
+
 // A timer whose command panics is tried again and then parked, and costs the
 // entity nothing; a handler can revive it.
 func TestTimerFails(t *testing.T) {

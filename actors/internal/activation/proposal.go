@@ -135,6 +135,7 @@ func (a *activation) conclude(p *proposal) {
 	default:
 		err = a.failed(err)
 		a.commands.settled(p)
+		a.timers.announce(p) // the commit may have taken effect
 	}
 	for _, then := range p.then {
 		then(err)

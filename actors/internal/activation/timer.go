@@ -333,16 +333,27 @@ func (t *timers) proposed(p *proposal) {
 }
 
 // committed is called when a proposal has been committed. It removes the proposal's timers from t.pending,
-// because the store now holds them. It also tells the shard actor when the earliest of them is due.
+// because the store now holds them.
 func (t *timers) committed(p *proposal) {
 	if p.timers == nil {
 		return
 	}
-	next := int64(0)
-	for name, timer := range p.timers.byName {
+	for name := range p.timers.byName {
 		if t.pending[name].by <= p.after.version {
 			delete(t.pending, name)
 		}
+	}
+	t.announce(p)
+	t.a.replies.committed(p.timers.replies)
+}
+
+// announce tells the shard actor when the earliest timer of a proposal is due.
+func (t *timers) announce(p *proposal) {
+	if p.timers == nil {
+		return
+	}
+	next := int64(0)
+	for _, timer := range p.timers.byName {
 		if at := timer.GetNext(); at != 0 && (next == 0 || at < next) {
 			next = at
 		}
@@ -350,7 +361,6 @@ func (t *timers) committed(p *proposal) {
 	if next != 0 {
 		t.a.supervisor.TimerSet(t.a.leadership, next)
 	}
-	t.a.replies.committed(p.timers.replies)
 }
 
 // firedTimer is a timer that is being fired.
