@@ -47,7 +47,7 @@ func TestPeersRememberEachOthersNewestStamp(t *testing.T) {
 		h := idleHost(Config{Dir: t.TempDir()})
 		noError(t, h.prepareDir())
 		noError(t, h.openLog())
-		defer h.log.Close()
+		t.Cleanup(func() { noError(t, h.log.Close()) })
 		h.rollbackDetector.synced, h.rollbackDetector.stamps.Last = 5, 9
 		detectors[name] = &h.rollbackDetector
 	}
