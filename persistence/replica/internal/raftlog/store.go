@@ -174,7 +174,7 @@ func HasFiles(dir string) bool {
 func (l *Store) commit(b *pebble.Batch) {
 	l.commitMu.Lock()
 	defer l.commitMu.Unlock()
-	l.commitStart.Store(int64(time.Since(l.started)))
+	l.commitStart.Store(max(1, int64(time.Since(l.started)))) // 0 means that there is no commit
 	defer l.commitStart.Store(0)
 	_ = fault.Point(fault.BeforeAppend)
 	l.must("commit", func() error {
