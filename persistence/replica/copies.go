@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"writ/internal/base/util/longlock"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/transport"
 	recordv1 "writ/proto/writ/record/v1"
@@ -42,7 +43,7 @@ type copies struct {
 
 	lowSpace spaceWarning
 
-	making sync.Mutex // one copy at a time; taken before mu
+	making longlock.Mutex // one copy at a time; taken before mu
 	mu     sync.Mutex
 	closed bool
 	latest *fileCopy

@@ -112,7 +112,8 @@ func (b *breakable) fs() vfs.FS {
 		if b.broken.Load() {
 			return errors.New("the disk is gone")
 		}
-		if hang := b.hang.Load(); hang != nil {
+		// Only syncs hang. A write holds a sync.Mutex of the log, and a wait for that would stop virtual time.
+		if hang := b.hang.Load(); hang != nil && op.Kind != errorfs.OpFileWrite {
 			<-*hang
 		}
 		return nil

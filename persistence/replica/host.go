@@ -15,6 +15,7 @@ import (
 	"writ/internal/base/format"
 	"writ/internal/base/platform/durable"
 	"writ/internal/base/platform/pace"
+	"writ/internal/base/util/longlock"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/persistence/replica/internal/syncutil"
 	"writ/persistence/replica/internal/transport"
@@ -156,7 +157,7 @@ func (h *Host) open(c ShardConfig, splitChild *childFile) error {
 	r.group = h.newGroup(key, r, logger)
 	r.splitter = newSplitter(r)
 	r.copies = &copies{replica: r, dir: h.tempDir(), older: map[*fileCopy]struct{}{}}
-	r.closing = sync.OnceValue(r.closeNow)
+	r.closing = longlock.OnceValue(r.closeNow)
 	if err := h.add(r); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
 	}

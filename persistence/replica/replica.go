@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/internal/base/util/longlock"
 	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/sharding"
@@ -80,7 +81,7 @@ func validateBootstrap(servers []Server, self Server) error {
 type Replica struct {
 	*group
 	config     ShardConfig
-	life       sync.Mutex         // serializes open and close
+	life       longlock.Mutex     // serializes open and close
 	store      *persistence.Store // used only by open and by the group's goroutines
 	opened     atomic.Pointer[persistence.Store]
 	copies     *copies

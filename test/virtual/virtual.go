@@ -56,7 +56,7 @@ func Test(t *testing.T, f func(*testing.T)) {
 	case child.ProcessState.ExitCode() == exitSkipped:
 		t.Skipf("%s", output)
 	case err != nil || strings.Contains(string(output), "WARNING: DATA RACE"):
-		t.Fatalf("%v\n%s", err, output)
+		t.Fatalf("%s\nthe process of %s failed: %v", output, t.Name(), err) // last, where a cut log keeps it
 	case !strings.HasSuffix(string(output), passed):
 		t.Fatalf("the test did not run in its process:\n%s", output)
 	}

@@ -325,9 +325,10 @@ func testWaitingEventFromAClockAhead(t *testing.T) {
 		c.writ("lanes", "resume", "--destination", "payer", "--yes")
 		c.awaitRest()
 	}
+	parked := r.awaitRest()
 	books.mu.Lock()
 	defer books.mu.Unlock()
-	if parked := r.awaitRest(); books.booked["cash"] != 1 || parked["cash"] != 1 {
+	if books.booked["cash"] != 1 || parked["cash"] != 1 {
 		t.Errorf("booked: %v; parked: %v", books.booked, parked)
 	}
 }

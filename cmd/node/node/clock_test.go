@@ -74,9 +74,10 @@ func testClockJumpFiresNoTimer(t *testing.T) {
 		}
 		return nil, nil
 	})
+	metrics := c.metrics(t.Context(), "n1")
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(k.early) > 0 || !strings.Contains(c.metrics(t.Context(), "n1"), "writ_clock_incidents_total 1") {
+	if len(k.early) > 0 || !strings.Contains(metrics, "writ_clock_incidents_total 1") {
 		t.Errorf("timers fired early by %v, or the jump was not counted once", k.early)
 	}
 }

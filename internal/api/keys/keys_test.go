@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,6 +20,7 @@ import (
 	"writ/internal/api/tlsnet"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/certs"
+	"writ/test/virtual"
 )
 
 var (
@@ -93,6 +95,22 @@ func TestBadFilesChangeNothing(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Virtual time stands still while a goroutine waits for a sync.Mutex, so with such a lock this test hangs.
+func TestReaderWaitsForAReloadInVirtualTime(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "gossip")
+		must(t, os.WriteFile(path, []byte(key), 0o600))
+		s, err := Open(Config{GossipKeyFile: path}, func([][]byte) {}, slog.New(slog.DiscardHandler))
+		must(t, err)
+		must(t, os.WriteFile(path, []byte(key+"\n"+otherKey), 0o600))
+		go func() { _ = s.Reload() }()
+		synctest.Wait() // until it waits for the file to settle
+		if ring := s.Ring(); len(ring) != 2 {
+			t.Errorf("%d keys, want 2", len(ring))
+		}
+	})
 }
 
 type sets map[string]*Set

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
-	"sync"
 
 	"writ/internal/api/auth"
 	"writ/internal/api/tlsnet"
+	"writ/internal/base/util/longlock"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -23,7 +23,7 @@ type Set struct {
 	renewed func(ring [][]byte)
 	changed chan struct{} // has capacity 1; signalled when files change
 
-	mu    sync.Mutex
+	mu    longlock.Mutex // Reload holds it while changed files settle
 	files []*files
 	ring  [][]byte
 }

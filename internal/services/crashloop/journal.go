@@ -17,6 +17,7 @@ import (
 
 	"writ/internal/base/platform/durable"
 	"writ/internal/base/platform/system"
+	"writ/internal/base/util/longlock"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -34,8 +35,8 @@ type Journal struct {
 	wake    chan struct{} // tells Run that counts were cleared; it has a buffer of one
 
 	// Take the three locks below in the order of their declaration. Message handlers wait only for mu.
-	sharing sync.Mutex // held while counts are sent to the meta group
-	saving  sync.Mutex // held while the file is written
+	sharing longlock.Mutex // held while counts are sent to the meta group
+	saving  sync.Mutex     // held while the file is written
 	mu      sync.Mutex
 
 	closed  bool // guarded by j.saving; once set, another process may own the directory
