@@ -32,6 +32,21 @@ func emitter(name string) *entity.Kind[*num] {
 	}})
 }
 
+func TestEventOfACommitWithAnUnknownResultArrives(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
+	a := ref("a", "1")
+	w.leaderships[w.shard(a)].fail(func(rec *recordv1.Record) (error, bool) {
+		if string(rec.GetCommit().GetKey().GetKey()) == "k" {
+			return entity.Errorf(entity.OutcomeUnknown, "lost"), true
+		}
+		return nil, true
+	})
+	_, err := w.submit(submitted{ref: a, key: "k", command: &text{Value: "b/1"}})
+	wantReason(t, err, entity.OutcomeUnknown)
+	w.drained(a, ref("b", "1"), 1)
+}
+
 // What a row tells about where it comes from.
 func TestRows(t *testing.T) {
 	t.Parallel()

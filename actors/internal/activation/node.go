@@ -106,7 +106,8 @@ type Exit struct {
 	// Undelivered is set if the entity still has events to deliver, other than on parked or paused lanes. The
 	// shard actor must then start a new activation.
 	Undelivered bool
-	// Failed is set if the store could not be read, so the entity must be started again after a delay.
+	// Failed is set if the store could not be read, or may hold events that the relay does not know of. The
+	// entity must then be started again after a delay.
 	Failed bool
 }
 

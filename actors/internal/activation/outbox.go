@@ -36,7 +36,7 @@ type outbox struct {
 	used     bool // set if the relay has had work since checkRelay last ran
 	hadRelay bool // set if this activation has started a relay before
 	stopping bool // set if the relay has been asked to stop
-	failed   bool // set if the relay has stopped by itself or could not start
+	failed   bool // set if the relay has stopped by itself, could not start, or may have missed a commit's events
 }
 
 // resume passes lanes whose events wait in the store to the relay. If none is given, it looks for them.

@@ -135,7 +135,10 @@ func (a *activation) conclude(p *proposal) {
 	default:
 		err = a.failed(err)
 		a.commands.settled(p)
-		a.timers.announce(p) // the commit may have taken effect
+		if entity.ReasonOf(err) == entity.OutcomeUnknown { // the commit may have taken effect
+			a.timers.announce(p)
+			a.out.failed = a.out.failed || len(p.commit.GetRows()) > 0
+		}
 	}
 	for _, then := range p.then {
 		then(err)
