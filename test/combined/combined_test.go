@@ -19,6 +19,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"writ/test/mutants"
 	"writ/test/virtual"
 )
@@ -43,6 +45,9 @@ const (
 	// maxCPU and maxMemory end a run that spins. A limit on real time would depend on the machine's load.
 	maxCPU    = 90 * time.Second
 	maxMemory = 4 << 30
+
+	// madviseHugePages is Linux's MADV_HUGEPAGE.
+	madviseHugePages = 14
 )
 
 // TestCombined runs the seeds that the environment selects, one on each CPU. Each run has a process
@@ -252,6 +257,8 @@ func runChild(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, p.seed)
 	runtime.MemProfileRate = 0
 	simulation.channels = 1
+	// The heap reuses this memory. Huge pages save page faults, which are slow in a virtual machine.
+	_ = unix.Madvise(make([]byte, 512<<20), madviseHugePages) // the kernel may have none
 	synctest.Test(t, func(*testing.T) {
 		collectGarbage()
 		simulation.random = p.seed

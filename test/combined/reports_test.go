@@ -174,9 +174,19 @@ func (w *world) checkStatus() output {
 		return output{}
 	}
 	err := protojson.Unmarshal([]byte(out.stdout), status)
-	alive := slices.DeleteFunc(status.GetMembers(), func(m *nodev1.MemberStatus) bool { return !m.GetAlive() })
-	changing := len(w.affected(restarting, began.Add(-recoveryTime), time.Now())) // nodes that join or leave
-	if err != nil || !status.GetReady() || len(alive) < len(w.nodes)-changing || len(alive) > len(w.nodes)+changing {
+	shown, running := map[string]bool{}, map[string]bool{}
+	for _, m := range status.GetMembers() {
+		if m.GetAlive() {
+			shown[m.GetName()] = true
+		}
+	}
+	for _, m := range w.nodes {
+		running[m.name] = true
+	}
+	for _, changing := range w.affected(restarting, began.Add(-recoveryTime), time.Now()) {
+		shown[changing], running[changing] = true, true
+	}
+	if err != nil || !status.GetReady() || !maps.Equal(shown, running) {
 		w.report(violated("the status of a healthy cluster says so", "%v", out))
 	}
 	return out

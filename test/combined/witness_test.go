@@ -313,7 +313,8 @@ func (t *witness) checkOnce(s *handlerRun) error {
 		case isWebhook(s.message) && s.at.Sub(earlier.at) >= t.entities[s.ref].kind.shortestWindow(t.w, earlier.at): // it has no issued_at
 		case isOccurrence(s.message) && earlier.skew > clockTolerance: // an operator has reset the timer
 		case s.message.is == callMessage && t.w.anyRecovery(func(r *restoreReport) bool {
-			return earlier.at.Before(r.at) && r.at.Before(s.at) && r.mayHaveLost(s.message) // the sink has forgotten its answer
+			forgotten := r.LanesMayBeIncomplete || slices.Contains(r.Lanes, reportedLane{s.message.lanes()[1], "source"}) // the sink's answer
+			return earlier.at.Before(r.at) && r.at.Before(s.at) && forgotten
 		}):
 		default:
 			return violated("a message takes effect at most once", "%v has taken effect in %v and in %v", s.message, earlier, s)
