@@ -22,7 +22,7 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// inVirtualTime runs a test in which rows that are committed together surely share a batch.
+// inVirtualTime runs a test in which waiting takes no time, and rows that are committed together surely share a batch.
 func inVirtualTime(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	t.Parallel()

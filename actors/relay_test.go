@@ -33,7 +33,10 @@ func emitter(name string) *entity.Kind[*num] {
 }
 
 func TestEventOfACommitWithAnUnknownResultArrives(t *testing.T) {
-	t.Parallel()
+	inVirtualTime(t, testEventOfACommitWithAnUnknownResultArrives)
+}
+
+func testEventOfACommitWithAnUnknownResultArrives(t *testing.T) {
 	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
 	a := ref("a", "1")
 	w.leaderships[w.shard(a)].fail(func(rec *recordv1.Record) (error, bool) {

@@ -300,11 +300,14 @@ func (w *world) settle() {
 	w.settledAt, w.recovery = time.Now(), nil
 }
 
-// repair runs the repairs of all features. It returns the lanes that had waiting events before.
+// repair runs the repairs of all features. It returns the lanes that have waiting events afterwards.
 func (w *world) repair() ([]*nodev1.LaneInfo, error) {
 	lanes, err := list[nodev1.LaneInfo](w, "lanes", "list")
 	for _, f := range w.features {
 		f.repair(w, lanes)
 	}
-	return lanes, err
+	if len(lanes) == 0 {
+		return lanes, err
+	}
+	return list[nodev1.LaneInfo](w, "lanes", "list")
 }
