@@ -20,6 +20,7 @@ import (
 	"writ/actors/worker"
 	"writ/internal/kinds/apps/manifest"
 	v1 "writ/proto/writ/combined/v1"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 const appName = "generated"
@@ -135,6 +136,7 @@ type app struct {
 	downSince time.Time
 	// usedFields holds the field numbers that any release has used or reserved.
 	usedFields map[protowire.Number]bool
+	wasRemoved bool
 }
 
 // version is one manifest of the app.
@@ -262,6 +264,7 @@ func (a *application) deployEdit(r *rand.Rand, n protowire.Number) {
 		period |= sinkUndeclared
 	}
 	end := w.begin(period)
+	a.app.wasRemoved = true
 	w.insist("apps", "remove", appName, "--yes")
 	if !a.deployVersion(a.newVersion(next.with(fieldOption(n).name, pick(r, debt, bonus))), false) {
 		w.insist("deploy", "--file", current.file)
@@ -273,6 +276,16 @@ func (a *application) deployEdit(r *rand.Rand, n protowire.Number) {
 	}
 	end()
 	w.startClients()
+}
+
+// repairRemoval replays the lanes that were parked only after the removed app was back. A lane is parked when
+// the refusal is committed, which a fault can delay.
+func (a *application) repairRemoval(lanes []*nodev1.LaneInfo) {
+	for _, k := range a.all {
+		if reason := fmt.Sprintf("the kind %q is not defined", k.name); k.inWorker && a.app.wasRemoved && stuckFor(lanes, reason) {
+			a.w.writ("lanes", "replay", "--destination", k.name, "--reason", reason, "--yes")
+		}
+	}
 }
 
 // deployVersion deploys a version as the manual describes, and reports whether the check has allowed it. The check

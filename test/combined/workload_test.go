@@ -412,6 +412,7 @@ func (a *application) repair(w *world, lanes []*nodev1.LaneInfo) {
 			w.writ("timers", "retry", "--tenant", t.GetEntity().GetTenant(), "--entity", adminclient.NameOf(t.GetEntity()), "--name", t.GetName())
 		}
 	}
+	a.repairRemoval(lanes)
 	a.repairPayments(lanes)
 }
 
