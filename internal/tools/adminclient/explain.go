@@ -28,12 +28,11 @@ type Question struct {
 // Explain traces a key, an event or an entity across nodes, including the events that followed from it. It
 // writes its findings to out as text, and returns them as a tree.
 func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, out io.Writer) (*Hop, error) {
-	ref := q.About.GetSource()
+	ref, x := q.About.GetSource(), &explainer{admin: admin, out: out, now: time.Now()}
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: ref, CommandType: q.Command, Key: []byte(q.Key)})
 	if err != nil {
 		return nil, fmt.Errorf("inspect %s: %w", NameOf(ref), err)
 	}
-	x := &explainer{admin: admin, out: out, now: time.Now()}
 	first := x.causalTrace.entity(ref)
 	first.Text = fmt.Sprintf("Shard %d, led by %s.", seen.GetShard(), seen.GetLeader())
 	switch {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -263,6 +264,33 @@ func TestExplainWhatStillWaits(t *testing.T) {
 
 func (inspected) ShowLane(context.Context, *nodev1.ShowLaneRequest, ...grpc.CallOption) (*nodev1.ShowLaneResponse, error) {
 	return &nodev1.ShowLaneResponse{}, nil
+}
+
+// slowlyInspected answers a second after it has inspected the entity.
+type slowlyInspected struct{ inspected }
+
+func (i slowlyInspected) Inspect(ctx context.Context, req *nodev1.InspectRequest, _ ...grpc.CallOption) (*nodev1.InspectResponse, error) {
+	<-time.After(time.Second)
+	return i.inspected.Inspect(ctx, req)
+}
+
+// The command is 10 s old at the first inspection, and 13 s at the last. By then, a lane that it used is removed.
+func TestExplainCountsItsOwnDuration(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		outcome := &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Rows: 1, Emitted: []*recordv1.Emitted{{Kind: "account", Id: "b", LaneSequence: 1, Rows: 1}}}
+		admin := slowlyInspected{inspected{by: map[string]*nodev1.InspectResponse{
+			"a": {
+				KeyAge: int64(10 * time.Second), Key: &recordv1.KeyRecord{Key: &recordv1.Key{}, Outcome: outcome},
+				Outgoing: []*nodev1.InspectedLane{{Destination: ref("b"), Lane: &recordv1.Lane{Numbered: 1, Confirmed: 1}}},
+			},
+			"b": {Entity: &recordv1.EntityRecord{SourceSequence: 1}, LanesKeptFor: int64(12500 * time.Millisecond)},
+		}}}
+		var out strings.Builder
+		_, err := Explain(t.Context(), admin, Question{About: &recordv1.EventId{Source: ref("a")}, Key: "k"}, &out)
+		if err != nil || !strings.Contains(out.String(), "lanes from account/b may have been removed") {
+			t.Errorf("%v:\n%s", err, &out)
+		}
+	})
 }
 
 func TestAPendingCallIsToldOnce(t *testing.T) {

@@ -46,7 +46,7 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 
 // walk follows a command's events from entity to entity.
 func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse, outcome *recordv1.Outcome) *walk {
-	w := &walk{seen: map[string]bool{}, lanes: map[[2]string]uint64{}, age: seen.GetKeyAge() + int64(time.Since(x.now))}
+	w := &walk{seen: map[string]bool{}, lanes: map[[2]string]uint64{}, accepted: x.now.Add(-time.Duration(seen.GetKeyAge()))}
 	own := map[*Hop]uint64{}
 	for _, e := range outcome.GetEmitted() {
 		to := &recordv1.Ref{Tenant: ref.GetTenant(), Kind: e.GetKind(), Id: e.GetId()}
@@ -91,10 +91,10 @@ func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.In
 // walk collects results while following lanes from entity to entity.
 type walk struct {
 	seen     map[string]bool
-	numbered uint64   // the total number of events that the visited entities have emitted
-	missed   []string // what could not be checked, and why
-	skipped  []string // why events that no longer wait may not have been applied
-	age      int64    // the nanoseconds since the command was accepted
+	numbered uint64    // the total number of events that the visited entities have emitted
+	missed   []string  // what could not be checked, and why
+	skipped  []string  // why events that no longer wait may not have been applied
+	accepted time.Time // the earliest moment at which the command may have been accepted
 	// lanes holds the number of waiting events in each lane. It is keyed by emitter and destination, so that
 	// a lane that is visited twice counts once.
 	lanes map[[2]string]uint64
@@ -158,7 +158,7 @@ func (x *explainer) onward(ctx context.Context, depth int, at *recordv1.Ref, see
 	if seen.GetCut() {
 		w.miss("%s has more outgoing lanes than the %d that are shown", NameOf(at), len(seen.GetOutgoing()))
 	}
-	if (seen.GetEntity() == nil || lanesRemoved(seen)) && w.age >= seen.GetLanesKeptFor() {
+	if (seen.GetEntity() == nil || lanesRemoved(seen)) && time.Since(w.accepted) >= time.Duration(seen.GetLanesKeptFor()) {
 		w.miss("lanes from %s may have been removed since the command, so the chain cannot be followed there", NameOf(at))
 	}
 	for _, l := range seen.GetOutgoing() {
