@@ -298,7 +298,10 @@ func (a *application) deployVersion(v *version, safe bool) bool {
 	w.must(w.eventually(time.Second, func() error {
 		began := time.Now()
 		out := w.writ(args...)
+		lacksWorker := func(node string) bool { return strings.Contains(out.stdout, " 0 on "+node) }
 		switch {
+		case out.status != 0 && slices.ContainsFunc(w.affected(faulty|restarting, began.Add(-recoveryTime), time.Now()), lacksWorker):
+			return out.err() // the switch waits for every live node, also for one whose disk hangs
 		case !strings.Contains(out.stdout+out.stderr, "BREAKS"):
 			w.expect(out, began)
 			return out.err()
