@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -34,6 +35,16 @@ func (a *archive) Write(p []byte) (int, error) {
 	defer a.mu.Unlock()
 	a.remarks = append(a.remarks, strings.TrimSpace(string(p)))
 	return len(p), nil
+}
+
+// gapShard returns the shard that the latest report of a gap names.
+func (a *archive) gapShard() (shard string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, found := range regexp.MustCompile(`no longer has entry \d+ of shard (\d+)`).FindAllStringSubmatch(strings.Join(a.remarks, "\n"), -1) {
+		shard = found[1]
+	}
+	return shard
 }
 
 func (a *archive) lastRemarks() []string {
@@ -69,7 +80,7 @@ func (w *world) startArchive() {
 		for last := time.Now(); backups.Decode(new(json.RawMessage)) == nil; last = time.Now() {
 			w.count("gaps")
 			since := later(last.Add(-time.Minute), time.Now().Add(-3*time.Minute))
-			if !w.was(logDiscarded, since, time.Now()) {
+			if !w.was(logDiscarded, since, time.Now()) && !w.replacedAll(a.gapShard(), since) {
 				w.report(violated("the archived log has no gap while a replica has the entries", "%q", a.lastRemarks()))
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"time"
 
@@ -18,6 +19,13 @@ type timeline struct {
 	deploys    []*deploy
 	recoveries []*restoreReport
 	replicas   map[string][]uint32 // by node: the shards that it has had so far
+	drops      []replicaDrop
+}
+
+// replicaDrop records that a node has deleted its replica of a shard, and with it that replica's log.
+type replicaDrop struct {
+	node, shard string
+	at          time.Time
 }
 
 // periodKind is a set of reasons for which a period is not normal.
@@ -146,6 +154,31 @@ func (w *world) noteReplicas() {
 			}
 		}
 	}
+}
+
+var droppedLine = regexp.MustCompile(`msg="replica dropped" node=(\S+) shard=(\d+)`)
+
+// noteDrop records the replica that a line of a node's log reports as dropped, if any.
+func (w *world) noteDrop(line []byte) {
+	if found := droppedLine.FindSubmatch(line); found != nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.timeline.drops = append(w.timeline.drops, replicaDrop{string(found[1]), string(found[2]), time.Now()})
+	}
+}
+
+// replacedAll reports whether as many nodes as a shard has replicas have dropped theirs since a time.
+func (w *world) replacedAll(shard string, since time.Time) bool {
+	const replicas = 3
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	nodes := map[string]bool{}
+	for _, d := range w.timeline.drops {
+		if d.shard == shard && d.at.After(since) {
+			nodes[d.node] = true
+		}
+	}
+	return len(nodes) >= replicas
 }
 
 // beginDeploy records that a release may run from now on. finish records that it has replaced the previous one, or
