@@ -28,7 +28,7 @@ type Question struct {
 // Explain traces a key, an event or an entity across nodes, including the events that followed from it. It
 // writes its findings to out as text, and returns them as a tree.
 func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, out io.Writer) (*Hop, error) {
-	ref, x := q.About.GetSource(), &explainer{admin: admin, out: out, now: time.Now()}
+	ref, x := q.About.GetSource(), &explainer{admin: admin, out: out, began: time.Now()}
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: ref, CommandType: q.Command, Key: []byte(q.Key)})
 	if err != nil {
 		return nil, fmt.Errorf("inspect %s: %w", NameOf(ref), err)
@@ -57,7 +57,7 @@ const explainDepth = 8
 type explainer struct {
 	admin       nodev1.AdminServiceClient
 	out         io.Writer
-	now         time.Time
+	began       time.Time
 	causalTrace causalTrace
 	// decision is the line of output that answers the question: the outcome of the command with the requested
 	// idempotency key, or what happened to the requested event if it is not in the outbox.
@@ -80,7 +80,7 @@ func (x *explainer) say(depth int, format string, args ...any) {
 // ago formats a time, and how long ago it was.
 func (x *explainer) ago(unixNano int64) string {
 	at := time.Unix(0, unixNano)
-	return fmt.Sprintf("%s (%v ago)", at.UTC().Format("2006-01-02T15:04:05.000Z"), x.now.Sub(at).Round(time.Millisecond))
+	return fmt.Sprintf("%s (%v ago)", at.UTC().Format("2006-01-02T15:04:05.000Z"), time.Since(at).Round(time.Millisecond))
 }
 
 // where prints which shard an entity is in, and which node leads that shard.

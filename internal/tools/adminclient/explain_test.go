@@ -109,7 +109,7 @@ func TestExplainFollowsTheChain(t *testing.T) {
 		Key: &recordv1.KeyRecord{Key: &recordv1.Key{CommandType: "t.Do", AcceptedAt: 5}, Outcome: &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: 7}},
 	}
 	var out strings.Builder
-	x := &explainer{out: &out, now: time.Now(), admin: inspected{by: map[string]*nodev1.InspectResponse{
+	x := &explainer{out: &out, began: time.Now(), admin: inspected{by: map[string]*nodev1.InspectResponse{
 		"b": {Applied: 1, Outgoing: []*nodev1.InspectedLane{next}}, "c": {},
 	}}}
 	x.key(t.Context(), ref("a"), "k", from)
@@ -159,7 +159,7 @@ func TestExplainSkipped(t *testing.T) {
 		Key:      &recordv1.KeyRecord{Key: &recordv1.Key{CommandType: "t.Do", AcceptedAt: 5}, Outcome: outcome},
 	}
 	var out strings.Builder
-	x := &explainer{out: &out, now: time.Now(), admin: inspected{by: map[string]*nodev1.InspectResponse{"b": {Applied: 1}}}}
+	x := &explainer{out: &out, began: time.Now(), admin: inspected{by: map[string]*nodev1.InspectResponse{"b": {Applied: 1}}}}
 	x.key(t.Context(), ref("a"), "k", from)
 	got := out.String()
 	for _, want := range []string{
@@ -192,7 +192,7 @@ func TestExplainWhatStillWaits(t *testing.T) {
 		"a": from, "b": {Applied: 5, Outgoing: []*nodev1.InspectedLane{lane("a", 2, 2, 0), lane("d", 3, 2, 0)}}, "c": {}, "d": {},
 	}
 	var out strings.Builder
-	x := &explainer{out: &out, now: time.Now(), admin: inspected{by: by}}
+	x := &explainer{out: &out, began: time.Now(), admin: inspected{by: by}}
 	x.emitted(t.Context(), ref("a"), from, outcome)
 	for _, want := range []string{
 		"Positions 4 to 5 in its lane to account/b: applied once", "account/b has emitted 3 events to account/d: 1 event waits.",
@@ -280,14 +280,14 @@ func TestExplainCountsItsOwnDuration(t *testing.T) {
 		outcome := &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Rows: 1, Emitted: []*recordv1.Emitted{{Kind: "account", Id: "b", LaneSequence: 1, Rows: 1}}}
 		admin := slowlyInspected{inspected{by: map[string]*nodev1.InspectResponse{
 			"a": {
-				KeyAge: int64(10 * time.Second), Key: &recordv1.KeyRecord{Key: &recordv1.Key{}, Outcome: outcome},
+				KeyAge: int64(10 * time.Second), Key: &recordv1.KeyRecord{Key: &recordv1.Key{AcceptedAt: time.Now().Add(-9 * time.Second).UnixNano()}, Outcome: outcome},
 				Outgoing: []*nodev1.InspectedLane{{Destination: ref("b"), Lane: &recordv1.Lane{Numbered: 1, Confirmed: 1}}},
 			},
 			"b": {Entity: &recordv1.EntityRecord{SourceSequence: 1}, LanesKeptFor: int64(12500 * time.Millisecond)},
 		}}}
 		var out strings.Builder
 		_, err := Explain(t.Context(), admin, Question{About: &recordv1.EventId{Source: ref("a")}, Key: "k"}, &out)
-		if err != nil || !strings.Contains(out.String(), "lanes from account/b may have been removed") {
+		if err != nil || !strings.Contains(out.String(), "(10s ago)") || !strings.Contains(out.String(), "lanes from account/b may have been removed") {
 			t.Errorf("%v:\n%s", err, &out)
 		}
 	})

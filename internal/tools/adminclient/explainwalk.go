@@ -27,7 +27,7 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 	}
 	// Walk the lanes twice, because one walk can miss an event that reaches an entity after the walk has
 	// visited that entity. If no entity has emitted anything between the two walks, no event was missed.
-	quiet := &explainer{admin: x.admin, out: io.Discard, now: x.now}
+	quiet := &explainer{admin: x.admin, out: io.Discard, began: x.began}
 	before := quiet.walk(ctx, ref, seen, outcome)
 	w := x.walk(ctx, ref, seen, outcome)
 	switch {
@@ -46,7 +46,7 @@ func (x *explainer) emitted(ctx context.Context, ref *recordv1.Ref, seen *nodev1
 
 // walk follows a command's events from entity to entity.
 func (x *explainer) walk(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse, outcome *recordv1.Outcome) *walk {
-	w := &walk{seen: map[string]bool{}, lanes: map[[2]string]uint64{}, accepted: x.now.Add(-time.Duration(seen.GetKeyAge()))}
+	w := &walk{seen: map[string]bool{}, lanes: map[[2]string]uint64{}, accepted: x.began.Add(-time.Duration(seen.GetKeyAge()))}
 	own := map[*Hop]uint64{}
 	for _, e := range outcome.GetEmitted() {
 		to := &recordv1.Ref{Tenant: ref.GetTenant(), Kind: e.GetKind(), Id: e.GetId()}
