@@ -214,11 +214,15 @@ func move(w *world, r *rand.Rand) {
 	}
 	shard, to := pick(r, shards...), pick(r, w.nodes...).name
 	args := []string{"cluster", "move", fmt.Sprint(shard.GetShard()), "--to", to, "--wait", "1m"}
-	if !slices.ContainsFunc(shard.GetReplicas(), func(replica *nodev1.ReplicaPlacement) bool { return replica.GetNode() == to }) {
+	if !hasReplicaOn(shard, to) {
 		args = append(args, "--from", pick(r, shard.GetReplicas()...).GetNode())
 	}
 	w.describe("writ %s", strings.Join(args, " "))
 	w.operations.Go(func() { w.writ(args...) }) // the cluster may refuse it, for example during a split
+}
+
+func hasReplicaOn(shard *nodev1.ShardPlacement, node string) bool {
+	return slices.ContainsFunc(shard.GetReplicas(), func(replica *nodev1.ReplicaPlacement) bool { return replica.GetNode() == node })
 }
 
 func compact(w *world, r *rand.Rand) {

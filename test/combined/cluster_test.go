@@ -176,7 +176,7 @@ type nodeLog struct{ w *world }
 
 func (l nodeLog) Write(line []byte) (int, error) {
 	l.w.debugf("%s", line)
-	l.w.noteDrop(line)
+	l.w.noteReplicaEvent(line)
 	if bytes.Contains(line, []byte(`msg="replica failed"`)) || bytes.Contains(line, []byte(`msg="replica quarantined"`)) {
 		l.w.report(violated("no replica breaks", "%s", line))
 	}

@@ -166,7 +166,8 @@ func (w *world) checkAudit(lanes []*nodev1.LaneInfo, listedAt time.Time) error {
 	return nil
 }
 
-// checkStatus requires that the status of a healthy cluster shows every node as alive.
+// checkStatus requires that the status of a healthy cluster shows every node as alive, and that the node which
+// answers is ready, unless it is getting a new replica.
 func (w *world) checkStatus() output {
 	began := time.Now()
 	out, status := w.writ("cluster", "status", "--json"), &nodev1.StatusResponse{}
@@ -186,7 +187,13 @@ func (w *world) checkStatus() output {
 	for _, changing := range w.affected(restarting, began.Add(-recoveryTime), time.Now()) {
 		shown[changing], running[changing] = true, true
 	}
-	if err != nil || !status.GetReady() || !maps.Equal(shown, running) {
+	unopened := func(s *nodev1.ShardStatus) bool {
+		return !s.GetLocal() && slices.ContainsFunc(status.GetMeta().GetShards(), func(p *nodev1.ShardPlacement) bool {
+			return p.GetShard() == s.GetShard() && hasReplicaOn(p, status.GetNode())
+		})
+	}
+	gaining := len(status.GetSplits()) > 0 || slices.ContainsFunc(status.GetShards(), unopened) || w.gainedReplica(status.GetNode(), began.Add(-recoveryTime))
+	if err != nil || !status.GetReady() && !gaining || !maps.Equal(shown, running) {
 		w.report(violated("the status of a healthy cluster says so", "%v", out))
 	}
 	return out

@@ -19,12 +19,13 @@ type timeline struct {
 	deploys    []*deploy
 	recoveries []*restoreReport
 	replicas   map[string][]uint32 // by node: the shards that it has had so far
-	drops      []replicaDrop
+	logged     []replicaEvent
 }
 
-// replicaDrop records that a node has deleted its replica of a shard, and with it that replica's log.
-type replicaDrop struct {
+// replicaEvent records that a node has opened, split or dropped its replica of a shard.
+type replicaEvent struct {
 	node, shard string
+	dropped     bool
 	at          time.Time
 }
 
@@ -156,29 +157,40 @@ func (w *world) noteReplicas() {
 	}
 }
 
-var droppedLine = regexp.MustCompile(`msg="replica dropped" node=(\S+) shard=(\d+)`)
+var replicaLine = regexp.MustCompile(`msg="(replica opened|shard split|replica dropped)" node=(\S+) shard=(\d+)`)
 
-// noteDrop records the replica that a line of a node's log reports as dropped, if any.
-func (w *world) noteDrop(line []byte) {
-	if found := droppedLine.FindSubmatch(line); found != nil {
+// noteReplicaEvent records the replicaEvent that a line of a node's log reports, if any.
+func (w *world) noteReplicaEvent(line []byte) {
+	if found := replicaLine.FindSubmatch(line); found != nil {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		w.timeline.drops = append(w.timeline.drops, replicaDrop{string(found[1]), string(found[2]), time.Now()})
+		w.timeline.logged = append(w.timeline.logged, replicaEvent{string(found[2]), string(found[3]), string(found[1]) == "replica dropped", time.Now()})
 	}
 }
 
-// replacedAll reports whether as many nodes as a shard has replicas have dropped theirs since a time.
+// gainedReplica reports whether a node has opened a replica since a time, or got two from a split.
+func (w *world) gainedReplica(node string, since time.Time) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.ContainsFunc(w.timeline.logged, func(e replicaEvent) bool { return e.node == node && !e.dropped && e.at.After(since) })
+}
+
+// replacedAll reports whether all replicas of a shard were dropped since a time, and their logs with them.
 func (w *world) replacedAll(shard string, since time.Time) bool {
 	const replicas = 3
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	nodes := map[string]bool{}
-	for _, d := range w.timeline.drops {
-		if d.shard == shard && d.at.After(since) {
-			nodes[d.node] = true
+	kept, dropped := map[string]bool{}, map[string]bool{}
+	for _, e := range w.timeline.logged {
+		switch {
+		case e.shard != shard:
+		case !e.at.After(since):
+			kept[e.node] = !e.dropped
+		case e.dropped:
+			kept[e.node], dropped[e.node] = false, true
 		}
 	}
-	return len(nodes) >= replicas
+	return len(dropped) >= replicas && !slices.ContainsFunc(w.nodes, func(m *machine) bool { return kept[m.name] })
 }
 
 // beginDeploy records that a release may run from now on. finish records that it has replaced the previous one, or

@@ -136,7 +136,7 @@ type app struct {
 	downSince time.Time
 	// usedFields holds the field numbers that any release has used or reserved.
 	usedFields map[protowire.Number]bool
-	wasRemoved bool
+	removedAt  time.Time
 }
 
 // version is one manifest of the app.
@@ -264,7 +264,7 @@ func (a *application) deployEdit(r *rand.Rand, n protowire.Number) {
 		period |= sinkUndeclared
 	}
 	end := w.begin(period)
-	a.app.wasRemoved = true
+	a.app.removedAt = time.Now()
 	w.insist("apps", "remove", appName, "--yes")
 	if !a.deployVersion(a.newVersion(next.with(fieldOption(n).name, pick(r, debt, bonus))), false) {
 		w.insist("deploy", "--file", current.file)
@@ -279,10 +279,13 @@ func (a *application) deployEdit(r *rand.Rand, n protowire.Number) {
 }
 
 // repairRemoval replays the lanes that were parked only after the removed app was back. A lane is parked when
-// the refusal is committed, which a fault can delay.
+// the refusal is committed, which a fault can delay. A restore can bring such a lane back.
 func (a *application) repairRemoval(lanes []*nodev1.LaneInfo) {
+	if a.app.removedAt.IsZero() || a.app.removedAt.Before(a.w.settledAt) && !a.w.was(rolledBack, a.app.removedAt, time.Now()) {
+		return
+	}
 	for _, k := range a.all {
-		if reason := fmt.Sprintf("the kind %q is not defined", k.name); k.inWorker && a.app.wasRemoved && stuckFor(lanes, reason) {
+		if reason := fmt.Sprintf("the kind %q is not defined", k.name); k.inWorker && stuckFor(lanes, reason) {
 			a.w.writ("lanes", "replay", "--destination", k.name, "--reason", reason, "--yes")
 		}
 	}
@@ -298,7 +301,12 @@ func (a *application) deployVersion(v *version, safe bool) bool {
 	w.must(w.eventually(time.Second, func() error {
 		began := time.Now()
 		out := w.writ(args...)
-		lacksWorker := func(node string) bool { return strings.Contains(out.stdout, " 0 on "+node) }
+		lacksWorker := func(node string) bool {
+			dead := func(m *machine) bool {
+				return m.name == node && m.process == nil && m.downSince.Before(began.Add(-recoveryTime))
+			}
+			return strings.Contains(out.stdout, " 0 on "+node) && !slices.ContainsFunc(w.nodes, dead)
+		}
 		switch {
 		case out.status != 0 && slices.ContainsFunc(w.affected(faulty|restarting, began.Add(-recoveryTime), time.Now()), lacksWorker):
 			return out.err() // the switch waits for every live node, also for one whose disk hangs
