@@ -101,13 +101,19 @@ func (h handler) updateFields(s *handlerRun, state, command proto.Message) (wron
 			wrong = violated("a deploy keeps stored values", "%v has got %d instead of %d in field %d", s, s.fields[n], want, n)
 		}
 	}
+	misread := func(n protowire.Number, value uint64) bool {
+		_, meaning := field(h.release, n)
+		return meaning != 0 && value/1000 != meaning
+	}
 	for n, value := range s.fields {
-		if name, meaning := field(h.release, n); meaning != 0 && value/1000 != meaning {
+		if name, _ := field(h.release, n); misread(n, value) {
 			wrong = violated("a stored value keeps its meaning", "%v has read %d as %s", s, value, name)
 		}
 	}
 	if command != nil {
-		maps.Copy(s.fields, fieldsOf(command))
+		sent := fieldsOf(command)
+		maps.DeleteFunc(sent, misread) // the client is of a release whose deploy was refused, which Writ cannot know
+		maps.Copy(s.fields, sent)
 	}
 	s.fields.writeTo(state)
 	return wrong
