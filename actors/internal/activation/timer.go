@@ -123,7 +123,7 @@ func (t *timers) get(name string) (*recordv1.Timer, error) {
 // precedence if they set or cancel the same timer.
 func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) error {
 	a := t.a
-	if d.setsDueTime() && a.cfg.ClockUnsure != nil && a.cfg.ClockUnsure() {
+	if d.setsDueTime() && (d.guessed || a.clockUnsure()) {
 		return entity.Errorf(entity.NotExecuted,
 			"node %s cannot set a timer or a deadline until other nodes have confirmed the time: retry with the same key",
 			a.cfg.Node).Retry(200 * time.Millisecond)

@@ -13,6 +13,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
+// clockUnsure reports whether the node only guesses the time.
+func (a *activation) clockUnsure() bool { return a.cfg.ClockUnsure != nil && a.cfg.ClockUnsure() }
+
 // setsDueTime reports whether a handler has set or moved a timer, or deferred a reply.
 func (d *decision) setsDueTime() bool {
 	return d.planned != nil && d.planned.deferred != nil ||
