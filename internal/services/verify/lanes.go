@@ -105,42 +105,25 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 // a finding if the other end is behind the position that [Claimed] requires. If one shard does not answer,
 // compare still asks the others.
 func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) (failed error) {
-	type question struct {
-		shard uint32
-		class Class
-	}
 	shards, asked := p.cluster.Map(), map[question][]persistence.LaneName{}
 	for end := range here {
-		q := question{shards.Locate(end.other()), end.class}
+		q := question{p.replica.Shard(), shards.Locate(end.other()), end.class}
 		asked[q] = append(asked[q], end.LaneName)
 	}
 	for q, all := range asked {
 		for names := range slices.Chunk(all, maxLookup) {
-			there, err := p.lookUpOwners(ctx, shards.Tree(), q.shard, q.class, names)
+			claimed, there, err := p.ask(ctx, shards.Tree(), q, names, here)
 			for began := time.Now(); err != nil && p.requested != nil && failed == nil && ctx.Err() == nil && time.Since(began) < lookupTimeout; {
 				<-time.After(lookupTimeout / 30)
-				there, err = p.lookUpOwners(ctx, shards.Tree(), q.shard, q.class, names)
+				claimed, there, err = p.ask(ctx, shards.Tree(), q, names, here)
 			}
 			if err != nil {
-				failed = entity.Errorf(entity.NotExecuted, "the lanes of shard %d could not be read: %v", q.shard, err)
+				failed = err
 				break
 			}
 			for _, name := range names {
 				end := laneEnd{name, q.class}
-				claimed := Claimed(here[end], there[name].GetApplied())
-				if claimed > max(there[name].GetApplied(), there[name].GetNumbered()) {
-					// Read the local end again before reporting a finding. The lane may have been removed
-					// since the local end was first read, which would explain why the remote end is missing.
-					side, err := endOf(p.store, name, q.class == Phantom)
-					if err != nil {
-						return err
-					}
-					claimed = min(claimed, Claimed(side, there[name].GetApplied()))
-					if q.class == Lost && side.GetBase() >= claimed { // the lane was removed and then recreated
-						claimed = 0
-					}
-				}
-				p.recordEnd(end, claimed, here[end].GetBase(), there[name])
+				p.recordEnd(end, claimed[name], here[end].GetBase(), there[name])
 			}
 			err = p.yield(ctx, len(names))
 			if err != nil {
@@ -149,6 +132,48 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 		}
 	}
 	return failed
+}
+
+// question identifies the lanes that can be looked up together: their ends of one class are in the local
+// shard, and their other ends in the remote one.
+type question struct {
+	local, remote uint32
+	class         Class
+}
+
+// ask returns the position that the remote end of each lane must have reached, and those ends.
+func (p *pass) ask(ctx context.Context, tree sharding.Tree, q question, names []persistence.LaneName, here map[laneEnd]*nodev1.AuditLane) (
+	claimed map[persistence.LaneName]uint64, there map[persistence.LaneName]*nodev1.AuditLane, err error,
+) {
+	there, err = p.lookUpOwners(ctx, tree, q.remote, q.class, names)
+	if err != nil {
+		return nil, nil, err
+	}
+	claimed = make(map[persistence.LaneName]uint64, len(names))
+	var behind []persistence.LaneName
+	for _, name := range names {
+		claimed[name] = Claimed(here[laneEnd{name, q.class}], there[name].GetApplied())
+		if claimed[name] > max(there[name].GetApplied(), there[name].GetNumbered()) {
+			behind = append(behind, name)
+		}
+	}
+	// A remote end is also missing if the lane was removed after the local end was read, so read that again.
+	// Ask the shard's leader: the local store is stale if this node was deposed, or the shard has split.
+	opposite := Lost
+	if q.class == Lost {
+		opposite = Phantom
+	}
+	again, err := p.lookUpOwners(ctx, tree, q.local, opposite, behind)
+	if err != nil {
+		return nil, nil, err
+	}
+	for name, end := range again {
+		claimed[name] = min(claimed[name], Claimed(end, there[name].GetApplied()))
+		if q.class == Lost && end.GetBase() >= claimed[name] { // the lane was removed and then recreated
+			claimed[name] = 0
+		}
+	}
+	return claimed, there, nil
 }
 
 // other returns the entity at the other end of the lane.
@@ -163,7 +188,7 @@ func (e laneEnd) other() entity.Ref {
 // given shard. If that shard has split, it reads each end from the descendant that now owns it.
 func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint32, class Class, names []persistence.LaneName) (map[persistence.LaneName]*nodev1.AuditLane, error) {
 	ends := make(map[persistence.LaneName]*nodev1.AuditLane, len(names))
-	return ends, shardwalk.Descend(ctx, tree, shard, func(shard uint32) error {
+	err := shardwalk.Descend(ctx, tree, shard, func(shard uint32) error {
 		own := slices.DeleteFunc(slices.Clone(names), func(name persistence.LaneName) bool {
 			return !shardmap.Owns(tree, shard, laneEnd{name, class}.other())
 		})
@@ -176,6 +201,10 @@ func (p *pass) lookUpOwners(ctx context.Context, tree sharding.Tree, shard uint3
 		}
 		return err
 	})
+	if err != nil {
+		return nil, entity.Errorf(entity.NotExecuted, "the lanes of shard %d could not be read: %v", shard, err)
+	}
+	return ends, nil
 }
 
 // Claimed takes one end of a lane, and returns the position that the other end must have reached. An emitter
