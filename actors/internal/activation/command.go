@@ -360,7 +360,7 @@ func (cmds *commands) accepted(now, issued int64) int64 {
 // decide runs the command's handler and proposes the result.
 func (cmds *commands) decide(c *admission.Call, s *submit) {
 	a := cmds.a
-	now := a.cfg.Clock()
+	now, guessed := a.now()
 	accepted := now.UnixNano()
 	if !s.handler.AtLeastOnce && !s.issuedAt().IsZero() {
 		accepted = cmds.accepted(accepted, nanos.Of(s.issuedAt()))
@@ -378,7 +378,7 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 	span := cmds.commitSpan(s)
 	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
 	ctx.SetCaller(&s.caller)
-	d := &decision{}
+	d := &decision{guessed: guessed}
 	commit, result, err := a.execute(d, s.handler, ctx, s.command, inFlightID,
 		origin{acceptedAt: accepted, trace: traceAfter(span, s.trace), hops: 1, command: s})
 	if err != nil {

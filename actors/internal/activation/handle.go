@@ -36,7 +36,7 @@ type decision struct {
 	deleted bool
 	ignored bool // set if an event's handler has returned Context.Ignore
 	now     time.Time
-	guessed bool          // set if the node was unsure of the time when the handler began
+	guessed bool          // set if the time that the handler got was only a guess
 	fired   *firedTimer   // the timer that sent the message, if any
 	changes *timerChanges // set by compose
 }
@@ -82,7 +82,6 @@ func (f *handlerError) Error() string { return f.text }
 func (a *activation) run(
 	d *decision, h *entity.Handler, ctx *entity.Context, message proto.Message, inFlightID string,
 ) error {
-	d.guessed = a.clockUnsure()
 	beginTurn(&a.memory.turn, a.memory.pool, a.current.state)
 	d.state = proto.Clone(a.current.state)
 	a.handlerName = string(message.ProtoReflect().Descriptor().FullName())

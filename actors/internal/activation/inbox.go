@@ -299,7 +299,9 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span, cau
 		}
 		from := derived(event)
 		from.trace = traceAfter(span, from.trace)
-		ctx := entity.NewContext(a.ref, protoref.Entity(event.GetSource()), a.cfg.Clock().UTC())
+		now, guessed := a.now()
+		d.guessed = guessed
+		ctx := entity.NewContext(a.ref, protoref.Entity(event.GetSource()), now.UTC())
 		a.replies.offer(ctx, from.awaited)
 		entityext.SetTraceparent(ctx, from.trace)
 		err := a.run(d, h, ctx, message, inFlightID)

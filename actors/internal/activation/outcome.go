@@ -138,10 +138,15 @@ func (cmds *commands) cancel(c *admission.Call, o *outcome) {
 		c.Refuse(err)
 		return
 	}
+	now, guessed := a.now()
+	if guessed && o.issuedAt.IsZero() {
+		c.Refuse(a.errGuessedTime("cancel a key without issued_at"))
+		return
+	}
 	commit := a.emptyCommit()
 	commit.Key = &recordv1.Key{
 		CommandType: o.id.commandType, Key: []byte(o.id.key), FingerprintAlgorithm: entity.FingerprintAlgorithm,
-		AcceptedAt: a.cfg.Clock().UnixNano(), ExpiresAt: a.expiry(),
+		AcceptedAt: now.UnixNano(), ExpiresAt: a.expiry(),
 	}
 	// Compute the key's acceptance time from the time at which the client issued the command (issued_at), by
 	// the same rule as for an executed command. The method commands.accepted explains that rule.

@@ -30,7 +30,8 @@ func isSchedule(timer string) bool { return strings.HasPrefix(timer, entity.Sche
 // has taken over the call c. If the timer already matches, it returns false, and the caller must answer c.
 func (t *timers) reschedule(c *admission.Call, name string, stored *recordv1.Timer) bool {
 	a := t.a
-	want, err := t.declared(name, stored)
+	now, guessed := a.now()
+	want, err := t.declared(name, stored, now)
 	switch {
 	case err != nil:
 		if _, logged := a.node.unsetSchedules.LoadOrStore(scheduleID{a.ref, name}, true); !logged {
@@ -40,6 +41,8 @@ func (t *timers) reschedule(c *admission.Call, name string, stored *recordv1.Tim
 		c.Refuse(err)
 	case want == nil && stored == nil, want != nil && stored.GetNext() != 0 && sameSchedule(want, stored):
 		return false
+	case want != nil && guessed:
+		c.Refuse(a.errGuessedTime("set a schedule"))
 	default:
 		t.replace(c, name, want, nil)
 	}
@@ -53,7 +56,7 @@ func sameSchedule(a, b *recordv1.Timer) bool {
 
 // declared builds the timer that the named schedule should have, according to its declaration in this binary.
 // It returns nil if the binary does not declare the schedule.
-func (t *timers) declared(name string, stored *recordv1.Timer) (*recordv1.Timer, error) {
+func (t *timers) declared(name string, stored *recordv1.Timer, now time.Time) (*recordv1.Timer, error) {
 	a := t.a
 	if a.def == nil {
 		return nil, nil
@@ -62,7 +65,7 @@ func (t *timers) declared(name string, stored *recordv1.Timer) (*recordv1.Timer,
 	if s == nil {
 		return nil, nil
 	}
-	from, due := a.cfg.Clock(), time.Unix(0, stored.GetDue())
+	from, due := now, time.Unix(0, stored.GetDue())
 	// If the schedule's period is unchanged, keep the stored due time, so that no occurrence fires twice even
 	// if the clock has gone back. If the timer is overdue, also start from its stored due time when the
 	// period has changed, instead of from the current time.
@@ -76,7 +79,7 @@ func (t *timers) declared(name string, stored *recordv1.Timer) (*recordv1.Timer,
 	timer, err := t.build(&set, from, origin{})
 	if err == nil {
 		timer.Set, timer.Term = a.current.version+1, a.leadership.Term()
-		timer.SetAt = a.cfg.Clock().UnixNano()
+		timer.SetAt = now.UnixNano()
 		if timer.GetDue() == stored.GetDue() {
 			timer.SetAt = stored.GetSetAt()
 		}

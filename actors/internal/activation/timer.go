@@ -124,9 +124,7 @@ func (t *timers) get(name string) (*recordv1.Timer, error) {
 func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) error {
 	a := t.a
 	if d.setsDueTime() && (d.guessed || a.clockUnsure()) {
-		return entity.Errorf(entity.NotExecuted,
-			"node %s cannot set a timer or a deadline until other nodes have confirmed the time: retry with the same key",
-			a.cfg.Node).Retry(200 * time.Millisecond)
+		return a.errGuessedTime("set a timer or a deadline")
 	}
 	changes := &timerChanges{}
 	if d.fired != nil {

@@ -13,8 +13,20 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// clockUnsure reports whether the node only guesses the time.
+// now returns the time, and whether it is only a guess. It asks before and after the reading, because the node
+// can become sure or unsure in between.
+func (a *activation) now() (now time.Time, guessed bool) {
+	guessed, now = a.clockUnsure(), a.cfg.Clock()
+	return now, guessed || a.clockUnsure()
+}
+
 func (a *activation) clockUnsure() bool { return a.cfg.ClockUnsure != nil && a.cfg.ClockUnsure() }
+
+// errGuessedTime refuses an action that would store a guessed time.
+func (a *activation) errGuessedTime(action string) error {
+	return entity.Errorf(entity.NotExecuted, "node %s cannot %s until other nodes have confirmed the time: retry with the same key",
+		a.cfg.Node, action).Retry(200 * time.Millisecond)
+}
 
 // setsDueTime reports whether a handler has set or moved a timer, or deferred a reply.
 func (d *decision) setsDueTime() bool {

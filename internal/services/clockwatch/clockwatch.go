@@ -11,6 +11,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -162,6 +163,15 @@ func (m *Monitor) Status() Status {
 func (m *Monitor) ClusterTime() time.Time {
 	v, wall := m.current()
 	return wall.Add(-v.excess)
+}
+
+// TrustedTime returns the time, or the reason why the node does not trust its clock.
+func (m *Monitor) TrustedTime() (time.Time, error) {
+	v, wall := m.current()
+	if v.Problem != "" || v.unverified {
+		return time.Time{}, errors.New(cmp.Or(v.Problem, "its clock has not been compared with those of the other nodes yet"))
+	}
+	return wall, nil
 }
 
 // SigningTime returns the time for a signature that another system checks against its own clock. That is the

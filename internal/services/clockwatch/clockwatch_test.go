@@ -66,6 +66,9 @@ func (c *cluster) want(want string) {
 	var got strings.Builder
 	for _, m := range c.monitors {
 		got.WriteString(map[bool]string{false: "+", true: "-"}[m.Untrusted()])
+		if _, err := m.TrustedTime(); (err != nil) != m.Untrusted() {
+			c.t.Fatalf("Untrusted is %v, but TrustedTime has the error %v", m.Untrusted(), err)
+		}
 	}
 	if got.String() != want {
 		c.t.Fatalf("trust is %s, want %s\n%s", got.String(), want, c.log.String())
