@@ -140,6 +140,28 @@ func TestIdleLanesAcrossASplit(t *testing.T) {
 	}
 }
 
+// A forced recovery can take the children from different moments, so each must be able to account for its calls.
+func TestRemovedMarksStayWithTheirLedgerInASplit(t *testing.T) {
+	t.Parallel()
+	s := newIdleShard(t)
+	s.format = format.SinkLanes
+	for half := range uint32(2) {
+		ledger := inHalf(half, "ledger")
+		s.transfer(ref("payer"), ledger)
+		r, c := s.commit(ledger)
+		c.Mutations[0].Value.Type = "writ.sink.v1.Ledger"
+		s.must(r)
+	}
+	s.sweep()
+	s.must(sealIn(1, childrenOf(t)))
+	for i, child := range halve(t, s.Store) {
+		totals, err := child.SinkTotals(t.Context(), func(string) bool { return true })
+		if totals[ref("payer").Kind].Marked != 1 || err != nil {
+			t.Errorf("child %d counts %+v, want its ledger's one event: %v", i, totals, err)
+		}
+	}
+}
+
 // Each new leader reviews the due times of its entities, which must not load their states. The test is not
 // parallel, because it measures the allocations of the process.
 func TestScanDueLoadsNoState(t *testing.T) {

@@ -90,15 +90,20 @@ func (sm *Machine) countFor(destination string, more codec.DestinationTotals) {
 	sm.setPurge(key, totals.Plus(more).Encode())
 }
 
-// queueLedger makes an entity due for removal if it is a sink's ledger and has no applied marks left.
-func (sm *Machine) queueLedger(n codec.Name) {
-	if sm.Header.Format < format.SinkLanes || sm.view.Cursor(codec.AppliedBucket, string(codec.AppendName(nil, n))).First() ||
-		!sm.view.EntityHead(sm.view.Probe(codec.StateBucket, stateKey(n))).IsLedger() {
+// countRemovedMark counts the events of a destination's removed mark. A sink's ledger keeps this count beside
+// that of its calls. In the shard's totals, a split could separate the two, and a forced recovery lose only one.
+// A ledger that has no applied marks left becomes due for removal.
+func (sm *Machine) countRemovedMark(n codec.Name, events uint64) {
+	if sm.Header.Format < format.SinkLanes || !sm.view.EntityHead(sm.view.Probe(codec.StateBucket, stateKey(n))).IsLedger() {
+		sm.countFor(string(n.Kind), codec.DestinationTotals{Marked: events})
 		return
 	}
 	codec.Must(sm.planEntity(n)) // cannot fail, because the shard has stored the entity
 	v := sm.plan.value
-	v.Due = max(1, sm.Header.LogTime)
+	v.Closed += events
+	if !sm.view.Cursor(codec.AppliedBucket, string(codec.AppendName(nil, n))).First() {
+		v.Due = max(1, sm.Header.LogTime)
+	}
 	sm.putEntity(v)
 }
 
@@ -123,8 +128,7 @@ func (sm *Machine) removeIdleMarks(r *logentry.Purge) error {
 		if old.Exists() && mark.Sequence == idle.Position && r.Sources.Contains(sharding.Hash(idle.Source.Ref())) {
 			sm.delete(codec.AppliedBucket, key, old)
 			events, removed = events+mark.Events(), true
-			sm.countFor(string(idle.Destination.Kind), codec.DestinationTotals{Marked: mark.Events()})
-			sm.queueLedger(idle.Destination)
+			sm.countRemovedMark(idle.Destination, mark.Events())
 		}
 	}
 	if !removed {
