@@ -44,7 +44,9 @@ type Config struct {
 	// AttemptTimeout bounds one attempt on one node, to limit the delay that an
 	// unresponsive node causes. A timeout does no harm: the next attempt has
 	// the same key and joins the execution in progress. The default is 2.5 s,
-	// so that another node answers within 3 s if the first is down.
+	// so that another node answers within 3 s if the first is down. Raise it if
+	// calls take longer than that: a refusal is not stored, so it reaches the
+	// client only within one attempt.
 	AttemptTimeout time.Duration
 	// BackoffMin and BackoffMax bound the delay between attempts, which grows
 	// with jitter. A node's retry hint can make it longer. The defaults are 25

@@ -124,6 +124,7 @@ func (w *world) checkFailure(q *request, failure *client.Error, began time.Time,
 	case failure.Reason == client.ReasonVersionMismatch && q.ifVersion != nil:
 	case failure.Reason == client.ReasonInvalid && w.was(clockBelieved|clockHeld, began, now): // issued_at seems to be in the future
 	case failure.Reason == client.ReasonInvalid && w.lacksField(q.command, began):
+	case failure.Unknown && q.refusal != "" && w.was(linksSlow, began, now): // a refusal is not stored for the next attempt
 	default:
 		w.checkFinal(q.String(), failure)
 		if timeout >= callTimeout && w.serves(q.Ref, began) && failure.Details[entity.PendingUntil] == "" {

@@ -353,7 +353,7 @@ func slowLinks(w *world, r *rand.Rand) {
 	m, duration, delay := w.victim(r), faultDuration(r), between(r, 20*time.Millisecond, 600*time.Millisecond)
 	w.describe("the links of %s take %v longer for %v", m.name, delay, duration)
 	m.linkDelay += delay
-	w.inject(faulty, duration, func() { m.linkDelay -= delay }, m)
+	w.inject(faulty|linksSlow, duration, func() { m.linkDelay -= delay }, m)
 }
 
 // clockStepHold is how long a node distrusts a clock that has jumped.

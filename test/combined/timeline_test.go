@@ -37,6 +37,8 @@ const (
 	faulty periodKind = 1 << iota
 	// restarting means that a node is stopped on purpose, which is no fault.
 	restarting
+	// linksSlow means that a call can take longer than one attempt of the client.
+	linksSlow
 	// workersDown means that the kinds of the app cannot handle messages.
 	workersDown
 	// sinkUndeclared means that the app is removed, and with it the only declaration of the sink's settings.
