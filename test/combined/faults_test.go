@@ -413,9 +413,21 @@ func (w *world) shiftClocks(r *rand.Rand, duration time.Duration, machines ...*m
 	w.inject(faulty|clockWrong, duration, correct, machines...)
 }
 
+// firstProbes is how long a node that starts may need to compare its clock with the others.
+const firstProbes = 11 * time.Second
+
+// timeMayBeWrong reports whether a node may have had no way to know the true time between from and to. That includes
+// a node that has started without a healthy majority: it may see only one other clock, which is wrong.
+func (w *world) timeMayBeWrong(from, to time.Time) bool {
+	return w.was(clockBelieved|clockHeld|clockGuessed, from, to) || slices.ContainsFunc(w.nodes, func(m *machine) bool {
+		probed := m.startedAt.Add(firstProbes)
+		stillWrong := w.was(clockWrong, later(m.startedAt, from.Add(-recoveryTime)), probed) // one period must reach both times
+		return stillWrong && !w.majorityConnected(m.startedAt, probed)
+	})
+}
+
 // noteGuess records the time in which a node that has just started cannot know that its clock is wrong.
 func (w *world) noteGuess(m *machine) {
-	const firstProbes = 11 * time.Second
 	if left := firstProbes - time.Since(m.startedAt); left > 0 && m.clockError.Load() != 0 {
 		time.AfterFunc(left, w.begin(clockGuessed))
 	}

@@ -449,7 +449,7 @@ func (h handler) checkTime(c *entity.Context, s *handlerRun) error {
 		return violated("a delay is never shortened", "%v with a delay of %v has fired in %v", m, m.delay, s)
 	case isOccurrence(m) && time.Until(c.Due()) > clockTolerance && !h.w.was(clockBelieved|clockHeld, s.at, s.at):
 		return violated("no timer fires early", "%v was due %v later", s, time.Until(c.Due()))
-	case (s.skew > clockTolerance || s.skew < -2*time.Minute) && !h.w.was(clockBelieved|clockHeld|clockGuessed, s.at.Add(-lag), s.at):
+	case (s.skew > clockTolerance || s.skew < -2*time.Minute) && !h.w.timeMayBeWrong(s.at.Add(-lag), s.at):
 		return violated("a handler gets the true time", "the time of %v was off by %v", s, s.skew)
 	}
 	return nil

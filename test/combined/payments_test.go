@@ -50,7 +50,7 @@ func (a *application) sendWebhook(u *user) {
 			a.webhookFailed = true
 			w.learn(q, check.Unknown, fmt.Sprint("webhook ", status, " ", err), nil)
 		}
-		if status/100 == 4 && status != http.StatusTooManyRequests && !w.was(clockBelieved|clockHeld|clockGuessed, began, time.Now()) {
+		if status/100 == 4 && status != http.StatusTooManyRequests && !w.timeMayBeWrong(began, time.Now()) {
 			w.report(violated("a webhook is not refused for a passing condition", "%v: status %d", q, status))
 		}
 		again = (status != http.StatusOK || u.IntN(4) == 0) && u.wait(2*time.Second)
