@@ -197,8 +197,8 @@ func (r rig) connectFragile(name string, died chan<- string) {
 		}
 		for _, task := range f.Tasks {
 			if decodeSpan(f, task.Steps[0].Message.Data, &v1.Add{}).GetN() < 0 && c.SetDeadline(time.Time{}) == nil {
+				died <- name // first, because the caller goes on as soon as the connection closes
 				_ = c.Close()
-				died <- name
 			}
 		}
 		adding(c, f)
