@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"math"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -12,8 +13,10 @@ import (
 	"writ/internal/base/lineage"
 	"writ/internal/base/util/protoref"
 	"writ/internal/node/localnode"
+	"writ/internal/services/clockwatch"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // Inspect implements AdminService. It describes everything that is stored about one entity.
@@ -52,11 +55,7 @@ func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *
 		return nil, grpcerr.ToStatus(err)
 	}
 	if key := cmp.Or(res.GetKey().GetKey(), res.GetPending().GetReply().GetKey()); key != nil {
-		// Both measures can be too low: a client may date its command ahead, and log time stops in an outage.
-		res.KeyAge = a.node.Clocks.ClusterTime().UnixNano() - key.GetAcceptedAt()
-		if key.GetExpiresAt() != 0 {
-			res.KeyAge = max(res.GetKeyAge(), res.GetLogTime()-key.GetExpiresAt()+int64(p.Window(ref.Kind)))
-		}
+		res.KeyAge = keyAge(key, a.node.Clocks.ClusterTime().UnixNano(), res.GetLogTime(), p.Window(ref.Kind))
 	}
 	// Check the kind's name only if nothing is stored, because the name is then probably misspelled. Stored
 	// data is shown even if its kind is no longer registered.
@@ -82,6 +81,20 @@ func (a *admin) lanesKeptFor(p *localnode.Parts, store *persistence.Store, logTi
 		}
 	}
 	return kept, err
+}
+
+// keyAge estimates the nanoseconds since a key was accepted. The age by log time is too low, because log time stops
+// in an outage, and a key's expiry is rounded up. If the age by the clock is lower still, the client has dated its
+// command ahead. The result then includes a whole window, which is more than any rounding.
+func keyAge(key *recordv1.Key, now, logTime int64, window time.Duration) int64 {
+	byClock, byLog := now-key.GetAcceptedAt(), int64(0)
+	if key.GetExpiresAt() != 0 {
+		byLog = max(0, logTime-key.GetExpiresAt()+int64(window))
+	}
+	if byClock < byLog-int64(clockwatch.MaxOffset) {
+		return byLog + int64(window)
+	}
+	return max(byClock, byLog)
 }
 
 // findKinds returns an error if a name is neither a kind nor a sink. The error lists the registered kinds.
