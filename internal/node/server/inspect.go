@@ -83,9 +83,10 @@ func (a *admin) lanesKeptFor(p *localnode.Parts, store *persistence.Store, logTi
 	return kept, err
 }
 
-// keyAge estimates the nanoseconds since a key was accepted. The age by log time is too low, because log time stops
-// in an outage, and a key's expiry is rounded up. If the age by the clock is lower still, the client has dated its
-// command ahead. The result then includes a whole window, which is more than any rounding.
+// keyAge estimates the nanoseconds since a key was accepted, and errs on the high side. The age by log time is too
+// low, because log time stops in an outage, and a key's expiry is rounded up. If the age by the clock is lower still,
+// the client has dated its command ahead, and the result includes a whole window. The rounding can hide a client that
+// is less far ahead, so any other result includes the minute by which clients' clocks may be fast.
 func keyAge(key *recordv1.Key, now, logTime int64, window time.Duration) int64 {
 	byClock, byLog := now-key.GetAcceptedAt(), int64(0)
 	if key.GetExpiresAt() != 0 {
@@ -94,7 +95,7 @@ func keyAge(key *recordv1.Key, now, logTime int64, window time.Duration) int64 {
 	if byClock < byLog-int64(clockwatch.MaxOffset) {
 		return byLog + int64(window)
 	}
-	return max(byClock, byLog)
+	return max(byClock, byLog) + int64(min(time.Minute, window/24))
 }
 
 // findKinds returns an error if a name is neither a kind nor a sink. The error lists the registered kinds.

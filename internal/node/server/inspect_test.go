@@ -12,7 +12,8 @@ func TestKeyAgeIsNotHiddenByAClientsClock(t *testing.T) {
 	t.Parallel()
 	const window = time.Hour
 	for _, tt := range []struct{ ahead, age, atLeast, atMost time.Duration }{
-		{0, time.Minute, time.Minute, time.Minute},
+		{0, time.Minute, time.Minute, 2 * time.Minute},
+		{30 * time.Second, 30 * time.Minute, 30 * time.Minute, 31 * time.Minute},
 		{10 * time.Minute, time.Minute, time.Minute, 2 * window},
 		{10 * time.Minute, 30 * time.Minute, 30 * time.Minute, 2 * window},
 	} {
