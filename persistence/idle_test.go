@@ -148,6 +148,7 @@ func TestRemovedMarksStayWithTheirLedgerInASplit(t *testing.T) {
 	for half := range uint32(2) {
 		ledger := inHalf(half, "ledger")
 		s.transfer(ref("payer"), ledger)
+		s.transfer(ref("payee"), ledger)
 		r, c := s.commit(ledger)
 		c.Mutations[0].Value.Type = "writ.sink.v1.Ledger"
 		s.must(r)
@@ -156,8 +157,8 @@ func TestRemovedMarksStayWithTheirLedgerInASplit(t *testing.T) {
 	s.must(sealIn(1, childrenOf(t)))
 	for i, child := range halve(t, s.Store) {
 		totals, err := child.SinkTotals(t.Context(), func(string) bool { return true })
-		if totals[ref("payer").Kind].Marked != 1 || err != nil {
-			t.Errorf("child %d counts %+v, want its ledger's one event: %v", i, totals, err)
+		if totals[ref("payer").Kind].Marked != 2 || err != nil {
+			t.Errorf("child %d counts %+v, want its ledger's two events: %v", i, totals, err)
 		}
 	}
 }

@@ -90,10 +90,10 @@ func (sm *Machine) countFor(destination string, more codec.DestinationTotals) {
 	sm.setPurge(key, totals.Plus(more).Encode())
 }
 
-// countRemovedMark counts the events of a destination's removed mark. A sink's ledger keeps this count beside
+// countRemovedMarks counts the events of a destination's removed marks. A sink's ledger keeps this count beside
 // that of its calls. In the shard's totals, a split could separate the two, and a forced recovery lose only one.
 // A ledger that has no applied marks left becomes due for removal.
-func (sm *Machine) countRemovedMark(n codec.Name, events uint64) {
+func (sm *Machine) countRemovedMarks(n codec.Name, events uint64) {
 	if sm.Header.Format < format.SinkLanes || !sm.view.EntityHead(sm.view.Probe(codec.StateBucket, stateKey(n))).IsLedger() {
 		sm.countFor(string(n.Kind), codec.DestinationTotals{Marked: events})
 		return
@@ -115,9 +115,9 @@ func (sm *Machine) removeIdleMarks(r *logentry.Purge) error {
 	if bytes.Compare(r.Fence, []byte(codec.NoFence)) <= 0 || r.RemovedThrough < 0 {
 		return refuse("record", "the record has no fence, or its time is negative")
 	}
-	var events uint64
-	removed := false
-	for _, idle := range r.Lanes {
+	var events, counted uint64
+	removed, uncounted := false, false
+	for i, idle := range r.Lanes {
 		key := string(codec.AppendName(codec.AppendName(sm.key[:0], idle.Destination), idle.Source))
 		old := sm.view.Get(codec.AppliedBucket, key)
 		mark, err := codec.ParseMark(old.Value)
@@ -127,8 +127,12 @@ func (sm *Machine) removeIdleMarks(r *logentry.Purge) error {
 		// detect duplicates, because the purge fence rejects only deliveries that are older.
 		if old.Exists() && mark.Sequence == idle.Position && r.Sources.Contains(sharding.Hash(idle.Source.Ref())) {
 			sm.delete(codec.AppliedBucket, key, old)
-			events, removed = events+mark.Events(), true
-			sm.countRemovedMark(idle.Destination, mark.Events())
+			events, removed, uncounted = events+mark.Events(), true, true
+		}
+		// The marks of one destination are adjacent in the list. Rewrite a ledger only once, after its last mark.
+		if uncounted && (i+1 == len(r.Lanes) || !r.Lanes[i+1].Destination.Equal(idle.Destination)) {
+			sm.countRemovedMarks(idle.Destination, events-counted)
+			counted, uncounted = events, false
 		}
 	}
 	if !removed {
