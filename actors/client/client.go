@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/internal/base/util/retrybudget"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
 )
@@ -26,9 +27,10 @@ const replayedHeader = "idempotency-replayed"
 
 // Client calls a cluster. It is safe for concurrent use.
 type Client struct {
-	cfg   Config
-	nodes nodes
-	next  atomic.Uint64
+	cfg     Config
+	nodes   nodes
+	next    atomic.Uint64
+	retries retrybudget.Budget
 }
 
 // New makes a client. It connects on first use.
@@ -47,20 +49,28 @@ func New(cfg Config) (*Client, error) {
 func (c *Client) Close() error { return c.nodes.close() }
 
 // first returns the index of the node that a call tries first. That is the entity's leader if the client is
-// connected to it, and otherwise the next node in rotation. The client dials only configured addresses,
-// because the addresses that nodes use among themselves may be unreachable from here.
+// connected to it, and otherwise the next node in rotation.
 func (c *Client) first(ctx context.Context, ref *writv1.EntityRef) uint64 {
+	if at, ok := c.leader(ctx, ref); ok {
+		return at
+	}
+	return c.next.Add(1) - 1
+}
+
+// leader returns the index of the entity's leader, if the client knows it. The client dials only configured
+// addresses, because the addresses that nodes use among themselves may be unreachable from here.
+func (c *Client) leader(ctx context.Context, ref *writv1.EntityRef) (uint64, bool) {
 	routes := c.nodes.routes.Load()
 	if leaders := routes.GetLeaders(); ref != nil && len(leaders) > 0 {
 		tenant := cmp.Or(c.cfg.tenant(ctx), &routes.Tenant)
 		shard := sharding.Locate(uint32(len(leaders)), entity.Ref{Tenant: *tenant, Kind: ref.GetKind(), ID: ref.GetId()})
 		for at, e := range c.nodes.all() {
 			if name := e.name.Load(); name != nil && *name == leaders[shard] {
-				return uint64(at)
+				return uint64(at), true
 			}
 		}
 	}
-	return c.next.Add(1) - 1
+	return 0, false
 }
 
 // pick chooses the node for the next attempt. It searches the list of nodes from the given index, wrapping

@@ -29,6 +29,9 @@
 // call of its own if it is over 60 KiB, if its context has outgoing metadata,
 // or while there is no stream.
 //
+// The calls of a Client share a retry budget. While the cluster is overloaded or
+// down, a call that finds the budget empty waits longer between its attempts.
+//
 // Kinds and ids are UTF-8 strings; a key may be any bytes. Connections are
 // direct: proxies named in the environment are not used.
 package client

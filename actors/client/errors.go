@@ -148,6 +148,9 @@ type answer struct {
 	info     bool           // the status comes from Writ, not from gRPC or a proxy
 }
 
+// deferred reports whether the command has begun, and its reply is still to come.
+func (a *answer) deferred() bool { return a.err.Details[entity.PendingUntil] != "" }
+
 func read(st *status.Status) answer {
 	a := answer{err: &Error{Code: st.Code(), Message: st.Message()}}
 	for _, d := range st.Details() {
@@ -195,6 +198,8 @@ type retryDecision struct {
 	foreign bool
 	// notYet is set if the entity's handler has asked the caller to wait.
 	notYet bool
+	// overloaded is set if a node has refused the attempt to protect itself.
+	overloaded bool
 }
 
 // classify decides how to continue after a failed attempt. It uses Writ's reason if there is one, and
@@ -204,7 +209,9 @@ func classify(a answer, sent bool) retryDecision {
 		switch a.err.Reason {
 		case ReasonNotYet:
 			return retryDecision{again: true, notYet: true}
-		case ReasonNotExecuted, ReasonOverloaded:
+		case ReasonOverloaded:
+			return retryDecision{again: true, overloaded: true}
+		case ReasonNotExecuted:
 			return retryDecision{again: true}
 		case ReasonOutcomeUnknown:
 			return retryDecision{again: true, unknown: true}

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"writ/actors/entity"
 	"writ/internal/base/dial"
 	"writ/internal/base/mux"
 	"writ/internal/base/util/pause"
@@ -28,10 +27,10 @@ const maxExhausted = 3
 // do, they forward the call to the dead node, which makes the call's outcome unknown.
 const failoverDelay = 15 * time.Millisecond
 
-// lastAttempt is the time that must remain until the call's deadline when a retry after NOT_YET starts. If
-// less would remain, the client does not retry: the deadline could interrupt the attempt, and the caller
-// would get an unknown outcome instead of knowing that the command was not executed. If the wait before the
-// retry is shorter than lastAttempt, only as much time as that wait must remain.
+// lastAttempt is the time that must remain until the call's deadline when a retry after NOT_YET or
+// OVERLOADED starts. If less would remain, the client does not retry: the deadline could interrupt the attempt,
+// and the caller would get an unknown outcome instead of knowing that the command was not executed. If the wait
+// before the retry is shorter than lastAttempt, only as much time as that wait must remain.
 const lastAttempt = 250 * time.Millisecond
 
 // attempt is one try of a call on one node.
@@ -62,6 +61,7 @@ type call struct {
 	foreignAnswers int
 	switches       int
 	backoff        backoff.ExponentialBackOff
+	budget         callBudget
 	replayed       bool // from the metadata of the last response
 	// lastFromWrit is the last error that came from a Writ node. The call prefers to report it, because it
 	// says more about a failing cluster than a later connection error does.
@@ -69,7 +69,7 @@ type call struct {
 }
 
 func (c *Client) newCall(effect bool, try attempt) *call {
-	return &call{client: c, try: try, effect: effect, backoff: backoff.ExponentialBackOff{
+	return &call{client: c, try: try, effect: effect, budget: callBudget{shared: &c.retries}, backoff: backoff.ExponentialBackOff{
 		InitialInterval:     c.cfg.BackoffMin,
 		MaxInterval:         c.cfg.BackoffMax,
 		Multiplier:          2,
@@ -91,6 +91,11 @@ func (k *call) run(ctx context.Context) error {
 		k.attempts++
 		node, at = k.client.pick(at)
 		a, v := k.once(ctx, node)
+		if a == nil || a.rejected != nil || !v.again || v.notYet || a.deferred() {
+			k.budget.answered()
+		} else {
+			k.budget.failed(v.overloaded)
+		}
 		if a == nil {
 			node.markHealthy()
 			return nil
@@ -114,12 +119,12 @@ func (k *call) run(ctx context.Context) error {
 		if !v.again || k.givesUp(*a, v) {
 			return k.failed(*a.err, nil)
 		}
-		if a.err.Details[entity.PendingUntil] != "" {
+		if a.deferred() {
 			// The reply is deferred and takes longer than one attempt. That is not a failure, so do not back
 			// off further.
 			k.backoff.Reset()
 		} else if ctx.Err() == nil {
-			k.forgetRoutes(a.err)
+			k.forgetRoutes(v)
 			k.reportRetry(a.err)
 		}
 		if !k.pause(ctx, v, a.err.RetryAfter) {
@@ -128,14 +133,17 @@ func (k *call) run(ctx context.Context) error {
 			}
 			return k.failed(*a.err, context.Cause(ctx))
 		}
+		if leader, ok := k.client.leader(ctx, k.entity); ok && v.overloaded {
+			at = leader // another node would only forward the call, which adds to the load
+		}
 	}
 }
 
 // forgetRoutes discards the cached list of shard leaders after a failed attempt, because the list may point
-// to a node that is cut off from the cluster. It keeps the list after NOT_YET, because that response shows
-// that the call reached the entity's handler.
-func (k *call) forgetRoutes(last *Error) {
-	if last.Reason != ReasonNotYet {
+// to a node that is cut off from the cluster. It keeps the list after NOT_YET and OVERLOADED, which give no
+// reason to doubt it.
+func (k *call) forgetRoutes(v retryDecision) {
+	if !v.notYet && !v.overloaded {
 		k.client.nodes.routes.Store(nil)
 	}
 }
@@ -195,7 +203,8 @@ func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
 	var header, trailer metadata.MD
 	err := k.try(ctx, node.service, grpc.Header(&header), grpc.Trailer(&trailer))
 	k.replayed = len(header.Get(replayedHeader))+len(trailer.Get(replayedHeader)) > 0
-	if shares && err == nil {
+	// An overloaded node needs the stream most, because calls on it cost less.
+	if shares && (err == nil || status.Code(err) == codes.ResourceExhausted) {
 		node.stream.Prepare()
 	}
 	return sent.Load(), err
@@ -216,7 +225,8 @@ func (k *call) givesUp(a answer, v retryDecision) bool {
 }
 
 // pause waits before the next attempt, and returns false if the call's deadline comes first. It normally
-// waits for the backoff delay or the node's retry hint, whichever is longer.
+// waits for the backoff delay or the node's retry hint, whichever is longer, and then backs off further until
+// the retry budget allows the attempt.
 //
 // If the node or its connection has failed and another node is still untried, the call moves on sooner. It
 // waits failoverDelay plus jitter if the failed node was reachable earlier, and otherwise does not wait.
@@ -233,9 +243,19 @@ func (k *call) pause(ctx context.Context, v retryDecision, hint time.Duration) b
 		wait = failoverDelay + rand.N(failoverDelay)
 	default:
 		k.switches++
-		return true
 	}
-	if end, _ := ctx.Deadline(); v.notYet && time.Until(end)-wait < min(wait, lastAttempt) {
+	for sleep(ctx, v, wait) {
+		if k.budget.allowsRetry() {
+			return true
+		}
+		wait = k.backoff.NextBackOff()
+	}
+	return false
+}
+
+// sleep waits for the given time, and reports whether enough of the call's time remains for another attempt.
+func sleep(ctx context.Context, v retryDecision, wait time.Duration) bool {
+	if end, _ := ctx.Deadline(); (v.notYet || v.overloaded) && time.Until(end)-wait < min(wait, lastAttempt) {
 		<-ctx.Done()
 		return false
 	}
