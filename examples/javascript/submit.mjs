@@ -1,5 +1,19 @@
 // Sends a command over HTTP until its outcome is known. It needs only fetch: Node 18, or a browser.
 
+// Limits the retries of all calls after status 429, so that they cannot keep an overloaded cluster down.
+const budget = {
+  tokens: 100,
+  refilled: performance.now(),
+  take() {
+    const now = performance.now();
+    this.tokens = Math.min(100, this.tokens + 10 * (now - this.refilled) / 1000);
+    this.refilled = now;
+    if (this.tokens < 1) return false;
+    this.tokens--;
+    return true;
+  },
+};
+
 /**
  * Resolves to the node's answer, whose `executed` is "yes", "no" or "unknown".
  *
@@ -15,17 +29,26 @@ export async function submit(nodes, kind, id, command, payload, {key, issuedAt, 
   if (token) headers.set("Authorization", `Bearer ${token}`);
   const request = {method: "POST", headers, body: JSON.stringify(payload)};
   const deadline = performance.now() + 1000 * seconds;
-  let doubt = false;
+  let doubt = false, overloaded = false, pause = 100;
   for (let n = 0; ; n++) {
     const {status, after, answer} = await attempt(new URL(nodes[n % nodes.length].replace(/\/$/, "") + path), request);
-    if (answer.executed === "yes" || answer.rejected) return answer;
+    if (answer.executed === "yes" || answer.rejected) {
+      budget.tokens += overloaded ? 1.2 : 0.2; // an answered retry gets its token back
+      return answer;
+    }
     // A later "no" says nothing about an attempt whose answer was lost.
     doubt ||= answer.executed === "unknown";
-    const wait = 1000 * after + Math.random() * Math.min(100 * 2 ** n, 2000);
-    if (![null, 409, 429, 503, 504].includes(status) || performance.now() + wait > deadline) {
-      return {...answer, executed: doubt ? "unknown" : "no"};
-    }
-    await new Promise(resolve => setTimeout(resolve, wait));
+    overloaded ||= status === 429;
+    let wait = 1000 * after;
+    do {
+      wait += Math.random() * pause;
+      if (![null, 409, 429, 503, 504].includes(status) || performance.now() + wait > deadline) {
+        return {...answer, executed: doubt ? "unknown" : "no"};
+      }
+      await new Promise(resolve => setTimeout(resolve, wait));
+      wait = 0;
+      pause = Math.min(2 * pause, 2000);
+    } while (overloaded && !budget.take());
   }
 }
 

@@ -1,6 +1,6 @@
 """Sends a command over HTTP until its outcome is known. It needs only the standard library.
 
-Copy submit() into your program, or try it with a deposit:
+Copy this file into your program, or try it with a deposit:
 
     submit.py KEY ISSUED_AT http://localhost:7401 http://localhost:7411
 """
@@ -15,6 +15,24 @@ import time
 import urllib.error
 import urllib.request
 from urllib.parse import quote
+
+
+class RetryBudget:
+    """Limits the retries after status 429, so that they cannot keep an overloaded cluster down."""
+
+    def __init__(self):
+        self.tokens, self.refilled = 100, time.monotonic()
+
+    def take(self):
+        now = time.monotonic()
+        self.tokens, self.refilled = min(100, self.tokens + 10 * (now - self.refilled)), now
+        if self.tokens < 1:
+            return False
+        self.tokens -= 1
+        return True
+
+
+budget = RetryBudget()  # shared by all calls
 
 
 def submit(nodes, kind, entity_id, command, payload, *, key, issued_at, token=None, seconds=60):
@@ -33,17 +51,23 @@ def submit(nodes, kind, entity_id, command, payload, *, key, issued_at, token=No
         headers["Authorization"] = "Bearer " + token
     body = json.dumps(payload).encode()
     deadline, pause, doubt = time.monotonic() + seconds, 0.1, False
+    overloaded = False
     for node in itertools.cycle(nodes):
         status, wait, answer = attempt(urllib.request.Request(node.rstrip("/") + path, body, headers))
         if answer["executed"] == "yes" or answer.get("rejected"):
+            budget.tokens += 1.2 if overloaded else 0.2  # an answered retry gets its token back
             return answer
         # A later "no" says nothing about an attempt whose answer was lost.
         doubt = doubt or answer["executed"] == "unknown"
-        wait += random.uniform(0, pause)
-        if status not in (None, 409, 429, 503, 504) or time.monotonic() + wait > deadline:
-            return {**answer, "executed": "unknown" if doubt else "no"}
-        time.sleep(wait)
-        pause = min(2 * pause, 2)
+        overloaded = overloaded or status == 429
+        while True:
+            wait += random.uniform(0, pause)
+            if status not in (None, 409, 429, 503, 504) or time.monotonic() + wait > deadline:
+                return {**answer, "executed": "unknown" if doubt else "no"}
+            time.sleep(wait)
+            wait, pause = 0, min(2 * pause, 2)
+            if not overloaded or budget.take():
+                break
 
 
 def attempt(request):

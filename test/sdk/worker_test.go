@@ -28,10 +28,12 @@ func TestWorkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out, err := exec.CommandContext(t.Context(), "bash", "-euc", `
-		cp ../../examples/checkout/*/shop.* "$0"
+		cp ../../examples/checkout/*/shop.* ../../examples/*/submit.* "$0"
 		cd "$0"
 		export WRIT_BINARY=$2
 		mv shop.ts shop.mts
+		./python budget_test.py
+		node budget_test.mjs
 		./python offline_test.py
 		./python kits_test.py
 		node kits_test.mjs

@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from datetime import datetime
 from typing import TypeVar
@@ -178,10 +178,10 @@ class AsyncClient:
                     while isinstance(event := await within(MAX_SILENCE, _next_event(connection, watch)), Changes):
                         yield event
                         watch.advance(event)
-                pause = watch.call.refused(event)
+                pauses = watch.call.refused(event)
             except TransportError as error:
-                pause = watch.call.failed(error)
-            await asyncio.sleep(pause)
+                pauses = watch.call.failed(error)
+            await _sleep(pauses)
 
     async def _run(self, request: Request[T], timeout: float | None = None) -> T:
         return await self._run_as(request, lambda result: result, timeout)
@@ -192,11 +192,11 @@ class AsyncClient:
             try:
                 response = await self._attempt(call)
             except TransportError as error:
-                await asyncio.sleep(call.failed(error))
+                await _sleep(call.failed(error))
                 continue
             if result := call.result(response):
                 return call.decode(convert, result[0])
-            await asyncio.sleep(call.refused(response))
+            await _sleep(call.refused(response))
 
     async def _attempt(self, call: Call[T]) -> Response:
         node, limit = call.begin()
@@ -220,3 +220,8 @@ async def _next_event(connection: Connection, watch: requests.Watch) -> Changes 
     while True:
         if event := watch.on_line(await connection.readline()):
             return event
+
+
+async def _sleep(pauses: Iterator[float]) -> None:
+    for pause in pauses:
+        await asyncio.sleep(pause)

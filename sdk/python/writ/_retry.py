@@ -5,12 +5,13 @@ import logging
 import random
 import ssl
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Generic, NamedTuple, TypeVar
 from urllib.parse import quote, unquote, urlsplit
 
+from ._budget import RetryBudget
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._json import Json
 
@@ -29,6 +30,10 @@ MIN_PAUSE, MAX_PAUSE = 0.025, 2.0
 
 # No retry starts this close to the deadline. Cutting it off would turn "not executed" into "unknown".
 LAST_ATTEMPT = 0.25
+
+# For this long after its first failure, a call retries without a token of the budget, unless a node says that it
+# is overloaded. That covers an election, so that an empty budget does not slow a failover.
+FAILOVER_PERIOD = 5.0
 
 # A node sends a batch at least every five seconds, so a stream that is silent for this long is dead.
 MAX_SILENCE = 20.0
@@ -64,6 +69,7 @@ class Cluster:
             tls = ssl.create_default_context()
         self.nodes = [_parse_node(url, tls) for url in urls]
         self.preferred = random.randrange(len(self.nodes))
+        self.budget = RetryBudget()
         self.headers = {"Content-Type": "application/json"}
         if token:
             self.headers["Authorization"] = "Bearer " + printable("the token", token.strip())
@@ -149,7 +155,7 @@ def parse_object(text: bytes) -> Body | None:
 
 
 class Call(Generic[T]):
-    """The attempts of one request. After each failure, its methods return a pause or raise the final error."""
+    """The attempts of one request. After each failure, its methods yield pauses or raise the final error."""
 
     def __init__(self, cluster: Cluster, request: Request[T], timeout: float) -> None:
         if not timeout > 0:
@@ -163,6 +169,9 @@ class Call(Generic[T]):
         self._attempt_limit = MIN_ATTEMPT
         self._pause = MIN_PAUSE
         self._in_doubt = False
+        self._attempt_began = 0.0
+        self._failing_since: float | None = None
+        self._needs_token = False
         self._untrusted: set[int] = set()
         if cluster.traceparent and (traceparent := cluster.traceparent()):
             self.headers["traceparent"] = printable("the traceparent", traceparent)
@@ -170,6 +179,7 @@ class Call(Generic[T]):
     def begin(self) -> tuple[Node, float]:
         """Returns the node and the time limit of the next attempt."""
         self._attempts += 1
+        self._attempt_began = time.monotonic()
         return self._cluster.nodes[self._index], max(0.001, min(self._attempt_limit, self._deadline - time.monotonic()))
 
     def check_subject(self, response: Response) -> None:
@@ -206,8 +216,9 @@ class Call(Generic[T]):
 
     def succeeded(self) -> None:
         self._cluster.preferred = self._index
+        self._answered()
 
-    def refused(self, response: Response) -> float:
+    def refused(self, response: Response) -> Iterator[float]:
         body = parse_object(response.body)
         if body is None or not body.get("reason") or body.get("executed") not in ("no", "unknown"):
             # A proxy may have passed the request on before it failed.
@@ -219,12 +230,13 @@ class Call(Generic[T]):
             detail = f"{self._cluster.nodes[self._index].url} is of version 0.4.0: upgrade the nodes before the library"
             return self._retry(("NOT_EXECUTED", detail, {}), True)
         if body.get("rejected"):
+            self._answered()
             raise self._describe(stored_error(body))
         self._in_doubt |= body["executed"] == "unknown"
         wait = float(response.retry_after) if response.retry_after and response.retry_after.isdecimal() else 0
         return self._retry(_problem(body), str(body["reason"]) in RETRIED, wait)
 
-    def failed(self, error: TransportError) -> float:
+    def failed(self, error: TransportError) -> Iterator[float]:
         self._in_doubt |= error.sent
         self.unanswered()
         if error.sent:
@@ -234,17 +246,34 @@ class Call(Generic[T]):
         detail = f"no answer from {self._cluster.nodes[self._index].url}: {error}"
         return self._retry(("", detail, {}), len(self._untrusted) < len(self._cluster.nodes))
 
-    def _retry(self, problem: tuple[str, str, dict[str, str]], helps: bool, wait: float = 0) -> float:
+    def _retry(self, problem: tuple[str, str, dict[str, str]], helps: bool, wait: float = 0) -> Iterator[float]:
+        """Yields pauses until the retry budget allows another attempt."""
+        reason, _, metadata = problem
+        now = time.monotonic()
+        # An attempt that has timed out may have waited for a deferred reply, and its growing limit bounds the load.
+        if not helps or reason == "NOT_YET" or "pending_until" in metadata or now - self._attempt_began >= MIN_ATTEMPT:
+            self._answered()
+        else:
+            self._failing_since = self._failing_since or now
+            self._needs_token |= reason == "OVERLOADED" or now - self._failing_since > FAILOVER_PERIOD
+        self._index = (self._index + 1) % len(self._cluster.nodes)
         wait += random.uniform(0, self._pause)
-        if helps and time.monotonic() + wait + LAST_ATTEMPT < self._deadline:
+        while helps and time.monotonic() + wait + LAST_ATTEMPT < self._deadline:
             self._pause = min(2 * self._pause, MAX_PAUSE)
-            self._index = (self._index + 1) % len(self._cluster.nodes)
             log.debug("writ: retrying %s in %.2f s: %s %s", self.request.path, wait, *problem[:2])
-            return wait
+            yield wait
+            if not self._needs_token or self._cluster.budget.take():
+                return
+            wait = random.uniform(0, self._pause)
         if self.request.key is None:
             raise self._describe(WritError(*problem))
         # A later refusal says nothing about an attempt whose answer was lost.
         raise self._describe((OutcomeUnknownError if self._in_doubt else NotExecutedError)(*problem))
+
+    def _answered(self) -> None:
+        self._cluster.budget.answered(self._needs_token)
+        self._needs_token = False
+        self._failing_since = None
 
     def _describe(self, error: WritError) -> WritError:
         error.attempts, error.key, error.issued_at = self._attempts, self.request.key, self.request.issued_at

@@ -182,10 +182,10 @@ class Client:
             try:
                 with closing(_connect(node, limit)) as connection:
                     end = yield from _follow(_send(connection, node, watch.call, MAX_SILENCE), watch)
-                pause = watch.call.refused(end)
+                pauses = watch.call.refused(end)
             except TransportError as error:
-                pause = watch.call.failed(error)
-            time.sleep(pause)
+                pauses = watch.call.failed(error)
+            _sleep(pauses)
 
     def _run(self, request: Request[T], timeout: float | None = None) -> T:
         return self._run_as(request, lambda result: result, timeout)
@@ -196,11 +196,11 @@ class Client:
             try:
                 response = self._attempt(call)
             except TransportError as error:
-                time.sleep(call.failed(error))
+                _sleep(call.failed(error))
                 continue
             if result := call.result(response):
                 return call.decode(convert, result[0])
-            time.sleep(call.refused(response))
+            _sleep(call.refused(response))
 
     def _attempt(self, call: Call[T]) -> Response:
         node, limit = call.begin()
@@ -324,3 +324,8 @@ def _follow(response: http.client.HTTPResponse, watch: requests.Watch) -> Genera
         except _IO_ERRORS as error:
             raise TransportError(error, sent=True) from error
     raise TransportError(EOFError("the stream has ended"), sent=True)
+
+
+def _sleep(pauses: Iterator[float]) -> None:
+    for pause in pauses:
+        time.sleep(pause)

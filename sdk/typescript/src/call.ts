@@ -15,6 +15,10 @@ const MAX_PAUSE_MS = 2_000;
 // No retry starts this close to the deadline. Cutting it off would turn "not executed" into "unknown".
 const LAST_ATTEMPT_MS = 250;
 
+// For this long after its first failure, a call retries without a token of the budget, unless a node says that it
+// is overloaded. That covers an election, so that an empty budget does not slow a failover.
+const FAILOVER_PERIOD_MS = 5_000;
+
 // Node.js gives these codes to failures before a request is sent. A browser gives none, so there every
 // failure counts as possibly sent.
 const NOT_CONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$/;
@@ -68,6 +72,9 @@ export class Call {
   private attemptMs = MIN_ATTEMPT_MS;
   private pauseMs = MIN_PAUSE_MS;
   private inDoubt = false;
+  private attemptBegan = 0;
+  private failingSince: number | undefined;
+  private needsToken = false;
   private readonly headers: Record<string, string>;
   private readonly untrusted = new Set<number>();
 
@@ -107,6 +114,7 @@ export class Call {
   begin(): Attempt {
     if (this.options.signal?.aborted) throw this.finalError({ reason: "", detail: "the call was aborted" });
     this.attempts++;
+    this.attemptBegan = performance.now();
     return new Attempt(this.options.signal);
   }
 
@@ -134,6 +142,7 @@ export class Call {
 
   succeeded(): void {
     this.cluster.preferred = this.index;
+    this.answered();
   }
 
   /** Handles a response that is not a success. */
@@ -147,7 +156,10 @@ export class Call {
       const detail = `${this.node()} answered with status ${status}, but not as Writ`;
       return this.retry({ reason: "", detail }, status >= 500 || status === 408 || status === 429);
     }
-    if (body.rejected) throw this.describe(storedError(body));
+    if (body.rejected) {
+      this.answered();
+      throw this.describe(storedError(body));
+    }
     this.inDoubt ||= body.executed === "unknown";
     return this.retry(problemOf(body), RETRIED.has(String(body.reason)), 1000 * Number(retryAfter) || 0);
   }
@@ -178,12 +190,30 @@ export class Call {
     if (this.cluster.preferred === this.index) this.cluster.preferred = (this.index + 1) % this.cluster.nodes.length;
   }
 
+  private answered(): void {
+    this.cluster.budget.answered(this.needsToken);
+    this.needsToken = false;
+    this.failingSince = undefined;
+  }
+
+  /** Backs off until the retry budget allows another attempt. */
   private async retry(problem: Problem, helps: boolean, waitMs = 0): Promise<void> {
-    waitMs += Math.random() * this.pauseMs;
-    if (!helps || performance.now() + waitMs + LAST_ATTEMPT_MS >= this.deadline) throw this.finalError(problem);
-    this.pauseMs = Math.min(2 * this.pauseMs, MAX_PAUSE_MS);
+    const now = performance.now();
+    // An attempt that has timed out may have waited for a deferred reply, and its growing limit bounds the load.
+    if (!helps || problem.reason === "NOT_YET" || problem.metadata?.pending_until || now - this.attemptBegan >= MIN_ATTEMPT_MS) {
+      this.answered();
+    } else {
+      this.failingSince ??= now;
+      this.needsToken ||= problem.reason === "OVERLOADED" || now - this.failingSince > FAILOVER_PERIOD_MS;
+    }
     this.index = (this.index + 1) % this.cluster.nodes.length;
-    await sleep(waitMs, this.options.signal);
+    do {
+      waitMs += Math.random() * this.pauseMs;
+      if (!helps || performance.now() + waitMs + LAST_ATTEMPT_MS >= this.deadline) throw this.finalError(problem);
+      this.pauseMs = Math.min(2 * this.pauseMs, MAX_PAUSE_MS);
+      await sleep(waitMs, this.options.signal);
+      waitMs = 0;
+    } while (this.needsToken && !this.options.signal?.aborted && !this.cluster.budget.take());
   }
 
   private finalError(problem: Problem): WritError {

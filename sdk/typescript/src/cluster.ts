@@ -1,9 +1,11 @@
+import { RetryBudget } from "./budget.js";
 import type { ClientOptions } from "./types.js";
 
 /** The validated addresses and credentials of a client. */
 export class Cluster {
   readonly nodes: string[];
   readonly headers: Record<string, string> = { "Content-Type": "application/json" };
+  readonly budget = new RetryBudget();
   readonly timeoutMs: number;
   readonly fetch: typeof fetch;
   /** The index of the node that answered last. */
