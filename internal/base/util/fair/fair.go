@@ -1,0 +1,115 @@
+// Package fair shares a resource between owners, such as tenants, kinds or apps. A [Queue] decides whose waiting
+// work is next, and [Allows] keeps part of a pool free for owners that have not asked yet.
+package fair
+
+import (
+	"container/list"
+	"slices"
+)
+
+// Allows reports whether an owner may take more of a pool. The owner holds held, and all owners together hold
+// used. An owner may hold up to twice what is free, so one owner gets two thirds of the limit, two get two fifths
+// each, and some is always left for a newcomer.
+func Allows(held, used, limit int64) bool { return held/2 < limit-used }
+
+// Queue serves its owners round-robin, and each owner's items in their order of arrival. An owner is a path of
+// names, such as a tenant and a kind: the tenants take turns, and so do the kinds within each tenant. All paths in
+// one queue must have the same length.
+//
+// The zero value is empty. A Queue must not be copied, and is not safe for concurrent use.
+type Queue[T any] struct {
+	name   string
+	size   int
+	items  []T                  // only at the end of a path
+	owners map[string]*Queue[T] // those that have items
+	turns  list.List            // the same owners, the next one first
+}
+
+// Len returns the number of items of an owner. A shorter path counts all owners below it.
+func (q *Queue[T]) Len(owner ...string) int {
+	for _, name := range owner {
+		q = q.owners[name]
+		if q == nil {
+			return 0
+		}
+	}
+	return q.size
+}
+
+// Push adds an item behind the other items of its owner.
+func (q *Queue[T]) Push(item T, owner ...string) {
+	q.size++
+	for _, name := range owner {
+		next := q.owners[name]
+		if next == nil {
+			if q.owners == nil {
+				q.owners = map[string]*Queue[T]{}
+			}
+			next = &Queue[T]{name: name}
+			q.owners[name] = next
+			q.turns.PushBack(next)
+		}
+		q = next
+		q.size++
+	}
+	q.items = append(q.items, item)
+}
+
+// Pop removes and returns the next item. It returns false if the queue is empty.
+func (q *Queue[T]) Pop() (T, bool) { return q.PopFunc(func(T) bool { return true }) }
+
+// PopFunc is like Pop, but passes over the owners whose oldest item is not ready. They keep their place.
+func (q *Queue[T]) PopFunc(ready func(T) bool) (item T, ok bool) {
+	if len(q.items) > 0 && ready(q.items[0]) {
+		item = q.items[0]
+		clear(q.items[:1])
+		q.items, q.size = q.items[1:], q.size-1
+		return item, true
+	}
+	for turn := q.turns.Front(); turn != nil; turn = turn.Next() {
+		if item, ok := turn.Value.(*Queue[T]).PopFunc(ready); ok {
+			q.size--
+			q.turns.MoveToBack(turn)
+			q.dropIfEmpty(turn)
+			return item, true
+		}
+	}
+	return item, false
+}
+
+// DeleteFunc removes the items for which del returns true, and returns their number.
+func (q *Queue[T]) DeleteFunc(del func(T) bool) int {
+	before := len(q.items)
+	q.items = slices.DeleteFunc(q.items, del)
+	n := before - len(q.items)
+	for turn := q.turns.Front(); turn != nil; {
+		next := turn.Next()
+		n += turn.Value.(*Queue[T]).DeleteFunc(del)
+		q.dropIfEmpty(turn)
+		turn = next
+	}
+	q.size -= n
+	return n
+}
+
+// Oldest yields the oldest item of each owner.
+func (q *Queue[T]) Oldest(yield func(T) bool) {
+	if len(q.items) > 0 {
+		yield(q.items[0])
+		return
+	}
+	for turn := q.turns.Front(); turn != nil; turn = turn.Next() {
+		for item := range turn.Value.(*Queue[T]).Oldest {
+			if !yield(item) {
+				return
+			}
+		}
+	}
+}
+
+func (q *Queue[T]) dropIfEmpty(turn *list.Element) {
+	if owner := turn.Value.(*Queue[T]); owner.size == 0 {
+		delete(q.owners, owner.name)
+		q.turns.Remove(turn)
+	}
+}
