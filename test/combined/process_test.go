@@ -42,8 +42,9 @@ var simulation struct {
 
 //go:linkname diskHooks syscall.diskHooks
 var diskHooks struct {
-	write func(fd int, offset int64, size int) // the offset is -1 for the file's position
-	sync  func(fd int)
+	write  func(fd int, offset int64, size int) // the offset is -1 for the file's position
+	sync   func(fd int)
+	unlink func(path string) // precedes a rename or a removal
 }
 
 //go:linkname sentBatch

@@ -26,12 +26,12 @@ const (
 	answerUnreadably          // book, and answer with a body that does not fit the declared type
 )
 
-// processor is an external payment processor. It books a charge once for each idempotency key, and
+// processor is an external payment processor. It books a charge unless it remembers the idempotency key, and
 // reports a violation if a cause is booked twice.
 type processor struct {
 	w       *world
 	witness *witness
-	// keyWindow is how long the processor promises to remember a key. If it is short, outages leave calls
+	// keyWindow is how long the processor remembers a key. If it is short, outages leave calls
 	// whose outcome an operator has to settle.
 	keyWindow time.Duration
 
@@ -39,13 +39,14 @@ type processor struct {
 	downUntil time.Time
 	attempts  map[string][]time.Time // by key
 	causes    map[string]string      // the causes of the keys that are booked or declined
+	decidedAt map[string]time.Time   // by key
 	booked    map[string]int64       // by cause
 }
 
 func newProcessor(a *application) *processor {
 	return &processor{
 		w: a.w, witness: &a.witness, keyWindow: pick(random(a.w.seed, "key window"), 24*time.Hour, 24*time.Hour, 10*time.Second),
-		attempts: map[string][]time.Time{}, causes: map[string]string{}, booked: map[string]int64{},
+		attempts: map[string][]time.Time{}, causes: map[string]string{}, decidedAt: map[string]time.Time{}, booked: map[string]int64{},
 	}
 }
 
@@ -150,23 +151,23 @@ func (p *processor) ServeHTTP(res http.ResponseWriter, req *http.Request) {
 }
 
 // receive decides a charge. It reports whether this is the key's first attempt, and whether an
-// earlier attempt has decided it.
+// earlier attempt has decided it within the key window.
 func (p *processor) receive(key, cause string, how behavior) (first, replayed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.attempts[key] = append(p.attempts[key], time.Now())
-	first, replayed = len(p.attempts[key]) == 1, p.causes[key] != ""
+	first, replayed = len(p.attempts[key]) == 1, time.Since(p.decidedAt[key]) <= p.keyWindow
 	p.w.debugf("the processor gets %s with the key %s", cause, key)
 	switch {
-	case replayed && p.causes[key] != cause:
+	case p.causes[key] != "" && p.causes[key] != cause:
 		p.w.report(violated("each cause has its own idempotency key", "%s and %s have the key %s", cause, p.causes[key], key))
 	case replayed, first && how == failFirstAttempt:
 	case how == decline:
-		p.causes[key] = cause
+		p.causes[key], p.decidedAt[key] = cause, time.Now()
 	default:
-		p.causes[key] = cause
+		p.causes[key], p.decidedAt[key] = cause, time.Now()
 		if p.booked[cause]++; p.booked[cause] > 1 {
-			p.w.report(violated("an external receiver books each cause once", "%s is booked again with the key %s", cause, key))
+			p.w.report(violated("an external receiver books each cause once", "%s is booked again with the key %s, %v after its first attempt", cause, key, time.Since(p.attempts[key][0])))
 		}
 	}
 	return first, replayed

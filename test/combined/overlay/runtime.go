@@ -57,11 +57,13 @@ func (o *overlay) changeGo(src string) {
 			"newg.process = gp.process; if frozen { gp.process.waiting.pushBack(newg); return }")
 	o.replace(proc, `^\tmcall\(park_m\)$`, "$0; if gp.process != nil && gp.bubble != nil && reason.isIdleInSynctest() { awaitThaw() }")
 
-	// The test sees each write and sync. Free space and CPU time are constant, and no space is set aside.
+	// The test sees each write, sync, rename and removal. Free space and CPU time are constant, and no space is set aside.
 	o.declare(src+"/syscall", syscallDeclarations)
 	calls := src + "/syscall/zsyscall_linux_" + runtime.GOARCH + ".go"
 	o.prepend(calls, "write", "if diskHooks.write != nil { diskHooks.write(fd, -1, len(p)) }")
 	o.prepend(calls, "pwrite", "if diskHooks.write != nil { diskHooks.write(fd, offset, len(p)) }")
+	o.prepend(calls, "Renameat", "if diskHooks.unlink != nil { diskHooks.unlink(oldpath) }")
+	o.prepend(calls, "unlinkat", "if diskHooks.unlink != nil { diskHooks.unlink(path) }")
 	o.prepend(calls, "Statfs", "if diskHooks.write != nil { *buf = Statfs_t{Bsize: 4096, Blocks: 1 << 25, Bavail: 1 << 24}; return nil }")
 	o.prepend(calls, "Getrusage", "if diskHooks.write != nil { return nil }")
 	o.prepend(src+"/syscall/syscall_linux.go", "Syscall",
@@ -134,6 +136,7 @@ func simulatedRand() uint64 {
 const syscallDeclarations = `
 //go:linkname diskHooks
 var diskHooks struct {
-	write func(fd int, offset int64, size int)
-	sync  func(fd int)
+	write  func(fd int, offset int64, size int)
+	sync   func(fd int)
+	unlink func(path string)
 }`
