@@ -74,7 +74,7 @@ class Reservation:
     granted: Annotated[bool, 1]
 
 
-app = writ.App("shop.v1")
+app = writ.App("shop.v1", strict=True)
 orders = app.kind("order", Order)
 stock = app.kind("stock", Stock)
 payments = orders.sink("payments", Payment, Receipt, {"worker": {"key_window": "24h"}})

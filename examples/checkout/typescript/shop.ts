@@ -7,7 +7,7 @@ import { App, Context, Infer, Reject, bool, choice, int, str } from "writ";
 
 declare const process: { env: { PAYMENTS_URL: string } }; // so that the example needs no @types/node
 
-const app = new App("shop.v1");
+const app = new App("shop.v1", { strict: true });
 const Status = app.enum("Status", { NEW: 0, CHARGING: 1, RESERVING: 2, REFUNDING: 3, CONFIRMED: 4, DECLINED: 5, REFUNDED: 6, REFUND_REFUSED: 7 });
 const Place = app.message("Place", { item: str(1), amount_minor: int(2), card: str(3) });
 const Order = app.message("Order", { status: choice(1, Status), item: str(2), amount_minor: int(3) });

@@ -39,10 +39,11 @@ class App:
     """A set of kinds. Its name is the protobuf package of their messages, such as "bank.v1".
 
     emits_to names the destinations of events other than the app's own kinds and declared sinks.
+    strict makes a likely mistake fail its handler. Otherwise it causes a RuntimeWarning.
     """
 
-    def __init__(self, name: str, *, emits_to: Sequence[str] = ()) -> None:
-        self.name = name
+    def __init__(self, name: str, *, emits_to: Sequence[str] = (), strict: bool = False) -> None:
+        self.name, self._strict = name, strict
         self._emits_to = sorted([emits_to] if isinstance(emits_to, str) else emits_to)
         self._kinds: dict[str, Kind[object]] = {}
         self._messages: set[type] = set()
@@ -62,7 +63,7 @@ class App:
         if name in self._kinds:
             raise ValueError(f"the app already has a kind {name}")
         times = {k: seconds(v) for k, v in (("window", window), ("expire_idle", expire_idle)) if v is not None}
-        kind = Kind(self.name, name, state, {"purge_deleted": purge_deleted, "schema": schema, **times})
+        kind = Kind(self.name, name, state, {"purge_deleted": purge_deleted, "schema": schema, **times}, self._strict)
         self._kinds[name] = cast(Kind[object], kind)
         return kind
 
@@ -168,7 +169,7 @@ class App:
         name = f"{c.source.kind} {message['type']}" if role == "answer" else message["type"]
         state = unmarshal(kind.state, c._stored)
         try:
-            with Unawaited():
+            with Unawaited(self._strict):
                 reply = kind._handlers[role, name](c, state, message.get("data", b""))
         except Refusal as refusal:
             result = refusal.result

@@ -53,9 +53,11 @@ def _signature(handler: Callable[[Context, S, C], object]) -> tuple[type[C], obj
 class Kind(Generic[S]):
     """A type of entity whose state is S. Create it with App.kind."""
 
-    def __init__(self, package: str, name: str, state: type[S], options: dict[str, object]) -> None:
+    def __init__(
+        self, package: str, name: str, state: type[S], options: dict[str, object], strict: bool = False
+    ) -> None:
         self.name, self.state = name, state
-        self._package = package
+        self._package, self._strict = package, strict
         self._messages: set[type] = set()
         self._handlers: dict[tuple[str, str], Run[S]] = {}
         self._tables: dict[str, str] = {}
@@ -93,7 +95,7 @@ class Kind(Generic[S]):
         message, _ = _signature(handler)
 
         def run(c: Context, state: S, data: bytes) -> None:
-            check_returned(handler(c, state, unmarshal(message, data)), state)
+            check_returned(handler(c, state, unmarshal(message, data)), state, message.__name__, self._strict)
 
         self._add("events", self._handle("event", self._use(message), handler, run))
         return handler
@@ -104,7 +106,7 @@ class Kind(Generic[S]):
         reply = cast(type[R], hint)
 
         def run(c: Context, state: S, data: bytes) -> bytes:
-            return encode_as(reply, handler(c, state, validated(message, data)))
+            return encode_as(reply, handler(c, state, validated(message, data, self._strict)))
 
         name = self._handle("query", self._use(message), handler, run)
         self._add("queries", {"message": name, "reply": self._use(reply)})
@@ -173,13 +175,13 @@ class Kind(Generic[S]):
         message, hint = _signature(handler)
         reply = cast(type[R], hint)
 
-        def rerun(c: Context, state: S, data: bytes) -> object:
-            return handler(c._afresh(), state, unmarshal(message, data))
+        def rerun(c: Context, state: object, data: bytes) -> object:
+            return handler(c._afresh(), cast(S, state), unmarshal(message, data))
 
         def run(c: Context, state: S, data: bytes) -> bytes | None:
-            value = handler(c, state, unmarshal(message, data) if c.due else validated(message, data))
+            value = handler(c, state, unmarshal(message, data) if c.due else validated(message, data, self._strict))
             if not returns_view and c._result.keys().isdisjoint(("delete", "reply_later")):
-                check_reply(value, state, c._stored, message.__name__, lambda s: rerun(c, cast(S, s), data))
+                check_reply(value, state, c._stored, message.__name__, self._strict, lambda s: rerun(c, s, data))
             return None if value is None and "reply_later" in c._result else encode_as(reply, value)
 
         entry: dict[str, object] = {"reply": self._use(reply), **options}
@@ -244,7 +246,8 @@ class Command(Generic[S, C, R]):
         """Declares the handler that runs when a deferred reply reaches its deadline."""
 
         def run(c: Context, state: S, _: bytes) -> None:
-            check_returned(handler(c, state, self._find(c, "pending")[0]), state)
+            value = handler(c, state, self._find(c, "pending")[0])
+            check_returned(value, state, self.message.__name__, self.kind._strict)
 
         self.kind._handle("deadline", self.kind._use(self.message), handler, run)
         self._entry["on_deadline"] = True
@@ -289,7 +292,7 @@ class Sink(Generic[S, C, R]):
             request, reply = unmarshal(self.request, data), unmarshal(self.reply, a.get("reply", {}).get("data", b""))
             raw = a.get("id", ""), a.get("status", 0), a.get("headers", {}), a.get("body", b"")
             answer = Answer(request, reply, a.get("declined"), a.get("settled", False), *raw)
-            check_returned(handler(c, state, answer), state)
+            check_returned(handler(c, state, answer), state, self.request.__name__, self.kind._strict)
 
         self.kind._handle("answer", f"{self.name} {self._entry['request']}", handler, run)
         self._entry["answered"] = True

@@ -1,4 +1,4 @@
-"""Finds ordinary Python in handlers that would silently have no effect."""
+"""Finds ordinary Python in handlers that would silently have no effect. It warns, or fails if the app is strict."""
 
 import sys
 import threading
@@ -13,6 +13,12 @@ from ._schema import fields
 _IN_PLACE = "change the state in place, as in s.n += 1"
 _AS_VIEW = "If it is only a reply, use command_with(returns_view=True)"
 _COPIERS = ("replace", "_replace", "copy", "deepcopy", "asdict")
+
+
+def _report(problem: str, strict: bool) -> None:
+    if strict:
+        raise TypeError(problem)
+    warnings.warn(problem, RuntimeWarning)
 
 
 def _frozen(cls: type) -> bool:
@@ -31,19 +37,21 @@ def _differs(value: object, state: object) -> bool:
     return value is not state and value.__class__ is state.__class__ and value != state
 
 
-def _not_stored(state: object) -> str:
+def _not_stored(state: object, name: str) -> str:
     thaw = "remove frozen=True, and " if _frozen(state.__class__) else ""
-    return f"the handler returned a changed copy of the state, which is not stored: {thaw}{_IN_PLACE}"
+    return f"the handler of {name} returned a changed copy of the state, which is not stored: {thaw}{_IN_PLACE}"
 
 
-def check_returned(value: object, state: object) -> None:
-    """Refuses a changed state from a handler that has no reply."""
+def check_returned(value: object, state: object, name: str, strict: bool) -> None:
+    """Reports a changed state from a handler that has no reply."""
     if _differs(value, state):
-        raise TypeError(_not_stored(state))
+        _report(_not_stored(state, name), strict)
 
 
-def check_reply(reply: object, state: object, stored: bytes, name: str, rerun: Callable[[object], object]) -> None:
-    """Refuses a changed copy of a state that itself is unchanged.
+def check_reply(
+    reply: object, state: object, stored: bytes, name: str, strict: bool, rerun: Callable[[object], object]
+) -> None:
+    """Reports a changed copy of a state that itself is unchanged.
 
     A new object of the state's class may be an ordinary reply, such as the amount taken, so it only gets a warning.
     """
@@ -52,8 +60,8 @@ def check_reply(reply: object, state: object, stored: bytes, name: str, rerun: C
     original = unmarshal(state.__class__, stored)
     if marshal(state) != marshal(original):
         return
-    if _copies(rerun, original):
-        raise TypeError(f"{_not_stored(state)}. {_AS_VIEW}")
+    if strict and _copies(rerun, original):
+        raise TypeError(f"{_not_stored(state, name)}. {_AS_VIEW}")
     problem = f"the handler of {name} returned a new {state.__class__.__name__}, which is not stored"
     warnings.warn(f"{problem}: {_IN_PLACE}. {_AS_VIEW}", RuntimeWarning)
 
@@ -85,9 +93,12 @@ _running = _Running()
 
 
 class Unawaited:
-    """Fails a block that has called an async function without awaiting it."""
+    """Reports a block that has called an async function without awaiting it."""
 
     _installed = False
+
+    def __init__(self, strict: bool) -> None:
+        self._strict = strict
 
     def __enter__(self) -> None:
         if not Unawaited._installed:
@@ -98,7 +109,7 @@ class Unawaited:
     def __exit__(self, *_: object) -> None:
         names, _running.coroutines = _running.coroutines, None
         if names:
-            raise TypeError(f"{names[0]} is async, so it never ran: make it a plain function, or use a sink")
+            _report(f"{names[0]} is async, so it never ran: make it a plain function, or use a sink", self._strict)
 
 
 def _install_hook() -> None:

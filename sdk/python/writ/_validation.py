@@ -3,23 +3,25 @@
 import dataclasses
 import functools
 import inspect
+import warnings
 from collections.abc import Iterable
 from typing import TypeVar, cast
 
 from ._codec import FieldError, unmarshal
 from ._context import Invalid
+from ._rewrites import rewrites_what_it_refused
 from ._schema import fields
 
 T = TypeVar("T")
 
 
-def validated(cls: type[T], data: bytes) -> T:
+def validated(cls: type[T], data: bytes, strict: bool) -> T:
     """Decodes a command or query, and raises Invalid if its class refuses it."""
     try:
         message = unmarshal(cls, data)
         if _needs_validation(cast(type, cls)):
             # Validators get a copy. A typed client has run them already, so their changes would apply twice.
-            _validate(unmarshal(cls, data), "")
+            _validate(unmarshal(cls, data), "", strict)
     except FieldError as error:
         raise Invalid(error.field, error.problem) from None
     return message
@@ -68,17 +70,23 @@ def _needs_validation(root: type) -> bool:
     return False
 
 
-def _validate(message: object, path: str) -> None:
+def _validate(message: object, path: str, strict: bool) -> None:
     cls: type = message.__class__
     for field in fields(cls).values():
         for item in _items(getattr(message, field.name)):
             if field.type.name == "message" and item.__class__ is field.type.cls:
-                _validate(item, f"{path}{field.name}.")
+                _validate(item, f"{path}{field.name}.", strict)
             elif field.type.members and type(item) is str and item not in field.type.members:
                 members = ", ".join(map(field.type.to_text, field.type.members))
                 raise FieldError(path + field.name, f"must be one of {members}")
     if _has_validators(cls):
         try:
             cls(**{f.name: getattr(message, f.name) for f in dataclasses.fields(cls) if f.init})
-        except (ValueError, AssertionError) as error:
-            raise FieldError(path.rstrip(".") or cls.__name__, str(error) or "is not valid") from None
+        except Exception as error:
+            if not strict and rewrites_what_it_refused(cls, error):
+                problem = f"the validator of {cls.__name__} refuses a field that it also changes, so it is not enforced"
+                warnings.warn(f"{problem}: let it accept its own output, and use App(strict=True)", RuntimeWarning)
+            elif isinstance(error, (ValueError, AssertionError)):
+                raise FieldError(path.rstrip(".") or cls.__name__, str(error) or "is not valid") from None
+            else:
+                raise

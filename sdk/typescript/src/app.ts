@@ -4,7 +4,7 @@ import { Declared, checkResult } from "./checks.js";
 import { marshal, unmarshal } from "./codec.js";
 import { Context, Turn, refusalOf } from "./context.js";
 import { Definition, Kind, KindOptions } from "./kind.js";
-import { STRAY_PROMISE, isLoose, misbehave, watchPromises } from "./mistakes.js";
+import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises } from "./mistakes.js";
 import { EMPTY, Host, RawCall, Result, Task, compare, succeeded } from "./protocol.js";
 import { Enum, Fields, Message, RequiredNames, declaredTypes, protoFiles } from "./schema.js";
 import { Worker, WorkerOptions } from "./worker.js";
@@ -27,8 +27,15 @@ export class App {
   private readonly messages: Message<object>[] = [];
   private declared: Declared = { messages: new Set(), destinations: new Set() }; // by the latest manifest
 
-  /** emitsTo names the destinations of events other than the app's own kinds and declared sinks. */
-  constructor(readonly name: string, private readonly options: { emitsTo?: readonly string[] } = {}) {}
+  /**
+   * emitsTo names the destinations of events other than the app's own kinds and declared sinks. strict makes a likely
+   * mistake fail its handler. Otherwise it causes a warning.
+   */
+  constructor(readonly name: string, private readonly options: { emitsTo?: readonly string[]; strict?: boolean } = {}) {}
+
+  get strict(): boolean {
+    return this.options.strict ?? false;
+  }
 
   /** Declares a message. A name with dots is a full name, for a message of another package. */
   message<T extends object, F = unknown>(name: string, fields: Fields<T> & F): Message<T, RequiredNames<F>> {
@@ -43,7 +50,7 @@ export class App {
 
   kind<S extends object>(name: string, state: Message<S>, options: KindOptions = {}): Kind<S> {
     if (this.definitions.has(name)) throw new TypeError(`the app already has a kind ${name}`);
-    const definition = new Definition(name, state, options);
+    const definition = new Definition(name, state, options, this.strict);
     this.definitions.set(name, definition);
     return new Kind(name, state, definition);
   }
@@ -85,11 +92,14 @@ export class App {
         }
         if (turn.need) result = { need: turn.need };
         if (turn.promises.length > 0) {
-          const promises = turn.promises.filter(isLoose), ended = turn, index = results.length;
-          const fail = (wrong: boolean) => void (wrong && index < results.length && results.splice(index, Infinity, { error: STRAY_PROMISE }));
+          const promises = turn.promises.filter(isLoose), ended = turn, index = results.length, stray = { error: `the handler ${STRAY_PROMISE}` };
+          const fail = (wrong: boolean) => void (wrong && index < results.length && results.splice(index, Infinity, stray));
           for (const promise of promises) promise.catch(() => undefined); // an unhandled rejection would end the process
-          if (!checks && !result.need && !result.error) result = { error: STRAY_PROMISE };
-          if (!result.need && !result.error) checks?.push(misbehave(promises, () => this.effects(ended), step.message.type).then(fail));
+          if (!result.need && !result.error) {
+            if (checks) checks.push(misbehave(promises, () => this.effects(ended), step.message.type, this.strict).then(fail));
+            else if (this.strict) result = stray;
+            else warn(step.message.type, STRAY_PROMISE);
+          }
         }
         results.push(result);
         if (succeeded(result) && step.handler !== "query") {

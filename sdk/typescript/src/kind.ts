@@ -97,7 +97,7 @@ export class Definition {
   readonly workerSinks = new Set<string>();
   private readonly lists: Record<string, unknown[]> = {};
 
-  constructor(readonly name: string, readonly state: Message<object>, private readonly options: KindOptions) {
+  constructor(readonly name: string, readonly state: Message<object>, private readonly options: KindOptions, private readonly strict = false) {
     this.use(state);
   }
 
@@ -123,9 +123,9 @@ export class Definition {
         throw lazy;
       }
       const { stored, result, step } = c.turn;
-      if (!reply) checkReturned(this.state, value, state);
+      if (!reply) checkReturned(this.state, value, state, step.message.type, this.strict);
       if (reply === this.state && step.handler === "command" && !options.returnsView && !result.delete && result.reply_later === undefined) {
-        checkReply(this.state, value, state, stored, step.message.type, (original) => {
+        checkReply(this.state, value, state, stored, step.message.type, this.strict, (original) => {
           const again = new Context(c.turn.afresh());
           return handler(again, original as S, argument(data, again));
         });

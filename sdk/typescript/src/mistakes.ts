@@ -1,14 +1,22 @@
-/** Finds ordinary JavaScript in handlers that would silently have no effect. */
+/** Finds ordinary JavaScript in handlers that would silently have no effect. It warns, or fails if the app is strict. */
 import { marshal, unmarshal } from "./codec.js";
+import { refusalOf } from "./context.js";
 import { PromiseHooks, load, process } from "./node.js";
 import { compare } from "./protocol.js";
 import type { Message } from "./schema.js";
 
 const IN_PLACE = "change the state in place, as in s.n += 1";
 const AS_VIEW = "If it is only a reply, give the command the option returnsView";
-const NOT_STORED = `the handler returned a changed copy of the state, which is not stored: ${IN_PLACE}`;
+const NOT_STORED = `returned a changed copy of the state, which is not stored: ${IN_PLACE}`;
 const ORIGINAL = Symbol("original");
 const warned = new Set<string>();
+
+/** Logs a problem of the handler of a message, once. */
+export function warn(name: string, problem: string): void {
+  const text = `writ: the handler of ${name} ${problem}`;
+  if (!warned.has(text)) console.warn(text);
+  warned.add(text);
+}
 
 function differs(type: Message<object>, value: unknown, state: object): boolean {
   if (value === state || typeof value !== "object" || !value) return false;
@@ -18,22 +26,23 @@ function differs(type: Message<object>, value: unknown, state: object): boolean 
   return compare(marshal(type, value), marshal(type, state)) !== 0;
 }
 
-/** Refuses a changed state from a handler that has no reply. */
-export function checkReturned(type: Message<object>, value: unknown, state: object): void {
-  if (differs(type, value, state)) throw new TypeError(NOT_STORED);
+/** Reports a changed state from a handler that has no reply. */
+export function checkReturned(type: Message<object>, value: unknown, state: object, name: string, strict: boolean): void {
+  if (!differs(type, value, state)) return;
+  if (strict) throw new TypeError(`the handler ${NOT_STORED}`);
+  warn(name, NOT_STORED);
 }
 
 /**
- * Refuses a changed copy of a state that itself is unchanged. A new object with the state's fields may be an ordinary
+ * Reports a changed copy of a state that itself is unchanged. A new object with the state's fields may be an ordinary
  * reply, such as the amount taken, so it only gets a warning.
  */
-export function checkReply(type: Message<object>, reply: unknown, state: object, stored: Uint8Array, name: string, rerun: (state: object) => unknown): void {
+export function checkReply(type: Message<object>, reply: unknown, state: object, stored: Uint8Array, name: string, strict: boolean, rerun: (state: object) => unknown): void {
   if (!differs(type, reply, state)) return;
   const original = unmarshal(type, stored);
   if (compare(marshal(type, state), marshal(type, original)) !== 0) return;
-  if (ORIGINAL in Object(rerun(Object.assign(original, { [ORIGINAL]: true })))) throw new TypeError(`${NOT_STORED}. ${AS_VIEW}`); // a spread copies the symbol
-  if (!warned.has(name)) console.warn(`writ: the handler of ${name} returned a new ${type.name}, which is not stored: ${IN_PLACE}. ${AS_VIEW}`);
-  warned.add(name);
+  if (strict && ORIGINAL in Object(rerun(Object.assign(original, { [ORIGINAL]: true })))) throw new TypeError(`the handler ${NOT_STORED}. ${AS_VIEW}`); // a spread copies the symbol
+  warn(name, `returned a new ${type.name}, which is not stored: ${IN_PLACE}. ${AS_VIEW}`);
 }
 
 let v8: PromiseHooks | undefined = process?.getBuiltinModule?.("v8");
@@ -62,22 +71,22 @@ export function watchPromises(created: (promise: Promise<unknown>) => void): () 
   }
 }
 
-export const STRAY_PROMISE = "the handler must be a plain function, but it called an async function or created a promise: use for…of and functions "
+export const STRAY_PROMISE = "must be a plain function, but it called an async function or created a promise: use for…of and functions "
   + "without async, call other systems through a sink, and wrap telemetry in c.background()";
 
 // A result waits this long for the promises that its handler has left behind.
 const SETTLE_MS = 100;
 
 /**
- * Waits briefly for a handler's promises, and reports whether one has failed or has changed what effects returns.
- * Telemetry does neither. After the wait, such a mistake can only be logged.
+ * Waits briefly for a handler's promises, and reports whether one has refused the message, has changed what effects
+ * returns, or in a strict app has failed in any way. After the wait, such a mistake can only be logged.
  */
-export async function misbehave(promises: readonly Promise<unknown>[], effects: () => string, name: string): Promise<boolean> {
+export async function misbehave(promises: readonly Promise<unknown>[], effects: () => string, name: string, strict: boolean): Promise<boolean> {
   const before = effects();
   let wrong = false, late = false, timer: ReturnType<typeof setTimeout> | undefined;
   const found = (error: unknown) => {
     if (!wrong) console.error(`writ: ${late ? "after its result was sent, " : ""}a promise in the handler of ${name} has failed:`, error);
-    wrong = true;
+    wrong ||= strict || refusalOf(error) !== undefined || effects() !== before;
   };
   const compareEffects = () => {
     if (effects() !== before) throw new TypeError("it changed the state or used the context after the handler had returned");

@@ -6,6 +6,7 @@ import { unmarshal } from "./codec.js";
 import { Journal, pack, refusalOf } from "./context.js";
 import { NotExecutedError, OutcomeUnknownError, RejectedError, WritError } from "./errors.js";
 import type { Command, Kind, Query, Sink } from "./kind.js";
+import { warn } from "./mistakes.js";
 import { Address, EMPTY, Emission, Packed, RawAnswer, Rejection, Result, Step, Timer, compare, micros, succeeded } from "./protocol.js";
 import type { Input, Message } from "./schema.js";
 
@@ -158,7 +159,10 @@ export class World {
     const task = { tenant: "default", ...to, time: this.now, exists: entity.state !== undefined, state: entity.state, pages, steps: [step] };
     const [result = {}] = this.app.runTask(task), [again] = onAnotherDay(() => this.app.runTask(task));
     if (result.error || result.need) throw new Error(`the handler of ${step.message.type} failed: ${result.error ?? "it uses a foreign table"}`);
-    if (textOf(result) !== textOf(again)) throw new Error(`the handler of ${step.message.type} depends on more than its arguments`);
+    if (textOf(result) !== textOf(again)) {
+      if (this.app.strict || textOf(result) !== textOf(this.app.runTask(task)[0])) throw new Error(`the handler of ${step.message.type} depends on more than its arguments`);
+      warn(step.message.type, "reads the clock: use c.time");
+    }
     const excess = this.options.checkLimits !== false && exceededLimit(result);
     if (excess) throw new NotExecutedError({ reason: "TOO_LARGE", detail: excess });
     for (const { to: { kind }, message } of result.events ?? []) {

@@ -3,7 +3,7 @@ import { deepStrictEqual as equal, rejects, throws } from "assert";
 import { App, Empty, Reject, Runtime, World, checkCalendar, choice, int, marshal, oneof, str, unmarshal } from "writ";
 import * as suite from "./conformance.mjs";
 
-const app = new App("kits.v1");
+const app = new App("kits.v1", { strict: true });
 const Thing = app.message("Thing", { n: int(1), status: choice(2, app.enum("Status", { NEW: 0, SOLD: 1 })), pay: oneof({ card: str(3), cents: int(4) }) });
 const Keys = app.message("Keys", { keys: str(1).repeated(), limit: int(2).required() });
 const things = app.kind("thing", Thing), lines = things.table("lines", Empty);

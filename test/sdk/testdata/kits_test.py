@@ -56,7 +56,7 @@ def throw(error):
     raise error
 
 
-app = writ.App("kits.v1")
+app = writ.App("kits.v1", strict=True)
 things = app.kind("thing", Thing)
 things.index("n")
 

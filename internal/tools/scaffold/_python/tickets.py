@@ -33,7 +33,7 @@ class Guest:
     tickets: Annotated[int, 1]
 
 
-app = writ.App("tickets.v1")
+app = writ.App("tickets.v1", strict=True)
 shows = app.kind("show", Show)
 guests = app.kind("guest", Guest)
 

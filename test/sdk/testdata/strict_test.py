@@ -1,0 +1,138 @@
+"""Code that may be a mistake works with a warning, and fails only in a strict app."""
+
+import importlib.util
+import unittest
+from dataclasses import dataclass, make_dataclass, replace
+from typing import Annotated
+
+import writ
+from writ.testing import World
+
+
+@dataclass
+class User:
+    name: Annotated[str, 1] = ""
+    pin: Annotated[str, 2] = ""
+
+
+def call(message, body=lambda c, s: s, *, strict):
+    app = writ.App("strict.v1", strict=strict)
+    users = app.kind("user", User)
+
+    @users.command
+    def handle(c: writ.Context, s: User, cmd: type(message)) -> User:
+        return body(c, s)
+
+    @users.event
+    def notice(c: writ.Context, s: User, event: User) -> User:
+        return replace(s, pin="*")
+
+    world = World(app)
+    reply = world.call(handle, "a", message)
+    world.quiesce()
+    return reply
+
+
+async def log():
+    pass
+
+
+def masked(card):
+    if not card.isdigit():
+        raise ValueError("not a card")
+    return "*" + card[-2:]
+
+
+def mask(pay):
+    pay.card = "*"
+
+
+def check_then_mask(self):
+    digits = self.card.replace(" ", "")
+    assert digits
+    if not digits.isdigit():
+        raise ValueError("not a card")
+    if self.n < 0:
+        raise ValueError("negative")
+    self.card = "*" + digits[-2:]
+
+
+def mask_in_one_step(self):
+    assert self.n >= 0
+    self.card = masked(self.card)
+
+
+def mask_frozen(self):
+    assert self.n >= 0
+    object.__setattr__(self, "card", masked(self.card))
+
+
+def mask_elsewhere(self):
+    assert self.n >= 0
+    try:
+        int(self.card)
+    except ValueError:
+        raise writ.Invalid("card", "not a card")
+    mask(self)
+
+
+def trim_then_check(self):
+    self.card = self.card.strip()
+    masked(self.card)
+
+
+def payment(validator):
+    members = [("card", Annotated[str, 1]), ("n", Annotated[int, 2])]
+    return make_dataclass("Pay", members, namespace={"__post_init__": validator})("4242", 1)
+
+
+class Strict(unittest.TestCase):
+    def test_handlers(self):
+        for text, body, reply in (
+            ("returns_view", lambda c, s: replace(s, pin="*"), User(pin="*")),
+            ("changed copy", lambda c, s: c.emit("user", "b", User()) or s, User()),
+            ("never ran", lambda c, s: bool(log()) and s, User()),
+        ):
+            with self.assertWarnsRegex(RuntimeWarning, text):
+                self.assertEqual(call(User(), body, strict=False), reply)
+            self.assertRaisesRegex(AssertionError, text, call, User(), body, strict=True)
+
+    def test_validators_that_refuse_their_own_output(self):
+        for validator in (check_then_mask, mask_in_one_step, mask_frozen, mask_elsewhere):
+            with self.subTest(validator.__name__):
+                pay = payment(validator)
+                self.assertWarnsRegex(RuntimeWarning, "own output", call, pay, strict=False)
+                self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=True)
+                pay.card, pay.n = "4242", -1
+                self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
+
+    def test_other_validators_are_enforced(self):
+        pay = payment(trim_then_check)
+        pay.card = "x"
+        self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
+
+    @unittest.skipUnless(importlib.util.find_spec("pydantic_core"), "pydantic 2 is not installed")
+    def test_pydantic(self):
+        import pydantic
+
+        @pydantic.dataclasses.dataclass
+        class Pay:
+            card: Annotated[str, 1]
+            n: Annotated[int, 2]
+
+            @pydantic.field_validator("card")
+            def mask(cls, card):
+                return masked(card)
+
+            @pydantic.field_validator("n")
+            def positive(cls, n):
+                assert n > 0
+                return n
+
+        pay = Pay("4242", 1)
+        self.assertWarnsRegex(RuntimeWarning, "own output", call, pay, strict=False)
+        pay.n = -1
+        self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
+
+
+unittest.main()
