@@ -1736,7 +1736,11 @@ type ReportResponse struct {
 	// The node's links that are not direct.
 	BrokenLinks []*Link `protobuf:"bytes,10,rep,name=broken_links,json=brokenLinks,proto3" json:"broken_links,omitempty"`
 	// CPU cores that the node may use.
-	Cores         uint32    `protobuf:"varint,60,opt,name=cores,proto3" json:"cores,omitempty"`
+	Cores uint32 `protobuf:"varint,60,opt,name=cores,proto3" json:"cores,omitempty"`
+	// Why the node wants no leadership, if it is or has recently been slow compared with its peers.
+	Slow string `protobuf:"bytes,61,opt,name=slow,proto3" json:"slow,omitempty"`
+	// Set if the node has no CPU time to spare.
+	Busy          bool      `protobuf:"varint,62,opt,name=busy,proto3" json:"busy,omitempty"`
 	Apps          *NodeApps `protobuf:"bytes,150,opt,name=apps,proto3" json:"apps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1805,6 +1809,20 @@ func (x *ReportResponse) GetCores() uint32 {
 		return x.Cores
 	}
 	return 0
+}
+
+func (x *ReportResponse) GetSlow() string {
+	if x != nil {
+		return x.Slow
+	}
+	return ""
+}
+
+func (x *ReportResponse) GetBusy() bool {
+	if x != nil {
+		return x.Busy
+	}
+	return false
 }
 
 func (x *ReportResponse) GetApps() *NodeApps {
@@ -4391,8 +4409,12 @@ type ShardStatus struct {
 	// The leader has finished every transfer of leadership that it began under a meta state older than this
 	// version. Nodes before version 0.5.0 send none.
 	ReconciledVersion *uint64 `protobuf:"varint,63,opt,name=reconciled_version,json=reconciledVersion,proto3,oneof" json:"reconciled_version,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// For how long the local replica has known of a committed entry that it has not applied, nanoseconds.
+	Lag int64 `protobuf:"varint,64,opt,name=lag,proto3" json:"lag,omitempty"`
+	// Set by the leader, by node: for how long a follower has lacked a committed entry, nanoseconds.
+	FollowerLag   map[string]int64 `protobuf:"bytes,65,rep,name=follower_lag,json=followerLag,proto3" json:"follower_lag,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ShardStatus) Reset() {
@@ -4584,6 +4606,20 @@ func (x *ShardStatus) GetReconciledVersion() uint64 {
 		return *x.ReconciledVersion
 	}
 	return 0
+}
+
+func (x *ShardStatus) GetLag() int64 {
+	if x != nil {
+		return x.Lag
+	}
+	return 0
+}
+
+func (x *ShardStatus) GetFollowerLag() map[string]int64 {
+	if x != nil {
+		return x.FollowerLag
+	}
+	return nil
 }
 
 // MemberStatus is gossip's view of one node.
@@ -8488,7 +8524,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"waitingFor\".\n" +
 	"\rReportRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\x81\x02\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xa9\x02\n" +
 	"\x0eReportResponse\x121\n" +
 	"\x06shards\x18\x01 \x03(\v2\x19.writ.node.v1.ShardStatusR\x06shards\x12\x1f\n" +
 	"\vmeta_leader\x18\x02 \x01(\tR\n" +
@@ -8496,7 +8532,9 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\fmeta_version\x18\x03 \x01(\x04R\vmetaVersion\x125\n" +
 	"\fbroken_links\x18\n" +
 	" \x03(\v2\x12.writ.node.v1.LinkR\vbrokenLinks\x12\x14\n" +
-	"\x05cores\x18< \x01(\rR\x05cores\x12+\n" +
+	"\x05cores\x18< \x01(\rR\x05cores\x12\x12\n" +
+	"\x04slow\x18= \x01(\tR\x04slow\x12\x12\n" +
+	"\x04busy\x18> \x01(\bR\x04busy\x12+\n" +
 	"\x04apps\x18\x96\x01 \x01(\v2\x16.writ.node.v1.NodeAppsR\x04apps\"\xf3\f\n" +
 	"\tMetaState\x12\x1d\n" +
 	"\n" +
@@ -8807,7 +8845,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aschemas\x18F \x03(\v2).writ.node.v1.StatusResponse.SchemasEntryR\aschemas\x1aT\n" +
 	"\fSchemasEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.KindSchemaR\x05value:\x028\x01\"\xeb\x05\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.KindSchemaR\x05value:\x028\x01\"\x8c\a\n" +
 	"\vShardStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -8835,7 +8873,12 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\tby_leader\x18\x11 \x01(\bR\bbyLeader\x121\n" +
 	"\x05split\x18< \x01(\v2\x1b.writ.node.v1.SplitProgressR\x05split\x120\n" +
 	"\x14quieter_half_percent\x18> \x01(\rR\x12quieterHalfPercent\x122\n" +
-	"\x12reconciled_version\x18? \x01(\x04H\x00R\x11reconciledVersion\x88\x01\x01B\x15\n" +
+	"\x12reconciled_version\x18? \x01(\x04H\x00R\x11reconciledVersion\x88\x01\x01\x12\x10\n" +
+	"\x03lag\x18@ \x01(\x03R\x03lag\x12M\n" +
+	"\ffollower_lag\x18A \x03(\v2*.writ.node.v1.ShardStatus.FollowerLagEntryR\vfollowerLag\x1a>\n" +
+	"\x10FollowerLagEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01B\x15\n" +
 	"\x13_reconciled_version\"\xa2\x02\n" +
 	"\fMemberStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
@@ -9202,7 +9245,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 134)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(Split_Phase)(0),                  // 1: writ.node.v1.Split.Phase
@@ -9340,96 +9383,97 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	nil,                               // 133: writ.node.v1.RecordKindsRequest.RecordsEntry
 	nil,                               // 134: writ.node.v1.RecordKindsRequest.ReplacesEntry
 	nil,                               // 135: writ.node.v1.StatusResponse.SchemasEntry
-	nil,                               // 136: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 137: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 138: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 139: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 140: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 141: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 142: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 143: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 144: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 145: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 146: writ.record.v1.Purge
-	(*status.Status)(nil),             // 147: google.rpc.Status
-	(*Link)(nil),                      // 148: writ.node.v1.Link
-	(*NodeApps)(nil),                  // 149: writ.node.v1.NodeApps
-	(*Restore)(nil),                   // 150: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 151: writ.node.v1.AuditLog
-	(*AutoSplit)(nil),                 // 152: writ.node.v1.AutoSplit
-	(*v1.Precondition)(nil),           // 153: writ.v1.Precondition
-	(*v1.Problem)(nil),                // 154: writ.v1.Problem
-	(*SplitStatus)(nil),               // 155: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 156: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 157: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 158: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 159: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 160: writ.record.v1.Timer
-	(*v11.Counters)(nil),              // 161: writ.record.v1.Counters
-	(*v1.Guarantee)(nil),              // 162: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 163: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 164: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 165: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 166: writ.node.v1.Definition
-	(*App)(nil),                       // 167: writ.node.v1.App
-	(*SearchRequest)(nil),             // 168: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 169: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 170: writ.node.v1.ResumeRequest
-	(*RepairEntityRequest)(nil),       // 171: writ.node.v1.RepairEntityRequest
-	(*DeployRequest)(nil),             // 172: writ.node.v1.DeployRequest
-	(*ListAppsRequest)(nil),           // 173: writ.node.v1.ListAppsRequest
-	(*ListDefinitionsRequest)(nil),    // 174: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 175: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 176: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 177: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 178: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 179: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 180: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 181: writ.node.v1.ResumeResponse
-	(*RepairEntityResponse)(nil),      // 182: writ.node.v1.RepairEntityResponse
-	(*DeployResponse)(nil),            // 183: writ.node.v1.DeployResponse
-	(*ListAppsResponse)(nil),          // 184: writ.node.v1.ListAppsResponse
-	(*ListDefinitionsResponse)(nil),   // 185: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 186: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 187: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 188: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 189: writ.node.v1.EraseCallReasonsResponse
+	nil,                               // 136: writ.node.v1.ShardStatus.FollowerLagEntry
+	nil,                               // 137: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 138: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 139: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 140: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 141: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 142: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 143: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 144: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 145: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 146: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 147: writ.record.v1.Purge
+	(*status.Status)(nil),             // 148: google.rpc.Status
+	(*Link)(nil),                      // 149: writ.node.v1.Link
+	(*NodeApps)(nil),                  // 150: writ.node.v1.NodeApps
+	(*Restore)(nil),                   // 151: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 152: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 153: writ.node.v1.AutoSplit
+	(*v1.Precondition)(nil),           // 154: writ.v1.Precondition
+	(*v1.Problem)(nil),                // 155: writ.v1.Problem
+	(*SplitStatus)(nil),               // 156: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 157: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 158: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 159: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 160: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 161: writ.record.v1.Timer
+	(*v11.Counters)(nil),              // 162: writ.record.v1.Counters
+	(*v1.Guarantee)(nil),              // 163: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 164: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 165: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 166: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 167: writ.node.v1.Definition
+	(*App)(nil),                       // 168: writ.node.v1.App
+	(*SearchRequest)(nil),             // 169: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 170: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 171: writ.node.v1.ResumeRequest
+	(*RepairEntityRequest)(nil),       // 172: writ.node.v1.RepairEntityRequest
+	(*DeployRequest)(nil),             // 173: writ.node.v1.DeployRequest
+	(*ListAppsRequest)(nil),           // 174: writ.node.v1.ListAppsRequest
+	(*ListDefinitionsRequest)(nil),    // 175: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 176: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 177: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 178: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 179: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 180: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 181: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 182: writ.node.v1.ResumeResponse
+	(*RepairEntityResponse)(nil),      // 183: writ.node.v1.RepairEntityResponse
+	(*DeployResponse)(nil),            // 184: writ.node.v1.DeployResponse
+	(*ListAppsResponse)(nil),          // 185: writ.node.v1.ListAppsResponse
+	(*ListDefinitionsResponse)(nil),   // 186: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 187: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 188: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 189: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 190: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	7,   // 0: writ.node.v1.ForwardRequest.job:type_name -> writ.node.v1.JobCall
-	139, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	140, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	141, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	141, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	142, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	143, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	144, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	140, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	141, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	142, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	142, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	143, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	144, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	145, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
 	8,   // 8: writ.node.v1.ForwardResponse.job:type_name -> writ.node.v1.JobAnswer
-	145, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	146, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	146, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	147, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	14,  // 11: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	146, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
+	147, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
 	9,   // 13: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	11,  // 14: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
 	13,  // 15: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	10,  // 16: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	147, // 17: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	148, // 17: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 18: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
 	54,  // 19: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	148, // 20: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	149, // 21: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
+	149, // 20: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	150, // 21: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
 	112, // 22: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
 	29,  // 23: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
 	31,  // 24: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
 	27,  // 25: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
 	26,  // 26: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	150, // 27: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	151, // 27: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
 	113, // 28: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
 	114, // 29: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
 	25,  // 30: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	151, // 31: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	152, // 31: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
 	24,  // 32: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	152, // 33: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	153, // 33: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
 	115, // 34: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
 	116, // 35: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
 	43,  // 36: writ.node.v1.MetaState.schema_history:type_name -> writ.node.v1.SchemaHistory
@@ -9469,170 +9513,171 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	23,  // 70: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
 	54,  // 71: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
 	55,  // 72: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	153, // 73: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
+	154, // 73: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
 	37,  // 74: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
-	154, // 75: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
-	155, // 76: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	155, // 75: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
+	156, // 76: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
 	54,  // 77: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
 	135, // 78: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	156, // 79: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	59,  // 80: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	58,  // 81: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	136, // 82: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	137, // 83: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	157, // 84: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	157, // 85: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	67,  // 86: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	96,  // 87: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	157, // 88: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	157, // 89: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	158, // 90: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	96,  // 91: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	68,  // 92: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	145, // 93: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	96,  // 94: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	3,   // 95: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	68,  // 96: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	67,  // 97: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	145, // 98: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	159, // 99: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	157, // 100: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	4,   // 101: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	157, // 102: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	160, // 103: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	82,  // 104: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 105: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	138, // 106: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	31,  // 107: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	27,  // 108: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	27,  // 109: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	157, // 110: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	157, // 111: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	96,  // 112: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	61,  // 113: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	161, // 114: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
-	25,  // 115: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	162, // 116: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	157, // 117: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	157, // 118: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	163, // 119: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	164, // 120: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	109, // 121: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	61,  // 122: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	165, // 123: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	160, // 124: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	157, // 125: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	158, // 126: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	145, // 127: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	28,  // 128: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	166, // 129: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	166, // 130: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	167, // 131: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
-	48,  // 132: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	124, // 133: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
-	44,  // 134: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
-	45,  // 135: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
-	48,  // 136: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	41,  // 137: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 138: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	11,  // 139: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	15,  // 140: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	17,  // 141: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	19,  // 142: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	21,  // 143: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	97,  // 144: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	99,  // 145: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	101, // 146: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	168, // 147: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	36,  // 148: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	56,  // 149: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	60,  // 150: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	62,  // 151: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	66,  // 152: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	86,  // 153: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	88,  // 154: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	169, // 155: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	63,  // 156: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	110, // 157: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	39,  // 158: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
-	90,  // 159: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	170, // 160: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	92,  // 161: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	103, // 162: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	105, // 163: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
-	69,  // 164: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	71,  // 165: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	94,  // 166: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	75,  // 167: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	76,  // 168: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	78,  // 169: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	171, // 170: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
-	51,  // 171: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
-	49,  // 172: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
-	46,  // 173: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
-	81,  // 174: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	84,  // 175: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	73,  // 176: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	107, // 177: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	172, // 178: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
-	173, // 179: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
-	174, // 180: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	175, // 181: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	176, // 182: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	177, // 183: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	178, // 184: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 185: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	12,  // 186: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	16,  // 187: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	18,  // 188: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	20,  // 189: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	22,  // 190: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	98,  // 191: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	100, // 192: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	102, // 193: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	179, // 194: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	53,  // 195: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	57,  // 196: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	61,  // 197: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	65,  // 198: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	68,  // 199: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	87,  // 200: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	89,  // 201: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	180, // 202: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	64,  // 203: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	111, // 204: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	40,  // 205: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
-	91,  // 206: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	181, // 207: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	93,  // 208: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	104, // 209: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	106, // 210: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
-	70,  // 211: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	72,  // 212: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	95,  // 213: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	80,  // 214: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	77,  // 215: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	79,  // 216: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	182, // 217: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
-	52,  // 218: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
-	50,  // 219: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
-	47,  // 220: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
-	83,  // 221: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	85,  // 222: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	74,  // 223: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	108, // 224: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	183, // 225: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
-	184, // 226: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
-	185, // 227: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	186, // 228: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	187, // 229: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	188, // 230: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	189, // 231: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	185, // [185:232] is the sub-list for method output_type
-	138, // [138:185] is the sub-list for method input_type
-	138, // [138:138] is the sub-list for extension type_name
-	138, // [138:138] is the sub-list for extension extendee
-	0,   // [0:138] is the sub-list for field type_name
+	157, // 79: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	136, // 80: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
+	59,  // 81: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	58,  // 82: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	137, // 83: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	138, // 84: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	158, // 85: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	158, // 86: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	67,  // 87: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	96,  // 88: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	158, // 89: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	158, // 90: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	159, // 91: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	96,  // 92: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	68,  // 93: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	146, // 94: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	96,  // 95: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 96: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	68,  // 97: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	67,  // 98: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	146, // 99: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	160, // 100: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	158, // 101: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 102: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	158, // 103: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	161, // 104: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	82,  // 105: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 106: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	139, // 107: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	31,  // 108: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	27,  // 109: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	27,  // 110: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	158, // 111: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	158, // 112: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	96,  // 113: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	61,  // 114: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	162, // 115: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
+	25,  // 116: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	163, // 117: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	158, // 118: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	158, // 119: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	164, // 120: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	165, // 121: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	109, // 122: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	61,  // 123: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	166, // 124: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	161, // 125: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	158, // 126: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	159, // 127: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	146, // 128: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	28,  // 129: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	167, // 130: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	167, // 131: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	168, // 132: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
+	48,  // 133: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	124, // 134: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
+	44,  // 135: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
+	45,  // 136: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
+	48,  // 137: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	41,  // 138: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 139: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	11,  // 140: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	15,  // 141: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	17,  // 142: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	19,  // 143: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	21,  // 144: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	97,  // 145: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	99,  // 146: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	101, // 147: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	169, // 148: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	36,  // 149: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	56,  // 150: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	60,  // 151: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	62,  // 152: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	66,  // 153: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	86,  // 154: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	88,  // 155: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	170, // 156: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	63,  // 157: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	110, // 158: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	39,  // 159: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
+	90,  // 160: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	171, // 161: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	92,  // 162: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	103, // 163: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	105, // 164: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
+	69,  // 165: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	71,  // 166: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	94,  // 167: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	75,  // 168: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	76,  // 169: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	78,  // 170: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	172, // 171: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
+	51,  // 172: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
+	49,  // 173: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
+	46,  // 174: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
+	81,  // 175: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	84,  // 176: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	73,  // 177: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	107, // 178: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	173, // 179: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
+	174, // 180: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
+	175, // 181: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	176, // 182: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	177, // 183: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	178, // 184: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	179, // 185: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 186: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	12,  // 187: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	16,  // 188: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	18,  // 189: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	20,  // 190: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	22,  // 191: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	98,  // 192: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	100, // 193: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	102, // 194: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	180, // 195: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	53,  // 196: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	57,  // 197: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	61,  // 198: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	65,  // 199: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	68,  // 200: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	87,  // 201: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	89,  // 202: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	181, // 203: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	64,  // 204: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	111, // 205: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	40,  // 206: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
+	91,  // 207: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	182, // 208: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	93,  // 209: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	104, // 210: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	106, // 211: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
+	70,  // 212: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	72,  // 213: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	95,  // 214: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	80,  // 215: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	77,  // 216: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	79,  // 217: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	183, // 218: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
+	52,  // 219: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
+	50,  // 220: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
+	47,  // 221: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
+	83,  // 222: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	85,  // 223: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	74,  // 224: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	108, // 225: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	184, // 226: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
+	185, // 227: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
+	186, // 228: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	187, // 229: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	188, // 230: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	189, // 231: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	190, // 232: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	186, // [186:233] is the sub-list for method output_type
+	139, // [139:186] is the sub-list for method input_type
+	139, // [139:139] is the sub-list for extension type_name
+	139, // [139:139] is the sub-list for extension extendee
+	0,   // [0:139] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -9672,7 +9717,7 @@ func file_writ_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   134,
+			NumMessages:   135,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
