@@ -302,12 +302,13 @@ peers-workers: ## Kinds in Go, Python and Node.js workers in turns with compiled
 	@PYTHONPATH=sdk/python PYTHONDONTWRITEBYTECODE=1 dist/peers -workers -writ dist/workerbench $(PEERS)
 
 # The binaries of the last release, which the benchmarks compare with.
-dist/writ-$(RELEASE) dist/wallet-$(RELEASE) &: test/wallet/main.go
+dist/writ-$(RELEASE) dist/wallet-$(RELEASE) dist/load-$(RELEASE) &: test/wallet/main.go $(wildcard test/load/*.go test/load/*/*.go)
 	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the last release: run "git fetch --unshallow"'; exit 1; }
 	@release=$$(mktemp -d); trap 'rm -rf "$$release"' EXIT; \
 	git archive $(RELEASE) | tar -x -C "$$release"; \
-	cp -r test/wallet "$$release/test/"; \
+	cp -r test/wallet test/load "$$release/test/"; \
 	go build -C "$$release" -o '$(CURDIR)/dist/writ-$(RELEASE)' ./cmd/node; \
+	go build -C "$$release" -o '$(CURDIR)/dist/load-$(RELEASE)' ./test/load; \
 	go build -C "$$release" -o '$(CURDIR)/dist/wallet-$(RELEASE)' ./test/wallet
 
 .PHONY: wallets
@@ -318,7 +319,8 @@ wallets: dist/wallet-$(RELEASE)
 
 .PHONY: soak
 soak: build wallets ## The steady state against its targets, over an hour on a quiet machine with Docker; SOAK='-rows steady', SOAK=-h lists options
-	go build -o dist/soak ./test/soak
+	go build -o dist/ ./test/soak ./test/load
+	@ln -f dist/load-$(RELEASE) dist/load-release
 	@dist/soak $(SOAK)
 
 .PHONY: soak-short

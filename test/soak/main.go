@@ -23,7 +23,9 @@ import (
 // options are the flags.
 type options struct {
 	writ, dir, out        string
-	wallet                string
+	wallet, generator     string
+	clients, trigger      string
+	cpu                   float64
 	port, memoryMB        int
 	entities, keys, churn int
 	transfers, expiring   int
@@ -65,6 +67,10 @@ func rows() []row {
 		{"shards", "three nodes with 8 and with 64 shards, twice in turns, each under a sixth of -brief of load", manyShards},
 		{"scaling", "three, six and nine nodes, each with the same CPU limit, shards and clients, under a quarter of -brief of load", scaling},
 		{"latency", "three nodes at six fixed rates of transfers, each for a sixth of -brief, and the same on the last release", latency},
+		{"refusal", "CPU time of a refusal and of a command, for each of -clients", refusalCost},
+		{"overload", "three nodes with -cpu cores each, at three times their capacity for -brief, for each of -clients", overload},
+		{"goodput", "the same at five loads up to three times the capacity, each for a third of -brief", goodput},
+		{"trouble", "-seeds clusters that must recover from a random trigger, with a random client, deadline and skew", trouble},
 		{"idle", "CPU time of three nodes with 256 shards and no clients, over a third of -brief", idle},
 		{"restore", "a restore of a tenth of -restore-mb and of all of it, until three nodes have every shard", restoreTimes},
 	}
@@ -79,6 +85,10 @@ func main() {
 	var o options
 	flag.StringVar(&o.writ, "writ", "dist/writ", "the binary to measure; it must be static")
 	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/wallet, for the rows transfers, scaling and latency; that of the last release has the suffix -release")
+	flag.StringVar(&o.generator, "load", "dist/load", "the binary of test/load; that of the last release has the suffix -release")
+	flag.StringVar(&o.clients, "clients", "writ,release,grpc,http,http-close", "the clients of test/load to use; release is Writ's client of the last release")
+	flag.StringVar(&o.trigger, "trigger", "", "the only trigger that the row trouble uses (default all)")
+	flag.Float64Var(&o.cpu, "cpu", 0.12, "cores of each node in the rows from refusal to trouble")
 	flag.StringVar(&o.dir, "dir", "/var/tmp", "a directory on the disk to measure")
 	flag.StringVar(&o.out, "out", "dist/soak-results", "directory for the plots and the samples behind them")
 	flag.IntVar(&o.port, "port", 22200, "the first of 36 free ports on loopback")
@@ -90,8 +100,8 @@ func main() {
 	flag.IntVar(&o.expiring, "expiring", 450_000, "keys that expire in the row expiry")
 	flag.IntVar(&o.nodes, "nodes", 1, "nodes in the rows from broadcast to sizing, each in a container of at most 512 MiB")
 	flag.Float64Var(&o.scale, "scale", 1, "a factor for the number of entities and events in those rows")
-	flag.Uint64Var(&o.seed, "seed", 1, "the first seed of the row generated")
-	flag.Uint64Var(&o.seeds, "seeds", 20, "seeds that the row generated runs")
+	flag.Uint64Var(&o.seed, "seed", 1, "the first seed of the rows generated and trouble")
+	flag.Uint64Var(&o.seeds, "seeds", 20, "seeds that each of those rows runs")
 	flag.DurationVar(&o.mixed, "mixed", 10*time.Minute, "load of the row mixed")
 	flag.DurationVar(&o.duration, "duration", 20*time.Minute, "load of the rows steady and keys")
 	flag.DurationVar(&o.brief, "brief", time.Minute, "load of the rows restart and disk")

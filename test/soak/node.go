@@ -29,6 +29,8 @@ type node struct {
 	cluster []*node // all of its nodes
 	// auditWait, if set, shortens the time for which an audit waits for events in flight.
 	auditWait time.Duration
+	// started, if set, is called with each new process.
+	started func(pid int) error
 
 	cmd    *exec.Cmd
 	exited chan struct{}
@@ -144,6 +146,11 @@ func (n *node) start(ctx context.Context) (time.Duration, error) {
 		_ = cmd.Wait()
 		close(exited)
 	}()
+	if n.started != nil {
+		if err := n.started(n.pid); err != nil {
+			return 0, err
+		}
+	}
 	if err := n.await(ctx, 50*time.Millisecond, func() bool { _, err := n.get(ctx, "/readyz"); return err == nil }); err != nil {
 		return 0, fmt.Errorf("wait until the node is ready: %w", err)
 	}

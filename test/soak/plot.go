@@ -77,7 +77,9 @@ const (
 	left, top               = 60, 60
 )
 
-func color(series int) string { return []string{"#0072b2", "#d55e00"}[series] }
+func color(series int) string {
+	return []string{"#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00"}[series]
+}
 
 // chart is one panel of a plot. It has one line for each of the plot's labels.
 type chart struct {

@@ -19,6 +19,7 @@ const (
 // problems collects the problems of the components that background.Watcher does not observe itself.
 func (n *Node) problems() []*writv1.Problem {
 	list := slices.Concat(n.entities.Problems(n.cfg.ID), n.sources.Problems(n.cfg.ID, n.ledState), n.jobs.Problems(), n.appProblems())
+	list = append(list, n.server.Problems(n.cfg.ID)...)
 	if waited := n.metrics.OldestCommit(); waited > slowCommit {
 		list = append(list, problem.New(problem.CommitsSlow, &writv1.Subject{Node: n.cfg.ID}, "a command has waited %v for a majority to store it", waited.Round(time.Second)))
 	}

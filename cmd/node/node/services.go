@@ -98,7 +98,7 @@ func (n *Node) openTenants(web *admission.Connections) {
 		Connections: []*admission.Connections{n.server.Connections(), web},
 	})
 	nodev1.RegisterTenantServiceServer(n.server.Registrar(), tenants)
-	n.metrics.Registry.MustRegister(telemetry.Callers{
+	n.metrics.Registry.MustRegister(telemetry.GateQueues(n.server.Queues), telemetry.Callers{
 		Service: n.entities, Tenants: tenants, Connections: map[string]*admission.Connections{"grpc": n.server.Connections(), "http": web},
 	})
 }

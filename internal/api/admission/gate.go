@@ -17,8 +17,8 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// Gate limits the calls in progress and the bytes of their requests, in total and by tenant. It never makes a
-// caller wait, because a queue here would only hide the overload.
+// Gate limits the calls in progress and the bytes of their requests, in total and by tenant. Calls to
+// entities also wait here until the node has the CPU time for them.
 type Gate struct {
 	what     string
 	maxCalls int
@@ -38,6 +38,8 @@ type Gate struct {
 	// forwarded is set if the gate admits calls from other nodes. It then does not apply the tenants' own
 	// limits, because those nodes have already done so.
 	forwarded bool
+	// queue is nil unless the gate admits calls to entities. Its lock may be taken while mu is held.
+	queue *queue
 
 	mu      sync.Mutex
 	total   inProgress
@@ -94,7 +96,12 @@ func newGate(what string, limits apilimits.Limits, credentials *auth.Credentials
 
 // ForClients returns a gate for the commands and reads of clients.
 func ForClients(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
-	a := newGate("client calls", limits, credentials)
+	return forEntities("client calls", limits, credentials)
+}
+
+func forEntities(what string, limits apilimits.Limits, credentials *auth.Credentials) *Gate {
+	a := newGate(what, limits, credentials)
+	a.queue = newQueue(a.errFull())
 	// A tenant's requests in progress may take up byteShare times the bytes that are still free in the gate.
 	// Choose byteShare so that this works out to maxTenantBytes on an otherwise idle node. But never let the
 	// factor exceed its default, fairShare.
@@ -104,8 +111,8 @@ func ForClients(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 
 // ForNodes returns a gate for the calls and events that other nodes send.
 func ForNodes(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
-	a := ForClients(limits, credentials)
-	a.what, a.forwarded = "calls of other nodes", true
+	a := forEntities("calls of other nodes", limits, credentials)
+	a.forwarded = true
 	return a
 }
 
@@ -156,6 +163,42 @@ func (a *Gate) Enter(ctx context.Context, tenant string, request proto.Message) 
 	}
 	return a.admit(c)
 }
+
+// Await is like [Gate.Enter] for a call to an entity, and also waits for the call's turn.
+func (a *Gate) Await(ctx context.Context, ref entity.Ref, request proto.Message) (leave func(), noWait string, err error) {
+	deadline, _ := ctx.Deadline()
+	if err := a.Shed(ref, deadline); err != nil {
+		return nil, "", err
+	}
+	release, noWait, err := a.Enter(ctx, ref.Tenant, request)
+	if err != nil {
+		return nil, "", err
+	}
+	place, err := a.queue.enter(ctx, ref)
+	if err != nil {
+		release()
+		return nil, "", err
+	}
+	return func() {
+		release()
+		a.queue.leave(place)
+	}, noWait, nil
+}
+
+// Shed returns OVERLOADED if the node has too much work for a call to the entity. It reserves nothing, and
+// costs little.
+func (a *Gate) Shed(ref entity.Ref, deadline time.Time) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	err := a.queue.shed(ref, deadline, a.total.calls >= a.maxCalls)
+	if err != nil {
+		a.tenant(ref.Tenant).refused++
+	}
+	return err
+}
+
+// Queue describes the calls that wait in [Gate.Await].
+func (a *Gate) Queue() QueueStats { return a.queue.stats() }
 
 // EnterSized is like [Gate.Enter], but counts the given number of bytes toward the memory limit instead of
 // the size of the request. It is for calls with large responses.
@@ -239,10 +282,14 @@ func (a *Gate) tenant(name string) *tenantLoad {
 
 func (a *Gate) maxWaits() int { return max(1, a.maxCalls/waitShare) }
 
+func (a *Gate) errFull() *entity.Error {
+	return entity.Overload(a.limit, int64(a.limitValue), "%d %s are in progress on this node", a.maxCalls, a.what)
+}
+
 func (a *Gate) checkTotal(c charge) error {
 	switch {
 	case a.total.calls >= a.maxCalls:
-		return entity.Overload(a.limit, int64(a.limitValue), "%d %s are in progress on this node", a.total.calls, a.what)
+		return a.errFull()
 	case a.total.bytes+c.bytes > a.maxBytes:
 		return entity.Overload("gateway.InFlightBytes", a.maxBytes, "%d bytes of %s are in progress on this node", a.total.bytes, a.what)
 	case c.waits > 0 && a.total.waits >= a.maxWaits():

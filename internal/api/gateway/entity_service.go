@@ -161,7 +161,7 @@ func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequ
 // forward admits and validates a command, and sends it to its leader.
 func (s *EntityService) forward(ctx context.Context, tenant, traceparent string, from entity.Caller, req *writv1.SubmitRequest) (_ *writv1.SubmitResponse, err error) {
 	defer func(kind string, began time.Time) { s.unserved.note(kind, began, err) }(req.GetEntity().GetKind(), time.Now())
-	leave, noWait, err := s.gate.Enter(ctx, tenant, req)
+	leave, noWait, err := s.gate.Await(ctx, s.owner(refOf(tenant, req.GetEntity())), req)
 	if err != nil {
 		return nil, err
 	}
@@ -194,7 +194,7 @@ func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*wri
 		return nil, s.status(err)
 	}
 	began := time.Now()
-	leave, _, err := s.gate.Enter(ctx, id.Tenant, req)
+	leave, _, err := s.gate.Await(ctx, s.owner(refOf(id.Tenant, req.GetEntity())), req)
 	if err != nil {
 		s.unserved.note(req.GetEntity().GetKind(), began, err)
 		return nil, s.status(err)
@@ -247,7 +247,7 @@ func (s *EntityService) outcome(ctx context.Context, method string, permission a
 	}
 	call := &nodev1.ForwardRequest{Tenant: id.Tenant}
 	set(call, checked)
-	leave, _, err := s.gate.Enter(ctx, id.Tenant, call)
+	leave, _, err := s.gate.Await(ctx, s.owner(refOf(id.Tenant, req.GetEntity())), call)
 	if err != nil {
 		return nil, s.status(err)
 	}

@@ -5,12 +5,17 @@ import (
 	"strings"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/lineage"
 )
+
+// clientMethods is the prefix of the methods that clients call.
+const clientMethods = "/writ.v1."
 
 // epochFence keeps clients from using an old cluster after they have used the cluster that was restored from
 // it. Its interceptors send clients this cluster's epoch, a number that each restore increases, and refuse a
@@ -29,28 +34,36 @@ func (f epochFence) unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 	if err := f.check(ctx, info.FullMethod); err != nil {
 		return nil, err
 	}
-	return handler(ctx, req)
+	resp, err := handler(ctx, req)
+	// gRPC's retry policy does not retry a call that has received a header.
+	if status.Code(err) != codes.ResourceExhausted {
+		f.announce(ctx, info.FullMethod)
+	}
+	return resp, err
 }
 
 func (f epochFence) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	if err := f.check(stream.Context(), info.FullMethod); err != nil {
 		return err
 	}
+	f.announce(stream.Context(), info.FullMethod)
 	return handler(srv, stream)
 }
 
 func (f epochFence) check(ctx context.Context, method string) error {
-	if !strings.HasPrefix(method, "/writ.v1.") {
+	if !strings.HasPrefix(method, clientMethods) {
 		return nil
 	}
-	own := f()
 	for _, text := range metadata.ValueFromIncomingContext(ctx, lineage.Header) {
-		if seen := lineage.Parse(text); seen.Replaces(own) {
+		if seen := lineage.Parse(text); seen.Replaces(f()) {
 			return grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "this node's cluster was replaced by a restored one (epoch %d) that has already answered this client: stop the node, or restart the client if that restore was abandoned", seen.Epoch))
 		}
 	}
-	if own.Epoch > 0 {
+	return nil
+}
+
+func (f epochFence) announce(ctx context.Context, method string) {
+	if own := f(); own.Epoch > 0 && strings.HasPrefix(method, clientMethods) {
 		_ = grpc.SetHeader(ctx, metadata.Pairs(lineage.Header, own.String())) // fails only if the call has ended
 	}
-	return nil
 }

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -27,6 +28,10 @@ func (s forwardService) ForwardStream(stream nodev1.ForwardService_ForwardStream
 }
 
 func (forwardService) request() *nodev1.ForwardStreamRequest { return new(nodev1.ForwardStreamRequest) }
+
+func (s forwardService) shed(req *nodev1.ForwardStreamRequest, deadline time.Time) error {
+	return s.node.gate.Shed(refOf(req.GetCall().GetTenant(), req.GetCall().GetSubmit().GetEntity()), deadline)
+}
 
 func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamRequest) (proto.Message, error) {
 	// Check the sending node's secret on each call, not only when the stream opens. The secret comes from a

@@ -109,6 +109,7 @@ func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	// removed during the call.
 	redact := g.redactor(ctx, info.FullMethod)
 	resp, err = handler(conn.Context(ctx), req)
+	pushBack(ctx, err)
 	if response, ok := resp.(proto.Message); ok && err == nil && redact != nil {
 		return redact(response), nil
 	}

@@ -74,7 +74,7 @@ func (s *NodeService) Forward(ctx context.Context, req *nodev1.ForwardRequest) (
 	if err != nil {
 		return nil, s.status(err)
 	}
-	leave, noWait, err := s.gate.Enter(ctx, req.GetTenant(), req)
+	leave, noWait, err := s.gate.Await(ctx, ref, req)
 	if err != nil {
 		return nil, s.status(err)
 	}

@@ -65,6 +65,8 @@ type Server struct {
 	health       *health.Server
 	connections  *admission.Connections
 	closeStreams func() // asks the callers of shared streams to close them
+
+	clients, nodes *admission.Gate
 }
 
 // NewServer builds the server and registers the services. Health checks report NOT_SERVING until
@@ -82,6 +84,8 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 		grpc:         grpc.NewServer(slices.Concat(cfg.Observe.options(), options(cfg), epochFence(cfg.Position).options())...),
 		health:       health.NewServer(),
 		connections:  cfg.Entity.NewConnections(),
+		clients:      cfg.Entity.gate,
+		nodes:        cfg.Node.gate,
 		closeStreams: sync.OnceFunc(func() { close(stopping) }),
 	}
 	writv1.RegisterEntityServiceServer(s.grpc, cfg.Entity)

@@ -35,6 +35,8 @@ type streamRequest interface {
 // streamCalls is the behavior that differs between a client's stream and a node's stream.
 type streamCalls[Req streamRequest] interface {
 	request() Req
+	// shed returns an error if the node is too busy for the request.
+	shed(req Req, deadline time.Time) error
 	answer(ctx context.Context, req Req) (proto.Message, error)
 	refusal(err error, tag uint64) proto.Message
 	notice(n *writv1.StreamNotice) proto.Message
@@ -94,9 +96,7 @@ func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Re
 		case err != nil:
 			return err
 		case in.err != nil:
-			refusal := calls.refusal(entity.Errorf(entity.Invalid, "the request does not decode: %s", plain(in.err)), in.tag)
-			calls.answered(refusal, time.Now())
-			s.send(refusal)
+			s.refuse(entity.Errorf(entity.Invalid, "the request does not decode: %s", plain(in.err)), in.tag)
 		case req.GetControl().GetHello() && first && limits.ConnectionStreams >= minStreamsToShare:
 			// This stream carries the commands of many callers, in place of unary calls. Allow it as many
 			// concurrent commands as a connection may have concurrent calls.
@@ -134,9 +134,17 @@ func (s *streamServer[Req]) sendRoutes() {
 // start passes a command to a worker goroutine. If the stream already has its maximum number of commands in
 // progress (s.window), start blocks, so that no further commands are read from the stream.
 func (s *streamServer[Req]) start(req Req) {
-	job := streamJob[Req]{req: req}
+	var deadline time.Time
 	if timeout := req.GetControl().GetTimeoutNanos(); timeout != 0 {
-		job.ctx, job.cancel = context.WithTimeout(s.wire.Context(), time.Duration(timeout))
+		deadline = time.Now().Add(time.Duration(timeout))
+	}
+	if err := s.calls.shed(req, deadline); err != nil {
+		s.refuse(err, req.GetTag())
+		return
+	}
+	job := streamJob[Req]{req: req}
+	if !deadline.IsZero() {
+		job.ctx, job.cancel = context.WithDeadline(s.wire.Context(), deadline)
 	} else {
 		job.ctx, job.cancel = context.WithCancel(s.wire.Context())
 	}
@@ -162,6 +170,14 @@ func (s *streamServer[Req]) start(req Req) {
 	// This cannot block forever: the end of the stream cancels its commands, which frees the goroutines that
 	// receive from s.jobs.
 	s.jobs <- job
+}
+
+// refuse answers a request without the cost of a worker goroutine.
+func (s *streamServer[Req]) refuse(err error, tag uint64) {
+	refusal := s.calls.refusal(err, tag)
+	s.notifier.failed(err)
+	s.calls.answered(refusal, time.Now())
+	s.send(refusal)
 }
 
 func (s *streamServer[Req]) abandon(tag uint64) {

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -38,11 +39,18 @@ func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.Subm
 type submitCalls struct {
 	service *EntityService
 	// tenant is the caller's tenant when the stream began. It is used only to tell the client which nodes
-	// lead the shards, never to authorize a command.
+	// lead the shards and to shed load, never to authorize a command.
 	tenant string
 }
 
 func (submitCalls) request() *writv1.SubmitRequest { return new(writv1.SubmitRequest) }
+
+func (c submitCalls) shed(req *writv1.SubmitRequest, deadline time.Time) error {
+	if req.Tenant != nil { // it has to be authorized first
+		return nil
+	}
+	return c.service.Shed(refOf(c.tenant, req.GetEntity()), deadline)
+}
 
 func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (proto.Message, error) {
 	// Authorize each command, so that a removed token stops working on open streams.

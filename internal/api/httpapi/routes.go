@@ -112,6 +112,10 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		ctx, cancel = context.WithTimeout(ctx, c.wait)
 		defer cancel()
 	}
+	deadline, _ := ctx.Deadline()
+	if err := a.cfg.Service.Shed(entity.Ref{Tenant: id.Tenant, Kind: parts[0], ID: parts[1]}, deadline); err != nil {
+		return err
+	}
 	return rt.serve(a, w, r.WithContext(ctx), c)
 }
 

@@ -63,7 +63,8 @@ func (p *Peers) forward(ctx context.Context, node string, req *nodev1.ForwardReq
 		return resp.GetAnswer(), grpcerr.FromStatus(ctx, err, true)
 	}
 	resp, err := invoke(ctx, p.pool, node, commands, req, nodev1.NodeServiceClient.Forward)
-	if err == nil {
+	// An overloaded node needs the stream most, because calls on it cost less.
+	if err == nil || entity.ReasonOf(err) == entity.Overloaded {
 		l.stream.Prepare()
 	}
 	return resp, err

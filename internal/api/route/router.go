@@ -13,6 +13,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/shardmap"
+	"writ/internal/base/util/retrybudget"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
@@ -87,7 +88,8 @@ type RouterConfig struct {
 // Router carries calls and events to the leader of their shard. It is safe for
 // concurrent use.
 type Router struct {
-	cfg RouterConfig
+	cfg     RouterConfig
+	retries retrybudget.Budget
 
 	mu      sync.Mutex
 	changed chan struct{} // closed by Wake
@@ -262,12 +264,16 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 	send = unlessSuperseded(r, send)
 	var over <-chan time.Time // limits the total wait for a leader; started at the first refusal
 	again := firstRetry
+	var newLeader, tookToken, last bool
 	for try := 1; ; try++ {
 		// Get the channel before reading the table, so that no change is missed.
 		wakeup := r.Changed()
 		tried := r.candidates(shard)
 		resp, err := follow(ctx, shard, tried, send)
 		if entity.ReasonOf(err) != entity.NotExecuted {
+			if err == nil {
+				r.retries.Answered(tookToken)
+			}
 			return resp, err
 		}
 		if r.hasSplit(shard, err) {
@@ -279,16 +285,29 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 		if !r.cfg.Table.Placed(shard) {
 			try, again = 0, newChildRetry
 		}
-		if try == maxTries {
+		if try == maxTries || last {
 			return none, r.hint(shard, err)
 		}
-		switch r.waitForOther(ctx, shard, tried, wakeup, over, again) {
+		step := r.waitForOther(ctx, shard, tried, wakeup, over, again)
+		// Asking the same node yet again takes a token, unless it has just become the leader. Without a token,
+		// the call keeps waiting, and makes one last attempt at the end.
+		for tookToken = false; step == asksAgain && again > firstRetry && !newLeader; {
+			tookToken = r.retries.Take()
+			if tookToken {
+				break
+			}
+			step = r.waitForOther(ctx, shard, tried, wakeup, over, again)
+			if step == givesUp && ctx.Err() == nil {
+				step, last = asksOther, true
+			}
+		}
+		switch step {
 		case givesUp:
 			return none, r.hint(shard, err)
 		case asksAgain:
 			again *= 2
 		case asksOther:
-			again = firstRetry
+			again, newLeader = firstRetry, true
 		}
 	}
 }

@@ -1,5 +1,5 @@
 // Package delay bounds queues by how long their work waits. The node's gate, the entities and the workers all
-// use it. [Bound] decides which work a queue refuses, and [Fair] decides whose turn it is.
+// use it. A [Bound] decides which work its queue refuses.
 //
 // A queue normally refuses only work that would miss its caller's deadline, so it absorbs any burst that can
 // complete. Once work keeps missing its deadlines, the queue is overloaded. It then accepts only what can start

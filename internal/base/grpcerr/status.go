@@ -73,11 +73,17 @@ func ToStatus(err error) error {
 	if err == nil {
 		return nil
 	}
+	if prepared, ok := errors.AsType[*PreparedError](err); ok {
+		return prepared
+	}
 	return status.ErrorProto(Proto(err))
 }
 
 // Proto is like [ToStatus], but returns the status as a message.
 func Proto(err error) *spb.Status {
+	if prepared, ok := errors.AsType[*PreparedError](err); ok {
+		return prepared.message
+	}
 	var e *entity.Error
 	switch {
 	case errors.As(err, &e):
@@ -114,6 +120,9 @@ func (o outcome) status(e *entity.Error) *spb.Status {
 func FromStatus(ctx context.Context, err error, sent bool) error {
 	if err == nil {
 		return nil
+	}
+	if prepared, ok := errors.AsType[*PreparedError](err); ok {
+		return prepared
 	}
 	st := status.Convert(err)
 	if e := decode(st); e != nil {

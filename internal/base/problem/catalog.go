@@ -25,6 +25,7 @@ const (
 	SplitStuck        = "split_stuck"
 	AuditFinding      = "audit_finding"
 	CommandsRefused   = "commands_refused"
+	NodeOverloaded    = "node_overloaded"
 	CommitsSlow       = "commits_slow"
 	HandlerCrashed    = "handler_crashed"
 	EventsDelayed     = "events_delayed"
@@ -104,6 +105,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	SplitStuck:        {warning, "splits", "writsplitstuck", public, "{n split} stuck"},
 	AuditFinding:      {critical, "audit", "writphantomeffect", private, "The audit has found an inconsistency in {n shard}"},
 	CommandsRefused:   {warning, "commands", "commands_refused", private, "Node {node} refuses calls"},
+	NodeOverloaded:    {warning, "commands", "writnodeoverloaded", public, "Node {node} is overloaded"},
 	CommitsSlow:       {warning, "commands", "writcommitslow", public, "Commits on {node} are slow"},
 	HandlerCrashed:    {warning, "crashes", "handler_crashed", private, "Nodes crashed while handlers were running"},
 	EventsDelayed:     {warning, "events", "writoutboxold", private, "{n lane} to {lane} delayed"},

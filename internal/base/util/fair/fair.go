@@ -36,6 +36,19 @@ func (q *Queue[T]) Len(owner ...string) int {
 	return q.size
 }
 
+// Ahead estimates how many items leave the queue until an owner has none left. It is 0 for an owner without
+// items, whatever the backlog of the others.
+func (q *Queue[T]) Ahead(owner ...string) int {
+	if len(owner) == 0 {
+		return q.size
+	}
+	next := q.owners[owner[0]]
+	if next == nil {
+		return 0
+	}
+	return min(next.Ahead(owner[1:]...)*len(q.owners), q.size)
+}
+
 // Push adds an item behind the other items of its owner.
 func (q *Queue[T]) Push(item T, owner ...string) {
 	q.size++

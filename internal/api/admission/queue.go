@@ -1,0 +1,242 @@
+package admission
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"writ/actors/entity"
+	"writ/internal/base/delay"
+	"writ/internal/base/grpcerr"
+	"writ/internal/base/util/fair"
+)
+
+const (
+	// DelayLimit is the name under which errors report that a call would wait too long at the gate.
+	DelayLimit = "gateway.Delay"
+	// probeInterval is the time between two measurements of the lag.
+	probeInterval = 25 * time.Millisecond
+	// probeFrom is the number of calls in progress from which the lag is measured.
+	probeFrom = 16
+)
+
+// queue holds the calls that wait for a place in the window. It is safe for concurrent use.
+type queue struct {
+	// yield returns once the caller has had to queue for a CPU.
+	yield func()
+
+	mu      sync.Mutex
+	window  window
+	waiting fair.Queue[*waiter]
+	bound   delay.Bound
+	probing bool
+	// latency is the average time for which a call holds its place, and timeout the average time that
+	// callers allow.
+	latency, timeout time.Duration
+	tooLate, tooMany refusals
+	refused          uint64
+}
+
+// waiter is a call in the queue. Its fields are guarded by queue.mu until done is closed.
+type waiter struct {
+	queued, deadline time.Time
+	settled          bool
+	done             chan struct{}
+	place            place
+	err              error
+}
+
+// place is a call's place in the window.
+type place struct {
+	lease int
+	taken time.Time
+}
+
+// newQueue returns an empty queue. full is the refusal of a gate that has reached its limit on calls.
+func newQueue(full *entity.Error) *queue {
+	late := entity.Errorf(entity.Overloaded, "the node is overloaded: retry later with the same key").With("limit", DelayLimit)
+	return &queue{
+		yield: runtime.Gosched, window: window{size: idleWindow}, timeout: delay.MaxWait,
+		tooLate: refusals{model: late}, tooMany: refusals{model: full},
+	}
+}
+
+// ownerOf returns the path by which calls take turns. The entities of a kind are hashed into a few groups,
+// because an owner without a backlog is never refused.
+func ownerOf(ref entity.Ref) [3]string {
+	const groups = "0123456789abcdef"
+	i := xxhash.Sum64String(ref.ID) % uint64(len(groups))
+	return [...]string{ref.Tenant, ref.Kind, groups[i : i+1]}
+}
+
+// shed returns the refusal for a call that would wait too long, or nil. full says that the gate has reached its
+// limit on calls.
+func (q *queue) shed(ref entity.Ref, deadline time.Time, full bool) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if full {
+		return q.refuse(time.Now(), &q.tooMany)
+	}
+	if q.waiting.Len() == 0 {
+		return nil
+	}
+	now, owner := time.Now(), ownerOf(ref)
+	if q.bound.Admits(now, deadline, q.waiting.Ahead(owner[:]...)) {
+		return nil
+	}
+	return q.refuse(now, &q.tooLate)
+}
+
+func (q *queue) refuse(now time.Time, with *refusals) error {
+	q.refused++
+	return with.after(q.bound.Refuse(now))
+}
+
+// enter waits for a place, which the caller must pass to leave. After an error, the call has not been executed.
+func (q *queue) enter(ctx context.Context, ref entity.Ref) (place, error) {
+	now, timeout := time.Now(), delay.MaxWait
+	deadline, bounded := ctx.Deadline()
+	if bounded {
+		timeout = min(timeout, deadline.Sub(now))
+	}
+	q.mu.Lock()
+	q.timeout += (timeout - q.timeout) / 16
+	if !q.probing && q.window.held >= probeFrom {
+		q.probing = true
+		q.probe(lagProbe{began: now})
+	}
+	if !q.window.full() {
+		defer q.mu.Unlock()
+		return place{q.window.take(), now}, nil
+	}
+	w, owner := &waiter{queued: now, deadline: deadline, done: make(chan struct{})}, ownerOf(ref)
+	q.waiting.Push(w, owner[:]...)
+	q.mu.Unlock()
+	select {
+	case <-w.done:
+	case <-ctx.Done():
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if !w.settled {
+			w.settle(place{}, q.refuse(time.Now(), &q.tooLate))
+		}
+	}
+	return w.place, w.err
+}
+
+func (w *waiter) settle(p place, err error) {
+	w.settled, w.place, w.err = true, p, err
+	close(w.done)
+}
+
+func (q *queue) leave(p place) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.window.release(p.lease) && q.waiting.Len() > 0 {
+		now := time.Now()
+		q.latency += (now.Sub(p.taken) - q.latency) / 16
+		q.start(now)
+	}
+}
+
+// start gives the free places to waiting calls.
+func (q *queue) start(now time.Time) {
+	for !q.window.full() {
+		w, ok := q.waiting.Pop()
+		if !ok {
+			return
+		}
+		if !q.dropped(now, w) {
+			w.settle(place{q.window.take(), now}, nil)
+		}
+	}
+}
+
+// dropped refuses a call that has become late, and reports whether the call has stopped waiting.
+func (q *queue) dropped(now time.Time, w *waiter) bool {
+	if !w.settled && q.bound.Late(now, w.queued, w.deadline) {
+		w.settle(place{}, q.refuse(now, &q.tooLate))
+	}
+	return w.settled
+}
+
+// lagProbe counts the measurements of one tick.
+type lagProbe struct {
+	began   time.Time
+	samples int
+}
+
+// probe schedules the next measurement. The lag is the time by which the measurements run late. They end by
+// themselves once the node has few calls, so an idle node has no timer.
+func (q *queue) probe(p lagProbe) {
+	time.AfterFunc(probeInterval, func() {
+		q.yield() // the goroutine of a timer runs ahead of those that wait
+		p.samples++
+		now := time.Now()
+		if took := now.Sub(p.began); took < tick {
+			q.probe(p)
+		} else if q.endTick(now, took, took/time.Duration(p.samples)-probeInterval) {
+			q.probe(lagProbe{began: now})
+		}
+	})
+}
+
+// endTick adapts the window, and refuses the calls that have become late. It reports whether to go on probing.
+func (q *queue) endTick(now time.Time, took, lag time.Duration) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.window.resize(lag, q.timeout)
+	freed := q.window.endTick(took)
+	if _, overloaded := q.bound.Overload(now); overloaded || q.waiting.Len() > 0 {
+		q.bound.Served(freed, took, q.latency)
+	}
+	q.waiting.DeleteFunc(func(w *waiter) bool { return q.dropped(now, w) })
+	q.start(now)
+	q.probing = q.window.held >= probeFrom || q.window.size < idleWindow
+	if !q.probing {
+		q.window.size = idleWindow
+	}
+	return q.probing
+}
+
+// QueueStats describes the queue of a [Gate].
+type QueueStats struct {
+	// Window is the number of calls that the node works on at once, and Waiting the number that wait for that.
+	Window, Waiting int
+	// Delay is how long the oldest call has waited.
+	Delay time.Duration
+	// Refused counts the calls that were refused because of the node's load.
+	Refused uint64
+	// Overload is the zero value unless the queue is overloaded.
+	Overload delay.Overload
+}
+
+func (q *queue) stats() QueueStats {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	s := QueueStats{Window: q.window.size, Waiting: q.waiting.Len(), Refused: q.refused}
+	s.Overload, _ = q.bound.Overload(time.Now())
+	for w := range q.waiting.Oldest {
+		s.Delay = max(s.Delay, time.Since(w.queued))
+	}
+	return s
+}
+
+// refusals caches the errors that differ only in their retry delay, because building and encoding an error
+// would be the largest part of a refusal's cost.
+type refusals struct {
+	model   *entity.Error
+	byDelay [delay.MaxRetry/tick + 1]error
+}
+
+func (r *refusals) after(retry time.Duration) error {
+	cached := &r.byDelay[retry/tick]
+	if *cached == nil {
+		e := *r.model
+		*cached = grpcerr.Prepare(e.Retry(retry.Truncate(tick)))
+	}
+	return *cached
+}

@@ -1,0 +1,77 @@
+package admission
+
+import "time"
+
+const (
+	// A call holds its place in the window for at most leaseTicks ticks. One that takes longer waits for
+	// something other than a CPU, such as a deferred reply or a slow handler, and must not keep others out.
+	tick       = 100 * time.Millisecond
+	leaseTicks = 10
+
+	// Lag is how long a goroutine that is ready must wait for a CPU. From busyLag on, the CPUs are the
+	// bottleneck. From harmfulLag on, Raft's heartbeats are at risk. That is more than the 100 ms for which a
+	// CPU limit suspends a container.
+	busyLag    = 20 * time.Millisecond
+	harmfulLag = 150 * time.Millisecond
+
+	// These are the smallest windows below busyLag, below harmfulLag, and above it.
+	idleWindow, busyWindow, minWindow = 256, 64, 4
+
+	// busyLatency is the latency that the window of a busy node aims for. It lets a commit span several
+	// periods of a CPU limit.
+	busyLatency = 500 * time.Millisecond
+)
+
+// window decides how many calls a node works on at once. Go's scheduler has no priorities, so Raft, gossip and
+// admin calls get a CPU in time only if the excess calls wait outside of it.
+type window struct {
+	size, held int
+	ticks      int
+	leases     [leaseTicks]int // the places that are held, by the tick in which they were taken
+	freed      int             // the places that became free in this tick
+	rate       float64         // the same per second, on average
+}
+
+func (w *window) full() bool { return w.held >= w.size }
+
+// take takes a place, and returns the argument for release.
+func (w *window) take() (lease int) {
+	w.held++
+	w.leases[w.ticks%leaseTicks]++
+	return w.ticks
+}
+
+// release frees a place. It reports false if the lease had expired.
+func (w *window) release(lease int) bool {
+	if w.ticks-lease >= leaseTicks {
+		return false
+	}
+	w.leases[lease%leaseTicks]--
+	w.held--
+	w.freed++
+	return true
+}
+
+// endTick lets the oldest leases expire, and returns the number of places that became free during the tick.
+func (w *window) endTick(took time.Duration) (freed int) {
+	w.ticks++
+	expired := &w.leases[w.ticks%leaseTicks]
+	freed = w.freed + *expired
+	w.held, w.freed, *expired = w.held-*expired, 0, 0
+	w.rate += (float64(freed)/took.Seconds() - w.rate) * min(1, float64(took)/float64(busyLatency))
+	return freed
+}
+
+// resize adapts the window to the lag of the last tick. timeout is how long callers typically wait.
+func (w *window) resize(lag, timeout time.Duration) {
+	// By Little's law, this many calls in progress give the desired latency.
+	enough := int(w.rate * min(busyLatency, timeout/4).Seconds())
+	switch {
+	case lag >= harmfulLag:
+		w.size = max(minWindow, min(w.size, w.held)*2/3)
+	case lag >= busyLag:
+		w.size = min(max(busyWindow, enough, w.size*3/4), w.size+w.size/8+1)
+	default:
+		w.size = min(max(idleWindow, enough, 4*w.held), 4*w.size)
+	}
+}

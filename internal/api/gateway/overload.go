@@ -1,0 +1,93 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"strconv"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"writ/actors/entity"
+	"writ/internal/api/admission"
+	"writ/internal/base/grpcerr"
+	"writ/internal/base/problem"
+	writv1 "writ/proto/writ/v1"
+)
+
+const (
+	// overloadedFor is how long a gate must have refused or delayed calls for that to be a problem.
+	overloadedFor = 3 * time.Second
+
+	// gRPC's retry policy sends attemptsHeader with each retry, and obeys pushbackTrailer.
+	attemptsHeader  = "grpc-previous-rpc-attempts"
+	pushbackTrailer = "grpc-retry-pushback-ms"
+	// This is the backoff of deploy/grpc/service_config.json.
+	firstBackoff, maxBackoff, backoffFactor = 200 * time.Millisecond, 5 * time.Second, 3
+)
+
+func refOf(tenant string, e *writv1.EntityRef) entity.Ref {
+	return entity.Ref{Tenant: tenant, Kind: e.GetKind(), ID: e.GetId()}
+}
+
+// Shed returns OVERLOADED if the gate would refuse a call to the entity now. It lets a caller avoid the cost of
+// decoding that call.
+func (s *EntityService) Shed(ref entity.Ref, deadline time.Time) error {
+	return s.gate.Shed(s.owner(ref), deadline)
+}
+
+// owner returns the name under which a call waits at the gate. Unknown kinds share one, because callers can
+// name any number of them.
+func (s *EntityService) owner(ref entity.Ref) entity.Ref {
+	if s.validator.registry.Kind(ref.Kind) == nil {
+		ref.Kind = ""
+	}
+	return ref
+}
+
+// pushBack passes the retry delay of an OVERLOADED status to gRPC's retry policy, which ignores RetryInfo.
+func pushBack(ctx context.Context, err error) {
+	if status.Code(err) != codes.ResourceExhausted {
+		return
+	}
+	e, ok := errors.AsType[*entity.Error](grpcerr.FromStatus(ctx, err, true))
+	if !ok || e.Reason != entity.Overloaded {
+		return
+	}
+	// A pushback replaces the client's backoff. If it did not grow too, the client would run out of attempts
+	// sooner than without it.
+	backoff := firstBackoff
+	if values := metadata.ValueFromIncomingContext(ctx, attemptsHeader); len(values) > 0 {
+		for attempts, _ := strconv.Atoi(values[0]); attempts > 0 && backoff < maxBackoff; attempts-- {
+			backoff = min(backoffFactor*backoff, maxBackoff)
+		}
+	}
+	wait := max(e.RetryAfter, backoff*4/5+rand.N(backoff*2/5))
+	// A negative value forbids the retry. The caller then learns that its call was not executed, which
+	// DEADLINE_EXCEEDED would not tell it.
+	if deadline, ok := ctx.Deadline(); ok && wait >= time.Until(deadline) {
+		wait = -time.Millisecond
+	}
+	_ = grpc.SetTrailer(ctx, metadata.MD{pushbackTrailer: {strconv.FormatInt(wait.Milliseconds(), 10)}}) // fails only if the call has ended
+}
+
+// Queues describes the queues for the calls of "clients", and for those that other "nodes" forward.
+func (s *Server) Queues() map[string]admission.QueueStats {
+	return map[string]admission.QueueStats{"clients": s.clients.Queue(), "nodes": s.nodes.Queue()}
+}
+
+// Problems lists the node if it keeps refusing or delaying calls because of its load.
+func (s *Server) Problems(node string) []*writv1.Problem {
+	a, b := s.clients.Queue(), s.nodes.Queue()
+	lasted, waited := max(a.Overload.For, b.Overload.For), max(a.Delay, b.Delay)
+	if max(lasted, waited) < overloadedFor {
+		return nil
+	}
+	return []*writv1.Problem{problem.New(problem.NodeOverloaded, &writv1.Subject{Node: node},
+		"the node gets more calls than it can answer: %d are waiting, the oldest for %v, and %d were refused in the last %v",
+		a.Waiting+b.Waiting, waited.Round(10*time.Millisecond), a.Overload.Refused+b.Overload.Refused, max(lasted, waited).Round(time.Second))}
+}
