@@ -106,8 +106,8 @@ check-generate: tools-generate ## Fail if the generated code in git is not what 
 	untracked=$$(git ls-files --others --exclude-standard -- proto 2>/dev/null || true); \
 	[ -z "$$untracked" ] || { echo "not in git: $$untracked"; exit 1; }
 
-# The last release, 0.4.0. Programs that were written against it must keep working.
-RELEASE := 06d104c3750b9233ed96ce477d65f3f2606b9a5d
+# The commit of the last release. Programs that were written against it must keep working.
+RELEASE := $(lastword $(shell grep '^[0-9]' test/releases/releases.txt))
 
 .PHONY: compat
 compat: tools-generate ## Fail if a public Go package or a proto has changed incompatibly since the last release
@@ -238,7 +238,7 @@ chaos-beside: ## The cases of "make chaos" that run side by side
 
 # These need what the combined test cannot imitate: a kernel, containers, or the binary of another release.
 .PHONY: chaos-quick
-chaos-quick: chaos-cases = ^Test(Compose(FileIsDerived|TransfersUnderKills)|ReleaseHasNoFaultPoints|Process(TransfersUnderKills|Nemesis|FullDisk|Upgrade|Migration|ForcedRecovery))$$
+chaos-quick: chaos-cases = ^Test(Compose(FileIsDerived|TransfersUnderKills)|ReleaseHasNoFaultPoints|Process(TransfersUnderKills|Nemesis|FullDisk|Upgrade|UpgradeToNext|Migration|ForcedRecovery))$$
 chaos-quick: ## The cases of "make chaos" that "make ci" runs
 	$(chaos-test)
 
@@ -382,8 +382,12 @@ package: build ## A Debian package, an archive, a Python wheel and an npm archiv
 	@scripts/package dist/writ dist
 	@scripts/package-sdk dist
 
+.PHONY: fixtures
+fixtures: ## Let a new release in test/releases/releases.txt write the data that "make test" opens
+	WRIT_FIXTURES=write go test -vet=off -count=1 -timeout=30m ./test/releases
+
 .PHONY: release
-release: ## Program, package, archive, module and image of TAG=v0.5.0
+release: ## Program, package, archive, module and image of TAG=v0.6.0
 	@scripts/release '$(TAG)'
 
 ## Running it.

@@ -12,36 +12,16 @@ import (
 	"time"
 
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/releases"
 )
 
-const (
-	// firstRelease is the commit of version 0.1, which has replication protocol 1.
-	firstRelease = "6e52adc"
-	// unsplitRelease is the commit of the release with format 3, the last one without splits.
-	unsplitRelease = "2e14838"
-)
-
-// buildFirst builds the first release, unless WRIT_FIRST_NODE names its binary.
+// buildFirst builds the first release, which has replication protocol 1, unless WRIT_FIRST_NODE names its binary.
 var buildFirst = sync.OnceValues(func() (string, error) {
 	if path := os.Getenv("WRIT_FIRST_NODE"); path != "" {
 		return filepath.Abs(path)
 	}
-	return buildRelease(firstRelease)
+	return releases.Named("0.1.0").Binary()
 })
-
-// buildRelease builds a binary from the repository's history, unless an earlier run has.
-func buildRelease(commit string) (string, error) {
-	path, err := filepath.Abs("../../dist/test/node-" + commit)
-	if _, missing := os.Stat(path); err != nil || missing == nil {
-		return path, err
-	}
-	cmd := exec.Command("sh", "-ec", `d=$(mktemp -d); trap 'rm -rf "$d"' EXIT
-		git -C ../.. archive "$0" | tar -x -C "$d"; CGO_ENABLED=0 go build -C "$d" -o "$1" ./cmd/node`, commit, path)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w: %s", commit, err, out)
-	}
-	return path, nil
-}
 
 // migration is a cluster of an earlier release under load, which goes on through all that
 // is done to it.
@@ -102,10 +82,10 @@ func (m migration) refuses(node, words string) {
 // Shards that were written in format 3 split under load, once the cluster is upgraded.
 func TestProcessSplitAfterUpgrade(t *testing.T) {
 	beside(t)
-	if exec.Command("git", "cat-file", "-e", unsplitRelease).Run() != nil {
+	if exec.Command("git", "cat-file", "-e", releases.Named("0.2.0").Commit).Run() != nil {
 		t.Skip("SKIP: needs the repository's history")
 	}
-	binary, err := buildRelease(unsplitRelease)
+	binary, err := releases.Named("0.2.0").Binary()
 	must(t, err)
 	m, ctx := startRelease(t, ProcessConfig{Binary: binary, Args: []string{"--shards", "2"}}), within(t, 5*time.Minute)
 	nodes := m.cluster.Nodes()
@@ -132,7 +112,7 @@ func TestProcessSplitAfterUpgrade(t *testing.T) {
 // command that was answered.
 func TestProcessMigration(t *testing.T) {
 	beside(t)
-	if exec.Command("git", "cat-file", "-e", firstRelease).Run() != nil && os.Getenv("WRIT_FIRST_NODE") == "" {
+	if exec.Command("git", "cat-file", "-e", releases.Named("0.1.0").Commit).Run() != nil && os.Getenv("WRIT_FIRST_NODE") == "" {
 		t.Skip("SKIP: needs the repository's history, or WRIT_FIRST_NODE")
 	}
 	all := []string{"n1", "n2", "n3"}

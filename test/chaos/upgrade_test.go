@@ -14,19 +14,40 @@ import (
 
 	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/releases"
 )
 
-// A rolling upgrade in both directions under load: nodes of two versions serve
-// together and write nothing new, one goes back, all go forward, and only an
-// operator's word lets the new format appear. Then the old version is refused by
-// name, with its directory and without.
+// The last release is upgraded to this version, and rolled back.
 func TestProcessUpgrade(t *testing.T) {
 	beside(t)
-	const from, to = format.Max, format.Max + 1
+	last := releases.Last()
+	old, err := last.Binary()
+	must(t, err)
+	build, to := buildNode, format.Max
+	if to == last.Format { // this version has no format of its own yet
+		build, to = buildNext, to+1
+	}
+	next, err := build()
+	must(t, err)
+	testUpgrade(t, old, next, last.Format, to)
+}
+
+// This version can be the older one in an upgrade.
+func TestProcessUpgradeToNext(t *testing.T) {
+	beside(t)
+	old, err := buildNode()
+	must(t, err)
 	next, err := buildNext()
 	must(t, err)
-	r := start(t, ProcessConfig{})
-	old := r.process.config.Binary
+	testUpgrade(t, old, next, format.Max, format.Max+1)
+}
+
+// testUpgrade is a rolling upgrade in both directions under load: nodes of two versions serve
+// together and write nothing new, all go back, all go forward, and only an
+// operator's word lets the new format appear. Then the old version is refused by
+// name, with its directory and without.
+func testUpgrade(t *testing.T, old, next string, from, to uint32) {
+	r := start(t, ProcessConfig{Binary: old})
 	nodes := r.cluster.Nodes()
 	ctx := within(t, 10*time.Minute)
 
@@ -78,11 +99,14 @@ func TestProcessUpgrade(t *testing.T) {
 	})
 	says(fmt.Sprintf("active format %d: all nodes read %d", from, to))
 	r.wantFormats(ctx, from)
-	phase("back", func() { roll(old, nodes[1]) })
-	order("n2", 1)
+	phase("back", func() {
+		roll(old, nodes[1])
+		order("n2", 1)
+		roll(old, nodes[0], nodes[2])
+	})
 	r.wantFormats(ctx, from)
 	phase("raised", func() {
-		roll(next, nodes[1])
+		roll(next, nodes...)
 		r.wantFormats(ctx, from)
 		order(fmt.Sprintf("is %d now, it was %d", to, from), 0)
 		order("nothing to do", 0)

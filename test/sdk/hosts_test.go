@@ -20,6 +20,7 @@ import (
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	"writ/test/conformance"
+	"writ/test/releases"
 )
 
 // TestMain lets this binary stand in for "writ test-runtime --seed N".
@@ -32,9 +33,6 @@ func TestMain(m *testing.M) {
 	}
 	m.Run()
 }
-
-// lastRelease is the commit of version 0.4.0.
-const lastRelease = "06d104c3750b9233ed96ce477d65f3f2606b9a5d"
 
 // webServers runs clients and workers inside gunicorn with pre-fork workers, and inside uvicorn. They know only
 // the address of haproxy. The last release's library has deployed its app, and runs a client and a worker too.
@@ -50,7 +48,7 @@ func webServers(t *testing.T, dir string) {
 		git -C ../.. archive "$1:sdk/python" writ | tar -x -C "$0"
 		git show "$1:test/sdk/testdata/conformance.py" | tee "$0/conformance.py" >"$2/conformance.py"
 		tee "$0/web.py" <testdata/web.py >"$2/web.py"
-		ln -s "$3/writ" "$2"`, old, lastRelease, current, dir).CombinedOutput(); err != nil {
+		ln -s "$3/writ" "$2"`, old, releases.Last().Commit, current, dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	deploy(t, adminclient.Config{Addresses: []string{cluster.Addresses("n1").GRPC}}, conformance.Command(python, filepath.Join(old, "conformance.py")).Manifest(t))
