@@ -16,7 +16,7 @@ const compactStep = 4 << 20
 
 // ErrOldFormat reports that a shard file cannot be compacted until the cluster's format is raised. Compaction
 // writes a packed file, which older binaries could not read.
-var ErrOldFormat = fmt.Errorf("the shard does not use format %d yet", format.Blocks)
+var ErrOldFormat = errors.New("the shard has an old format")
 
 // copying holds the copy of the shard file that a compaction or a split is making, and the copy's result.
 // Only the flusher goroutine uses it.
@@ -54,7 +54,7 @@ func (f *flusher) compact(ctx context.Context, step int64, pause Pause) error {
 		case f.copying != nil:
 			return errors.New("a compaction is under way")
 		case current < format.Blocks:
-			return ErrOldFormat
+			return fmt.Errorf("%w: %w", ErrOldFormat, format.Require(current, format.Blocks, "compaction"))
 		}
 		return f.beginCopy(c)
 	})

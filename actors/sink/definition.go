@@ -169,8 +169,8 @@ func (s *Set) Describe(name, text string, state *nodev1.MetaState) (*nodev1.Defi
 	}
 	// Refuse a setting that the active format does not support, because older nodes would stop sending to the
 	// sink.
-	if state.GetActiveFormat() < needed {
-		return nil, fmt.Errorf(`it uses a setting that needs format %d: run this version on all nodes, then "writ cluster upgrade"`, needed)
+	if err := format.Require(state.GetActiveFormat(), needed, "one of its settings"); err != nil {
+		return nil, err
 	}
 	return d.info(connector.Promise()), nil
 }

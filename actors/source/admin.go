@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/auth"
+	"writ/internal/base/format"
 	"writ/internal/base/storedtext"
 	"writ/internal/base/util/pause"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -123,7 +124,7 @@ func (s *Sources) Retry(ctx context.Context, req *sourcev1.RetryRequest) (*sourc
 	case err != nil:
 		return nil, invalid(err)
 	case !extended(state):
-		return nil, invalid(needsUpgrade("a retry"))
+		return nil, format.RequireAs(entity.Invalid, state.GetActiveFormat(), format.SourceProblems, "a retry")
 	case n == 0 || n > maxNumbers:
 		return nil, entity.Errorf(entity.Invalid, "give the numbers of 1 to %d problems", maxNumbers)
 	case state.GetSources()[req.GetName()].GetPaused():
@@ -192,7 +193,7 @@ func (s *Sources) Forget(ctx context.Context, req *sourcev1.ForgetRequest) (*sou
 	case state == nil:
 		return nil, errStarting()
 	case !extended(state):
-		return nil, invalid(needsUpgrade("forgetting problems"))
+		return nil, format.RequireAs(entity.Invalid, state.GetActiveFormat(), format.SourceProblems, "forgetting problems")
 	case req.GetAll() == (n > 0) || n > maxNumbers:
 		return nil, entity.Errorf(entity.Invalid, "give the numbers of 1 to %d problems, or ask for all", maxNumbers)
 	}
@@ -254,7 +255,7 @@ func (s *Sources) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev
 	case d.reader == nil:
 		return nil, entity.Errorf(entity.Invalid, "source %s takes webhooks, so it has no position", name)
 	case d.system == "postgres" && !extended(state) && to != "current" && to != "earliest":
-		return nil, invalid(needsUpgrade(`a place in a table other than "current" or "earliest"`))
+		return nil, format.RequireAs(entity.Invalid, state.GetActiveFormat(), format.SourceProblems, `a place in a table other than "current" or "earliest"`)
 	}
 	in, err := s.readIntake(ctx, d.intake)
 	if err != nil {

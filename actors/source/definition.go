@@ -229,11 +229,8 @@ func (s *Sources) Describe(name, text string, state *nodev1.MetaState) (*nodev1.
 	if err != nil {
 		return nil, err
 	}
-	if setting := newerSetting(text); setting != "" && state.GetActiveFormat() < format.SafeDefaults {
-		return nil, needsUpgrade(setting)
-	}
-	if r, ok := d.reader.(interface{ Format() uint32 }); ok && r.Format() > max(state.GetActiveFormat(), format.SafeDefaults) {
-		return nil, fmt.Errorf(`it uses a setting that needs format %d: run this version on all nodes, then "writ cluster upgrade"`, r.Format())
+	if err := d.checkFormat(text, state.GetActiveFormat()); err != nil {
+		return nil, err
 	}
 	info := &nodev1.DefinitionInfo{Type: d.system}
 	keyed := slices.ContainsFunc(d.allRoutes(), func(r *route) bool { return r.Key != nil })

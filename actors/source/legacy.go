@@ -39,8 +39,15 @@ func (d *definition) legacyRisks() (risks []string) {
 	return risks
 }
 
-func needsUpgrade(what string) error {
-	return fmt.Errorf(`%s needs format %d: run this version on all nodes, then "writ cluster upgrade"`, what, format.SafeDefaults)
+// checkFormat refuses a definition with a setting that the active format lacks.
+func (d *definition) checkFormat(text string, active uint32) error {
+	if setting := newerSetting(text); setting != "" && active < format.SafeDefaults {
+		return format.Require(active, format.SafeDefaults, setting)
+	}
+	if r, ok := d.reader.(interface{ Format() uint32 }); ok && r.Format() > format.SafeDefaults {
+		return format.Require(active, r.Format(), "one of its settings")
+	}
+	return nil
 }
 
 // newerSetting looks through the valid definition in text for a setting that was introduced after format 3,

@@ -43,8 +43,9 @@ func ReserveStop(ctx context.Context, meta Meta, req *nodev1.ReserveStopRequest,
 			}
 			return nil
 		})
-	case activeFormat(state) < format.StopReservations:
-		return nil, entity.Errorf(entity.Invalid, `reservations need format %d: finish the upgrade with "writ cluster upgrade", or stop one node at a time without a reservation`, format.StopReservations)
+	}
+	if err := format.Require(state.GetActiveFormat(), format.StopReservations, "a reservation"); err != nil {
+		return nil, entity.Errorf(entity.Invalid, "%v; until then, stop one node at a time without a reservation", err)
 	}
 	result, err := check()
 	if err != nil || !result.GetCanStop() {

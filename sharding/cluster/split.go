@@ -40,7 +40,7 @@ func applySplitRequest(s *nodev1.MetaState, req *nodev1.SplitRequest, now time.T
 	case len(s.GetShards()) == 0:
 		return nil, entity.Errorf(entity.NotExecuted, "the cluster has no shards yet: wait until it is ready")
 	case active < format.Splits:
-		return nil, entity.Errorf(entity.Invalid, "splitting shards needs format %d, and the active format is %d: upgrade all nodes, then run \"writ cluster upgrade\"", format.Splits, active)
+		return nil, format.RequireAs(entity.Invalid, active, format.Splits, "splitting shards")
 	}
 	res = &nodev1.SplitResponse{}
 	switch order := req.GetOrder().(type) {

@@ -145,10 +145,10 @@ func (a *activation) setEventCause(event *recordv1.Row, e entity.Emission, nth u
 	case e.Keyed && !config.ValidName(e.Key, maxCallKey):
 		return a.handlerFailed("it emitted %s with a key of %d bytes: a key is a text of 1 to %d bytes", eventName(e),
 			len(e.Key), maxCallKey)
-	case e.Keyed && a.cfg.Format() < format.Causes:
-		return entity.Errorf(entity.NotExecuted,
-			`events with a named key need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Causes)
 	case e.Keyed:
+		if err := format.RequireAs(entity.NotExecuted, a.cfg.Format(), format.Causes, "an event with a named key"); err != nil {
+			return err
+		}
 		event.Key, event.Cause = e.Key, causeOf(nil, 0, "key", e.To.Tenant, e.To.Kind, e.To.ID, e.Key)
 	case carried && a.def.Internal() && a.tracksCauses():
 		a.setRecordCause(event, record)

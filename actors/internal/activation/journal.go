@@ -79,9 +79,9 @@ func (j *journals) check(changes []entity.JournalChange) error {
 			return errors.New("it used journal " + change.Journal + " of kind " + change.Kind + ", which its own kind does not keep: call the journal's Keep")
 		case len(change.Data) > limit:
 			return entity.OverLimit("journal entry", "of a journal entry", len(change.Data), limit)
-		case a.cfg.Format() < format.Journals:
-			return entity.Errorf(entity.NotExecuted,
-				`journals need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Journals)
+		}
+		if err := format.RequireAs(entity.NotExecuted, a.cfg.Format(), format.Journals, "a journal"); err != nil {
+			return err
 		}
 	}
 	return nil

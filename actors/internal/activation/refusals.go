@@ -77,8 +77,9 @@ func (a *activation) storedDetails(details entity.Details) (pairs []string, _ er
 		return nil, a.handlerFailed("it rejected with %d details, more than %d", len(details), maxDetails)
 	case len(entity.OwnDetails(details)) < len(details):
 		return nil, a.handlerFailed("it rejected with a detail named outcome, version or accepted_at, which are reserved")
-	case a.cfg.Format() < format.Tables:
-		return nil, errOldFormat("details of a rejection")
+	}
+	if err := format.RequireAs(entity.NotExecuted, a.cfg.Format(), format.Tables, "a rejection with details"); err != nil {
+		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(details)) {
 		if !config.ValidName(name, detailNameBytes) || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") != "" {

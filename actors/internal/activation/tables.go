@@ -90,8 +90,9 @@ func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
 		return nil
 	case changed > limits.Entries:
 		return entity.TooMany("changed entries of tables", config.LimitName("Entries"), changed, limits.Entries)
-	case t.a.cfg.Format() < format.Tables:
-		return errOldFormat("tables")
+	}
+	if err := format.RequireAs(entity.NotExecuted, t.a.cfg.Format(), format.Tables, "a table"); err != nil {
+		return err
 	}
 	if err := t.a.purging.awaitRemoval(); err != nil {
 		return err
@@ -107,11 +108,6 @@ func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
 		commit.Mutations = append(commit.Mutations, m)
 	}
 	return nil
-}
-
-func errOldFormat(what string) error {
-	return entity.Errorf(entity.NotExecuted, `%s need format %d: upgrade all nodes, then run "writ cluster upgrade"`,
-		what, format.Tables)
 }
 
 // checkDroppable refuses to delete an entity that has too many table entries, if the format is so old that

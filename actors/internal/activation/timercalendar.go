@@ -1,6 +1,7 @@
 package activation
 
 import (
+	"fmt"
 	"time"
 
 	"writ/actors/entity"
@@ -23,12 +24,13 @@ func (t *timers) firstDue(set *entity.Timer, now time.Time) (int64, *recordv1.Ti
 		return 0, nil, t.a.handlerFailed("its timer: %v", err)
 	case calendar == nil:
 		return nanos.Due(at), nil, nil
-	case t.a.cfg.Format() < format.Calendars: // an older node would fire the timer only once and then remove it
-		return 0, nil, entity.Errorf(entity.NotExecuted,
-			`timers with Cron or Months need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Calendars)
-	case t.a.cfg.Format() < format.CronForms && usesExtendedCron(set): // an older node could not fire it
-		return 0, nil, entity.Errorf(entity.NotExecuted,
-			`the cron expression %.64q needs format %d: upgrade all nodes, then run "writ cluster upgrade"`, set.Cron, format.CronForms)
+	}
+	feature, what := format.Calendars, "a timer with Cron or Months"
+	if t.a.cfg.Format() < format.CronForms && usesExtendedCron(set) {
+		feature, what = format.CronForms, fmt.Sprintf("the cron expression %.64q", set.Cron)
+	}
+	if err := format.RequireAs(entity.NotExecuted, t.a.cfg.Format(), feature, what); err != nil {
+		return 0, nil, err
 	}
 	stored := &recordv1.Timer_Calendar{Cron: set.Cron, Months: uint32(set.Months), Zone: set.Zone} //nolint:gosec // checked by Calendar
 	if !set.Anchor.IsZero() {

@@ -116,8 +116,8 @@ func (c *definitionAction[C]) change(ctx context.Context, std streams, admin nod
 		if err != nil {
 			return err
 		}
-		if s.GetMeta().GetActiveFormat() < format.DefinitionPreviews { // an older node would make the change
-			return fmt.Errorf(`--dry-run needs format %d: run this version on all nodes, then "writ cluster upgrade"`, format.DefinitionPreviews)
+		if err := format.Require(s.GetMeta().GetActiveFormat(), format.DefinitionPreviews, "--dry-run"); err != nil { // an older node would make the change
+			return err
 		}
 	}
 	res, err := admin.ChangeDefinitions(ctx, req)

@@ -2,9 +2,12 @@ package format
 
 import "fmt"
 
+// This table says which format each feature needs. To add a feature, add a constant with the current format.
+// Refuse it with [Require] until that format is active, or keep the former behavior in the package's legacy.go.
 const (
 	// Base is the first format. It is the format of a cluster whose meta state does not name one.
 	Base uint32 = 1
+
 	// Batches is the first format in which one record applies events of many lanes.
 	Batches uint32 = 2
 	// Edge is the first format with sinks and sources.
@@ -13,6 +16,7 @@ const (
 	// (hash of its command's payload), for commands that contain a google.protobuf.Any. See
 	// entity.Fingerprints.
 	Fingerprints uint32 = 2
+
 	// Catalog is the first format with indexes. It also numbers each change to an entity, for change streams.
 	Catalog uint32 = 3
 	// Tables is the first format in which entities can have tables, and rejections can have details.
@@ -21,6 +25,7 @@ const (
 	Backups uint32 = 3
 	// Orders is the first format in which the cluster keeps an audit log of admin operations.
 	Orders uint32 = 3
+
 	// SinkSettings is the first format with sinks' rate limits, certificates, OAuth and AWS roles.
 	SinkSettings uint32 = 4
 	// SafeDefaults is the first format in which new sinks and sources get safer default settings. Each
@@ -59,6 +64,7 @@ const (
 	CallBodies uint32 = 4
 	// Splits is the first format in which a shard can be sealed and split in two.
 	Splits uint32 = 4
+
 	// CommandSearch is the first format in which every node can search its shards for commands.
 	CommandSearch uint32 = 5
 	// CronForms is the first format whose timers may use 7 for Sunday, full names, L and # in Cron.
@@ -86,6 +92,7 @@ const (
 	KindRecords uint32 = 5
 	// DroppedTables is the first format in which the large tables of a deleted entity are removed in steps.
 	DroppedTables uint32 = 5
+
 	// SinkLanes is the first format in which idle lanes to sinks are removed, and with them the sinks' ledgers.
 	// The lanes of purged entities are removed in the same way, instead of being closed.
 	SinkLanes uint32 = 6
@@ -109,8 +116,16 @@ const (
 	// DefinitionPreviews is the first format in which every node can preview any change of a sink or source.
 	DefinitionPreviews uint32 = 6
 
+	// ReasonCodes is the first format in which lanes, timers and sources store a code beside each reason that
+	// Writ acts on.
+	ReasonCodes uint32 = 7
+	// FirstDelays is the first format in which a repeating timer stores when its After ends.
+	FirstDelays uint32 = 7
+)
+
+const (
 	// current is the format of this version.
-	current uint32 = 6
+	current uint32 = 7
 	// Max is the newest format that this program reads.
 	Max = current + next
 	// Note is the first format with recordv1.Note, a record type that exists only to test upgrades (see the

@@ -33,12 +33,13 @@ type Rules struct {
 // Change applies a deploy request to s. After an error, s may be partly changed and must be discarded.
 // Applying the same request again is harmless.
 func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
+	if err := format.Require(s.GetActiveFormat(), format.Apps, "an app"); err != nil {
+		return err
+	}
 	name, version := req.GetApp(), req.GetVersion()
 	app := s.GetApps()[name]
 	current := app.GetCurrent().GetHash()
 	switch hash, err := hex.DecodeString(version.GetHash()); {
-	case s.GetActiveFormat() < format.Apps:
-		return fmt.Errorf(`apps need format %d: run this version on all nodes, then "writ cluster upgrade"`, format.Apps)
 	case !req.GetRemove() && (err != nil || len(hash) != 32):
 		return errors.New("the request must remove the app, or have a version with its SHA-256 hash")
 	case req.GetRemove() && app == nil:
@@ -87,20 +88,17 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 
 // CheckFormat returns an error if the version uses something that needs a newer format than the active one.
 func (v *Version) CheckFormat(active uint32) error {
-	needs := func(what string, needed uint32) error {
-		return fmt.Errorf(`%s needs format %d: run this version on all nodes, then "writ cluster upgrade"`, what, needed)
-	}
 	if len(v.Functions) > 0 && active < format.SinkFunctions {
-		return needs("the function of sink "+v.Functions[0].Sink, format.SinkFunctions)
+		return format.Require(active, format.SinkFunctions, "the function of sink "+v.Functions[0].Sink)
 	}
 	for _, k := range v.Definitions {
 		if len(entityext.Of(k.Definition()).KeyedIndexes) > 0 && active < format.KeyedIndexes {
-			return needs("an index on an enum, number or time", format.KeyedIndexes)
+			return format.Require(active, format.KeyedIndexes, "an index on an enum, number or time")
 		}
 	}
 	for _, k := range v.Manifest.GetKinds() {
 		if slices.ContainsFunc(k.GetSinks(), (*appv1.Sink).GetAcceptUnknownEnums) && active < format.UnknownEnums {
-			return needs("a sink that accepts unknown enum names", format.UnknownEnums)
+			return format.Require(active, format.UnknownEnums, "a sink that accepts unknown enum names")
 		}
 	}
 	return nil

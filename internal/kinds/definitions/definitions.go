@@ -133,8 +133,8 @@ func errUndefined(s *nodev1.MetaState, class nodev1.Definition_Class, name strin
 // in the response. If the operator must first confirm warnings, it leaves s unchanged and does not set Done.
 func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsRequest) (*nodev1.ChangeDefinitionsResponse, error) {
 	noun := Noun(req.GetClass())
-	if s.GetActiveFormat() < format.Edge {
-		return nil, fmt.Errorf(`%ss need format %d: run this version on all nodes, then "writ cluster upgrade"`, noun, format.Edge)
+	if err := format.Require(s.GetActiveFormat(), format.Edge, "a "+noun); err != nil {
+		return nil, err
 	}
 	next := map[string]*nodev1.Definition{}
 	maps.Copy(next, *stored(s, req.GetClass()))

@@ -47,7 +47,7 @@ func (a *admin) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRe
 	before := r.FileBytes()
 	switch err := r.Compact(ctx); {
 	case errors.Is(err, persistence.ErrOldFormat):
-		return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "%v: run \"writ cluster upgrade\" first", err))
+		return nil, grpcerr.ToStatus(entity.Errorf(entity.Invalid, "%v", err))
 	case err != nil:
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "shard %d on node %s: %v", req.GetShard(), a.node.ID, err))
 	}

@@ -81,8 +81,8 @@ func (s security) auditLogParts() (*localnode.Parts, error) {
 	if p == nil || len(p.Meta.State().GetShards()) == 0 {
 		return nil, s.node.ErrNotFormed()
 	}
-	if s.node.ActiveFormat() < format.Orders {
-		return nil, entity.Errorf(entity.Invalid, "the cluster keeps an audit log from format %d on: run \"writ cluster upgrade\"; until then, admin operations are recorded only in the nodes' logs", format.Orders)
+	if err := format.Require(s.node.ActiveFormat(), format.Orders, "the audit log"); err != nil {
+		return nil, entity.Errorf(entity.Invalid, "%v; until then, admin operations are recorded only in the nodes' logs", err)
 	}
 	return p, nil
 }

@@ -86,9 +86,9 @@ func (s *Service) Start(ctx context.Context, caller auth.Identity, req *nodev1.S
 	case meta == nil:
 		return nil, errStarting()
 	case active < format.Jobs:
-		return nil, entity.Errorf(entity.Invalid, `jobs need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Jobs)
+		return nil, format.RequireAs(entity.Invalid, active, format.Jobs, "a job")
 	case active < format.JobRetries && spec.GetAllTenants():
-		return nil, entity.Errorf(entity.Invalid, `a job for all tenants needs format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.JobRetries)
+		return nil, format.RequireAs(entity.Invalid, active, format.JobRetries, "a job for all tenants")
 	}
 	def, err := s.cfg.Find(spec.GetKind())
 	if err == nil {

@@ -64,9 +64,10 @@ func (s *Service) FindCommands(ctx context.Context, req *nodev1.FindCommandsRequ
 
 func (s *Service) checkCommandSearch(req *nodev1.FindCommandsRequest) error {
 	outcomes := []string{"executed", "rejected", "cancelled", "pending", "unknown"}
+	if err := format.RequireAs(entity.Invalid, s.cfg.Format(), format.CommandSearch, "a search for commands"); err != nil {
+		return err
+	}
 	switch {
-	case s.cfg.Format() < format.CommandSearch: // an older node would answer with no commands
-		return entity.Errorf(entity.Invalid, `a search for commands needs format %d: run this version on all nodes, then "writ cluster upgrade"`, format.CommandSearch)
 	case req.GetOutcome() != "" && !slices.Contains(outcomes, req.GetOutcome()):
 		return entity.Errorf(entity.Invalid, "there is no outcome %.64q: give one of %s", req.GetOutcome(), strings.Join(outcomes, ", "))
 	case req.GetUntil() != 0 && req.GetUntil() <= req.GetSince():

@@ -41,10 +41,7 @@ func (s *Service) ReadJournal(ctx context.Context, tenant string, req *writv1.Re
 }
 
 func (s *Service) journalsActive() error {
-	if s.cfg.Format() < format.Journals {
-		return entity.Errorf(entity.NotExecuted, `journals need format %d: upgrade all nodes, then run "writ cluster upgrade"`, format.Journals)
-	}
-	return nil
+	return format.RequireAs(entity.NotExecuted, s.cfg.Format(), format.Journals, "a journal")
 }
 
 // journalName returns the name of the journal to read, which may be omitted if the kind has only one. It

@@ -146,7 +146,7 @@ func (s *Service) shards() (sharding.Map, error) {
 		if s.cfg.CaughtUp != nil && !s.cfg.CaughtUp() || s.cfg.Format() != active {
 			return m, entity.Errorf(entity.NotExecuted, "this node is still reading the cluster's state: retry")
 		}
-		return m, entity.Errorf(entity.Invalid, `lists and streams of changes need format %d, and the cluster writes format %d: run "writ cluster upgrade" once all nodes have this version`, format.Catalog, active)
+		return m, format.RequireAs(entity.Invalid, active, format.Catalog, "a list or a stream of changes")
 	}
 	return m, nil
 }

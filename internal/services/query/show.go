@@ -38,8 +38,10 @@ func (s *Service) Show(ctx context.Context, tenant string, req *writv1.ShowReque
 	if err != nil {
 		return nil, err
 	}
-	if req.GetTable() != "" && s.cfg.Format() < format.ShownTables { // an older node would answer with no entries
-		return nil, entity.Errorf(entity.Invalid, `showing a table needs format %d: run this version on all nodes, then "writ cluster upgrade"`, format.ShownTables)
+	if req.GetTable() != "" {
+		if err := format.RequireAs(entity.Invalid, s.cfg.Format(), format.ShownTables, "showing a table"); err != nil {
+			return nil, err
+		}
 	}
 	res, err := s.askOwner(ctx, shards, refOf(tenant, req.GetEntity()), &nodev1.SearchRequest{
 		Tenant: tenant, Leader: req.GetConsistency() != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_Show{Show: req}, MaxBytes: uint64(s.bytes),

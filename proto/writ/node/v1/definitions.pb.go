@@ -868,8 +868,10 @@ type CountCallsResponse struct {
 	Purged uint64 `protobuf:"varint,3,opt,name=purged,proto3" json:"purged,omitempty"`
 	// By sink, the number of skipped events in the lanes that the shard has removed.
 	SkippedBySink map[string]uint64 `protobuf:"bytes,4,rep,name=skipped_by_sink,json=skippedBySink,proto3" json:"skipped_by_sink,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The number of skipped events in lanes that formats 4 and 5 removed without recording their destination.
+	SkippedUnattributed uint64 `protobuf:"varint,5,opt,name=skipped_unattributed,json=skippedUnattributed,proto3" json:"skipped_unattributed,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *CountCallsResponse) Reset() {
@@ -928,6 +930,13 @@ func (x *CountCallsResponse) GetSkippedBySink() map[string]uint64 {
 		return x.SkippedBySink
 	}
 	return nil
+}
+
+func (x *CountCallsResponse) GetSkippedUnattributed() uint64 {
+	if x != nil {
+		return x.SkippedUnattributed
+	}
+	return 0
 }
 
 var File_writ_node_v1_definitions_proto protoreflect.FileDescriptor
@@ -997,12 +1006,13 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\x18EraseCallReasonsResponse\x12'\n" +
 	"\x0fundefined_sinks\x18\x01 \x03(\tR\x0eundefinedSinks\")\n" +
 	"\x11CountCallsRequest\x12\x14\n" +
-	"\x05shard\x18\x01 \x01(\rR\x05shard\"\xfe\x03\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\"\xb1\x04\n" +
 	"\x12CountCallsResponse\x12E\n" +
 	"\aby_sink\x18\x01 \x03(\v2,.writ.node.v1.CountCallsResponse.BySinkEntryR\x06bySink\x12X\n" +
 	"\x0eclosed_by_sink\x18\x02 \x03(\v22.writ.node.v1.CountCallsResponse.ClosedBySinkEntryR\fclosedBySink\x12\x16\n" +
 	"\x06purged\x18\x03 \x01(\x04R\x06purged\x12[\n" +
-	"\x0fskipped_by_sink\x18\x04 \x03(\v23.writ.node.v1.CountCallsResponse.SkippedBySinkEntryR\rskippedBySink\x1aO\n" +
+	"\x0fskipped_by_sink\x18\x04 \x03(\v23.writ.node.v1.CountCallsResponse.SkippedBySinkEntryR\rskippedBySink\x121\n" +
+	"\x14skipped_unattributed\x18\x05 \x01(\x04R\x13skippedUnattributed\x1aO\n" +
 	"\vBySinkEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12*\n" +
 	"\x05value\x18\x02 \x01(\v2\x14.writ.sink.v1.CountsR\x05value:\x028\x01\x1a?\n" +

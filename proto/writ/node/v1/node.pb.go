@@ -1144,9 +1144,11 @@ func (x *LaneAnswer) GetEnd() bool {
 
 // Refusal says why the destination did not apply an event.
 type Refusal struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          Refusal_Kind           `protobuf:"varint,1,opt,name=kind,proto3,enum=writ.node.v1.Refusal_Kind" json:"kind,omitempty"`
-	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Kind   Refusal_Kind           `protobuf:"varint,1,opt,name=kind,proto3,enum=writ.node.v1.Refusal_Kind" json:"kind,omitempty"`
+	Reason string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// With UNKNOWN_KIND: the destination is neither a kind nor a sink. Nodes before version 0.6.0 do not set it.
+	Undefined     bool `protobuf:"varint,3,opt,name=undefined,proto3" json:"undefined,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1193,6 +1195,13 @@ func (x *Refusal) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *Refusal) GetUndefined() bool {
+	if x != nil {
+		return x.Undefined
+	}
+	return false
 }
 
 // PromiseRequest asks one of the initial nodes to join this cluster and never another.
@@ -8461,10 +8470,11 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06answer\x18\x02 \x01(\v2\x1d.writ.node.v1.DeliverResponseR\x06answer\x12,\n" +
 	"\atrouble\x18\x03 \x01(\v2\x12.google.rpc.StatusR\atrouble\x12\x14\n" +
 	"\x05batch\x18P \x01(\rR\x05batch\x12\x10\n" +
-	"\x03end\x18Q \x01(\bR\x03end\"\xf0\x01\n" +
+	"\x03end\x18Q \x01(\bR\x03end\"\x8e\x02\n" +
 	"\aRefusal\x12.\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1a.writ.node.v1.Refusal.KindR\x04kind\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x9c\x01\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1c\n" +
+	"\tundefined\x18\x03 \x01(\bR\tundefined\"\x9c\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bREJECTED\x10\x01\x12\f\n" +

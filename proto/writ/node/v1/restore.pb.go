@@ -57,8 +57,11 @@ type Restore struct {
 	// By how many events the shards' total of applied events exceeds what their lanes account for. It is
 	// 0 unless shards were ever taken from different moments. Releases up to 0.4.0 leave it unset.
 	AppliedSurplus *int64 `protobuf:"zigzag64,14,opt,name=applied_surplus,json=appliedSurplus,proto3,oneof" json:"applied_surplus,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// By destination, the applied events that were counted neither as calls nor as a lane's skipped events
+	// after the latest forced recovery. For a sink, these are skipped events whose count the emitter has lost.
+	UncountedEvents map[string]uint64 `protobuf:"bytes,15,rep,name=uncounted_events,json=uncountedEvents,proto3" json:"uncounted_events,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Restore) Reset() {
@@ -187,6 +190,13 @@ func (x *Restore) GetAppliedSurplus() int64 {
 		return *x.AppliedSurplus
 	}
 	return 0
+}
+
+func (x *Restore) GetUncountedEvents() map[string]uint64 {
+	if x != nil {
+		return x.UncountedEvents
+	}
+	return nil
 }
 
 type ResumeRequest struct {
@@ -325,7 +335,7 @@ var File_writ_node_v1_restore_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/restore.proto\x12\fwrit.node.v1\"\xbe\x04\n" +
+	"\x1awrit/node/v1/restore.proto\x12\fwrit.node.v1\"\xd9\x05\n" +
 	"\aRestore\x12*\n" +
 	"\x11former_cluster_id\x18\x01 \x01(\tR\x0fformerClusterId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x15\n" +
@@ -346,11 +356,15 @@ const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"waitingFor\x12\x1f\n" +
 	"\vstable_keys\x18\r \x01(\bR\n" +
 	"stableKeys\x12,\n" +
-	"\x0fapplied_surplus\x18\x0e \x01(\x12H\x00R\x0eappliedSurplus\x88\x01\x01\x1a8\n" +
+	"\x0fapplied_surplus\x18\x0e \x01(\x12H\x00R\x0eappliedSurplus\x88\x01\x01\x12U\n" +
+	"\x10uncounted_events\x18\x0f \x03(\v2*.writ.node.v1.Restore.UncountedEventsEntryR\x0funcountedEvents\x1a8\n" +
 	"\n" +
 	"SinksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\x12\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aB\n" +
+	"\x14UncountedEventsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\x12\n" +
 	"\x10_applied_surplus\"J\n" +
 	"\rResumeRequest\x12!\n" +
 	"\frepeat_calls\x18\x01 \x01(\bR\vrepeatCalls\x12\x16\n" +
@@ -376,20 +390,22 @@ func file_writ_node_v1_restore_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_restore_proto_rawDescData
 }
 
-var file_writ_node_v1_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_writ_node_v1_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_writ_node_v1_restore_proto_goTypes = []any{
 	(*Restore)(nil),        // 0: writ.node.v1.Restore
 	(*ResumeRequest)(nil),  // 1: writ.node.v1.ResumeRequest
 	(*ResumeResponse)(nil), // 2: writ.node.v1.ResumeResponse
 	nil,                    // 3: writ.node.v1.Restore.SinksEntry
+	nil,                    // 4: writ.node.v1.Restore.UncountedEventsEntry
 }
 var file_writ_node_v1_restore_proto_depIdxs = []int32{
 	3, // 0: writ.node.v1.Restore.sinks:type_name -> writ.node.v1.Restore.SinksEntry
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	4, // 1: writ.node.v1.Restore.uncounted_events:type_name -> writ.node.v1.Restore.UncountedEventsEntry
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_restore_proto_init() }
@@ -404,7 +420,7 @@ func file_writ_node_v1_restore_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_restore_proto_rawDesc), len(file_writ_node_v1_restore_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

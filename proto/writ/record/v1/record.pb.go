@@ -298,6 +298,63 @@ func (Outcome_Decision) EnumDescriptor() ([]byte, []int) {
 	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18, 0}
 }
 
+// Code classifies a reason, so that no decision depends on its wording.
+type Park_Code int32
+
+const (
+	// The lane is not parked, or was parked before format 7.
+	Park_CODE_UNSPECIFIED Park_Code = 0
+	// Only an operator acts on the reason.
+	Park_OTHER Park_Code = 1
+	// The first event is a sink's call that may have taken effect.
+	Park_UNKNOWN_EFFECT Park_Code = 2
+	// The destination was neither a kind nor a sink. Defining the sink resumes the lane.
+	Park_UNDEFINED_DESTINATION Park_Code = 3
+)
+
+// Enum value maps for Park_Code.
+var (
+	Park_Code_name = map[int32]string{
+		0: "CODE_UNSPECIFIED",
+		1: "OTHER",
+		2: "UNKNOWN_EFFECT",
+		3: "UNDEFINED_DESTINATION",
+	}
+	Park_Code_value = map[string]int32{
+		"CODE_UNSPECIFIED":      0,
+		"OTHER":                 1,
+		"UNKNOWN_EFFECT":        2,
+		"UNDEFINED_DESTINATION": 3,
+	}
+)
+
+func (x Park_Code) Enum() *Park_Code {
+	p := new(Park_Code)
+	*p = x
+	return p
+}
+
+func (x Park_Code) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Park_Code) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_record_v1_record_proto_enumTypes[4].Descriptor()
+}
+
+func (Park_Code) Type() protoreflect.EnumType {
+	return &file_writ_record_v1_record_proto_enumTypes[4]
+}
+
+func (x Park_Code) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Park_Code.Descriptor instead.
+func (Park_Code) EnumDescriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23, 0}
+}
+
 type Lane_Status int32
 
 const (
@@ -331,11 +388,11 @@ func (x Lane_Status) String() string {
 }
 
 func (Lane_Status) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[4].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[5].Descriptor()
 }
 
 func (Lane_Status) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[4]
+	return &file_writ_record_v1_record_proto_enumTypes[5]
 }
 
 func (x Lane_Status) Number() protoreflect.EnumNumber {
@@ -382,11 +439,11 @@ func (x Timer_CatchUp) String() string {
 }
 
 func (Timer_CatchUp) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[5].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[6].Descriptor()
 }
 
 func (Timer_CatchUp) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[5]
+	return &file_writ_record_v1_record_proto_enumTypes[6]
 }
 
 func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
@@ -2491,9 +2548,11 @@ func (x *Attempt) GetReason() string {
 
 // Park stops a lane until an operator acts.
 type Park struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	LaneSequence  uint64                 `protobuf:"varint,1,opt,name=lane_sequence,json=laneSequence,proto3" json:"lane_sequence,omitempty"`
-	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	LaneSequence uint64                 `protobuf:"varint,1,opt,name=lane_sequence,json=laneSequence,proto3" json:"lane_sequence,omitempty"`
+	Reason       string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// It needs format 7.
+	Code          Park_Code `protobuf:"varint,3,opt,name=code,proto3,enum=writ.record.v1.Park_Code" json:"code,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2540,6 +2599,13 @@ func (x *Park) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *Park) GetCode() Park_Code {
+	if x != nil {
+		return x.Code
+	}
+	return Park_CODE_UNSPECIFIED
 }
 
 // Pause stops a lane at an operator's request.
@@ -2940,7 +3006,9 @@ type Lane struct {
 	// From format 5 on: the position after which the lane began. It has had numbered - base events.
 	Base uint64 `protobuf:"varint,8,opt,name=base,proto3" json:"base,omitempty"`
 	// From format 5 on: the log time of the latest acknowledgement.
-	UsedAt        int64 `protobuf:"varint,9,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
+	UsedAt int64 `protobuf:"varint,9,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
+	// From format 7 on: why the lane is parked.
+	ParkCode      Park_Code `protobuf:"varint,10,opt,name=park_code,json=parkCode,proto3,enum=writ.record.v1.Park_Code" json:"park_code,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3038,6 +3106,13 @@ func (x *Lane) GetUsedAt() int64 {
 	return 0
 }
 
+func (x *Lane) GetParkCode() Park_Code {
+	if x != nil {
+		return x.ParkCode
+	}
+	return Park_CODE_UNSPECIFIED
+}
+
 // Timer is a value of the bucket timers, keyed by entity and name. It is stored as the data of a
 // Payload. Apply also maintains an index of timers by the field next.
 type Timer struct {
@@ -3080,9 +3155,15 @@ type Timer struct {
 	Awaited *Awaited `protobuf:"bytes,41,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	// Of a timer that repeats or has a delay: the latest reading of the wall clock by which due was computed, Unix
 	// nanoseconds. A time in the future reveals that this clock was ahead. Version 0.3.0 ignores it.
-	SetAt         int64 `protobuf:"varint,42,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SetAt int64 `protobuf:"varint,42,opt,name=set_at,json=setAt,proto3" json:"set_at,omitempty"`
+	// From format 7 on, if there is a reason: whether it is the rejection of the timer's command.
+	Rejected *bool `protobuf:"varint,43,opt,name=rejected,proto3,oneof" json:"rejected,omitempty"`
+	// From format 7 on, until a repeating timer first fires: when its After ends, Unix nanoseconds.
+	DelayEnd int64 `protobuf:"varint,44,opt,name=delay_end,json=delayEnd,proto3" json:"delay_end,omitempty"`
+	// Set together with delay_end if the calendar's start is that time, and not an anchor that the handler gave.
+	StartsAfterDelay bool `protobuf:"varint,45,opt,name=starts_after_delay,json=startsAfterDelay,proto3" json:"starts_after_delay,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Timer) Reset() {
@@ -3239,6 +3320,27 @@ func (x *Timer) GetSetAt() int64 {
 		return x.SetAt
 	}
 	return 0
+}
+
+func (x *Timer) GetRejected() bool {
+	if x != nil && x.Rejected != nil {
+		return *x.Rejected
+	}
+	return false
+}
+
+func (x *Timer) GetDelayEnd() int64 {
+	if x != nil {
+		return x.DelayEnd
+	}
+	return 0
+}
+
+func (x *Timer) GetStartsAfterDelay() bool {
+	if x != nil {
+		return x.StartsAfterDelay
+	}
+	return false
 }
 
 // DeferredReply holds the data of a command until its reply is completed.
@@ -4386,10 +4488,16 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aAttempt\x12#\n" +
 	"\rlane_sequence\x18\x01 \x01(\x04R\flaneSequence\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"C\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xca\x01\n" +
 	"\x04Park\x12#\n" +
 	"\rlane_sequence\x18\x01 \x01(\x04R\flaneSequence\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x1f\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12-\n" +
+	"\x04code\x18\x03 \x01(\x0e2\x19.writ.record.v1.Park.CodeR\x04code\"V\n" +
+	"\x04Code\x12\x14\n" +
+	"\x10CODE_UNSPECIFIED\x10\x00\x12\t\n" +
+	"\x05OTHER\x10\x01\x12\x12\n" +
+	"\x0eUNKNOWN_EFFECT\x10\x02\x12\x19\n" +
+	"\x15UNDEFINED_DESTINATION\x10\x03\"\x1f\n" +
 	"\x05Pause\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\"7\n" +
 	"\x06Expire\x12-\n" +
@@ -4417,7 +4525,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\askipped\x18\x03 \x01(\x04R\askipped\x12\x16\n" +
 	"\x06opened\x18\x04 \x01(\fR\x06opened\x12\x12\n" +
 	"\x04base\x18\x05 \x01(\x04R\x04base\x12\x17\n" +
-	"\aused_at\x18\x06 \x01(\x03R\x06usedAt\"\xb8\x02\n" +
+	"\aused_at\x18\x06 \x01(\x03R\x06usedAt\"\xf0\x02\n" +
 	"\x04Lane\x12\x1a\n" +
 	"\bnumbered\x18\x01 \x01(\x04R\bnumbered\x12\x1c\n" +
 	"\tconfirmed\x18\x02 \x01(\x04R\tconfirmed\x12\x18\n" +
@@ -4427,14 +4535,16 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\battempts\x18\x06 \x01(\rR\battempts\x12\x18\n" +
 	"\aclosing\x18\a \x01(\bR\aclosing\x12\x12\n" +
 	"\x04base\x18\b \x01(\x04R\x04base\x12\x17\n" +
-	"\aused_at\x18\t \x01(\x03R\x06usedAt\",\n" +
+	"\aused_at\x18\t \x01(\x03R\x06usedAt\x126\n" +
+	"\tpark_code\x18\n" +
+	" \x01(\x0e2\x19.writ.record.v1.Park.CodeR\bparkCode\",\n" +
 	"\x06Status\x12\n" +
 	"\n" +
 	"\x06ACTIVE\x10\x00\x12\n" +
 	"\n" +
 	"\x06PARKED\x10\x01\x12\n" +
 	"\n" +
-	"\x06PAUSED\x10\x02\"\xe5\x05\n" +
+	"\x06PAUSED\x10\x02\"\xde\x06\n" +
 	"\x05Timer\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x12\x12\n" +
@@ -4454,7 +4564,10 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\bcalendar\x18\f \x01(\v2\x1e.writ.record.v1.Timer.CalendarR\bcalendar\x123\n" +
 	"\x05reply\x18( \x01(\v2\x1d.writ.record.v1.DeferredReplyR\x05reply\x121\n" +
 	"\aawaited\x18) \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\x12\x15\n" +
-	"\x06set_at\x18* \x01(\x03R\x05setAt\x1a`\n" +
+	"\x06set_at\x18* \x01(\x03R\x05setAt\x12\x1f\n" +
+	"\brejected\x18+ \x01(\bH\x00R\brejected\x88\x01\x01\x12\x1b\n" +
+	"\tdelay_end\x18, \x01(\x03R\bdelayEnd\x12,\n" +
+	"\x12starts_after_delay\x18- \x01(\bR\x10startsAfterDelay\x1a`\n" +
 	"\bCalendar\x12\x12\n" +
 	"\x04cron\x18\x01 \x01(\tR\x04cron\x12\x16\n" +
 	"\x06months\x18\x02 \x01(\rR\x06months\x12\x12\n" +
@@ -4463,7 +4576,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aCatchUp\x12\b\n" +
 	"\x04ONCE\x10\x00\x12\b\n" +
 	"\x04SKIP\x10\x01\x12\a\n" +
-	"\x03ALL\x10\x02\"\xea\x01\n" +
+	"\x03ALL\x10\x02B\v\n" +
+	"\t_rejected\"\xea\x01\n" +
 	"\rDeferredReply\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.writ.record.v1.KeyR\x03key\x121\n" +
 	"\aoutcome\x18\x02 \x01(\v2\x17.writ.record.v1.OutcomeR\aoutcome\x12\x14\n" +
@@ -4568,126 +4682,129 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 	return file_writ_record_v1_record_proto_rawDescData
 }
 
-var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
 var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
 	(Purge_Step)(0),         // 2: writ.record.v1.Purge.Step
 	(Outcome_Decision)(0),   // 3: writ.record.v1.Outcome.Decision
-	(Lane_Status)(0),        // 4: writ.record.v1.Lane.Status
-	(Timer_CatchUp)(0),      // 5: writ.record.v1.Timer.CatchUp
-	(*Ref)(nil),             // 6: writ.record.v1.Ref
-	(*Payload)(nil),         // 7: writ.record.v1.Payload
-	(*EventId)(nil),         // 8: writ.record.v1.EventId
-	(*Row)(nil),             // 9: writ.record.v1.Row
-	(*Entry)(nil),           // 10: writ.record.v1.Entry
-	(*Record)(nil),          // 11: writ.record.v1.Record
-	(*TermStart)(nil),       // 12: writ.record.v1.TermStart
-	(*Checkpoint)(nil),      // 13: writ.record.v1.Checkpoint
-	(*Seal)(nil),            // 14: writ.record.v1.Seal
-	(*Note)(nil),            // 15: writ.record.v1.Note
-	(*Mutation)(nil),        // 16: writ.record.v1.Mutation
-	(*Indexed)(nil),         // 17: writ.record.v1.Indexed
-	(*IndexValue)(nil),      // 18: writ.record.v1.IndexValue
-	(*Reindex)(nil),         // 19: writ.record.v1.Reindex
-	(*Purge)(nil),           // 20: writ.record.v1.Purge
-	(*IdleLane)(nil),        // 21: writ.record.v1.IdleLane
-	(*Commit)(nil),          // 22: writ.record.v1.Commit
-	(*Key)(nil),             // 23: writ.record.v1.Key
-	(*Outcome)(nil),         // 24: writ.record.v1.Outcome
-	(*Emitted)(nil),         // 25: writ.record.v1.Emitted
-	(*AppliedMark)(nil),     // 26: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),      // 27: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),         // 28: writ.record.v1.Attempt
-	(*Park)(nil),            // 29: writ.record.v1.Park
-	(*Pause)(nil),           // 30: writ.record.v1.Pause
-	(*Expire)(nil),          // 31: writ.record.v1.Expire
-	(*EntityRecord)(nil),    // 32: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),       // 33: writ.record.v1.KeyRecord
-	(*Applied)(nil),         // 34: writ.record.v1.Applied
-	(*Lane)(nil),            // 35: writ.record.v1.Lane
-	(*Timer)(nil),           // 36: writ.record.v1.Timer
-	(*DeferredReply)(nil),   // 37: writ.record.v1.DeferredReply
-	(*Awaited)(nil),         // 38: writ.record.v1.Awaited
-	(*ShardMeta)(nil),       // 39: writ.record.v1.ShardMeta
-	(*KeyHorizon)(nil),      // 40: writ.record.v1.KeyHorizon
-	(*Counters)(nil),        // 41: writ.record.v1.Counters
-	(*Generation)(nil),      // 42: writ.record.v1.Generation
-	(*KindStats)(nil),       // 43: writ.record.v1.KindStats
-	(*Seal_Child)(nil),      // 44: writ.record.v1.Seal.Child
-	(*Timer_Calendar)(nil),  // 45: writ.record.v1.Timer.Calendar
-	(*KindStats_Index)(nil), // 46: writ.record.v1.KindStats.Index
+	(Park_Code)(0),          // 4: writ.record.v1.Park.Code
+	(Lane_Status)(0),        // 5: writ.record.v1.Lane.Status
+	(Timer_CatchUp)(0),      // 6: writ.record.v1.Timer.CatchUp
+	(*Ref)(nil),             // 7: writ.record.v1.Ref
+	(*Payload)(nil),         // 8: writ.record.v1.Payload
+	(*EventId)(nil),         // 9: writ.record.v1.EventId
+	(*Row)(nil),             // 10: writ.record.v1.Row
+	(*Entry)(nil),           // 11: writ.record.v1.Entry
+	(*Record)(nil),          // 12: writ.record.v1.Record
+	(*TermStart)(nil),       // 13: writ.record.v1.TermStart
+	(*Checkpoint)(nil),      // 14: writ.record.v1.Checkpoint
+	(*Seal)(nil),            // 15: writ.record.v1.Seal
+	(*Note)(nil),            // 16: writ.record.v1.Note
+	(*Mutation)(nil),        // 17: writ.record.v1.Mutation
+	(*Indexed)(nil),         // 18: writ.record.v1.Indexed
+	(*IndexValue)(nil),      // 19: writ.record.v1.IndexValue
+	(*Reindex)(nil),         // 20: writ.record.v1.Reindex
+	(*Purge)(nil),           // 21: writ.record.v1.Purge
+	(*IdleLane)(nil),        // 22: writ.record.v1.IdleLane
+	(*Commit)(nil),          // 23: writ.record.v1.Commit
+	(*Key)(nil),             // 24: writ.record.v1.Key
+	(*Outcome)(nil),         // 25: writ.record.v1.Outcome
+	(*Emitted)(nil),         // 26: writ.record.v1.Emitted
+	(*AppliedMark)(nil),     // 27: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),      // 28: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),         // 29: writ.record.v1.Attempt
+	(*Park)(nil),            // 30: writ.record.v1.Park
+	(*Pause)(nil),           // 31: writ.record.v1.Pause
+	(*Expire)(nil),          // 32: writ.record.v1.Expire
+	(*EntityRecord)(nil),    // 33: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),       // 34: writ.record.v1.KeyRecord
+	(*Applied)(nil),         // 35: writ.record.v1.Applied
+	(*Lane)(nil),            // 36: writ.record.v1.Lane
+	(*Timer)(nil),           // 37: writ.record.v1.Timer
+	(*DeferredReply)(nil),   // 38: writ.record.v1.DeferredReply
+	(*Awaited)(nil),         // 39: writ.record.v1.Awaited
+	(*ShardMeta)(nil),       // 40: writ.record.v1.ShardMeta
+	(*KeyHorizon)(nil),      // 41: writ.record.v1.KeyHorizon
+	(*Counters)(nil),        // 42: writ.record.v1.Counters
+	(*Generation)(nil),      // 43: writ.record.v1.Generation
+	(*KindStats)(nil),       // 44: writ.record.v1.KindStats
+	(*Seal_Child)(nil),      // 45: writ.record.v1.Seal.Child
+	(*Timer_Calendar)(nil),  // 46: writ.record.v1.Timer.Calendar
+	(*KindStats_Index)(nil), // 47: writ.record.v1.KindStats.Index
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
-	6,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
-	6,  // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
-	6,  // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
-	7,  // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
-	8,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
+	7,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
+	7,  // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
+	7,  // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
+	8,  // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
+	9,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
 	1,  // 5: writ.record.v1.Row.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	38, // 6: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
-	11, // 7: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
-	12, // 8: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	22, // 9: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	27, // 10: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	31, // 11: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
-	13, // 12: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	19, // 13: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
-	20, // 14: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
-	14, // 15: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
-	15, // 16: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	44, // 17: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	39, // 6: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
+	12, // 7: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
+	13, // 8: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
+	23, // 9: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	28, // 10: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	32, // 11: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	14, // 12: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
+	20, // 13: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	21, // 14: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
+	15, // 15: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
+	16, // 16: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	45, // 17: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
 	0,  // 18: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	6,  // 19: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	7,  // 20: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	18, // 21: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
-	6,  // 22: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	7,  // 19: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	8,  // 20: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	19, // 21: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	7,  // 22: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
 	2,  // 23: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
-	6,  // 24: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
-	6,  // 25: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
-	21, // 26: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
-	6,  // 27: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
-	6,  // 28: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
-	6,  // 29: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	16, // 30: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	23, // 31: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	24, // 32: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	9,  // 33: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	26, // 34: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	33, // 35: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
+	7,  // 24: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
+	7,  // 25: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
+	22, // 26: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
+	7,  // 27: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
+	7,  // 28: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
+	7,  // 29: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	17, // 30: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	24, // 31: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	25, // 32: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	10, // 33: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	27, // 34: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	34, // 35: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
 	3,  // 36: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	7,  // 37: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	25, // 38: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	6,  // 39: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	6,  // 40: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	6,  // 41: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	28, // 42: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	29, // 43: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	30, // 44: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	7,  // 45: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	23, // 46: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	24, // 47: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	4,  // 48: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	7,  // 49: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	6,  // 50: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	5,  // 51: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	45, // 52: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
-	37, // 53: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
-	38, // 54: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
-	23, // 55: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
-	24, // 56: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
-	7,  // 57: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
-	6,  // 58: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
-	41, // 59: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	14, // 60: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
-	40, // 61: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
-	46, // 62: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	63, // [63:63] is the sub-list for method output_type
-	63, // [63:63] is the sub-list for method input_type
-	63, // [63:63] is the sub-list for extension type_name
-	63, // [63:63] is the sub-list for extension extendee
-	0,  // [0:63] is the sub-list for field type_name
+	8,  // 37: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	26, // 38: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	7,  // 39: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	7,  // 40: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	7,  // 41: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	29, // 42: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	30, // 43: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	31, // 44: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	4,  // 45: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
+	8,  // 46: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	24, // 47: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	25, // 48: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	5,  // 49: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	4,  // 50: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
+	8,  // 51: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	7,  // 52: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	6,  // 53: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	46, // 54: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	38, // 55: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
+	39, // 56: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
+	24, // 57: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
+	25, // 58: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
+	8,  // 59: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
+	7,  // 60: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
+	42, // 61: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	15, // 62: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
+	41, // 63: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
+	47, // 64: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	65, // [65:65] is the sub-list for method output_type
+	65, // [65:65] is the sub-list for method input_type
+	65, // [65:65] is the sub-list for extension type_name
+	65, // [65:65] is the sub-list for extension extendee
+	0,  // [0:65] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -4714,12 +4831,13 @@ func file_writ_record_v1_record_proto_init() {
 		(*LaneUpdate_Skip)(nil),
 		(*LaneUpdate_Pause)(nil),
 	}
+	file_writ_record_v1_record_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
-			NumEnums:      6,
+			NumEnums:      7,
 			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   0,

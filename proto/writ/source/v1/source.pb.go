@@ -644,8 +644,10 @@ type Intake struct {
 	List *ProblemList `protobuf:"bytes,11,opt,name=list,proto3" json:"list,omitempty"`
 	// The clock by which idempotency keys expire, in seconds, and the time at which it was last
 	// advanced.
-	KeyClock      uint64                 `protobuf:"varint,12,opt,name=key_clock,json=keyClock,proto3" json:"key_clock,omitempty"`
-	KeyClockAt    *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=key_clock_at,json=keyClockAt,proto3" json:"key_clock_at,omitempty"`
+	KeyClock   uint64                 `protobuf:"varint,12,opt,name=key_clock,json=keyClock,proto3" json:"key_clock,omitempty"`
+	KeyClockAt *timestamppb.Timestamp `protobuf:"bytes,13,opt,name=key_clock_at,json=keyClockAt,proto3" json:"key_clock_at,omitempty"`
+	// From format 7 on, if there is a failure: whether the reader waits for an operator to choose its position.
+	Stopped       *bool `protobuf:"varint,14,opt,name=stopped,proto3,oneof" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -769,6 +771,13 @@ func (x *Intake) GetKeyClockAt() *timestamppb.Timestamp {
 		return x.KeyClockAt
 	}
 	return nil
+}
+
+func (x *Intake) GetStopped() bool {
+	if x != nil && x.Stopped != nil {
+		return *x.Stopped
+	}
+	return false
 }
 
 // Retention says how long an intake keeps its data.
@@ -951,12 +960,14 @@ func (x *ProblemList) GetPagesAnswered() uint64 {
 type Batch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Intake.batches as the reader knows it. With any other number the batch is rejected.
-	After         uint64            `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
-	Positions     map[string]string `protobuf:"bytes,2,rep,name=positions,proto3" json:"positions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Commands      []*Command        `protobuf:"bytes,3,rep,name=commands,proto3" json:"commands,omitempty"`
-	Problems      []*Problem        `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
-	Ignored       uint64            `protobuf:"varint,5,opt,name=ignored,proto3" json:"ignored,omitempty"`
-	Failure       string            `protobuf:"bytes,6,opt,name=failure,proto3" json:"failure,omitempty"`
+	After     uint64            `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"`
+	Positions map[string]string `protobuf:"bytes,2,rep,name=positions,proto3" json:"positions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Commands  []*Command        `protobuf:"bytes,3,rep,name=commands,proto3" json:"commands,omitempty"`
+	Problems  []*Problem        `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
+	Ignored   uint64            `protobuf:"varint,5,opt,name=ignored,proto3" json:"ignored,omitempty"`
+	Failure   string            `protobuf:"bytes,6,opt,name=failure,proto3" json:"failure,omitempty"`
+	// As in Intake.
+	Stopped       *bool `protobuf:"varint,7,opt,name=stopped,proto3,oneof" json:"stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1031,6 +1042,13 @@ func (x *Batch) GetFailure() string {
 		return x.Failure
 	}
 	return ""
+}
+
+func (x *Batch) GetStopped() bool {
+	if x != nil && x.Stopped != nil {
+		return *x.Stopped
+	}
+	return false
 }
 
 // Command is the event that carries a record's command to its entity.
@@ -2006,7 +2024,7 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\n" +
 	"AfterEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xda\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x85\x05\n" +
 	"\x06Intake\x12\x18\n" +
 	"\abatches\x18\x01 \x01(\x04R\abatches\x12C\n" +
 	"\tpositions\x18\x02 \x03(\v2%.writ.source.v1.Intake.PositionsEntryR\tpositions\x12\x1a\n" +
@@ -2026,10 +2044,13 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\x04list\x18\v \x01(\v2\x1b.writ.source.v1.ProblemListR\x04list\x12\x1b\n" +
 	"\tkey_clock\x18\f \x01(\x04R\bkeyClock\x12<\n" +
 	"\fkey_clock_at\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"keyClockAt\x1a<\n" +
+	"keyClockAt\x12\x1d\n" +
+	"\astopped\x18\x0e \x01(\bH\x00R\astopped\x88\x01\x01\x1a<\n" +
 	"\x0ePositionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x85\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
+	"\n" +
+	"\b_stopped\"\x85\x01\n" +
 	"\tRetention\x125\n" +
 	"\bproblems\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bproblems\x12-\n" +
 	"\x04keys\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x04keys\x12\x12\n" +
@@ -2045,17 +2066,20 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\x05pages\x18\a \x01(\x04R\x05pages\x12\x1f\n" +
 	"\vpages_asked\x18\b \x01(\x04R\n" +
 	"pagesAsked\x12%\n" +
-	"\x0epages_answered\x18\t \x01(\x04R\rpagesAnswered\"\xbd\x02\n" +
+	"\x0epages_answered\x18\t \x01(\x04R\rpagesAnswered\"\xe8\x02\n" +
 	"\x05Batch\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12B\n" +
 	"\tpositions\x18\x02 \x03(\v2$.writ.source.v1.Batch.PositionsEntryR\tpositions\x123\n" +
 	"\bcommands\x18\x03 \x03(\v2\x17.writ.source.v1.CommandR\bcommands\x123\n" +
 	"\bproblems\x18\x04 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems\x12\x18\n" +
 	"\aignored\x18\x05 \x01(\x04R\aignored\x12\x18\n" +
-	"\afailure\x18\x06 \x01(\tR\afailure\x1a<\n" +
+	"\afailure\x18\x06 \x01(\tR\afailure\x12\x1d\n" +
+	"\astopped\x18\a \x01(\bH\x00R\astopped\x88\x01\x01\x1a<\n" +
 	"\x0ePositionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xab\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\n" +
+	"\n" +
+	"\b_stopped\"\xab\x02\n" +
 	"\aCommand\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12.\n" +
@@ -2247,6 +2271,8 @@ func file_writ_source_v1_source_proto_init() {
 	if File_writ_source_v1_source_proto != nil {
 		return
 	}
+	file_writ_source_v1_source_proto_msgTypes[8].OneofWrappers = []any{}
+	file_writ_source_v1_source_proto_msgTypes[11].OneofWrappers = []any{}
 	file_writ_source_v1_source_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
