@@ -93,18 +93,27 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 	return err
 }
 
-// SettleCall commits an operator's decision on whether a sink's call to an external system took effect, when
-// the sink itself cannot know. This node must lead the shard of the sink's entity.
-func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.SettleCallRequest) error {
+// WakeLane makes an active lane deliver now, instead of after its backoff. This node must lead the emitter's shard.
+func (r *Runtime) WakeLane(ctx context.Context, number uint32, source, destination entity.Ref) error {
 	c := admission.NewCall(ctx)
-	c.Ref, c.Work = protoref.Entity(req.GetEntity()), req
+	c.Ref, c.Work = source, &relay.Change{To: destination}
 	_, err := r.enter(ctx, number, c)
 	return err
 }
 
+// SettleCall commits an operator's decision on whether a sink's call to an external system took effect, when
+// the sink itself cannot know. This node must lead the shard of the sink's entity.
+func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.SettleCallRequest) (*nodev1.SettleCallResponse, error) {
+	c := admission.NewCall(ctx)
+	c.Ref, c.Work = protoref.Entity(req.GetEntity()), req
+	answer, err := r.enter(ctx, number, c)
+	res, _ := answer.(*nodev1.SettleCallResponse)
+	return res, err
+}
+
 // HoldSinkCalls keeps a shard from starting calls to sinks until the returned function is called. It waits
-// for the calls in progress to finish, or for ctx to end, and returns how many are still in progress. A split
-// uses it because sealing a shard would interrupt those calls. An interrupted call parks its lane if the sink
+// for the calls in progress to finish, or for ctx to end, and returns how many are still in progress. Splits and
+// handovers use it because they would interrupt those calls. An interrupted call parks its lane if the sink
 // cannot safely repeat it.
 func (r *Runtime) HoldSinkCalls(ctx context.Context, number uint32) (open int, release func()) {
 	s := r.shard(number)
@@ -163,7 +172,8 @@ func (r *Runtime) LanePostponed(number uint32, source, destination entity.Ref) b
 		return false
 	}
 	_, reason := s.TransientErrors.Of(source, destination)
-	return reason == entity.NotYet
+	b := s.backlog.Load()
+	return reason == entity.NotYet || b != nil && b.Postponed(relay.LaneName{Source: source, Destination: destination})
 }
 
 // UnpurgedLanes yields the emitter and the destination of each lane that this node has failed to purge from a

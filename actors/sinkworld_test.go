@@ -212,9 +212,10 @@ func (w *sinkWorld) replay(from entity.Ref) {
 
 // settle gives a verdict on the first request.
 func (w *sinkWorld) settle(attempts uint32, verdict sinkv1.Call_State) error {
-	return w.rt.SettleCall(w.t.Context(), 0, &nodev1.SettleCallRequest{
+	_, err := w.rt.SettleCall(w.t.Context(), 0, &nodev1.SettleCallRequest{
 		Entity: &recordv1.Ref{Tenant: "t", Kind: "out", Id: "1"}, EventId: w.requests()[0], Attempts: attempts, Verdict: verdict,
 	})
+	return err
 }
 
 // answered waits until the asker's n events are done, and wants one answer for each.

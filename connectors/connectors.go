@@ -85,9 +85,12 @@ type Promise struct {
 	// SendsKey is set if the connector sends Event.IdempotencyKey, for events that have one, and the receiver
 	// deduplicates by that key.
 	SendsKey bool
+	// Tuning names the settings that change neither the request nor its receiver, such as "timeout". A call whose
+	// outcome is unknown is still repeated after one of them has changed.
+	Tuning []string
 }
 
-// Event is one event of a lane. Every field but TraceParent, InDoubt and SenderEpoch is the same
+// Event is one event of a lane. Every field but TraceParent, InDoubt, Attempt and SenderEpoch is the same
 // in every attempt.
 type Event struct {
 	ID                   string // a UUID in its usual form
@@ -120,6 +123,10 @@ type Event struct {
 	SenderEpoch uint64
 	// Data is the message in protobuf's encoding. The connector must not modify it.
 	Data []byte
+	// Attempt counts the recorded attempts at this event, including this one.
+	Attempt int
+	// Deadline is the request's deadline, or zero. The sink enforces it, and repeats a call in doubt after it too.
+	Deadline time.Time
 }
 
 // Outcome is the result of one attempt to send one event.
@@ -156,13 +163,19 @@ type Result struct {
 	// Answer is the receiver's final response to the event, if it gave one. A
 	// refusal without an Answer is not reported to the emitter.
 	Answer *Answer
-	// LaneOnly limits RetryAfter to the event's lane.
+	// LaneOnly says that a failure may concern only this event. It limits RetryAfter to the event's lane.
 	LaneOnly bool
 	// Throttled says that the receiver's rate limit was exceeded. The sink slows down.
 	Throttled bool
 	// Setup is set if a refusal is due to the sink's settings or the receiver's configuration, not to the
 	// event. The sink is then reported as not ready.
 	Setup bool
+	// NotYet marks an outcome of Trouble that is no failure: the receiver works, and wants to be asked again after
+	// RetryAfter.
+	NotYet bool
+	// Running is set if the attempt continues although Send has returned. The connector closes it when the attempt
+	// has ended. Until then, the attempt counts against the sink's "concurrency".
+	Running <-chan struct{}
 }
 
 // AnswerMax is the size to which a response body is truncated. A call that has

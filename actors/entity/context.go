@@ -63,6 +63,8 @@ type Emission struct {
 	// Key is the idempotency key that was passed to [Context.EmitWithKey]. It is valid only if Keyed is set.
 	Key   string
 	Keyed bool
+	// Deadline is that of [EmitOptions].
+	Deadline time.Time
 }
 
 // NewContext returns the context for one call of a handler. The source is the emitter of the event being
@@ -113,6 +115,23 @@ func (c *Context) EmitWithKey(to Address, event proto.Message, key string) {
 	c.Emit(to, event)
 	e := &c.emitted[len(c.emitted)-1]
 	e.Key, e.Keyed = key, true
+}
+
+// EmitOptions are the optional properties of a request to a sink.
+type EmitOptions struct {
+	// Key, if not empty, is the idempotency key, as in [Context.EmitWithKey].
+	Key string
+	// Deadline, if not zero, ends a request that has certainly had no effect by then: it is never sent afterwards,
+	// and its answer has Expired set. A request that may have taken effect is still repeated or parked, so it can
+	// succeed after its deadline. Only a request to a sink can have one. Compute it from [Context.Time].
+	Deadline time.Time
+}
+
+// EmitWith is [Context.Emit] with options.
+func (c *Context) EmitWith(to Address, event proto.Message, options EmitOptions) {
+	c.Emit(to, event)
+	e := &c.emitted[len(c.emitted)-1]
+	e.Key, e.Keyed, e.Deadline = options.Key, options.Key != "", options.Deadline
 }
 
 // Exists reports whether the entity had a state before this message. It is false if the entity has never been

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/internal/base/commandjson"
+	"writ/internal/base/entityext"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -68,6 +69,14 @@ func (d Sink[S, Q, A]) EmitWithKey(c *Context, id string, request Q, key string)
 	c.EmitWithKey(To(d.name, id), request, key)
 }
 
+// EmitWith is like Emit, with a deadline or an idempotency key:
+//
+//	Charges.EmitWith(c, c.ID(), charge, entity.EmitOptions{Deadline: c.Time().Add(15 * time.Minute)})
+func (d Sink[S, Q, A]) EmitWith(c *Context, id string, request Q, options EmitOptions) {
+	d.admit(c, request)
+	c.EmitWith(To(d.name, id), request, options)
+}
+
 // admit checks that the running handler may send the request, and aborts the handler if not. The sink must be
 // declared for the handler's kind, and that kind must have called OnAnswer or WithoutAnswer. With OnAnswer,
 // the request must not exceed [MaxAnsweredRequest].
@@ -93,7 +102,7 @@ type Answer[Q, A proto.Message] struct {
 	// declined request had no effect and is not repeated.
 	Declined error
 	// Settled is true if the receiver's reply was lost, and an operator decided the request's outcome
-	// instead. The answer then has no body.
+	// instead. The answer then has a body only if the operator has supplied one.
 	Settled bool
 	// ID is the id or the idempotency key under which the receiver knows the request.
 	ID string
@@ -101,6 +110,8 @@ type Answer[Q, A proto.Message] struct {
 	Status  int
 	Headers map[string]string
 	Body    []byte
+	// Expired is true if the request was declined because of its deadline. See [EmitOptions].
+	Expired bool
 }
 
 // OnAnswer defines the event handler that receives the sink's answers, exactly one for each request. A
@@ -151,8 +162,9 @@ func (d *Definition) attach(sink sinkDeclaration, answer answerFunc) {
 		d.wrong("request %s to sink %s is defined twice", call.request, sink.name)
 	}
 	if d.calls == nil {
-		d.calls = map[sinkCall]answerFunc{}
+		d.calls, entityext.Of(d).SinkReplies = map[sinkCall]answerFunc{}, map[entityext.SinkRequest]protoreflect.FullName{}
 	}
+	entityext.Of(d).SinkReplies[entityext.SinkRequest{Sink: sink.name, Type: string(sink.request)}] = sink.reply
 	d.calls[call], d.sinks = answer, append(d.sinks, sink)
 	if answer != nil {
 		d.answers = &Handler{Type: messageType((*sinkv1.Answer)(nil)), call: d.answer}
@@ -213,7 +225,7 @@ func decodeAnswer[Q, A proto.Message](raw *sinkv1.Answer, discard commandjson.Di
 	a = Answer[Q, A]{
 		Request: messageType(a.Request).New().Interface().(Q), Reply: messageType(a.Reply).New().Interface().(A),
 		Declined: whyDeclined(raw), Settled: raw.GetSettled(), ID: raw.GetEventId(),
-		Status: int(raw.GetStatus()), Headers: raw.GetHeaders(), Body: raw.GetBody(),
+		Status: int(raw.GetStatus()), Headers: raw.GetHeaders(), Body: raw.GetBody(), Expired: raw.GetExpired(),
 	}
 	if raw.GetCut() && len(raw.GetBody())+len(raw.GetEvent().GetValue()) == 0 {
 		return a, errors.New("its request and its reply did not fit into a record")
@@ -242,6 +254,8 @@ func whyDeclined(raw *sinkv1.Answer) error {
 	switch {
 	case raw.GetTaken():
 		return nil
+	case raw.GetExpired():
+		return errors.New("not sent: its deadline has passed")
 	case raw.GetSettled():
 		return errors.New("an operator gave up the call")
 	case raw.GetStatus() != 0:

@@ -3,12 +3,13 @@ package sink
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"errors"
 	"net/http"
 	"time"
 
 	"writ/connectors"
 	"writ/internal/base/fault"
+	"writ/internal/base/format"
 	"writ/internal/base/util/signtime"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -18,7 +19,7 @@ import (
 // defaultTimeout limits the duration of an attempt if the connector sets no Promise.Timeout.
 const defaultTimeout = 30 * time.Second
 
-// Attempt is one try to send the next events of a lane. Call Send, and then End.
+// Attempt is one try to send the next events of a lane. Call Send and then End, and in any case Release.
 type Attempt struct {
 	sink   *sink
 	rows   []*recordv1.Row
@@ -28,13 +29,19 @@ type Attempt struct {
 	call *sinkv1.Call
 	// expires is the time after which repeating the call is unsafe, or zero if there is no such time.
 	expires time.Time
-	// notBefore is the earliest time at which this attempt may be sent. It is zero unless the receiver has
-	// asked for a lower rate of calls.
-	notBefore time.Time
+	// canExpire is set if the call has a deadline, and no earlier attempt has had an effect.
+	canExpire bool
+	turn      *Turn
 	results   []connectors.Result
 }
 
-func (a *Attempt) tenant() string { return a.rows[0].GetDestination().GetTenant() }
+// Release frees the attempt's slot as soon as its call no longer runs. Call it once the result is committed, or
+// cannot be. The attempt may be nil.
+func (a *Attempt) Release() {
+	if a != nil {
+		a.turn.Release()
+	}
+}
 
 // Send makes the call. It blocks until the receiver answers, the attempt times out, or ctx ends.
 func (a *Attempt) Send(ctx context.Context) {
@@ -44,10 +51,20 @@ func (a *Attempt) Send(ctx context.Context) {
 		ctx, cancel = context.WithDeadline(ctx, a.expires)
 		defer cancel()
 	}
-	release, err := k.limiter.acquire(ctx, a)
-	defer release()
-	if reason, overtaken := k.throttle.overtaken(a); overtaken {
-		err = fmt.Errorf("%s: %s", waitingForReceiver, reason)
+	defer func() {
+		a.turn.limiter.end(a.turn, a.results[len(a.results)-1].Running)
+		// A call that cannot be repeated keeps its slot until its result is committed, so that a crash parks no more
+		// calls than there are slots.
+		if !k.promise.OpenMark || k.promise.KeyWindow > 0 {
+			a.Release()
+		}
+	}()
+	err := sleepUntil(ctx, a.turn.limiter.begin(a.turn))
+	if reason, overtaken := k.throttle.overtaken(a.turn); overtaken {
+		err = errors.New(waitingForReceiver + reason)
+	}
+	if a.canExpire && k.cfg.timeLeft(a.call) <= 0 {
+		err = errors.New("its deadline has passed")
 	}
 	if err != nil { // nothing was sent, so there is nothing to count
 		a.results = []connectors.Result{connectors.Trouble.Because("%s", k.printable(err.Error()))}
@@ -57,14 +74,18 @@ func (a *Attempt) Send(ctx context.Context) {
 	for i := range a.results {
 		r := &a.results[i]
 		r.Reason = k.printable(r.Reason)
-		k.breaker.record(*r)
-		k.throttle.record(a.tenant(), *r)
+		k.breaker.record(a.turn.class, *r)
+		k.throttle.record(a.turn.tenant, *r)
 		// Do not count a failure if ctx has ended. That happens at a change of leader, which is not the
 		// receiver's fault.
 		if r.Outcome.Done() || ctx.Err() == nil {
-			k.health.called(*r)
+			k.health.called(laneOf(a.rows[0]), a.turn.class, *r)
 		}
-		k.cfg.Count(k.name, r.Outcome, i == 0 && a.call.GetInDoubt())
+		if r.NotYet && k.cfg.CountPostponed != nil {
+			k.cfg.CountPostponed(k.name)
+		} else {
+			k.cfg.Count(k.name, r.Outcome, i == 0 && a.call.GetInDoubt())
+		}
 	}
 }
 
@@ -81,7 +102,7 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	for _, row := range a.rows[1:] {
 		e, err := k.event(row, &caughtUp)
 		if err != nil {
-			// This event cannot be converted for the connector, so send only the events before it. Begin will
+			// This event cannot be converted for the connector, so send only the events before it. Next will
 			// refuse it later, when it is the first in its lane.
 			break
 		}
@@ -110,10 +131,12 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 
 // End returns the [Step] that follows from the results of Send: the updated ledger, the events to mark as
 // applied, and any refusal or transient error. Pass the sink's ledger as it is now, not the one that was
-// passed to Begin, because calls for other lanes may have changed it since.
+// passed to Next, because calls for other lanes may have changed it since.
 func (a *Attempt) End(l *sinkv1.Ledger) Step {
 	k, d := a.sink, edit(l)
 	step := Step{Ledger: d.Ledger}
+	a.call.GivenUp = pendingOf(l, k.lineage, k, a.rows[0]).GetGivenUp()
+	a.call.InDoubt = a.call.GetInDoubt() || a.call.GetGivenUp() && !k.records(a.call)
 	for i, r := range a.results {
 		row, call := a.rows[i], a.call
 		if i > 0 {
@@ -129,10 +152,15 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		case r.Outcome.Done():
 			d.decide(call, sinkv1.Call_TAKEN)
 		case r.Outcome == connectors.Unknown && r.Park && k.promise.OpenMark:
-			call.InDoubt = true
 			return k.unknown(d, call, "a repetition would get the same reply")
-		case r.Outcome != connectors.Refused:
+		case r.Outcome != connectors.Refused, a.canExpire && r.Answer == nil: // a parked lane would not notice its deadline
 			step.Trouble = k.postpone(d, call, r)
+			switch {
+			case call.GetGivenUp(): // the next step ends or parks the call
+				step.Trouble = nil
+			case a.canExpire && !call.GetInDoubt():
+				step = k.cfg.wakeAtDeadline(step, call)
+			}
 			return step
 		case guarded(call) && !knowsKey(r.Answer):
 			return k.unknown(d, call, "the refusal of its repetition says nothing of the earlier attempt")
@@ -163,7 +191,17 @@ func knowsKey(reply *connectors.Answer) bool {
 
 // postpone records a failed attempt and the earliest time for the next one.
 func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
-	wait := max(backoff(call.GetAttempts(), k.promise), min(r.RetryAfter, maxRetryAfter))
+	failures := call.GetAttempts() - call.GetPostponedAttempts()
+	wait := max(backoff(failures, k.promise), min(r.RetryAfter, maxRetryAfter))
+	if r.NotYet && r.RetryAfter > 0 {
+		wait = min(max(r.RetryAfter, firstBackoff), maxRetryAfter)
+	}
+	if r.NotYet && k.cfg.State().GetActiveFormat() >= format.CallControl {
+		call.Postponed = true
+		if r.RetryAfter > 0 {
+			call.PostponedAttempts = call.GetAttempts()
+		}
+	}
 	if r.Outcome == connectors.Unknown && k.promise.MaxRepeats > 0 {
 		call.UnknownAttempts++
 		if !k.repeatsExhausted(call) {
@@ -174,7 +212,10 @@ func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
 	call.InDoubt = call.GetInDoubt() || r.Outcome == connectors.Unknown
 	// Store the call in the sink's ledger, and ignore a refusal because the ledger is full. Only a call that
 	// is not in the ledger yet can be refused, and every call that must not be lost is already there (see
-	// func guarded).
+	// func keepsDoubt).
 	d.keep(call)
+	if r.NotYet || failures <= promptRetries && len(d.Pending) < maxPending { // a full ledger forgets attempts
+		return dueIn(k.retry(wait, call), wait)
+	}
 	return k.retry(wait, call)
 }

@@ -19,10 +19,15 @@ const (
 	// sleeps, so that the lane soon notices if the sink's definition is corrected. Waking up costs neither a
 	// call nor a commit.
 	maxLaneSleep = 15 * time.Second
-	// Once maxFailures consecutive calls to a sink have failed, a node makes only one call to it in each
-	// interval of probeEvery.
+	// promptRetries is the number of a call's retries that are made on time, however many other lanes fail.
+	promptRetries = 2
+	// A receiver counts as down after maxFailures consecutive failures, unless it has answered within aliveFor.
 	maxFailures = 32
-	probeEvery  = 100 * time.Millisecond
+	aliveFor    = 5 * time.Second
+	// A receiver that is down gets one call per probeEvery. Of those, each class of first attempts can claim one per
+	// firstProbeEvery.
+	probeEvery      = 100 * time.Millisecond
+	firstProbeEvery = 250 * time.Millisecond
 )
 
 // backoff returns the delay before the next attempt, which grows exponentially with the number of attempts so
@@ -38,38 +43,50 @@ func backoff(attempts uint32, p connectors.Promise) time.Duration {
 
 // breaker is a circuit breaker that delays a node's calls to a sink while the sink's receiver is down.
 // Without it, every lane to that sink would retry on its own, at the cost of one commit per attempt.
+//
+// Many lanes that fail for reasons of their own look like such a receiver. So first attempts have probes of their
+// own, and one answer closes the breaker.
 type breaker struct {
 	mu       sync.Mutex
-	failures int
-	until    time.Time
-	reason   string
+	failures int // since the last answer
+	// unreached counts those failures that were first attempts, and did not concern only their lane.
+	unreached int
+	answered  time.Time
+	reason    string
+
+	nextProbe time.Time
+	nextFirst [untried + 1]time.Time // by class
 }
 
 // admit returns how long a call must wait, and why. A wait of 0 admits the call.
-func (b *breaker) admit() (time.Duration, string) {
+func (b *breaker) admit(t *Turn) (time.Duration, string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if wait := time.Until(b.until); wait > 0 {
+	down := b.unreached >= maxFailures || b.failures >= maxFailures && time.Since(b.answered) >= aliveFor
+	if !down || t.probe || t.class == postponed {
+		return 0, ""
+	}
+	wait := max(0, time.Until(b.nextProbe))
+	if t.class.first() && time.Until(b.nextFirst[t.class]) <= 0 {
+		b.nextFirst[t.class] = time.Now().Add(firstProbeEvery)
+	} else if wait > 0 {
 		return wait, b.reason
 	}
-	if b.failures >= maxFailures {
-		b.until = time.Now().Add(probeEvery)
-	}
+	t.probe, b.nextProbe = true, time.Now().Add(wait+probeEvery)
 	return 0, ""
 }
 
-func (b *breaker) record(r connectors.Result) {
+func (b *breaker) record(of class, r connectors.Result) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if r.Throttled {
-		// Do not count a rate limit as a failure. The throttle handles rate limits, separately for each
-		// tenant.
-		return
+	switch {
+	case r.Throttled: // the throttle handles rate limits, separately for each tenant
+	case r.Outcome.Done() || r.Outcome == connectors.Refused || r.NotYet:
+		b.failures, b.unreached, b.answered = 0, 0, time.Now()
+	default:
+		b.failures, b.reason = b.failures+1, r.Reason
+		if of.first() && !r.LaneOnly {
+			b.unreached++
+		}
 	}
-	if r.Outcome.Done() || r.Outcome == connectors.Refused {
-		b.failures = 0
-		return
-	}
-	b.failures++
-	b.reason = r.Reason
 }

@@ -35,12 +35,12 @@ func TestOpenCallKeepsItsBody(t *testing.T) {
 		r.promise = connectors.Promise{OpenMark: true, KeyWindow: time.Hour}
 		r.define(`{"fake": {}}`)
 		rows := posted("a")
-		first := r.set.Begin(nil, rows)
+		first := r.set.begin(nil, rows)
 		if first.Attempt == nil {
 			t.Fatalf("no attempt: %+v", first)
 		}
 		rows[0].Event.Type = "renamed.Posted"
-		switch again := r.set.Begin(first.Ledger, rows); {
+		switch again := r.set.begin(first.Ledger, rows); {
 		case active < format.CallBodies:
 			if again.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_KIND {
 				t.Errorf("before the upgrade: %+v", again)

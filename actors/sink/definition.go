@@ -200,7 +200,7 @@ func (s *Set) Consequences(_, old, next string) []string {
 	}
 	if is.connector != was.connector || is.settings != was.settings {
 		list = append(list, "Waiting events are sent with the new settings and keep their ids. A different receiver cannot know which of them the old one has accepted.")
-		if s.recordsCalls(old) {
+		if s.recordsCalls(old) && !s.sameReceiver(old, next) {
 			list = append(list, `A call whose outcome is in doubt is not repeated: its lane parks until "writ sinks settle".`)
 		}
 	}
@@ -215,7 +215,7 @@ func (s *Set) Consequences(_, old, next string) []string {
 
 // recordsCalls reports whether a sink with the given definition records each call in its ledger before
 // sending it, which depends on its connector. If the outcome of a recorded call is unknown, the sink may
-// repeat the call only with the settings that it first used.
+// repeat the call only with the receiver that it first used.
 func (s *Set) recordsCalls(text string) bool {
 	_, connector, err := s.connect(text)
 	if err != nil {

@@ -2,7 +2,7 @@
 // that an operator defines: a connector takes the place of its handler, and the state of each
 // of its entities is a ledger of calls.
 //
-// The package depends on neither package actors nor the Raft log. [Set.Begin] and [Attempt.End] turn a ledger
+// The package depends on neither package actors nor the Raft log. [Set.Next] and [Attempt.End] turn a ledger
 // and the next events of a lane into a [Step], which package actors commits and carries out. Three rules keep
 // an effect from being lost or duplicated:
 //
@@ -10,6 +10,8 @@
 //   - Every attempt at an event has the same id and the same bytes.
 //   - If the receiver remembers idempotency keys only for a limited time, the ledger records the call as in
 //     doubt before it is sent. A call in doubt is repeated only while the receiver still knows its key.
+//
+// The life of a call is the state machine in life.go.
 //
 // Each node also keeps some state in memory: the limiter applies the operator's limits, the
 // throttle follows the receiver's requests to slow down, the breaker backs off from a receiver

@@ -6,8 +6,6 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -94,6 +92,10 @@ func (k *sink) envelope(row *recordv1.Row) connectors.Event {
 		Type: row.GetEvent().GetType(), Time: time.Unix(0, row.GetAcceptedAt()).UTC(), TraceParent: row.GetTrace(),
 		IdempotencyKey: idempotencyKey(k.lineage, row), Lineage: own.ID, SenderEpoch: own.Epoch, Data: row.GetEvent().GetData(),
 	}
+	e.Attempt = 1
+	if at := row.GetDeadline(); at != 0 {
+		e.Deadline = time.Unix(0, at).UTC()
+	}
 	return e
 }
 
@@ -134,17 +136,6 @@ func (k *sink) event(row *recordv1.Row, caughtUp *bool) (connectors.Event, error
 	return e, err
 }
 
-// digest returns a hash of the request that sends the event e, and of the sink's connector and settings. It is
-// used to check that a retry is identical to the original call.
-func (k *sink) digest(e *connectors.Event) []byte {
-	b := appendTexts(nil, k.connector, k.settings, e.Method, e.Path, string(e.Body))
-	for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
-		b = appendTexts(b, name, e.Headers[name])
-	}
-	sum := sha256.Sum256(b)
-	return sum[:]
-}
-
 const (
 	// maxEcho is the size of the largest event whose data is included in the answer that a sink sends back to
 	// the event's emitter.
@@ -176,7 +167,7 @@ func (c *Config) answer(row *recordv1.Row, call *sinkv1.Call, reply *connectors.
 	a := &sinkv1.Answer{
 		EventId: call.GetEventId(), Event: &anypb.Any{TypeUrl: "type.googleapis.com/" + row.GetEvent().GetType()},
 		Taken: call.GetState() == sinkv1.Call_TAKEN, Replayed: call.GetReplayed(), Attempts: call.GetAttempts(), Settled: call.GetSettled(),
-		IdempotencyKey: call.GetIdempotencyKey(),
+		IdempotencyKey: call.GetIdempotencyKey(), Expired: call.GetExpired(),
 	}
 	if data := row.GetEvent().GetData(); len(data) <= maxEcho {
 		a.Event.Value = data

@@ -10,9 +10,12 @@ import (
 	"sync"
 	"time"
 
+	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/signtime"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 const (
@@ -26,19 +29,25 @@ const (
 	// probeInterval is how often an idle sink is checked. Checks run only while something asks for the sink's
 	// status.
 	probeInterval = time.Minute
-	probeTimeout  = 10 * time.Second
+	// recheckInterval takes its place after a check that has failed.
+	recheckInterval = 5 * time.Second
+	probeTimeout    = 10 * time.Second
 	// probeWait is how long a listing of the sinks waits for the result of a background check, counted from
 	// the start of that check.
 	probeWait = 2 * time.Second
 	// maxSamples limits the number of sample events in a check.
 	maxSamples = 100
+	// maxFailing limits the failing lanes that are remembered.
+	maxFailing = 256
 )
 
 // health records the results of a sink's latest calls and checks on this node. Listings, the console and the
 // metrics all read it, so they agree.
 type health struct {
 	mu           sync.Mutex
-	failures     int // consecutive failed calls
+	failures     int               // consecutive failed calls
+	failing      map[laneName]bool // the lanes of those calls
+	answered     time.Time         // time of the latest answered call
 	callFailure  string
 	expires      time.Time // when callFailure expires
 	failingSince time.Time
@@ -48,15 +57,45 @@ type health struct {
 	probing      chan struct{} // closed when the background check ends; nil if none is running
 }
 
-func (h *health) called(r connectors.Result) {
+// laneName identifies a lane to a sink.
+type laneName struct {
+	source entity.Ref
+	key    string
+}
+
+func laneOf(row *recordv1.Row) laneName {
+	return laneName{protoref.Entity(row.GetSource()), row.GetDestination().GetId()}
+}
+
+// ended forgets the failures of a lane whose call has ended or was given up.
+func (h *health) ended(lane laneName) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.failing[lane] && len(h.failing) == 1 {
+		h.failures, h.callFailure = 0, ""
+	}
+	delete(h.failing, lane)
+}
+
+func (h *health) called(lane laneName, of class, r connectors.Result) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
-	case r.Outcome.Done(), r.Outcome == connectors.Refused && r.Answer != nil:
+	case r.Outcome.Done(), r.NotYet, r.Outcome == connectors.Refused && r.Answer != nil:
 		h.failures, h.callFailure, h.checkError, h.verified = 0, "", "", time.Now()
+		h.answered, h.failing = time.Now(), nil
 	case r.Outcome == connectors.Refused && !r.Setup: // this refusal concerns only one event
+	case r.LaneOnly && !r.Setup && of == failed && time.Since(h.answered) < probeInterval: // so does this failure
 	default:
 		h.failures++
+		if h.failing == nil {
+			h.failing = map[laneName]bool{}
+		}
+		if r.Setup { // a broken setup outlasts the call that has found it
+			h.failing[laneName{}] = true
+		} else if len(h.failing) < maxFailing {
+			h.failing[lane] = true
+		}
 		if h.failures >= failuresUnready || r.Setup {
 			if h.callFailure == "" {
 				h.failingSince = time.Now()
@@ -79,6 +118,8 @@ func (h *health) checked(problem string) {
 }
 
 // problem returns the reason why the sink does not work, or "" if it works.
+func (k *sink) problem() string { return cmp.Or(k.limiter.problem(), k.health.problem()) }
+
 func (h *health) problem() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -99,7 +140,8 @@ func (s *Set) probe(k *sink) (done <-chan struct{}, start time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	unexplained := h.callFailure != "" && h.checkError == "" && h.verified.Before(h.failingSince)
-	if h.probing == nil && (unexplained || time.Since(h.verified) >= probeInterval) {
+	stale := h.checkError != "" && time.Since(h.verified) >= recheckInterval
+	if h.probing == nil && (unexplained || stale || time.Since(h.verified) >= probeInterval) {
 		h.probing, h.probeStart = make(chan struct{}), time.Now()
 		go func() { // Close waits for it through inUse
 			ctx, cancel := context.WithTimeout(s.life, probeTimeout)
@@ -182,6 +224,9 @@ func (k *sink) samples() (samples []connectors.Event) {
 // Health implements definitions.Monitor.
 func (s *Set) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
 	k := s.view().sinks[info.GetName()]
+	if k != nil {
+		info.RunningCalls = uint32(k.limiter.running())
+	}
 	if k == nil || k.discard || k.stored.GetRevision() != info.GetDefinition().GetRevision() {
 		return
 	}
@@ -195,7 +240,7 @@ func (s *Set) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
 			pending = k.health.neverVerified()
 		}
 	}
-	if problem := cmp.Or(k.health.problem(), pending); problem != "" {
+	if problem := cmp.Or(k.problem(), pending); problem != "" {
 		info.Problems = append(info.Problems, problem)
 	}
 }

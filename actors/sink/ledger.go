@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -31,7 +30,7 @@ func LedgerOf(rec *recordv1.EntityRecord) (*sinkv1.Ledger, error) {
 		return nil, fmt.Errorf("decode ledger: %w", err)
 	}
 	for _, call := range l.GetPending() {
-		call.Body = nil
+		call.Body, call.Reply = nil, nil
 	}
 	return l, nil
 }
@@ -65,18 +64,6 @@ func hasReason(call *sinkv1.Call) bool { return call.GetReason() != "" }
 // receiver's error text. Versions up to 0.3.0 stored that text. The next commit of the ledger removes it.
 func HasEndedReasons(l *sinkv1.Ledger) bool { return slices.ContainsFunc(l.GetEnded(), hasReason) }
 
-// pending returns a copy of the pending call whose event id is id, or nil if there is none. Several calls can
-// have the same id if handlers gave their events the same idempotency key. pending then prefers the first one
-// whose state is UNKNOWN.
-func pending(l *sinkv1.Ledger, id string) (found *sinkv1.Call) {
-	for _, call := range l.GetPending() {
-		if call.GetEventId() == id && found.GetState() != sinkv1.Call_UNKNOWN {
-			found = proto.CloneOf(call)
-		}
-	}
-	return found
-}
-
 // pendingOf returns a copy of the ledger's pending call for an event, or a new call if there is none. The
 // sink k may be nil.
 func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
@@ -87,7 +74,8 @@ func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row
 		// choose the same key.
 		if id := call.GetEventId(); sameEmitter(call, fresh) && (id == fresh.GetIdempotencyKey() || id == idOf(s, row)) {
 			call = proto.CloneOf(call)
-			call.LaneSequence = row.GetLaneSequence() // a recovered ledger can hold an earlier event with the same key
+			// A recovered ledger can hold an earlier event with the same key.
+			call.LaneSequence, call.Deadline = row.GetLaneSequence(), row.GetDeadline()
 			return call
 		}
 	}
@@ -99,7 +87,7 @@ func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row
 func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	call := &sinkv1.Call{
 		EventId: idOf(s, row), IdempotencyKey: idempotencyKey(s, row),
-		SourceKind: row.GetSource().GetKind(), SourceId: row.GetSource().GetId(), LaneSequence: row.GetLaneSequence(),
+		SourceKind: row.GetSource().GetKind(), SourceId: row.GetSource().GetId(), LaneSequence: row.GetLaneSequence(), Deadline: row.GetDeadline(),
 	}
 	if k != nil && k.promise.SendsKey {
 		call.EventId = cmp.Or(call.GetIdempotencyKey(), call.GetEventId())
@@ -112,11 +100,17 @@ func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 // and stays in the sink's ledger until its event is marked as applied.
 func guarded(call *sinkv1.Call) bool { return call.GetInDoubt() && len(call.GetRequestSha256()) > 0 }
 
+// keepsDoubt reports whether the ledger must not forget that a call is in doubt. It would then be repeated
+// unsafely, or reported as not sent.
+func keepsDoubt(call *sinkv1.Call) bool {
+	return guarded(call) || call.GetInDoubt() && call.GetDeadline() != 0
+}
+
 // expendable reports whether a call can safely be dropped from the ledger, because nothing would be lost but
 // its count of attempts.
 func expendable(call *sinkv1.Call) bool {
 	awaitsOrHasVerdict := call.GetState() == sinkv1.Call_UNKNOWN || call.GetSettled() && call.GetState() != sinkv1.Call_OPEN
-	return !guarded(call) && call.GetUnknownAttempts() == 0 && !awaitsOrHasVerdict
+	return !keepsDoubt(call) && !call.GetGivenUp() && call.GetUnknownAttempts() == 0 && !awaitsOrHasVerdict
 }
 
 func sameEmitter(a, b *sinkv1.Call) bool {
@@ -155,6 +149,7 @@ func (d draft) keep(call *sinkv1.Call) bool {
 func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.drop(call)
 	call.State, call.NotBefore, call.Revision, call.Body, call.Reason = state, 0, 0, nil, ""
+	call.Reply = nil
 	d.Ended = append(d.Ended[max(0, len(d.Ended)+1-maxEnded):], call)
 }
 
@@ -168,34 +163,4 @@ func (d draft) decide(call *sinkv1.Call, state sinkv1.Call_State) {
 		d.Counts.Declined++
 	}
 	d.end(call, state)
-}
-
-// Settle returns a copy of the ledger that records an operator's verdict on a call whose outcome is unknown.
-// The verdict says that the receiver has accepted or refused the call, or that it should be sent again.
-// Repeating the same verdict changes nothing.
-func Settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, error) {
-	if req.GetEraseReasons() {
-		return edit(l).Ledger, nil
-	}
-	call, state := pending(l, req.GetEventId()), req.GetVerdict()
-	switch {
-	case state != sinkv1.Call_TAKEN && state != sinkv1.Call_OPEN && state != sinkv1.Call_REFUSED:
-		return nil, entity.Errorf(entity.Invalid, "the verdict must be TAKEN, OPEN or REFUSED")
-	case call == nil || call.GetAttempts() != req.GetAttempts():
-		return nil, entity.Errorf(entity.Invalid, "the call of event %.64s has ended, or was tried again: list the unknown calls again", req.GetEventId())
-	case call.GetSettled() && call.GetState() == state:
-		return l, nil
-	case call.GetState() != sinkv1.Call_UNKNOWN:
-		return nil, entity.Errorf(entity.Invalid, "the call of event %s is %s: only an unknown one can be settled", call.GetEventId(), call.GetState())
-	}
-	// Record the operator's verdict. If it says that the receiver accepted or refused the call, leave InDoubt
-	// set. Otherwise a full ledger could evict the call, and so lose the verdict, before the call's event is
-	// marked as applied.
-	call.State, call.Settled, call.NotBefore, call.Reason = state, true, 0, ""
-	if state == sinkv1.Call_OPEN {
-		call.InDoubt, call.FirstAt, call.LastAt, call.UnknownAttempts, call.Body = false, 0, 0, 0, nil
-	}
-	d := edit(l)
-	d.keep(call)
-	return d.Ledger, nil
 }

@@ -1,13 +1,14 @@
 package sink
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"maps"
+	"slices"
 	"sync"
 	"time"
 
+	"writ/internal/base/util/fair"
 	"writ/internal/base/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -15,17 +16,15 @@ import (
 const (
 	// defaultConcurrency limits a node's concurrent calls to one sink, and thereby its connections.
 	defaultConcurrency = 256
-	// horizon is how far in the future the rate limit may schedule the start of a sink's call. A call that
-	// would have to start later is not admitted yet, and its event stays in the outbox. Waiting there is
-	// safer, because once a call is admitted, a change of leader can leave its outcome unknown.
+	// horizon is how far in the future the throttle may schedule the start of a call.
 	horizon = time.Second
-	// minQueue is the minimum capacity of the queue in which attempts wait while the sink is at its
-	// "concurrency" limit. The queue lets the next call start as soon as one ends. Lanes that find the queue
-	// full back off.
-	minQueue = 32
-	// ticketTTL is how long the limiter holds a place for an attempt that it has admitted but that has not
-	// been sent. After that time, it assumes that the attempt's activation has stopped, and frees the place.
-	ticketTTL = 5 * time.Second
+	// lead is how long before its time at the sink's rate a call gets its turn, so that it can be recorded meanwhile.
+	lead = 20 * time.Millisecond
+	// These limit each tenant's lanes that wait for a turn. Lanes that find the queue full back off.
+	maxQueuedFirst   = 1024
+	maxQueuedRetries = 128
+	// firstsPerRetry is the number of first attempts that go before each retry while both wait.
+	firstsPerRetry = 3
 )
 
 // schedule enforces a rate limit by giving calls evenly spaced start times. A rate.Limiter would let a burst or
@@ -50,21 +49,6 @@ func (s *schedule) reserve(calls int, rate float64) time.Time {
 // burst returns how many events one attempt may send, which is the number that the rate allows in 50 ms.
 func burst(rate float64) int { return max(1, int(rate/20)) }
 
-// limiter enforces a sink's "rate" and "concurrency" on one node. The cluster-wide limits are divided equally
-// among the nodes.
-type limiter struct {
-	rate     float64       // events per second; 0 for no limit
-	slots    chan struct{} // a semaphore, with one element for each call in progress
-	capacity int           // maximum number of admitted attempts; 0 for no limit
-
-	mu sync.Mutex
-	// These two fields each enforce the rate limit: the first when an attempt to call the sink is admitted,
-	// the second when the call is sent. In between, the attempt waits for a commit. Without the second check,
-	// attempts would pile up behind a slow commit, and then all be sent at once.
-	admitted, sent schedule
-	tickets        map[*Attempt]time.Time // admitted attempts; an unsent one loses its place at the given time
-}
-
 // sharers returns the number of nodes among which the limits are divided.
 func sharers(s *nodev1.MetaState) (nodes int) {
 	for _, node := range s.GetNodes() {
@@ -75,90 +59,202 @@ func sharers(s *nodev1.MetaState) (nodes int) {
 	return max(nodes, 1)
 }
 
-func (k *sink) newLimiter() *limiter {
-	l, slots := &limiter{rate: k.rate / float64(k.nodes), tickets: map[*Attempt]time.Time{}}, defaultConcurrency
+// limiter enforces a sink's "rate" and "concurrency" on one node, by giving lanes their turns. It outlives changes
+// of the sink's definition, because the running calls do too.
+type limiter struct {
+	mu    sync.Mutex
+	rate  float64 // events per second; 0 for no limit
+	slots int
+	// These count the slots in use: all of them, those of retries and overdue calls, and those of overdue calls. A
+	// call is overdue if it still runs after its timeout.
+	used, suspect, overdue int
+
+	firsts, retries fair.Queue[*Turn] // by tenant
+	streak          int               // first attempts since the last retry
+	timer           *time.Timer       // grants the turns that only wait for their time
+	// The rate is enforced when a turn is granted, and again when its call is sent. Otherwise attempts would pile up
+	// behind a slow commit, and then all be sent at once.
+	admitted, sent schedule
+}
+
+// applyLimits sets this node's equal share of the sink's limits.
+func (k *sink) applyLimits() {
+	l := k.limiter
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if rate := k.rate / float64(k.nodes); rate != l.rate {
+		l.rate, l.admitted, l.sent = rate, schedule{}, schedule{}
+	}
+	l.slots = defaultConcurrency
 	if k.concurrency > 0 {
-		slots = max(1, k.concurrency/k.nodes)
-		l.capacity = slots + max(slots, minQueue)
-		if k.promise.OpenMark && k.promise.KeyWindow == 0 {
-			// This sink must not repeat a call whose outcome is unknown. A new leader cannot tell whether an
-			// admitted attempt was sent, so it has to park that attempt's lane. To keep such lanes few, admit
-			// only a few attempts in advance.
-			l.capacity = 2 * slots
-		}
+		l.slots = max(1, k.concurrency/k.nodes)
 		if k.concurrency < k.nodes {
 			k.warnings = append(k.warnings, fmt.Sprintf(`"concurrency" is %d, but each of the %d nodes may make one call at a time`, k.concurrency, k.nodes))
 		}
 	}
-	l.slots = make(chan struct{}, slots)
-	return l
+	l.grant()
 }
 
-// admit decides whether an attempt to call the sink may proceed. If so, it returns 0, and may remove events
-// from the attempt to stay within the rate. Otherwise it returns how long the lane must wait, and why.
-func (l *limiter) admit(a *Attempt) (wait time.Duration, reason string) {
-	if l.rate == 0 && l.capacity == 0 {
-		return 0, ""
+func (l *limiter) queueOf(t *Turn) (queue *fair.Queue[*Turn], limit int) {
+	if t.class.first() {
+		return &l.firsts, maxQueuedFirst
 	}
+	return &l.retries, maxQueuedRetries
+}
+
+// join queues a turn, which may come at once. It returns false if the queue is full.
+func (l *limiter) join(t *Turn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if wait := l.admitted.backlog(); wait > 0 {
-		return wait, `the sink has reached its "rate"`
+	queue, limit := l.queueOf(t)
+	if queue.Len(t.tenant) >= limit {
+		return false
 	}
-	if l.capacity > 0 {
-		if len(l.tickets) >= l.capacity {
-			now := time.Now()
-			maps.DeleteFunc(l.tickets, func(_ *Attempt, expiry time.Time) bool { return !expiry.IsZero() && expiry.Before(now) })
-		}
-		if len(l.tickets) >= l.capacity {
-			return firstBackoff, errConcurrency.Error()
-		}
-		l.tickets[a] = time.Now().Add(ticketTTL)
-	}
-	if l.rate > 0 {
-		a.rows = a.rows[:min(len(a.rows), burst(l.rate))]
-		l.admitted.reserve(len(a.rows), l.rate)
-	}
-	return 0, ""
+	t.queued, t.granted = true, make(chan struct{})
+	queue.Push(t, t.tenant)
+	l.grant()
+	return true
 }
 
-var errConcurrency = errors.New(`the sink has reached its "concurrency"`)
-
-// acquire waits until the sink's limits on concurrency and rate both allow the attempt to start. The caller
-// must call release, even after an error.
-func (l *limiter) acquire(ctx context.Context, a *Attempt) (release func(), err error) {
-	release = func() {}
-	if l.capacity > 0 {
-		l.mu.Lock()
-		l.tickets[a] = time.Time{}
-		l.mu.Unlock()
-		release = func() { l.cancel(a) }
+// grant gives the free slots to the turns that are next. The caller holds mu.
+func (l *limiter) grant() {
+	for l.used < l.slots && l.firsts.Len()+l.retries.Len() > 0 {
+		t, wait := l.next()
+		if t == nil {
+			l.grantAfter(wait)
+			return
+		}
+		if l.rate > 0 {
+			t.events = min(t.events, burst(l.rate))
+			l.admitted.reserve(t.events, l.rate)
+		}
+		t.queued, t.holds = false, true
+		l.count(t, 1)
+		close(t.granted)
 	}
-	if err := sleepUntil(ctx, a.notBefore); err != nil {
-		return release, err
-	}
-	select {
-	case l.slots <- struct{}{}:
-		release = func() { <-l.slots; l.cancel(a) }
-	case <-time.After(defaultTimeout):
-		return release, errConcurrency
-	case <-ctx.Done():
-		return release, ctx.Err()
-	}
-	if l.rate == 0 {
-		return release, nil
-	}
-	l.mu.Lock()
-	start := l.sent.reserve(len(a.rows), l.rate)
-	l.mu.Unlock()
-	return release, sleepUntil(ctx, start)
 }
 
-// cancel gives up an admitted attempt's place in the limiter.
-func (l *limiter) cancel(a *Attempt) {
+// next removes the next turn from its queue. If there is none, it returns the time after which there may be one, or
+// 0 if a slot must be freed first.
+func (l *limiter) next() (_ *Turn, wait time.Duration) {
+	if early := time.Until(l.admitted.next); early > lead {
+		return nil, early - lead
+	}
+	ready := func(t *Turn) bool {
+		if early := time.Until(t.notBefore); early > 0 {
+			wait = min(cmp.Or(wait, early), early)
+			return false
+		}
+		// Retries leave some slots free, because they may all hang until their timeout.
+		return t.class.first() || l.suspect == 0 || fair.Allows(int64(l.suspect+1), int64(l.suspect+1), int64(l.slots))
+	}
+	order := [...]*fair.Queue[*Turn]{&l.firsts, &l.retries}
+	if l.streak >= firstsPerRetry {
+		slices.Reverse(order[:])
+	}
+	for _, queue := range order {
+		if t, ok := queue.PopFunc(ready); ok {
+			l.streak++
+			if !t.class.first() {
+				l.streak = 0
+			}
+			return t, 0
+		}
+	}
+	return nil, wait
+}
+
+func (l *limiter) grantAfter(wait time.Duration) {
+	switch {
+	case wait == 0:
+	case l.timer != nil:
+		l.timer.Reset(wait)
+	default:
+		l.timer = time.AfterFunc(wait, func() {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.grant()
+		})
+	}
+}
+
+// count adds n to the counters that include the turn's slot, if it holds one.
+func (l *limiter) count(t *Turn, n int) {
+	if !t.holds {
+		return
+	}
+	l.used += n
+	if t.overdue || !t.class.first() {
+		l.suspect += n
+	}
+	if t.overdue {
+		l.overdue += n
+	}
+}
+
+// update changes a turn, and passes on whatever the turn no longer needs.
+func (l *limiter) update(t *Turn, change func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.tickets, a)
+	l.count(t, -1)
+	change()
+	t.holds = t.holds && (t.running || !t.released)
+	l.count(t, 1)
+	if t.queued && t.released {
+		queue, _ := l.queueOf(t)
+		queue.DeleteFunc(func(other *Turn) bool { return other == t })
+		t.queued = false
+	}
+	l.grant()
+}
+
+// begin marks a turn's call as running, and returns when it may be sent. The caller must call end.
+func (l *limiter) begin(t *Turn) (start time.Time) {
+	l.update(t, func() {
+		t.running = true
+		if l.rate > 0 {
+			start = l.sent.reserve(t.events, l.rate)
+		}
+	})
+	return start
+}
+
+// end marks a turn's call as ended. If running is not nil, it does so once that is closed.
+func (l *limiter) end(t *Turn, running <-chan struct{}) {
+	l.update(t, func() { t.running, t.overdue = running != nil, running != nil })
+	if running != nil {
+		go func() {
+			<-running
+			l.end(t, nil)
+		}()
+	}
+}
+
+// running returns the number of slots in use.
+func (l *limiter) running() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.used
+}
+
+// problem describes a sink whose slots are all held by overdue calls, and is otherwise empty.
+func (l *limiter) problem() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.overdue < l.slots {
+		return ""
+	}
+	return `its "concurrency" is used up by functions that still run after their timeout: give their I/O a timeout, and restart the workers`
+}
+
+// whyFull names the limit for which turns wait.
+func (l *limiter) whyFull() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Until(l.admitted.next) > 0 {
+		return `the sink has reached its "rate"`
+	}
+	return `the sink has reached its "concurrency"`
 }
 
 func sleepUntil(ctx context.Context, t time.Time) error {

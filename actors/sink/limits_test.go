@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -102,13 +103,18 @@ func (r *rig) lane(ledger *sinkv1.Ledger, tenant, id string) Step {
 	rows[0].Source.Tenant, rows[0].Destination.Tenant = tenant, tenant
 	jitter := rand.New(rand.NewPCG(1, uint64(crc32.ChecksumIEEE([]byte(id)))))
 	for backoff := 20 * time.Millisecond; ; backoff = min(2*backoff, 5*time.Second) {
-		step := r.set.Begin(ledger, rows)
+		step := r.set.begin(ledger, rows)
+		if turn := step.Turn; turn != nil {
+			turn.Wait(r.t.Context())
+			step = r.set.Next(Lane{Ledger: ledger, Rows: rows, Turn: turn})
+		}
 		if step.Ledger != nil {
 			ledger = step.Ledger
 		}
 		if a := step.Attempt; a != nil {
 			a.Send(r.t.Context())
 			step = a.End(ledger)
+			a.Release()
 			ledger = step.Ledger
 		}
 		transientError, waits := errors.AsType[*entity.Error](step.Trouble)
@@ -201,17 +207,85 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-func TestDroppedAttemptsFreeTheirTickets(t *testing.T) {
+func TestOrderOfTurns(t *testing.T) {
+	t.Parallel()
+	l := &limiter{slots: 1}
+	var turns []*Turn
+	for _, tenant := range "aRRaaaaab" { // R is a retry
+		turn := &Turn{limiter: l, tenant: string(tenant)}
+		if tenant == 'R' {
+			turn.class = failed
+		}
+		l.join(turn)
+		turns = append(turns, turn)
+	}
+	var order strings.Builder
+	for len(turns) > 0 {
+		i := slices.IndexFunc(turns, (*Turn).came)
+		order.WriteString(turns[i].tenant)
+		turns[i].Release()
+		turns = slices.Delete(turns, i, i+1)
+	}
+	if order.String() != "aabRaaaRa" || l.running() != 0 {
+		t.Errorf("the order is %s, and %d slots stay in use", &order, l.running())
+	}
+}
+
+func TestRetriesLeaveASlot(t *testing.T) {
+	t.Parallel()
+	for slots := 2; slots < 20; slots++ {
+		l := &limiter{slots: slots}
+		for range slots {
+			l.join(&Turn{limiter: l, class: failed})
+		}
+		if used := l.running(); used == slots || used < slots/2 {
+			t.Errorf("retries hold %d of %d slots", used, slots)
+		}
+	}
+}
+
+func TestSlotIsHeldUntilTheFunctionReturns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, format.SinkSettings)
+		r, returned := newRig(t, 1, format.Max), make(chan struct{})
+		r.promise.OpenMark, r.send = true, func(*connectors.Event) connectors.Result { return connectors.Result{Running: returned} }
 		r.define(`{"concurrency": 1, "fake": {}}`)
-		for r.set.Begin(nil, posted("dropped")).Attempt != nil {
-			continue
+		r.lane(nil, "default", "slow")
+		r.define(`{"concurrency": 1, "fake": {"timeout": "1m"}}`)
+		step := r.set.begin(nil, posted("next"))
+		if problems, _ := r.listed(false); step.Turn == nil || step.Ledger != nil || !strings.Contains(problems, "still run") {
+			t.Fatalf("beside a running function: %+v, with the problems %q", step, problems)
 		}
-		<-time.After(ticketTTL + 1)
-		if step := r.set.Begin(nil, posted("later")); step.Attempt == nil {
-			t.Error(step.Trouble)
+		close(returned)
+		synctest.Wait()
+		if !step.Turn.came() {
+			t.Error("the slot is not passed on")
+		}
+	})
+}
+
+func TestProblemsEndByThemselves(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, format.Max)
+		r.down.Store(true)
+		r.define(`{"fake": {}}`)
+		r.listed(true)
+		r.down.Store(false)
+		<-time.After(recheckInterval)
+		r.set.Statuses()
+		synctest.Wait()
+		r.send = func(e *connectors.Event) connectors.Result {
+			if failure := r.set.Statuses()[0].Failure; failure != "" {
+				t.Errorf("before attempt %d: %s", e.Attempt, failure)
+			}
+			if e.Attempt > 2*maxFailures {
+				return connectors.Result{Outcome: connectors.Taken}
+			}
+			return connectors.Result{Outcome: connectors.Trouble, NotYet: true, LaneOnly: true, RetryAfter: 10 * time.Second}
+		}
+		if took := r.drain("default", 1); took != 2*maxFailures*10*time.Second {
+			t.Errorf("the pauses of NotYet add up to %v", took)
 		}
 	})
 }
@@ -273,7 +347,7 @@ func TestMailIsRepeatedAFewTimes(t *testing.T) {
 			t.Fatalf("sent at %v, then %v", sent, step.Refusal)
 		}
 		call := step.Ledger.GetPending()[0]
-		settled, err := Settle(step.Ledger, &nodev1.SettleCallRequest{EventId: call.GetEventId(), Attempts: call.GetAttempts(), Verdict: sinkv1.Call_OPEN})
+		settled, err := settle(step.Ledger, &nodev1.SettleCallRequest{EventId: call.GetEventId(), Attempts: call.GetAttempts(), Verdict: sinkv1.Call_OPEN})
 		r.lane(settled, "default", "alice")
 		if err != nil || len(sent) != 8 {
 			t.Errorf("sent %d times after --not-happened: %v", len(sent), err)

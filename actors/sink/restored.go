@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 
 	"writ/internal/base/lineage"
 	nodev1 "writ/proto/writ/node/v1"
@@ -39,6 +40,26 @@ func originCluster(s *nodev1.MetaState, row *recordv1.Row) (cluster string, epoc
 func repeated(row *recordv1.Row, r *nodev1.Restore) bool {
 	at := cmp.Or(row.GetCausedAt(), row.GetAcceptedAt())
 	return row.GetEpoch() >= r.GetEpoch() && at <= lineage.FenceTime(r)
+}
+
+// madeBeforeRestore reports whether a cluster that this one has replaced may have made a call, and the call's ledger
+// entry does not account for that yet. Until a restore is resumed, the old cluster may still be running.
+func madeBeforeRestore(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) bool {
+	return slices.ContainsFunc(restores, func(r *nodev1.Restore) bool {
+		return call.GetRestored() < r.GetEpoch() && (row.GetEpoch() < r.GetEpoch() || repeated(row, r) ||
+			r.GetPaused() && r == restores[len(restores)-1] || row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED)
+	})
+}
+
+// Redefined implements definitions.Follower. A restore remembers each sink's definition, to tell whether the old
+// cluster has called the same receiver. If the new definition keeps that receiver, it takes the old one's place.
+func (s *Set) Redefined(state *nodev1.MetaState, name, old, next string) {
+	was, is, declared := sha256.Sum256([]byte(old)), sha256.Sum256([]byte(next)), s.Declarations()
+	for _, r := range state.GetRestores() {
+		if bytes.Equal(r.GetSinks()[name], was[:]) && s.sameReceiver(declared.Complete(state, name, old), declared.Complete(state, name, next)) {
+			r.Sinks[name] = is[:]
+		}
+	}
 }
 
 // earliestCall returns the earliest time at which the old cluster could have made the sink call for an event.
@@ -90,7 +111,7 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 			continue
 		}
 		if !guarded(call) {
-			e, _ := k.event(row, new(bool)) // ignore the error; sink.begin encodes the event again and reports it
+			e, _ := k.event(row, new(bool)) // ignore the error; prepare encodes the event again and reports it
 			call.FirstAt = earliestCall(row, r)
 			call.LastAt, call.RequestSha256 = call.GetFirstAt(), k.digest(&e)
 		}

@@ -41,7 +41,7 @@ func TestIDsAcrossRestores(t *testing.T) {
 	s.cfg.State().Restores = append(s.cfg.State().Restores, &nodev1.Restore{FormerClusterId: "second", Epoch: 200})
 	for epoch, cluster := range map[uint64]string{1: "first", 100: "second", 200: "present"} {
 		rows := rowsOf(epoch, time.Now())
-		a := s.Begin(nil, rows).Attempt
+		a := s.begin(nil, rows).Attempt
 		if e := a.events[0]; e.ID != eventID(cluster, epoch, rows[0]) || e.Cluster != cluster || a.call.GetEventId() != e.ID {
 			t.Errorf("epoch %d: %+v in call %v, want the id of cluster %s", epoch, e, a.call, cluster)
 		}
@@ -71,19 +71,19 @@ func TestCallsAfterARestore(t *testing.T) {
 			c.change(r)
 		}
 		rows := rowsOf(c.epoch, time.Now().Add(-c.age))
-		step := s.Begin(nil, rows)
+		step := s.begin(nil, rows)
 		if (step.Attempt != nil) != (c.parks == "") || !strings.Contains(step.Refusal.GetReason(), c.parks) {
 			t.Fatalf("%s: %+v, want parked for %q", name, step, c.parks)
 		}
 		if c.parks == "" {
 			continue
 		}
-		step = s.Begin(step.Ledger, rows)
+		step = s.begin(step.Ledger, rows)
 		if step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
 			t.Fatalf("%s, replayed without a verdict: %+v", name, step)
 		}
-		settled, err := Settle(step.Ledger, &nodev1.SettleCallRequest{EventId: step.Ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
-		step = s.Begin(settled, rows)
+		settled, err := settle(step.Ledger, &nodev1.SettleCallRequest{EventId: step.Ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
+		step = s.begin(settled, rows)
 		if err != nil || step.Attempt == nil {
 			t.Errorf("%s, settled as not happened: %+v, %v", name, step, err)
 		}
@@ -95,18 +95,18 @@ func TestSettledCallThatIsParkedAgain(t *testing.T) {
 	t.Parallel()
 	s, r := restoredSet(t, `"own": {}`, time.Now().Add(-time.Minute))
 	rows := rowsOf(1, time.Now().Add(-time.Minute))
-	ledger := s.Begin(nil, rows).Ledger
-	ledger, err := Settle(ledger, &nodev1.SettleCallRequest{EventId: ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
+	ledger := s.begin(nil, rows).Ledger
+	ledger, err := settle(ledger, &nodev1.SettleCallRequest{EventId: ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.cfg.State().Restores = []*nodev1.Restore{r, {FormerClusterId: "second", Epoch: 200, CutAt: r.GetCutAt(), RestoredAt: r.GetRestoredAt()}}
-	ledger = s.Begin(ledger, rows).Ledger
+	ledger = s.begin(ledger, rows).Ledger
 	if call := ledger.GetPending()[0]; call.GetState() != sinkv1.Call_UNKNOWN || call.GetSettled() {
 		t.Errorf("after another restore, the call is %v", call)
 	}
 	ledger.GetPending()[0].Settled = true // as version 0.4 has stored it
-	if step := s.Begin(ledger, rows); len(step.Marks) > 0 || step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
+	if step := s.begin(ledger, rows); len(step.Marks) > 0 || step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
 		t.Errorf("a replay without a verdict ends the call: %+v", step)
 	}
 }
@@ -123,20 +123,20 @@ func testDiscarding(t *testing.T, connector string, epoch uint64) {
 	}}}
 	rows := append(rowsOf(epoch, time.Now().Add(-time.Minute)), rowsOf(epoch, time.Now().Add(-time.Minute))...)
 	rows[0].Source.Kind, rows[1].Source.Kind, rows[1].Sequence, rows[1].LaneSequence = "payer", "payer", 2, 2
-	ledger := s.Begin(nil, rows).Ledger
+	ledger := s.begin(nil, rows).Ledger
 	parked := ledger.GetPending()[0]
 	if expendable(parked) || !strings.HasPrefix(parked.GetReason(), restoredReason) || strings.Contains(parked.GetReason(), "another id") != (epoch > 1) {
 		t.Errorf("an operator cannot rely on the record %v", parked)
 	}
-	ledger, err := Settle(ledger, &nodev1.SettleCallRequest{EventId: parked.GetEventId(), Verdict: sinkv1.Call_OPEN})
+	ledger, err := settle(ledger, &nodev1.SettleCallRequest{EventId: parked.GetEventId(), Verdict: sinkv1.Call_OPEN})
 	if err != nil {
 		t.Fatal(err)
 	}
-	step := s.Begin(ledger, rows)
+	step := s.begin(ledger, rows)
 	if len(step.Marks) != 1 || step.Marks[0].Answer == nil {
 		t.Fatalf("one verdict has answered %d calls", len(step.Marks))
 	}
-	if step = s.Begin(step.Ledger, rows[1:]); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
+	if step = s.begin(step.Ledger, rows[1:]); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
 		t.Errorf("the second call is not parked: %+v", step)
 	}
 }
@@ -146,10 +146,10 @@ func TestBackoffOfAWrongClockIsIgnored(t *testing.T) {
 	s, _ := restoredSet(t, `"own": {}`, time.Now().Add(-time.Hour))
 	rows := rowsOf(100, time.Now())
 	for ahead, attempts := range map[time.Duration]bool{time.Second: false, 10 * time.Minute: true} {
-		call := s.Begin(nil, rows).Attempt.call
+		call := s.begin(nil, rows).Attempt.call
 		call.LastAt, call.NotBefore = time.Now().Add(ahead).UnixNano(), time.Now().Add(ahead+time.Minute).UnixNano()
 		call.RequestSha256 = nil
-		if step := s.Begin(&sinkv1.Ledger{Pending: []*sinkv1.Call{call}}, rows); (step.Attempt != nil) != attempts {
+		if step := s.begin(&sinkv1.Ledger{Pending: []*sinkv1.Call{call}}, rows); (step.Attempt != nil) != attempts {
 			t.Errorf("after an attempt that lies %v ahead: %+v", ahead, step)
 		}
 	}
@@ -160,18 +160,18 @@ func TestEveryCallThatARestoreParksCanBeSettled(t *testing.T) {
 	s, _ := restoredSet(t, `"own": {}`, time.Now())
 	var ledger *sinkv1.Ledger
 	for i := range maxPending {
-		ledger = s.Begin(ledger, posted(strconv.Itoa(i))).Ledger
+		ledger = s.begin(ledger, posted(strconv.Itoa(i))).Ledger
 	}
 	last := posted("one more")
-	if step := s.Begin(ledger, last); step.Trouble == nil || step.Refusal != nil || step.Attempt != nil {
+	if step := s.begin(ledger, last); step.Trouble == nil || step.Refusal != nil || step.Attempt != nil {
 		t.Fatalf("a call without room does not wait: %v", step.Refusal)
 	}
-	ledger, err := Settle(ledger, &nodev1.SettleCallRequest{EventId: ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_TAKEN})
+	ledger, err := settle(ledger, &nodev1.SettleCallRequest{EventId: ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_TAKEN})
 	if err != nil {
 		t.Fatal(err)
 	}
-	step := s.Begin(s.Begin(ledger, posted("0")).Ledger, last)
-	if pending(step.Ledger, idOf(s.cfg.State(), last[0])).GetState() != sinkv1.Call_UNKNOWN {
+	step := s.begin(s.begin(ledger, posted("0")).Ledger, last)
+	if pendingOf(step.Ledger, s.cfg.State(), nil, last[0]).GetState() != sinkv1.Call_UNKNOWN {
 		t.Errorf("with room it is not kept as unknown: %v, %v", step.Refusal, step.Trouble)
 	}
 }
@@ -216,7 +216,7 @@ func TestRepeatedCausesAfterARestore(t *testing.T) {
 		r.StableKeys = c.stable
 		rows := rowsOf(100, time.Now())
 		rows[0].Parent, rows[0].Cause, rows[0].CausedAt = nil, []byte("timer"), r.GetCutAt()
-		step := s.Begin(nil, rows)
+		step := s.begin(nil, rows)
 		if (step.Attempt != nil) != (c.parks == "") || !strings.Contains(step.Refusal.GetReason(), c.parks) || !step.Ledger.GetPending()[0].GetInDoubt() {
 			t.Errorf("%s: %+v, want parked for %q", name, step, c.parks)
 		}
@@ -230,7 +230,7 @@ func TestCommandDuringThePause(t *testing.T) {
 	rows := rowsOf(100, time.Now())
 	rows[0].Parent, rows[0].Cause = nil, []byte("command")
 	r.StableKeys, r.ResumedAt = true, time.Now().UnixNano()
-	if step := s.Begin(nil, rows); !strings.Contains(step.Refusal.GetReason(), "forgets its key") {
+	if step := s.begin(nil, rows); !strings.Contains(step.Refusal.GetReason(), "forgets its key") {
 		t.Errorf("%+v", step)
 	}
 }
@@ -244,15 +244,15 @@ func TestSalvagedRowsParkWithEveryConnector(t *testing.T) {
 			r.CutAt = 0
 			committed, rows := rowsOf(100, time.Now()), rowsOf(epoch, time.Now())
 			rows[0].Salvaged = how
-			if a := s.Begin(nil, append(committed, rows...)).Attempt; len(a.rows) != 1 {
+			if a := s.begin(nil, append(committed, rows...)).Attempt; len(a.rows) != 1 {
 				t.Errorf("%s, %v: it is sent with the row before it", connector, how)
 			}
-			step := s.Begin(s.Begin(nil, rows).Ledger, rows)
+			step := s.begin(s.begin(nil, rows).Ledger, rows)
 			if step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
 				t.Fatalf("%s, %v: %+v", connector, how, step)
 			}
-			settled, err := Settle(step.Ledger, &nodev1.SettleCallRequest{EventId: step.Ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
-			step = s.Begin(settled, rows)
+			settled, err := settle(step.Ledger, &nodev1.SettleCallRequest{EventId: step.Ledger.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_OPEN})
+			step = s.begin(settled, rows)
 			if err != nil || step.Attempt == nil {
 				t.Fatalf("%s, %v, settled as not happened: %+v, %v", connector, how, step, err)
 			}

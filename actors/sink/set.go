@@ -17,7 +17,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// Config holds the dependencies of a node's sinks. All fields but ClockUnconfirmed and SigningTime must be set.
+// Config holds the dependencies of a node's sinks. ClockUnconfirmed, SigningTime, CountExpired and
+// CountPostponed are optional.
 type Config struct {
 	Node       string
 	Registry   *entity.Registry
@@ -34,6 +35,10 @@ type Config struct {
 	// Count reports the outcome of each attempt to call a sink. The last argument is true if an earlier
 	// attempt for the same event is in doubt, which means that it may have taken effect.
 	Count func(sink string, outcome connectors.Outcome, repeated bool)
+	// CountExpired reports a request that has ended at its deadline.
+	CountExpired func(sink string)
+	// CountPostponed reports an attempt that was answered with NotYet, in place of Count.
+	CountPostponed func(sink string)
 }
 
 // Set holds the sinks of one node. It follows the definitions in the meta group, and is safe for concurrent
@@ -67,6 +72,7 @@ type sink struct {
 	broken   error             // why this node has no connector
 	out      connectors.Connector
 	promise  connectors.Promise
+	receiver string // see receiverOf
 	warnings []string
 	nodes    int // number of nodes that share the limits
 	limiter  *limiter
@@ -109,7 +115,7 @@ func (s *Set) view() *view {
 		if k == nil || k.stored.GetRevision() != stored.GetRevision() || k.declared != s.Declarations().Applies(state, name) ||
 			kinds != old.kinds && (k.broken != nil || kinds.Sinks[name] != old.kinds.Sinks[name]) ||
 			(k.rate > 0 || k.concurrency > 0) && k.nodes != sharers(state) {
-			k = s.open(name, state)
+			k = s.open(name, state, k)
 		}
 		v.sinks[name] = k
 		for kind := range k.subscribe {
@@ -120,7 +126,8 @@ func (s *Set) view() *view {
 	return v
 }
 
-func (s *Set) open(name string, state *nodev1.MetaState) *sink {
+// open opens a sink in place of its previous revision, which may be nil.
+func (s *Set) open(name string, state *nodev1.MetaState, previous *sink) *sink {
 	k := &sink{cfg: &s.cfg, name: name, stored: state.GetSinks()[name], lineage: state, nodes: sharers(state)}
 	k.declared = s.Declarations().Applies(state, name)
 	k.definition, k.out, k.broken = s.connect(s.Declarations().Complete(state, name, k.stored.GetJson()))
@@ -129,8 +136,13 @@ func (s *Set) open(name string, state *nodev1.MetaState) *sink {
 			k.warnings = legacy.UseLegacyDefaults()
 		}
 		k.promise = k.out.Promise()
+		k.receiver = receiverOf(k.definition, k.promise)
 	}
-	k.limiter, k.throttle.tenants = k.newLimiter(), map[string]*tenantThrottle{}
+	k.limiter, k.throttle.tenants = &limiter{}, map[string]*tenantThrottle{}
+	if previous != nil {
+		k.limiter = previous.limiter
+	}
+	k.applyLimits()
 	return k
 }
 
@@ -223,7 +235,8 @@ type Status struct {
 	Failure string
 }
 
-// Statuses returns the status of every sink, sorted by name.
+// Statuses returns the status of every sink, sorted by name. It has failing sinks checked again in the
+// background, so that a problem is not reported for long after it has ended.
 func (s *Set) Statuses() []Status {
 	var list []Status
 	sinks := s.view().sinks
@@ -234,7 +247,11 @@ func (s *Set) Statuses() []Status {
 		if err := k.unready(); err != nil && !k.discard {
 			info.Problems = []string{err.Error()}
 		}
-		list = append(list, Status{info, len(k.limiter.slots), k.health.problem()})
+		failure := k.problem()
+		if failure != "" {
+			s.probe(k)
+		}
+		list = append(list, Status{info, k.limiter.running(), failure})
 	}
 	return list
 }

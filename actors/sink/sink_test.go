@@ -141,6 +141,10 @@ func FuzzDefinitions(f *testing.F) {
 	})
 }
 
+func (s *Set) begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
+	return s.Next(Lane{Ledger: l, Rows: rows})
+}
+
 func posted(by string) []*recordv1.Row {
 	return []*recordv1.Row{{
 		Source: &recordv1.Ref{Tenant: "default", Kind: "account", Id: by}, Destination: &recordv1.Ref{Tenant: "default", Kind: "a", Id: "all"},
@@ -161,13 +165,13 @@ func TestFullLedgerForgetsNoOpenCall(t *testing.T) {
 	s, _ := define(t, `{"a": {"own": {}}}`)
 	ledger := &sinkv1.Ledger{Pending: []*sinkv1.Call{{SourceId: "harmless"}}}
 	for i := range maxPending {
-		ledger = s.Begin(ledger, posted(fmt.Sprint(i))).Ledger
+		ledger = s.begin(ledger, posted(fmt.Sprint(i))).Ledger
 	}
-	if step := s.Begin(ledger, posted("one more")); step.Trouble == nil || step.Attempt != nil || step.Ledger != nil {
+	if step := s.begin(ledger, posted("one more")); step.Trouble == nil || step.Attempt != nil || step.Ledger != nil {
 		t.Errorf("a call without room: %+v", step)
 	}
 	for i := range maxPending {
-		if step := s.Begin(ledger, posted(fmt.Sprint(i))); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
+		if step := s.begin(ledger, posted(fmt.Sprint(i))); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
 			t.Fatalf("call %d is forgotten: %+v", i, step)
 		}
 	}
@@ -176,7 +180,7 @@ func TestFullLedgerForgetsNoOpenCall(t *testing.T) {
 func TestConnectorThatPanics(t *testing.T) {
 	t.Parallel()
 	s, _ := define(t, `{"a": {"own": {}}}`)
-	step := s.Begin(nil, posted("alice"))
+	step := s.begin(nil, posted("alice"))
 	step.Attempt.Send(t.Context())
 	call := step.Attempt.End(step.Ledger).Ledger.GetPending()[0]
 	if !call.GetInDoubt() || call.GetReason() != "the connector panicked: bad secret:token?" {
@@ -189,7 +193,7 @@ func TestEventOfANewerNodeWaits(t *testing.T) {
 	s, _ := define(t, `{"a": {"own": {}}}`)
 	rows := posted("alice")
 	rows[0].Event.Data = []byte{15 << 3, 1}
-	if step := s.Begin(nil, rows); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_KIND {
+	if step := s.begin(nil, rows); step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_KIND {
 		t.Errorf("an unknown field would be dropped: %+v", step)
 	}
 }
@@ -201,18 +205,21 @@ func TestBreaker(t *testing.T) {
 		want := func(waits ...time.Duration) {
 			t.Helper()
 			for _, want := range waits {
-				if wait, _ := b.admit(); wait != want {
+				if wait, _ := b.admit(&Turn{class: failed}); wait != want {
 					t.Fatalf("wait %v, want %v", wait, want)
 				}
 			}
 		}
 		for range maxFailures {
 			want(0)
-			b.record(connectors.Trouble.Because("down"))
+			b.record(failed, connectors.Trouble.Because("down"))
 		}
 		want(0, probeEvery)
-		b.record(connectors.Result{Outcome: connectors.Taken})
-		<-time.After(probeEvery)
+		if wait, _ := b.admit(&Turn{class: recent}); wait > 0 {
+			t.Error("a new event waits behind the probes of failing lanes")
+		}
+		want(2 * probeEvery)
+		b.record(recent, connectors.Result{Outcome: connectors.Taken})
 		want(0, 0)
 	})
 }
@@ -222,7 +229,7 @@ func TestReasonOfAnUndefinedSinkIsStable(t *testing.T) {
 	t.Parallel()
 	s, _ := define(t, `{"other": {"own": {}}}`)
 	rows := posted("alice")
-	to, refused := rows[0].GetDestination().GetKind(), s.Begin(nil, rows).Refusal
+	to, refused := rows[0].GetDestination().GetKind(), s.begin(nil, rows).Refusal
 	for reason, want := range map[string]bool{
 		refused.GetKind().String() + ": " + refused.GetReason():         true,
 		`UNKNOWN_KIND: the kind "` + to + `" is not defined on node n1`: true,

@@ -1,7 +1,6 @@
 package sink
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -25,9 +24,11 @@ type Step struct {
 	// Ledger and Marks are committed first, in one log record. If Ledger is nil, nothing is committed.
 	Ledger *sinkv1.Ledger
 	Marks  []Mark
-	// At most one of Attempt, Refusal and Trouble is set. If none is, the lane continues with its next event.
+	// At most one of the other fields is set. If none is, the lane continues with its next event.
+	// Turn is to be waited for, and then passed to [Set.Next].
 	// Attempt is a call to make, and must not start until all of the entity's log records are committed.
 	// Refusal refuses the event. Trouble is a transient error, after which the lane retries.
+	Turn    *Turn
 	Attempt *Attempt
 	Refusal *nodev1.Refusal
 	Trouble error
@@ -44,67 +45,66 @@ func refusal(kind nodev1.Refusal_Kind, format string, args ...any) *nodev1.Refus
 	return &nodev1.Refusal{Kind: kind, Reason: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
 }
 
-// transientError returns an error that makes the lane retry after a delay.
-func (k *sink) transientError(wait time.Duration, format string, args ...any) *entity.Error {
-	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", k.name, k.cfg.Node, fmt.Sprintf(format, args...)).Retry(min(wait, maxLaneSleep))
+// transientError returns an error that makes a lane to the named sink retry after a delay.
+func (c *Config) transientError(sink string, wait time.Duration, why string) *entity.Error {
+	return entity.Errorf(entity.NotExecuted, "sink %s on node %s: %s", sink, c.Node, why).Retry(min(wait, maxLaneSleep))
 }
 
-// retry returns the transient error for a failed call to the sink's receiver. Operators read the error, so
-// its message avoids the words "not executed" if the call may have taken effect.
-func (k *sink) retry(wait time.Duration, call *sinkv1.Call) error {
-	err := k.transientError(wait, "attempt %d: %s", call.GetAttempts(), call.GetReason())
+// delay returns the transient error for a call that this node cannot make yet. Operators read the error, so it
+// avoids the words "not executed" if the call may have taken effect.
+func (c *pendingCall) delay(wait time.Duration, why string) *entity.Error {
+	err := c.cfg.transientError(c.Rows[0].GetDestination().GetKind(), wait, why)
+	if c.call.GetInDoubt() {
+		err.Reason = entity.OutcomeUnknown
+	}
+	return err
+}
+
+// retry returns the transient error for a call that waits after an attempt.
+func (k *sink) retry(wait time.Duration, call *sinkv1.Call) *entity.Error {
+	err := k.cfg.transientError(k.name, wait, fmt.Sprintf("attempt %d: %s", call.GetAttempts(), call.GetReason()))
+	if call.GetPostponed() {
+		err.Reason = entity.NotYet
+		err = dueIn(err, wait).With(postponedDetail, "true")
+	}
 	if call.GetInDoubt() {
 		err.Reason = entity.OutcomeUnknown
 	}
 	return err
 }
 
-// Begin returns the next step for a lane, given the sink's ledger and the lane's next events (rows). There
-// must be at least one event, and the lane must have no attempt in progress. Begin does not modify the
-// ledger.
-func (s *Set) Begin(l *sinkv1.Ledger, rows []*recordv1.Row) Step {
-	v, row := s.view(), rows[0]
-	if v.state == nil {
-		return Step{Trouble: s.errUnsure()}
-	}
-	to, k := row.GetDestination(), v.sinks[row.GetDestination().GetKind()]
-	d, call := edit(l), pendingOf(l, v.state, k, row)
-	switch {
-	case row.GetEvent() == nil:
-		d.Counts.Skipped++
-		d.end(call, sinkv1.Call_DROPPED)
-		return Step{Ledger: d.Ledger, Marks: []Mark{{Row: row}}}
-	case call.GetSettled() && (call.GetState() == sinkv1.Call_TAKEN || call.GetState() == sinkv1.Call_REFUSED):
-		d.decide(call, call.GetState())
-		return Step{Ledger: d.Ledger, Marks: []Mark{{row, s.cfg.answer(row, call, nil)}}}
+// try returns the step for a call that is to be sent, if the sink's definition allows that.
+func (c *pendingCall) try() Step {
+	k, d, call, row := c.sink, c.draft, c.call, c.Rows[0]
+	switch to := row.GetDestination(); {
 	case k == nil:
-		return Step{Refusal: refusal(nodev1.Refusal_UNKNOWN_KIND, "the sink %q is not defined on node %s", to.GetKind(), s.cfg.Node)}
+		return Step{Refusal: refusal(nodev1.Refusal_UNKNOWN_KIND, "the sink %q is not defined on node %s", to.GetKind(), c.cfg.Node)}
 	case !includes(k.tenants, to.GetTenant()):
 		return Step{Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, `sink %s does not serve tenant %q: add it to "tenants"`, k.name, to.GetTenant())}
 	case k.stored.GetPaused():
-		return Step{Trouble: k.transientError(0, `it is paused until "writ sinks resume %s"`, k.name)}
+		return Step{Trouble: c.delay(0, fmt.Sprintf(`it is paused until "writ sinks resume %s"`, k.name))}
 	}
-	switch why := k.markInDoubt(v.state.GetRestores(), call, row); {
+	switch why := k.markInDoubt(c.state.GetRestores(), call, row); {
 	case why != "":
 		return k.unknown(d, call, why)
-	case k.discard && (guarded(call) || call.GetInDoubt() && s.cfg.answers(row)):
+	case k.discard && (guarded(call) || call.GetInDoubt() && c.cfg.answers(row)):
 		return k.unknown(d, call, "the sink discards its events")
 	case k.discard:
-		return k.dropAll(d, k.batch(rows), v.state.GetRestores())
+		return k.dropAll(d, k.batch(c.Rows), c.state.GetRestores())
 	}
 	if err := k.unready(); err != nil {
-		return Step{Trouble: k.transientError(0, "%v", err)}
+		return Step{Trouble: c.delay(0, err.Error())}
 	}
-	return k.begin(d, call, k.batch(rows), v.state.GetActiveFormat() >= format.CallBodies)
+	return c.prepare()
 }
 
 // batch returns the longest prefix of rows that can be sent together and marked as applied in one log record.
 // An event that a forced recovery has salvaged always begins a new batch. Such an event is in doubt, because
 // the record that emitted it may never have been committed, and markInDoubt checks only the first event of a
-// batch.
+// batch. So does a request with a deadline.
 func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
 	for i, row := range rows {
-		if row.GetEvent() == nil || i >= maxAnswers && k.cfg.answers(row) || i > 0 && row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
+		if row.GetEvent() == nil || i >= maxAnswers && k.cfg.answers(row) || i > 0 && (row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED || row.GetDeadline() != 0) {
 			return rows[:i]
 		}
 	}
@@ -128,31 +128,23 @@ func (k *sink) dropAll(d draft, rows []*recordv1.Row, restores []*nodev1.Restore
 	return step
 }
 
-// notYet returns the step for a call that this node cannot make yet.
-func (k *sink) notYet(call *sinkv1.Call, why string) Step {
-	err := k.transientError(time.Second, "%s", why)
-	if call.GetInDoubt() {
-		err.Reason = entity.OutcomeUnknown
-	}
-	return Step{Trouble: err}
-}
-
-// begin returns a step that attempts the call to the external system. If the call must wait or cannot be
+// prepare returns a step that attempts the call to the external system. If the call must wait or cannot be
 // made, it returns a step that delays or parks the lane instead.
-func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody bool) Step {
+func (c *pendingCall) prepare() Step {
+	k, d, call, rows := c.sink, c.draft, c.call, c.sink.batch(c.Rows)
 	first, err := k.eventOf(call, rows[0])
 	if errors.Is(err, protoregistry.NotFound) {
 		// This node does not know the event's type. Refuse it as unknown, which makes the lane wait for the
 		// node's upgrade.
 		return Step{Refusal: refusal(nodev1.Refusal_UNKNOWN_KIND, "node %s does not know event %s: %v", k.cfg.Node, first.Type, err)}
 	} else if entity.ReasonOf(err) == entity.NotExecuted {
-		return k.notYet(call, err.Error())
+		return Step{Trouble: c.delay(time.Second, err.Error())}
 	} else if err != nil {
 		return Step{Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, "event %s cannot be written as JSON: %v", first.Type, err)}
 	}
 	now := k.cfg.Clock().UnixNano()
-	if k.promise.KeyWindow > 0 && k.cfg.ClockUnconfirmed != nil && k.cfg.ClockUnconfirmed() {
-		return k.notYet(call, "the age of a key cannot be measured until the node trusts its clock")
+	if k.promise.KeyWindow > 0 && k.cfg.clockUnconfirmed() {
+		return Step{Trouble: c.delay(time.Second, "the age of a key cannot be measured until the node trusts its clock")}
 	}
 	if k.repeatsExhausted(call) {
 		return k.unknown(d, call, fmt.Sprintf("it has been sent %d times", call.GetUnknownAttempts()))
@@ -161,7 +153,7 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 		// The ledger must count how often this call is repeated, so wait until it has space for the call.
 		return k.full()
 	}
-	first.InDoubt = call.GetInDoubt()
+	first.InDoubt, first.Attempt = call.GetInDoubt(), int(call.GetAttempts())+1
 	a := &Attempt{sink: k, rows: rows, events: []connectors.Event{first}, call: call}
 	if guarded(call) {
 		left, why := k.repeatable(call, &first, now)
@@ -171,7 +163,7 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 		a.expires = time.Now().Add(left)
 	}
 	if limit := k.promise.RetryFor; limit > 0 && time.Duration(call.GetLastAt()-call.GetFirstAt()) >= limit {
-		if guarded(call) {
+		if keepsDoubt(call) {
 			return k.unknown(d, call, fmt.Sprintf("it was tried for %v", limit))
 		}
 		why := refusal(nodev1.Refusal_UNDELIVERABLE, "it was tried for %v: %s", limit, call.GetReason())
@@ -187,51 +179,49 @@ func (k *sink) begin(d draft, call *sinkv1.Call, rows []*recordv1.Row, keepBody 
 	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && !wrongClock && call.GetRevision() == k.stored.GetRevision() {
 		return Step{Trouble: k.retry(wait, call)}
 	}
-	if k.promise.OpenMark {
+	if k.records(call) {
 		if !d.hasRoom(call) {
 			return k.full()
 		}
-		// Send only one event. This connector cannot always repeat a call safely, and a crash would leave the
-		// outcome of every event in the call unknown.
+		// Send only one event, because a crash would leave the outcome of every event in the call unknown.
 		a.rows = rows[:1]
 	}
-	if wait, reason := k.admit(a); wait > 0 {
-		if call.GetInDoubt() {
-			return Step{Trouble: k.retry(wait, call)}
-		}
-		return Step{Trouble: k.transientError(wait, "%s", reason)}
+	turn, wait := c.takeTurn(len(a.rows))
+	if turn == nil {
+		return wait
 	}
-	if call.GetFirstAt() == 0 || call.GetState() == sinkv1.Call_REFUSED && !guarded(call) {
+	a.turn, a.rows = turn, a.rows[:min(len(a.rows), turn.events)]
+	return c.start(a, now)
+}
+
+// records reports whether the ledger must record each attempt at a call before it is sent. For a request with a
+// deadline, the absence of that record is the proof that it was not sent.
+func (k *sink) records(call *sinkv1.Call) bool { return k.promise.OpenMark || call.GetDeadline() != 0 }
+
+// start returns the step that begins an attempt, which has its turn.
+func (c *pendingCall) start(a *Attempt, now int64) Step {
+	k, d, call := c.sink, c.draft, c.call
+	a.canExpire = call.GetDeadline() != 0 && c.stage() == waiting
+	// A key's age counts from the first attempt that may have taken effect, so NotYet does not use up its window.
+	if call.GetFirstAt() == 0 || call.GetState() == sinkv1.Call_REFUSED && !guarded(call) || call.GetPostponed() && !call.GetInDoubt() {
 		call.FirstAt = now
 	}
-	if keepBody {
-		d.keepBody(call, &first)
+	if c.state.GetActiveFormat() >= format.CallBodies {
+		d.keepBody(call, &a.events[0])
 	}
 	call.Attempts++
 	call.State, call.LastAt, call.Revision, call.Settled, call.RequestSha256 = sinkv1.Call_OPEN, now, k.stored.GetRevision(), false, nil
-	if !k.promise.OpenMark {
+	call.Postponed = false
+	if k.promise.OpenMark {
+		call.RequestSha256 = k.digest(&a.events[0])
+	}
+	if !k.records(call) {
 		return Step{Attempt: a}
 	}
-	call.RequestSha256 = k.digest(&first)
 	open := proto.CloneOf(call)
 	open.InDoubt, open.Reason = true, "no reply is recorded"
 	d.keep(open)
 	return Step{Ledger: d.Ledger, Attempt: a}
-}
-
-const waitingForReceiver = "backing off after the receiver's last failure"
-
-// admit returns how long the lane must wait before it may make the given attempt to call the receiver, and
-// why. A wait of 0 means that the attempt may start now.
-func (k *sink) admit(a *Attempt) (time.Duration, string) {
-	wait, reason := k.throttle.admit(a)
-	if wait <= 0 {
-		wait, reason = k.breaker.admit()
-	}
-	if wait > 0 {
-		return wait, waitingForReceiver + ": " + reason
-	}
-	return k.limiter.admit(a)
 }
 
 func (k *sink) repeatsExhausted(call *sinkv1.Call) bool {
@@ -246,8 +236,8 @@ func (k *sink) repeatable(call *sinkv1.Call, e *connectors.Event, now int64) (le
 	margin := window / 10
 	left = window - margin - time.Duration(now-call.GetFirstAt())
 	switch {
-	case !bytes.Equal(call.GetRequestSha256(), k.digest(e)):
-		return 0, "the request or the sink's settings have changed since"
+	case !k.sameRequest(call, e):
+		return 0, "the request or the settings that name its receiver have changed since"
 	case window == 0:
 		return 0, "the receiver would not recognise a repetition"
 	case left <= 0:
@@ -261,14 +251,14 @@ func (k *sink) repeatable(call *sinkv1.Call, e *connectors.Event, now int64) (le
 // full returns a step that makes the lane wait, because the sink's ledger already holds the maximum number of
 // calls that are open or have an unknown outcome.
 func (k *sink) full() Step {
-	return Step{Trouble: k.transientError(0, "this key has reached its limit of %d open or unknown calls", maxPending)}
+	return Step{Trouble: k.cfg.transientError(k.name, 0, fmt.Sprintf("this key has reached its limit of %d open or unknown calls", maxPending))}
 }
 
 // unknown returns a step that records a call as UNKNOWN and parks its lane until an operator settles the
 // call. It is for a call that may have taken effect and cannot safely be repeated. The last argument explains
 // why it cannot be repeated.
 func (k *sink) unknown(d draft, call *sinkv1.Call, why string) Step {
-	call.State, call.Settled = sinkv1.Call_UNKNOWN, false
+	call.State, call.InDoubt, call.Settled = sinkv1.Call_UNKNOWN, true, false
 	if !d.keep(call) {
 		// The ledger is full, which can happen after a restore. Wait for space instead of parking the lane,
 		// because an operator can settle only a call that is in the ledger.

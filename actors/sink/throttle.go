@@ -42,10 +42,10 @@ type tenantThrottle struct {
 // admit decides whether an attempt to call the receiver may go ahead. If not, it returns how long the lane
 // must wait, and why. If so, it may still remove events from the attempt and delay its start, to keep to the
 // rate limit.
-func (t *throttle) admit(a *Attempt) (wait time.Duration, reason string) {
+func (t *throttle) admit(turn *Turn) (wait time.Duration, reason string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	tenant := t.tenants[a.tenant()]
+	tenant := t.tenants[turn.tenant]
 	if tenant == nil {
 		return 0, ""
 	}
@@ -53,22 +53,22 @@ func (t *throttle) admit(a *Attempt) (wait time.Duration, reason string) {
 		return wait, tenant.reason
 	}
 	if time.Now().Before(tenant.slowUntil) {
-		a.rows = a.rows[:min(len(a.rows), burst(tenant.rate))]
-		a.notBefore = tenant.schedule.reserve(len(a.rows), tenant.rate)
+		turn.events = min(turn.events, burst(tenant.rate))
+		turn.notBefore = tenant.schedule.reserve(turn.events, tenant.rate)
 	}
 	return 0, ""
 }
 
 // overtaken reports whether an admitted attempt must not be sent after all, because the receiver has asked
 // for a pause or a lower rate since the attempt was admitted.
-func (t *throttle) overtaken(a *Attempt) (reason string, overtaken bool) {
+func (t *throttle) overtaken(turn *Turn) (reason string, overtaken bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	tenant, now := t.tenants[a.tenant()], time.Now()
+	tenant, now := t.tenants[turn.tenant], time.Now()
 	if tenant == nil {
 		return "", false
 	}
-	return tenant.reason, now.Before(tenant.pausedUntil) || now.Before(tenant.slowUntil) && a.notBefore.IsZero()
+	return tenant.reason, now.Before(tenant.pausedUntil) || now.Before(tenant.slowUntil) && turn.notBefore.IsZero()
 }
 
 func (t *throttle) record(name string, r connectors.Result) {

@@ -31,6 +31,10 @@ type SinkCall struct {
 	InDoubt bool
 	// Traceparent is the W3C trace context of the request, or "".
 	Traceparent string
+	// Attempt is the number of this attempt, from 1. Attempts that found no worker count too.
+	Attempt int
+	// Deadline is the request's deadline, or zero. A call in doubt is repeated after it too.
+	Deadline time.Time
 }
 
 // SinkFunction is a function for [App.Functions]. Create it with [Function].
@@ -134,5 +138,9 @@ func (w *worker) invoke(ctx context.Context, in *workerproto.Frame) (reply []byt
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(c.Timeout)*time.Microsecond)
 	defer cancel()
 	source := entity.Ref{Tenant: c.Tenant, Kind: c.Source.Kind, ID: c.Source.ID}
-	return w.functions[i].call(ctx, SinkCall{Key: c.Key, Source: source, ID: c.ID, InDoubt: c.InDoubt, Traceparent: c.Traceparent}, request)
+	call := SinkCall{Key: c.Key, Source: source, ID: c.ID, InDoubt: c.InDoubt, Traceparent: c.Traceparent, Attempt: max(1, c.Attempt)}
+	if c.Deadline != nil {
+		call.Deadline = time.UnixMicro(*c.Deadline).UTC()
+	}
+	return w.functions[i].call(ctx, call, request)
 }

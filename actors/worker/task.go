@@ -112,7 +112,7 @@ func (r *taskRun) open(s *workerproto.Step) (h *entity.Handler, message proto.Me
 		a := s.Answer
 		raw := &sinkv1.Answer{
 			EventId: a.ID, Event: &anypb.Any{TypeUrl: "type.googleapis.com/" + name, Value: data}, Taken: a.Declined == "",
-			Status: a.Status, Headers: a.Headers, Body: r.bytes(a.Body), Settled: a.Settled,
+			Status: a.Status, Headers: a.Headers, Body: r.bytes(a.Body), Settled: a.Settled, Expired: a.Expired,
 		}
 		return r.def.Event(string(proto.MessageName(raw))), raw, nil
 	}

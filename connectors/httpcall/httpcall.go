@@ -82,7 +82,7 @@ func (c *caller) UseLegacyDefaults() []string {
 func (c *caller) Promise() connectors.Promise {
 	p := c.Endpoint.Promise()
 	p.OpenMark, p.KeyWindow, p.Format = true, time.Duration(c.KeyWindow), connectors.FormatOf(&c.settings)
-	p.SendsKey = true
+	p.SendsKey, p.Tuning = true, []string{"timeout", "key_window", "unknown", "declined", "replayed_header", "ca"}
 	p.Duplicates = fmt.Sprintf("the receiver stops duplicates by %s for %v; after that an unknown outcome parks its lane", c.KeyHeader, p.KeyWindow)
 	if c.KeyWindow == 0 {
 		p.Duplicates = "at most once: an unknown outcome parks its lane"

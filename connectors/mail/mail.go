@@ -89,6 +89,7 @@ func (m *mailer) UseLegacyDefaults() []string {
 func (m *mailer) Promise() connectors.Promise {
 	p := connectors.Promise{
 		OpenMark:   m.Unknown == "park",
+		Tuning:     []string{"timeout"},
 		Timeout:    m.Timeout.Or(connectors.DefaultTimeout + finalReplyTimeout),
 		Target:     string(m.Server),
 		Duplicates: "at most once: an unknown outcome parks its lane",

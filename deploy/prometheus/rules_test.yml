@@ -745,6 +745,19 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writprojectionstalled
               summary: The rebuild of read model b does not advance
+  - name: deadlines
+    interval: 1m
+    input_series:
+      - {series: 'writ_sink_expired_total{sink="late"}', values: 0x15 1x5}
+      - {series: 'writ_sink_expired_total{sink="recovered"}', values: 0 5x20}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: WritSinkRequestsExpire
+        exp_alerts:
+          - exp_labels: {severity: ticket, sink: late}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsinkrequestsexpire
+              summary: Requests to sink late have reached their deadlines without being sent
   - name: workers
     interval: 1m
     input_series:

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -72,6 +73,10 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 			return false, nil
 		}
 		err = group.TransferLeadership(ctx, step.server.Node)
+		if errors.Is(err, ErrPostponed) {
+			p.r.forgetTransfer(place.GetShard())
+			return false, nil
+		}
 	}
 	if err != nil {
 		return false, fmt.Errorf("%s %s: %w", step.kind, step.server, err)
@@ -91,6 +96,17 @@ func (r *Reconciler) mayTransfer(shard uint32, version uint64) bool {
 	}
 	r.transfer[shard] = transferAttempt{time.Now(), version}
 	return true
+}
+
+// ErrPostponed is the error of a Group's transfer of leadership that has not begun, because the shard has work to
+// finish first. The transfer is tried again at the next step.
+var ErrPostponed = errors.New("the transfer is postponed")
+
+// forgetTransfer undoes the record that mayTransfer has made.
+func (r *Reconciler) forgetTransfer(shard uint32) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.transfer, shard)
 }
 
 // health ranks the state of a replica, from worst to best.

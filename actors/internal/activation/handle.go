@@ -358,6 +358,9 @@ func (a *activation) newEvent(e entity.Emission, nth uint64, from origin) (*reco
 		Source: a.name, Epoch: a.leadership.Epoch(), Destination: protoref.Set(&m.to, e.To), Event: payload,
 		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace, Awaited: from.awaited,
 	}
+	if err := a.setDeadline(event, e); err != nil {
+		return nil, err
+	}
 	return event, a.setEventCause(event, e, nth, from)
 }
 

@@ -167,7 +167,7 @@ func (s *inboundLane) orderOf(event *recordv1.Row) eventOrder {
 // deliver applies the new events of a delivery, and answers when all of them are committed.
 func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 	a := in.a
-	if a.sink.isSink() {
+	if a.sink.takes(d) {
 		a.sink.deliver(c, d)
 		return
 	}

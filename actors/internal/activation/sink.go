@@ -10,7 +10,9 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
+	"writ/actors/internal/nanos"
 	"writ/actors/sink"
+	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -25,10 +27,12 @@ type sinkCaller struct {
 	calls map[entity.Ref]*outCall
 }
 
-// outCall is a sink's call to an external system, while that call is in progress. Each lane has at most one.
-// When the external system has answered, the outCall is sent to the activation as a message.
+// outCall is a sink's call to an external system, while it waits for its turn or is in progress. Each lane has at
+// most one. When the wait or the attempt is over, the outCall is sent to the activation as a message.
 type outCall struct {
-	source  entity.Ref
+	source entity.Ref
+	// Exactly one of turn and attempt is set.
+	turn    *sink.Turn
 	attempt *sink.Attempt
 	cancel  context.CancelFunc
 	waiting []*admission.Call // the lane's deliveries that wait for the result
@@ -40,14 +44,38 @@ func (sc *sinkCaller) isSink() bool {
 	return sc.calls != nil || sc.a.def == nil && sc.a.cfg.Sinks.MayBe(sc.a.ref.Kind)
 }
 
+// takes reports whether a delivery goes to a sink. A request with a deadline does so even if its sink is not
+// defined, because it must be answered.
+func (sc *sinkCaller) takes(d *Delivery) bool {
+	return sc.isSink() || sc.a.def == nil && slices.ContainsFunc(d.events, hasDeadline)
+}
+
+func hasDeadline(event *recordv1.Row) bool { return event.GetDeadline() != 0 }
+
+// setDeadline copies the deadline of an emitted request to its event. The destination relies on the check that only
+// requests to sinks have one.
+func (a *activation) setDeadline(event *recordv1.Row, e entity.Emission) error {
+	if e.Deadline.IsZero() {
+		return nil
+	}
+	if _, declared := a.cfg.Registry.Sinks()[e.To.Kind]; a.cfg.Sinks == nil || a.cfg.Registry.Kind(e.To.Kind) != nil || !declared && !a.cfg.Sinks.MayBe(e.To.Kind) {
+		return a.handlerFailed("it emitted %s with a deadline to %q: only a request to a declared or defined sink can have one", eventName(e), e.To.Kind)
+	}
+	if err := format.RequireAs(entity.NotExecuted, a.cfg.Format(), format.CallControl, "a request with a deadline"); err != nil {
+		return err
+	}
+	event.Deadline = nanos.Due(e.Deadline)
+	return nil
+}
+
 // ledger returns the sink's record of its calls, which is stored as this entity's state. The state is read
 // from the store on the first call, not when the activation starts, because the sink may not have been
 // defined then. The store is still up to date at the first call, because the activation cannot have changed
-// the state yet.
-func (sc *sinkCaller) ledger() (*sinkv1.Ledger, error) {
+// the state yet. Unless the entity is known to be a sink's, the sink must be defined.
+func (sc *sinkCaller) ledger(known bool) (*sinkv1.Ledger, error) {
 	a := sc.a
 	if sc.calls == nil {
-		if err := a.cfg.Sinks.Find(a.ref.Kind); err != nil { // only the entities of a sink may have a ledger
+		if err := a.cfg.Sinks.Find(a.ref.Kind); err != nil && !known { // only the entities of a sink may have a ledger
 			return nil, err
 		}
 		rec, err := a.shard.Store.Entity(a.ref)
@@ -66,11 +94,22 @@ func (sc *sinkCaller) ledger() (*sinkv1.Ledger, error) {
 
 // deliver passes a delivery's new events to the sink. It is the counterpart of inbox.deliver.
 func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
-	a := sc.a
 	if out := sc.calls[d.source]; out != nil {
 		out.waiting = append(out.waiting, c)
 		return
 	}
+	sc.advance(c, d, nil)
+}
+
+// advance takes the next step of a lane that has no call in progress. It takes over the turn for which the lane has
+// waited, if any.
+func (sc *sinkCaller) advance(c *admission.Call, d *Delivery, turn *sink.Turn) {
+	a := sc.a
+	defer func() {
+		if sc.calls[d.source] == nil {
+			turn.Release()
+		}
+	}()
 	s := a.inbox.laneOf(c, d)
 	if s == nil {
 		return
@@ -84,25 +123,23 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 		a.inbox.gap(c, d)
 		return
 	}
-	ledger, err := sc.ledger()
+	ledger, err := sc.ledger(slices.ContainsFunc(d.events, hasDeadline))
 	if err = cmp.Or(err, a.checkCapacity()); err != nil {
 		c.Refuse(err)
 		return
 	}
-	if !a.shard.sinkCalls.enter() {
-		c.Refuse(entity.Errorf(entity.NotExecuted,
-			"shard %d starts no calls to sinks while it is being sealed for a split", a.shard.Number))
-		return
+	held := !a.shard.sinkCalls.enter()
+	if !held {
+		defer a.shard.sinkCalls.leave()
 	}
-	defer a.shard.sinkCalls.leave()
 	// Take no more events than one commit may emit, because each event may produce an answer event.
 	events := d.events[first:min(len(d.events), first+a.cfg.Limits.Rows)]
-	sc.carryOut(d.source, a.cfg.Sinks.Begin(ledger, events), []*admission.Call{c})
+	sc.carryOut(d.source, a.cfg.Sinks.Next(sink.Lane{Ledger: ledger, Rows: events, Turn: turn, Held: held}), []*admission.Call{c})
 }
 
 // carryOut performs the step that the sink has chosen for one emitter's lane. It first proposes the changes
-// in step.Ledger, if any. Then, if step.Attempt is set, it starts the call to the external system. If
-// step.Trouble or step.Refusal is set instead, it fails the waiting deliveries. If none of the three is set,
+// in step.Ledger, if any. Then it waits for step.Turn, or starts step.Attempt. If
+// step.Trouble or step.Refusal is set instead, it fails the waiting deliveries. If none of them is set,
 // it continues with the next event of each waiting delivery.
 func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*admission.Call) {
 	a := sc.a
@@ -119,6 +156,12 @@ func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*adm
 		sc.startCall(&outCall{source: source, attempt: step.Attempt, waiting: waiting})
 		return
 	}
+	if err == nil && step.Turn != nil {
+		sc.awaitTurn(&outCall{source: source, turn: step.Turn, waiting: waiting})
+		return
+	}
+	step.Attempt.Release()
+	step.Turn.Release()
 	for _, c := range waiting {
 		switch d := c.Work.(*Delivery); {
 		case err != nil:
@@ -131,6 +174,17 @@ func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*adm
 			a.take(c)
 		}
 	}
+}
+
+// awaitTurn makes a lane wait for one of its sink's slots. Nothing is recorded yet, so a change of leader is harmless.
+func (sc *sinkCaller) awaitTurn(out *outCall) {
+	ctx, cancel := context.WithCancel(sc.a.leadership.Context())
+	out.cancel, sc.calls[out.source] = cancel, out
+	system, self := sc.a.node.system, sc.a.self
+	system.Go(func() {
+		out.turn.Wait(ctx)
+		system.Send(self, out)
+	})
 }
 
 // startCall calls the external system once the attempt has been committed to the ledger. The call uses the
@@ -154,7 +208,7 @@ func (sc *sinkCaller) startCall(out *outCall) {
 	})
 }
 
-// returned handles the receiver's answer to a call.
+// returned handles the end of a call's wait for its turn, or of its attempt.
 func (sc *sinkCaller) returned(out *outCall) {
 	a := sc.a
 	if sc.calls[out.source] != out || a.phase != active || a.leadership.Context().Err() != nil {
@@ -163,8 +217,26 @@ func (sc *sinkCaller) returned(out *outCall) {
 	}
 	out.cancel()
 	delete(sc.calls, out.source)
+	if out.turn != nil {
+		// The latest delivery decides, because it may be an operator's skip.
+		last := len(out.waiting) - 1
+		sc.advance(out.waiting[last], out.waiting[last].Work.(*Delivery), out.turn)
+		for _, c := range out.waiting[:last] {
+			a.take(c)
+		}
+		return
+	}
+	defer a.settled(func(error) { sc.release(out) })
 	sc.carryOut(out.source, out.attempt.End(a.current.state.(*sinkv1.Ledger)), out.waiting)
-	a.settled(func(error) { a.shard.sinkCalls.leave() })
+}
+
+// release frees a call's slot, and lets a handover proceed without it.
+func (sc *sinkCaller) release(out *outCall) {
+	out.turn.Release()
+	if out.attempt != nil {
+		out.attempt.Release()
+		sc.a.shard.sinkCalls.leave()
+	}
 }
 
 // abortCall cancels a call to the external system whose result cannot be committed. The next activation
@@ -175,9 +247,13 @@ func (sc *sinkCaller) abortCall(out *outCall) {
 	}
 	out.cancel()
 	delete(sc.calls, out.source)
-	sc.a.shard.sinkCalls.leave()
+	sc.release(out)
+	reason := entity.OutcomeUnknown
+	if out.attempt == nil {
+		reason = entity.NotExecuted
+	}
 	for _, c := range out.waiting {
-		c.Refuse(entity.Errorf(entity.OutcomeUnknown,
+		c.Refuse(entity.Errorf(reason,
 			"node %s interrupted a call, probably because the shard changed its leader", sc.a.cfg.Node))
 	}
 }
@@ -239,21 +315,43 @@ func (sc *sinkCaller) composeStep(s *inboundLane, step sink.Step) (*recordv1.Com
 	return commit, nil
 }
 
+// settleCall commits an operator's decision on a call.
 func (sc *sinkCaller) settleCall(c *admission.Call, req *nodev1.SettleCallRequest) {
-	if !sc.isSink() {
-		c.Refuse(entity.Errorf(entity.Invalid, "sink %.64q is not defined", sc.a.ref.Kind))
-		return
-	}
-	ledger, err := sc.ledger()
-	if err == nil {
-		ledger, err = sink.Settle(ledger, req)
-	}
-	if err == nil {
-		err = sc.record(nil, sink.Step{Ledger: ledger})
-	}
+	res, err := sc.decide(req)
 	if err != nil {
 		c.Refuse(err)
 		return
 	}
-	sc.a.settled(func(err error) { c.Answer(nil, err) })
+	sc.a.settled(func(err error) { c.Answer(res, err) })
+}
+
+func (sc *sinkCaller) decide(req *nodev1.SettleCallRequest) (*nodev1.SettleCallResponse, error) {
+	a, source := sc.a, protoref.Entity(req.GetEvent().GetSource())
+	if !sc.isSink() {
+		return nil, entity.Errorf(entity.Invalid, "sink %.64q is not defined", a.ref.Kind)
+	}
+	ledger, err := sc.ledger(false)
+	if err != nil {
+		return nil, err
+	}
+	if req.GetGiveUp() {
+		switch s, err := a.inbox.lane(source); {
+		case err != nil:
+			return nil, a.node.errUnread(err)
+		case s.orderOf(req.GetEvent()) == known:
+			return nil, entity.Errorf(entity.Invalid, "the call has already ended")
+		case s.orderOf(req.GetEvent()) == beyond:
+			// The ledger has one entry for each lane, and this one would replace that of an earlier event.
+			return nil, entity.Errorf(entity.Invalid, "only the first waiting event of a lane can be given up")
+		}
+	}
+	out := sc.calls[source]
+	ledger, res, err := a.cfg.Sinks.Decide(ledger, req, out != nil && out.attempt != nil)
+	if err != nil || req.GetDryRun() {
+		return res, err
+	}
+	if out != nil && out.turn != nil {
+		out.cancel() // end the wait, so that the lane acts on the decision
+	}
+	return res, sc.record(nil, sink.Step{Ledger: ledger})
 }

@@ -48,7 +48,7 @@ type Page struct {
 // a sink.
 //
 // The invariant is that every active lane with events is busy in a relay, or will be found by a pass over the
-// outbox, or belongs to an activation that has failed and will be restarted.
+// outbox, or has an alarm, or belongs to an activation that has failed and will be restarted.
 //
 // A Backlog is safe for concurrent use.
 type Backlog struct {
@@ -61,6 +61,7 @@ type Backlog struct {
 	mu           sync.Mutex
 	used         int64 // the bytes of all lanes in memory
 	retrying     int64 // the part of them that belongs to failing lanes
+	alarmBytes   int64
 	destinations map[string]*destination
 }
 
@@ -80,6 +81,9 @@ type destination struct {
 	laneBytes int64
 	// These count the lanes in memory: those that have not failed, and those that wait to retry.
 	sending, retrying int64
+	// resumed counts those among the former that have waited on disk.
+	resumed int64
+	alarms  alarms
 	// setAside is set if a lane was set aside since the latest pass over the outbox began.
 	setAside bool
 	draining bool // set while a goroutine makes such passes
@@ -104,6 +108,9 @@ func (b *Backlog) Stop() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.cancel()
+	for _, d := range b.destinations {
+		b.scheduleAlarms(d)
+	}
 }
 
 // PageSize returns the number of lanes that may be passed to relays at once.
@@ -161,7 +168,7 @@ func (b *Backlog) HasSetAside(kind string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	d := b.destinations[kind]
-	return d != nil && d.draining
+	return d != nil && (d.draining || len(d.alarms.heap) > 0)
 }
 
 // RoutesChanged ends the backoff of all destinations, because their shards may have new leaders.
@@ -181,7 +188,9 @@ func (b *Backlog) RoutesChanged() {
 func (b *Backlog) Tidy() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	maps.DeleteFunc(b.destinations, func(_ string, d *destination) bool { return d.sending+d.retrying == 0 && !d.draining })
+	maps.DeleteFunc(b.destinations, func(_ string, d *destination) bool {
+		return d.sending+d.retrying == 0 && !d.draining && len(d.alarms.heap) == 0
+	})
 }
 
 // destination returns the state of the lanes to a kind. The caller holds mu.
@@ -221,9 +230,18 @@ func (b *Backlog) room(d *destination, extra int64) int64 {
 	return max(room, 1-d.sending, 0)
 }
 
+// roomToResume returns how many lanes to d may be resumed from disk now. While lanes to a sink fail, those from
+// disk take at most half of the remaining room, so that a new lane is not set aside behind them. The caller holds mu.
+func (b *Backlog) roomToResume(d *destination) int64 {
+	if d.laneBytes != sinkLaneBytes || d.retrying == 0 {
+		return b.room(d, headroom)
+	}
+	return max((b.room(d, 0)-d.resumed)/2, headroom/4-d.resumed, 0)
+}
+
 // enter counts a lane that becomes busy. If there is no room, it sets the lane aside and returns false. A
 // lane that an operator changes always enters.
-func (b *Backlog) enter(l *Lane) bool {
+func (b *Backlog) enter(source entity.Ref, l *Lane) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	d, extra := b.destination(l.to.Kind), int64(0)
@@ -232,7 +250,14 @@ func (b *Backlog) enter(l *Lane) bool {
 	}
 	if b.room(d, extra) == 0 && !l.awaited() {
 		b.setAside(d)
+		if d.laneBytes == sinkLaneBytes && d.retrying > 0 && !l.resumed {
+			b.setAlarm(d, &alarm{lane: LaneName{source, l.to}, at: time.Now()})
+		}
 		return false
+	}
+	b.clearAlarm(d, LaneName{source, l.to})
+	if l.resumed {
+		d.resumed++
 	}
 	l.counted = d
 	d.sending++
@@ -249,9 +274,18 @@ func (b *Backlog) leave(l *Lane) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.endRetrying(l)
-	l.counted, l.resumed = nil, false
+	b.endResumed(l)
+	l.counted = nil
 	d.sending--
 	b.used -= d.laneBytes
+}
+
+// endResumed stops counting a lane as one from disk. The caller holds mu.
+func (b *Backlog) endResumed(l *Lane) {
+	if l.resumed {
+		l.resumed = false
+		l.counted.resumed--
+	}
 }
 
 // endRetrying counts a lane as one that has not failed. The caller holds mu.
@@ -274,8 +308,12 @@ func (b *Backlog) keepRetrying(l *Lane) bool {
 	if d.retrying >= maxRetrying || b.retrying >= b.limit()/4 {
 		d.failed++
 		b.setAside(d)
+		if a := l.pause.alarm; a != nil {
+			b.setAlarm(d, a)
+		}
 		return false
 	}
+	b.endResumed(l)
 	l.retrying = true
 	d.sending, d.retrying, b.retrying = d.sending-1, d.retrying+1, b.retrying+d.laneBytes
 	return true
@@ -296,7 +334,7 @@ func (b *Backlog) delivered(l *Lane) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.endRetrying(l)
-	l.resumed = false
+	b.endResumed(l)
 	l.counted.delivered++
 }
 
@@ -315,6 +353,7 @@ func (b *Backlog) drain(d *destination) {
 			if !ok {
 				continue
 			}
+			lanes = b.withoutPostponed(d, lanes)
 			if len(lanes) > 0 {
 				b.Resume(Page{Lanes: lanes})
 			}
@@ -357,7 +396,7 @@ func (b *Backlog) sleep(delay time.Duration, wake <-chan struct{}) bool {
 func (b *Backlog) planPage(d *destination) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	retry, size := b.cfg.Retry, min(b.room(d, headroom), maxPage)
+	retry, size := b.cfg.Retry, min(b.roomToResume(d), maxPage)
 	switch {
 	case d.delivered > 0 && 4*d.delivered >= d.failed:
 		d.delay = retry.First

@@ -12,7 +12,7 @@ import (
 )
 
 // Change is an operator's request to pause or resume a lane, or to skip its first event. The field To is the
-// lane's destination.
+// lane's destination. A Change without an Update only ends the lane's backoff.
 type Change struct {
 	To     entity.Ref
 	Update *recordv1.LaneUpdate

@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
+	"writ/actors/sink"
 	"writ/internal/base/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -57,7 +58,7 @@ type Lane struct {
 	busy  bool     // set while the lane is counted in Counts.Relaying
 
 	counted  *destination // where the Backlog counts the lane, or nil
-	resumed  bool         // set if the lane has waited in the store, until its next success
+	resumed  bool         // set if the lane has waited in the store, until its next result
 	retrying bool         // set while the Backlog counts the lane as failing
 }
 
@@ -90,6 +91,8 @@ type pause struct {
 	// transient is set if a transient error caused the pause. Such a pause ends early when shards may have
 	// new leaders (see RoutesChanged).
 	transient bool
+	// alarm takes the place of the timer if the lane is set aside. It may be nil.
+	alarm *alarm
 }
 
 // retries tracks the failures of a lane since its last successful delivery.
@@ -228,7 +231,17 @@ func (r *relay) failedTransiently(l *Lane, err error) {
 		asked = min(e.RetryAfter, maxRetryAfter)
 	}
 	r.Errors.note(r, l, err)
-	r.backOff(l, asked).transient = true
+	wait, due := max(asked, l.retry.delay.NextBackOff()), sink.DueOf(err)
+	if due.In > 0 {
+		wait = min(wait, due.In)
+	} else if l.retry.failures == 1 && !l.resumed && r.cfg.Sinks.MayBe(l.to.Kind) {
+		due.In = max(wait, time.Second) // a change of leader must not put a new lane behind those that fail
+	}
+	p := r.pauseFor(l, wait)
+	p.transient = true
+	if due.In > 0 {
+		p.alarm = &alarm{lane: LaneName{r.Ref, l.to}, at: time.Now().Add(due.In), postponed: due.Postponed}
+	}
 }
 
 func (r *relay) retries(l *Lane) *retries {
@@ -240,12 +253,13 @@ func (r *relay) retries(l *Lane) *retries {
 	return l.retry
 }
 
-// backOff pauses a lane for the next delay of its exponential backoff, or for the given minimum if that is
-// longer.
-func (r *relay) backOff(l *Lane, minimum time.Duration) *pause {
+// backOff pauses a lane for the next delay of its exponential backoff.
+func (r *relay) backOff(l *Lane) *pause { return r.pauseFor(l, r.retries(l).delay.NextBackOff()) }
+
+func (r *relay) pauseFor(l *Lane, wait time.Duration) *pause {
 	l.endPause()
 	p := &pause{lane: l}
-	p.timer = time.AfterFunc(max(minimum, r.retries(l).delay.NextBackOff()), func() { r.tell(p) })
+	p.timer = time.AfterFunc(wait, func() { r.tell(p) })
 	l.pause = p
 	return p
 }

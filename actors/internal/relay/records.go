@@ -133,7 +133,7 @@ func (r *relay) written(m *written) {
 		r.committed(l, m.update)
 	case !r.stopped():
 		r.cfg.Logger.Debug("a lane update failed", r.attr(), slog.Any("error", m.err))
-		r.backOff(l, 0).transient = true
+		r.backOff(l).transient = true
 		l.writeFailed = true
 		// Read the lane's state from the store again, because the update may have taken effect despite the
 		// error.
@@ -154,7 +154,7 @@ func (r *relay) committed(l *Lane, u *recordv1.LaneUpdate) {
 		// parks the lane next.
 		if int(l.state.attempts) < r.maxAttempts(d) && !r.stopped() {
 			l.verdict = nil
-			r.backOff(l, 0)
+			r.backOff(l)
 		}
 	case *recordv1.LaneUpdate_Skip:
 		l.state.attempts, l.verdict = 0, nil

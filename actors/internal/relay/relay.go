@@ -148,7 +148,12 @@ func (r *relay) work(message any) {
 		r.taken()
 	case *Change:
 		l := r.lane(m.To)
-		l.changes = append(l.changes, m)
+		if m.Update == nil {
+			l.endPause()
+			r.sender.system.Send(r.Owner, m)
+		} else {
+			l.changes = append(l.changes, m)
+		}
 		if l.writing {
 			r.flushNow()
 		}
@@ -281,7 +286,7 @@ func (r *relay) step(l *Lane, fresh ...*recordv1.Row) {
 		return
 	}
 	if !l.busy && !l.quiescent() {
-		if !r.Backlog.enter(l) {
+		if !r.Backlog.enter(r.Ref, l) {
 			r.lanes.Delete(l.to)
 			return
 		}

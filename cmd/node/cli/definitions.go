@@ -32,7 +32,7 @@ type definitionCommands[C definitionClass] struct {
 	Set    definitionsSet[C]    `cmd:"" help:"Create or replace the definitions in a JSON file. Others are left unchanged."`
 	Show   definitionsShow[C]   `cmd:"" help:"Show one definition and its state."`
 	Check  definitionsCheck[C]  `cmd:"" help:"Check that every node can read the secrets and reach the external system, without side effects. Exits with 1 if one cannot."`
-	Pause  definitionsPause[C]  `cmd:"" help:"Pause one definition until it is resumed."`
+	Pause  definitionsPause[C]  `cmd:"" help:"Pause one definition until it is resumed. For a sink, wait up to 35 seconds for its running calls."`
 	Resume definitionsResume[C] `cmd:"" help:"Resume a paused definition."`
 	Remove definitionsRemove[C] `cmd:"" help:"Remove a definition."`
 }
@@ -101,7 +101,11 @@ func (c *definitionsRemove[C]) Run(ctx context.Context, std streams, admin nodev
 
 // Run implements the subcommand.
 func (c *definitionsPause[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	return c.change(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Pause: []string{c.Name}})
+	err := c.change(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Pause: []string{c.Name}})
+	if err == nil && c.of.class() == nodev1.Definition_SINK {
+		awaitCalls(ctx, admin, std.err, c.Name)
+	}
+	return err
 }
 
 // Run implements the subcommand.

@@ -115,6 +115,11 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 		if !c.Verbose {
 			level.Set(slog.LevelError) // hide the warnings about lost peers that the nodes log while they stop
 		}
+		var finishing sync.WaitGroup
+		for _, n := range nodes {
+			finishing.Go(func() { n.FinishSinkCalls(context.Background()) })
+		}
+		finishing.Wait()
 		return nil
 	case err := <-failed:
 		return err
@@ -127,6 +132,7 @@ func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, worker *d
 	if err := awaitReady(ctx, nodes, std.err); err != nil {
 		return err
 	}
+	worker.ownSinks = wanted[0].GetSet()
 	if err := worker.start(ctx); err != nil {
 		return err
 	}

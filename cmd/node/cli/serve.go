@@ -74,7 +74,8 @@ func (c *clusterFlags) limitMemory(log *slog.Logger) uint64 {
 	return limit.Bytes
 }
 
-// drainTimeout limits a graceful shutdown. The process exits after it in any case.
+// drainTimeout limits a graceful shutdown, once the calls to sinks have finished.
+// The process exits after it in any case.
 const drainTimeout = 8 * time.Second
 
 // Run implements the subcommand.
@@ -143,6 +144,7 @@ func (c *serveCommand) serve(ctx context.Context, config node.Config) (recreate 
 	}
 	select {
 	case <-ctx.Done():
+		n.FinishSinkCalls(context.Background())
 	case err = <-n.Failed():
 	}
 	stopCtx, cancel := context.WithTimeout(context.Background(), drainTimeout)

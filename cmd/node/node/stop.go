@@ -8,13 +8,18 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"writ/connectors"
 )
 
 // These are the timeouts of the steps of a graceful stop.
 const (
-	transferTimeout = 2 * time.Second
-	inFlightTimeout = 4 * time.Second
-	leaveTimeout    = time.Second
+	sinkCallsTimeout = connectors.DefaultTimeout + time.Second
+	transferTimeout  = 2 * time.Second
+	inFlightTimeout  = 4 * time.Second
+	leaveTimeout     = time.Second
+	// afterSinkCalls is the time that the wait for sinks leaves for the other steps.
+	afterSinkCalls = 8 * time.Second
 )
 
 // ErrUnfinished is wrapped by the error of a Stop that ran out of time. It is still safe to exit the process:
@@ -22,8 +27,9 @@ const (
 // shard files.
 var ErrUnfinished = errors.New("the stop did not finish in time")
 
-// Stop shuts the node down gracefully. It marks the node as not ready, transfers its leaderships, finishes
-// the calls in progress, leaves gossip and closes the files. It may be called several times; each call waits
+// Stop shuts the node down gracefully. It marks the node as not ready, lets its calls to sinks finish for as long as
+// the context's deadline allows (see [Node.FinishSinkCalls]), transfers its leaderships, finishes
+// the requests in progress, leaves gossip and closes the files. It may be called several times; each call waits
 // for the same shutdown until its own context ends. If Stop returns ErrUnfinished, the node must not be
 // started again in this process.
 func (n *Node) Stop(ctx context.Context) error {
@@ -45,6 +51,7 @@ func (n *Node) Stop(ctx context.Context) error {
 // These constants name the steps of a stop that can be slow. If Stop times out, its error includes the name
 // of the current step.
 const (
+	stepSinks    = "finishing calls to sinks"
 	stepTransfer = "transferring leaderships"
 	stepCalls    = "finishing calls in progress"
 	stepGossip   = "leaving gossip"
@@ -64,10 +71,28 @@ func (n *Node) stopping() string {
 	return step
 }
 
-func (n *Node) stop(ctx context.Context) error {
+// FinishSinkCalls is the first step of [Node.Stop], which must follow. It marks the node as not ready, starts no more
+// calls to sinks, and waits up to 31 seconds for the running ones. Call it to give that wait a context of its own.
+func (n *Node) FinishSinkCalls(ctx context.Context) {
+	if !n.step.CompareAndSwap(nil, stepSinks) {
+		return
+	}
 	n.local.BeginStop()
 	n.healthDue.Reset(0)
 	n.log.Info("stopping")
+	ctx, cancel := context.WithTimeout(ctx, sinkCallsTimeout)
+	defer cancel()
+	n.local.FinishSinkCalls(ctx)
+}
+
+func (n *Node) stop(ctx context.Context) error {
+	patience := sinkCallsTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		patience = max(time.Until(deadline)-afterSinkCalls, time.Until(deadline)/3)
+	}
+	sinks, endSinks := context.WithTimeout(ctx, patience)
+	n.FinishSinkCalls(sinks)
+	endSinks()
 	n.step.Store(stepTransfer)
 	transfers, endTransfers := context.WithTimeout(ctx, transferTimeout)
 	n.local.HandOver(transfers)

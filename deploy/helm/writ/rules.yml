@@ -343,6 +343,12 @@ groups:
           runbook: docs/operate/alerts.md#writsinknotready
           summary: Sink {{ $labels.sink }} is not ready
           description: Its calls or its check fail, a node lacks its connector or a secret, or it is declared but not defined. Run "writ sinks check {{ $labels.sink }}"; it names the node and the cause.
+      - alert: WritSinkRequestsExpire
+        expr: sum by (job, namespace, cluster, sink) (increase(writ_sink_expired_total[10m])) > 0
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writsinkrequestsexpire
+          summary: Requests to sink {{ $labels.sink }} have reached their deadlines without being sent
       - alert: WritSinkPaused
         expr: max by (job, namespace, cluster, sink) (writ_sink_paused) == 1
         for: 1h

@@ -29,12 +29,17 @@ type Kind struct {
 	Tables map[string]protoreflect.MessageType
 	// FunctionReplies names the replies of the kind's sink functions, which are stored as protobuf.
 	FunctionReplies []string
+	// SinkReplies has the type of the reply to each declared request.
+	SinkReplies map[SinkRequest]protoreflect.FullName
 	// KeyedIndexes holds the field of each index on an enum, number or time. See package indexkey.
 	KeyedIndexes map[string]protoreflect.FieldDescriptor
 	// TableUpgrades holds the conversions of table entries from former message types. It is indexed by the
 	// table's name, and then by the name of the former type.
 	TableUpgrades map[string]map[string]TableUpgrade
 }
+
+// SinkRequest names one type of request to one sink.
+type SinkRequest struct{ Sink, Type string }
 
 // Handler holds the internal fields of an entity.Handler. H is *entity.Handler, which this package cannot
 // import.

@@ -115,6 +115,9 @@ const (
 	StopReservations uint32 = 6
 	// DefinitionPreviews is the first format in which every node can preview any change of a sink or source.
 	DefinitionPreviews uint32 = 6
+	// CallControl is the first format in which a request to a sink can have a deadline, an operator can give up a
+	// call or supply its reply, and a call's hash leaves out the settings that do not identify its receiver.
+	CallControl uint32 = 7
 
 	// ReasonCodes is the first format in which lanes, timers and sources store a code beside each reason that
 	// Writ acts on.

@@ -80,6 +80,8 @@ type FunctionCall struct {
 	Key         string  `json:"key"`
 	InDoubt     bool    `json:"in_doubt,omitempty"`
 	Timeout     int64   `json:"timeout"`
+	Attempt     int     `json:"attempt,omitempty"`
+	Deadline    *int64  `json:"deadline,omitempty"`
 	Traceparent string  `json:"traceparent,omitempty"`
 }
 
@@ -120,6 +122,9 @@ type Task struct {
 	State  Span   `json:"state"`
 	Pages  []Page `json:"pages,omitempty"`
 	Steps  []Step `json:"steps"`
+	// Deadlines says that the node reads Emission.Deadline, which version 0.5.0 would ignore. It is set only for kinds
+	// that have sinks.
+	Deadlines bool `json:"deadlines,omitempty"`
 }
 
 // Page lists all entries of a table with From ≤ key < To. If To is nil, it reaches to the table's end.
@@ -172,6 +177,7 @@ type SinkAnswer struct {
 	Reply    Message           `json:"reply"`
 	Declined string            `json:"declined,omitempty"`
 	Settled  bool              `json:"settled,omitempty"`
+	Expired  bool              `json:"expired,omitempty"`
 	ID       string            `json:"id,omitempty"`
 	Status   uint32            `json:"status,omitempty"`
 	Headers  map[string]string `json:"headers,omitempty"`
@@ -241,9 +247,10 @@ type Need struct {
 
 // Emission is an emitted event.
 type Emission struct {
-	To      Address `json:"to"`
-	Message Message `json:"message"`
-	Key     *string `json:"key,omitempty"`
+	To       Address `json:"to"`
+	Message  Message `json:"message"`
+	Key      *string `json:"key,omitempty"`
+	Deadline *int64  `json:"deadline,omitempty"`
 }
 
 // TimerChange sets, moves or cancels a timer.

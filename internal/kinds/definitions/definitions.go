@@ -188,9 +188,19 @@ func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsReque
 		return nil, err
 	}
 	if res.GetDone() {
+		if follower, ok := class.(Follower); ok {
+			for name := range req.GetSet() {
+				follower.Redefined(s, name, (*stored(s, req.GetClass()))[name].GetJson(), next[name].GetJson())
+			}
+		}
 		*stored(s, req.GetClass()) = next
 	}
 	return res, nil
+}
+
+// Follower is a [Class] that updates other parts of the meta state when one of its definitions is set.
+type Follower interface {
+	Redefined(s *nodev1.MetaState, name, old, next string)
 }
 
 // accept validates a definition, and returns its text in the canonical form in which it is stored.

@@ -128,6 +128,8 @@ func (a *sinkAnswer) encode(f *workerproto.Frame) *workerproto.SinkAnswer {
 	}
 	switch {
 	case raw.GetTaken():
+	case raw.GetExpired():
+		out.Declined, out.Expired = "not sent: its deadline has passed", true
 	case raw.GetSettled():
 		out.Declined = "an operator gave up the call"
 	case raw.GetHeaders()[reasonHeader] != "":

@@ -171,7 +171,7 @@ func (c *conn) failTasks() {
 		t.done <- errUnsent
 	}
 	for _, f := range c.calls {
-		f.done <- errLost
+		close(f.done)
 	}
 	c.sent, c.queue, c.calls = nil, nil, nil
 }

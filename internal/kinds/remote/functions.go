@@ -20,6 +20,16 @@ var ErrNotCalled = errors.New("the function was not called")
 
 var errTooManyCalls = fmt.Errorf("each worker has %d calls that have not returned: give the function's I/O a timeout, and restart the workers", maxCalls)
 
+// RunningError is the error of a [Pool.Call] whose context has ended while the function was running.
+type RunningError struct {
+	// Ended is closed when the function has returned, or its worker is lost.
+	Ended <-chan struct{}
+	cause error
+}
+
+func (e *RunningError) Error() string { return "the function has not returned: " + e.cause.Error() }
+func (e *RunningError) Unwrap() error { return e.cause }
+
 // functionCall is one call of a sink function. The pool's mutex protects its mutable fields.
 type functionCall struct {
 	call      workerproto.FunctionCall
@@ -27,7 +37,7 @@ type functionCall struct {
 	sent      bool
 	abandoned bool
 	returned  *workerproto.Frame
-	done      chan error
+	done      chan struct{} // closed when the function has returned, or its worker is lost
 }
 
 // Call runs a sink function in a worker of the kind that has emitted the request. It returns the function's
@@ -44,15 +54,18 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	t.killedAt = record.killedAt
 	deadline, _ := ctx.Deadline()
 	call.Timeout = time.Until(deadline).Microseconds()
-	f := &functionCall{call: call, request: request, done: make(chan error, 1)}
+	f := &functionCall{call: call, request: request, done: make(chan struct{})}
 	c, err := p.enqueue(t, f)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, err)
 	}
 	select {
-	case err = <-f.done:
+	case <-f.done:
+		if f.returned == nil {
+			err = errLost
+		}
 	case <-ctx.Done():
-		err = fmt.Errorf("the function has not returned: %w", ctx.Err())
+		err = &RunningError{Ended: f.done, cause: ctx.Err()}
 	}
 	switch sent := c.abandon(t, f); {
 	case !sent:
@@ -141,7 +154,7 @@ func (c *conn) returned(frame *workerproto.Frame) error {
 		return errMismatch
 	}
 	c.calls[i].returned = frame
-	c.calls[i].done <- nil
+	close(c.calls[i].done)
 	c.calls = slices.Delete(c.calls, i, i+1)
 	return nil
 }

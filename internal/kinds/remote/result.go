@@ -136,10 +136,12 @@ func (h *call) emit(e workerproto.Emission) error {
 	event, err := h.event(e.To, e.Message)
 	switch to := entity.To(e.To.Kind, e.To.ID); {
 	case err != nil:
-	case e.Key != nil:
-		h.c.EmitWithKey(to, event, *e.Key)
+	case e.Key == nil:
+		h.c.EmitWith(to, event, entity.EmitOptions{Deadline: instant(e.Deadline)})
+	case *e.Key == "": // the runtime refuses it
+		h.c.EmitWithKey(to, event, "")
 	default:
-		h.c.Emit(to, event)
+		h.c.EmitWith(to, event, entity.EmitOptions{Key: *e.Key, Deadline: instant(e.Deadline)})
 	}
 	return err
 }

@@ -26,12 +26,13 @@ type Replicas struct {
 	mu          sync.Mutex
 	leaderships map[uint32]*replica.Leadership // the latest leadership that each open shard actor was given
 	unopened    map[uint32]string              // why the latest attempt to open a replica has failed
+	moves       map[uint32]*move
 }
 
 // NewReplicas returns the manager of p's replicas. Each Leadership is passed through the function wrap before
 // the runtime gets it.
 func NewReplicas(p *Parts, wrap func(l *replica.Leadership, shard uint32) actors.Leadership) *Replicas {
-	return &Replicas{parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}, unopened: map[uint32]string{}}
+	return &Replicas{parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}, unopened: map[uint32]string{}, moves: map[uint32]*move{}}
 }
 
 // Lead passes a new leadership to the shard's actor, unless the actor already has it. If the shard actor is
@@ -192,7 +193,7 @@ func (r *Replicas) Statuses() []*nodev1.ShardStatus { return r.parts.statuses() 
 // Group implements cluster.Replicas.
 func (r *Replicas) Group(shard uint32) cluster.Group {
 	if opened := r.parts.Host.Replica(shard); opened != nil {
-		return opened
+		return patientGroup{opened, r}
 	}
 	return nil
 }

@@ -1,11 +1,9 @@
 package localnode
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"slices"
-	"time"
 
 	"writ/internal/base/shardmap"
 	"writ/persistence/replica"
@@ -48,22 +46,6 @@ func (r *Replicas) OpenChild(c replica.ShardConfig) {
 	if err := r.openActor(cluster.ReplicaConfig(c)); err != nil && !r.parts.node.Stopping() {
 		r.parts.node.Log.Error("cannot start a new shard after a split", slog.Uint64("shard", uint64(c.Shard)), slog.Any("error", err))
 	}
-}
-
-// sinkCallsWait is how long a split waits for the shard's sink calls in progress before it seals the shard.
-// The shard keeps serving commands meanwhile.
-const sinkCallsWait = 5 * time.Second
-
-// BeforeSeal waits up to sinkCallsWait for a shard's sink calls in progress to finish. It blocks new sink
-// calls until release is called.
-func (p *Parts) BeforeSeal(ctx context.Context, shard uint32) (release func()) {
-	ctx, cancel := context.WithTimeout(ctx, sinkCallsWait)
-	defer cancel()
-	open, release := p.Runtime.HoldSinkCalls(ctx, shard)
-	if open > 0 {
-		p.node.Log.Warn("a split interrupts calls to sinks that have not been answered", slog.Uint64("shard", uint64(shard)), slog.Int("calls", open))
-	}
-	return release
 }
 
 // sealedHere reports whether the local replica of a shard has applied its seal.

@@ -77,6 +77,9 @@ func (a *admin) changeLane(ctx context.Context, shard uint32, at persistence.Lan
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
+	if update == nil && req.GetVerb() == nodev1.ChangeLaneRequest_REPLAY {
+		_ = p.Runtime.WakeLane(ctx, shard, at.Source, at.Destination) // otherwise the lane retries by itself
+	}
 	if update != nil { // nil means that there is nothing to change
 		update.Source, update.Destination = protoref.Of(at.Source), protoref.Of(at.Destination)
 		if err := p.Runtime.UpdateLane(ctx, shard, update); err != nil {

@@ -25,7 +25,8 @@ func (a *admin) settleCall(ctx context.Context, shard uint32, req *nodev1.Settle
 	if leadership == nil {
 		return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.SettleCall)
 	}
-	return &nodev1.SettleCallResponse{}, grpcerr.ToStatus(p.Runtime.SettleCall(ctx, shard, req))
+	res, err := p.Runtime.SettleCall(ctx, shard, req)
+	return res, grpcerr.ToStatus(err)
 }
 
 // CountCalls implements AdminService.
@@ -60,7 +61,8 @@ func (a *admin) EraseCallReasons(ctx context.Context, req *nodev1.EraseCallReaso
 			res.UndefinedSinks = append(res.UndefinedSinks, ref.Kind)
 			return nil
 		}
-		return a.node.Parts().Runtime.SettleCall(ctx, req.GetShard(), &nodev1.SettleCallRequest{Entity: protoref.Of(ref), EraseReasons: true})
+		_, err := a.node.Parts().Runtime.SettleCall(ctx, req.GetShard(), &nodev1.SettleCallRequest{Entity: protoref.Of(ref), EraseReasons: true})
+		return err
 	})
 	return res, grpcerr.ToStatus(err)
 }

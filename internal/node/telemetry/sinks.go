@@ -9,7 +9,7 @@ import (
 // sinkMetrics counts sink calls, and exports the state of each sink at each scrape.
 type sinkMetrics struct {
 	node                        Sources
-	calls                       *prometheus.CounterVec
+	calls, expired, postponed   *prometheus.CounterVec
 	replays, duplicates         prometheus.Counter
 	open, ready, paused, parked *prometheus.Desc
 }
@@ -22,6 +22,12 @@ func newSinkMetrics() *sinkMetrics {
 		calls: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "writ_sink_calls_total", Help: "Attempts to send an event to an external system, by outcome: taken, replayed, refused, trouble or unknown.",
 		}, []string{"sink", "outcome"}),
+		expired: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "writ_sink_expired_total", Help: "Requests to a sink that ended at their deadline without having had an effect.",
+		}, []string{"sink"}),
+		postponed: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "writ_sink_postponed_total", Help: "Attempts that a sink function answered with NotYet. They are not part of writ_sink_calls_total.",
+		}, []string{"sink"}),
 		replays: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "writ_external_call_idempotent_replay_total", Help: "Sink calls that the receiver recognized as duplicates.",
 		}),
@@ -45,9 +51,17 @@ func (m *sinkMetrics) count(sink string, outcome connectors.Outcome, repeated bo
 	}
 }
 
+// CountExpiredCall counts a request to a sink that has ended at its deadline.
+func (m *Metrics) CountExpiredCall(sink string) { m.sinks.expired.WithLabelValues(sink).Inc() }
+
+// CountPostponedCall counts an attempt that was answered with NotYet.
+func (m *Metrics) CountPostponedCall(sink string) { m.sinks.postponed.WithLabelValues(sink).Inc() }
+
 // Describe implements prometheus.Collector.
 func (m *sinkMetrics) Describe(out chan<- *prometheus.Desc) {
 	m.calls.Describe(out)
+	m.expired.Describe(out)
+	m.postponed.Describe(out)
 	for _, d := range []*prometheus.Desc{m.open, m.ready, m.paused, m.parked} {
 		out <- d
 	}
@@ -56,7 +70,9 @@ func (m *sinkMetrics) Describe(out chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 	m.node.Sinks.Probe() // runs in the background, so a later scrape sees the results
+	defer m.expired.Collect(out)
 	for _, name := range m.node.Sinks.Missing() {
+		m.expired.WithLabelValues(name)
 		out <- prometheus.MustNewConstMetric(m.ready, prometheus.GaugeValue, 0, name)
 	}
 	sinks := m.node.Sinks.Statuses()
@@ -69,6 +85,8 @@ func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 	for _, s := range sinks {
 		name := s.GetName()
 		unknown, refused := m.node.Survey().ParkedLanes(name)
+		m.expired.WithLabelValues(name)
+		m.postponed.WithLabelValues(name)
 		gauge(m.open, float64(s.Calls), name)
 		gauge(m.ready, boolToFloat(len(s.GetProblems()) == 0 && s.Failure == ""), name)
 		gauge(m.paused, boolToFloat(s.GetDefinition().GetPaused()), name)
@@ -79,4 +97,5 @@ func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 		}
 	}
 	m.calls.Collect(out)
+	m.postponed.Collect(out)
 }

@@ -64,6 +64,7 @@ func (c *connector) Promise() connectors.Promise {
 	p := connectors.Promise{
 		OpenMark: true, KeyWindow: time.Duration(c.KeyWindow), SendsKey: true, Timeout: c.Timeout.Or(connectors.DefaultTimeout),
 		Target: "a function in the app's workers", Duplicates: "at most once: an unknown outcome parks its lane", Format: format.SinkFunctions,
+		Tuning: []string{"timeout", "key_window", "unknown"},
 	}
 	if p.KeyWindow > 0 {
 		p.Duplicates = fmt.Sprintf("the function stops duplicates by its key for %v; after that an unknown outcome parks its lane", p.KeyWindow)
@@ -123,11 +124,18 @@ func (c *connector) send(ctx context.Context, e *connectors.Event) connectors.Re
 			return connectors.Unfit(fmt.Errorf("kind %s has no function for %s: deploy an app with one, and replay the lane", e.SourceKind, e.Type))
 		}
 	}
-	result, reply, err := c.node.Workers.Call(ctx, kinds[0], workerproto.FunctionCall{
+	call := workerproto.FunctionCall{
 		Sink: e.Sink, ID: e.Key, Tenant: e.Tenant, Source: workerproto.Address{Kind: e.SourceKind, ID: e.SourceID},
 		Message: workerproto.Message{Type: e.Type}, Key: cmp.Or(e.IdempotencyKey, e.ID), InDoubt: e.InDoubt, Traceparent: e.TraceParent,
-	}, e.Data)
-	switch {
+		Attempt: e.Attempt,
+	}
+	if !e.Deadline.IsZero() {
+		call.Deadline = new(e.Deadline.UnixMicro())
+	}
+	result, reply, err := c.node.Workers.Call(ctx, kinds[0], call, e.Data)
+	switch running, ok := errors.AsType[*remote.RunningError](err); {
+	case ok:
+		return connectors.Result{Outcome: connectors.Unknown, Reason: err.Error(), Running: running.Ended}
 	case errors.Is(err, remote.ErrNotCalled):
 		return connectors.Trouble.Because("%v", err)
 	case err != nil:
@@ -139,10 +147,12 @@ func (c *connector) send(ctx context.Context, e *connectors.Event) connectors.Re
 func outcomeOf(r *workerproto.Result, reply []byte) (result connectors.Result) {
 	switch {
 	case r.Error != nil:
-		return connectors.Unknown.Because("the function failed: %s", *r.Error)
+		result = connectors.Unknown.Because("the function failed: %s", *r.Error)
+		result.LaneOnly = true
 	case r.NotYet != nil:
 		result = connectors.Trouble.Because("the function asks for a retry: %s %s", r.NotYet.Reason, r.NotYet.Message)
 		result.RetryAfter, result.LaneOnly = time.Duration(min(r.NotYet.Pause, time.Hour.Microseconds()))*time.Microsecond, true
+		result.NotYet = true
 	case r.Reject != nil:
 		// The status 402 tells the sink that the refusal also covers earlier attempts with this key.
 		result = connectors.Refused.Because("the function rejected it: %s %s", r.Reject.Reason, r.Reject.Message)

@@ -36,6 +36,7 @@ func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nod
 	}
 	wg.Wait()
 	for _, info := range own.GetDefinitions() {
+		info.RunningCalls = 0
 		having := map[string][]string{} // nodes by problem
 		for i, node := range nodes {
 			for _, problem := range problemsIn(views[i], info) {
@@ -44,6 +45,7 @@ func Definitions(ctx context.Context, admin nodev1.AdminServiceClient, class nod
 			for _, seen := range views[i].GetDefinitions() {
 				if seen.GetName() == info.GetName() {
 					info.Warnings = append(info.Warnings, seen.GetWarnings()...)
+					info.RunningCalls += seen.GetRunningCalls()
 					if seen.GetEffectiveJson() != info.GetEffectiveJson() && seen.GetDefinition().GetRevision() == info.GetDefinition().GetRevision() {
 						info.Warnings = append(info.Warnings, "the nodes' binaries declare different settings for it: finish the deploy")
 					}

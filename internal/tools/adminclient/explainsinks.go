@@ -74,7 +74,9 @@ func callDetails(c *sinkv1.Call) (parts []string) {
 		{c.GetStatus() != 0, "the receiver answered " + answer},
 		{reason != "", reason},
 		{c.GetReplayed(), "the receiver recognized the event as a duplicate"},
-		{c.GetSettled(), "an operator has settled it"},
+		{c.GetExpired(), "its deadline passed before it had any effect"},
+		{c.GetGivenUp(), "an operator has given it up"},
+		{c.GetSettled() && !c.GetGivenUp(), "an operator has settled it"},
 		{c.GetInDoubt() && !c.GetSettled(), "it may have taken effect"},
 	} {
 		if part.applies {

@@ -105,12 +105,48 @@ func UnknownCalls(ctx context.Context, admin nodev1.AdminServiceClient, name str
 // EmitterOf names the entity whose event a call carries.
 func EmitterOf(call *sinkv1.Call) string { return call.GetSourceKind() + "/" + call.GetSourceId() }
 
+// Verdict is an operator's statement on an unknown call.
+type Verdict struct {
+	Outcome sinkv1.Call_State
+	Reply   []byte // the receiver's reply as JSON, or nil
+}
+
+// Check returns an error if the cluster would refuse the reply of a verdict. It changes nothing.
+func (u UnknownCall) Check(ctx context.Context, admin nodev1.AdminServiceClient, v Verdict) error {
+	if len(v.Reply) == 0 {
+		return nil
+	}
+	if err := RequireCallControl(ctx, admin, "supplying a reply"); err != nil {
+		return err
+	}
+	return u.record(ctx, admin, v, true)
+}
+
+// RequireCallControl returns an error unless all nodes know the fields that format 7 adds to SettleCallRequest. An
+// older node would ignore them, even dry_run.
+func RequireCallControl(ctx context.Context, admin nodev1.AdminServiceClient, what string) error {
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return err
+	}
+	return format.Require(status.GetMeta().GetActiveFormat(), format.CallControl, what)
+}
+
+func (u UnknownCall) record(ctx context.Context, admin nodev1.AdminServiceClient, v Verdict, dryRun bool) error {
+	event, err := firstEvent(ctx, admin, u.Lane)
+	if err == nil {
+		_, err = admin.SettleCall(ctx, &nodev1.SettleCallRequest{
+			Entity: u.Lane.Info.GetDestination(), EventId: u.GetEventId(), Attempts: u.GetAttempts(), Event: event,
+			Verdict: v.Outcome, Reply: v.Reply, DryRun: dryRun,
+		})
+	}
+	return err
+}
+
 // Settle records the outcome of the call, and replays its lane. It fails if the call was attempted again
-// since it was listed.
-func (u UnknownCall) Settle(ctx context.Context, admin nodev1.AdminServiceClient, verdict sinkv1.Call_State) error {
-	if _, err := admin.SettleCall(ctx, &nodev1.SettleCallRequest{
-		Entity: u.Lane.Info.GetDestination(), EventId: u.GetEventId(), Attempts: u.GetAttempts(), Verdict: verdict,
-	}); err != nil {
+// since it was listed. A verdict with a reply must have passed [UnknownCall.Check].
+func (u UnknownCall) Settle(ctx context.Context, admin nodev1.AdminServiceClient, v Verdict) error {
+	if err := u.record(ctx, admin, v, false); err != nil {
 		return err
 	}
 	if _, err := (Change{Action: nodev1.ChangeLaneRequest_REPLAY}).Apply(ctx, admin, &u.Lane); err != nil {

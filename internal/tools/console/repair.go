@@ -98,7 +98,7 @@ func (c *console) repair(ctx context.Context, r *http.Request) (any, error) {
 func (c *console) repairLane(ctx context.Context, o operation, seen seenLane) error {
 	l := adminclient.Lane{Info: &nodev1.LaneInfo{Source: seen.From, Destination: seen.To, Lane: &recordv1.Lane{Confirmed: seen.Confirmed}}}
 	if o.Action == "settle" {
-		return adminclient.UnknownCall{Call: &sinkv1.Call{EventId: o.Event, Attempts: o.Attempts}, Lane: l}.Settle(ctx, c.admin, o.Verdict)
+		return adminclient.UnknownCall{Call: &sinkv1.Call{EventId: o.Event, Attempts: o.Attempts}, Lane: l}.Settle(ctx, c.admin, adminclient.Verdict{Outcome: o.Verdict})
 	}
 	_, err := changeOf(o.Action).Apply(ctx, c.admin, &l)
 	return err

@@ -35,7 +35,7 @@ func (o *overlay) changeProduct() {
 	}
 	o.replace("persistence/internal/block/chunks.go", `, ChunkSize\)`, ", int(ChunkSize))")
 	o.replace("persistence/internal/shardfile/sweep.go", `block\.ChunkSize`, "int64($0)")
-	o.replace("actors/internal/relay/backlog.go", `min\(b\.room\(d, headroom\), maxPage\)`, "min(b.room(d, headroom), int64(maxPage))")
+	o.replace("actors/internal/relay/backlog.go", `min\(b\.roomToResume\(d\), maxPage\)`, "min(b.roomToResume(d), int64(maxPage))")
 	o.replace("actors/internal/relay/records.go", `< maxLaneEvents`, "< uint64(maxLaneEvents)")
 	o.replace("actors/internal/relay/sender.go", `, maxBatchBytes$`, ", int(maxBatchBytes)")
 

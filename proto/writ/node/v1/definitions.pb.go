@@ -163,6 +163,8 @@ type DefinitionInfo struct {
 	Problems []string `protobuf:"bytes,7,rep,name=problems,proto3" json:"problems,omitempty"`
 	// Issues that need attention although it works, such as an unsafe default of version 0.2.0.
 	Warnings []string `protobuf:"bytes,8,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The number of a sink's calls that are running.
+	RunningCalls uint32 `protobuf:"varint,9,opt,name=running_calls,json=runningCalls,proto3" json:"running_calls,omitempty"`
 	// The node's binary declares it, but no operator has defined it. definition is unset.
 	Missing bool `protobuf:"varint,90,opt,name=missing,proto3" json:"missing,omitempty"`
 	// The definition merged with the binary's declaration. It is empty if no declaration is in effect.
@@ -255,6 +257,13 @@ func (x *DefinitionInfo) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *DefinitionInfo) GetRunningCalls() uint32 {
+	if x != nil {
+		return x.RunningCalls
+	}
+	return 0
 }
 
 func (x *DefinitionInfo) GetMissing() bool {
@@ -619,7 +628,16 @@ type SettleCallRequest struct {
 	// REFUSED: it did not, and is abandoned.
 	Verdict v11.Call_State `protobuf:"varint,4,opt,name=verdict,proto3,enum=writ.sink.v1.Call_State" json:"verdict,omitempty"`
 	// Settle no call, and only remove the reasons of the ledger's ended calls.
-	EraseReasons  bool `protobuf:"varint,5,opt,name=erase_reasons,json=eraseReasons,proto3" json:"erase_reasons,omitempty"`
+	EraseReasons bool `protobuf:"varint,5,opt,name=erase_reasons,json=eraseReasons,proto3" json:"erase_reasons,omitempty"`
+	// The first waiting event of the call's lane, as ShowLane returns it. give_up and reply require it.
+	Event *v1.Row `protobuf:"bytes,6,opt,name=event,proto3" json:"event,omitempty"`
+	// The next three fields need format 7.
+	// Stop the call's attempts instead of giving a verdict.
+	GiveUp bool `protobuf:"varint,7,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
+	// The receiver's reply as JSON, for the verdicts TAKEN and REFUSED.
+	Reply []byte `protobuf:"bytes,8,opt,name=reply,proto3" json:"reply,omitempty"`
+	// Check the request, and change nothing.
+	DryRun        bool `protobuf:"varint,9,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -689,8 +707,40 @@ func (x *SettleCallRequest) GetEraseReasons() bool {
 	return false
 }
 
+func (x *SettleCallRequest) GetEvent() *v1.Row {
+	if x != nil {
+		return x.Event
+	}
+	return nil
+}
+
+func (x *SettleCallRequest) GetGiveUp() bool {
+	if x != nil {
+		return x.GiveUp
+	}
+	return false
+}
+
+func (x *SettleCallRequest) GetReply() []byte {
+	if x != nil {
+		return x.Reply
+	}
+	return nil
+}
+
+func (x *SettleCallRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
 type SettleCallResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// After give_up: the call may have taken effect, so it parks instead of being declined.
+	InDoubt bool `protobuf:"varint,1,opt,name=in_doubt,json=inDoubt,proto3" json:"in_doubt,omitempty"`
+	// After give_up: an attempt is still running. If it gets a definite reply, that reply ends the call.
+	Running       bool `protobuf:"varint,2,opt,name=running,proto3" json:"running,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -723,6 +773,20 @@ func (x *SettleCallResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use SettleCallResponse.ProtoReflect.Descriptor instead.
 func (*SettleCallResponse) Descriptor() ([]byte, []int) {
 	return file_writ_node_v1_definitions_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SettleCallResponse) GetInDoubt() bool {
+	if x != nil {
+		return x.InDoubt
+	}
+	return false
+}
+
+func (x *SettleCallResponse) GetRunning() bool {
+	if x != nil {
+		return x.Running
+	}
+	return false
 }
 
 type EraseCallReasonsRequest struct {
@@ -954,7 +1018,7 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\x11CLASS_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04SINK\x10\x01\x12\n" +
 	"\n" +
-	"\x06SOURCE\x10\x02\"\xb7\x02\n" +
+	"\x06SOURCE\x10\x02\"\xdc\x02\n" +
 	"\x0eDefinitionInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\n" +
@@ -965,7 +1029,8 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\apromise\x18\x05 \x01(\tR\apromise\x12\x18\n" +
 	"\asecrets\x18\x06 \x03(\tR\asecrets\x12\x1a\n" +
 	"\bproblems\x18\a \x03(\tR\bproblems\x12\x1a\n" +
-	"\bwarnings\x18\b \x03(\tR\bwarnings\x12\x18\n" +
+	"\bwarnings\x18\b \x03(\tR\bwarnings\x12#\n" +
+	"\rrunning_calls\x18\t \x01(\rR\frunningCalls\x12\x18\n" +
 	"\amissing\x18Z \x01(\bR\amissing\x12%\n" +
 	"\x0eeffective_json\x18[ \x01(\tR\reffectiveJson\"\x8c\x01\n" +
 	"\x16ListDefinitionsRequest\x124\n" +
@@ -993,14 +1058,20 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\x10DefinitionChange\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04what\x18\x02 \x01(\tR\x04what\x12\"\n" +
-	"\fconsequences\x18\x03 \x03(\tR\fconsequences\"\xd0\x01\n" +
+	"\fconsequences\x18\x03 \x03(\tR\fconsequences\"\xc3\x02\n" +
 	"\x11SettleCallRequest\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x19\n" +
 	"\bevent_id\x18\x02 \x01(\tR\aeventId\x12\x1a\n" +
 	"\battempts\x18\x03 \x01(\rR\battempts\x122\n" +
 	"\averdict\x18\x04 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\averdict\x12#\n" +
-	"\rerase_reasons\x18\x05 \x01(\bR\feraseReasons\"\x14\n" +
-	"\x12SettleCallResponse\"/\n" +
+	"\rerase_reasons\x18\x05 \x01(\bR\feraseReasons\x12)\n" +
+	"\x05event\x18\x06 \x01(\v2\x13.writ.record.v1.RowR\x05event\x12\x17\n" +
+	"\agive_up\x18\a \x01(\bR\x06giveUp\x12\x14\n" +
+	"\x05reply\x18\b \x01(\fR\x05reply\x12\x17\n" +
+	"\adry_run\x18\t \x01(\bR\x06dryRun\"I\n" +
+	"\x12SettleCallResponse\x12\x19\n" +
+	"\bin_doubt\x18\x01 \x01(\bR\ainDoubt\x12\x18\n" +
+	"\arunning\x18\x02 \x01(\bR\arunning\"/\n" +
 	"\x17EraseCallReasonsRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\"C\n" +
 	"\x18EraseCallReasonsResponse\x12'\n" +
@@ -1058,7 +1129,8 @@ var file_writ_node_v1_definitions_proto_goTypes = []any{
 	nil,                               // 17: writ.node.v1.CountCallsResponse.SkippedBySinkEntry
 	(*v1.Ref)(nil),                    // 18: writ.record.v1.Ref
 	(v11.Call_State)(0),               // 19: writ.sink.v1.Call.State
-	(*v11.Counts)(nil),                // 20: writ.sink.v1.Counts
+	(*v1.Row)(nil),                    // 20: writ.record.v1.Row
+	(*v11.Counts)(nil),                // 21: writ.sink.v1.Counts
 }
 var file_writ_node_v1_definitions_proto_depIdxs = []int32{
 	1,  // 0: writ.node.v1.DefinitionInfo.definition:type_name -> writ.node.v1.Definition
@@ -1069,15 +1141,16 @@ var file_writ_node_v1_definitions_proto_depIdxs = []int32{
 	7,  // 5: writ.node.v1.ChangeDefinitionsResponse.changes:type_name -> writ.node.v1.DefinitionChange
 	18, // 6: writ.node.v1.SettleCallRequest.entity:type_name -> writ.record.v1.Ref
 	19, // 7: writ.node.v1.SettleCallRequest.verdict:type_name -> writ.sink.v1.Call.State
-	15, // 8: writ.node.v1.CountCallsResponse.by_sink:type_name -> writ.node.v1.CountCallsResponse.BySinkEntry
-	16, // 9: writ.node.v1.CountCallsResponse.closed_by_sink:type_name -> writ.node.v1.CountCallsResponse.ClosedBySinkEntry
-	17, // 10: writ.node.v1.CountCallsResponse.skipped_by_sink:type_name -> writ.node.v1.CountCallsResponse.SkippedBySinkEntry
-	20, // 11: writ.node.v1.CountCallsResponse.BySinkEntry.value:type_name -> writ.sink.v1.Counts
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	20, // 8: writ.node.v1.SettleCallRequest.event:type_name -> writ.record.v1.Row
+	15, // 9: writ.node.v1.CountCallsResponse.by_sink:type_name -> writ.node.v1.CountCallsResponse.BySinkEntry
+	16, // 10: writ.node.v1.CountCallsResponse.closed_by_sink:type_name -> writ.node.v1.CountCallsResponse.ClosedBySinkEntry
+	17, // 11: writ.node.v1.CountCallsResponse.skipped_by_sink:type_name -> writ.node.v1.CountCallsResponse.SkippedBySinkEntry
+	21, // 12: writ.node.v1.CountCallsResponse.BySinkEntry.value:type_name -> writ.sink.v1.Counts
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_definitions_proto_init() }

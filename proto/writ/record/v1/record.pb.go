@@ -674,6 +674,8 @@ type Row struct {
 	// From format 5 on, and only in a delivery: this is the first event of a lane whose base is not 0.
 	// All earlier events between the two entities have been applied.
 	Opens bool `protobuf:"varint,16,opt,name=opens,proto3" json:"opens,omitempty"`
+	// From format 7 on, and only in a request to a sink: its deadline in Unix nanoseconds, or 0.
+	Deadline int64 `protobuf:"varint,17,opt,name=deadline,proto3" json:"deadline,omitempty"`
 	// The pending reply whose command led to this event. It needs format 4.
 	Awaited       *Awaited `protobuf:"bytes,40,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -820,6 +822,13 @@ func (x *Row) GetOpens() bool {
 		return x.Opens
 	}
 	return false
+}
+
+func (x *Row) GetDeadline() int64 {
+	if x != nil {
+		return x.Deadline
+	}
+	return 0
 }
 
 func (x *Row) GetAwaited() *Awaited {
@@ -4301,7 +4310,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aEventId\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\x87\x05\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xa3\x05\n" +
 	"\x03Row\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
@@ -4320,7 +4329,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\tcaused_at\x18\r \x01(\x03R\bcausedAt\x12\x10\n" +
 	"\x03key\x18\x0e \x01(\tR\x03key\x128\n" +
 	"\bsalvaged\x18\x0f \x01(\x0e2\x1c.writ.record.v1.Row.SalvagedR\bsalvaged\x12\x14\n" +
-	"\x05opens\x18\x10 \x01(\bR\x05opens\x121\n" +
+	"\x05opens\x18\x10 \x01(\bR\x05opens\x12\x1a\n" +
+	"\bdeadline\x18\x11 \x01(\x03R\bdeadline\x121\n" +
 	"\aawaited\x18( \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\">\n" +
 	"\bSalvaged\x12\x18\n" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +

@@ -179,8 +179,10 @@ type Answer struct {
 	// The event's idempotency key, which derives from its cause or was named by its emitter. It is empty
 	// for events from before format 4.
 	IdempotencyKey string `protobuf:"bytes,11,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The request's deadline has passed, and no attempt has had an effect. taken is false.
+	Expired       bool `protobuf:"varint,12,opt,name=expired,proto3" json:"expired,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Answer) Reset() {
@@ -290,6 +292,13 @@ func (x *Answer) GetIdempotencyKey() string {
 	return ""
 }
 
+func (x *Answer) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
 // Ledger is the state of an entity of a sink.
 type Ledger struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -357,7 +366,7 @@ func (x *Ledger) GetCounts() *Counts {
 type Counts struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Taken uint64                 `protobuf:"varint,1,opt,name=taken,proto3" json:"taken,omitempty"`
-	// Events that the receiver declined, or that an operator abandoned.
+	// Events that the receiver declined, that an operator abandoned, or that expired.
 	Declined      uint64 `protobuf:"varint,2,opt,name=declined,proto3" json:"declined,omitempty"`
 	Discarded     uint64 `protobuf:"varint,3,opt,name=discarded,proto3" json:"discarded,omitempty"`
 	Skipped       uint64 `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
@@ -441,7 +450,7 @@ type Call struct {
 	Revision uint64 `protobuf:"varint,10,opt,name=revision,proto3" json:"revision,omitempty"`
 	// An attempt may have taken effect without a reply that says so.
 	InDoubt bool `protobuf:"varint,11,opt,name=in_doubt,json=inDoubt,proto3" json:"in_doubt,omitempty"`
-	// A hash of the request and the connector's settings. It is set only if the receiver forgets
+	// A hash of the request and its receiver. It is set only if the receiver forgets
 	// idempotency keys or has none. A call in doubt may then be repeated only with an identical request.
 	RequestSha256 []byte `protobuf:"bytes,12,opt,name=request_sha256,json=requestSha256,proto3" json:"request_sha256,omitempty"`
 	Status        uint32 `protobuf:"varint,13,opt,name=status,proto3" json:"status,omitempty"`
@@ -455,6 +464,19 @@ type Call struct {
 	UnknownAttempts uint32 `protobuf:"varint,18,opt,name=unknown_attempts,json=unknownAttempts,proto3" json:"unknown_attempts,omitempty"`
 	// As in Answer.
 	IdempotencyKey string `protobuf:"bytes,19,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
+	// The next six fields need format 7.
+	// The request's deadline in Unix nanoseconds, or 0.
+	Deadline int64 `protobuf:"varint,20,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	// The call has ended as REFUSED because of its deadline.
+	Expired bool `protobuf:"varint,21,opt,name=expired,proto3" json:"expired,omitempty"`
+	// An operator has stopped the call's attempts.
+	GivenUp bool `protobuf:"varint,22,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`
+	// The JSON reply that an operator has supplied with a verdict, until the emitter is answered.
+	Reply []byte `protobuf:"bytes,23,opt,name=reply,proto3" json:"reply,omitempty"`
+	// The latest attempt was answered with NotYet.
+	Postponed bool `protobuf:"varint,24,opt,name=postponed,proto3" json:"postponed,omitempty"`
+	// The number of attempts up to the latest NotYet. They do not lengthen the backoff.
+	PostponedAttempts uint32 `protobuf:"varint,25,opt,name=postponed_attempts,json=postponedAttempts,proto3" json:"postponed_attempts,omitempty"`
 	// From format 4 on, while the call is pending: the JSON body of its first attempt, which
 	// later attempts repeat even if the event's fields are renamed or removed.
 	Body          []byte `protobuf:"bytes,30,opt,name=body,proto3" json:"body,omitempty"`
@@ -625,6 +647,48 @@ func (x *Call) GetIdempotencyKey() string {
 	return ""
 }
 
+func (x *Call) GetDeadline() int64 {
+	if x != nil {
+		return x.Deadline
+	}
+	return 0
+}
+
+func (x *Call) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+func (x *Call) GetGivenUp() bool {
+	if x != nil {
+		return x.GivenUp
+	}
+	return false
+}
+
+func (x *Call) GetReply() []byte {
+	if x != nil {
+		return x.Reply
+	}
+	return nil
+}
+
+func (x *Call) GetPostponed() bool {
+	if x != nil {
+		return x.Postponed
+	}
+	return false
+}
+
+func (x *Call) GetPostponedAttempts() uint32 {
+	if x != nil {
+		return x.PostponedAttempts
+	}
+	return 0
+}
+
 func (x *Call) GetBody() []byte {
 	if x != nil {
 		return x.Body
@@ -644,7 +708,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x97\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb1\x03\n" +
 	"\x06Answer\x12\x19\n" +
 	"\bevent_id\x18\x01 \x01(\tR\aeventId\x12*\n" +
 	"\x05event\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x05event\x12\x14\n" +
@@ -657,7 +721,8 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\battempts\x18\t \x01(\rR\battempts\x12\x18\n" +
 	"\asettled\x18\n" +
 	" \x01(\bR\asettled\x12'\n" +
-	"\x0fidempotency_key\x18\v \x01(\tR\x0eidempotencyKey\x1a:\n" +
+	"\x0fidempotency_key\x18\v \x01(\tR\x0eidempotencyKey\x12\x18\n" +
+	"\aexpired\x18\f \x01(\bR\aexpired\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8e\x01\n" +
@@ -669,7 +734,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x05taken\x18\x01 \x01(\x04R\x05taken\x12\x1a\n" +
 	"\bdeclined\x18\x02 \x01(\x04R\bdeclined\x12\x1c\n" +
 	"\tdiscarded\x18\x03 \x01(\x04R\tdiscarded\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\xc7\x05\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\"\xfb\x06\n" +
 	"\x04Call\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\x05state\x12\x1f\n" +
 	"\vsource_kind\x18\x02 \x01(\tR\n" +
@@ -692,7 +757,13 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\asettled\x18\x10 \x01(\bR\asettled\x12\x1a\n" +
 	"\brestored\x18\x11 \x01(\x04R\brestored\x12)\n" +
 	"\x10unknown_attempts\x18\x12 \x01(\rR\x0funknownAttempts\x12'\n" +
-	"\x0fidempotency_key\x18\x13 \x01(\tR\x0eidempotencyKey\x12\x12\n" +
+	"\x0fidempotency_key\x18\x13 \x01(\tR\x0eidempotencyKey\x12\x1a\n" +
+	"\bdeadline\x18\x14 \x01(\x03R\bdeadline\x12\x18\n" +
+	"\aexpired\x18\x15 \x01(\bR\aexpired\x12\x19\n" +
+	"\bgiven_up\x18\x16 \x01(\bR\agivenUp\x12\x14\n" +
+	"\x05reply\x18\x17 \x01(\fR\x05reply\x12\x1c\n" +
+	"\tpostponed\x18\x18 \x01(\bR\tpostponed\x12-\n" +
+	"\x12postponed_attempts\x18\x19 \x01(\rR\x11postponedAttempts\x12\x12\n" +
 	"\x04body\x18\x1e \x01(\fR\x04body\"Z\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\b\n" +

@@ -1,0 +1,67 @@
+package sink
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"writ/connectors"
+	"writ/internal/base/format"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// receiverOf returns the settings that decide what is sent and to whom, in a canonical form. It includes whether
+// the receiver deduplicates, because one that does so now need not have done so at an earlier attempt.
+func receiverOf(d definition, p connectors.Promise) string {
+	var settings map[string]any
+	decoder := json.NewDecoder(strings.NewReader(d.settings))
+	decoder.UseNumber()
+	if decoder.Decode(&settings) != nil {
+		return d.connector + d.settings
+	}
+	for _, name := range p.Tuning {
+		delete(settings, name)
+	}
+	text, _ := json.Marshal(settings) // it was just decoded
+	return fmt.Sprint(d.connector, string(text), p.KeyWindow > 0)
+}
+
+// sameReceiver reports whether two definitions send the same requests to the same receiver.
+func (s *Set) sameReceiver(a, b string) bool {
+	of := func(text string) string {
+		d, connector, err := s.connect(text)
+		if err != nil {
+			return text
+		}
+		defer connector.Close()
+		return receiverOf(d, connector.Promise())
+	}
+	return s.cfg.State().GetActiveFormat() >= format.CallControl && of(a) == of(b)
+}
+
+// digest returns a hash of the request that sends the event e, and of its receiver. Before format 7, the hash covers
+// all of the connector's settings.
+func (k *sink) digest(e *connectors.Event) []byte {
+	if k.cfg.State().GetActiveFormat() < format.CallControl {
+		return k.hash(k.settings, e)
+	}
+	return k.hash(k.receiver, e)
+}
+
+// sameRequest reports whether sending e would repeat the call's last attempt exactly.
+func (k *sink) sameRequest(call *sinkv1.Call, e *connectors.Event) bool {
+	return bytes.Equal(call.GetRequestSha256(), k.hash(k.receiver, e)) || bytes.Equal(call.GetRequestSha256(), k.hash(k.settings, e))
+}
+
+func (k *sink) hash(settings string, e *connectors.Event) []byte {
+	b := appendTexts(nil, k.connector, settings, e.Method, e.Path, string(e.Body))
+	for _, name := range slices.Sorted(maps.Keys(e.Headers)) {
+		b = appendTexts(b, name, e.Headers[name])
+	}
+	sum := sha256.Sum256(b)
+	return sum[:]
+}

@@ -1,0 +1,38 @@
+package sink
+
+import (
+	"errors"
+	"time"
+
+	"writ/actors/entity"
+)
+
+// These details of a transient error tell the emitter's relay when to deliver the lane again.
+const (
+	dueDetail       = "due_in"
+	postponedDetail = "postponed"
+)
+
+// Due is a sink's request to get a lane's event again at a certain time, however many other lanes wait.
+type Due struct {
+	In time.Duration
+	// Postponed is set if the receiver has asked for that time, so that an earlier delivery is useless.
+	Postponed bool
+}
+
+// DueOf returns the request in the transient error of a delivery. In is 0 if there is none.
+func DueOf(err error) (due Due) {
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details[dueDetail] != "" {
+		due.In, _ = time.ParseDuration(e.Details[dueDetail]) // 0 if it is malformed
+		due.Postponed = e.Details[postponedDetail] != ""
+	}
+	return due
+}
+
+// dueIn adds such a request to err, unless it has an earlier one.
+func dueIn(err *entity.Error, wait time.Duration) *entity.Error {
+	if earlier := DueOf(err).In; earlier > 0 && earlier < wait {
+		return err
+	}
+	return err.With(dueDetail, max(wait, time.Millisecond).String())
+}

@@ -1,0 +1,161 @@
+package sink
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/base/entityext"
+	"writ/internal/base/format"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// These limit the bytes of one reply that an operator supplies, and of all such replies in a ledger.
+const (
+	maxReply   = 64 << 10
+	maxReplies = 2 * maxReply
+)
+
+// Decide returns a copy of the ledger that records an operator's decision on a call. The call's lane acts on it at
+// its next step. running says whether that lane has an attempt in progress.
+func (s *Set) Decide(l *sinkv1.Ledger, req *nodev1.SettleCallRequest, running bool) (*sinkv1.Ledger, *nodev1.SettleCallResponse, error) {
+	if req.GetGiveUp() || len(req.GetReply()) > 0 {
+		if err := format.RequireAs(entity.Invalid, s.cfg.State().GetActiveFormat(), format.CallControl, "giving up a call or supplying its reply"); err != nil {
+			return nil, nil, err
+		}
+		if !proto.Equal(req.GetEvent().GetDestination(), req.GetEntity()) {
+			return nil, nil, entity.Errorf(entity.Invalid, "the request must include the first waiting event of the call's lane")
+		}
+	}
+	if req.GetGiveUp() {
+		return s.giveUp(l, req.GetEvent(), running)
+	}
+	if err := s.checkReply(req); err != nil {
+		return nil, nil, entity.Errorf(entity.Invalid, "%v", err)
+	}
+	l, err := settle(l, req)
+	return l, &nodev1.SettleCallResponse{}, err
+}
+
+// giveUp stops the attempts at an event.
+func (s *Set) giveUp(l *sinkv1.Ledger, row *recordv1.Row, running bool) (*sinkv1.Ledger, *nodev1.SettleCallResponse, error) {
+	v := s.view()
+	k := v.sinks[row.GetDestination().GetKind()]
+	if k == nil {
+		return nil, nil, entity.Errorf(entity.Invalid, "sink %.64q is not defined", row.GetDestination().GetKind())
+	}
+	d, call := edit(l), pendingOf(l, v.state, k, row)
+	if !k.records(call) {
+		call.InDoubt, call.Reason = true, cmp.Or(call.GetReason(), unrecordedReason)
+	}
+	at := stageOf(call, row, v.state.GetRestores())
+	if running {
+		at = sending
+	}
+	call.GivenUp, call.State = true, cmp.Or(call.GetState(), sinkv1.Call_OPEN)
+	switch {
+	case at == settled:
+		return nil, nil, entity.Errorf(entity.Invalid, "the call of event %s is settled already: replay its lane", call.GetEventId())
+	case !d.keep(call):
+		return nil, nil, entity.Errorf(entity.Invalid, "its key has %d other calls that are open or unknown: end some of those first", maxPending)
+	}
+	return d.Ledger, &nodev1.SettleCallResponse{InDoubt: at != waiting, Running: at == sending}, nil
+}
+
+const unrecordedReason = "this sink does not record its attempts before it makes them"
+
+// checkReply returns an error if the emitter could not read the reply that an operator has supplied.
+func (s *Set) checkReply(req *nodev1.SettleCallRequest) error {
+	reply, row := req.GetReply(), req.GetEvent()
+	switch {
+	case len(reply) == 0:
+		return nil
+	case req.GetVerdict() == sinkv1.Call_OPEN:
+		return errors.New("a call that is repeated gets its reply from the receiver: leave the reply out")
+	case len(reply) > maxReply:
+		return fmt.Errorf("the reply has %d bytes, and the limit is %d: keep only the fields that the entity reads", len(reply), maxReply)
+	case !json.Valid(reply):
+		return errors.New("the reply is not valid JSON")
+	}
+	def := s.cfg.Registry.Kind(row.GetSource().GetKind())
+	if def == nil {
+		return nil
+	}
+	declared, ok := entityext.Of(def).SinkReplies[entityext.SinkRequest{Sink: row.GetDestination().GetKind(), Type: row.GetEvent().GetType()}]
+	if !ok {
+		return nil
+	}
+	t, err := entityext.Of(s.cfg.Registry).FindMessageByName(declared)
+	if err != nil || t.Descriptor().Fields().Len() == 0 {
+		return err
+	}
+	// Refuse unknown fields, although a receiver may send them. Here they are probably typing errors, and the entity
+	// gets only one answer.
+	if err := protojson.Unmarshal(reply, t.New().Interface()); err != nil {
+		return fmt.Errorf("the reply is not a %s, so correct it, and leave out the fields that this type lacks: %w", declared, err)
+	}
+	return nil
+}
+
+// selected returns a copy of the pending call that a verdict is about, or nil if there is none. Several calls can
+// have the same id if handlers gave their events the same idempotency key. Unless the request names the emitter,
+// selected prefers the first one whose state is UNKNOWN.
+func selected(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (found *sinkv1.Call) {
+	source := req.GetEvent().GetSource()
+	for _, call := range l.GetPending() {
+		if call.GetEventId() == req.GetEventId() && found.GetState() != sinkv1.Call_UNKNOWN &&
+			(source == nil || source.GetKind() == call.GetSourceKind() && source.GetId() == call.GetSourceId()) {
+			found = proto.CloneOf(call)
+		}
+	}
+	return found
+}
+
+// Unattempted describes the call for an event that no ledger has recorded.
+func Unattempted(s *nodev1.MetaState, row *recordv1.Row) *sinkv1.Call { return newCall(s, nil, row) }
+
+// settle returns a copy of the ledger that records an operator's verdict on a call whose outcome is unknown.
+// The verdict says that the receiver has accepted or refused the call, or that it should be sent again.
+// Repeating the same verdict changes nothing.
+func settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, error) {
+	if req.GetEraseReasons() {
+		return edit(l).Ledger, nil
+	}
+	call, state := selected(l, req), req.GetVerdict()
+	switch {
+	case state != sinkv1.Call_TAKEN && state != sinkv1.Call_OPEN && state != sinkv1.Call_REFUSED:
+		return nil, entity.Errorf(entity.Invalid, "the verdict must be TAKEN, OPEN or REFUSED")
+	case call == nil || call.GetAttempts() != req.GetAttempts():
+		return nil, entity.Errorf(entity.Invalid, "the call of event %.64s has ended, or was tried again: list the unknown calls again", req.GetEventId())
+	case call.GetSettled() && call.GetState() == state && bytes.Equal(call.GetReply(), req.GetReply()):
+		return l, nil
+	case call.GetState() != sinkv1.Call_UNKNOWN:
+		return nil, entity.Errorf(entity.Invalid, "the call of event %s is %s: only an unknown one can be settled", call.GetEventId(), call.GetState())
+	}
+	// Record the operator's verdict. If it says that the receiver accepted or refused the call, leave InDoubt
+	// set. Otherwise a full ledger could evict the call, and so lose the verdict, before the call's event is
+	// marked as applied.
+	call.State, call.Settled, call.NotBefore, call.Reason = state, true, 0, ""
+	call.GivenUp, call.Reply = false, req.GetReply()
+	if state == sinkv1.Call_OPEN {
+		call.InDoubt, call.FirstAt, call.LastAt, call.UnknownAttempts, call.Body = false, 0, 0, 0, nil
+	}
+	d := edit(l)
+	d.keep(call)
+	size := 0
+	for _, other := range d.Pending {
+		size += len(other.GetReply())
+	}
+	if size > maxReplies {
+		return nil, entity.Errorf(entity.NotExecuted, "too many supplied replies of this key wait for their lanes: try again")
+	}
+	return d.Ledger, nil
+}

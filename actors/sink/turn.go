@@ -1,0 +1,119 @@
+package sink
+
+import (
+	"context"
+	"time"
+)
+
+const (
+	// maxTurnWait is how long a lane waits in memory for its turn. It then backs off, and is listed as delayed.
+	maxTurnWait = 10 * time.Second
+	// recentFor is how long an event counts as recent.
+	recentFor = 5 * time.Second
+
+	waitingForReceiver = "backing off after the receiver's last failure: "
+)
+
+// class says how likely an attempt is to succeed, which decides its precedence.
+type class int
+
+const (
+	recent    class = iota // the first attempt at a recent event
+	untried                // any other first attempt
+	postponed              // an attempt after NotYet
+	failed                 // an attempt after a failure
+)
+
+func (c class) first() bool { return c <= untried }
+
+// classify returns the class of the call's next attempt, and the age of its event.
+func (c *pendingCall) classify() (class, time.Duration) {
+	age := c.cfg.Clock().Sub(time.Unix(0, c.Rows[0].GetAcceptedAt()))
+	switch {
+	case c.call.GetPostponed():
+		return postponed, age
+	case c.call.GetAttempts() > 0:
+		return failed, age
+	case age.Abs() < recentFor:
+		return recent, age
+	case len(c.draft.Pending) >= maxPending: // a full ledger may have forgotten its attempts
+		return failed, age
+	}
+	return untried, age
+}
+
+// Turn is a lane's claim to one of a sink's slots. A call is recorded as in doubt only once its turn has come.
+type Turn struct {
+	limiter   *limiter
+	tenant    string
+	class     class
+	events    int           // how many events the attempt may send
+	probe     bool          // set if the breaker has admitted it although the receiver is down
+	notBefore time.Time     // zero unless the receiver has asked for a lower rate
+	patience  time.Duration // how long Wait waits
+	granted   chan struct{}
+
+	// The limiter's mutex guards these fields. The slot is free once the turn is released and not running.
+	queued, holds, released, running, overdue bool
+}
+
+// takeTurn returns a turn that has come. Otherwise it returns the step by which the lane waits.
+func (c *pendingCall) takeTurn(events int) (*Turn, Step) {
+	k, t := c.sink, c.Turn
+	class, age := c.classify()
+	// Retry the first attempt at a recent event on time, so that it does not wait among the lanes that fail.
+	later := func(wait time.Duration, why string) (*Turn, Step) {
+		err := c.delay(wait, why)
+		if class == recent || class == postponed || class == untried && c.Held {
+			err = dueIn(err, max(wait, min(age, recentFor/2), firstProbeEvery))
+		}
+		return nil, Step{Trouble: err}
+	}
+	if c.Held {
+		return later(0, "its shard starts no calls while it is being handed over or split")
+	}
+	if t == nil {
+		t = &Turn{limiter: k.limiter, tenant: c.Rows[0].GetDestination().GetTenant(), class: class, events: events, patience: maxTurnWait}
+		if wait, why := k.throttle.admit(t); wait > 0 {
+			return later(wait, waitingForReceiver+why)
+		}
+	} else if why, overtaken := k.throttle.overtaken(t); overtaken {
+		return later(0, waitingForReceiver+why)
+	}
+	if wait, why := k.breaker.admit(t); wait > 0 {
+		return later(wait, waitingForReceiver+why)
+	}
+	queued := c.Turn == nil && t.limiter.join(t)
+	switch {
+	case t.came():
+		return t, Step{}
+	case queued:
+		return nil, Step{Turn: t}
+	}
+	return later(0, t.limiter.whyFull())
+}
+
+func (t *Turn) came() bool {
+	select {
+	case <-t.granted:
+		return true
+	default:
+		return false
+	}
+}
+
+// Wait blocks until the turn has come, the lane has waited long enough, or ctx ends.
+func (t *Turn) Wait(ctx context.Context) {
+	select {
+	case <-t.granted:
+	case <-time.After(t.patience):
+	case <-ctx.Done():
+	}
+}
+
+// Release gives up the turn, which may be nil. It can be called repeatedly, and from any goroutine.
+func (t *Turn) Release() {
+	if t != nil {
+		t.limiter.update(t, func() { t.released = true })
+	}
+}

@@ -1,0 +1,254 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"writ/actors/entity"
+	"writ/cmd/node/nodetest"
+	accountv1 "writ/proto/writ/account/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+	"writ/test/virtual"
+)
+
+// callRig is a cluster whose kind "buyer" passes each deposit to the sink "vendor". The amount is the request's
+// deadline in seconds, or 0 for none.
+type callRig struct {
+	*nodetest.Cluster
+	t   *testing.T
+	url string
+
+	mu       sync.Mutex
+	attempts map[string][]time.Time // by buyer
+	answers  map[string]callAnswer
+	running  int
+}
+
+type callAnswer = entity.Answer[*accountv1.Deposit, *accountv1.Posted]
+
+// newCallRig starts a cluster and a vendor, which answers with the status that respond returns for a buyer.
+func newCallRig(t *testing.T, nodes int, respond func(buyer string) int) *callRig {
+	t.Helper()
+	r := &callRig{t: t, attempts: map[string][]time.Time{}, answers: map[string]callAnswer{}}
+	server := virtual.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if buyer := req.Header.Get("Idempotency-Key"); buyer != "" {
+			r.locked(func() { r.attempts[buyer], r.running = append(r.attempts[buyer], time.Now()), r.running+1 })
+			w.WriteHeader(respond(buyer))
+			r.locked(func() { r.running-- })
+		}
+	}))
+	t.Cleanup(server.Close)
+	r.url, r.Cluster = server.URL, nodetest.Start(t, nodes, func() []entity.Definer {
+		const buyers entity.Name[*accountv1.Deposit] = "buyer"
+		k, vendor := buyers.Kind(), entity.NewSink[*accountv1.Deposit, *accountv1.Posted](buyers, "vendor", "")
+		entity.Handle(k, func(c *entity.Context, _, cmd *accountv1.Deposit) (*accountv1.Deposit, error) {
+			options := entity.EmitOptions{Key: c.ID()}
+			if cmd.GetAmountMinor() != 0 {
+				options.Deadline = c.Time().Add(time.Duration(cmd.GetAmountMinor()) * time.Second)
+			}
+			vendor.EmitWith(c, c.ID(), cmd, options)
+			return cmd, nil
+		})
+		vendor.OnAnswer(k, func(c *entity.Context, _ *accountv1.Deposit, a callAnswer) error {
+			r.locked(func() { r.answers[c.ID()] = a })
+			return nil
+		})
+		return []entity.Definer{k}
+	})
+	return r
+}
+
+func (r *callRig) locked(do func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	do()
+}
+
+func (r *callRig) define(limits, settings string) {
+	r.DefineSinks(fmt.Sprintf(`{"vendor": {%s "http": {"url": %q, %s}}}`, limits, r.url, settings))
+}
+
+func (r *callRig) writ(line string, want ...string) string {
+	r.t.Helper()
+	got := towards("--addr", r.Addresses("n1").GRPC)(r.t, strings.Fields(line)...).String()
+	for _, part := range want {
+		if !strings.Contains(got, part) {
+			r.t.Fatalf("%s: want %q, got %s", line, part, got)
+		}
+	}
+	return got
+}
+
+func (r *callRig) file(text string) string {
+	path := filepath.Join(r.t.TempDir(), "lines")
+	noError(r.t, os.WriteFile(path, []byte(text), 0o600))
+	return path
+}
+
+// buy makes the buyers PREFIX0, PREFIX1 and so on each send one request.
+func (r *callRig) buy(prefix string, n, deadline int) {
+	r.t.Helper()
+	var lines strings.Builder
+	for i := range n {
+		fmt.Fprintf(&lines, `{"kind": "buyer", "id": "%s%d", "key": "k", "command": {"@type": "writ.account.v1.Deposit", "amount_minor": %d}}`+"\n", prefix, i, deadline)
+	}
+	r.writ("submit --file "+r.file(lines.String()), "exit 0")
+}
+
+// await waits for a condition, which runs with the lock held. The limit is in virtual time.
+func (r *callRig) await(limit time.Duration, what string, condition func() bool) {
+	r.t.Helper()
+	for end, met := time.Now().Add(limit), false; !met; <-time.After(50 * time.Millisecond) {
+		r.locked(func() {
+			if met = condition(); !met && time.Now().After(end) {
+				r.t.Fatalf("not within %v: %s; %d buyers were tried, and %d answered", limit, what, len(r.attempts), len(r.answers))
+			}
+		})
+	}
+}
+
+func (r *callRig) answer(buyer string) (a callAnswer) {
+	r.t.Helper()
+	r.await(2*time.Second, "the answer of "+buyer, func() bool { a = r.answers[buyer]; return a.ID != "" })
+	return a
+}
+
+func TestPlannedHandoversParkNoCall(t *testing.T) { virtual.Test(t, testPlannedHandoversParkNoCall) }
+
+func testPlannedHandoversParkNoCall(t *testing.T) {
+	const calls, slots = 150, 3
+	var duration atomic.Int64
+	duration.Store(int64(7 * time.Second))
+	r := newCallRig(t, 3, func(string) int { <-time.After(time.Duration(duration.Load())); return http.StatusOK })
+	r.define(fmt.Sprintf(`"concurrency": %d,`, 3*slots), `"unknown": "park"`)
+	r.buy("b", calls, 0)
+	for _, operate := range []func(){
+		func() { noError(t, r.Node("n2").Stop(t.Context())); r.Kill("n2"); r.Restart("n2") },
+		func() { r.writ("cluster drain n3", "exit 0"); r.writ("cluster drain --undo n3", "exit 0") },
+		func() { r.writ("cluster split 0", "exit 0") },
+		func() { r.writ("sinks pause vendor", "exit 0", "running calls to finish") },
+	} {
+		r.await(time.Minute, "all nodes make calls", func() bool { return r.running == 3*slots })
+		operate()
+	}
+	r.await(0, "the pause has waited for all calls", func() bool { return r.running == 0 })
+	r.writ("sinks resume vendor", "exit 0")
+	r.await(time.Minute, "all nodes make calls", func() bool { return r.running == 3*slots })
+	r.writ("sinks settle vendor", "no call of sink vendor is unknown")
+
+	r.Kill("n2")
+	duration.Store(0)
+	r.await(time.Minute, "a crash parks only the calls that held a slot", func() bool { return len(r.answers) >= calls-slots })
+	r.await(10*time.Second, "each call is sent once", func() bool {
+		return len(r.attempts) == calls && len(slices.Concat(slices.Collect(maps.Values(r.attempts))...)) == calls
+	})
+}
+
+func TestFailingLanesDelayNoOthers(t *testing.T) { virtual.Test(t, testFailingLanesDelayNoOthers) }
+
+func testFailingLanesDelayNoOthers(t *testing.T) {
+	r := newCallRig(t, 1, func(buyer string) int {
+		if strings.HasPrefix(buyer, "good") {
+			return http.StatusOK
+		}
+		return http.StatusRequestTimeout
+	})
+	r.define("", `"key_window": "24h"`)
+	r.buy("bad", 2000, 0)
+	total := func() (n int) {
+		r.locked(func() { n = len(slices.Concat(slices.Collect(maps.Values(r.attempts))...)) })
+		return n
+	}
+	<-time.After(5 * time.Second)
+	before := total()
+	<-time.After(5 * time.Second)
+	if probes := total() - before; probes == 0 || probes > 53 {
+		t.Errorf("a receiver that fails all calls has got %d in five seconds", probes)
+	}
+	r.buy("late", 1, 1)
+	if a := r.answer("late0"); !a.Expired {
+		t.Errorf("a request that waits on disk is answered with %+v", a)
+	}
+	for i := range 5 {
+		r.buy(fmt.Sprint("good", i), 5, 0)
+		r.await(2*time.Second, "healthy calls end", func() bool { return len(r.answers) == 1+5*(i+1) })
+	}
+}
+
+func TestEndingCalls(t *testing.T) { virtual.Test(t, testEndingCalls) }
+
+func testEndingCalls(t *testing.T) {
+	r := newCallRig(t, 1, func(buyer string) int {
+		return map[byte]int{'b': http.StatusRequestTimeout, 'd': http.StatusInternalServerError, 'm': http.StatusNotFound}[buyer[0]]
+	})
+	expires := func(buyer string) {
+		t.Helper()
+		r.buy(buyer, 1, 1)
+		if a := r.answer(buyer + "0"); !a.Expired || a.Declined == nil || a.Settled {
+			t.Errorf("%s: %+v", buyer, a)
+		}
+	}
+	expires("undefined")
+	r.define("", `"key_window": "24h"`)
+	expires("misconfigured")
+	r.writ("sinks pause vendor", "exit 0")
+	expires("paused")
+	r.buy("unsent", 1, 0)
+	r.writ("sinks give-up vendor unsent0", "exit 0", "counts as declined")
+	r.writ("sinks resume vendor", "exit 0")
+	r.buy("doubt", 3, 1)
+	expires("busy")
+	awaitText(t, func() string { return getPage(t, r.Addresses("n1").HTTP+"/metrics") }, `writ_sink_expired_total{sink="vendor"} 4`)
+
+	r.writ("sinks settle vendor doubt0 --failed", "exit 1", "give-up")
+	r.writ("sinks give-up vendor doubt0 typo", "exit 1", "nothing was changed")
+	r.writ("sinks give-up vendor --all", "exit 1", "--yes")
+	r.writ("sinks give-up vendor doubt0 --dry-run", "exit 0", "would be given up")
+	r.writ("sinks give-up vendor", "doubt0", "doubt1", "doubt2")
+	r.writ("sinks give-up vendor --all --yes", "exit 0", "parks")
+	r.writ("sinks check vendor", "exit 0")
+
+	const two = `{"event_id": "doubt0", "verdict": "happened", "reply": {"reference": "ch_1"}}` + "\r\n" + `{"eventId": "doubt1", "verdict": "failed"}` + "\n"
+	r.writ("sinks settle vendor -f "+r.file(strings.Replace(two, "reference", "refrence", 1)), "line 1", "refrence")
+	r.writ("sinks settle vendor -f "+r.file(two+`{"event_id": "typo", "verdict": "failed"}`), "exit 1", "line 3")
+	r.writ("sinks settle vendor --dry-run -f "+r.file(two), "exit 0", "would be settled as failed")
+	r.await(0, "calls in doubt are not answered", func() bool { return len(r.answers) == 5 })
+	r.writ("sinks settle vendor -f "+r.file(two), "exit 0")
+	r.writ("sinks settle vendor --not-happened --skip-missing -f "+r.file("doubt1\ndoubt2"), "exit 0", "line 1: skipped")
+	if a := r.answer("doubt0"); a.Declined != nil || !a.Settled || a.Reply.GetReference() != "ch_1" {
+		t.Errorf("with a supplied reply: %+v", a)
+	}
+	if r.answer("doubt1").Declined == nil || r.answer("unsent0").Declined == nil || !r.answer("doubt2").Expired {
+		t.Errorf("answers: %+v", r.answers)
+	}
+	r.await(0, "only the calls to a running sink are sent", func() bool { return len(r.attempts) == 5 })
+	r.writ("audit", "exit 0", "8 ÷ events marked 8")
+}
+
+func FuzzVerdicts(f *testing.F) {
+	for _, wrong := range []string{"", "a\na", "a,happened", `{"event_id": "a", "verdict": "happened"}`, `{"event_id": "a", "verdikt": "failed"}`, `{"verdict": "failed"}`, "{\n}"} {
+		if _, err := parseVerdicts(wrong, sinkv1.Call_REFUSED); err == nil {
+			f.Errorf("%q is accepted with --failed", wrong)
+		}
+		f.Add(wrong)
+	}
+	f.Add("\ufeffa\r\n\n" + `{"event_id": "b", "reply": {}}`)
+	f.Fuzz(func(t *testing.T, file string) {
+		verdicts, _ := parseVerdicts(file, sinkv1.Call_REFUSED)
+		for _, v := range verdicts {
+			if v.id == "" || v.Outcome != sinkv1.Call_REFUSED || v.Reply != nil && !json.Valid(v.Reply) {
+				t.Errorf("%+v", v)
+			}
+		}
+	})
+}

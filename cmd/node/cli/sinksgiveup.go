@@ -1,0 +1,114 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// eventIDs has its own type because the command-line parser would put only one word into a plain []string.
+type eventIDs []string
+
+// sinksGiveUpCommand lists a sink's open calls, or stops their attempts.
+type sinksGiveUpCommand struct {
+	target     `embed:""`
+	Name       string   `arg:"" help:"Name of the sink."`
+	Events     eventIDs `arg:"" optional:"" help:"IDs or idempotency keys of the calls. A call that has had no effect is declined, and one in doubt is parked as unknown."`
+	All        bool     `help:"Give up all calls that would be listed. It needs --yes."`
+	Yes        bool     `help:"Confirm --all."`
+	Entity     *string  `placeholder:"KIND/ID" help:"Only the calls of this emitting entity."`
+	Tenant     string   `help:"Only the calls of this tenant."`
+	JSON       bool     `name:"json" help:"List one JSON object per call."`
+	dryRunFlag `embed:""`
+}
+
+// Run implements the subcommand.
+func (c *sinksGiveUpCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	if c.Name == "" || c.All && len(c.Events) > 0 {
+		return usage("name a sink, and then either the ids of calls or --all")
+	}
+	filter := &nodev1.LaneFilter{DestinationKind: c.Name, Tenant: c.Tenant}
+	if err := (entityFlag{c.Entity}).split(&filter.SourceKind, &filter.SourceId); err != nil {
+		return err
+	}
+	calls, err := adminclient.OpenCalls(ctx, admin, filter)
+	if err != nil {
+		return err
+	}
+	if len(c.Events) == 0 && (!c.All || len(calls) == 0) {
+		return c.list(std, calls)
+	}
+	for _, id := range c.Events {
+		if !slices.ContainsFunc(calls, func(call *adminclient.OpenCall) bool { return isNamed(call.Call, id) }) {
+			return fmt.Errorf("no call of event %q is open, so nothing was changed; \"writ sinks give-up %s\" lists the open calls, and \"writ sinks settle %[2]s\" the unknown ones", id, c.Name)
+		}
+	}
+	calls = slices.DeleteFunc(calls, func(call *adminclient.OpenCall) bool {
+		return !c.All && !slices.ContainsFunc(c.Events, func(id string) bool { return isNamed(call.Call, id) })
+	})
+	if err := adminclient.RequireCallControl(ctx, admin, "giving up a call"); err != nil {
+		return err
+	}
+	preview := c.DryRun || c.All && !c.Yes
+	err = eachCall(std.out, len(calls), func(i int) (string, error) {
+		res, err := calls[i].GiveUp(ctx, admin, preview)
+		if err != nil {
+			return "", fmt.Errorf("event %s: %w", calls[i].GetEventId(), adminclient.Readable(err))
+		}
+		return c.describe(calls[i], res, preview), nil
+	})
+	if err == nil && preview {
+		return unconfirmed("nothing was changed: add --yes to do it")
+	}
+	return err
+}
+
+func (c *sinksGiveUpCommand) describe(call *adminclient.OpenCall, res *nodev1.SettleCallResponse, preview bool) string {
+	verb, result := "is", "it has had no effect, and counts as declined"
+	if preview {
+		verb = "would be"
+	}
+	switch {
+	case res.GetRunning():
+		result = fmt.Sprintf("its running attempt is the last, and if that leaves it in doubt, it parks for \"writ sinks settle %s\"", c.Name)
+	case res.GetInDoubt():
+		result = fmt.Sprintf("it may have taken effect, so it parks for \"writ sinks settle %s\"", c.Name)
+	}
+	if call.Lane.Info.GetLane().GetStatus() == recordv1.Lane_PAUSED {
+		result += " once its lane is resumed"
+	}
+	return fmt.Sprintf("the call of event %s from %s %s given up: %s", call.GetEventId(), adminclient.EmitterOf(call.Call), verb, result)
+}
+
+func (c *sinksGiveUpCommand) list(std streams, calls []*adminclient.OpenCall) (err error) {
+	if c.JSON {
+		for _, call := range calls {
+			err = errors.Join(err, printLine(std.out, call.Call))
+		}
+		return err
+	}
+	if len(calls) == 0 {
+		fmt.Fprintf(std.err, "sink %s has no such open calls\n", c.Name)
+		return nil
+	}
+	table := newTable(std.out)
+	fmt.Fprintln(table, "EVENT\tTENANT\tEMITTER\tATTEMPTS\tDEADLINE\tREASON")
+	for _, call := range calls {
+		deadline := "-"
+		if call.GetDeadline() != 0 {
+			deadline = time.Unix(0, call.GetDeadline()).UTC().Format(time.RFC3339)
+		}
+		err = errors.Join(err, row(table, call.GetEventId(), call.Lane.Info.GetSource().GetTenant(), adminclient.EmitterOf(call.Call),
+			call.GetAttempts(), deadline, cmp.Or(call.GetReason(), call.Lane.Reason(), "-")))
+	}
+	err = errors.Join(err, table.Flush())
+	fmt.Fprintf(std.err, "to stop the attempts of a call: writ sinks give-up %s EVENT\n", c.Name)
+	return err
+}

@@ -1,0 +1,141 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// sinksSettleCommand lists a sink's calls whose outcome is unknown, or lets the operator state whether they took
+// effect.
+type sinksSettleCommand struct {
+	target      `embed:""`
+	Name        string  `arg:"" help:"Name of the sink."`
+	Event       string  `arg:"" optional:"" help:"ID of the event. The receiver was given it as the idempotency key."`
+	Happened    bool    `xor:"verdict" help:"The call took effect: continue without repeating it."`
+	NotHappened bool    `xor:"verdict" help:"The call had no effect: repeat it."`
+	Failed      bool    `xor:"verdict" help:"The call had no effect: give it up. The emitting entity is notified if it handles answers."`
+	Reply       *string `placeholder:"JSON" help:"The receiver's reply, which the emitting entity gets in its answer."`
+	File        string  `short:"f" placeholder:"FILE" help:"Settle the calls in this file, or - for standard input. Each line is an ID, or a JSON object with event_id, verdict and optionally reply."`
+	SkipMissing bool    `help:"With --file, skip the calls that are not unknown, for example because an earlier run has settled them."`
+	JSON        bool    `name:"json" help:"List one JSON object per call."`
+	dryRunFlag  `embed:""`
+}
+
+// Run implements the subcommand.
+func (c *sinksSettleCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	verdicts, err := c.verdicts()
+	if err != nil {
+		return err
+	}
+	calls, unrecorded, err := adminclient.UnknownCalls(ctx, admin, c.Name)
+	if err != nil {
+		return err
+	}
+	for _, l := range unrecorded {
+		fmt.Fprintf(std.err, "warning: the lane from %s to %s of tenant %s is parked at an unknown call whose record is lost: see docs/operate/recover.md#calls-without-a-record\n",
+			oneLine(adminclient.NameOf(l.Info.GetSource())), oneLine(adminclient.NameOf(l.Info.GetDestination())), oneLine(l.Info.GetSource().GetTenant()))
+	}
+	switch {
+	case len(verdicts) > 0:
+		return c.settle(ctx, std, admin, verdicts, calls)
+	case len(calls) == 0 && len(unrecorded) > 0:
+		return nil
+	}
+	return c.list(std, calls)
+}
+
+// verdicts returns the verdicts that the arguments give. There are none if the calls are to be listed.
+func (c *sinksSettleCommand) verdicts() ([]callVerdict, error) {
+	one := callVerdict{id: c.Event}
+	switch {
+	case c.Happened:
+		one.Outcome = sinkv1.Call_TAKEN
+	case c.NotHappened:
+		one.Outcome = sinkv1.Call_OPEN
+	case c.Failed:
+		one.Outcome = sinkv1.Call_REFUSED
+	}
+	if c.Reply != nil {
+		one.Reply = []byte(*c.Reply)
+	}
+	switch {
+	case c.File != "" && (c.Event != "" || c.Reply != nil):
+		return nil, usage("with --file, the ids and replies belong in the file")
+	case c.File != "":
+		return readVerdicts(c.File, one.Outcome)
+	case c.SkipMissing:
+		return nil, usage("--skip-missing needs --file")
+	case (c.Event != "") != (one.Outcome != 0) || c.Event == "" && c.Reply != nil:
+		return nil, usage("give an event's id with --happened, --not-happened or --failed; \"writ sinks settle %s\" lists the ids", c.Name)
+	case c.Reply != nil && !json.Valid(one.Reply):
+		return nil, usage(`--reply must be JSON, such as '{"id": "ch_1"}'`)
+	case c.Event == "":
+		return nil, nil
+	}
+	return []callVerdict{one}, nil
+}
+
+// settle checks all verdicts, and then records them.
+func (c *sinksSettleCommand) settle(ctx context.Context, std streams, admin nodev1.AdminServiceClient, given []callVerdict, unknown []adminclient.UnknownCall) error {
+	var verdicts []callVerdict
+	var calls []adminclient.UnknownCall
+	for _, v := range given {
+		switch at := slices.IndexFunc(unknown, v.concerns); {
+		case at >= 0:
+			verdicts, calls = append(verdicts, v), append(calls, unknown[at])
+			unknown[at].Call = nil // each call takes one verdict
+		case c.SkipMissing:
+			fmt.Fprintf(std.err, "%sskipped, because no call of event %q is unknown\n", v.place, v.id)
+		default:
+			return fmt.Errorf("%sno call of event %q is unknown, so nothing was changed; \"writ sinks settle %s\" lists those that are, and \"writ sinks give-up %[3]s\" stops one that is still being tried", v.place, v.id, c.Name)
+		}
+	}
+	if err := eachCall(std.err, len(calls), func(i int) (string, error) {
+		return "", verdicts[i].locate(calls[i].Check(ctx, admin, verdicts[i].Verdict))
+	}); err != nil {
+		return err
+	}
+	return eachCall(std.err, len(calls), func(i int) (string, error) {
+		u, v := calls[i], verdicts[i]
+		if c.DryRun {
+			return fmt.Sprintf("the call of event %s from %s would be settled as %s", u.GetEventId(), adminclient.EmitterOf(u.Call), verdictNames()[v.Outcome]), nil
+		}
+		if err := u.Settle(ctx, admin, v.Verdict); err != nil {
+			return "", v.locate(err)
+		}
+		return fmt.Sprintf("the verdict on the call of event %s is recorded, and its lane is replayed", u.GetEventId()), nil
+	})
+}
+
+func (c *sinksSettleCommand) list(std streams, calls []adminclient.UnknownCall) (err error) {
+	if c.JSON {
+		for _, u := range calls {
+			err = errors.Join(err, printLine(std.out, u.Call))
+		}
+		return err
+	}
+	if len(calls) == 0 {
+		fmt.Fprintf(std.err, "no call of sink %s is unknown\n", c.Name)
+		return nil
+	}
+	table := newTable(std.out)
+	fmt.Fprintln(table, "EVENT\tTENANT\tEMITTER\tFIRST ATTEMPT\tATTEMPTS\tREASON")
+	for _, u := range calls {
+		first := "unknown"
+		if u.GetFirstAt() != 0 {
+			first = time.Unix(0, u.GetFirstAt()).UTC().Format(time.RFC3339)
+		}
+		err = errors.Join(err, row(table, u.GetEventId(), u.Lane.Info.GetSource().GetTenant(), adminclient.EmitterOf(u.Call), first, u.GetAttempts(), u.GetReason()))
+	}
+	err = errors.Join(err, table.Flush())
+	fmt.Fprintf(std.err, "ask the receiver about each, then: writ sinks settle %s EVENT --happened, --not-happened or --failed\n", c.Name)
+	return err
+}

@@ -1,0 +1,102 @@
+package adminclient
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"writ/actors/sink"
+	"writ/internal/base/storedtext"
+	"writ/internal/base/util/pause"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// CallsAtOnce is the number of a sink's calls that a tool reads or changes concurrently.
+const CallsAtOnce = 32
+
+// OpenCall is the first waiting event of a lane to a sink, unless that lane is parked at an unknown call.
+type OpenCall struct {
+	// Call is the ledger's entry. For an event that has none, it holds only the event's names and deadline.
+	*sinkv1.Call
+	Lane  Lane
+	event *recordv1.Row
+}
+
+// OpenCalls lists the open calls of the lanes that match a filter, which must name a sink.
+func OpenCalls(ctx context.Context, admin nodev1.AdminServiceClient, filter *nodev1.LaneFilter) (calls []*OpenCall, err error) {
+	if _, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: nodev1.Definition_SINK, Name: filter.GetDestinationKind()}); err != nil {
+		return nil, err
+	}
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	if err := EachLane(ctx, admin, &nodev1.ListLanesRequest{Filter: filter}, func(l Lane) error {
+		if l.Waiting() > 0 && !storedtext.ParkedAsUnknown(l.Info.GetLane()) {
+			calls = append(calls, &OpenCall{Lane: l})
+		}
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	reading, ctx := errgroup.WithContext(ctx)
+	reading.SetLimit(CallsAtOnce)
+	for _, c := range calls {
+		reading.Go(func() error { return c.read(ctx, admin, status.GetMeta()) })
+	}
+	err = reading.Wait()
+	return slices.DeleteFunc(calls, func(c *OpenCall) bool { return c.Call == nil }), err
+}
+
+func (c *OpenCall) read(ctx context.Context, admin nodev1.AdminServiceClient, meta *nodev1.MetaState) (err error) {
+	if c.event, err = firstEvent(ctx, admin, c.Lane); c.event.GetEvent() == nil {
+		return err
+	}
+	if c.Call, _, err = Calls(ctx, admin, c.Lane); c.GetLaneSequence() != c.event.GetLaneSequence() {
+		c.Call = sink.Unattempted(meta, c.event)
+	}
+	return err
+}
+
+func showLane(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (*nodev1.ShowLaneResponse, error) {
+	return admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}, Limit: 1})
+}
+
+// firstEvent returns a lane's first waiting event as it is delivered, but without its data. It is nil if none waits.
+func firstEvent(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (*recordv1.Row, error) {
+	shown, err := showLane(ctx, admin, l)
+	if len(shown.GetRows()) == 0 {
+		return nil, err
+	}
+	event, base := shown.GetRows()[0], shown.GetLane().GetLane().GetBase()
+	event.Opens = base > 0 && event.GetLaneSequence() == base+1
+	return event, nil
+}
+
+// GiveUp stops the call's attempts, and waits briefly until its lane has acted on that. The cluster must have passed
+// [RequireCallControl].
+func (c *OpenCall) GiveUp(ctx context.Context, admin nodev1.AdminServiceClient, dryRun bool) (*nodev1.SettleCallResponse, error) {
+	res, err := admin.SettleCall(ctx, &nodev1.SettleCallRequest{
+		Entity: c.event.GetDestination(), EventId: c.GetEventId(), Event: c.event, GiveUp: true, DryRun: dryRun,
+	})
+	if err != nil || dryRun || c.Lane.Info.GetLane().GetStatus() == recordv1.Lane_PAUSED {
+		return res, err
+	}
+	if _, err := (Change{Action: nodev1.ChangeLaneRequest_REPLAY}).Apply(ctx, admin, &c.Lane); err != nil {
+		return nil, fmt.Errorf("the call is given up, but its lane may not have noticed; run this again: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	for pause.For(ctx, 50*time.Millisecond) {
+		shown, _ := showLane(ctx, admin, c.Lane) // the decision is committed in any case
+		if lane := shown.GetLane().GetLane(); storedtext.ParkedAsUnknown(lane) || lane.GetConfirmed() >= c.GetLaneSequence() {
+			break
+		}
+	}
+	return res, nil
+}
