@@ -5,8 +5,8 @@
 x-node: &node
   image: ${WRIT_IMAGE:-writ:dev}
   restart: unless-stopped
-  # An orderly stop hands leaderships over first; see "writ serve".
-  stop_grace_period: 15s
+  # An orderly stop finishes calls to sinks and hands leaderships over first; see "writ serve".
+  stop_grace_period: 45s
   logging:
     driver: json-file
     options:

@@ -52,7 +52,7 @@ spec:
       labels: {"app.kubernetes.io/name":"writ"}
       annotations: {"prometheus.io/port":"7401","prometheus.io/scheme":"https","prometheus.io/scrape":"true"}
     spec:
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 55
       # Two nodes on one machine would fail together.
       affinity:
         podAntiAffinity:

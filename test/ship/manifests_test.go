@@ -236,7 +236,7 @@ func TestManifestsFitTogether(t *testing.T) {
 		"profiles are closed":              slices.Contains(node.Args, "--profiles=off"),
 		"only the rollout replaces pods":   set.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType,
 		"no claim is deleted by itself":    set.PersistentVolumeClaimRetentionPolicy == nil,
-		"a node has time to stop":          node.Lifecycle.PreStop.Sleep.Seconds+10 < *set.Template.Spec.TerminationGracePeriodSeconds,
+		"a node has time to stop":          node.Lifecycle.PreStop.Sleep.Seconds+40 < *set.Template.Spec.TerminationGracePeriodSeconds,
 		"Prometheus scrapes the metrics":   port(t, node, podMonitor(t).Spec.PodMetricsEndpoints[0].Port) == 7401,
 		"nodes start at once":              set.PodManagementPolicy == appsv1.ParallelPodManagement,
 		"unready nodes find each other":    inner.ClusterIP == corev1.ClusterIPNone && inner.PublishNotReadyAddresses,

@@ -61,7 +61,7 @@ spec:
       annotations: {{ toJson . }}
       {{- end }}
     spec:
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 55
       {{- if .Values.scheduling.onePerMachine }}
       # Two nodes on one machine would fail together.
       affinity:

@@ -2,7 +2,7 @@
 x-node: &node
   build: .
   restart: unless-stopped
-  stop_grace_period: 15s
+  stop_grace_period: 45s
   environment:
     WRIT_CLUSTER: "PROJECT"
     WRIT_HTTP_API: "on"

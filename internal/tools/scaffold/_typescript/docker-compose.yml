@@ -2,7 +2,7 @@
 x-node: &node
   image: ${WRIT_IMAGE:-writ:dev}
   restart: unless-stopped
-  stop_grace_period: 15s
+  stop_grace_period: 45s
   environment:
     WRIT_CLUSTER: "PROJECT"
     WRIT_HTTP_API: "on"
@@ -33,6 +33,7 @@ services:
     volumes: [".:/app:ro"]
     init: true # the watchdog cannot kill process 1
     restart: unless-stopped
+    stop_grace_period: 45s # sink functions finish first
     deploy: {replicas: 2}
     environment:
       WRIT_URL: http://n1:7401,http://n2:7401,http://n3:7401
