@@ -174,7 +174,11 @@ func onCharge(c *entity.Context, b *v1.Box, cmd *v1.Charge) (*v1.Box, error) {
 	if cmd.GetN() >= 100 {
 		to = vendor
 	}
-	to.EmitWithKey(c, c.ID(), cmd, fmt.Sprint("charge-", cmd.GetN()))
+	options := entity.EmitOptions{Key: fmt.Sprint("charge-", cmd.GetN())}
+	if cmd.GetN() >= 1000 { // the amount is a deadline in Unix seconds
+		options.Deadline = time.Unix(cmd.GetN(), 0)
+	}
+	to.EmitWith(c, c.ID(), cmd, options)
 	return b, nil
 }
 
@@ -194,6 +198,10 @@ func vendorFunction() worker.SinkFunction {
 	release := sync.OnceFunc(func() { close(released) })
 	return worker.Function(vendor, func(ctx context.Context, call worker.SinkCall, request *v1.Charge) (*v1.Receipt, error) {
 		switch n := request.GetN(); {
+		case !call.Deadline.IsZero() && call.Attempt < 3:
+			return nil, worker.NotYet(time.Millisecond, "BUSY", "")
+		case !call.Deadline.IsZero():
+			return &v1.Receipt{Id: fmt.Sprint("until ", call.Deadline.Unix())}, nil
 		case n == 100:
 			<-released
 		case n == 101 && !postponed.Swap(true):
@@ -214,6 +222,10 @@ func vendorFunction() worker.SinkFunction {
 }
 
 func onVendorAnswer(_ *entity.Context, b *v1.Box, a entity.Answer[*v1.Charge, *v1.Receipt]) error {
+	if a.Expired {
+		b.Notes = append(b.Notes, "too late")
+		return nil
+	}
 	b.Notes = append(b.Notes, cmp.Or(a.Headers[":reason"], a.Reply.GetId()))
 	return nil
 }

@@ -103,6 +103,7 @@ func Run(t *testing.T, w Worker) {
 	t.Run("replies", s.replies)
 	t.Run("sinks", s.sinks)
 	t.Run("sink functions", s.functions)
+	t.Run("deadlines", s.deadlines)
 	t.Run("sources", s.sources)
 	t.Run("hot entity", func(t *testing.T) { s.hotEntity(t, "hot") })
 	t.Run("replacing the worker", func(t *testing.T) {
@@ -318,6 +319,13 @@ func (s suite) functions(t *testing.T) {
 	}
 	s.await(t, "buyer", &v1.Box{Notes: []string{"charge-101 default/box/buyer", "EXPIRED", "charge-103 default/box/buyer", "charge-104 default/box/buyer"}})
 	s.await(t, "slow", &v1.Box{Notes: []string{"charge-100 default/box/slow"}})
+}
+
+// deadlines sends one request whose deadline has passed, and one that succeeds at its third attempt.
+func (s suite) deadlines(t *testing.T) {
+	entitytest.Call(t, s.client, charge, "hurried", &v1.Charge{N: 1000})
+	entitytest.Call(t, s.client, charge, "hurried", &v1.Charge{N: 7_000_000_000})
+	s.await(t, "hurried", &v1.Box{Notes: []string{"too late", "until 7000000000"}})
 }
 
 func (s suite) sources(t *testing.T) {

@@ -14,6 +14,7 @@ from ._schema import full_name
 C = TypeVar("C")
 R = TypeVar("R")
 V = TypeVar("V")
+Deadline = datetime | timedelta
 CatchUp = Literal["once", "skip", "all"]
 
 _MAX_LOG_LINES = 100
@@ -163,11 +164,23 @@ class Context:
         """The W3C trace context of the message, or "". Use it for diagnostics only, never for a decision."""
         return self._step.get("traceparent", "")
 
-    def emit(self, kind: Named | str, id: str, event: object, *, key: str | None = None) -> None:
-        """Sends an event to an entity or a sink. A key names the external effect that the event stands for."""
+    def emit(
+        self, kind: Named | str, id: str, event: object, *, key: str | None = None, deadline: Deadline | None = None
+    ) -> None:
+        """Sends an event to an entity or a sink. A key names the external effect that the event stands for.
+
+        Only a request to a sink can have a deadline. If it has certainly had no effect by then, it is never sent.
+        """
         emission: wire.Emission = {"to": _address(kind, id), "message": pack(event, self._package)}
         if key is not None:
             emission["key"] = _text("the key", key)
+        if deadline is not None:
+            if not isinstance(deadline, Deadline):
+                raise TypeError(f"the deadline is a {type(deadline).__name__}: give a datetime or a timedelta")
+            if not self._task.get("deadlines"):
+                raise ValueError("a deadline needs a request to a sink, and nodes of version 0.6.0 or later")
+            at = self.time + deadline if isinstance(deadline, timedelta) else deadline
+            emission["deadline"] = max(1, wire.micros(at))
         self._result.setdefault("events", []).append(emission)
 
     def set_timer(
@@ -359,6 +372,8 @@ class Answer(Generic[C, R]):
     status: int
     headers: dict[str, str]
     body: bytes
+    expired: bool = False
+    """True if the request was declined because its deadline passed before it had any effect."""
 
 
 class Pending(Generic[C, R]):

@@ -8,6 +8,7 @@ import threading
 import traceback
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from datetime import datetime
 
 from . import _protocol as wire
 from ._codec import unmarshal
@@ -34,6 +35,10 @@ class SinkCall:
     timeout: float = 30.0
     """The seconds for which the node waits. An async function is cancelled then."""
     traceparent: str = ""
+    attempt: int = 1
+    """The number of this attempt. Attempts that found no worker count too."""
+    deadline: datetime | None = None
+    """The request's deadline. A call in doubt is repeated after it too."""
 
 
 @dataclass(frozen=True)
@@ -46,7 +51,9 @@ class Function:
 
     def run(self, raw: wire.Call) -> wire.Result:
         timeout, in_doubt, trace = raw["timeout"] / 1e6, raw.get("in_doubt", False), raw.get("traceparent", "")
-        call = SinkCall(raw["key"], raw["tenant"], Address(**raw["source"]), raw["id"], in_doubt, timeout, trace)
+        source, attempt = Address(**raw["source"]), raw.get("attempt", 1)
+        deadline = wire.moment(raw["deadline"]) if "deadline" in raw else None
+        call = SinkCall(raw["key"], raw["tenant"], source, raw["id"], in_doubt, timeout, trace, attempt, deadline)
         try:
             reply = self.function(call, unmarshal(self.request, raw["message"].get("data", b"")))
             if inspect.isawaitable(reply):

@@ -10,7 +10,7 @@ from datetime import timedelta
 from typing import Generic, Literal, NamedTuple, TypeVar, cast
 
 from ._codec import marshal, unmarshal
-from ._context import Answer, CatchUp, Context, Journal, Pending, Table, encode_as
+from ._context import Answer, CatchUp, Context, Deadline, Journal, Pending, Table, encode_as
 from ._cron import check_calendar
 from ._functions import Function, SinkCall
 from ._mistakes import check_reply, check_returned, warn_if_frozen
@@ -267,9 +267,14 @@ class Sink(Generic[S, C, R]):
     reply: type[R]
     _entry: dict[str, object]
 
-    def emit(self, c: Context, id: str, request: C, *, key: str | None = None) -> None:
-        """Sends a request. Requests with the same id are sent in order."""
-        c.emit(self.name, id, request, key=key)
+    def emit(
+        self, c: Context, id: str, request: C, *, key: str | None = None, deadline: Deadline | None = None
+    ) -> None:
+        """Sends a request. Requests with the same id are sent in order.
+
+        A request that has certainly had no effect by its deadline is never sent, and its answer is expired.
+        """
+        c.emit(self.name, id, request, key=key, deadline=deadline)
 
     def function(
         self, function: Callable[[SinkCall, C], R | Awaitable[R]]
@@ -291,7 +296,7 @@ class Sink(Generic[S, C, R]):
             a = c._step.get("answer", {})
             request, reply = unmarshal(self.request, data), unmarshal(self.reply, a.get("reply", {}).get("data", b""))
             raw = a.get("id", ""), a.get("status", 0), a.get("headers", {}), a.get("body", b"")
-            answer = Answer(request, reply, a.get("declined"), a.get("settled", False), *raw)
+            answer = Answer(request, reply, a.get("declined"), a.get("settled", False), *raw, a.get("expired", False))
             check_returned(handler(c, state, answer), state, self.request.__name__, self.kind._strict)
 
         self.kind._handle("answer", f"{self.name} {self._entry['request']}", handler, run)

@@ -44,6 +44,7 @@ class RawAnswer(TypedDict, total=False):
     reply: Packed
     declined: str
     settled: bool
+    expired: bool
     id: str
     status: int
     headers: dict[str, str]
@@ -71,6 +72,7 @@ class Task(TypedDict, total=False):
     state: bytes
     pages: list[Page]
     steps: list[Step]
+    deadlines: bool
 
 
 class Call(TypedDict, total=False):
@@ -82,6 +84,8 @@ class Call(TypedDict, total=False):
     message: Packed
     key: str
     in_doubt: bool
+    attempt: int
+    deadline: int
     timeout: int
     traceparent: str
 
@@ -97,6 +101,7 @@ class Emission(TypedDict, total=False):
     to: Address
     message: Packed
     key: str
+    deadline: int
 
 
 class Timer(TypedDict, total=False):

@@ -58,6 +58,7 @@ class World:
         self._app, self._now = app, wire.micros(now)
         self._entities: dict[tuple[str, str], _Entity] = {}
         self._queue: deque[_Message] = deque()
+        self._expiring: list[tuple[int, _Message]] = []  # the deadlines and answers of requests without a receiver
         self._commands: dict[str, wire.Packed] = {}
         self._outcomes: dict[str, bytes | wire.Rejection | OutcomeUnknownError] = {}
         self._sinks: dict[tuple[str, str], Callable[[bytes], wire.RawAnswer]] = {}
@@ -140,6 +141,12 @@ class World:
 
     def _fire(self, end: int) -> bool:
         times = [(t[0], at, n) for at, e in self._entities.items() for n, t in (*e.timers.items(), *e.pending.items())]
+        if self._expiring and self._expiring[0][0] <= min([end, *(t[0] for t in times)]):
+            due, answer = self._expiring.pop(0)
+            self._now = max(self._now, due)
+            self._queue.append(answer)
+            self.quiesce()
+            return True
         if not times or min(times)[0] > end:
             return False
         due, (kind, id), name = min(times)
@@ -177,6 +184,7 @@ class World:
         step["pending"] = [waiting for waiting in step["all_pending"] if waiting["name"] == m.cause]
         task: wire.Task = {"tenant": "default", "kind": m.kind, "id": m.id, "time": self._now, "steps": [step]}
         task["exists"], task["state"] = entity.state is not None, entity.state or b""
+        task["deadlines"] = True
         task["pages"] = [
             {
                 "table": table,
@@ -233,14 +241,26 @@ class World:
     def _emit(self, m: _Message, emission: wire.Emission) -> None:
         to, event = emission["to"], emission["message"]
         if to["kind"] in self._app._kinds:
+            if "deadline" in emission:
+                raise AssertionError(f"the event to {to['kind']} has a deadline: only a request to a sink can have one")
             step: wire.Step = {"handler": "event", "message": event, "source": {"kind": m.kind, "id": m.id}}
             self._queue.append(_Message(to["kind"], to["id"], step, m.cause))
             return
         self._sent.append(emission)
         respond = self._sinks.get((to["kind"], event["type"]))
-        if respond and ("answer", f"{to['kind']} {event['type']}") in self._app._kinds[m.kind]._handlers:
-            step = {"handler": "answer", "message": event, "source": to, "answer": respond(event["data"])}
-            self._queue.append(_Message(m.kind, m.id, step, m.cause))
+        if ("answer", f"{to['kind']} {event['type']}") not in self._app._kinds[m.kind]._handlers:
+            return
+        expired: wire.RawAnswer = {"declined": "not sent: its deadline has passed", "expired": True}
+        step = {"handler": "answer", "message": event, "source": to, "answer": expired}
+        answer, deadline = _Message(m.kind, m.id, step, m.cause), emission.get("deadline")
+        if deadline and deadline <= self._now:
+            self._queue.append(answer)
+        elif respond:
+            step["answer"] = respond(event["data"])
+            self._queue.append(answer)
+        elif deadline:
+            self._expiring.append((deadline, answer))
+            self._expiring.sort(key=lambda entry: entry[0])
 
 
 def _answered(result: wire.Result) -> wire.Result:

@@ -215,9 +215,11 @@ export class Context {
   }
 
   /** Sends an event to an entity or a sink. A key names the external effect that the event stands for. */
-  emit<E extends object>(to: Destination, id: string, type: Message<E>, event: Partial<E>, key?: string): void {
+  emit<E extends object>(to: Destination, id: string, type: Message<E>, event: Partial<E>, keyOrOptions?: string | EmitOptions): void {
+    const { key, deadline } = emitOptions(keyOrOptions);
+    if (deadline && !this.turn.task.deadlines) throw new TypeError("a deadline needs a request to a sink, and nodes of version 0.6.0 or later");
     const emission = { to: address(to, id), message: pack(type, event), key: key === undefined ? key : text("the key", key) };
-    (this.turn.result.events ??= []).push(emission);
+    (this.turn.result.events ??= []).push(deadline ? { ...emission, deadline: Math.max(1, micros(deadline)) } : emission);
   }
 
   /** Sets a timer, or replaces the one with the same name. */
@@ -303,4 +305,20 @@ export class Journal<E extends object> {
   clear(c: Context): void {
     (c.turn.result.journal ??= []).push({ journal: this.name });
   }
+}
+
+/** The optional properties of a request to a sink. */
+export interface EmitOptions {
+  /** Names the external effect that the request stands for. */
+  key?: string;
+  /** A request that has certainly had no effect by then is never sent, and its answer is expired. Compute it from Context.time. */
+  deadline?: Date;
+}
+
+function emitOptions(given?: string | EmitOptions): EmitOptions {
+  if (typeof given !== "object") return { key: given };
+  const { key, deadline, ...others } = given;
+  if (given instanceof Date || Object.keys(others).length > 0) throw new TypeError("give emit a key, or { key, deadline }");
+  if (deadline !== undefined && !(deadline instanceof Date)) throw new TypeError("the deadline must be a Date, such as new Date(c.time.getTime() + 60_000)");
+  return { key, deadline };
 }

@@ -22,17 +22,25 @@ export interface SinkCall {
   /** Aborts at the sink's timeout. */
   readonly signal: AbortSignal;
   readonly traceparent: string;
+  /** The number of this attempt, from 1. Attempts that found no worker count too. Only a test's own call lacks it. */
+  readonly attempt?: number;
+  /** The request's deadline. A call in doubt is repeated after it too. */
+  readonly deadline?: Date;
 }
 
-export type SinkFunction<Q, R> = (call: SinkCall, request: Q) => Partial<R> | PromiseLike<Partial<R>>;
+/** A call as a worker passes it. */
+export type NumberedCall = SinkCall & { readonly attempt: number };
+
+export type SinkFunction<Q, R, C = SinkCall> = (call: C, request: Q) => Partial<R> | PromiseLike<Partial<R>>;
 export type RunCall = (call: RawCall) => Promise<Result>;
 
 /** Returns the runner of a function. Its promises never fail. */
-export function runnerOf<Q extends object, R extends object>(request: Message<Q>, reply: Message<R>, body: SinkFunction<Q, R>): RunCall {
-  return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "" }) => {
+export function runnerOf<Q extends object, R extends object>(request: Message<Q>, reply: Message<R>, body: SinkFunction<Q, R, NumberedCall>): RunCall {
+  return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline }) => {
     const abort = new AbortController(), timer = setTimeout(() => abort.abort(), Math.min(timeout / 1000, MAX_TIMER_MS));
     try {
-      const value = await body({ key, tenant, source, id, inDoubt, traceparent, signal: abort.signal }, unmarshal(request, message.data ?? EMPTY));
+      const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal };
+      const value = await body(call, unmarshal(request, message.data ?? EMPTY));
       return { reply: marshal(reply, reply.names.size === 0 ? {} : value).subarray(0, MAX_REPLY) };
     } catch (error) {
       const decision = refusalOf(error);

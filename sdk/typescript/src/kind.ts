@@ -1,8 +1,8 @@
 /** Declares a kind: its state, its handlers and its options. */
 import { hasRequired, marshal, missingField, unmarshal } from "./codec.js";
-import { Context, Invalid, Journal, Reject, Table } from "./context.js";
+import { Context, EmitOptions, Invalid, Journal, Reject, Table } from "./context.js";
 import { checkCalendar } from "./cron.js";
-import { RunCall, SinkFunction, runnerOf } from "./functions.js";
+import { NumberedCall, RunCall, SinkFunction, runnerOf } from "./functions.js";
 import { checkReply, checkReturned } from "./mistakes.js";
 import { EMPTY, RawAnswer } from "./protocol.js";
 import type { Message } from "./schema.js";
@@ -43,10 +43,12 @@ export interface Query<Q extends object, R extends object, K = never> {
 }
 
 /** The outcome of one request to a sink. declined says why the receiver declined, and is undefined if it accepted. */
-export interface Answer<Q, R> extends Required<Omit<RawAnswer, "reply" | "declined">> {
+export interface Answer<Q, R> extends Required<Omit<RawAnswer, "reply" | "declined" | "expired">> {
   request: Q;
   reply: R;
   declined?: string;
+  /** True if the request was declined because its deadline passed before it had any effect. */
+  expired?: boolean;
 }
 
 /** A command whose reply is deferred. Only its first completion counts. */
@@ -254,15 +256,15 @@ export class Sink<S, Q extends object, R extends object> {
   ) {}
 
   /** Sends a request. Requests with the same id are sent in order. */
-  emit(c: Context, id: string, request: Partial<Q>, key?: string): void {
-    c.emit(this.name, id, this.request, request, key);
+  emit(c: Context, id: string, request: Partial<Q>, keyOrOptions?: string | EmitOptions): void {
+    c.emit(this.name, id, this.request, request, keyOrOptions);
   }
 
   /**
    * Declares the function that handles the requests. It may be async, and may do I/O. It returns the reply, or throws
    * Reject or NotYet. Any other error leaves the outcome unknown.
    */
-  function(body: SinkFunction<Q, R>): void {
+  function(body: SinkFunction<Q, R, NumberedCall>): void {
     const key = `${this.name} ${this.request.name}`;
     if (this.definition.functions.has(key)) throw new TypeError(`the sink ${this.name} already has a function for ${this.request.name}`);
     this.definition.functions.set(key, runnerOf(this.request, this.reply, body));
@@ -271,8 +273,8 @@ export class Sink<S, Q extends object, R extends object> {
   /** Declares the handler that gets one answer for each request. Without it, a declined request parks. */
   onAnswer(handler: Handler<S, Answer<Q, R>>): void {
     this.definition.handle(`answer ${this.name} ${this.request.name}`, handler, (data, c) => {
-      const { reply, declined, settled = false, id = "", status = 0, headers = {}, body = EMPTY } = c.turn.step.answer ?? {};
-      return { request: unmarshal(this.request, data), reply: unmarshal(this.reply, reply?.data ?? EMPTY), declined, settled, id, status, headers, body };
+      const { reply, declined, expired = false, settled = false, id = "", status = 0, headers = {}, body = EMPTY } = c.turn.step.answer ?? {};
+      return { request: unmarshal(this.request, data), reply: unmarshal(this.reply, reply?.data ?? EMPTY), declined, expired, settled, id, status, headers, body };
     });
     this.entry.answered = true;
   }

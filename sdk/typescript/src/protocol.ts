@@ -6,7 +6,7 @@ export interface Entry { table?: string; key?: Uint8Array; value?: Packed }
 export interface Page { table: string; from?: Uint8Array; to?: Uint8Array; entries?: Entry[] }
 export interface Waiting { name: string; command: Packed }
 export interface Rejection { code: number; reason: string; message: string; details: Record<string, string> }
-export interface Emission { to: Address; message: Packed; key?: string }
+export interface Emission { to: Address; message: Packed; key?: string; deadline?: number }
 
 /** The sender of a command: a client's token, a source or a timer. At most one field is set. */
 export interface Caller { client?: string; source?: string; timer?: string }
@@ -15,6 +15,7 @@ export interface RawAnswer {
   reply?: Packed;
   declined?: string;
   settled?: boolean;
+  expired?: boolean;
   id?: string;
   status?: number;
   headers?: Record<string, string>;
@@ -42,6 +43,7 @@ export interface Task {
   state?: Uint8Array;
   pages?: Page[];
   steps: Step[];
+  deadlines?: boolean;
 }
 
 export interface RawCall {
@@ -53,6 +55,8 @@ export interface RawCall {
   message: Packed;
   key: string;
   in_doubt?: boolean;
+  attempt?: number;
+  deadline?: number;
   timeout: number;
   traceparent?: string;
 }

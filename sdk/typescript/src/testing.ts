@@ -35,6 +35,8 @@ export class World {
   private now: number;
   private readonly entities = new Map<string, Entity>();
   private readonly queue: Delivery[] = [];
+  /** The answers that requests without a receiver get at their deadlines. */
+  private readonly expiring: { due: number; answer: Delivery }[] = [];
   private readonly commands = new Map<string, Uint8Array>();
   private readonly outcomes = new Map<string, Outcome>();
   private readonly sinks = new Map<string, (data: Uint8Array) => RawAnswer>();
@@ -127,6 +129,14 @@ export class World {
   private fire(end: number): boolean {
     const times = [...this.entities.values()].flatMap((entity) => [...entity.timers, ...entity.pending].map(([name, what]) => ({ entity, name, what })));
     const [first] = times.sort((a, b) => a.what.due - b.what.due);
+    const [request] = this.expiring.sort((a, b) => a.due - b.due);
+    if (request && request.due <= Math.min(end, first?.what.due ?? end)) {
+      this.expiring.shift();
+      this.now = Math.max(this.now, request.due);
+      this.queue.push(request.answer);
+      this.quiesce();
+      return true;
+    }
     if (!first || first.what.due > end) return false;
     const { entity, name, what, what: { due } } = first, to = entity.address;
     this.now = Math.max(this.now, due);
@@ -156,7 +166,7 @@ export class World {
     step.all_pending = [...entity.pending].map(([name, { command }]) => ({ name, command }));
     step.pending = step.all_pending.filter(({ name }) => name === cause);
     const pages = [...(this.app.definitions.get(to.kind)?.tables.keys() ?? [])].map((table) => ({ table, entries: entity.tables.of(table).filter((e) => e.value) }));
-    const task = { tenant: "default", ...to, time: this.now, exists: entity.state !== undefined, state: entity.state, pages, steps: [step] };
+    const task = { tenant: "default", ...to, time: this.now, exists: entity.state !== undefined, state: entity.state, pages, steps: [step], deadlines: true };
     const [result = {}] = this.app.runTask(task), [again] = onAnotherDay(() => this.app.runTask(task));
     if (result.error || result.need) throw new Error(`the handler of ${step.message.type} failed: ${result.error ?? "it uses a foreign table"}`);
     if (textOf(result) !== textOf(again)) {
@@ -201,12 +211,18 @@ export class World {
   private emit(from: Address, cause: string, emission: Emission): void {
     const { to, message } = emission;
     if (this.app.definitions.has(to.kind)) {
+      if (emission.deadline) throw new TypeError(`the event to ${to.kind} has a deadline: only a request to a sink can have one`);
       this.queue.push({ to, step: { handler: "event", message, source: from }, cause });
       return;
     }
     this.emitted.push(emission);
     const key = `answer ${to.kind} ${message.type}`, respond = this.sinks.get(key);
-    if (respond && this.handles(from.kind, key)) this.queue.push({ to: from, step: { handler: "answer", message, source: to, answer: respond(message.data ?? EMPTY) }, cause });
+    if (!this.handles(from.kind, key)) return;
+    const delivery = (answer: RawAnswer): Delivery => ({ to: from, step: { handler: "answer", message, source: to, answer }, cause });
+    const due = emission.deadline, expired = delivery({ declined: "not sent: its deadline has passed", expired: true });
+    if (due && due <= this.now) this.queue.push(expired);
+    else if (respond) this.queue.push(delivery(respond(message.data ?? EMPTY)));
+    else if (due) this.expiring.push({ due, answer: expired });
   }
 }
 

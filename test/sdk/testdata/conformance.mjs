@@ -84,12 +84,15 @@ command(app.message("Release", {}), (c, b) => {
   }
 });
 
-export const charge = command(Charge, (c, b, cmd) => (cmd.n >= 100 ? vendor : processor).emit(c, c.id, cmd, `charge-${cmd.n}`));
+export const charge = command(Charge, (c, b, cmd) => (cmd.n >= 100 ? vendor : processor).emit(c, c.id, cmd,
+  cmd.n >= 1000 ? { key: `charge-${cmd.n}`, deadline: new Date(cmd.n * 1000) } : `charge-${cmd.n}`));
 
 let release, postponed = 0, cancelled = false;
 const released = new Promise((resolve) => (release = resolve));
 
 vendor.function(async (call, { n }) => {
+  if (call.deadline && call.attempt < 3) throw new NotYet(1, "BUSY");
+  if (call.deadline) return { id: `until ${call.deadline.getTime() / 1000}` };
   if (n === 100) await released;
   if (n === 101 && !postponed++) throw new NotYet(100, "BUSY");
   if (n === 102) throw call.inDoubt ? new Reject("EXPIRED", "the card has expired") : new Error("on purpose");
@@ -98,7 +101,7 @@ vendor.function(async (call, { n }) => {
   return { id: `${call.key} ${call.tenant}/${call.source.kind}/${call.id}` };
 });
 
-vendor.onAnswer((c, b, a) => b.notes.push(a.declined || a.reply.id));
+vendor.onAnswer((c, b, a) => b.notes.push(a.expired ? "too late" : a.declined || a.reply.id));
 
 processor.onAnswer((c, b, a) => b.notes.push(a.declined ? `declined ${a.request.n} ${a.status}` : `paid ${a.request.n} ${a.reply.id}`));
 

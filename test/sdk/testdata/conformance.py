@@ -4,7 +4,7 @@ import asyncio
 import threading
 from collections.abc import Awaitable
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from typing import Annotated
 
 import writ
@@ -212,7 +212,8 @@ def release(c: Context, b: Box, cmd: Release) -> Box:
 
 @box.command
 def charge(c: Context, b: Box, cmd: Charge) -> Box:
-    (vendor if cmd.n >= 100 else processor).emit(c, c.id, cmd, key=f"charge-{cmd.n}")
+    deadline = datetime.fromtimestamp(cmd.n, timezone.utc) if cmd.n >= 1000 else None
+    (vendor if cmd.n >= 100 else processor).emit(c, c.id, cmd, key=f"charge-{cmd.n}", deadline=deadline)
     return b
 
 
@@ -221,6 +222,10 @@ released, postponed, cancelled = threading.Event(), threading.Event(), threading
 
 @vendor.function
 def sell(call: writ.SinkCall, request: Charge) -> Receipt | Awaitable[Receipt]:
+    if call.deadline and call.attempt < 3:
+        raise writ.NotYet(timedelta(milliseconds=1), "BUSY")
+    if call.deadline:
+        return Receipt(f"until {call.deadline.timestamp():.0f}")
     if request.n == 100:
         released.wait()
     if request.n == 101 and not postponed.is_set():
@@ -245,7 +250,7 @@ async def sell_async(call: writ.SinkCall, n: int, receipt: Receipt) -> Receipt:
 
 @vendor.on_answer
 def sold(c: Context, b: Box, a: writ.Answer[Charge, Receipt]) -> None:
-    b.notes.append(a.declined or a.reply.id)
+    b.notes.append("too late" if a.expired else a.declined or a.reply.id)
 
 
 @processor.on_answer
