@@ -13,6 +13,7 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/base/format"
+	"writ/internal/base/storedtext"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -78,7 +79,7 @@ func (c *pendingCall) try() Step {
 	k, d, call, row := c.sink, c.draft, c.call, c.Rows[0]
 	switch to := row.GetDestination(); {
 	case k == nil:
-		return Step{Refusal: refusal(nodev1.Refusal_UNKNOWN_KIND, "the sink %q is not defined on node %s", to.GetKind(), c.cfg.Node)}
+		return Step{Refusal: storedtext.Undefined("sink", to.GetKind(), c.cfg.Node)}
 	case !includes(k.tenants, to.GetTenant()):
 		return Step{Refusal: refusal(nodev1.Refusal_UNDELIVERABLE, `sink %s does not serve tenant %q: add it to "tenants"`, k.name, to.GetTenant())}
 	case k.stored.GetPaused():

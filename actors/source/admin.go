@@ -40,7 +40,7 @@ func (s *Sources) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sou
 	if err != nil {
 		return nil, err
 	}
-	res := &sourcev1.StatusResponse{Intake: in, Type: d.system, Paused: state.GetSources()[req.GetName()].GetPaused(), Stopped: storedtext.SourceStopped(in.GetFailure())}
+	res := &sourcev1.StatusResponse{Intake: in, Type: d.system, Paused: state.GetSources()[req.GetName()].GetPaused(), Stopped: storedtext.SourceStopped(in)}
 	problems, err := s.listed(ctx, d.intake, in, req.GetFrom())
 	res.Problems = flagUnknown(problems)
 	return res, err

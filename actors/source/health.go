@@ -44,7 +44,7 @@ func (s *Sources) localFault(state *nodev1.MetaState, name string) error {
 // is running and a stored failure would be out of date. As an exception, a failure that only an operator can
 // clear (see storedtext.SourceStopped) is returned for a paused source too.
 func currentFailure(d *definition, stored *nodev1.Definition, in *sourcev1.Intake) string {
-	if d.verifier != nil || stored.GetPaused() && !storedtext.SourceStopped(in.GetFailure()) {
+	if d.verifier != nil || stored.GetPaused() && !storedtext.SourceStopped(in) {
 		return ""
 	}
 	return in.GetFailure()
@@ -105,7 +105,7 @@ func (s *Sources) Check(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("its stored state cannot be read: %w", err)
 	}
-	if storedtext.SourceStopped(in.GetFailure()) {
+	if storedtext.SourceStopped(in) {
 		return errors.New(in.GetFailure())
 	}
 	if err := d.reader.Verify(ctx, in.GetPositions()); err != nil {

@@ -100,7 +100,7 @@ func (in *intake) takeBatch(b *sourcev1.Batch) error {
 	}
 	in.Batches++
 	in.Ignored += b.GetIgnored()
-	in.Failure = b.GetFailure()
+	in.Failure, in.Stopped = b.GetFailure(), b.Stopped
 	in.ageKeys(len(b.GetCommands()))
 	for _, p := range b.GetProblems() {
 		in.add(p)

@@ -101,7 +101,7 @@ func (b *bench) handle(m proto.Message) error {
 
 // sources are those of a node whose only source, "in", has the bench as its intake.
 func (b *bench) sources() *Sources {
-	s := newSources(b.t, &nodev1.MetaState{ActiveFormat: format.SafeDefaults, Sources: map[string]*nodev1.Definition{
+	s := newSources(b.t, &nodev1.MetaState{ActiveFormat: format.Max, Sources: map[string]*nodev1.Definition{
 		"in": {Json: "{" + someRoutes + "}", CreatedFormat: format.SafeDefaults},
 	}})
 	s.cfg.Forwarder, s.cfg.Logger = b, slog.New(slog.DiscardHandler)
@@ -293,7 +293,7 @@ func TestStopOutlastsItsCause(t *testing.T) {
 			s.serve(ctx, s.cfg.Meta(), "in")
 			cancel()
 		}
-		if reader.reads != 1 || !storedtext.SourceStopped(b.state.GetFailure()) {
+		if reader.reads != 1 || !b.state.GetStopped() || !storedtext.SaysStopped(b.state.GetFailure()) {
 			t.Errorf("the source was read %d times, and its failure is %q", reader.reads, b.state.GetFailure())
 		}
 	})

@@ -104,7 +104,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		} {
 			out <- prometheus.MustNewConstMetric(c.records, prometheus.CounterValue, float64(n), name, outcome)
 		}
-		gauge(c.stopped, boolToFloat(storedtext.SourceStopped(failure)))
+		gauge(c.stopped, boolToFloat(failure != "" && storedtext.SourceStopped(in)))
 		if atEnd, reading := s.lag.Load(name); reading && !stored.GetPaused() {
 			gauge(c.lag, atEnd.(*stopwatch).elapsed().Seconds())
 		}

@@ -17,6 +17,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/storedtext"
 	"writ/internal/base/util/pause"
@@ -115,7 +116,7 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		if d.system == "webhook" || state.GetSources()[name].GetPaused() {
 			return
 		}
-		if storedtext.SourceStopped(in.GetFailure()) {
+		if storedtext.SourceStopped(in) {
 			wait = stoppedPoll
 			delays.Reset()
 			continue
@@ -145,8 +146,9 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		// Store the failure in the intake, where every node can see it. If the commit fails, the next attempt
 		// stores it.
 		if failure := failureOf(name, err); failure != r.failure {
-			s.cfg.Logger.Warn("a source cannot be read", slog.String("source", name), slog.String("error", failure), slog.Bool("retrying", !storedtext.SourceStopped(failure)))
-			_ = r.commit(ctx, &sourcev1.Batch{Failure: failure})
+			stopped := errors.Is(err, connectors.ErrStopped)
+			s.cfg.Logger.Warn("a source cannot be read", slog.String("source", name), slog.String("error", failure), slog.Bool("retrying", !stopped))
+			_ = r.commit(ctx, r.newBatch(failure, stopped))
 		}
 	}
 }
@@ -180,7 +182,7 @@ func failureOf(name string, err error) string {
 		why := strings.Replace(err.Error(), connectors.ErrStopped.Error()+": ", "", 1)
 		return short(fmt.Sprintf(`%s%s. Choose where it continues with "writ sources seek %s --to …"`, storedtext.StoppedPrefix, why, name))
 	}
-	if storedtext.SourceStopped(err.Error()) {
+	if storedtext.SaysStopped(err.Error()) {
 		return short("cannot read: " + err.Error())
 	}
 	return short(err.Error())
@@ -198,13 +200,23 @@ type reading struct {
 	failure string
 }
 
+// newBatch returns a batch without records. It stores the reader's failure, which is empty if there is none.
+func (r *reading) newBatch(failure string, stopped bool) *sourcev1.Batch {
+	batch := &sourcev1.Batch{Positions: map[string]string{}, Failure: failure}
+	if failure != "" && r.sources.cfg.Meta().GetActiveFormat() >= format.ReasonCodes {
+		batch.Stopped = &stopped
+	}
+	return batch
+}
+
 func (r *reading) take(ctx context.Context, records []connectors.Record) error {
-	limits, failure := r.sources.cfg.Limits, ""
+	limits, failure, stopped := r.sources.cfg.Limits, "", false
 	if n := len(records) - 1; n >= 0 && records[n].Name == "" && records[n].Err != nil {
+		stopped = errors.Is(records[n].Err, connectors.ErrStopped)
 		records, failure = records[:n], short(records[n].Err.Error())
 	}
 	for len(records) > 0 || r.failure != failure {
-		batch := &sourcev1.Batch{Positions: map[string]string{}, Failure: failure}
+		batch := r.newBatch(failure, stopped)
 		for size := 0; len(records) > 0 && size <= limits.record() && len(batch.GetCommands())+len(batch.GetProblems()) < limits.batch(); {
 			size += r.add(batch, records[0])
 			records = records[1:]

@@ -42,7 +42,7 @@ func (s *Sources) Problems(node string, stateIfLed func(entity.Ref) []byte) (lis
 		}
 		atEnd, reading := s.lag.Load(name)
 		switch failure := currentFailure(d, stored, in); {
-		case storedtext.SourceStopped(failure):
+		case failure != "" && storedtext.SourceStopped(in):
 			report(clusterproblem.SourceStopped, "", failure)
 		case failure != "":
 			report(clusterproblem.SourceFailing, "", failure)

@@ -17,6 +17,7 @@ import (
 	"writ/actors/internal/spanattr"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fault"
+	"writ/internal/base/storedtext"
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/trace"
 	"writ/internal/base/util/truncate"
@@ -372,8 +373,7 @@ func (in *inbox) openEvent(event *recordv1.Row, inFlightID string) (*entity.Hand
 			"the event is at the end of a chain of more than %d events (limit %s)", a.cfg.Limits.Hops, config.LimitName("Hops"))
 	}
 	if a.def == nil {
-		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "the kind %q is not defined on node %s", a.ref.Kind,
-			a.cfg.Node)
+		return nil, nil, storedtext.Undefined("kind", a.ref.Kind, a.cfg.Node)
 	}
 	name := event.GetEvent().GetType()
 	h := a.def.Event(name)

@@ -208,7 +208,8 @@ func (t *timers) changed(
 	}
 	timer = proto.CloneOf(timer)
 	moveTimerCause(timer, nanos.Due(change.MoveTo))
-	timer.Due, timer.Attempts, timer.Reason = nanos.Due(change.MoveTo), 0, ""
+	timer.Due = nanos.Due(change.MoveTo)
+	clearFailures(timer)
 	timer.Next = timer.GetDue()
 	// SetAt is used to detect timers whose due time was computed from a clock that ran ahead. Clear it for a
 	// one-off timer, because the handler has chosen the new time and may intend it.
@@ -284,7 +285,11 @@ func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit, now time.Ti
 		return nil
 	}
 	timer := proto.CloneOf(fired.timer)
-	timer.Due, timer.Next, timer.Attempts, timer.Reason = fired.following, fired.following, 0, fired.rejection
+	timer.Due, timer.Next = fired.following, fired.following
+	clearFailures(timer)
+	if fired.rejection != "" {
+		t.setReason(timer, fired.rejection, true)
+	}
 	// Never move SetAt backwards. A SetAt in the future shows that the timer was set by a clock that ran
 	// ahead. That problem must still be reported after an operator has fired the timer by hand.
 	timer.SetAt = max(timer.GetSetAt(), now.UnixNano())
@@ -459,6 +464,16 @@ func tooEarly(timer *recordv1.Timer, term uint64, now time.Time, skew time.Durat
 	return now.UnixNano() < timerqueue.EarliestFiring(timer, term, skew)
 }
 
+// setReason stores why a timer needs attention, and whether that is the rejection of its command.
+func (t *timers) setReason(timer *recordv1.Timer, reason string, rejected bool) {
+	timer.Reason, timer.Rejected = reason, nil
+	if t.a.cfg.Format() >= format.ReasonCodes {
+		timer.Rejected = &rejected
+	}
+}
+
+func clearFailures(timer *recordv1.Timer) { timer.Attempts, timer.Reason, timer.Rejected = 0, "", nil }
+
 // postpone leaves a due timer unfired, so that it is tried again later. It stores the given reason in the
 // timer for operators to see, unless the timer already has that reason.
 func (t *timers) postpone(c *admission.Call, fired *firedTimer, reason string) {
@@ -468,7 +483,7 @@ func (t *timers) postpone(c *admission.Call, fired *firedTimer, reason string) {
 		return
 	}
 	timer := proto.CloneOf(fired.timer)
-	timer.Reason = reason
+	t.setReason(timer, reason, false)
 	t.replace(c, fired.name, timer, nil)
 }
 
@@ -583,7 +598,8 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, err error) {
 	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason == entity.NotYet {
 		timer := proto.CloneOf(fired.timer)
-		timer.Next, timer.Term, timer.Reason = nanos.Of(now.Add(e.RetryAfter)), t.a.leadership.Term(), e.Error()
+		timer.Next, timer.Term = nanos.Of(now.Add(e.RetryAfter)), t.a.leadership.Term()
+		t.setReason(timer, e.Error(), false)
 		t.replace(c, fired.name, timer, nil)
 		return
 	}
@@ -592,7 +608,7 @@ func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, er
 		// field only if the timer is late, and only once per occurrence. The error's text may differ at each
 		// attempt, and storing each new text would cost a commit.
 		if reason := fired.timer.GetReason(); now.UnixNano()-fired.timer.GetDue() > int64(timerqueue.LateAfter) &&
-			(reason == "" || storedtext.TimerRejected(reason)) {
+			(reason == "" || storedtext.TimerRejected(fired.timer)) {
 			t.postpone(c, fired, err.Error())
 		} else {
 			c.Refuse(err)
@@ -673,7 +689,7 @@ func (t *timers) fail(c *admission.Call, fired *firedTimer, now time.Time, reaso
 	a := t.a
 	timer := proto.CloneOf(fired.timer)
 	timer.Attempts++
-	timer.Reason = truncate.UTF8(reason, a.cfg.Limits.Text)
+	t.setReason(timer, truncate.UTF8(reason, a.cfg.Limits.Text), fired.rejection != "")
 	limit := a.cfg.MaxAttempts
 	if fired.crashed {
 		limit = a.cfg.MaxCrashes

@@ -35,7 +35,8 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 	// Make the timer fire now by changing Next, the time of its next attempt. Leave Due as it is, so that the
 	// handler sees the original due time, and a repeating timer keeps its schedule.
 	timer = proto.CloneOf(timer)
-	timer.Next, timer.Term, timer.Attempts, timer.Reason = nanos.Due(t.a.cfg.Clock()), t.a.leadership.Term(), 0, ""
+	timer.Next, timer.Term = nanos.Due(t.a.cfg.Clock()), t.a.leadership.Term()
+	clearFailures(timer)
 	t.replace(c, req.GetName(), timer, nil)
 }
 

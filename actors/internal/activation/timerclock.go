@@ -54,7 +54,8 @@ func (t *timers) afterClockJump(timer *recordv1.Timer) *recordv1.Timer {
 // dueAgain returns a copy of a timer with a due time that was computed from the given reading of the clock.
 func (t *timers) dueAgain(timer *recordv1.Timer, due, now int64) *recordv1.Timer {
 	timer = proto.CloneOf(timer)
-	timer.Next, timer.SetAt, timer.Term, timer.Attempts, timer.Reason = due, now, t.a.leadership.Term(), 0, ""
+	timer.Next, timer.SetAt, timer.Term = due, now, t.a.leadership.Term()
+	clearFailures(timer)
 	if timer.GetReply() == nil { // events identify a pending reply by its original deadline
 		timer.Due = due
 	}

@@ -107,11 +107,12 @@ type retries struct {
 // verdict is the change to a lane's record that a destination's answer requires: counting a failed attempt,
 // recording a skip, or parking the lane. It must be committed before the event is sent again.
 type verdict struct {
-	sequence uint64
-	kind     nodev1.Refusal_Kind
-	reason   string
-	park     bool // park the lane at once, without counting an attempt
-	skip     bool // record that the destination has skipped the event
+	sequence  uint64
+	kind      nodev1.Refusal_Kind
+	undefined bool // see nodev1.Refusal
+	reason    string
+	park      bool // park the lane at once, without counting an attempt
+	skip      bool // record that the destination has skipped the event
 }
 
 // awaited reports whether a change to the lane's record is waiting to be committed, in which case the lane
@@ -275,7 +276,7 @@ func (r *relay) resetRetries(l *Lane) {
 // refused handles the refusal of an event: it counts an attempt, waits for an upgrade, or parks the lane.
 func (r *relay) refused(l *Lane, sequence uint64, refusal *nodev1.Refusal) {
 	d := &verdict{
-		sequence: sequence, kind: refusal.GetKind(),
+		sequence: sequence, kind: refusal.GetKind(), undefined: refusal.GetUndefined(),
 		reason: truncate.UTF8(refusal.GetKind().String()+": "+refusal.GetReason(), r.cfg.Limits.Text),
 	}
 	switch refusal.GetKind() {

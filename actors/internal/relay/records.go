@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"writ/actors/internal/ports"
+	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -75,12 +76,24 @@ func (r *relay) settle(l *Lane, d *verdict) {
 	case d.skip:
 		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: d.sequence}})
 	case d.park || int(l.state.attempts) >= r.maxAttempts(d):
-		park := &recordv1.Park{LaneSequence: d.sequence, Reason: d.reason}
+		park := &recordv1.Park{LaneSequence: d.sequence, Reason: d.reason, Code: r.parkCode(d)}
 		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Park{Park: park}})
 	default:
 		attempt := &recordv1.Attempt{LaneSequence: d.sequence, Count: l.state.attempts + 1, Reason: d.reason}
 		r.propose(l, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Attempt{Attempt: attempt}})
 	}
+}
+
+func (r *relay) parkCode(d *verdict) recordv1.Park_Code {
+	switch {
+	case r.cfg.Format() < format.ReasonCodes:
+		return recordv1.Park_CODE_UNSPECIFIED
+	case d.kind == nodev1.Refusal_UNKNOWN_EFFECT:
+		return recordv1.Park_UNKNOWN_EFFECT
+	case d.undefined:
+		return recordv1.Park_UNDEFINED_DESTINATION
+	}
+	return recordv1.Park_OTHER
 }
 
 // maxAttempts returns the number of attempts after which a lane is parked.

@@ -43,7 +43,7 @@ func Problem(timer *recordv1.Timer, now int64) string {
 		return Late
 	case timer.GetSetAt()-now > int64(aheadAfter) && Due(timer) > now:
 		return Ahead
-	case storedtext.TimerRejected(timer.GetReason()):
+	case storedtext.TimerRejected(timer):
 		return Rejected
 	}
 	return ""

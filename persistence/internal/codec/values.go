@@ -121,6 +121,7 @@ type Lane struct {
 	Numbered, Acked, Skipped uint64
 	Status                   recordv1.Lane_Status
 	Reason                   []byte
+	ParkCode                 recordv1.Park_Code
 	Attempts                 uint64
 	Closing                  bool
 	Base                     uint64
@@ -156,6 +157,8 @@ func ParseLane(b []byte) (v Lane, err error) {
 			v.Base = s.Uint()
 		case 9:
 			v.UsedAt = int64(s.Uint())
+		case 10:
+			v.ParkCode = recordv1.Park_Code(s.Uint())
 		default:
 			s.Unknown()
 		}
@@ -174,7 +177,8 @@ func (v Lane) Encode(buffer []byte) []byte {
 		b = wire.AppendBytes(b, 5, v.Reason)
 	}
 	b = wire.AppendUint(wire.AppendUint(b, 6, v.Attempts), 7, protowire.EncodeBool(v.Closing))
-	return wire.AppendUint(wire.AppendUint(b, 8, v.Base), 9, uint64(v.UsedAt))
+	b = wire.AppendUint(wire.AppendUint(b, 8, v.Base), 9, uint64(v.UsedAt))
+	return wire.AppendUint(b, 10, uint64(v.ParkCode))
 }
 
 // Mark is a decoded recordv1.Applied, which records how far a destination has applied a lane.

@@ -28,8 +28,8 @@ func TestValuesAgreeWithProtobuf(t *testing.T) {
 	e := Entity{Version: 300, Sequence: 2, Decided: 1, State: data, Deleted: true}
 	same(&recordv1.EntityRecord{Version: 300, SourceSequence: 2, Decided: 1, Deleted: true, State: &recordv1.Payload{Type: "T", Schema: 1, Data: []byte("d")}}, e.Encode(nil))
 	same(&recordv1.EntityRecord{}, Entity{}.Encode(nil))
-	l := Lane{Numbered: 1, Acked: 2, Skipped: 3, Status: 2, Reason: []byte("r"), Attempts: 4, Base: 5, UsedAt: 6}
-	same(&recordv1.Lane{Numbered: 1, Confirmed: 2, Skipped: 3, Status: 2, Reason: "r", Attempts: 4, Base: 5, UsedAt: 6}, l.Encode(nil))
+	l := Lane{Numbered: 1, Acked: 2, Skipped: 3, Status: 2, Reason: []byte("r"), Attempts: 4, Base: 5, UsedAt: 6, ParkCode: 3}
+	same(&recordv1.Lane{Numbered: 1, Confirmed: 2, Skipped: 3, Status: 2, Reason: "r", Attempts: 4, Base: 5, UsedAt: 6, ParkCode: 3}, l.Encode(nil))
 	same(&recordv1.Lane{}, Lane{}.Encode(nil))
 	same(&recordv1.Applied{Epoch: 1, LaneSequence: 2, Skipped: 3, Opened: []byte{4}, Base: 5, UsedAt: 6}, Mark{1, 2, 3, []byte{4}, 5, 6}.Encode(nil))
 	same(&recordv1.Park{LaneSequence: 1, Reason: "r"}, EncodeParked(1, []byte("r")))

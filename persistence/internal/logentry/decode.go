@@ -122,6 +122,7 @@ type LaneUpdate struct {
 	Sequence            uint64           // set in an ack, a skip, an attempt and a park
 	Count               uint64           // set in an attempt
 	Reason              []byte
+	ParkCode            recordv1.Park_Code
 	Resume              bool
 }
 
@@ -500,6 +501,8 @@ func (l *LaneUpdate) decodeChange(b []byte) error {
 			l.Sequence = s.Uint()
 		case l.Change == LaneAttempt && s.Number == 2:
 			l.Count = s.Uint()
+		case l.Change == LanePark && s.Number == 3:
+			l.ParkCode = recordv1.Park_Code(s.Uint())
 		default:
 			s.Unknown()
 		}

@@ -38,7 +38,7 @@ func everyRecord() []*recordv1.Record {
 		}}},
 		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Confirm{Confirm: 1}}),
 		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Attempt{Attempt: &recordv1.Attempt{LaneSequence: 1, Count: 2, Reason: "r"}}}),
-		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Park{Park: &recordv1.Park{LaneSequence: 1, Reason: "r"}}}),
+		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Park{Park: &recordv1.Park{LaneSequence: 1, Reason: "r", Code: recordv1.Park_OTHER}}}),
 		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Resume{Resume: true}}),
 		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Skip{Skip: 1}}),
 		lane(&recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Pause{Pause: &recordv1.Pause{Reason: "r"}}}),
@@ -137,6 +137,7 @@ func laneFromProto(u *recordv1.LaneUpdate, n func(*recordv1.Ref) codec.Name) Lan
 		l.Change, l.Sequence, l.Count, l.Reason = LaneAttempt, c.Attempt.LaneSequence, uint64(c.Attempt.Count), []byte(c.Attempt.Reason)
 	case *recordv1.LaneUpdate_Park:
 		l.Change, l.Sequence, l.Reason = LanePark, c.Park.LaneSequence, []byte(c.Park.Reason)
+		l.ParkCode = c.Park.Code
 	case *recordv1.LaneUpdate_Resume:
 		l.Change, l.Resume = LaneResume, c.Resume
 	case *recordv1.LaneUpdate_Skip:

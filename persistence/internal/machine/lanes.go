@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"writ/internal/base/format"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	recordv1 "writ/proto/writ/record/v1"
@@ -47,13 +48,14 @@ func (sm *Machine) changeLane(u *logentry.LaneUpdate, key string, lane *codec.La
 	case logentry.LaneAttempt:
 		return attempt(lane, u)
 	case logentry.LanePark:
-		lane.Status, lane.Reason = recordv1.Lane_PARKED, u.Reason
+		sm.park(lane, u.ParkCode, u.Reason)
 	case logentry.LaneResume:
 		if !u.Resume {
 			return refuse("record", "the record does not say what to do")
 		}
 		if lane.Status != recordv1.Lane_ACTIVE {
-			lane.Status, lane.Reason, lane.Attempts = recordv1.Lane_ACTIVE, nil, 0
+			activate(lane)
+			lane.Attempts = 0
 		}
 	case logentry.LaneSkip:
 		return sm.skip(key, lane, u.Sequence)
@@ -66,6 +68,17 @@ func (sm *Machine) changeLane(u *logentry.LaneUpdate, key string, lane *codec.La
 		return refuse("record", "the record does not say what to do")
 	}
 	return nil
+}
+
+func (sm *Machine) park(lane *codec.Lane, code recordv1.Park_Code, reason []byte) {
+	lane.Status, lane.Reason = recordv1.Lane_PARKED, reason
+	if sm.Header.Format >= format.ReasonCodes {
+		lane.ParkCode = code
+	}
+}
+
+func activate(lane *codec.Lane) {
+	lane.Status, lane.Reason, lane.ParkCode = recordv1.Lane_ACTIVE, nil, recordv1.Park_CODE_UNSPECIFIED
 }
 
 // ack deletes the events that the destination has acknowledged.

@@ -34,7 +34,7 @@ func (e Editor) RaiseLane(source, destination entity.Ref, applied uint64) error 
 	}
 	lane.Numbered, lane.Acked, lane.UsedAt = applied, applied, sm.useTime()
 	if lane.Status == recordv1.Lane_PARKED { // resume the lane: the event that parked it has just been deleted
-		lane.Status, lane.Reason = recordv1.Lane_ACTIVE, nil
+		activate(&lane)
 	}
 	sm.indexLane(key, &before, &lane)
 	sm.put(codec.LanesBucket, key, lane.Encode(sm.value[:]), old)
@@ -97,7 +97,7 @@ func (e Editor) ParkLane(source, destination entity.Ref, reason string) {
 	sm, key := e.sm, codec.LaneKey(source, destination)
 	old, lane := sm.lane(key)
 	before := lane
-	lane.Status, lane.Reason = recordv1.Lane_PARKED, []byte(reason)
+	sm.park(&lane, recordv1.Park_OTHER, []byte(reason))
 	sm.indexLane(key, &before, &lane)
 	sm.put(codec.LanesBucket, key, lane.Encode(sm.value[:]), old)
 }
