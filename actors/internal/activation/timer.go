@@ -209,6 +209,7 @@ func (t *timers) changed(
 	timer = proto.CloneOf(timer)
 	moveTimerCause(timer, nanos.Due(change.MoveTo))
 	timer.Due = nanos.Due(change.MoveTo)
+	clearDelay(timer)
 	clearFailures(timer)
 	timer.Next = timer.GetDue()
 	// SetAt is used to detect timers whose due time was computed from a clock that ran ahead. Clear it for a
@@ -262,6 +263,7 @@ func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1
 	if repeats(timer) || set.At.IsZero() && set.Anchor.IsZero() { // its due time comes from the clock
 		timer.SetAt = now.UnixNano()
 	}
+	t.noteDelay(timer, set, now)
 	if !repeats(timer) && due <= from.awaited.GetDeadline() {
 		timer.Awaited = from.awaited
 	}
@@ -286,6 +288,7 @@ func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit, now time.Ti
 	}
 	timer := proto.CloneOf(fired.timer)
 	timer.Due, timer.Next = fired.following, fired.following
+	clearDelay(timer)
 	clearFailures(timer)
 	if fired.rejection != "" {
 		t.setReason(timer, fired.rejection, true)

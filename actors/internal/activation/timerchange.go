@@ -60,6 +60,7 @@ func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 		due = after(now)
 	}
 	timer = t.dueAgain(timer, due, now)
+	clearDelay(timer)
 	timer.Set = t.a.current.version + 1
 	t.replace(c, name, timer, nil)
 }

@@ -10,6 +10,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/timerqueue"
+	"writ/internal/base/format"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -40,16 +41,52 @@ func (t *timers) afterClockJump(timer *recordv1.Timer) *recordv1.Timer {
 	cfg := t.a.cfg
 	began := cmp.Or(timer.GetSetAt(), timer.GetReply().GetSince())
 	firedByOperator := timer.GetNext() < timerqueue.Due(timer)
-	if cfg.ClockLag == nil || began == 0 || repeats(timer) || firedByOperator {
+	if cfg.ClockLag == nil || began == 0 || (repeats(timer) && timer.GetDelayEnd() == 0) || firedByOperator {
 		return nil
 	}
 	lag := cfg.ClockLag(time.Unix(0, began))
-	due, now := nanos.Add(timerqueue.Due(timer), lag), cfg.Clock().UnixNano()
-	if lag == 0 || due <= now {
+	end, now := nanos.Add(cmp.Or(timer.GetDelayEnd(), timerqueue.Due(timer)), lag), cfg.Clock().UnixNano()
+	switch {
+	case lag == 0:
+		return nil
+	case repeats(timer):
+		return t.seriesAfter(timer, end, now)
+	case end <= now:
 		return nil
 	}
-	return t.dueAgain(timer, due, now)
+	return t.dueAgain(timer, end, now)
 }
+
+// seriesAfter returns a copy of a repeating timer whose first delay ends at the given time, or nil if the timer
+// can fire as it is. A series that counts from the end of the delay moves as a whole. One with fixed times begins
+// at the first of them after the delay.
+func (t *timers) seriesAfter(timer *recordv1.Timer, end, now int64) *recordv1.Timer {
+	timer = proto.CloneOf(timer)
+	timer.DelayEnd = end
+	if timer.GetStartsAfterDelay() {
+		timer.Calendar.Start = end
+	}
+	if timer.GetEvery() > 0 || timer.GetStartsAfterDelay() {
+		moveTimerCause(timer, end)
+		return t.dueAgain(timer, end, now)
+	}
+	after, err := occurrenceFinder(timer)
+	if err != nil || end <= now { // firing the timer reports the error
+		return nil
+	}
+	return t.dueAgain(timer, after(end-1), now)
+}
+
+// noteDelay stores when the After of a new repeating timer ends. Its due time alone does not tell a delay,
+// which a jump of the clock must not shorten, from a date.
+func (t *timers) noteDelay(timer *recordv1.Timer, set *entity.Timer, now time.Time) {
+	if repeats(timer) && set.At.IsZero() && set.After > 0 && t.a.cfg.Format() >= format.FirstDelays {
+		timer.DelayEnd = nanos.Due(now.Add(set.After))
+		timer.StartsAfterDelay = set.Months > 0 && set.Anchor.IsZero()
+	}
+}
+
+func clearDelay(timer *recordv1.Timer) { timer.DelayEnd, timer.StartsAfterDelay = 0, false }
 
 // dueAgain returns a copy of a timer with a due time that was computed from the given reading of the clock.
 func (t *timers) dueAgain(timer *recordv1.Timer, due, now int64) *recordv1.Timer {

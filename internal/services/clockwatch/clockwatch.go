@@ -3,8 +3,8 @@
 //
 // The decision rests on two comparisons. The wall clock is compared with the node's monotonic clock, which
 // reveals a step (a sudden jump) at once, even on a single node. It is also compared with the wall clocks of
-// the other nodes, which send a clock reading when they answer a gossip probe. Nodes of version 0.3.0 send no
-// reading, and are left out of the comparison.
+// the other nodes, which send a clock reading when they answer a gossip probe. A node that sends no
+// reading is left out of the comparison.
 package clockwatch
 
 import (
@@ -74,6 +74,8 @@ type Monitor struct {
 	periods []period
 	// anchored is true once the estimate is known to have been the cluster's time.
 	anchored bool
+	// unwitnessed is the latest jump of the estimate, until other nodes have confirmed or denied it.
+	unwitnessed *ownJump
 }
 
 // peer is what the monitor knows about the clock of a live member.
@@ -91,6 +93,8 @@ type peer struct {
 	// confirmed is true if a majority has agreed with the member's clock.
 	confirmed bool
 	periods   []period // those that the member knows to have ended
+	// listed is true if the answer was usable for periods, so that the absence of one has a meaning.
+	listed bool
 }
 
 // Status describes the local clock.
@@ -209,10 +213,10 @@ func (m *Monitor) Left(name string) {
 	m.update(func() { delete(m.peers, name) })
 }
 
-// readingSize is the size of an encoded clock reading. It holds the time in Unix microseconds, followed by a
-// byte that is 1 if the clock has stepped recently. Versions after 0.4.0 append a byte that is 1 if a majority
-// has confirmed the clock, a byte with the number of periods, and those periods. A later version may append more.
-const readingSize = 9
+// readingSize is the size of an encoded clock reading. It holds the time in Unix microseconds, a byte that is 1
+// if the clock has stepped recently, a byte that is 1 if a majority has confirmed the clock, and a byte with the
+// number of periods that follow. A later version may append more.
+const readingSize = 11
 
 // Reading encodes the local clock for the answer to a probe.
 func (m *Monitor) Reading() []byte {
@@ -238,10 +242,11 @@ func (m *Monitor) Probed(name string, roundTrip time.Duration, reading []byte) {
 	p := &peer{updated: time.Since(m.created), answered: true, uncertainty: roundTrip / 2}
 	if len(reading) >= readingSize {
 		p.origin = time.UnixMicro(int64(binary.BigEndian.Uint64(reading))).Add(p.uncertainty - p.updated)
-		p.stepped, p.confirmed = reading[8] != 0, len(reading) == readingSize || reading[9] != 0
+		p.stepped, p.confirmed = reading[8] != 0, reading[9] != 0
 	}
 	// A slow answer says too little about the member's clock to place its periods.
-	if at := readingSize + 2; len(reading) >= at && p.uncertainty < MaxOffset/4 {
+	if at := readingSize; len(reading) >= at && p.uncertainty < MaxOffset/4 {
+		p.listed = true
 		p.periods = readPeriods(reading[at:min(len(reading), at+int(reading[at-1])*periodSize)], p.origin)
 	}
 	m.update(func() {
@@ -285,6 +290,7 @@ func (m *Monitor) update(change func()) *verdict {
 	before := m.verdict.Load()
 	v := m.evaluate(before)
 	m.noteJump(before, v)
+	m.checkJump(v)
 	m.anchored = m.anchored || m.confirmed || v.backed
 	v.confirmed, v.periods = m.confirmed, m.periods
 	level, message := slog.LevelInfo, ""

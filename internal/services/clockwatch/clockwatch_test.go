@@ -345,3 +345,56 @@ func TestCorrectionOfAClockThatNobodyHasConfirmed(t *testing.T) {
 		}
 	})
 }
+
+// A suspension moves no delay if two other nodes have kept the time. Real jumps before and after it still do.
+func TestSuspensionIsNoJump(t *testing.T) {
+	t.Parallel()
+	const sleep, step = time.Hour, 3 * time.Hour
+	for name, tt := range map[string]struct {
+		size int
+		wake func(*cluster)
+		want time.Duration
+	}{
+		"one of three": {3, func(*cluster) {}, 0},
+		"one of five":  {5, func(*cluster) {}, 0},
+		"one of two":   {2, func(*cluster) {}, sleep},
+		"its wall clock stood still too": {3, func(c *cluster) {
+			c.offsets[0] -= sleep
+			c.run(time.Minute)
+			c.offsets[0] += sleep
+		}, 0},
+		"its network returns late": {3, func(c *cluster) {
+			c.monitors[0].Left("1")
+			c.monitors[0].Left("2")
+			<-time.After(2 * time.Minute)
+			c.want("+++")
+		}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := start(t, make([]time.Duration, tt.size)...)
+				m := c.monitors[0]
+				correctAll := func() {
+					for i := range c.offsets {
+						c.offsets[i] += step
+					}
+					c.run(2 * time.Minute)
+				}
+				c.run(10 * time.Second)
+				first := m.ClusterTime()
+				correctAll()
+				second := m.ClusterTime()
+				<-time.After(sleep)
+				m.Wake(sleep)
+				tt.wake(c)
+				c.run(2 * time.Minute)
+				for _, want := range []time.Duration{tt.want, tt.want + step} {
+					if m.Lag(first) != want+step || m.Lag(second) != want {
+						t.Errorf("delays move by %v and %v, want %v and %v", m.Lag(first), m.Lag(second), want+step, want)
+					}
+					correctAll()
+				}
+			})
+		})
+	}
+}

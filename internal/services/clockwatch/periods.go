@@ -55,9 +55,14 @@ func (m *Monitor) noteJump(before, v *verdict) {
 	if m.stepHold < 0 || jump.Abs() <= MaxOffset {
 		return
 	}
+	m.unwitnessed = nil
 	switch {
 	case !before.unsure: // no delay begins while the node is unsure
-		m.periods = withPeriod(m.periods, m.period(before, v.at))
+		ended := m.period(before, v.at)
+		if m.anchored && jump > 0 {
+			m.unwitnessed = &ownJump{ended: ended, size: jump, since: m.since}
+		}
+		m.periods = withPeriod(m.periods, ended)
 		m.since = v.at
 	case m.anchored:
 		m.since = v.at
@@ -69,11 +74,56 @@ func (m *Monitor) noteJump(before, v *verdict) {
 	}
 }
 
+// ownJump is a forward jump of this node's estimate. A suspension of the machine causes one too, because it stops
+// the monotonic clock.
+type ownJump struct {
+	ended period
+	size  time.Duration
+	since time.Duration // the value of Monitor.since before the jump
+}
+
+// checkJump forgets this node's latest jump if most other nodes have the new time, and know of no such jump. The
+// time has then really passed, while this node was suspended. The caller holds m.mu.
+func (m *Monitor) checkJump(v *verdict) {
+	jump := m.unwitnessed
+	if jump == nil {
+		return
+	}
+	var steady []*peer
+	for name := range v.Peers {
+		switch p := m.peers[name]; {
+		case slices.ContainsFunc(p.periods, jump.ended.same):
+			m.unwitnessed = nil
+			return
+		case p.listed && p.confirmed && !p.stepped && p.shows(v.estimate()):
+			steady = append(steady, p)
+		}
+	}
+	if len(steady) < witnesses || 2*len(steady) <= len(m.peers) {
+		return
+	}
+	var kept []period
+	for _, p := range m.periods {
+		if p.same(jump.ended) {
+			continue
+		}
+		// Origins count from the monotonic clock, so those from before the suspension lack its duration.
+		if !slices.ContainsFunc(steady, func(other *peer) bool { return slices.ContainsFunc(other.periods, p.same) }) {
+			p.origin = p.origin.Add(jump.size)
+		}
+		kept = withPeriod(kept, p)
+	}
+	m.periods, m.unwitnessed, m.since = kept, nil, 0
+	if jump.since != 0 {
+		m.since = jump.since - jump.size
+	}
+}
+
 // period returns the current period, as if it ended at the given time. The caller holds m.mu.
 func (m *Monitor) period(v *verdict, end time.Duration) period {
 	p := period{origin: v.estimate(), to: v.estimate().Add(end)}
 	// If the cluster shared the time with which the node began, earlier delays were measured by that time too.
-	if shared := m.anchored || len(m.peers) == 0; m.since > 0 || !shared {
+	if shared := m.anchored || len(m.peers) == 0; m.since != 0 || !shared {
 		p.from = p.origin.Add(m.since - MaxOffset)
 	}
 	return p
