@@ -134,3 +134,17 @@ func (s *Store) SinkTotals(ctx context.Context, selected func(name string) bool)
 	})
 	return sums, err
 }
+
+// UnattributedSkips returns the number of skipped events in the lanes that formats 4 and 5 have removed. Those
+// formats did not count them by destination.
+func (s *Store) UnattributedSkips(ctx context.Context) (n uint64, err error) {
+	err = s.scanned(ctx, func(v *scan) error {
+		n = v.PurgeTotals().Skipped
+		return v.Each(codec.PurgeBucket, codec.PurgeDestination, func(_ string, value []byte) error {
+			totals, err := codec.ParseDestinationTotals(value)
+			n -= min(n, totals.LaneSkips)
+			return err
+		})
+	})
+	return n, err
+}

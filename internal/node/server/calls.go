@@ -18,6 +18,9 @@ func CountCalls(ctx context.Context, store *persistence.Store, sinks *sink.Set) 
 		return nil, err
 	}
 	res := &nodev1.CountCallsResponse{BySink: map[string]*sinkv1.Counts{}, ClosedBySink: map[string]uint64{}, SkippedBySink: map[string]uint64{}}
+	if res.SkippedUnattributed, err = store.UnattributedSkips(ctx); err != nil {
+		return nil, err
+	}
 	res.Purged, err = store.PurgedEvents()
 	for name, t := range totals {
 		res.BySink[name] = &sinkv1.Counts{Taken: t.Taken, Declined: t.Declined, Discarded: t.Discarded, Skipped: t.Skipped}

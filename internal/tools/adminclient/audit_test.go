@@ -186,3 +186,15 @@ func TestAuditOfSinks(t *testing.T) {
 		}
 	}
 }
+
+func TestUnattributedSkipsExplainOnlyAsManyMarks(t *testing.T) {
+	t.Parallel()
+	calls := &nodev1.CountCallsResponse{BySink: map[string]*sinkv1.Counts{"out": {Taken: 8}}, SkippedUnattributed: 2}
+	for marks, healthy := range map[uint64]bool{7: false, 8: true, 10: true, 11: false} {
+		var r AuditReport
+		r.compareSinks(calls, calls, map[string]uint64{"out": marks}, nil)
+		if r.Healthy() != healthy {
+			t.Errorf("%d marks: %q", marks, r.Findings)
+		}
+	}
+}

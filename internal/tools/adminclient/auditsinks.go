@@ -36,8 +36,9 @@ func (r *AuditReport) compareSinks(before, after *nodev1.CountCallsResponse, mar
 		first, last := before.GetBySink()[name], after.GetBySink()[name]
 		low, high := first.GetTaken()+first.GetDeclined(), last.GetTaken()+last.GetDeclined()
 		// Both the sink's ledger and the lanes count skipped events. Use the higher count, because the ledger
-		// misses an event that was skipped while the sink was not defined.
-		dropped := last.GetDiscarded() + max(last.GetSkipped(), skips[name]+after.GetSkippedBySink()[name])
+		// misses an event that was skipped while the sink was not defined, or that a recovery has lost.
+		laneSkips := skips[name] + after.GetSkippedBySink()[name] + after.GetSkippedUnattributed()
+		dropped := last.GetDiscarded() + max(last.GetSkipped(), laneSkips)
 		droppedBefore := first.GetDiscarded() + first.GetSkipped()
 		marked := min(max(marks[name]+before.GetClosedBySink()[name], low+droppedBefore), marks[name]+after.GetClosedBySink()[name])
 		s := SinkAudit{Sink: name, Declined: last.GetDeclined(), Ratio: 1}

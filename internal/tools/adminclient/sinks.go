@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"writ/actors/sink"
 	"writ/internal/base/format"
+	"writ/internal/base/lineage"
 	"writ/internal/base/storedtext"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -54,6 +56,7 @@ func countCalls(ctx context.Context, admin nodev1.AdminServiceClient) (*nodev1.C
 		return nil, err
 	}
 	sums := &nodev1.CountCallsResponse{BySink: map[string]*sinkv1.Counts{}, ClosedBySink: map[string]uint64{}, SkippedBySink: map[string]uint64{}}
+	maps.Copy(sums.SkippedBySink, lineage.Latest(status.GetMeta()).GetUncountedEvents())
 	return sums, EachShard(ctx, admin, func(shard uint32) error {
 		res, err := admin.CountCalls(ctx, &nodev1.CountCallsRequest{Shard: shard})
 		for name, counts := range res.GetBySink() {
@@ -61,6 +64,7 @@ func countCalls(ctx context.Context, admin nodev1.AdminServiceClient) (*nodev1.C
 			sums.ClosedBySink[name] += res.GetClosedBySink()[name]
 			sums.SkippedBySink[name] += res.GetSkippedBySink()[name]
 		}
+		sums.SkippedUnattributed += res.GetSkippedUnattributed()
 		if status.GetMeta().GetActiveFormat() < format.SinkLanes { // later formats keep the counts of what they remove
 			sums.Purged += res.GetPurged()
 		}

@@ -58,10 +58,14 @@ func (all stores) reconcileAll(ctx context.Context, former *nodev1.MetaState, r 
 	expected, known := lineage.AppliedSurplus(former)
 	r.appliedSurplus = surplus
 	if !all.force {
+		r.uncountedEvents = lineage.Latest(former).GetUncountedEvents()
 		if known { // a consistent cut causes no difference, so the audit must go on reporting any that exists
 			r.appliedSurplus = expected
 		}
 		return nil
+	}
+	if r.uncountedEvents, err = all.uncountedEvents(ctx); err != nil {
+		return err
 	}
 	// Events that only sources lack can cancel out, in the totals, those that only destinations lack. So also
 	// look for the former directly.

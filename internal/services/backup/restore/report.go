@@ -56,7 +56,9 @@ type Report struct {
 	StableKeys  bool          `json:"stable_keys"`
 	Uncommitted []Uncommitted `json:"uncommitted"`
 
-	appliedSurplus int64 // see nodev1.Restore
+	// See nodev1.Restore.
+	appliedSurplus  int64
+	uncountedEvents map[string]uint64
 }
 
 // Uncommitted is a change that is in the recovered data, although the old cluster might not have committed

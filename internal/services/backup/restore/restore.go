@@ -127,6 +127,7 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 		return nil, err
 	}
 	lineage.Latest(state).AppliedSurplus = &r.appliedSurplus
+	lineage.Latest(state).UncountedEvents = r.uncountedEvents
 	r.Done, r.Node, r.ClusterID, r.Epoch = true, c.Node, state.GetClusterId(), lineage.Latest(state).GetEpoch()
 	if err := replica.Seed(c.Dir, directory.Self, state, files); err != nil {
 		return nil, err
