@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/base/fault"
-	"writ/internal/base/format"
 	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/shardfile"
 )
@@ -153,22 +152,12 @@ func (f *flusher) postpone(p *postponed) bool {
 // full reports whether the changes in memory must be flushed without delay. The caller holds mu.
 func (f *flusher) full() bool {
 	bytes := f.active.Bytes()
-	// Before format 5, flush early enough that the data fits into one transaction, as estimated from the
-	// previous flush. The cluster can still be rolled back to version 0.3.0, which cannot recover from a
-	// crash in the middle of a flush that spans several transactions.
-	if f.machine.Header.Format < format.Chunks && float64(bytes)*f.state.flushCost >= float64(f.maxDirty()) {
-		return true
-	}
-	return f.state.records >= f.cfg.FlushRecords || f.state.logged >= maxReplay || bytes >= f.cfg.FlushBytes()
+	return f.state.records >= f.cfg.FlushRecords || f.state.logged >= maxReplay || bytes >= f.cfg.FlushBytes() || f.fillsOneTransaction()
 }
 
 // maxDirty returns the size of the pages that one transaction may change. The caller holds mu.
 func (f *flusher) maxDirty() int64 {
-	floor := int64(minDirty)
-	if f.machine.Header.Format < format.Chunks {
-		floor = minOldDirty
-	}
-	return max(floor, dirtyFactor*min(f.cfg.FlushBytes(), maxDirty/dirtyFactor))
+	return max(f.dirtyFloor(), dirtyFactor*min(f.cfg.FlushBytes(), maxDirty/dirtyFactor))
 }
 
 // noteChange records that there is something to flush. The caller holds mu.

@@ -7,6 +7,7 @@ import (
 
 	"writ/internal/base/commandjson"
 	"writ/internal/base/format"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // A source's definition has a field "version", which selects the defaults of its settings. A definition that
@@ -95,3 +96,7 @@ func newerSetting(text string) string {
 	}
 	return found
 }
+
+// extended reports whether sources may use the protobuf messages and fields that format 4 added. They may
+// once the cluster's active format is at least 4, because all nodes then know them.
+func extended(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= format.SourceProblems }

@@ -18,7 +18,6 @@ import (
 	"writ/connectors"
 	"writ/internal/api/gateway"
 	"writ/internal/base/entityext"
-	"writ/internal/base/format"
 	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -89,10 +88,6 @@ func New(cfg Config) *Sources {
 	}
 	return &Sources{cfg: cfg, webhooks: newWebhookCounter()}
 }
-
-// extended reports whether sources may use the protobuf messages and fields that format 4 added. They may
-// once the cluster's active format is at least 4, because all nodes then know them.
-func extended(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= format.SourceProblems }
 
 // definition returns the parsed definition of a stored source, from a cache if possible.
 func (s *Sources) definition(state *nodev1.MetaState, name string) (*definition, error) {

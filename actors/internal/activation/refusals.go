@@ -23,13 +23,7 @@ func (n *Node) unstored(err error) *entity.Error {
 	if e == nil || e.Reason != entity.NotYet {
 		return nil
 	}
-	reason := entity.NotYet
-	// Until the cluster's format is format.Tables, it may have nodes that do not know NotYet. Such a node
-	// would report NotYet as an unknown outcome when it forwards the call, so return NotExecuted instead.
-	if n.cfg.Format() < format.Tables {
-		reason = entity.NotExecuted
-	}
-	return entity.Errorf(reason, "%s", truncate.UTF8(e.Message, n.cfg.Limits.Text)).With(entity.WaitsFor,
+	return entity.Errorf(n.notYetReason(), "%s", truncate.UTF8(e.Message, n.cfg.Limits.Text)).With(entity.WaitsFor,
 		truncate.UTF8(e.Details[entity.WaitsFor], 64)).Retry(e.RetryAfter)
 }
 

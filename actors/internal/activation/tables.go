@@ -110,23 +110,6 @@ func (t *tables) compose(commit *recordv1.Commit, d *decision) error {
 	return nil
 }
 
-// checkDroppable refuses to delete an entity that has too many table entries, if the format is so old that
-// replicas may have to remove them all in one step. Entries written by commits in flight are not counted,
-// because the limits on proposals already bound their number.
-func (t *tables) checkDroppable() error {
-	a := t.a
-	if a.cfg.Format() >= format.DroppedTimers {
-		return nil
-	}
-	limit := a.cfg.Limits.DroppedEntries
-	n, err := a.shard.Store.CountEntries(a.ref, limit+1)
-	if n > limit {
-		return entity.TooMany("entries to delete with their entity (delete some first), at least",
-			config.LimitName("DroppedEntries"), n, limit)
-	}
-	return a.node.unreadTable(a.ref, err)
-}
-
 // proposed records the table changes of a commit that has just been proposed, so that the entity's next
 // handler sees them before they are committed.
 func (t *tables) proposed(p *proposal) {

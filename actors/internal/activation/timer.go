@@ -302,13 +302,8 @@ func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit, now time.Ti
 
 // cancelAll cancels all of the entity's timers, including those set by commits that are still in flight. It
 // keeps only the timers of schedules.
-func (t *timers) cancelAll(changes *timerChanges) (err error) {
-	var names []string
-	if t.a.cfg.Format() >= format.DroppedTimers { // the state machine cancels the other stored timers
-		names, err = t.a.shard.Store.ReplyTimers(t.a.ref)
-	} else {
-		names, err = t.a.shard.Store.TimerNames(t.a.ref, maxTimers+1)
-	}
+func (t *timers) cancelAll(changes *timerChanges) error {
+	names, err := t.storedToCancel()
 	if err != nil {
 		return t.errUnread(err)
 	}

@@ -1,13 +1,10 @@
 package activation
 
 import (
-	"fmt"
 	"time"
 
 	"writ/actors/entity"
 	"writ/actors/internal/nanos"
-	"writ/internal/base/format"
-	"writ/internal/base/util/cron"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -25,11 +22,7 @@ func (t *timers) firstDue(set *entity.Timer, now time.Time) (int64, *recordv1.Ti
 	case calendar == nil:
 		return nanos.Due(at), nil, nil
 	}
-	feature, what := format.Calendars, "a timer with Cron or Months"
-	if t.a.cfg.Format() < format.CronForms && usesExtendedCron(set) {
-		feature, what = format.CronForms, fmt.Sprintf("the cron expression %.64q", set.Cron)
-	}
-	if err := format.RequireAs(entity.NotExecuted, t.a.cfg.Format(), feature, what); err != nil {
+	if err := requireCalendar(t.a.cfg.Format(), set); err != nil {
 		return 0, nil, err
 	}
 	stored := &recordv1.Timer_Calendar{Cron: set.Cron, Months: uint32(set.Months), Zone: set.Zone} //nolint:gosec // checked by Calendar
@@ -45,9 +38,4 @@ func (t *timers) firstDue(set *entity.Timer, now time.Time) (int64, *recordv1.Ti
 		at = calendar.After(time.Unix(0, nanos.Due(at)-1))
 	}
 	return nanos.Due(at), stored, nil
-}
-
-func usesExtendedCron(set *entity.Timer) bool {
-	expression, err := cron.Parse(set.Cron)
-	return err == nil && expression.Extended()
 }

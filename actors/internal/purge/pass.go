@@ -27,12 +27,10 @@ type laneName struct{ source, destination entity.Ref }
 // pass is one run of the purger over the entities and lanes that are due for removal.
 type pass struct {
 	term
+	closings
 
-	after laneName
-	more  bool // set if this pass reached its limit of work, so another should follow at once
+	more bool // set if this pass reached its limit of work, so another should follow at once
 
-	lanes    map[laneName]uint64 // the lanes to close, each with the number of its last acknowledged event
-	requests []*nodev1.DeliverRequest
 	drained  []*recordv1.IdleLane // the lanes of due entities that are removed as idle
 	entities []*recordv1.Purge
 	idle     []*admission.Call // deletions of idle entities
@@ -46,56 +44,30 @@ func (p *pass) run(ctx context.Context) error {
 	if err := p.plan(); err != nil {
 		return err
 	}
-	// Create the fence, which makes destinations refuse late copies of a removed lane's events (see
-	// relay/stamp.go). Do this only after planning, so that the fence is newer than every delivery of the
-	// events that the plan saw as acknowledged.
-	fence := p.sender.NewFence(p.Leadership)
-	expired := p.expireIdle(ctx)
-	_, asked := p.send(ctx, p.requests)
-	closed := p.closeLanes(ctx, fence)
-	return errors.Join(expired, asked, closed, p.removeDrained(ctx), p.removeEntries(ctx), p.removeEntities(ctx))
+	return errors.Join(p.expireIdle(ctx), p.runClosings(ctx), p.removeDrained(ctx), p.removeEntries(ctx), p.removeEntities(ctx))
 }
 
-// plan decides what this pass removes. It reads the entities that are due for removal, and the lanes that the
-// store has queued for closing. A lane is queued when its destination is being purged, or when an earlier
-// pass has closed it but not yet removed it.
+// plan decides what this pass removes.
 func (p *pass) plan() error {
-	p.lanes = map[laneName]uint64{}
-	store, queued := p.Store, 0
-	err := store.QueuedLanes(p.after.source, p.after.destination, maxPage, func(source, destination entity.Ref) {
-		p.after, queued = laneName{source, destination}, queued+1
-		p.lanes[p.after] = 0
-	})
-	p.more = queued == maxPage
-	if !p.more {
-		p.after = laneName{}
-	}
+	err := p.planQueuedLanes()
 	var due []entity.Ref
 	// Do not remove entities while this node must not fire timers. That is the case if it distrusts its
-	// clock, or if a restored cluster has not yet delivered its waiting events. Lanes are removed regardless.
-	// Removal first closes a lane, which blocks new events to its destination until the removal has finished.
+	// clock, or if a restored cluster has not yet delivered its waiting events.
 	if err == nil && p.cfg.TimersHeld() == "" {
-		due, err = store.DueEntities(p.Leadership.LogTime(), maxPage)
+		due, err = p.Store.DueEntities(p.Leadership.LogTime(), maxPage)
 	}
 	if err != nil {
 		return err
 	}
 	p.more = p.more || len(due) == maxPage
 	for _, ref := range due {
-		if len(p.lanes)+len(p.requests)+len(p.drained)+len(p.calls)+len(p.fullPages)*maxPage >= 2*maxPage {
+		if p.numClosings()+len(p.drained)+len(p.calls)+len(p.fullPages)*maxPage >= 2*maxPage {
 			p.more = true
 			break
 		}
 		if err := p.planEntity(ref); err != nil {
 			return err
 		}
-	}
-	for name := range p.lanes {
-		lane, err := store.Lane(name.source, name.destination)
-		if err != nil {
-			return err
-		}
-		p.lanes[name] = lane.GetConfirmed()
 	}
 	return nil
 }
@@ -152,12 +124,7 @@ func (p *pass) planRemoval(step *recordv1.Purge, destinations, sources []entity.
 	ref := protoref.Entity(step.GetEntity())
 	step.Step = recordv1.Purge_REMOVE_ENTITY
 	if p.cfg.Format() < format.SinkLanes {
-		for _, to := range destinations {
-			p.lanes[laneName{ref, to}] = 0
-		}
-		for _, from := range sources {
-			p.requests = append(p.requests, requestFor(&recordv1.Purge{Step: recordv1.Purge_QUEUE_LANE}, from, ref))
-		}
+		p.planClosings(ref, destinations, sources)
 		return nil
 	}
 	window := windowOf(p.cfg, p.cfg.Registry.Kind(ref.Kind))

@@ -7,7 +7,6 @@ import (
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/sharding"
 )
 
 func (sm *Machine) countPurged(add func(*codec.PurgeTotals)) {
@@ -81,24 +80,14 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		return refuse("size", "the names are too long, or the time is negative")
 	}
 	switch r.Step {
-	case recordv1.Purge_QUEUE_LANE:
-		if sm.view.Get(codec.LanesBucket, lane).Exists() {
-			sm.setPurge(codec.PurgeLane+lane, []byte(codec.Present))
-		}
-		return nil
-	case recordv1.Purge_CLOSE_LANE:
-		sm.closeLane(lane, r.Number)
-		return nil
+	case recordv1.Purge_QUEUE_LANE, recordv1.Purge_CLOSE_LANE, recordv1.Purge_REMOVE_MARK, recordv1.Purge_REMOVE_LANE:
+		return sm.closingStep(lane, r)
 	case recordv1.Purge_REMOVE_ENTRIES:
 		if sm.Header.Format >= format.DroppedTables {
 			sm.continueDrop(codec.PurgeTables, dropStep)
 			sm.continueDrop(codec.PurgeTimers, dropStep)
 			return nil
 		}
-	case recordv1.Purge_REMOVE_MARK:
-		return sm.removeMark(lane, r)
-	case recordv1.Purge_REMOVE_LANE:
-		return sm.removeLane(lane)
 	case recordv1.Purge_REMOVE_ENTITY, recordv1.Purge_RESCHEDULE:
 		if !p.old.Exists() || p.value.Version != r.Number {
 			return refuse("version", "entity is at version %d, the record is based on %d", p.value.Version, r.Number)
@@ -125,75 +114,14 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 	return refuse("record", "the record does not say what to do")
 }
 
-// closeLane stops a lane from accepting events, at the request of its destination. The lane must be active,
-// have no pending events, and be acknowledged up to exactly the given position. If it is not, closeLane drops
-// the request, and the destination asks again later.
-func (sm *Machine) closeLane(key string, acked uint64) {
-	old, lane := sm.lane(key)
-	switch {
-	case lane.Closing:
-	case old.Exists() && lane.Status == recordv1.Lane_ACTIVE && lane.Acked == acked && lane.Pending() == 0:
-		lane.Closing = true
-		sm.put(codec.LanesBucket, key, lane.Encode(sm.value[:]), old)
-		sm.setPurge(codec.PurgeLane+key, []byte(codec.Present))
-	default:
-		sm.setPurge(codec.PurgeLane+key, nil)
-	}
-}
-
-// removeMark deletes the applied mark of a lane that is being closed. Without the mark, a late duplicate of a
-// delivery would look like the start of a new lane. removeMark therefore raises the fence, which is the
-// lowest stamp that a delivery needs to start a lane.
-func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
-	old := sm.view.Get(codec.AppliedBucket, key)
-	mark, err := codec.ParseMark(old.Value)
-	codec.Must(err)
-	switch {
-	case !old.Exists():
-		return nil
-	case bytes.Compare(mark.Opened, r.Fence) >= 0:
-		return nil // the applied mark belongs to a newer lane, so this purge request is a late duplicate
-	case mark.Sequence != r.Number:
-		return refuse("applied", "the lane has confirmed %d events, applied are %d", r.Number, mark.Sequence)
-	case !r.Sources.Contains(sharding.Hash(r.Other.Ref())):
-		return refuse("record", "the fence for %v does not cover %v", r.Sources, r.Other.Ref())
-	}
-	sm.delete(codec.AppliedBucket, key, old)
-	sm.raiseFence(r.Sources, r.Fence)
-	sm.countPurged(func(t *codec.PurgeTotals) { t.Applied += mark.Events() })
-	if v := sm.plan.value; v.IsLedger() { // queue a sink's ledger, so that it is removed once it has no applied marks left
-		v.Closed, v.Due = v.Closed+mark.Events(), r.Due
-		sm.putEntity(v)
-	}
-	return nil
-}
-
-func (sm *Machine) removeLane(key string) error {
-	old, lane := sm.lane(key)
-	if !lane.Closing {
-		return refuse("lane", "the lane is not closing")
-	}
-	sm.delete(codec.LanesBucket, key, old)
-	sm.setPurge(codec.PurgeLane+key, nil)
-	sm.countPurged(func(t *codec.PurgeTotals) { t.Numbered, t.Skipped = t.Numbered+lane.Events(), t.Skipped+lane.Skipped })
-	v := sm.plan.value
-	v.Retired += lane.Events()
-	sm.putEntity(v)
-	return nil
-}
-
-// ownsMore reports whether the entity being purged (sm.plan) still has any lanes, timers or table entries. Its
-// applied marks can outlive it, except in the formats whose purge closes the lanes to an entity.
+// ownsMore reports whether the entity being purged (sm.plan) still has any lanes, timers or table entries.
 func (sm *Machine) ownsMore() bool {
-	for _, b := range [...]codec.Bucket{codec.LanesBucket, codec.AppliedBucket, codec.TimersBucket, codec.TablesBucket} {
-		if b == codec.AppliedBucket && sm.Header.Format >= format.SinkLanes {
-			continue
-		}
+	for _, b := range [...]codec.Bucket{codec.LanesBucket, codec.TimersBucket, codec.TablesBucket} {
 		if sm.view.Cursor(b, string(sm.plan.name)).First() {
 			return true
 		}
 	}
-	return false
+	return sm.awaitsClosings()
 }
 
 func (sm *Machine) removeEntity() {

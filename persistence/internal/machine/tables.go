@@ -4,7 +4,6 @@ import (
 	"math"
 	"slices"
 
-	"writ/internal/base/format"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	recordv1 "writ/proto/writ/record/v1"
@@ -53,14 +52,6 @@ func (sm *Machine) Drops(yield func(Drop) bool) {
 			return
 		}
 	}
-}
-
-// dropLimit returns how many table entries are removed at once when an entity is deleted in format f.
-func dropLimit(f uint32) int {
-	if f < format.DroppedTables {
-		return math.MaxInt // older formats remove every entry, and the leader refuses the deletion if there are too many
-	}
-	return dropStep
 }
 
 func changesTables(c *logentry.Commit) bool {

@@ -2,7 +2,7 @@
 //
 // The file has the buckets that package codec describes, a meta bucket with the header, and a stats
 // bucket. From format 4 on the file is packed: pairs are stored in checksummed blocks (package block),
-// and idempotency keys in sorted runs (package keyindex). Older formats store plain pairs (plain.go).
+// and idempotency keys in sorted runs (package keyindex). Older formats store plain pairs (legacy.go).
 //
 // From format 5 on, the file also has buckets for the chunks of large values, and garbage (sweep.go).
 //

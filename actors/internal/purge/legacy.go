@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"writ/actors/entity"
 	"writ/actors/internal/relay"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
@@ -17,6 +18,60 @@ import (
 
 // This file removes the lanes of purged entities as formats 4 and 5 require (decision 0036). In later formats,
 // it only finishes the lanes that were queued or closed before the format was raised.
+
+// closings is the part of a pass that closes lanes.
+type closings struct {
+	after    laneName                 // where the pass continues in the store's queue of lanes
+	lanes    map[laneName]uint64      // the lanes to close, each with the number of its last acknowledged event
+	requests []*nodev1.DeliverRequest // they ask emitters to queue their lanes
+}
+
+func (c *closings) numClosings() int { return len(c.lanes) + len(c.requests) }
+
+// planQueuedLanes reads the lanes that the store has queued for closing. A lane is queued when its destination is
+// being purged, or when an earlier pass has closed it but not yet removed it. A closed lane blocks new events to
+// its destination, so this goes on even while timers are held.
+func (p *pass) planQueuedLanes() error {
+	p.lanes = map[laneName]uint64{}
+	err := p.Store.QueuedLanes(p.after.source, p.after.destination, maxPage, func(source, destination entity.Ref) {
+		p.after = laneName{source, destination}
+		p.lanes[p.after] = 0
+	})
+	p.more = len(p.lanes) == maxPage
+	if !p.more {
+		p.after = laneName{}
+	}
+	return err
+}
+
+// planClosings plans to close the lanes from and to an entity.
+func (p *pass) planClosings(ref entity.Ref, destinations, sources []entity.Ref) {
+	for _, to := range destinations {
+		p.lanes[laneName{ref, to}] = 0
+	}
+	for _, from := range sources {
+		p.requests = append(p.requests, requestFor(&recordv1.Purge{Step: recordv1.Purge_QUEUE_LANE}, from, ref))
+	}
+}
+
+func (p *pass) runClosings(ctx context.Context) error {
+	if p.numClosings() == 0 {
+		return nil
+	}
+	for name := range p.lanes {
+		lane, err := p.Store.Lane(name.source, name.destination)
+		if err != nil {
+			return err
+		}
+		p.lanes[name] = lane.GetConfirmed()
+	}
+	// Create the fence, which makes destinations refuse late copies of a removed lane's events (see
+	// relay/stamp.go). Do this only now, so that the fence is newer than every delivery of the events that were
+	// just read as acknowledged.
+	fence := p.sender.NewFence(p.Leadership)
+	_, asked := p.send(ctx, p.requests)
+	return errors.Join(asked, p.closeLanes(ctx, fence))
+}
 
 // closeLanes removes the lanes in p.lanes in three steps. First it closes them to new events. Then it asks
 // each destination to remove its applied mark, and to store the given fence, which rejects late copies of the

@@ -1,0 +1,102 @@
+package machine
+
+import (
+	"bytes"
+	"math"
+
+	"writ/internal/base/format"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/logentry"
+	recordv1 "writ/proto/writ/record/v1"
+	"writ/sharding"
+)
+
+// This file applies what only older formats write. Their log entries must keep exactly the effect that they had.
+
+// closingStep applies one of the steps in which formats 4 and 5 remove a lane of a purged entity (decision 0036).
+func (sm *Machine) closingStep(lane string, r *logentry.Purge) error {
+	switch r.Step { //nolint:exhaustive // purge applies the other steps
+	case recordv1.Purge_QUEUE_LANE:
+		if sm.view.Get(codec.LanesBucket, lane).Exists() {
+			sm.setPurge(codec.PurgeLane+lane, []byte(codec.Present))
+		}
+	case recordv1.Purge_CLOSE_LANE:
+		sm.closeLane(lane, r.Number)
+	case recordv1.Purge_REMOVE_MARK:
+		return sm.removeMark(lane, r)
+	case recordv1.Purge_REMOVE_LANE:
+		return sm.removeLane(lane)
+	}
+	return nil
+}
+
+// closeLane stops a lane from accepting events, at the request of its destination. The lane must be active,
+// have no pending events, and be acknowledged up to exactly the given position. If it is not, closeLane drops
+// the request, and the destination asks again later.
+func (sm *Machine) closeLane(key string, acked uint64) {
+	old, lane := sm.lane(key)
+	switch {
+	case lane.Closing:
+	case old.Exists() && lane.Status == recordv1.Lane_ACTIVE && lane.Acked == acked && lane.Pending() == 0:
+		lane.Closing = true
+		sm.put(codec.LanesBucket, key, lane.Encode(sm.value[:]), old)
+		sm.setPurge(codec.PurgeLane+key, []byte(codec.Present))
+	default:
+		sm.setPurge(codec.PurgeLane+key, nil)
+	}
+}
+
+// removeMark deletes the applied mark of a lane that is being closed. Without the mark, a late duplicate of a
+// delivery would look like the start of a new lane. removeMark therefore raises the fence, which is the
+// lowest stamp that a delivery needs to start a lane.
+func (sm *Machine) removeMark(key string, r *logentry.Purge) error {
+	old := sm.view.Get(codec.AppliedBucket, key)
+	mark, err := codec.ParseMark(old.Value)
+	codec.Must(err)
+	switch {
+	case !old.Exists():
+		return nil
+	case bytes.Compare(mark.Opened, r.Fence) >= 0:
+		return nil // the applied mark belongs to a newer lane, so this purge request is a late duplicate
+	case mark.Sequence != r.Number:
+		return refuse("applied", "the lane has confirmed %d events, applied are %d", r.Number, mark.Sequence)
+	case !r.Sources.Contains(sharding.Hash(r.Other.Ref())):
+		return refuse("record", "the fence for %v does not cover %v", r.Sources, r.Other.Ref())
+	}
+	sm.delete(codec.AppliedBucket, key, old)
+	sm.raiseFence(r.Sources, r.Fence)
+	sm.countPurged(func(t *codec.PurgeTotals) { t.Applied += mark.Events() })
+	if v := sm.plan.value; v.IsLedger() { // queue a sink's ledger, so that it is removed once it has no applied marks left
+		v.Closed, v.Due = v.Closed+mark.Events(), r.Due
+		sm.putEntity(v)
+	}
+	return nil
+}
+
+func (sm *Machine) removeLane(key string) error {
+	old, lane := sm.lane(key)
+	if !lane.Closing {
+		return refuse("lane", "the lane is not closing")
+	}
+	sm.delete(codec.LanesBucket, key, old)
+	sm.setPurge(codec.PurgeLane+key, nil)
+	sm.countPurged(func(t *codec.PurgeTotals) { t.Numbered, t.Skipped = t.Numbered+lane.Events(), t.Skipped+lane.Skipped })
+	v := sm.plan.value
+	v.Retired += lane.Events()
+	sm.putEntity(v)
+	return nil
+}
+
+// awaitsClosings reports whether the entity in sm.plan must stay until the lanes to it are closed. From format 6
+// on, its applied marks outlive it.
+func (sm *Machine) awaitsClosings() bool {
+	return sm.Header.Format < format.SinkLanes && sm.view.Cursor(codec.AppliedBucket, string(sm.plan.name)).First()
+}
+
+// dropLimit returns how many table entries are removed at once when an entity is deleted in format f.
+func dropLimit(f uint32) int {
+	if f < format.DroppedTables {
+		return math.MaxInt // older formats remove every entry, and the leader refuses the deletion if there are too many
+	}
+	return dropStep
+}
