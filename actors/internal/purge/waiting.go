@@ -99,9 +99,6 @@ func (t *term) unanswered(ctx context.Context, calls []laneName, unreachable map
 				break
 			}
 			drained, err := t.ask(ctx, shard, recordv1.Purge_FIND_DRAINED_LANES, lanes)
-			if entity.ReasonOf(err) == entity.Invalid { // an older version does not know the question
-				break
-			}
 			unreachable[shard], failed = err != nil, cmp.Or(failed, err)
 			for _, lane := range drained.GetLanes() {
 				answers := nameOf(lane)

@@ -4,14 +4,12 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"sort"
 	"strings"
 	"time"
 
 	"writ/internal/base/problem"
-	"writ/internal/services/guarantee"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -58,9 +56,6 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *ad
 	fmt.Fprintf(std.out, "cluster %s, %s, %s, replication %d, meta leader %s (as %s sees it)\n",
 		s.GetClusterId(), count(len(s.GetMeta().GetNodes()), "node"), count(len(s.GetMeta().GetShards()), "shard"), s.GetMeta().GetReplication(), or(s.GetMetaLeader(), "unknown"), s.GetNode())
 	printProblemList(std.out, s.GetProblems())
-	if len(s.GetProblems()) == 0 {
-		printOlderWarnings(std.out, s)
-	}
 	printClockSpread(std.out, s)
 	fmt.Fprintln(std.out, formatLine(s))
 	printSplitStatus(std.out, s)
@@ -85,20 +80,6 @@ func printProblemList(w io.Writer, list []*writv1.Problem) {
 			fmt.Fprintf(w, "  and %d more, which --json lists\n", more)
 		}
 		fmt.Fprintf(w, "  %s (%s): %s. See %s\n", problem.Severity(group[0]), group[0].GetCode(), oneLine(group.Title()), group[0].GetRunbook())
-	}
-}
-
-// printOlderWarnings prints what a node before version 0.5.0 reports in place of a list of problems.
-func printOlderWarnings(w io.Writer, s *nodev1.StatusResponse) {
-	lines := map[string][]string{"network": s.GetBrokenLinks(), "security": s.GetSecurity()}
-	topics := map[string]string{guarantee.ClocksAgree: "clock", guarantee.DiskSpace: "disk", guarantee.ZonesRedundant: "zones", guarantee.KindsCompatible: "kinds"}
-	for _, warning := range s.GetWarnings() {
-		lines[topics[warning.GetName()]] = warning.GetReasons()
-	}
-	for _, topic := range slices.Sorted(maps.Keys(lines)) {
-		for _, line := range lines[topic] {
-			fmt.Fprintf(w, "%s: %s\n", topic, oneLine(line))
-		}
 	}
 }
 

@@ -7,9 +7,6 @@ import (
 	"os"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"writ/internal/base/util/pause"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
@@ -101,8 +98,5 @@ func (c *clusterCanStopCommand) check(ctx context.Context, cluster *adminclient.
 
 func (c *clusterCanStopCommand) reserve(ctx context.Context, cluster *adminclient.Cluster) (*nodev1.StopCheck, error) {
 	res, err := cluster.Admin().ReserveStop(ctx, &nodev1.ReserveStopRequest{Node: c.Node, Holder: c.Holder, Duration: int64(c.Reserve)})
-	if status.Code(err) == codes.Unimplemented {
-		err = errors.New("a node runs a version without reservations: stop one node at a time without --reserve")
-	}
 	return res.GetCheck(), err
 }

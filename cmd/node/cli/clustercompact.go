@@ -7,9 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"writ/internal/base/shardmap"
 	"writ/internal/base/shardwalk"
 	"writ/internal/base/util/pause"
@@ -64,9 +61,7 @@ func (c *clusterCompactCommand) eraseCallReasons(
 			undefined = append(undefined, res.GetUndefinedSinks()...)
 			return err
 		})
-		if status.Code(err) == codes.Unimplemented {
-			fmt.Fprintf(std.err, "warning: receivers' error texts remain in shard %d: upgrade all nodes, and run this again\n", r.Shard)
-		} else if err != nil {
+		if err != nil {
 			return fmt.Errorf("nothing was compacted, because receivers' error texts could not be erased in shard %d: %w", r.Shard, err)
 		}
 		for _, name := range undefined {

@@ -11,9 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"writ/actors/source"
 	"writ/internal/base/util/pause"
 	"writ/internal/kinds/apps"
@@ -134,7 +131,7 @@ func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev
 	}
 	c, err := deploycheck.Read(ctx, cluster, map[string]*nodev1.App{next.Name: deployed}, skipCount)
 	if err == nil {
-		err = next.CheckFormat(c.Format) // a meta leader of version 0.4.0 would not check it
+		err = next.CheckFormat(c.Format) // a dry run never reaches the meta leader, which checks it too
 	}
 	if err != nil {
 		return nil, err
@@ -204,7 +201,7 @@ func appsAdmin(cluster *adminclient.Cluster) nodev1.AdminServiceClient {
 	return nodev1.NewAdminServiceClient(cluster.Conn(adminclient.AnswersReflection))
 }
 
-// listApps returns a cluster's apps by name. A cluster of version 0.3.0 or older has none.
+// listApps returns a cluster's apps by name.
 func listApps(ctx context.Context, cluster *adminclient.Cluster, manifests bool) (map[string]*nodev1.AppInfo, error) {
 	conn := cluster.Conn(adminclient.AnswersReflection)
 	defer func() { _ = conn.Close() }()
@@ -214,9 +211,6 @@ func listApps(ctx context.Context, cluster *adminclient.Cluster, manifests bool)
 	res, err := deploycheck.Retry(ctx, func() (*nodev1.ListAppsResponse, error) {
 		return nodev1.NewAdminServiceClient(conn).ListApps(ctx, &nodev1.ListAppsRequest{Manifests: manifests})
 	})
-	if status.Code(err) == codes.Unimplemented {
-		return nil, nil
-	}
 	return res.GetApps(), err
 }
 

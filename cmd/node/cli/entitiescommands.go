@@ -61,8 +61,6 @@ func (c *entitiesCommandsCommand) Run(ctx context.Context, std streams, cluster 
 		req.PageToken, printed = res.GetNextPageToken(), printed+uint32(len(res.GetCommands()))
 	}
 	switch {
-	case grpcstatus.Code(err) == codes.Unimplemented:
-		return adminclient.WithText(err, "the node runs a version before 0.4.0, which cannot search commands: upgrade the cluster first")
 	case req.GetPageToken() != "" && grpcstatus.Code(err) != codes.InvalidArgument:
 		fmt.Fprintf(std.err, "the search has not ended: continue with%s%s --page-token %s\n", timeFlag("since", req.GetSince()), timeFlag("until", req.GetUntil()), req.GetPageToken())
 	case err == nil && printed == 0:

@@ -7,9 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/grpc/codes"
-	grpcstatus "google.golang.org/grpc/status"
-
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -29,9 +26,6 @@ func (c *entitiesTypesCommand) Run(ctx context.Context, std streams, cluster *ad
 		return err
 	}
 	res, err := nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)).CountStored(ctx, &nodev1.CountStoredRequest{Kind: c.Kind})
-	if grpcstatus.Code(err) == codes.Unimplemented {
-		return adminclient.WithText(err, "the node runs a version before 0.4.0, which cannot count stored data by type: upgrade the cluster first")
-	}
 	if err != nil {
 		return err
 	}

@@ -85,10 +85,8 @@ func (c laneAction) destination(ctx context.Context, std streams, admin nodev1.A
 	to := req.GetDestination()
 	to.Tenant, to.Kind, to.Id = filter.GetTenant(), filter.GetDestinationKind(), filter.GetDestinationId()
 	res, err := admin.PauseDestination(ctx, req)
-	switch code := status.Code(err); {
-	case code == codes.Unimplemented || code == codes.InvalidArgument:
-		// Ignore both errors. Unimplemented comes from a node of version 0.1, which lacks this call.
-		// InvalidArgument means an unknown kind, which is reported later, when the lanes are listed.
+	switch {
+	case status.Code(err) == codes.InvalidArgument: // an unknown kind is reported later, when the lanes are listed
 		return nil
 	case err != nil:
 		return err

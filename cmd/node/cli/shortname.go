@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"writ/actors/client"
-	"writ/internal/base/commandjson"
 	"writ/internal/base/grpcerr"
 )
 
@@ -17,12 +16,6 @@ func fullName(name string, refusal error) (full string, ok bool) {
 	if !ok || e.Reason != client.ReasonInvalid || strings.Contains(name, ".") {
 		return "", false
 	}
-	if full := e.Details[grpcerr.FullNameDetail]; full != "" {
-		return full, true
-	}
-	// Fall back to parsing the error's text. Nodes up to version 0.3.0 send no structured detail, but their
-	// text has a fixed form and lists the kind's messages.
-	_, listed, _ := strings.Cut(e.Message, " is not registered for this kind; registered: ")
-	full, err := commandjson.FullName(name, strings.Split(listed, ", "))
-	return full, err == nil && full != name
+	full = e.Details[grpcerr.FullNameDetail]
+	return full, full != ""
 }

@@ -9,7 +9,6 @@ const (
 	NodesDisconnected = "nodes_disconnected"
 	ZonesAtRisk       = "zones_at_risk"
 	MixedBuilds       = "mixed_builds"
-	OlderNode         = "older_node"
 	ClockWrong        = "clock_wrong"
 	KindsIncompatible = "kinds_incompatible"
 	ContractDiffers   = "contract_differs"
@@ -89,7 +88,6 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	NodesDisconnected: {warning, "network", "writdegradedforlong", public, "Node {node} cannot reach other nodes directly"},
 	ZonesAtRisk:       {warning, "zones", "writzoneatrisk", public, "Losing one zone could stop shards"},
 	MixedBuilds:       {info, "builds", "mixed_builds", public, "The nodes run different builds"},
-	OlderNode:         {warning, "node", "writpreconditionunmet", public, "Node {node} reports an unmet precondition"},
 	ClockWrong:        {critical, "clock", "writclockwrong", public, "The clock of {node} is wrong"},
 	KindsIncompatible: {critical, "kinds", "writnoderefuseskinds", public, "Node {node} refuses to serve"},
 	ContractDiffers:   {warning, "contract", "writdegradedforlong", public, "The settings of {node} differ from the contract"},

@@ -46,7 +46,7 @@ func (w *Watcher) nodeProblems(state *nodev1.MetaState) (list []*writv1.Problem)
 	if len(nodesByBuild) > 1 {
 		var builds []string
 		for _, build := range slices.Sorted(maps.Keys(nodesByBuild)) {
-			builds = append(builds, fmt.Sprintf("%s on %s", cmp.Or(build, "an older version, which lists no problems,"), strings.Join(nodesByBuild[build], ", ")))
+			builds = append(builds, fmt.Sprintf("%s on %s", cmp.Or(build, "an unknown build"), strings.Join(nodesByBuild[build], ", ")))
 		}
 		list = append(list, problem.New(problem.MixedBuilds, nil, "the nodes run different builds: %s", strings.Join(builds, "; ")))
 	}

@@ -17,9 +17,6 @@ type monitorService struct {
 	node *Server
 }
 
-// firstMonitorFormat is the format of version 0.3.0, the first one that has MonitorService.
-const firstMonitorFormat = 4
-
 // Activity implements MonitorService.
 func (s monitorService) Activity(ctx context.Context, req *nodev1.ActivityRequest) (*nodev1.ActivityResponse, error) {
 	entries := s.node.MetaState().GetNodes()
@@ -41,9 +38,6 @@ func (s monitorService) Activity(ctx context.Context, req *nodev1.ActivityReques
 			var err error
 			if res.Nodes[i], err = s.node.Peers.OwnActivity(ctx, name, own); err != nil {
 				res.Nodes[i] = &nodev1.NodeActivity{Node: name, Error: "does not answer"}
-				if entries[name].GetFormatMax() < firstMonitorFormat {
-					res.Nodes[i].Error = "runs an older version"
-				}
 			}
 		})
 	}

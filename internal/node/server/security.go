@@ -52,11 +52,8 @@ func (s security) Names() (names []string) {
 // KeysOf implements keys.Cluster.
 func (s security) KeysOf(ctx context.Context, node string) (*nodev1.NodeKeys, error) {
 	req := &nodev1.OwnKeysRequest{ClusterId: s.node.ClusterID()}
-	switch {
-	case node == s.node.ID:
+	if node == s.node.ID {
 		return s.OwnKeys(ctx, req)
-	case s.node.MetaState().GetNodes()[node].GetFormatMax() < format.Orders:
-		return nil, entity.Errorf(entity.NotExecuted, "it runs an older version, which can rotate only tokens")
 	}
 	return s.node.Peers.OwnKeys(ctx, node, req)
 }

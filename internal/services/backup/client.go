@@ -168,12 +168,8 @@ func (o Options) retry(ctx context.Context, step func() error) error {
 	for warned, resets := false, 0; ; {
 		began := time.Now()
 		err := step()
-		switch code := status.Code(err); {
-		case shardwalk.Sealed(err):
-			return err
-		case code == codes.Unimplemented:
-			return errors.New("a node runs a version without backups: start this version on all nodes first")
-		case !transient(err):
+		switch {
+		case shardwalk.Sealed(err), !transient(err):
 			return err
 		case since.IsZero():
 			since = time.Now()

@@ -1,7 +1,6 @@
 package guarantee
 
 import (
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -65,15 +64,6 @@ func MergeProblems(views []*writv1.Guarantee, silent []string, now time.Time) []
 	var all problems
 	for _, v := range views {
 		all = append(all, v.GetProblems()...)
-		for _, pre := range v.GetPreconditions() {
-			// An unmet precondition without a problem comes from a node before version 0.5.0.
-			if len(v.GetProblems()) == 0 && !pre.GetMet() && !pre.GetAdvisory() {
-				p := problem.New(problem.OlderNode, &writv1.Subject{Node: strings.Join(v.GetNodes(), ", ")},
-					`the precondition %s is not met, and this node's version lists no problems: see "writ contract show"`, pre.GetName())
-				p.ReportedBy, p.Since = v.GetNodes(), pre.GetSince()
-				all = append(all, p)
-			}
-		}
 	}
 	for _, node := range silent {
 		p := NodeDown(node)

@@ -3,7 +3,6 @@ package jobs
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"regexp"
 	"strings"
@@ -36,8 +35,7 @@ type Catalog interface {
 	// IDs returns the ids of the selected entities that sort after the given id, no more than the given limit.
 	// It also reports whether more may follow.
 	IDs(ctx context.Context, tenant string, sel *writv1.Selection, after string, limit int) (ids []string, more bool, err error)
-	// Groups returns the kinds of a tenant, and Tenants a page of the tenants that have entities of a kind. Their
-	// error is errors.ErrUnsupported while a node runs an older version.
+	// Groups returns the kinds of a tenant, and Tenants a page of the tenants that have entities of a kind.
 	Groups(ctx context.Context, tenant string) (*nodev1.GroupsPart, error)
 	Tenants(ctx context.Context, kind, afterTenant string) (*nodev1.GroupsPart, error)
 }
@@ -119,10 +117,7 @@ func (s *Service) Start(ctx context.Context, caller auth.Identity, req *nodev1.S
 
 func (s *Service) checkTenant(ctx context.Context, tenant string) error {
 	found, err := s.cfg.Catalog.Groups(ctx, tenant)
-	switch {
-	case errors.Is(err, errors.ErrUnsupported):
-		return nil
-	case err == nil && len(found.GetGroups()) == 0:
+	if err == nil && len(found.GetGroups()) == 0 {
 		return entity.Errorf(entity.Invalid, `tenant %.64q has no entities: check its name with "writ tenants"`, tenant)
 	}
 	return err

@@ -3,7 +3,6 @@ package query
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 
 	"writ/actors/entity"
@@ -16,8 +15,7 @@ import (
 const maxGroups = 1000
 
 // Groups returns the kinds of one tenant, with the number of their entities. A kind whose entities are all
-// deleted is included until they are purged. It reads only the shards' statistics, so it is cheap. The error
-// is errors.ErrUnsupported if a shard's leader runs an older version.
+// deleted is included until they are purged. It reads only the shards' statistics, so it is cheap.
 func (s *Service) Groups(ctx context.Context, tenant string) (*nodev1.GroupsPart, error) {
 	return s.groups(ctx, tenant, &nodev1.SearchGroups{})
 }
@@ -35,7 +33,7 @@ func (s *Service) groups(ctx context.Context, tenant string, req *nodev1.SearchG
 	parts, err := shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.GroupsPart, error) {
 		res, err := s.ask(ctx, &nodev1.SearchRequest{Shard: shard, Tenant: tenant, Leader: true, Call: &nodev1.SearchRequest_Groups{Groups: req}})
 		if err == nil && res.GetGroups() == nil {
-			err = errors.Join(entity.Errorf(entity.Invalid, "the leader of shard %d runs an older version: finish the upgrade", shard), errors.ErrUnsupported)
+			err = entity.Errorf(entity.Invalid, "the leader of shard %d runs an older version: finish the upgrade", shard)
 		}
 		return res.GetGroups(), err
 	})

@@ -2,14 +2,11 @@ package adminclient
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
@@ -102,8 +99,8 @@ func Audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Durat
 	marks, skips := map[string]uint64{}, map[string]uint64{}
 	if err := EachShard(ctx, admin, func(shard uint32) error {
 		res, err := p.auditShard(ctx, admin, shard)
-		if res.GetLanes() == nil {
-			return cmp.Or(err, errors.New("its leader runs version 0.1, which does not compare lanes: run the audit with the same binary as the nodes"))
+		if err != nil {
+			return err
 		}
 		r.addShard(res)
 		for kind, marked := range res.GetLanes().GetMarked() {
@@ -149,19 +146,14 @@ func (p *patience) auditShard(ctx context.Context, admin nodev1.AdminServiceClie
 	return res, err
 }
 
-// countEvents returns the totals of the cluster. They are nil or zero if a node is too old to count them.
 func countEvents(ctx context.Context, admin nodev1.AdminServiceClient) (*nodev1.CountEventsResponse, error) {
-	totals, err := admin.CountEvents(ctx, &nodev1.CountEventsRequest{})
-	if status.Code(err) == codes.Unimplemented {
-		return nil, nil
-	}
-	return totals, err
+	return admin.CountEvents(ctx, &nodev1.CountEventsRequest{})
 }
 
 // addTotals adds the comparison of the cluster's totals. They include the events of the lanes that the shards
 // have compared, so an event that both find counts once.
 func (r *AuditReport) addTotals(t *nodev1.CountEventsResponse) {
-	if t == nil || t.Applied == nil && t.GetEmitted() == 0 {
+	if t.Applied == nil && t.GetEmitted() == 0 {
 		return
 	}
 	r.Totals = &Totals{t.GetAcknowledged(), t.Applied, t.GetEmitted()}

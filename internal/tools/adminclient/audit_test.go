@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
 	"writ/internal/base/grpcerr"
@@ -81,7 +79,7 @@ func (c *troubled) Status(context.Context, *nodev1.StatusRequest, ...grpc.CallOp
 
 func (c *troubled) CountEvents(context.Context, *nodev1.CountEventsRequest, ...grpc.CallOption) (*nodev1.CountEventsResponse, error) {
 	if len(c.emitted) == 0 {
-		return nil, status.Error(codes.Unimplemented, "an older node")
+		return &nodev1.CountEventsResponse{}, nil
 	}
 	res := &nodev1.CountEventsResponse{Emitted: c.emitted[0]}
 	c.emitted = c.emitted[min(1, len(c.emitted)-1):]

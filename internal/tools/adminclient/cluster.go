@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"writ/actors/client"
 	"writ/internal/api/auth"
@@ -168,9 +166,6 @@ func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
 		return *own, nil
 	}
 	who, err := Ask(ctx, c, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.WhoAmI, &nodev1.WhoAmIRequest{})
-	if status.Code(err) == codes.Unimplemented { // version 0.1 lacks this call
-		return auth.DefaultTenant, nil
-	}
 	if err != nil {
 		return "", err
 	}

@@ -46,11 +46,7 @@ func (c jobsConn) Invoke(ctx context.Context, method string, req, reply any, opt
 // Start creates a job, or returns the existing one with the same name and specification.
 func (j Jobs) Start(ctx context.Context, req *nodev1.StartJobRequest) (*nodev1.Job, error) {
 	res, inDoubt, err := changeJobs(ctx, func(ctx context.Context) (*nodev1.StartJobResponse, error) {
-		res, err := j.service.StartJob(ctx, req)
-		if req.GetGeneratedName() && status.Code(err) == codes.InvalidArgument { // version 0.4 refuses that field
-			return j.service.StartJob(ctx, &nodev1.StartJobRequest{Spec: req.GetSpec(), Rate: req.GetRate()})
-		}
-		return res, err
+		return j.service.StartJob(ctx, req)
 	})
 	if err != nil && inDoubt { // an earlier attempt may have started the job, whatever the last error says
 		return nil, WithText(ErrUnknown, fmt.Sprintf("the job may have started: repeat the request with the name %s (%s)",
@@ -154,9 +150,6 @@ func retryJobCall[Res any](ctx context.Context, call func(context.Context) (*Res
 		attempt, cancel := context.WithTimeout(ctx, jobTimeout)
 		defer cancel()
 		res, err := call(attempt)
-		if status.Code(err) == codes.Unimplemented {
-			err = WithText(err, "the node runs an older version, which lacks this call: upgrade the cluster first")
-		}
 		if err != nil && !jobCallMayPass(err) {
 			err = backoff.Permanent(err)
 		}

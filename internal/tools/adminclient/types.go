@@ -51,7 +51,7 @@ func (c *Cluster) Types(ctx context.Context) *Types {
 		if m.connect() != nil {
 			return nil
 		}
-		// An older node lacks the call, and the token may lack the permission. Reflection then stands in.
+		// The token may lack the permission. Reflection then stands in.
 		res, err := nodev1.NewAdminServiceClient(m.conn).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{})
 		if err != nil {
 			return nil

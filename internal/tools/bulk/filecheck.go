@@ -204,11 +204,9 @@ func (c *fileCheck) registered(ctx context.Context, l *commandLine) error {
 }
 
 // keepsNoOutcome reports whether an outcome lookup was refused only because the command is declared
-// AtLeastOnce, and so has no stored outcome. Nodes of version 0.3.0 do not say so in an error detail, so the
-// function also matches the text of their error message.
+// AtLeastOnce, and so has no stored outcome.
 func keepsNoOutcome(e *client.Error) bool {
-	const suffixOfVersion030 = " is at least once: no key and no outcome of it is kept"
-	return e.Reason == client.ReasonInvalid && (e.Details["at_least_once"] != "" || strings.HasSuffix(e.Message, suffixOfVersion030))
+	return e.Reason == client.ReasonInvalid && e.Details["at_least_once"] != ""
 }
 
 // warn records a warning for each id, key or string field of a line that is valid but probably unintended.

@@ -14,7 +14,6 @@ func TestAtLeastOnceIsRecognizedByItsDetail(t *testing.T) {
 		want    bool
 	}{
 		{"any wording", map[string]string{"at_least_once": "true"}, true},
-		{"a.B is at least once: no key and no outcome of it is kept", nil, true}, // from version 0.3.0
 		{`the key "is at least once" is too long`, nil, false},
 	} {
 		e := new(client.Error)

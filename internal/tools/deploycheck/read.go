@@ -98,8 +98,6 @@ func count(ctx context.Context, c *schema.Cluster, tenants nodev1.TenantServiceC
 	switch st := status.Convert(err); {
 	case err == nil:
 		c.Stored, c.Uncounted = res.GetKinds(), ""
-	case st.Code() == codes.Unimplemented:
-		c.Uncounted = "the nodes run a version before 0.4.0, which cannot count them"
 	case adminclient.ReasonOf(st) == string(entity.Invalid):
 		c.Uncounted = adminclient.Readable(err).Error()
 	default:
@@ -125,7 +123,7 @@ func readWaiting(ctx context.Context, c *schema.Cluster, cluster *adminclient.Cl
 // readJobs adds the unfinished jobs that work on a kind.
 func readJobs(ctx context.Context, c *schema.Cluster, service nodev1.JobServiceClient) error {
 	listed, err := service.ListJobs(ctx, &nodev1.ListJobsRequest{}) // the first page has all that are unfinished
-	if err != nil && status.Code(err) != codes.Unimplemented {
+	if err != nil {
 		return err
 	}
 	for _, job := range listed.GetJobs() {
