@@ -85,7 +85,7 @@ func newSinkWorld(t *testing.T, definition string, receive receiver, change ...f
 		c.SetTimer("soon", entity.Timer{At: c.Time(), To: entity.To("teller", "2"), Event: &num{Value: 1}})
 		return nil
 	}})
-	w.meta.Store(&nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Edge})
+	w.meta.Store(&nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Max})
 	w.world = newWorld(t, worldConfig{kinds: []entity.Definer{asks, emitter("teller"), delays, payerKind()}, change: func(c *actors.Config) {
 		c.SendTimeout = time.Hour
 		for _, do := range change {
@@ -184,6 +184,13 @@ func (w *sinkWorld) wantParked(from entity.Ref, reason string) {
 	})
 	if l := w.lane(from, outlet); l.GetStatus() != recordv1.Lane_PARKED || !strings.Contains(l.GetReason(), reason) {
 		w.t.Fatalf("the lane is {%v}, want it parked with %q", l, reason)
+	}
+	want := recordv1.Park_OTHER
+	if reason == "UNKNOWN_EFFECT" {
+		want = recordv1.Park_UNKNOWN_EFFECT
+	}
+	if l := w.lane(from, outlet); l.GetParkCode() != want {
+		w.t.Fatalf("the lane is {%v}, want the code %v", l, want)
 	}
 }
 

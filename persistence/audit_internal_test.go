@@ -10,13 +10,14 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/memtable"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // validStore has something of everything and no contradictions.
-func validStore(tb testing.TB) *Store {
+func validStore(tb testing.TB, f uint32) *Store {
 	tb.Helper()
 	s, err := Create(Config{
 		Path: filepath.Join(tb.TempDir(), "shard"), ClusterID: "c", Epoch: 1, Generation: 1,
@@ -42,7 +43,7 @@ func validStore(tb testing.TB) *Store {
 	park := &recordv1.Record{Epoch: 1, Term: 1, Body: &recordv1.Record_Lane{Lane: &recordv1.LaneUpdate{
 		Source: ref("a"), Destination: ref("x"), Change: &recordv1.LaneUpdate_Park{Park: &recordv1.Park{LaneSequence: 1, Reason: "r"}},
 	}}}
-	entry, err := proto.Marshal(&recordv1.Entry{Format: 1, Records: []*recordv1.Record{commit("a"), commit("b"), park}})
+	entry, err := proto.Marshal(&recordv1.Entry{Format: f, Records: []*recordv1.Record{commit("a"), commit("b"), park}})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -102,7 +103,11 @@ func TestAuditFinds(t *testing.T) {
 	for _, flushed := range []bool{false, true} {
 		for _, tt := range tests {
 			t.Run(fmt.Sprintf("%s/flushed=%t", tt.name, flushed), func(t *testing.T) {
-				s := validStore(t)
+				f := format.Max
+				if flushed && tt.name == "a key is missing" { // only in a plain file can memory hide a single key
+					f = format.Base
+				}
+				s := validStore(t, f)
 				if flushed {
 					if err := s.WaitFlushed(t.Context(), 1); err != nil {
 						t.Fatal(err)
@@ -128,7 +133,7 @@ func TestAuditFinds(t *testing.T) {
 func TestAuditNamesAHundredFindings(t *testing.T) {
 	t.Parallel()
 	const maxFindings = 100
-	s := validStore(t)
+	s := validStore(t, format.Max)
 	for i := range uint64(300) {
 		s.active.Set(codec.OutboxBucket, string(codec.AppendNumber([]byte("\x00stray"), i)), &memtable.Item{Value: []byte{}})
 	}

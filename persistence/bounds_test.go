@@ -42,7 +42,7 @@ func TestSmallWritesBetweenLargeValues(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	for f, limit := range map[uint32]int64{format.Tables: 16 << 20, format.Blocks: 16 << 20, format.Chunks: 1 << 20} {
+	for f, limit := range map[uint32]int64{format.Tables: 16 << 20, format.Blocks: 16 << 20, newest: 1 << 20} {
 		t.Run(fmt.Sprint("format", f), func(t *testing.T) {
 			cfg, flushing := config(t), make(chan struct{}, 1)
 			cfg.Flushing = func() func() {
@@ -123,7 +123,7 @@ func TestReplayIsToldOfItsBacklog(t *testing.T) {
 	t.Parallel()
 	cfg := config(t)
 	cfg.FlushBytes = func() int64 { return 3 << 20 }
-	d := newDocs(t, cfg, format.Chunks)
+	d := newDocs(t, cfg, newest)
 	release := d.HoldFlush()
 	defer release()
 	for i := range 8 {
@@ -137,7 +137,7 @@ func TestReplayIsToldOfItsBacklog(t *testing.T) {
 // A step of a listing is limited in bytes, and Apply does not wait for it.
 func TestListingOfLargeStates(t *testing.T) {
 	t.Parallel()
-	for _, f := range []uint32{format.Blocks, format.Chunks} {
+	for _, f := range []uint32{format.Blocks, newest} {
 		const entities, size = 40, 100_000
 		d := newDocs(t, config(t), f)
 		for range entities {
@@ -163,7 +163,7 @@ func TestListingOfLargeStates(t *testing.T) {
 
 // Deleting an entity neither reads the large values of its table, nor deletes them in one transaction.
 func TestDeletionOfALargeTable(t *testing.T) {
-	d := newDocs(t, config(t), format.Chunks)
+	d := newDocs(t, config(t), newest)
 	d.fillTable("a", 100, 100_000, strconv.Itoa)
 	flush(t, d.Store)
 	before, _ := d.FileWrites()
@@ -192,7 +192,7 @@ func allocatedBytes(work func()) uint64 {
 // tableQuery returns a query of a table in a shard with the given number of unflushed commands.
 func tableQuery(tb testing.TB, unflushed int) func() {
 	tb.Helper()
-	d := newDocs(tb, config(tb), format.Chunks)
+	d := newDocs(tb, config(tb), newest)
 	d.fillTable("table", 1, 10, strconv.Itoa)
 	flush(tb, d.Store)
 	for range unflushed {
@@ -216,7 +216,7 @@ func tableQuery(tb testing.TB, unflushed int) func() {
 // queuePop returns a function that takes the first entry from a flushed table of the given length.
 func queuePop(tb testing.TB, length int) (d *docs, pop func()) {
 	tb.Helper()
-	d = newDocs(tb, config(tb), format.Chunks)
+	d = newDocs(tb, config(tb), newest)
 	d.fillTable("queue", length, 50, func(i int) string { return fmt.Sprintf("q%09d", i) })
 	flush(tb, d.Store)
 	return d, func() {

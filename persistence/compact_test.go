@@ -95,7 +95,6 @@ func TestCompactionEndsThoughKeysArriveFaster(t *testing.T) {
 	t.Parallel()
 	cfg := config(t)
 	s := newShard(t, create(t, cfg))
-	s.format = format.Blocks
 	flushes := 0
 	arrive := func() error {
 		flushes++
@@ -198,7 +197,7 @@ func TestRewrittenFileIsReopened(t *testing.T) {
 	t.Parallel()
 	cfg := config(t)
 	cfg.CacheBytes = func() int64 { return 64 << 10 }
-	d := newDocs(t, cfg, format.Chunks)
+	d := newDocs(t, cfg, newest)
 	var state []byte
 	reopens := func(flushes int) bool {
 		before := d.Bolt()

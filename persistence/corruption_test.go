@@ -261,7 +261,7 @@ func TestANewerFileIsNoDamage(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	}
-	persistence.RewriteHead(t, cfg.Path, func(m *recordv1.ShardMeta) { m.Format = format.Blocks })
+	persistence.RewriteHead(t, cfg.Path, func(m *recordv1.ShardMeta) { m.Format = newest })
 	if s, err := persistence.Open(cfg); err != nil {
 		t.Error(err)
 	} else if err := s.Close(); err != nil {

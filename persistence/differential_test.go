@@ -57,7 +57,7 @@ func TestStoreAgreesWithAMap(t *testing.T) {
 			d := &differential{newDocs(t, cfg, format.Tables), t, map[string]*document{}, map[uint64][]byte{}}
 			d.random = rand.New(rand.NewPCG(seed, 0))
 			for step := range steps {
-				d.format = min(format.Tables+uint32(step/(steps/6)), format.Chunks)
+				d.format = min(format.Tables+uint32(step/(steps/8)), newest)
 				d.change()
 				d.compare(d.Store, d.anyID())
 				if d.random.IntN(25) == 0 {

@@ -67,7 +67,7 @@ func (d *docs) removeEntries(id string) {
 
 func TestLargeTableIsHiddenAtOnceAndRemovedInSteps(t *testing.T) {
 	t.Parallel()
-	d := withDeletedTable(t, format.DroppedTables)
+	d := withDeletedTable(t, newest)
 	for step, before := 0, largeTable; ; step++ {
 		left := d.storedEntries("a")
 		if removed := before - left; removed < 1 || removed > 512 {
@@ -93,7 +93,7 @@ func TestLargeTableIsHiddenAtOnceAndRemovedInSteps(t *testing.T) {
 
 func TestWriteToADroppedTableRevivesNothing(t *testing.T) {
 	t.Parallel()
-	d := withDeletedTable(t, format.DroppedTables)
+	d := withDeletedTable(t, newest)
 	d.putState("a", 10)
 	d.wantFirst("a", "")
 	d.must(d.entries("a", map[string][]byte{"k04000": {1}}))
@@ -117,7 +117,7 @@ func TestTableGoesAtOnceBeforeFormat5(t *testing.T) {
 
 func TestDroppedTableStaysHiddenInASplit(t *testing.T) {
 	t.Parallel()
-	d := newDocs(t, config(t), format.DroppedTables)
+	d := newDocs(t, config(t), newest)
 	const entities = 8
 	for i := range entities {
 		d.fillTable(strconv.Itoa(i), 600, 10, strconv.Itoa)

@@ -93,6 +93,7 @@ func TestExpiryLeavesNothing(t *testing.T) {
 					s.Store = open(t, cfg)
 				}
 			}
+			s.AwaitSweep()
 			if n := s.FilePairs(t, "idem", "outbox"); n != 1 {
 				t.Errorf("%d keys and rows are left in the file, want 1", n)
 			}

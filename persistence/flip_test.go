@@ -12,7 +12,6 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"writ/internal/base/format"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -31,7 +30,7 @@ func newFlipped(t *testing.T) *flipped {
 	t.Helper()
 	cfg := config(t)
 	cfg.OnFailure, cfg.QuickOpen = nil, 1
-	d := newDocs(t, cfg, format.Chunks)
+	d := newDocs(t, cfg, newest)
 	f := &flipped{t: t, cfg: d.cfg, states: map[string][]byte{}, targets: map[string][]int{}}
 	for i := range 700 {
 		// Values of 2,000 bytes stay in their blocks, and give leaves overflow pages.
@@ -132,7 +131,7 @@ func (f *flipped) try(what string, at int, patch []byte, whileOpen bool) {
 			c.Mutations[0].Value.Data = make([]byte, 500+i%2*2500)
 			records = append(records, r)
 		}
-		if _, err := s.Apply(s.Meta().Index+1, 1, encodeAs(f.t, format.Chunks, 0, records...)); err == nil {
+		if _, err := s.Apply(s.Meta().Index+1, 1, encodeAs(f.t, newest, 0, records...)); err == nil {
 			_ = s.WaitFlushed(f.t.Context(), math.MaxUint64)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 func newIdleShard(t *testing.T) *shard {
 	t.Helper()
 	s := newShard(t, create(t, config(t)))
-	s.format, s.logTime = format.IdleLanes, 100
+	s.logTime = 100
 	return s
 }
 
@@ -144,7 +144,6 @@ func TestIdleLanesAcrossASplit(t *testing.T) {
 func TestRemovedMarksStayWithTheirLedgerInASplit(t *testing.T) {
 	t.Parallel()
 	s := newIdleShard(t)
-	s.format = format.SinkLanes
 	for half := range uint32(2) {
 		ledger := inHalf(half, "ledger")
 		s.transfer(ref("payer"), ledger)
@@ -167,7 +166,7 @@ func TestRemovedMarksStayWithTheirLedgerInASplit(t *testing.T) {
 // parallel, because it measures the allocations of the process.
 func TestScanDueLoadsNoState(t *testing.T) {
 	const size = 4 << 20
-	d := newDocs(t, config(t), format.RetiredApart)
+	d := newDocs(t, config(t), newest)
 	d.putState("large", size)
 	flush(t, d.Store)
 	var before, after runtime.MemStats
@@ -183,7 +182,7 @@ func TestScanDueLoadsNoState(t *testing.T) {
 // Opening or removing a lane neither reads nor rewrites its emitter's state, wherever that ends in its chunks.
 func TestLanesCostTheSameForAnyState(t *testing.T) {
 	t.Parallel()
-	d := newDocs(t, config(t), format.RetiredApart)
+	d := newDocs(t, config(t), newest)
 	for _, size := range []int{0, 60, 2000, 2930, 2945, 2960, 1 << 20} {
 		from := ref(fmt.Sprint(size))
 		d.transfer(from, ref("a"))
@@ -208,7 +207,7 @@ func TestLanesCostTheSameForAnyState(t *testing.T) {
 
 func TestRecordsOfPurgesAreChecked(t *testing.T) {
 	t.Parallel()
-	d := newDocs(t, config(t), format.RetiredApart)
+	d := newDocs(t, config(t), newest)
 	for through, want := range map[int64]string{-1: "record", 0: ""} {
 		step := &recordv1.Purge{Step: recordv1.Purge_REMOVE_IDLE_MARKS, Fence: []byte{7}, RemovedThrough: through}
 		if got := persistence.Refused(d.try(d.purgeStep(step))[0]); got != want {
@@ -221,6 +220,20 @@ func TestRecordsOfPurgesAreChecked(t *testing.T) {
 		c.ExpireAt = 1
 		if got := persistence.Refused(d.try(r)[0]); got != want {
 			t.Errorf("in format %d, an expiry fails the check %q, want %q", f, got, want)
+		}
+	}
+}
+
+// Format 5 removes a lane without noting the destination of its skipped event. Later formats note it.
+func TestSkipsOfRemovedLanesAreCounted(t *testing.T) {
+	t.Parallel()
+	s, to := newIdleShard(t), ref("to")
+	for _, s.format = range []uint32{format.IdleLanes, newest} {
+		from := ref(fmt.Sprint(s.format))
+		s.must(s.command(from, "", to), s.update(from, to, &recordv1.LaneUpdate_Skip{Skip: 1}), s.confirm(from, to, 1))
+		s.sweep()
+		if n, err := s.UnattributedSkips(t.Context()); n != 1 || err != nil {
+			t.Errorf("format %d: %d skips have no destination (%v), want 1", s.format, n, err)
 		}
 	}
 }

@@ -121,9 +121,21 @@ func payload(text string) *recordv1.Payload {
 	return &recordv1.Payload{Type: "test.Text", Schema: 1, Data: []byte(text)}
 }
 
+// newest is the format of every test that names none. Unlike format.Max, the build tag "next" does not raise it.
+const newest = format.Note - 1
+
+// formatOf returns the format in which a seed checks a law. Even seeds get the newest one. Odd seeds get the
+// older packed formats in turn, beginning with the previous one.
+func formatOf(seed uint64) uint32 {
+	if seed%2 == 0 {
+		return newest
+	}
+	return newest - 1 - uint32(seed/2%uint64(newest-format.Blocks))
+}
+
 func encode(tb testing.TB, logTime int64, records ...*recordv1.Record) []byte {
 	tb.Helper()
-	return encodeAs(tb, format.Blocks, logTime, records...)
+	return encodeAs(tb, newest, logTime, records...)
 }
 
 func encodeAs(tb testing.TB, f uint32, logTime int64, records ...*recordv1.Record) []byte {
@@ -264,7 +276,7 @@ type shard struct {
 
 func newShard(tb testing.TB, s *persistence.Store) *shard {
 	tb.Helper()
-	return &shard{Store: s, leader: newLeader(), tb: tb, index: s.Meta().Index, format: format.Blocks}
+	return &shard{Store: s, leader: newLeader(), tb: tb, index: s.Meta().Index, format: newest}
 }
 
 // must applies records that have to take effect, as one entry.

@@ -91,6 +91,9 @@ func TestLaneUpdates(t *testing.T) {
 
 func checkLane(t *testing.T, s *persistence.Store, a, b entity.Ref, want *recordv1.Lane, wantRows []string) {
 	t.Helper()
+	if want.GetConfirmed() > 0 {
+		want.UsedAt = 1 // the lowest log time
+	}
 	lanes, err := lanesOf(s, a)
 	if diff := cmp.Diff(want, lanes[b], protocmp.Transform()); diff != "" || err != nil {
 		t.Errorf("lane: %v %s", err, diff)

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -16,6 +17,7 @@ import (
 // model says in maps what Apply should do. It is written for being read, from
 // the rules alone.
 type model struct {
+	format   uint32
 	logTime  int64
 	expired  uint64 // generation
 	through  int64
@@ -46,6 +48,7 @@ func refIn(r *recordv1.Ref) entity.Ref {
 
 // apply returns for every record which check refuses it, "" if none does.
 func (m *model) apply(term uint64, e *recordv1.Entry) (refused []string) {
+	m.format = max(m.format, e.Format)
 	for _, r := range e.Records {
 		switch r.Body.(type) {
 		case *recordv1.Record_Commit, *recordv1.Record_Lane, *recordv1.Record_Expire:
@@ -56,6 +59,14 @@ func (m *model) apply(term uint64, e *recordv1.Entry) (refused []string) {
 		refused = append(refused, m.record(term, r))
 	}
 	return refused
+}
+
+// useTime is what a lane or a mark stores when it is used.
+func (m *model) useTime() int64 {
+	if m.format < format.IdleLanes {
+		return 0
+	}
+	return max(1, m.logTime)
 }
 
 func (m *model) record(term uint64, r *recordv1.Record) string {
@@ -125,6 +136,10 @@ func (m *model) commit(c *recordv1.Commit) string {
 	numbered := map[[2]entity.Ref]uint64{}
 	for i, row := range c.Rows {
 		lane := [2]entity.Ref{on, refIn(row.Destination)}
+		// A new lane may begin at any position that its emitter has reached.
+		if m.format >= format.IdleLanes && m.lanes[lane] == nil && numbered[lane] == 0 && row.LaneSequence > 0 && row.LaneSequence <= row.Sequence {
+			numbered[lane] = row.LaneSequence - 1
+		}
 		numbered[lane]++
 		if refIn(row.Source) != on || row.Epoch != 1 || row.Sequence != record.SourceSequence+uint64(i)+1 ||
 			row.LaneSequence != m.lanes[lane].GetNumbered()+numbered[lane] {
@@ -143,6 +158,7 @@ func (m *model) commit(c *recordv1.Commit) string {
 			return "applied"
 		}
 		marks[lane].Epoch, marks[lane].LaneSequence = a.Epoch, a.LaneSequence
+		marks[lane].UsedAt = m.useTime()
 		if a.Skipped {
 			marks[lane].Skipped = a.LaneSequence
 		}
@@ -183,7 +199,8 @@ func (m *model) commit(c *recordv1.Commit) string {
 	for _, row := range c.Rows {
 		lane := [2]entity.Ref{on, refIn(row.Destination)}
 		if m.lanes[lane] == nil {
-			m.lanes[lane] = &recordv1.Lane{}
+			base := row.LaneSequence - 1
+			m.lanes[lane] = &recordv1.Lane{Base: base, Numbered: base, Confirmed: base}
 		}
 		m.lanes[lane].Numbered++
 		m.rows[lane] = append(m.rows[lane], row)
@@ -222,6 +239,7 @@ func (m *model) lane(u *recordv1.LaneUpdate) string {
 			m.counters.Confirmed += n
 			m.counters.RowsPending -= n
 			lane.Confirmed, lane.Attempts = c.Confirm, 0
+			lane.UsedAt = m.useTime()
 			if lane.Status == recordv1.Lane_ACTIVE {
 				lane.Reason = ""
 			}
@@ -236,6 +254,9 @@ func (m *model) lane(u *recordv1.LaneUpdate) string {
 		}
 	case *recordv1.LaneUpdate_Park:
 		lane.Status, lane.Reason = recordv1.Lane_PARKED, c.Park.Reason
+		if m.format >= format.ReasonCodes {
+			lane.ParkCode = c.Park.Code
+		}
 	case *recordv1.LaneUpdate_Pause:
 		if lane.Status == recordv1.Lane_PARKED {
 			return "lane"
@@ -244,6 +265,7 @@ func (m *model) lane(u *recordv1.LaneUpdate) string {
 	case *recordv1.LaneUpdate_Resume:
 		if lane.Status != recordv1.Lane_ACTIVE {
 			lane.Status, lane.Reason, lane.Attempts = recordv1.Lane_ACTIVE, "", 0
+			lane.ParkCode = recordv1.Park_CODE_UNSPECIFIED
 		}
 	case *recordv1.LaneUpdate_Skip:
 		if !first(c.Skip) {
@@ -347,6 +369,6 @@ func TestApplyAgainstModel(t *testing.T) {
 }
 
 func FuzzApplyAgainstModel(f *testing.F) {
-	f.Add(uint64(1), uint8(60))
+	f.Add(uint64(2), uint8(60))
 	f.Fuzz(func(t *testing.T, seed uint64, entries uint8) { againstModel(t, seed, int(entries)+40) })
 }

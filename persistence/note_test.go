@@ -16,7 +16,7 @@ func TestNote(t *testing.T) {
 	s := newShard(t, create(t, config(t)))
 	s.must(s.command(ref("a"), "k"))
 	before := s.Meta()
-	if before.GetFormat() != format.Blocks {
+	if before.GetFormat() != newest {
 		t.Fatalf("the file begins in format %d", before.GetFormat())
 	}
 	note := &recordv1.Record{Epoch: 1, Term: 1, Body: &recordv1.Record_Note{Note: &recordv1.Note{Text: "x"}}}

@@ -83,7 +83,7 @@ func (d *docs) reopenCold() {
 
 func TestScrubLeavesThePageCacheAlone(t *testing.T) {
 	t.Parallel()
-	d := newDocs(t, configOnDisk(t), format.Chunks)
+	d := newDocs(t, configOnDisk(t), newest)
 	for range 5000 {
 		d.putState(d.uuid(), 1000)
 	}
@@ -107,7 +107,7 @@ func majorFaults() int64 {
 // counts the page faults of the whole process.
 func TestLargeStateIsPrefetched(t *testing.T) {
 	const size, maxFaults = 2 << 20, 50
-	d := newDocs(t, configOnDisk(t), format.Chunks)
+	d := newDocs(t, configOnDisk(t), newest)
 	id := d.uuid()
 	d.putState(id, size)
 	flush(t, d.Store)
@@ -123,7 +123,7 @@ func TestLargeStateIsPrefetched(t *testing.T) {
 // because it counts the page faults of the whole process.
 func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 	const keys, replyBytes, maxFaults = 8000, 2000, 200
-	for _, f := range []uint32{format.Blocks, format.Chunks} {
+	for _, f := range []uint32{format.Blocks, newest} {
 		var worst atomic.Int64
 		cfg := configOnDisk(t)
 		cfg.Flushing = func() func() {
@@ -147,7 +147,7 @@ func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 		d.logTime = 2 * window
 		d.must(d.expire(uint64(d.logTime / int64(width))))
 		flush(t, d.Store)
-		if f == format.Chunks { // a restart in the middle of the sweep
+		if f == newest { // a restart in the middle of the sweep
 			noError(t, d.Close())
 			d.cfg.QuickOpen = 0
 			d.reopen()
@@ -155,7 +155,7 @@ func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 		d.AwaitSweep()
 		now, _ := d.FileWrites()
 		t.Logf("format %d: %d major faults in %d commits, %d of them in the flush", f, majorFaults()-faults, now-commits, worst.Load())
-		if worst.Load() > maxFaults || f == format.Chunks && now-commits < keys*replyBytes/(8<<20) {
+		if worst.Load() > maxFaults || f == newest && now-commits < keys*replyBytes/(8<<20) {
 			t.Error("the generation was not deleted in small steps outside of the flush")
 		}
 		if _, after := d.FileBytes(); after > before/100 {
@@ -167,7 +167,7 @@ func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 // A quick open reads the branch pages, and at most one leaf for each free page. The test is not parallel,
 // because it counts the disk reads of the whole process.
 func TestQuickOpenReadsFewPages(t *testing.T) {
-	d := newDocs(t, configOnDisk(t), format.Chunks)
+	d := newDocs(t, configOnDisk(t), newest)
 	ids := make([]string, 10_000)
 	for i := range ids {
 		ids[i] = d.uuid()

@@ -34,7 +34,7 @@ func (l log) play(tb testing.TB, s *persistence.Store, from, to int) {
 }
 
 // makeLog makes a random log with everything in it: good records, duplicates,
-// reordered and stale ones.
+// reordered and stale ones. Its format is formatOf(seed).
 func makeLog(tb testing.TB, seed uint64, entries int) log {
 	tb.Helper()
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, seed)), leader: newLeader()}
@@ -49,7 +49,7 @@ func makeLog(tb testing.TB, seed uint64, entries int) log {
 		if g.IntN(8) == 0 {
 			g.Shuffle(len(records), func(i, j int) { records[i], records[j] = records[j], records[i] })
 		}
-		l = append(l, logEntry{term: g.term, bytes: encode(tb, g.logTime, records...)})
+		l = append(l, logEntry{term: g.term, bytes: encodeAs(tb, formatOf(seed), g.logTime, records...)})
 		results, err := scratch.Apply(indexOf(i), g.term, l[i].bytes)
 		noError(tb, err)
 		for _, r := range results {
@@ -205,7 +205,7 @@ func (g *generator) someUpdate() *recordv1.Record {
 	case 0:
 		return g.update(from, to, &recordv1.LaneUpdate_Attempt{Attempt: &recordv1.Attempt{LaneSequence: upTo(), Count: uint32(g.IntN(9)), Reason: "no"}})
 	case 1:
-		return g.update(from, to, &recordv1.LaneUpdate_Park{Park: &recordv1.Park{LaneSequence: upTo(), Reason: "poison"}})
+		return g.update(from, to, &recordv1.LaneUpdate_Park{Park: &recordv1.Park{LaneSequence: upTo(), Reason: "poison", Code: recordv1.Park_Code(n % 4)}})
 	case 2:
 		return g.update(from, to, &recordv1.LaneUpdate_Pause{Pause: &recordv1.Pause{Reason: "wait"}})
 	case 3:
@@ -267,7 +267,7 @@ func TestReplayLaw(t *testing.T) {
 // one record does does not depend on its entry.
 func TestBatchingLaw(t *testing.T) {
 	t.Parallel()
-	l := makeLog(t, 77, 100)
+	l := makeLog(t, 78, 100)
 	one, other := create(t, config(t)), create(t, config(t))
 	l.play(t, one, 0, len(l))
 	index := uint64(0)

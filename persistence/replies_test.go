@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -32,7 +31,6 @@ func (l *leader) completes(c *recordv1.Commit, keys ...string) {
 func pendingShard(t *testing.T) *shard {
 	t.Helper()
 	s := newShard(t, create(t, config(t)))
-	s.format = format.Replies
 	r, c := s.commit(ref("alice"))
 	c.Mutations = append(c.Mutations, replyMutation("a", false), replyMutation("b", false), replyMutation("c", false),
 		&recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte(entity.ReplyPrefix + "own"), Value: payload("timer")})

@@ -23,7 +23,7 @@ import (
 // tryIndexed applies one record in the first format that has indexes.
 func (s *shard) tryIndexed(r *recordv1.Record) error {
 	s.index++
-	entry, _ := proto.Marshal(&recordv1.Entry{Format: format.Catalog, Records: []*recordv1.Record{r}})
+	entry, _ := proto.Marshal(&recordv1.Entry{Format: newest, Records: []*recordv1.Record{r}})
 	results, err := s.Apply(s.index, s.term, entry)
 	return errors.Join(append(results, err)...)
 }

@@ -7,7 +7,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/format"
 	journalv1 "writ/proto/writ/journal/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -77,7 +76,7 @@ func TestSizingRule(t *testing.T) {
 		}},
 	} {
 		for _, size := range item.sizes {
-			d := newDocs(t, config(t), format.Chunks)
+			d := newDocs(t, config(t), newest)
 			ids := make([]string, max(4, min(4000, 2<<20/max(size, 1))))
 			for n := range 2 * len(ids) {
 				i := d.random.IntN(len(ids))

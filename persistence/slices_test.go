@@ -204,6 +204,7 @@ func TestLiveBytesDoNotDependOnFreePages(t *testing.T) {
 			s.must(r)
 			flush(t, s.Store)
 		}
+		s.AwaitSweep()
 		_, live := s.FileBytes()
 		return live
 	}

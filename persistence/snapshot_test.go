@@ -146,7 +146,7 @@ func TestReplaceAtRandomPoints(t *testing.T) {
 		t.Skip("slow")
 	}
 	cfg := config(t)
-	log := makeLog(t, 11, 60)
+	log := makeLog(t, 12, 60)
 	random := rand.New(rand.NewPCG(5, 6))
 	whole := create(t, cfg)
 	log.play(t, whole, 0, len(log))

@@ -95,7 +95,7 @@ func richLog(t *testing.T, seed uint64, entries, older int) log {
 // later records as the parent would have.
 func TestHalvingLaw(t *testing.T) {
 	t.Parallel()
-	seeds := uint64(4)
+	seeds := uint64(6)
 	if os.Getenv("WRIT_LONG") != "" {
 		seeds = 60
 	}
@@ -104,7 +104,7 @@ func TestHalvingLaw(t *testing.T) {
 			t.Parallel()
 			const sealAt, entries = 150, 190
 			dice := rand.New(rand.NewPCG(seed, 2))
-			l := richLog(t, seed+100, entries, []int{0, sealAt, 0, 40}[seed%4])
+			l := richLog(t, seed, entries, []int{0, 0, sealAt, 0, 40}[seed%5])
 			parent, other, unsplit := create(t, config(t)), create(t, config(t)), create(t, config(t))
 			at := dice.IntN(sealAt)
 			l.play(t, parent, 0, at)
@@ -128,7 +128,7 @@ func TestHalvingLaw(t *testing.T) {
 			l.play(t, unsplit, 0, sealAt)
 			for _, s := range []*persistence.Store{parent, other} {
 				term := l[sealAt-1].term
-				results, err := s.Apply(indexOf(sealAt)-1, term, encode(t, 0, sealIn(term, children)))
+				results, err := s.Apply(indexOf(sealAt)-1, term, encodeAs(t, formatOf(seed), 0, sealIn(term, children)))
 				if err = errors.Join(append(results, err)...); err != nil {
 					t.Fatal(err)
 				}

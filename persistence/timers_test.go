@@ -70,7 +70,7 @@ func TestTimersByTime(t *testing.T) {
 			want[id+" "+name] = next
 		}
 		index++
-		entry, err := proto.Marshal(&recordv1.Entry{Format: 1, Records: []*recordv1.Record{{Epoch: 1, Term: 1, Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
+		entry, err := proto.Marshal(&recordv1.Entry{Format: newest, Records: []*recordv1.Record{{Epoch: 1, Term: 1, Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
 			Entity: &recordv1.Ref{Tenant: "t", Kind: "k", Id: id}, BaseVersion: versions[id], Mutations: []*recordv1.Mutation{m},
 		}}}}})
 		noError(t, err)

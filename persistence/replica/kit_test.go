@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/wait"
 	"writ/persistence/consensus"
@@ -134,7 +135,7 @@ func (c *cluster) config(name string) Config {
 	c.mu.Unlock()
 	config := Config{
 		Node: name, Incarnation: "disk-" + name, ClusterID: "cluster-1",
-		Dir: c.dirs[name], Listener: listener, Timing: testTiming(),
+		Dir: c.dirs[name], Listener: listener, Timing: testTiming(), format: format.Max,
 		Resolve: func(node string) (string, bool) {
 			c.mu.Lock()
 			defer c.mu.Unlock()

@@ -25,7 +25,7 @@ func testFileIsConvertedAndScrubbed(t *testing.T) {
 	c.write(0, "cold", 0, "nobody reads this")
 	r := c.host(node).Replica(0)
 	flush(t, r)
-	if err := metaLeader(t, metas).Update(t.Context(), func(s *nodev1.MetaState) error { s.ActiveFormat = format.Blocks; return nil }); err != nil {
+	if err := metaLeader(t, metas).Update(t.Context(), func(s *nodev1.MetaState) error { s.ActiveFormat = format.Max; return nil }); err != nil {
 		t.Fatal(err)
 	}
 	c.write(0, "other", 0, "x")

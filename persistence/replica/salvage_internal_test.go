@@ -37,7 +37,7 @@ func TestSalvageMarksWhatMayBeUncommitted(t *testing.T) {
 	w := consensus.Write{Commit: 2}
 	for i, version := range []uint64{0, 1, 7} {
 		n := uint64(i) + 1
-		data, err := proto.Marshal(&recordv1.Entry{Format: format.Causes, LogTime: 1, Records: []*recordv1.Record{{Epoch: key.Epoch, Term: 1, Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
+		data, err := proto.Marshal(&recordv1.Entry{Format: format.Max, LogTime: 1, Records: []*recordv1.Record{{Epoch: key.Epoch, Term: 1, Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
 			Entity: from, BaseVersion: version, Outcome: &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: version + 1},
 			Key:  &recordv1.Key{CommandType: "Deposit", Key: fmt.Append(nil, n), ExpiresAt: int64(time.Hour)},
 			Rows: []*recordv1.Row{{Source: from, Destination: to, Epoch: key.Epoch, Sequence: n, LaneSequence: n, Event: &recordv1.Payload{Type: "Posted"}}},

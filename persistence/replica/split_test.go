@@ -14,7 +14,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/fault"
-	"writ/internal/base/format"
 	"writ/internal/base/util/pause"
 	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
@@ -36,7 +35,6 @@ func newSplitting(tb testing.TB, change func(*Config)) *splitting {
 	tb.Helper()
 	s := &splitting{}
 	s.cluster = newCluster(tb, 3, func(c *Config) {
-		c.format = format.Splits
 		c.splitPoint = func(point fault.Name) error {
 			if at, _ := s.stops.Load(c.Node); at != point {
 				return nil
