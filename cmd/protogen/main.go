@@ -4,8 +4,8 @@
 //	go tool protogen proto
 //
 // A file's Go package is its directory, so it needs no option go_package. It may import other
-// files by their paths below the directory, Google's well-known types, writ/sink/v1/sink.proto
-// and writ/account/v1/account.proto. Nothing is written unless all files are valid.
+// files by their paths below the directory, Google's well-known types, writ/sink/v1/sink.proto,
+// writ/schema/v1/options.proto and writ/account/v1/account.proto. Nothing is written unless all files are valid.
 package main
 
 import (
@@ -31,6 +31,7 @@ import (
 	"google.golang.org/protobuf/types/pluginpb"
 
 	accountv1 "writ/proto/writ/account/v1"
+	schemav1 "writ/proto/writ/schema/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -90,7 +91,7 @@ func generate(dir, base string) (map[string]string, error) {
 	}
 	// Override the go_package option of Writ's own protos, which is wrong if Writ is released under another
 	// module path.
-	for _, m := range []proto.Message{new(accountv1.Balance), new(sinkv1.Request)} {
+	for _, m := range []proto.Message{new(accountv1.Balance), new(sinkv1.Request), new(schemav1.Field)} {
 		options = append(options, "M"+m.ProtoReflect().Descriptor().ParentFile().Path()+"="+goPackage(reflect.TypeOf(m).Elem().PkgPath()))
 	}
 	req.Parameter = new(strings.Join(options, ","))
