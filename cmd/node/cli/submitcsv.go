@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,6 +23,9 @@ type csvFlags struct {
 	SkipColumn []string `sep:"none" placeholder:"HEADER" help:"With --csv: a column to ignore. Can be repeated."`
 	Decimals   []string `sep:"none" placeholder:"FIELD=PLACES" help:"With --csv: an integer field whose cells are decimal amounts. With amount_minor=2, the cells 15 and 15.00 both mean 1500. Can be repeated."`
 	TimeZone   string   `placeholder:"ZONE" help:"With --csv: the time zone of dates and times that have none, e.g. UTC or Europe/Berlin."`
+
+	DecimalSeparator string `placeholder:"SIGN" help:"With --csv: \".\" or \",\". The other sign separates thousands. Needed for cells such as 1.250."`
+	DateOrder        string `placeholder:"ORDER" help:"With --csv: dmy or mdy. Needed for cells such as 01/02/2026."`
 }
 
 // needsCSV returns the name of a flag that is set and requires --csv, or "" if there is none.
@@ -39,6 +43,10 @@ func (f *csvFlags) needsCSV() string {
 		return "--decimals"
 	case f.TimeZone != "":
 		return "--time-zone"
+	case f.DecimalSeparator != "":
+		return "--decimal-separator"
+	case f.DateOrder != "":
+		return "--date-order"
 	}
 	return ""
 }
@@ -53,10 +61,15 @@ func (c *submitCommand) csvLayout(ctx context.Context, cl *client.Client, types 
 		return nil, usage("--csv requires --kind and --command")
 	case c.ID != "" && (c.IDColumn != "" || c.Key != ""), c.Key != "" && c.KeyColumn != "":
 		return nil, usage("give --id or --id-column, and --key or --key-column; at least one of the two must come from a column")
+	case !slices.Contains([]string{"", ".", ","}, c.DecimalSeparator):
+		return nil, usage(`--decimal-separator %q: write "." or ","`, c.DecimalSeparator)
+	case !slices.Contains([]string{"", "dmy", "mdy"}, c.DateOrder):
+		return nil, usage("--date-order %q: write dmy or mdy; dates that begin with the year need no flag", c.DateOrder)
 	}
 	layout := &bulk.CSV{
 		Kind: c.Kind, ID: c.ID, Key: c.Key, IDColumn: cmp.Or(c.IDColumn, "id"), KeyColumn: cmp.Or(c.KeyColumn, "key"),
 		IssuedAt: time.Time(c.Issued), Columns: map[string]string{}, Skip: c.SkipColumn, Decimals: map[string]int{},
+		DecimalSeparator: c.DecimalSeparator, DateOrder: c.DateOrder,
 	}
 	for _, pair := range c.Column {
 		field, column, _ := strings.Cut(pair, "=")

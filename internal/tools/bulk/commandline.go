@@ -7,9 +7,11 @@ import (
 	"time"
 	"unicode"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/internal/base/commandjson"
+	"writ/internal/base/fieldtype"
 	"writ/internal/tools/adminclient"
 )
 
@@ -94,6 +96,8 @@ func parseLine(m *adminclient.Types, o fileObject) (*commandLine, error) {
 					return nil, refusal
 				}
 				l.command = m.Stored().Retry("", member)
+			} else {
+				refusal = checkValues(m, l.command)
 			}
 			l.texts = textsOf(member, name, l.texts)
 		default:
@@ -111,6 +115,15 @@ func parseLine(m *adminclient.Types, o fileObject) (*commandLine, error) {
 		return nil, errors.New(`"command" is missing`)
 	}
 	return l, refusal
+}
+
+// checkValues returns an error if a node would refuse a command because of the declared types of its fields.
+func checkValues(types *adminclient.Types, packed *anypb.Any) error {
+	command, err := anypb.UnmarshalNew(packed, proto.UnmarshalOptions{Resolver: types})
+	if err != nil {
+		return err
+	}
+	return fieldtype.Error(fieldtype.CheckInput(command))
 }
 
 // textsOf appends the string fields of v to all.

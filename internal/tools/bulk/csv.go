@@ -41,6 +41,9 @@ type CSV struct {
 	Decimals map[string]int
 	// Zone, if not nil, is the time zone of the times that have none.
 	Zone *time.Location
+	// DecimalSeparator is "." or ",", and DateOrder is "dmy" or "mdy". If one is empty, a cell that depends on it is
+	// refused.
+	DecimalSeparator, DateOrder string
 }
 
 // csvLayout holds the settings for reading a CSV file, and the state that is kept when the file is read more

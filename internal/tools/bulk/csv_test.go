@@ -64,7 +64,8 @@ func TestCSVAsSpreadsheetsSaveIt(t *testing.T) {
 		"id,key\na,1\nb,2\nc,3": `2 a 1|3 b 2|4 c 3 column "key" numbers the rows`,
 
 		"id,key,amount_minor,reference\nann,k1,1,500,":              "2 it has 5 cells, but the header has 4",
-		"id,key,amount_minor\nann,k1,\"1,500\"":                     "whole number",
+		"id,key,amount_minor\nann,k1,\"1,500\"":                     "--decimal-separator",
+		"id;key;amount_minor\nann;k1;1.500.000":                     "amount_minor:1500000",
 		"id,key,amount_minor\nann,k1,5.00":                          "whole number",
 		"id,key\n1.23457E+15,k":                                     "a spreadsheet has rounded",
 		"id,key,reference\na,k,#N/A":                                "an error of the spreadsheet",
@@ -106,6 +107,7 @@ func TestCSVColumnsAndTypes(t *testing.T) {
 		{euros, "id,key,currency\n", "no column sets an integer field"},
 		{times, "id,key,issued_at\na,k,1970-01-02", "add --time-zone"},
 		{berlin, "id,key,issued_at\na,k,1970-01-02\nb,k,1970-01-01 01:01", "{seconds:82800}|3 b k issued_at:{seconds:60}"},
+		{berlin, "id,key,issued_at\na,k,1/1/1970 1:01 PM\nb,k,01.01.1970 1:01", "{seconds:43260}|3 b k issued_at:{seconds:60}"},
 		{berlin, "id,key,issued_at\na,k,2026-10-25 02:30", "skip or repeat"},
 		{berlin, "id,key,issued_at\na,k,2026-03-29 02:30:00", "skip or repeat"},
 		{mapped, "Customer,Cents,currency\n", "--data both set"},
@@ -114,7 +116,7 @@ func TestCSVColumnsAndTypes(t *testing.T) {
 		{nested, "id,key,options,options.packed\n", "both set the field options"},
 		{nested, "id,key,options.packed\na,k,maybe", "write true or false"},
 		{decimal, "id;key;double_value\na;k;1,5\nb;k;1.234", `double_value:1.5|3 column "double_value": "1.234" may be a fraction or thousands`},
-		{decimal, "id,key,double_value\na,k,1.234\nb,k,\"1,234\"", `double_value:1.234|3 column "double_value": write a number`},
+		{decimal, "id,key,double_value\na,k,1.234\nb,k,\"1,234\"", `double_value:1.234|3 column "double_value": "1,234" may be a fraction or thousands`},
 	} {
 		if got := readCSV(t, tt.layout, tt.text); !strings.Contains(got, tt.want) {
 			t.Errorf("%q gives %s, want %s", tt.text, got, tt.want)

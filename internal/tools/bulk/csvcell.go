@@ -12,6 +12,9 @@ import (
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/internal/base/fieldtype"
+	schemav1 "writ/proto/writ/schema/v1"
 )
 
 var (
@@ -23,10 +26,9 @@ var (
 	// spreadsheet keeps the leading zeros.
 	textFormula = regexp.MustCompile(`^="([^"]*)"$`)
 
-	decimalNumber = regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]+)?([Ee][-+]?[0-9]+)?$`)
 	// ambiguousNumber matches numbers such as 1,234 and 1.234, in which the separator could be a decimal
 	// point or a thousands separator.
-	ambiguousNumber = regexp.MustCompile(`^-?[1-9][0-9]{0,2}[.,][0-9]{3}$`)
+	ambiguousNumber = regexp.MustCompile(`^[-+−]?[1-9][0-9]{0,2}[.,][0-9]{3}$`)
 )
 
 // cellText returns the text of a CSV cell. It fails if the text is not UTF-8, or was evidently corrupted by a
@@ -43,20 +45,25 @@ func cellText(cell string) (string, error) {
 	return textFormula.ReplaceAllString(cell, "$1"), nil
 }
 
-// cellJSON converts a cell to the JSON value of a field. Floats, booleans and embedded JSON are converted
-// here. Any other cell becomes a JSON string, which package commandjson then validates.
+// cellJSON converts a cell to the JSON value of a field. It converts local spellings, and leaves the validation
+// to parseLine.
 func (r *csvReader) cellJSON(cell string, f csvField) (json.RawMessage, error) {
-	field, delimiter := unwrapped(f.path[len(f.path)-1]), r.rows.Comma
+	field := unwrapped(f.path[len(f.path)-1])
 	repeated := field.Cardinality() == protoreflect.Repeated
 	if kind := field.Kind(); !repeated && (kind == protoreflect.FloatKind || kind == protoreflect.DoubleKind) {
-		return decimalJSON(cell, delimiter)
+		number, err := r.number(cell)
+		return json.RawMessage(number), err
 	}
 	text, err := cellText(cell)
 	switch {
 	case err != nil:
 		return nil, err
 	case f.decimals > 0:
-		return minorUnits(text, f.decimals, delimiter)
+		return r.minorUnits(text, f.decimals)
+	case !repeated && isInteger(field):
+		return r.integer(text)
+	case !repeated && fieldtype.Of(field).IsText():
+		text, err = r.typedText(text, fieldtype.Of(field))
 	case (repeated || field.Message() != nil) && strings.IndexAny(text, "{[") == 0:
 		if !json.Valid([]byte(text)) {
 			return nil, errors.New("it begins like JSON, but is not valid JSON")
@@ -75,9 +82,13 @@ func (r *csvReader) cellJSON(cell string, f csvField) (json.RawMessage, error) {
 			text = upper
 		}
 	case field.Message() != nil && field.Message().FullName() == "google.protobuf.Timestamp":
-		return timeJSON(strings.Replace(text, " ", "T", 1), r.Zone)
+		date, clock, err := r.date(text)
+		if err != nil {
+			return nil, err
+		}
+		return timeJSON(strings.TrimSuffix(date+"T"+clock, "T"), r.Zone)
 	}
-	return jsonText(text), nil
+	return jsonText(text), err
 }
 
 // unwrapped returns the value field of a wrapper such as google.protobuf.Int64Value, and any other field as it is.
@@ -97,15 +108,15 @@ func isInteger(field protoreflect.FieldDescriptor) bool {
 }
 
 // minorUnits converts an amount such as 15.00 to an integer, by moving its decimal point. It never rounds.
-func minorUnits(cell string, places int, delimiter rune) (json.RawMessage, error) {
-	number, err := decimalJSON(cell, delimiter)
+func (r *csvReader) minorUnits(cell string, places int) (json.RawMessage, error) {
+	number, err := r.number(cell)
 	if err != nil {
 		return nil, err
 	}
-	unsigned, negative := strings.CutPrefix(string(number), "-")
+	unsigned, negative := strings.CutPrefix(number, "-")
 	whole, fraction, _ := strings.Cut(unsigned, ".")
 	// Three zeros are not dropped, because they may be thousands.
-	if len(strings.TrimRight(fraction, "0")) > places || len(fraction) == 3 && places < 3 || strings.ContainsAny(cell, "eE") {
+	if len(strings.TrimRight(fraction, "0")) > places || (len(fraction) == 3 && places < 3 && r.DecimalSeparator == "") || strings.ContainsAny(cell, "eE") {
 		return nil, fmt.Errorf("write an amount with at most %d decimal places, not %.40q", places, cell)
 	}
 	digits := strings.TrimLeft(whole+(fraction + strings.Repeat("0", places))[:places], "0")
@@ -142,20 +153,47 @@ func timeJSON(text string, zone *time.Location) (json.RawMessage, error) {
 	return jsonText(text), nil
 }
 
-// decimalJSON converts a cell to a floating-point number. It accepts a decimal comma, as in 1,5, unless the
-// file's delimiter is a comma.
-func decimalJSON(cell string, delimiter rune) (json.RawMessage, error) {
-	number := cell
-	if delimiter != ',' {
-		if ambiguousNumber.MatchString(cell) {
-			return nil, fmt.Errorf("%q may be a fraction or thousands: write thousands without a separator, or add a zero to the fraction", cell)
+// typedText converts a cell to a decimal, a date, a UUID or a member. A cell that is valid as it stands keeps its
+// spelling, because that is part of the command's fingerprint.
+func (r *csvReader) typedText(cell string, declared fieldtype.Type) (text string, err error) {
+	_, invalid := declared.Read(cell)
+	text = cell
+	switch {
+	case declared.GetType() == schemav1.Type_DECIMAL:
+		if invalid != nil || ambiguousNumber.MatchString(cell) || (r.DecimalSeparator == "," && strings.Contains(cell, ".")) {
+			text, err = r.number(cell)
 		}
-		number = strings.Replace(cell, ",", ".", 1)
+		if text == strings.TrimPrefix(cell, "+") {
+			text = cell
+		}
+	case invalid == nil:
+	case declared.GetType() == schemav1.Type_DATE:
+		var clock string
+		text, clock, err = r.date(cell)
+		if strings.Trim(clock, "0:.") != "" {
+			err = fmt.Errorf("write a date without a time of day, not %.40q", cell)
+		}
+	default:
+		similar := slices.DeleteFunc(slices.Clone(declared.GetMembers()), func(m *schemav1.Member) bool {
+			names := append([]string{m.GetValue(), m.GetIdentifier()}, m.GetFormerNames()...)
+			return !slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, cell) })
+		})
+		if len(similar) == 1 {
+			text = similar[0].GetValue()
+		}
 	}
-	if !decimalNumber.MatchString(number) {
-		return nil, fmt.Errorf("write a number such as 1234.5, without a unit or a separator of thousands, not %.40q", cell)
+	return text, err
+}
+
+// integer removes the separators of thousands from a cell. It leaves any other text as it is.
+func (r *csvReader) integer(cell string) (json.RawMessage, error) {
+	if r.DecimalSeparator == "" && ambiguousNumber.MatchString(cell) {
+		return nil, errAmbiguous(cell)
 	}
-	return json.RawMessage(number), nil
+	if number, err := r.number(cell); err == nil && !strings.Contains(number, ".") {
+		cell = number
+	}
+	return jsonText(cell), nil
 }
 
 func jsonText(text string) json.RawMessage {

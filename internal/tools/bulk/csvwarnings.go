@@ -2,9 +2,13 @@ package bulk
 
 import (
 	"fmt"
+	"math"
 	"regexp"
 	"strconv"
 	"strings"
+
+	"writ/internal/base/fieldtype"
+	schemav1 "writ/proto/writ/schema/v1"
 )
 
 // rewritten matches the cells that a spreadsheet reads as something other than text, and may save differently.
@@ -36,11 +40,17 @@ func (r *csvReader) warnings(cells []string, spansLines bool) (all []string) {
 	}
 	for i := range r.fields {
 		f := &r.fields[i]
-		if !isInteger(f.path[len(f.path)-1]) || f.column == r.id || f.column == r.key {
+		field := f.path[len(f.path)-1]
+		decimal := fieldtype.Of(field).GetType() == schemav1.Type_DECIMAL
+		if (!isInteger(field) && !decimal) || f.column == r.id || f.column == r.key {
 			continue
 		}
 		value, _ := r.cellJSON(cells[f.column], *f) // an empty cell counts as 0
 		amount, _ := strconv.ParseInt(strings.Trim(string(value), `"`), 10, 64)
+		if decimal {
+			number, _ := strconv.ParseFloat(strings.Trim(string(value), `"`), 64)
+			amount = int64(math.Round(number * 1e4))
+		}
 		if f.sums.isTotal(amount) {
 			all = append(all, fmt.Sprintf("column %q is the sum of the rows above: if this row is a total, delete it", r.header[f.column]))
 		}
