@@ -10,6 +10,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"writ/internal/base/fieldtype"
 )
 
 const (
@@ -72,6 +74,9 @@ func (i index) of(state proto.Message) (value string, err error) {
 	}()
 	if state == nil {
 		return "", fmt.Errorf("index %q has no state to read", i.name)
+	}
+	if i.field == "" {
+		state = fieldtype.Normalized(state)
 	}
 	value = i.value(state)
 	if !utf8.ValidString(value) {

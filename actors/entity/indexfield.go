@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/indexkey"
 )
 
@@ -17,7 +18,8 @@ import (
 // because the index is rebuilt automatically if you change which field it uses.
 //
 // The field is a string, an enum, a number or a timestamp. Entities are sorted by its value, and an enum by
-// its number. The index leaves out an entity whose string is empty, or whose optional field is not set.
+// its number. The index leaves out an entity whose string is empty, or whose optional field is not set. A string
+// with a declared type is indexed as handlers see it, and a decimal is sorted as a number.
 func IndexField[S proto.Message](k *Kind[S], name, field string) {
 	if k.def.state == nil {
 		return // NewRegistry reports this
@@ -43,7 +45,7 @@ func IndexField[S proto.Message](k *Kind[S], name, field string) {
 		if part.KeyedIndexes == nil {
 			part.KeyedIndexes = map[string]protoreflect.FieldDescriptor{}
 		}
-		part.KeyedIndexes[name], numbers = last, append(numbers, 0, byte(class))
+		part.KeyedIndexes[name], numbers = last, append(append(numbers, 0, byte(class)), indexkey.Declarations(path)...)
 	} else if last.Kind() != protoreflect.StringKind {
 		k.def.wrong("index %q: the field %q must be a string, an enum, a number or a timestamp", name, field)
 		return
@@ -51,7 +53,7 @@ func IndexField[S proto.Message](k *Kind[S], name, field string) {
 	Index(k, name, func(state S) string {
 		m := state.ProtoReflect()
 		for _, f := range path[:len(path)-1] {
-			if class != 0 && !m.Has(f) {
+			if class != 0 && !m.Has(f) && fieldtype.TellsUnset(f) {
 				return ""
 			}
 			m = m.Get(f).Message()
@@ -59,8 +61,11 @@ func IndexField[S proto.Message](k *Kind[S], name, field string) {
 		switch {
 		case class == 0:
 			return m.Get(last).String()
-		case last.HasPresence() && !m.Has(last):
+		case m.Has(last):
+		case fieldtype.TellsUnset(last):
 			return ""
+		case last.Kind() == protoreflect.StringKind:
+			return indexkey.Of(last, protoreflect.ValueOfString(fieldtype.Of(last).GetDefault()))
 		}
 		return indexkey.Of(last, m.Get(last))
 	}, Revision(crc32.ChecksumIEEE(numbers)), func(i *index) { i.field = field })

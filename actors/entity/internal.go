@@ -44,7 +44,7 @@ func (c *Context) Try(h *Handler, state, command proto.Message) error {
 		c.rare = new(*c.rare)
 	}
 	c.source = Ref{} // hide the event's emitter, because a command has none
-	_, err := h.call(c, state, command)
+	_, err := h.Call(c, state, command)
 	c.source = before.source
 	if err != nil {
 		before.failure = c.failure

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 )
 
 // Kind is the definition of an entity kind whose state is the message S. Define
@@ -153,6 +154,10 @@ func (h *Handler) name() protoreflect.FullName {
 // a method of the Context, such as [Context.Reject], it is the handler's deliberate answer. Any other error
 // means that the handler failed.
 func (h *Handler) Call(c *Context, state, message proto.Message) (proto.Message, error) {
+	if _, inWorker := state.(entityext.RemoteState); !inWorker { // a worker's library reads the stored values itself
+		fieldtype.Normalize(state)
+		message = fieldtype.Normalized(message)
+	}
 	return h.call(c, state, message)
 }
 
@@ -386,7 +391,7 @@ func NewRegistry(kinds ...Definer) (*Registry, error) {
 			continue
 		}
 		d.registered.Store(true)
-		for _, err := range d.check() {
+		for _, err := range append(d.check(), d.checkFieldTypes()...) {
 			errs = append(errs, fmt.Errorf("kind %q: %w", d.name, err))
 		}
 		if _, twice := r.kinds()[d.name]; twice {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 )
 
 // MaxReplyDelay is the longest time that [Context.ReplyLater] accepts.
@@ -129,6 +130,7 @@ func pending[C, R proto.Message](c *Context, all bool) (list []*Pending[C, R]) {
 				c.fail(Errorf(NotExecuted, "the deferred command %s has a field that this node does not know: %.256s (finish the deploy or the rollback on all nodes)", r.Type, path))
 			}
 		}
+		fieldtype.Normalize(command)
 		list = append(list, &Pending[C, R]{c, r.Name, command.(C)})
 	}
 	return list

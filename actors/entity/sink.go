@@ -11,6 +11,7 @@ import (
 
 	"writ/internal/base/commandjson"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -234,6 +235,8 @@ func decodeAnswer[Q, A proto.Message](raw *sinkv1.Answer, discard commandjson.Di
 		return a, fmt.Errorf("its request is not a %s: %w", proto.MessageName(a.Request), err)
 	}
 	DropReserved(a.Request)
+	fieldtype.Normalize(a.Request)
+	defer fieldtype.Normalize(a.Reply)
 	if len(a.Body) == 0 || a.Reply.ProtoReflect().Descriptor().Fields().Len() == 0 {
 		return a, nil
 	}

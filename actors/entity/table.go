@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 )
 
 // Table names a key-value collection that each entity keeps beside its state. Its entries are ordered by the
@@ -117,5 +118,6 @@ func (t Table[V]) decode(c *Context, e *Entry) (value V) {
 	if err := proto.Unmarshal(e.Data, value); err != nil {
 		c.fail(fmt.Errorf("table %s: %w", t, err))
 	}
+	fieldtype.Normalize(value)
 	return value
 }

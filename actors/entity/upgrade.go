@@ -77,7 +77,7 @@ func (d *Definition) DecodeState(message string, data []byte) (state proto.Messa
 		}
 	}()
 	for ; h != nil; h = d.upgrades[proto.MessageName(state)] {
-		state, _ = h.call(nil, state, nil)
+		state, _ = h.Call(nil, state, nil)
 		if !state.ProtoReflect().IsValid() {
 			return nil, fmt.Errorf("the upgrade of %s returned nil", h.name())
 		}

@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -47,7 +48,13 @@ func execute(def *entity.Definition, c *entity.Context, state, event proto.Messa
 		return c.Reject(entity.PermissionDenied, "PRIVATE_COMMAND", "source %s may not send the private command %s", from.Source, name)
 	}
 	c.SetCaller(&from)
-	err := c.Try(h, state, command)
+	var err error
+	for _, v := range fieldtype.CheckInput(command) {
+		err = errors.Join(err, c.Invalid(v.Path, "%s", v.Problem))
+	}
+	if err == nil {
+		err = c.Try(h, state, command)
+	}
 	intake := entity.To(intakeKind, c.Source().ID)
 	switch rejection, isRejection := errors.AsType[*entity.Rejection](err); {
 	case len(entity.Fields(err)) > 0:

@@ -47,6 +47,7 @@ type worker struct {
 	seeds     []url.URL
 	loops     *sync.WaitGroup
 	stuck     chan struct{}
+	stop      context.CancelFunc
 
 	mu        sync.Mutex
 	dialing   map[string]bool      // the addresses that have a loop
@@ -61,9 +62,9 @@ type view struct {
 }
 
 // run serves the manifest with the given hash until ctx ends. The cluster may instead hold the manifest that
-// version 0.4.0 wrote for the same code. So while a node says that the first is not current, run also offers
-// formerHash, on connections of its own.
-func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, hash, formerHash string) error {
+// an earlier version wrote for the same code. So while a node says that the first is not current, run also offers
+// formerHashes, each on connections of its own.
+func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, hash string, formerHashes []string) error {
 	var seeds []url.URL
 	for _, text := range cfg.URLs {
 		u, err := url.Parse(strings.TrimSpace(text))
@@ -78,32 +79,40 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	loops, stuck := &sync.WaitGroup{}, make(chan struct{}, 1)
-	start := func(hash string) (*worker, context.CancelFunc) {
+	start := func(hash string) *worker {
+		ctx, stop := context.WithCancel(ctx)
 		w := &worker{
-			cfg: cfg, app: app.Name, hash: hash, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck,
+			cfg: cfg, app: app.Name, hash: hash, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck, stop: stop,
 			dialing: map[string]bool{}, listed: map[string]time.Time{}, connected: map[string]view{},
 		}
-		ctx, stop := context.WithCancel(ctx)
 		for _, u := range seeds {
 			w.keepConnected(ctx, u, "")
 		}
 		loops.Go(func() { w.search(ctx) })
-		return w, stop
+		return w
 	}
-	main, _ := start(hash)
+	main := start(hash)
 	loops.Go(func() {
-		var former *worker
-		var stopFormer context.CancelFunc
+		former := map[string]*worker{}
 		for wasReady := false; ctx.Err() == nil; {
 			pause.For(ctx, superviseInterval)
 			ready, outdated := main.ready(), main.outdated()
-			if outdated && former == nil && formerHash != hash {
-				former, stopFormer = start(formerHash)
-			} else if former != nil && ready {
-				stopFormer()
-				former = nil
+			for _, other := range formerHashes {
+				switch w := former[other]; {
+				case other == hash:
+				case w == nil:
+					if outdated {
+						former[other] = start(other)
+					}
+					outdated = false
+				case ready:
+					w.stop()
+					delete(former, other)
+				default:
+					ready, outdated = w.ready(), w.outdated()
+				}
 			}
-			ready = (ready || former != nil && former.ready()) && ctx.Err() == nil
+			ready = ready && ctx.Err() == nil
 			if ready != wasReady && cfg.OnReady != nil {
 				wasReady = ready
 				cfg.OnReady(ready)
@@ -310,7 +319,7 @@ func (l *link) connect(ctx context.Context) (*bufio.Reader, error) {
 		l.conn = tls.Client(conn, config)
 	}
 	_ = l.conn.SetDeadline(time.Now().Add(connectTimeout))
-	query := url.Values{"app": {w.app}, "manifest": {w.hash}, "name": {w.cfg.Name}, "functions": {"1"}}
+	query := url.Values{"app": {w.app}, "manifest": {w.hash}, "name": {w.cfg.Name}, "functions": {"1"}, "types": {"1"}}
 	req := &http.Request{
 		Method: http.MethodGet, URL: &url.URL{Host: l.url.Host, Path: workerproto.Path, RawQuery: query.Encode()},
 		Header: http.Header{"Connection": {"Upgrade"}, "Upgrade": {workerproto.Upgrade}},

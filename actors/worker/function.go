@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/util/truncate"
 	"writ/internal/base/workerproto"
 	"writ/internal/kinds/apps/manifest"
@@ -56,6 +57,7 @@ func Function[S, Q, A proto.Message](sink entity.Sink[S, Q, A], fn func(context.
 		if err := proto.Unmarshal(data, request); err != nil {
 			return nil, err
 		}
+		fieldtype.Normalize(request)
 		reply, err := fn(ctx, call, request)
 		if err != nil {
 			return nil, err

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/workerproto"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -85,6 +86,15 @@ func (r *taskRun) step(s *workerproto.Step) (result workerproto.Result) {
 	state := r.def.NewState()
 	if err = errors.Join(err, proto.Unmarshal(r.state, state)); err != nil {
 		return failed(err)
+	}
+	// A node checks the input too, but not before the cluster's format has been raised.
+	if s.Handler == workerproto.Query || (s.Handler == workerproto.Command && s.Due == 0) {
+		for _, v := range fieldtype.CheckInput(message) {
+			result.Invalid = append(result.Invalid, workerproto.FieldError{Field: v.Path, Problem: v.Problem})
+		}
+		if len(result.Invalid) > 0 {
+			return result
+		}
 	}
 	reply, err := h.Call(c, state, message)
 	if err != nil {

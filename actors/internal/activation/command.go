@@ -111,7 +111,7 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 	if _, err := parseIssuedAt(s.issued); err != nil {
 		return err
 	}
-	if s.command, err = decodePayload("command", h, body.GetCommand().GetValue()); err != nil {
+	if s.command, err = n.decodePayload("command", h, body.GetCommand().GetValue()); err != nil {
 		if h.AtLeastOnce {
 			return n.unlessOutdated(def, err)
 		}

@@ -17,6 +17,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/util/truncate"
 	"writ/internal/kinds/journal"
 	nodev1 "writ/proto/writ/node/v1"
@@ -88,7 +89,7 @@ func (n *Node) newQuery(shard uint32, tenant string, body *writv1.ReadRequest) (
 	if size := len(body.GetQuery().GetValue()); size > n.cfg.Limits.Command {
 		return nil, config.TooLarge("query", "Command", size, n.cfg.Limits.Command)
 	}
-	if q.message, err = decodePayload("query", q.handler, body.GetQuery().GetValue()); err != nil {
+	if q.message, err = n.decodePayload("query", q.handler, body.GetQuery().GetValue()); err != nil {
 		return nil, n.unlessOutdated(def, err)
 	}
 	return q, nil
@@ -124,7 +125,7 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 	}
 	packed := &anypb.Any{}
 	if result != nil {
-		if err := anypb.MarshalFrom(packed, result, proto.MarshalOptions{Deterministic: true}); err != nil {
+		if err := anypb.MarshalFrom(packed, fieldtype.Normalized(result), proto.MarshalOptions{Deterministic: true}); err != nil {
 			return nil, entity.Errorf(entity.HandlerPanic, "the result cannot be encoded")
 		}
 	}

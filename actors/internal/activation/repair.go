@@ -12,6 +12,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	"writ/internal/kinds/journal"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -27,9 +28,11 @@ const (
 // repair is an operator's request to replace an entity's data. It reaches the entity in the Work field of an
 // admission.Call.
 type repair struct {
-	ifVersion *uint64 // nil if the difference is only to be shown
-	state     proto.Message
+	ifVersion *uint64                  // nil if the difference is only to be shown
+	state     proto.Message            // nil if it is kept
 	entries   map[string]*entity.Entry // by key; nil if the tables are kept
+	from, to  string                   // the range of the keys that entries replaces
+	deletes   bool
 }
 
 // OpenRepair validates and decodes a request to replace an entity's data, and stores the result in c.Work.
@@ -45,15 +48,33 @@ func (n *Node) OpenRepair(c *admission.Call, req *nodev1.RepairEntityRequest) er
 		return entity.Errorf(entity.Invalid, "kind %s is a read model, which is computed from journals: raise its revision to rebuild it", ref.Kind)
 	case !req.GetReplaceTables() && len(req.GetEntries()) > 0:
 		return entity.Errorf(entity.Invalid, "the request has table entries, but does not set replace_tables")
+	case (req.GetDelete() || req.GetEntry() != nil) && (req.GetState() != nil || req.GetReplaceTables()), req.GetDelete() && req.GetEntry() != nil:
+		return entity.Errorf(entity.Invalid, "give only one of a state, a table entry and a deletion")
 	}
-	r := &repair{ifVersion: req.IfVersion}
-	if r.state, err = def.DecodeState(req.GetState().GetType(), req.GetState().GetData()); err != nil {
-		return entity.Errorf(entity.Invalid, "kind %s cannot read the new state: %v", ref.Kind, err)
+	r, entries := &repair{ifVersion: req.IfVersion, to: journal.Hidden, deletes: req.GetDelete()}, req.GetEntries()
+	switch e := req.GetEntry(); {
+	case r.deletes:
+	case e != nil:
+		if entityext.Of(def).Tables[e.GetTable()] == nil {
+			return entity.Errorf(entity.Invalid, "kind %s declares no table %.64q", ref.Kind, e.GetTable())
+		}
+		r.from = e.GetTable() + "\x00" + string(e.GetKey())
+		r.to = r.from + "\x00"
+		if e.GetValue() != nil {
+			entries = append(entries, e)
+		}
+	default:
+		if r.state, err = def.DecodeState(req.GetState().GetType(), req.GetState().GetData()); err == nil && !req.GetReplaceTables() {
+			err = checkReadable(r.state)
+		}
+		if err != nil {
+			return entity.Errorf(entity.Invalid, "kind %s cannot read the new state: %v", ref.Kind, err)
+		}
 	}
-	if req.GetReplaceTables() {
+	if req.GetReplaceTables() || req.GetEntry() != nil {
 		r.entries = map[string]*entity.Entry{}
 	}
-	for _, e := range req.GetEntries() {
+	for _, e := range entries {
 		if u, ok := entityext.Of(def).TableUpgrades[e.GetTable()][e.GetValue().GetType()]; ok {
 			data, err := u.Apply(e.GetValue().GetData())
 			if err != nil {
@@ -61,7 +82,7 @@ func (n *Node) OpenRepair(c *admission.Call, req *nodev1.RepairEntityRequest) er
 			}
 			e = &nodev1.TableEntry{Table: e.GetTable(), Key: e.GetKey(), Value: &recordv1.Payload{Type: string(u.To.Descriptor().FullName()), Data: data}}
 		}
-		if err := checkRepairedEntry(def, e); err != nil {
+		if err := checkRepairedEntry(def, e, req.GetReplaceTables()); err != nil {
 			return err
 		}
 		key := e.GetTable() + "\x00" + string(e.GetKey())
@@ -72,7 +93,7 @@ func (n *Node) OpenRepair(c *admission.Call, req *nodev1.RepairEntityRequest) er
 }
 
 // checkRepairedEntry refuses an entry that no handler of the kind could have written.
-func checkRepairedEntry(def *entity.Definition, e *nodev1.TableEntry) error {
+func checkRepairedEntry(def *entity.Definition, e *nodev1.TableEntry, fromBackup bool) error {
 	table, value := e.GetTable(), e.GetValue()
 	if table == "" || table >= journal.Hidden || strings.Contains(table, "\x00") || value.GetType() == "" || len(table)+len(e.GetKey()) > maxRepairedKey {
 		return entity.Errorf(entity.Invalid, "an entry of table %.64q has an invalid table name or key, or no value", table)
@@ -84,11 +105,20 @@ func checkRepairedEntry(def *entity.Definition, e *nodev1.TableEntry) error {
 	if want := string(declared.Descriptor().FullName()); value.GetType() != want {
 		return entity.Errorf(entity.Invalid, "table %q holds %s, but the new entries are %.128s", table, want, value.GetType())
 	}
-	if err := proto.Unmarshal(value.GetData(), declared.New().Interface()); err != nil {
+	m := declared.New().Interface()
+	err := proto.Unmarshal(value.GetData(), m)
+	if err == nil && !fromBackup {
+		err = checkReadable(m)
+	}
+	if err != nil {
 		return entity.Errorf(entity.Invalid, "an entry of table %q cannot be read: %v", table, err)
 	}
 	return nil
 }
+
+// checkReadable refuses a value that does not fit the declared type of its field. Data from a backup is
+// exempt, because the operator can correct it only once it is restored.
+func checkReadable(m proto.Message) error { return fieldtype.Error(fieldtype.CheckStored(m)) }
 
 // maxRepairedKey limits the combined length of a table's name and an entry's key in a repair. Every key that
 // a handler can write is shorter, so the limit only keeps a malformed request from reaching the shard file.
@@ -122,6 +152,9 @@ func (r *repair) plan(a *activation) (*proposal, *nodev1.RepairEntityResponse, e
 	if err := a.checkCapacity(); err != nil {
 		return nil, nil, err
 	}
+	if r.state == nil && a.purging.stateless {
+		return nil, nil, entity.Errorf(entity.Invalid, "the entity does not exist")
+	}
 	res := &nodev1.RepairEntityResponse{Version: a.current.version}
 	changed, err := r.changedEntries(a, res)
 	if err == nil && !a.purging.stateless {
@@ -132,9 +165,13 @@ func (r *repair) plan(a *activation) (*proposal, *nodev1.RepairEntityResponse, e
 	}
 	// Run a handler that only sets the state, so that indexes and journals are maintained as for a command.
 	d, work := &decision{}, &nodev1.RepairEntityRequest{}
-	err = a.run(d, entity.NewHandler(func(_ *entity.Context, state proto.Message, _ *nodev1.RepairEntityRequest) error {
-		proto.Reset(state)
-		proto.Merge(state, r.state)
+	err = a.run(d, entity.NewHandler(func(c *entity.Context, state proto.Message, _ *nodev1.RepairEntityRequest) error {
+		if r.deletes {
+			c.Delete()
+		} else if r.state != nil {
+			proto.Reset(state)
+			proto.Merge(state, r.state)
+		}
 		return nil
 	}), entity.NewContext(a.ref, entity.Ref{}, a.cfg.Clock().UTC()), work, commandInFlight(a.ref, string(proto.MessageName(work)), ""))
 	if err != nil {
@@ -148,7 +185,9 @@ func (r *repair) plan(a *activation) (*proposal, *nodev1.RepairEntityResponse, e
 	if size := proto.Size(commit); size > a.cfg.Limits.Record {
 		return nil, nil, config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
 	}
-	res.StateAfter = commit.GetMutations()[0].GetValue()
+	if !r.deletes {
+		res.StateAfter = commit.GetMutations()[0].GetValue()
+	}
 	return &proposal{commit: commit, after: snapshot{a.current.version + 1, d.state}, timers: d.changes}, res, nil
 }
 
@@ -169,8 +208,8 @@ func (r *repair) changedEntries(a *activation, res *nodev1.RepairEntityResponse)
 		}
 	}
 	missing := maps.Clone(r.entries)
-	for from := ""; len(changed) <= a.cfg.Limits.Entries; {
-		stored, err := currentTables{a}.First(from, journal.Hidden)
+	for from := r.from; len(changed) <= a.cfg.Limits.Entries; {
+		stored, err := currentTables{a}.First(from, r.to)
 		if err != nil {
 			return nil, err
 		}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/util/truncate"
 )
 
@@ -20,8 +21,9 @@ func typeName(a *anypb.Any) string {
 }
 
 // decodePayload decodes a client's command or query, which the gateway has not inspected. It refuses a
-// payload with unknown fields, so that no part of a request is silently ignored.
-func decodePayload(what string, h *entity.Handler, payload []byte) (proto.Message, error) {
+// payload with unknown fields, so that no part of a request is silently ignored, and values that
+// do not fit the declarations of their fields.
+func (n *Node) decodePayload(what string, h *entity.Handler, payload []byte) (proto.Message, error) {
 	message, name := h.Type.New().Interface(), h.Type.Descriptor().FullName()
 	if err := proto.Unmarshal(payload, message); err != nil {
 		why := strings.TrimSpace(strings.TrimPrefix(err.Error(), "proto:"))
@@ -31,6 +33,13 @@ func decodePayload(what string, h *entity.Handler, payload []byte) (proto.Messag
 		path = truncate.UTF8(path, 256)
 		return nil, entity.Errorf(entity.Invalid,
 			"%s %s has a field that this node does not know: %s; upgrade the nodes before the clients", what, name, path).With("field", path)
+	}
+	var fields []*entity.FieldError
+	for _, v := range fieldtype.CheckInput(message) {
+		fields = append(fields, &entity.FieldError{Field: v.Path, Problem: v.Problem})
+	}
+	if len(fields) > 0 {
+		return nil, n.invalidFields(fields)
 	}
 	return message, nil
 }

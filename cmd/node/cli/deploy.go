@@ -97,14 +97,14 @@ func deployApp(ctx context.Context, cluster *adminclient.Cluster, std streams, l
 }
 
 func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std streams, deployed *nodev1.App, version *nodev1.AppVersion, o deployOptions) error {
-	next, err := apps.Load(version, nil)
+	next, err := apps.LoadDeclared(version)
 	if err != nil {
 		return err
 	}
 	replaces := deployed.GetCurrent().GetHash()
-	if replaces != next.Hash {
-		report, err := checkApp(ctx, cluster, deployed, next, o.SkipCount)
-		if err != nil {
+	if next.Replaces(deployed.GetCurrent()) {
+		var report *schema.Report
+		if report, version, err = checkApp(ctx, cluster, deployed, next, o.SkipCount); err != nil {
 			return err
 		}
 		if printChanges(std, report) > 0 && !o.Force {
@@ -123,20 +123,18 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 	return awaitSwitch(ctx, cluster, std, next, o)
 }
 
-// checkApp judges the next version of an app, which may not be deployed yet, against the cluster's history.
-func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev1.App, next *apps.Version, skipCount bool) (*schema.Report, error) {
+// checkApp judges the next version of an app, which may not be deployed yet, against the cluster's history. It
+// also returns the version as the cluster can store it.
+func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev1.App, next *apps.Version, skipCount bool) (*schema.Report, *nodev1.AppVersion, error) {
 	registry, err := apps.Builder{NewRegistry: source.NewRegistry}.Build(next)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	c, err := deploycheck.Read(ctx, cluster, map[string]*nodev1.App{next.Name: deployed}, skipCount)
-	if err == nil {
-		err = next.CheckFormat(c.Format) // a dry run never reaches the meta leader, which checks it too
-	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return c.Judge(next.Name, registry)
+	return next.Judge(*c, registry, deployed.GetCurrent())
 }
 
 func changeApp(ctx context.Context, cluster *adminclient.Cluster, std streams, req *nodev1.DeployRequest) error {

@@ -23,12 +23,13 @@ type entitiesCommand struct {
 	List  entitiesListCommand  `cmd:"" help:"List the entities of a kind, by prefix or index."`
 	Count entitiesCountCommand `cmd:"" help:"Count the entities of a kind."`
 	Types entitiesTypesCommand `cmd:"" help:"Count the stored states, tables and journal entries of all tenants by message type."`
+	Check entitiesCheckCommand `cmd:"" help:"List the stored values of all tenants that do not fit the types of their fields. Exits with 1 if there are any."`
 	Show  entitiesShowCommand  `cmd:"" help:"Show one entity with its latest commands, its events and its timers."`
 	Watch entitiesWatchCommand `cmd:"" help:"Stream the changes to a kind, or to one entity."`
 
 	Send     entitiesSendCommand     `cmd:"" help:"Start a job that sends one command to every entity of a kind, a prefix or an index value."`
 	Rewrite  entitiesRewriteCommand  `cmd:"" help:"Start a job that stores the states and table entries that still have a former message type."`
-	Repair   entitiesRepairCommand   `cmd:"" help:"Replace one entity's state, or take its state and tables from a backup. Shows the difference first."`
+	Repair   entitiesRepairCommand   `cmd:"" help:"Replace one entity's state or a table entry, take its state and tables from a backup, or delete it. Shows the difference first."`
 	Commands entitiesCommandsCommand `cmd:"" help:"Search the remembered commands of a kind by key, time and outcome."`
 }
 

@@ -24,7 +24,7 @@ import (
 // maxRepairBytes limits the data that a repair takes from a backup, so that it fits into one request.
 const maxRepairBytes = 3 << 20
 
-// entitiesRepairCommand replaces the state of one entity, or its state and tables.
+// entitiesRepairCommand replaces or deletes the data of one entity.
 type entitiesRepairCommand struct {
 	tenantTarget `embed:""`
 	entityFlags  `embed:""`
@@ -32,6 +32,9 @@ type entitiesRepairCommand struct {
 	State      string  `xor:"source" placeholder:"JSON" help:"The whole new state. Fields that it leaves out are cleared. The tables are kept."`
 	StateFile  string  `xor:"source" placeholder:"FILE" help:"Like --state, but read the state from a file. Use - for standard input."`
 	From       string  `xor:"source" placeholder:"PLACE" help:"Take the state and the tables from a backup: a directory, or s3://BUCKET/PREFIX."`
+	Delete     bool    `xor:"source" help:"Delete the entity with its tables and timers, without running a handler."`
+	Table      *string `and:"entry" placeholder:"NAME" help:"With --entry: apply --state, --state-file or --delete to one entry of this table instead of to the entity."`
+	Entry      *string `and:"entry" placeholder:"KEY" help:"The key of the entry in --table."`
 	Backup     *string `xor:"point" placeholder:"ID" help:"With --from: ID of a backup, from \"writ backup list\". Default: the latest state, including the archived log."`
 	At         *string `xor:"point" placeholder:"TIME" help:"With --from: use the latest restore point that contains nothing after this time, e.g. 2026-03-01T14:30:00Z."`
 	KeyFile    string  `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"With --from: file with the secret key, if the backup is encrypted."`
@@ -44,8 +47,10 @@ type entitiesRepairCommand struct {
 // Validate refuses flags that would be ignored.
 func (c *entitiesRepairCommand) Validate() error {
 	switch {
-	case c.State == "" && c.StateFile == "" && c.From == "":
-		return errors.New("give the new state with --state or --state-file, or a backup with --from")
+	case c.State == "" && c.StateFile == "" && c.From == "" && !c.Delete:
+		return errors.New("give the new state with --state or --state-file, or a backup with --from, or --delete")
+	case c.Table != nil && c.From != "":
+		return errors.New("--from replaces all tables: leave out --table and --entry")
 	case c.From == "" && (c.Backup != nil || c.At != nil || c.Scratch != ""):
 		return errors.New("--backup, --at and --scratch require --from")
 	case c.From != "" && c.IfVersion != nil && c.Backup == nil && c.At == nil:
@@ -70,11 +75,17 @@ func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cl *client
 	}
 	if c.From != "" {
 		err = c.readBackup(ctx, std, req)
-	} else {
+	} else if !c.Delete {
 		req.State, err = c.parseState(ctx, admin, types)
 	}
 	if err != nil {
 		return err
+	}
+	if c.Table != nil {
+		req.Entry = &nodev1.TableEntry{Table: *c.Table, Key: []byte(*c.Entry), Value: req.GetState()}
+		req.State = nil
+	} else {
+		req.Delete = c.Delete
 	}
 	c.doubtTenant(ctx, std, cl, c.Kind, c.IfVersion == nil || *c.IfVersion == 0)
 	res, err := admin.RepairEntity(ctx, req)
@@ -85,6 +96,9 @@ func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cl *client
 		return printMessage(std.out, res)
 	}
 	printDifference(std.out, types, res)
+	if req.GetDelete() {
+		fmt.Fprintln(std.out, "  this deletes the entity with its tables, journals and timers")
+	}
 	if res.GetRepaired() {
 		_, err = fmt.Fprintf(std.out, "repaired: the entity is at version %d\n", res.GetVersion())
 	} else {
@@ -93,7 +107,7 @@ func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cl *client
 	return err
 }
 
-// parseState encodes the given state as the message that the deployed kind stores.
+// parseState encodes the given state or table entry as the message that the deployed kind stores.
 func (c *entitiesRepairCommand) parseState(ctx context.Context, admin nodev1.AdminServiceClient, types *adminclient.Types) (*recordv1.Payload, error) {
 	status, err := admin.Status(ctx, &nodev1.StatusRequest{Schemas: true})
 	if err != nil {
@@ -102,6 +116,12 @@ func (c *entitiesRepairCommand) parseState(ctx context.Context, admin nodev1.Adm
 	name := status.GetSchemas()[c.Kind].GetState()
 	if name == "" {
 		return nil, usage("the cluster has no kind %q", c.Kind)
+	}
+	if c.Table != nil {
+		name = status.GetSchemas()[c.Kind].GetOptions().GetTables()[*c.Table]
+		if name == "" {
+			return nil, usage("kind %s declares no table %q", c.Kind, *c.Table)
+		}
 	}
 	resolver := types.Stored()
 	resolver.Kind = c.Kind

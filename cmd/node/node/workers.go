@@ -14,7 +14,8 @@ import (
 func (n *Node) newWorkers() *remote.Pool {
 	return remote.NewPool(remote.Config{
 		Node: n.cfg.ID, Logger: n.log, Nodes: n.workerAddresses, MaxBytes: int64(n.cfg.Caps.Memory / 16),
-		Current: func(app string) string { return n.apps.Current(app) },
+		Current:    func(app string) string { return n.apps.Current(app) },
+		Equivalent: func(app, manifest, earlier string) bool { return n.apps.Equivalent(app, manifest, earlier) },
 	})
 }
 

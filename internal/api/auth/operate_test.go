@@ -69,6 +69,16 @@ func TestDeletingNeedsAccessToTheTenant(t *testing.T) {
 	}
 }
 
+func TestCheckingValuesNeedsMoreThanView(t *testing.T) {
+	t.Parallel()
+	for may, allowed := range map[string]bool{`["view"]`: false, `["operate"]`: false, `["deploy"], "kinds": ["other"]`: false, `["deploy"]`: true, `["repair"]`: true} {
+		req := &nodev1.CountStoredRequest{Kind: "order", Descriptors: []byte{0}}
+		if err := identityOf(t, `{"tenant": "a", "may": `+may+`}`).AllowMethod(nodev1.TenantService_CountStored_FullMethodName, req); (err == nil) != allowed {
+			t.Errorf("%s: %v", may, err)
+		}
+	}
+}
+
 const secretText = "a customer's data"
 
 // fill sets every text and bytes field of a message, at any depth, to secretText.

@@ -7,6 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/commandjson"
+	"writ/internal/base/fieldtype"
 )
 
 // describe builds the OpenAPI description of the node's kinds.
@@ -144,18 +145,37 @@ func (s schemas) message(m protoreflect.MessageDescriptor) object {
 	if s[name] == nil {
 		properties := object{}
 		s[name] = object{"type": "object", "properties": properties} // register it before its fields, because a message may contain itself
+		var required []string
 		for i := range m.Fields().Len() {
-			switch f := m.Fields().Get(i); {
-			case f.IsMap():
-				properties[f.TextName()] = object{"type": "object", "additionalProperties": s.value(f.MapValue())}
-			case f.IsList():
-				properties[f.TextName()] = object{"type": "array", "items": s.value(f)}
-			default:
-				properties[f.TextName()] = s.value(f)
+			f := m.Fields().Get(i)
+			value := withDeclaration(s.value(fieldtype.Element(f)), f)
+			if f.IsMap() {
+				value = object{"type": "object", "additionalProperties": value}
+			} else if f.IsList() {
+				value = object{"type": "array", "items": value}
+			}
+			properties[f.TextName()] = value
+			if fieldtype.Of(f).GetRequired() && !fieldtype.IsVariant(f) {
+				required = append(required, f.TextName())
+				s[name]["required"] = required
 			}
 		}
 	}
 	return reference(name)
+}
+
+// withDeclaration adds a field's declared format, members and default to the schema of its values.
+func withDeclaration(value object, f protoreflect.FieldDescriptor) object {
+	declared := fieldtype.Of(f)
+	if declared.IsEnum() {
+		value["enum"] = declared.Values()
+	} else if declared.IsText() {
+		value["format"] = strings.ToLower(declared.GetType().String())
+	}
+	if declared.GetDefault() != "" && !declared.GetRequired() && !fieldtype.TellsUnset(f) && f.Cardinality() != protoreflect.Repeated {
+		value["default"] = declared.GetDefault()
+	}
+	return value
 }
 
 func (s schemas) value(f protoreflect.FieldDescriptor) object {

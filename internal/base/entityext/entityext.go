@@ -31,7 +31,7 @@ type Kind struct {
 	FunctionReplies []string
 	// SinkReplies has the type of the reply to each declared request.
 	SinkReplies map[SinkRequest]protoreflect.FullName
-	// KeyedIndexes holds the field of each index on an enum, number or time. See package indexkey.
+	// KeyedIndexes holds the field of each index on an enum, number, time or typed string. See package indexkey.
 	KeyedIndexes map[string]protoreflect.FieldDescriptor
 	// TableUpgrades holds the conversions of table entries from former message types. It is indexed by the
 	// table's name, and then by the name of the former type.

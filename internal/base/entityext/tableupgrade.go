@@ -5,6 +5,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/internal/base/fieldtype"
 )
 
 // TableUpgrade converts the entries of a table from a former message type to the current one.
@@ -24,6 +26,7 @@ func (u TableUpgrade) Apply(data []byte) (converted []byte, err error) {
 			converted, err = nil, fmt.Errorf("the upgrade of %s panicked: %v", name, p)
 		}
 	}()
+	fieldtype.Normalize(old)
 	current := u.Convert(old)
 	if !current.ProtoReflect().IsValid() {
 		return nil, fmt.Errorf("the upgrade of %s returned nil", name)

@@ -124,6 +124,9 @@ const (
 	ReasonCodes uint32 = 7
 	// FirstDelays is the first format in which a repeating timer stores when its After ends.
 	FirstDelays uint32 = 7
+	// FieldTypes is the first format in which nodes use the declared types of an app's fields, and let the workers
+	// of an equivalent manifest run it.
+	FieldTypes uint32 = 7
 )
 
 const (

@@ -1,14 +1,19 @@
-// Package indexkey converts enums, numbers and times to index keys, whose order as text is the order of the
-// values. Indexes store these keys, so their form must never change.
+// Package indexkey converts enums, numbers, times and typed strings to index keys, whose order as text is the
+// order of the values. Indexes store these keys, so their form must never change.
 package indexkey
 
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/internal/base/fieldtype"
+	schemav1 "writ/proto/writ/schema/v1"
 )
 
 // Class is a set of field types that share an encoding. Its values are part of an index's revision.
@@ -21,6 +26,9 @@ const (
 	Unsigned
 	Float
 	Time
+	Decimal
+	// String is a date, a UUID or a string enum.
+	String
 )
 
 const (
@@ -30,6 +38,12 @@ const (
 
 // ClassOf returns the class of a field's type.
 func ClassOf(f protoreflect.FieldDescriptor) Class {
+	switch declared := fieldtype.Of(f); {
+	case declared.GetType() == schemav1.Type_DECIMAL:
+		return Decimal
+	case declared.IsText():
+		return String
+	}
 	switch f.Kind() {
 	case protoreflect.EnumKind:
 		return Enum
@@ -47,7 +61,26 @@ func ClassOf(f protoreflect.FieldDescriptor) Class {
 	}
 }
 
-// Of returns the key of a field's value.
+// Declarations encodes what the keys depend on in the declarations of a field and of those that lead to it. It is
+// part of an index's revision. A new member leaves it unchanged.
+func Declarations(path []protoreflect.FieldDescriptor) []byte {
+	var parts []string
+	for depth, f := range path {
+		declared := fieldtype.Of(f)
+		if declared.IsText() || declared.GetDefaultIfUnset() {
+			parts = append(parts, fmt.Sprintf("%d %d %t %q", depth, declared.GetType(), fieldtype.TellsUnset(f), declared.GetDefault()))
+		}
+		for _, m := range declared.GetMembers() {
+			if len(m.GetFormerNames()) > 0 || m.GetValue() == "" {
+				parts = append(parts, fmt.Sprintf("%q %q", m.GetValue(), slices.Sorted(slices.Values(m.GetFormerNames()))))
+			}
+		}
+	}
+	slices.Sort(parts)
+	return []byte(strings.Join(parts, ","))
+}
+
+// Of returns the key of a field's value, or "" for a decimal that is empty or cannot be read.
 func Of(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	switch ClassOf(f) {
 	case Enum:
@@ -58,6 +91,9 @@ func Of(f protoreflect.FieldDescriptor, v protoreflect.Value) string {
 		return key(v.Uint())
 	case Float:
 		return floatKey(v.Float())
+	case Decimal, String:
+		k, _ := Parse(f, v.String())
+		return k
 	case Time:
 	}
 	m, parts := v.Message(), v.Message().Descriptor().Fields()
@@ -97,6 +133,13 @@ func Parse(f protoreflect.FieldDescriptor, text string) (k string, err error) {
 		var n float64
 		n, err = strconv.ParseFloat(text, floatBits(f))
 		k, want = floatKey(n), "a number"
+	case String:
+		k, _ = fieldtype.Of(f).Read(text) // any text can bound a range, such as "2026-01"
+	case Decimal:
+		want = "a decimal number, such as 1234.50"
+		if k, err = fieldtype.Of(f).Read(text); err == nil && k != "" {
+			k = decimalKey(k)
+		}
 	case Time:
 		var t time.Time
 		t, err = time.Parse(time.RFC3339Nano, text)
@@ -117,7 +160,7 @@ func floatBits(f protoreflect.FieldDescriptor) int {
 
 // Text is the inverse of [Parse].
 func Text(f protoreflect.FieldDescriptor, k string) string {
-	n, _ := strconv.ParseUint(k, 16, 64) // only a time's key is not a number
+	n, _ := strconv.ParseUint(k, 16, 64) // it is unused if the key is not a number
 	switch ClassOf(f) {
 	case Enum:
 		if member := f.Enum().Values().ByNumber(protoreflect.EnumNumber(n ^ signBit)); member != nil {
@@ -134,7 +177,9 @@ func Text(f protoreflect.FieldDescriptor, k string) string {
 			bits = ^n
 		}
 		return strconv.FormatFloat(math.Float64frombits(bits), 'g', -1, floatBits(f))
-	case Time:
+	case Decimal:
+		return decimalText(k)
+	case Time, String:
 	}
 	return k
 }

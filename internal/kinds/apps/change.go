@@ -44,7 +44,7 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 		return errors.New("the request must remove the app, or have a version with its SHA-256 hash")
 	case req.GetRemove() && app == nil:
 		return nil
-	case version.GetHash() == current && app != nil:
+	case version.GetHash() == current && app != nil && (app.GetCurrent().GetTyped() || !version.GetTyped()):
 		app.Next, app.MinWorkers = nil, 0
 		return nil
 	case req.GetReplaces() != current:
@@ -79,8 +79,8 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 		return fmt.Errorf("there would be %d apps with %d bytes of manifests, and the limits are %d and %d: remove an app", len(s.GetApps()), size, maxApps, maxBytes)
 	}
 	// Switch to the new version at once if the app is new, and so has no running version to take over from. Do
-	// the same if the request does not ask to wait for workers (MinWorkers is 0).
-	if current == "" || req.GetMinWorkers() == 0 {
+	// the same if the request does not ask to wait for workers (MinWorkers is 0), or if they stay the same.
+	if current == "" || req.GetMinWorkers() == 0 || current == v.Hash {
 		return r.Switch(s, name)
 	}
 	return r.CheckSwitch(s, name)
@@ -88,6 +88,9 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 
 // CheckFormat returns an error if the version uses something that needs a newer format than the active one.
 func (v *Version) CheckFormat(active uint32) error {
+	if (v.stored.GetTyped() || len(v.stored.GetEquivalentHashes()) > 0) && active < format.FieldTypes {
+		return format.Require(active, format.FieldTypes, "an app with typed fields")
+	}
 	if len(v.Functions) > 0 && active < format.SinkFunctions {
 		return format.Require(active, format.SinkFunctions, "the function of sink "+v.Functions[0].Sink)
 	}
@@ -150,6 +153,9 @@ func (r Rules) Switch(s *nodev1.MetaState, name string) error {
 		return err
 	}
 	s.Apps[name] = &nodev1.App{Previous: app.GetCurrent(), Current: app.GetNext()}
+	if app.GetCurrent().GetHash() == app.GetNext().GetHash() { // only its types have come into use
+		s.Apps[name].Previous = app.GetPrevious()
+	}
 	return nil
 }
 

@@ -28,17 +28,21 @@ func History(s *nodev1.MetaState) (*schema.History, error) {
 func WithApps(h *schema.History, all map[string]*nodev1.App) *schema.History {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		for _, stored := range []*nodev1.AppVersion{all[name].GetPrevious(), all[name].GetCurrent()} {
-			if stored == nil {
-				continue
-			}
-			if next, err := withVersion(h, name, stored); err == nil {
-				h = next
-			} else {
-				h = h.Lacking()
+			if stored != nil {
+				h = schemaWith(h, name, stored)
 			}
 		}
 	}
 	return h
+}
+
+// schemaWith is like withVersion, but only notes in the history if that fails.
+func schemaWith(h *schema.History, name string, stored *nodev1.AppVersion) *schema.History {
+	next, err := withVersion(h, name, stored)
+	if err != nil {
+		return h.Lacking()
+	}
+	return next
 }
 
 // withVersion adds a version of an app to a history. A nil version removes the app.

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -32,6 +33,7 @@ type Builder struct {
 type Version struct {
 	*manifest.App
 	Definitions []entity.Definer
+	stored      *nodev1.AppVersion
 }
 
 // Load validates a version of an app as the meta state stores it, and builds the definitions of its kinds. If
@@ -41,17 +43,20 @@ func Load(stored *nodev1.AppVersion, runner manifest.Runner) (*Version, error) {
 	if err := proto.Unmarshal(stored.GetManifest(), m); err != nil {
 		return nil, fmt.Errorf("decode the manifest: %w", err)
 	}
+	if !stored.GetTyped() {
+		m = manifest.WithoutTypes(m)
+	}
 	app, err := manifest.Load(stored.GetHash(), m)
 	if err != nil {
 		return nil, err
 	}
-	return &Version{app, app.Kinds(runner)}, nil
+	return &Version{app, app.Kinds(runner), stored}, nil
 }
 
 // Stored returns an app in the form in which the meta state holds it.
 func Stored(app *manifest.App) (*nodev1.AppVersion, error) {
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(app.Manifest)
-	return &nodev1.AppVersion{Hash: app.Hash, Manifest: data}, err
+	return &nodev1.AppVersion{Hash: app.Hash, Manifest: data, Typed: app.HasTypes()}, err
 }
 
 // KindNames returns the names of the version's kinds.
@@ -137,12 +142,22 @@ type Set struct {
 // view is the immutable result of one Sync.
 type view struct {
 	metaVersion   uint64
-	hashes        map[string][2]string // the current and the next hash of each app, even if they cannot be loaded
+	hashes        map[string][2]versionID // the current and the next version of each app, even if they cannot be loaded
 	current, next map[string]*Version
 	problems      map[string]string
 	// lacking is nil unless this node has failed to load an app. It is the error to return when a request
 	// names an unknown kind, because the kind may belong to that app, and other nodes may serve it.
 	lacking error
+}
+
+// versionID identifies a stored version. A manifest keeps its hash when the nodes begin to use its types.
+type versionID struct {
+	hash, equivalent string
+	typed            bool
+}
+
+func idOf(v *nodev1.AppVersion) versionID {
+	return versionID{v.GetHash(), strings.Join(v.GetEquivalentHashes(), " "), v.GetTyped()}
 }
 
 // NewSet returns an empty Set. Its Sync method replaces the content of the given registry whenever the apps
@@ -163,9 +178,9 @@ func (s *Set) Sync(state *nodev1.MetaState) (changed bool) {
 	if state.GetVersion() <= old.metaVersion {
 		return false
 	}
-	hashes := map[string][2]string{}
+	hashes := map[string][2]versionID{}
 	for name, app := range state.GetApps() {
-		hashes[name] = [2]string{app.GetCurrent().GetHash(), app.GetNext().GetHash()}
+		hashes[name] = [2]versionID{idOf(app.GetCurrent()), idOf(app.GetNext())}
 	}
 	v := *old
 	v.metaVersion = state.GetVersion()
@@ -209,7 +224,7 @@ func (s *Set) Sync(state *nodev1.MetaState) (changed bool) {
 
 func (s *Set) load(old *view, name string, stored *nodev1.AppVersion) (*Version, error) {
 	for _, v := range []*Version{old.current[name], old.next[name]} {
-		if v != nil && v.Hash == stored.GetHash() {
+		if v != nil && idOf(v.stored) == idOf(stored) {
 			return v, nil
 		}
 	}
@@ -217,7 +232,7 @@ func (s *Set) load(old *view, name string, stored *nodev1.AppVersion) (*Version,
 }
 
 // Current returns the hash of an app's current version, or "".
-func (s *Set) Current(app string) string { return s.view.Load().hashes[app][0] }
+func (s *Set) Current(app string) string { return s.view.Load().hashes[app][0].hash }
 
 // Served returns the current version of each app that this node has loaded, in no particular order.
 func (s *Set) Served() iter.Seq[*Version] { return maps.Values(s.view.Load().current) }

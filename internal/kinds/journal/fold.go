@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/fieldtype"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -168,6 +169,7 @@ func (a *attempt) apply(c *entity.Context, event proto.Message) (err error) {
 			}
 		}
 	}()
+	fieldtype.Normalize(a.state)
 	if err := a.rule.Apply(c, a.state, event); err != nil {
 		return err
 	}

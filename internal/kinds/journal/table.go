@@ -5,11 +5,13 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	journalv1 "writ/proto/writ/journal/v1"
 )
 
@@ -25,6 +27,17 @@ func numbered(prefix string, n uint64) string {
 
 func entryKey(journal string, sequence uint64) string {
 	return numbered(Hidden+"j"+journal+"\x00", sequence)
+}
+
+// EntryIn returns the journal entry that a table entry holds, or nil if it holds something else.
+func EntryIn(stored *entity.Entry) (journal string, sequence uint64, _ *journalv1.Entry) {
+	rest, ok := strings.CutPrefix(stored.Key, Hidden+"j")
+	journal, number, _ := strings.Cut(rest, "\x00")
+	e := &journalv1.Entry{}
+	if !ok || len(number) != 8 || proto.Unmarshal(stored.Data, e) != nil {
+		return "", 0, nil
+	}
+	return journal, binary.BigEndian.Uint64([]byte(number)), e
 }
 
 // revisionPrefix returns the prefix that all table keys of a read model's revision share. The common prefix
@@ -152,5 +165,6 @@ func (t *Turn) decodeEntry(f *entity.JournalFold, e *journalv1.Entry) (proto.Mes
 			return nil, fmt.Errorf("it has a field that this binary does not know: %.256s (finish the deploy or the rollback on all nodes)", path)
 		}
 	}
+	fieldtype.Normalize(event)
 	return event, nil
 }

@@ -43,6 +43,8 @@ type Peer struct {
 	App, Manifest, Name string
 	// Functions is set if the worker's library can run sink functions.
 	Functions bool
+	// Typed is set if the worker's library reports the types of fields.
+	Typed bool
 	// MayKind reports whether the worker's token allows a kind.
 	MayKind func(kind string) bool
 	// Recheck authenticates the worker again, and returns a function that replaces MayKind. Recheck is called
@@ -89,7 +91,7 @@ type received struct {
 // buffered some of the connection's bytes.
 func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
 	c := &conn{
-		Worker: Worker{App: peer.App, Manifest: peer.Manifest, Name: peer.Name, Address: socket.RemoteAddr().String(), Since: time.Now()},
+		Worker: Worker{App: peer.App, Manifest: peer.Manifest, Name: peer.Name, typed: peer.Typed, Address: socket.RemoteAddr().String(), Since: time.Now()},
 		pool:   p, socket: socket, wake: make(chan struct{}, 1), mayKind: peer.MayKind, functions: peer.Functions, window: firstWindow,
 	}
 	if err := p.add(c); err != nil {
@@ -128,7 +130,7 @@ func (p *Pool) add(c *conn) error {
 }
 
 func (c *conn) serves(app, manifest string) bool {
-	return c.App == app && c.Manifest == manifest && !c.Leaving
+	return c.App == app && c.pool.runs(&c.Worker, manifest) && !c.Leaving
 }
 
 func (c *conn) signal() {
@@ -209,7 +211,7 @@ func (c *conn) ping(peer Peer) error {
 		c.mayKind = mayKind
 		c.pool.mu.Unlock()
 	}
-	ping := workerproto.Header{Type: workerproto.Ping, Node: cfg.Node, Current: c.pool.IsCurrent(peer.App, peer.Manifest)}
+	ping := workerproto.Header{Type: workerproto.Ping, Node: cfg.Node, Current: c.pool.IsCurrent(&c.Worker)}
 	if cfg.Nodes != nil {
 		ping.Nodes = cfg.Nodes()
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/format"
 	"writ/internal/base/util/plural"
 	nodev1 "writ/proto/writ/node/v1"
@@ -22,6 +23,7 @@ type check struct {
 	registry *entity.Registry
 	own      map[string]*entity.Definition
 	report   Report
+	bad      *nodev1.BadValues // see badValues
 }
 
 // Judge reports what would change if a program were deployed to the cluster. The program is an app's name, or
@@ -158,6 +160,9 @@ func unknownInCommand(def *entity.Definition, job *nodev1.JobSpec) (path string,
 	if err := proto.Unmarshal(job.GetCommand().GetValue(), command); err != nil {
 		return err.Error(), true
 	}
+	if err := fieldtype.Error(fieldtype.CheckInput(command)); err != nil {
+		return err.Error(), true
+	}
 	return entity.UnknownField(command)
 }
 
@@ -265,8 +270,13 @@ func (c *check) messages() error {
 		})
 		for number, is := range used {
 			if was, reused := from.removed[number]; reused && was != is {
-				walk.changes = append(walk.changes, Change{Breaks: true, Subject: number[strings.LastIndexByte(number, ' ')+1:], Text: reuse(number, was, is)})
+				d := &diff{subject: number[strings.LastIndexByte(number, ' ')+1:]}
+				d.reuse(number, was, is)
+				walk.changes = append(walk.changes, d.changes...)
 			}
+		}
+		if walk.changes, err = c.judgeValues(walk.changes); err != nil {
+			return err
 		}
 		inJSON := c.storedAsJSON(from.messages)
 		for j, change := range walk.changes {
@@ -308,9 +318,9 @@ func (c *check) addMessageChanges(changes []Change, affected map[protoreflect.Fu
 		subject := protoreflect.FullName(change.Subject)
 		change.Amount = affected[subject]
 		if change.needsReservation != "" && c.Format < format.SchemaHistory {
-			change.Text = change.Text[:strings.IndexByte(change.Text, ';')] + ` but not reserved, so timers and events that hold it stop; run "writ cluster upgrade" first`
+			change.state("%s but not reserved", change.fact).so("timers and events that hold it stop").advise(`run "writ cluster upgrade" first`)
 			if c.program == Compiled {
-				change.Text += ", or add " + change.needsReservation
+				change.advise("%s, or add %s", change.advice, change.needsReservation)
 			}
 			change.Breaks, change.keepsValues = true, true
 		}

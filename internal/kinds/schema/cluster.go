@@ -25,6 +25,12 @@ type Cluster struct {
 	// Message returns a message that the history lacks as the deployed binary defines it, or nil if that binary
 	// lacks it too. The function may be nil.
 	Message func(protoreflect.FullName) (protoreflect.MessageDescriptor, error)
+	// CheckValues finds the stored values of some kinds that do not fit the descriptors of a [Version], or returns
+	// why it could not. The function may be nil.
+	CheckValues func(descriptors []byte, kinds []string) (found *nodev1.BadValues, unchecked string, err error)
+	// OtherLibrary is set if only one of an app's two versions comes from a library that reports the types of
+	// fields. SameDeclarations is set if the two differ in nothing else.
+	OtherLibrary, SameDeclarations bool
 
 	// ListedPerShard is the number of timers or waiting events that were read from a shard that has more. It
 	// is 0 if all were read.

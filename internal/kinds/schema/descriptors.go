@@ -12,6 +12,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
+
+	"writ/internal/base/fieldtype"
+	schemav1 "writ/proto/writ/schema/v1"
 )
 
 // A history's descriptors cannot keep the application's proto files, because messages move between files, and
@@ -52,7 +55,7 @@ func (u *union) add(set messageSet) {
 		}
 		u.messages[name] = append(u.messages[name], m)
 		for i := range m.Fields().Len() {
-			if e := element(m.Fields().Get(i)).Enum(); e != nil && !e.IsPlaceholder() && u.messages[e.FullName()] == nil && !slices.Contains(u.enums[e.FullName()], e) {
+			if e := fieldtype.Element(m.Fields().Get(i)).Enum(); e != nil && !e.IsPlaceholder() && u.messages[e.FullName()] == nil && !slices.Contains(u.enums[e.FullName()], e) {
 				u.enums[e.FullName()] = append(u.enums[e.FullName()], e)
 			}
 		}
@@ -227,6 +230,10 @@ func (u *union) field(f protoreflect.FieldDescriptor, removed bool) *descriptorp
 	}
 	if proto.Size(features) > 0 || removed {
 		field.Options = &descriptorpb.FieldOptions{Features: features, Deprecated: &removed}
+	}
+	if declared := fieldtype.Of(f).Field; declared != nil {
+		field.Options = cmp.Or(field.GetOptions(), &descriptorpb.FieldOptions{})
+		proto.SetExtension(field.GetOptions(), schemav1.E_Field, declared)
 	}
 	return field
 }

@@ -5,14 +5,19 @@ import (
 	"slices"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/internal/base/fieldtype"
 )
 
-// renamed describes a new name for a number. A replacement within one deploy looks the same.
-const renamed = "is renamed to %s, which gets its stored values; if that has another meaning, give it a new number; " +
-	"JSON clients, source routes and sink receivers use the name"
+// These are the remedies that several changes share.
+const (
+	convert = "add a field of another name and convert the values"
+	// A replacement within one deploy looks like a new name.
+	ifReplaced = "if that has another meaning, give it a new number; JSON clients, source routes and sink receivers use the name"
+)
 
-func (d *diff) field(breaks bool, f protoreflect.FieldDescriptor, format string, args ...any) {
-	d.add(breaks, "field %d (%s) %s", f.Number(), f.Name(), fmt.Sprintf(format, args...))
+func (d *diff) field(breaks bool, f protoreflect.FieldDescriptor, format string, args ...any) *Change {
+	return d.add(breaks, "field %d (%s) %s", f.Number(), f.Name(), fmt.Sprintf(format, args...))
 }
 
 // compareMessage lists how a message's fields differ from those that are deployed.
@@ -23,20 +28,24 @@ func compareMessage(old, next protoreflect.MessageDescriptor) []Change {
 		switch is, named := next.Fields().ByNumber(was.Number()), next.Fields().ByName(was.Name()); {
 		case IsRemoved(was) && is == nil:
 		case IsRemoved(was) && !sameName(was, is.Name(), was.Number()):
-			d.add(true, "%s", reuse(fmt.Sprint("field ", was.Number()), string(was.Name()), string(is.Name())))
+			d.reuse(fmt.Sprint("field ", was.Number()), string(was.Name()), string(is.Name()))
 		case IsRemoved(was):
 			d.compareType(was, is)
+			d.compareDeclared(was, is)
 			d.compareOneof(was, is)
 		case named != nil && named != is && is != nil:
-			d.field(true, was, "moves to number %d, so its stored values would be read as %s; keep the numbers", named.Number(), is.Name())
+			d.field(true, was, "moves to number %d", named.Number()).so("its stored values would be read as %s", is.Name()).advise("keep the numbers")
 		case named != nil && named != is:
-			d.field(true, was, "moves to number %d, so it loses its stored values; keep the number, or add a field of another name and convert the values", named.Number())
+			d.field(true, was, "moves to number %d", named.Number()).so("it loses its stored values").
+				advise("keep the number, or add a field of another name and convert the values")
 		case is != nil:
 			d.compareType(was, is)
+			d.compareDeclared(was, is)
 			d.compareName(was, is)
 			d.compareOneof(was, is)
 		default:
-			d.field(false, was, "is removed; its number stays reserved, handlers no longer see its stored values, and new commands that still have it are refused")
+			d.field(false, was, "is removed").
+				advise("its number stays reserved, handlers no longer see its stored values, and new commands that still have it are refused")
 			if !next.ReservedRanges().Has(was.Number()) {
 				d.last().needsReservation = fmt.Sprintf(`"reserved %d;"`, was.Number())
 			}
@@ -45,20 +54,24 @@ func compareMessage(old, next protoreflect.MessageDescriptor) []Change {
 	for i := range next.Fields().Len() {
 		is := next.Fields().Get(i)
 		if old.ReservedRanges().Has(is.Number()) {
-			d.field(true, is, "reuses a reserved number, which stored data may hold with another meaning")
+			d.field(true, is, "reuses a reserved number").which("stored data may hold with another meaning")
 			d.last().reserved = [2]string{member(is.Number(), old), member(is.Number(), next)}
 		}
 		switch required := old.RequiredNumbers().Has(is.Number()); {
 		case is.Cardinality() == protoreflect.Required && !required:
-			d.field(true, is, "becomes required, so stored messages without it cannot be read")
+			d.field(true, is, "becomes required").so("stored messages without it cannot be read")
 		case is.Cardinality() != protoreflect.Required && required:
-			d.field(false, is, "is no longer required; after a rollback, messages without it cannot be read")
+			d.field(false, is, "is no longer required").advise("after a rollback, messages without it cannot be read")
 		}
 		deployed := func(n protoreflect.FieldNumber) bool {
 			return old.Fields().ByNumber(n) != nil && IsRemoved(old.Fields().ByNumber(n)) == IsRemoved(old)
 		}
+		if !deployed(is.Number()) && fieldtype.Of(is).GetRequired() && !fieldtype.IsVariant(is) {
+			d.field(false, is, "is new and required").so("commands and queries without it are refused")
+		}
 		if !deployed(is.Number()) && slices.ContainsFunc(oneofSiblings(is), deployed) {
-			d.field(false, is, "is new in the oneof %s; the deployed binary sees a state or table entry that holds it as having no choice", is.ContainingOneof().Name())
+			d.field(false, is, "is new in the oneof %s", is.ContainingOneof().Name()).
+				advise("the deployed binary sees a state or table entry that holds it as having no choice")
 		}
 	}
 	return d.changes
@@ -69,40 +82,38 @@ func sameName[N ~int32](removed protoreflect.Descriptor, name protoreflect.Name,
 	return removed.Name() == name || string(removed.Name()) == fmt.Sprintf("%s_%d", name, number)
 }
 
-func reuse(number, was, is string) string {
-	return fmt.Sprintf("%s was %s in an earlier version, so its stored values would be read as %s; use a number that was never used", number, was, is)
+func (d *diff) reuse(number, was, is string) {
+	d.add(true, "%s was %s in an earlier version", number, was).so("its stored values would be read as %s", is).advise("use a number that was never used")
 }
 
 func (d *diff) compareType(was, is protoreflect.FieldDescriptor) {
 	switch from, to := fieldType(was), fieldType(is); {
 	case encoding(was) != encoding(is):
-		d.field(true, was, "changes from %s to %s, which cannot read stored values; add a field of another name and convert the values", from, to)
+		d.field(true, was, "changes from %s to %s", from, to).which("cannot read stored values").advise(convert)
 	case was.IsList() && !is.IsList():
-		d.field(true, was, "changes from %s to %s, which keeps only one of the stored values; add a field of another name and convert the values", from, to)
-	case element(was).Kind() == protoreflect.BytesKind && element(is).Kind() == protoreflect.StringKind:
-		d.field(true, was, "changes from %s to %s, so stored messages whose value is not UTF-8 cannot be read; add a field of another name and convert the values", from, to)
+		d.field(true, was, "changes from %s to %s", from, to).which("keeps only one of the stored values").advise(convert)
+	case fieldtype.Element(was).Kind() == protoreflect.BytesKind && fieldtype.Element(is).Kind() == protoreflect.StringKind:
+		d.field(true, was, "changes from %s to %s", from, to).so("stored messages whose value is not UTF-8 cannot be read").advise(convert)
 	case narrows(was, is):
-		d.field(true, was, "changes from %s to %s, which alters the stored values that do not fit; add a field of another name and convert the values", from, to)
+		d.field(true, was, "changes from %s to %s", from, to).which("alters the stored values that do not fit").advise(convert)
 	case from != to:
-		d.field(false, was, "changes from %s to %s; check that stored values keep their meaning, and that new ones fit the former type if you roll back", from, to)
-	case !was.HasPresence() && is.HasPresence():
-		d.field(false, was, "now tells zero from unset; a stored zero reads as unset")
-	case was.HasPresence() && !is.HasPresence():
-		d.field(false, was, "no longer tells zero from unset")
+		d.field(false, was, "changes from %s to %s", from, to).
+			advise("check that stored values keep their meaning, and that new ones fit the former type if you roll back")
 	case (was.HasDefault() || is.HasDefault()) && !was.Default().Equal(is.Default()):
-		d.field(true, was, "changes its default from %v to %v, and so the value of stored messages without it", was.Default(), is.Default())
+		d.field(true, was, "changes its default from %v to %v", was.Default(), is.Default()).so("stored messages without it change their value")
 	}
 }
 
 func (d *diff) compareName(was, is protoreflect.FieldDescriptor) {
 	switch other := was.ContainingMessage().Fields().ByName(is.Name()); {
 	case is.Name() == was.Name() && is.JSONName() != was.JSONName():
-		d.field(false, was, "changes its JSON name from %s to %s; JSON clients, source routes and sink replies may use it", was.JSONName(), is.JSONName())
+		d.field(false, was, "changes its JSON name from %s to %s", was.JSONName(), is.JSONName()).
+			advise("JSON clients, source routes and sink replies may use it")
 	case is.Name() == was.Name():
 	case other != nil && isCurrent(other):
-		d.field(true, was, "is removed, and its stored values would be read as %s; keep the numbers", is.Name())
+		d.field(true, was, "is removed, and its stored values would be read as %s", is.Name()).advise("keep the numbers")
 	default:
-		d.field(false, was, renamed, is.Name())
+		d.field(false, was, "is renamed to %s", is.Name()).which("gets its stored values").advise(ifReplaced)
 	}
 }
 
@@ -112,13 +123,15 @@ func (d *diff) compareOneof(was, is protoreflect.FieldDescriptor) {
 	before, after := oneofSiblings(was), oneofSiblings(is)
 	for _, n := range after {
 		if other := was.ContainingMessage().Fields().ByNumber(n); other != nil && n < was.Number() && !slices.Contains(before, n) {
-			d.field(true, was, "now shares the oneof %s with field %d (%s), so stored messages that have both lose one; add fields of other names to the oneof instead", is.ContainingOneof().Name(), n, other.Name())
+			d.field(true, was, "now shares the oneof %s with field %d (%s)", is.ContainingOneof().Name(), n, other.Name()).
+				so("stored messages that have both lose one").advise("add fields of other names to the oneof instead")
 			return
 		}
 	}
 	for _, n := range before {
 		if other := is.ContainingMessage().Fields().ByNumber(n); other != nil && n < was.Number() && !slices.Contains(after, n) {
-			d.field(false, was, "no longer shares a oneof with field %d (%s); if a message has both, the deployed binary keeps only one", n, other.Name())
+			d.field(false, was, "no longer shares a oneof with field %d (%s)", n, other.Name()).
+				advise("if a message has both, the deployed binary keeps only one")
 			return
 		}
 	}
@@ -137,22 +150,22 @@ func compareEnum(old, next protoreflect.EnumDescriptor) []Change {
 	d := &diff{subject: string(old.FullName())}
 	for i := range old.Values().Len() {
 		was := old.Values().Get(i)
-		add := func(breaks bool, format string, args ...any) {
-			d.add(breaks, "value %d (%s) %s", was.Number(), was.Name(), fmt.Sprintf(format, args...))
+		add := func(breaks bool, format string, args ...any) *Change {
+			return d.add(breaks, "value %d (%s) %s", was.Number(), was.Name(), fmt.Sprintf(format, args...))
 		}
 		switch named, numbered := next.Values().ByName(was.Name()), next.Values().ByNumber(was.Number()); {
 		case IsRemoved(was) && numbered != nil && !sameName(was, numbered.Name(), was.Number()) && (named == nil || named.Number() != was.Number()):
-			d.add(true, "%s", reuse(fmt.Sprint("value ", was.Number()), string(was.Name()), string(numbered.Name())))
+			d.reuse(fmt.Sprint("value ", was.Number()), string(was.Name()), string(numbered.Name()))
 		case IsRemoved(was):
 		case named != nil && named.Number() != was.Number():
-			add(true, "moves to number %d, so stored values change their meaning; keep the numbers", named.Number())
+			add(true, "moves to number %d", named.Number()).so("stored values change their meaning").advise("keep the numbers")
 		case named != nil:
 		case numbered != nil && isDeployed(old.Values().ByName(numbered.Name())) && old.Values().ByName(numbered.Name()).Number() != was.Number():
-			add(true, "would be read as %s; keep the numbers", numbered.Name())
+			add(true, "would be read as %s", numbered.Name()).advise("keep the numbers")
 		case numbered != nil:
-			add(false, renamed, numbered.Name())
+			add(false, "is renamed to %s", numbered.Name()).which("gets its stored values").advise(ifReplaced)
 		default:
-			add(false, "is removed; stored data keeps the number, so handlers must still expect it")
+			add(false, "is removed").advise("stored data keeps the number, so handlers must still expect it")
 			if !next.ReservedRanges().Has(was.Number()) {
 				d.last().needsReservation = fmt.Sprintf(`"reserved %d;"`, was.Number())
 			}
@@ -161,10 +174,11 @@ func compareEnum(old, next protoreflect.EnumDescriptor) []Change {
 	for i := range next.Values().Len() {
 		switch is := next.Values().Get(i); {
 		case old.ReservedRanges().Has(is.Number()):
-			d.add(true, "value %d (%s) reuses a reserved number, which stored data may hold with another meaning", is.Number(), is.Name())
+			d.add(true, "value %d (%s) reuses a reserved number", is.Number(), is.Name()).which("stored data may hold with another meaning")
 			d.last().reserved = [2]string{member(is.Number(), old), member(is.Number(), next)}
 		case !isDeployed(old.Values().ByNumber(is.Number())) && !isDeployed(old.Values().ByName(is.Name())) && isDeployed(old.Values().Get(0)):
-			d.add(false, "value %d (%s) is new; during the deploy and after a rollback, the deployed handlers may get it as a bare number", is.Number(), is.Name())
+			d.add(false, "value %d (%s) is new", is.Number(), is.Name()).
+				advise("during the deploy and after a rollback, the deployed handlers may get it as a bare number")
 		}
 	}
 	return d.changes
@@ -200,14 +214,6 @@ func integerRange(kind protoreflect.Kind) (bits int, signed bool) {
 	default:
 		return 0, false
 	}
-}
-
-// element returns the descriptor of the values if f is a map, and otherwise f itself.
-func element(f protoreflect.FieldDescriptor) protoreflect.FieldDescriptor {
-	if f.IsMap() {
-		return f.MapValue()
-	}
-	return f
 }
 
 func fieldType(f protoreflect.FieldDescriptor) string {

@@ -12,6 +12,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -322,7 +323,7 @@ func members(messages messageSet, selected func(protoreflect.Descriptor) bool) m
 			if selected(f) {
 				all[member(f.Number(), m)] = fmt.Sprintf("%s (%s)", f.Name(), encoding(f))
 			}
-			for j, enum := 0, element(f).Enum(); enum != nil && j < enum.Values().Len(); j++ {
+			for j, enum := 0, fieldtype.Element(f).Enum(); enum != nil && j < enum.Values().Len(); j++ {
 				if v := enum.Values().Get(j); selected(v) {
 					all[member(v.Number(), enum)] = string(v.Name())
 				}

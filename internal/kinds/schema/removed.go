@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
+	"writ/internal/base/fieldtype"
 )
 
 // Message returns a message with every field that it has had, as the program of a kind defines it. If that
@@ -75,7 +76,7 @@ func (h *History) DropRemoved(kind string, m proto.Message) bool {
 	known := proto.Clone(m)
 	eachMessage(known.ProtoReflect(), func(m protoreflect.Message) {
 		for f, v := range m.Range {
-			enum, expected := element(f).Enum(), false
+			enum, expected := fieldtype.Element(f).Enum(), false
 			eachValue(f, v, func(v protoreflect.Value) {
 				expected = expected || enum != nil && enum.Values().ByNumber(v.Enum()) == nil && h.expects(owner, m.Descriptor().FullName(), f.Number(), v.Enum())
 			})
@@ -100,10 +101,10 @@ func (h *History) expects(owner string, message protoreflect.FullName, field pro
 			continue
 		}
 		f := messages[message].Fields().ByNumber(field)
-		if f == nil || element(f).Enum() == nil {
+		if f == nil || fieldtype.Element(f).Enum() == nil {
 			continue
 		}
-		enum := element(f).Enum()
+		enum := fieldtype.Element(f).Enum()
 		if v := enum.Values().ByNumber(value); v != nil && (name == owner || isCurrent(v)) {
 			return isCurrent(v) || slices.Contains(h.programs[name].GetUnsettled(), member(value, enum))
 		}
@@ -115,7 +116,7 @@ func (h *History) expects(owner string, message protoreflect.FullName, field pro
 func eachMessage(m protoreflect.Message, visit func(protoreflect.Message)) {
 	visit(m)
 	for f, v := range m.Range {
-		if element(f).Message() != nil {
+		if fieldtype.Element(f).Message() != nil {
 			eachValue(f, v, func(v protoreflect.Value) { eachMessage(v.Message(), visit) })
 		}
 	}

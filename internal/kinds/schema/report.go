@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	"writ/internal/base/util/plural"
 )
 
@@ -43,6 +45,8 @@ type Change struct {
 	// Subject names a kind, a message, an enum, a sink or a source, or is "cluster".
 	Subject string `json:"subject"`
 	Text    string `json:"text"`
+	// These are the parts of the text. The consequence begins with its conjunction.
+	fact, consequence, advice string
 	// Misreads names the kinds whose stored data the change alters or makes unreadable, or whose commands it
 	// lets execute twice. A node does not serve such a kind.
 	Misreads []string `json:"-"`
@@ -52,7 +56,37 @@ type Change struct {
 	needsReservation string
 	// reserved is set if the change only takes a reserved number. It holds the [member] in both versions.
 	reserved [2]string
+	// restricts is the new version's field if that allows fewer values. The stored values then decide the verdict.
+	restricts protoreflect.FieldDescriptor
+	// ofLibrary is set if another version of the worker library would cause the change in unchanged code.
+	ofLibrary bool
 	Amount
+}
+
+// state sets what has changed.
+func (c *Change) state(format string, args ...any) *Change { return c.set(&c.fact, format, args...) }
+
+// so sets the consequence.
+func (c *Change) so(format string, args ...any) *Change {
+	return c.set(&c.consequence, "so "+format, args...)
+}
+
+// which sets the consequence as a relative clause.
+func (c *Change) which(clause string) *Change { return c.set(&c.consequence, "which %s", clause) }
+
+// advise sets the remedy, or what else the reader must consider.
+func (c *Change) advise(format string, args ...any) *Change { return c.set(&c.advice, format, args...) }
+
+func (c *Change) set(part *string, format string, args ...any) *Change {
+	*part = fmt.Sprintf(format, args...)
+	c.Text = c.fact
+	if c.consequence != "" {
+		c.Text += ", " + c.consequence
+	}
+	if c.advice != "" {
+		c.Text += "; " + c.advice
+	}
+	return c
 }
 
 // String returns the change as one sentence, followed by the amount of data that it affects.
@@ -88,10 +122,8 @@ func (c Change) String() string {
 // matter.
 func (c Change) ofJSON() Change {
 	if c.Breaks || c.needsReservation != "" {
-		for _, consequence := range []string{", so ", ", which ", "; "} {
-			c.Text, _, _ = strings.Cut(c.Text, consequence)
-		}
-		c.Text += "; the answers of sinks are stored as JSON, so check only that the receiver's JSON still fits"
+		c.consequence = ""
+		c.advise("the answers of sinks are stored as JSON, so check only that the receiver's JSON still fits")
 	}
 	c.Breaks, c.needsReservation = false, ""
 	return c
@@ -119,12 +151,14 @@ type diff struct {
 	changes []Change
 }
 
-func (d *diff) add(breaks bool, format string, args ...any) {
+func (d *diff) add(breaks bool, format string, args ...any) *Change {
 	d.affect(breaks, Amount{}, format, args...)
+	return d.last()
 }
 
 func (d *diff) affect(breaks bool, amount Amount, format string, args ...any) {
-	d.changes = append(d.changes, Change{Breaks: breaks, Subject: d.subject, Text: fmt.Sprintf(format, args...), Amount: amount})
+	d.changes = append(d.changes, Change{Breaks: breaks, Subject: d.subject, Amount: amount})
+	d.last().state(format, args...)
 }
 
 // last returns the most recently added change.

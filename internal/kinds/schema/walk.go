@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
+	"writ/internal/base/fieldtype"
 )
 
 // schemaWalk recursively compares deployed messages with new ones, including the message and enum types of
@@ -33,7 +34,7 @@ func (w *schemaWalk) first(old, next protoreflect.Descriptor) bool {
 func (w *schemaWalk) add(old, next protoreflect.Descriptor, changes []Change) {
 	for _, change := range changes {
 		if old.FullName() != next.FullName() {
-			change.Text = "where " + string(next.FullName()) + " replaces it, " + change.Text
+			change.state("where %s replaces it, %s", next.FullName(), change.fact)
 		}
 		w.changes = append(w.changes, change)
 	}
@@ -49,7 +50,7 @@ func (w *schemaWalk) message(old, next protoreflect.MessageDescriptor) {
 		if field == nil {
 			continue
 		}
-		switch was, is := element(old.Fields().Get(i)), element(field); {
+		switch was, is := fieldtype.Element(old.Fields().Get(i)), fieldtype.Element(field); {
 		case was.Message() != nil && is.Message() != nil:
 			w.message(was.Message(), is.Message())
 		case was.Enum() != nil && is.Enum() != nil && w.first(was.Enum(), is.Enum()):

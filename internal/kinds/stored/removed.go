@@ -15,7 +15,12 @@ func (m withoutUnsetRemoved) ProtoReflect() protoreflect.Message { return m }
 func (withoutUnsetRemoved) ProtoMethods() *protoiface.Methods    { return nil }
 
 func (m withoutUnsetRemoved) Has(f protoreflect.FieldDescriptor) bool {
-	return m.Message.Has(f) || schema.IsRemoved(f) && !schema.IsRemoved(m.Descriptor())
+	return m.Message.Has(f) || isRemovedField(f)
+}
+
+// isRemovedField reports whether a field was removed from a message that still exists.
+func isRemovedField(f protoreflect.FieldDescriptor) bool {
+	return schema.IsRemoved(f) && !schema.IsRemoved(f.ContainingMessage())
 }
 
 func (m withoutUnsetRemoved) Range(visit func(protoreflect.FieldDescriptor, protoreflect.Value) bool) {

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/internal/base/commandjson"
+	"writ/internal/base/fieldtype"
 )
 
 // History finds a message with every field that it has had. It returns nil for a message that it lacks.
@@ -78,12 +79,17 @@ type JSON struct {
 	Unknown map[string]string
 }
 
-// JSON formats a message. It first unpacks an Any. A removed field appears only if it is set.
+// JSON formats a message with the values that a handler sees. It first unpacks an Any. A removed
+// field appears only if it is set.
 func (t Types) JSON(m proto.Message, o protojson.MarshalOptions) (j JSON, err error) {
 	if packed, ok := m.(*anypb.Any); ok {
 		if m, err = anypb.UnmarshalNew(packed, proto.UnmarshalOptions{Resolver: t, AllowPartial: true}); err != nil {
 			return j, err
 		}
+	}
+	if fieldtype.Rewrites(m.ProtoReflect().Descriptor()) {
+		m = proto.Clone(m)
+		fieldtype.NormalizeExcept(m.ProtoReflect(), isRemovedField)
 	}
 	o.Resolver, o.AllowPartial = t, true
 	if j.Text, err = o.Marshal(withoutUnsetRemoved{m.ProtoReflect()}); err != nil {

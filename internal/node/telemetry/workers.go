@@ -35,7 +35,7 @@ func (c workerCollector) Collect(to chan<- prometheus.Metric) {
 	counts := map[[2]string]float64{}
 	for _, w := range c.pool.Workers() {
 		current := "false"
-		if c.pool.IsCurrent(w.App, w.Manifest) {
+		if c.pool.IsCurrent(&w) {
 			current = "true"
 		}
 		counts[[2]string{w.App, current}]++

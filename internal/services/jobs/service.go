@@ -15,6 +15,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/auth"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/task"
@@ -199,6 +200,9 @@ func checkCommand(def *entity.Definition, packed *anypb.Any) error {
 	}
 	if path, found := entity.UnknownField(command); found {
 		return entity.Errorf(entity.Invalid, "the command has a field that this node does not know: %.256s; upgrade the nodes first", path)
+	}
+	if err := fieldtype.Error(fieldtype.CheckInput(command)); err != nil {
+		return entity.Errorf(entity.Invalid, "the command is not valid: %v", err)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/entity"
+	"writ/internal/base/fieldtype"
 	"writ/persistence"
 	writv1 "writ/proto/writ/v1"
 )
@@ -94,11 +95,13 @@ func (s *Service) upgraded(kind string, entities []*writv1.Entity) []*writv1.Ent
 		return entities
 	}
 	current := typePrefix + string(proto.MessageName(def.NewState()))
+	rewrites := fieldtype.Rewrites(def.NewState().ProtoReflect().Descriptor())
 	for _, e := range entities {
-		if e.GetState() == nil || e.GetState().GetTypeUrl() == current {
+		if e.GetState() == nil || (e.GetState().GetTypeUrl() == current && !rewrites) {
 			continue
 		}
 		if state, err := stateOf(def, e); err == nil {
+			fieldtype.Normalize(state)
 			_ = e.GetState().MarshalFrom(state) // on failure the state stays unchanged
 		}
 	}

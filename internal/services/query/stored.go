@@ -28,6 +28,9 @@ func (s *Service) CountStored(ctx context.Context, req *nodev1.CountStoredReques
 	if err != nil {
 		return nil, err
 	}
+	if len(req.GetDescriptors()) > 0 {
+		return s.checkValues(ctx, shards, req)
+	}
 	parts, err := shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (storedKinds, error) {
 		return s.countShard(ctx, shard, req)
 	})
@@ -85,6 +88,9 @@ func (s *Service) CountLocal(ctx context.Context, stores []*persistence.Store, k
 }
 
 func (s *Service) countPart(store *persistence.Store, req *nodev1.SearchStored) (*nodev1.StoredPart, *scan, error) {
+	if len(req.GetRequest().GetDescriptors()) > 0 {
+		return checkPart(store, req)
+	}
 	stored := &storedScan{scanFrom(store, req.GetAfter()), storedKinds{}, s.upgradedTables}
 	next, err := stored.run(req.GetRequest().GetKind(), stored)
 	return &nodev1.StoredPart{Kinds: stored.found, Next: next}, stored.scan, err

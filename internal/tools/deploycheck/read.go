@@ -55,6 +55,11 @@ func Read(ctx context.Context, cluster *adminclient.Cluster, deployed map[string
 		}
 		return c, err
 	})
+	if err == nil && !skipCount {
+		c.CheckValues = func(descriptors []byte, kinds []string) (*nodev1.BadValues, string, error) {
+			return CheckValues(ctx, cluster, descriptors, kinds)
+		}
+	}
 	if err != nil || c.Uncounted != "" {
 		return c, err
 	}

@@ -19,6 +19,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	appv1 "writ/proto/writ/app/v1"
 )
 
@@ -31,9 +32,10 @@ const FileEnv = "WRIT_MANIFEST_FILE"
 
 const (
 	// MaxBytes limits the size of a stored manifest, because every node holds it in the meta state.
+	// The declared types of fields do not count, so that a library that begins to report them fits too.
 	MaxBytes = 256 << 10
 	// MaxLine limits the size of a manifest as JSON.
-	MaxLine  = 4 * MaxBytes
+	MaxLine  = 16 * MaxBytes
 	maxKinds = 64
 )
 
@@ -83,7 +85,7 @@ func Parse(line []byte) (*App, error) {
 
 // Load validates a manifest in its stored form. It does not modify m.
 func Load(hash string, m *appv1.Manifest) (*App, error) {
-	switch size, kinds := proto.Size(m), len(m.GetKinds()); {
+	switch size, kinds := proto.Size(WithoutTypes(m)), len(m.GetKinds()); {
 	case !validName.MatchString(m.GetApp()):
 		return nil, fmt.Errorf("the app's name is %.64q: use 1 to 64 letters, digits, '-', '_' or '.', and begin with a letter or a digit", m.GetApp())
 	case size > MaxBytes:
@@ -99,6 +101,9 @@ func Load(hash string, m *appv1.Manifest) (*App, error) {
 		return nil, fmt.Errorf("the manifest's messages: %w", err)
 	}
 	a := &App{Name: m.GetApp(), Hash: hash, Manifest: proto.CloneOf(m), Messages: messages, Functions: functionsOf(m)}
+	if err := fieldtype.Validate(a.descriptors()...); err != nil {
+		return nil, err
+	}
 	var errs []error
 	for _, kind := range a.Manifest.GetKinds() {
 		for _, err := range a.check(kind) {
@@ -184,16 +189,6 @@ func (a *App) Kind(name string) *appv1.Kind {
 		}
 	}
 	return nil
-}
-
-// MayEmitTo reports whether the app's handlers may send events to a kind or sink.
-func (a *App) MayEmitTo(name string) bool {
-	if to := a.Manifest.GetEmitsTo(); slices.Contains(to, name) || slices.Contains(to, "*") && !strings.HasPrefix(name, "writ.") {
-		return true
-	}
-	return slices.ContainsFunc(a.Manifest.GetKinds(), func(kind *appv1.Kind) bool {
-		return kind.GetName() == name || slices.ContainsFunc(kind.GetSinks(), func(s *appv1.Sink) bool { return s.GetName() == name })
-	})
 }
 
 // Role says what a handler is for: commands, events, queries, sinks' answers or deadlines.

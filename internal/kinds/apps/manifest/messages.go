@@ -54,10 +54,17 @@ func builtInMessage(name protoreflect.FullName) protoreflect.MessageType {
 
 // compile turns proto sources into an encoded FileDescriptorSet. It reads no files.
 func compile(sources map[string]string) ([]byte, error) {
+	sources = maps.Clone(sources)
+	for path, text := range sources {
+		sources[path] = conditional.ReplaceAllString(text, "$1")
+	}
 	given := &protocompile.SourceResolver{Accessor: protocompile.SourceAccessorFromMap(sources)}
 	compiler := protocompile.Compiler{MaxParallelism: 1, Resolver: protocompile.ResolverFunc(func(path string) (protocompile.SearchResult, error) {
 		if file := builtInFile(path); file != nil {
 			return protocompile.SearchResult{Desc: file}, nil
+		}
+		if file, err := protoregistry.GlobalFiles.FindFileByPath(path); path == optionsPath || path == descriptorpb.File_google_protobuf_descriptor_proto.Path() {
+			return protocompile.SearchResult{Desc: file}, err
 		}
 		return given.FindFileByPath(path)
 	})}
@@ -77,7 +84,7 @@ func encodeFiles(files []protoreflect.FileDescriptor) ([]byte, error) {
 	set, seen := &descriptorpb.FileDescriptorSet{}, map[string]bool{}
 	var add func(protoreflect.FileDescriptor)
 	add = func(file protoreflect.FileDescriptor) {
-		if seen[file.Path()] || builtInFile(file.Path()) != nil {
+		if seen[file.Path()] || builtInFile(file.Path()) != nil || file.Path() == optionsPath {
 			return
 		}
 		seen[file.Path()] = true
@@ -86,6 +93,7 @@ func encodeFiles(files []protoreflect.FileDescriptor) ([]byte, error) {
 		}
 		described := protodesc.ToFileDescriptorProto(file)
 		described.SourceCodeInfo = nil
+		dropOptionsImport(described)
 		set.File = append(set.File, described)
 	}
 	for _, file := range files {
@@ -111,6 +119,7 @@ func messagesOf(descriptors []byte) (map[protoreflect.FullName]protoreflect.Mess
 		if builtInFile(described.GetName()) != nil {
 			continue
 		}
+		dropOptionsImport(described)
 		file, err := protodesc.NewFile(described, files)
 		if err != nil {
 			return nil, err

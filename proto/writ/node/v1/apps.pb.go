@@ -101,9 +101,14 @@ type AppVersion struct {
 	// The SHA-256 hash of the line that the application printed, in hexadecimal.
 	Hash string `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
 	// An encoded writ.app.v1.Manifest, with descriptors.
-	Manifest      []byte `protobuf:"bytes,2,opt,name=manifest,proto3" json:"manifest,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Manifest []byte `protobuf:"bytes,2,opt,name=manifest,proto3" json:"manifest,omitempty"`
+	// The nodes use the options of writ.schema.v1 in the manifest. It needs format 7.
+	Typed bool `protobuf:"varint,3,opt,name=typed,proto3" json:"typed,omitempty"`
+	// The hashes that libraries before 0.6.0 gave the same declarations. Their workers run this version too. It needs
+	// format 7.
+	EquivalentHashes []string `protobuf:"bytes,4,rep,name=equivalent_hashes,json=equivalentHashes,proto3" json:"equivalent_hashes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *AppVersion) Reset() {
@@ -146,6 +151,20 @@ func (x *AppVersion) GetHash() string {
 func (x *AppVersion) GetManifest() []byte {
 	if x != nil {
 		return x.Manifest
+	}
+	return nil
+}
+
+func (x *AppVersion) GetTyped() bool {
+	if x != nil {
+		return x.Typed
+	}
+	return false
+}
+
+func (x *AppVersion) GetEquivalentHashes() []string {
+	if x != nil {
+		return x.EquivalentHashes
 	}
 	return nil
 }
@@ -543,11 +562,13 @@ const file_writ_node_v1_apps_proto_rawDesc = "" +
 	"\acurrent\x18\x02 \x01(\v2\x18.writ.node.v1.AppVersionR\acurrent\x12,\n" +
 	"\x04next\x18\x03 \x01(\v2\x18.writ.node.v1.AppVersionR\x04next\x12\x1f\n" +
 	"\vmin_workers\x18\x04 \x01(\rR\n" +
-	"minWorkers\"<\n" +
+	"minWorkers\"\x7f\n" +
 	"\n" +
 	"AppVersion\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\tR\x04hash\x12\x1a\n" +
-	"\bmanifest\x18\x02 \x01(\fR\bmanifest\"\xb8\x01\n" +
+	"\bmanifest\x18\x02 \x01(\fR\bmanifest\x12\x14\n" +
+	"\x05typed\x18\x03 \x01(\bR\x05typed\x12+\n" +
+	"\x11equivalent_hashes\x18\x04 \x03(\tR\x10equivalentHashes\"\xb8\x01\n" +
 	"\rDeployRequest\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x124\n" +
 	"\aversion\x18\x02 \x01(\v2\x18.writ.node.v1.AppVersionH\x00R\aversion\x12\x18\n" +

@@ -573,6 +573,7 @@ type StoredPart struct {
 	Kinds map[string]*KindStorage `protobuf:"bytes,1,rep,name=kinds,proto3" json:"kinds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Unset at the end.
 	Next          *UsagePlace `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
+	BadValues     *BadValues  `protobuf:"bytes,3,opt,name=bad_values,json=badValues,proto3" json:"bad_values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -617,6 +618,13 @@ func (x *StoredPart) GetKinds() map[string]*KindStorage {
 func (x *StoredPart) GetNext() *UsagePlace {
 	if x != nil {
 		return x.Next
+	}
+	return nil
+}
+
+func (x *StoredPart) GetBadValues() *BadValues {
+	if x != nil {
+		return x.BadValues
 	}
 	return nil
 }
@@ -1355,11 +1363,13 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x1b.writ.node.v1.TenantStorageR\x05value:\x028\x01\"z\n" +
 	"\fSearchStored\x12:\n" +
 	"\arequest\x18\x01 \x01(\v2 .writ.node.v1.CountStoredRequestR\arequest\x12.\n" +
-	"\x05after\x18\x02 \x01(\v2\x18.writ.node.v1.UsagePlaceR\x05after\"\xca\x01\n" +
+	"\x05after\x18\x02 \x01(\v2\x18.writ.node.v1.UsagePlaceR\x05after\"\x82\x02\n" +
 	"\n" +
 	"StoredPart\x129\n" +
 	"\x05kinds\x18\x01 \x03(\v2#.writ.node.v1.StoredPart.KindsEntryR\x05kinds\x12,\n" +
-	"\x04next\x18\x02 \x01(\v2\x18.writ.node.v1.UsagePlaceR\x04next\x1aS\n" +
+	"\x04next\x18\x02 \x01(\v2\x18.writ.node.v1.UsagePlaceR\x04next\x126\n" +
+	"\n" +
+	"bad_values\x18\x03 \x01(\v2\x17.writ.node.v1.BadValuesR\tbadValues\x1aS\n" +
 	"\n" +
 	"KindsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
@@ -1460,13 +1470,14 @@ var file_writ_node_v1_catalog_proto_goTypes = []any{
 	(*v1.GetProjectionRequest)(nil), // 20: writ.v1.GetProjectionRequest
 	(*SearchCommands)(nil),          // 21: writ.node.v1.SearchCommands
 	(*CountStoredRequest)(nil),      // 22: writ.node.v1.CountStoredRequest
-	(*v1.Selection)(nil),            // 23: writ.v1.Selection
-	(*v1.Entity)(nil),               // 24: writ.v1.Entity
-	(*v1.ShowResponse)(nil),         // 25: writ.v1.ShowResponse
-	(*v1.ReadJournalResponse)(nil),  // 26: writ.v1.ReadJournalResponse
-	(*CommandsPart)(nil),            // 27: writ.node.v1.CommandsPart
-	(*TenantStorage)(nil),           // 28: writ.node.v1.TenantStorage
-	(*KindStorage)(nil),             // 29: writ.node.v1.KindStorage
+	(*BadValues)(nil),               // 23: writ.node.v1.BadValues
+	(*v1.Selection)(nil),            // 24: writ.v1.Selection
+	(*v1.Entity)(nil),               // 25: writ.v1.Entity
+	(*v1.ShowResponse)(nil),         // 26: writ.v1.ShowResponse
+	(*v1.ReadJournalResponse)(nil),  // 27: writ.v1.ReadJournalResponse
+	(*CommandsPart)(nil),            // 28: writ.node.v1.CommandsPart
+	(*TenantStorage)(nil),           // 29: writ.node.v1.TenantStorage
+	(*KindStorage)(nil),             // 30: writ.node.v1.KindStorage
 }
 var file_writ_node_v1_catalog_proto_depIdxs = []int32{
 	7,  // 0: writ.node.v1.SearchRequest.list:type_name -> writ.node.v1.SearchList
@@ -1485,28 +1496,29 @@ var file_writ_node_v1_catalog_proto_depIdxs = []int32{
 	3,  // 13: writ.node.v1.SearchStored.after:type_name -> writ.node.v1.UsagePlace
 	16, // 14: writ.node.v1.StoredPart.kinds:type_name -> writ.node.v1.StoredPart.KindsEntry
 	3,  // 15: writ.node.v1.StoredPart.next:type_name -> writ.node.v1.UsagePlace
-	23, // 16: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
-	8,  // 17: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
-	10, // 18: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
-	10, // 19: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
-	24, // 20: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
-	8,  // 21: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
-	25, // 22: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
-	10, // 23: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
-	4,  // 24: writ.node.v1.SearchResponse.usage:type_name -> writ.node.v1.SearchUsage
-	6,  // 25: writ.node.v1.SearchResponse.stored:type_name -> writ.node.v1.StoredPart
-	26, // 26: writ.node.v1.SearchResponse.journal:type_name -> writ.v1.ReadJournalResponse
-	13, // 27: writ.node.v1.SearchResponse.projection:type_name -> writ.node.v1.ProjectionPart
-	27, // 28: writ.node.v1.SearchResponse.commands:type_name -> writ.node.v1.CommandsPart
-	2,  // 29: writ.node.v1.SearchResponse.groups:type_name -> writ.node.v1.GroupsPart
-	17, // 30: writ.node.v1.ProjectionPart.shown:type_name -> writ.node.v1.ProjectionPart.ShownEntry
-	28, // 31: writ.node.v1.SearchUsage.TenantsEntry.value:type_name -> writ.node.v1.TenantStorage
-	29, // 32: writ.node.v1.StoredPart.KindsEntry.value:type_name -> writ.node.v1.KindStorage
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	23, // 16: writ.node.v1.StoredPart.bad_values:type_name -> writ.node.v1.BadValues
+	24, // 17: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
+	8,  // 18: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
+	10, // 19: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
+	10, // 20: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
+	25, // 21: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
+	8,  // 22: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
+	26, // 23: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
+	10, // 24: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
+	4,  // 25: writ.node.v1.SearchResponse.usage:type_name -> writ.node.v1.SearchUsage
+	6,  // 26: writ.node.v1.SearchResponse.stored:type_name -> writ.node.v1.StoredPart
+	27, // 27: writ.node.v1.SearchResponse.journal:type_name -> writ.v1.ReadJournalResponse
+	13, // 28: writ.node.v1.SearchResponse.projection:type_name -> writ.node.v1.ProjectionPart
+	28, // 29: writ.node.v1.SearchResponse.commands:type_name -> writ.node.v1.CommandsPart
+	2,  // 30: writ.node.v1.SearchResponse.groups:type_name -> writ.node.v1.GroupsPart
+	17, // 31: writ.node.v1.ProjectionPart.shown:type_name -> writ.node.v1.ProjectionPart.ShownEntry
+	29, // 32: writ.node.v1.SearchUsage.TenantsEntry.value:type_name -> writ.node.v1.TenantStorage
+	30, // 33: writ.node.v1.StoredPart.KindsEntry.value:type_name -> writ.node.v1.KindStorage
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_catalog_proto_init() }

@@ -36,6 +36,10 @@ type RepairEntityRequest struct {
 	// If set, entries replaces the content of all tables. Otherwise the tables are kept.
 	ReplaceTables bool          `protobuf:"varint,5,opt,name=replace_tables,json=replaceTables,proto3" json:"replace_tables,omitempty"`
 	Entries       []*TableEntry `protobuf:"bytes,6,rep,name=entries,proto3" json:"entries,omitempty"`
+	// Instead of the three fields above: replace this one table entry, or remove it if it has no value.
+	Entry *TableEntry `protobuf:"bytes,7,opt,name=entry,proto3" json:"entry,omitempty"`
+	// Instead of the four fields above: delete the entity.
+	Delete        bool `protobuf:"varint,8,opt,name=delete,proto3" json:"delete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -110,6 +114,20 @@ func (x *RepairEntityRequest) GetEntries() []*TableEntry {
 		return x.Entries
 	}
 	return nil
+}
+
+func (x *RepairEntityRequest) GetEntry() *TableEntry {
+	if x != nil {
+		return x.Entry
+	}
+	return nil
+}
+
+func (x *RepairEntityRequest) GetDelete() bool {
+	if x != nil {
+		return x.Delete
+	}
+	return false
 }
 
 // TableEntry is one entry of an entity's table.
@@ -335,7 +353,7 @@ var File_writ_node_v1_repair_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_repair_proto_rawDesc = "" +
 	"\n" +
-	"\x19writ/node/v1/repair.proto\x12\fwrit.node.v1\x1a\x1bwrit/record/v1/record.proto\"\x97\x02\n" +
+	"\x19writ/node/v1/repair.proto\x12\fwrit.node.v1\x1a\x1bwrit/record/v1/record.proto\"\xdf\x02\n" +
 	"\x13RepairEntityRequest\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\"\n" +
 	"\n" +
@@ -343,7 +361,9 @@ const file_writ_node_v1_repair_proto_rawDesc = "" +
 	"\x06origin\x18\x03 \x01(\tR\x06origin\x12-\n" +
 	"\x05state\x18\x04 \x01(\v2\x17.writ.record.v1.PayloadR\x05state\x12%\n" +
 	"\x0ereplace_tables\x18\x05 \x01(\bR\rreplaceTables\x122\n" +
-	"\aentries\x18\x06 \x03(\v2\x18.writ.node.v1.TableEntryR\aentriesB\r\n" +
+	"\aentries\x18\x06 \x03(\v2\x18.writ.node.v1.TableEntryR\aentries\x12.\n" +
+	"\x05entry\x18\a \x01(\v2\x18.writ.node.v1.TableEntryR\x05entry\x12\x16\n" +
+	"\x06delete\x18\b \x01(\bR\x06deleteB\r\n" +
 	"\v_if_version\"c\n" +
 	"\n" +
 	"TableEntry\x12\x14\n" +
@@ -386,20 +406,21 @@ var file_writ_node_v1_repair_proto_goTypes = []any{
 	(*v1.Payload)(nil),           // 5: writ.record.v1.Payload
 }
 var file_writ_node_v1_repair_proto_depIdxs = []int32{
-	4, // 0: writ.node.v1.RepairEntityRequest.entity:type_name -> writ.record.v1.Ref
-	5, // 1: writ.node.v1.RepairEntityRequest.state:type_name -> writ.record.v1.Payload
-	1, // 2: writ.node.v1.RepairEntityRequest.entries:type_name -> writ.node.v1.TableEntry
-	5, // 3: writ.node.v1.TableEntry.value:type_name -> writ.record.v1.Payload
-	5, // 4: writ.node.v1.RepairEntityResponse.state_before:type_name -> writ.record.v1.Payload
-	5, // 5: writ.node.v1.RepairEntityResponse.state_after:type_name -> writ.record.v1.Payload
-	3, // 6: writ.node.v1.RepairEntityResponse.entries:type_name -> writ.node.v1.EntryChange
-	5, // 7: writ.node.v1.EntryChange.before:type_name -> writ.record.v1.Payload
-	5, // 8: writ.node.v1.EntryChange.after:type_name -> writ.record.v1.Payload
-	9, // [9:9] is the sub-list for method output_type
-	9, // [9:9] is the sub-list for method input_type
-	9, // [9:9] is the sub-list for extension type_name
-	9, // [9:9] is the sub-list for extension extendee
-	0, // [0:9] is the sub-list for field type_name
+	4,  // 0: writ.node.v1.RepairEntityRequest.entity:type_name -> writ.record.v1.Ref
+	5,  // 1: writ.node.v1.RepairEntityRequest.state:type_name -> writ.record.v1.Payload
+	1,  // 2: writ.node.v1.RepairEntityRequest.entries:type_name -> writ.node.v1.TableEntry
+	1,  // 3: writ.node.v1.RepairEntityRequest.entry:type_name -> writ.node.v1.TableEntry
+	5,  // 4: writ.node.v1.TableEntry.value:type_name -> writ.record.v1.Payload
+	5,  // 5: writ.node.v1.RepairEntityResponse.state_before:type_name -> writ.record.v1.Payload
+	5,  // 6: writ.node.v1.RepairEntityResponse.state_after:type_name -> writ.record.v1.Payload
+	3,  // 7: writ.node.v1.RepairEntityResponse.entries:type_name -> writ.node.v1.EntryChange
+	5,  // 8: writ.node.v1.EntryChange.before:type_name -> writ.record.v1.Payload
+	5,  // 9: writ.node.v1.EntryChange.after:type_name -> writ.record.v1.Payload
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_repair_proto_init() }

@@ -503,7 +503,9 @@ func (x *NodeLoadResponse) GetTenants() map[string]*TenantLoad {
 type CountStoredRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty: all kinds.
-	Kind          string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	// If set, only the values that do not fit these messages are counted. They are encoded as in a ProgramHistory.
+	Descriptors   []byte `protobuf:"bytes,2,opt,name=descriptors,proto3" json:"descriptors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -545,10 +547,19 @@ func (x *CountStoredRequest) GetKind() string {
 	return ""
 }
 
+func (x *CountStoredRequest) GetDescriptors() []byte {
+	if x != nil {
+		return x.Descriptors
+	}
+	return nil
+}
+
 // CountStoredResponse is not a snapshot: entities may change during the count.
 type CountStoredResponse struct {
-	state         protoimpl.MessageState  `protogen:"open.v1"`
-	Kinds         map[string]*KindStorage `protobuf:"bytes,1,rep,name=kinds,proto3" json:"kinds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	state protoimpl.MessageState  `protogen:"open.v1"`
+	Kinds map[string]*KindStorage `protobuf:"bytes,1,rep,name=kinds,proto3" json:"kinds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Set if the request has descriptors, unless the node runs a version before 0.6.0.
+	BadValues     *BadValues `protobuf:"bytes,2,opt,name=bad_values,json=badValues,proto3" json:"bad_values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -590,6 +601,164 @@ func (x *CountStoredResponse) GetKinds() map[string]*KindStorage {
 	return nil
 }
 
+func (x *CountStoredResponse) GetBadValues() *BadValues {
+	if x != nil {
+		return x.BadValues
+	}
+	return nil
+}
+
+// BadValues lists stored values that do not fit the declared types of their fields.
+type BadValues struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of stored messages with such a value, by the field's full name.
+	Counts map[string]uint64 `protobuf:"bytes,1,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The first values, and at least one for each field.
+	Examples      []*BadValue `protobuf:"bytes,2,rep,name=examples,proto3" json:"examples,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BadValues) Reset() {
+	*x = BadValues{}
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BadValues) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BadValues) ProtoMessage() {}
+
+func (x *BadValues) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BadValues.ProtoReflect.Descriptor instead.
+func (*BadValues) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *BadValues) GetCounts() map[string]uint64 {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *BadValues) GetExamples() []*BadValue {
+	if x != nil {
+		return x.Examples
+	}
+	return nil
+}
+
+// BadValue locates a value, without revealing it.
+type BadValue struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Kind   string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Id     string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	// "state", "table NAME", "journal NAME" or "timer".
+	Place string `protobuf:"bytes,4,opt,name=place,proto3" json:"place,omitempty"`
+	// The key of a table entry, the number of a journal entry, or the name of a timer.
+	Key []byte `protobuf:"bytes,5,opt,name=key,proto3" json:"key,omitempty"`
+	// The field's full name.
+	Field         string `protobuf:"bytes,6,opt,name=field,proto3" json:"field,omitempty"`
+	Problem       string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BadValue) Reset() {
+	*x = BadValue{}
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BadValue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BadValue) ProtoMessage() {}
+
+func (x *BadValue) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BadValue.ProtoReflect.Descriptor instead.
+func (*BadValue) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *BadValue) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *BadValue) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *BadValue) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *BadValue) GetPlace() string {
+	if x != nil {
+		return x.Place
+	}
+	return ""
+}
+
+func (x *BadValue) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *BadValue) GetField() string {
+	if x != nil {
+		return x.Field
+	}
+	return ""
+}
+
+func (x *BadValue) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 // KindStorage counts what the entities of one kind store, in all tenants.
 type KindStorage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -609,7 +778,7 @@ type KindStorage struct {
 
 func (x *KindStorage) Reset() {
 	*x = KindStorage{}
-	mi := &file_writ_node_v1_tenants_proto_msgTypes[10]
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -621,7 +790,7 @@ func (x *KindStorage) String() string {
 func (*KindStorage) ProtoMessage() {}
 
 func (x *KindStorage) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_tenants_proto_msgTypes[10]
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -634,7 +803,7 @@ func (x *KindStorage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStorage.ProtoReflect.Descriptor instead.
 func (*KindStorage) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{10}
+	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *KindStorage) GetStates() map[string]uint64 {
@@ -683,7 +852,7 @@ type KindStorage_Table struct {
 
 func (x *KindStorage_Table) Reset() {
 	*x = KindStorage_Table{}
-	mi := &file_writ_node_v1_tenants_proto_msgTypes[16]
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -695,7 +864,7 @@ func (x *KindStorage_Table) String() string {
 func (*KindStorage_Table) ProtoMessage() {}
 
 func (x *KindStorage_Table) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_tenants_proto_msgTypes[16]
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -708,7 +877,7 @@ func (x *KindStorage_Table) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStorage_Table.ProtoReflect.Descriptor instead.
 func (*KindStorage_Table) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{10, 3}
+	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{12, 3}
 }
 
 func (x *KindStorage_Table) GetEntities() map[string]uint64 {
@@ -731,7 +900,7 @@ type KindStorage_Journal struct {
 
 func (x *KindStorage_Journal) Reset() {
 	*x = KindStorage_Journal{}
-	mi := &file_writ_node_v1_tenants_proto_msgTypes[17]
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -743,7 +912,7 @@ func (x *KindStorage_Journal) String() string {
 func (*KindStorage_Journal) ProtoMessage() {}
 
 func (x *KindStorage_Journal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_tenants_proto_msgTypes[17]
+	mi := &file_writ_node_v1_tenants_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -756,7 +925,7 @@ func (x *KindStorage_Journal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStorage_Journal.ProtoReflect.Descriptor instead.
 func (*KindStorage_Journal) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{10, 4}
+	return file_writ_node_v1_tenants_proto_rawDescGZIP(), []int{12, 4}
 }
 
 func (x *KindStorage_Journal) GetEntries() map[string]uint64 {
@@ -813,15 +982,32 @@ const file_writ_node_v1_tenants_proto_rawDesc = "" +
 	"\atenants\x18\x01 \x03(\v2+.writ.node.v1.NodeLoadResponse.TenantsEntryR\atenants\x1aT\n" +
 	"\fTenantsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.TenantLoadR\x05value:\x028\x01\"(\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.TenantLoadR\x05value:\x028\x01\"J\n" +
 	"\x12CountStoredRequest\x12\x12\n" +
-	"\x04kind\x18\x01 \x01(\tR\x04kind\"\xae\x01\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12 \n" +
+	"\vdescriptors\x18\x02 \x01(\fR\vdescriptors\"\xe6\x01\n" +
 	"\x13CountStoredResponse\x12B\n" +
-	"\x05kinds\x18\x01 \x03(\v2,.writ.node.v1.CountStoredResponse.KindsEntryR\x05kinds\x1aS\n" +
+	"\x05kinds\x18\x01 \x03(\v2,.writ.node.v1.CountStoredResponse.KindsEntryR\x05kinds\x126\n" +
+	"\n" +
+	"bad_values\x18\x02 \x01(\v2\x17.writ.node.v1.BadValuesR\tbadValues\x1aS\n" +
 	"\n" +
 	"KindsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
-	"\x05value\x18\x02 \x01(\v2\x19.writ.node.v1.KindStorageR\x05value:\x028\x01\"\xd1\x06\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.writ.node.v1.KindStorageR\x05value:\x028\x01\"\xb7\x01\n" +
+	"\tBadValues\x12;\n" +
+	"\x06counts\x18\x01 \x03(\v2#.writ.node.v1.BadValues.CountsEntryR\x06counts\x122\n" +
+	"\bexamples\x18\x02 \x03(\v2\x16.writ.node.v1.BadValueR\bexamples\x1a9\n" +
+	"\vCountsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x9e\x01\n" +
+	"\bBadValue\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\x14\n" +
+	"\x05place\x18\x04 \x01(\tR\x05place\x12\x10\n" +
+	"\x03key\x18\x05 \x01(\fR\x03key\x12\x14\n" +
+	"\x05field\x18\x06 \x01(\tR\x05field\x12\x18\n" +
+	"\aproblem\x18\a \x01(\tR\aproblem\"\xd1\x06\n" +
 	"\vKindStorage\x12=\n" +
 	"\x06states\x18\x01 \x03(\v2%.writ.node.v1.KindStorage.StatesEntryR\x06states\x12=\n" +
 	"\x06tables\x18\x02 \x03(\v2%.writ.node.v1.KindStorage.TablesEntryR\x06tables\x12\x1f\n" +
@@ -867,7 +1053,7 @@ func file_writ_node_v1_tenants_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_tenants_proto_rawDescData
 }
 
-var file_writ_node_v1_tenants_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_writ_node_v1_tenants_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_writ_node_v1_tenants_proto_goTypes = []any{
 	(*ListTenantsRequest)(nil),   // 0: writ.node.v1.ListTenantsRequest
 	(*ListTenantsResponse)(nil),  // 1: writ.node.v1.ListTenantsResponse
@@ -879,48 +1065,54 @@ var file_writ_node_v1_tenants_proto_goTypes = []any{
 	(*NodeLoadResponse)(nil),     // 7: writ.node.v1.NodeLoadResponse
 	(*CountStoredRequest)(nil),   // 8: writ.node.v1.CountStoredRequest
 	(*CountStoredResponse)(nil),  // 9: writ.node.v1.CountStoredResponse
-	(*KindStorage)(nil),          // 10: writ.node.v1.KindStorage
-	nil,                          // 11: writ.node.v1.NodeLoadResponse.TenantsEntry
-	nil,                          // 12: writ.node.v1.CountStoredResponse.KindsEntry
-	nil,                          // 13: writ.node.v1.KindStorage.StatesEntry
-	nil,                          // 14: writ.node.v1.KindStorage.TablesEntry
-	nil,                          // 15: writ.node.v1.KindStorage.JournalsEntry
-	(*KindStorage_Table)(nil),    // 16: writ.node.v1.KindStorage.Table
-	(*KindStorage_Journal)(nil),  // 17: writ.node.v1.KindStorage.Journal
-	nil,                          // 18: writ.node.v1.KindStorage.Table.EntitiesEntry
-	nil,                          // 19: writ.node.v1.KindStorage.Journal.EntriesEntry
-	(*FindCommandsRequest)(nil),  // 20: writ.node.v1.FindCommandsRequest
-	(*FindCommandsResponse)(nil), // 21: writ.node.v1.FindCommandsResponse
+	(*BadValues)(nil),            // 10: writ.node.v1.BadValues
+	(*BadValue)(nil),             // 11: writ.node.v1.BadValue
+	(*KindStorage)(nil),          // 12: writ.node.v1.KindStorage
+	nil,                          // 13: writ.node.v1.NodeLoadResponse.TenantsEntry
+	nil,                          // 14: writ.node.v1.CountStoredResponse.KindsEntry
+	nil,                          // 15: writ.node.v1.BadValues.CountsEntry
+	nil,                          // 16: writ.node.v1.KindStorage.StatesEntry
+	nil,                          // 17: writ.node.v1.KindStorage.TablesEntry
+	nil,                          // 18: writ.node.v1.KindStorage.JournalsEntry
+	(*KindStorage_Table)(nil),    // 19: writ.node.v1.KindStorage.Table
+	(*KindStorage_Journal)(nil),  // 20: writ.node.v1.KindStorage.Journal
+	nil,                          // 21: writ.node.v1.KindStorage.Table.EntitiesEntry
+	nil,                          // 22: writ.node.v1.KindStorage.Journal.EntriesEntry
+	(*FindCommandsRequest)(nil),  // 23: writ.node.v1.FindCommandsRequest
+	(*FindCommandsResponse)(nil), // 24: writ.node.v1.FindCommandsResponse
 }
 var file_writ_node_v1_tenants_proto_depIdxs = []int32{
 	2,  // 0: writ.node.v1.ListTenantsResponse.tenants:type_name -> writ.node.v1.TenantUse
 	3,  // 1: writ.node.v1.TenantUse.stored:type_name -> writ.node.v1.TenantStorage
 	4,  // 2: writ.node.v1.TenantUse.load:type_name -> writ.node.v1.TenantLoad
 	5,  // 3: writ.node.v1.TenantUse.limits:type_name -> writ.node.v1.TenantLimits
-	11, // 4: writ.node.v1.NodeLoadResponse.tenants:type_name -> writ.node.v1.NodeLoadResponse.TenantsEntry
-	12, // 5: writ.node.v1.CountStoredResponse.kinds:type_name -> writ.node.v1.CountStoredResponse.KindsEntry
-	13, // 6: writ.node.v1.KindStorage.states:type_name -> writ.node.v1.KindStorage.StatesEntry
-	14, // 7: writ.node.v1.KindStorage.tables:type_name -> writ.node.v1.KindStorage.TablesEntry
-	15, // 8: writ.node.v1.KindStorage.journals:type_name -> writ.node.v1.KindStorage.JournalsEntry
-	4,  // 9: writ.node.v1.NodeLoadResponse.TenantsEntry.value:type_name -> writ.node.v1.TenantLoad
-	10, // 10: writ.node.v1.CountStoredResponse.KindsEntry.value:type_name -> writ.node.v1.KindStorage
-	16, // 11: writ.node.v1.KindStorage.TablesEntry.value:type_name -> writ.node.v1.KindStorage.Table
-	17, // 12: writ.node.v1.KindStorage.JournalsEntry.value:type_name -> writ.node.v1.KindStorage.Journal
-	18, // 13: writ.node.v1.KindStorage.Table.entities:type_name -> writ.node.v1.KindStorage.Table.EntitiesEntry
-	19, // 14: writ.node.v1.KindStorage.Journal.entries:type_name -> writ.node.v1.KindStorage.Journal.EntriesEntry
-	0,  // 15: writ.node.v1.TenantService.ListTenants:input_type -> writ.node.v1.ListTenantsRequest
-	6,  // 16: writ.node.v1.TenantService.NodeLoad:input_type -> writ.node.v1.NodeLoadRequest
-	8,  // 17: writ.node.v1.TenantService.CountStored:input_type -> writ.node.v1.CountStoredRequest
-	20, // 18: writ.node.v1.TenantService.FindCommands:input_type -> writ.node.v1.FindCommandsRequest
-	1,  // 19: writ.node.v1.TenantService.ListTenants:output_type -> writ.node.v1.ListTenantsResponse
-	7,  // 20: writ.node.v1.TenantService.NodeLoad:output_type -> writ.node.v1.NodeLoadResponse
-	9,  // 21: writ.node.v1.TenantService.CountStored:output_type -> writ.node.v1.CountStoredResponse
-	21, // 22: writ.node.v1.TenantService.FindCommands:output_type -> writ.node.v1.FindCommandsResponse
-	19, // [19:23] is the sub-list for method output_type
-	15, // [15:19] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	13, // 4: writ.node.v1.NodeLoadResponse.tenants:type_name -> writ.node.v1.NodeLoadResponse.TenantsEntry
+	14, // 5: writ.node.v1.CountStoredResponse.kinds:type_name -> writ.node.v1.CountStoredResponse.KindsEntry
+	10, // 6: writ.node.v1.CountStoredResponse.bad_values:type_name -> writ.node.v1.BadValues
+	15, // 7: writ.node.v1.BadValues.counts:type_name -> writ.node.v1.BadValues.CountsEntry
+	11, // 8: writ.node.v1.BadValues.examples:type_name -> writ.node.v1.BadValue
+	16, // 9: writ.node.v1.KindStorage.states:type_name -> writ.node.v1.KindStorage.StatesEntry
+	17, // 10: writ.node.v1.KindStorage.tables:type_name -> writ.node.v1.KindStorage.TablesEntry
+	18, // 11: writ.node.v1.KindStorage.journals:type_name -> writ.node.v1.KindStorage.JournalsEntry
+	4,  // 12: writ.node.v1.NodeLoadResponse.TenantsEntry.value:type_name -> writ.node.v1.TenantLoad
+	12, // 13: writ.node.v1.CountStoredResponse.KindsEntry.value:type_name -> writ.node.v1.KindStorage
+	19, // 14: writ.node.v1.KindStorage.TablesEntry.value:type_name -> writ.node.v1.KindStorage.Table
+	20, // 15: writ.node.v1.KindStorage.JournalsEntry.value:type_name -> writ.node.v1.KindStorage.Journal
+	21, // 16: writ.node.v1.KindStorage.Table.entities:type_name -> writ.node.v1.KindStorage.Table.EntitiesEntry
+	22, // 17: writ.node.v1.KindStorage.Journal.entries:type_name -> writ.node.v1.KindStorage.Journal.EntriesEntry
+	0,  // 18: writ.node.v1.TenantService.ListTenants:input_type -> writ.node.v1.ListTenantsRequest
+	6,  // 19: writ.node.v1.TenantService.NodeLoad:input_type -> writ.node.v1.NodeLoadRequest
+	8,  // 20: writ.node.v1.TenantService.CountStored:input_type -> writ.node.v1.CountStoredRequest
+	23, // 21: writ.node.v1.TenantService.FindCommands:input_type -> writ.node.v1.FindCommandsRequest
+	1,  // 22: writ.node.v1.TenantService.ListTenants:output_type -> writ.node.v1.ListTenantsResponse
+	7,  // 23: writ.node.v1.TenantService.NodeLoad:output_type -> writ.node.v1.NodeLoadResponse
+	9,  // 24: writ.node.v1.TenantService.CountStored:output_type -> writ.node.v1.CountStoredResponse
+	24, // 25: writ.node.v1.TenantService.FindCommands:output_type -> writ.node.v1.FindCommandsResponse
+	22, // [22:26] is the sub-list for method output_type
+	18, // [18:22] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_tenants_proto_init() }
@@ -935,7 +1127,7 @@ func file_writ_node_v1_tenants_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_tenants_proto_rawDesc), len(file_writ_node_v1_tenants_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,116 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+
+	"writ/actors/entity"
+	"writ/actors/source"
+	"writ/internal/kinds/apps"
+	"writ/internal/kinds/apps/manifest"
+	"writ/internal/kinds/schema"
+	"writ/internal/tools/adminclient"
+	"writ/internal/tools/deploycheck"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// entitiesCheckCommand lists the stored values that do not fit the declared types of their fields.
+type entitiesCheckCommand struct {
+	target `embed:""`
+
+	Kind    string      `required:"" help:"Kind of the entities, e.g. order. If it is compiled into this binary, this binary's types apply."`
+	JSON    bool        `name:"json" help:"Print one JSON object."`
+	Command commandLine `arg:"" optional:"" help:"The command that starts an app's worker, after \"--\". Its types apply instead of the deployed ones."`
+}
+
+// Run implements the subcommand.
+func (c *entitiesCheckCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, kinds definers) error {
+	version, err := c.version(ctx, std, cluster, kinds)
+	if err != nil {
+		return err
+	}
+	if version.GetKinds()[c.Kind] == nil {
+		return usage(`kind %q is not known: see "writ entities types"`, c.Kind)
+	}
+	found, unchecked, err := deploycheck.CheckValues(ctx, cluster, version.GetDescriptors(), []string{c.Kind})
+	switch {
+	case err != nil:
+	case unchecked != "":
+		err = fmt.Errorf("the values were not checked: %s", unchecked)
+	case c.JSON:
+		err = printMessage(std.out, found)
+	default:
+		err = printBadValues(std, found)
+	}
+	if err == nil && len(found.GetExamples()) > 0 {
+		return errSilent
+	}
+	return err
+}
+
+// version returns the version of the program whose types apply.
+func (c *entitiesCheckCommand) version(ctx context.Context, std streams, cluster *adminclient.Cluster, kinds definers) (*nodev1.ProgramHistory, error) {
+	if len(c.Command) > 0 {
+		line, err := manifestOf(ctx, std, c.Command)
+		if err != nil {
+			return nil, err
+		}
+		app, err := manifest.Parse(line)
+		if err != nil {
+			return nil, err
+		}
+		return versionOfApp(&apps.Version{App: app, Definitions: app.Kinds(nil)})
+	}
+	if registry, err := source.NewRegistry(kinds...); err == nil && registry.Kind(c.Kind) != nil {
+		return schema.Version(registry, schema.Compiled)
+	}
+	res, err := appsAdmin(cluster).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
+	_, program := schema.Load(res.GetHistory()).Kind(c.Kind)
+	if err != nil || program == schema.Compiled {
+		return res.GetHistory().GetPrograms()[program], err
+	}
+	// Use the manifest, because the history lacks the types until the nodes use them.
+	app, err := findApp(ctx, cluster, program)
+	if err != nil {
+		return nil, err
+	}
+	current, err := apps.LoadDeclared(app.GetCurrent())
+	if err != nil {
+		return nil, err
+	}
+	if !current.HasTypes() {
+		fmt.Fprintln(std.err, `warning: the deployed version declares no types; to check against a new one, add "-- COMMAND"`)
+	}
+	return versionOfApp(current)
+}
+
+func versionOfApp(v *apps.Version) (*nodev1.ProgramHistory, error) {
+	registry, err := apps.Builder{NewRegistry: entity.NewRegistry}.Build(v)
+	if err != nil {
+		return nil, err
+	}
+	return schema.Version(registry, v.Name)
+}
+
+func printBadValues(std streams, found *nodev1.BadValues) error {
+	table, total := newTable(std.out), 0
+	for _, n := range found.GetCounts() {
+		total += int(n)
+	}
+	if total > 0 {
+		fmt.Fprintln(table, "TENANT\tID\tPLACE\tPROBLEM")
+	}
+	for _, v := range found.GetExamples() {
+		place := v.GetPlace()
+		if len(v.GetKey()) > 0 {
+			place += " " + strconv.Quote(string(v.GetKey()))
+		}
+		_ = row(table, v.GetTenant(), v.GetId(), place, v.GetProblem()) // Flush returns any error
+	}
+	fmt.Fprintf(table, "%s.\n", count(total, "bad value"))
+	if listed := len(found.GetExamples()); listed < total {
+		fmt.Fprintf(table, "Only %d are listed. Correct them, and run the command again.\n", listed)
+	}
+	return table.Flush()
+}

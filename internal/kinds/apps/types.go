@@ -1,0 +1,85 @@
+package apps
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/base/format"
+	"writ/internal/kinds/apps/manifest"
+	"writ/internal/kinds/schema"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// maxEquivalent limits AppVersion.EquivalentHashes.
+const maxEquivalent = 4
+
+// withTypes returns a version whose field types count, even if the nodes do not use them.
+func withTypes(stored *nodev1.AppVersion) *nodev1.AppVersion {
+	return &nodev1.AppVersion{Hash: stored.GetHash(), Manifest: stored.GetManifest(), Typed: true}
+}
+
+// LoadDeclared is like [Load] without a runner, but keeps the types of fields even if the nodes do not use them.
+func LoadDeclared(stored *nodev1.AppVersion) (*Version, error) { return Load(withTypes(stored), nil) }
+
+// Replaces reports whether deploying the version would change an app whose current version, if any, is given.
+func (v *Version) Replaces(current *nodev1.AppVersion) bool {
+	return v.Hash != current.GetHash() || v.HasTypes() && !current.GetTyped()
+}
+
+// Judge reports what would change if the version, whose kinds the registry has, replaced the current one, if any.
+// It also returns the version as that cluster can store it.
+func (v *Version) Judge(c schema.Cluster, registry *entity.Registry, current *nodev1.AppVersion) (*schema.Report, *nodev1.AppVersion, error) {
+	stored, err := v.storedIn(c.Format)
+	if err != nil {
+		return nil, nil, err
+	}
+	if was, err := LoadDeclared(current); err == nil { // a deploy may replace a version that cannot be loaded
+		c.OtherLibrary, c.SameDeclarations = was.LibraryDeclaresTypes() != v.LibraryDeclaresTypes(), v.Restates(was.App)
+		if was.HasTypes() && !current.GetTyped() {
+			c.History = schemaWith(c.History, v.Name, withTypes(current))
+		}
+	}
+	report, err := c.Judge(v.Name, registry)
+	if err != nil {
+		return nil, nil, err
+	}
+	if v.HasTypes() && !stored.GetTyped() {
+		report.Add(schema.Change{Subject: "app " + v.Name, Text: `the nodes do not use the types of its fields yet; after "writ cluster upgrade", deploy it again`})
+	}
+	if c.SameDeclarations && c.Format >= format.FieldTypes && !slices.ContainsFunc(report.Changes, func(c schema.Change) bool { return c.Breaks }) {
+		all := append([]string{current.GetHash()}, current.GetEquivalentHashes()...)
+		stored.EquivalentHashes = all[:min(len(all), maxEquivalent)]
+	}
+	return report, stored, nil
+}
+
+// storedIn returns the version in a form that all nodes of a cluster read alike.
+func (v *Version) storedIn(active uint32) (*nodev1.AppVersion, error) {
+	app := *v.App
+	if active < format.FieldTypes && proto.Size(app.Manifest) > manifest.MaxBytes { // version 0.5.0 counts the types too
+		app.Manifest = manifest.WithoutTypes(app.Manifest)
+	}
+	stored, err := Stored(&app)
+	if err != nil {
+		return nil, err
+	}
+	stored.Typed = stored.GetTyped() && active >= format.FieldTypes
+	loaded, err := Load(stored, nil)
+	if err != nil {
+		return nil, err
+	}
+	return stored, loaded.CheckFormat(active) // a dry run never reaches the meta leader, which checks it too
+}
+
+// Equivalent reports whether the workers of an earlier manifest can run the version of an app that has a hash.
+func (s *Set) Equivalent(app, hash, earlier string) bool {
+	view := s.view.Load()
+	for _, v := range []*Version{view.current[app], view.next[app]} {
+		if v != nil && v.Hash == hash && slices.Contains(v.stored.GetEquivalentHashes(), earlier) {
+			return true
+		}
+	}
+	return false
+}
