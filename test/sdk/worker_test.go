@@ -37,6 +37,8 @@ func TestWorkers(t *testing.T) {
 		./python offline_test.py
 		./python kits_test.py
 		node kits_test.mjs
+		./python types_test.py
+		node types_test.mjs
 		./python strict_test.py
 		node strict_test.mjs
 		example() { sed -n '/^'"$2"'[a-z]/,/^'"$2"'$/p' "$OLDPWD/../../docs/reference/$1.md" | grep -v "^$2"; }

@@ -12,6 +12,7 @@ from ._async import AsyncClient
 from ._codec import marshal, unmarshal
 from ._context import Address, Answer, Caller, Code, Context, Ignore, Invalid, Journal, NotYet, Pending, Reject, Table
 from ._cron import check_calendar
+from ._declarations import FormerNames, Required
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._functions import SinkCall
 from ._json import Json, decode
@@ -33,6 +34,7 @@ __all__ = [
     "Context",
     "Empty",
     "Entity",
+    "FormerNames",
     "Ignore",
     "Invalid",
     "Journal",
@@ -48,6 +50,7 @@ __all__ = [
     "Reject",
     "RejectedError",
     "Reply",
+    "Required",
     "Selection",
     "Sink",
     "SinkCall",

@@ -12,13 +12,15 @@ from pathlib import Path
 from typing import TypeVar, cast
 
 from . import _protocol as wire
+from ._canonical import canonical_entries, sorted_entries
 from ._checks import check_result
 from ._codec import marshal, unmarshal
 from ._context import Changes, Context, Refusal
 from ._kind import Kind, seconds
 from ._mistakes import Unawaited
+from ._protos import former_proto_files, proto_files
 from ._retry import Cluster, log
-from ._schema import declared_types, proto_files
+from ._schema import declared_types
 from ._worker import Worker
 
 S = TypeVar("S")
@@ -74,7 +76,7 @@ class App:
 
     def manifest(self) -> str:
         """Returns the line of JSON that "writ deploy" stores. Its hash identifies this version of the app."""
-        return self._manifest(lambda entries: sorted(entries, key=lambda entry: json.dumps(entry, sort_keys=True)))
+        return self._manifest(canonical_entries, proto_files(self.name, self._types()))
 
     def run(self, nodes: Sequence[str] = (), *, token: str | None = None, tls: ssl.SSLContext | None = None) -> None:
         """Runs the handlers for a cluster until SIGTERM or Ctrl-C. Call it in the main thread.
@@ -95,14 +97,22 @@ class App:
             worker._start()
         return worker
 
-    def _manifest(self, arrange: Callable[[list[object]], list[object]]) -> str:
+    def _types(self) -> dict[str, type]:
         types = declared_types(self.name, self._messages.union(*(k._messages for k in self._kinds.values())))
         self._names = set(types)
+        return types
+
+    def _manifests(self) -> list[str]:
+        """Returns the manifest, and then those that versions 0.5.0 and 0.4.0 wrote for the same code."""
+        protos = former_proto_files(self.name, self._types())
+        former = [self._manifest(sorted_entries, protos), self._manifest(list, protos)] if protos else []
+        return list(dict.fromkeys([self.manifest(), *former]))
+
+    def _manifest(self, arrange: Callable[[list[object]], list[object]], protos: dict[str, str]) -> str:
         kinds = [
             {**kind._options, **{section: arrange(entries) for section, entries in kind._lists.items()}}
             for _, kind in sorted(self._kinds.items())
         ]
-        protos = proto_files(self.name, types)
         return json.dumps(dict(app=self.name, protos=protos, emits_to=self._emits_to, kinds=kinds), sort_keys=True)
 
     def _write_manifest(self) -> bool:
@@ -120,7 +130,7 @@ class App:
             tls = ssl.create_default_context(cafile=os.environ["WRIT_CA"])
         nodes = nodes or os.environ.get("WRIT_URL") or ["http://localhost:7401"]
         cluster = Cluster(nodes, token or os.environ.get("WRIT_TOKEN"), None, tls)
-        return Worker(cluster, self.name, self.manifest(), self._manifest(list), self._run_task, self._run_call)
+        return Worker(cluster, self.name, self._manifests(), self._run_task, self._run_call)
 
     def _check_functions(self) -> None:
         in_worker = {name for kind in self._kinds.values() for name in kind._worker_sinks}
@@ -167,7 +177,10 @@ class App:
     def _run_step(self, c: Context) -> wire.Result:
         role, message, result, kind = c._step["handler"], c._step["message"], c._result, self._kinds[c.kind]
         name = f"{c.source.kind} {message['type']}" if role == "answer" else message["type"]
-        state = unmarshal(kind.state, c._stored)
+        try:
+            state = unmarshal(kind.state, c._stored)
+        except ValueError as error:
+            raise ValueError(f'the state cannot be read ({error}): correct it with "writ entities repair"') from None
         try:
             with Unawaited(self._strict):
                 reply = kind._handlers[role, name](c, state, message.get("data", b""))

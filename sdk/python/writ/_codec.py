@@ -78,7 +78,9 @@ def _with_dict(cls: type) -> type:
 
 
 def _put_field(out: bytearray, field: Field, value: object, depth: int) -> None:
-    if field.shape == "plain":
+    if field.shape == "plain" and field.required:
+        _put(out, field.number, field.type, value, depth)
+    elif field.shape == "plain":
         start = len(out)
         _put(out, field.number, field.type, value, depth)
         if field.type.name == "text":  # a member is always written, so that their order can change
@@ -184,6 +186,23 @@ class FieldError(ValueError):
 def unmarshal(cls: type[T], data: bytes) -> T:
     """Decodes a message. Malformed data raises ValueError."""
     return cast(T, _message(cls, data, None, 0))
+
+
+def check_required(cls: type, data: bytes, path: str = "") -> None:
+    """Raises FieldError if an encoded message lacks a required field."""
+    known, given = fields(cls), set()
+    for number, _, raw, _, _ in _records(data):
+        if not (field := known.get(number)):
+            continue
+        if raw != b"" or field.type.name != "text" or "" in map(field.type.to_text, field.type.members):
+            given.add(field.name)
+        if field.type.name == "message" and isinstance(raw, bytes):
+            if field.key:
+                raw = b"".join(part for n, _, part, _, _ in _records(raw) if n == 2 and isinstance(part, bytes))
+            check_required(field.type.cls, raw, f"{path}{field.name}.")
+    for field in known.values():
+        if field.required and field.name not in given:
+            raise FieldError(path + field.name, "is required")
 
 
 def _message(cls: type, data: bytes, earlier: object, depth: int) -> object:

@@ -42,6 +42,9 @@ class Connections:
     def stop(self) -> None:
         self._stopping.set()
 
+    def stopped(self) -> bool:
+        return self._stopping.is_set()
+
     def connected(self) -> bool:
         return bool(self._views)
 

@@ -68,6 +68,8 @@ def _numbered_to_json(message: object) -> dict[str, object]:
             out[f.name] = {key: convert(f.type, item) for key, item in value.items()}
         elif isinstance(value, (list, tuple)):
             out[f.name] = [convert(f.type, item) for item in value]
+        elif f.required:
+            out[f.proto_name()] = convert(f.type, value)
         elif f.shape != "plain" or f.type.name != "text" or f.type.members or str(value) != str(f.zero()):
             out[f.proto_name()] = None if f.shape == "plain" and value == timedelta() else convert(f.type, value)
     return out
@@ -120,10 +122,13 @@ def _decode_fields(cls: type, message: dict[str, Json], path: str) -> object:
     if _numbered(cls) and any(_lacks_plain_mapping(f) for f in fields(cls).values()):
         return _numbered_from_json(cls, message, path)
     hints = typing.get_type_hints(cls)
+    required = {f.name: f for f in fields(cls).values() if f.required} if _numbered(cls) else {}
     values = {}
     for field in dataclasses.fields(cls):
         has_default = field.default is not dataclasses.MISSING or field.default_factory is not dataclasses.MISSING
-        if field.name in message or not has_default:
+        if field.name in required and message.get(field.name) is None:  # it was stored before it was required
+            values[field.name] = required[field.name].zero()
+        elif field.name in message or not has_default:
             values[field.name] = _decode(hints[field.name], message.get(field.name), f"{path}.{field.name}")
     late = {f.name: values.pop(f.name) for f in dataclasses.fields(cls) if not f.init and f.name in values}
     decoded = cls(**values)

@@ -12,6 +12,8 @@ from decimal import Decimal
 from typing import Annotated, Literal, NamedTuple, Union
 from uuid import UUID
 
+from ._declarations import Required, former_names
+
 INTEGERS = {
     **dict.fromkeys(("int32", "sint32", "sfixed32"), range(-(2**31), 2**31)),
     **dict.fromkeys(("int64", "sint64", "sfixed64"), range(-(2**63), 2**63)),
@@ -21,7 +23,6 @@ INTEGERS = {
 _SCALARS: dict[object, str] = {int: "int64", float: "double", bool: "bool", str: "string", bytes: "bytes"}
 _ZEROS: dict[str, object] = {"double": 0.0, "float": 0.0, "bool": False, "string": "", "bytes": b""}
 _TEXT_ZEROS: dict[object, object] = {Decimal: Decimal(0), date: date.min, UUID: UUID(int=0)}
-_WELL_KNOWN = {"timestamp": "google.protobuf.Timestamp", "duration": "google.protobuf.Duration"}
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
@@ -34,6 +35,8 @@ class Type(NamedTuple):
     name: str
     cls: type
     members: tuple[object, ...] = ()
+    default: int = 0  # an index into members
+    former_names: tuple[tuple[str, str], ...] = ()  # pairs of a former and a current value
 
     def zero(self) -> object:
         if self.name in _ZEROS:
@@ -41,7 +44,7 @@ class Type(NamedTuple):
         if self.name == "message":
             return new(self.cls)
         if self.name == "text":
-            return self.members[0] if self.members else _TEXT_ZEROS[self.cls]
+            return self.members[self.default] if self.members else _TEXT_ZEROS[self.cls]
         if self.name == "timestamp":
             return datetime.fromisoformat("1970-01-01T00:00:00+00:00")
         return self.cls(0)
@@ -60,6 +63,7 @@ class Type(NamedTuple):
 
     def from_text(self, text: str) -> object:
         if self.members:
+            text = next((value for former, value in self.former_names if former == text), text)
             return next((m for m in self.members if self.to_text(m) == text), text or self.zero())
         if not text:
             return self.zero()
@@ -79,6 +83,7 @@ class Field(NamedTuple):
     shape: Literal["plain", "optional", "repeated", "map", "variant"]
     type: Type
     key: Type | None = None
+    required: bool = False
 
     def zero(self) -> object:
         if self.shape == "plain":
@@ -136,6 +141,8 @@ def fields(cls: type) -> dict[int, Field]:
             for field in _fields(declared.name, hints[declared.name], cls):
                 if field.number in found:
                     raise TypeError(f"its number {field.number} also belongs to {found[field.number].name}")
+                if field.shape == "plain" and default in field.type.members:
+                    field = field._replace(type=field.type._replace(default=field.type.members.index(default)))
                 if default is not dataclasses.MISSING and default != field.zero():
                     raise TypeError(f"a stored message cannot keep the default {default!r}: use {field.zero()!r}")
                 found[field.number] = field
@@ -152,22 +159,31 @@ def _fields(name: str, hint: object, owner: type) -> list[Field]:
         return [_field(name, hint, owner)]
     variants = []
     for option in options:
-        inner, number, scalar = _annotation(name, option, owner)
-        variants.append(Field(name, number, "variant", _type(inner, scalar, owner)))
+        inner, number, notes = _annotation(name, option, owner)
+        variants.append(Field(name, number, "variant", _annotated_type(inner, notes, owner), None, _required(notes)))
     if len({variant.type.cls for variant in variants}) < len(variants):
         raise TypeError("the variants of a union need different classes")
     if types.NoneType not in typing.get_args(hint):
         raise TypeError("a union can be absent, so add | None")
-    return variants
+    return [variant._replace(required=any(v.required for v in variants)) for variant in variants]
 
 
-def _annotation(name: str, hint: object, owner: type) -> tuple[object, int, str | None]:
-    """Returns the type, the field number and the protobuf scalar of an Annotated."""
+def _annotation(name: str, hint: object, owner: type) -> tuple[object, int, list[object]]:
+    """Returns the type, the field number and all the notes of an Annotated."""
     inner, *notes = typing.get_args(hint) if typing.get_origin(hint) is Annotated else (hint,)
     number = next((n for n in notes if type(n) is int), 0)
     if not 1 <= number < 2**29 or 19000 <= number <= 19999 or not _NAME.fullmatch(name):
         raise TypeError("give it an ASCII name and a protobuf field number, as in Annotated[int, 1]")
-    return _resolve(inner, owner), number, next((n for n in notes if isinstance(n, str)), None)
+    return _resolve(inner, owner), number, notes
+
+
+def _required(notes: list[object]) -> bool:
+    return any(note is Required or isinstance(note, Required) for note in notes)
+
+
+def _annotated_type(hint: object, notes: list[object], owner: type) -> Type:
+    of = _type(hint, next((n for n in notes if isinstance(n, str)), None), owner)
+    return of._replace(former_names=former_names(of.cls, notes, [of.to_text(member) for member in of.members]))
 
 
 def _field(name: str, hint: object, owner: type) -> Field:
@@ -175,19 +191,23 @@ def _field(name: str, hint: object, owner: type) -> Field:
         hint = without_none(hint)
         if typing.get_origin(hint) is Annotated and without_none(typing.get_args(hint)[0]) is None:
             raise TypeError("put None inside the annotation, as in Annotated[int | None, 1]")
-    inner, number, scalar = _annotation(name, hint, owner)
+    inner, number, notes = _annotation(name, hint, owner)
     origin, args = typing.get_origin(inner), typing.get_args(inner)
+    if origin in (list, dict) and _required(notes):
+        raise TypeError(
+            "a list or a dict cannot be required, because an empty one is not sent: check it in the handler"
+        )
     if origin is list and args:
-        return Field(name, number, "repeated", _type(args[0], scalar, owner))
+        return Field(name, number, "repeated", _annotated_type(args[0], notes, owner))
     if origin is dict and args:
         key = _type(args[0], None, owner)
         if key.name not in ("string", "int64"):
             raise TypeError("the keys of a dict must be str or int")
-        return Field(name, number, "map", _type(args[1], scalar, owner), key)
-    value = _type(without_none(inner) or inner, scalar, owner)
-    if without_none(inner) is None and value.name in ("message", "timestamp"):
+        return Field(name, number, "map", _annotated_type(args[1], notes, owner), key)
+    value = _annotated_type(without_none(inner) or inner, notes, owner)
+    if without_none(inner) is None and value.name in ("message", "timestamp") and not _required(notes):
         raise TypeError(f"it can be absent, so declare it as {value.cls.__name__} | None")
-    return Field(name, number, "plain" if without_none(inner) is None else "optional", value)
+    return Field(name, number, "plain" if without_none(inner) is None else "optional", value, None, _required(notes))
 
 
 def _is_union(hint: object) -> bool:
@@ -256,59 +276,3 @@ def declared_types(package: str, roots: Iterable[type]) -> dict[str, type]:
         elif classes[name] is not cls:
             raise TypeError(f"two classes are named {name}: rename one of them")
     return classes
-
-
-def proto_files(package: str, classes: dict[str, type]) -> dict[str, str]:
-    """Returns the .proto files, by path, that declare the classes."""
-    bodies: dict[str, list[str]] = {}
-    imports: dict[str, set[str]] = {}
-    for name, cls in sorted(classes.items()):
-        if not _file_of(name).startswith(("writ/sink/", "google/protobuf/")):
-            home, _, short = name.rpartition(".")
-            used: set[str] = set()
-            bodies.setdefault(home, []).append(_declaration(short, cls, package, used))
-            imports.setdefault(home, set()).update({_file_of(n) for n in used} - {_file_of(name)})
-    return {
-        _file_of(home + "."): f'syntax = "proto3";\n\npackage {home};\n'
-        + "".join(f'import "{path}";\n' for path in sorted(imports[home]))
-        + "".join(body)
-        for home, body in bodies.items()
-    }
-
-
-def _file_of(name: str) -> str:
-    if name.startswith("writ.sink.v1."):
-        return "writ/sink/v1/sink.proto"
-    if name.startswith("google.protobuf."):
-        return name.lower().replace(".", "/") + ".proto"
-    return name.rpartition(".")[0].replace(".", "/") + "/app.proto"
-
-
-def _declaration(name: str, cls: type, package: str, used: set[str]) -> str:
-    if issubclass(cls, enum.IntEnum):
-        members = sorted((m.value != 0, m.value, m.name) for m in cls)
-        if keyword := next((member for _, _, member in members if member in ("reserved", "option")), None):
-            raise TypeError(f"{name}.{keyword}: protobuf reserves this name, so write {keyword.upper()}")
-        return f"\nenum {name} {{\n" + "".join(f"  {member} = {n};\n" for _, n, member in members) + "}\n"
-    lines: list[str] = []
-    unions: dict[str, str] = {}
-    for f in fields(cls).values():
-        text = "string" if f.type.name == "text" else f.type.name
-        if is_message := text == "message" or text in _WELL_KNOWN:
-            text = _WELL_KNOWN.get(text) or full_name(f.type.cls, package)
-        elif text == "enum":
-            text = full_name(f.type.cls, package)
-        if "." in text:
-            used.add(text)
-            text = "." + text
-        if f.key:
-            text = f"map<{f.key.name}, {text}>"
-        elif f.shape == "repeated" or f.shape == "optional" and not is_message:
-            text = f"{f.shape} {text}"
-        line = f"  {text} {f.proto_name()} = {f.number};\n"
-        if f.shape == "variant":
-            unions[f.name] = unions.get(f.name, "") + "  " + line
-        else:
-            lines.append(line)
-    lines += (f"  oneof {union} {{\n{variants}  }}\n" for union, variants in unions.items())
-    return f"\nmessage {name} {{\n" + "".join(lines) + "}\n"

@@ -7,7 +7,7 @@ import warnings
 from collections.abc import Iterable
 from typing import TypeVar, cast
 
-from ._codec import FieldError, unmarshal
+from ._codec import FieldError, check_required, unmarshal
 from ._context import Invalid
 from ._rewrites import rewrites_what_it_refused
 from ._schema import fields
@@ -20,6 +20,7 @@ def validated(cls: type[T], data: bytes, strict: bool) -> T:
     try:
         message = unmarshal(cls, data)
         if _needs_validation(cast(type, cls)):
+            check_required(cls, data)
             # Validators get a copy. A typed client has run them already, so their changes would apply twice.
             _validate(unmarshal(cls, data), "", strict)
     except FieldError as error:
@@ -64,7 +65,7 @@ def _has_validators(cls: type) -> bool:
 def _needs_validation(root: type) -> bool:
     classes = [root]
     for cls in classes:
-        if _has_validators(cls) or any(f.type.members for f in fields(cls).values()):
+        if _has_validators(cls) or any(f.type.members or f.required for f in fields(cls).values()):
             return True
         classes += {f.type.cls for f in fields(cls).values() if f.type.name == "message"} - set(classes)
     return False

@@ -42,13 +42,12 @@ class Worker:
         self,
         cluster: Cluster,
         app: str,
-        manifest: str,
-        former_manifest: str,
+        manifests: list[str],
         run_task: Callable[[wire.Task, Callable[[], None]], list[wire.Result]],
         run_call: Callable[[wire.Call], wire.Result],
     ) -> None:
         self._cluster, self._app, self._run_task, self._run_call = cluster, app, run_task, run_call
-        self._manifest, self._former_manifest = manifest, former_manifest
+        self._manifests = manifests  # its own, and then those of earlier libraries
         self._connections: list[Connections] = []
         self._supervisor: threading.Thread | None = None
         self._stopping = False
@@ -90,7 +89,7 @@ class Worker:
 
     def _start(self) -> threading.Thread:
         probe = _serve_readiness(self, address) if (address := os.environ.get("WRIT_READY_ADDR")) else None
-        self._connections = [self._connect(self._manifest)]
+        self._connections = [self._connect(self._manifests[0])]
         self._supervisor = threading.Thread(target=self._supervise, args=(probe,), daemon=True)
         self._supervisor.start()
         return self._supervisor
@@ -98,7 +97,7 @@ class Worker:
     def _connect(self, manifest: str) -> Connections:
         name = quote(f"{socket.gethostname()}-{os.getpid()}")[-255:]
         query = urlencode({"app": self._app, "manifest": hashlib.sha256(manifest.encode()).hexdigest(), "name": name})
-        return Connections(self._cluster, query + "&functions=1", self._work, self._call)
+        return Connections(self._cluster, query + "&functions=1&types=1", self._work, self._call)
 
     def _supervise(self, probe: ThreadingHTTPServer | None) -> None:
         seen, ticks = -1, 0
@@ -125,16 +124,15 @@ class Worker:
             probe.server_close()
 
     def _offer_former_manifest(self) -> None:
-        """The cluster may hold the manifest that version 0.4.0 wrote for the same code, in the order of declaration."""
-        main, *former = self._connections
-        if not former and main.outdated() and self._former_manifest != self._manifest:
-            self._connections = [main, self._connect(self._former_manifest)]
-            self._connections[1].quiet = True
-        elif former:
-            main.quiet = former[0].ready()
-            if main.ready():
-                former[0].stop()
-                self._connections = self._connections if former[0].connected() else [main]
+        """While no offered manifest is current, offers the next one that an earlier library wrote for the same code."""
+        offered = self._connections
+        if len(offered) < len(self._manifests) and all(connections.outdated() for connections in offered):
+            self._connections = [*offered, self._connect(self._manifests[len(offered)])]
+            self._connections[-1].quiet = True
+        elif offered[-1].stopped() or any(connections.ready() for connections in offered[:-1]):
+            offered[-1].stop()
+            self._connections = offered if offered[-1].connected() else offered[:-1]
+        offered[0].quiet = any(connections.ready() for connections in offered[1:])
 
     def _work(self, link: Link, frame: Frame) -> None:
         results: list[list[wire.Result]] = []

@@ -1,4 +1,5 @@
 /** An app: the kinds that are deployed together, their manifest, and the running of their tasks. */
+import { canonical, sorted } from "./canonical.js";
 import { Changes } from "./changes.js";
 import { Declared, checkResult } from "./checks.js";
 import { marshal, unmarshal } from "./codec.js";
@@ -6,16 +7,13 @@ import { Context, Turn, refusalOf } from "./context.js";
 import { Definition, Kind, KindOptions } from "./kind.js";
 import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises } from "./mistakes.js";
 import { EMPTY, Host, RawCall, Result, Task, compare, succeeded } from "./protocol.js";
-import { Enum, Fields, Message, RequiredNames, declaredTypes, protoFiles } from "./schema.js";
+import { formerProtoFiles, protoFiles } from "./protos.js";
+import { Enum, Fields, Message, RequiredNames, Types, declaredTypes } from "./schema.js";
 import { Worker, WorkerOptions } from "./worker.js";
 
 // A task's remaining steps are left to the node once its states add up to this, or after this time.
 const MAX_TASK_BYTES = 1 << 20;
 const MAX_TASK_MS = 250;
-
-function sorted<E>(entries: readonly E[]): E[] {
-  return entries.map((entry) => [JSON.stringify(entry), entry] as const).sort(([a], [b]) => (a < b ? -1 : 1)).map(([, entry]) => entry);
-}
 
 /** A message without fields, for a reply that says nothing. */
 export const Empty = new Message<Record<never, never>>("google.protobuf.Empty", {});
@@ -57,7 +55,7 @@ export class App {
 
   /** Returns the line of JSON that "writ deploy" stores. Its hash identifies this version of the app. */
   manifest(): string {
-    return this.describe(sorted);
+    return JSON.stringify(canonical(JSON.parse(this.describe(sorted, protoFiles(this.types())))));
   }
 
   /** Runs the handlers for a cluster until SIGTERM or Ctrl-C. It needs Node.js. */
@@ -68,7 +66,9 @@ export class App {
   /** Is like run, but returns the running worker and leaves signals alone. */
   start(options: WorkerOptions = {}): Promise<Worker> {
     this.checkFunctions();
-    const manifests = { current: this.manifest(), former: this.describe((entries) => [...entries]) };
+    const protos = formerProtoFiles(this.types());
+    const former = protos ? [this.describe(sorted, protos), this.describe((entries) => [...entries], protos)] : [];
+    const manifests = { current: this.manifest(), former: [...new Set(former)] };
     return Worker.start(this.name, manifests, (task, host) => this.runTask(task, host), (call) => this.runCall(call), options);
   }
 
@@ -168,10 +168,15 @@ export class App {
     }
   }
 
-  private describe(arrange: <E>(entries: readonly E[]) => E[]): string {
+  private types(): Types {
     const kinds = [...this.definitions.values()], { emitsTo } = this.options;
-    const types = declaredTypes([...this.messages, ...kinds.flatMap((kind) => [...kind.messages])]), protos = protoFiles(types);
+    const types = declaredTypes([...this.messages, ...kinds.flatMap((kind) => [...kind.messages])]);
     this.declared = { messages: new Set(types.keys()), destinations: new Set([...this.definitions.keys(), ...(emitsTo ?? [])]) };
+    return types;
+  }
+
+  private describe(arrange: <E>(entries: readonly E[]) => E[], protos: Record<string, string>): string {
+    const kinds = [...this.definitions.values()], { emitsTo } = this.options;
     return JSON.stringify({ app: this.name, protos, emits_to: emitsTo && arrange(emitsTo), kinds: arrange(kinds.map((kind) => kind.manifest(arrange))) });
   }
 

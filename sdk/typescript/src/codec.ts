@@ -1,5 +1,6 @@
 /** Converts messages to and from the protobuf wire format. Unknown fields survive the round trip. */
-import { Field, Message, ValueType, zero } from "./schema.js";
+import { Field, Message, ValueType, textOf, zero } from "./schema.js";
+import { readText, textProblem } from "./text.js";
 
 const MAX_DEPTH = 100;
 const VARINT = 0, FIXED64 = 1, LENGTH = 2, FIXED32 = 5;
@@ -24,27 +25,32 @@ export function variantValue(type: Message<object>, union: string, variant: stri
   return name === variant ? value : undefined;
 }
 
-/** Returns the path of a required field that an encoded message lacks. */
-export function missingField(type: Message<object>, data: Uint8Array): string | undefined {
-  const seen = new Set<number>();
+/** Returns the path and the problem of a field that an encoded command or query lacks, or whose value does not fit. */
+export function invalidField(type: Message<object>, data: Uint8Array): [string, string] | undefined {
+  const given = new Set<string>();
   for (const reader = new Reader(data); reader.more(); ) {
     const [number, wire] = reader.tag();
-    const raw = reader.raw(wire), [name, field] = type.fields.get(number) ?? [];
-    seen.add(number);
-    if (field?.type.name !== "message" || typeof raw === "bigint") continue;
-    const inner = field.key ? new Message("map.Entry", { value: new Field(2, field.type, "optional") }) : field.type.of();
-    const path = missingField(inner, raw);
-    if (path) return `${name}.${path}`;
+    const raw = reader.raw(wire), [name = "", field] = type.fields.get(number) ?? [];
+    if (field && typeof raw !== "bigint") {
+      const text = textOf(field.type);
+      const inner = field.key ? new Message("map.Entry", { value: new Field(2, field.type, "optional") }) : field.type.name === "message" && field.type.of();
+      const found = inner && invalidField(inner, raw), problem = !inner && text && textProblem(text, decoder.decode(raw));
+      if (found) return [`${name}.${found[0]}`, found[1]];
+      if (problem) return [name, problem];
+      if (text && raw.length === 0 && !text.members?.has("")) continue;
+    }
+    given.add(name);
   }
-  return [...type.fields].find(([number, [, { traits }]]) => traits.required && !seen.has(number))?.[1][0];
+  const missing = [...type.fields.values()].find(([name, { traits }]) => traits.required && !given.has(name));
+  return missing && [missing[0], "is required"];
 }
 
-/** Reports whether a message, or one within it, has a required field. */
-export function hasRequired(root: Message<object>): boolean {
+/** Reports whether a message, or one within it, has a field that invalidField checks. */
+export function needsValidation(root: Message<object>): boolean {
   const types = new Set([root]);
   for (const { fields } of types) {
     for (const [, { type, traits }] of fields.values()) {
-      if (traits.required) return true;
+      if (traits.required || textOf(type)) return true;
       if (type.name === "message") types.add(type.of());
     }
   }
@@ -136,7 +142,8 @@ function putField(out: Writer, { number, type, shape, key }: Field<unknown>, val
   if (shape === "plain" || shape === "optional") {
     const empty = type.name === "bytes" ? value instanceof Uint8Array && value.length === 0
       : type.name === "float" || type.name === "double" ? Object.is(value, 0) : value === zero(type) || (type.name === "enum" && value === 0);
-    if (shape === "optional" || !empty) put(out, number, type, value, depth);
+    // A member is always written, so that its value does not depend on the default.
+    if (shape === "optional" || !empty || textOf(type)?.members) put(out, number, type, value, depth);
   } else if (key) {
     if (!(value instanceof Map)) throw new TypeError("it is not a Map");
     if (Object.keys(value).length > 0) throw new TypeError("a Map does not store properties: write map.set(key, value)");
@@ -174,6 +181,7 @@ function putValue(out: Writer, type: ValueType, value: unknown, depth: number): 
     out.varint(number);
   } else if (name === "string" && typeof value === "string") {
     if (/\p{Surrogate}/u.test(value)) throw new TypeError("it has half of a surrogate pair, which UTF-8 cannot store");
+    readText(type.text, value); // it throws for a value that could not be read back
     out.delimited(encoder.encode(value));
   } else if (name === "bytes" && value instanceof Uint8Array) {
     out.delimited(value);
@@ -288,7 +296,7 @@ function valueOf(type: ValueType, raw: bigint | Uint8Array, earlier: unknown, de
   }
   const { name } = type;
   if (typeof raw !== "bigint") {
-    if (name === "string") return decoder.decode(raw);
+    if (name === "string") return readText(type.text, decoder.decode(raw));
     if (name === "bytes") return new Uint8Array(raw);
     if (name === "timestamp") return dateOf(raw);
     scratchBytes.set(raw);

@@ -13,7 +13,7 @@ export type { SinkCall, SinkFunction } from "./functions.js";
 export { decode } from "./json.js";
 export { Source } from "./kind.js";
 export type { Answer, Command, CommandOptions, Kind, KindOptions, Pending, Query, ScheduleOptions, Sink } from "./kind.js";
-export { bigint, bool, bytes, choice, float, int, nested, oneof, str, time } from "./schema.js";
+export { bigint, bool, bytes, choice, date, decimal, float, int, literal, nested, oneof, str, time, uuid } from "./schema.js";
 export type { Enum, Field, Infer, Input, Message, RequiredField, Variant } from "./schema.js";
 export { Runtime } from "./runtime.js";
 export { World } from "./testing.js";

@@ -1,5 +1,6 @@
 import { unmarshal } from "./codec.js";
 import type { Message, ValueType } from "./schema.js";
+import { readText } from "./text.js";
 
 /** A JSON value. In a message from Writ, a 64-bit integer is a string; BigInt() converts it. */
 export type Json = null | boolean | number | string | Json[] | JsonObject;
@@ -63,7 +64,8 @@ function fromBase64(json: Json | undefined): Uint8Array {
 function decodeValue(type: ValueType, json: Json | undefined): unknown {
   switch (type.name) {
     case "message": return decode(type.of(), json);
-    case "enum": case "string": case "bool": return json;
+    case "enum": case "bool": return json;
+    case "string": return type.text ? readText(type.text, String(json)) : json;
     case "bytes": return fromBase64(json);
     case "timestamp": return new Date(String(json));
     case "float": case "double": return Number(json);

@@ -1,5 +1,5 @@
 /** Declares a kind: its state, its handlers and its options. */
-import { hasRequired, marshal, missingField, unmarshal } from "./codec.js";
+import { invalidField, marshal, needsValidation, unmarshal } from "./codec.js";
 import { Context, EmitOptions, Invalid, Journal, Reject, Table } from "./context.js";
 import { checkCalendar } from "./cron.js";
 import { NumberedCall, RunCall, SinkFunction, runnerOf } from "./functions.js";
@@ -65,12 +65,12 @@ type Entry = Record<string, unknown>;
 const seconds = (ms?: number) => (ms === undefined ? undefined : `${(ms / 1000).toFixed(6)}s`);
 const settingsText = (settings?: object) => (settings ? JSON.stringify(settings) : "");
 
-/** Returns a function that decodes a client's message, and throws Invalid if a required field is missing. */
+/** Returns a function that decodes a client's message, and throws Invalid for a missing or bad value. */
 function validating<M extends object>(type: Message<M>): (data: Uint8Array, c: Context) => M {
   let checked: boolean | undefined; // it is computed late, because a nested message may not be declared yet
   return (data, c) => {
-    const missing = (checked ??= hasRequired(type)) && !c.due && missingField(type, data);
-    if (missing) throw new Invalid(missing, "is required");
+    const invalid = (checked ??= needsValidation(type)) && !c.due && invalidField(type, data);
+    if (invalid) throw new Invalid(...invalid);
     return unmarshal(type, data);
   };
 }

@@ -1,4 +1,5 @@
 /** Declares protobuf messages. The TypeScript type of a message follows from its fields. */
+import type { Text } from "./text.js";
 
 export type Scalar =
   | "int32" | "sint32" | "sfixed32" | "uint32" | "fixed32"
@@ -7,9 +8,11 @@ export type Scalar =
 
 /** The type of one value. Exact integers are bigints. */
 export type ValueType =
-  | { readonly name: Scalar | "timestamp"; readonly exact?: boolean }
+  | { readonly name: Scalar | "timestamp"; readonly exact?: boolean; readonly text?: Text }
   | { readonly name: "enum"; readonly of: Enum<string> }
   | { readonly name: "message"; readonly of: () => Message<object> };
+
+export const textOf = (type: ValueType) => (type.name === "string" ? type.text : undefined);
 
 /** A field whose value has the type T. */
 export class Field<T> {
@@ -76,6 +79,11 @@ class Union<T> extends Field<T> {
   constructor(readonly variants: readonly Field<unknown>[]) {
     super(1, { name: "bool" }, "repeated"); // a list, so that it cannot be reshaped; Message reads only the variants
   }
+
+  override required(): RequiredField<NonNullable<T>> {
+    const variants = this.variants.map(({ number, type, shape, traits }) => new Field(number, type, shape, undefined, { ...traits, required: true }));
+    return new Union(variants) as Field<unknown> as RequiredField<NonNullable<T>>;
+  }
 }
 
 /** A union, which holds at most one of its variants, as in { case: "pickup", value: { city: "Bonn" } }. */
@@ -98,6 +106,27 @@ export const str = (number: number) => new Field<string>(number, { name: "string
 export const bytes = (number: number) => new Field<Uint8Array>(number, { name: "bytes" });
 /** A google.protobuf.Timestamp, to the millisecond. */
 export const time = (number: number) => new Field<Date | undefined>(number, { name: "timestamp" }, "optional");
+
+/** A decimal number as a string, such as "12.50". */
+export const decimal = (number: number) => new Field<string>(number, { name: "string", text: { type: "DECIMAL", default: "0" } });
+export const uuid = (number: number) => new Field<string>(number, { name: "string", text: { type: "UUID", default: "00000000-0000-0000-0000-000000000000" } });
+/** A date as a string, such as "2026-01-05". */
+export const date = (number: number) => new Field<string>(number, { name: "string", text: { type: "DATE", default: "0001-01-01" } });
+
+/** One of some strings. The default is the first, unless the options name another. Former names read as their member. */
+export function literal<N extends string, D extends N = N>(
+  number: number, values: readonly N[], options: { default?: D; formerNames?: Readonly<Record<string, readonly string[]>> } = {},
+): Field<N> {
+  const former = Object.entries(options.formerNames ?? {}), first = options.default ?? values[0];
+  const members = new Map<string, readonly string[]>([...values.map((value) => [value, []] as const), ...former]);
+  const all = [...values, ...former.flatMap(([, names]) => names)];
+  if (new Set(all).size < all.length) throw new TypeError(`field ${number}: a value occurs twice among its members and their former names`);
+  if (first === undefined || !values.includes(first)) throw new TypeError(`field ${number}: its default must be one of its members`);
+  if (members.size > values.length || !former.every(([, names]) => Array.isArray(names))) {
+    throw new TypeError(`field ${number}: write formerNames as { member: ["former"] }`);
+  }
+  return new Field(number, { name: "string", text: { members, default: first } });
+}
 
 /** A nested message. Pass a function if the message is declared later, or contains itself. */
 export function nested<T extends object>(number: number, of: Message<T> | (() => Message<T>)): Field<T | undefined> {
@@ -163,7 +192,7 @@ export class Message<T extends object, K = never> {
     const value: Record<string, unknown> = { ...given };
     for (const [name, { shape, type, traits }] of this.fields.values()) {
       if (Object.prototype.hasOwnProperty.call(value, name) && value[name] !== undefined) continue;
-      value[name] = shape === "plain" || traits.required ? zero(type) : shape === "repeated" ? [] : shape === "map" ? new Map() : undefined;
+      value[name] = shape === "plain" || (traits.required && !traits.variant) ? zero(type) : shape === "repeated" ? [] : shape === "map" ? new Map() : undefined;
     }
     return value as T;
   }
@@ -174,22 +203,14 @@ export function zero(type: ValueType): unknown {
     case "message": return type.of().create();
     case "enum": return type.of.names.get(0);
     case "timestamp": return new Date(0);
-    case "string": return "";
+    case "string": return type.text?.default ?? "";
     case "bytes": return new Uint8Array();
     case "bool": return false;
     default: return type.exact ? BigInt(0) : 0;
   }
 }
 
-const TIMESTAMP = "google.protobuf.Timestamp";
-const SINK_FILE = "writ/sink/v1/sink.proto";
-
-function fileOf(name: string): string {
-  if (name.startsWith("google.protobuf.")) return `${name.toLowerCase().split(".").join("/")}.proto`;
-  return name.startsWith("writ.sink.v1.") ? SINK_FILE : `${name.split(".").slice(0, -1).join("/")}/app.proto`;
-}
-
-type Types = Map<string, Message<object> | Enum<string>>;
+export type Types = Map<string, Message<object> | Enum<string>>;
 
 /** Returns the messages and all that their fields refer to, by name. */
 export function declaredTypes(roots: Iterable<Message<object>>): Types {
@@ -204,40 +225,4 @@ export function declaredTypes(roots: Iterable<Message<object>>): Types {
     }
   }
   return types;
-}
-
-/** Returns the .proto files, by path, that declare the types. */
-export function protoFiles(types: Types): Record<string, string> {
-  const files = new Map<string, { home: string; imports: Set<string>; body: string }>();
-  for (const [name, type] of [...types].sort((a, b) => (a[0] < b[0] ? -1 : 1))) {
-    if (!fileOf(name).endsWith("/app.proto")) continue; // the node has these files
-    const dot = name.lastIndexOf(".");
-    const file = files.get(fileOf(name)) ?? { home: name.slice(0, dot), imports: new Set<string>(), body: "" };
-    files.set(fileOf(name), file);
-    const lines = "fields" in type ? fieldLines(type, file.imports)
-      : [...type.names].sort(([a], [b]) => Number(a !== 0) - Number(b !== 0) || a - b).map(([number, member]) => `${member} = ${number};`);
-    file.body += `\n${"fields" in type ? "message" : "enum"} ${name.slice(dot + 1)} {\n${lines.map((l) => `  ${l}\n`).join("")}}\n`;
-  }
-  return Object.fromEntries([...files].map(([path, { home, imports, body }]) => {
-    const lines = [...imports].filter((other) => other !== path).sort().map((other) => `import "${other}";\n`);
-    return [path, `syntax = "proto3";\n\npackage ${home};\n${lines.join("")}${body}`];
-  }));
-}
-
-function fieldLines(message: Message<object>, imports: Set<string>): string[] {
-  const lines: string[] = [], unions = new Map<string, string>();
-  for (const [number, [own, field]] of message.fields) {
-    const line = `${typeText(field, imports)} ${field.traits.variant ?? own} = ${number};`;
-    if (field.traits.variant) unions.set(own, `${unions.get(own) ?? ""} ${line}`);
-    else lines.push(line);
-  }
-  return [...lines, ...[...unions].map(([own, variants]) => `oneof ${own} {${variants} }`)];
-}
-
-function typeText({ type, shape, key, traits }: Field<unknown>, imports: Set<string>): string {
-  const target = type.name === "enum" ? type.of.name : type.name === "message" ? type.of().name : type.name === "timestamp" ? TIMESTAMP : "";
-  if (target) imports.add(fileOf(target));
-  const text = target ? `.${target}` : type.name;
-  if (key) return `map<${key.name}, ${text}>`;
-  return shape === "repeated" || (shape === "optional" && !traits.variant && (!target || type.name === "enum")) ? `${shape} ${text}` : text;
 }

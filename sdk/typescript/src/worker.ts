@@ -16,8 +16,8 @@ export interface WorkerOptions {
   ca?: string;
 }
 
-/** former is the manifest that version 0.4.0 wrote for the same code, in the order of declaration. */
-interface Manifests { current: string; former: string }
+/** former has the manifests that versions 0.5.0 and 0.4.0 wrote for the same code, which the cluster may still hold. */
+interface Manifests { current: string; former: string[] }
 type RunTask = (task: Task, host: Host) => Result[];
 
 const TICK_MS = 100;
@@ -69,7 +69,7 @@ export class Worker {
     if (ca && cluster.nodes.some((url) => url.startsWith("http:"))) throw new TypeError("a node's URL would not use TLS: write https://");
     const name = encodeURIComponent(`${(await load("os")).hostname()}-${process.pid}`).slice(-255), { createHash } = await load("crypto");
     const connect = (manifest: string) => {
-      const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1" });
+      const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1", types: "1" });
       return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), runCall);
     };
     await loadPromiseHooks();
@@ -111,10 +111,10 @@ export class Worker {
     const main = connect(current);
     for (this.connections = [main]; !this.stopping; await sleep(TICK_MS)) {
       Atomics.store(this.progress, DEBUGGING, inspector?.url() ? 1 : 0);
-      const [, second] = this.connections;
-      if (!second && main.outdated && former !== current) this.connections.push(Object.assign(connect(former), { quiet: true }));
-      if (second && main.ready) await this.connections.pop()?.stop();
-      main.quiet = second?.ready === true;
+      const offered = this.connections, next = former[offered.length - 1];
+      if (next && offered.every(({ outdated }) => outdated)) offered.push(Object.assign(connect(next), { quiet: true }));
+      if (offered.slice(0, -1).some(({ ready }) => ready)) await offered.pop()?.stop();
+      main.quiet = offered.slice(1).some(({ ready }) => ready);
       for (const connections of this.connections) connections.search();
     }
     await Promise.all(this.connections.map((connections) => connections.stop()));

@@ -12,15 +12,16 @@ class Show:
     free: Annotated[int, 1]
 
 
+# The cluster refuses a command that lacks a required field. Any other missing field reads as zero.
 @dataclass
 class Offer:
-    seats: Annotated[int, 1]
+    seats: Annotated[int, 1, writ.Required]
 
 
 @dataclass
 class Book:
-    guest: Annotated[str, 1]
-    seats: Annotated[int, 2]
+    guest: Annotated[str, 1, writ.Required]
+    seats: Annotated[int, 2, writ.Required]
 
 
 @dataclass

@@ -5,8 +5,9 @@ export const app = new App("tickets.v1", { strict: true });
 
 // The numbers identify the fields in stored data. You can rename a field, but never change or reuse its number.
 const Show = app.message("Show", { free: int(1) });
-const Offer = app.message("Offer", { seats: int(1) });
-const Book = app.message("Book", { guest: str(1), seats: int(2) });
+// The cluster refuses a command that lacks a required field. Any other missing field reads as zero.
+const Offer = app.message("Offer", { seats: int(1).required() });
+const Book = app.message("Book", { guest: str(1).required(), seats: int(2).required() });
 const Booked = app.message("Booked", { seats: int(1) });
 const Guest = app.message("Guest", { tickets: int(1) });
 

@@ -1,0 +1,74 @@
+"""Tests declared types without a node."""
+
+import json
+import sys
+import unittest
+from dataclasses import dataclass, make_dataclass
+from datetime import date
+from decimal import Decimal
+from pathlib import Path
+from typing import Annotated, Literal
+from uuid import UUID
+
+import writ
+from writ._validation import validated
+
+
+def holder(hint):
+    return make_dataclass("Holder", [("value", hint)])
+
+
+@dataclass
+class Price:
+    amount: Annotated[Decimal, 1, writ.Required]
+
+
+class Types(unittest.TestCase):
+    @unittest.skipIf(sys.version_info < (3, 11), "Python 3.10 reads fewer dates")
+    def test_spellings_are_read_as_on_a_node(self):
+        spellings = json.loads(Path(__file__).with_name("spellings.json").read_bytes())
+        for cls in Decimal, UUID, date:
+            for text, wanted in spellings[cls.__name__.upper()].items():
+                data = writ.marshal(holder(Annotated[str, 1])(text))
+                try:
+                    read = str(writ.unmarshal(holder(Annotated[cls, 1]), data).value)
+                except ValueError:
+                    read = None
+                self.assertEqual(read, wanted, text)
+
+    def test_required(self):
+        self.assertEqual(validated(Price, writ.marshal(Price(Decimal(0))), True).amount, 0)
+        self.assertEqual(writ.unmarshal(Price, b"").amount, 0)
+        for cls, data in (
+            (Price, b""),
+            (Price, b"\n\0"),
+            (holder(Annotated[list[Price], 1]), b"\n\0"),
+            (holder(Annotated[dict[str, Price], 1]), b"\n\0"),
+            (holder(Annotated[Price, 1, writ.Required] | Annotated[int, 2] | None), b""),
+        ):
+            self.assertRaises(writ.Invalid, validated, cls, data, True)
+
+    def test_wrong_former_names(self):
+        for hint, names in (int, {"a": ["c"]}), (Literal["a"], {"c": ["a"]}), (Literal["a", "b"], {"a": ["b"]}):
+            self.assertRaises(TypeError, writ.unmarshal, holder(Annotated[hint, 1, writ.FormerNames(names)]), b"")
+
+    def test_order_does_not_change_the_manifest(self):
+        def manifest(step):
+            def handler(c: writ.Context, s: Price, cmd: Price) -> Price:
+                return s
+
+            names = ["a", "b"][::step]
+            settings, app = {"http": dict.fromkeys(names, 1)}, writ.App("a.v1", emits_to=names)
+            app.message(make_dataclass("M", [("value", Annotated[Literal[tuple(names)], 1, object()], "a")]))
+            for kind in (app.kind(name, Price) for name in names):
+                routes = [writ.Source("s", settings).route(name, settings) for name in names]
+                kind.command_with(sources=names, routes=routes)(handler)
+                for name in names:
+                    kind.sink(name, Price, Price, settings)
+                    kind.schedule("id", name, Price(1), cron="* * * * *", tenants=names)
+            return app.manifest()
+
+        self.assertEqual(manifest(1), manifest(-1))
+
+
+unittest.main()
