@@ -69,9 +69,9 @@ func TestDeletingNeedsAccessToTheTenant(t *testing.T) {
 	}
 }
 
-func TestCheckingValuesNeedsMoreThanView(t *testing.T) {
+func TestWhoMayCheckValues(t *testing.T) {
 	t.Parallel()
-	for may, allowed := range map[string]bool{`["view"]`: false, `["operate"]`: false, `["deploy"], "kinds": ["other"]`: false, `["deploy"]`: true, `["repair"]`: true} {
+	for may, allowed := range map[string]bool{`["view"]`: true, `["operate"]`: false, `["deploy"], "kinds": ["other"]`: false, `["deploy"]`: true, `["write"]`: false} {
 		req := &nodev1.CountStoredRequest{Kind: "order", Descriptors: []byte{0}}
 		if err := identityOf(t, `{"tenant": "a", "may": `+may+`}`).AllowMethod(nodev1.TenantService_CountStored_FullMethodName, req); (err == nil) != allowed {
 			t.Errorf("%s: %v", may, err)

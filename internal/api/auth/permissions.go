@@ -85,12 +85,9 @@ func (id Identity) AllowMethod(method string, request proto.Message) error {
 	if id.May(Deploy) && method == nodev1.AdminService_ListApps_FullMethodName {
 		return nil
 	}
-	// A check of values tells whether a field has a given value, so View is not enough.
-	if r, ok := request.(*nodev1.CountStoredRequest); ok && len(r.GetDescriptors()) > 0 {
-		if r.GetKind() != "" && id.Allow(Deploy, r.GetKind()) == nil {
-			return nil
-		}
-		return id.require(Repair)
+	// A deploy checks the stored values of its kinds.
+	if r, ok := request.(*nodev1.CountStoredRequest); ok && len(r.GetDescriptors()) > 0 && r.GetKind() != "" && id.Allow(Deploy, r.GetKind()) == nil {
+		return nil
 	}
 	if err := id.require(permissions[method]); err != nil {
 		return err

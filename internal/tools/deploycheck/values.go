@@ -25,7 +25,7 @@ func CheckValues(ctx context.Context, cluster *adminclient.Cluster, descriptors 
 		case st.Code() == codes.Unimplemented, err == nil && res.GetBadValues() == nil:
 			return found, "the nodes run a version before 0.6.0", nil
 		case denied(err):
-			return found, `the token needs the permission "deploy" or "repair"`, nil
+			return found, `the token needs the permission "deploy" or "view"`, nil
 		case adminclient.ReasonOf(st) == string(entity.Invalid):
 			return found, adminclient.Readable(err).Error(), nil
 		case err != nil:
