@@ -3,7 +3,6 @@ package deploycheck
 import (
 	"context"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
@@ -22,7 +21,7 @@ func CheckValues(ctx context.Context, cluster *adminclient.Cluster, descriptors 
 			return tenants.CountStored(ctx, &nodev1.CountStoredRequest{Kind: kind, Descriptors: descriptors})
 		})
 		switch st := status.Convert(err); {
-		case st.Code() == codes.Unimplemented, err == nil && res.GetBadValues() == nil:
+		case err == nil && res.GetBadValues() == nil:
 			return found, "the nodes run a version before 0.6.0", nil
 		case denied(err):
 			return found, `the token needs the permission "deploy" or "view"`, nil

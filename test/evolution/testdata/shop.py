@@ -9,6 +9,7 @@ from typing import Annotated
 
 import writ
 
+Tip = Decimal if "decimal" in sys.argv else str
 Status = enum.Enum("Status", {"OPEN": "open", "CANCELLED": "canceled" if "respelled" in sys.argv else "cancelled"})
 if "former" in sys.argv:
     writ.FormerNames({"canceled": ["cancelled"]})(Status)
@@ -19,7 +20,7 @@ class Order:
     status: Annotated[Status, 1]
     total: Annotated[Decimal, 2, writ.Required if "required" in sys.argv else None]
     due: Annotated[date, 3]
-    tip: Annotated[Decimal if "decimal" in sys.argv else str, 4]
+    tip: Annotated[Tip, 4]
 
 
 app = writ.App("shop")
