@@ -64,6 +64,7 @@ const (
 	Confirms         = ports.Confirms
 	Activations      = ports.Activations
 	Passivations     = ports.Passivations
+	HandlerFailures  = ports.HandlerFailures
 	HandlersHung     = ports.HandlersHung
 	LoadFailures     = ports.LoadFailures
 	EntitiesExpired  = ports.EntitiesExpired

@@ -2,6 +2,7 @@ package actors
 
 import (
 	"context"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
@@ -13,8 +14,8 @@ import (
 )
 
 // This file holds the receiving side of a batch of events. Each lane becomes a separate call with its own
-// answer. The calls reach the shard actor in one message. The calls for the same entity also reach its
-// activation in one message, so that they can be committed in one log record.
+// answer. The calls reach the shard actor in one message. The calls for the same entity also join its
+// queue together, so that they can be committed in one log record.
 
 // batch is the message that carries the deliveries of one batch to a shard actor.
 type batch struct {
@@ -132,7 +133,7 @@ type sinkGrant struct{ call *admission.Call }
 func (s *shardActor) awaitSinkMemory(call *admission.Call) {
 	system, self := s.rt.system, s.shard.shardActor
 	s.forSinks[call] = struct{}{}
-	call.Loan = s.rt.node.Memory().RequestForSink(call.Ref.Kind, activation.WorkBytes(call.Size),
+	call.Loan = s.rt.node.Memory().RequestForSink(call.Ref, activation.WorkBytes(call.Size),
 		func(*admission.Loan) { system.Send(self, sinkGrant{call}) })
 }
 
@@ -144,26 +145,27 @@ func (s *shardActor) onSinkGrant(c actor.Context, call *admission.Call) {
 	}
 }
 
-// takeBatch routes deliveries to their activations. Adjacent deliveries for one entity travel in one message.
+// takeBatch routes deliveries to their activations. Adjacent deliveries for one entity are queued together.
 func (s *shardActor) takeBatch(c actor.Context, b *batch) {
 	if !s.leads() {
 		b.refused = s.refusal()
 	}
+	now := time.Now()
 	var to *entry
 	var together []*admission.Call
 	pass := func() {
 		if len(together) > 0 {
-			s.rt.system.Send(to.pid, &activation.Deliveries{Calls: together})
+			s.enqueue(to, now, together...)
 		}
 	}
 	for _, call := range b.calls {
-		switch e := s.admit(c, call); e {
+		switch e := s.admit(c, now, call); e {
 		case nil:
 		case to:
 			together = append(together, call)
 		default:
 			pass()
-			to, together = e, append(together[len(together):], call)
+			to, together = e, append(together[:0], call)
 		}
 	}
 	pass()

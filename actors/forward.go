@@ -20,6 +20,7 @@ import (
 // be modified.
 func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	c := admission.NewCall(ctx)
+	c.Retried = true
 	finish := func(value any) (*nodev1.ForwardResponse, error) { return value.(*nodev1.ForwardResponse), nil }
 	var err error
 	switch body := req.GetCall().(type) {

@@ -11,8 +11,8 @@ import (
 )
 
 // An activation is stopped without losing work, by the following exchange of messages. The shard actor sends
-// Retire, and holds back new work from then on. All earlier work is ahead of Retire in the activation's
-// mailbox. If the activation answers Busy, it keeps running and receives the held work. Otherwise it
+// Retire, and holds back new work from then on. All earlier work is already in the activation's
+// queue. If the activation answers Busy, it keeps running and receives the held work. Otherwise it
 // stops.
 //
 // An activation that fails sends Broken to the shard actor. Until Retire arrives, it passes every call back
@@ -145,9 +145,7 @@ func (s *shardActor) resume(e *entry) {
 	e.place = e.list.PushBack(e)
 	s.markBusy(e, false) // count the state again, because the activation may have unloaded it
 	s.markBusy(e, true)
-	for _, call := range e.held {
-		s.rt.system.Send(e.pid, call)
-	}
+	s.enqueue(e, time.Now(), e.held...)
 	e.held = nil
 }
 
@@ -180,6 +178,7 @@ func (s *shardActor) onBounced(c actor.Context, e *entry, call *admission.Call) 
 func (s *shardActor) housekeep(c actor.Context, now time.Time) {
 	s.now = now
 	s.writeOffHung()
+	s.watchQueues()
 	if !s.leads() {
 		return
 	}

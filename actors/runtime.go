@@ -41,13 +41,15 @@ type shard struct {
 	activation.Shard
 	store       Store // all of it, of which activation.Shard has a part
 	shardActor  *actor.PID
-	calls       admission.Gauge // client calls in progress
-	events      admission.Gauge // deliveries to entities in progress
-	outside     admission.Gauge // deliveries to sinks, counted separately because they may hang
-	activations atomic.Int64    // number of activations that have not terminated
+	calls       admission.SharedGauge // client calls in progress
+	events      admission.SharedGauge // deliveries to entities in progress
+	outside     admission.SharedGauge // deliveries to sinks, counted separately because they may hang
+	activations atomic.Int64          // number of activations that have not terminated
 	// crowded holds the entities that have reached their limit of calls in progress. The shard actor writes
 	// it, and Runtime.route reads it.
 	crowded crowded
+	// busy holds the entities that are listed as problems. It is nil until the first tick.
+	busy atomic.Pointer[[]EntityLoad]
 	// These fields record, for operators, why timers do not fire and why lanes cannot be purged.
 	timerRefusals timerqueue.Refusals
 	purgeFailures purge.Failures
@@ -219,7 +221,7 @@ func (r *Runtime) ReservedBytes() int64 { return r.node.Memory().Reserved() }
 // ReserveForSearch waits until there is memory for a search's answer of the given encoded size. The caller must
 // hold no other reservation, and must call release. The only error is that of ctx.
 func (r *Runtime) ReserveForSearch(ctx context.Context, size int64) (release func(), err error) {
-	loan := r.node.Memory().Searches().Await(ctx, activation.WorkBytes(size))
+	loan := r.node.Memory().Searches().Await(ctx, entity.Ref{}, activation.WorkBytes(size))
 	if loan == nil {
 		return nil, ctx.Err()
 	}

@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -31,6 +33,8 @@ type shardActor struct {
 	// children holds every activation that has not terminated, by the id of its PID. It includes those of
 	// earlier terms.
 	children map[string]*entry
+	// contended holds the entries whose calls have had to wait, each with the time at which it last kept up.
+	contended map[*entry]time.Time
 	// forSinks holds the deliveries to sinks that wait for memory.
 	forSinks map[*admission.Call]struct{}
 	// probation and used are two LRU lists of the entries, least recently used first. Every entry starts in
@@ -94,7 +98,7 @@ const (
 func newShardActor(rt *Runtime, s *shard) *shardActor {
 	return &shardActor{
 		rt: rt, shard: s, entries: map[entity.Ref]*entry{}, children: map[string]*entry{},
-		forSinks: map[*admission.Call]struct{}{}, now: time.Now(),
+		forSinks: map[*admission.Call]struct{}{}, contended: map[*entry]time.Time{}, now: time.Now(),
 	}
 }
 
@@ -142,6 +146,8 @@ func (s *shardActor) Receive(c actor.Context) {
 		if s.leads() {
 			s.timers.Receive(m, func(call *admission.Call) { s.take(c, call) })
 		}
+	case listEntries:
+		m.reply <- slices.Collect(maps.Values(s.entries))
 	case tick:
 		s.housekeep(c, m.now)
 	case relay.RoutesChanged:
@@ -248,20 +254,32 @@ func (s *shardActor) refuseHeld(e *entry) {
 
 // take routes one call to the activation of its entity.
 func (s *shardActor) take(c actor.Context, call *admission.Call) {
-	if e := s.admit(c, call); e != nil {
-		s.rt.system.Send(e.pid, call)
+	now := time.Now()
+	if e := s.admit(c, now, call); e != nil {
+		s.enqueue(e, now, call)
+	}
+}
+
+// enqueue adds calls to the queue of an activation.
+func (s *shardActor) enqueue(e *entry, now time.Time, calls ...*admission.Call) {
+	notify, contended := e.Queue.Push(now, calls...)
+	if notify {
+		s.rt.system.Send(e.pid, activation.CallsWait{})
+	}
+	if contended && s.contended[e].IsZero() {
+		s.contended[e] = now
 	}
 }
 
 // admit counts a call against its entity's limits, and returns the entry of the activation that should get
 // the call. It starts that activation if necessary. It returns nil if the caller has nothing to send, because
 // the call was refused, held back or passed to the purger.
-func (s *shardActor) admit(c actor.Context, call *admission.Call) *entry {
+func (s *shardActor) admit(c actor.Context, now time.Time, call *admission.Call) *entry {
 	if !s.leads() {
 		call.Refuse(s.refusal())
 		return nil
 	}
-	if call.Abandoned() {
+	if call.Abandoned(now) {
 		call.Refuse(admission.ErrAbandoned())
 		return nil
 	}
@@ -269,6 +287,7 @@ func (s *shardActor) admit(c actor.Context, call *admission.Call) *entry {
 		s.purger.Take(call, req)
 		return nil
 	}
+	call.Class = activation.ClassOf(call)
 	_, isEvent := call.Work.(*activation.Delivery)
 	if isEvent && call.Loan == nil && s.rt.cfg.Registry.Kind(call.Ref.Kind) == nil {
 		s.awaitSinkMemory(call)
@@ -307,6 +326,7 @@ func (s *shardActor) admit(c actor.Context, call *admission.Call) *entry {
 // activate starts the activation of an entity.
 func (s *shardActor) activate(c actor.Context, ref entity.Ref) (*entry, error) {
 	e := &entry{ref: ref, owner: s}
+	e.Memory.Owner = &e.ref
 	s.evictIfNeeded()
 	pid, err := s.rt.system.Spawn(c, activation.New(s.rt.node, &s.shard.Shard, s.leadership, s.backlog, ref, &e.Usage, e))
 	if err != nil {
@@ -330,6 +350,7 @@ func (s *shardActor) onTerminated(c actor.Context, who *actor.PID) {
 		return
 	}
 	delete(s.children, who.Id)
+	delete(s.contended, e)
 	s.shard.activations.Add(-1)
 	if e.Exit.Idle {
 		s.rt.cfg.Metrics.Add(Passivations, "", 1)
@@ -345,7 +366,7 @@ func (s *shardActor) onTerminated(c actor.Context, who *actor.PID) {
 	s.markBusy(e, false)
 	s.shard.crowded.forget(e)
 	e.list.Remove(e.place)
-	calls := append(e.bounced, e.held...)
+	calls := slices.Concat(e.bounced, e.Queue.Drain(), e.held)
 	for _, call := range calls {
 		s.take(c, call)
 	}

@@ -1,7 +1,6 @@
 package activation
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -53,18 +52,19 @@ type activation struct {
 	queue     queue
 	shared    sharedRecord
 
-	memory   memory
-	commands commands
-	reads    reads
-	inbox    inbox
-	out      outbox
-	timers   timers
-	replies  replies
-	tables   tables
-	journals journals
-	sink     sinkCaller
-	purging  purging
-	ahead    lookahead
+	scheduler scheduler
+	memory    memory
+	commands  commands
+	reads     reads
+	inbox     inbox
+	out       outbox
+	timers    timers
+	replies   replies
+	tables    tables
+	journals  journals
+	sink      sinkCaller
+	purging   purging
+	ahead     lookahead
 
 	handlerName string // type of the message whose handler ran last
 
@@ -112,7 +112,7 @@ func New(
 		backlog: backlog, half: halfOf(n.cfg, s.Number, ref),
 	}
 	a.memory.a, a.commands.a, a.reads.a, a.inbox.a, a.out.a, a.timers.a = a, a, a, a, a, a
-	a.replies.a, a.tables.a, a.journals.a, a.sink.a, a.purging.a = a, a, a, a, a
+	a.replies.a, a.tables.a, a.journals.a, a.sink.a, a.purging.a, a.scheduler.a = a, a, a, a, a, a
 	return a
 }
 
@@ -123,19 +123,14 @@ func (a *activation) Receive(c actor.Context) {
 		if p := recover(); p != nil {
 			a.cfg.Logger.Error("an activation failed", a.attr(), slog.Any("panic", p),
 				slog.String("stack", string(debug.Stack())))
-			received, _ := c.Message().(*admission.Call)
-			if call := cmp.Or(a.memory.interrupted(), received); call != nil {
+			if call := a.scheduler.running; call != nil {
+				a.scheduler.running = nil
 				call.Refuse(entity.Errorf(entity.OutcomeUnknown,
 					"the node failed while it worked on the call: retry with the same key"))
 			}
-			if together, ok := c.Message().(*Deliveries); ok {
-				for _, call := range together.Calls {
-					call.Refuse(entity.Errorf(entity.OutcomeUnknown, "the node failed while it worked on the events"))
-				}
-			}
 			a.proposeShared()
 			a.stopAccepting()
-			a.memory.resume()
+			a.scheduler.endMessage()
 			a.memory.settle()
 			// Try to complete the shutdown now. The panic has skipped the usual call of a.leave at the end of
 			// Receive, and no further message may arrive.
@@ -149,21 +144,22 @@ func (a *activation) Receive(c actor.Context) {
 		a.out.killRelay(c)
 		return
 	case *actor.Stopped:
-		a.memory.withdraw()
+		a.memory.withdrawAll()
 		a.memory.release()
 		a.setStateSize(0)
 		return
 	case *admission.Loan:
-		a.memory.granted = a.memory.granted || m == a.memory.request
+		a.memory.onGrant(m)
 	case Resume:
 		a.usage.UnreadResumes.Add(-1)
 		a.out.resume(m)
-	case *admission.Call:
-		a.take(m)
-	case *Deliveries:
-		a.inbox.takeAll(m.Calls)
+	case CallsWait:
+		a.scheduler.runSlice()
 	case *proposal:
 		a.settle(m)
+		if a.scheduler.stalled {
+			a.scheduler.wake()
+		}
 	case *outCall:
 		a.sink.returned(m)
 	case *versionWait:
@@ -185,8 +181,7 @@ func (a *activation) Receive(c actor.Context) {
 			a.node.system.Send(a.out.relay, m)
 		}
 	}
-	a.ahead.endMessage()
-	a.memory.resume()
+	a.scheduler.endMessage()
 	a.proposeShared()
 	a.memory.settle()
 	a.out.wakeRelay(c)
@@ -305,13 +300,6 @@ func (n *Node) errUnread(err error) *entity.Error {
 		"the entity could not be read: retry with the same key; the log of node %s says why", n.cfg.Node)
 }
 
-// take executes one call, or makes it wait for memory.
-func (a *activation) take(c *admission.Call) {
-	if len(a.memory.waiting) > 0 || !a.try(c) {
-		a.memory.waiting = append(a.memory.waiting, c)
-	}
-}
-
 // try executes one call. If the activation is stopping, try refuses the call or returns it to the shard actor.
 // It returns false if the call must wait for memory.
 func (a *activation) try(c *admission.Call) bool {
@@ -327,8 +315,6 @@ func (a *activation) try(c *admission.Call) bool {
 		// Stop, and let the next activation read the store.
 		a.stopAccepting()
 		a.supervisor.Bounce(c)
-	case c.Abandoned():
-		c.Refuse(admission.ErrAbandoned())
 	default:
 		return a.admit(c)
 	}
@@ -407,7 +393,7 @@ func (a *activation) retire() {
 	case a.phase == breaking:
 		a.phase = leaving
 	case a.phase != active:
-	case !a.queue.empty() || len(a.memory.waiting)+len(a.reads.waits)+len(a.sink.calls) > 0 || a.replies.waited():
+	case !a.queue.empty() || a.usage.Queue.Len()+len(a.reads.waits)+len(a.sink.calls) > 0 || a.replies.waited():
 		a.supervisor.Busy()
 	case a.usage.Relaying.Load() > 0:
 		a.unload()

@@ -88,6 +88,7 @@ func (a *activation) run(
 	leave, running := a.node.listInFlight(inFlightID, d.state), a.node.running.Begin(a.shard, a.ref, a.handlerName)
 	ctx.SetTables(upgrading(a.def, currentTables{a}))
 	entityext.Of(ctx).Existence, entityext.Of(ctx).Registry = entityext.Present, entityext.Of(a.cfg.Registry)
+	entityext.Of(ctx).Urgency = &a.scheduler
 	if a.purging.stateless {
 		entityext.Of(ctx).Existence = entityext.Absent
 	}
@@ -187,6 +188,7 @@ func (a *activation) call(
 			a.cfg.Logger.Error("a handler panicked", a.attr(),
 				slog.String("message", string(message.ProtoReflect().Descriptor().FullName())),
 				slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+			a.node.noteFailure(a.ref, a.handlerName, howPanicked)
 			err = &handlerError{howPanicked, fmt.Sprintf("the handler panicked: %v", p)}
 		}
 	}()
@@ -232,6 +234,7 @@ func (a *activation) handlerFailed(format string, args ...any) error {
 
 func (a *activation) logFailure(f *handlerError) error {
 	a.cfg.Logger.Error("a handler failed", a.attr(), slog.String("message", a.handlerName), slog.Any("error", f))
+	a.node.noteFailure(a.ref, a.handlerName, f.how)
 	return f
 }
 

@@ -25,26 +25,6 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Deliveries is the message that passes several deliveries to an activation at once. They come from the same
-// batch, and have the same destination entity.
-type Deliveries struct{ Calls []*admission.Call }
-
-// takeAll handles several deliveries, one after the other. If that takes too long, it stops, and handles the
-// remaining deliveries once the commits in flight have finished. The pause lets the handled deliveries be
-// acknowledged well before their senders time out, and lets the entity process other messages.
-func (in *inbox) takeAll(calls []*admission.Call) {
-	a := in.a
-	began := time.Now()
-	for i, c := range calls {
-		if !a.queue.empty() && i > 0 && time.Since(began) > a.cfg.SendTimeout/10 {
-			a.settled(func(error) { in.takeAll(calls[i:]) })
-			return
-		}
-		a.ahead.events, a.ahead.calls = nil, calls[i+1:]
-		a.take(c)
-	}
-}
-
 // inbox is the part of an activation that applies incoming events, once each and in lane order.
 type inbox struct {
 	a       *activation
@@ -61,6 +41,8 @@ type Delivery struct {
 	// again is set when the delivery is being tried a second time. The first try found that earlier events of
 	// the lane were missing; see inbox.gap.
 	again bool
+	// handled is the number of events that earlier time slices have dealt with.
+	handled int
 	// lane is the state of the delivery's lane. It is set once all events of the delivery have been applied
 	// or proposed, and is updated as they are committed.
 	lane *inboundLane
@@ -180,21 +162,29 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 		c.Refuse(err)
 		return
 	}
-	caughtUp := false
+	caughtUp, ran := false, false
 	for i, event := range d.events {
 		switch s.orderOf(event) {
 		case known:
-			in.appliedBefore(event)
+			if i >= d.handled {
+				in.appliedBefore(event)
+			}
 		case beyond:
 			in.gap(c, d)
 			return
 		case next:
-			if i > 0 && !a.memory.reserve(c) {
-				// The earlier events have used up the memory. Acknowledge them, and the rest is sent again.
+			over := ran && a.scheduler.sliceOver(time.Now())
+			if over && c.Waited() < a.cfg.SendTimeout/10 {
+				d.handled = i
+				a.take(c)
+				return
+			}
+			if over || i > 0 && !a.memory.reserve(c) {
+				// The earlier events have used up the time or the memory. Acknowledge them, and the rest is sent again.
 				a.settled(func(err error) { in.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 				return
 			}
-			a.ahead.events = d.events[i+1:]
+			a.ahead.events, ran = d.events[i+1:], true
 			span := in.applySpan(event)
 			refusal, err := in.apply(s, event, span, &caughtUp)
 			if err != nil {
@@ -257,7 +247,7 @@ func (in *inbox) gap(c *admission.Call, d *Delivery) {
 			in.a.supervisor.Bounce(c)
 		case !d.again:
 			d.again = true
-			in.deliver(c, d)
+			in.a.take(c)
 		default:
 			in.ack(c, d, &nodev1.DeliverResponse{Gap: true}, nil)
 		}

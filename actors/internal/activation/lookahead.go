@@ -3,8 +3,6 @@ package activation
 import (
 	"google.golang.org/protobuf/proto"
 
-	"writ/actors/internal/actorsystem"
-	"writ/actors/internal/admission"
 	"writ/internal/base/entityext"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -12,31 +10,20 @@ import (
 // lookahead lets the activation list the messages that are waiting for the entity, so that they can be sent
 // to a worker together with the current one. See entityext.Lookahead.
 type lookahead struct {
-	mailbox actorsystem.Waiting
-	// The field "events" holds the remaining events of the delivery that is being handled. The field "calls"
-	// holds the remaining deliveries of the same batch.
-	events   []*recordv1.Row
-	calls    []*admission.Call
+	events   []*recordv1.Row // the remaining events of the delivery that is being handled
 	prepared any
 }
 
-// SetMailbox implements actorsystem.Peeker.
-func (a *activation) SetMailbox(m actorsystem.Waiting) { a.ahead.mailbox = m }
-
-// endMessage is called after the activation has handled a mailbox message. It clears the lists of events and
-// deliveries that came with that message. If the mailbox is empty, it also drops the results that a worker
-// has computed in advance.
-func (l *lookahead) endMessage() {
-	l.events, l.calls = nil, nil
-	if l.prepared != nil && l.mailbox.UserMessageCount() == 0 {
-		l.prepared = nil
-	}
+// hasResults reports whether results are left that a worker has computed in advance.
+func (l *lookahead) hasResults() bool {
+	results, ok := l.prepared.(entityext.Results)
+	return ok && results.Left() > 0
 }
 
 // Prepared implements entityext.Lookahead.
 func (t currentTables) Prepared() *any { return &t.a.ahead.prepared }
 
-// Upcoming implements entityext.Lookahead: it lists the commands and events that are waiting for the entity.
+// Upcoming implements entityext.Lookahead: it lists the waiting commands and events of the current class.
 // It leaves out retried commands, because their handlers will not run.
 func (t currentTables) Upcoming(limit int) (list []entityext.Upcoming) {
 	a := t.a
@@ -51,26 +38,15 @@ func (t currentTables) Upcoming(limit int) (list []entityext.Upcoming) {
 			}
 		}
 	}
-	addCalls := func(calls ...*admission.Call) {
-		for _, c := range calls {
-			switch work := c.Work.(type) {
-			case *Delivery:
-				addEvents(work.events)
-			case *submit:
-				if len(list) < limit && work.refusal == nil && !a.commands.isRetry(work) {
-					list = append(list, entityext.Upcoming{Message: work.command, Client: work.caller.Client, Source: work.caller.Source, Traceparent: work.trace})
-				}
-			}
-		}
-	}
 	addEvents(a.ahead.events)
-	addCalls(a.ahead.calls...)
-	for _, message := range a.ahead.mailbox.Peek(4 * limit) { // results of commits lie between the calls
-		switch m := message.(type) {
-		case *admission.Call:
-			addCalls(m)
-		case *Deliveries:
-			addCalls(m.Calls...)
+	for _, c := range a.usage.Queue.Peek(a.scheduler.class, 2*limit) { // reads and retries may lie between them
+		switch work := c.Work.(type) {
+		case *Delivery:
+			addEvents(work.events[work.handled:])
+		case *submit:
+			if len(list) < limit && work.refusal == nil && !a.commands.isRetry(work) {
+				list = append(list, entityext.Upcoming{Message: work.command, Client: work.caller.Client, Source: work.caller.Source, Traceparent: work.trace})
+			}
 		}
 	}
 	return list

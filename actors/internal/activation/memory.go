@@ -10,7 +10,6 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/purge"
-	"writ/actors/internal/small"
 	"writ/actors/internal/timerqueue"
 	"writ/internal/base/entityext"
 	journalv1 "writ/proto/writ/journal/v1"
@@ -40,8 +39,8 @@ const (
 func WorkBytes(size int64) int64 { return copies * (size + itemBytes) }
 
 // memory is the part of an activation that reserves the bytes of its work from the node's budget. A call
-// that finds no room waits here, with all later calls behind it. The activation joins the queue of a pool
-// only once it holds nothing, so waiting cannot deadlock (decision 0069).
+// that finds no room waits, with the later calls of its class behind it. The activation joins the queue of a
+// pool only once it holds nothing, so waiting cannot deadlock (decision 0069).
 type memory struct {
 	a *activation
 	// pool is the pool of the activation's reservation. It is nil until the first call.
@@ -50,19 +49,20 @@ type memory struct {
 	proposed int64
 	// expected is the size of the result that checkResult has last refused. It is 0 again after the next commit.
 	expected int64
-	// waiting holds the calls that wait for memory, oldest first. running is set while the first of them is
-	// being executed.
-	waiting []*admission.Call
-	running bool
-	// request is the activation's place in the queue of a pool, or nil. granted is set once the request has
-	// its bytes.
-	request *admission.Loan
-	granted bool
+	// requests holds, for each class, the activation's place in the queue of a pool.
+	requests [admission.Classes]memoryRequest
 	// turn is held from the start of a handler until its result is counted.
 	turn admission.Turn
 }
 
-func classOf(c *admission.Call) admission.Class {
+// memoryRequest is a place in the queue of a pool. The zero value is none.
+type memoryRequest struct {
+	loan    *admission.Loan
+	granted bool
+}
+
+// ClassOf returns the class of a call's work.
+func ClassOf(c *admission.Call) admission.Class {
 	switch work := c.Work.(type) {
 	case *Delivery, *timerqueue.Firing, *purge.IdleExpiry, *purge.LedgerRemoval, *journalv1.Maintenance, *nodev1.JobCall, ForcedDeletion:
 		return admission.Background
@@ -86,23 +86,23 @@ func (m *memory) cost(c *admission.Call) int64 {
 // reserve makes sure that the activation holds the memory for a call, in addition to that of its commits in
 // flight. It returns false if the call must wait.
 func (m *memory) reserve(c *admission.Call) bool {
-	held, cost := &m.a.usage.Memory, m.cost(c)
+	held, cost, granted := &m.a.usage.Memory, m.cost(c), m.requests[c.Class].granted
 	switch {
 	case m.a.queue.empty():
-		if pool := m.a.node.memory.Pool(classOf(c), cost); pool != m.pool {
+		if pool := m.a.node.memory.Pool(c.Class, cost); pool != m.pool {
 			m.release()
 			m.pool = pool
 		}
-	case cost >= admission.LargeWork && !m.pool.Large():
+	case granted || cost >= admission.LargeWork && !m.pool.Large():
 		return false // change the pool once the commits in flight have ended
 	}
-	if m.granted && m.pool.Saturated() {
-		m.withdraw()
+	if granted && m.pool.Saturated() {
+		m.withdraw(c.Class)
 		return false
 	}
-	if m.granted {
+	if granted {
 		held.Set(m.pool, m.proposed+cost)
-		m.withdraw()
+		m.withdraw(c.Class)
 		return true
 	}
 	return held.Bytes() >= m.proposed+cost || held.TryGrow(m.pool, m.proposed+cost)
@@ -114,39 +114,36 @@ func (m *memory) release() {
 	}
 }
 
-func (m *memory) withdraw() {
-	m.request.Return()
-	m.request, m.granted = nil, false
+// request asks for the memory of a call. No proposal may be in flight.
+func (m *memory) request(c *admission.Call) {
+	m.release()
+	a, cost := m.a, m.cost(c)
+	system, self := a.node.system, a.self
+	m.requests[c.Class].loan = a.node.memory.Pool(c.Class, cost).RequestWakeup(a.ref, cost, func(l *admission.Loan) { system.Send(self, l) })
 }
 
-// resume executes the waiting calls for which there is memory now. If the activation is stopping, it passes
-// them all on.
-func (m *memory) resume() {
-	for len(m.waiting) > 0 && (m.request == nil || m.granted || m.a.phase != active) {
-		m.running = true
-		executed := m.a.try(m.waiting[0])
-		m.running = false
-		if !executed {
-			break
+// onGrant lets the call start for which a loan was requested.
+func (m *memory) onGrant(l *admission.Loan) {
+	for class := range m.requests {
+		if r := &m.requests[class]; r.loan == l {
+			r.granted = true
+			m.a.scheduler.runSlice()
 		}
-		small.Shift(&m.waiting)
-	}
-	if m.granted || len(m.waiting) == 0 {
-		m.withdraw()
 	}
 }
 
-// interrupted removes and returns the waiting call whose execution has panicked, or returns nil.
-func (m *memory) interrupted() *admission.Call {
-	if !m.running {
-		return nil
-	}
-	m.running = false
-	return small.Shift(&m.waiting)
+func (m *memory) withdraw(class admission.Class) {
+	m.requests[class].loan.Return()
+	m.requests[class] = memoryRequest{}
 }
 
-// settle returns the memory that the activation no longer needs, and asks for more if a call waits. It is
-// called after every message.
+func (m *memory) withdrawAll() {
+	for class := range admission.Classes {
+		m.withdraw(class)
+	}
+}
+
+// settle returns the memory that the activation no longer needs. It is called after every message.
 func (m *memory) settle() {
 	a := m.a
 	m.turn.End()
@@ -159,11 +156,6 @@ func (m *memory) settle() {
 		a.unload()
 	}
 	m.release()
-	if len(m.waiting) > 0 && m.request == nil {
-		c, system, self := m.waiting[0], a.node.system, a.self
-		cost := m.cost(c)
-		m.request = a.node.memory.Pool(classOf(c), cost).RequestWakeup(cost, func(l *admission.Loan) { system.Send(self, l) })
-	}
 }
 
 // beginTurn waits until a handler may run on the given state. A handler in a worker needs no turn, because it
@@ -207,7 +199,7 @@ func (m *memory) discharge(p *proposal) {
 	a := m.a
 	m.proposed -= WorkBytes(p.size)
 	if p.size >= 2*tinyState && p.err == nil && a.shard.Store.Backlogged() {
-		a.shard.unflushed.keep(a, m.pool.Lend(WorkBytes(p.size)))
+		a.shard.unflushed.keep(a, m.pool.Lend(a.ref, WorkBytes(p.size)))
 	}
 }
 

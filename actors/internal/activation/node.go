@@ -23,15 +23,16 @@ type Node struct {
 	system *actorsystem.System
 	sender *relay.Sender
 	// storeOf returns the store of a hosted shard, or nil.
-	storeOf func(shard uint32) ports.Store
-	running runningHandlers[*Shard]
-	memory  *admission.Memory
+	storeOf  func(shard uint32) ports.Store
+	running  runningHandlers[*Shard]
+	failures handlerFailures
+	memory   *admission.Memory
 	// states is the total encoded size of the states in memory that can be unloaded.
 	states atomic.Int64
 	// replyWaits counts the calls that wait for a deferred reply. Their number is limited per node, because
 	// each also counts toward the gateway's limit on calls in progress. Too many waiting calls could
 	// otherwise crowd out the calls that would complete the replies.
-	replyWaits admission.Gauge
+	replyWaits admission.SharedGauge
 	// unsetSchedules holds the scheduleIDs of the declared schedules whose timers could not be set, so that
 	// each failure is logged only once.
 	unsetSchedules sync.Map
@@ -66,15 +67,17 @@ type Shard struct {
 	// shown to operators.
 	TransientErrors relay.TransientErrors
 
-	waits     admission.Gauge // reads that wait for a version
+	waits     admission.SharedGauge // reads that wait for a version
 	sinkCalls sinkGate
 	changes   halfLoads
 	unflushed unflushedLoans
 }
 
-// Usage holds the counters that an activation shares with its shard actor.
+// Usage holds what an activation shares with its shard actor.
 type Usage struct {
 	relay.Counts
+	// Queue holds the calls that wait for the entity.
+	Queue admission.Queue
 	// Bytes is the encoded size of the entity's state, or 0 while the state is not in memory.
 	Bytes atomic.Int64
 	// Memory is what the activation has reserved for its work in progress.
@@ -111,10 +114,12 @@ type Exit struct {
 	Failed bool
 }
 
-// These are the messages, other than calls, that a shard actor sends to an activation. After Retire or
+// These are the messages that a shard actor sends to an activation. After Retire or
 // Revoke, the shard actor sends no more work, unless the activation declines to stop by calling
 // Supervisor.Busy.
 type (
+	// CallsWait tells the activation that Usage.Queue has calls.
+	CallsWait struct{}
 	// Resume asks the activation to send the waiting events of the given lanes, or of all its lanes if none is
 	// given.
 	Resume struct {

@@ -17,6 +17,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
+	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
 	"writ/internal/base/util/truncate"
 	"writ/internal/kinds/journal"
@@ -42,15 +43,16 @@ type read struct {
 // Query is a validated and decoded read request. It computes the response from a snapshot of the entity's
 // state.
 type Query struct {
-	node    *Node
-	shard   uint32
-	ref     entity.Ref
-	def     *entity.Definition
-	handler *entity.Handler // nil if the read returns the state itself
-	message proto.Message
-	model   bool // set if the kind is a read model
-	read    read
-	turn    admission.Turn
+	node     *Node
+	shard    uint32
+	ref      entity.Ref
+	def      *entity.Definition
+	handler  *entity.Handler // nil if the read returns the state itself
+	message  proto.Message
+	model    bool      // set if the kind is a read model
+	deadline time.Time // zero if it is not known
+	read     read
+	turn     admission.Turn
 }
 
 // OpenRead validates and decodes a read request, and sets up the call c to fetch the entity's state from its
@@ -60,10 +62,16 @@ func (n *Node) OpenRead(c *admission.Call, shard uint32, tenant string, body *wr
 	if err != nil {
 		return nil, err
 	}
-	q.read.minVersion = body.GetMinVersion()
+	q.read.minVersion, q.deadline = body.GetMinVersion(), c.Deadline
 	c.Ref, c.Work = q.ref, &q.read
 	return q, nil
 }
+
+// Deadline implements entityext.Urgency.
+func (q *Query) Deadline() time.Time { return q.deadline }
+
+// Background implements entityext.Urgency.
+func (*Query) Background() <-chan struct{} { return nil }
 
 // Close returns the memory that was reserved for the query, which may be nil.
 func (q *Query) Close() {
@@ -119,6 +127,9 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 			result, s.version, err = q.runPinned(s.version)
 		}
 		if err != nil {
+			if entity.ReasonOf(err) == entity.HandlerPanic {
+				q.node.noteFailure(q.ref, string(proto.MessageName(q.message)), "failed")
+			}
 			q.node.cfg.Metrics.Add(ports.Refused, string(entity.ReasonOf(err)), 1)
 			return nil, err
 		}
@@ -156,6 +167,7 @@ func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Me
 	}
 	ctx.SetTables(upgrading(q.def, tables))
 	ctx.SetReplies(queriedReplies{})
+	entityext.Of(ctx).Urgency = q
 	defer func() {
 		p := recover()
 		if failure := ctx.Failure(); failure != nil {
@@ -235,7 +247,7 @@ func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest)
 func (q *Query) awaitMemory(bytes int64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), q.node.cfg.Patience/2)
 	defer cancel()
-	loan := q.node.memory.Pool(admission.Client, bytes).Await(ctx, bytes)
+	loan := q.node.memory.Pool(admission.Client, bytes).Await(ctx, q.ref, bytes)
 	if loan == nil {
 		return entity.Errorf(entity.NotExecuted, "node %s has no memory free for the read: retry later", q.node.cfg.Node).Retry(time.Second)
 	}
@@ -251,7 +263,7 @@ func versionNotReached(have, want uint64) *entity.Error {
 // older than r.minVersion, the read waits for a later commit.
 func (rs *reads) read(c *admission.Call, r *read) {
 	if size := rs.a.stateSize; size >= smallState {
-		r.loan.Swap(rs.a.memory.pool.Lend(WorkBytes(size))).Return()
+		r.loan.Swap(rs.a.memory.pool.Lend(rs.a.ref, WorkBytes(size))).Return()
 	}
 	rs.a.barrier(func(err error) {
 		switch {

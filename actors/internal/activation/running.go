@@ -2,9 +2,13 @@ package activation
 
 import (
 	"log/slog"
+	"slices"
 	"time"
 
 	"writ/actors/internal/ports"
+	"writ/internal/base/problem"
+	"writ/internal/base/util/plural"
+	writv1 "writ/proto/writ/v1"
 )
 
 // WatchHandlers logs and counts the handlers that have not returned within Config.Patience.
@@ -19,9 +23,24 @@ func (n *Node) WatchHandlers(now time.Time) {
 	}
 }
 
+// HungHandlers lists the kinds that have handlers which WatchHandlers has logged, and which still run.
+func (n *Node) HungHandlers() (list []*writv1.Problem) {
+	byKind := map[string][]runningHandler[*Shard]{}
+	for _, one := range n.running.Select(func(h runningHandler[*Shard]) bool { return h.logged }) {
+		byKind[one.Ref.Kind] = append(byKind[one.Ref.Kind], one)
+	}
+	for kind, hung := range byKind {
+		oldest := slices.MinFunc(hung, func(a, b runningHandler[*Shard]) int { return a.Since.Compare(b.Since) })
+		list = append(list, problem.New(problem.HandlersHung, &writv1.Subject{Node: n.cfg.Node, Kind: kind},
+			"%s of kind %q did not return. The oldest has been handling %s for %s for %v",
+			plural.Count(len(hung), "handler"), kind, oldest.Message, oldest.Ref, time.Since(oldest.Since).Round(time.Second)))
+	}
+	return list
+}
+
 // LogAbandoned logs the handlers that are still running in a shard that is being dropped.
 func (n *Node) LogAbandoned(s *Shard) {
-	for _, one := range n.running.Of(s) {
+	for _, one := range n.running.Select(func(h runningHandler[*Shard]) bool { return h.Shard == s }) {
 		n.cfg.Logger.Error("a shard is dropped without waiting for a handler that has not returned",
 			append(one.Attrs(), slog.Uint64("shard", uint64(s.Number)))...)
 	}

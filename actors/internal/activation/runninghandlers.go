@@ -57,12 +57,12 @@ func (h *runningHandlers[S]) Hanging(now time.Time, timeout time.Duration) (list
 	return list
 }
 
-// Of returns the handlers that are running in a shard.
-func (h *runningHandlers[S]) Of(shard S) (list []runningHandler[S]) {
+// Select returns the running handlers for which chosen returns true.
+func (h *runningHandlers[S]) Select(chosen func(runningHandler[S]) bool) (list []runningHandler[S]) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, one := range h.runs {
-		if !one.Since.IsZero() && one.Shard == shard {
+		if !one.Since.IsZero() && chosen(one) {
 			list = append(list, one)
 		}
 	}

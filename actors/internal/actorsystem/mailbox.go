@@ -46,24 +46,6 @@ func (m *mailbox) UserMessageCount() int {
 	return m.user.Len()
 }
 
-// Waiting gives an actor a view of the user messages in its mailbox.
-type Waiting interface {
-	UserMessageCount() int
-	// Peek returns at most limit messages, oldest first, and leaves them in the mailbox.
-	Peek(limit int) []any
-}
-
-// Peeker is implemented by an actor that wants to see the messages waiting in its mailbox. SetMailbox is
-// called before the actor starts.
-type Peeker interface{ SetMailbox(m Waiting) }
-
-// Peek implements Waiting.
-func (m *mailbox) Peek(limit int) []any {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.user.Peek(limit)
-}
-
 func (m *mailbox) post(to *small.Queue[any], message any) {
 	m.mu.Lock()
 	to.Push(message)

@@ -92,13 +92,7 @@ func (s *System) newSpawner() *spawner {
 	// A failed actor is stopped instead of restarted, so that its successor reads its state from the store.
 	stop := actor.NewOneForOneStrategy(0, 0, func(any) actor.Directive { return actor.StopDirective })
 	sp.props = actor.PropsFromProducer(func() actor.Actor { return sp.next }, actor.WithSupervisor(stop),
-		actor.WithMailbox(func() actor.Mailbox {
-			m := &mailbox{dispatcher: &s.dispatcher}
-			if peeker, ok := sp.next.(Peeker); ok {
-				peeker.SetMailbox(m)
-			}
-			return m
-		}))
+		actor.WithMailbox(func() actor.Mailbox { return &mailbox{dispatcher: &s.dispatcher} }))
 	return sp
 }
 

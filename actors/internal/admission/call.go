@@ -16,6 +16,10 @@ type Call struct {
 	Ref entity.Ref
 	// Work is the request. The activation chooses its action by the type of this value.
 	Work any
+	// Class is set by the shard actor.
+	Class Class
+	// Retried is set if the caller is an application, which retries a refusal. An operator's call always waits.
+	Retried bool
 	// Caller is the caller's context, or nil. Together with Deadline, it tells whether the caller is still
 	// waiting. Work that has begun is completed even if the caller has left.
 	Caller   context.Context //nolint:containedctx // a call is one request
@@ -29,8 +33,14 @@ type Call struct {
 	// Loan is memory that the answer returns, or nil.
 	Loan *Loan
 
-	shard, entity *Gauge // the counters of work in progress that include this call; either may be nil
-	answered      bool
+	// These count the call as work in progress. Each may be nil.
+	shard  *SharedGauge
+	entity *Gauge
+	queue  *Queue
+	// queued is when the call has joined its entity's queue. started is when it has left it, if that is measured.
+	queued, started time.Time
+	inShares        bool // set if shard counts the call for its owner
+	answered        bool
 }
 
 // Answer is the result of a call.
@@ -49,7 +59,7 @@ func (c *Call) Answer(value any, err error) {
 	c.Loan.Return()
 	c.leaveEntity()
 	if c.shard != nil {
-		c.shard.leave(c.Size)
+		c.shard.leave(c)
 	}
 	if err != nil {
 		c.Metrics.Add(ports.Refused, string(entity.ReasonOf(err)), 1)
@@ -70,11 +80,21 @@ func (c *Call) leaveEntity() {
 		c.entity.leave(c.Size)
 		c.entity = nil
 	}
+	if c.queue != nil {
+		c.queue.leave(c)
+	}
 }
 
+// sheddable reports whether the call is refused if it would wait too long. Background work has been accepted
+// already, and its senders limit it.
+func (c *Call) sheddable() bool { return c.Retried && c.Class == Client }
+
+// Waited returns how long ago the call has joined its entity's queue.
+func (c *Call) Waited() time.Duration { return time.Since(c.queued) }
+
 // Abandoned reports whether the caller has cancelled the call or its deadline has passed.
-func (c *Call) Abandoned() bool {
-	return c.Caller != nil && c.Caller.Err() != nil || !c.Deadline.IsZero() && !time.Now().Before(c.Deadline)
+func (c *Call) Abandoned(now time.Time) bool {
+	return c.Caller != nil && c.Caller.Err() != nil || !c.Deadline.IsZero() && !now.Before(c.Deadline)
 }
 
 // ErrAbandoned returns the answer to a call whose caller has stopped waiting.
@@ -84,12 +104,11 @@ func ErrAbandoned() *entity.Error {
 
 // EnterShard counts the call in g, one of its shard's counters of work in progress. If the call would exceed
 // the shard's limits, it returns an overload error that includes the given shard number.
-func (c *Call) EnterShard(g *Gauge, number uint32, limits *config.Limits) error {
-	full := g.enter(c.Size, Bound{"ShardCalls", int64(limits.ShardCalls)}, Bound{"ShardBytes", limits.ShardBytes})
+func (c *Call) EnterShard(g *SharedGauge, number uint32, limits *config.Limits) error {
+	full := g.enter(c, Bound{"ShardCalls", int64(limits.ShardCalls)}, Bound{"ShardBytes", limits.ShardBytes})
 	if full != nil {
 		return Overloaded(*full, "shard %d has too much work in progress", number)
 	}
-	c.shard = g
 	return nil
 }
 
@@ -107,16 +126,14 @@ func (c *Call) EnterEntity(g *Gauge, limits *config.Limits) (full *Bound) {
 // EnterWait stops counting the call as work in progress, and counts it in g, a gauge of waiting calls. Long
 // waits therefore cannot use up the capacity for commands. EnterWait returns nil on success, or the limit of
 // g that the call would exceed.
-func (c *Call) EnterWait(g *Gauge, items Bound, limits *config.Limits) (full *Bound) {
+func (c *Call) EnterWait(g *SharedGauge, items Bound, limits *config.Limits) (full *Bound) {
 	// Move the call from its current gauge to g. It is in g already if it began to wait in an earlier
 	// activation of the entity.
 	if c.shard != g {
-		full = g.enter(c.Size, items, Bound{"ShardBytes", limits.ShardBytes})
+		full = g.enter(c, items, Bound{"ShardBytes", limits.ShardBytes})
 		if full != nil {
 			return full
 		}
-		c.shard.leave(c.Size)
-		c.shard = g
 	}
 	c.leaveEntity()
 	return nil

@@ -7,17 +7,20 @@ import (
 	"sync/atomic"
 	"time"
 
-	"writ/actors/internal/small"
+	"writ/actors/entity"
+	"writ/internal/base/util/fair"
 )
 
 // Class says on whose behalf work is done.
-type Class int
+type Class uint8
 
 const (
 	// Client is the class of work whose caller waits for the answer: commands, reads and operators' changes.
 	Client Class = iota
 	// Background is the class of events, timers, jobs, expiry and the upkeep of read models.
 	Background
+	// Classes is the number of classes.
+	Classes
 )
 
 // LargeWork is the reservation, in bytes, from which work counts as large.
@@ -75,17 +78,17 @@ func (m *Memory) Pool(class Class, bytes int64) *Pool {
 // Searches returns the pool for the large answers of lists and change streams. It makes only loans.
 func (m *Memory) Searches() *Pool { return &m.searches }
 
-// RequestForSink is like [Pool.Request], but uses a pool of the named sink, so that a sink that hangs delays no
+// RequestForSink is like [Pool.Request], but uses a pool of the sink to.Kind, so that a sink that hangs delays no
 // other.
-func (m *Memory) RequestForSink(sink string, bytes int64, granted func(*Loan)) *Loan {
+func (m *Memory) RequestForSink(to entity.Ref, bytes int64, granted func(*Loan)) *Loan {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	name := sinkPool{sink, bytes >= LargeWork}
+	name := sinkPool{to.Kind, bytes >= LargeWork}
 	if m.sinks[name] == nil {
 		m.sinks[name] = &Pool{memory: m, sink: true}
 		m.sinkPools.Add(1)
 	}
-	return m.sinks[name].Request(bytes, granted)
+	return m.sinks[name].Request(to, bytes, granted)
 }
 
 // Tidy removes the unused pools of sinks, which leaves more for the others.
@@ -123,7 +126,7 @@ func (m *Memory) Waiting() (requests int, longest time.Duration) {
 	for p := range m.all {
 		p.mu.Lock()
 		requests += p.queue.Len()
-		for _, oldest := range p.queue.Peek(1) {
+		for oldest := range p.queue.Oldest {
 			longest = max(longest, time.Since(oldest.requested))
 		}
 		p.mu.Unlock()
@@ -131,8 +134,9 @@ func (m *Memory) Waiting() (requests int, longest time.Duration) {
 	return requests, longest
 }
 
-// Pool is one part of a Memory. It grants requests in their order of arrival. While it is below its limit it
-// grants a request of any size, so no work is too large to run.
+// Pool is one part of a Memory. Kinds and tenants take turns, and each gets its requests granted in their order
+// of arrival. While the pool is below its limit it grants a request of any size, so no work is too large to run.
+// Above it, a reserve remains for those that hold little.
 type Pool struct {
 	memory  *Memory
 	index   int64
@@ -140,9 +144,10 @@ type Pool struct {
 	used    atomic.Int64
 	waiters atomic.Int64 // the length of the queue, for readers that do not take the lock
 	turns   turns
+	shares  fair.Shares
 
 	mu    sync.Mutex
-	queue small.Queue[*Loan]
+	queue fair.Queue[*Loan]
 	woken int // the granted loans of RequestWakeup that have not been returned
 }
 
@@ -175,12 +180,16 @@ func (p *Pool) add(bytes int64) (before int64) {
 	return before
 }
 
-// grant serves the oldest requests until the pool is full, has no turn, or has woken enough callers.
+// grant serves requests until the pool is full, has no turn, or has woken enough callers.
 func (p *Pool) grant() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.queue.Len() > 0 && p.used.Load() < p.limit() && p.woken < maxWoken && p.turns.admits() {
-		l := p.queue.Pop()
+	fits := func(l *Loan) bool { return l.returned || p.shares.Allows(l.owner, p.used.Load(), p.limit()) }
+	for p.woken < maxWoken && p.queue.HasReady(fits) && p.turns.admits() {
+		l, ok := p.queue.PopFunc(fits)
+		if !ok {
+			return
+		}
 		if !l.returned {
 			l.begin()
 			l.granted(l)
@@ -192,6 +201,7 @@ func (p *Pool) grant() {
 // Loan is a fixed number of bytes that is reserved in a pool, or that waits to be.
 type Loan struct {
 	pool      *Pool
+	owner     fair.Owner
 	bytes     int64
 	requested time.Time
 	granted   func(*Loan)
@@ -204,8 +214,8 @@ type Loan struct {
 
 // Request queues a request for memory. The callback runs once the bytes are reserved, and must not block or
 // use the pool. The caller must hold no other memory while it waits, or waiting could deadlock.
-func (p *Pool) Request(bytes int64, granted func(*Loan)) *Loan {
-	return p.enqueue(&Loan{bytes: bytes, granted: granted})
+func (p *Pool) Request(owner entity.Ref, bytes int64, granted func(*Loan)) *Loan {
+	return p.enqueue(&Loan{owner: kindOf(owner), bytes: bytes, granted: granted})
 }
 
 // maxWoken limits the callers of RequestWakeup that a pool wakes at once. The memory suffices for thousands of
@@ -213,14 +223,14 @@ func (p *Pool) Request(bytes int64, granted func(*Loan)) *Loan {
 const maxWoken = 64
 
 // RequestWakeup is like Request, for a caller that returns the loan as soon as it has seen it granted.
-func (p *Pool) RequestWakeup(bytes int64, granted func(*Loan)) *Loan {
-	return p.enqueue(&Loan{bytes: bytes, granted: granted, wakeup: true})
+func (p *Pool) RequestWakeup(owner entity.Ref, bytes int64, granted func(*Loan)) *Loan {
+	return p.enqueue(&Loan{owner: kindOf(owner), bytes: bytes, granted: granted, wakeup: true})
 }
 
 func (p *Pool) enqueue(l *Loan) *Loan {
 	l.pool, l.requested = p, time.Now()
 	p.mu.Lock()
-	p.queue.Push(l)
+	p.queue.Push(l, l.owner.Kind, l.owner.Tenant)
 	p.waiters.Add(1)
 	p.mu.Unlock()
 	p.grant()
@@ -228,9 +238,9 @@ func (p *Pool) enqueue(l *Loan) *Loan {
 }
 
 // Await is like Request, but blocks until the bytes are reserved. It returns nil if ctx ends first.
-func (p *Pool) Await(ctx context.Context, bytes int64) *Loan {
+func (p *Pool) Await(ctx context.Context, owner entity.Ref, bytes int64) *Loan {
 	granted := make(chan struct{})
-	l := p.Request(bytes, func(*Loan) { close(granted) })
+	l := p.Request(owner, bytes, func(*Loan) { close(granted) })
 	select {
 	case <-granted:
 		return l
@@ -241,8 +251,8 @@ func (p *Pool) Await(ctx context.Context, bytes int64) *Loan {
 }
 
 // Lend reserves memory at once, even if the pool is full. It is for work that the pool has admitted already.
-func (p *Pool) Lend(bytes int64) *Loan {
-	l := &Loan{pool: p, bytes: bytes}
+func (p *Pool) Lend(owner entity.Ref, bytes int64) *Loan {
+	l := &Loan{pool: p, owner: kindOf(owner), bytes: bytes}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l.begin()
@@ -253,6 +263,7 @@ func (p *Pool) Lend(bytes int64) *Loan {
 // hangs cannot block the pool. The caller holds the pool's mutex.
 func (l *Loan) begin() {
 	l.pool.used.Add(l.bytes)
+	l.pool.shares.Add(l.owner, l.bytes)
 	if l.wakeup {
 		l.pool.woken++
 	}
@@ -284,26 +295,42 @@ func (l *Loan) Return() {
 	}
 	l.pool.mu.Unlock()
 	if held {
+		l.pool.shares.Add(l.owner, -l.bytes)
 		l.pool.add(-l.bytes)
 	}
 }
 
 // Reservation is a changing number of bytes that one activation holds in one pool. Unlike a Loan, it needs
-// neither an allocation nor a lock. The zero value holds nothing.
+// neither an allocation nor, while the pool has plenty of room, a lock.
 type Reservation struct {
-	packed atomic.Int64 // the bytes, followed by the pool's index in the low bits
+	// Owner must be set before the first use.
+	Owner  *entity.Ref
+	packed atomic.Int64 // from the high bits to the low ones: the bytes, inShares and the pool's index
 }
 
+const (
+	inShares   = 1 << poolBits // set if the pool's shares include the reservation
+	bytesShift = poolBits + 1
+)
+
 // Bytes returns the number of bytes that are reserved.
-func (r *Reservation) Bytes() int64 { return r.packed.Load() >> poolBits }
+func (r *Reservation) Bytes() int64 { return r.packed.Load() >> bytesShift }
 
 // Set changes the reservation to the given number of bytes in the pool p, even if p is full.
 func (r *Reservation) Set(p *Pool, bytes int64) { r.set(p, bytes) }
 
 // set is like Set, and returns how many bytes were reserved in p before.
 func (r *Reservation) set(p *Pool, bytes int64) (before int64) {
-	old := r.packed.Swap(bytes<<poolBits | p.index)
-	from, held := &p.memory.pools[old&(poolCount-1)], old>>poolBits
+	packed := bytes<<bytesShift | p.index
+	if bytes > 0 && fair.Contended(p.used.Load()+bytes, p.limit()) {
+		packed |= inShares
+		p.shares.Add(kindOf(*r.Owner), bytes)
+	}
+	old := r.packed.Swap(packed)
+	from, held := &p.memory.pools[old&(poolCount-1)], old>>bytesShift
+	if old&inShares != 0 {
+		from.shares.Add(kindOf(*r.Owner), -held)
+	}
 	if from != p && held > 0 {
 		from.add(-held)
 		held = 0

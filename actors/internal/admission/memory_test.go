@@ -4,7 +4,11 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"writ/actors/entity"
 )
+
+var owner = entity.Ref{Tenant: "t", Kind: "k"}
 
 const poolBytes = 1 << 20
 
@@ -14,10 +18,10 @@ func newPool() *Pool {
 
 func TestWaitersAreWokenInOrderAndFewAtATime(t *testing.T) {
 	p := newPool()
-	full := p.Lend(poolBytes)
+	full := p.Lend(owner, poolBytes)
 	var asked, woken []*Loan
 	for range 3 * maxWoken {
-		asked = append(asked, p.RequestWakeup(1, func(l *Loan) { woken = append(woken, l) }))
+		asked = append(asked, p.RequestWakeup(owner, 1, func(l *Loan) { woken = append(woken, l) }))
 	}
 	full.Return()
 	for i, l := range asked {
@@ -30,7 +34,7 @@ func TestWaitersAreWokenInOrderAndFewAtATime(t *testing.T) {
 
 func TestOnlyTheBytesOfOthersOverdrawAPool(t *testing.T) {
 	p := newPool()
-	defer p.Lend(overdraft * poolBytes).Return()
+	defer p.Lend(owner, overdraft*poolBytes).Return()
 	if !p.Overdrawn(0) || p.Overdrawn(1) {
 		t.Errorf("overdrawn by others: %t, and with one byte of the caller's: %t", p.Overdrawn(0), p.Overdrawn(1))
 	}

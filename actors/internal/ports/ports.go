@@ -137,8 +137,9 @@ const (
 	Activations  Counter = "activations"
 	Passivations Counter = "passivations"
 
-	HandlersHung Counter = "handlers_hung"
-	LoadFailures Counter = "entity_load_failures"
+	HandlerFailures Counter = "handler_failures"
+	HandlersHung    Counter = "handlers_hung"
+	LoadFailures    Counter = "entity_load_failures"
 
 	EntitiesExpired  Counter = "entities_expired"
 	PurgeSteps       Counter = "purge_steps"

@@ -37,6 +37,17 @@ func (q *Queue[T]) Push(item T) {
 	}
 }
 
+// PushFront adds an item before all others.
+func (q *Queue[T]) PushFront(item T) {
+	if q.front > 0 {
+		q.front--
+	} else {
+		q.Push(item)
+		copy(q.items[1:], q.items)
+	}
+	q.items[q.front] = item
+}
+
 // Peek returns a copy of the oldest items, at most limit of them.
 func (q *Queue[T]) Peek(limit int) []T {
 	return append([]T(nil), q.items[q.front:][:min(limit, q.Len())]...)

@@ -58,6 +58,8 @@ type Context[D any] struct {
 	Existence Existence
 	// Registry is nil outside a node.
 	Registry *Registry[D]
+	// Urgency may be nil.
+	Urgency  Urgency
 	caughtUp bool
 }
 

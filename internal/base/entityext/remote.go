@@ -1,6 +1,10 @@
 package entityext
 
-import "google.golang.org/protobuf/proto"
+import (
+	"time"
+
+	"google.golang.org/protobuf/proto"
+)
 
 // Internals takes an *entity.Context, and returns a value with the extra methods that package remote needs to
 // run a handler in a worker. Package entity sets this variable. It is untyped because this package cannot
@@ -30,4 +34,19 @@ type Lookahead interface {
 	// it to keep the results that the worker has already computed for the upcoming messages. The activation
 	// clears the variable when no message is waiting.
 	Prepared() *any
+}
+
+// Results is what a handler keeps in [Lookahead.Prepared].
+type Results interface {
+	// Left returns the number of results that have not been used.
+	Left() int
+}
+
+// Urgency tells a handler that must wait for a worker who is waiting for the handler.
+type Urgency interface {
+	// Deadline returns when the sender of the message gives up, or zero.
+	Deadline() time.Time
+	// Background returns nil for a client's message. For other work, it returns a channel that is closed once a
+	// client waits for the same entity.
+	Background() <-chan struct{}
 }

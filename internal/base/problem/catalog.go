@@ -26,6 +26,10 @@ const (
 	CommandsRefused   = "commands_refused"
 	NodeOverloaded    = "node_overloaded"
 	CommitsSlow       = "commits_slow"
+	EntityBusy        = "entity_busy"
+	WorkersBusy       = "workers_busy"
+	HandlersFailing   = "handlers_failing"
+	HandlersHung      = "handlers_hung"
 	HandlerCrashed    = "handler_crashed"
 	EventsDelayed     = "events_delayed"
 	LanesParked       = "lanes_parked"
@@ -105,6 +109,10 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	CommandsRefused:   {warning, "commands", "commands_refused", private, "Node {node} refuses calls"},
 	NodeOverloaded:    {warning, "commands", "writnodeoverloaded", public, "Node {node} is overloaded"},
 	CommitsSlow:       {warning, "commands", "writcommitslow", public, "Commits on {node} are slow"},
+	EntityBusy:        {warning, "entities", "writentitybusy", private, "Entities of kind {kind} cannot keep up"},
+	WorkersBusy:       {warning, "workers", "writworkersbusy", public, "The workers of app {app} cannot keep up"},
+	HandlersFailing:   {warning, "handlers", "writhandlersfailing", private, "Handlers of kind {kind} keep failing"},
+	HandlersHung:      {critical, "handlers", "writhandlershung", private, "Handlers of kind {kind} hang"},
 	HandlerCrashed:    {warning, "crashes", "handler_crashed", private, "Nodes crashed while handlers were running"},
 	EventsDelayed:     {warning, "events", "writoutboxold", private, "{n lane} to {lane} delayed"},
 	LanesParked:       {critical, "events", "writlaneparked", private, "{n lane} to {lane} parked"},

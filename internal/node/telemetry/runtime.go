@@ -34,8 +34,9 @@ func counterHelp() map[actors.Counter]struct{ help, label string } {
 		actors.Activations:  {"Entities activated.", ""},
 		actors.Passivations: {"Entities passivated.", ""},
 
-		actors.HandlersHung: {"Handlers that did not return in time; the log names them.", ""},
-		actors.LoadFailures: {"Activations that could not read their entity; the log names it.", ""},
+		actors.HandlerFailures: {"Handlers that panicked, raised an exception or produced an invalid result, by the kind of their entity.", "kind"},
+		actors.HandlersHung:    {"Handlers that did not return in time; the log names them.", ""},
+		actors.LoadFailures:    {"Activations that could not read their entity; the log names it.", ""},
 
 		actors.EntitiesExpired:  {"Idle entities that were deleted.", ""},
 		actors.PurgeSteps:       {"Steps in the removal of deleted entities and their lanes, by step.", "step"},

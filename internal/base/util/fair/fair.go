@@ -23,6 +23,7 @@ type Queue[T any] struct {
 	items  []T                  // only at the end of a path
 	owners map[string]*Queue[T] // those that have items
 	turns  list.List            // the same owners, the next one first
+	spare  *Queue[T]            // an emptied owner, kept so that a queue that is often empty allocates little
 }
 
 // Len returns the number of items of an owner. A shorter path counts all owners below it.
@@ -58,7 +59,11 @@ func (q *Queue[T]) Push(item T, owner ...string) {
 			if q.owners == nil {
 				q.owners = map[string]*Queue[T]{}
 			}
-			next = &Queue[T]{name: name}
+			next, q.spare = q.spare, nil
+			if next == nil {
+				next = &Queue[T]{}
+			}
+			next.name = name
 			q.owners[name] = next
 			q.turns.PushBack(next)
 		}
@@ -88,6 +93,25 @@ func (q *Queue[T]) PopFunc(ready func(T) bool) (item T, ok bool) {
 		}
 	}
 	return item, false
+}
+
+// maxPassed limits the owners that HasReady looks at.
+const maxPassed = 32
+
+// HasReady reports whether PopFunc would find an item among the next few owners. Ask it first where thousands of
+// owners may wait, and none of them may be ready.
+func (q *Queue[T]) HasReady(ready func(T) bool) bool {
+	passed := 0
+	for item := range q.Oldest {
+		if ready(item) {
+			return true
+		}
+		passed++
+		if passed == maxPassed {
+			break
+		}
+	}
+	return false
 }
 
 // DeleteFunc removes the items for which del returns true, and returns their number.
@@ -124,5 +148,6 @@ func (q *Queue[T]) dropIfEmpty(turn *list.Element) {
 	if owner := turn.Value.(*Queue[T]); owner.size == 0 {
 		delete(q.owners, owner.name)
 		q.turns.Remove(turn)
+		q.spare = owner
 	}
 }

@@ -1,0 +1,68 @@
+package activation
+
+import (
+	"sync"
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/internal/ports"
+	"writ/internal/base/problem"
+	writv1 "writ/proto/writ/v1"
+)
+
+const (
+	// A kind's handlers keep failing once fewFailures span failingFor, or once there are manyFailures.
+	fewFailures, manyFailures = 3, 20
+	failingFor                = 3 * time.Second
+	// failureGap is how long no handler of the kind must fail for that to end.
+	failureGap = 30 * time.Second
+)
+
+// handlerFailures tracks the handlers that panic or produce invalid results, by kind. Its zero value is ready,
+// and it is safe for concurrent use.
+type handlerFailures struct {
+	mu     sync.Mutex
+	byKind map[string]failureRun
+}
+
+// failureRun is a series of failures without a gap.
+type failureRun struct {
+	first, last time.Time
+	count       uint64
+	// These fields describe the last failure.
+	ref          entity.Ref
+	message, how string
+}
+
+// noteFailure records that the handler of a message has failed. how is as in handlerError.
+func (n *Node) noteFailure(ref entity.Ref, message, how string) {
+	n.cfg.Metrics.Add(ports.HandlerFailures, ref.Kind, 1)
+	f, now := &n.failures, time.Now()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	run := f.byKind[ref.Kind]
+	if now.Sub(run.last) > failureGap {
+		run = failureRun{first: now}
+	}
+	if f.byKind == nil {
+		f.byKind = map[string]failureRun{}
+	}
+	f.byKind[ref.Kind] = failureRun{run.first, now, run.count + 1, ref, message, how}
+}
+
+// FailingHandlers lists the kinds whose handlers keep failing.
+func (n *Node) FailingHandlers() (list []*writv1.Problem) {
+	f := &n.failures
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for kind, run := range f.byKind {
+		if time.Since(run.last) > failureGap {
+			delete(f.byKind, kind)
+		} else if span := run.last.Sub(run.first); run.count >= manyFailures || run.count >= fewFailures && span >= failingFor {
+			list = append(list, problem.New(problem.HandlersFailing, &writv1.Subject{Node: n.cfg.Node, Kind: kind},
+				"handlers of kind %q have failed %d times in %v. The latest: the handler of %s for %s %s. This node's log has the details",
+				kind, run.count, max(time.Second, span.Round(time.Second)), run.message, run.ref, run.how))
+		}
+	}
+	return list
+}
