@@ -19,6 +19,8 @@ const (
 	// An entity is listed as a problem once it has refused calls, or kept one waiting for longWait, for busyFor.
 	longWait = time.Second
 	busyFor  = 3 * time.Second
+	// It stays listed while it works for this share of the time, because its backlog may wait at the senders.
+	saturated = 0.9
 	// maxBusyListed limits those problems on one node, where a single cause can delay thousands of entities.
 	maxBusyListed = 10
 )
@@ -48,9 +50,9 @@ func (s *shardActor) watchQueues() {
 	now := time.Now()
 	for e, since := range s.contended {
 		e.Queue.Expire(now)
-		switch load := e.Queue.Load(now); {
-		case load.Overloaded || load.Wait >= longWait:
-			if now.Sub(since) >= busyFor {
+		switch load, listed := e.Queue.Load(now), now.Sub(since) >= busyFor; {
+		case load.Overloaded || load.Wait >= longWait || listed && load.Busy >= saturated:
+			if listed {
 				list = append(list, EntityLoad{e.ref, s.shard.Number, load})
 			}
 		case load.Clients+load.Background > 0:

@@ -220,8 +220,8 @@ func (r *Runtime) ReservedBytes() int64 { return r.node.Memory().Reserved() }
 
 // ReserveForSearch waits until there is memory for a search's answer of the given encoded size. The caller must
 // hold no other reservation, and must call release. The only error is that of ctx.
-func (r *Runtime) ReserveForSearch(ctx context.Context, size int64) (release func(), err error) {
-	loan := r.node.Memory().Searches().Await(ctx, entity.Ref{}, activation.WorkBytes(size))
+func (r *Runtime) ReserveForSearch(ctx context.Context, tenant string, size int64) (release func(), err error) {
+	loan := r.node.Memory().Searches().Await(ctx, entity.Ref{Tenant: tenant}, activation.WorkBytes(size))
 	if loan == nil {
 		return nil, ctx.Err()
 	}

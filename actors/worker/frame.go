@@ -30,6 +30,7 @@ func (w *worker) runFrame(in *workerproto.Frame) ([]byte, error) {
 			out.Results[i] = run(&in.Tasks[i], out)
 		}
 	}
+	out.Took = max(1, time.Since(began).Microseconds())
 	if encoded, err := out.Encode(); err == nil {
 		return encoded, nil
 	}

@@ -758,6 +758,43 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writsinkrequestsexpire
               summary: Requests to sink late have reached their deadlines without being sent
+  - name: handlers
+    interval: 1m
+    input_series:
+      - {series: 'writ_problem{code="entity_busy",subject="node n1, kind a"}', values: 1x10}
+      - {series: 'writ_problem{code="workers_busy",subject="node n1, app a"}', values: 1x10}
+      - {series: 'writ_problem{code="handlers_failing",subject="node n1, kind a"}', values: 1x10}
+      - {series: 'writ_problem{code="handlers_hung",subject="node n1, kind a"}', values: 1x10}
+      - {series: 'writ_problem{code="entity_busy",subject="brief"}', values: _x8 1x2}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: WritEntityBusy
+        exp_alerts:
+          - exp_labels: {severity: ticket, subject: "node n1, kind a"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writentitybusy
+              summary: An entity cannot keep up (node n1, kind a)
+      - eval_time: 10m
+        alertname: WritWorkersBusy
+        exp_alerts:
+          - exp_labels: {severity: ticket, subject: "node n1, app a"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writworkersbusy
+              summary: Workers cannot keep up (node n1, app a)
+      - eval_time: 10m
+        alertname: WritHandlersFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, subject: "node n1, kind a"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writhandlersfailing
+              summary: Handlers keep failing (node n1, kind a)
+      - eval_time: 10m
+        alertname: WritHandlersHung
+        exp_alerts:
+          - exp_labels: {severity: ticket, subject: "node n1, kind a"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writhandlershung
+              summary: Handlers hang (node n1, kind a)
   - name: workers
     interval: 1m
     input_series:

@@ -38,7 +38,7 @@ func serveChurn() {
 		total.Value += n.GetValue()
 		return nil
 	})
-	cli.Main(order, ledger, docKind(), documentKind(), boxKind(), purchaseKind(), tillKind())
+	cli.Main(order, ledger, docKind(), documentKind(), boxKind(), purchaseKind(), tillKind(), sleeperKind())
 }
 
 // churn checks that deleted entities leave nothing behind.

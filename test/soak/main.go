@@ -71,6 +71,8 @@ func rows() []row {
 		{"overload", "three nodes with -cpu cores each, at three times their capacity for -brief, for each of -clients", overload},
 		{"goodput", "the same at five loads up to three times the capacity, each for a third of -brief", goodput},
 		{"trouble", "-seeds clusters that must recover from a random trigger, with a random client, deadline and skew", trouble},
+		{"hot-entity", "one entity with a handler of 40 ms, at three times its capacity for -brief, for each of -clients", hotEntity},
+		{"behind-events", "reads and commands behind 14,000 events for their entity, and behind 6,000 for their Python worker", behindEvents},
 		{"idle", "CPU time of three nodes with 256 shards and no clients, over a third of -brief", idle},
 		{"restore", "a restore of a tenth of -restore-mb and of all of it, until three nodes have every shard", restoreTimes},
 	}

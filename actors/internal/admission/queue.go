@@ -116,7 +116,7 @@ func (q *Queue) admits(now time.Time, c *Call) bool {
 func (q *Queue) refuse(now time.Time) error {
 	q.recent.at(now).refused++
 	return entity.Errorf(entity.Overloaded, "the entity is too busy to answer in time: retry later with the same key").
-		With("limit", "delay").Retry(q.bound.Refuse(now))
+		With("limit", "entities.Delay").Retry(q.bound.Refuse(now))
 }
 
 // tooLate returns the error for a waiting call that must not start any more, or nil.

@@ -12,6 +12,7 @@ import (
 	"writ/actors/internal/actorsystem"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
+	"writ/internal/base/util/fair"
 )
 
 const (
@@ -92,6 +93,7 @@ type destination struct {
 	failed, delivered int
 	delay             time.Duration // before the next page
 	wake              chan struct{} // ends that delay
+	shares            fair.Shares   // of the lanes in memory
 }
 
 // StartBacklog returns the Backlog of a new term, and starts to look for the events that earlier leaders
@@ -248,7 +250,7 @@ func (b *Backlog) enter(source entity.Ref, l *Lane) bool {
 	if l.resumed {
 		extra = headroom
 	}
-	if b.room(d, extra) == 0 && !l.awaited() {
+	if (b.room(d, extra) == 0 || !b.withinShare(d, l.to, extra, 0)) && !l.awaited() {
 		b.setAside(d)
 		if d.laneBytes == sinkLaneBytes && d.retrying > 0 && !l.resumed {
 			b.setAlarm(d, &alarm{lane: LaneName{source, l.to}, at: time.Now()})
@@ -262,6 +264,7 @@ func (b *Backlog) enter(source entity.Ref, l *Lane) bool {
 	l.counted = d
 	d.sending++
 	b.used += d.laneBytes
+	b.addToShare(d, l)
 	return true
 }
 
@@ -278,6 +281,7 @@ func (b *Backlog) leave(l *Lane) {
 	l.counted = nil
 	d.sending--
 	b.used -= d.laneBytes
+	d.removeFromShare(l)
 }
 
 // endResumed stops counting a lane as one from disk. The caller holds mu.
@@ -353,7 +357,7 @@ func (b *Backlog) drain(d *destination) {
 			if !ok {
 				continue
 			}
-			lanes = b.withoutPostponed(d, lanes)
+			lanes = b.withinShares(d, b.withoutPostponed(d, lanes))
 			if len(lanes) > 0 {
 				b.Resume(Page{Lanes: lanes})
 			}

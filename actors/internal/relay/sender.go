@@ -18,6 +18,7 @@ import (
 	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
 	"writ/internal/base/fault"
+	"writ/internal/base/util/fair"
 	"writ/internal/base/util/trace"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -33,6 +34,8 @@ const (
 	// in memory only if the event is no larger than this. Second, once the events in flight to a shard reach
 	// a quarter of Limits.ShardBytes, each new delivery to that shard is limited to this size.
 	smallLaneBytes = 2 << 10
+	// minWindow is the number of deliveries that may be in flight even to a slow entity.
+	minWindow = 16
 )
 
 var (
@@ -60,6 +63,8 @@ type job struct {
 	stamp     []byte
 	base      uint64 // the stored lane's sequence numbers begin at base+1
 	recipient *recipient
+	packed    time.Time
+	inShares  bool // set if the shares of its route count the job
 	bytes     int64
 	spans     []trace.Span
 
@@ -109,23 +114,28 @@ type unanswered struct {
 
 // route queues the deliveries to one destination shard. Its deliveries in flight may use up to half of that
 // shard's limits (ShardCalls and ShardBytes). Those to any one entity may use up to a quarter of that entity's
-// limits (EntityCalls and EntityBytes).
+// limits (EntityCalls and EntityBytes), and half of the route's bytes. Kinds and tenants share the route fairly.
 type route struct {
 	unanswered
-	key        routeKey
-	timeout    time.Duration             // for one batch
-	recipients map[entity.Ref]*recipient // the recipients that have jobs queued or in flight
-	ready      []*recipient              // the recipients that can send a queued job, in round-robin order
-	open       int                       // number of batches in flight
-	planned    bool                      // set while the route is scheduled for a network call (see sendSlot)
-	alone      sendSlot                  // schedules the route's batches when they are not bundled with those of other routes
+	laneShares, byteShares fair.Shares
+	key                    routeKey
+	timeout                time.Duration             // for one batch
+	recipients             map[entity.Ref]*recipient // the recipients that have jobs queued or in flight
+	ready                  fair.Queue[*recipient]    // the recipients that can send a queued job, in round-robin order
+	open                   int                       // number of batches in flight
+	planned                bool                      // set while the route is scheduled for a network call (see sendSlot)
+	alone                  sendSlot                  // schedules the route's batches when they are not bundled with those of other routes
 }
 
 // recipient holds the deliveries that are queued or in flight for one destination entity.
 type recipient struct {
 	unanswered
-	jobs  []*job
-	ready bool // set while the recipient is in route.ready, or while one of its jobs is being packed
+	owner fair.Owner
+	// window limits the deliveries in flight. It shrinks while their answers are slow, so that the others wait here
+	// instead of timing out at the entity.
+	window int
+	jobs   []*job
+	ready  bool // set while the recipient is in route.ready, or while one of its jobs is being packed
 }
 
 // NewSender returns the sender of a runtime. Stop it with Close.
@@ -154,7 +164,7 @@ func (s *Sender) queue(j *job) {
 	}
 	j.recipient = r.recipients[j.to]
 	if j.recipient == nil {
-		j.recipient = &recipient{}
+		j.recipient = &recipient{owner: fair.Owner{Tenant: j.to.Tenant, Kind: j.to.Kind}, window: s.maxWindow()}
 		r.recipients[j.to] = j.recipient
 	}
 	j.recipient.jobs = append(j.recipient.jobs, j)
@@ -169,10 +179,9 @@ func (s *Sender) queue(j *job) {
 // route r. It does so only if t has queued jobs and is below its limit of deliveries in flight. In either
 // case it then schedules the route's next batch. The caller holds mu.
 func (s *Sender) offer(r *route, t *recipient) {
-	if limits := &s.cfg.Limits; !t.ready && len(t.jobs) > 0 && 4*t.lanes < limits.EntityCalls &&
-		4*t.bytes < limits.EntityBytes {
+	if !t.ready && len(t.jobs) > 0 && t.lanes < t.window && 4*t.bytes < min(s.cfg.Limits.EntityBytes, s.shardBytes(r)) {
 		t.ready = true
-		r.ready = append(r.ready, t)
+		r.ready.Push(t, t.owner.Kind, t.owner.Tenant)
 	}
 	s.plan(r)
 }
@@ -180,9 +189,21 @@ func (s *Sender) offer(r *route, t *recipient) {
 // sendable reports whether a route has a delivery ready, and is below its limits on deliveries in flight. The
 // caller holds mu.
 func (s *Sender) sendable(r *route) bool {
-	limits := &s.cfg.Limits
-	return len(r.ready) > 0 && 2*r.lanes < limits.ShardCalls && 2*r.bytes < s.shardBytes(r) && s.life.Err() == nil
+	return r.ready.HasReady(func(t *recipient) bool { return s.fits(r, t) }) && s.life.Err() == nil
 }
+
+// fits reports whether a route has room for a delivery to t. The caller holds mu.
+func (s *Sender) fits(r *route, t *recipient) bool {
+	lanes, bytes := s.limitsOf(r)
+	return r.laneShares.Allows(t.owner, int64(r.lanes), lanes) && r.byteShares.Allows(t.owner, r.bytes, bytes)
+}
+
+// limitsOf returns the limits on a route's deliveries in flight. The caller holds mu.
+func (s *Sender) limitsOf(r *route) (lanes, bytes int64) {
+	return int64(s.cfg.Limits.ShardCalls+1) / 2, (s.shardBytes(r) + 1) / 2
+}
+
+func (s *Sender) maxWindow() int { return (s.cfg.Limits.EntityCalls + 3) / 4 }
 
 // shardBytes returns Limits.ShardBytes, or less if the node's memory does not suffice for that many bytes on
 // each route. The caller holds mu.
@@ -205,14 +226,17 @@ type batch struct {
 // pack builds one batch from the deliveries that are queued in the route r, and reads their events from the
 // store. The caller holds mu, which pack releases during each read.
 func (s *Sender) pack(r *route) *batch {
-	p := &batch{route: r}
+	p, now := &batch{route: r}, time.Now()
 	for len(p.jobs) < MaxBatchLanes && p.bytes < maxBatchBytes && s.sendable(r) {
-		t := small.Shift(&r.ready)
+		t, ok := r.ready.PopFunc(func(t *recipient) bool { return s.fits(r, t) })
+		if !ok { // the budget has just shrunk
+			break
+		}
 		j, limit := small.Shift(&t.jobs), maxBatchBytes
 		if 4*r.bytes >= s.shardBytes(r) {
 			limit = smallLaneBytes
 		}
-		r.lanes, t.lanes = r.lanes+1, t.lanes+1
+		r.lanes, t.lanes, j.packed = r.lanes+1, t.lanes+1, now
 		s.mu.Unlock() // the store may have to wait for the disk
 		err := j.read(limit)
 		if err != nil {
@@ -222,6 +246,11 @@ func (s *Sender) pack(r *route) *batch {
 		if err == nil {
 			r.bytes, t.bytes, p.bytes = r.bytes+j.bytes, t.bytes+j.bytes, p.bytes+j.bytes
 			p.events += len(j.events)
+			if lanes, bytes := s.limitsOf(r); fair.Contended(int64(r.lanes), lanes) || fair.Contended(r.bytes, bytes) {
+				j.inShares = true
+				r.laneShares.Add(t.owner, 1)
+				r.byteShares.Add(t.owner, j.bytes)
+			}
 			if p.bytes <= maxBatchBytes {
 				p.jobs = append(p.jobs, j)
 			} else { // send this job alone, or the batch could exceed the message size limit
@@ -375,6 +404,15 @@ func (s *Sender) finish(r *route, j *job, answer *nodev1.DeliverResponse, err er
 	s.mu.Lock()
 	s.jobs--
 	r.lanes, r.bytes, t.lanes, t.bytes = r.lanes-1, r.bytes-j.bytes, t.lanes-1, t.bytes-j.bytes
+	if j.inShares {
+		r.laneShares.Add(t.owner, -1)
+		r.byteShares.Add(t.owner, -j.bytes)
+	}
+	if r.key.outside || time.Since(j.packed) < r.timeout/4 {
+		t.window = min(t.window+1, s.maxWindow())
+	} else if t.window > minWindow {
+		t.window--
+	}
 	if t.lanes == 0 && len(t.jobs) == 0 {
 		delete(r.recipients, j.to)
 	}

@@ -66,6 +66,7 @@ type Queue struct {
 	lastNow      int64 // the previous reading of the clock
 	wake         *time.Timer
 	passing      bool
+	began        time.Time // the start of the pass
 	reading      bool
 	stalled      bool      // set while the pass over the due timers waits for firing ones to finish
 	since        time.Time // when the pass stalled
@@ -76,6 +77,9 @@ type Queue struct {
 	// skipped the timer because it was already firing. When that timer finishes, another pass is needed,
 	// because the timer may have been moved or set again meanwhile.
 	firing map[timerID]bool
+	// ahead is nil unless the pass is being overtaken. overtakers holds the firing timers that were found there.
+	ahead      *overtaking
+	overtakers map[timerID]bool
 	// fires counts the firing timers of each entity. The map "slow" holds the entities whose timers are
 	// taking so long that they no longer count against the queue's memory (see relieve). The value in that map
 	// is true if another due timer of the entity has been skipped meanwhile.
@@ -141,6 +145,7 @@ type (
 	// timerRead carries a page of due timers.
 	timerRead struct {
 		inTerm
+		ahead    *overtaking // nil for a page of the pass itself
 		due      []dueTimer
 		limit    int // the number of timers that was asked for
 		position string
@@ -163,7 +168,7 @@ func TimerSet(leadership ports.Leadership, next int64) Message {
 // Start returns the timer queue of a new term, and starts its first pass over the due timers.
 func Start(cfg *config.Config, system *actorsystem.System, shard Shard) *Queue {
 	t := &Queue{
-		Shard: shard, cfg: cfg, system: system,
+		Shard: shard, cfg: cfg, system: system, overtakers: map[timerID]bool{},
 		firing: map[timerID]bool{}, fires: map[entity.Ref]int{}, slow: map[entity.Ref]bool{}, kinds: entityext.Of(cfg.Registry).Load(), uncompared: schedules(cfg.Registry),
 	}
 	t.pass()
@@ -189,7 +194,11 @@ func (t *Queue) Receive(message Message, route func(*admission.Call)) {
 	case *timerDue:
 		t.checkDue()
 	case *timerRead:
-		t.timersRead(m, route)
+		if m.ahead != nil {
+			t.aheadRead(m, route)
+		} else {
+			t.timersRead(m, route)
+		}
 	case *timerDone:
 		t.timerDone(m)
 	}
@@ -199,6 +208,7 @@ func (t *Queue) Receive(message Message, route func(*admission.Call)) {
 func (t *Queue) Tick(now time.Time) {
 	t.Refusals.forgetStale(now)
 	t.relieve(now)
+	t.overtake(now)
 	if kinds := entityext.Of(t.cfg.Registry).Load(); kinds != t.kinds { // a deploy may have changed the schedules
 		t.kinds, t.uncompared = kinds, schedules(t.cfg.Registry)
 		t.pass()
@@ -245,7 +255,7 @@ func (t *Queue) pass() {
 		t.arm(t.cfg.Clock().Add(retryTimer).UnixNano())
 		return
 	}
-	t.passing, t.again, t.position, t.earliestLeft = true, false, "", 0
+	t.passing, t.again, t.position, t.earliestLeft, t.began = true, false, "", 0, time.Now()
 	t.read()
 }
 
@@ -257,9 +267,16 @@ func (t *Queue) pageSize() int {
 // read reads the next page of due timers in a separate goroutine.
 func (t *Queue) read() {
 	t.reading, t.stalled = true, false
-	after, until, limit := t.position, t.cfg.Clock().UnixNano(), t.pageSize()
+	t.readPage(t.position, nil)
+}
+
+func (t *Queue) readPage(after string, ahead *overtaking) {
+	until, limit := t.cfg.Clock().UnixNano(), t.pageSize()
+	if ahead != nil { // it comes by only once, so it must not find timers that cannot fire yet
+		until -= int64(t.cfg.TimerSkew)
+	}
 	t.system.Go(func() {
-		page := &timerRead{inTerm: inTerm{t.Leadership}, limit: limit}
+		page := &timerRead{inTerm: inTerm{t.Leadership}, limit: limit, ahead: ahead}
 		page.next, page.err = t.Store.DueTimers(after, until, limit,
 			func(position string, ref entity.Ref, name string, timer *recordv1.Timer) {
 				page.due = append(page.due, dueTimer{timerID{ref, name}, timer, int64(len(timer.GetMessage().GetData()))})
@@ -295,7 +312,7 @@ func (t *Queue) timersRead(p *timerRead, route func(*admission.Call)) {
 // readOn reads the next page of due timers. If too many timers are firing, it marks the queue as stalled
 // instead.
 func (t *Queue) readOn() {
-	room := t.pageSize() - len(t.firing)
+	room := t.pageSize() - len(t.firing) + len(t.overtakers)
 	for ref := range t.slow {
 		room += t.fires[ref]
 	}
@@ -341,7 +358,7 @@ func (t *Queue) remember(at int64) {
 
 // conclude ends a pass and schedules the next one.
 func (t *Queue) conclude() {
-	t.passing = false
+	t.passing, t.ahead = false, nil
 	t.arm(t.earliestLeft)
 	if t.again {
 		t.pass()
@@ -349,19 +366,19 @@ func (t *Queue) conclude() {
 }
 
 // fire sends a due timer to its entity, unless the timer is already firing, its entity is marked as slow (see
-// Queue.relieve), or the time from EarliestFiring has not come yet.
-func (t *Queue) fire(due dueTimer, route func(*admission.Call)) {
+// Queue.relieve), or the time from EarliestFiring has not come yet. It reports whether it has sent the timer.
+func (t *Queue) fire(due dueTimer, route func(*admission.Call)) bool {
 	if _, fires := t.firing[due.timerID]; fires {
 		t.firing[due.timerID] = true
-		return
+		return false
 	}
 	if _, slow := t.slow[due.ref]; slow {
 		t.slow[due.ref] = true
-		return
+		return false
 	}
 	if at := EarliestFiring(due.timer, t.Leadership.Term(), t.cfg.TimerSkew); at > t.cfg.Clock().UnixNano() {
 		t.remember(at)
-		return
+		return false
 	}
 	t.firing[due.timerID] = false
 	t.fires[due.ref]++
@@ -370,12 +387,15 @@ func (t *Queue) fire(due dueTimer, route func(*admission.Call)) {
 		Ref: due.ref, Work: &Firing{Name: due.name, Set: due.timer.GetSet(), Bytes: due.bytes}, Metrics: t.cfg.Metrics,
 		Done: func(a admission.Answer) { t.tell(&timerDone{inTerm{t.Leadership}, id, a.Err}) },
 	})
+	return true
 }
 
 // timerDone handles the result of an attempt to fire a timer.
 func (t *Queue) timerDone(m *timerDone) {
 	met := t.firing[m.id]
 	delete(t.firing, m.id)
+	delete(t.overtakers, m.id)
+	t.readAhead()
 	if m.err == nil {
 		delete(t.uncompared, m.id)
 		t.Refusals.forget(m.id)

@@ -27,6 +27,7 @@ type entitiesCommand struct {
 	Show  entitiesShowCommand  `cmd:"" help:"Show one entity with its latest commands, its events and its timers."`
 	Watch entitiesWatchCommand `cmd:"" help:"Stream the changes to a kind, or to one entity."`
 
+	Busiest  entitiesBusiestCommand  `cmd:"" help:"List the entities of all tenants that are busiest now, and what waits for them."`
 	Send     entitiesSendCommand     `cmd:"" help:"Start a job that sends one command to every entity of a kind, a prefix or an index value."`
 	Rewrite  entitiesRewriteCommand  `cmd:"" help:"Start a job that stores the states and table entries that still have a former message type."`
 	Repair   entitiesRepairCommand   `cmd:"" help:"Replace one entity's state or a table entry, take its state and tables from a backup, or delete it. Shows the difference first."`

@@ -20,6 +20,9 @@ const (
 func (n *Node) problems() []*writv1.Problem {
 	list := slices.Concat(n.entities.Problems(n.cfg.ID), n.sources.Problems(n.cfg.ID, n.ledState), n.jobs.Problems(), n.appProblems())
 	list = append(list, n.server.Problems(n.cfg.ID)...)
+	if p := n.local.Parts(); p != nil {
+		list = slices.Concat(list, p.Runtime.Problems(), n.workers.Problems())
+	}
 	if waited := n.metrics.OldestCommit(); waited > slowCommit {
 		list = append(list, problem.New(problem.CommitsSlow, &writv1.Subject{Node: n.cfg.ID}, "a command has waited %v for a majority to store it", waited.Round(time.Second)))
 	}

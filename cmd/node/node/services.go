@@ -33,12 +33,12 @@ func (n *Node) openCatalog() {
 		Maintain: func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
 			return n.local.Parts().Runtime.Maintain(ctx, shard, ref, work) // Parts is not nil, because this node leads the shard
 		},
-		Reserve: func(ctx context.Context, bytes int64) (func(), error) {
+		Reserve: func(ctx context.Context, tenant string, bytes int64) (func(), error) {
 			p := n.local.Parts()
 			if p == nil {
 				return nil, entity.Errorf(entity.NotExecuted, "the node is still starting: retry")
 			}
-			return p.Runtime.ReserveForSearch(ctx, bytes)
+			return p.Runtime.ReserveForSearch(ctx, tenant, bytes)
 		},
 		Registry: n.local.Registry, ClusterID: n.local.ClusterID, Map: n.local.Table.Map, Sealed: n.local.Table.Sealed, Format: n.local.ActiveFormat,
 		Replica: n.local.Searchable, Route: n.router.Search,

@@ -487,6 +487,36 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writworkersfailing
           summary: Workers of app {{ $labels.app }} have failed ({{ $labels.reason }})
+  - name: writ-handlers
+    rules:
+      - alert: WritEntityBusy
+        expr: max by (job, namespace, cluster, subject) (writ_problem{code="entity_busy"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writentitybusy
+          summary: An entity cannot keep up ({{ $labels.subject }})
+      - alert: WritWorkersBusy
+        expr: max by (job, namespace, cluster, subject) (writ_problem{code="workers_busy"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writworkersbusy
+          summary: Workers cannot keep up ({{ $labels.subject }})
+      - alert: WritHandlersFailing
+        expr: max by (job, namespace, cluster, subject) (writ_problem{code="handlers_failing"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writhandlersfailing
+          summary: Handlers keep failing ({{ $labels.subject }})
+      - alert: WritHandlersHung
+        expr: max by (job, namespace, cluster, subject) (writ_problem{code="handlers_hung"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writhandlershung
+          summary: Handlers hang ({{ $labels.subject }})
   - name: writ-backups
     rules:
       - alert: WritBackupOld

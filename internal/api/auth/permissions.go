@@ -156,6 +156,7 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.AdminService_AuditFindings_FullMethodName:     View,
 	nodev1.AdminService_ShowLane_FullMethodName:          View,
 	nodev1.AdminService_ListTimers_FullMethodName:        View,
+	nodev1.AdminService_ListBusiest_FullMethodName:       View,
 	nodev1.AdminService_ListCrashes_FullMethodName:       View,
 	nodev1.AdminService_ListOutbox_FullMethodName:        View,
 	nodev1.AdminService_Inspect_FullMethodName:           View,

@@ -16,6 +16,7 @@ import (
 	"writ/internal/api/admission"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/problem"
+	"writ/internal/kinds/remote"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -49,13 +50,14 @@ func (s *EntityService) owner(ref entity.Ref) entity.Ref {
 	return ref
 }
 
-// pushBack passes the retry delay of an OVERLOADED status to gRPC's retry policy, which ignores RetryInfo.
+// pushBack passes the retry delay of an OVERLOADED status, or of a wait for workers, to gRPC's retry policy, which
+// ignores RetryInfo.
 func pushBack(ctx context.Context, err error) {
-	if status.Code(err) != codes.ResourceExhausted {
+	if code := status.Code(err); code != codes.ResourceExhausted && code != codes.Unavailable {
 		return
 	}
 	e, ok := errors.AsType[*entity.Error](grpcerr.FromStatus(ctx, err, true))
-	if !ok || e.Reason != entity.Overloaded {
+	if !ok || e.Reason != entity.Overloaded && e.Details[entity.WaitsFor] != remote.WaitsForWorker {
 		return
 	}
 	// A pushback replaces the client's backoff. If it did not grow too, the client would run out of attempts

@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -31,7 +32,8 @@ type unserved struct {
 type unservedRun struct {
 	first, last time.Time
 	calls       uint64
-	err         error // of the last call
+	unanswered  uint64        // the calls that timed out, or whose outcome is unknown
+	refusal     *entity.Error // the error of the last other call, or nil
 }
 
 // note records the result of a call that began at the given time.
@@ -49,7 +51,23 @@ func (u *unserved) note(kind string, began time.Time, err error) {
 		run = &unservedRun{first: began}
 		u.byKind[kind] = run
 	}
-	run.last, run.calls, run.err = time.Now(), run.calls+1, err
+	run.last, run.calls = time.Now(), run.calls+1
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason != entity.OutcomeUnknown {
+		run.refusal = e
+	} else {
+		run.unanswered++
+	}
+}
+
+// causes says why the calls have failed. A timeout knows nothing of its cause, so its error is not quoted.
+func (r *unservedRun) causes() (text string) {
+	if r.unanswered > 0 {
+		text = fmt.Sprintf(" Of these, %d got no answer in time: look for a busy entity, app or node among the other problems.", r.unanswered)
+	}
+	if r.refusal != nil {
+		text += " The latest refusal: " + r.refusal.Error()
+	}
+	return text
 }
 
 // clusterAtFault reports whether a call failed for a reason other than its content, its handler's decision or
@@ -77,7 +95,7 @@ func (s *EntityService) Problems(node string) (list []*writv1.Problem) {
 			delete(u.byKind, kind)
 		} else if span := run.last.Sub(run.first); span >= unservedFor {
 			list = append(list, problem.New(problem.CommandsRefused, &writv1.Subject{Node: node, Kind: kind},
-				"calls to kind %q have failed for %v, %d in all. The latest: %v", kind, span.Round(time.Second), run.calls, run.err))
+				"calls to kind %q have failed for %v, %d in all.%s", kind, span.Round(time.Second), run.calls, run.causes()))
 		}
 	}
 	return list

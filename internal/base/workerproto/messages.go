@@ -64,6 +64,8 @@ type Header struct {
 	MaySkip  bool       `json:"may_skip,omitempty"`
 	Results  [][]Result `json:"results,omitempty"`
 	Reason   string     `json:"reason,omitempty"`
+	// Took is how long the handlers of a frame have run, in microseconds, or 0 if the worker does not say.
+	Took int64 `json:"took,omitempty"`
 
 	Call   *FunctionCall   `json:"call,omitempty"`
 	Return *FunctionReturn `json:"return,omitempty"`

@@ -61,6 +61,9 @@ func newChain(t *task, upcoming []entityext.Upcoming, before, after uint64) *cha
 	return c
 }
 
+// Left implements entityext.Results.
+func (c *chain) Left() int { return len(c.results) }
+
 // advance drops the chain's first result, after it has been used. A successful result changes the entity's
 // state, so in that case advance sets c.base to the argument, which identifies the new state (see
 // encoded.stamp).

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -23,16 +24,6 @@ const (
 	// frameBytes limits the total size of the tasks in one frame. A larger task is sent in a frame of its
 	// own.
 	frameBytes = 1 << 20
-	// maxQueued is how long a task may wait to be sent to its worker. The sum of maxQueued and
-	// workerproto.AnswerTimeout must stay below ten seconds, because after ten seconds the sender of a
-	// message gives up, and the message's handler counts as hung.
-	maxQueued = 3 * time.Second
-	// These constants control conn.window, the limit on the steps (handler calls) in one frame. The limit
-	// keeps many slow handlers in one frame from adding up to a timeout. It starts at firstWindow. It
-	// doubles, up to maxWindow, when a full frame is answered within the time quickFrame. It is halved when a
-	// frame takes more than twice that time.
-	firstWindow, maxWindow = 8, 512
-	quickFrame             = 250 * time.Millisecond
 	// controlBytes limits the size of a frame from a worker that has no unanswered tasks, and so has no
 	// results to send.
 	controlBytes = 4 << 10
@@ -64,15 +55,19 @@ type conn struct {
 	calls     []*functionCall // those that have not returned, oldest first
 	lastCall  uint64
 
-	queue    []*task
-	sent     []*sentFrame // oldest first
-	window   int
-	suspects int   // the unanswered tasks that are suspected of killing workers
-	err      error // why the connection has ended
+	clients, background line
+	latest              *line         // the line of the latest frame
+	sent                []*sentFrame  // oldest first
+	transit             time.Duration // the shortest round trip of a ping
+	pinged              time.Time     // when the oldest unanswered ping was sent, or zero
+	suspects            int           // the unanswered tasks that are suspected of killing workers
+	err                 error         // why the connection has ended
 }
 
 type sentFrame struct {
+	line  *line
 	tasks []*task
+	bytes int
 	full  bool
 	at    time.Time
 }
@@ -92,7 +87,8 @@ type received struct {
 func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
 	c := &conn{
 		Worker: Worker{App: peer.App, Manifest: peer.Manifest, Name: peer.Name, typed: peer.Typed, Address: socket.RemoteAddr().String(), Since: time.Now()},
-		pool:   p, socket: socket, wake: make(chan struct{}, 1), mayKind: peer.MayKind, functions: peer.Functions, window: firstWindow,
+		pool:   p, socket: socket, wake: make(chan struct{}, 1), mayKind: peer.MayKind, functions: peer.Functions,
+		clients: line{window: firstWindow}, background: line{window: firstWindow}, transit: frameTrip,
 	}
 	if err := p.add(c); err != nil {
 		c.sayBye(err)
@@ -169,13 +165,15 @@ func (c *conn) failTasks() {
 			t.done <- errLost
 		}
 	}
-	for _, t := range c.queue {
-		t.done <- errUnsent
+	for _, l := range []*line{&c.clients, &c.background} {
+		for t, ok := l.tasks.Pop(); ok; t, ok = l.tasks.Pop() {
+			t.done <- errUnsent
+		}
 	}
 	for _, f := range c.calls {
 		close(f.done)
 	}
-	c.sent, c.queue, c.calls = nil, nil, nil
+	c.sent, c.calls = nil, nil
 }
 
 // write sends pings and tasks until the connection ends.
@@ -186,6 +184,7 @@ func (c *conn) write(peer Peer) error {
 	for err == nil {
 		select {
 		case <-tick.C:
+			c.expire()
 			err = c.ping(peer)
 		case <-c.wake:
 			runtime.Gosched() // let the entities that are ready to run add their tasks
@@ -211,6 +210,9 @@ func (c *conn) ping(peer Peer) error {
 		c.mayKind = mayKind
 		c.pool.mu.Unlock()
 	}
+	c.pool.mu.Lock()
+	c.pinged = cmp.Or(c.pinged, time.Now())
+	c.pool.mu.Unlock()
 	ping := workerproto.Header{Type: workerproto.Ping, Node: cfg.Node, Current: c.pool.IsCurrent(&c.Worker)}
 	if cfg.Nodes != nil {
 		ping.Nodes = cfg.Nodes()
@@ -234,31 +236,20 @@ func (c *conn) sendTasks() error {
 func (c *conn) nextFrame() (*workerproto.Frame, error) {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
-	now := time.Now()
-	for len(c.queue) > 0 && now.Sub(c.queue[0].queued) > maxQueued {
-		c.queue[0].done <- errOverloaded
-		c.queue[0], c.queue, c.Waiting = nil, c.queue[1:], c.Waiting-1
+	var sent *sentFrame
+	if c.err == nil && len(c.sent) < maxFrames {
+		sent = c.takeFrame(time.Now())
 	}
 	switch {
 	case c.err != nil:
 		return nil, c.err
 	case c.Leaving && c.Waiting == 0 && !c.awaitsCalls():
 		return nil, errLeft
-	case len(c.queue) == 0 || len(c.sent) == maxFrames:
+	case sent == nil:
 		return c.nextCall(), nil
 	}
-	f := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Tasks, Announce: c.queue[0].suspect, MaySkip: true}}
-	n, steps, size := 0, 0, 0
-	for _, t := range c.queue {
-		if n > 0 && (f.Announce || t.suspect || steps+len(t.steps) > c.window || size+t.size() > frameBytes) {
-			break
-		}
-		t.offered = min(len(t.steps), c.window)
-		n, steps, size = n+1, steps+len(t.steps), size+t.size()
-	}
-	sent := &sentFrame{tasks: slices.Clone(c.queue[:n]), full: n < len(c.queue) || steps >= c.window, at: now}
-	c.queue = slices.Delete(c.queue, 0, n)
-	f.Data, f.Tasks = make([]byte, 0, size), make([]workerproto.Task, n)
+	f := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Tasks, Announce: sent.tasks[0].suspect, MaySkip: true}}
+	f.Data, f.Tasks = make([]byte, 0, sent.bytes), make([]workerproto.Task, len(sent.tasks))
 	for i, t := range sent.tasks {
 		f.Tasks[i] = t.encode(f)
 	}
@@ -320,7 +311,9 @@ func (c *conn) handle(f *workerproto.Frame) error {
 		return c.deliver(f)
 	case workerproto.Return:
 		return c.returned(f)
-	case workerproto.Pong, workerproto.Ping, workerproto.Tasks, workerproto.Call, workerproto.Bye: // these only show that the worker is alive
+	case workerproto.Pong:
+		c.transit, c.pinged = min(c.transit, time.Since(c.pinged)), time.Time{}
+	case workerproto.Ping, workerproto.Tasks, workerproto.Call, workerproto.Bye: // these only show that the worker is alive
 	}
 	return nil
 }
@@ -339,25 +332,24 @@ func (c *conn) deliver(f *workerproto.Frame) error {
 	}
 	c.sent = slices.Delete(c.sent, 0, 1)
 	frame := &received{Frame: f}
-	var skipped []*task
+	tasks, steps := 0, 0
 	for i, t := range sent.tasks {
 		if len(f.Results[i]) == 0 {
-			skipped = append(skipped, t)
+			sent.line.push(t)
 			continue
 		}
-		c.Waiting--
-		c.Steps += uint64(len(f.Results[i]))
+		tasks, steps = tasks+1, steps+len(f.Results[i])
 		t.frame, t.results = frame, f.Results[i]
 		t.done <- nil
 	}
-	c.queue = slices.Insert(c.queue, 0, skipped...)
-	if took := time.Since(sent.at); len(skipped) > 0 {
-		c.window = max(1, min(c.window/2, len(sent.tasks)-len(skipped)))
-	} else if took > 2*quickFrame {
-		c.window = max(1, c.window/2)
-	} else if took < quickFrame && sent.full {
-		c.window = min(maxWindow, c.window*2)
+	c.Waiting, c.Steps = c.Waiting-tasks, c.Steps+uint64(steps)
+	now := time.Now()
+	took, target := now.Sub(sent.at), frameTrip
+	if work := min(duration(f.Took), took); work > 0 {
+		// A frame must also last for a round trip, or a distant worker would wait for the next one.
+		took, target = work, max(frameWork, c.transit)
 	}
+	sent.line.served(now, sent, tasks, steps, took, target)
 	c.signal()
 	return nil
 }

@@ -163,6 +163,9 @@ func (h *call) newTask(first step, ahead entityext.Lookahead, chainLimit int) (*
 		kind: h.kind, ref: h.c.Self(), now: h.c.Time(), exists: entityext.Of(h.c).Existence == entityext.Present, state: state,
 		steps: []step{first}, done: make(chan error, 1),
 	}
+	if urgency := entityext.Of(h.c).Urgency; urgency != nil {
+		t.deadline, t.awaited = urgency.Deadline(), urgency.Background()
+	}
 	t.addSmallTables(h.inner.Tables())
 	if h.role != Query {
 		if err := t.addPending(h.inner.StoredReplies(), false); err != nil {
@@ -200,7 +203,7 @@ func (h *call) exchange(t *task) error {
 		case (errors.Is(err, errLost) || errors.Is(err, errUnsent)) && time.Since(began) < resendTime:
 			continue
 		case err != nil:
-			return h.unavailable(err)
+			return h.unavailable(t, err)
 		case t.results[0].Need == nil:
 			if t.suspect {
 				p.suspects.clear(t)
@@ -209,7 +212,7 @@ func (h *call) exchange(t *task) error {
 		case time.Since(began) > readTime && len(t.pages) > len(t.kind.Tables)+maxSlowReads:
 			return entity.Errorf(entity.TooLarge, "the handler has read tables for more than %v: read fewer entries for one message", readTime)
 		case time.Since(began) > workerproto.AnswerTimeout:
-			return h.unavailable(errOverloaded)
+			return h.unavailable(t, errOverloaded)
 		}
 		if err := t.supply(h.inner, t.results[0].Need); err != nil {
 			return err
@@ -226,7 +229,7 @@ const maxSlowReads = 64
 // unavailable returns the retryable error for a message that no worker has answered. The error's reason is
 // normally NOT_YET, because NOT_EXECUTED would make the router try other nodes. A message from a timer gets
 // NOT_EXECUTED instead, because NOT_YET would postpone the timer, and that costs a commit.
-func (h *call) unavailable(why error) error {
+func (h *call) unavailable(t *task, why error) error {
 	if errors.Is(why, errNoWorker) || errors.Is(why, errNoReplacement) {
 		h.pool.count(h.kind.App, NoWorker)
 	} else if errors.Is(why, errOverloaded) {
@@ -237,7 +240,7 @@ func (h *call) unavailable(why error) error {
 		reason = entity.NotExecuted
 	}
 	return entity.Errorf(reason, "node %s cannot run kind %q of app %s: %v", h.pool.cfg.Node, h.kind.Name, h.kind.App, why).
-		With(entity.WaitsFor, WaitsForWorker).Retry(retryPause)
+		With(entity.WaitsFor, WaitsForWorker).Retry(max(retryPause, t.retryAfter))
 }
 
 // refusal converts a worker's unsuccessful result into the error that the handler returns.

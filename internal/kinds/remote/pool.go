@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/internal/base/util/fair"
 	"writ/internal/base/workerproto"
 )
 
@@ -46,6 +47,7 @@ type Config struct {
 type Pool struct {
 	cfg      Config
 	bytes    atomic.Int64
+	shares   fair.Shares // of bytes
 	suspects suspects
 	served   sync.WaitGroup
 
@@ -53,6 +55,7 @@ type Pool struct {
 	conns    []*conn
 	closed   bool
 	failures map[Failure]uint64
+	busy     map[string]*busyRun // by app
 }
 
 // Failure is the key under which a pool counts the messages for which workers gave no usable result. It holds
@@ -85,7 +88,7 @@ type Worker struct {
 // NewPool returns a pool without workers.
 func NewPool(cfg Config) *Pool {
 	cfg.MaxBytes = cmp.Or(cfg.MaxBytes, defaultMaxBytes)
-	return &Pool{cfg: cfg, failures: map[Failure]uint64{}}
+	return &Pool{cfg: cfg, failures: map[Failure]uint64{}, busy: map[string]*busyRun{}}
 }
 
 // Workers returns the connected workers, oldest first.
@@ -176,26 +179,46 @@ func (p *Pool) run(t *task) error {
 	if p.cfg.Direct != nil {
 		return p.runDirect(t)
 	}
-	size := int64(t.size() + taskOverhead)
-	defer p.bytes.Add(-size)
-	if total := p.bytes.Add(size); total > p.cfg.MaxBytes && total > size {
-		return errOverloaded
-	}
 	t.queued, t.started = time.Now(), time.Time{}
+	// A task that returns with table entries has begun, and is completed even if its caller has left.
+	begun := t.results != nil
+	if latest := t.queued.Add(maxQueued); begun || t.deadline.IsZero() || t.deadline.After(latest) {
+		t.deadline = latest
+	}
+	size, owner := int64(t.size()+taskOverhead), t.owner()
+	total := p.bytes.Add(size)
+	defer p.bytes.Add(-size)
+	fits := total == size || p.shares.Allows(owner, total-1, p.cfg.MaxBytes)
+	if fair.Contended(total, p.cfg.MaxBytes) {
+		p.shares.Add(owner, size)
+		defer p.shares.Add(owner, -size)
+	}
 	p.mu.Lock()
 	best, err := p.choose(t)
+	if err == nil && (!fits || t.awaited == nil && !begun && !best.clients.admits(t)) {
+		err = best.refuse(t.queued, t)
+	}
 	if err != nil {
 		p.mu.Unlock()
 		return err
 	}
-	best.queue = append(best.queue, t)
+	if t.awaited == nil {
+		best.clients.push(t)
+	} else {
+		best.background.push(t)
+	}
 	best.Waiting++
 	if t.suspect {
 		best.suspects++
 	}
 	p.mu.Unlock()
 	best.signal()
-	err = <-t.done
+	select {
+	case err = <-t.done:
+	case <-t.awaited:
+		best.promote(t)
+		err = <-t.done
+	}
 	if t.suspect {
 		p.mu.Lock()
 		best.suspects--
@@ -234,6 +257,9 @@ func (p *Pool) choose(t *task) (best *conn, _ error) {
 func (c *conn) load(t *task) int {
 	if t.function {
 		return len(c.calls)
+	}
+	if t.awaited == nil {
+		return c.Waiting - c.background.tasks.Len()
 	}
 	return c.Waiting
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/util/fair"
 	"writ/internal/base/workerproto"
 )
 
@@ -29,15 +30,19 @@ type task struct {
 	killedAt time.Time
 	// function is set if the task only stands for the call of a sink function, in the choice of a worker.
 	function bool
+	// awaited is nil for a client's message. See entityext.Urgency.
+	awaited  <-chan struct{}
+	deadline time.Time
 
 	// The worker's connection owns the following fields from the time that Pool.run queues the task until the
 	// connection sends on the channel "done".
-	queued  time.Time
-	offered int       // the number of steps that were sent
-	started time.Time // when the worker has announced the task; zero if it has not
-	frame   *received
-	results []workerproto.Result
-	done    chan error
+	queued     time.Time
+	offered    int           // the number of steps that were sent
+	started    time.Time     // when the worker has announced the task; zero if it has not
+	retryAfter time.Duration // may be set with errOverloaded
+	frame      *received
+	results    []workerproto.Result
+	done       chan error
 }
 
 // step is one message of a task.
@@ -61,6 +66,15 @@ func (t *task) size() int {
 		n += len(t.steps[i].data) + stepOverhead
 	}
 	return n
+}
+
+// owner returns whose share of Config.MaxBytes the task uses. An app's background work has a share apart from its
+// clients', in which the kinds count separately.
+func (t *task) owner() fair.Owner {
+	if t.awaited == nil {
+		return fair.Owner{Tenant: t.ref.Tenant, Kind: t.kind.App}
+	}
+	return fair.Owner{Tenant: t.ref.Tenant, Kind: t.kind.App + " background", ID: t.ref.Kind}
 }
 
 // encode returns the task in its wire form, and adds its payloads to the given frame.

@@ -62,7 +62,7 @@ type Config struct {
 	// not take writes now. It may be nil.
 	Admit func(shard uint32) error
 	// Reserve waits until there is memory for an answer of the given size. If it is nil, nothing is reserved.
-	Reserve func(ctx context.Context, bytes int64) (release func(), err error)
+	Reserve func(ctx context.Context, tenant string, bytes int64) (release func(), err error)
 	// Journals must be the same journal.Keeper that the node's runtime uses. If it is nil, New creates one.
 	Journals *journal.Keeper
 	// Forward sends a call to its entity's leader. Maintain asks a local entity to do background work. Both
@@ -104,7 +104,7 @@ func New(cfg Config) *Service {
 		cfg.Journals = journal.New(cfg.Registry)
 	}
 	if cfg.Reserve == nil {
-		cfg.Reserve = func(context.Context, int64) (func(), error) { return func() {}, nil }
+		cfg.Reserve = func(context.Context, string, int64) (func(), error) { return func() {}, nil }
 	}
 	c := &Service{cfg: cfg, bytes: 1 << 20, poked: make(chan struct{}, 1), indexing: semaphore.NewWeighted(1), rebuilder: rebuilder{turn: make(chan struct{}, 1)}}
 	if cfg.Message > 0 {
@@ -186,7 +186,7 @@ func (r *reservation) free() {
 }
 
 // reserve replaces what r holds. It holds no memory while it waits, so waiting cannot deadlock.
-func (s *Service) reserve(ctx context.Context, r *reservation, bytes uint64) (err error) {
+func (s *Service) reserve(ctx context.Context, r *reservation, tenant string, bytes uint64) (err error) {
 	r.free()
 	if r.turn != nil {
 		select {
@@ -195,7 +195,7 @@ func (s *Service) reserve(ctx context.Context, r *reservation, bytes uint64) (er
 			return ctx.Err()
 		}
 	}
-	r.release, err = s.cfg.Reserve(ctx, int64(bytes))
+	r.release, err = s.cfg.Reserve(ctx, tenant, int64(bytes))
 	if err != nil && r.turn != nil {
 		<-r.turn
 	}
@@ -217,7 +217,7 @@ func (s *Service) askWithin(ctx context.Context, req *nodev1.SearchRequest, held
 		if changes := req.GetChanges(); changes != nil {
 			changes.Wait = false
 		}
-		if err := s.reserve(ctx, held, req.GetMaxBytes()); err != nil {
+		if err := s.reserve(ctx, held, req.GetTenant(), req.GetMaxBytes()); err != nil {
 			return nil, err
 		}
 	}

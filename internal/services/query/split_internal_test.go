@@ -221,7 +221,7 @@ func TestLargeAnswersReserveMemory(t *testing.T) {
 		want := slices.Sorted(maps.Keys(s.versions))
 		s.write(want[5:20]...)
 		memory := make(chan int64, 1)
-		s.cfg.Reserve = func(_ context.Context, bytes int64) (func(), error) {
+		s.cfg.Reserve = func(_ context.Context, _ string, bytes int64) (func(), error) {
 			memory <- bytes
 			return func() { <-memory }, nil
 		}

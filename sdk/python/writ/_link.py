@@ -71,10 +71,10 @@ def encode_frame(frame: Mapping[str, object]) -> bytes:
     return _SIZES.pack(len(header), len(data)) + header + data
 
 
-def encode_results(results: list[list[wire.Result]], may_skip: bool) -> bytes:
+def encode_results(results: list[list[wire.Result]], may_skip: bool, seconds: float = 0) -> bytes:
     """Returns a frame of results. If they do not fit, it has only the first, which fails if it alone does not."""
     with suppress(ValueError, TypeError):
-        return encode_frame({"type": "results", "results": results})
+        return encode_frame({"type": "results", "results": results, "took": max(1, round(seconds * 1e6))})
     later: wire.Result = {"not_yet": {"pause": 0, "reason": "WORKER", "message": "other results filled the frame"}}
     others = [[] if may_skip else [later]] * (len(results) - 1)
     try:

@@ -138,6 +138,7 @@ class Worker:
         results: list[list[wire.Result]] = []
         end, may_skip = time.monotonic() + _FRAME_TIME, frame.get("may_skip", False)
         with self._handling:
+            began = time.perf_counter()
             if frame.get("announce") and not self._debugged:  # the node would take a breakpoint for an endless loop
                 link.signal("started")
             try:
@@ -146,7 +147,8 @@ class Worker:
                     results.append([] if late else self._run_task(task, self._begin_step))
             finally:
                 self._handler_thread = None
-        link.send(encode_results(results, may_skip))
+            took = time.perf_counter() - began
+        link.send(encode_results(results, may_skip, took))
 
     def _call(self, link: Link, call: wire.Call) -> None:
         def end(result: wire.Result) -> None:

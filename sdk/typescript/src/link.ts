@@ -48,9 +48,9 @@ export function encodeFrame(frame: object): Uint8Array {
 }
 
 /** Returns a frame of results. If they do not fit, it has only the first, which fails if it alone does not. */
-export function encodeResults(results: Result[][], maySkip = false): Uint8Array {
+export function encodeResults(results: Result[][], maySkip = false, milliseconds = 0): Uint8Array {
   try {
-    return encodeFrame({ type: "results", results });
+    return encodeFrame({ type: "results", results, took: Math.max(1, Math.round(milliseconds * 1000)) });
   } catch {
     const later: Result = { not_yet: { pause: 0, reason: "WORKER", message: "other results filled the frame" } };
     const others = results.slice(1).map(() => (maySkip ? [] : [later]));

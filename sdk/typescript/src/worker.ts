@@ -130,11 +130,13 @@ export class Worker {
   private async work({ tasks = [], may_skip: maySkip, announce }: Frame, link: Link): Promise<Uint8Array> {
     const suspect = announce && !Atomics.load(this.progress, DEBUGGING), limit = suspect ? this.limit : undefined;
     if (suspect) await new Promise<void>((flushed) => link.send(encodeFrame({ type: "started" }), flushed));
-    const end = performance.now() + FRAME_MS, beginStep = () => void Atomics.add(this.progress, STEPS, 1), checks: Promise<void>[] = [];
+    const began = performance.now(), end = began + FRAME_MS;
+    const beginStep = () => void Atomics.add(this.progress, STEPS, 1), checks: Promise<void>[] = [];
     Atomics.store(this.progress, LIMIT_MS, ANSWER_MS + (limit ? INTERRUPT_MS : 0));
     try {
       const results = tasks.map((task, i) => (maySkip && i > 0 && performance.now() > end ? [] : this.runTask(task, { beginStep, limit, checks })));
-      return checks.length === 0 ? encodeResults(results, maySkip) : Promise.all(checks).then(() => encodeResults(results, maySkip));
+      const took = performance.now() - began, encode = () => encodeResults(results, maySkip, took);
+      return checks.length === 0 ? encode() : Promise.all(checks).then(encode);
     } finally {
       Atomics.store(this.progress, LIMIT_MS, 0);
     }

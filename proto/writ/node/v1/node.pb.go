@@ -6524,6 +6524,227 @@ func (x *TimerInfo) GetProblem() string {
 	return ""
 }
 
+type ListBusiestRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node whose entities to list. The default is the node that is called.
+	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The default is 20, and the maximum is 1,000.
+	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListBusiestRequest) Reset() {
+	*x = ListBusiestRequest{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListBusiestRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListBusiestRequest) ProtoMessage() {}
+
+func (x *ListBusiestRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListBusiestRequest.ProtoReflect.Descriptor instead.
+func (*ListBusiestRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
+}
+
+func (x *ListBusiestRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ListBusiestRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type ListBusiestResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The busiest first.
+	Entities      []*BusyEntity `protobuf:"bytes,1,rep,name=entities,proto3" json:"entities,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListBusiestResponse) Reset() {
+	*x = ListBusiestResponse{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListBusiestResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListBusiestResponse) ProtoMessage() {}
+
+func (x *ListBusiestResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListBusiestResponse.ProtoReflect.Descriptor instead.
+func (*ListBusiestResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+}
+
+func (x *ListBusiestResponse) GetEntities() []*BusyEntity {
+	if x != nil {
+		return x.Entities
+	}
+	return nil
+}
+
+// BusyEntity describes the load of one entity. Its averages cover about ten seconds.
+type BusyEntity struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Entity *v11.Ref               `protobuf:"bytes,1,opt,name=entity,proto3" json:"entity,omitempty"`
+	Node   string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Shard  uint32                 `protobuf:"varint,3,opt,name=shard,proto3" json:"shard,omitempty"`
+	// The share of the time in which the entity was running a handler or waiting for a worker, from 0 to 1.
+	Busy float64 `protobuf:"fixed64,4,opt,name=busy,proto3" json:"busy,omitempty"`
+	// Messages per second that it handled, and calls per second that were refused or abandoned because of its delay.
+	Handled float64 `protobuf:"fixed64,5,opt,name=handled,proto3" json:"handled,omitempty"`
+	Refused float64 `protobuf:"fixed64,6,opt,name=refused,proto3" json:"refused,omitempty"`
+	// The messages that wait now: those of clients, and those of events, timers and jobs.
+	WaitingClients    uint32 `protobuf:"varint,7,opt,name=waiting_clients,json=waitingClients,proto3" json:"waiting_clients,omitempty"`
+	WaitingBackground uint32 `protobuf:"varint,8,opt,name=waiting_background,json=waitingBackground,proto3" json:"waiting_background,omitempty"`
+	// How long the oldest of them has waited.
+	WaitSeconds float64 `protobuf:"fixed64,9,opt,name=wait_seconds,json=waitSeconds,proto3" json:"wait_seconds,omitempty"`
+	// How long the current handler has been running, or 0.
+	RunningSeconds float64 `protobuf:"fixed64,10,opt,name=running_seconds,json=runningSeconds,proto3" json:"running_seconds,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *BusyEntity) Reset() {
+	*x = BusyEntity{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BusyEntity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BusyEntity) ProtoMessage() {}
+
+func (x *BusyEntity) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BusyEntity.ProtoReflect.Descriptor instead.
+func (*BusyEntity) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *BusyEntity) GetEntity() *v11.Ref {
+	if x != nil {
+		return x.Entity
+	}
+	return nil
+}
+
+func (x *BusyEntity) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *BusyEntity) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *BusyEntity) GetBusy() float64 {
+	if x != nil {
+		return x.Busy
+	}
+	return 0
+}
+
+func (x *BusyEntity) GetHandled() float64 {
+	if x != nil {
+		return x.Handled
+	}
+	return 0
+}
+
+func (x *BusyEntity) GetRefused() float64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
+func (x *BusyEntity) GetWaitingClients() uint32 {
+	if x != nil {
+		return x.WaitingClients
+	}
+	return 0
+}
+
+func (x *BusyEntity) GetWaitingBackground() uint32 {
+	if x != nil {
+		return x.WaitingBackground
+	}
+	return 0
+}
+
+func (x *BusyEntity) GetWaitSeconds() float64 {
+	if x != nil {
+		return x.WaitSeconds
+	}
+	return 0
+}
+
+func (x *BusyEntity) GetRunningSeconds() float64 {
+	if x != nil {
+		return x.RunningSeconds
+	}
+	return 0
+}
+
 type ListCrashesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node whose crashes to list. The default is the node that is called.
@@ -6534,7 +6755,7 @@ type ListCrashesRequest struct {
 
 func (x *ListCrashesRequest) Reset() {
 	*x = ListCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6546,7 +6767,7 @@ func (x *ListCrashesRequest) String() string {
 func (*ListCrashesRequest) ProtoMessage() {}
 
 func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[76]
+	mi := &file_writ_node_v1_node_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6559,7 +6780,7 @@ func (x *ListCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ListCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{76}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListCrashesRequest) GetNode() string {
@@ -6586,7 +6807,7 @@ type Crash struct {
 
 func (x *Crash) Reset() {
 	*x = Crash{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6598,7 +6819,7 @@ func (x *Crash) String() string {
 func (*Crash) ProtoMessage() {}
 
 func (x *Crash) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[77]
+	mi := &file_writ_node_v1_node_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6611,7 +6832,7 @@ func (x *Crash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Crash.ProtoReflect.Descriptor instead.
 func (*Crash) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{77}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Crash) GetWhat() string {
@@ -6659,7 +6880,7 @@ type ListCrashesResponse struct {
 
 func (x *ListCrashesResponse) Reset() {
 	*x = ListCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6671,7 +6892,7 @@ func (x *ListCrashesResponse) String() string {
 func (*ListCrashesResponse) ProtoMessage() {}
 
 func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[78]
+	mi := &file_writ_node_v1_node_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6684,7 +6905,7 @@ func (x *ListCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ListCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{78}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListCrashesResponse) GetNode() string {
@@ -6713,7 +6934,7 @@ type ForgetCrashesRequest struct {
 
 func (x *ForgetCrashesRequest) Reset() {
 	*x = ForgetCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6725,7 +6946,7 @@ func (x *ForgetCrashesRequest) String() string {
 func (*ForgetCrashesRequest) ProtoMessage() {}
 
 func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[79]
+	mi := &file_writ_node_v1_node_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6738,7 +6959,7 @@ func (x *ForgetCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesRequest.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{79}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ForgetCrashesRequest) GetNode() string {
@@ -6766,7 +6987,7 @@ type ForgetCrashesResponse struct {
 
 func (x *ForgetCrashesResponse) Reset() {
 	*x = ForgetCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6778,7 +6999,7 @@ func (x *ForgetCrashesResponse) String() string {
 func (*ForgetCrashesResponse) ProtoMessage() {}
 
 func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[80]
+	mi := &file_writ_node_v1_node_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6791,7 +7012,7 @@ func (x *ForgetCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetCrashesResponse.ProtoReflect.Descriptor instead.
 func (*ForgetCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{80}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ForgetCrashesResponse) GetNode() string {
@@ -6818,7 +7039,7 @@ type SetNodeStateRequest struct {
 
 func (x *SetNodeStateRequest) Reset() {
 	*x = SetNodeStateRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6830,7 +7051,7 @@ func (x *SetNodeStateRequest) String() string {
 func (*SetNodeStateRequest) ProtoMessage() {}
 
 func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[81]
+	mi := &file_writ_node_v1_node_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6843,7 +7064,7 @@ func (x *SetNodeStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeStateRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{81}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SetNodeStateRequest) GetNode() string {
@@ -6870,7 +7091,7 @@ type SetNodeStateResponse struct {
 
 func (x *SetNodeStateResponse) Reset() {
 	*x = SetNodeStateResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6882,7 +7103,7 @@ func (x *SetNodeStateResponse) String() string {
 func (*SetNodeStateResponse) ProtoMessage() {}
 
 func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[82]
+	mi := &file_writ_node_v1_node_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6895,7 +7116,7 @@ func (x *SetNodeStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeStateResponse.ProtoReflect.Descriptor instead.
 func (*SetNodeStateResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{82}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *SetNodeStateResponse) GetVersion() uint64 {
@@ -6918,7 +7139,7 @@ type MoveShardRequest struct {
 
 func (x *MoveShardRequest) Reset() {
 	*x = MoveShardRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6930,7 +7151,7 @@ func (x *MoveShardRequest) String() string {
 func (*MoveShardRequest) ProtoMessage() {}
 
 func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[83]
+	mi := &file_writ_node_v1_node_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6943,7 +7164,7 @@ func (x *MoveShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardRequest.ProtoReflect.Descriptor instead.
 func (*MoveShardRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{83}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *MoveShardRequest) GetShard() uint32 {
@@ -6977,7 +7198,7 @@ type MoveShardResponse struct {
 
 func (x *MoveShardResponse) Reset() {
 	*x = MoveShardResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6989,7 +7210,7 @@ func (x *MoveShardResponse) String() string {
 func (*MoveShardResponse) ProtoMessage() {}
 
 func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[84]
+	mi := &file_writ_node_v1_node_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7002,7 +7223,7 @@ func (x *MoveShardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveShardResponse.ProtoReflect.Descriptor instead.
 func (*MoveShardResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{84}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *MoveShardResponse) GetVersion() uint64 {
@@ -7020,7 +7241,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7032,7 +7253,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[85]
+	mi := &file_writ_node_v1_node_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7045,7 +7266,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{85}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{88}
 }
 
 // UpgradeResponse tells the active format before and after.
@@ -7059,7 +7280,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7071,7 +7292,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[86]
+	mi := &file_writ_node_v1_node_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7084,7 +7305,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{86}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *UpgradeResponse) GetFrom() uint32 {
@@ -7115,7 +7336,7 @@ type SetContractRequest struct {
 
 func (x *SetContractRequest) Reset() {
 	*x = SetContractRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7127,7 +7348,7 @@ func (x *SetContractRequest) String() string {
 func (*SetContractRequest) ProtoMessage() {}
 
 func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[87]
+	mi := &file_writ_node_v1_node_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7140,7 +7361,7 @@ func (x *SetContractRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractRequest.ProtoReflect.Descriptor instead.
 func (*SetContractRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{87}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SetContractRequest) GetWindow() int64 {
@@ -7174,7 +7395,7 @@ type SetContractResponse struct {
 
 func (x *SetContractResponse) Reset() {
 	*x = SetContractResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[88]
+	mi := &file_writ_node_v1_node_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7186,7 +7407,7 @@ func (x *SetContractResponse) String() string {
 func (*SetContractResponse) ProtoMessage() {}
 
 func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[88]
+	mi := &file_writ_node_v1_node_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7199,7 +7420,7 @@ func (x *SetContractResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetContractResponse.ProtoReflect.Descriptor instead.
 func (*SetContractResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{88}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SetContractResponse) GetContract() *Contract {
@@ -7220,7 +7441,7 @@ type PauseDestinationRequest struct {
 
 func (x *PauseDestinationRequest) Reset() {
 	*x = PauseDestinationRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[89]
+	mi := &file_writ_node_v1_node_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7232,7 +7453,7 @@ func (x *PauseDestinationRequest) String() string {
 func (*PauseDestinationRequest) ProtoMessage() {}
 
 func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[89]
+	mi := &file_writ_node_v1_node_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7245,7 +7466,7 @@ func (x *PauseDestinationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationRequest.ProtoReflect.Descriptor instead.
 func (*PauseDestinationRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{89}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *PauseDestinationRequest) GetDestination() *PausedDestination {
@@ -7272,7 +7493,7 @@ type PauseDestinationResponse struct {
 
 func (x *PauseDestinationResponse) Reset() {
 	*x = PauseDestinationResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[90]
+	mi := &file_writ_node_v1_node_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7284,7 +7505,7 @@ func (x *PauseDestinationResponse) String() string {
 func (*PauseDestinationResponse) ProtoMessage() {}
 
 func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[90]
+	mi := &file_writ_node_v1_node_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7297,7 +7518,7 @@ func (x *PauseDestinationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseDestinationResponse.ProtoReflect.Descriptor instead.
 func (*PauseDestinationResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{90}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *PauseDestinationResponse) GetPaused() []*PausedDestination {
@@ -7318,7 +7539,7 @@ type LaneName struct {
 
 func (x *LaneName) Reset() {
 	*x = LaneName{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[91]
+	mi := &file_writ_node_v1_node_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7330,7 +7551,7 @@ func (x *LaneName) String() string {
 func (*LaneName) ProtoMessage() {}
 
 func (x *LaneName) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[91]
+	mi := &file_writ_node_v1_node_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7343,7 +7564,7 @@ func (x *LaneName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneName.ProtoReflect.Descriptor instead.
 func (*LaneName) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{91}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *LaneName) GetSource() *v11.Ref {
@@ -7373,7 +7594,7 @@ type LookupLanesRequest struct {
 
 func (x *LookupLanesRequest) Reset() {
 	*x = LookupLanesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[92]
+	mi := &file_writ_node_v1_node_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7385,7 +7606,7 @@ func (x *LookupLanesRequest) String() string {
 func (*LookupLanesRequest) ProtoMessage() {}
 
 func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[92]
+	mi := &file_writ_node_v1_node_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7398,7 +7619,7 @@ func (x *LookupLanesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesRequest.ProtoReflect.Descriptor instead.
 func (*LookupLanesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{92}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *LookupLanesRequest) GetClusterId() string {
@@ -7441,7 +7662,7 @@ type LookupLanesResponse struct {
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[93]
+	mi := &file_writ_node_v1_node_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7453,7 +7674,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[93]
+	mi := &file_writ_node_v1_node_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7466,7 +7687,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{93}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -7497,7 +7718,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[94]
+	mi := &file_writ_node_v1_node_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7509,7 +7730,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[94]
+	mi := &file_writ_node_v1_node_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7522,7 +7743,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{94}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -7556,7 +7777,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[95]
+	mi := &file_writ_node_v1_node_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7568,7 +7789,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[95]
+	mi := &file_writ_node_v1_node_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7581,7 +7802,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{95}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -7600,7 +7821,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[96]
+	mi := &file_writ_node_v1_node_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7612,7 +7833,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[96]
+	mi := &file_writ_node_v1_node_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7625,7 +7846,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{96}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -7645,7 +7866,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[97]
+	mi := &file_writ_node_v1_node_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7657,7 +7878,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[97]
+	mi := &file_writ_node_v1_node_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7670,7 +7891,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{97}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -7689,7 +7910,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[98]
+	mi := &file_writ_node_v1_node_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7701,7 +7922,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[98]
+	mi := &file_writ_node_v1_node_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7714,7 +7935,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{98}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -7743,7 +7964,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[99]
+	mi := &file_writ_node_v1_node_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7755,7 +7976,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[99]
+	mi := &file_writ_node_v1_node_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7768,7 +7989,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{99}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -7835,7 +8056,7 @@ type CountEventsRequest struct {
 
 func (x *CountEventsRequest) Reset() {
 	*x = CountEventsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	mi := &file_writ_node_v1_node_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7847,7 +8068,7 @@ func (x *CountEventsRequest) String() string {
 func (*CountEventsRequest) ProtoMessage() {}
 
 func (x *CountEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	mi := &file_writ_node_v1_node_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7860,7 +8081,7 @@ func (x *CountEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEventsRequest.ProtoReflect.Descriptor instead.
 func (*CountEventsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{100}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{103}
 }
 
 // CountEventsResponse has the cluster's totals, which include the events of removed lanes. They are
@@ -7882,7 +8103,7 @@ type CountEventsResponse struct {
 
 func (x *CountEventsResponse) Reset() {
 	*x = CountEventsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[101]
+	mi := &file_writ_node_v1_node_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7894,7 +8115,7 @@ func (x *CountEventsResponse) String() string {
 func (*CountEventsResponse) ProtoMessage() {}
 
 func (x *CountEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[101]
+	mi := &file_writ_node_v1_node_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7907,7 +8128,7 @@ func (x *CountEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEventsResponse.ProtoReflect.Descriptor instead.
 func (*CountEventsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{101}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CountEventsResponse) GetAcknowledged() uint64 {
@@ -7966,7 +8187,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[102]
+	mi := &file_writ_node_v1_node_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7978,7 +8199,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[102]
+	mi := &file_writ_node_v1_node_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7991,7 +8212,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{102}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -8063,7 +8284,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[103]
+	mi := &file_writ_node_v1_node_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8075,7 +8296,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[103]
+	mi := &file_writ_node_v1_node_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8088,7 +8309,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{103}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -8222,7 +8443,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[104]
+	mi := &file_writ_node_v1_node_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8234,7 +8455,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[104]
+	mi := &file_writ_node_v1_node_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8247,7 +8468,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{104}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -8280,7 +8501,7 @@ type PurgeLogRequest struct {
 
 func (x *PurgeLogRequest) Reset() {
 	*x = PurgeLogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[105]
+	mi := &file_writ_node_v1_node_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8292,7 +8513,7 @@ func (x *PurgeLogRequest) String() string {
 func (*PurgeLogRequest) ProtoMessage() {}
 
 func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[105]
+	mi := &file_writ_node_v1_node_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8305,7 +8526,7 @@ func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
 func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{105}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *PurgeLogRequest) GetNode() string {
@@ -8323,7 +8544,7 @@ type PurgeLogResponse struct {
 
 func (x *PurgeLogResponse) Reset() {
 	*x = PurgeLogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[106]
+	mi := &file_writ_node_v1_node_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8335,7 +8556,7 @@ func (x *PurgeLogResponse) String() string {
 func (*PurgeLogResponse) ProtoMessage() {}
 
 func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[106]
+	mi := &file_writ_node_v1_node_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8348,7 +8569,7 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{106}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{109}
 }
 
 // Retention limits a journal. 0 means no limit.
@@ -8363,7 +8584,7 @@ type KindOptions_Retention struct {
 
 func (x *KindOptions_Retention) Reset() {
 	*x = KindOptions_Retention{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[119]
+	mi := &file_writ_node_v1_node_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8375,7 +8596,7 @@ func (x *KindOptions_Retention) String() string {
 func (*KindOptions_Retention) ProtoMessage() {}
 
 func (x *KindOptions_Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[119]
+	mi := &file_writ_node_v1_node_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9058,7 +9279,25 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05timer\x18\x03 \x01(\v2\x15.writ.record.v1.TimerR\x05timer\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x12\n" +
 	"\x04late\x18\x05 \x01(\x03R\x04late\x12\x18\n" +
-	"\aproblem\x18\x06 \x01(\tR\aproblem\"(\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\">\n" +
+	"\x12ListBusiestRequest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\"K\n" +
+	"\x13ListBusiestResponse\x124\n" +
+	"\bentities\x18\x01 \x03(\v2\x18.writ.node.v1.BusyEntityR\bentities\"\xcf\x02\n" +
+	"\n" +
+	"BusyEntity\x12+\n" +
+	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
+	"\x05shard\x18\x03 \x01(\rR\x05shard\x12\x12\n" +
+	"\x04busy\x18\x04 \x01(\x01R\x04busy\x12\x18\n" +
+	"\ahandled\x18\x05 \x01(\x01R\ahandled\x12\x18\n" +
+	"\arefused\x18\x06 \x01(\x01R\arefused\x12'\n" +
+	"\x0fwaiting_clients\x18\a \x01(\rR\x0ewaitingClients\x12-\n" +
+	"\x12waiting_background\x18\b \x01(\rR\x11waitingBackground\x12!\n" +
+	"\fwait_seconds\x18\t \x01(\x01R\vwaitSeconds\x12'\n" +
+	"\x0frunning_seconds\x18\n" +
+	" \x01(\x01R\x0erunningSeconds\"(\n" +
 	"\x12ListCrashesRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\"}\n" +
 	"\x05Crash\x12\x12\n" +
@@ -9195,7 +9434,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
-	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xec\x17\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xc0\x18\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -9227,7 +9466,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vAcceptKinds\x12 .writ.node.v1.AcceptKindsRequest\x1a!.writ.node.v1.AcceptKindsResponse\x12R\n" +
 	"\vRecordKinds\x12 .writ.node.v1.RecordKindsRequest\x1a!.writ.node.v1.RecordKindsResponse\x12a\n" +
 	"\x10GetSchemaHistory\x12%.writ.node.v1.GetSchemaHistoryRequest\x1a&.writ.node.v1.GetSchemaHistoryResponse\x12R\n" +
-	"\vListCrashes\x12 .writ.node.v1.ListCrashesRequest\x1a!.writ.node.v1.ListCrashesResponse\x12X\n" +
+	"\vListCrashes\x12 .writ.node.v1.ListCrashesRequest\x1a!.writ.node.v1.ListCrashesResponse\x12R\n" +
+	"\vListBusiest\x12 .writ.node.v1.ListBusiestRequest\x1a!.writ.node.v1.ListBusiestResponse\x12X\n" +
 	"\rForgetCrashes\x12\".writ.node.v1.ForgetCrashesRequest\x1a#.writ.node.v1.ForgetCrashesResponse\x12H\n" +
 	"\n" +
 	"ListOutbox\x12\x1f.writ.node.v1.ListOutboxRequest\x1a\x17.writ.node.v1.OutboxRow0\x01\x12F\n" +
@@ -9255,7 +9495,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 135)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(Split_Phase)(0),                  // 1: writ.node.v1.Split.Phase
@@ -9338,356 +9578,363 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*DeleteEntitiesRequest)(nil),     // 78: writ.node.v1.DeleteEntitiesRequest
 	(*DeleteEntitiesResponse)(nil),    // 79: writ.node.v1.DeleteEntitiesResponse
 	(*TimerInfo)(nil),                 // 80: writ.node.v1.TimerInfo
-	(*ListCrashesRequest)(nil),        // 81: writ.node.v1.ListCrashesRequest
-	(*Crash)(nil),                     // 82: writ.node.v1.Crash
-	(*ListCrashesResponse)(nil),       // 83: writ.node.v1.ListCrashesResponse
-	(*ForgetCrashesRequest)(nil),      // 84: writ.node.v1.ForgetCrashesRequest
-	(*ForgetCrashesResponse)(nil),     // 85: writ.node.v1.ForgetCrashesResponse
-	(*SetNodeStateRequest)(nil),       // 86: writ.node.v1.SetNodeStateRequest
-	(*SetNodeStateResponse)(nil),      // 87: writ.node.v1.SetNodeStateResponse
-	(*MoveShardRequest)(nil),          // 88: writ.node.v1.MoveShardRequest
-	(*MoveShardResponse)(nil),         // 89: writ.node.v1.MoveShardResponse
-	(*UpgradeRequest)(nil),            // 90: writ.node.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),           // 91: writ.node.v1.UpgradeResponse
-	(*SetContractRequest)(nil),        // 92: writ.node.v1.SetContractRequest
-	(*SetContractResponse)(nil),       // 93: writ.node.v1.SetContractResponse
-	(*PauseDestinationRequest)(nil),   // 94: writ.node.v1.PauseDestinationRequest
-	(*PauseDestinationResponse)(nil),  // 95: writ.node.v1.PauseDestinationResponse
-	(*LaneName)(nil),                  // 96: writ.node.v1.LaneName
-	(*LookupLanesRequest)(nil),        // 97: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),       // 98: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 99: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 100: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 101: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 102: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 103: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 104: writ.node.v1.AuditFindingsResponse
-	(*CountEventsRequest)(nil),        // 105: writ.node.v1.CountEventsRequest
-	(*CountEventsResponse)(nil),       // 106: writ.node.v1.CountEventsResponse
-	(*InspectRequest)(nil),            // 107: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 108: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 109: writ.node.v1.InspectedLane
-	(*PurgeLogRequest)(nil),           // 110: writ.node.v1.PurgeLogRequest
-	(*PurgeLogResponse)(nil),          // 111: writ.node.v1.PurgeLogResponse
-	nil,                               // 112: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 113: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 114: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 115: writ.node.v1.MetaState.AppsEntry
-	nil,                               // 116: writ.node.v1.MetaState.KindRecordsEntry
-	nil,                               // 117: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 118: writ.node.v1.KindSchema.CommandsEntry
-	nil,                               // 119: writ.node.v1.KindSchema.QueriesEntry
-	nil,                               // 120: writ.node.v1.KindSchema.JournalsEntry
-	nil,                               // 121: writ.node.v1.KindOptions.RetentionsEntry
-	nil,                               // 122: writ.node.v1.KindOptions.KeyNamesEntry
-	nil,                               // 123: writ.node.v1.KindOptions.TablesEntry
-	(*KindOptions_Retention)(nil),     // 124: writ.node.v1.KindOptions.Retention
-	nil,                               // 125: writ.node.v1.SchemaHistory.ProgramsEntry
-	nil,                               // 126: writ.node.v1.SchemaHistory.NodesEntry
-	nil,                               // 127: writ.node.v1.ProgramHistory.KindsEntry
-	nil,                               // 128: writ.node.v1.ProgramHistory.RemovedEntry
-	nil,                               // 129: writ.node.v1.KindHistory.FormerCommandsEntry
-	nil,                               // 130: writ.node.v1.KindHistory.FormerTablesEntry
-	nil,                               // 131: writ.node.v1.KindHistory.FormerJournalsEntry
-	nil,                               // 132: writ.node.v1.KindRecord.RemovedEntry
-	nil,                               // 133: writ.node.v1.RecordKindsRequest.RecordsEntry
-	nil,                               // 134: writ.node.v1.RecordKindsRequest.ReplacesEntry
-	nil,                               // 135: writ.node.v1.StatusResponse.SchemasEntry
-	nil,                               // 136: writ.node.v1.ShardStatus.FollowerLagEntry
-	nil,                               // 137: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 138: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 139: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 140: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 141: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 142: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 143: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 144: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 145: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 146: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 147: writ.record.v1.Purge
-	(*status.Status)(nil),             // 148: google.rpc.Status
-	(*Link)(nil),                      // 149: writ.node.v1.Link
-	(*NodeApps)(nil),                  // 150: writ.node.v1.NodeApps
-	(*Restore)(nil),                   // 151: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 152: writ.node.v1.AuditLog
-	(*AutoSplit)(nil),                 // 153: writ.node.v1.AutoSplit
-	(*v1.Precondition)(nil),           // 154: writ.v1.Precondition
-	(*v1.Problem)(nil),                // 155: writ.v1.Problem
-	(*SplitStatus)(nil),               // 156: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 157: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 158: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 159: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 160: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 161: writ.record.v1.Timer
-	(*v11.Counters)(nil),              // 162: writ.record.v1.Counters
-	(*v1.Guarantee)(nil),              // 163: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 164: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 165: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 166: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 167: writ.node.v1.Definition
-	(*App)(nil),                       // 168: writ.node.v1.App
-	(*SearchRequest)(nil),             // 169: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 170: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 171: writ.node.v1.ResumeRequest
-	(*RepairEntityRequest)(nil),       // 172: writ.node.v1.RepairEntityRequest
-	(*DeployRequest)(nil),             // 173: writ.node.v1.DeployRequest
-	(*ListAppsRequest)(nil),           // 174: writ.node.v1.ListAppsRequest
-	(*ListDefinitionsRequest)(nil),    // 175: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 176: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 177: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 178: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 179: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 180: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 181: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 182: writ.node.v1.ResumeResponse
-	(*RepairEntityResponse)(nil),      // 183: writ.node.v1.RepairEntityResponse
-	(*DeployResponse)(nil),            // 184: writ.node.v1.DeployResponse
-	(*ListAppsResponse)(nil),          // 185: writ.node.v1.ListAppsResponse
-	(*ListDefinitionsResponse)(nil),   // 186: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 187: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 188: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 189: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 190: writ.node.v1.EraseCallReasonsResponse
+	(*ListBusiestRequest)(nil),        // 81: writ.node.v1.ListBusiestRequest
+	(*ListBusiestResponse)(nil),       // 82: writ.node.v1.ListBusiestResponse
+	(*BusyEntity)(nil),                // 83: writ.node.v1.BusyEntity
+	(*ListCrashesRequest)(nil),        // 84: writ.node.v1.ListCrashesRequest
+	(*Crash)(nil),                     // 85: writ.node.v1.Crash
+	(*ListCrashesResponse)(nil),       // 86: writ.node.v1.ListCrashesResponse
+	(*ForgetCrashesRequest)(nil),      // 87: writ.node.v1.ForgetCrashesRequest
+	(*ForgetCrashesResponse)(nil),     // 88: writ.node.v1.ForgetCrashesResponse
+	(*SetNodeStateRequest)(nil),       // 89: writ.node.v1.SetNodeStateRequest
+	(*SetNodeStateResponse)(nil),      // 90: writ.node.v1.SetNodeStateResponse
+	(*MoveShardRequest)(nil),          // 91: writ.node.v1.MoveShardRequest
+	(*MoveShardResponse)(nil),         // 92: writ.node.v1.MoveShardResponse
+	(*UpgradeRequest)(nil),            // 93: writ.node.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),           // 94: writ.node.v1.UpgradeResponse
+	(*SetContractRequest)(nil),        // 95: writ.node.v1.SetContractRequest
+	(*SetContractResponse)(nil),       // 96: writ.node.v1.SetContractResponse
+	(*PauseDestinationRequest)(nil),   // 97: writ.node.v1.PauseDestinationRequest
+	(*PauseDestinationResponse)(nil),  // 98: writ.node.v1.PauseDestinationResponse
+	(*LaneName)(nil),                  // 99: writ.node.v1.LaneName
+	(*LookupLanesRequest)(nil),        // 100: writ.node.v1.LookupLanesRequest
+	(*LookupLanesResponse)(nil),       // 101: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 102: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 103: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 104: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 105: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 106: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 107: writ.node.v1.AuditFindingsResponse
+	(*CountEventsRequest)(nil),        // 108: writ.node.v1.CountEventsRequest
+	(*CountEventsResponse)(nil),       // 109: writ.node.v1.CountEventsResponse
+	(*InspectRequest)(nil),            // 110: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 111: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 112: writ.node.v1.InspectedLane
+	(*PurgeLogRequest)(nil),           // 113: writ.node.v1.PurgeLogRequest
+	(*PurgeLogResponse)(nil),          // 114: writ.node.v1.PurgeLogResponse
+	nil,                               // 115: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 116: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 117: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 118: writ.node.v1.MetaState.AppsEntry
+	nil,                               // 119: writ.node.v1.MetaState.KindRecordsEntry
+	nil,                               // 120: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 121: writ.node.v1.KindSchema.CommandsEntry
+	nil,                               // 122: writ.node.v1.KindSchema.QueriesEntry
+	nil,                               // 123: writ.node.v1.KindSchema.JournalsEntry
+	nil,                               // 124: writ.node.v1.KindOptions.RetentionsEntry
+	nil,                               // 125: writ.node.v1.KindOptions.KeyNamesEntry
+	nil,                               // 126: writ.node.v1.KindOptions.TablesEntry
+	(*KindOptions_Retention)(nil),     // 127: writ.node.v1.KindOptions.Retention
+	nil,                               // 128: writ.node.v1.SchemaHistory.ProgramsEntry
+	nil,                               // 129: writ.node.v1.SchemaHistory.NodesEntry
+	nil,                               // 130: writ.node.v1.ProgramHistory.KindsEntry
+	nil,                               // 131: writ.node.v1.ProgramHistory.RemovedEntry
+	nil,                               // 132: writ.node.v1.KindHistory.FormerCommandsEntry
+	nil,                               // 133: writ.node.v1.KindHistory.FormerTablesEntry
+	nil,                               // 134: writ.node.v1.KindHistory.FormerJournalsEntry
+	nil,                               // 135: writ.node.v1.KindRecord.RemovedEntry
+	nil,                               // 136: writ.node.v1.RecordKindsRequest.RecordsEntry
+	nil,                               // 137: writ.node.v1.RecordKindsRequest.ReplacesEntry
+	nil,                               // 138: writ.node.v1.StatusResponse.SchemasEntry
+	nil,                               // 139: writ.node.v1.ShardStatus.FollowerLagEntry
+	nil,                               // 140: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 141: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 142: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 143: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 144: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 145: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 146: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 147: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 148: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 149: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 150: writ.record.v1.Purge
+	(*status.Status)(nil),             // 151: google.rpc.Status
+	(*Link)(nil),                      // 152: writ.node.v1.Link
+	(*NodeApps)(nil),                  // 153: writ.node.v1.NodeApps
+	(*Restore)(nil),                   // 154: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 155: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 156: writ.node.v1.AutoSplit
+	(*v1.Precondition)(nil),           // 157: writ.v1.Precondition
+	(*v1.Problem)(nil),                // 158: writ.v1.Problem
+	(*SplitStatus)(nil),               // 159: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 160: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 161: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 162: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 163: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 164: writ.record.v1.Timer
+	(*v11.Counters)(nil),              // 165: writ.record.v1.Counters
+	(*v1.Guarantee)(nil),              // 166: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 167: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 168: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 169: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 170: writ.node.v1.Definition
+	(*App)(nil),                       // 171: writ.node.v1.App
+	(*SearchRequest)(nil),             // 172: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 173: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 174: writ.node.v1.ResumeRequest
+	(*RepairEntityRequest)(nil),       // 175: writ.node.v1.RepairEntityRequest
+	(*DeployRequest)(nil),             // 176: writ.node.v1.DeployRequest
+	(*ListAppsRequest)(nil),           // 177: writ.node.v1.ListAppsRequest
+	(*ListDefinitionsRequest)(nil),    // 178: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 179: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 180: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 181: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 182: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 183: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 184: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 185: writ.node.v1.ResumeResponse
+	(*RepairEntityResponse)(nil),      // 186: writ.node.v1.RepairEntityResponse
+	(*DeployResponse)(nil),            // 187: writ.node.v1.DeployResponse
+	(*ListAppsResponse)(nil),          // 188: writ.node.v1.ListAppsResponse
+	(*ListDefinitionsResponse)(nil),   // 189: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 190: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 191: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 192: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 193: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	7,   // 0: writ.node.v1.ForwardRequest.job:type_name -> writ.node.v1.JobCall
-	140, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	141, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	142, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	142, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	143, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	144, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	145, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	143, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	144, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	145, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	145, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	146, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	147, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	148, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
 	8,   // 8: writ.node.v1.ForwardResponse.job:type_name -> writ.node.v1.JobAnswer
-	146, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	147, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	149, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	150, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	14,  // 11: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	147, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
+	150, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
 	9,   // 13: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	11,  // 14: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
 	13,  // 15: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	10,  // 16: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	148, // 17: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	151, // 17: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 18: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
 	54,  // 19: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	149, // 20: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	150, // 21: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
-	112, // 22: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	152, // 20: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	153, // 21: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
+	115, // 22: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
 	29,  // 23: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
 	31,  // 24: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
 	27,  // 25: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
 	26,  // 26: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	151, // 27: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	113, // 28: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	114, // 29: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	154, // 27: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	116, // 28: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	117, // 29: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
 	25,  // 30: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	152, // 31: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	155, // 31: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
 	24,  // 32: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	153, // 33: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
-	115, // 34: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
-	116, // 35: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
+	156, // 33: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	118, // 34: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
+	119, // 35: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
 	43,  // 36: writ.node.v1.MetaState.schema_history:type_name -> writ.node.v1.SchemaHistory
 	38,  // 37: writ.node.v1.MetaState.stop_reservation:type_name -> writ.node.v1.StopReservation
 	1,   // 38: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
 	29,  // 39: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
 	2,   // 40: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
 	30,  // 41: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	117, // 42: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	120, // 42: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
 	23,  // 43: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
 	33,  // 44: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
 	34,  // 45: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
 	35,  // 46: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
 	33,  // 47: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
 	37,  // 48: writ.node.v1.ReserveStopResponse.check:type_name -> writ.node.v1.StopCheck
-	118, // 49: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
-	119, // 50: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
-	120, // 51: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
+	121, // 49: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
+	122, // 50: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
+	123, // 51: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
 	42,  // 52: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
-	121, // 53: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
-	122, // 54: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
-	123, // 55: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
-	125, // 56: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
-	126, // 57: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
-	127, // 58: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
-	128, // 59: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
+	124, // 53: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
+	125, // 54: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
+	126, // 55: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
+	128, // 56: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
+	129, // 57: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
+	130, // 58: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
+	131, // 59: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
 	41,  // 60: writ.node.v1.KindHistory.schema:type_name -> writ.node.v1.KindSchema
-	129, // 61: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
-	130, // 62: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
-	131, // 63: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
+	132, // 61: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
+	133, // 62: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
+	134, // 63: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
 	43,  // 64: writ.node.v1.GetSchemaHistoryResponse.history:type_name -> writ.node.v1.SchemaHistory
 	41,  // 65: writ.node.v1.KindRecord.schema:type_name -> writ.node.v1.KindSchema
-	132, // 66: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
-	133, // 67: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
-	134, // 68: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
+	135, // 66: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
+	136, // 67: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
+	137, // 68: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
 	44,  // 69: writ.node.v1.RecordKindsRequest.version:type_name -> writ.node.v1.ProgramHistory
 	23,  // 70: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
 	54,  // 71: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
 	55,  // 72: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	154, // 73: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
+	157, // 73: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
 	37,  // 74: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
-	155, // 75: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
-	156, // 76: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	158, // 75: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
+	159, // 76: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
 	54,  // 77: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
-	135, // 78: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	157, // 79: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	136, // 80: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
+	138, // 78: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	160, // 79: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	139, // 80: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
 	59,  // 81: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
 	58,  // 82: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	137, // 83: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	138, // 84: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	158, // 85: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	158, // 86: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	140, // 83: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	141, // 84: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	161, // 85: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	161, // 86: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
 	67,  // 87: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	96,  // 88: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	158, // 89: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	158, // 90: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	159, // 91: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	96,  // 92: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	99,  // 88: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	161, // 89: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	161, // 90: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	162, // 91: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	99,  // 92: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
 	68,  // 93: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	146, // 94: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	96,  // 95: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	149, // 94: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	99,  // 95: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
 	3,   // 96: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
 	68,  // 97: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
 	67,  // 98: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	146, // 99: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	160, // 100: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	158, // 101: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	149, // 99: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	163, // 100: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	161, // 101: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
 	4,   // 102: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	158, // 103: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	161, // 104: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	82,  // 105: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 106: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	139, // 107: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	31,  // 108: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	27,  // 109: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	27,  // 110: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	158, // 111: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	158, // 112: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	96,  // 113: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	61,  // 114: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	162, // 115: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
-	25,  // 116: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	163, // 117: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	158, // 118: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	158, // 119: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	164, // 120: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	165, // 121: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	109, // 122: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	61,  // 123: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	166, // 124: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	161, // 125: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	158, // 126: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	159, // 127: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	146, // 128: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	28,  // 129: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	167, // 130: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	167, // 131: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	168, // 132: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
-	48,  // 133: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	124, // 134: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
-	44,  // 135: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
-	45,  // 136: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
-	48,  // 137: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	41,  // 138: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 139: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	11,  // 140: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	15,  // 141: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	17,  // 142: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	19,  // 143: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	21,  // 144: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	97,  // 145: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	99,  // 146: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	101, // 147: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	169, // 148: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	36,  // 149: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	56,  // 150: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	60,  // 151: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	62,  // 152: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	66,  // 153: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	86,  // 154: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	88,  // 155: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	170, // 156: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	63,  // 157: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	110, // 158: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	39,  // 159: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
-	90,  // 160: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	171, // 161: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	92,  // 162: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	103, // 163: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	105, // 164: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
-	69,  // 165: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	71,  // 166: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	94,  // 167: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	75,  // 168: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	76,  // 169: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	78,  // 170: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	172, // 171: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
-	51,  // 172: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
-	49,  // 173: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
-	46,  // 174: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
-	81,  // 175: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	84,  // 176: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	73,  // 177: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	107, // 178: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	173, // 179: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
-	174, // 180: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
-	175, // 181: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	176, // 182: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	177, // 183: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	178, // 184: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	179, // 185: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 186: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	12,  // 187: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	16,  // 188: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	18,  // 189: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	20,  // 190: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	22,  // 191: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	98,  // 192: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	100, // 193: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	102, // 194: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	180, // 195: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	53,  // 196: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	57,  // 197: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	61,  // 198: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	65,  // 199: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	68,  // 200: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	87,  // 201: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	89,  // 202: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	181, // 203: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	64,  // 204: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	111, // 205: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	40,  // 206: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
-	91,  // 207: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	182, // 208: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	93,  // 209: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	104, // 210: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	106, // 211: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
-	70,  // 212: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	72,  // 213: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	95,  // 214: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	80,  // 215: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	77,  // 216: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	79,  // 217: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	183, // 218: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
-	52,  // 219: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
-	50,  // 220: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
-	47,  // 221: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
-	83,  // 222: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	85,  // 223: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	74,  // 224: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	108, // 225: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	184, // 226: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
-	185, // 227: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
-	186, // 228: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	187, // 229: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	188, // 230: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	189, // 231: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	190, // 232: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	186, // [186:233] is the sub-list for method output_type
-	139, // [139:186] is the sub-list for method input_type
-	139, // [139:139] is the sub-list for extension type_name
-	139, // [139:139] is the sub-list for extension extendee
-	0,   // [0:139] is the sub-list for field type_name
+	161, // 103: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	164, // 104: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	83,  // 105: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
+	161, // 106: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
+	85,  // 107: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 108: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	142, // 109: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	31,  // 110: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	27,  // 111: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	27,  // 112: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	161, // 113: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	161, // 114: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	99,  // 115: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	61,  // 116: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	165, // 117: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
+	25,  // 118: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	166, // 119: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	161, // 120: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	161, // 121: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	167, // 122: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	168, // 123: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	112, // 124: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	61,  // 125: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	169, // 126: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	164, // 127: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	161, // 128: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	162, // 129: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	149, // 130: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	28,  // 131: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	170, // 132: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	170, // 133: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	171, // 134: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
+	48,  // 135: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	127, // 136: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
+	44,  // 137: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
+	45,  // 138: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
+	48,  // 139: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	41,  // 140: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 141: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	11,  // 142: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	15,  // 143: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	17,  // 144: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	19,  // 145: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	21,  // 146: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	100, // 147: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	102, // 148: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	104, // 149: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	172, // 150: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	36,  // 151: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	56,  // 152: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	60,  // 153: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	62,  // 154: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	66,  // 155: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	89,  // 156: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	91,  // 157: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	173, // 158: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	63,  // 159: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	113, // 160: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	39,  // 161: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
+	93,  // 162: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	174, // 163: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	95,  // 164: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	106, // 165: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	108, // 166: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
+	69,  // 167: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	71,  // 168: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	97,  // 169: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	75,  // 170: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	76,  // 171: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	78,  // 172: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	175, // 173: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
+	51,  // 174: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
+	49,  // 175: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
+	46,  // 176: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
+	84,  // 177: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	81,  // 178: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
+	87,  // 179: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	73,  // 180: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	110, // 181: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	176, // 182: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
+	177, // 183: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
+	178, // 184: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	179, // 185: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	180, // 186: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	181, // 187: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	182, // 188: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 189: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	12,  // 190: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	16,  // 191: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	18,  // 192: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	20,  // 193: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	22,  // 194: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	101, // 195: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	103, // 196: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	105, // 197: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	183, // 198: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	53,  // 199: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	57,  // 200: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	61,  // 201: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	65,  // 202: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	68,  // 203: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	90,  // 204: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	92,  // 205: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	184, // 206: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	64,  // 207: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	114, // 208: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	40,  // 209: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
+	94,  // 210: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	185, // 211: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	96,  // 212: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	107, // 213: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	109, // 214: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
+	70,  // 215: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	72,  // 216: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	98,  // 217: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	80,  // 218: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	77,  // 219: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	79,  // 220: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	186, // 221: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
+	52,  // 222: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
+	50,  // 223: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
+	47,  // 224: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
+	86,  // 225: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	82,  // 226: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
+	88,  // 227: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	74,  // 228: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	111, // 229: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	187, // 230: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
+	188, // 231: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
+	189, // 232: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	190, // 233: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	191, // 234: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	192, // 235: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	193, // 236: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	189, // [189:237] is the sub-list for method output_type
+	141, // [141:189] is the sub-list for method input_type
+	141, // [141:141] is the sub-list for extension type_name
+	141, // [141:141] is the sub-list for extension extendee
+	0,   // [0:141] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -9719,15 +9966,15 @@ func file_writ_node_v1_node_proto_init() {
 	file_writ_node_v1_node_proto_msgTypes[49].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[50].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[65].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[87].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[101].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[90].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[104].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   135,
+			NumMessages:   138,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

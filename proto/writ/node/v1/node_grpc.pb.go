@@ -529,6 +529,7 @@ const (
 	AdminService_RecordKinds_FullMethodName       = "/writ.node.v1.AdminService/RecordKinds"
 	AdminService_GetSchemaHistory_FullMethodName  = "/writ.node.v1.AdminService/GetSchemaHistory"
 	AdminService_ListCrashes_FullMethodName       = "/writ.node.v1.AdminService/ListCrashes"
+	AdminService_ListBusiest_FullMethodName       = "/writ.node.v1.AdminService/ListBusiest"
 	AdminService_ForgetCrashes_FullMethodName     = "/writ.node.v1.AdminService/ForgetCrashes"
 	AdminService_ListOutbox_FullMethodName        = "/writ.node.v1.AdminService/ListOutbox"
 	AdminService_Inspect_FullMethodName           = "/writ.node.v1.AdminService/Inspect"
@@ -607,6 +608,8 @@ type AdminServiceClient interface {
 	GetSchemaHistory(ctx context.Context, in *GetSchemaHistoryRequest, opts ...grpc.CallOption) (*GetSchemaHistoryResponse, error)
 	// ListCrashes lists the messages that one node was handling when its process crashed.
 	ListCrashes(ctx context.Context, in *ListCrashesRequest, opts ...grpc.CallOption) (*ListCrashesResponse, error)
+	// ListBusiest lists the busiest entities of the shards that one node leads.
+	ListBusiest(ctx context.Context, in *ListBusiestRequest, opts ...grpc.CallOption) (*ListBusiestResponse, error)
 	// ForgetCrashes clears crash counts, so that one node handles the blocked messages again. It answers
 	// when the change is in the node's file and in the meta group.
 	ForgetCrashes(ctx context.Context, in *ForgetCrashesRequest, opts ...grpc.CallOption) (*ForgetCrashesResponse, error)
@@ -938,6 +941,16 @@ func (c *adminServiceClient) ListCrashes(ctx context.Context, in *ListCrashesReq
 	return out, nil
 }
 
+func (c *adminServiceClient) ListBusiest(ctx context.Context, in *ListBusiestRequest, opts ...grpc.CallOption) (*ListBusiestResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListBusiestResponse)
+	err := c.cc.Invoke(ctx, AdminService_ListBusiest_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) ForgetCrashes(ctx context.Context, in *ForgetCrashesRequest, opts ...grpc.CallOption) (*ForgetCrashesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ForgetCrashesResponse)
@@ -1113,6 +1126,8 @@ type AdminServiceServer interface {
 	GetSchemaHistory(context.Context, *GetSchemaHistoryRequest) (*GetSchemaHistoryResponse, error)
 	// ListCrashes lists the messages that one node was handling when its process crashed.
 	ListCrashes(context.Context, *ListCrashesRequest) (*ListCrashesResponse, error)
+	// ListBusiest lists the busiest entities of the shards that one node leads.
+	ListBusiest(context.Context, *ListBusiestRequest) (*ListBusiestResponse, error)
 	// ForgetCrashes clears crash counts, so that one node handles the blocked messages again. It answers
 	// when the change is in the node's file and in the meta group.
 	ForgetCrashes(context.Context, *ForgetCrashesRequest) (*ForgetCrashesResponse, error)
@@ -1227,6 +1242,9 @@ func (UnimplementedAdminServiceServer) GetSchemaHistory(context.Context, *GetSch
 }
 func (UnimplementedAdminServiceServer) ListCrashes(context.Context, *ListCrashesRequest) (*ListCrashesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListCrashes not implemented")
+}
+func (UnimplementedAdminServiceServer) ListBusiest(context.Context, *ListBusiestRequest) (*ListBusiestResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListBusiest not implemented")
 }
 func (UnimplementedAdminServiceServer) ForgetCrashes(context.Context, *ForgetCrashesRequest) (*ForgetCrashesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ForgetCrashes not implemented")
@@ -1744,6 +1762,24 @@ func _AdminService_ListCrashes_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_ListBusiest_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListBusiestRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ListBusiest(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ListBusiest_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ListBusiest(ctx, req.(*ListBusiestRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_ForgetCrashes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ForgetCrashesRequest)
 	if err := dec(in); err != nil {
@@ -2019,6 +2055,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListCrashes",
 			Handler:    _AdminService_ListCrashes_Handler,
+		},
+		{
+			MethodName: "ListBusiest",
+			Handler:    _AdminService_ListBusiest_Handler,
 		},
 		{
 			MethodName: "ForgetCrashes",

@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// entitiesBusiestCommand lists the busiest entities of all nodes.
+type entitiesBusiestCommand struct {
+	target `embed:""`
+	Limit  uint32 `default:"20" help:"List at most this many entities, from 1 to 1000."`
+	JSON   bool   `name:"json" help:"Print one JSON object per entity."`
+}
+
+// Run implements the subcommand.
+func (c *entitiesBusiestCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	if c.Limit < 1 || c.Limit > 1000 {
+		return usage("--limit must be from 1 to 1000")
+	}
+	var list []*nodev1.BusyEntity
+	failed := eachNode(ctx, admin, std, func(node string) error {
+		res, err := admin.ListBusiest(ctx, &nodev1.ListBusiestRequest{Node: node, Limit: c.Limit})
+		if status.Code(err) == codes.Unimplemented {
+			return errors.New("this subcommand needs nodes of version 0.6.0 or later")
+		}
+		list = append(list, res.GetEntities()...)
+		return err
+	})
+	if adminclient.Unreachable(failed) {
+		return failed
+	}
+	slices.SortStableFunc(list, func(a, b *nodev1.BusyEntity) int {
+		return cmp.Or(cmp.Compare(b.GetBusy(), a.GetBusy()), cmp.Compare(b.GetWaitSeconds(), a.GetWaitSeconds()), cmp.Compare(b.GetHandled(), a.GetHandled()))
+	})
+	return errors.Join(failed, c.print(std, list[:min(len(list), int(c.Limit))]))
+}
+
+func (c *entitiesBusiestCommand) print(std streams, list []*nodev1.BusyEntity) (err error) {
+	table := newTable(std.out)
+	if !c.JSON {
+		fmt.Fprintln(table, "TENANT\tKIND\tID\tNODE\tBUSY\tHANDLED/S\tREFUSED/S\tCLIENTS\tBACKGROUND\tOLDEST\tRUNNING")
+	}
+	duration := func(seconds float64) time.Duration { return time.Duration(1000*seconds) * time.Millisecond }
+	for _, e := range list {
+		if ref := e.GetEntity(); c.JSON {
+			err = printLine(std.out, e)
+		} else {
+			err = row(table, ref.GetTenant(), ref.GetKind(), ref.GetId(), e.GetNode(), fmt.Sprintf("%.0f%%", 100*e.GetBusy()),
+				fmt.Sprintf("%.1f", e.GetHandled()), fmt.Sprintf("%.1f", e.GetRefused()), e.GetWaitingClients(), e.GetWaitingBackground(),
+				duration(e.GetWaitSeconds()), duration(e.GetRunningSeconds()))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return table.Flush()
+}
