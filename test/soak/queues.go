@@ -24,6 +24,7 @@ func hotEntity(ctx context.Context, o options) ([]result, error) {
 	return eachClient(ctx, o, nil, func(c *loadedCluster, _ string) ([]result, error) {
 		load := plan.Plan{Callers: 8, Skew: 1, Handler: "sleep_40ms"}
 		capacity := c.run(ctx, load, o.brief/6).Answered
+		c.run(ctx, plan.Plan{}, time.Second) // let the closed loop end
 		var errs []error
 		// measure returns the answers per second, and their share of the executed commands.
 		measure := func(factor float64, duration time.Duration) (answered, share float64) {

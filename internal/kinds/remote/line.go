@@ -18,6 +18,8 @@ const (
 	frameWork = 8 * time.Millisecond
 	// frameTrip takes its place for a worker that does not report its time, and applies to the whole round trip.
 	frameTrip = 250 * time.Millisecond
+	// clientsExpected is how long after a client's message more of them are expected.
+	clientsExpected = 10 * time.Second
 )
 
 // line holds the tasks that wait for one worker, either those of clients or those of background work. Kinds and
@@ -89,7 +91,15 @@ func (c *conn) promote(t *task) {
 	defer c.pool.mu.Unlock()
 	if c.background.tasks.DeleteFunc(func(other *task) bool { return other == t }) > 0 {
 		c.clients.push(t)
+		c.signal()
 	}
+}
+
+// savesFrame reports whether the second frame in flight is kept free for clients. That halves their wait behind
+// slow background work, and costs a nearby worker little. The caller holds the pool's mutex.
+func (c *conn) savesFrame(now time.Time) bool {
+	return len(c.sent) > 0 && c.sent[0].line == &c.background && c.background.window == 1 &&
+		c.transit < frameWork && now.Sub(c.clients.answered) < clientsExpected
 }
 
 // takeFrame removes the tasks for the next frame from the line whose turn it is. It returns nil if no task waits.
@@ -100,6 +110,9 @@ func (c *conn) takeFrame(now time.Time) *sentFrame {
 		lines[0], lines[1] = lines[1], lines[0]
 	}
 	for _, l := range lines {
+		if l == &c.background && c.savesFrame(now) {
+			continue
+		}
 		f, steps := sentFrame{line: l, at: now}, 0
 		fits := func(t *task) bool {
 			return len(f.tasks) == 0 || !f.tasks[0].suspect && !t.suspect && steps+len(t.steps) <= l.window && f.bytes+t.size() <= frameBytes
