@@ -8,12 +8,10 @@ import (
 	"log/slog"
 	"math"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"writ/internal/base/fault"
-	"writ/internal/base/platform/durable"
 	"writ/internal/base/util/pause"
 	"writ/persistence"
 	"writ/persistence/consensus"
@@ -186,7 +184,7 @@ func (h *Host) neverCreated(l *raftlog.Log) bool {
 // adoptChildFile installs the file that a split has prepared (r.childFile) as the replica's shard file. It
 // does so only for a new replica (see Host.neverCreated). It initializes the replica's log before it moves
 // the file. Otherwise a crash could leave a file without a log, and the next start would conclude that the
-// replica has lost its log, and its Raft votes with it.
+// replica has lost its log, and its Raft votes with it. The caller must sync the directory.
 func (r *Replica) adoptChildFile() (created bool, err error) {
 	point := r.host.config.splitPoint
 	created = r.childFile != nil && r.host.neverCreated(r.log)
@@ -203,12 +201,7 @@ func (r *Replica) adoptChildFile() (created bool, err error) {
 			return false, err
 		}
 	}
-	// Sync the directory before the replica first votes, so that the rename of its file is durable. Do so
-	// even if this call renamed nothing, because an earlier process may have crashed between rename and sync.
-	if r.log.OnlySeeded() {
-		err = durable.SyncDir(filepath.Dir(r.path()))
-	}
-	return created, err
+	return created, nil
 }
 
 // Held returns, in ascending order, the shards of which this node has a replica, whether open or only on

@@ -123,7 +123,11 @@ func (m *Meta) openDir(dir string) error {
 	case !exists:
 		m.log.MarkCreated()
 	}
-	return durable.MkdirAll(m.dir, 0o750)
+	if err := durable.MkdirAll(m.dir, 0o750); err != nil {
+		return err
+	}
+	// An earlier process may have ended before it had synced its newest snapshot's name, or these directories.
+	return errors.Join(durable.SyncDir(m.dir), durable.SyncDir(dir), durable.SyncDir(filepath.Dir(dir)))
 }
 
 // missing returns the error for a meta replica that the Raft log knows of, but whose directory is gone.

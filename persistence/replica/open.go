@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
+	"writ/internal/base/platform/durable"
 	"writ/internal/base/util/pause"
 	"writ/persistence"
 	"writ/persistence/consensus"
@@ -80,6 +82,11 @@ func (r *Replica) openStore() error {
 	case exists && !r.log.Created():
 		return raftlog.Quarantinef("the log of shard file %s is missing, so this replica's votes are lost", config.Path)
 	case exists:
+		// The file's name must be durable before the replica votes or trims its log. A split has just renamed it,
+		// or an earlier process may have ended between a rename and its sync.
+		if err := durable.SyncDir(filepath.Dir(config.Path)); err != nil {
+			return err
+		}
 		config.QuickOpen = r.host.quickOpen(r.key)
 		if created {
 			config.QuickOpen = 1 // skip the full check: commands are waiting, and the split has just verified the file
