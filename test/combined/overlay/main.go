@@ -3,13 +3,14 @@
 //
 // Usage, in the module's root:
 //
-//	go run ./test/combined/overlay DIRECTORY [OVERLAY]
+//	scripts/with-pinned-go go run ./test/combined/overlay DIRECTORY [OVERLAY]
 //
 // The changes are added to those of OVERLAY, if it is given.
 package main
 
 import (
 	"cmp"
+	_ "embed"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,12 +22,13 @@ import (
 	"strings"
 )
 
-const (
-	// goVersion is the release whose runtime the changes were written for.
-	goVersion = "go1.26"
-	// addedFile holds the declarations that the overlay adds to a package.
-	addedFile = "combined_overlay.go"
-)
+// goVersion is the release whose runtime the changes were written for. scripts/with-pinned-go provides it.
+//
+//go:embed go-version
+var goVersion string
+
+// addedFile holds the declarations that the overlay adds to a package.
+const addedFile = "combined_overlay.go"
 
 func main() {
 	file, err := generate(os.Args[1:])
@@ -48,8 +50,8 @@ func generate(args []string) (string, error) {
 	if len(args) == 0 {
 		return "", errors.New("give a directory for the files")
 	}
-	if !strings.HasPrefix(runtime.Version(), goVersion+".") || runtime.GOOS != "linux" {
-		return "", fmt.Errorf("it needs %s on Linux, and this is %s on %s: see docs/internals/fault-testing.md", goVersion, runtime.Version(), runtime.GOOS)
+	if want := strings.TrimSpace(goVersion); runtime.Version() != want || runtime.GOOS != "linux" {
+		return "", fmt.Errorf("it needs %s on Linux, and this is %s on %s: \"make combined\" selects that release of Go", want, runtime.Version(), runtime.GOOS)
 	}
 	goRoot, err := exec.Command("go", "env", "GOROOT").Output()
 	if err != nil {
