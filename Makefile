@@ -261,19 +261,28 @@ sim: ## Simulated clusters under virtual time, SEEDS=100, or SEED= for one of th
 	SIM_SEEDS=$(or $(SEEDS),100) SIM_SEED=$(SEED) go test -vet=off -count=1 -timeout=30m $(if $(WRIT_LONG),,-short) $(if $(SEED),-run '^TestSeeds$$') ./test/sim
 	$(if $(WRIT_LONG)$(SEEDS),SIM_SEEDS=$(SEEDS) go test -vet=off -count=1 -timeout=30m -run '^TestSeeds$$' ./persistence/consensus)
 
+# These tests change Go's runtime, so they need one particular release of Go.
+pinned-go     = scripts/with-pinned-go go
+combined-test = overlay=$$($(pinned-go) run ./test/combined/overlay dist/overlay/$@); \
+  COMBINED_SEEDS=$(or $(COMBINED_SEEDS),fixed) $(pinned-go) test -overlay "$$overlay" -vet=off -count=1 -timeout=0 ./test/combined
+
 .PHONY: combined
 combined: ## The generated test of the whole product: fixed seeds, or new ones for COMBINED_DURATION=1h
-	COMBINED_SEEDS=$(or $(COMBINED_SEEDS),fixed) go test -overlay "$$(go run ./test/combined/overlay dist/overlay)" -vet=off -count=1 -timeout=0 ./test/combined
+	$(combined-test) -run '^TestCombined$$'
+
+.PHONY: power-cuts
+power-cuts: ## Cut the power at each step of a split, a snapshot, a compaction and a restore; WRIT_LONG=1 also removes each sync
+	$(combined-test) -v -run '^Test(PowerCuts$(if $(WRIT_LONG),|MissingSyncsAreNoticed))$$' | grep -a --line-buffered -vE '^=== '
 
 .PHONY: faults
-faults: ## Kill processes at the fault points; with WRIT_LONG=1 also freeze them and fail their steps
+faults: ## Kill processes at the fault points
 	go test -tags faults -vet=off -count=1 -parallel 6 -timeout=30m -v ./test/faults | grep -a --line-buffered -vE '^=== '
 	go test -tags faults -vet=off -count=1 -timeout=10m -v -run '^TestFault' ./cmd/node/node | grep -a --line-buffered -vE '^=== '
 	go test -tags faults -vet=off -count=1 -timeout=60m -v -run '^TestKilledLeaders$(if $(WRIT_LONG),|^TestContract|^TestNATSReplicatedStream|^TestBucketOfBackups)' ./test/connectors | grep -a --line-buffered -vE '^=== '
 
 .PHONY: mutants
 mutants: ## Switch off one safeguard at a time: a test must notice
-	go test -tags mutants -vet=off -count=1 -parallel 8 -timeout=$(if $(WRIT_LONG),2h,30m) -v ./test/mutants | grep -a --line-buffered -vE '^=== '
+	$(pinned-go) test -tags mutants -vet=off -count=1 -parallel 8 -timeout=$(if $(WRIT_LONG),2h,30m) -v ./test/mutants | grep -a --line-buffered -vE '^=== '
 
 .PHONY: model
 model: ## Check the model of the protocol, docs/internals/model, where spin is installed
@@ -334,7 +343,7 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 #   little CPU time to keep its leaders.
 # - pages runs commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
-ci-stages := chaos-quick lint -lint-sdk test-next +test-slow faults -sim -combined -check-generate -compat +pages +console +race
+ci-stages := chaos-quick lint -lint-sdk test-next +test-slow faults -sim -combined -check-generate -compat -power-cuts +pages +console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
@@ -346,16 +355,17 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 
 # The nightly run repeats tests at full size and with new random inputs, and judges wall-clock time:
 # - chaos-beside: all cases, with more rounds and longer faults; they need both cores
-# - faults: all actions, and 10,000 events for each connector
+# - faults: every point of a split, and 10,000 events for each connector
 # - mutants: runs them, also against the simulation and the combined test; "make test" only checks that they apply
 # - sim, combined, fuzz: new seeds and inputs
+# - power-cuts: also removes each sync in turn
 # - model: the formal model, which no change to the code affects
 # - ship: manifests, packages, a whole release, and a new project in containers
 # - portable: the code paths of macOS
 # - race: also the stores, the replicas and the slow tests
 # - timing, chaos-alone, long: limits on latency, pauses and CPU, on an idle machine
 # - soak-short: a node under load in a small container
-NIGHTLY := +chaos-beside faults mutants -sim -combined -fuzz -model -ship -portable race +timing +chaos-alone +long +soak-short
+NIGHTLY := +chaos-beside faults mutants -sim -combined -power-cuts -fuzz -model -ship -portable race +timing +chaos-alone +long +soak-short
 nightly-names  = $(patsubst +%,%,$(patsubst -%,%,$(NIGHTLY)))
 nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s)),$(NIGHTLY)),$(NIGHTLY))
 nightly-typos  = $(filter-out $(nightly-names),$(STAGES))

@@ -23,12 +23,13 @@ type action struct {
 
 // allActions returns the actions. Each seed enables a random subset of them.
 func allActions() []action {
-	return slices.Concat(coreActions(), faultActions(), []action{
+	return slices.Concat(faultActions(), []action{
 		{"deploy", 5, 1, deployChange},
 		{"roll back", 1, 1, rollBack},
 		{"deploy a breaking change", 1, 1, deployBreaking},
 		{"repair an entity", 1, 1, repairEntity},
 		{"send a burst", 3, 1, burst},
+		{"go quiet", 2, 1, goQuiet},
 		{"stop the processor", 1, 1, stopProcessor},
 		{"deploy an app", 3, 1, deployApp},
 		{"kill the workers", 1, 1, killWorkers},
@@ -45,6 +46,15 @@ func allActions() []action {
 		{"repair", 1, 1, func(w *world, _ *rand.Rand) { _, _ = w.repair() }},
 		{"settle", 1, 1, func(w *world, _ *rand.Rand) { w.settle(); w.startClients() }},
 	})
+}
+
+// goQuiet stops the clients for a while, so that no command wakes a shard that has overlooked a timer or an event.
+func goQuiet(w *world, r *rand.Rand) {
+	stopped := make(chan struct{})
+	go func() { w.stopClients(); close(stopped) }() // their calls may wait for the end of a fault
+	w.pass(between(r, 30*time.Second, 90*time.Second))
+	<-stopped
+	w.startClients()
 }
 
 func deployChange(w *world, r *rand.Rand) {
@@ -86,7 +96,7 @@ func (w *world) deploy(r *rand.Rand, next release) {
 		shorter := func(o option[time.Duration]) bool {
 			return o.of(next) > 0 && (o.of(next) < o.of(current) || o.of(current) == 0)
 		}
-		overridden := k == w.application.all[0] && w.was(contractChanged, w.start, time.Now())
+		overridden := k == w.application.all[0] && w.was(kindWindowChanged, w.start, time.Now())
 		if (shorter(k.window) && !overridden || shorter(k.expireIdle) || shorter(k.retainFor)) && !strings.Contains(out.stdout, k.name) {
 			w.report(violated("check warns of a shorter lifetime", "%v", out))
 		}
@@ -190,9 +200,11 @@ func (w *world) resumeDelivery() {
 }
 
 func changeContract(w *world, r *rand.Rand) {
-	w.operateAs(contractChanged, append([]string{"contract", "set"}, strings.Fields(pick(r,
-		"--window 2m", "--window 24h", "--kind k0=2h", "--kind k0=48h", "--kind k0=0",
-	))...)...)
+	if r.IntN(2) == 0 {
+		w.operateAs(clusterWindowChanged, "contract", "set", "--window", pick(r, "2m", "24h"))
+	} else {
+		w.operateAs(kindWindowChanged, "contract", "set", "--kind", pick(r, "k0=2h", "k0=48h", "k0=0"))
+	}
 }
 
 func split(w *world, r *rand.Rand) {

@@ -99,10 +99,36 @@ func later(a, b time.Time) time.Time {
 
 func backUp(w *world, _ *rand.Rand) { w.operate("backup", "create", "--to", w.backups("manual")) }
 
+// checkBackups restores each backup of the present cluster, and the end of its archived log. A restore audits
+// every shard, and compares the two ends of every lane.
+func (w *world) checkBackups() {
+	sources := [][]string{{"--from", w.backups("log")}}
+	for _, place := range []string{w.backups("manual"), w.backups("log")} {
+		out := w.writOf(nil, []string{"backup", "list", "--json", "--from", place})
+		w.must(out.err())
+		var list struct{ Backups []struct{ ID string } }
+		w.must(json.Unmarshal([]byte(out.stdout), &list))
+		for _, backup := range list.Backups {
+			sources = append(sources, []string{"--from", place, "--backup", backup.ID})
+		}
+	}
+	for _, source := range sources {
+		dir := w.path(w.newCause("restored"))
+		out := w.writOf(nil, append([]string{"backup", "restore", "--json", "--id", "n1", "--dir", dir}, source...))
+		var report restoreReport
+		if out.status != 0 || json.Unmarshal([]byte(out.stdout), &report) != nil || len(report.Damage) > 0 {
+			w.report(violated("every backup can be restored", "%v", out))
+		}
+		w.count("restored backups")
+		w.must(os.RemoveAll(dir))
+	}
+}
+
 // restoreReport is the part of RESTORE.json that the checks need.
 type restoreReport struct {
-	Cut   time.Time
-	Lanes []reportedLane
+	Cut    time.Time
+	Damage []string
+	Lanes  []reportedLane
 	// PossiblyApplied holds the lanes that stay parked until an operator has checked their destinations.
 	PossiblyApplied      []lane                    `json:"possibly_applied"`
 	LanesMayBeIncomplete bool                      `json:"lanes_may_be_incomplete"`
@@ -144,11 +170,11 @@ func restore(w *world, r *rand.Rand) {
 // forceRecovery replaces the cluster by one from a single node's directory. Shards of which that
 // node has no replica come from a backup.
 func forceRecovery(w *world, r *rand.Rand) {
-	survivor := pick(r, w.nodes...)
+	survivor, incomplete := pick(r, w.nodes...), w.replicasMoved
 	args := []string{"cluster", "recover", survivor.dir, "--yes", "--fill-from", w.backups(pick(r, "manual", "log"))}
 	w.replaceCluster(survivor, args, func(report *restoreReport) (periodKind, time.Time) {
 		w.recovery = report
-		if len(w.nodes) > 3 || w.was(restarting|faulty, w.settledAt, report.at.Add(-time.Millisecond)) { // the survivor may lack shards
+		if incomplete {
 			return rolledBack | unrelatedCuts, w.archive.began
 		}
 		return rolledBack | unrelatedCuts, w.settledAt
@@ -171,6 +197,7 @@ func (w *world) replaceCluster(first *machine, args []string, loss func(*restore
 	}
 	w.stopClients()
 	w.operations.Wait()
+	w.checkBackups()
 	w.describe("writ %s", strings.ReplaceAll(strings.Join(args, " "), w.dir+"/", ""))
 	out := w.writOf(nil, args, "--id", first.name, "--dir", first.dir, "--json")
 	report := &restoreReport{at: time.Now()}
@@ -197,7 +224,7 @@ func (w *world) replaceCluster(first *machine, args []string, loss func(*restore
 		return nil
 	}))
 	w.resumeDelivery()
-	w.settledAt = time.Now()
+	w.noteSettled()
 	w.startArchive()
 	w.pass(time.Second) // new requests must be issued after the fence time
 	w.startClients()

@@ -59,13 +59,17 @@ func (w *world) as(tenant string, timeout time.Duration) (context.Context, conte
 
 // submit sends a request with the Go client, which retries until the timeout, and checks the answer.
 func (w *world) submit(q *request, timeout time.Duration) {
-	ctx, cancel := w.as(q.Tenant, timeout)
-	defer cancel()
-	began := time.Now()
 	sender := w.client
 	if q.patient {
 		sender = w.patientClient
 	}
+	w.submitTo(sender, q, timeout)
+}
+
+func (w *world) submitTo(sender *client.Client, q *request, timeout time.Duration) {
+	ctx, cancel := w.as(q.Tenant, timeout)
+	defer cancel()
+	began := time.Now()
 	out, err := sender.Submit(ctx, q.Kind, q.ID, q.cause, q.command, client.SubmitOptions{IssuedAt: q.issuedAt, IfVersion: q.ifVersion})
 	rejected, isRejected := errors.AsType[*client.RejectedError](err)
 	failure, _ := errors.AsType[*client.Error](err)

@@ -9,12 +9,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"writ/actors/client"
 	"writ/cmd/node/node"
 	points "writ/internal/base/fault"
+	"writ/internal/base/platform/heap"
 )
 
 const (
@@ -35,6 +37,7 @@ const (
 	retryHorizon = 5 * time.Second
 	// maxTableWrites is low, so that short histories reach the limit on table writes per message.
 	maxTableWrites = 100
+	memoryBudget   = heap.MinBudget
 )
 
 // machine is the host of one node. Its addresses are in the loopback range, so a connection that
@@ -89,6 +92,18 @@ func (w *world) writeFile(name, content string) string {
 	return w.path(name)
 }
 
+func (w *world) writeCredentials() {
+	w.writeFile("tokens.json", tokenTable)
+	w.must(os.MkdirAll(w.path("secrets"), 0o700))
+}
+
+// newClient returns a client of some nodes. An attemptTimeout of 0 means the default.
+func (w *world) newClient(attemptTimeout time.Duration, addresses ...string) *client.Client {
+	c, err := client.New(client.Config{Addresses: addresses, Token: clientToken, AttemptTimeout: attemptTimeout})
+	w.must(err)
+	return c
+}
+
 // setUp starts a cluster with a random release, and then its clients.
 func (w *world) setUp(size int) {
 	first := release{}
@@ -100,8 +115,7 @@ func (w *world) setUp(size int) {
 	}
 	w.timeline.deploys = []*deploy{{release: first, from: w.start}}
 	w.printf(stepMark, "0. start %d nodes with %s", size, w.changes(nil, first))
-	w.writeFile("tokens.json", tokenTable)
-	w.must(os.MkdirAll(w.path("secrets"), 0o700))
+	w.writeCredentials()
 	w.tree = 2
 	if size == 4 {
 		w.tree = 4 // with three replicas each, every node then lacks a shard
@@ -113,21 +127,19 @@ func (w *world) setUp(size int) {
 		stepClock(w, r)
 	}
 	w.startAll()
-	var err error
-	w.client, err = client.New(client.Config{Addresses: w.addresses(grpcPort), Token: clientToken})
-	w.must(err)
-	w.patientClient, err = client.New(client.Config{Addresses: w.addresses(grpcPort), Token: clientToken, AttemptTimeout: callTimeout})
-	w.must(err)
+	w.client, w.patientClient = w.newClient(0, w.addresses(grpcPort)...), w.newClient(callTimeout, w.addresses(grpcPort)...)
 	for _, f := range w.features {
 		f.setUp(w)
 	}
-	w.settledAt = time.Now()
+	w.noteSettled()
 	w.startArchive()
 	w.startClients()
 }
 
 // replaceDisk gives a stopped node an empty data directory.
-func (w *world) replaceDisk(m *machine) { m.dir, m.disk = w.path(w.newCause(m.name+"-")), disk{} }
+func (w *world) replaceDisk(m *machine) {
+	m.dir, m.disk, w.replicasMoved = w.path(w.newCause(m.name+"-")), disk{}, true
+}
 
 // startAll starts the nodes as a new cluster.
 func (w *world) startAll() {
@@ -142,6 +154,12 @@ func (w *world) startAll() {
 }
 
 func (w *world) startNode(m *machine) {
+	if err := w.tryStart(m); err != nil {
+		w.must(violated("a node starts", "%s: %v", m.name, err))
+	}
+}
+
+func (w *world) tryStart(m *machine) error {
 	w.noteWrongClocks() // a new process cannot know that its clock has jumped
 	m.startedAt = time.Now()
 	w.noteGuess(m)
@@ -149,7 +167,7 @@ func (w *world) startNode(m *machine) {
 	mount := w.path(w.newCause("mount"))
 	w.must(os.Symlink(".", mount))
 	config := node.Config{
-		ID: m.name, Dir: filepath.Join(mount, filepath.Base(m.dir)), InitialNodes: m.initialNodes,
+		ID: m.name, Dir: mount + strings.TrimPrefix(m.dir, w.dir), InitialNodes: m.initialNodes, Caps: node.Caps{Memory: memoryBudget},
 		FreeMin: 1 << 20, DeadNodeGrace: drawn(w, "dead node grace", 5*time.Minute, 10*time.Second, 30*time.Second),
 		Cluster: "combined", Shards: uint32(w.tree), Join: w.addresses(gossipPortNumber),
 		GRPC: m.address(grpcPort), HTTP: m.address(httpPort), Gossip: m.address(gossipPortNumber), Raft: m.address(raftPort),
@@ -165,9 +183,7 @@ func (w *world) startNode(m *machine) {
 	}
 	m.process = &process{machine: m}
 	m.process.run(func() { m.node, err = node.Start(w.ctx, config) })
-	if err != nil {
-		w.must(violated("a node starts", "%s: %v", m.name, err))
-	}
+	return err
 }
 
 // nodeLog checks what the nodes log. A cluster repairs a broken replica by itself, so clients may never notice
@@ -177,7 +193,11 @@ type nodeLog struct{ w *world }
 func (l nodeLog) Write(line []byte) (int, error) {
 	l.w.debugf("%s", line)
 	l.w.noteReplicaEvent(line)
-	if bytes.Contains(line, []byte(`msg="replica failed"`)) || bytes.Contains(line, []byte(`msg="replica quarantined"`)) {
+	says := func(text string) bool { return bytes.Contains(line, []byte(text)) }
+	if says(`msg="snapshot installed"`) {
+		l.w.count(snapshotInstalled)
+	}
+	if says(`msg="replica failed"`) || says(`msg="replica quarantined"`) || says(" is corrupt") {
 		l.w.report(violated("no replica breaks", "%s", line))
 	}
 	return len(line), nil

@@ -53,14 +53,10 @@ const (
 // TestCombined runs the seeds that the environment selects, one on each CPU. Each run has a process
 // of its own, so that a panic or a deadlock in a node fails only that seed and can be shortened.
 func TestCombined(t *testing.T) {
-	switch {
-	case os.Getenv(childVariable) != "":
+	if os.Getenv(childVariable) != "" {
 		runChild(t)
-	case os.Getenv(seedsVariable)+os.Getenv(durationVariable) == "":
-		t.Skip("each seed takes several seconds; \"make combined\" selects the seeds")
-	case simulation.current == nil:
-		t.Fatal("this binary lacks the changes of test/combined/overlay: use \"make combined\"")
 	}
+	needOverlay(t)
 	seedAt := selectedSeeds(t)
 	var started atomic.Int64
 	var workers sync.WaitGroup
@@ -88,6 +84,16 @@ func TestCombined(t *testing.T) {
 	}
 	workers.Wait()
 	checkRareEvents(t, counts)
+}
+
+func needOverlay(t *testing.T) {
+	t.Helper()
+	switch {
+	case os.Getenv(seedsVariable)+os.Getenv(durationVariable) == "":
+		t.Skip("it needs a binary of its own: \"make combined\" runs it")
+	case simulation.current == nil:
+		t.Fatal("this binary lacks the changes of test/combined/overlay: use \"make combined\"")
+	}
 }
 
 // selectedSeeds returns a function that gives the seed with an index, or false after the last one.
@@ -190,7 +196,7 @@ func shorten(t *testing.T, failed result, maxRuns uint64) result {
 }
 
 // execute runs a plan in a child process.
-func execute(t *testing.T, p plan) result {
+func execute(t *testing.T, p plan, env ...string) result {
 	t.Helper()
 	binary, err := os.Executable()
 	if err != nil {
@@ -203,6 +209,7 @@ func execute(t *testing.T, p plan) result {
 	setting := func(v string) bool { return strings.HasPrefix(v, "WRIT_") && !strings.HasPrefix(v, mutants.Variable) }
 	child.Env = append(slices.DeleteFunc(os.Environ(), setting), "GOMAXPROCS=1", "GOGC=off", "TMPDIR="+childDir,
 		childVariable+"=1", fmt.Sprint(seedsVariable, "=", p.seed), stepsVariable+"="+p.list())
+	child.Env = append(child.Env, env...)
 	if err := child.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -267,7 +274,11 @@ func runChild(t *testing.T) {
 				collectGarbage()
 			}
 		}()
-		run(context.Background(), p, childDir)
+		if name := os.Getenv(operationVariable); name != "" {
+			runPowerCuts(context.Background(), name, childDir)
+		} else {
+			run(context.Background(), p, childDir)
+		}
 		pprof.StopCPUProfile()
 		os.Exit(0)
 	})

@@ -14,6 +14,8 @@ const countMark = "COUNT "
 // These events are rare in one seed. A long run in which one never occurs has stopped testing something.
 const (
 	keyExpired         = "a key has expired"
+	keyReused          = "a reused key is refused"
+	snapshotInstalled  = "a snapshot is installed"
 	keyCancelled       = "a key is cancelled"
 	deadlinePassed     = "a reply has reached its deadline"
 	entityExpired      = "an entity has expired"
@@ -38,6 +40,7 @@ func rareEvents() []string {
 	events := []string{
 		keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
+		keyReused, snapshotInstalled,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}
 	for _, point := range faults.LeftToCombined() {

@@ -11,21 +11,15 @@ import (
 	"writ/test/virtual"
 )
 
-// coreActions returns the actions that every plan has. Each is a whole family of faults, and meets all kinds of work.
-func coreActions() []action {
-	return []action{
-		{"lose answers", 1, 1, amidWork(loseAnswers)},
-		{"refuse steps", 1, 1, amidWork(refuseSteps)},
-		{"delay commits", 1, 1, amidWork(pauseAmidSlowCommits)},
-		{"kill all nodes", 1, 1, amidWork(killAll)},
-		{"step a clock", 1, 1, amidWork(stepClock)},
-		{"step all clocks", 1, 1, amidWork(stepAllClocks)},
-	}
-}
-
-// faultActions returns the other actions that affect machines and links.
+// faultActions returns the actions that affect machines, links and clocks.
 func faultActions() []action {
 	return []action{
+		{"lose answers", 2, 1, loseAnswers},
+		{"refuse steps", 2, 1, refuseSteps},
+		{"delay commits", 2, 1, pauseAmidSlowCommits},
+		{"kill all nodes", 2, 1, killAll},
+		{"step a clock", 2, 1, stepClock},
+		{"step all clocks", 2, 1, stepAllClocks},
 		{"storm", 2, 3, storm},
 		{"kill a node", 2, 1, func(w *world, r *rand.Rand) { w.takeDown(r, faultDuration(r), w.victim(r)) }},
 		{"crash a node at its work", 3, 1, crashAtWork},
@@ -49,24 +43,21 @@ func (w *world) victim(r *rand.Rand) *machine {
 	return w.application.busy
 }
 
-// amidWork makes a fault meet a repaired entity, and in each kind a job and a burst of commands.
-func amidWork(inject func(*world, *rand.Rand)) func(*world, *rand.Rand) {
-	return func(w *world, r *rand.Rand) {
-		for len(w.affected(faulty, time.Now(), time.Now())) > w.minority() {
-			w.pass(time.Second)
-		}
-		a := w.application
-		repairEntity(w, r)
-		for _, k := range a.all {
-			a.startJob(r, k)
-		}
-		w.pass(between(r, 0, 2*time.Second))
-		for _, k := range a.all {
-			a.burst(r, entity.Ref{Tenant: tenants()[0], Kind: k.name, ID: idOf(r.IntN(busyEntities))}, 12)
-		}
-		w.pass(between(r, 0, 30*time.Millisecond))
-		inject(w, r)
+// startWork makes the next action meet a repaired entity, and in each kind a job and a burst of commands.
+func (w *world) startWork(r *rand.Rand) {
+	for len(w.affected(faulty, time.Now(), time.Now())) > w.minority() {
+		w.pass(time.Second)
 	}
+	a := w.application
+	repairEntity(w, r)
+	for _, k := range a.all {
+		a.startJob(r, k)
+	}
+	w.pass(between(r, 0, 2*time.Second))
+	for _, k := range a.all {
+		a.burst(r, entity.Ref{Tenant: tenants()[0], Kind: k.name, ID: idOf(r.IntN(busyEntities))}, 12)
+	}
+	w.pass(between(r, 0, 30*time.Millisecond))
 }
 
 // storm injects short faults in quick succession, each in the middle of a burst. Leaderships then end with
@@ -119,7 +110,7 @@ func loseAnswers(w *world, r *rand.Rand) {
 // refuseSteps makes work fail before it has an effect, while the work behind it goes on.
 func refuseSteps(w *world, r *rand.Rand) {
 	w.failSteps(r, time.Second+faultDuration(r), 0, points.BeforePropose, points.BeforeSend, points.ConsumerBeforeCommit, points.BeforeReply,
-		points.BeforeCall, points.LanesRemoved, points.Tended, points.BeforeSwitch, points.AfterSwitch, points.Receive)
+		points.BeforeCall, points.LanesRemoved, points.Tended, points.BeforeSwitch, points.AfterSwitch, points.Receive, points.Snapshot, points.Compacting)
 }
 
 // delayCommits makes records wait before they enter the log, so that later ones are decided on outdated data.

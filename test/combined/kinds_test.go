@@ -25,6 +25,8 @@ const (
 	// workerLag is how long a message can wait for a worker after it has got its time.
 	workerLag    = 10 * time.Second
 	tickInterval = 20 * time.Second
+	// timerDeadline is how late a timer may fire on a shard that is available.
+	timerDeadline = 3 * time.Second
 	// deliberateFailure is the error of a handler that is meant to fail.
 	deliberateFailure = "the handler fails on purpose"
 )
@@ -438,6 +440,14 @@ func (h handler) end(c *entity.Context, s *handlerRun, r *rand.Rand) (*v1.Mark, 
 	return &v1.Mark{Cause: m.cause, Step: s.number, Value: s.state.GetBalance(), Padding: padding(h.w.seed, "reply "+m.cause)}, nil
 }
 
+// isLate reports whether the first run of a timer has missed its deadline. Timers wait while clocks are in doubt,
+// and until a restored cluster is resumed.
+func (h handler) isLate(s *handlerRun, set, due time.Time) bool {
+	since := s.at.Add(-timerDeadline)
+	return len(s.message.runs) == 1 && due.Before(since) && h.w.serves(s.ref, since) &&
+		!h.w.was(clockWrong|clockHeld, set.Add(-clockStepHold), s.at)
+}
+
 // checkTime compares the times that a handler gets with the true time.
 func (h handler) checkTime(c *entity.Context, s *handlerRun) error {
 	m, lag := s.message, clockTolerance
@@ -449,6 +459,8 @@ func (h handler) checkTime(c *entity.Context, s *handlerRun) error {
 		return violated("a delay is never shortened", "%v with a delay of %v has fired in %v", m, m.delay, s)
 	case isOccurrence(m) && time.Until(c.Due()) > clockTolerance && !h.w.was(clockBelieved|clockHeld, s.at, s.at):
 		return violated("no timer fires early", "%v was due %v later", s, time.Until(c.Due()))
+	case m.is == timerMessage && h.isLate(s, m.sender.at, m.sender.at.Add(m.delay)), isOccurrence(m) && h.isLate(s, c.Due(), c.Due()):
+		return violated("a timer fires on time", "%v was due %v earlier", s, time.Since(c.Due()))
 	case (s.skew > clockTolerance || s.skew < -2*time.Minute) && !h.w.timeMayBeWrong(s.at.Add(-lag), s.at):
 		return violated("a handler gets the true time", "the time of %v was off by %v", s, s.skew)
 	}

@@ -1,13 +1,13 @@
 package combined
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"time"
 	_ "unsafe" // for go:linkname
-
-	"writ/cmd/node/node"
 )
 
 // shrinkable has a function for each constant of the product that package overlay has made variable. The
@@ -15,6 +15,18 @@ import (
 //
 //go:linkname shrinkable
 var shrinkable []func(draw func(name string, usual, lowest int) int)
+
+// workBytes replaces the share of a node's memory budget that work in progress may reserve, unless it is 0.
+//
+//go:linkname workBytes
+var workBytes int64
+
+// setLimits changes the named constants of the product.
+func setLimits(values map[string]int) {
+	for _, set := range shrinkable {
+		set(func(name string, usual, _ int) int { return cmp.Or(values[name], usual) })
+	}
+}
 
 // drawn returns the seed's value for a limit: the usual one for a third of the seeds, and otherwise one of
 // the smaller ones. Small limits make rare paths run without more load.
@@ -37,13 +49,27 @@ func (w *world) drawLimits() {
 	for _, set := range shrinkable {
 		set(draw)
 	}
-	w.limits = node.DefaultLimits()
+	workBytes = int64(draw("WorkBytes", memoryBudget/4, 64<<10))
 	l := &w.limits.Entities
 	l.Entries, l.Timers = maxTableWrites, maxTableWrites
 	l.ActivationBytes = int64(draw("ActivationBytes", int(l.ActivationBytes), 4<<10))
 	l.EntityCalls = draw("EntityCalls", l.EntityCalls, 16)
 	slices.Sort(shrunk)
 	w.printf("", "limits: %s", strings.Join(shrunk, " "))
+}
+
+// checkMemory requires that each node of a settled cluster gives back all the memory that its work has reserved.
+// Schedules keep firing, so it waits for an instant without work.
+func (w *world) checkMemory() error {
+	for _, m := range w.nodes {
+		reserved := any(m.node).(interface{ ReservedBytes() int64 }).ReservedBytes // package overlay adds the method
+		for began := time.Now(); reserved() != 0; w.pass(100 * time.Millisecond) {
+			if time.Since(began) > 5*time.Second {
+				return violated("reserved memory returns to zero", "%s has %d bytes reserved", m.name, reserved())
+			}
+		}
+	}
+	return nil
 }
 
 // valueSize draws the length of a value. Some are long enough to be stored in chunks under any limits, and a few

@@ -13,7 +13,7 @@ import (
 
 const (
 	// stepsPerSeed is the number of actions in a plan before it is shortened.
-	stepsPerSeed = 16
+	stepsPerSeed, stepsPerDenseSeed = 16, 10
 	// numberOfSizes is the number of cluster sizes that newPlan chooses from.
 	numberOfSizes = 3
 )
@@ -23,6 +23,7 @@ const (
 type plan struct {
 	seed  uint64
 	nodes int
+	dense bool
 	steps []step
 }
 
@@ -33,38 +34,43 @@ type step struct {
 
 func newPlan(seed uint64) plan {
 	p := plan{seed: seed, nodes: pick(random(seed, "nodes"), 1, 3, 3, 3, 4, 4)}
+	actions, length := allActions(), stepsPerSeed
+	if p.nodes > 1 && random(seed, "dense").IntN(3) == 0 {
+		p.dense, actions, length = true, denseActions(), stepsPerDenseSeed
+	}
 	var enabled []action
 	for round := 0; len(enabled) == 0; round++ {
-		for _, a := range allActions() {
+		for _, a := range actions {
 			if p.nodes >= a.minNodes && random(seed, a.name, round).IntN(2) == 0 {
 				enabled = append(enabled, slices.Repeat([]action{a}, a.weight)...)
 			}
 		}
 	}
 	r := random(seed, "steps")
-	actions := coreActions()
-	for len(actions) < stepsPerSeed {
-		actions = append(actions, pick(r, enabled...))
-	}
-	for number, i := range r.Perm(len(actions)) {
-		p.steps = append(p.steps, step{number + 1, actions[i]})
+	for number := range length {
+		p.steps = append(p.steps, step{number + 1, pick(r, enabled...)})
 	}
 	return p
 }
 
-// fixedSeeds returns the seeds of the short form. They have every action and every size of cluster, each as
-// often as possible.
-func fixedSeeds() (seeds []uint64) {
-	const candidates, least = 300, 6
+// fixedSeeds returns the seeds of the short form: long ones that have every action and every size of cluster, and
+// dense ones that have all of theirs.
+func fixedSeeds() []uint64 {
+	return append(coveringSeeds(false, len(allActions())+numberOfSizes), coveringSeeds(true, len(denseActions())+numberOfSizes-1)...)
+}
+
+// coveringSeeds returns a few seeds whose plans have a number of different parts, each as often as possible.
+func coveringSeeds(dense bool, parts int) (seeds []uint64) {
+	const candidates = 2000
 	seen := map[string]int{}
-	for len(seeds) < least || len(seen) < len(allActions())+numberOfSizes {
+	for len(seen) < parts {
 		best, gain := uint64(0), 0.0
 		for seed := uint64(1); seed <= candidates; seed++ {
-			var sum float64
-			for _, part := range newPlan(seed).parts() {
+			p, sum := newPlan(seed), 0.0
+			for _, part := range p.parts() {
 				sum += math.Pow(8, -float64(seen[part]))
 			}
-			if sum > gain && !slices.Contains(seeds, seed) {
+			if sum > gain && p.dense == dense && !slices.Contains(seeds, seed) {
 				best, gain = seed, sum
 			}
 		}

@@ -84,7 +84,7 @@ func (w *world) checkNoProblems(lanes []*nodev1.LaneInfo) error {
 	if w.application.processor.wasFailing() {
 		caused = append(caused, problem.SinkFailing)
 	}
-	if w.was(contractChanged, w.start, time.Now()) { // the nodes keep their flags
+	if w.was(clusterWindowChanged|kindWindowChanged, w.start, time.Now()) { // the nodes keep their flags
 		caused = append(caused, problem.ContractDiffers)
 	}
 	for began := time.Now(); ; w.pass(5 * time.Second) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -96,8 +95,8 @@ func (p *process) before(kind ioKind) {
 	}
 }
 
-// simulate gives the nodes their network and their disks.
-func (w *world) simulate() {
+// connect gives the nodes their network.
+func (w *world) connect() {
 	socket.Replace(w.network)
 	w.network.Caller = func() string {
 		if p := currentProcess(); p != nil {
@@ -105,6 +104,10 @@ func (w *world) simulate() {
 		}
 		return ""
 	}
+}
+
+// simulate gives links and disks their delays, and lets faults act on them.
+func (w *world) simulate() {
 	r := random(w.seed, "delays")
 	linkDelay, diskDelay := randomDelays(r), randomDelays(r)
 	w.network.Latency = func(l virtual.Link) time.Duration {
@@ -242,7 +245,7 @@ func (d *disk) file(fd int, inode uint64) *file {
 	if f := d.byInode[inode]; f != nil {
 		return f
 	}
-	f, path := &file{syncKind: directorySync}, fmt.Sprint("/proc/self/fd/", fd)
+	f, path := &file{syncKind: directorySync}, pathOf(fd)
 	name, err := os.Readlink(path)
 	panicOn(err)
 	flag := os.O_RDONLY

@@ -264,9 +264,7 @@ func (a *application) export(tenant string, k *kind) output {
 			a.w.report(a.checkEnd(floor, time.Now()))
 			continue
 		}
-		present := h.present
 		s := a.observe(ref, e.state, floor)
-		h.present = present // a read may have been faster
 		if s == floor && s != nil && !slices.ContainsFunc(h.runs, func(later *handlerRun) bool { return later.parent == s && !later.refused }) &&
 			!a.w.outlived(k.expireIdle, s.at, time.Now()) {
 			a.w.report(a.checkExported(s, e, began))
@@ -367,7 +365,7 @@ func (w *world) idleFor(since time.Time) (idle time.Duration) {
 // window of its kind, and its ledger after the lane of the answer, which has the cluster's window.
 func (a *application) checkSinkLanes() error {
 	w := a.w
-	if w.was(contractChanged|unrelatedCuts, w.start, time.Now()) {
+	if w.was(unrelatedCuts, w.start, time.Now()) {
 		return nil
 	}
 	a.mu.Lock()
@@ -381,7 +379,7 @@ func (a *application) checkSinkLanes() error {
 	admin := cluster.Admin()
 	for _, s := range answers {
 		m, idle, window := s.message, w.idleFor(s.at)-noticeTime, a.kindOf(s.ref).longestWindow(w, s.message.sender.at)
-		if idle < window+window/2 {
+		if idle < window+window/2 || a.kindOf(s.ref) == a.all[0] && w.was(kindWindowChanged, w.start, time.Now()) {
 			continue
 		}
 		w.count(sinkLaneChecked)
@@ -393,7 +391,7 @@ func (a *application) checkSinkLanes() error {
 		if slices.ContainsFunc(caller.GetOutgoing(), func(l *nodev1.InspectedLane) bool { return protoref.Entity(l.GetDestination()) == sink }) {
 			return violated("a call to a sink leaves no lane behind", "the lane of %v still exists %v after the answer", m, time.Since(s.at))
 		}
-		if window = max(window, clusterWindow); idle < window+window/2 {
+		if window = max(window, clusterWindow); idle < window+window/2 || w.was(clusterWindowChanged, w.start, time.Now()) {
 			continue
 		}
 		w.count(ledgerChecked)

@@ -43,8 +43,10 @@ const (
 	workersDown
 	// sinkUndeclared means that the app is removed, and with it the only declaration of the sink's settings.
 	sinkUndeclared
-	// contractChanged means that the contract may give a kind a longer window.
-	contractChanged
+	// kindWindowChanged means that the contract may give the first kind a longer window.
+	kindWindowChanged
+	// clusterWindowChanged means that the contract may give sinks a longer window.
+	clusterWindowChanged
 	// clockWrong means that the clock of at least one node is wrong.
 	clockWrong
 	// allClocksWrong means that no node has the right time.

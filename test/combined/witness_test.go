@@ -39,6 +39,9 @@ type history struct {
 	latest *handlerRun // the latest confirmed step
 	// present is the step that the latest read has returned. It is nil if the entity did not exist.
 	present *handlerRun
+	// version is the highest one that the client of a node has read, and versioned is its step.
+	version   uint64
+	versioned *handlerRun
 }
 
 // handlerRun is one run of a handler, or one repair.
@@ -206,7 +209,6 @@ func (t *witness) observe(ref entity.Ref, state *v1.Record, floor *handlerRun) *
 		t.w.report(violated("a read reflects the executed commands", "it has returned %v after %v", s, floor))
 	}
 	t.confirm(s)
-	t.entities[ref].present = s
 	return s
 }
 

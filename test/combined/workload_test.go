@@ -293,13 +293,17 @@ func (a *application) burst(r *rand.Rand, ref entity.Ref, commands int) {
 	}
 }
 
-// readRecent reads an entity that has handled a message lately.
+// recentEntity returns an entity that has handled a message lately.
+func (a *application) recentEntity(r *rand.Rand) entity.Ref {
+	return a.steps[len(a.steps)-1-r.IntN(min(len(a.steps)-1, 10))].ref
+}
+
 func (a *application) readRecent(u *user) {
 	a.mu.Lock()
-	s := a.steps[len(a.steps)-1-u.IntN(min(len(a.steps)-1, 10))]
+	ref := a.recentEntity(u.Rand)
 	a.mu.Unlock()
 	began := time.Now()
-	if _, err := a.read(s.ref); err != nil && a.w.serves(s.ref, began) {
+	if _, err := a.read(ref); err != nil && a.w.serves(ref, began) {
 		a.w.report(violated("a connected majority answers reads", "%v", err))
 	}
 	u.wait(2 * time.Second)
@@ -320,7 +324,7 @@ func (a *application) read(ref entity.Ref) (version uint64, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	state := recordOf(read.State)
-	a.observe(ref, state, floor)
+	a.entities[ref].present = a.observe(ref, state, floor)
 	a.reads = append(a.reads, a.operation(ref, check.Read, 0, began, time.Now(), check.Answer{
 		Verdict: check.Executed, Balance: check.Balance{Amount: state.GetBalance()}, Version: math.MaxUint64,
 	}))

@@ -58,7 +58,9 @@ type world struct {
 	stopClients func()
 	rounds      int       // the number of times that the clients were started
 	settledAt   time.Time // the last time at which all replicas were known to be equal
-	operations  sync.WaitGroup
+	// replicasMoved means that a node may lack a shard, or may have got it after settledAt.
+	replicasMoved bool
+	operations    sync.WaitGroup
 
 	mu       sync.Mutex
 	timeline timeline
@@ -73,32 +75,62 @@ type fault struct {
 	end   func()
 }
 
-// run performs a plan, and prints what it does and each violation that it finds.
-func run(ctx context.Context, p plan, dir string) {
+func newWorld(ctx context.Context, seed uint64, dir string) *world {
 	w := &world{
-		ctx: ctx, seed: p.seed, dir: dir, start: time.Now(), verbose: os.Getenv(verboseVariable) != "",
-		network: virtual.NewNetwork(), history: fnv.New64a(),
+		ctx: ctx, seed: seed, dir: dir, start: time.Now(), verbose: os.Getenv(verboseVariable) != "",
+		network: virtual.NewNetwork(), history: fnv.New64a(), limits: node.DefaultLimits(),
 		reported: map[string]bool{}, counts: map[string]int{}, timeline: timeline{replicas: map[string][]uint32{}},
 	}
-	ended, end := context.WithCancel(ctx)
-	w.end = end
+	w.connect()
+	return w
+}
+
+// run performs a plan, and prints what it does and each violation that it finds.
+func run(ctx context.Context, p plan, dir string) {
+	w := newWorld(ctx, p.seed, dir)
 	w.application = newApplication(w)
 	w.features = allFeatures(w.application)
 	w.simulate()
 	w.drawLimits()
+	w.drive(func() {
+		if w.setUp(p.nodes); p.dense {
+			w.runDense(p.steps)
+		} else {
+			w.runLong(p.steps)
+		}
+		w.settle()
+		w.archive.stop()
+		w.checkBackups()
+	})
+}
+
+// runLong performs the steps of a plan that is not dense.
+func (w *world) runLong(steps []step) {
+	for _, s := range steps {
+		r := random(w.seed, "step", s.number)
+		w.pass(pick(r, between(r, 0, time.Second), between(r, time.Second, 10*time.Second), between(r, 10*time.Second, 40*time.Second)))
+		if r.IntN(4) == 0 {
+			w.startWork(r)
+		}
+		w.perform(s, r)
+	}
+	w.pass(30 * time.Second)
+	w.endFaults()
+	w.pass(2 * time.Minute) // for harm that lasts longer than its cause
+}
+
+func (w *world) perform(s step, r *rand.Rand) {
+	w.printf(stepMark, "%d. %s", s.number, s.action.name)
+	s.action.do(w, r)
+}
+
+// drive runs the driver until it returns or a violation ends the run, and then prints the statistics.
+func (w *world) drive(driver func()) {
+	ended, end := context.WithCancel(w.ctx)
+	w.end = end
 	go func() { // must ends this goroutine
 		defer w.end()
-		w.setUp(p.nodes)
-		for _, s := range p.steps {
-			r := random(p.seed, "step", s.number)
-			w.pass(pick(r, between(r, 0, time.Second), between(r, time.Second, 10*time.Second), between(r, 10*time.Second, 40*time.Second)))
-			w.printf(stepMark, "%d. %s", s.number, s.action.name)
-			s.action.do(w, r)
-		}
-		w.pass(30 * time.Second)
-		w.endFaults()
-		w.pass(2 * time.Minute) // for harm that lasts longer than its cause
-		w.settle()
+		driver()
 	}()
 	<-ended.Done()
 	w.mu.Lock()
@@ -240,20 +272,27 @@ func (w *world) eventually(firstPause time.Duration, try func() error) error {
 
 // startClients starts the clients of all features.
 func (w *world) startClients() {
-	w.rounds++
-	stop, cancel := context.WithCancel(w.ctx)
-	var running sync.WaitGroup
-	for i, f := range w.features {
-		for j, use := range f.clients(w) {
-			u := &user{random(w.seed, "client", w.rounds, i, j), stop.Done()}
-			running.Go(func() {
-				for u.wait(between(u.Rand, 0, time.Second)) {
-					use(u)
-				}
-			})
-		}
+	var clients []func(*user)
+	for _, f := range w.features {
+		clients = append(clients, f.clients(w)...)
 	}
-	w.stopClients = func() { cancel(); running.Wait() }
+	w.stopClients = w.runClients(clients, time.Second)
+}
+
+// runClients calls each client again and again, with random pauses, until stop is called.
+func (w *world) runClients(clients []func(*user), longestPause time.Duration) (stop func()) {
+	w.rounds++
+	stopped, cancel := context.WithCancel(w.ctx)
+	var running sync.WaitGroup
+	for i, use := range clients {
+		u := &user{random(w.seed, "client", w.rounds, i), stopped.Done()}
+		running.Go(func() {
+			for u.wait(between(u.Rand, 0, longestPause)) {
+				use(u)
+			}
+		})
+	}
+	return func() { cancel(); running.Wait() }
 }
 
 // user is the source of randomness and of pauses for one client.
@@ -297,8 +336,12 @@ func (w *world) settle() {
 	}
 	w.report(w.checkAudit(lanes, listedAt))
 	w.report(w.checkNoProblems(lanes))
-	w.settledAt, w.recovery = time.Now(), nil
+	w.report(w.checkMemory())
+	w.recovery = nil
+	w.noteSettled()
 }
+
+func (w *world) noteSettled() { w.settledAt, w.replicasMoved = time.Now(), len(w.nodes) > 3 }
 
 // repair runs the repairs of all features. It returns the lanes that have waiting events afterwards.
 func (w *world) repair() ([]*nodev1.LaneInfo, error) {

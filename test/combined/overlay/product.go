@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// changeProduct lets the test shrink some constants, see the batches that nodes send, and act at fault points.
+// changeProduct lets the test shrink some limits, see the reserved memory and the batches that nodes send,
+// and act at fault points.
 func (o *overlay) changeProduct() {
 	for _, l := range []struct {
 		dir, name, typ string
@@ -38,6 +39,12 @@ func (o *overlay) changeProduct() {
 	o.replace("actors/internal/relay/backlog.go", `min\(b\.roomToResume\(d\), maxPage\)`, "min(b.roomToResume(d), int64(maxPage))")
 	o.replace("actors/internal/relay/records.go", `< maxLaneEvents`, "< uint64(maxLaneEvents)")
 	o.replace("actors/internal/relay/sender.go", `, maxBatchBytes$`, ", int(maxBatchBytes)")
+
+	// No valid budget is small enough for this test's load to fill it.
+	const heap = "internal/base/platform/heap"
+	o.declare(heap, "//go:linkname workBytes writ/test/combined.workBytes\nvar workBytes int64")
+	o.prepend(heap+"/budget.go", "(b *Budget) essential", "if share == workShare && workBytes > 0 { return workBytes }")
+	o.declare("cmd/node/node", "func (n *Node) ReservedBytes() int64 { return n.local.WorkBytes() }")
 
 	const fault = "internal/base/fault"
 	o.declare(fault, "//go:linkname atPoint writ/test/combined.atPoint\nvar atPoint func(Name) error")

@@ -1,0 +1,433 @@
+package combined
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"writ/actors/client"
+	"writ/actors/entity"
+	points "writ/internal/base/fault"
+	v1 "writ/proto/writ/combined/v1"
+)
+
+const (
+	operationVariable = "COMBINED_OPERATION" // set in the process that cuts the power during an operation
+	omitVariable      = "COMBINED_OMIT"      // the call site of the syncs that have no effect
+
+	// syncMark begins each line in which a child process names the call site of a sync.
+	syncMark = "SYNC "
+
+	// keptEntries is the least number of entries that a trimmed Raft log can keep.
+	keptEntries = 64
+	// trimTime is the time within which a node trims its logs.
+	trimTime = 21 * time.Second
+)
+
+// operation is a change of a node's files that must survive a power cut at any step.
+type operation struct {
+	name  string
+	nodes int
+	// perform prepares the operation, and passes it to trial.watch.
+	perform func(*trial)
+	// resume starts the nodes after a power cut, and does what the manual says about an interrupted operation.
+	resume func(*trial, *cut)
+}
+
+func allOperations() []operation {
+	return []operation{
+		{"snapshot", 3, (*trial).sendSnapshots, (*trial).restart},
+		{"restore", 1, (*trial).restore, (*trial).resumeRestore},
+		{"split", 1, (*trial).split, (*trial).resumeSplit},
+		{"compaction", 1, (*trial).compact, (*trial).restart},
+	}
+}
+
+// TestPowerCuts performs each operation on real nodes, and records what a power cut would leave before and after
+// each write, sync and rename. It then starts nodes on each of those disks. They must have every acknowledged command.
+func TestPowerCuts(t *testing.T) {
+	needOverlay(t)
+	for _, op := range allOperations() {
+		t.Run(op.name, func(t *testing.T) {
+			t.Parallel()
+			res := op.execute(t, os.Getenv(omitVariable))
+			if t.Log(res.output); len(res.violations) > 0 {
+				t.Fail()
+			}
+		})
+	}
+}
+
+// redundantSyncs names the calls whose syncs the operations can do without, and the reasons.
+var redundantSyncs = map[string]string{
+	"raftlog.prefillFile.fill>SyncData":          "it writes only zeros, to make later syncs faster",
+	"persistence.contents.copyFile>SyncAndEvict": "the sender's copy is deleted at the next start",
+	"replica.group.receive>Sync":                 "installing the snapshot syncs it again",
+	"backup.rebuild.download.func2>Sync":         "writing the new cluster's header syncs the file again",
+	"filecopy.Copy.Create>CreateTarget":          "the first write syncs the file again",
+	"replica.Host.prepareDir>MkdirAll":           "writing the node's identity syncs the data directory again",
+}
+
+// TestMissingSyncsAreNoticed disables one sync of the product at a time, and requires that TestPowerCuts then fails.
+func TestMissingSyncsAreNoticed(t *testing.T) {
+	if needOverlay(t); os.Getenv("WRIT_LONG") == "" {
+		t.Skip("SKIP: runs with WRIT_LONG=1 only")
+	}
+	users := map[string][]operation{}
+	for _, op := range slices.Backward(allOperations()) { // the quickest first
+		res := op.execute(t, "")
+		if len(res.violations) > 0 {
+			t.Fatalf("the %s must pass with all its syncs:\n%s", op.name, res.output)
+		}
+		for _, site := range linesWith(syncMark, res.output) {
+			users[site] = append(users[site], op)
+		}
+	}
+	for _, site := range slices.Sorted(maps.Keys(users)) {
+		t.Run(site, func(t *testing.T) {
+			t.Parallel()
+			call, _, _ := strings.Cut(site, ":")
+			if reason := redundantSyncs[call]; reason != "" {
+				t.Log("redundant:", reason)
+				return
+			}
+			for _, op := range users[site] {
+				if found := op.execute(t, site).violations; len(found) > 0 {
+					t.Logf("the %s needs it: %.300s", op.name, found[0])
+					return
+				}
+			}
+			t.Error("no power cut fails without this sync: strengthen the checks, or add it to redundantSyncs")
+		})
+	}
+}
+
+func (op operation) execute(t *testing.T, omitted string) result {
+	t.Helper()
+	return execute(t, plan{}, operationVariable+"="+op.name, omitVariable+"="+omitted)
+}
+
+// runPowerCuts enumerates the power cuts of an operation, and prints the first violation.
+//
+// A node that starts sees the renames of its killed predecessor, even those that are not synced. So the operation
+// is repeated with a kill before each sync of a directory, and the power fails after the node has run again.
+func runPowerCuts(ctx context.Context, name, dir string) {
+	op := allOperations()[slices.IndexFunc(allOperations(), func(op operation) bool { return op.name == name })]
+	w := newWorld(ctx, 0, dir)
+	w.features, w.tree = []feature{counters{}}, 1
+	atPoint = func(points.Name) error { return nil }
+	setLimits(map[string]int{"replica.trailingLogs": keptEntries, "replica.snapshotThreshold": 1})
+	var last *cut
+	w.drive(func() {
+		w.writeCredentials()
+		for killAt, syncs := 0, 0; killAt <= syncs && len(w.reported) == 0; killAt++ {
+			t := &trial{world: w, killAt: killAt, interrupt: func() {}, disks: w.newCause("disks"), seen: map[uint64]*cut{}}
+			t.record(op)
+			for _, c := range slices.Backward(t.cuts) { // most missing syncs show in the last one
+				if len(w.reported) > 0 {
+					return
+				}
+				last = c
+				t.reopen(op, c)
+			}
+			syncs = t.directorySyncs
+		}
+	})
+	if len(w.reported) > 0 && last != nil {
+		w.describe("the last power cut struck %v; of what was not synced, it kept %s", last.step, last.kept)
+	}
+}
+
+// trial is one recorded run of an operation.
+type trial struct {
+	*world
+	recorder *recorder
+	disks    string   // the directory that holds all disks, relative to that of the run
+	victim   *machine // the machine whose steps are enumerated
+	watching bool
+	progress
+
+	// killAt is the number of the directory's sync before which the victim is killed and restarted, or 0.
+	killAt, directorySyncs int
+	// interrupt ends the subcommand, which would otherwise repeat the operation after the kill.
+	interrupt func()
+
+	cuts  []*cut
+	seen  map[uint64]*cut // by fingerprint
+	sites []string
+}
+
+// progress is what clients and the operator have been told.
+type progress struct {
+	acknowledged int  // the number of commands
+	finished     bool // the operation has succeeded
+}
+
+// cut is what a power cut has left.
+type cut struct {
+	remains
+	progress
+	step diskStep
+}
+
+// record runs the operation on a new cluster, and collects its cuts.
+func (t *trial) record(op operation) {
+	t.must(os.Mkdir(t.path(t.disks), 0o700))
+	t.recorder, t.nodes = newRecorder(t.path(t.disks), os.Getenv(omitVariable), t.atStep), nil
+	for i := range op.nodes {
+		t.victim = t.addMachine(fmt.Sprint("n", i+1), release{})
+		t.victim.dir = t.path(t.disks, t.victim.name)
+	}
+	t.startAll()
+	t.send(numberOfCounters)
+	t.pass(2 * time.Second) // the shard file has these commands, and only the log has the next ones
+	t.send(2)
+	op.perform(t)
+	// The loss of a file can go unnoticed while the log has the same commands.
+	t.send(keptEntries + 2)
+	t.pass(trimTime)
+	t.send(1)
+	t.cutPower(diskStep{what: "after the logs have been trimmed"})
+	t.recorder.stop()
+	t.stopAll()
+}
+
+// watch cuts the power at each step that the victim takes during an operation.
+func (t *trial) watch(operate func() error) {
+	t.watching = true
+	err := operate()
+	if t.killAt == 0 {
+		t.must(err)
+	}
+	t.operations.Wait()
+	t.watching, t.finished = false, err == nil
+	t.cutPower(diskStep{what: "after the operation"})
+}
+
+func (t *trial) atStep(m *machine, s diskStep) {
+	if !t.watching {
+		return
+	}
+	for _, site := range s.sites {
+		if t.killAt == 0 && !slices.Contains(t.sites, site) {
+			t.sites = append(t.sites, site)
+			_, _ = fmt.Fprintln(os.Stdout, syncMark+site)
+		}
+	}
+	if m != t.victim {
+		return
+	}
+	if t.killAt == 0 {
+		t.cutPower(s)
+	}
+	if s.what != beforeDirectorySync || s.sites == nil || m.node == nil {
+		return
+	}
+	if t.directorySyncs++; t.directorySyncs == t.killAt {
+		t.describe("%s is killed %v", m.name, s)
+		t.count("kills")
+		m.process.frozen = true
+		t.interrupt()
+		t.operations.Go(func() { t.killNode(m); t.startNode(m); t.awaitReady(m) })
+	}
+}
+
+// cutPower records the results of a power cut. Of those with equal files it keeps the latest, which has most to prove.
+func (t *trial) cutPower(s diskStep) {
+	t.count("power cuts")
+	for _, left := range t.recorder.cutPower(t.victim) {
+		key := t.recorder.fingerprint(left.image)
+		if t.seen[key] == nil {
+			t.seen[key] = &cut{}
+			t.cuts = append(t.cuts, t.seen[key])
+		}
+		if *t.seen[key] = (cut{left, t.progress, s}); t.killAt > 0 {
+			return // the first trial has tried the other results
+		}
+	}
+}
+
+// reopen runs the cluster on what a power cut has left.
+func (t *trial) reopen(op operation, c *cut) {
+	t.count("different disks")
+	t.must(os.RemoveAll(t.path(t.disks)))
+	t.recorder.write(c.image, t.path(t.disks))
+	op.resume(t, c)
+	t.checkCommands(c.acknowledged)
+	t.stopAll()
+}
+
+func (t *trial) restart(*cut) {
+	for _, m := range t.nodes {
+		t.startNode(m)
+	}
+	t.awaitReady(t.nodes...)
+}
+
+func (t *trial) stopAll() {
+	for _, m := range t.running() {
+		t.stopNode(m)
+	}
+}
+
+// amidCommands runs a subcommand while a client sends commands.
+func (t *trial) amidCommands(args ...string) error {
+	t.operations.Go(func() { t.send(3) })
+	var ctx context.Context
+	ctx, t.interrupt = context.WithCancel(t.ctx)
+	var text strings.Builder
+	status := t.execute(ctx, nil, append(args, t.connection()...), &text, &text)
+	return output{args: args, status: status, stdout: text.String()}.err()
+}
+
+func (t *trial) compact() { t.watch(func() error { return t.amidCommands("cluster", "compact") }) }
+
+func splitCommand() []string { return []string{"cluster", "split", "--to", "2", "--wait", "1m"} }
+
+func (t *trial) split() {
+	t.watch(func() error {
+		defer t.pass(3 * time.Second) // the parent is deleted
+		return t.amidCommands(splitCommand()...)
+	})
+}
+
+func (t *trial) resumeSplit(c *cut) {
+	if t.restart(c); !c.finished {
+		t.must(t.writ(splitCommand()...).err())
+	}
+	if shards := t.shards(); len(shards) != 2 {
+		t.must(violated("a split ends with two shards", "%v", shards))
+	}
+}
+
+// sendSnapshots lets the victim miss more entries of the shard and of the meta group than their logs keep. Another node
+// then stays down, so that nothing is committed without the victim.
+func (t *trial) sendSnapshots() {
+	t.stopNode(t.victim)
+	all := t.nodes
+	t.nodes = all[:2]
+	t.send(2 * keptEntries)
+	for i := range keptEntries + 2 {
+		t.insist("contract", "set", "--window", fmt.Sprint(i+2, "m"))
+	}
+	t.pass(2 * trimTime)
+	t.killNode(all[0])
+	t.nodes = all[1:]
+	heal := t.network.Cut(t.linksOf(t.victim, "send or receive")...)
+	t.startNode(t.victim)
+	t.pass(time.Second)
+	before := t.counts[snapshotInstalled]
+	t.watch(func() error {
+		heal()
+		t.awaitReady(t.nodes...)
+		if t.send(1); t.counts[snapshotInstalled] < before+2 {
+			return violated("a node that has missed much gets snapshots", "it has got %d", t.counts[snapshotInstalled]-before)
+		}
+		return nil
+	})
+}
+
+// restore also loses what the backup has not synced.
+func (t *trial) restore() {
+	t.insist("backup", "create", "--to", t.path(t.disks, "backups"))
+	t.stopAll()
+	t.victim.dir = t.path(t.disks, "restored")
+	t.watch(func() (err error) {
+		(&process{machine: t.victim}).run(func() { err = t.runRestore().err() })
+		return err
+	})
+	t.restart(nil)
+	t.insist("cluster", "resume")
+}
+
+func (t *trial) runRestore() output {
+	return t.writOf(nil, []string{"backup", "restore", "--from", t.path(t.disks, "backups"), "--id", t.victim.name, "--dir", t.victim.dir})
+}
+
+// resumeRestore requires that a directory is empty, is refused as unfinished, or holds the whole restored node.
+func (t *trial) resumeRestore(c *cut) {
+	entries, _ := os.ReadDir(t.victim.dir) // it may not exist
+	empty := !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() != "lock" })
+	var err error
+	if !empty {
+		err = t.tryStart(t.victim)
+	}
+	switch {
+	case !empty && err == nil:
+		t.awaitReady(t.victim)
+	case !c.finished && (empty || strings.Contains(err.Error(), "run the restore again")):
+		t.must(t.runRestore().err())
+		t.restart(c)
+	default:
+		t.must(violated("a restored node starts", "its directory has %v: %v", entries, err))
+	}
+	if report, err := os.ReadFile(filepath.Join(t.victim.dir, "RESTORE.json")); !json.Valid(report) {
+		t.must(violated("a restored node has its report", "%q: %v", report, err))
+	}
+}
+
+const (
+	counterKind      = "counter"
+	numberOfCounters = 6
+)
+
+// counters is a kind that counts its commands, and does nothing by itself.
+type counters struct{ defaults }
+
+func (counters) kinds(release) []entity.Definer {
+	k := entity.NewKind[*v1.Record](counterKind, entity.Window(24*time.Hour))
+	entity.Handle(k, func(_ *entity.Context, state *v1.Record, _ *v1.Do) (*v1.Mark, error) {
+		state.Balance++
+		return &v1.Mark{Value: state.GetBalance()}, nil
+	})
+	return []entity.Definer{k}
+}
+
+// increment sends the command with a number. Its reply must show that the earlier ones have each had one effect.
+func (t *trial) increment(c *client.Client, number int) (replayed bool) {
+	out, err := c.Submit(t.ctx, counterKind, idOf(number%numberOfCounters), fmt.Sprint(number), &v1.Do{}, client.SubmitOptions{})
+	t.must(err)
+	if reply, _ := out.Reply.(*v1.Mark); reply.GetValue() != int64(number/numberOfCounters+1) {
+		t.must(violated("each command takes effect once", "command %d has the reply {%v}", number, reply))
+	}
+	return out.Replayed
+}
+
+// send sends new commands, one after the other.
+func (t *trial) send(commands int) {
+	c := t.newClient(0, t.addresses(grpcPort)...)
+	defer func() { t.report(c.Close()) }()
+	for range commands {
+		t.increment(c, t.acknowledged)
+		t.acknowledged++
+	}
+}
+
+// checkCommands retries the latest command of each counter, and sends it another one.
+func (t *trial) checkCommands(acknowledged int) {
+	c := t.newClient(0, t.addresses(grpcPort)...)
+	defer func() { t.report(c.Close()) }()
+	var all sync.WaitGroup
+	for i := range numberOfCounters {
+		all.Go(func() {
+			if number := acknowledged + i - numberOfCounters; !t.increment(c, number) {
+				t.must(violated("an executed command is not lost", "command %d was executed again", number))
+			}
+			t.increment(c, acknowledged+i)
+		})
+	}
+	all.Wait()
+	// The audit is incomplete if a node has stayed down.
+	if out := t.writ("audit", "--deep", "--wait", "0s"); len(t.nodes) == 1 || !strings.HasPrefix(out.stdout, "INCOMPLETE") {
+		t.report(out.err())
+	}
+	t.checkNodesRun()
+}
