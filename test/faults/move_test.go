@@ -31,7 +31,7 @@ func (w *town) move(shard uint32, leader string) (m move) {
 	w.t.Helper()
 	ctx, cancel := w.within()
 	defer cancel()
-	// The leader's fault point is armed, and any move of a replica can kill or freeze it. Ask another node.
+	// The leader's fault point is armed, and any move of a replica can kill it. Ask another node.
 	asked := slices.DeleteFunc(w.nodes.Nodes(), func(n string) bool { return n == leader })[0]
 	for last := ""; ; {
 		status, err := w.links.Status(ctx, asked)

@@ -119,50 +119,9 @@ func (w *town) leader(account string) string {
 	return leaders[shardOf(account)]
 }
 
-// awaitYield waits until the others agree that one of them leads an account's shard.
-func (w *town) awaitYield(victim, account string) {
-	w.t.Helper()
-	ctx, cancel := w.within()
-	defer cancel()
-	shard := shardOf(account)
-	for {
-		leaders := map[string]bool{}
-		last := ""
-		for _, n := range w.nodes.Nodes() {
-			if n == victim {
-				continue
-			}
-			status, err := w.links.StatusOnce(ctx, n)
-			if err != nil { // it is held up: not yet
-				leaders[""] = true
-				continue
-			}
-			for _, s := range status.GetShards() {
-				if s.GetShard() == shard {
-					last = s.GetLeader()
-					leaders[last] = true
-				}
-			}
-		}
-		if len(leaders) == 1 && last != victim && last != "" {
-			return
-		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
-			w.t.Fatalf("%s hangs and still leads shard %d", victim, shard)
-		}
-	}
-}
-
+// arm arms a point, and waits for the node's answer unless the point has killed it.
+// Background work reaches some points, so a node can die there before it has answered.
 func (w *town) arm(node string, point fault.Name, action fault.Action) {
-	w.t.Helper()
-	w.armUnless(func() bool { return false }, node, point, action)
-}
-
-// armUnless arms a point, and waits for the node's answer unless struck reports that the point has acted.
-// Background work reaches some points, so a node can die or freeze there before it has answered.
-func (w *town) armUnless(struck func() bool, node string, point fault.Name, action fault.Action) {
 	w.t.Helper()
 	address, answered := "http://"+w.nodes.Addrs(node).HTTP+"/debug/fault", make(chan error, 1)
 	go func() {
@@ -181,10 +140,10 @@ func (w *town) armUnless(struck func() bool, node string, point fault.Name, acti
 		case err = <-answered:
 			return true
 		default:
-			return struck()
+			return w.struck(node, point)
 		}
 	})
-	if err != nil && !struck() {
+	if err != nil && !w.struck(node, point) {
 		w.t.Fatalf("arm %s on %s: %v", point, node, err)
 	}
 }
@@ -245,21 +204,20 @@ func (w *town) balance(account string) (amount, pending int64) {
 	return amount, pending
 }
 
-// acted is how often a point has acted since a node was started.
-func (w *town) acted(node string, point fault.Name, action fault.Action) int {
-	return strings.Count(w.nodes.Since(node), fmt.Sprintf("fault point %s: %s", point, action))
+// struck reports whether a point has killed a node since its start.
+func (w *town) struck(node string, point fault.Name) bool {
+	return strings.Contains(w.nodes.Since(node), fmt.Sprintf("fault point %s: %s", point, fault.Crash))
 }
 
-// awaitAction waits until a point has acted once more than before. It returns false if
-// the node leads the shard of the account no more and the point has not acted: what
-// was to reach it goes to another node.
-func (w *town) awaitAction(node, account string, point fault.Name, action fault.Action, before int) bool {
+// awaitStrike waits until a point has killed a node. It returns false if the node has lost the leadership of the
+// account's shard before that, so that the load goes to another node.
+func (w *town) awaitStrike(node, account string, point fault.Name) bool {
 	w.t.Helper()
 	ctx, cancel := w.within()
 	defer cancel()
-	for w.acted(node, point, action) <= before {
+	for !w.struck(node, point) {
 		if account != "" && w.followsOf(ctx, node, shardOf(account)) {
-			return w.acted(node, point, action) > before
+			return w.struck(node, point)
 		}
 		select {
 		case <-time.After(10 * time.Millisecond):
@@ -294,63 +252,13 @@ func (w *town) awaitExit(node string) {
 	}
 }
 
-// outlast brings a victim of a point that has acted through: load is what runs
-// meanwhile and must end while the victim is harmed. The victim led the account.
-func (w *town) outlast(victim, account string, point fault.Name, action fault.Action, outcome faults.Outcome, load <-chan struct{}) {
+// restart starts a node that has died, and waits until the cluster is ready.
+func (w *town) restart(node string) {
 	w.t.Helper()
-	ended := func() {
-		w.t.Helper()
-		ctx, cancel := w.within()
-		defer cancel()
-		select {
-		case <-load:
-		case <-ctx.Done():
-			w.t.Fatalf("clients wait for %s", victim)
-		}
+	if err := w.nodes.Start(node); err != nil {
+		w.t.Fatal(err)
 	}
-	again := func() {
-		w.t.Helper()
-		if err := w.nodes.Start(victim); err != nil {
-			w.t.Fatal(err)
-		}
-		w.ready()
-	}
-	switch outcome {
-	case faults.Dies:
-		w.awaitExit(victim)
-		ended()
-		again()
-	case faults.Freezes:
-		ended()
-		ctx, cancel := w.within()
-		defer cancel()
-		if err := errors.Join(w.nodes.AwaitFrozen(ctx, victim), w.nodes.Resume(victim)); err != nil {
-			w.t.Fatal(err)
-		}
-		w.ready()
-	case faults.Fails:
-		w.arm(victim, point, fault.None)
-		ended()
-		wait.Until(w.t, "a store of "+victim+" to fail", func() bool { return strings.Contains(w.nodes.Since(victim), "store has failed") })
-		if err := w.nodes.Kill(victim); err != nil {
-			w.t.Fatal(err)
-		}
-		again()
-	case faults.Yields:
-		w.awaitYield(victim, account)
-		ended()
-		w.arm(victim, point, fault.None)
-		w.ready()
-		if !w.nodes.Running(victim) || strings.Contains(w.nodes.Since(victim), "store has failed") {
-			w.t.Errorf("%s did not go on after it hung at %s", victim, point)
-		}
-	case faults.GoesOn, faults.Hangs, faults.Refuses:
-		w.arm(victim, point, fault.None)
-		ended()
-		if !w.nodes.Running(victim) || strings.Contains(w.nodes.Since(victim), "store has failed") {
-			w.t.Errorf("%s did not go on after %s at %s", victim, action, point)
-		}
-	}
+	w.ready()
 }
 
 func (w *town) audit() chaos.AuditReport {
@@ -372,7 +280,7 @@ func command(account, key, body string) string {
 		account, key, body)
 }
 
-// TestPoints lets every action act at each boundary while transfers run, retries
+// TestPoints kills a process at each boundary while transfers run, retries
 // every command with its key, and then wants each to have taken effect once:
 // balances, the audit of all keys, lanes and replicas, and replays of all commands.
 // Each case needs a sound cluster and waits most of the time, so three clusters share
@@ -398,34 +306,21 @@ func casesOf(victims ...faults.Victim) []faults.Case {
 	return slices.DeleteFunc(faults.Cases(), func(c faults.Case) bool { return !slices.Contains(victims, c.Victim) })
 }
 
-// actions returns the actions to try: all with WRIT_LONG=1, and otherwise only the crash. The combined test
-// has the milder ones on each change.
-func actions() []fault.Action {
-	if os.Getenv("WRIT_LONG") != "" {
-		return fault.Actions()
-	}
-	return []fault.Action{fault.Crash}
-}
-
-// attack lets every action act at each boundary of the cases.
+// attack kills a process at each boundary of the cases.
 func (w *town) attack(cases []faults.Case) {
-	t := w.t
 	for _, c := range cases {
-		for _, action := range actions() {
-			if !t.Run(fmt.Sprintf("%s/%s", c.Point, action), func(t *testing.T) {
-				w := *w
-				w.t = t
-				w.act(c, action)
-			}) {
-				t.FailNow() // the nodes may still be harmed
-			}
+		if !w.t.Run(string(c.Point), func(t *testing.T) {
+			w := *w
+			w.t = t
+			w.act(c)
+		}) {
+			w.t.FailNow() // the nodes may still be down
 		}
 	}
 }
 
-func (w *town) act(c faults.Case, action fault.Action) {
-	t := w.t
-	name := fmt.Sprintf("%s-%s", c.Point, action)
+func (w *town) act(c faults.Case) {
+	t, name := w.t, string(c.Point)
 	payer, receiver := "payer-"+name, "receiver-"+name
 	if got := w.submit(command(payer, "open-"+name, fmt.Sprintf(`Deposit","amountMinor":%d`, deposit))); got.Executed+got.Replayed != 1 {
 		t.Fatalf("deposit: %+v", got)
@@ -442,7 +337,7 @@ func (w *town) act(c faults.Case, action fault.Action) {
 		lines = append(lines, load...)
 		var done submitted
 		var hit bool
-		victim, done, hit = w.strike(c, action, led, load)
+		victim, done, hit = w.strike(c, led, load)
 		first.Executed += done.Executed
 		first.Replayed += done.Replayed
 		first.Rejected += done.Rejected
@@ -463,7 +358,7 @@ func (w *town) act(c faults.Case, action fault.Action) {
 	if paid != deposit-sent || got != sent || pending != 0 {
 		t.Errorf("payer holds %d, receiver %d, %d transfers pending: want %d and %d", paid, got, pending, deposit-sent, sent)
 	}
-	t.Logf("%s: %s %s; %d keys, %d effects, %d events applied, nothing lost or doubled", c.Boundary, victim, c.Outcomes[action], report.Keys, report.Effects, report.Applied)
+	t.Logf("%s: %s was killed; %d keys, %d effects, %d events applied, nothing lost or doubled", c.Boundary, victim, report.Keys, report.Effects, report.Applied)
 }
 
 // transfers are commands with keys that were not used before.
@@ -477,18 +372,16 @@ func (w *town) transfers(name, payer, receiver string, from int) (lines []string
 // strike has the leader of an account's shard harmed while it gets a load, and brings
 // it through. It returns whom it harmed and what became of the load; no hit, if the
 // leadership went to another node before the load could reach the point.
-func (w *town) strike(c faults.Case, action fault.Action, led string, lines []string) (victim string, done submitted, hit bool) {
+func (w *town) strike(c faults.Case, led string, lines []string) (victim string, done submitted, hit bool) {
 	t := w.t
 	victim = w.leader(led)
-	before := w.acted(victim, c.Point, action)
-	struck := func() bool { return w.acted(victim, c.Point, action) > before }
-	w.armUnless(struck, victim, c.Point, action)
+	w.arm(victim, c.Point, fault.Crash)
 	var moved move
 	watched := led
 	switch c.Victim { //nolint:exhaustive // the others need no order
 	case faults.Drained:
 		// The drain leads to the fault, which can strike the victim before it has answered.
-		if err := w.drain(victim, false); err != nil && !struck() {
+		if err := w.drain(victim, false); err != nil && !w.struck(victim, c.Point) {
 			t.Fatal(err)
 		}
 		watched = "" // it is to lose the leadership
@@ -501,15 +394,15 @@ func (w *town) strike(c faults.Case, action fault.Action, led string, lines []st
 		defer close(load)
 		done, err = w.trySubmit(lines...)
 	}()
-	hit = w.awaitAction(victim, watched, c.Point, action, before)
+	hit = w.awaitStrike(victim, watched, c.Point)
 	if !hit {
-		w.armUnless(struck, victim, c.Point, fault.None)
-		hit = struck() // a follower reaches some points too
+		w.arm(victim, c.Point, fault.None)
+		hit = w.struck(victim, c.Point) // a follower reaches some points too
 	}
+	<-load // the other nodes must serve it
 	if hit {
-		w.outlast(victim, led, c.Point, action, c.Outcomes[action], load)
-	} else {
-		<-load
+		w.awaitExit(victim)
+		w.restart(victim)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -564,27 +457,19 @@ func TestPointsWhileKeysExpire(t *testing.T) {
 		}
 	}
 	for _, c := range casesOf(faults.Idle) {
-		for _, action := range actions() {
-			t.Run(fmt.Sprintf("%s/%s", c.Point, action), func(t *testing.T) {
-				w.t = t
-				one()
-				victim := w.leader("a")
-				before := w.acted(victim, c.Point, action)
-				struck := func() bool { return w.acted(victim, c.Point, action) > before }
-				w.armUnless(struck, victim, c.Point, action)
-				for i := 0; !struck(); i++ {
-					if i == 200 {
-						t.Fatal("no key was forgotten")
-					}
-					one()
-				}
-				load := make(chan struct{})
-				close(load)
-				one()
-				w.outlast(victim, "a", c.Point, action, c.Outcomes[action], load)
-				one()
-				w.audit()
-			})
+		one()
+		victim := w.leader("a")
+		w.arm(victim, c.Point, fault.Crash)
+		for i := 0; !w.struck(victim, c.Point); i++ {
+			if i == 200 {
+				t.Fatal("no key was forgotten")
+			}
+			one()
 		}
+		one()
+		w.awaitExit(victim)
+		w.restart(victim)
+		one()
+		w.audit()
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/base/fault"
 	"writ/sharding"
 	"writ/test/faults"
 )
@@ -62,7 +61,7 @@ func (w *town) await(line string, texts ...string) string {
 	}
 }
 
-// A sink's leader is harmed just before a call and just after it. A receiver that knows keys
+// A sink's leader is killed just before a call and just after it. A receiver that knows keys
 // charges once for each event. One that knows none gets no event twice: an operator says what
 // came of the call.
 func TestPointsAroundCalls(t *testing.T) {
@@ -84,22 +83,21 @@ func TestPointsAroundCalls(t *testing.T) {
 		payer += "a"
 	}
 	events := 0
-	strike := func(c faults.Case, action fault.Action) (done string) {
+	strike := func(c faults.Case) (done string) {
 		for hit := false; !hit; {
 			var lines []string
 			for range 3 {
 				events++
 				lines = append(lines, command(payer, fmt.Sprint(events), `Deposit","amountMinor":1`))
 			}
-			_, _, hit = w.strike(c, action, payer, lines)
+			_, _, hit = w.strike(c, payer, lines)
 		}
 		return fmt.Sprintf("events: %d taken", events)
 	}
 
-	// This comes first, while no late request of a frozen node can be under way.
 	define(`"unknown": "park"`)
 	for _, c := range casesOf(faults.Caller) {
-		done, settled := strike(c, fault.Crash), 0
+		done, settled := strike(c), 0
 		for ; !strings.Contains(w.await("sinks show pay", done, "unknown: 1 call"), done); settled++ {
 			_, calls, _ := strings.Cut(w.await("sinks settle pay", payer), "\n")
 			id := strings.Fields(calls)[0]
@@ -116,13 +114,11 @@ func TestPointsAroundCalls(t *testing.T) {
 
 	define(`"key_window": "24h"`)
 	for _, c := range casesOf(faults.Caller) {
-		for _, action := range actions() {
-			w.await("sinks show pay", strike(c, action))
-			requests, charges := p.counts()
-			t.Logf("%s/%s: %d events, %d charges, %d requests", c.Point, action, events, charges, requests)
-			if charges != events {
-				t.FailNow()
-			}
+		w.await("sinks show pay", strike(c))
+		requests, charges := p.counts()
+		t.Logf("%s: %d events, %d charges, %d requests", c.Point, events, charges, requests)
+		if charges != events {
+			t.FailNow()
 		}
 	}
 	w.await("audit --wait 1m", fmt.Sprintf("calls taken %d ÷ events marked %[1]d = 1.000", events))
