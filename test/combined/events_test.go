@@ -25,6 +25,7 @@ const (
 	sinkLaneChecked    = "a lane to a sink has been idle for its window"
 	ledgerChecked      = "a ledger has been idle for its window"
 	callSettled        = "a call is settled"
+	requestExpired     = "a request has expired"
 	journalTrimmed     = "retention has removed entries"
 	jobChecked         = "a job's report is checked"
 	appRolledBack      = "an app is rolled back"
@@ -40,7 +41,7 @@ func rareEvents() []string {
 	events := []string{
 		keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
-		keyReused, snapshotInstalled,
+		keyReused, snapshotInstalled, requestExpired,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}
 	for _, point := range faults.LeftToCombined() {

@@ -14,10 +14,11 @@ import (
 // they meet each other.
 func allFeatures(a *application) []feature {
 	return []feature{
-		a,              // the generated kinds, with their workers, sink, source and jobs
-		newTotals(a),   // read models and their rebuilds
-		newApprovals(), // deferred replies that wait for a command, a tenant's limits
-		drafts{},       // refused deploys
+		a,                 // the generated kinds, with their workers, sink, source and jobs
+		newTotals(a),      // read models and their rebuilds
+		newApprovals(),    // deferred replies that wait for a command, a tenant's limits
+		newShipments(a.w), // deadlines of requests, and calls that cannot be repeated
+		drafts{},          // refused deploys
 	}
 }
 
