@@ -96,7 +96,7 @@ func Open(dir string, fs vfs.FS, logger *slog.Logger) (*Store, error) {
 	cache := pebble.NewCache(logCacheBytes)
 	defer cache.Unref()
 	// pebble detects slow disk operations only on its default file system, so add that check to this one.
-	fs, l.timer = vfs.WithDiskHealthChecks(prefillFS{scrubFS{fs, &l.scrubbing}, &l.abandoned}, slowDisk, nil, func(info vfs.DiskSlowInfo) {
+	fs, l.timer = vfs.WithDiskHealthChecks(prefillFS{scrubFS{markerFS{fs}, &l.scrubbing}, &l.abandoned}, slowDisk, nil, func(info vfs.DiskSlowInfo) {
 		logger.Warn("shared log: slow disk, unless the process was paused", slog.String("info", info.String()))
 	})
 	options := &pebble.Options{
