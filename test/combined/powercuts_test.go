@@ -118,7 +118,7 @@ func (op operation) execute(t *testing.T, omitted string) result {
 // runPowerCuts enumerates the power cuts of an operation, and prints the first violation.
 //
 // A node that starts sees the renames of its killed predecessor, even those that are not synced. So the operation
-// is repeated with a kill before each sync of a directory, and the power fails after the node has run again.
+// is repeated with a kill between each rename and its sync, and the power fails after the node has run again.
 func runPowerCuts(ctx context.Context, name, dir string) {
 	op := allOperations()[slices.IndexFunc(allOperations(), func(op operation) bool { return op.name == name })]
 	w := newWorld(ctx, 0, dir)
@@ -128,7 +128,7 @@ func runPowerCuts(ctx context.Context, name, dir string) {
 	var last *cut
 	w.drive(func() {
 		w.writeCredentials()
-		for killAt, syncs := 0, 0; killAt <= syncs && len(w.reported) == 0; killAt++ {
+		for killAt, renames := 0, 0; killAt <= renames && len(w.reported) == 0; killAt++ {
 			t := &trial{world: w, killAt: killAt, interrupt: func() {}, disks: w.newCause("disks"), seen: map[uint64]*cut{}}
 			t.record(op)
 			for _, c := range slices.Backward(t.cuts) { // most missing syncs show in the last one
@@ -138,7 +138,7 @@ func runPowerCuts(ctx context.Context, name, dir string) {
 				last = c
 				t.reopen(op, c)
 			}
-			syncs = t.directorySyncs
+			renames = t.renames
 		}
 	})
 	if len(w.reported) > 0 && last != nil {
@@ -153,10 +153,11 @@ type trial struct {
 	disks    string   // the directory that holds all disks, relative to that of the run
 	victim   *machine // the machine whose steps are enumerated
 	watching bool
+	lastStep diskStep
 	progress
 
-	// killAt is the number of the directory's sync before which the victim is killed and restarted, or 0.
-	killAt, directorySyncs int
+	// killAt is the number of the rename after which the victim is killed and restarted, or 0.
+	killAt, renames int
 	// interrupt ends the subcommand, which would otherwise repeat the operation after the kill.
 	interrupt func()
 
@@ -228,10 +229,12 @@ func (t *trial) atStep(m *machine, s diskStep) {
 	if t.killAt == 0 {
 		t.cutPower(s)
 	}
-	if s.what != beforeDirectorySync || s.sites == nil || m.node == nil {
+	renamed := t.lastStep.what == beforeUnlink
+	t.lastStep = s
+	if !renamed || s.what != beforeDirectorySync || s.sites == nil || m.node == nil {
 		return
 	}
-	if t.directorySyncs++; t.directorySyncs == t.killAt {
+	if t.renames++; t.renames == t.killAt {
 		t.describe("%s is killed %v", m.name, s)
 		t.count("kills")
 		m.process.frozen = true

@@ -54,7 +54,10 @@ type diskStep struct {
 	sites      []string // of a sync
 }
 
-const beforeDirectorySync = "before a sync of the directory"
+const (
+	beforeUnlink        = "before the rename or removal of"
+	beforeDirectorySync = "before a sync of the directory"
+)
 
 func (s diskStep) String() string {
 	return strings.Join(append([]string{s.what, s.path}, s.sites...), " ")
@@ -73,7 +76,7 @@ func newRecorder(dir, omitted string, atStep func(*machine, diskStep)) *recorder
 		}
 	}
 	diskHooks.unlink = func(path string) {
-		r.step(diskStep{what: "before the rename or removal of", path: filepath.Base(path)})
+		r.step(diskStep{what: beforeUnlink, path: filepath.Base(path)})
 	}
 	diskHooks.sync = r.sync
 	return r
