@@ -87,7 +87,7 @@ func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster
 	if err != nil {
 		return nil, fmt.Errorf("a node could not serve the deployed apps: %w", err)
 	}
-	deployed, err := deploycheck.Read(ctx, cluster, stored, c.SkipCount)
+	deployed, err := deploycheck.Read(ctx, cluster, c.SkipCount)
 	if err != nil {
 		return nil, err
 	}

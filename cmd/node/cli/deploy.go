@@ -130,7 +130,7 @@ func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev
 	if err != nil {
 		return nil, nil, err
 	}
-	c, err := deploycheck.Read(ctx, cluster, map[string]*nodev1.App{next.Name: deployed}, skipCount)
+	c, err := deploycheck.Read(ctx, cluster, skipCount)
 	if err != nil {
 		return nil, nil, err
 	}

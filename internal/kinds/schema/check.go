@@ -33,9 +33,7 @@ func (c *Cluster) Judge(program string, registry *entity.Registry) (*Report, err
 	run.takenKinds()
 	run.unchecked()
 	run.waitingMessages()
-	if err := run.kinds(); err != nil {
-		return nil, err
-	}
+	run.kinds()
 	if err := run.messages(); err != nil {
 		return nil, err
 	}
@@ -90,13 +88,6 @@ func (c *check) unchecked() {
 	d := &diff{subject: "cluster"}
 	if c.Uncounted != "" {
 		d.add(false, "the types of stored states, tables and journal entries were not checked: %s", c.Uncounted)
-	}
-	for _, kind := range c.deployed() {
-		if kind.GetSchema().GetOptions() == nil {
-			d.add(false, "windows, retentions, ExpireIdle, PurgeDeleted, AtLeastOnce, revisions and private commands were not checked: "+
-				"the nodes run a version before 0.4.0, which does not report them")
-			break
-		}
 	}
 	if c.History.Stored().GetIncomplete() {
 		d.add(false, "the history of schemas lacks some earlier versions, because it has reached its limit of %d bytes or could not read them, "+
@@ -173,7 +164,7 @@ func ownEvent(name string) bool {
 }
 
 // kinds compares each kind with its history and with its stored data.
-func (c *check) kinds() error {
+func (c *check) kinds() {
 	for name := range c.deployed() {
 		if c.registry.Kind(name) == nil {
 			d := &diff{subject: "kind " + name}
@@ -188,11 +179,6 @@ func (c *check) kinds() error {
 			diff: diff{subject: "kind " + name}, cluster: c.Cluster, registry: c.registry, def: def,
 			history: history, old: history.GetSchema(), next: Describe(def), stored: c.Stored[name],
 		}
-		if history != nil && k.old == nil {
-			if err := k.guessState(); err != nil {
-				return err
-			}
-		}
 		k.compare()
 		for _, change := range k.changes {
 			if change.Breaks && !change.keepsValues {
@@ -201,20 +187,6 @@ func (c *check) kinds() error {
 			c.report.Add(change)
 		}
 	}
-	return nil
-}
-
-// guessState guesses whether a kind's state type has changed. The guess is needed for nodes of version 0.1.0,
-// which do not report that type. It lists the message types that the new binary can read as the kind's state.
-// If the deployed binary defines none of those types, it reports a change.
-func (k *kindDiff) guessState() error {
-	for _, name := range readableStates(k.next) {
-		if d, err := k.cluster.Message(protoreflect.FullName(name)); d != nil || err != nil {
-			return err
-		}
-	}
-	k.add(true, "its state %s is new; convert the former one with entity.Upgrade", k.next.GetState())
-	return nil
 }
 
 // messages compares the program's messages with their histories, field by field.

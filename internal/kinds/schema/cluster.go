@@ -42,16 +42,6 @@ type Cluster struct {
 	jobs    []*nodev1.JobSpec
 }
 
-// Reported returns the history of a cluster whose nodes report only the kinds that they run. Nodes of version
-// 0.1.0 report nil schemas, and nodes up to version 0.3.0 report schemas without options.
-func Reported(kinds map[string]*nodev1.KindSchema) *History {
-	p := &nodev1.ProgramHistory{Kinds: map[string]*nodev1.KindHistory{}, Fingerprint: 1}
-	for name, kind := range kinds {
-		p.Kinds[name] = &nodev1.KindHistory{Schema: kind}
-	}
-	return Load(&nodev1.SchemaHistory{Programs: map[string]*nodev1.ProgramHistory{Compiled: p}})
-}
-
 // AddJob adds a job that has not finished.
 func (c *Cluster) AddJob(job *nodev1.JobSpec) {
 	c.jobs = append(c.jobs, job)

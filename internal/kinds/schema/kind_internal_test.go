@@ -55,7 +55,7 @@ func giftBinary(t *testing.T, options ...entity.HandleOption) *entity.Registry {
 func giftCluster(t *testing.T) *Cluster {
 	t.Helper()
 	return &Cluster{
-		History: Reported(DescribeAll(giftBinary(t))), Format: format.Max,
+		History: historyOfSchemas(DescribeAll(giftBinary(t))), Format: format.Max,
 		Message: func(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {
 			return linkedMessage(name), nil
 		},
@@ -149,15 +149,11 @@ func TestKindChanges(t *testing.T) {
 			delete(c.Stored, "total")
 			stored.Journals["log"].Removed = 9
 		}, want: []string{"revision 2 cannot be complete, and would never serve: retention or deletions have removed 9 entries"}},
-		"nodes of version 0.3.0": {change: func(c *Cluster, gift *nodev1.KindSchema, _ *storage) {
+		"a history without options or counts": {change: func(c *Cluster, gift *nodev1.KindSchema, _ *storage) {
 			move(c)
 			gift.FormerStates, gift.Options, c.kind("total").Options, c.Stored = []string{"a.Old"}, nil, nil, nil
 			c.Uncounted = "the nodes cannot count"
-		}, want: []string{"!moves to", "!not known whether such states are still stored", "journal entries were not checked", "private commands were not checked", "are refused"}},
-		"nodes of version 0.1.0": {change: func(c *Cluster, _ *nodev1.KindSchema, _ *storage) {
-			c.History = Reported(map[string]*nodev1.KindSchema{"gift": nil})
-			c.Message = func(protoreflect.FullName) (protoreflect.MessageDescriptor, error) { return nil, nil }
-		}, want: []string{"!entity.Upgrade", "were not checked"}},
+		}, want: []string{"!moves to", "!not known whether such states are still stored", "journal entries were not checked", "are refused"}},
 		"a field changes in stored messages": {change: func(c *Cluster, _ *nodev1.KindSchema, stored *storage) {
 			old := renewWith(t, `field {name: "note" number: 1 type: TYPE_STRING}`)
 			c.Message = func(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {
@@ -208,4 +204,12 @@ func TestNewUpgradeIsOneWay(t *testing.T) {
 		d.states()
 		wantChanges(t, name, d.changes, tt.want...)
 	}
+}
+
+func historyOfSchemas(kinds map[string]*nodev1.KindSchema) *History {
+	p := &nodev1.ProgramHistory{Kinds: map[string]*nodev1.KindHistory{}, Fingerprint: 1}
+	for name, kind := range kinds {
+		p.Kinds[name] = &nodev1.KindHistory{Schema: kind}
+	}
+	return Load(&nodev1.SchemaHistory{Programs: map[string]*nodev1.ProgramHistory{Compiled: p}})
 }

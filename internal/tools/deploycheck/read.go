@@ -10,7 +10,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/util/pause"
-	"writ/internal/kinds/apps"
 	"writ/internal/kinds/schema"
 	"writ/internal/services/jobs"
 	"writ/internal/tools/adminclient"
@@ -42,11 +41,10 @@ func Retry[T any](ctx context.Context, read func() (T, error)) (T, error) {
 }
 
 // Read gets the history of a cluster's schemas, and its timers, waiting events and unfinished jobs. Unless
-// skipCount is set, it also counts the stored data, which requires reading every entity. It works with the
-// nodes of every release. If a node reports no history, Read builds one from its kinds and the deployed apps.
-func Read(ctx context.Context, cluster *adminclient.Cluster, deployed map[string]*nodev1.App, skipCount bool) (*schema.Cluster, error) {
+// skipCount is set, it also counts the stored data, which requires reading every entity.
+func Read(ctx context.Context, cluster *adminclient.Cluster, skipCount bool) (*schema.Cluster, error) {
 	c, err := Retry(ctx, func() (*schema.Cluster, error) {
-		c, err := readHistory(ctx, cluster, deployed)
+		c, err := readHistory(ctx, cluster)
 		if err == nil {
 			err = readWaiting(ctx, c, cluster)
 		}
@@ -75,24 +73,14 @@ func denied(err error) bool {
 }
 
 // readHistory returns a cluster that has only its history.
-func readHistory(ctx context.Context, cluster *adminclient.Cluster, deployed map[string]*nodev1.App) (*schema.Cluster, error) {
+func readHistory(ctx context.Context, cluster *adminclient.Cluster) (*schema.Cluster, error) {
 	// Probe through reflection, because a token for deploys may lack the permission "view".
 	admin := nodev1.NewAdminServiceClient(cluster.Conn(adminclient.AnswersReflection))
 	res, err := admin.GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
-	if err == nil {
-		return &schema.Cluster{History: schema.Load(res.GetHistory()), Format: res.GetFormat()}, nil
-	} else if status.Code(err) != codes.Unimplemented {
+	if err != nil {
 		return nil, err
 	}
-	reported, err := admin.Status(ctx, &nodev1.StatusRequest{Schemas: true})
-	if err != nil && !denied(err) {
-		return nil, err
-	}
-	kinds := map[string]*nodev1.KindSchema{}
-	for _, kind := range reported.GetKinds() {
-		kinds[kind] = reported.GetSchemas()[kind]
-	}
-	return &schema.Cluster{History: apps.WithApps(schema.Reported(kinds), deployed)}, nil
+	return &schema.Cluster{History: schema.Load(res.GetHistory()), Format: res.GetFormat()}, nil
 }
 
 // count counts the cluster's stored data. If the nodes cannot count, it stores the reason in c.Uncounted.
