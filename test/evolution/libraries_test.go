@@ -147,8 +147,7 @@ func pythonField(f field) string {
 func buildTypeScript(t *testing.T, dir string, kinds []kind) []string {
 	t.Helper()
 	if _, err := os.Stat(filepath.Join(dir, "writ")); err != nil {
-		run(t, tool(t, "tsc"), "-p", "../../sdk/typescript", "--skipLibCheck", "--outDir", filepath.Join(dir, "writ"))
-		write(t, dir, "package.json", `{"type": "module"}`)
+		compileLibrary(t, "../..", filepath.Join(dir, "writ"))
 	}
 	source := testdata(t, "app.mjs")
 	for n, k := range kinds {
@@ -163,6 +162,13 @@ func buildTypeScript(t *testing.T, dir string, kinds []kind) []string {
 		source += fmt.Sprintf("define('k%d', S%[1]d, Put%[1]d, %s);\n", n, toJSON(k.indexes))
 	}
 	return []string{tool(t, "node"), write(t, dir, "app.mjs", source+"await app.run();\n")}
+}
+
+// compileLibrary compiles the TypeScript library of a source tree into a directory.
+func compileLibrary(t *testing.T, root, to string) {
+	t.Helper()
+	run(t, tool(t, "tsc"), "-p", root+"/sdk/typescript", "--skipLibCheck", "--declaration", "false", "--outDir", to)
+	write(t, to, "package.json", `{"type": "module"}`)
 }
 
 func typeScriptField(f field) string {

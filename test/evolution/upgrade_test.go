@@ -1,6 +1,7 @@
 package evolution
 
 import (
+	"os/exec"
 	"regexp"
 	"testing"
 )
@@ -20,14 +21,46 @@ func (c cluster) expect(want int, patterns ...string) func(status int, output st
 	}
 }
 
+// untypedLibraries returns a source tree that has only the libraries of version 0.5.0.
+func untypedLibraries(t *testing.T) string {
+	t.Helper()
+	if exec.CommandContext(t.Context(), "git", "cat-file", "-e", untypedRelease).Run() != nil {
+		t.Skip("SKIP: the repository's history lacks version 0.5.0")
+	}
+	dir := t.TempDir()
+	run(t, "bash", "-euc", `git -C ../.. archive $1 sdk | tar -xC "$0"`, dir, untypedRelease)
+	return dir
+}
+
+// TestTypeScriptLibrariesServeEachOthersManifests upgrades the library of an app whose code stays the same.
+func TestTypeScriptLibrariesServeEachOthersManifests(t *testing.T) {
+	if testing.Short() {
+		t.Skip("SKIP: slow, and needs Node.js")
+	}
+	t.Parallel()
+	with := func(root string) []string {
+		library := t.TempDir()
+		compileLibrary(t, root, library)
+		return []string{tool(t, "node"), "testdata/shop.mjs", library}
+	}
+	c, old, next := startCluster(t), with(untypedLibraries(t)), with("../..")
+	c.expect(0)(c.deploy("", old))
+	stop := c.start(next)
+	c.expect(200)(c.call("order/a/Order", `{"total":1}`))
+	stop()
+	c.start(old)
+	c.expect(0, "0 breaking changes, 1 warning", "is at version")(c.deploy("--wait 1m", next))
+	c.expect(200)(c.call("order/a/Order", `{"total":0}`))
+	c.expect(400, "total: must be between")(c.call("order/a/Order", `{"total":"9007199254740993"}`))
+}
+
 // TestLifeOfAnApp upgrades an app's library, and then changes its types.
 func TestLifeOfAnApp(t *testing.T) {
 	if testing.Short() {
 		t.Skip("SKIP: slow, and needs Python")
 	}
 	t.Parallel()
-	c, dir := startCluster(t), t.TempDir()
-	run(t, "bash", "-euc", `git -C ../.. archive $1 sdk/python | tar -xC "$0"`, dir, untypedRelease)
+	c, dir := startCluster(t), untypedLibraries(t)
 	with := func(root string, edits ...string) []string {
 		return append([]string{"env", "PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=" + root + "/sdk/python", tool(t, "python3"), "testdata/shop.py"}, edits...)
 	}

@@ -55,7 +55,8 @@ func Plan(dir, module, writ string) (*Project, error) {
 	}
 	p.Tidy = from.sums == ""
 	p.texts = map[string]string{"go.mod": from.goMod(p.Module), "go.sum": from.sums}
-	fill := strings.NewReplacer("example.com/PROJECT", p.Module, "PROJECT", name, `"`+ownModule()+"/", `"`+from.module+"/")
+	const protoImport = `"writ/schema/` // it does not depend on the module's path
+	fill := strings.NewReplacer("example.com/PROJECT", p.Module, "PROJECT", name, protoImport, protoImport, `"`+ownModule()+"/", `"`+from.module+"/")
 	err = p.add(template, "_project", "", fill)
 	return p, err
 }

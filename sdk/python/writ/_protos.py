@@ -81,7 +81,7 @@ def _declaration(name: str, cls: type, package: str, used: set[str]) -> str:
 
 
 def _options(f: Field) -> str:
-    parts = []
+    parts: list[str] = []
     if f.type.members:
         parts += (_member(f.type, member) for member in sorted(f.type.members, key=f.type.to_text))
     elif f.type.name == "text":
