@@ -230,6 +230,27 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writcommitslow
           summary: The 99th percentile of commit latency on {{ $labels.instance }} is {{ $value }} s
+      - alert: WritNodeSlow
+        expr: avg_over_time(writ_node_slow[5m]) > 0.5
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writnodeslow
+          summary: The {{ $labels.cause }} of {{ $labels.instance }} is far slower than that of its peers
+      - alert: WritReplicaBehind
+        expr: max by (job, namespace, cluster, instance) (writ_replica_lag_seconds) >= 5
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writreplicabehind
+          summary: A replica on {{ $labels.instance }} is {{ $value | humanizeDuration }} behind its leader
+      - alert: WritTransfersFailing
+        expr: increase(writ_leadership_transfers_total{result="failed"}[10m]) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writtransfersfailing
+          summary: Transfers of leadership from {{ $labels.instance }} keep failing
       - alert: WritFlushSlow
         expr: histogram_quantile(0.99, sum by (job, namespace, cluster, instance, le) (rate(writ_flush_seconds_bucket[5m]))) > 5
         for: 5m

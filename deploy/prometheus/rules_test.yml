@@ -553,6 +553,37 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writtaskfailing
               summary: Background work (index) on n1 keeps failing
+  - name: n1 stays slow, while n2 has one stall
+    interval: 1m
+    input_series:
+      - {series: 'writ_node_slow{instance="n1", cause="disk"}', values: 1x20}
+      - {series: 'writ_node_slow{instance="n2", cause="disk"}', values: 0x15 1 1 0x3}
+      - {series: 'writ_replica_lag_seconds{instance="n1", shard="0"}', values: 90x20}
+      - {series: 'writ_replica_lag_seconds{instance="n2", shard="0"}', values: 0x15 7x4}
+      - {series: 'writ_leadership_transfers_total{instance="n1", result="failed"}', values: 0+1x20}
+      - {series: 'writ_leadership_transfers_total{instance="n2", result="failed"}', values: 0 3x19}
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: WritNodeSlow
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, cause: disk}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writnodeslow
+              summary: The disk of n1 is far slower than that of its peers
+      - eval_time: 19m
+        alertname: WritReplicaBehind
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writreplicabehind
+              summary: A replica on n1 is 1m 30s behind its leader
+      - eval_time: 19m
+        alertname: WritTransfersFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, result: failed}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writtransfersfailing
+              summary: Transfers of leadership from n1 keep failing
   - name: a scrub that does not finish
     interval: 1m
     input_series:

@@ -133,7 +133,8 @@ type Core struct {
 	offered  *diskStep     // set only during Offer
 	applying []*pb.Message // responses to pass to the Raft library once their entries are applied
 	// acked holds, for each connected follower, the tick at which that follower last accepted entries.
-	acked map[uint64]int
+	acked       map[uint64]int
+	heardCommit uint64 // the highest commit index in a message from a leader
 
 	election
 	requests
@@ -186,6 +187,20 @@ func (c *Core) BeEager() { c.eager = true }
 
 // Status returns the replica's current state.
 func (c *Core) Status() Status { return c.status }
+
+// KnownCommit returns the highest commit index that this replica has heard of. It may be beyond the end of its log.
+func (c *Core) KnownCommit() uint64 { return max(c.status.Commit, c.heardCommit) }
+
+// Followers calls visit with the last index that each follower has synced, if this replica leads.
+func (c *Core) Followers(visit func(follower sharding.Server, synced uint64)) {
+	if c.status.Leads {
+		c.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+			if c.servers[id] != c.self {
+				visit(c.servers[id], p.Match)
+			}
+		})
+	}
+}
 
 // Configuration returns the configuration that is in force, which may not be committed yet.
 func (c *Core) Configuration() Configuration { return c.log.configuration() }

@@ -19,7 +19,8 @@ const (
 	// SilenceTicks is how long a follower waits for its leader before it treats the leader as lost.
 	SilenceTicks = 10
 	// quorumTicks is the timeout of a leader. A leader steps down if it has not heard from a majority for
-	// between quorumTicks and 2*quorumTicks. It also abandons a leadership transfer after quorumTicks.
+	// between quorumTicks and 2*quorumTicks. It also abandons a leadership transfer after quorumTicks, unless
+	// prolongHandOver restarts it.
 	quorumTicks = 8
 	// retryTicks is the pause before a replica repeats its pre-vote. It can be short, because a pre-vote does
 	// not disrupt a working leader. When the leader is lost, the voters campaign one after another, and
@@ -34,6 +35,8 @@ const (
 	// voter with a slow disk enough time to sync its vote. No longer wait is needed, because a replica whose
 	// disk is even slower is suspended: it stops sending and receiving messages.
 	maxBackoff = 3
+	// maxHandOverTicks limits how long a leadership transfer is prolonged for the entries in flight.
+	maxHandOverTicks = 25 * SilenceTicks
 )
 
 // election is the election timer of a replica that does not lead. It replaces the Raft library's timer, whose
@@ -59,6 +62,9 @@ type election struct {
 	orphan bool
 	// campaigns counts the elections that this replica has started since it last had a leader.
 	campaigns int
+	// A leadership transfer to successor began at the tick handOverBegan, and is restarted until handOverUntil.
+	successor                    uint64
+	handOverBegan, handOverUntil int
 }
 
 func (e *election) campaignIn(ticks int) { e.campaignAt = e.now + ticks + e.dice.IntN(spreadTicks+1) }
@@ -77,6 +83,7 @@ func (c *Core) Tick(number uint64) {
 		if number%QuiescentTicks == 0 || !c.rests() {
 			c.beat = c.now
 			c.raft.Tick()
+			c.prolongHandOver()
 			c.advance()
 		}
 		return
@@ -174,6 +181,7 @@ func (c *Core) observeMessage(m Message) {
 		c.contact, c.orphan = c.now, false
 		c.campaignIn(SilenceTicks + 1)
 		c.status.Contacts++
+		c.heardCommit = max(c.heardCommit, m.committed)
 		c.status.Goal = cmp.Or(c.status.Goal, m.committed)
 	case kind == pb.MsgPreVote && c.status.Leader.Node != "":
 		c.ignored = new(m)
@@ -239,6 +247,22 @@ func (c *Core) HandOver(node string) error {
 	}
 	c.raft.TransferLeader(best)
 	c.status.HandsOver = true
+	c.successor, c.handOverBegan, c.handOverUntil = best, c.now, c.now
 	c.advance()
 	return nil
+}
+
+// prolongHandOver restarts a leadership transfer that has timed out while entries were still in flight. A leader
+// with a saturated link could otherwise never leave. Proposals lose little, because they would have waited behind
+// those entries. The successor gets twice as long as a majority has needed.
+func (c *Core) prolongHandOver() {
+	if !c.status.HandsOver {
+		return
+	}
+	if c.status.Commit < c.log.last {
+		c.handOverUntil = c.handOverBegan + min(2*(c.now-c.handOverBegan), maxHandOverTicks)
+	}
+	if c.now < c.handOverUntil && c.raft.BasicStatus().RaftState == raft.StateLeader {
+		c.raft.TransferLeader(c.successor) // does nothing while the transfer is running
+	}
 }

@@ -35,12 +35,14 @@ type group struct {
 	committed *syncutil.Queue[applyTask]
 
 	// Only the loop's goroutine uses these fields.
-	core    *consensus.Core
-	touched bool
-	held    heldWork
-	ticks   uint64           // the last tick that the core has received; 0 before its first step
-	sending map[Server]bool  // the followers to which a snapshot is being sent
-	refused map[Server]int64 // the size of the last snapshot that each follower failed to receive
+	core           *consensus.Core
+	touched        bool
+	held           heldWork
+	commits        commitTimes
+	measuredCommit uint64           // the commit index at the last measureLag
+	ticks          uint64           // the last tick that the core has received; 0 before its first step
+	sending        map[Server]bool  // the followers to which a snapshot is being sent
+	refused        map[Server]int64 // the size of the last snapshot that each follower failed to receive
 
 	// Only the applier goroutine writes these fields. The state machine is always at or beyond the index in
 	// g.applied.
@@ -73,6 +75,9 @@ type view struct {
 	consensus.Status
 	contact time.Time     // when a leader was last heard
 	stale   chan struct{} // closed when the Role changes
+
+	lag         time.Duration // see Status
+	followerLag map[string]time.Duration
 }
 
 func (h *Host) newGroup(key raftlog.Key, m machine, logger *slog.Logger) *group {

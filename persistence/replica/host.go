@@ -45,6 +45,7 @@ type Host struct {
 	flushSlot        chan struct{}
 	copySlot         chan struct{}   // one file is copied at a time
 	purges           chan func()     // passes PurgeLog requests to the goroutine of expireLogs
+	probes           chan struct{}   // see ProbeDisk
 	compactSlot      chan struct{}   // one file is compacted at a time
 	openedBefore     sync.Map        // the raftlog.Key of every replica that this process has opened; see Host.quickOpen
 	splitPacer       *pace.Pacer     // throttles the copying of all splits
@@ -78,6 +79,7 @@ func NewHost(c Config) (*Host, error) {
 		purges:      make(chan func()),
 		flushSlot:   make(chan struct{}, c.Store.Flushes),
 		copySlot:    make(chan struct{}, 1),
+		probes:      make(chan struct{}, 1),
 		compactSlot: make(chan struct{}, 1),
 		diskSpace:   &diskSpace{ask: c.CheckSpace},
 		replicas:    map[uint32]*Replica{},
@@ -105,6 +107,7 @@ func NewHost(c Config) (*Host, error) {
 	if h.log != nil {
 		h.goroutine.Go(h.loop.runWriter)
 		h.goroutine.Go(h.watchLog)
+		h.goroutine.Go(h.runProbes)
 		h.goroutine.Go(h.expireLogs)
 		h.goroutine.Go(h.runMaintenance)
 	}

@@ -28,6 +28,8 @@ type loop struct {
 	inbox  chan func()
 	writes *syncutil.Queue[groupWrite]
 	rounds rounds
+	syncs  meanTime // of the writes to the log
+	delays meanTime // how late the loop is for its ticks
 
 	// Only the loop's goroutine uses these fields.
 	groups  map[uint32]*group
@@ -69,7 +71,8 @@ func (l *loop) run() {
 		select {
 		case f := <-l.inbox:
 			f()
-		case <-ticker.C:
+		case due := <-ticker.C:
+			l.delays.add(time.Since(due))
 			l.tick()
 		case <-l.deferral.timer.C:
 		case <-l.sync.timer.C:
@@ -93,6 +96,10 @@ func (l *loop) tick() {
 	l.ticks++
 	if l.ticks%consensus.QuiescentTicks == 0 {
 		l.stepAll(onlyTicks)
+		now := time.Now()
+		for _, g := range l.groups {
+			g.measureLag(now)
+		}
 	}
 	for g := range l.active {
 		l.step(g, onlyTicks)
@@ -190,7 +197,9 @@ func (l *loop) finishTurn() {
 // ends when the host closes or the log fails.
 func (l *loop) runWriter() {
 	for writes := range l.writes.Batches(l.host.ctx) {
+		began := time.Now()
 		l.write(writes)
+		l.syncs.add(time.Since(began))
 		if slices.ContainsFunc(writes, func(w groupWrite) bool {
 			return w.group.key.Shard != metaShard && len(w.Entries) > 0 && w.Entries[0].Kind == consensus.KindCommand
 		}) {

@@ -99,6 +99,7 @@ func (g *group) TransferLeadership(ctx context.Context, to string) error {
 	})); err != nil {
 		return fmt.Errorf("transfer leadership of shard %d: %w", g.key.Shard, err)
 	}
+	g.awaitRole(ctx, func(r consensus.Role) bool { return !r.HandsOver })
 	// Wait until a new leader is known. The caller may stop this node next, and the election may still need
 	// this node's vote.
 	ctx, cancel := context.WithTimeout(ctx, 2*g.timing.ElectionTimeout)

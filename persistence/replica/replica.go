@@ -116,6 +116,11 @@ type Status struct {
 	Format uint32
 	// Contact is when the leader was last heard from. On the leader, it is the current time.
 	Contact time.Time
+	// Lag is how long this replica has known of a committed entry that it has not applied.
+	Lag time.Duration
+	// FollowerLag is set on the leader. It says, by node, how long a follower has lacked a committed entry. It
+	// must not be modified.
+	FollowerLag map[string]time.Duration
 }
 
 // Status returns this replica's view of itself and its group.
@@ -131,6 +136,7 @@ func (r *Replica) Status() Status {
 	s.AppliedIndex = r.applied.Load()
 	v := r.view()
 	s.Leader, s.Term, s.CommitIndex, s.Contact = v.Leader.Node, v.Term, v.Commit, v.contact
+	s.Lag, s.FollowerLag = v.lag, v.followerLag
 	if r.Leadership() != nil {
 		s.Contact = time.Now()
 	}

@@ -14,6 +14,8 @@ const (
 	sampleTimeout = 100 * time.Millisecond
 	// forgetPeer is how long a node's measurement is kept after the last entry to that node was timed.
 	forgetPeer = time.Minute
+	// maxDistance is the longest round trip that distance alone can explain.
+	maxDistance = 300 * time.Millisecond
 )
 
 // roundTrips measures, for each node, the time from sending it a log entry until it has acknowledged that
@@ -27,18 +29,32 @@ type roundTrip struct {
 	sent    time.Time
 	shard   uint32
 	index   uint64 // 0 if no entry is being timed
+
+	shortest time.Duration // of all round trips
+
+	// These fields cover the time since the last call of take.
+	recent  meanTime
+	waiting time.Duration // for the timed entry, as of the last message
+	bytes   int
 }
 
 // sent starts to time a message, if it has entries and no other message to its node is being timed.
 func (r roundTrips) sent(shard uint32, m consensus.Message, now time.Time) {
-	if m.LastIndex() == 0 {
+	if !m.Appends() || shard == metaShard { // the meta group has its own connection
 		return
 	}
 	t := r[m.To.Node]
+	if t != nil && t.index != 0 {
+		t.waiting = now.Sub(t.sent)
+	}
+	if m.LastIndex() == 0 {
+		return
+	}
 	if t == nil {
 		t = &roundTrip{}
 		r[m.To.Node] = t
 	}
+	t.bytes += m.Size()
 	if t.index != 0 {
 		if now.Sub(t.sent) < max(sampleTimeout, 4*t.average) {
 			return
@@ -52,7 +68,10 @@ func (r roundTrips) sent(shard uint32, m consensus.Message, now time.Time) {
 // the message came from.
 func (r roundTrips) received(shard uint32, m consensus.Message) {
 	if t := r[m.From.Node]; t != nil && t.index != 0 && t.shard == shard && m.Acknowledged() >= t.index {
-		t.observe(time.Now())
+		now := time.Now()
+		took := max(1, now.Sub(t.sent))
+		t.shortest = min(cmp.Or(t.shortest, maxDistance), took)
+		t.observe(now)
 	}
 }
 
@@ -62,6 +81,17 @@ func (t *roundTrip) observe(now time.Time) {
 	t.average = cmp.Or(t.average, took)
 	t.average += (took - t.average) / smoothing
 	t.index = 0
+	t.recent.add(took)
+}
+
+// take returns the queueing delay and the bytes sent since the last call. The delay is 0 only if it is not known.
+// It leaves out twice the shortest round trip, which covers the distance and its jitter.
+func (t *roundTrip) take() (delay time.Duration, bytes int) {
+	if took := cmp.Or(t.recent.take(), t.waiting); took > 0 {
+		delay = max(1, took-2*t.shortest)
+	}
+	bytes, t.bytes, t.waiting = t.bytes, 0, 0
+	return delay, bytes
 }
 
 // faster reports whether node a acknowledges entries faster than node b, according to roundTrip.cost. It

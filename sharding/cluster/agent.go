@@ -125,3 +125,6 @@ func (a *Agent) loop(ctx context.Context, poke <-chan struct{}, step stepFunc) {
 // ReconciledVersion returns a version of the meta state. This node has finished every transfer of leadership
 // that it began under an older version.
 func (a *Agent) ReconciledVersion() uint64 { return a.config.Reconciler.reconciled.Load() }
+
+// Transfers counts this node's attempts to transfer the leadership of a shard.
+func (a *Agent) Transfers() TransferCounts { return a.config.Reconciler.transfers.count() }

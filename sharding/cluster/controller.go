@@ -73,17 +73,21 @@ func (c ControllerConfig) withDefaults() ControllerConfig {
 // one on the meta group's leader acts; the others refer callers to the leader. A Controller keeps no state
 // that a new leader would need. It is safe for concurrent use, except that only one goroutine may call Step.
 type Controller struct {
-	config   ControllerConfig
-	notice   *notice
-	observer *observer
-	splits   *splitter
-	settled  *situation // the planner's last input for which it found nothing to do
+	config    ControllerConfig
+	notice    *notice
+	observer  *observer
+	splits    *splitter
+	transfers *transfers
+	settled   *situation // the planner's last input for which it found nothing to do
 }
 
 // NewController makes a controller.
 func NewController(c ControllerConfig) *Controller {
 	c = c.withDefaults()
-	return &Controller{config: c, notice: newNotice(c.Logger), observer: newObserver(), splits: &splitter{notice: newNotice(c.Logger)}}
+	return &Controller{
+		config: c, notice: newNotice(c.Logger), observer: newObserver(), splits: &splitter{notice: newNotice(c.Logger)},
+		transfers: newTransfers(defaultTransferPause),
+	}
 }
 
 // Register adds a node to the registry. If this node does not lead the meta group, the response instead names
@@ -126,6 +130,13 @@ func (c *Controller) SetNodeState(ctx context.Context, req *nodev1.SetNodeStateR
 // MoveShard moves one replica or the leadership of a shard. It works only on the meta group's leader. The
 // planner may later undo a move that unbalances the nodes.
 func (c *Controller) MoveShard(ctx context.Context, req *nodev1.MoveShardRequest) error {
+	if req.GetFrom() == "" {
+		asking, cancel := context.WithTimeout(ctx, callTimeoutDead)
+		defer cancel()
+		if report, _ := c.config.Reporter.Report(asking, req.GetTo()); report.GetSlow() != "" { // a silent node gets the leadership once it answers
+			return entity.Errorf(entity.Invalid, "choose another node, because %s accepts no leadership now: %s", req.GetTo(), report.GetSlow())
+		}
+	}
 	return c.config.Meta.Update(ctx, func(s *nodev1.MetaState) error { return moveShard(s, req) })
 }
 
@@ -148,7 +159,7 @@ func (c *Controller) Step(ctx context.Context) (more bool, err error) {
 		return c.update(ctx, c.begin)
 	}
 	seen := c.observer.observe(ctx, c.config, state)
-	memberErr := errors.Join(c.manageMembers(ctx, voters, learners, state, seen), c.leaveIfUnfit(ctx, seen))
+	memberErr := errors.Join(c.manageMembers(ctx, voters, learners, state, seen), c.leaveIfUnfit(ctx, state, seen))
 	if len(state.GetShards()) == 0 {
 		more, err = c.placeInitial(ctx, state)
 		return more, errors.Join(memberErr, err)

@@ -42,6 +42,9 @@
 // Gossip alone never removes a node. A node counts as dead only if, for the whole grace period, gossip has
 // not seen it and it has not answered a call.
 //
+// A node that is slow (see package slowness) hands over its leaderships without any change of the placement.
+// The new leaders return them once the node's report allows it.
+//
 // # Splits
 //
 // A split is an entry in the meta state that moves from QUEUED through PREPARING to SEALING. It starts when

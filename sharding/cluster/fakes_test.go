@@ -12,12 +12,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/internal/base/metachange"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding/slowness"
 )
 
 // world is a cluster whose Raft groups are modelled: it elects, replicates and
@@ -52,6 +54,10 @@ type fakeNode struct {
 	reconciler *Reconciler
 	registrar  *Registrar
 	log        bytes.Buffer // of the reconciler
+
+	slowness        slowness.Detector
+	lag             time.Duration // of its replicas
+	missesTransfers bool
 }
 
 type fakeReplica struct {
@@ -98,6 +104,7 @@ func (n *fakeNode) start(zone string, c ControllerConfig) {
 	c.Node, c.ClusterID, c.Meta, c.Members, c.Directory, c.Reporter = n.name, "c", n, fakeMembers{n}, fakeDirectory{n}, n
 	n.controller = NewController(c)
 	n.reconciler = NewReconciler(ReconcilerConfig{Node: n.name, Incarnation: n.id.Incarnation(), Placements: n, Replicas: n, Reporter: n, Logger: slog.New(slog.NewTextHandler(&n.log, nil))})
+	n.reconciler.config.Slow = func() bool { return n.slowness.Status().HandsOver }
 	n.registrar = NewRegistrar(RegistrarConfig{Identity: n.id, Zone: zone, FormatMax: max(n.reads, 1), Meta: n, Members: fakeMembers{n}, Controller: n.controller, Peers: n, Directory: fakeDirectory{n}})
 }
 
@@ -371,7 +378,8 @@ func (n *fakeNode) Report(ctx context.Context, node string) (*nodev1.ReportRespo
 	if err != nil {
 		return nil, err
 	}
-	report := &nodev1.ReportResponse{Shards: list}
+	speed := n.w.nodes[node].slowness.Status()
+	report := &nodev1.ReportResponse{Shards: list, Slow: speed.Reason, Busy: speed.Busy}
 	for _, to := range n.w.nodes[node].blocked {
 		report.BrokenLinks = append(report.BrokenLinks, &nodev1.Link{To: to, Port: nodev1.Link_GRPC, State: nodev1.Link_UNREACHABLE})
 	}
@@ -454,7 +462,7 @@ func (n *fakeNode) Statuses() []*nodev1.ShardStatus {
 	var list []*nodev1.ShardStatus
 	for _, shard := range slices.Sorted(maps.Keys(n.replicas)) {
 		r, g := n.replicas[shard], n.w.groups[shard]
-		s := &nodev1.ShardStatus{Shard: shard, Local: true, ReplicaGeneration: r.server.Generation, State: stateServing}
+		s := &nodev1.ShardStatus{Shard: shard, Local: true, ReplicaGeneration: r.server.Generation, State: stateServing, Lag: int64(n.lag)}
 		if r.broken {
 			s.State, s.Reason = stateQuarantined, "damaged"
 		} else if r.failed {
@@ -527,6 +535,9 @@ func (s fakeShard) Remove(_ context.Context, x Server) error {
 func (s fakeShard) TransferLeadership(_ context.Context, to string) error {
 	s.n.w.mu.Lock()
 	defer s.n.w.mu.Unlock()
+	if s.n.w.nodes[to].missesTransfers {
+		return errors.New("no other replica took over in time")
+	}
 	return s.change(s.n.name, s.live, func() error { return s.transfer(to, s.live) })
 }
 

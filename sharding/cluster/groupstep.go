@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"time"
 
 	"writ/internal/base/fault"
 	nodev1 "writ/proto/writ/node/v1"
@@ -32,8 +31,9 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	v := groupView{
 		self:   Server{Node: p.r.config.Node, Incarnation: p.r.config.Incarnation, Generation: here.GetReplicaGeneration()},
 		voters: voters, learners: learners, placed: servers(place), preferred: place.GetPreferred(),
-		draining: func(node string) bool { return p.state.GetNodes()[node].GetState() != nodev1.NodeEntry_ACTIVE },
-		health:   func(s Server) health { return p.health(s, place.GetShard(), here) },
+		draining:  func(node string) bool { return p.state.GetNodes()[node].GetState() != nodev1.NodeEntry_ACTIVE },
+		health:    func(s Server) health { return p.health(s, place.GetShard(), here) },
+		candidate: func(node string) candidate { return p.candidate(node, here) },
 		// Do not transfer the leadership to a node whose meta state is newer than ours. That node may have
 		// just handed the leadership to us, because its newer placement makes us the preferred leader.
 		steady: func(node string) bool {
@@ -42,9 +42,14 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	}
 	p.meet(voters)
 	var step groupStep
-	if fit && !old {
+	if p.slow && p.r.transfers.due(place.GetShard(), p.state.GetVersion()) {
+		step = p.shed(v)
+	}
+	switch {
+	case step.kind != groupNothing:
+	case fit && !old:
 		step = nextGroupStep(v) // this makes no network calls if the group already matches its placement
-	} else {
+	default:
 		step = v.transferLeadership() // give up the leadership, because this node's meta state is stale or its disk is nearly full
 	}
 	ctx, cancel := context.WithTimeout(p.ctx, changeTimeout)
@@ -69,12 +74,10 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		if err = fault.Point(fault.Move); err != nil {
 			break
 		}
-		if !p.r.mayTransfer(place.GetShard(), p.state.GetVersion()) {
+		if !p.r.transfers.due(place.GetShard(), p.state.GetVersion()) {
 			return false, nil
 		}
-		err = group.TransferLeadership(ctx, step.server.Node)
-		if errors.Is(err, ErrPostponed) {
-			p.r.forgetTransfer(place.GetShard())
+		if err = p.transfer(group, place.GetShard(), step.server.Node); errors.Is(err, ErrPostponed) {
 			return false, nil
 		}
 	}
@@ -85,29 +88,20 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 	return true, nil
 }
 
-// mayTransfer reports whether the shard's leadership may be transferred now, and if so records the attempt.
-// Attempts must be at least TransferPause apart. That pause is skipped if the meta state's version has
-// changed since the last attempt, so that an operator's request takes effect at once.
-func (r *Reconciler) mayTransfer(shard uint32, version uint64) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if last, ok := r.transfer[shard]; ok && last.version == version && time.Since(last.at) < r.config.TransferPause {
-		return false
+// transfer hands a shard's leadership to a node, and records the result.
+func (p *pass) transfer(group Group, shard uint32, to string) error {
+	ctx, cancel := context.WithTimeout(p.ctx, transferTimeout)
+	defer cancel()
+	err := group.TransferLeadership(ctx, to)
+	if !errors.Is(err, ErrPostponed) {
+		p.r.transfers.record(shard, to, p.state.GetVersion(), err)
 	}
-	r.transfer[shard] = transferAttempt{time.Now(), version}
-	return true
+	return err
 }
 
 // ErrPostponed is the error of a Group's transfer of leadership that has not begun, because the shard has work to
 // finish first. The transfer is tried again at the next step.
 var ErrPostponed = errors.New("the transfer is postponed")
-
-// forgetTransfer undoes the record that mayTransfer has made.
-func (r *Reconciler) forgetTransfer(shard uint32) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.transfer, shard)
-}
 
 // health ranks the state of a replica, from worst to best.
 type health int
@@ -116,7 +110,7 @@ const (
 	unseen   health = iota // its node does not answer, or does not report this replica as serving
 	open                   // the replica is open, but does not hear from the leader
 	serving                // follows the leader
-	caughtUp               // follows the leader, and lags by at most maxLag entries
+	caughtUp               // follows the leader, and lags by at most maxLag entries and less than BehindAfter
 )
 
 // health determines a replica's health from its node's report.
@@ -133,7 +127,7 @@ func (p *pass) health(s Server, shard uint32, leader *nodev1.ShardStatus) health
 		return unseen
 	case own.GetLeader() != p.r.config.Node || own.GetTerm() < leader.GetTerm():
 		return open
-	case own.GetAppliedIndex()+maxLag < leader.GetCommitIndex():
+	case own.GetAppliedIndex()+maxLag < leader.GetCommitIndex(), p.lag(s.Node, leader) >= BehindAfter:
 		return serving
 	}
 	return caughtUp
@@ -162,6 +156,7 @@ type groupView struct {
 	placed           []Server
 	preferred        string
 	health           func(Server) health
+	candidate        func(node string) candidate
 	steady           func(node string) bool
 	draining         func(node string) bool
 }
@@ -263,42 +258,4 @@ func (v groupView) mayRemove(s Server) bool {
 		}
 	}
 	return rest > 0 && healthy > rest/2
-}
-
-// transferLeadership returns a step that transfers the leadership to a caught-up voter that is in the
-// placement. It picks the preferred node if that one qualifies, and a draining node only if no other does. It
-// returns an empty step if no voter qualifies.
-func (v groupView) transferLeadership() groupStep {
-	var to Server
-	for _, s := range v.voters {
-		if s == v.self || !v.wanted(s) || v.health(s) != caughtUp {
-			continue
-		}
-		if to == (Server{}) || v.draining(to.Node) || s.Node == v.preferred && !v.draining(s.Node) {
-			to = s
-		}
-	}
-	if to == (Server{}) {
-		return groupStep{}
-	}
-	return groupStep{groupTransfer, to}
-}
-
-// preferredLeader returns a step that transfers the leadership to the preferred node. If that node is
-// unreachable or lagging, and this node is draining, the step's target is instead any caught-up voter that is
-// not draining. preferredLeader returns an empty step if the target has not yet been reachable for as long as
-// ReconcilerConfig.Steady requires.
-func (v groupView) preferredLeader() groupStep {
-	if v.preferred == v.self.Node {
-		return groupStep{}
-	}
-	fit := func(s Server) bool { return s != v.self && v.wanted(s) && v.health(s) == caughtUp }
-	i := slices.IndexFunc(v.voters, func(s Server) bool { return s.Node == v.preferred && !v.draining(s.Node) && fit(s) })
-	if i < 0 && v.draining(v.self.Node) {
-		i = slices.IndexFunc(v.voters, func(s Server) bool { return !v.draining(s.Node) && fit(s) })
-	}
-	if i < 0 || !v.steady(v.voters[i].Node) {
-		return groupStep{}
-	}
-	return groupStep{groupTransfer, v.voters[i]}
 }

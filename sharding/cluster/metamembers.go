@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,28 +57,43 @@ func (c *Controller) manageMembers(ctx context.Context, voters, learners []Serve
 	return nil
 }
 
-// leaveIfUnfit transfers the meta group's leadership if this node's disk is nearly full or no other node can
-// reach it. The target is a voter that reports enough disk space.
-func (c *Controller) leaveIfUnfit(ctx context.Context, seen *observation) error {
-	why := "the disk is low"
-	if seen.unreachable[c.config.Node] {
+// leaveIfUnfit transfers the meta group's leadership if this node is slow, its disk is nearly full, or no other
+// node can reach it. The target is a voter that is up to date and reports enough disk space.
+func (c *Controller) leaveIfUnfit(ctx context.Context, state *nodev1.MetaState, seen *observation) error {
+	const group = 0 // the only one in c.transfers
+	why, mustLeave := "this node is slow", true
+	switch {
+	case !c.transfers.due(group, 0):
+		return nil
+	case seen.unreachable[c.config.Node]:
 		why = "no other node reaches this one's gRPC port"
-	} else if !seen.lowDisk(c.config.Node) {
+	case seen.lowDisk(c.config.Node):
+		why = "the disk is low"
+	case seen.meta[c.config.Node].slow:
+		mustLeave = false
+	default:
 		return nil
 	}
 	voters, _ := c.config.Members.Members()
-	for _, s := range voters {
-		if s.Node == c.config.Node || len(seen.reports[s.Node]) == 0 || seen.lowDisk(s.Node) || !c.alive(s.Node, s.Incarnation) {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-		defer cancel()
-		if err := c.config.Members.TransferLeadership(ctx, s.Node); err != nil {
-			return fmt.Errorf("meta group: transfer leadership to %s: %w", s.Node, err)
-		}
-		c.config.Logger.Info("meta group: leadership transferred, "+why, slog.String("to", s.Node))
+	voters = slices.DeleteFunc(voters, func(s Server) bool {
+		own := seen.meta[s.Node]
+		return s.Node == c.config.Node || len(seen.reports[s.Node]) == 0 || seen.lowDisk(s.Node) || !c.alive(s.Node, s.Incarnation) ||
+			own.version < state.GetVersion() || own.slow && !mustLeave
+	})
+	if len(voters) == 0 {
 		return nil
 	}
+	to := slices.MinFunc(voters, func(a, b Server) int {
+		return cmp.Or(falseFirst(seen.meta[a.Node].slow, seen.meta[b.Node].slow), c.transfers.lastFailure(a.Node).Compare(c.transfers.lastFailure(b.Node)))
+	}).Node
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
+	defer cancel()
+	err := c.config.Members.TransferLeadership(ctx, to)
+	c.transfers.record(group, to, 0, err)
+	if err != nil {
+		return fmt.Errorf("meta group: transfer leadership to %s: %w", to, err)
+	}
+	c.config.Logger.Info("meta group: leadership transferred, "+why, slog.String("to", to))
 	return nil
 }
 

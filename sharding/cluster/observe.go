@@ -34,6 +34,8 @@ type metaReport struct {
 	leader  string
 	version uint64 // the version of the meta state that it has applied
 	cores   int    // the node's CPU cores
+	slow    bool   // the node wants no leadership
+	busy    bool   // the node has no CPU time to spare
 }
 
 // observer keeps what must be remembered between observations: when each node was last seen, which replicas
@@ -97,7 +99,7 @@ func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev
 	for i, n := range nodes {
 		if answered[i] {
 			seen.reports[n.Name] = answers[i].GetShards()
-			seen.meta[n.Name] = metaReport{answers[i].GetMetaLeader(), answers[i].GetMetaVersion(), int(answers[i].GetCores())}
+			seen.meta[n.Name] = metaReport{answers[i].GetMetaLeader(), answers[i].GetMetaVersion(), int(answers[i].GetCores()), answers[i].GetSlow() != "", answers[i].GetBusy()}
 		}
 		gossip := slices.IndexFunc(members, func(m Member) bool { return m.Name == n.Name && m.Alive })
 		alive := gossip >= 0 && members[gossip].Incarnation == n.Incarnation
@@ -243,6 +245,16 @@ func reportOf(list []*nodev1.ShardStatus, shard uint32) *nodev1.ShardStatus {
 
 // leader returns the report of the replica that claims to lead a shard in the highest term, or nil.
 func (seen *observation) leader(shard uint32) *nodev1.ShardStatus { return seen.leaders[shard] }
+
+// overloaded reports whether no node that has answered has CPU time to spare.
+func (seen *observation) overloaded() bool {
+	for _, r := range seen.meta {
+		if !r.busy {
+			return false
+		}
+	}
+	return true
+}
 
 // led reports whether a shard has a leader in this observation.
 func (seen *observation) led(shard uint32) bool { return seen.leader(shard) != nil }

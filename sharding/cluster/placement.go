@@ -81,6 +81,9 @@ func (c *Controller) plan(now *situation) plan {
 func (c *Controller) place(ctx context.Context, state *nodev1.MetaState, seen *observation) (more bool, err error) {
 	formed := func(p *nodev1.ShardPlacement) bool { return !p.GetFormed() && seen.led(p.GetShard()) }
 	weights := c.observer.reweigh(state)
+	if seen.overloaded() {
+		weights = nil // no node could take more, and moves would only add work
+	}
 	if len(weights) > 0 || slices.ContainsFunc(state.GetShards(), formed) {
 		return c.update(ctx, func(s *nodev1.MetaState) error {
 			for _, p := range s.GetShards() {

@@ -26,11 +26,13 @@ type ReconcilerConfig struct {
 	Reporter          NodeReporter
 	// Splits may be nil, in which case this node takes no part in splits.
 	Splits LocalSplits
+	// Slow reports whether this node must hand over its leaderships because it is slow. It may be nil.
+	Slow func() bool
 	// Steady is how long a shard's preferred leader must have been reachable without interruption before the
 	// leadership is transferred to it. The default is three seconds.
 	Steady time.Duration
 	// TransferPause is the minimum time between two leadership transfers of a shard under the same placement.
-	// The default is ten seconds.
+	// It grows while transfers fail. The default is ten seconds.
 	TransferPause time.Duration
 	Logger        *slog.Logger
 }
@@ -50,9 +52,10 @@ const (
 // drops local replicas, and adds, promotes or removes one member per shard in each step. It acts on its
 // current observation, and keeps no state that must survive a restart. Only one goroutine may call Step.
 type Reconciler struct {
-	config ReconcilerConfig
-	notice *notice
-	shards sharding.Map // the shard map that retireParents caches
+	config    ReconcilerConfig
+	notice    *notice
+	transfers *transfers
+	shards    sharding.Map // the shard map that retireParents caches
 	// These fields cache the result of the method pass.own, which lists the placements of the shards that
 	// this node has or should have. The cache is valid while the meta state equals ownOf and the set of open
 	// shards equals ownOpen. Only Step uses these fields.
@@ -62,16 +65,9 @@ type Reconciler struct {
 
 	reconciled atomic.Uint64 // the version of the meta state that the last finished Step used
 
-	mu       sync.Mutex                 // guards the fields below
-	answers  map[string]time.Time       // by node: when its current period of being reachable began
-	transfer map[uint32]transferAttempt // by shard: the last attempt to transfer the leadership
-	reopen   map[uint32]reopening       // by shard: when a failed replica is reopened next
-}
-
-// transferAttempt records when a leadership transfer was attempted, and under which version of the meta state.
-type transferAttempt struct {
-	at      time.Time
-	version uint64
+	mu      sync.Mutex           // guards the fields below
+	answers map[string]time.Time // by node: when its current period of being reachable began
+	reopen  map[uint32]reopening // by shard: when a failed replica is reopened next
 }
 
 // reopening schedules the attempts to reopen a failed replica.
@@ -91,7 +87,7 @@ func NewReconciler(c ReconcilerConfig) *Reconciler {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Reconciler{config: c, notice: newNotice(c.Logger), answers: map[string]time.Time{}, transfer: map[uint32]transferAttempt{}, reopen: map[uint32]reopening{}}
+	return &Reconciler{config: c, notice: newNotice(c.Logger), answers: map[string]time.Time{}, transfers: newTransfers(c.TransferPause), reopen: map[uint32]reopening{}}
 }
 
 // State returns the last step's error as text, or "".
@@ -107,6 +103,7 @@ func (r *Reconciler) Step(ctx context.Context) (more bool, err error) {
 		return false, nil
 	}
 	p := &pass{r: r, ctx: ctx, ready: ready, state: state, local: r.config.Replicas.Statuses(), asked: map[string]func() *nodev1.ReportResponse{}}
+	p.slow, p.assigned = r.config.Slow != nil && r.config.Slow(), map[string]int{}
 	children, splitErr := p.splits()
 	places := slices.Concat(p.own(), children)
 	moved, errs := make([]bool, len(places)), make([]error, len(places))
@@ -134,9 +131,13 @@ type pass struct {
 	ready bool            // the state is up to date
 	state *nodev1.MetaState
 	local []*nodev1.ShardStatus
+	slow  bool // this node hands over its leaderships
 
-	mu    sync.Mutex
-	asked map[string]func() *nodev1.ReportResponse
+	choosing longlock.Mutex // see shed
+
+	mu       sync.Mutex
+	asked    map[string]func() *nodev1.ReportResponse
+	assigned map[string]int // by node: the leaderships that shed has chosen it for
 }
 
 // own returns the placements of the shards that are placed on this node, open here, or kept on its disk. The
@@ -147,6 +148,7 @@ func (p *pass) own() []*nodev1.ShardPlacement {
 	for _, here := range p.local {
 		open[here.GetShard()] = true
 	}
+	r.transfers.retain(open)
 	if r.ownOf == p.state && maps.Equal(r.ownOpen, open) {
 		return r.own
 	}
@@ -215,6 +217,7 @@ func (r *Reconciler) steady(node string) bool {
 // shard makes at most one change for the given shard. It opens, reopens or drops the local replica or, if
 // this node is the leader, changes the Raft group. It reports whether there may be more to do immediately.
 func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
+	p.r.transfers.prefer(place.GetShard(), place.GetPreferred())
 	localReplica := p.localReplica(place)
 	here := reportOf(p.local, place.GetShard())
 	switch {

@@ -63,6 +63,7 @@ func TestNextGroupStep(t *testing.T) {
 			return caughtUp
 		}
 		v.steady = func(node string) bool { return node != x.shaky }
+		v.candidate = func(string) candidate { return candidate{} }
 		v.draining = func(string) bool { return false }
 		if got := nextGroupStep(v); got != x.want {
 			t.Errorf("%s: got %v, want %v", name, got, x.want)

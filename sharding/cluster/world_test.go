@@ -638,15 +638,9 @@ func TestLowDisksEverywhereMoveNothing(t *testing.T) {
 		for _, n := range w.nodes {
 			n.low = true
 		}
-		terms := func() (sum uint64) {
-			for _, g := range w.groups {
-				sum += g.term
-			}
-			return sum + w.meta.term
-		}
-		before := terms()
+		before := w.terms()
 		w.rounds(40)
-		if got := terms(); got != before {
+		if got := w.terms(); got != before {
 			t.Errorf("%d changes of leaders", got-before)
 		}
 	})

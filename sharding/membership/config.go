@@ -69,6 +69,8 @@ type Config struct {
 	RejoinInterval time.Duration
 	// Clocks exchanges clock readings with the other members. It may be nil.
 	Clocks Clocks
+	// Told receives what members send with [Gossip.Tell]. It must not block or keep the payload, and may be nil.
+	Told   func(from string, payload []byte)
 	Logger *slog.Logger
 
 	tune  func(*memberlist.Config) // lets tests shorten the intervals

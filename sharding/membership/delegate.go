@@ -13,6 +13,7 @@ const (
 	messageHint   = 1
 	messageAsk    = 2 // asks which process uses a node name
 	messageAnswer = 3 // answers messageAsk
+	messageDirect = 4 // see Gossip.Tell
 )
 
 // delegate implements memberlist's callbacks, which often run under memberlist's lock. They must therefore
@@ -22,8 +23,7 @@ type delegate struct{ g *Gossip }
 // NodeMeta returns this node's encoded metadata.
 func (d delegate) NodeMeta(int) []byte { return *d.g.entry.Load() }
 
-// NotifyMsg handles a gossip message from another node. The message is either a hint about who leads a shard,
-// or a question or answer about which process uses a node name (see the type instance).
+// NotifyMsg handles a gossip message from another node. Its first byte is its type.
 func (d delegate) NotifyMsg(b []byte) {
 	if len(b) == 0 {
 		return
@@ -31,6 +31,8 @@ func (d delegate) NotifyMsg(b []byte) {
 	switch b[0] {
 	case messageHint:
 		d.takeHints(b[1:], true)
+	case messageDirect:
+		d.takeDirect(b[1:])
 	case messageAsk, messageAnswer:
 		m, err := decodeInstance(b)
 		if err != nil {

@@ -37,6 +37,7 @@ type serveCommand struct {
 	FreeMinMB    uint64        `name:"free-min-mb" default:"256" env:"WRIT_FREE_MIN_MB" help:"Minimum free disk space, in MiB. Below it, the node refuses commands and transfers its leaderships."`
 	DiskMaxMB    uint32        `name:"disk-max-mb" env:"WRIT_DISK_MAX_MB" help:"Limit on the data in this node's shard files, in MiB. At the limit, the node refuses commands and events. Default: no limit."`
 	DeadGrace    time.Duration `default:"5m" env:"WRIT_DEAD_GRACE" help:"How long a node may be unreachable before its replicas are moved to other nodes."`
+	KeepLeading  bool          `name:"keep-leading-when-slow" env:"WRIT_KEEP_LEADING_WHEN_SLOW" help:"Do not hand over leaderships when this node's disk, CPU or network is far slower than those of its peers. The problem is still listed."`
 	LogRetention time.Duration `default:"48h" env:"WRIT_LOG_RETENTION" help:"Longest time that a command stays in the Raft log. Backups are incremental only if they are at most half of this apart."`
 	Limits       string        `env:"WRIT_LIMITS" type:"existingfile" help:"JSON file that overrides default limits. See docs/reference/limits.md."`
 	AddressFile  string        `env:"WRIT_ADDRESS_FILE" type:"path" help:"File to which the node writes its HTTP address, for \"writ health\"."`
@@ -109,7 +110,8 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 		InitialNodes: c.InitialNodes, JoinOnly: c.JoinOnly, Join: c.Join, Zone: c.Zone, Web: c.web(c.webFlags),
 		Cluster: c.Cluster, TLS: node.TLSConfig(c.certFlags), GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 		FreeMin: min(c.FreeMinMB, math.MaxUint64>>20) << 20, DeadNodeGrace: c.DeadGrace, LogRetention: c.LogRetention, Limits: limits,
-		Kinds: kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
+		KeepLeadingWhenSlow: c.KeepLeading,
+		Kinds:               kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
 		Logger: log,
 	}
 	config.Caps = node.Caps{Memory: c.limitMemory(log), Disk: uint64(c.DiskMaxMB) << 20}

@@ -65,6 +65,8 @@ type Config struct {
 	AuditInterval time.Duration
 	// DeadNodeGrace is how long a node may be unreachable before its replicas are placed elsewhere.
 	DeadNodeGrace time.Duration
+	// KeepLeadingWhenSlow stops the node from handing over its leaderships when it is slow compared with its peers.
+	KeepLeadingWhenSlow bool
 	// LogRetention is the longest time that a command stays in the Raft log; 48 hours if zero.
 	LogRetention time.Duration
 	// Limits defaults to [DefaultLimits].

@@ -116,6 +116,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 		InitialNodes: len(cfg.InitialNodes), MaxUnflushed: cfg.Limits.Store.Unflushed,
 		Memory: heap.NewBudget(cfg.Caps.Memory, cfg.Logger), Clocks: cfg.watchClock(),
 	}
+	n.local.Slowness.KeepLeaderships = cfg.KeepLeadingWhenSlow
 	n.local.MemoryCap = &caps.Cap{Name: "memory-max-mb", Max: cfg.Caps.Memory, Measure: n.local.MeasureMemory}
 	n.local.DiskCap = &caps.Cap{Name: "disk-max-mb", Max: cfg.Caps.Disk, Measure: n.local.StoredBytes}
 	n.admin, n.metaChanged = adminserver.New(n.local), make(chan struct{}, 1)
@@ -242,6 +243,7 @@ func (n *Node) openGossip() (err error) {
 		},
 		Cluster: n.cfg.Cluster, Keys: n.keys.Ring(), Bind: n.cfg.Gossip, Advertise: advertise, Join: n.cfg.Join,
 		Clocks: n.local.Clocks, Logger: n.log,
+		Told: func(from string, payload []byte) { n.local.Slowness.Hear(time.Now(), from, payload) },
 	})
 	return err
 }

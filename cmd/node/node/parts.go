@@ -46,6 +46,7 @@ func (n *Node) form(ctx context.Context) error {
 	n.wg.Go(func() { n.resumeLanes(ctx, p) })
 	n.wg.Go(func() { n.crashLog.Run(ctx) })
 	n.wg.Go(func() { background.ReleaseTimers(ctx, n.local, n.admin.ShardBacklog) })
+	n.wg.Go(func() { background.WatchSlowness(ctx, n.local, p) })
 	p.Agent.Run(ctx)
 	return nil
 }
@@ -162,6 +163,7 @@ func (n *Node) openAgent(p *localnode.Parts, replicas *localnode.Replicas, clust
 		Controller: p.Controller,
 		Reconciler: cluster.NewReconciler(cluster.ReconcilerConfig{
 			Node: n.cfg.ID, Incarnation: n.local.Identity.Incarnation(), Placements: p.Meta, Replicas: replicas, Splits: replicas, Reporter: reporter, Logger: n.log,
+			Slow: func() bool { return n.local.Slowness.Status().HandsOver },
 		}),
 		Logger: n.log,
 	})

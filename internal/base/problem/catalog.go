@@ -5,6 +5,7 @@ import writv1 "writ/proto/writ/v1"
 // These are the codes of problems. Scripts and dashboards refer to them, so they must not change.
 const (
 	NodeDown          = "node_down"
+	NodeSlow          = "node_slow"
 	MetaUnavailable   = "meta_unavailable"
 	NodesDisconnected = "nodes_disconnected"
 	ZonesAtRisk       = "zones_at_risk"
@@ -20,6 +21,7 @@ const (
 	KeysNeedAttention = "keys_need_attention"
 	ShardNoLeader     = "shard_no_leader"
 	ShardDegraded     = "shard_degraded"
+	ReplicaBehind     = "replica_behind"
 	ReplicaFailed     = "replica_failed"
 	SplitStuck        = "split_stuck"
 	AuditFinding      = "audit_finding"
@@ -88,6 +90,7 @@ type class struct {
 
 var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	NodeDown:          {critical, "node", "writnodedown", public, "Node {node} does not answer"},
+	NodeSlow:          {warning, "node", "writnodeslow", public, "Node {node} is slow"},
 	MetaUnavailable:   {critical, "cluster", "writmajoritydown", public, "Node {node} cannot reach the meta group"},
 	NodesDisconnected: {warning, "network", "writdegradedforlong", public, "Node {node} cannot reach other nodes directly"},
 	ZonesAtRisk:       {warning, "zones", "writzoneatrisk", public, "Losing one zone could stop shards"},
@@ -103,6 +106,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	KeysNeedAttention: {warning, "security", "writhalfchanged", public, "Keys, tokens or certificates need attention"},
 	ShardNoLeader:     {critical, "shards", "writshardwithoutleader", public, "{n shard} down"},
 	ShardDegraded:     {warning, "shards", "writdegradedforlong", public, "{n shard} degraded"},
+	ReplicaBehind:     {warning, "replication", "writreplicabehind", public, "{n replica} on {node} behind"},
 	ReplicaFailed:     {critical, "storage", "writdegradedforlong", public, "{n replica} on {node} out of service"},
 	SplitStuck:        {warning, "splits", "writsplitstuck", public, "{n split} stuck"},
 	AuditFinding:      {critical, "audit", "writphantomeffect", private, "The audit has found an inconsistency in {n shard}"},

@@ -24,9 +24,12 @@ const (
 	maxSplitPhase  = time.Hour
 )
 
-// nodeProblems lists this node's caps that are reached or near, the nodes that are down, and mixed builds.
+// nodeProblems lists this node's slowness and caps, the nodes that are down, and mixed builds.
 func (w *Watcher) nodeProblems(state *nodev1.MetaState) (list []*writv1.Problem) {
 	n, here := w.node, &writv1.Subject{Node: w.node.ID}
+	if s := n.Slowness.Status(); s.Cause != "" {
+		list = append(list, problem.New(problem.NodeSlow, here, "%s", s.Reason))
+	}
 	if c := n.MemoryCap; c.Reached() {
 		list = append(list, problem.New(problem.MemoryCapReached, here, "it uses %d MiB of its cap of %d MiB (--memory-max-mb), and refuses commands", c.Used()>>20, c.Max>>20))
 	}
@@ -49,6 +52,19 @@ func (w *Watcher) nodeProblems(state *nodev1.MetaState) (list []*writv1.Problem)
 			builds = append(builds, fmt.Sprintf("%s on %s", cmp.Or(build, "an unknown build"), strings.Join(nodesByBuild[build], ", ")))
 		}
 		list = append(list, problem.New(problem.MixedBuilds, nil, "the nodes run different builds: %s", strings.Join(builds, "; ")))
+	}
+	return list
+}
+
+// lagProblems lists the replicas of a shard that are behind.
+func lagProblems(s guarantee.ObservedShard) (list []*writv1.Problem) {
+	for _, r := range s.Behind {
+		which := "replica"
+		if !r.Votes {
+			which = "new replica"
+		}
+		list = append(list, problem.New(problem.ReplicaBehind, &writv1.Subject{Node: r.Node, Shard: new(s.Shard)},
+			"its %s of shard %d is %v behind", which, s.Shard, r.Lag.Round(time.Second)))
 	}
 	return list
 }

@@ -15,6 +15,7 @@ import (
 	"writ/internal/services/verify"
 	"writ/persistence/replica"
 	writv1 "writ/proto/writ/v1"
+	"writ/sharding/cluster"
 )
 
 // WatcherConfig holds the parts of a node that a [Watcher] observes.
@@ -121,7 +122,8 @@ func (w *Watcher) observe() guarantee.Observation {
 	o.Replicate, o.State = guarantee.WantedReplicas(state), state
 	o.Others = slices.Concat(w.nodeProblems(state), metaProblems(state, n.Clocks.ClusterTime()), w.sinkProblems(o.Sinks), w.Survey().problems)
 	for _, place := range n.Placements(state) {
-		o.Shards = append(o.Shards, observeShard(n.Node, p, place.GetShard()))
+		s := observeShard(n.Node, p, place.GetShard())
+		o.Shards, o.Others = append(o.Shards, s), append(o.Others, lagProblems(s)...)
 	}
 	return o
 }
@@ -144,6 +146,7 @@ func observeShard(n *localnode.Node, p *localnode.Parts, shard uint32) guarantee
 	if st.State != replica.Serving && st.State != replica.Opening {
 		s.Problem = string(st.State) + ": " + st.Reason
 	}
+	s.Behind = replicasBehind(n, st)
 	s.Leads = r.Leadership() != nil
 	if !s.Leads {
 		return s
@@ -155,4 +158,19 @@ func observeShard(n *localnode.Node, p *localnode.Parts, shard uint32) guarantee
 		}
 	}
 	return s
+}
+
+// replicasBehind returns the live replicas of a shard that this node knows to be behind: its own, and those that
+// follow it.
+func replicasBehind(n *localnode.Node, st replica.Status) (behind []guarantee.LaggingReplica) {
+	for i, s := range slices.Concat(st.Voters, st.Learners) {
+		lag := st.FollowerLag[s.Node]
+		if s.Node == n.ID {
+			lag = st.Lag
+		}
+		if lag >= cluster.BehindAfter && n.Alive(s.Node) {
+			behind = append(behind, guarantee.LaggingReplica{Node: s.Node, Lag: lag, Votes: i < len(st.Voters)})
+		}
+	}
+	return behind
 }

@@ -15,6 +15,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 	"writ/sharding/membership"
+	"writ/sharding/slowness"
 )
 
 // Node is the local node's view of itself and of its cluster. The exported fields are set while the
@@ -38,6 +39,7 @@ type Node struct {
 	MemoryCap, DiskCap *caps.Cap
 	Memory             *heap.Budget
 	Schemas            *schemaguard.Guard
+	Slowness           slowness.Detector
 
 	inner    atomic.Pointer[Parts]
 	stopping atomic.Bool

@@ -226,10 +226,15 @@ func (p *Parts) Report() *nodev1.ReportResponse {
 	for _, s := range shards {
 		s.ReconciledVersion = &reconciled
 	}
-	return &nodev1.ReportResponse{
+	speed := p.node.Slowness.Status()
+	report := &nodev1.ReportResponse{
 		Shards: shards, MetaLeader: p.Meta.Leader(), MetaVersion: p.Meta.State().GetVersion(), BrokenLinks: p.node.Mesh.Broken(),
-		Cores: uint32(system.CPUs()),
+		Cores: uint32(system.CPUs()), Busy: speed.Busy,
 	}
+	if speed.HandsOver {
+		report.Slow = speed.Reason
+	}
+	return report
 }
 
 // statuses describes the local replicas of shards.
@@ -256,6 +261,10 @@ func ReplicaStatus(r *replica.Replica) *nodev1.ShardStatus {
 		Shard: r.Shard(), Leader: st.Leader, Term: st.Term, Epoch: st.Epoch, Local: true, ReplicaGeneration: st.Generation,
 		AppliedIndex: st.AppliedIndex, CommitIndex: st.CommitIndex, State: string(st.State), Reason: st.Reason,
 		Voters: ServerNodes(st.Voters), Learners: ServerNodes(st.Learners), Format: st.Format, Split: splitProgress(r.SplitStatus()),
+		Lag: int64(st.Lag), FollowerLag: map[string]int64{},
+	}
+	for node, lag := range st.FollowerLag {
+		view.FollowerLag[node] = int64(lag)
 	}
 	if store := r.Store(); store != nil {
 		view.HashIndex, view.Hash = store.StateHash()

@@ -87,6 +87,7 @@ type Sources struct {
 // Collect registers the metrics that are read from s at each scrape. Call it once.
 func (m *Metrics) Collect(s Sources) {
 	m.sinks.node = s
+	m.Registry.MustRegister(slownessMetrics(s)...)
 	m.Registry.MustRegister(shardCollector{s}, newTimerCollector(s, m.meter), newSplitCollector(s), guaranteeCollector{s}, m.sinks)
 	m.gauge("writ_crashes_in_hand", "Commands, queries and events that handlers were running when this node crashed, in the 24 h before its last start, and that have not succeeded since.", nil,
 		func() float64 { return float64(s.Journal.Known()) })

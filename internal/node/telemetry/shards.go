@@ -74,6 +74,7 @@ func shardMetrics() []shardMetric {
 		metric("writ_shard_leads", "1 if this node leads the shard.", gauge, false, always(func(s *shardScrape) float64 { return boolToFloat(s.replica.Leadership() != nil) })),
 		metric("writ_shard_term", "Raft term of the local replica.", gauge, false, always(func(s *shardScrape) float64 { return float64(s.status.Term) })),
 		metric("writ_shard_applied_index", "Raft index applied by the local replica.", gauge, false, always(func(s *shardScrape) float64 { return float64(s.status.AppliedIndex) })),
+		metric("writ_replica_lag_seconds", "Time for which the local replica has known of a committed entry that it has not applied.", gauge, false, always(func(s *shardScrape) float64 { return s.status.Lag.Seconds() })),
 		metric("writ_shard_file_bytes", "Size of the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.total) })),
 		metric("writ_shard_file_live_bytes", "Part of the shard file that holds content; the rest are free pages and the list of them.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.live) })),
 		metric("writ_shard_scrubbed_timestamp_seconds", "Unix time of the last full verification of the local shard file; 0 if there was none since it was opened.", gauge, false, stored(func(s *shardScrape) float64 { return float64(max(0, s.replica.Checked().Unix())) })),

@@ -81,6 +81,15 @@ type ObservedShard struct {
 	Missing string
 	// Problem describes the local replica's problem, or is "".
 	Problem string
+	// Behind lists the live replicas that lag too far to stand in for another, the voters first.
+	Behind []LaggingReplica
+}
+
+// LaggingReplica is a replica that is behind its leader.
+type LaggingReplica struct {
+	Node  string
+	Lag   time.Duration
+	Votes bool
 }
 
 // precondition is a condition that must hold for a clause of Writ's guarantee to be kept.
@@ -133,7 +142,7 @@ func preconditions() []precondition {
 		{"replicas_equal", clauseReplay, "all replicas of a shard have the same content at one index, so that any of them would replay the same", true, found(verify.Replicas)},
 		{"leaders_known", clauseDegradation, "every shard has a leader", false, leadersKnown},
 		{"meta_group", clauseDegradation, "the meta group answers", false, func(o Observation) problems { return o.here(problem.MetaUnavailable, o.Meta) }},
-		{"replicas_complete", clauseDegradation, "every shard has all its voters, and they are alive", true, replicasComplete},
+		{"replicas_complete", clauseDegradation, "every shard has all its voters, and they are alive and caught up", true, replicasComplete},
 		{NodesConnected, clauseDegradation, "every node reaches the gRPC and Raft ports of every other live node directly", true, nodesConnected},
 		{"storage_sound", clauseDegradation, "no replica is in quarantine or has failed", true, storageHealthy},
 		{DiskSpace, clauseDegradation, "the data disk has enough free space, and the node is below its disk cap", true, diskSpace},
@@ -229,6 +238,8 @@ func replicasComplete(o Observation) (list problems) {
 			reason = fmt.Sprintf("%d of %d voters are alive, %d are required", s.Live, s.Voters, o.Replicate)
 		case !s.Leads && len(s.Dead) > 0: // a follower must rely on gossip to know which replicas are down
 			reason = "not alive: " + strings.Join(s.Dead, ", ")
+		case len(s.Behind) > 0 && s.Behind[0].Votes:
+			reason = "the voter on " + s.Behind[0].Node + " is behind"
 		default:
 			continue
 		}

@@ -185,6 +185,13 @@ func (l *Store) commit(b *pebble.Batch) {
 	})
 }
 
+// Sync syncs the store without changing its content.
+func (l *Store) Sync() {
+	b := l.db.NewBatch()
+	l.must("sync", func() error { return b.LogData(nil, nil) })
+	l.commit(b)
+}
+
 // AppendingFor returns how long the commit in progress has taken so far, or 0.
 func (l *Store) AppendingFor() time.Duration {
 	began := l.commitStart.Load()

@@ -1,0 +1,52 @@
+package background
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"writ/internal/base/platform/system"
+	"writ/internal/base/util/pause"
+	"writ/internal/node/localnode"
+	"writ/sharding/slowness"
+)
+
+// cpuLimitEvery is the number of intervals after which the CPU limit is read again.
+const cpuLimitEvery = 4
+
+// WatchSlowness passes the node's measurements to its slowness detector and to its peers, until the context ends.
+func WatchSlowness(ctx context.Context, n *localnode.Node, p *localnode.Parts) {
+	began, used, limit := time.Now(), system.ProcessorTime(), 0.0
+	for i := 0; pause.For(ctx, slowness.Interval); i++ {
+		now, usedNow, m := time.Now(), system.ProcessorTime(), p.Host.TakeMeasurements()
+		if i%cpuLimitEvery == 0 {
+			limit = system.CPULimit()
+		}
+		length := now.Sub(began)
+		own := slowness.Vitals{
+			Sync: m.Sync, Lag: m.Lag, Sent: float64(m.SentBytes) / length.Seconds(),
+			CPUDelay: max(m.LoopDelay, length-2*slowness.Interval), // after a pause, the loop may not have run yet
+			CPUUsed:  float64(usedNow-used) / float64(length), CPULimit: limit,
+		}
+		began, used = now, usedNow
+
+		before := n.Slowness.Status()
+		messages := n.Slowness.Observe(now, own, m.Links)
+		for _, peer := range slices.Sorted(maps.Keys(messages)) {
+			n.Gossip.Tell(peer, messages[peer])
+		}
+		after := n.Slowness.Status()
+		if after.DoubtsDisk {
+			p.Host.ProbeDisk()
+		}
+		switch {
+		case before.Cause == "" && after.Cause != "":
+			n.Log.Warn("this node is slow", slog.String("reason", after.Reason))
+			n.ShedLeaderships()
+		case before.Cause != "" && after.Cause == "":
+			n.Log.Info("this node is no longer slow")
+		}
+	}
+}
