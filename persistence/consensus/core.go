@@ -38,9 +38,6 @@ type Config struct {
 	Self sharding.Server
 	// Stored is the replica's state on disk. [Stored.Check] must have succeeded on it.
 	Stored *Stored
-	// Read returns the log entries on disk with from ≤ index < to. It may stop early once their total size is
-	// about the given number of bytes, but always returns at least the first entry.
-	Read func(from, to uint64, bytes int) ([]Entry, error)
 	// Seed seeds the random election timeouts.
 	Seed uint64
 	// Eager makes a leader tell its followers of each commit at once. Otherwise they learn of it with the
@@ -65,6 +62,8 @@ type Output struct {
 	// Behind lists the followers that need a snapshot. The driver sends each one a snapshot, and calls
 	// SnapshotSent whether or not that succeeds.
 	Behind []Lagging
+	// Fetch lists the entries to read from the log. The driver calls Fetched for each, in any order.
+	Fetch []Fetch
 	// Answers holds the results of reads, and of proposals whose entries will not appear in Output.Apply.
 	Answers []Answer
 }
@@ -134,7 +133,9 @@ type Core struct {
 	applying []*pb.Message // responses to pass to the Raft library once their entries are applied
 	// acked holds, for each connected follower, the tick at which that follower last accepted entries.
 	acked       map[uint64]int
-	heardCommit uint64 // the highest commit index in a message from a leader
+	heardCommit uint64   // the highest commit index in a message from a leader
+	fetching    []uint64 // the first index of each outstanding Fetch
+	handedOut   uint64   // the last index in an Output.Apply
 
 	election
 	requests
@@ -153,7 +154,7 @@ func New(config Config) *Core {
 	stored := config.Stored
 	c := &Core{
 		self: config.Self, eager: config.Eager, servers: []sharding.Server{{}}, vote: stored.Vote, acked: map[uint64]int{},
-		log:      &storage{outline: stored.log, read: config.Read},
+		log:      &storage{outline: stored.log},
 		status:   Status{Role: Role{Term: stored.Vote.Term}, Commit: stored.Snapshot.Index, Applied: stored.Snapshot.Index},
 		election: election{dice: rand.New(rand.NewPCG(config.Seed, 0)), lastContact: map[uint64]int{}},
 	}
@@ -220,7 +221,9 @@ func (c *Core) Receive(m Message) {
 	}
 	m.raft.From, m.raft.To = new(c.id(m.From)), new(c.id(c.self))
 	sent := len(c.out.Send)
+	c.log.campaigning = kind == pb.MsgTimeoutNow
 	_ = c.raft.Step(m.raft) // it fails for responses from non-members, which can be ignored
+	c.log.campaigning = false
 	c.advance()
 	if kind == pb.MsgAppResp && !m.raft.GetReject() {
 		c.acked[m.raft.GetFrom()] = c.now
@@ -320,10 +323,16 @@ func (c *Core) Trails() bool {
 
 // Offer tells the Core that a complete snapshot has arrived from the leader of the given term. The token is
 // any value by which the caller identifies the snapshot. If the Core accepts the snapshot, it returns the
-// token in Output.Install. It refuses a snapshot of an old term, or one that the log already covers.
+// token in Output.Install. It refuses a snapshot that the log already covers.
+//
+// The snapshot must have been taken during that term. Every later leader then has its entries, so it counts as
+// coming from the current leader. It is refused if the term is over and no leader is known.
 func (c *Core) Offer(from sharding.Server, term uint64, s Snapshot, token any) (taken bool) {
 	if term == 0 || slices.ContainsFunc(c.disk, func(d diskStep) bool { return d.install != nil }) {
 		return false
+	}
+	if term < c.status.Term && c.status.Leader.Node != "" {
+		from, term = c.status.Leader, c.status.Term
 	}
 	c.offered = &diskStep{install: token, snapshot: s}
 	// Tell the library that this replica is the snapshot's only member. The library refuses a snapshot that
@@ -374,7 +383,11 @@ func (c *Core) advance() {
 		} else {
 			c.release(held)
 		}
+		if len(ready.Messages) == 0 && len(c.log.missed) > 0 {
+			break // the library stays ready until the entries to apply have been fetched
+		}
 	}
+	c.fetchMissing()
 	if c.status.HandsOver {
 		c.status.HandsOver = c.raft.BasicStatus().LeadTransferee != raft.None
 	}
@@ -401,7 +414,7 @@ func (c *Core) store(ready *raft.Ready) {
 	// its next start that it has forgotten how it voted.
 	if !raft.IsEmptySnap(ready.Snapshot) {
 		c.log.reset(c.offered.snapshot)
-		c.log.cache, c.log.cached = nil, 0
+		c.log.rewritten()
 		c.tracked = Members{Voters: []sharding.Server{c.self}} // see Offer
 		c.track(c.log.configuration().Members)
 		c.disk, c.offered = append(c.disk, *c.offered), nil

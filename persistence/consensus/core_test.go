@@ -1,7 +1,6 @@
 package consensus
 
 import (
-	"fmt"
 	"math"
 	"slices"
 	"strconv"
@@ -150,7 +149,7 @@ func TestChangesThatCouldSplitAGroupAreRefused(t *testing.T) {
 func TestLastEntriesStayInMemory(t *testing.T) {
 	t.Parallel()
 	w, n, _ := calmWorld(1)
-	n.core.log.read = func(from, _ uint64, _ int) ([]Entry, error) { return nil, fmt.Errorf("entry %d is read", from) }
+	n.slowReads = 1000 * tick
 	for i := range 3 {
 		data := strings.Repeat(strconv.Itoa(i), cacheBytes+1)
 		n.core.Propose(n.core.Status().Term, []byte(data), n.call(data))
@@ -202,4 +201,41 @@ func TestLogIsNeededByAFollowerThatMakesProgress(t *testing.T) {
 	want("it has made no progress", 0, last)
 	leader.core.Lost(followers[1].self.Node)
 	want("the other one is gone", 0, math.MaxUint64)
+}
+
+func TestLeaderCommitsWhileAReadHangs(t *testing.T) {
+	t.Parallel()
+	w, leader, followers := calmWorld(1)
+	w.isolate(followers[0])
+	for range 2 * cacheEntries {
+		leader.propose()
+		w.run(20)
+	}
+	leader.slowReads = 50 * tick
+	clear(w.cut)
+	w.run(10 * tick)
+	command := leader.propose()
+	w.run(tick)
+	if len(leader.core.fetching) != 1 || w.results[command] != "applied" {
+		t.Errorf("%d reads are outstanding, and the command is %q", len(leader.core.fetching), w.results[command])
+	}
+	leader.slowReads = 0
+	w.run(50 * tick)
+	if got, want := followers[0].state.Index, leader.state.Index; got != want {
+		t.Errorf("the follower has applied %d of %d entries", got, want)
+	}
+}
+
+func TestHandOverWaitsForEntriesInFlight(t *testing.T) {
+	t.Parallel()
+	w, leader, followers := calmWorld(1)
+	followers[0].slow, followers[1].slow = 5*quorumTicks*tick, 3*quorumTicks*tick
+	command := leader.propose()
+	must(leader.core.HandOver(followers[0].self.Node))
+	w.run(tick)
+	followers[0].slow, followers[1].slow = 0, 0
+	w.run(6 * quorumTicks * tick)
+	if !followers[0].core.Status().Leads || w.results[command] != "applied" {
+		t.Errorf("the successor is %+v, and the command is %q", followers[0].core.Status(), w.results[command])
+	}
 }

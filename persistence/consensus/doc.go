@@ -4,14 +4,14 @@
 // simulations drive the same code.
 //
 // A driver tells a [Core] what has happened (a tick, a message, a proposal, a finished
-// write), takes its Output, and carries it out. The Core calls back only to read old log
-// entries, through [Config.Read].
+// write), takes its Output, and carries it out. The Core never calls back.
 //
 //   - core.go: the order of writing, sending and applying, and how much log followers need
 //   - election.go: election timers, their backoff, and leadership transfer
 //   - request.go: proposals and linearizable reads, and their outcomes
 //   - members.go: membership changes
 //   - log.go: the in-memory index of the log, and the consistency checks at startup
+//   - fetch.go: reading old entries without waiting for them
 //
 // # Invariants
 //
@@ -23,6 +23,5 @@
 //     never sees a configuration entry: the Core tells it the members.
 //   - Nothing else is written while a snapshot is being installed.
 //
-// A Core panics if an invariant is violated or Config.Read fails. It must not be used
-// after that.
+// A Core panics if an invariant is violated. It must not be used after that.
 package consensus

@@ -132,7 +132,9 @@ func (c *Core) Campaign() {
 	c.orphan = false
 	c.campaignIn(retryTicks)
 	if c.tracked.Votes(c.self) {
+		c.log.campaigning = true
 		must(c.raft.Campaign())
+		c.log.campaigning = false
 		c.advance()
 	}
 }

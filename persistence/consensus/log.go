@@ -191,14 +191,23 @@ const (
 type storage struct {
 	outline
 	initial *pb.HardState
-	read    func(from, to uint64, bytes int) ([]Entry, error)
 	cache   []*pb.Entry // the newest entries, up to last
 	cached  int         // the size of the cache in bytes
+
+	missed   []Fetch     // the ranges that the library has asked for in vain
+	fetched  []*pb.Entry // set only during Core.Fetched
+	rewrites int         // how often entries have been replaced
+	// campaigning is set while the library starts a campaign. It then only searches the unapplied entries for its own
+	// type of configuration entry, which the Core never writes.
+	campaigning bool
 }
+
+// rewritten invalidates the cache and the outstanding fetches.
+func (s *storage) rewritten() { s.cache, s.cached, s.rewrites = nil, 0, s.rewrites+1 }
 
 func (s *storage) append(entries []*pb.Entry) []Entry {
 	if entries[0].GetIndex() != s.last+1 {
-		s.cache, s.cached = nil, 0
+		s.rewritten()
 	}
 	unpacked := make([]Entry, len(entries))
 	for i, e := range entries {
@@ -234,27 +243,29 @@ func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: new(s.base()), Term: new(s.terms[0].term)}}, nil
 }
 
+// Entries implements raft.Storage. It returns nothing if the first entry is not in memory, and the library then
+// asks again later.
 func (s *storage) Entries(from, to, bytes uint64) (entries []*pb.Entry, err error) {
-	if from <= s.base() {
+	var available []*pb.Entry
+	switch first := s.last + 1 - uint64(len(s.cache)); {
+	case from <= s.base():
 		return nil, raft.ErrCompacted
+	case s.campaigning:
+		return slices.Repeat([]*pb.Entry{{}}, int(min(to-from, cacheEntries))), nil
+	case from >= first:
+		available = s.cache[from-first:]
+	case len(s.fetched) > 0 && s.fetched[0].GetIndex() == from:
+		available = s.fetched
+	default:
+		s.missed = append(s.missed, Fetch{from, to, s.rewrites})
 	}
-	if first := s.last + 1 - uint64(len(s.cache)); from >= first {
-		size := uint64(0)
-		for _, e := range s.cache[from-first : to-first] {
-			size += uint64(len(e.GetData()))
-			if size > bytes && len(entries) > 0 {
-				break
-			}
-			entries = append(entries, e)
+	size := uint64(0)
+	for _, e := range available {
+		size += uint64(len(e.GetData()))
+		if e.GetIndex() >= to || size > bytes && len(entries) > 0 {
+			break
 		}
-		return entries, nil
+		entries = append(entries, e)
 	}
-	read, err := s.read(from, to, int(bytes))
-	for i, e := range read {
-		if index := from + uint64(i); e.Index != index || e.Term != s.term(index) {
-			return nil, fmt.Errorf("the log gives entry %d of term %d for entry %d of term %d", e.Index, e.Term, index, s.term(index))
-		}
-		entries = append(entries, &pb.Entry{Index: new(e.Index), Term: new(e.Term), Data: pack(e.Kind, e.Data)})
-	}
-	return entries, err
+	return entries, nil
 }

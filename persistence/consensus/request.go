@@ -87,7 +87,7 @@ func (c *Core) commit(entries []*pb.Entry) {
 			next.Token = c.proposals[0].token
 			c.proposals = slices.Delete(c.proposals, 0, 1)
 		}
-		c.out.Apply = append(c.out.Apply, next)
+		c.out.Apply, c.handedOut = append(c.out.Apply, next), next.Index
 	}
 }
 

@@ -53,8 +53,9 @@ type state struct {
 
 type node struct {
 	*world
-	self sharding.Server
-	slow int // added to each sync
+	self      sharding.Server
+	slow      int // added to each sync
+	slowReads int // added to each fetch
 	// What survives a crash.
 	vote      Vote
 	log       []Entry
@@ -152,9 +153,7 @@ func (n *node) start() {
 	}
 	n.state, n.waiting, n.diskFree, n.applyFree = n.file, map[*call]bool{}, 0, 0
 	n.held = map[sharding.Server]Message{}
-	n.core = New(Config{Self: n.self, Stored: stored, Seed: n.dice.Uint64(), Eager: n.unlucky(4), Read: func(from, to uint64, _ int) ([]Entry, error) {
-		return n.log[from-n.log[0].Index:][:1+n.dice.Uint64N(to-from)], nil
-	}})
+	n.core = New(Config{Self: n.self, Stored: stored, Seed: n.dice.Uint64(), Eager: n.unlucky(4)})
 	var beat func()
 	beat = func() {
 		idle, before := n.core.Quiescent() && n.core.now%QuiescentTicks != 0, n.core.Status()
@@ -250,6 +249,19 @@ func (n *node) drive() {
 			n.core.Written()
 		})
 	}
+	for _, f := range out.Fetch {
+		n.tally["fetches"]++
+		n.later(n.now+n.delay()+n.slowReads, func() {
+			to := f.From + 1 + n.dice.Uint64N(f.To-f.From)
+			entries := slices.DeleteFunc(slices.Clone(n.log), func(e Entry) bool { return e.Index < f.From || e.Index >= to })
+			var err error
+			if len(entries) != int(to-f.From) {
+				err = errors.New("entries are missing")
+				n.tally["fetches overtaken"]++
+			}
+			n.later(n.now+n.delay(), func() { must(n.core.Fetched(f, entries, err)) })
+		})
+	}
 	for _, e := range out.Apply {
 		n.onApplier(func() { n.apply(e) })
 	}
@@ -262,7 +274,13 @@ func (n *node) drive() {
 	for _, b := range out.Behind {
 		file := n.file
 		require(n.leaders[b.Term] == n.core, "%v sends a snapshot in term %d, which it has not led", self, b.Term)
-		n.carry(b.Follower, func(to *node) { to.core.Offer(self, b.Term, file.Snapshot, file) })
+		n.carry(b.Follower, func(to *node) {
+			to.later(n.now+n.delay()*(1+n.dice.IntN(20)), func() {
+				if to.core.Offer(self, b.Term, file.Snapshot, file) && b.Term < to.core.Status().Term {
+					n.tally["snapshots of former leaders"]++
+				}
+			})
+		})
 		n.later(n.now+n.delay(), func() { n.core.SnapshotSent(b.Follower) })
 	}
 	for _, a := range out.Answers {
@@ -447,7 +465,7 @@ func TestSeeds(t *testing.T) {
 		live(t, first+i, tally)
 	}
 	t.Log(tally)
-	for _, what := range []string{"installations interrupted", "configurations overwritten", "unknown outcomes", "commands refused", "reads", "merged messages"} {
+	for _, what := range []string{"installations interrupted", "configurations overwritten", "unknown outcomes", "commands refused", "reads", "merged messages", "fetches overtaken", "snapshots of former leaders"} {
 		if count == 0 && tally[what] == 0 {
 			t.Errorf("no %s: the worlds are too kind", what)
 		}

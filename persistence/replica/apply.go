@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"time"
 
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/transport"
@@ -75,6 +76,9 @@ func (g *group) applyAll(entries []consensus.Committed) error {
 			return err
 		}
 		g.applied.Store(e.Index)
+		if r, proposed := e.Token.(*request); proposed {
+			g.host.snapshotPace.commits.add(time.Since(r.began))
+		}
 		answer(e.Token, results, nil)
 	}
 	index := g.applied.Load()

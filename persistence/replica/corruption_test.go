@@ -189,9 +189,7 @@ func TestHoleInALogIsDamage(t *testing.T) {
 	virtual.Run(t, "meta group, later", func(t *testing.T) {
 		c, m, _ := holed(t)
 		pierce(t, m.log, 5)
-		if _, err := m.log.Read(5, 6, 0); err == nil {
-			t.Errorf("reading the entry: %v", err)
-		}
+		m.fetch(consensus.Fetch{From: 5, To: 6})
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		if loss := new(LogCorruptionError); !errors.As(c.host("a").AwaitLogCorruption(ctx), &loss) {

@@ -42,7 +42,7 @@ func newDeferringGroup(t *testing.T, distances ...time.Duration) *deferringGroup
 		stored := &consensus.Stored{Vote: *first.Vote}
 		noError(t, stored.Add(first.Entries[0]))
 		g := &group{ctx: t.Context(), committed: syncutil.NewQueue[applyTask](), core: consensus.New(consensus.Config{
-			Self: voters[i], Stored: stored, Read: func(uint64, uint64, int) ([]consensus.Entry, error) { return first.Entries, nil },
+			Self: voters[i], Stored: stored,
 		})}
 		n := &deferringNode{group: g, deferral: newDeferral(), distance: distance}
 		w.nodes = append(w.nodes, n)
@@ -112,6 +112,9 @@ func (n *deferringNode) turn() []transport.Envelope {
 	n.core.Applied(n.last)
 	for {
 		out := n.core.Output()
+		for _, f := range out.Fetch { // only the first entry is not in memory
+			_ = n.core.Fetched(f, consensus.Bootstrap(n.core.Configuration().Voters).Entries, nil)
+		}
 		for _, m := range out.Send {
 			n.send(n.group, m, time.Now())
 		}

@@ -104,7 +104,7 @@ func (g *group) start(at consensus.Snapshot, bootstrap []Server) error {
 	}
 	g.applied.Store(at.Index)
 	g.members.Store(&at.Configuration)
-	g.core = consensus.New(consensus.Config{Self: g.self, Stored: stored, Read: g.log.Read, Seed: rand.Uint64(), Eager: g.key.Shard == metaShard})
+	g.core = consensus.New(consensus.Config{Self: g.self, Stored: stored, Seed: rand.Uint64(), Eager: g.key.Shard == metaShard})
 	g.show(g.core.Status(), time.Time{})
 	g.do(func(*consensus.Core) { g.host.loop.groups[g.key.Shard] = g })
 	g.spawn(g.runApplier)
@@ -141,9 +141,27 @@ func (g *group) do(f func(*consensus.Core)) {
 	l.post(g.ctx, func() { l.step(g, f) })
 }
 
+// fetch reads old entries for the Raft core in the background. If an entry of the meta group is missing, it fails
+// the log that all groups share.
+func (g *group) fetch(f consensus.Fetch) {
+	g.spawn(func() {
+		entries, readErr := g.log.Read(f.From, f.To, consensus.FetchBytes)
+		g.do(func(c *consensus.Core) {
+			err := c.Fetched(f, entries, readErr)
+			if _, corrupt := raftlog.QuarantineReason(err); corrupt && g.key.Shard == metaShard {
+				g.host.log.Fail(fmt.Errorf("meta group: %w: %w", raftlog.ErrCorrupt, err))
+			}
+			if err != nil {
+				g.machine.fail(err)
+			}
+		})
+	})
+}
+
 // request is a proposal or read that was passed to the Raft core. The core gets a pointer to the request as
 // an opaque token, and returns that token with its answer. A group that stops leaves its requests unanswered.
 type request struct {
+	began   time.Time
 	done    chan struct{}
 	results []error // one for each record of an entry
 	err     error
@@ -159,7 +177,7 @@ func answer(token any, results []error, err error) {
 }
 
 func (g *group) ask(f func(*consensus.Core, *request)) *request {
-	r := &request{done: make(chan struct{})}
+	r := &request{began: time.Now(), done: make(chan struct{})}
 	g.do(func(c *consensus.Core) { f(c, r) })
 	return r
 }
@@ -242,12 +260,15 @@ func (g *group) watchLeader(tell func(consensus.Role)) {
 	}
 }
 
+// NoLeader is the reason why a healthy voter is not ready while it knows no leader.
+const NoLeader = "no leader is known"
+
 // caughtUp reports whether the replica has caught up with its leader, and if not, why.
 func (g *group) caughtUp() (ok bool, reason string) {
 	v, applied := g.view(), g.applied.Load()
 	switch on := g.receiving.Load(); {
 	case v.Leader.Node == "":
-		return false, "no leader is known"
+		return false, NoLeader
 	case on != nil && !v.Leads:
 		return false, fmt.Sprintf("receiving a snapshot: %d of %d bytes", on.got.Load(), on.size)
 	case !g.members.Load().Has(g.self):

@@ -43,12 +43,13 @@ type Host struct {
 	log              *raftlog.Store      // nil if the log is corrupt
 	lost             *LogCorruptionError // set if the log is corrupt
 	flushSlot        chan struct{}
-	copySlot         chan struct{}   // one file is copied at a time
-	purges           chan func()     // passes PurgeLog requests to the goroutine of expireLogs
-	probes           chan struct{}   // see ProbeDisk
-	compactSlot      chan struct{}   // one file is compacted at a time
-	openedBefore     sync.Map        // the raftlog.Key of every replica that this process has opened; see Host.quickOpen
-	splitPacer       *pace.Pacer     // throttles the copying of all splits
+	copySlot         chan struct{} // one file is copied at a time
+	purges           chan func()   // passes PurgeLog requests to the goroutine of expireLogs
+	probes           chan struct{} // see ProbeDisk
+	compactSlot      chan struct{} // one file is compacted at a time
+	openedBefore     sync.Map      // the raftlog.Key of every replica that this process has opened; see Host.quickOpen
+	splitPacer       *pace.Pacer   // throttles the copying of all splits
+	snapshotPace     snapshotPace
 	diskSpace        *diskSpace      // reserves space for files that are being copied or received
 	ctx              context.Context //nolint:containedctx // the host's life
 	cancel           context.CancelFunc

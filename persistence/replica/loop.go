@@ -21,8 +21,8 @@ import (
 const inboxEvents = 1024
 
 // loop is the event loop that drives all Raft groups of a node. Only its goroutine uses a group's
-// consensus.Core. The loop passes work on through queues, so it never waits for a write, a peer or a state
-// machine. It does block to read entries that are no longer in memory.
+// consensus.Core. The loop passes work on through queues, so it never waits for the disk, a peer or a state
+// machine.
 type loop struct {
 	host   *Host
 	inbox  chan func()
@@ -100,6 +100,7 @@ func (l *loop) tick() {
 		for _, g := range l.groups {
 			g.measureLag(now)
 		}
+		l.host.snapshotPace.adjust(now)
 	}
 	for g := range l.active {
 		l.step(g, onlyTicks)
@@ -180,6 +181,9 @@ func (l *loop) finishTurn() {
 		}
 		install, _ := out.Install.(*received)
 		l.deferral.apply(g, applyTask{out.Apply, install})
+		for _, f := range out.Fetch {
+			g.fetch(f)
+		}
 		for _, b := range out.Behind {
 			g.beginSending(b.Follower, b.Term)
 		}

@@ -13,7 +13,7 @@ func newTransport(h *Host) *transport.Transport {
 	return transport.New(h.ctx, transport.Config{
 		ClusterID: c.ClusterID, Self: h.server(0), Listener: c.Listener, Resolve: c.Resolve, Dial: c.Dial,
 		DialTimeout: c.Timing.Dial, IdleTimeout: c.Timing.RPC, Format: h.ActiveFormat,
-		Handler: peerHandler{h}, Logger: h.logger,
+		MetaShard: metaShard, Handler: peerHandler{h}, Logger: h.logger,
 	})
 }
 

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"sync/atomic"
+	"time"
 
 	"writ/internal/base/fault"
 	"writ/internal/base/util/pause"
@@ -46,34 +48,43 @@ func (g *group) beginSending(to Server, term uint64) {
 	})
 }
 
-// sendSnapshot sends a snapshot to a follower. If the transfer fails, it returns the snapshot's size, and the
-// caller passes that size back as "refused" when it retries. The retry first asks whether the follower has
-// that much free space, to avoid copying the whole shard file in vain.
+// sendSnapshot sends a snapshot to a follower, and continues even if the leader changes. It first asks whether the
+// follower would accept one, to avoid copying the whole shard file in vain. If the transfer fails, it returns the
+// snapshot's size, and the caller passes that size back as "refused", so that the retry asks for that much space.
 func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, error) {
 	ctx, cancel := context.WithCancel(g.ctx)
 	defer cancel()
-	go func() { // stop when the term changes, because the next leader sends its own snapshot
-		g.awaitRole(ctx, func(r consensus.Role) bool { return r.Term != term })
-		cancel()
-	}()
 	o := transport.Offer{Shard: g.key.Shard, Epoch: g.key.Epoch, LeaderTerm: term, From: g.self, To: to}
-	if refused > 0 {
-		question := o
-		question.Head.Size = refused
-		if err := g.host.transport.Ask(ctx, question); err != nil {
-			return refused, err
-		}
+	o.Head.Size = refused
+	if err := g.host.transport.Ask(ctx, o); err != nil {
+		return refused, err
 	}
 	header, content, err := g.machine.snapshot()
 	if err != nil {
 		return 0, err
 	}
 	defer content.Close()
+	if g.view().Term != term {
+		return 0, nil // the snapshot may have been taken in a later term; see consensus.Core.Offer
+	}
 	o.Head = header
-	if err := g.host.transport.SendSnapshot(ctx, to, o, content); err != nil {
+	for _, voter := range g.members.Load().Without(g.self).Without(to).Voters {
+		go g.keepLogOn(ctx, voter, header.Index)
+	}
+	if err := g.host.transport.SendSnapshot(ctx, to, o, io.TeeReader(content, g.pacedWriter())); err != nil {
 		return header.Size, err
 	}
 	return 0, nil
+}
+
+// keepLogOn makes another voter keep the entries after a snapshot until the context ends. If that voter became the
+// leader without them, the snapshot's receiver would need a second one.
+func (g *group) keepLogOn(ctx context.Context, voter Server, index uint64) {
+	ctx, cancel := context.WithTimeout(ctx, maxPin)
+	defer cancel()
+	for wait := time.Duration(0); pause.For(ctx, wait); wait = pinAfter / 3 {
+		_ = g.host.transport.Ask(ctx, transport.Offer{Shard: g.key.Shard, Epoch: g.key.Epoch, From: g.self, To: voter, KeepFrom: index}) // at worst, a second snapshot is needed
+	}
 }
 
 // ReceiveSnapshot implements transport.Handler. It passes the snapshot to the group that it is meant for.
@@ -100,7 +111,16 @@ func (p peerHandler) ReceiveSnapshot(o *transport.Incoming) error {
 // receive stores an incoming snapshot, verifies it and offers it to the Raft core. The replica keeps voting
 // during the transfer.
 func (g *group) receive(o *transport.Incoming) (err error) {
-	on := &reception{size: o.Head.Size}
+	switch running := g.receiving.Load(); {
+	case o.KeepFrom > 0:
+		g.log.PinForPeer(o.KeepFrom, time.Now().Add(pinAfter))
+		return nil
+	case running != nil && running.from != o.From:
+		return fmt.Errorf("a snapshot from the former leader %s is still arriving", running.from.Node)
+	case o.DryRun && o.Head.Size == 0:
+		return nil
+	}
+	on := &reception{from: o.From, size: o.Head.Size}
 	if g.key.Shard != metaShard { // reserve no space for the meta state: it is small, and a node with a full disk needs it too
 		on.reserved, err = g.host.diskSpace.reserve(on.size)
 		g.lowSpace.note(g.logger, err)
@@ -121,7 +141,7 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 		g.receiving.CompareAndSwap(on, nil)
 		err = errors.Join(err, removeIfThere(path))
 	}()
-	err = o.Accept(on)
+	err = o.Accept(io.MultiWriter(on, g.pacedWriter()))
 	if err = errors.Join(err, on.file.Sync(), on.file.Close()); err == nil {
 		err = g.machine.verify(path, o.Head)
 	}
@@ -131,6 +151,9 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 	if err != nil {
 		return err
 	}
+	election, cancel := context.WithTimeout(g.ctx, g.timing.RPC) // a former leader's snapshot is refused during an election
+	defer cancel()
+	g.awaitRole(election, func(r consensus.Role) bool { return r.Term <= o.LeaderTerm || r.Leader.Node != "" })
 	return g.await(g.ctx, g.ask(func(c *consensus.Core, r *request) {
 		if !c.Offer(o.From, o.LeaderTerm, o.Head.Snapshot, &received{o.Head.Snapshot, path, r}) {
 			answer(r, nil, nil)
@@ -140,6 +163,7 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 
 // reception is a snapshot that is coming in.
 type reception struct {
+	from     Server
 	file     *os.File
 	reserved *reservation // nil in the meta group
 	size     int64

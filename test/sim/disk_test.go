@@ -51,8 +51,8 @@ func (d *disk) lose(dice *rand.Rand) (torn bool) {
 	return torn
 }
 
-func (d *disk) read(from, to uint64, _ int) ([]consensus.Entry, error) {
-	return d.current.entries[from-d.current.entries[0].Index:][:min(to-from, 16)], nil
+func (d *disk) read(from, to uint64) []consensus.Entry {
+	return slices.DeleteFunc(slices.Clone(d.current.entries), func(e consensus.Entry) bool { return e.Index < from || e.Index >= min(to, from+16) })
 }
 
 // powerCut is a shard file that a power cut has met while it was flushed: bbolt

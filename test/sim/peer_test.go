@@ -104,7 +104,7 @@ func (p *peer) open() (healthy bool) {
 		p.disk.change(func(s *logState) { s.entries = nil })
 		p.disk.sync(1)
 	}
-	p.core = consensus.New(consensus.Config{Self: p.self(), Stored: stored, Read: p.disk.read, Seed: p.dice.Uint64()})
+	p.core = consensus.New(consensus.Config{Self: p.self(), Stored: stored, Seed: p.dice.Uint64()})
 	return true
 }
 
@@ -170,6 +170,14 @@ func (p *peer) drive() {
 			p.world.tell("uncommitted entries overwritten", int(log[len(log)-1].Index+1-w.Entries[0].Index))
 		}
 		p.durably(func(s *logState) { s.write(w) }, p.core.Written)
+	}
+	for _, f := range out.Fetch {
+		entries := p.disk.read(f.From, f.To)
+		p.after(p.chance(time.Millisecond), func() {
+			if err := p.core.Fetched(f, entries, nil); err != nil {
+				p.fail("%v", err)
+			}
+		})
 	}
 	p.committed = append(p.committed, out.Apply...)
 	p.lag()

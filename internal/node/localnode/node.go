@@ -43,6 +43,7 @@ type Node struct {
 
 	inner    atomic.Pointer[Parts]
 	stopping atomic.Bool
+	wasReady readyHistory
 	stores   atomic.Int64 // the number of stores at the last MeasureMemory
 }
 

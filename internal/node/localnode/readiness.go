@@ -12,11 +12,11 @@ import (
 	"writ/sharding/cluster"
 )
 
-// AllLed reports whether every shard has a known leader, and this node executes calls in each shard that it
+// AllLed reports whether every group has a known leader, and this node executes calls in each shard that it
 // leads.
 func (n *Node) AllLed() bool {
 	p := n.Parts()
-	if p == nil {
+	if p == nil || p.Meta.Leader() == "" {
 		return false
 	}
 	for _, shard := range n.Table.Map().Shards() {
@@ -32,22 +32,35 @@ func (n *Node) AllLed() bool {
 }
 
 // Readiness says whether the node is ready, and if not why.
-func (n *Node) Readiness() Readiness {
-	r := n.unready()
+func (n *Node) Readiness() (r Readiness) {
+	n.wasReady.mu.Lock()
+	defer n.wasReady.mu.Unlock()
+	defer func() { n.wasReady.node = r.Ready }()
+	p := n.Parts()
+	if p == nil {
+		return n.unready(nil, nil)
+	}
+	// Read the placements after the meta group's status, so that they are at least as new.
+	meta := n.metaReason(p)
+	placed := n.Placements(p.Meta.State())
+	r = n.unready(p, placed)
+	if meta != "" {
+		r.Reasons["meta"] = meta
+	}
+	moving := n.excuseRoutine(p, placed, &r)
 	if len(r.Reasons) > 0 {
 		return r
 	}
 	// Stay ready if the only problem is shards that have lost their majority. Such a shard is down on every
 	// node, so a load balancer would otherwise drop all nodes, although they still serve the other shards.
-	p, lost := n.Parts(), 0
-	placed := n.Placements(p.Meta.State())
+	lost := 0
 	for _, place := range placed {
 		if r.Shards[place.GetShard()] != "" && n.lostMajority(p, place) {
 			r.Shards[place.GetShard()] = "no leader is known: a majority of the shard's voters is down"
 			lost++
 		}
 	}
-	r.Ready = len(r.Shards) == lost && lost < len(placed)
+	r.Ready = len(r.Shards) <= lost+moving && lost < len(placed)
 	return r
 }
 
@@ -81,7 +94,7 @@ func (n *Node) lostMajority(p *Parts, place *nodev1.ShardPlacement) bool {
 }
 
 // unready collects the reasons why the node or its shards are not ready.
-func (n *Node) unready() Readiness {
+func (n *Node) unready(p *Parts, placed []*nodev1.ShardPlacement) Readiness {
 	r := Readiness{Node: n.ID, Reasons: map[string]string{}, Shards: map[uint32]string{}}
 	if n.Stopping() {
 		r.Reasons["node"] = "stopping"
@@ -92,7 +105,6 @@ func (n *Node) unready() Readiness {
 	if reason := n.splitBrain(); reason != "" {
 		r.Reasons["cluster"] = reason
 	}
-	p := n.Parts()
 	if reason := n.Gossip.CutOff(n.needed(p)); reason != "" {
 		r.Reasons["gossip"] = reason
 	}
@@ -107,15 +119,9 @@ func (n *Node) unready() Readiness {
 		}
 		return r
 	}
-	if ok, reason := p.Meta.Ready(); !ok {
-		r.Reasons["meta"] = reason
-	} else if voters, learners := p.Meta.Members(); awaitsVote(n.ID, ServerNodes(voters), ServerNodes(learners)) {
-		r.Reasons["meta"] = "learner: it has caught up and has no vote yet"
-	}
 	if reason := p.Agent.Refused(); reason != "" {
 		r.Reasons["registry"] = reason
 	}
-	placed := n.Placements(p.Meta.State())
 	if len(placed) == 0 {
 		r.Reasons["placement"] = "no shards are placed yet"
 		if state := p.Agent.State(); state != "" {
@@ -131,6 +137,15 @@ func (n *Node) unready() Readiness {
 		}
 	}
 	return r
+}
+
+// metaReason returns why this node's replica of the meta group is not ready, or "".
+func (n *Node) metaReason(p *Parts) string {
+	ok, reason := p.Meta.Ready()
+	if voters, learners := p.Meta.Members(); ok && awaitsVote(n.ID, ServerNodes(voters), ServerNodes(learners)) {
+		return "learner: it has caught up and has no vote yet"
+	}
+	return reason
 }
 
 // awaitsVote reports whether a node is a learner in a meta group with fewer than three voters. Such a group
@@ -203,7 +218,7 @@ func (n *Node) shardReason(p *Parts, place *nodev1.ShardPlacement) string {
 }
 
 // Readiness lists why a node, and each shard on it, is not ready. A node that is ready may
-// still list shards that have lost their majority.
+// still list shards that have lost their majority, or that are moving to or from it.
 type Readiness struct {
 	Ready   bool
 	Node    string

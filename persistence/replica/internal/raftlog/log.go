@@ -35,7 +35,10 @@ type Log struct {
 	// It applies until pinnedUntil.
 	pinned      uint64
 	pinnedUntil time.Time
-	kept        map[string]Hold // the entries that each backup still needs, by the name of the holder
+	// peerPinned and peerPinnedUntil are the same for a snapshot that another replica is sending.
+	peerPinned      uint64
+	peerPinnedUntil time.Time
+	kept            map[string]Hold // the entries that each backup still needs, by the name of the holder
 
 	saving sync.Mutex        // serializes SaveHolds, and guards saved
 	saved  map[string]uint64 // the stored value of stableHolds
@@ -135,9 +138,7 @@ func (l *Log) Load(at consensus.Snapshot) (*consensus.Stored, error) {
 	return stored, nil
 }
 
-// Read returns the entries in [from, to), and stops early once they reach the given size. It implements
-// consensus.Config.Read. If an entry of the meta group's log is missing, Read fails the [Store] that all of
-// the node's replicas share.
+// Read returns the entries in [from, to), and stops early once they reach the given size.
 func (l *Log) Read(from, to uint64, bytes int) (entries []consensus.Entry, err error) {
 	err = syncutil.Isolate(func() error {
 		return l.Scan(from, to, func(e consensus.Entry) bool {
@@ -146,9 +147,6 @@ func (l *Log) Read(from, to uint64, bytes int) (entries []consensus.Entry, err e
 			return bytes > 0
 		})
 	})
-	if _, corrupt := QuarantineReason(err); corrupt && l.key.Shard == MetaShard {
-		l.node.Fail(fmt.Errorf("meta group: %w: %w", ErrCorrupt, err))
-	}
 	return entries, err
 }
 

@@ -34,6 +34,9 @@ func (l *Log) FirstNeeded(keep, floor uint64) uint64 {
 	if l.pinned > 0 && time.Now().Before(l.pinnedUntil) {
 		index = min(index, l.pinned)
 	}
+	if time.Now().Before(l.peerPinnedUntil) {
+		index = min(index, l.peerPinned)
+	}
 	return l.firstHeld(index)
 }
 
@@ -50,6 +53,16 @@ func (l *Log) Pin(index uint64, until time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.pinned, l.pinnedUntil = index, until
+}
+
+// PinForPeer is like Pin, for a snapshot that another replica is sending. It does not replace a lower pin that is
+// still in force.
+func (l *Log) PinForPeer(index uint64, until time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if index <= l.peerPinned || time.Now().After(l.peerPinnedUntil) {
+		l.peerPinned, l.peerPinnedUntil = index, until
+	}
 }
 
 // logSizes tracks approximately how many bytes of a log follow a given index.

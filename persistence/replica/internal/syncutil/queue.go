@@ -26,15 +26,19 @@ func (q *Queue[T]) Put(items ...T) {
 	}
 }
 
+// Take removes and returns all queued items, without waiting.
+func (q *Queue[T]) Take() (items []T) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	items, q.items = q.items, nil
+	return items
+}
+
 // Batches repeatedly yields all queued items, until the context ends.
 func (q *Queue[T]) Batches(ctx context.Context) func(yield func([]T) bool) {
 	return func(yield func([]T) bool) {
 		for ctx.Err() == nil {
-			q.mu.Lock()
-			items := q.items
-			q.items = nil
-			q.mu.Unlock()
-			if len(items) > 0 && !yield(items) {
+			if items := q.Take(); len(items) > 0 && !yield(items) {
 				return
 			}
 			select {

@@ -80,7 +80,7 @@ func readPacket(r io.Reader, into *bytes.Buffer) error {
 
 type route struct {
 	node, incarnation string
-	appends           bool
+	appends, meta     bool
 }
 
 // Send queues messages for their nodes. It never blocks.
@@ -88,7 +88,7 @@ func (t *Transport) Send(messages []Envelope) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, m := range messages {
-		to := route{m.To.Node, m.To.Incarnation, m.Appends()}
+		to := route{m.To.Node, m.To.Incarnation, m.Appends(), m.Appends() && m.Shard == t.config.MetaShard}
 		q := t.outgoing[to]
 		if q == nil {
 			q = syncutil.NewQueue[Envelope]()
@@ -121,7 +121,7 @@ func (t *Transport) carry(to route, q *syncutil.Queue[Envelope]) {
 	}()
 	kept := make([]byte, 0, 2*chunkBytes)
 	preamble := t.config.Handler.Preamble(peer)
-	for messages := range q.Batches(ctx) {
+	write := func(messages []Envelope) error {
 		b := kept
 		if first, ok := preamble(); ok {
 			b = appendPacket(b, first.encode)
@@ -130,10 +130,21 @@ func (t *Transport) carry(to route, q *syncutil.Queue[Envelope]) {
 			b = appendPacket(b, m.encode)
 			if len(b) >= chunkBytes || i == len(messages)-1 {
 				if _, err := conn.Write(b); err != nil {
-					return
+					return err
 				}
 				b = kept
 			}
+		}
+		return nil
+	}
+	var waiting backlog
+	for messages := range q.Batches(ctx) {
+		waiting.messages = messages
+		for len(waiting.messages) > 0 {
+			if write(waiting.next()) != nil {
+				return
+			}
+			waiting.messages = append(waiting.messages, q.Take()...)
 		}
 	}
 }

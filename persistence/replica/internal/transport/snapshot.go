@@ -39,6 +39,8 @@ type Offer struct {
 	// receiver of an older version ignores the field. It answers as for a real offer, and then finds the
 	// connection closed.
 	DryRun bool `json:",omitempty"`
+	// KeepFrom is set in a dry run for a third replica, and asks it to keep its log from this index on.
+	KeepFrom uint64 `json:",omitempty"`
 }
 
 // Ask sends an offer as a dry run, to find out whether the receiver would accept a snapshot of that size. If

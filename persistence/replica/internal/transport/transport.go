@@ -26,6 +26,8 @@ type Config struct {
 	// IdleTimeout is how long a connection may go without data from the peer. It also limits each write,
 	// which is at most chunkBytes long.
 	IdleTimeout time.Duration
+	// MetaShard is the shard number of the meta group.
+	MetaShard uint32
 	// Format returns the cluster's active format.
 	Format  func() uint32
 	Handler Handler
@@ -52,8 +54,9 @@ type Handler interface {
 
 // Transport connects the Raft groups of one node with those of the others. It is safe for concurrent use.
 //
-// It opens two connections to each peer: one for entries and one for everything else, so that no heartbeat or
-// vote waits behind megabytes. Messages that are queued when a connection ends are lost, and Raft resends them.
+// It opens up to three connections to each peer: one for the shards' entries, one for the meta group's, and one for
+// everything else, so that no heartbeat, vote or change of placement waits behind megabytes.
+// Messages that are queued when a connection ends are lost, and Raft resends them.
 type Transport struct {
 	ctx    context.Context //nolint:containedctx // the transport's lifetime
 	config Config
