@@ -115,12 +115,12 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 	case o.KeepFrom > 0:
 		g.log.PinForPeer(o.KeepFrom, time.Now().Add(pinAfter))
 		return nil
-	case running != nil && running.from != o.From:
+	case running != nil && running.from != o.From && running.progresses(g.timing.RPC/2):
 		return fmt.Errorf("a snapshot from the former leader %s is still arriving", running.from.Node)
 	case o.DryRun && o.Head.Size == 0:
 		return nil
 	}
-	on := &reception{from: o.From, size: o.Head.Size}
+	on := &reception{from: o.From, began: time.Now(), size: o.Head.Size}
 	if g.key.Shard != metaShard { // reserve no space for the meta state: it is small, and a node with a full disk needs it too
 		on.reserved, err = g.host.diskSpace.reserve(on.size)
 		g.lowSpace.note(g.logger, err)
@@ -168,11 +168,19 @@ type reception struct {
 	reserved *reservation // nil in the meta group
 	size     int64
 	got      atomic.Int64
+	began    time.Time
+	lastData atomic.Int64 // in nanoseconds since began
+}
+
+// progresses reports whether the snapshot is complete, or data has arrived within the given time.
+func (r *reception) progresses(within time.Duration) bool {
+	return r.got.Load() == r.size || time.Since(r.began)-time.Duration(r.lastData.Load()) < within
 }
 
 // Write implements io.Writer.
 func (r *reception) Write(b []byte) (int, error) {
 	r.got.Add(int64(len(b)))
+	r.lastData.Store(int64(time.Since(r.began)))
 	if r.reserved != nil {
 		r.reserved.use(int64(len(b)))
 		if err := fault.Point(fault.Receive); err != nil {

@@ -116,6 +116,19 @@ func (s *Seat) Unplug() error { return s.lan.hub.run("ip", "link", "set", s.port
 // Plug puts it back.
 func (s *Seat) Plug() error { return s.lan.hub.run("ip", "link", "set", s.port, "master", "hub") }
 
+// Limit limits both directions of the seat's cable to a rate in kbit/s, with a queue of 50 ms. A rate of 0 removes
+// the limit.
+func (s *Seat) Limit(kbit int) error {
+	queue := "pfifo"
+	if kbit > 0 {
+		queue = fmt.Sprintf("tbf rate %dkbit burst 32kb latency 50ms", kbit)
+	}
+	command := func(device string) []string {
+		return strings.Fields("tc qdisc replace dev " + device + " root " + queue)
+	}
+	return errors.Join(s.lan.hub.run(command(s.port)...), s.space.run(command("eth0")...))
+}
+
 // Close removes the network; what still runs in it is cut off.
 func (l *LAN) Close() error {
 	l.mu.Lock()

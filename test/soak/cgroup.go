@@ -11,6 +11,9 @@ import (
 // cpuPeriod is the period of a CPU limit in µs, as in Kubernetes.
 const cpuPeriod = 100_000
 
+// leastCores is the lowest limit that the kernel accepts.
+const leastCores = 0.01
+
 // cpuGroup is a cgroup that limits the CPU time of its processes. Within that limit they take precedence over the
 // rest of the machine, so that other work disturbs a measurement less.
 type cpuGroup struct {

@@ -30,7 +30,7 @@ type options struct {
 	entities, keys, churn int
 	transfers, expiring   int
 	nodes                 int
-	scale                 float64
+	scale, offered        float64
 	seed, seeds           uint64
 	mixed                 time.Duration
 	duration, brief       time.Duration
@@ -46,7 +46,7 @@ type row struct {
 }
 
 func rows() []row {
-	return []row{
+	return append([]row{
 		{"steady", "one node in a container, -duration of load, then SIGKILL and a restart", steady},
 		{"keys", "the same, starting with -keys remembered keys; compared with the last run of steady", manyKeys},
 		{"restart", "2,000,000 remembered keys, -brief of load, SIGKILL and a restart", restart},
@@ -75,12 +75,15 @@ func rows() []row {
 		{"behind-events", "reads and commands behind 14,000 events for their entity, and behind 6,000 for their Python worker", behindEvents},
 		{"idle", "CPU time of three nodes with 256 shards and no clients, over a third of -brief", idle},
 		{"restore", "a restore of a tenth of -restore-mb and of all of it, until three nodes have every shard", restoreTimes},
-	}
+	}, slowRows()...)
 }
 
 func main() {
 	log.SetFlags(log.Ltime)
 	if os.Getenv(churnNodeEnv) != "" {
+		if err := slowDownThisNode(); err != nil {
+			log.Fatal(err)
+		}
 		serveChurn()
 		return
 	}
@@ -101,6 +104,7 @@ func main() {
 	flag.IntVar(&o.transfers, "transfers", 400_000, "transfers in each round of the row transfers")
 	flag.IntVar(&o.expiring, "expiring", 450_000, "keys that expire in the row expiry")
 	flag.IntVar(&o.nodes, "nodes", 1, "nodes in the rows from broadcast to sizing, each in a container of at most 512 MiB")
+	flag.Float64Var(&o.offered, "offered", 150, "commands per second that eight clients offer in the rows slow-disk, slow-cpu and slow-link")
 	flag.Float64Var(&o.scale, "scale", 1, "a factor for the number of entities and events in those rows")
 	flag.Uint64Var(&o.seed, "seed", 1, "the first seed of the rows generated and trouble")
 	flag.Uint64Var(&o.seeds, "seeds", 20, "seeds that each of those rows runs")

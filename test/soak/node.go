@@ -17,6 +17,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"writ/test/chaos"
 )
 
 // node is a node with default flags, in a container if there is a memory limit.
@@ -31,6 +33,9 @@ type node struct {
 	auditWait time.Duration
 	// started, if set, is called with each new process.
 	started func(pid int) error
+	// seat, if set, is the node's network namespace.
+	seat *chaos.Seat
+	lan  *chaos.LAN // closed after the experiment, if set
 
 	cmd    *exec.Cmd
 	exited chan struct{}
@@ -67,6 +72,9 @@ func withNode(ctx context.Context, o options, experiment func(*node) ([]result, 
 		err = fmt.Errorf("%w\n%s", errors.Join(err, n.alive()), said[max(0, len(said)-3000):])
 	}
 	n.stop(ctx, syscall.SIGKILL)
+	if n.lan != nil {
+		err = errors.Join(err, n.lan.Close())
+	}
 	return results, err
 }
 
@@ -94,7 +102,13 @@ const (
 	nodePorts
 )
 
-func (n *node) address(port int) string { return "127.0.0.1:" + strconv.Itoa(n.port+port) }
+func (n *node) address(port int) string {
+	host := "127.0.0.1"
+	if n.seat != nil {
+		host = n.seat.IP
+	}
+	return host + ":" + strconv.Itoa(n.port+port)
+}
 
 func addresses(nodes []*node, port int) string {
 	return list(nodes, func(n *node) string { return n.address(port) })
@@ -111,7 +125,7 @@ func list(nodes []*node, of func(*node) string) string {
 // start returns when the node is ready, and says how long that took.
 func (n *node) start(ctx context.Context) (time.Duration, error) {
 	// If another node had the port, it would answer in place of this one, and would get the load.
-	free, err := net.Listen("tcp", n.address(httpPort))
+	free, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", n.port+httpPort))
 	if err != nil {
 		return 0, fmt.Errorf("%w: choose other ports with -port", err)
 	}
@@ -120,6 +134,9 @@ func (n *node) start(ctx context.Context) (time.Duration, error) {
 		n.writ, "serve", "--cluster", "soak", "--id", n.id, "--initial-nodes", list(n.cluster, func(n *node) string { return n.id }), "--dir", n.dataDir(),
 		"--grpc", n.address(grpcPort), "--http", n.address(httpPort), "--gossip", n.address(gossipPort), "--raft", n.address(raftPort),
 	}, n.flags...)
+	if n.seat != nil {
+		args = append(n.seat.Enter(), args...)
+	}
 	if n.contained() {
 		limit := strconv.Itoa(n.memoryMB) + "m"
 		run := []string{

@@ -31,14 +31,14 @@ type trigger struct {
 }
 
 func triggers() []trigger {
-	return []trigger{
+	return append([]trigger{
 		{name: "spike", run: spikeLoad, onlyLoad: true},
 		{name: "cpu-shortage", run: shortenCPU},
 		{name: "pause", run: pauseNodes},
 		{name: "cold-restart", run: restartNodes},
 		{name: "broadcast", run: broadcastEvents, onlyLoad: true},
 		{name: "slow-handler", run: slowHandlers, onlyLoad: true},
-	}
+	}, slowTriggers()...)
 }
 
 func oneOf[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
@@ -100,7 +100,6 @@ func victims(random *rand.Rand) []int {
 }
 
 func shortenCPU(ctx context.Context, c *loadedCluster, random *rand.Rand, duration time.Duration) (err error) {
-	const leastCores = 0.01 // the kernel accepts no lower limit
 	for _, i := range victims(random) {
 		err = errors.Join(err, c.groups[i].limit(max(leastCores, c.cpu/oneOf(random, 3.0, 6))))
 	}

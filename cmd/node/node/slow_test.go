@@ -80,12 +80,15 @@ func TestNodeWithASaturatedLink(t *testing.T) {
 			c.settle()
 			cl, admin := c.client(), c.admin()
 			status := func() *nodev1.StatusResponse {
-				s, err := admin.Status(t.Context(), &nodev1.StatusRequest{})
+				s, err := admin.Status(t.Context(), &nodev1.StatusRequest{Links: true})
 				noError(t, err)
 				return s
 			}
 			c.stayReady(time.Second)
 			repeat(t, 100*time.Millisecond, func(i int) {
+				if network.address.Load() == "" && i%10 > 0 {
+					return // a light load is enough for the recovery
+				}
 				id := fmt.Sprintf("%0120d", i)
 				if _, err := cl.Submit(t.Context(), "account", id, id, eur(1), client.SubmitOptions{}); err != nil && t.Context().Err() == nil {
 					t.Error(err)
