@@ -260,6 +260,7 @@ long: ## Poison rows, hot entities, timers and alerts with their full numbers, a
 sim: ## Simulated clusters under virtual time, SEEDS=100, or SEED= for one of them; WRIT_LONG=1 adds the slow tests
 	SIM_SEEDS=$(or $(SEEDS),100) SIM_SEED=$(SEED) go test -vet=off -count=1 -timeout=30m $(if $(WRIT_LONG),,-short) $(if $(SEED),-run '^TestSeeds$$') ./test/sim
 	$(if $(WRIT_LONG)$(SEEDS),SIM_SEEDS=$(SEEDS) go test -vet=off -count=1 -timeout=30m -run '^TestSeeds$$' ./persistence/consensus)
+	$(if $(WRIT_LONG),SIM_SEEDS=300 go test -vet=off -count=1 -timeout=30m -run '^TestLeadershipsComeToRest$$' ./sharding/cluster)
 
 # These tests change Go's runtime, so they need one particular release of Go.
 pinned-go     = scripts/with-pinned-go go

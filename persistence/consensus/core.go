@@ -345,6 +345,11 @@ func (c *Core) Offer(from sharding.Server, term uint64, s Snapshot, token any) (
 	return taken
 }
 
+// AwaitsSnapshot reports whether a follower that has appeared in Output.Behind still needs its snapshot.
+func (c *Core) AwaitsSnapshot(follower sharding.Server) bool {
+	return c.raft.Status().Progress[c.id(follower)].State == tracker.StateSnapshot
+}
+
 // SnapshotSent tells the Core that an attempt to send a snapshot has ended. A follower that still needs one
 // appears in Output.Behind again.
 func (c *Core) SnapshotSent(to sharding.Server) {

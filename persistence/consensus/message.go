@@ -54,6 +54,9 @@ func (m Message) Acknowledged() uint64 {
 	return m.raft.GetIndex()
 }
 
+// Rejects reports whether m is a follower's refusal of entries that do not continue its log.
+func (m Message) Rejects() bool { return m.raft.GetType() == pb.MsgAppResp && m.raft.GetReject() }
+
 // Merge returns one message that has the effect of m followed by next. That is possible if both replicate
 // entries to the same follower in the same term, and next continues where m ends. After a successful merge,
 // neither of the two original messages may be used.

@@ -71,6 +71,25 @@ func TestBacklogCountsAsLagAndDoesNotDelayTheMetaGroup(t *testing.T) {
 	})
 }
 
+func TestIdleNodeMeasuresItsDiskOnRequest(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1, nil)
+		synced := func() bool {
+			<-time.After(time.Second)
+			return c.host("a").TakeMeasurements().Sync > 0
+		}
+		c.write(0, "e", 0, "x")
+		afterWrite, idle := synced(), synced()
+		c.host("a").ProbeDisk()
+		if afterProbe := synced(); !afterWrite || idle || !afterProbe {
+			t.Errorf("a sync was measured after a write: %v, while idle: %v, after a probe: %v", afterWrite, idle, afterProbe)
+		}
+		noError(t, c.stop("a"))
+		c.startAll(1)
+		c.write(0, "e", 1, "y")
+	})
+}
+
 func TestSnapshotOutlivesItsLeader(t *testing.T) {
 	virtual.Test(t, func(t *testing.T) {
 		c, link := throttledThree(t)

@@ -67,7 +67,11 @@ func (r roundTrips) sent(shard uint32, m consensus.Message, now time.Time) {
 // received records a round trip if the message acknowledges the entry that is being timed for the node that
 // the message came from.
 func (r roundTrips) received(shard uint32, m consensus.Message) {
-	if t := r[m.From.Node]; t != nil && t.index != 0 && t.shard == shard && m.Acknowledged() >= t.index {
+	switch t := r[m.From.Node]; {
+	case t == nil || t.index == 0 || t.shard != shard:
+	case m.Rejects():
+		t.index = 0 // no acknowledgement will come, however fast the node is
+	case m.Acknowledged() >= t.index:
 		now := time.Now()
 		took := max(1, now.Sub(t.sent))
 		t.shortest = min(cmp.Or(t.shortest, maxDistance), took)

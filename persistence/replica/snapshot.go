@@ -59,6 +59,13 @@ func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, erro
 	if err := g.host.transport.Ask(ctx, o); err != nil {
 		return refused, err
 	}
+	var needed bool // the follower may just have installed a former leader's snapshot
+	if err := g.await(ctx, g.ask(func(c *consensus.Core, r *request) {
+		needed = c.AwaitsSnapshot(to)
+		answer(r, nil, nil)
+	})); err != nil || !needed {
+		return 0, err
+	}
 	header, content, err := g.machine.snapshot()
 	if err != nil {
 		return 0, err

@@ -17,7 +17,7 @@ import (
 // in doubt. The shard serves commands meanwhile.
 
 const (
-	// These are the times after which running calls are interrupted: by a node that is unfit to lead, and by a drain
+	// These are the times after which running calls are interrupted: by a node that is slow or unfit, and by a drain
 	// or a split. Balancing never interrupts a call.
 	urgentPatience  = 5 * time.Second
 	plannedPatience = 10 * time.Minute
@@ -141,7 +141,7 @@ func (p *Parts) mustInterrupt(waited time.Duration) bool {
 	switch unfit, _ := p.unfitToLead(); {
 	case unfit == stateStopping: // the stop has its own limit
 		return false
-	case unfit != "":
+	case unfit != "" || p.node.Slowness.Status().HandsOver:
 		return waited >= urgentPatience
 	}
 	return waited >= plannedPatience && p.Meta.State().GetNodes()[p.node.ID].GetState() != nodev1.NodeEntry_ACTIVE
