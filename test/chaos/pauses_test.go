@@ -31,7 +31,7 @@ type disturbance struct {
 // Each node in turn is killed, falls silent, is restarted and is drained, while a Go client calls every shard.
 func TestProcessPauses(t *testing.T) {
 	alone(t)
-	r, n := prepareLAN(t, ProcessConfig{})
+	r, n := prepareLAN(t, ProcessConfig{Args: []string{"--keep-leading-when-slow"}}) // or a node that keeps freezing would lead nothing
 	r.up(n.Nodes()...)
 	accounts := onePerShard(r.deposits(within(t, time.Minute), "probe-", 64))
 	stop := func(node string) error {

@@ -58,7 +58,7 @@ func Shards(cluster *nodev1.StatusResponse, g *writv1.Guarantee) (shards []Shard
 // findings returns the problems that make a shard unhealthy, for display.
 func findings(g *writv1.Guarantee, shard uint32) (found []string) {
 	for _, p := range g.GetProblems() {
-		if of, ok := problem.Shard(p); ok && of == shard && (p.GetCode() == problem.ReplicaFailed || p.GetCode() == problem.AuditFinding) {
+		if of, ok := problem.Shard(p); ok && of == shard && slices.Contains([]string{problem.ReplicaFailed, problem.ReplicaBehind, problem.AuditFinding}, p.GetCode()) {
 			found = append(found, problem.Text(p))
 		}
 	}
