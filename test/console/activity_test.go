@@ -16,7 +16,7 @@ func TestActivityAndNetwork(t *testing.T) {
 	b.see("Each node takes a sample")
 
 	// Each plot gets a line above zero for n1, which takes the commands, or for a leader.
-	const plotted = `() => ["Throughput", "Median latency", "99th percentile latency", "Event backlog", "Memory"].every((title) =>
+	const plotted = `() => ["Throughput", "Median latency", "99th percentile latency", "Event backlog", "Sync time", "Memory"].every((title) =>
 		[...document.querySelectorAll(".plot")].some((plot) => plot.querySelector("strong").textContent === title &&
 			[...plot.querySelectorAll("path:not(.grid)")].some((path) => path.getBBox().width > 0 && path.getBBox().y < 100)))`
 	for i := 0; i < 2000 && !b.page.MustEval(plotted).Bool(); i++ {
@@ -24,6 +24,10 @@ func TestActivityAndNetwork(t *testing.T) {
 	}
 	b.await(plotted)
 	b.look("activity", "Throughput", "Failed commands", "5 minutes ago", "n3")
+
+	b.press("Overview")
+	b.look("overview-plots", "Last 15 minutes", "Throughput", "Refusals", "Event delay", "Sync time", "Replica lag")
+	b.holds("each plot has a line", `document.querySelectorAll(".plot .series0[d^=M]").length === 6`)
 
 	b.press("Network")
 	b.look("network", "To n3", "direct", "No link between live nodes is broken")

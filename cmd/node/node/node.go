@@ -136,7 +136,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.watchGossip(ctx) })
 	n.wg.Go(func() { n.spreadRoutes(ctx) })
 	n.wg.Go(func() { n.local.Mesh.Run(ctx) })
-	n.wg.Go(func() { n.metrics.History().Run(ctx, n.local.Backlog) })
+	n.wg.Go(func() { n.metrics.History().Run(ctx, n.gauges) })
 	n.wg.Go(func() { n.check(n.form(ctx)) })
 	n.wg.Go(func() { n.syncHealth(ctx) })
 	n.wg.Go(func() { n.watcher.Run(ctx, n.checkStart) })

@@ -90,6 +90,12 @@ func (n *Node) openAdmin() {
 	})
 }
 
+// gauges reads the values that the console plots.
+func (n *Node) gauges() telemetry.Gauges {
+	speed := n.local.Slowness.Status()
+	return telemetry.Gauges{Backlog: n.local.Backlog(), EventDelay: n.watcher.Survey().EventDelay, SyncTime: speed.Sync, ReplicaLag: speed.Lag}
+}
+
 // openTenants starts the service and the metrics that report usage by tenant.
 func (n *Node) openTenants(web *admission.Connections) {
 	tenants := gateway.NewTenantService(gateway.TenantConfig{

@@ -26,8 +26,10 @@ const (
 type Survey struct {
 	// OldestEvents holds, for each shard, when its oldest undelivered event was accepted.
 	OldestEvents map[uint32]time.Time
-	Timers       map[uint32]TimerCounts
-	problems     []*writv1.Problem
+	// EventDelay is the age of the oldest of those events at the time of the survey.
+	EventDelay time.Duration
+	Timers     map[uint32]TimerCounts
+	problems   []*writv1.Problem
 }
 
 // ParkedLanes counts the parked lanes to a sink: those at a call of unknown outcome, and the others.
@@ -63,6 +65,9 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 		began, now, next := time.Now(), w.node.Clocks.ClusterTime(), map[uint32]*timerScan{}
 		for shard, store := range stores {
 			s.problems = append(s.problems, laneProblems(p, shard, store, s.OldestEvents[shard], now)...)
+			if at := s.OldestEvents[shard]; !at.IsZero() {
+				s.EventDelay = max(s.EventDelay, now.Sub(at))
+			}
 			scan := cmp.Or(scans[shard], &timerScan{shard: shard})
 			if scan.advance(store, now, timerScanBudget/time.Duration(len(stores))) == nil { // the store reports its own errors
 				next[shard], s.Timers[shard] = scan, scan.counts()

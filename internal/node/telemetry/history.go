@@ -25,8 +25,10 @@ const (
 // History keeps one hour of samples in memory, so that the console can plot them without
 // Prometheus. It is safe for concurrent use.
 type History struct {
-	// These fields count the commands since the last sample: all commands by latency bucket, and the failed
-	// ones in total.
+	// These fields count the commands since the last sample: those that were refused because of overload, all
+	// others by latency bucket, and the failed ones among the latter. Refusals are quick, so they would make an
+	// overloaded node look fast.
+	refused   atomic.Uint64
 	latencies [latencyBuckets]atomic.Uint64
 	failed    atomic.Uint64
 
@@ -38,11 +40,23 @@ type History struct {
 type sample struct {
 	at                         time.Time
 	commands, failed, p50, p99 float32
-	backlog, memory            uint64
+	refused                    float32
+	memory                     uint64
+	Gauges
+}
+
+// Gauges holds the values that a sample reads from other parts of the node. nodev1.Sample defines them.
+type Gauges struct {
+	Backlog                          uint64
+	EventDelay, SyncTime, ReplicaLag time.Duration
 }
 
 // command counts one answer to a client's command.
-func (h *History) command(took time.Duration, failed bool) {
+func (h *History) command(took time.Duration, refused, failed bool) {
+	if refused {
+		h.refused.Add(1)
+		return
+	}
 	bucket := math.Log2(float64(max(took, minLatency))/float64(minLatency)) * bucketsPerDoubling
 	h.latencies[min(int(bucket), latencyBuckets-1)].Add(1)
 	if failed {
@@ -50,9 +64,8 @@ func (h *History) command(took time.Duration, failed bool) {
 	}
 }
 
-// Run takes samples until the context ends. The given function returns the number of events that are waiting
-// for delivery on this node.
-func (h *History) Run(ctx context.Context, backlog func() uint64) {
+// Run takes samples until the context ends.
+func (h *History) Run(ctx context.Context, read func() Gauges) {
 	ticker := time.NewTicker(sampleInterval)
 	defer ticker.Stop()
 	for last := time.Now(); ; {
@@ -62,12 +75,12 @@ func (h *History) Run(ctx context.Context, backlog func() uint64) {
 			return
 		}
 		now := time.Now()
-		h.take(now, now.Sub(last), backlog())
+		h.take(now, now.Sub(last), read())
 		last = now
 	}
 }
 
-func (h *History) take(now time.Time, interval time.Duration, backlog uint64) {
+func (h *History) take(now time.Time, interval time.Duration, gauges Gauges) {
 	var counts [latencyBuckets]uint64
 	var total uint64
 	for i := range counts {
@@ -75,8 +88,10 @@ func (h *History) take(now time.Time, interval time.Duration, backlog uint64) {
 		total += counts[i]
 	}
 	perSecond := func(n uint64) float32 { return float32(float64(n) / interval.Seconds()) }
+	refused := h.refused.Swap(0)
 	s := sample{
-		at: now, commands: perSecond(total), failed: perSecond(h.failed.Swap(0)), backlog: backlog, memory: memoryInUse(),
+		at: now, commands: perSecond(total + refused), failed: perSecond(h.failed.Swap(0) + refused), refused: perSecond(refused),
+		Gauges: gauges, memory: memoryInUse(),
 		p50: percentile(counts[:], total, 50), p99: percentile(counts[:], total, 99),
 	}
 	h.mu.Lock()
@@ -106,13 +121,15 @@ func memoryInUse() uint64 {
 
 // Samples returns the samples of the last hour, oldest first.
 func (h *History) Samples() (all []*nodev1.Sample) {
+	seconds := func(d time.Duration) *float32 { return new(float32(d.Seconds())) }
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for i := max(0, h.taken-keptSamples); i < h.taken; i++ {
 		s := h.ring[i%keptSamples]
 		all = append(all, &nodev1.Sample{
 			Age: float32(time.Since(s.at).Seconds()), Commands: s.commands, Failed: s.failed,
-			LatencyP50: s.p50, LatencyP99: s.p99, Backlog: s.backlog, Memory: s.memory,
+			LatencyP50: s.p50, LatencyP99: s.p99, Backlog: s.Backlog, Memory: s.memory, Refused: new(s.refused),
+			EventDelay: seconds(s.EventDelay), SyncTime: seconds(s.SyncTime), ReplicaLag: seconds(s.ReplicaLag),
 		})
 	}
 	return all

@@ -17,9 +17,12 @@ func TestHistoryKeepsOneHour(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, taken := NewMetrics(), uint64(0)
-		go m.History().Run(t.Context(), func() uint64 { taken++; return taken })
+		go m.History().Run(t.Context(), func() Gauges { taken++; return Gauges{Backlog: taken} })
 		<-time.After(2*time.Hour + time.Second)
 
+		for range 200 {
+			m.ObserveGRPC(writv1.EntityService_Submit_FullMethodName, codes.ResourceExhausted, 0)
+		}
 		for range 96 {
 			m.ObserveGRPC(writv1.EntityService_Submit_FullMethodName, codes.OK, 2*time.Millisecond)
 		}
@@ -37,7 +40,7 @@ func TestHistoryKeepsOneHour(t *testing.T) {
 			t.Fatalf("%d samples, from %v to %v", len(all), all[0], all[len(all)-1])
 		}
 		near := func(got float32, want float64) bool { return math.Abs(float64(got)/want-1) < 0.1 }
-		if s := all[len(all)-2]; s.GetCommands() != 10 || !near(s.GetFailed(), 0.3) || !near(s.GetLatencyP50(), 0.002) || !near(s.GetLatencyP99(), 0.6) || s.GetMemory() == 0 {
+		if s := all[len(all)-2]; s.GetCommands() != 30 || s.GetRefused() != 20 || s.GetFailed() != 20.3 || !near(s.GetLatencyP50(), 0.002) || !near(s.GetLatencyP99(), 0.6) || s.GetMemory() == 0 {
 			t.Errorf("the busy interval: %v", s)
 		}
 		if s := all[len(all)-1]; s.GetCommands() != 0 || s.GetLatencyP99() != 0 {

@@ -61,7 +61,7 @@ func (r *requests) grpc(method string, code codes.Code, took time.Duration) {
 	}
 	s.total.Inc()
 	if method == writv1.EntityService_Submit_FullMethodName {
-		r.history.command(took, code == codes.Unavailable || code == codes.ResourceExhausted || code == codes.DeadlineExceeded || code == codes.Internal)
+		r.history.command(took, code == codes.ResourceExhausted, code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Internal)
 	}
 	if s.seconds != nil {
 		s.seconds.Observe(took.Seconds())
@@ -97,7 +97,7 @@ func (a *meteredResponse) count(status int) {
 	a.requests.total.WithLabelValues("http", method, strconv.Itoa(status)).Inc()
 	a.requests.seconds.WithLabelValues("http", method).Observe(time.Since(a.began).Seconds())
 	if method == "submit" {
-		a.requests.history.command(time.Since(a.began), status == http.StatusTooManyRequests || status >= http.StatusInternalServerError)
+		a.requests.history.command(time.Since(a.began), status == http.StatusTooManyRequests, status >= http.StatusInternalServerError)
 	}
 }
 

@@ -2,7 +2,8 @@
 import {get} from "./api.js";
 import {repairButton} from "./repair.js";
 import {ranges, splits} from "./splits.js";
-import {badge, capital, count, field, figure, filters, h, heading, href, link, nameOf, note, section, table, when} from "./parts.js";
+import {badge, capital, count, failure, field, figure, filters, h, heading, href, link, nameOf, note, section, table, when} from "./parts.js";
+import {overviewPlots} from "./plots.js";
 import {ago} from "./storage.js";
 
 export function concerns(list) {
@@ -29,6 +30,7 @@ export const overview = {
   live: true,
   top: () => heading("Overview"),
   async body() {
+    const plots = get("activity").then(({nodes}) => overviewPlots(nodes), (error) => failure(error.message));
     const o = await get("overview");
     return [
       o.concerns ? section("Needs attention", concerns(o.concerns)) : h("p.note.good", "Nothing needs attention."),
@@ -38,6 +40,7 @@ export const overview = {
         figure("Events waiting", link("effects", {}, o.waiting.toLocaleString("en"), o.partial && " or more")),
         figure("Last backup", link("storage", {}, ago(o.backup))),
         figure("The guarantee", o.held ? "Holds" : "Degraded")),
+      section("Last 15 minutes", await plots),
       section("Nodes", table(["Node", "State", "Zone", "Replicas", "Leads", "Build"], o.nodes.map((n) => [n.name, badge(n.state), n.zone || "none", n.replicas, count(n.leads, "shard"), h("code", n.build || "unknown")]))),
       o.definitions && section("Sinks and sources", table(["Name", "State", "Type", "Target", "Notes"], o.definitions.map((d) =>
         [d.class === "sink" ? link("effects", {to: d.name}, d.name) : link("source", {source: d.name}, d.name), badge(d.state), `${d.type} ${d.class}`, d.target, d.notes?.map((text) => h("p.quiet", text))]))),

@@ -264,13 +264,22 @@ type Sample struct {
 	// failed for a reason other than the request itself.
 	Commands float32 `protobuf:"fixed32,2,opt,name=commands,proto3" json:"commands,omitempty"`
 	Failed   float32 `protobuf:"fixed32,3,opt,name=failed,proto3" json:"failed,omitempty"`
-	// Median and 99th percentile of their latency, seconds; 0 without commands.
+	// Median and 99th percentile of the latency of those that were not refused, seconds; 0 without any.
 	LatencyP50 float32 `protobuf:"fixed32,4,opt,name=latency_p50,json=latencyP50,proto3" json:"latency_p50,omitempty"`
 	LatencyP99 float32 `protobuf:"fixed32,5,opt,name=latency_p99,json=latencyP99,proto3" json:"latency_p99,omitempty"`
 	// Events that wait in the shards which this node leads.
 	Backlog uint64 `protobuf:"varint,6,opt,name=backlog,proto3" json:"backlog,omitempty"`
 	// Bytes that the Go runtime holds, without what it has returned to the system.
-	Memory        uint64 `protobuf:"varint,7,opt,name=memory,proto3" json:"memory,omitempty"`
+	Memory uint64 `protobuf:"varint,7,opt,name=memory,proto3" json:"memory,omitempty"`
+	// How many of the failed commands per second were refused because of overload.
+	Refused *float32 `protobuf:"fixed32,8,opt,name=refused,proto3,oneof" json:"refused,omitempty"`
+	// The age in seconds of the oldest event that waits in the shards which this node leads, leaving out
+	// parked and paused lanes.
+	EventDelay *float32 `protobuf:"fixed32,9,opt,name=event_delay,json=eventDelay,proto3,oneof" json:"event_delay,omitempty"`
+	// The seconds that a sync of this node's Raft log takes.
+	SyncTime *float32 `protobuf:"fixed32,10,opt,name=sync_time,json=syncTime,proto3,oneof" json:"sync_time,omitempty"`
+	// The seconds by which this node's slowest replica is behind its leader.
+	ReplicaLag    *float32 `protobuf:"fixed32,11,opt,name=replica_lag,json=replicaLag,proto3,oneof" json:"replica_lag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -354,6 +363,34 @@ func (x *Sample) GetMemory() uint64 {
 	return 0
 }
 
+func (x *Sample) GetRefused() float32 {
+	if x != nil && x.Refused != nil {
+		return *x.Refused
+	}
+	return 0
+}
+
+func (x *Sample) GetEventDelay() float32 {
+	if x != nil && x.EventDelay != nil {
+		return *x.EventDelay
+	}
+	return 0
+}
+
+func (x *Sample) GetSyncTime() float32 {
+	if x != nil && x.SyncTime != nil {
+		return *x.SyncTime
+	}
+	return 0
+}
+
+func (x *Sample) GetReplicaLag() float32 {
+	if x != nil && x.ReplicaLag != nil {
+		return *x.ReplicaLag
+	}
+	return 0
+}
+
 var File_writ_node_v1_monitor_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_monitor_proto_rawDesc = "" +
@@ -376,7 +413,7 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\x05links\x18\x04 \x03(\v2\x12.writ.node.v1.LinkR\x05links\x12\x1c\n" +
 	"\tdisk_free\x18\x8c\x01 \x01(\x04R\bdiskFree\x12\x1e\n" +
 	"\n" +
-	"disk_total\x18\x8d\x01 \x01(\x04R\tdiskTotal\"\xc2\x01\n" +
+	"disk_total\x18\x8d\x01 \x01(\x04R\tdiskTotal\"\x89\x03\n" +
 	"\x06Sample\x12\x10\n" +
 	"\x03age\x18\x01 \x01(\x02R\x03age\x12\x1a\n" +
 	"\bcommands\x18\x02 \x01(\x02R\bcommands\x12\x16\n" +
@@ -386,7 +423,20 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\vlatency_p99\x18\x05 \x01(\x02R\n" +
 	"latencyP99\x12\x18\n" +
 	"\abacklog\x18\x06 \x01(\x04R\abacklog\x12\x16\n" +
-	"\x06memory\x18\a \x01(\x04R\x06memory2\xa8\x01\n" +
+	"\x06memory\x18\a \x01(\x04R\x06memory\x12\x1d\n" +
+	"\arefused\x18\b \x01(\x02H\x00R\arefused\x88\x01\x01\x12$\n" +
+	"\vevent_delay\x18\t \x01(\x02H\x01R\n" +
+	"eventDelay\x88\x01\x01\x12 \n" +
+	"\tsync_time\x18\n" +
+	" \x01(\x02H\x02R\bsyncTime\x88\x01\x01\x12$\n" +
+	"\vreplica_lag\x18\v \x01(\x02H\x03R\n" +
+	"replicaLag\x88\x01\x01B\n" +
+	"\n" +
+	"\b_refusedB\x0e\n" +
+	"\f_event_delayB\f\n" +
+	"\n" +
+	"_sync_timeB\x0e\n" +
+	"\f_replica_lag2\xa8\x01\n" +
 	"\x0eMonitorService\x12I\n" +
 	"\bActivity\x12\x1d.writ.node.v1.ActivityRequest\x1a\x1e.writ.node.v1.ActivityResponse\x12K\n" +
 	"\vOwnActivity\x12 .writ.node.v1.OwnActivityRequest\x1a\x1a.writ.node.v1.NodeActivityB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
@@ -433,6 +483,7 @@ func file_writ_node_v1_monitor_proto_init() {
 		return
 	}
 	file_writ_node_v1_mesh_proto_init()
+	file_writ_node_v1_monitor_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
