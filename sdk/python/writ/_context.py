@@ -175,7 +175,7 @@ class Context:
         if key is not None:
             emission["key"] = _text("the key", key)
         if deadline is not None:
-            if not isinstance(deadline, Deadline):
+            if not isinstance(deadline, (datetime, timedelta)):
                 raise TypeError(f"the deadline is a {type(deadline).__name__}: give a datetime or a timedelta")
             if not self._task.get("deadlines"):
                 raise ValueError("a deadline needs a request to a sink, and nodes of version 0.6.0 or later")

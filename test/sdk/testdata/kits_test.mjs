@@ -52,6 +52,9 @@ async function conform(w) {
   equal((await w.get(box, "b")).notes, ["paid 1 r", "declined 2 402", "timer bell"]);
   await w.call(remove, "b", {});
   equal((await w.get(box, "b")).notes, []);
+  await w.call(charge, "late", { n: 1000 });
+  await w.quiesce();
+  equal((await w.get(box, "late")).notes, ["too late"]);
 }
 
 async function main() {
@@ -79,6 +82,14 @@ async function main() {
   await rejects(runtime.close(), /in place/);
   throws(() => new World(app).call(clock, "a", {}), /depends on more/);
   throws(() => checkCalendar("0 0 * * FRI-MON"), RangeError);
+
+  // A request without a receiver expires.
+  const waiting = new World(suite.app, new Date(1000_000));
+  waiting.call(suite.charge, "a", { n: 1060 });
+  for (const notes of [[], ["too late"]]) {
+    waiting.advance(30_000);
+    equal(waiting.get(suite.box, "a").notes, notes);
+  }
 
   // A spread must not carry unknown fields into another message.
   const Bid = app.message("Bid", { n: int(1) }), Sale = app.message("Sale", { n: int(1), fee: int(3) });

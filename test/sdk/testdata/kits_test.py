@@ -4,7 +4,7 @@ import enum
 import pickle
 import unittest
 from dataclasses import dataclass, make_dataclass, replace
-from datetime import date, timedelta
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Annotated
 from uuid import UUID
@@ -98,6 +98,9 @@ def conform(t, w):
     t.assertEqual(w.get(c.box, "b").notes, ["paid 1 r", "declined 2 402", "timer bell"])
     w.call(c.remove, "b", c.Remove())
     t.assertEqual(w.get(c.box, "b"), c.Box())
+    w.call(c.charge, "late", c.Charge(1000))
+    w.quiesce()
+    t.assertEqual(w.get(c.box, "late").notes, ["too late"])
 
 
 class Kits(unittest.TestCase):
@@ -106,6 +109,13 @@ class Kits(unittest.TestCase):
         for seed in (0, 1):
             with self.subTest(seed=seed), Runtime(c.app, seed=seed) as runtime:
                 conform(self, runtime)
+
+    def test_a_request_without_a_receiver_expires(self):
+        w = World(c.app, datetime.fromtimestamp(1000, timezone.utc))
+        w.call(c.charge, "a", c.Charge(1060))
+        for notes in [], ["too late"]:
+            w.advance(timedelta(seconds=30))
+            self.assertEqual(w.get(c.box, "a").notes, notes)
 
     def test_mistakes(self):
         runtime = Runtime(app)
