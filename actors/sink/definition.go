@@ -27,6 +27,9 @@ type definition struct {
 	subscribe map[string][]string // names of events, by the kind that emits them
 	tenants   []string
 	discard   bool
+	// provisional marks a definition that "writ dev" has made. Replacing it needs no more confirmation than creating
+	// the sink would have.
+	provisional bool
 	// rate and concurrency apply to the whole cluster. They are 0 if they are not set.
 	rate        float64 // events per second
 	concurrency int
@@ -78,6 +81,7 @@ func (s *Set) parsePart(text string) (definition, error) {
 	take("subscribe", &d.subscribe, `{"account": ["writ.account.v1.Posted"]}`)
 	take("tenants", &d.tenants, `["default"]`)
 	take("discard", &d.discard, "true or false, without quotation marks")
+	take("provisional", &d.provisional, "true or false, without quotation marks")
 	if take("rate", &d.rate, "25, a number of events per second without quotation marks") && (d.rate < minRate || d.rate > maxRate) {
 		errs = append(errs, fmt.Errorf(`"rate" is in events per second, from %v to %.0f; leave it out for no limit`, minRate, maxRate))
 	}
@@ -164,6 +168,9 @@ func (s *Set) Describe(name, text string, state *nodev1.MetaState) (*nodev1.Defi
 		return nil, err
 	}
 	needed := connector.Promise().Format
+	if d.provisional {
+		needed = max(needed, format.CallControl)
+	}
 	if d.rate > 0 || d.concurrency > 0 {
 		needed = max(needed, format.SinkSettings)
 	}
@@ -192,6 +199,9 @@ func (s *Set) Consequences(_, old, next string) []string {
 			list = append(list, "Its subscription ends: events from now on are not kept for it.")
 		}
 		return list
+	}
+	if was.provisional {
+		return nil
 	}
 	is, _ := s.parse(next)
 	var list []string

@@ -96,7 +96,9 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	defer onHangUp(nodes...)()
 	worker := &devWorker{argv: c.Worker, dataDir: c.Dir, nodes: ready.Nodes, std: std}
 	defer worker.stop()
-	if err := c.awaitUse(ctx, nodes, worker, ready, wanted, std); err != nil {
+	functions := &devFunctions{address: ready.Nodes[0].GRPC, fromFile: wanted[0].GetSet(), log: std.err}
+	defer functions.stop()
+	if err := c.awaitUse(ctx, nodes, worker, functions, ready, wanted, std); err != nil {
 		if ctx.Err() != nil {
 			return nil // being interrupted is not a failure
 		}
@@ -128,13 +130,15 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 
 // awaitUse prepares the cluster for use. It waits until all shards serve, starts the worker, defines the
 // sinks and sources, writes the ready file, and waits until each shard is led by its preferred node.
-func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, worker *devWorker, ready readyFile, wanted []*nodev1.ChangeDefinitionsRequest, std streams) error {
+func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, worker *devWorker, functions *devFunctions, ready readyFile, wanted []*nodev1.ChangeDefinitionsRequest, std streams) error {
 	if err := awaitReady(ctx, nodes, std.err); err != nil {
 		return err
 	}
-	worker.ownSinks = wanted[0].GetSet()
 	if err := worker.start(ctx); err != nil {
 		return err
+	}
+	if c.Tokens == "" || os.Getenv("WRIT_TOKEN") != "" {
+		functions.start(ctx)
 	}
 	// Skip defining sinks and sources if there are none to define and the cluster requires tokens. Even with
 	// nothing to define, define() asks the node for the existing definitions. Without WRIT_TOKEN, the node

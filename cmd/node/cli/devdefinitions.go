@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 
-	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/definitions"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -57,27 +56,4 @@ func define(ctx context.Context, std streams, address string, requests []*nodev1
 		printProblems(std.err, list)
 	}
 	return nil
-}
-
-// defineFunctions defines the sinks of a manifest's functions, unless they are defined or are listed
-// in except. A function needs no address or secret, so a developer has nothing to add to its declaration.
-func defineFunctions(ctx context.Context, admin nodev1.AdminServiceClient, line []byte, except map[string]string) error {
-	app, err := manifest.Parse(line)
-	if err != nil || len(app.Functions) == 0 {
-		return err
-	}
-	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	if err != nil {
-		return err
-	}
-	missing := map[string]string{}
-	for _, f := range app.Functions {
-		if status.GetMeta().GetSinks()[f.Sink] == nil && except[f.Sink] == "" {
-			missing[f.Sink] = "{}"
-		}
-	}
-	if len(missing) > 0 {
-		_, err = admin.ChangeDefinitions(ctx, &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SINK, Set: missing})
-	}
-	return err
 }

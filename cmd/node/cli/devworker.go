@@ -32,8 +32,6 @@ type devWorker struct {
 	seen    string // the sources before the latest manifest was written
 	// deployed has the hashes of the latest manifests that this process has deployed.
 	deployed []string
-	// ownSinks has the sinks that --sinks defines.
-	ownSinks map[string]string
 
 	cancel  context.CancelFunc // nil before start
 	running sync.WaitGroup
@@ -96,9 +94,6 @@ func (w *devWorker) reload(ctx context.Context) error {
 		return fmt.Errorf("%w (--force is a flag of \"writ deploy\"; to start without the old data, give another --dir)", adminclient.Readable(err))
 	}
 	w.deployed = append(w.deployed[max(0, len(w.deployed)-maxUndo):], hash)
-	if err := defineFunctions(ctx, cluster.Admin(), line, w.ownSinks); err != nil {
-		fmt.Fprintf(w.std.err, "warning: the sinks of the app's functions need \"writ sinks set\": %v\n", adminclient.Readable(err))
-	}
 	w.end()
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
