@@ -28,8 +28,8 @@ const (
 	// Spikes that all nodes have in turns are then either too rare to add up, or part of the comparison.
 	historySize = 20
 	peakRank    = 3
-	// A node is busy if it was in most of its last busySamples intervals.
-	busySamples = 5
+	// A node is busy if it was in most of its last busySamples intervals, and likewise for long syncs.
+	busySamples, syncSamples = 5, 15
 	// staleAfter is how long a peer's message is used.
 	staleAfter = 3 * Interval
 	// maxPeers limits the messages that are kept between two intervals.
@@ -47,6 +47,8 @@ type Status struct {
 	HandsOver bool
 	// Busy is true if the node has no CPU time to spare, whatever its peers have.
 	Busy bool
+	// LongSyncs is true if the node's syncs take long, whatever those of its peers take.
+	LongSyncs bool
 	// DoubtsDisk asks for a write in the next interval, so that an idle node keeps measuring its disk.
 	DoubtsDisk bool
 }
@@ -202,14 +204,21 @@ func (d *Detector) judge(now time.Time, own Vitals, nodes int) {
 	d.status.Cause, d.finding, d.lastSlow = cause, finding, now
 }
 
-func (d *Detector) publish(now time.Time, own Vitals) {
-	s, busy := &d.status, 0
-	for _, v := range d.newest(busySamples) {
-		if v.busy() {
-			busy++
+// mostly reports whether a condition has held in most of the last n intervals.
+func (d *Detector) mostly(n int, holds func(Vitals) bool) bool {
+	count := 0
+	for _, v := range d.newest(n) {
+		if holds(v) {
+			count++
 		}
 	}
-	s.Vitals, s.Busy, s.HandsOver, s.Reason = own, 2*busy > busySamples, s.Cause != "" && !d.KeepLeaderships, ""
+	return 2*count > n
+}
+
+func (d *Detector) publish(now time.Time, own Vitals) {
+	s := &d.status
+	s.Busy, s.LongSyncs = d.mostly(busySamples, Vitals.busy), d.mostly(syncSamples, Vitals.longSync)
+	s.Vitals, s.HandsOver, s.Reason = own, s.Cause != "" && !d.KeepLeaderships, ""
 	if s.Cause == "" {
 		return
 	}

@@ -101,6 +101,14 @@ func TestWhoIsSlow(t *testing.T) {
 	}
 }
 
+func TestDisksThatAreSlowEverywhereAreReported(t *testing.T) {
+	t.Parallel()
+	statuses := observe(make([]Detector, 3), 45, first(3, slowDisk))[0]
+	if early, late := statuses[33], statuses[44]; early.LongSyncs || !late.LongSyncs {
+		t.Errorf("after 4 s: %+v; after 15 s: %+v", early, late)
+	}
+}
+
 func TestHoldDoublesWithEachRelapse(t *testing.T) {
 	t.Parallel()
 	const period = 600

@@ -42,6 +42,8 @@ const (
 	cpuMargin     = 15 * time.Millisecond
 	syncMargin    = 15 * time.Millisecond
 	networkMargin = 100 * time.Millisecond
+	// noticeableSync is the time of a sync that is a problem even if all nodes need it.
+	noticeableSync = 150 * time.Millisecond
 	// A peer has CPU time to offer if its limit is spareCPU times what this node gets.
 	spareCPU = 3
 	// A node is hot if it does hotFactor times the work of its busiest peer.
@@ -58,6 +60,9 @@ func farAbove(own, peer, margin time.Duration) bool { return own >= max(factor*p
 func (v Vitals) busy() bool {
 	return v.CPUDelay >= busyDelay || v.CPUDelay >= saturatedDelay && v.CPUUsed >= saturatedShare*v.CPULimit
 }
+
+// longSync reports whether the disk alone delays every command noticeably.
+func (v Vitals) longSync() bool { return farAbove(v.Sync, v.CPUDelay, noticeableSync) }
 
 // slowerThan reports whether a peer would serve far better, as far as one cause is concerned. The argument
 // "busiest" holds the most work that any peer does.

@@ -270,6 +270,9 @@ func atRest(ctx context.Context, o options) ([]result, error) {
 				if err = errors.Join(err, afterErr); err != nil {
 					return err
 				}
+				if syncs > 0 && !problem.Has(after.GetProblems(), problem.CommitsSlow) {
+					return fmt.Errorf("the slow disks are not listed: %v", after.GetProblems())
+				}
 				for i, s := range before.GetShards() {
 					*moves += float64(after.GetShards()[i].GetTerm() - s.GetTerm())
 				}

@@ -29,6 +29,8 @@ func (w *Watcher) nodeProblems(state *nodev1.MetaState) (list []*writv1.Problem)
 	n, here := w.node, &writv1.Subject{Node: w.node.ID}
 	if s := n.Slowness.Status(); s.Cause != "" {
 		list = append(list, problem.New(problem.NodeSlow, here, "%s", s.Reason))
+	} else if s.LongSyncs {
+		list = append(list, problem.New(problem.CommitsSlow, here, "its disk is slow: the latest syncs took %v, and no majority of its peers is far faster", s.Sync.Round(time.Millisecond)))
 	}
 	if c := n.MemoryCap; c.Reached() {
 		list = append(list, problem.New(problem.MemoryCapReached, here, "it uses %d MiB of its cap of %d MiB (--memory-max-mb), and refuses commands", c.Used()>>20, c.Max>>20))
