@@ -268,6 +268,7 @@ func (k *kube) apply(all manifests) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	set := find[*appsv1.StatefulSet](k.t, all, "writ")
+	set.Spec.MinReadySeconds = 1 // to save time
 	k.all, k.set, k.minReady = all, set, int(*set.Spec.Replicas)
 	k.scale()
 	if set.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType {
@@ -300,8 +301,10 @@ func (k *kube) kubectl(w http.ResponseWriter, r *http.Request) {
 	args = append(args, "", "", "")
 	name := args[2]
 	switch strings.TrimSpace(strings.Join(slices.Delete(args, 2, 3), " ")) {
-	case "get statefulset --ignore-not-found -o jsonpath={.metadata.generation} {.status.observedGeneration} {.spec.replicas} {.status.updateRevision}":
-		_, _ = fmt.Fprintf(w, "1 1 %d %s", *k.set.Spec.Replicas, k.revision())
+	case "get statefulset --ignore-not-found -o jsonpath={.metadata.generation} {.status.observedGeneration} {.spec.replicas} {.status.updateRevision} {.spec.minReadySeconds}":
+		_, _ = fmt.Fprintf(w, "1 1 %d %s %d", *k.set.Spec.Replicas, k.revision(), k.set.Spec.MinReadySeconds)
+	case `get pod --ignore-not-found -o jsonpath={.status.conditions[?(@.type=="Ready")].lastTransitionTime}`:
+		_, _ = fmt.Fprint(w, k.pods[name].ip) // the script only compares it
 	case "get pod --ignore-not-found -o jsonpath={.metadata.labels.controller-revision-hash}":
 		_, _ = fmt.Fprint(w, k.pods[name].revision)
 	case `get pod --ignore-not-found -o jsonpath={.status.conditions[?(@.type=="Ready")].status}`:

@@ -163,6 +163,47 @@ func TestChartTakesEveryValue(t *testing.T) {
 	}
 }
 
+// With --reuse-values, Helm renders the new templates with the defaults of the installed chart.
+func TestChartTakesTheValuesOfEarlierReleases(t *testing.T) {
+	t.Parallel()
+	newShell(t).run(t, `cp -r "$TREE/deploy/helm/writ" chart
+		render() { "$TREE/bin/helm" template writ "$@" --is-upgrade --kube-version 1.35.0 >all; grep -v spec-id all; }
+		for commit in $(awk '/^[0-9]/ && $2 >= 5 { print $3 }' "$TREE/test/releases/releases.txt"); do
+			git -C "$TREE" show $commit:deploy/helm/writ/values.yaml >chart/values.yaml
+			for set in nodes=3 rollout.enabled=false rollout.wait=1h,podSecurityContext.runAsUser=7 restore.enabled=true,storage.claim=new; do
+				render "$TREE/deploy/helm/writ" --set $set >want; render chart --set $set >got; diff want got
+			done
+			echo compared
+		done`, "compared")
+}
+
+func TestHooksEnd(t *testing.T) {
+	t.Parallel()
+	all := render(t, "rollout.wait=1h09m")
+	for name, want := range map[string]string{"writ-image": "pre-upgrade 300", "writ-rollout": "post-install,post-upgrade,post-rollback 16800"} {
+		job := find[*batchv1.Job](t, all, name)
+		if got := fmt.Sprint(job.Annotations["helm.sh/hook"], " ", *job.Spec.ActiveDeadlineSeconds); got != want {
+			t.Errorf("%s: %s, want %s", name, got, want)
+		}
+	}
+	if len(render(t, "rollout.imageWait=0s")) != len(all)-1 {
+		t.Error("the check of the image cannot be turned off")
+	}
+}
+
+func TestAllPodsOfBackupsTakeAnAuthority(t *testing.T) {
+	t.Parallel()
+	const values = "backups.extraEnv[0].name=AWS_CA_BUNDLE,backups.extraVolumes[0].name=s3,backups.extraVolumes[0].configMap.name=s3-ca," +
+		"backups.extraVolumeMounts[0].name=s3,backups.extraVolumeMounts[0].mountPath=/etc/s3"
+	text, err := yaml.Marshal(append(render(t, values), render(t, values, "restore.enabled=true,storage.claim=new")...))
+	check(t, err)
+	for _, want := range []string{"AWS_CA_BUNDLE", "s3-ca", "/etc/s3"} {
+		if n := strings.Count(string(text), want); n != 3 {
+			t.Errorf("%d pods have %s, want those that back up, verify and restore", n, want)
+		}
+	}
+}
+
 func TestChartRefusesBadValues(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]string{"nodes=2": "nodes", "storage.sise=1Gi": "sise", "restore.enabled=true": "storage.claim"} {

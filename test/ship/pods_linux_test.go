@@ -66,6 +66,8 @@ func TestPodsRun(t *testing.T) {
 
 	step("install", func(t *testing.T) {
 		k.apply(nodes())
+		k.start("image", find[*batchv1.Job](t, k.all, "writ-image").Spec.Template.Spec, "--rm")
+		k.hook(t, k.all, true, "all 3 pods")
 		k.awaitReady(t)
 		k.writ(t, deposit+"; writ cluster nodes", "executed", "zone-0", "zone-2")
 	})

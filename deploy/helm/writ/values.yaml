@@ -35,9 +35,12 @@ joinOnly: null
 rollout:
   # After each upgrade or rollback, a Job replaces the outdated pods one at a time. It needs a Role
   # that may evict them, which the chart creates. Without it, run deploy/kubernetes/rollout yourself.
+  # After an installation, the Job waits until all pods are ready.
   enabled: true
   # How long the Job waits for each pod.
   wait: 10m
+  # Before an upgrade changes anything, another Job must start the new image within this time. 0s turns that off.
+  imageWait: 5m
   # writ-rollout, with rollout.token. If it does not exist, the Job goes by the pods' readiness alone.
   secretName: ""
   resources:
@@ -98,6 +101,10 @@ backups:
   secretName: ""
   # writ-bucket, with the variables WRIT_BACKUPS and AWS_*
   bucketSecretName: ""
+  # Further variables, volumes and mounts of the pods that back up, verify and restore, such as a private CA.
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
   resources:
     requests: {cpu: 250m, memory: 512Mi}
 

@@ -27,8 +27,8 @@ const (
 // Kube makes the three calls to the Kubernetes API that a rollout needs. The official client library would
 // double the size of every binary that embeds Writ.
 type Kube struct {
-	server, namespace string
-	client            *http.Client
+	server, namespace, tokenFile string
+	client                       *http.Client
 }
 
 // InCluster returns a client that uses the service account of the pod in which it runs.
@@ -45,7 +45,7 @@ func InCluster() (*Kube, error) {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(authority) // without a certificate, each call fails and says so
 	return &Kube{
-		server: "https://" + net.JoinHostPort(host, port), namespace: strings.TrimSpace(string(namespace)),
+		server: "https://" + net.JoinHostPort(host, port), namespace: strings.TrimSpace(string(namespace)), tokenFile: accountDir + "token",
 		client: &http.Client{Timeout: callTimeout, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}},
 	}, nil
 }
@@ -57,7 +57,7 @@ type object struct {
 		Generation             int64
 		Labels, Annotations    map[string]string
 	}
-	Spec   struct{ Replicas int }
+	Spec   struct{ Replicas, MinReadySeconds int }
 	Status struct {
 		ObservedGeneration int64
 		UpdateRevision     string
@@ -65,11 +65,18 @@ type object struct {
 	}
 }
 
-type condition struct{ Type, Status string }
+type condition struct{ Type, Status, LastTransitionTime string }
+
+func (o object) readiness() condition {
+	if i := slices.IndexFunc(o.Status.Conditions, func(c condition) bool { return c.Type == "Ready" }); i >= 0 {
+		return o.Status.Conditions[i]
+	}
+	return condition{}
+}
 
 // ready reports whether a pod is ready and not terminating.
 func (o object) ready() bool {
-	return o.Metadata.DeletionTimestamp == "" && slices.Contains(o.Status.Conditions, condition{"Ready", "True"})
+	return o.Metadata.DeletionTimestamp == "" && o.readiness().Status == "True"
 }
 
 // apiError is a response of the API server other than success.
@@ -108,7 +115,7 @@ func (k *Kube) evict(ctx context.Context, name, uid string) error {
 }
 
 func (k *Kube) call(ctx context.Context, method, path string, body []byte) (o object, err error) {
-	token, err := os.ReadFile(accountDir + "token") // Kubernetes replaces it while the pod runs
+	token, err := os.ReadFile(k.tokenFile) // Kubernetes replaces it while the pod runs
 	if err != nil {
 		return o, err
 	}

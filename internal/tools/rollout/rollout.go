@@ -43,6 +43,17 @@ type Rollout struct {
 	Out     io.Writer
 
 	reserved string // the node for which this rollout holds a reservation
+	// minReady is how long the StatefulSet requires a new pod to stay ready.
+	minReady time.Duration
+	seen     map[string]sighting // by the pod's name
+}
+
+// sighting records since when a pod's readiness has not changed. The time is the rollout's own, because the
+// clock of the pod's machine may differ.
+type sighting struct {
+	uid       string
+	readiness condition
+	since     time.Time
 }
 
 type pod struct {
@@ -53,6 +64,7 @@ type pod struct {
 
 // Run returns nil once all pods have the current spec and are ready.
 func (r *Rollout) Run(ctx context.Context) error {
+	r.seen = map[string]sighting{}
 	deadline, reported := time.Now().Add(r.Wait), ""
 	for {
 		evicted, err := r.step(ctx)
@@ -61,7 +73,7 @@ func (r *Rollout) Run(ctx context.Context) error {
 			deadline = time.Now().Add(r.Wait)
 		case err == nil || permanent(err):
 			return err
-		case time.Now().After(deadline):
+		case time.Now().After(deadline.Add(r.minReady)):
 			return fmt.Errorf("gave up after %v: %w. Fix that and upgrade again, or roll back", r.Wait, err)
 		case err.Error() != reported:
 			reported = err.Error()
@@ -92,6 +104,9 @@ func (r *Rollout) step(ctx context.Context) (evicted bool, err error) {
 		if p.Metadata.UID == "" || p.Metadata.DeletionTimestamp != "" || p.updated && !p.ready() {
 			return false, fmt.Errorf("%s is not ready", p.name)
 		}
+	}
+	if i := slices.IndexFunc(pods, func(p pod) bool { return p.updated && time.Since(r.seen[p.name].since) < r.minReady }); i >= 0 {
+		return false, fmt.Errorf("%s has not stayed ready for %v", pods[i].name, r.minReady)
 	}
 	if next < 0 {
 		next = slices.IndexFunc(pods, func(p pod) bool { return !p.updated })
@@ -126,12 +141,16 @@ func (r *Rollout) pods(ctx context.Context) (pods []pod, err error) {
 	case set.Status.ObservedGeneration < set.Metadata.Generation:
 		return nil, errors.New("the StatefulSet's controller has not seen the new spec")
 	}
+	r.minReady = time.Duration(set.Spec.MinReadySeconds) * time.Second
 	for i := set.Spec.Replicas - 1; i >= 0; i-- {
 		p := pod{name: fmt.Sprintf("%s-%d", r.StatefulSet, i)}
 		if p.object, err = r.Kube.pod(ctx, p.name); err != nil {
 			return nil, err
 		}
 		p.updated = p.Metadata.Labels["controller-revision-hash"] == set.Status.UpdateRevision
+		if was := r.seen[p.name]; was.uid != p.Metadata.UID || was.readiness != p.readiness() {
+			r.seen[p.name] = sighting{p.Metadata.UID, p.readiness(), time.Now()}
+		}
 		pods = append(pods, p)
 	}
 	return pods, nil

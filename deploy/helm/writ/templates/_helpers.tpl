@@ -58,3 +58,12 @@ storageClassName: {{ . }}
 resources:
   requests: {storage: {{ .Values.storage.size }}}
 {{- end }}
+
+{{- /* writ.seconds converts a duration such as 1h30m to seconds. */}}
+{{- define "writ.seconds" }}
+{{- $sum := 0 }}
+{{- range regexFindAll "[0-9]+[smh]" . -1 }}
+{{- $sum = add $sum (mul (regexFind "[0-9]+" . | atoi) (get (dict "s" 1 "m" 60 "h" 3600) (trunc -1 .))) }}
+{{- end }}
+{{- $sum }}
+{{- end }}

@@ -1,3 +1,4 @@
+{{- include "writ.defaults" . }}
 {{- if and .Values.backups.enabled (not .Values.restore.enabled) }}
 {{- $name := .Release.Name -}}
 # This Deployment makes backups, and archives the log between them for point-in-time restore.
@@ -26,6 +27,9 @@ spec:
             - --keep-for={{ .Values.backups.keepFor }}
           env:
             - {name: WRIT_TOKEN_FILE, value: /etc/writ/backup/backup.token}
+            {{- range .Values.backups.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
           envFrom:
             - secretRef: {name: {{ include "writ.bucketSecret" . }}}
           resources:
@@ -33,6 +37,9 @@ spec:
           volumeMounts:
             - {name: secret, mountPath: /etc/writ/backup, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- range .Values.backups.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
             - {name: ca, mountPath: /etc/writ/tls, readOnly: true}
       volumes:
         - name: secret
@@ -40,6 +47,9 @@ spec:
             secretName: {{ include "writ.backupSecret" . }}
             items: [{key: backup.token, path: backup.token}, {key: backup.pub, path: backup.pub}]
         - {name: tmp, emptyDir: {}}
+        {{- range .Values.backups.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
         - {name: ca, secret: {secretName: {{ include "writ.tlsSecret" . }}, items: [{key: ca.crt, path: ca.crt}]}}
 ---
 # This job checks that the latest backup can be restored. Alert on its failures.
@@ -62,6 +72,9 @@ spec:
                 - backup
                 - verify
                 - --key-file=/etc/writ/backup/backup.key
+              {{- with .Values.backups.extraEnv }}
+              env: {{ toJson . }}
+              {{- end }}
               envFrom:
                 - secretRef: {name: {{ include "writ.bucketSecret" . }}}
               resources:
@@ -69,7 +82,13 @@ spec:
               volumeMounts:
                 - {name: secret, mountPath: /etc/writ/backup, readOnly: true}
                 - {name: tmp, mountPath: /tmp}
+                {{- range .Values.backups.extraVolumeMounts }}
+                - {{ toJson . }}
+                {{- end }}
           volumes:
             - {name: secret, secret: {secretName: {{ include "writ.backupSecret" . }}, items: [{key: backup.key, path: backup.key}]}}
             - {name: tmp, emptyDir: {}}
+            {{- range .Values.backups.extraVolumes }}
+            - {{ toJson . }}
+            {{- end }}
 {{- end }}

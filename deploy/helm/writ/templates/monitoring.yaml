@@ -1,3 +1,4 @@
+{{- include "writ.defaults" . }}
 {{- if .Values.monitoring.podMonitor }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

@@ -1,3 +1,4 @@
+{{- include "writ.defaults" . }}
 {{- if not .Values.restore.enabled }}
 {{- $name := .Release.Name -}}
 # This Service is for the nodes. None is ready alone, so they must find each other before they are.

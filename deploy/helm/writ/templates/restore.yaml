@@ -1,3 +1,4 @@
+{{- include "writ.defaults" . }}
 {{- if .Values.restore.enabled }}
 {{- if eq .Values.storage.claim "data" }}
 {{- fail "a restore needs new claims, so that the old data stays: set storage.claim to a name that you have not used, such as restored" }}
@@ -35,6 +36,9 @@ spec:
             {{- range .Values.restore.extraArgs }}
             - {{ quote . }}
             {{- end }}
+          {{- with .Values.backups.extraEnv }}
+          env: {{ toJson . }}
+          {{- end }}
           envFrom:
             - secretRef: {name: {{ include "writ.bucketSecret" . }}}
           resources:
@@ -42,9 +46,15 @@ spec:
           volumeMounts:
             - {name: secret, mountPath: /etc/writ/backup, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- range .Values.backups.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
             - {name: data, mountPath: /data}
       volumes:
         - {name: secret, secret: {secretName: {{ include "writ.backupSecret" . }}}}
         - {name: tmp, emptyDir: {}}
+        {{- range .Values.backups.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
         - {name: data, persistentVolumeClaim: {claimName: {{ $claim }}}}
 {{- end }}
