@@ -1,4 +1,4 @@
-// Package awsauth finds AWS credentials and signs requests to S3. It is the only importer of
+// Package awsauth finds AWS credentials and settings, and signs requests to S3. It is the only importer of
 // the AWS SDK.
 package awsauth
 
@@ -29,6 +29,8 @@ type Chain struct {
 	loaded *aws.Config
 }
 
+const defaultRegion = "us-east-1"
+
 // renewBefore is how long before their expiry credentials are renewed, so that they do not expire during a
 // request.
 const renewBefore = 5 * time.Minute
@@ -38,7 +40,7 @@ func (c *Chain) load(ctx context.Context) (*aws.Config, error) {
 	defer c.mu.Unlock()
 	if c.loaded == nil {
 		loaded, err := config.LoadDefaultConfig(ctx, config.WithLogger(logging.Nop{}),
-			config.WithDefaultRegion("us-east-1"), // STS needs one
+			config.WithDefaultRegion(defaultRegion), // STS needs one
 			config.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = renewBefore }))
 		if err != nil {
 			return nil, fmt.Errorf("read the AWS configuration: %w", err)
@@ -46,15 +48,6 @@ func (c *Chain) load(ctx context.Context) (*aws.Config, error) {
 		c.loaded = &loaded
 	}
 	return c.loaded, nil
-}
-
-// Region is the region in the environment or the profile, or else us-east-1.
-func (c *Chain) Region(ctx context.Context) (string, error) {
-	loaded, err := c.load(ctx)
-	if err != nil {
-		return "", err
-	}
-	return loaded.Region, nil
 }
 
 // Credentials returns the current credentials.

@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"writ/internal/base/util/awsauth"
@@ -36,15 +37,23 @@ const (
 	requestTimeout = 5 * time.Minute
 )
 
-var bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]+[a-z0-9]$`)
+var (
+	bucketName = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]+[a-z0-9]$`)
+	regionName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,63}$`)
+)
 
 // bucket is a Store in S3. It transfers large files in pieces, so that a failed request is cheap to repeat.
 type bucket struct {
-	url, prefix, region string
-	static              awsauth.Credentials // the credentials from the environment, if any
-	chain               awsauth.Chain
-	client              http.Client
+	name, prefix string
+	endpoint     string // empty for AWS itself
+	at           atomic.Pointer[location]
+	static       awsauth.Credentials // the credentials from the environment, if any
+	chain        awsauth.Chain
+	client       http.Client
 }
+
+// location is where a bucket's requests go.
+type location struct{ region, url string }
 
 func openBucket(place string, env func(string) string) (Store, error) {
 	name, prefix, _ := strings.Cut(strings.TrimRight(place, "/"), "/")
@@ -52,27 +61,42 @@ func openBucket(place string, env func(string) string) (Store, error) {
 		return nil, fmt.Errorf("%q: write s3://BUCKET/PREFIX, the bucket in lower case; the address of an S3 server belongs in AWS_ENDPOINT_URL", "s3://"+place)
 	}
 	b := &bucket{
-		prefix: strings.TrimPrefix(prefix+"/", "/"), region: cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION")),
+		prefix: strings.TrimPrefix(prefix+"/", "/"), name: name,
 		static: awsauth.Credentials{AccessKey: env("AWS_ACCESS_KEY_ID"), SecretKey: env("AWS_SECRET_ACCESS_KEY"), SessionToken: env("AWS_SESSION_TOKEN")},
 	}
-	switch {
-	case (b.static.AccessKey == "") != (b.static.SecretKey == ""):
+	if (b.static.AccessKey == "") != (b.static.SecretKey == "") {
 		return nil, errors.New("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither to use a profile or a role")
-	case b.static.AccessKey != "":
-		b.region = cmp.Or(b.region, "us-east-1")
-	case b.region == "":
-		var err error
-		if b.region, err = b.chain.Region(context.Background()); err != nil {
-			return nil, err
+	}
+	ctx := context.Background()
+	settings, err := b.chain.S3Settings(ctx, b.static.AccessKey != "")
+	if err != nil {
+		return nil, err
+	}
+	b.client = http.Client{
+		Transport: settings.Transport, Timeout: requestTimeout,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	// The SDK reads these variables too, but keeps the line break with which a Secret's value often ends.
+	b.endpoint = cmp.Or(env("AWS_ENDPOINT_URL_S3"), env("AWS_ENDPOINT_URL"), settings.Endpoint)
+	if err := b.locate(ctx, cmp.Or(env("AWS_REGION"), env("AWS_DEFAULT_REGION"), settings.Region)); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// locate directs all further requests to a region. A configured endpoint stays, and only the signature changes.
+func (b *bucket) locate(ctx context.Context, region string) (err error) {
+	endpoint := b.endpoint
+	if endpoint == "" {
+		if endpoint, err = awsauth.S3Endpoint(ctx, region); err != nil {
+			return err
 		}
 	}
-	endpoint := cmp.Or(env("AWS_ENDPOINT_URL_S3"), env("AWS_ENDPOINT_URL"), "https://s3."+b.region+".amazonaws.com")
 	if u, err := url.Parse(endpoint); err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Scheme != "http" && u.Scheme != "https" {
-		return nil, errors.New("AWS_ENDPOINT_URL must be like https://HOST:PORT, and AWS_REGION like eu-west-1")
+		return errors.New("AWS_ENDPOINT_URL, or the profile's endpoint_url, must be like https://HOST:PORT")
 	}
-	b.url = strings.TrimRight(endpoint, "/") + "/" + name
-	b.client = http.Client{Timeout: requestTimeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	return b, nil
+	b.at.Store(&location{region, strings.TrimRight(endpoint, "/") + "/" + b.name})
+	return nil
 }
 
 // request is an S3 request for a file, or for the bucket itself if name is empty.
@@ -93,6 +117,7 @@ type reply struct {
 type s3Error struct {
 	XMLName       xml.Name `xml:"Error"`
 	Code, Message string
+	Region        string // the bucket's, if the response names it
 	status        int
 }
 
@@ -112,7 +137,12 @@ func (r *s3Error) final() bool {
 
 func (b *bucket) call(ctx context.Context, r request) (reply, error) {
 	for attempt := 0; ; attempt++ {
-		got, err := b.try(ctx, r)
+		at := b.at.Load()
+		got, err := b.try(ctx, at, r)
+		if moved, ok := errors.AsType[*s3Error](err); ok && moved.Region != at.region && regionName.MatchString(moved.Region) &&
+			moved.status <= http.StatusBadRequest && b.locate(ctx, moved.Region) == nil {
+			got, err = b.try(ctx, b.at.Load(), r)
+		}
 		if refused, ok := errors.AsType[*s3Error](err); ok && awsauth.Rejected(refused.Code) && attempt == 0 {
 			b.chain.Reset() // the credential sources may have newer credentials
 		} else if err == nil || ok && refused.final() || errors.Is(err, errCredentials) || attempt == maxAttempts-1 {
@@ -126,8 +156,8 @@ func (b *bucket) call(ctx context.Context, r request) (reply, error) {
 	}
 }
 
-func (b *bucket) try(ctx context.Context, r request) (reply, error) {
-	address := b.url
+func (b *bucket) try(ctx context.Context, at *location, r request) (reply, error) {
+	address := at.url
 	if r.name != "" {
 		address += "/" + strings.NewReplacer("+", "%20", "%2F", "/").Replace(url.QueryEscape(b.prefix+r.name))
 	}
@@ -144,7 +174,7 @@ func (b *bucket) try(ctx context.Context, r request) (reply, error) {
 		credentials, err = b.chain.Credentials(ctx)
 	}
 	if err == nil {
-		err = credentials.SignS3(req, r.body, b.region, time.Now())
+		err = credentials.SignS3(req, r.body, at.region, time.Now())
 	}
 	if err != nil {
 		return reply{}, fmt.Errorf("%w: %w", errCredentials, err)
@@ -160,7 +190,7 @@ func (b *bucket) try(ctx context.Context, r request) (reply, error) {
 	}
 	// S3 can report the failure of a multipart upload in a response with status 200.
 	if failed := res.StatusCode >= 300; failed || r.method == http.MethodPost {
-		if refused := (&s3Error{status: res.StatusCode}); xml.Unmarshal(body, refused) == nil || failed {
+		if refused := (&s3Error{status: res.StatusCode, Region: res.Header.Get("X-Amz-Bucket-Region")}); xml.Unmarshal(body, refused) == nil || failed {
 			return reply{}, refused
 		}
 	}

@@ -34,8 +34,8 @@ type Info struct {
 const Unfinished = durable.TempSuffix
 
 // Open returns the store for a directory path or for s3://BUCKET/PREFIX, without accessing it. For S3, it
-// reads the standard AWS environment variables with the given function. If those hold no access keys, it uses
-// AWS's credential chain.
+// reads the standard AWS environment variables with the given function. The AWS SDK supplies what they
+// leave open.
 func Open(place string, env func(string) string) (Store, error) {
 	switch scheme, rest, isURL := strings.Cut(strings.TrimSpace(place), "://"); {
 	case isURL && strings.EqualFold(scheme, "s3"):
