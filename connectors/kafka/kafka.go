@@ -24,7 +24,13 @@ type producer struct {
 	secrets connectors.Secrets
 	codec   kgo.CompressionCodec
 	client  func() (*kgo.Client, error) // created at first use, because a client starts goroutines
+	// single sends one record at a time, while that record holds the slot in turn.
+	single func() (*kgo.Client, error)
+	turn   chan struct{}
 }
+
+// maxSingleBytes is above any event's size, so that the broker's limit decides.
+const maxSingleBytes = 96 << 20
 
 var topicForm = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
 
@@ -32,7 +38,7 @@ const topicRule = `the name of a topic has up to 249 letters, digits, ".", "_" a
 
 // Open implements [connectors.Open].
 func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, error) {
-	p := &producer{Topic: "outbox.event.{source.kind}", secrets: secrets}
+	p := &producer{Topic: "outbox.event.{source.kind}", secrets: secrets, turn: make(chan struct{}, 1)}
 	if err := connectors.Decode(settings, p); err != nil {
 		return nil, err
 	}
@@ -50,9 +56,9 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	if !known {
 		return nil, errors.New(`"compression": write "none", "gzip", "snappy", "lz4" or "zstd"`)
 	}
-	p.client = sync.OnceValues(func() (*kgo.Client, error) {
+	open := func(more ...kgo.Opt) (*kgo.Client, error) {
 		// The client's defaults are acks=all and the same key partitioner as in Java.
-		return kgo.NewClient(append(p.Options(secrets),
+		return kgo.NewClient(append(append(p.Options(secrets), more...),
 			kgo.AllowAutoTopicCreation(), // as in Java's producer; the brokers must allow it too
 			kgo.ProducerLinger(0),
 			kgo.ProducerBatchCompression(p.codec),
@@ -64,7 +70,9 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 			// appending it.
 			kgo.DisableIdempotentWrite(),
 		)...)
-	})
+	}
+	p.client = sync.OnceValues(func() (*kgo.Client, error) { return open() })
+	p.single = sync.OnceValues(func() (*kgo.Client, error) { return open(kgo.ProducerBatchMaxBytes(maxSingleBytes)) })
 	return p, nil
 }
 
@@ -99,21 +107,48 @@ func (p *producer) Send(ctx context.Context, events []connectors.Event) []connec
 		if !topicForm.MatchString(topic) {
 			return connectors.Unfit(fmt.Errorf("topic %q: %s", topic, topicRule))
 		}
-		// Make sure that the value is not nil, because a nil value would delete the key from a compacted
-		// topic.
-		record := &kgo.Record{Topic: topic, Key: []byte(e.Key), Value: append([]byte{}, e.Body...), Timestamp: e.Time}
-		for name, value := range e.Metadata {
-			record.Headers = append(record.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+		result := produce(ctx, client, topic, e, func() {})
+		if result.Outcome == connectors.Refused {
+			// A broker refuses a whole batch, and the client then fails all that waits for the partition.
+			return p.produceAlone(ctx, topic, e)
 		}
-		done := make(chan error, 1)
-		client.Produce(ctx, record, func(_ *kgo.Record, err error) { done <- err })
-		select {
-		case err := <-done:
-			return produced(topic, err)
-		case <-ctx.Done():
-			return connectors.Unknown.Because("topic %s: no broker answered in time", topic)
-		}
+		return result
 	})
+}
+
+// produceAlone sends an event in a batch of its own, so that a refusal concerns only this event.
+func (p *producer) produceAlone(ctx context.Context, topic string, e *connectors.Event) connectors.Result {
+	client, err := p.single()
+	if err != nil {
+		return connectors.Trouble.Because("%v", err)
+	}
+	select {
+	case p.turn <- struct{}{}:
+		return produce(ctx, client, topic, e, func() { <-p.turn })
+	case <-ctx.Done():
+		return connectors.Trouble.Because("topic %s: too many events must be sent one by one: check the topic's max.message.bytes", topic)
+	}
+}
+
+// produce sends an event. It calls finished when the client has let go of it, which can be after produce returns.
+func produce(ctx context.Context, client *kgo.Client, topic string, e *connectors.Event, finished func()) connectors.Result {
+	// Make sure that the value is not nil, because a nil value would delete the key from a compacted
+	// topic.
+	record := &kgo.Record{Topic: topic, Key: []byte(e.Key), Value: append([]byte{}, e.Body...), Timestamp: e.Time}
+	for name, value := range e.Metadata {
+		record.Headers = append(record.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
+	}
+	done := make(chan error, 1)
+	client.Produce(ctx, record, func(_ *kgo.Record, err error) {
+		finished()
+		done <- err
+	})
+	select {
+	case err := <-done:
+		return produced(topic, err)
+	case <-ctx.Done():
+		return connectors.Unknown.Because("topic %s: no broker answered in time", topic)
+	}
 }
 
 func produced(topic string, err error) connectors.Result {
@@ -138,7 +173,9 @@ func (p *producer) ready() (*kgo.Client, error) {
 }
 
 func (p *producer) Close() {
-	if client, err := p.client(); err == nil {
-		client.Close()
+	for _, open := range []func() (*kgo.Client, error){p.client, p.single} {
+		if client, err := open(); err == nil {
+			client.Close()
+		}
 	}
 }

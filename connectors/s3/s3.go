@@ -1,5 +1,5 @@
 // Package s3 is the connector "s3": it writes one object for each event, under a key that is derived from the
-// event. It never overwrites an object.
+// event. It does not overwrite the object of another event.
 package s3
 
 import (
@@ -35,6 +35,8 @@ type bucket struct {
 	*web.Client
 	secrets connectors.Secrets
 	chain   awsauth.Chain // used if the settings have no key
+	// looksFirst makes the sink ask whether an object exists before it writes it.
+	looksFirst bool
 }
 
 const (
@@ -49,7 +51,8 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 		return nil, err
 	}
 	b.URL = strings.TrimSuffix(b.URL, "/")
-	switch u, err := web.ParseURL(b.URL); {
+	u, err := web.ParseURL(b.URL)
+	switch {
 	case err != nil:
 		return nil, err
 	case (b.AccessKey == connectors.Text{}) != (b.SecretKey == "") || b.SessionToken != "" && b.SecretKey == "":
@@ -63,6 +66,10 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	case !strings.Contains(string(b.Object), "{id}") && !strings.Contains(string(b.Object), "{position}"):
 		return nil, errors.New(`"object" needs {id} or {position}: each event has an object of its own`)
 	}
+	// Google documents If-None-Match only for reads, and other services may ignore it too. With those, looking is
+	// worth a request only if two events can have the same key.
+	host := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".cn")
+	b.looksFirst = strings.HasSuffix(host, ".googleapis.com") || !strings.HasSuffix(host, ".amazonaws.com") && !strings.Contains(string(b.Object), "{id}")
 	b.Client = web.NewClient(true, b.Certificates, secrets)
 	return b, b.ValidateTLS(strings.HasPrefix(strings.ToLower(b.URL), "https:"), `begin "url" with https://`)
 }
@@ -97,6 +104,17 @@ func (b *bucket) put(ctx context.Context, e *connectors.Event) connectors.Result
 	key := b.Object.Expand(e, segment)
 	if len(key) > maxKey {
 		return connectors.Unfit(fmt.Errorf("the object's key is longer than %d bytes", maxKey))
+	}
+	if b.looksFirst {
+		// A missing object gives 403 if the sink may not list the bucket.
+		switch reply, failure := b.call(ctx, http.MethodHead, key, "", http.Header{}, nil); {
+		case reply == nil:
+			return connectors.Trouble.Because("%s", failure.Reason)
+		case reply.OK():
+			return existing(reply, key, e.ID)
+		case reply.Status >= 500, reply.Status == http.StatusTooManyRequests:
+			return reply.Failure(connectors.Trouble)
+		}
 	}
 	header := http.Header{"If-None-Match": {"*"}, "Content-Type": {contentType(e)}}
 	header.Set(idHeader, e.ID)
@@ -137,7 +155,14 @@ func (b *bucket) recognize(ctx context.Context, key, id string) connectors.Resul
 		return connectors.Trouble.Because("%s", failure.Reason)
 	case !reply.OK():
 		return connectors.Trouble.Because("the object %s exists, but reading it gives %d: the sink needs s3:GetObject", key, reply.Status)
-	case reply.Headers[idHeader] != id:
+	default:
+		return existing(reply, key, id)
+	}
+}
+
+// existing judges an object by the reply to a HEAD request for it.
+func existing(reply *web.Reply, key, id string) connectors.Result {
+	if cmp.Or(reply.Headers[idHeader], reply.Headers["x-goog-meta-writ-id"]) != id {
 		return connectors.Unfit(fmt.Errorf(`the object %s exists and is not this event's: put {id} into "object"`, key))
 	}
 	return connectors.Result{Outcome: connectors.Replayed}
