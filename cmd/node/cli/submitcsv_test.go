@@ -32,9 +32,10 @@ func testSubmitCSV(t *testing.T) {
 	submit("--skip-column", "Note").says(t, 0, "replayed 3")
 	writ(t, "read", "--kind", "account", "--id", "ben").says(t, 0, "150")
 	noError(t, os.WriteFile(file, []byte("Employee;Cents\nanna;2,00\n007;1,5\n"), 0o600))
-	submit("--decimals", "amount_minor=2", "--check").says(t, 0, "would execute 1, replay 1; new entities: 1; only keys were compared",
+	submit("--decimals", "amount_minor=2", "--check").says(t, 0, "would execute 1, replay 1; new entities: 1\n",
 		`line 3: a spreadsheet may rewrite the value in column "Employee"`, "line 3: the entity does not exist yet")
 	submit("--decimals", "amount_minor=2").says(t, 0, "executed 1, replayed 1", "may rewrite")
+	submit("--decimals", "amount_minor=3", "--check").says(t, 0, "would execute 0, replay 0, refuse 2 as KEY_REUSED", "lines 2", "its key was used for another payload")
 	submit("--time-zone", "Berlin").says(t, exitcode.Usage, "--time-zone")
 	submit("--rate", "NaN").says(t, exitcode.Usage, "--rate")
 	writ(t, "submit", "--file", file, "--column", "a=b").says(t, exitcode.Usage, "requires --csv")

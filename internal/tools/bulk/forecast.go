@@ -4,10 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
 )
@@ -19,11 +23,15 @@ type Forecast struct {
 	// Replay counts the lines whose keys have been executed, and Reject those that were rejected or cancelled.
 	Replay int64 `json:"replay"`
 	Reject int64 `json:"reject"`
+	// Reused counts the lines that would get KEY_REUSED, because their keys were used for other payloads.
+	Reused int64 `json:"reused"`
 	// Expired counts the lines whose keys may have been forgotten, and Unknown those that could not be looked up.
 	Expired int64 `json:"expired"`
 	Unknown int64 `json:"unknown"`
 	// Create counts the entities that do not exist yet. It is nil if some entities could not be read.
 	Create *int64 `json:"create,omitempty"`
+	// Uncompared counts the lines in Replay and Reject whose payloads could not be compared with the first ones.
+	Uncompared int64 `json:"uncompared,omitempty"`
 }
 
 // String describes the forecast in one line.
@@ -32,7 +40,7 @@ func (f *Forecast) String() string {
 	for _, other := range []struct {
 		format string
 		n      int64
-	}{{", replay the rejection of %d", f.Reject}, {", refuse %d as expired", f.Expired}, {"; %d could not be looked up", f.Unknown}} {
+	}{{", replay the rejection of %d", f.Reject}, {", refuse %d as KEY_REUSED", f.Reused}, {", refuse %d as expired", f.Expired}, {"; %d could not be looked up", f.Unknown}} {
 		if other.n > 0 {
 			text = fmt.Appendf(text, other.format, other.n)
 		}
@@ -42,11 +50,14 @@ func (f *Forecast) String() string {
 	} else {
 		text = fmt.Appendf(text, "; new entities: %d", *f.Create)
 	}
-	if f.Replay+f.Reject > 0 {
-		text = append(text, "; only keys were compared: a line that has changed since it was sent gets KEY_REUSED"...)
+	if f.Uncompared > 0 {
+		text = fmt.Appendf(text, "; only the keys of %d were compared: a line that has changed since it was sent gets KEY_REUSED", f.Uncompared)
 	}
 	return string(text)
 }
+
+// lookupBytes limits the payloads of the lines that are being looked up.
+const lookupBytes = 16 << 20
 
 // forecaster looks up the keys and entities of a file's lines, several at a time.
 type forecaster struct {
@@ -54,31 +65,36 @@ type forecaster struct {
 	from    int
 	timeout time.Duration
 	lines   chan lookup
+	memory  *semaphore.Weighted
 	workers sync.WaitGroup
 	// down and unread are set once a key or an entity could not be looked up. No more are tried then, because
 	// each attempt could take the whole timeout.
 	down, unread atomic.Bool
 	anyExists    atomic.Bool // set once a line would not create its entity
 
-	mu       sync.Mutex
-	counts   Forecast
-	entities keyFilter // the new ones
-	creating remarkedLines
+	mu               sync.Mutex
+	counts           Forecast
+	entities         keyFilter // the new ones
+	creating, reused remarkedLines
 }
 
-// lookup is a line without its payload.
+// lookup is the part of a line that a forecast needs.
 type lookup struct {
 	at                     position
 	kind, id, key, command string
 	issuedAt               time.Time
+	payload                *anypb.Any
 }
 
+func (l lookup) size() int64 { return int64(min(len(l.payload.GetValue()), lookupBytes)) }
+
 func newForecaster(ctx context.Context, cl *client.Client, c Config) *forecaster {
-	f := &forecaster{client: cl, from: c.From, timeout: c.Timeout, lines: make(chan lookup)}
+	f := &forecaster{client: cl, from: c.From, timeout: c.Timeout, lines: make(chan lookup), memory: semaphore.NewWeighted(lookupBytes)}
 	for range c.Clients {
 		f.workers.Go(func() {
 			for l := range f.lines {
 				f.lookUp(ctx, l)
+				f.memory.Release(l.size())
 			}
 		})
 	}
@@ -87,22 +103,30 @@ func newForecaster(ctx context.Context, cl *client.Client, c Config) *forecaster
 
 func (f *forecaster) add(l *commandLine) {
 	if l.line >= f.from {
-		f.lines <- lookup{l.position, l.kind, l.id, l.key, l.commandType(), l.issuedAt}
+		next := lookup{l.position, l.kind, l.id, l.key, l.commandType(), l.issuedAt, l.command}
+		_ = f.memory.Acquire(context.Background(), next.size()) // it fails only with its context, and every lookup ends
+		f.lines <- next
 	}
 }
 
-// finish waits for the lookups, and adds a warning about the lines that would create entities if the file
-// also has lines for existing ones.
+// finish waits for the lookups, and adds warnings about reused keys, and about the lines that would create
+// entities if the file also has lines for existing ones.
 func (f *forecaster) finish(warnings *remarks) *Forecast {
 	close(f.lines)
 	f.workers.Wait()
+	warn := func(lines remarkedLines, text string) {
+		slices.SortFunc(lines.first, func(a, b position) int { return a.line - b.line })
+		warnings.addAll(lines, text)
+	}
+	if f.reused.all > 0 {
+		warn(f.reused, "its key was used for another payload, so it would get KEY_REUSED")
+	}
 	if f.unread.Load() || f.counts.Unknown > 0 {
 		return &f.counts
 	}
 	f.counts.Create = new(int64(f.creating.all))
 	if f.creating.all > 0 && f.anyExists.Load() {
-		slices.SortFunc(f.creating.first, func(a, b position) int { return a.line - b.line })
-		warnings.addAll(f.creating, "the entity does not exist yet, and would be created")
+		warn(f.creating, "the entity does not exist yet, and would be created")
 	}
 	return &f.counts
 }
@@ -118,6 +142,9 @@ func (f *forecaster) lookUp(ctx context.Context, l lookup) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	*counter++
+	if counter == &f.counts.Reused {
+		f.reused.add(l.at)
+	}
 	if creates && !f.entities.again(fmt.Appendf(nil, "%q%q", l.kind, l.id)) {
 		f.creating.add(l.at)
 	}
@@ -141,10 +168,30 @@ func (f *forecaster) counterFor(ctx context.Context, l lookup) *int64 {
 		return &f.counts.Execute
 	case res.State == client.Expired:
 		return &f.counts.Expired
+	case res.State != client.Cancelled && f.differs(ctx, l):
+		return &f.counts.Reused
 	case res.State == client.Rejected, res.State == client.Cancelled:
 		return &f.counts.Reject
 	}
 	return &f.counts.Replay
+}
+
+// differs reports whether a line's key was used for another payload. Only the entity can tell, so the line is
+// submitted for a version that no entity reaches. It cannot be executed, even if its key has just expired.
+func (f *forecaster) differs(ctx context.Context, l lookup) bool {
+	never := client.SubmitOptions{IssuedAt: issuedOr(l.issuedAt, time.Now()), IfVersion: new(uint64(math.MaxUint64)), NoWait: true}
+	_, err := f.client.Submit(ctx, l.kind, l.id, l.key, l.payload, never)
+	e, failed := errors.AsType[*client.Error](err)
+	if !failed || e.Reason == client.ReasonKeyReused {
+		return failed
+	}
+	if ctx.Err() != nil {
+		f.down.Store(true)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.counts.Uncompared++
+	return false
 }
 
 // isNew reports whether nothing is stored about a line's entity.
