@@ -94,7 +94,7 @@ func (w *walker) command(command proto.Message) []byte {
 	m := command.ProtoReflect()
 	w.text(string(m.Descriptor().FullName()))
 	w.message(m, 0)
-	return w.sum.Sum(nil)
+	return w.sum.Sum(make([]byte, 0, sha256.Size+8)) // the runtime appends a few bytes
 }
 
 // walker writes a message to a hash in an unambiguous encoding: numbers take eight bytes, strings follow
