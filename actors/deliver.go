@@ -115,7 +115,7 @@ func (r *Runtime) admitDelivery(s *shard, c *admission.Call, lane *nodev1.Delive
 		return err
 	}
 	if r.cfg.HoldBack != nil {
-		if err := r.cfg.HoldBack(lane); err != nil {
+		if err := r.cfg.HoldBack(lane); err != nil && !activation.KeepSkipped(c) {
 			return err
 		}
 	}

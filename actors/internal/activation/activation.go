@@ -364,7 +364,7 @@ func (a *activation) dispatch(c *admission.Call) {
 	case *nodev1.JobCall:
 		a.tables.rewrite(c, work)
 	case ForcedDeletion:
-		a.deleteForced(c)
+		a.deleteForced(c, work)
 	case *repair:
 		work.run(a, c)
 	case *timerqueue.Firing:

@@ -17,6 +17,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/ports"
+	"writ/actors/internal/redeclared"
 	"writ/actors/internal/small"
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
@@ -44,6 +45,7 @@ type submit struct {
 	command     proto.Message
 	size        int
 	fingerprint []byte
+	annotated   []byte                 // the fingerprint as it is stored with the key
 	issued      *timestamppb.Timestamp // valid, or nil if the client gave none
 	ifVersion   *uint64
 	tag         uint64
@@ -82,8 +84,8 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 		c.Ref, c.Work = ref, req.GetJob()
 		return nil
 	}
-	if req.GetJob().GetDelete() {
-		c.Ref, c.Work = ref, ForcedDeletion{}
+	if req.GetJob().GetDelete() || req.GetJob().GetStopTimers() {
+		c.Ref, c.Work = ref, ForcedDeletion{OnlyTimers: req.GetJob().GetStopTimers()}
 		return nil
 	}
 	name := typeName(body.GetCommand())
@@ -119,8 +121,10 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 	}
 	if n.cfg.Format() >= format.Fingerprints {
 		s.fingerprint = entity.Fingerprints(s.fingerprinted())
+		s.annotated = redeclared.Annotate(s.fingerprint, s.fingerprinted())
 	} else {
 		s.fingerprint = entity.Fingerprint(s.fingerprinted())
+		s.annotated = s.fingerprint
 	}
 	c.Ref, c.Work = ref, s
 	return nil
@@ -223,7 +227,8 @@ func (cmds *commands) recall(c *admission.Call, s *submit, stored *recordv1.KeyR
 }
 
 func sameCommand(s *submit, key *recordv1.Key) bool {
-	return s.command == nil || bytes.Equal(s.fingerprint, key.GetFingerprint()) || entity.SameCommand(s.fingerprinted(), key.GetFingerprint())
+	return s.command == nil || bytes.Equal(s.annotated, key.GetFingerprint()) ||
+		entity.SameCommand(s.fingerprinted(), key.GetFingerprint()) || redeclared.Same(s.fingerprinted(), key.GetFingerprint())
 }
 
 func errCancelled() *entity.Error {
@@ -455,7 +460,7 @@ func emitted(events []*recordv1.Row) (n uint32, lanes []*recordv1.Emitted) {
 
 func (cmds *commands) fillKey(key *recordv1.Key, s *submit) {
 	key.Key = []byte(s.id.key)
-	key.FingerprintAlgorithm, key.Fingerprint = entity.FingerprintAlgorithm, s.fingerprint
+	key.FingerprintAlgorithm, key.Fingerprint = entity.FingerprintAlgorithm, s.annotated
 	key.ExpiresAt = cmds.a.expiry()
 }
 

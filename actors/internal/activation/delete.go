@@ -1,8 +1,13 @@
 package activation
 
 import (
+	"cmp"
+	"maps"
+	"slices"
+
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	journalv1 "writ/proto/writ/journal/v1"
@@ -11,15 +16,49 @@ import (
 
 // ForcedDeletion is an operator's request to delete an entity without running a handler. It is passed in the
 // Work field of an admission.Call.
-type ForcedDeletion struct{}
+type ForcedDeletion struct {
+	// OnlyTimers prepares the deletion: it cancels the timers, so that the events can drain.
+	OnlyTimers bool
+}
 
-func (a *activation) deleteForced(c *admission.Call) {
+func (a *activation) deleteForced(c *admission.Call, req ForcedDeletion) {
+	if req.OnlyTimers {
+		a.stopTimers(c)
+		return
+	}
 	if a.current.version == 0 {
 		// The entity does not exist, so commit nothing. A deletion would only create a tombstone for its id.
 		answerJob(a, c, &nodev1.JobAnswer{})
 		return
 	}
 	a.deleteWithoutHandler(c, func() {})
+}
+
+// stopTimers cancels as many of the entity's timers as one commit may change. Schedules and pending replies stay.
+func (a *activation) stopTimers(c *admission.Call) {
+	names, err := a.shard.Store.TimerNames(a.ref, maxTimers)
+	if err != nil {
+		c.Refuse(a.timers.errUnread(err))
+		return
+	}
+	changes := &timerChanges{}
+	for _, name := range append(slices.Sorted(maps.Keys(a.timers.pending)), names...) {
+		if !isSchedule(name) && !entity.IsReplyTimer(name) && len(changes.names) < a.cfg.Limits.Timers {
+			changes.put(name, nil)
+		}
+	}
+	if len(changes.names) == 0 || a.purging.stateless {
+		answerJob(a, c, &nodev1.JobAnswer{})
+		return
+	}
+	commit := a.emptyCommit()
+	if err := cmp.Or(a.checkCapacity(), a.timers.addTo(commit, &decision{}, changes)); err != nil {
+		c.Refuse(err)
+		return
+	}
+	a.advance(&proposal{commit: commit, after: snapshot{a.current.version + 1, a.current.state}, timers: changes, then: []func(error){func(err error) {
+		c.Answer(forwardJob(&nodev1.JobAnswer{Changed: true}), err)
+	}}})
 }
 
 // deleteWithoutHandler commits a deletion as Context.Delete would. If the commit succeeds, it runs the given

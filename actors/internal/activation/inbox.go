@@ -84,6 +84,17 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 	return nil
 }
 
+// KeepSkipped shortens a delivery to its first event if an operator has skipped that, and reports whether it has.
+// A skipped event can then leave its lane while those behind it are held back.
+func KeepSkipped(c *admission.Call) bool {
+	d, ok := c.Work.(*Delivery)
+	if !ok || d.events[0].GetEvent() != nil {
+		return false
+	}
+	d.events = d.events[:1]
+	return true
+}
+
 // inboundLane tracks how far a destination has applied a lane's events. It holds two lane sequences:
 // "applied" covers only committed events, and "current" also covers the events of commits in flight.
 type inboundLane struct {

@@ -291,7 +291,7 @@ func (rs *replies) deferredKey(d *decision, command proto.Message, from origin) 
 	var id keyID
 	switch {
 	case from.command != nil:
-		id, key.Fingerprint = from.command.id, from.command.fingerprint
+		id, key.Fingerprint = from.command.id, from.command.annotated
 	case d.fired != nil:
 		id, key.Fingerprint = d.fired.key, entity.Fingerprint(command)
 	default: // a source's command needs no key, because its lane deduplicates it

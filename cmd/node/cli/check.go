@@ -3,8 +3,10 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/alecthomas/kong"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/sink"
 	"writ/actors/source"
@@ -92,11 +94,21 @@ func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster
 		return nil, err
 	}
 	return deploycheck.Retry(ctx, func() (*schema.Report, error) {
-		deployed.Message = cluster.Types(ctx).Deployed
+		types := cluster.Types(ctx)
+		deployed.Message = func(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {
+			if schema.OwnMessage(name) {
+				return nil, nil
+			}
+			return types.Deployed(name)
+		}
 		report, err := deployed.Judge(schema.Compiled, registry)
 		if err != nil {
 			return nil, err
 		}
+		report.Changes = slices.DeleteFunc(report.Changes, func(c schema.Change) bool {
+			// A waiting event that has lost its handler is reported under its message's name too.
+			return schema.OwnMessage(protoreflect.FullName(c.Subject)) && !c.Breaks
+		})
 		return report, checkDefinitions(ctx, cluster.Admin(), registry, report)
 	})
 }

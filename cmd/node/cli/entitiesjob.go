@@ -15,6 +15,7 @@ import (
 // jobFlags are the flags of the subcommands that start a batch job.
 type jobFlags struct {
 	tenantTarget `embed:""`
+	strictTenant `embed:""`
 
 	Kind       string  `required:"" help:"Kind of the entities, e.g. account."`
 	AllTenants bool    `help:"Cover the entities of every tenant. The job itself belongs to --tenant."`
@@ -46,6 +47,11 @@ func (f *jobFlags) start(ctx context.Context, std streams, cluster *adminclient.
 			return ""
 		}
 		return *flag
+	}
+	if !f.AllTenants {
+		if err := f.checkTenant(ctx, std, cluster, f.Kind); err != nil {
+			return err
+		}
 	}
 	spec.Tenant, spec.AllTenants, spec.Kind, spec.DryRun = cluster.Tenant, f.AllTenants, f.Kind, f.DryRun
 	spec.Prefix, spec.Index, spec.Value = text(f.Prefix), text(f.Index), text(f.Value)

@@ -25,7 +25,7 @@ func (c *entitiesTypesCommand) Run(ctx context.Context, std streams, cluster *ad
 	if err != nil {
 		return err
 	}
-	res, err := nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)).CountStored(ctx, &nodev1.CountStoredRequest{Kind: c.Kind})
+	res, err := nodev1.NewTenantServiceClient(cluster.Conn(adminclient.HasShards)).CountStored(ctx, &nodev1.CountStoredRequest{Kind: c.Kind, OwnKinds: true})
 	if err != nil {
 		return err
 	}

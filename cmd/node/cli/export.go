@@ -25,6 +25,7 @@ import (
 // exportCommand writes states, tables and journals as JSON lines.
 type exportCommand struct {
 	tenantTarget `embed:""`
+	strictTenant `embed:""`
 
 	Kind     []string      `help:"Export only these kinds. Default: all kinds."`
 	States   bool          `help:"Export states. Without --states, --tables and --journals, all three are exported."`
@@ -107,10 +108,13 @@ func (c *exportCommand) fromCluster(ctx context.Context, std streams, cluster *a
 		return err
 	}
 	cluster.Answered()
+	if err := c.checkTenant(ctx, std, cluster, slices.Sorted(maps.Keys(status.GetSchemas()))...); err != nil {
+		return err
+	}
 	types := cluster.Types(ctx)
 	w.Types = types.Stored()
 	warnOfRemoved(std.err, types.History(), sel)
-	return export.FromCluster(ctx, export.Cluster{Client: cl, Schemas: status.GetSchemas(), Timeout: c.Timeout, NamedTenant: cluster.Tenant != ""}, sel, w)
+	return export.FromCluster(ctx, export.Cluster{Client: cl, Schemas: status.GetSchemas(), Timeout: c.Timeout}, sel, w)
 }
 
 // warnOfRemoved names the removed kinds and journals, which nodes keep but cannot read.

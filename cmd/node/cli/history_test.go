@@ -24,7 +24,8 @@ import (
 	"writ/test/virtual"
 )
 
-// withoutCurrency returns a manifest whose messages lack the field currency, and whose kind lacks Told.
+// withoutCurrency returns a manifest whose messages lack the field currency, and whose kind lacks Told. The
+// field discount_minor is no longer optional.
 func withoutCurrency(t *testing.T, app worker.App) string {
 	t.Helper()
 	line, err := app.Manifest()
@@ -35,6 +36,12 @@ func withoutCurrency(t *testing.T, app worker.App) string {
 	for _, file := range files.GetFile() {
 		for _, message := range file.GetMessageType() {
 			message.Field = slices.DeleteFunc(message.GetField(), func(f *descriptorpb.FieldDescriptorProto) bool { return f.GetName() == "currency" })
+			for _, f := range message.GetField() {
+				if f.GetName() == "discount_minor" {
+					f.Proto3Optional, f.OneofIndex = nil, nil
+					message.OneofDecl = slices.DeleteFunc(message.GetOneofDecl(), func(o *descriptorpb.OneofDescriptorProto) bool { return o.GetName() == "_discount_minor" })
+				}
+			}
 		}
 	}
 	m.Kinds[0].Commands = slices.DeleteFunc(m.GetKinds()[0].GetCommands(), func(c *appv1.Command) bool { return strings.Contains(c.String(), ".Told") })
@@ -85,6 +92,7 @@ func testDataOutlivesItsSchema(t *testing.T) {
 	expectOutput(t, submit("a", "k", "Order", euros), 0, "executed")
 	expectOutput(t, submit("a", "k", "Told", `{"text":"hi"}`), 0, "executed")
 	expectOutput(t, submit("b", "k", "Order", `{"amount_minor":1}`), 0, "executed")
+	expectOutput(t, submit("b", "zero", "Order", `{"discount_minor":0}`), 0, "executed")
 	stop()
 
 	retry := func(when string) {
@@ -116,6 +124,7 @@ func testDataOutlivesItsSchema(t *testing.T) {
 	}
 	expectOutput(t, writ(t, "deploy", "--file", withoutCurrency(t, app), "--min-workers", "0", "--wait", "1m"), 0, "is at version")
 	retry("after a rollback")
+	expectOutput(t, submit("b", "zero", "Order", `{"discount_minor":0}`), 0, "replayed")
 	expectOutput(t, submit("a", "k", "Told", `{"text":"hi"}`), 0, "replayed")
 
 	expectOutput(t, writ(t, "read", "--kind", "purse", "--id", "a"), 0, `"currency": "EUR"`)
@@ -124,13 +133,16 @@ func testDataOutlivesItsSchema(t *testing.T) {
 	if strings.Count(exported.out, "currency") != 1 {
 		t.Errorf("the removed field appears where it is not set: %v", exported)
 	}
-	expectOutput(t, writ(t, "export", "--tenant", "acme"), 1, `no entities of tenant "acme"`)
+	expectOutput(t, writ(t, "export", "--tenant", "acme"), 0, `warning: tenant "acme" has no entities`)
+	expectOutput(t, writ(t, "export", "--tenant", "acme", "--strict"), 1, `tenant "acme" has no entities`)
 	expectOutput(t, writ(t, "entities", "repair", "--kind", "purse", "--id", "a", "--state-file", file("state", "\ufeff"+`{"amount_minor":5}`)), 0,
 		"- state {\"currency\":\"EUR\"}\n+ state {}\n  this clears currency\n")
 
 	expectOutput(t, writ(t, "apps", "remove", "purses", "--yes"), 0, "")
 	retry("after the app's removal")
 	expectOutput(t, writ(t, "export"), 0, "WARNING: kind purse was removed")
+	expectOutput(t, writ(t, "tenants", "remove", "default", "--yes"), 0, "tenant default keeps 2 entities that cannot be deleted: 2 of kind purse")
+	expectOutput(t, writ(t, "tenants", "remove", "default", "--yes", "--strict"), 1, "keeps 2 entities")
 	archive := filepath.Join(dir, "backups")
 	expectOutput(t, writ(t, "backup", "create", "--to", archive, "--share", "100"), 0, "")
 	expectOutput(t, call(t, "export", "--from", archive), 0, `"currency":"EUR"`)

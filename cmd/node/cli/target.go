@@ -102,6 +102,39 @@ func (t *tenantTarget) doubtTenant(ctx context.Context, std streams, cl *client.
 	}
 }
 
+// strictTenant is the flag of the subcommands that work on all of a tenant's entities.
+type strictTenant struct {
+	Strict bool `help:"Fail instead of warning if --tenant has no entities to work on."`
+}
+
+// checkTenant warns if a tenant was named that has no entities of the kinds. With --strict, that is an error.
+func (s strictTenant) checkTenant(ctx context.Context, std streams, cluster *adminclient.Cluster, kinds ...string) error {
+	if cluster.Tenant == "" {
+		return nil
+	}
+	cl, err := cluster.Client()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+	for _, kind := range kinds {
+		if !export.HasNone(ctx, cl, kind) {
+			return nil
+		}
+	}
+	which := ""
+	if len(kinds) == 1 {
+		which = " of kind " + oneLine(kinds[0])
+	}
+	err = fmt.Errorf(`tenant %q has no entities%s: check its name with "writ tenants"`, cluster.Tenant, which)
+	if s.Strict {
+		return err
+	}
+	fmt.Fprintln(std.err, "warning:", err)
+	return nil
+}
+
 // entityFlags name one entity. After resolveEntity, Kind and ID are set.
 type entityFlags struct {
 	entityFlag `embed:""`

@@ -7,7 +7,9 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
+	"writ/internal/base/util/pause"
 	"writ/internal/base/util/plural"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -17,6 +19,8 @@ type tenantsRemoveCommand struct {
 	target     `embed:""`
 	Name       string `arg:"" help:"The tenant."`
 	Yes        bool   `help:"Delete the entities. Without it, the command only counts them."`
+	DropEvents bool   `help:"Skip the tenant's undelivered events and calls to sinks, instead of waiting for them."`
+	Strict     bool   `help:"Fail instead of warning if entities remain because their kind is no longer defined."`
 	dryRunFlag `embed:""`
 }
 
@@ -25,8 +29,16 @@ func (c *tenantsRemoveCommand) Run(ctx context.Context, std streams, cluster *ad
 	if c.Name == "" {
 		return usage("the tenant's name is empty")
 	}
+	if c.DropEvents && c.Yes {
+		// Drop nothing unless the removal can start.
+		if _, err := cluster.Jobs().RemoveTenant(ctx, &nodev1.RemoveTenantRequest{Tenant: c.Name, DryRun: true, SkipsEvents: true}); err != nil {
+			return err
+		}
+		defer c.dropEvents(ctx, std, cluster.Admin())()
+	}
 	jobs := cluster.Jobs()
-	job, err := jobs.RemoveTenant(ctx, &nodev1.RemoveTenantRequest{Tenant: c.Name, DryRun: !c.Yes})
+	job, err := jobs.RemoveTenant(ctx, &nodev1.RemoveTenantRequest{Tenant: c.Name, DryRun: !c.Yes, SkipsEvents: c.DropEvents})
+	remaining := job.GetRemaining()
 	if err == nil && job.GetState() != nodev1.Job_DONE {
 		job, err = showProgress(ctx, std, jobs, job)
 	}
@@ -36,23 +48,66 @@ func (c *tenantsRemoveCommand) Run(ctx context.Context, std streams, cluster *ad
 	case job.GetState() != nodev1.Job_DONE:
 		return fmt.Errorf("the removal is %s after %d deletions", jobState(job), job.GetCounts().GetExecuted())
 	case len(job.GetProblems()) > 0:
-		return errors.New(job.GetProblems()[0].GetMessage())
+		return fmt.Errorf("the removal has stopped after %d deletions: %s", job.GetCounts().GetExecuted(), job.GetProblems()[0].GetMessage())
 	}
-	var total uint64
-	var byKind []string
-	for _, kind := range slices.Sorted(maps.Keys(job.GetDeleted())) {
-		if n := job.GetDeleted()[kind]; n > 0 {
-			total, byKind = total+n, append(byKind, fmt.Sprintf("%d of kind %s", n, kind))
+	return c.report(std, job, remaining)
+}
+
+// dropEvents skips the tenant's events, and goes on skipping new ones until the returned function is called.
+func (c *tenantsRemoveCommand) dropEvents(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (stop func()) {
+	dropped, err := adminclient.DropEvents(ctx, admin, c.Name)
+	running, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for last := false; !last; {
+			last = !pause.For(running, time.Second)
+			var more uint64
+			more, err = adminclient.DropEvents(ctx, admin, c.Name)
+			dropped += more
+		}
+	}()
+	return func() {
+		cancel()
+		<-done
+		fmt.Fprintln(std.err, "dropped", count(dropped, "event"))
+		if err != nil {
+			fmt.Fprintln(std.err, "warning: some events could not be dropped:", oneLine(adminclient.Readable(err).Error()))
 		}
 	}
-	summary := fmt.Sprintf("%s of tenant %s: %s", plural.Of(total, "entity", "entities"), oneLine(c.Name), strings.Join(byKind, ", "))
-	switch {
-	case total == 0 && job.GetTotal() == 0:
-		_, err = fmt.Fprintf(std.out, "tenant %s has no entities to delete\n", oneLine(c.Name))
+}
+
+func (c *tenantsRemoveCommand) report(std streams, job *nodev1.Job, remaining map[string]uint64) (err error) {
+	name := oneLine(c.Name)
+	switch total, kinds := entitiesByKind(job.GetDeleted()); {
+	case kinds == "" && len(remaining) > 0:
+	case kinds == "" && job.GetTotal() == 0:
+		_, err = fmt.Fprintf(std.out, "tenant %s has no entities to delete\n", name)
 	case c.Yes:
-		_, err = fmt.Fprintln(std.out, "deleted", summary)
+		_, err = fmt.Fprintf(std.out, "deleted %s of tenant %s: %s\n", total, name, kinds)
 	default:
-		_, err = fmt.Fprintf(std.out, "would delete %s\nNothing was changed: add --yes to delete them.\n", summary)
+		_, err = fmt.Fprintf(std.out, "would delete %s of tenant %s: %s\nNothing was changed: add --yes to delete them.\n", total, name, kinds)
 	}
-	return err
+	if err != nil || len(remaining) == 0 {
+		return err
+	}
+	total, kinds := entitiesByKind(remaining)
+	left := fmt.Sprintf("tenant %s keeps %s that cannot be deleted: %s. No app, sink or binary defines these kinds: deploy them again, and repeat the removal", name, total, kinds)
+	if c.Strict {
+		return errors.New(left)
+	}
+	fmt.Fprintln(std.err, "warning:", left)
+	return nil
+}
+
+// entitiesByKind returns texts such as "3 entities" and "2 of kind account, 1 of kind statement".
+func entitiesByKind(counts map[string]uint64) (total, kinds string) {
+	var sum uint64
+	var parts []string
+	for _, kind := range slices.Sorted(maps.Keys(counts)) {
+		if n := counts[kind]; n > 0 {
+			sum, parts = sum+n, append(parts, fmt.Sprintf("%d of kind %s", n, kind))
+		}
+	}
+	return plural.Of(sum, "entity", "entities"), strings.Join(parts, ", ")
 }

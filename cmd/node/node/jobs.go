@@ -10,7 +10,7 @@ import (
 
 func (n *Node) openJobs() {
 	n.jobs = jobs.New(jobs.Config{
-		Find: n.local.Registry.Find, Catalog: n.catalog, Forward: n.router.Route, Led: n.ledState,
+		Find: n.local.Registry.Find, Catalog: n.catalog, Forward: n.router.Route, Led: n.ledState, DiskCapped: n.local.DiskCap.Reached,
 		Meta: n.local.CurrentMeta, Format: n.local.ActiveFormat, Tasks: n.catalog.Tasks(), Logger: n.log,
 	})
 	nodev1.RegisterJobServiceServer(n.server.Registrar(), gateway.NewJobService(n.entities, n.jobs))

@@ -87,9 +87,6 @@ func (id Identity) require(permission Permission) error {
 	return nil
 }
 
-// InOwnTenant reports whether the tenant of the call is the token's own.
-func (id Identity) InOwnTenant() bool { return id.Tenant == id.own }
-
 // AllowAllTenants returns DENIED unless the caller may act for every tenant.
 func (id Identity) AllowAllTenants() error {
 	if slices.Contains(id.Tenants, allTenants) {

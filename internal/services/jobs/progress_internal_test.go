@@ -104,7 +104,10 @@ func (endlessCatalog) Groups(context.Context, string) (*nodev1.GroupsPart, error
 
 func TestRemovalOfATenantInUseFails(t *testing.T) {
 	find := func(string) (*entity.Definition, error) { return &entity.Definition{}, nil }
-	r := &runner{Service: New(Config{Catalog: endlessCatalog{}, Find: find}), removal: removal{passes: maxPasses}}
+	r := &runner{Service: New(Config{
+		Meta: func() *nodev1.MetaState { return nil }, DiskCapped: func() bool { return false },
+		Catalog: endlessCatalog{}, Find: find,
+	}), removal: removal{passes: maxPasses}}
 	step := &nodev1.JobStep{Counts: &nodev1.JobCounts{}}
 	r.removeSome(t.Context(), &nodev1.Job{}, step)
 	if !step.GetPage().GetLast() || step.GetCounts().GetFailed() != 1 || len(step.GetProblems()) != 1 {

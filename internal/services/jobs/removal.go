@@ -31,18 +31,37 @@ const (
 	maxPasses = 10
 	// unstoredPatience is how long a removal that is not stored as a job retries a step.
 	unstoredPatience = time.Minute
+	// drainPatience is how long a removal waits for events that may never be delivered.
+	drainPatience = time.Minute
+	dropAdvice    = `let them be delivered, or remove the tenant with --drop-events; "writ outbox list --tenant" shows them`
 )
 
-var errTenantInUse = errors.New("the tenant keeps getting new entities: remove its tokens first")
+var (
+	errTenantInUse = errors.New("the tenant keeps getting new entities: remove its tokens first")
+	errDraining    = errors.New("the tenant's events: " + dropAdvice)
+	errUndrained   = errors.New("the tenant's timers are cancelled, but its events are waiting: " + dropAdvice)
+)
 
 // RemoveTenant starts the job that deletes all entities of a tenant, without running a handler. It refuses if a
-// source or an undelivered event would create them again.
+// source would create them again, or if an event waits for an operator.
 func (s *Service) RemoveTenant(ctx context.Context, caller auth.Identity, req *nodev1.RemoveTenantRequest) (*nodev1.Job, error) {
 	meta, tenant := s.cfg.Meta(), req.GetTenant()
 	if meta == nil {
 		return nil, errStarting()
 	}
-	running := &nodev1.StoredJob{}
+	found, err := s.inventoryOf(ctx, tenant)
+	if err != nil {
+		return nil, err
+	}
+	job, err := s.startRemoval(ctx, caller, req, meta, found)
+	if job != nil {
+		job.Remaining = found.undefined
+	}
+	return job, err
+}
+
+func (s *Service) startRemoval(ctx context.Context, caller auth.Identity, req *nodev1.RemoveTenantRequest, meta *nodev1.MetaState, found inventory) (*nodev1.Job, error) {
+	tenant, running := req.GetTenant(), &nodev1.StoredJob{}
 	err := s.read(ctx, &nodev1.GetJobRequest{Tenant: tenant, Name: RemovalName}, running)
 	if err != nil || running.GetJob() != nil && !Finished(running.GetJob()) && !req.GetDryRun() {
 		return running.GetJob(), err
@@ -53,17 +72,16 @@ func (s *Service) RemoveTenant(ctx context.Context, caller auth.Identity, req *n
 			return nil, entity.Errorf(entity.Invalid, `source %q feeds tenant %q: remove it first, with "writ sources remove"`, name, tenant)
 		}
 	}
-	left, err := s.removable(ctx, tenant)
-	if err != nil {
-		return nil, err
+	if found.stopped && !req.GetSkipsEvents() {
+		return nil, entity.Errorf(entity.Invalid, "events of tenant %q are waiting, and their lanes or destinations may be parked or paused: %s", tenant, dropAdvice)
 	}
 	job := &nodev1.Job{Spec: &nodev1.JobSpec{Tenant: tenant, Name: RemovalName, RemoveTenant: true, DryRun: req.GetDryRun()}, StartedBy: caller.Name}
-	for _, n := range left {
+	for _, n := range found.deletable {
 		job.Total += n
 	}
 	switch {
 	case req.GetDryRun():
-		job.State, job.Deleted = nodev1.Job_DONE, left
+		job.State, job.Deleted = nodev1.Job_DONE, found.deletable
 		return job, nil
 	case s.cfg.Format() < format.JobRetries:
 		return job, s.removeUnstored(ctx, job)
@@ -71,26 +89,39 @@ func (s *Service) RemoveTenant(ctx context.Context, caller auth.Identity, req *n
 	return s.submitAndWake(ctx, &nodev1.StoredJob{Job: job, Epoch: lineage.Of(meta).Epoch})
 }
 
-// removable counts the entities of a tenant that can be deleted, by kind. It fails while an event is waiting.
-func (s *Service) removable(ctx context.Context, tenant string) (map[string]uint64, error) {
-	found, err := s.cfg.Catalog.Groups(ctx, tenant)
+// inventory is what a tenant has.
+type inventory struct {
+	// These count entities by kind. Those of a kind that no program defines cannot be deleted.
+	deletable, undefined map[string]uint64
+	// waiting is set if an event is undelivered, and stopped if it may be waiting for an operator.
+	waiting, stopped bool
+}
+
+func (s *Service) inventoryOf(ctx context.Context, tenant string) (inventory, error) {
+	groups, err := s.cfg.Catalog.Groups(ctx, tenant)
 	if err != nil {
-		return nil, err
+		return inventory{}, err
 	}
-	if found.GetEventsWaiting() {
-		return nil, entity.Errorf(entity.Invalid, `events of tenant %q are waiting: let them be delivered, or skip them; "writ outbox list --tenant" shows them`, tenant)
+	meta := s.cfg.Meta()
+	paused := slices.ContainsFunc(meta.GetPaused(), func(p *nodev1.PausedDestination) bool { return cmp.Or(p.GetTenant(), tenant) == tenant })
+	found := inventory{
+		deletable: map[string]uint64{}, undefined: map[string]uint64{},
+		waiting: groups.GetEventsWaiting(), stopped: groups.GetEventsStopped() || groups.GetEventsWaiting() && paused,
 	}
-	left := map[string]uint64{}
-	for _, g := range found.GetGroups() {
+	for _, g := range groups.GetGroups() {
 		switch def, err := s.cfg.Find(g.GetKind()); {
-		case entity.ReasonOf(err) == entity.Invalid: // a sink, or a kind that has been removed
+		case g.GetLive() == 0:
+		case entity.ReasonOf(err) == entity.Invalid:
+			if meta.GetSinks()[g.GetKind()] == nil && g.GetKind() != journal.LedgerKind {
+				found.undefined[g.GetKind()] = g.GetLive()
+			}
 		case err != nil:
-			return nil, err
-		case !def.Internal() && g.GetLive() > 0:
-			left[g.GetKind()] = g.GetLive()
+			return inventory{}, err
+		case !def.Internal():
+			found.deletable[g.GetKind()] = g.GetLive()
 		}
 	}
-	return left, nil
+	return found, nil
 }
 
 // removal is the position of a tenant's removal. It need not be stored, because a deleted entity leaves the list.
@@ -99,6 +130,9 @@ type removal struct {
 	kinds  []string
 	after  string
 	passes int
+	// onlyTimers is set during a pass that cancels timers, and drainingSince is when the first such pass ended.
+	onlyTimers    bool
+	drainingSince time.Time
 }
 
 // removeSome makes one step of the job that removes a tenant.
@@ -114,6 +148,9 @@ func (r *runner) removeSome(ctx context.Context, job *nodev1.Job, step *nodev1.J
 	case errors.Is(err, errTenantInUse):
 		step.Counts.Failed, step.Page.Last = 1, true
 		step.Problems = []*nodev1.JobProblem{{Outcome: outcomeFailed, Reason: "TENANT_IN_USE", Message: err.Error()}}
+	case errors.Is(err, errUndrained):
+		step.Counts.Failed, step.Page.Last = 1, true
+		step.Problems = []*nodev1.JobProblem{{Outcome: outcomeFailed, Reason: "EVENTS_WAITING", Message: err.Error()}}
 	case err != nil:
 		step.WaitingFor, result.Rest = truncate.UTF8(err.Error(), maxText), poll
 	}
@@ -129,7 +166,7 @@ func (s *Service) removeUnstored(ctx context.Context, job *nodev1.Job) (err erro
 		if result, err = s.deletePage(ctx, job.GetSpec().GetTenant(), &at, job.GetDeleted()); err == nil {
 			progressed = time.Now()
 		} else {
-			result.Done, result.Rest = errors.Is(err, errTenantInUse) || time.Since(progressed) > unstoredPatience, poll
+			result.Done, result.Rest = errors.Is(err, errTenantInUse) || errors.Is(err, errUndrained) || time.Since(progressed) > unstoredPatience, poll
 		}
 		return at, result, nil
 	}})
@@ -139,6 +176,32 @@ func (s *Service) removeUnstored(ctx context.Context, job *nodev1.Job) (err erro
 	return cmp.Or(ctx.Err(), err)
 }
 
+// plan chooses the next pass. While events wait, it cancels timers and deletes nothing, so that their handlers
+// find the states that they expect. At the disk cap it deletes at once, because the events wait for that space.
+func (at *removal) plan(found inventory, capped bool) error {
+	kinds := slices.Sorted(maps.Keys(found.deletable))
+	if !found.waiting || capped && len(kinds) > 0 {
+		if at.passes == maxPasses {
+			return errTenantInUse
+		}
+		*at = removal{kinds: kinds, passes: at.passes + 1}
+		return nil
+	}
+	switch {
+	case !at.onlyTimers:
+	case at.drainingSince.IsZero():
+		at.drainingSince = time.Now()
+	// The deletions' own events may take longer, as long as nothing holds them back.
+	case time.Since(at.drainingSince) > drainPatience && (at.passes == 0 || capped || found.stopped):
+		return errUndrained
+	}
+	at.kinds, at.onlyTimers = kinds, true
+	if len(kinds) == 0 || !at.drainingSince.IsZero() {
+		return errDraining
+	}
+	return nil
+}
+
 // deletePage deletes the next entities of a tenant, and counts them by kind. The removal is done once a pass
 // finds no entities. It may need several, because a deleted entity sends its remaining journal entries to the
 // read models, which can create their entities again.
@@ -146,17 +209,17 @@ func (s *Service) deletePage(ctx context.Context, tenant string, at *removal, de
 	listing, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if len(at.kinds) == 0 {
-		left, err := s.removable(listing, tenant)
-		switch {
-		case err != nil:
+		found, err := s.inventoryOf(listing, tenant)
+		if err != nil {
 			return task.Result{}, err
-		case len(left) == 0:
+		}
+		if len(found.deletable) == 0 && !found.waiting {
 			err = s.resetLedger(ctx, tenant)
 			return task.Result{Done: err == nil}, err
-		case at.passes == maxPasses:
-			return task.Result{}, errTenantInUse
 		}
-		at.kinds, at.passes = slices.Sorted(maps.Keys(left)), at.passes+1
+		if err := at.plan(found, s.cfg.DiskCapped()); err != nil {
+			return task.Result{}, err
+		}
 	}
 	kind := at.kinds[0]
 	ids, more, err := s.cfg.Catalog.IDs(listing, tenant, &writv1.Selection{Kind: kind, Partial: true}, at.after, maxTargets)
@@ -168,7 +231,7 @@ func (s *Service) deletePage(ctx context.Context, tenant string, at *removal, de
 	deletions.SetLimit(parallel)
 	for _, id := range ids {
 		deletions.Go(func() error {
-			err := s.delete(ctx, entity.Ref{Tenant: tenant, Kind: kind, ID: id})
+			err := s.delete(ctx, entity.Ref{Tenant: tenant, Kind: kind, ID: id}, at.onlyTimers)
 			if err == nil {
 				n.Add(1)
 			}
@@ -182,6 +245,9 @@ func (s *Service) deletePage(ctx context.Context, tenant string, at *removal, de
 	default:
 		at.kinds, at.after = at.kinds[1:], ""
 	}
+	if at.onlyTimers {
+		return task.Result{Commands: int(n.Load())}, err
+	}
 	deleted[kind] += n.Load()
 	return task.Result{Items: int(n.Load()), Commands: int(n.Load())}, err
 }
@@ -192,16 +258,19 @@ func (s *Service) resetLedger(ctx context.Context, tenant string) error {
 	if _, err := s.cfg.Find(journal.LedgerKind); entity.ReasonOf(err) == entity.Invalid { // no kind has a journal
 		return nil
 	}
-	return s.delete(ctx, entity.Ref{Tenant: tenant, Kind: journal.LedgerKind, ID: journal.LedgerID})
+	return s.delete(ctx, entity.Ref{Tenant: tenant, Kind: journal.LedgerKind, ID: journal.LedgerID}, false)
 }
 
-func (s *Service) delete(ctx context.Context, ref entity.Ref) error {
+func (s *Service) delete(ctx context.Context, ref entity.Ref, onlyTimers bool) error {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	_, err := s.cfg.Forward(ctx, &nodev1.ForwardRequest{
-		Tenant: ref.Tenant, Job: &nodev1.JobCall{Name: RemovalName, Delete: true},
+		Tenant: ref.Tenant, Job: &nodev1.JobCall{Name: RemovalName, Delete: !onlyTimers, StopTimers: onlyTimers},
 		Call: &nodev1.ForwardRequest_Submit{Submit: &writv1.SubmitRequest{Entity: &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}}},
 	})
+	if onlyTimers && entity.ReasonOf(err) == entity.Invalid {
+		return nil // a leader of 0.5.0 lacks this call, and the events may drain without it
+	}
 	if err != nil {
 		return entity.Errorf(entity.NotExecuted, "%s/%s: %v", ref.Kind, ref.ID, err)
 	}

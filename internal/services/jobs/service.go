@@ -53,8 +53,10 @@ type Config struct {
 	// Meta returns the meta state, or nil until the node has caught up with the meta group.
 	Meta   func() *nodev1.MetaState
 	Format func() uint32
-	Tasks  *task.Runner
-	Logger *slog.Logger
+	// DiskCapped reports whether this node is at its disk cap.
+	DiskCapped func() bool
+	Tasks      *task.Runner
+	Logger     *slog.Logger
 }
 
 // Service starts, changes, shows and runs jobs on one node. It is safe for concurrent use. Callers must
@@ -101,10 +103,6 @@ func (s *Service) Start(ctx context.Context, caller auth.Identity, req *nodev1.S
 		return stored.GetJob(), err
 	}
 	total, err := s.count(ctx, spec)
-	// The caller's own tenant cannot be misspelled, and may have no entities yet.
-	if err == nil && total == 0 && !caller.InOwnTenant() && !spec.GetAllTenants() {
-		err = s.checkTenant(ctx, spec.GetTenant())
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -114,14 +112,6 @@ func (s *Service) Start(ctx context.Context, caller auth.Identity, req *nodev1.S
 		stored.GeneratedName = req.GetGeneratedName()
 	}
 	return s.submitAndWake(ctx, stored)
-}
-
-func (s *Service) checkTenant(ctx context.Context, tenant string) error {
-	found, err := s.cfg.Catalog.Groups(ctx, tenant)
-	if err == nil && len(found.GetGroups()) == 0 {
-		return entity.Errorf(entity.Invalid, `tenant %.64q has no entities: check its name with "writ tenants"`, tenant)
-	}
-	return err
 }
 
 // count returns the number of entities that a job selects. It also validates the selection.

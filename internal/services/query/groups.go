@@ -41,6 +41,7 @@ func (s *Service) groups(ctx context.Context, tenant string, req *nodev1.SearchG
 	for _, part := range parts {
 		all.Groups = append(all.Groups, part.GetGroups()...)
 		all.More, all.EventsWaiting = all.GetMore() || part.GetMore(), all.GetEventsWaiting() || part.GetEventsWaiting()
+		all.EventsStopped = all.GetEventsStopped() || part.GetEventsStopped()
 	}
 	// A shard that has more has sent a full page, so the page of the sum ends no later than that shard's.
 	sumGroups(all, tenant == "")
@@ -78,14 +79,18 @@ func searchGroups(store *persistence.Store, tenant string, req *nodev1.SearchGro
 		return &nodev1.SearchResponse{Groups: part}, nil
 	}
 	var err error
-	part.EventsWaiting, err = eventsWaiting(store, tenant)
+	part.EventsWaiting, err = eventsWaiting(store, persistence.OpenLanes, tenant)
+	if err == nil && part.GetEventsWaiting() {
+		part.EventsStopped, err = eventsWaiting(store, persistence.StoppedLanes, tenant)
+	}
 	return &nodev1.SearchResponse{Groups: part}, err
 }
 
 // eventsWaiting reports whether a shard holds an undelivered event of a tenant.
-func eventsWaiting(store *persistence.Store, tenant string) (bool, error) {
-	for after := (persistence.LaneName{Source: entity.Ref{Tenant: tenant}}); ; {
-		open, err := store.LanesOf(persistence.OpenLanes, after, 1)
+func eventsWaiting(store *persistence.Store, among persistence.Which, tenant string) (bool, error) {
+	first := entity.Ref{Tenant: tenant} // without a destination, the search would begin with the shard's first tenant
+	for after := (persistence.LaneName{Source: first, Destination: first}); ; {
+		open, err := store.LanesOf(among, after, 1)
 		if len(open) == 0 || open[0].Source.Tenant != tenant {
 			return false, err
 		}

@@ -3,14 +3,17 @@ package query
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
 	"writ/internal/base/shardwalk"
 	"writ/internal/kinds/journal"
+	"writ/internal/kinds/schema"
 	"writ/persistence"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -38,7 +41,20 @@ func (s *Service) CountStored(ctx context.Context, req *nodev1.CountStoredReques
 	for _, part := range parts {
 		all.add(part)
 	}
+	if req.GetKind() == "" && !req.GetOwnKinds() {
+		// Before a rollback, "writ check" of 0.5.0 would report each new field of Writ's own messages as removed.
+		maps.DeleteFunc(all, ownKind)
+	}
 	return &nodev1.CountStoredResponse{Kinds: all}, err
+}
+
+func ownKind(_ string, kind *nodev1.KindStorage) bool {
+	for message := range kind.GetStates() {
+		if !schema.OwnMessage(protoreflect.FullName(message)) {
+			return false
+		}
+	}
+	return len(kind.GetStates()) > 0
 }
 
 func (s *Service) countShard(ctx context.Context, shard uint32, req *nodev1.CountStoredRequest) (storedKinds, error) {

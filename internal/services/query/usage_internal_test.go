@@ -86,4 +86,14 @@ func TestUsageCountsEverythingOnce(t *testing.T) {
 	if err != nil || pieces < 2 || !proto.Equal(stored, wantStored) {
 		t.Errorf("by type, in %d pieces: %v, %v; want %v", pieces, stored, err, wantStored)
 	}
+
+	// "writ check" of 0.5.0 compares the messages of all kinds that it gets.
+	value = &recordv1.Payload{Type: "writ.sink.v1.Ledger", Data: []byte("\x78\x01")}
+	put("many", "vendor", "x", 0, false)
+	for _, own := range []bool{false, true} {
+		stored, err := service.CountStored(t.Context(), &nodev1.CountStoredRequest{OwnKinds: own})
+		if err != nil || stored.GetKinds()["a"] == nil || (stored.GetKinds()["vendor"] != nil) != own {
+			t.Errorf("with own kinds %v: %v, %v", own, stored, err)
+		}
+	}
 }

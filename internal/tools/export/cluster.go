@@ -32,8 +32,6 @@ type Cluster struct {
 	Schemas map[string]*nodev1.KindSchema
 	// Timeout bounds the retries of each call.
 	Timeout time.Duration
-	// NamedTenant is set if the user has named the tenant, and may have misspelled it.
-	NamedTenant bool
 }
 
 // item is a line of the export that has not been written yet, with the protobuf message that becomes the
@@ -60,11 +58,6 @@ func FromCluster(ctx context.Context, from Cluster, sel Selection, w *Writer) er
 			return fmt.Errorf("the cluster has no kind %q; it has: %s", kind, strings.Join(kinds, ", "))
 		}
 	}
-	if from.NamedTenant {
-		if err := checkTenant(ctx, from, sel.Tenant, kinds); err != nil {
-			return err
-		}
-	}
 	r := &clusterReader{from, sel, make(chan item, maxReaders)}
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error {
@@ -85,18 +78,6 @@ func FromCluster(ctx context.Context, from Cluster, sel Selection, w *Writer) er
 		return nil
 	})
 	return group.Wait()
-}
-
-// checkTenant returns an error if the tenant has no entities of any kind.
-func checkTenant(ctx context.Context, from Cluster, tenant string, kinds []string) error {
-	ctx, cancel := context.WithTimeout(ctx, from.Timeout)
-	defer cancel()
-	for _, kind := range kinds {
-		if !HasNone(ctx, from.Client, kind) { // after an error, the export reports it if it concerns a selected kind
-			return nil
-		}
-	}
-	return fmt.Errorf("the cluster has no entities of tenant %q", tenant)
 }
 
 // HasNone reports whether the client's tenant is known to have no entities of a kind. An error is no evidence.

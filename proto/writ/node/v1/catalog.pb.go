@@ -325,6 +325,8 @@ type GroupsPart struct {
 	More   bool                `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	// For one tenant: whether any of its events is undelivered.
 	EventsWaiting bool `protobuf:"varint,3,opt,name=events_waiting,json=eventsWaiting,proto3" json:"events_waiting,omitempty"`
+	// Whether one of them is in a parked or paused lane.
+	EventsStopped bool `protobuf:"varint,4,opt,name=events_stopped,json=eventsStopped,proto3" json:"events_stopped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -376,6 +378,13 @@ func (x *GroupsPart) GetMore() bool {
 func (x *GroupsPart) GetEventsWaiting() bool {
 	if x != nil {
 		return x.EventsWaiting
+	}
+	return false
+}
+
+func (x *GroupsPart) GetEventsStopped() bool {
+	if x != nil {
+		return x.EventsStopped
 	}
 	return false
 }
@@ -1338,12 +1347,13 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x04call\"E\n" +
 	"\fSearchGroups\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12!\n" +
-	"\fafter_tenant\x18\x02 \x01(\tR\vafterTenant\"\xc8\x01\n" +
+	"\fafter_tenant\x18\x02 \x01(\tR\vafterTenant\"\xef\x01\n" +
 	"\n" +
 	"GroupsPart\x126\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1e.writ.node.v1.GroupsPart.GroupR\x06groups\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12%\n" +
-	"\x0eevents_waiting\x18\x03 \x01(\bR\reventsWaiting\x1aG\n" +
+	"\x0eevents_waiting\x18\x03 \x01(\bR\reventsWaiting\x12%\n" +
+	"\x0eevents_stopped\x18\x04 \x01(\bR\reventsStopped\x1aG\n" +
 	"\x05Group\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +

@@ -305,7 +305,9 @@ type Job struct {
 	// The first entities whose outcome was rejected, failed or unknown.
 	Problems []*JobProblem `protobuf:"bytes,11,rep,name=problems,proto3" json:"problems,omitempty"`
 	// For the removal of a tenant: the number of deleted entities, by kind.
-	Deleted       map[string]uint64 `protobuf:"bytes,12,rep,name=deleted,proto3" json:"deleted,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Deleted map[string]uint64 `protobuf:"bytes,12,rep,name=deleted,proto3" json:"deleted,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Only in the response of RemoveTenant: the entities that stay because their kind is not defined, by kind.
+	Remaining     map[string]uint64 `protobuf:"bytes,13,rep,name=remaining,proto3" json:"remaining,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -420,6 +422,13 @@ func (x *Job) GetProblems() []*JobProblem {
 func (x *Job) GetDeleted() map[string]uint64 {
 	if x != nil {
 		return x.Deleted
+	}
+	return nil
+}
+
+func (x *Job) GetRemaining() map[string]uint64 {
+	if x != nil {
+		return x.Remaining
 	}
 	return nil
 }
@@ -1132,7 +1141,9 @@ type RemoveTenantRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	// Only count the entities. The response's job is then not stored.
-	DryRun        bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Start even if events are parked or paused, because the caller skips them.
+	SkipsEvents   bool `protobuf:"varint,3,opt,name=skips_events,json=skipsEvents,proto3" json:"skips_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1177,6 +1188,13 @@ func (x *RemoveTenantRequest) GetTenant() string {
 func (x *RemoveTenantRequest) GetDryRun() bool {
 	if x != nil {
 		return x.DryRun
+	}
+	return false
+}
+
+func (x *RemoveTenantRequest) GetSkipsEvents() bool {
+	if x != nil {
+		return x.SkipsEvents
 	}
 	return false
 }
@@ -1773,7 +1791,7 @@ const file_writ_node_v1_jobs_proto_rawDesc = "" +
 	"\vall_tenants\x18\n" +
 	" \x01(\bR\n" +
 	"allTenants\x12#\n" +
-	"\rremove_tenant\x18\v \x01(\bR\fremoveTenant\"\xb6\x05\n" +
+	"\rremove_tenant\x18\v \x01(\bR\fremoveTenant\"\xb4\x06\n" +
 	"\x03Job\x12)\n" +
 	"\x04spec\x18\x01 \x01(\v2\x15.writ.node.v1.JobSpecR\x04spec\x12-\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x17.writ.node.v1.Job.StateR\x05state\x12\x12\n" +
@@ -1791,8 +1809,12 @@ const file_writ_node_v1_jobs_proto_rawDesc = "" +
 	" \x01(\tR\n" +
 	"waitingFor\x124\n" +
 	"\bproblems\x18\v \x03(\v2\x18.writ.node.v1.JobProblemR\bproblems\x128\n" +
-	"\adeleted\x18\f \x03(\v2\x1e.writ.node.v1.Job.DeletedEntryR\adeleted\x1a:\n" +
+	"\adeleted\x18\f \x03(\v2\x1e.writ.node.v1.Job.DeletedEntryR\adeleted\x12>\n" +
+	"\tremaining\x18\r \x03(\v2 .writ.node.v1.Job.RemainingEntryR\tremaining\x1a:\n" +
 	"\fDeletedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a<\n" +
+	"\x0eRemainingEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"q\n" +
 	"\x05State\x12\x15\n" +
@@ -1859,10 +1881,11 @@ const file_writ_node_v1_jobs_proto_rawDesc = "" +
 	"\x04page\x18\x03 \x01(\x04R\x04page\"c\n" +
 	"\x17ListJobFailuresResponse\x124\n" +
 	"\bfailures\x18\x01 \x03(\v2\x18.writ.node.v1.JobProblemR\bfailures\x12\x12\n" +
-	"\x04next\x18\x02 \x01(\x04R\x04next\"F\n" +
+	"\x04next\x18\x02 \x01(\x04R\x04next\"i\n" +
 	"\x13RemoveTenantRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x17\n" +
-	"\adry_run\x18\x02 \x01(\bR\x06dryRun\";\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12!\n" +
+	"\fskips_events\x18\x03 \x01(\bR\vskipsEvents\";\n" +
 	"\x14RemoveTenantResponse\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.writ.node.v1.JobR\x03job\"[\n" +
 	"\aJobList\x12\x1e\n" +
@@ -1945,7 +1968,7 @@ func file_writ_node_v1_jobs_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_jobs_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_writ_node_v1_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_writ_node_v1_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_writ_node_v1_jobs_proto_goTypes = []any{
 	(Job_State)(0),                  // 0: writ.node.v1.Job.State
 	(ChangeJobRequest_Action)(0),    // 1: writ.node.v1.ChangeJobRequest.Action
@@ -1971,52 +1994,54 @@ var file_writ_node_v1_jobs_proto_goTypes = []any{
 	(*JobStep)(nil),                 // 21: writ.node.v1.JobStep
 	(*JobPage)(nil),                 // 22: writ.node.v1.JobPage
 	nil,                             // 23: writ.node.v1.Job.DeletedEntry
-	nil,                             // 24: writ.node.v1.JobStep.DeletedEntry
-	(*anypb.Any)(nil),               // 25: google.protobuf.Any
-	(*timestamppb.Timestamp)(nil),   // 26: google.protobuf.Timestamp
+	nil,                             // 24: writ.node.v1.Job.RemainingEntry
+	nil,                             // 25: writ.node.v1.JobStep.DeletedEntry
+	(*anypb.Any)(nil),               // 26: google.protobuf.Any
+	(*timestamppb.Timestamp)(nil),   // 27: google.protobuf.Timestamp
 }
 var file_writ_node_v1_jobs_proto_depIdxs = []int32{
-	25, // 0: writ.node.v1.JobSpec.command:type_name -> google.protobuf.Any
+	26, // 0: writ.node.v1.JobSpec.command:type_name -> google.protobuf.Any
 	2,  // 1: writ.node.v1.Job.spec:type_name -> writ.node.v1.JobSpec
 	0,  // 2: writ.node.v1.Job.state:type_name -> writ.node.v1.Job.State
-	26, // 3: writ.node.v1.Job.started_at:type_name -> google.protobuf.Timestamp
-	26, // 4: writ.node.v1.Job.progressed_at:type_name -> google.protobuf.Timestamp
+	27, // 3: writ.node.v1.Job.started_at:type_name -> google.protobuf.Timestamp
+	27, // 4: writ.node.v1.Job.progressed_at:type_name -> google.protobuf.Timestamp
 	4,  // 5: writ.node.v1.Job.counts:type_name -> writ.node.v1.JobCounts
 	5,  // 6: writ.node.v1.Job.problems:type_name -> writ.node.v1.JobProblem
 	23, // 7: writ.node.v1.Job.deleted:type_name -> writ.node.v1.Job.DeletedEntry
-	2,  // 8: writ.node.v1.StartJobRequest.spec:type_name -> writ.node.v1.JobSpec
-	3,  // 9: writ.node.v1.StartJobResponse.job:type_name -> writ.node.v1.Job
-	1,  // 10: writ.node.v1.ChangeJobRequest.action:type_name -> writ.node.v1.ChangeJobRequest.Action
-	3,  // 11: writ.node.v1.ChangeJobResponse.job:type_name -> writ.node.v1.Job
-	3,  // 12: writ.node.v1.GetJobResponse.job:type_name -> writ.node.v1.Job
-	3,  // 13: writ.node.v1.ListJobsResponse.jobs:type_name -> writ.node.v1.Job
-	5,  // 14: writ.node.v1.ListJobFailuresResponse.failures:type_name -> writ.node.v1.JobProblem
-	3,  // 15: writ.node.v1.RemoveTenantResponse.job:type_name -> writ.node.v1.Job
-	3,  // 16: writ.node.v1.StoredJob.job:type_name -> writ.node.v1.Job
-	20, // 17: writ.node.v1.StoredJob.targets:type_name -> writ.node.v1.JobTarget
-	26, // 18: writ.node.v1.JobStep.started_at:type_name -> google.protobuf.Timestamp
-	4,  // 19: writ.node.v1.JobStep.counts:type_name -> writ.node.v1.JobCounts
-	5,  // 20: writ.node.v1.JobStep.problems:type_name -> writ.node.v1.JobProblem
-	20, // 21: writ.node.v1.JobStep.targets:type_name -> writ.node.v1.JobTarget
-	22, // 22: writ.node.v1.JobStep.page:type_name -> writ.node.v1.JobPage
-	24, // 23: writ.node.v1.JobStep.deleted:type_name -> writ.node.v1.JobStep.DeletedEntry
-	6,  // 24: writ.node.v1.JobService.StartJob:input_type -> writ.node.v1.StartJobRequest
-	8,  // 25: writ.node.v1.JobService.ChangeJob:input_type -> writ.node.v1.ChangeJobRequest
-	10, // 26: writ.node.v1.JobService.GetJob:input_type -> writ.node.v1.GetJobRequest
-	12, // 27: writ.node.v1.JobService.ListJobs:input_type -> writ.node.v1.ListJobsRequest
-	14, // 28: writ.node.v1.JobService.ListJobFailures:input_type -> writ.node.v1.ListJobFailuresRequest
-	16, // 29: writ.node.v1.JobService.RemoveTenant:input_type -> writ.node.v1.RemoveTenantRequest
-	7,  // 30: writ.node.v1.JobService.StartJob:output_type -> writ.node.v1.StartJobResponse
-	9,  // 31: writ.node.v1.JobService.ChangeJob:output_type -> writ.node.v1.ChangeJobResponse
-	11, // 32: writ.node.v1.JobService.GetJob:output_type -> writ.node.v1.GetJobResponse
-	13, // 33: writ.node.v1.JobService.ListJobs:output_type -> writ.node.v1.ListJobsResponse
-	15, // 34: writ.node.v1.JobService.ListJobFailures:output_type -> writ.node.v1.ListJobFailuresResponse
-	17, // 35: writ.node.v1.JobService.RemoveTenant:output_type -> writ.node.v1.RemoveTenantResponse
-	30, // [30:36] is the sub-list for method output_type
-	24, // [24:30] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	24, // 8: writ.node.v1.Job.remaining:type_name -> writ.node.v1.Job.RemainingEntry
+	2,  // 9: writ.node.v1.StartJobRequest.spec:type_name -> writ.node.v1.JobSpec
+	3,  // 10: writ.node.v1.StartJobResponse.job:type_name -> writ.node.v1.Job
+	1,  // 11: writ.node.v1.ChangeJobRequest.action:type_name -> writ.node.v1.ChangeJobRequest.Action
+	3,  // 12: writ.node.v1.ChangeJobResponse.job:type_name -> writ.node.v1.Job
+	3,  // 13: writ.node.v1.GetJobResponse.job:type_name -> writ.node.v1.Job
+	3,  // 14: writ.node.v1.ListJobsResponse.jobs:type_name -> writ.node.v1.Job
+	5,  // 15: writ.node.v1.ListJobFailuresResponse.failures:type_name -> writ.node.v1.JobProblem
+	3,  // 16: writ.node.v1.RemoveTenantResponse.job:type_name -> writ.node.v1.Job
+	3,  // 17: writ.node.v1.StoredJob.job:type_name -> writ.node.v1.Job
+	20, // 18: writ.node.v1.StoredJob.targets:type_name -> writ.node.v1.JobTarget
+	27, // 19: writ.node.v1.JobStep.started_at:type_name -> google.protobuf.Timestamp
+	4,  // 20: writ.node.v1.JobStep.counts:type_name -> writ.node.v1.JobCounts
+	5,  // 21: writ.node.v1.JobStep.problems:type_name -> writ.node.v1.JobProblem
+	20, // 22: writ.node.v1.JobStep.targets:type_name -> writ.node.v1.JobTarget
+	22, // 23: writ.node.v1.JobStep.page:type_name -> writ.node.v1.JobPage
+	25, // 24: writ.node.v1.JobStep.deleted:type_name -> writ.node.v1.JobStep.DeletedEntry
+	6,  // 25: writ.node.v1.JobService.StartJob:input_type -> writ.node.v1.StartJobRequest
+	8,  // 26: writ.node.v1.JobService.ChangeJob:input_type -> writ.node.v1.ChangeJobRequest
+	10, // 27: writ.node.v1.JobService.GetJob:input_type -> writ.node.v1.GetJobRequest
+	12, // 28: writ.node.v1.JobService.ListJobs:input_type -> writ.node.v1.ListJobsRequest
+	14, // 29: writ.node.v1.JobService.ListJobFailures:input_type -> writ.node.v1.ListJobFailuresRequest
+	16, // 30: writ.node.v1.JobService.RemoveTenant:input_type -> writ.node.v1.RemoveTenantRequest
+	7,  // 31: writ.node.v1.JobService.StartJob:output_type -> writ.node.v1.StartJobResponse
+	9,  // 32: writ.node.v1.JobService.ChangeJob:output_type -> writ.node.v1.ChangeJobResponse
+	11, // 33: writ.node.v1.JobService.GetJob:output_type -> writ.node.v1.GetJobResponse
+	13, // 34: writ.node.v1.JobService.ListJobs:output_type -> writ.node.v1.ListJobsResponse
+	15, // 35: writ.node.v1.JobService.ListJobFailures:output_type -> writ.node.v1.ListJobFailuresResponse
+	17, // 36: writ.node.v1.JobService.RemoveTenant:output_type -> writ.node.v1.RemoveTenantResponse
+	31, // [31:37] is the sub-list for method output_type
+	25, // [25:31] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_jobs_proto_init() }
@@ -2031,7 +2056,7 @@ func file_writ_node_v1_jobs_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_jobs_proto_rawDesc), len(file_writ_node_v1_jobs_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -638,7 +638,9 @@ type JobCall struct {
 	// The table key at which the rewrite continues.
 	Next []byte `protobuf:"bytes,4,opt,name=next,proto3" json:"next,omitempty"`
 	// The submit has no command. The entity is deleted without a handler.
-	Delete        bool `protobuf:"varint,5,opt,name=delete,proto3" json:"delete,omitempty"`
+	Delete bool `protobuf:"varint,5,opt,name=delete,proto3" json:"delete,omitempty"`
+	// The submit has no command. The entity cancels its timers, except schedules and pending replies.
+	StopTimers    bool `protobuf:"varint,6,opt,name=stop_timers,json=stopTimers,proto3" json:"stop_timers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -704,6 +706,13 @@ func (x *JobCall) GetNext() []byte {
 func (x *JobCall) GetDelete() bool {
 	if x != nil {
 		return x.Delete
+	}
+	return false
+}
+
+func (x *JobCall) GetStopTimers() bool {
+	if x != nil {
+		return x.StopTimers
 	}
 	return false
 }
@@ -8652,13 +8661,15 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04read\x18\x02 \x01(\v2\x15.writ.v1.ReadResponseH\x00R\x04read\x124\n" +
 	"\aoutcome\x18\x03 \x01(\v2\x18.writ.v1.OutcomeResponseH\x00R\aoutcome\x12,\n" +
 	"\x03job\x18\x82\x01 \x01(\v2\x17.writ.node.v1.JobAnswerH\x00R\x03jobB\b\n" +
-	"\x06answer\"|\n" +
+	"\x06answer\"\x9d\x01\n" +
 	"\aJobCall\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x18\n" +
 	"\arewrite\x18\x03 \x01(\bR\arewrite\x12\x12\n" +
 	"\x04next\x18\x04 \x01(\fR\x04next\x12\x16\n" +
-	"\x06delete\x18\x05 \x01(\bR\x06delete\"9\n" +
+	"\x06delete\x18\x05 \x01(\bR\x06delete\x12\x1f\n" +
+	"\vstop_timers\x18\x06 \x01(\bR\n" +
+	"stopTimers\"9\n" +
 	"\tJobAnswer\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\fR\x04next\"\xce\x01\n" +

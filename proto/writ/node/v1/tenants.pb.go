@@ -505,7 +505,9 @@ type CountStoredRequest struct {
 	// Empty: all kinds.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// If set, only the values that do not fit these messages are counted. They are encoded as in a ProgramHistory.
-	Descriptors   []byte `protobuf:"bytes,2,opt,name=descriptors,proto3" json:"descriptors,omitempty"`
+	Descriptors []byte `protobuf:"bytes,2,opt,name=descriptors,proto3" json:"descriptors,omitempty"`
+	// With all kinds: also count the entities whose states are Writ's own messages, such as jobs and ledgers.
+	OwnKinds      bool `protobuf:"varint,3,opt,name=own_kinds,json=ownKinds,proto3" json:"own_kinds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -552,6 +554,13 @@ func (x *CountStoredRequest) GetDescriptors() []byte {
 		return x.Descriptors
 	}
 	return nil
+}
+
+func (x *CountStoredRequest) GetOwnKinds() bool {
+	if x != nil {
+		return x.OwnKinds
+	}
+	return false
 }
 
 // CountStoredResponse is not a snapshot: entities may change during the count.
@@ -982,10 +991,11 @@ const file_writ_node_v1_tenants_proto_rawDesc = "" +
 	"\atenants\x18\x01 \x03(\v2+.writ.node.v1.NodeLoadResponse.TenantsEntryR\atenants\x1aT\n" +
 	"\fTenantsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.TenantLoadR\x05value:\x028\x01\"J\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.TenantLoadR\x05value:\x028\x01\"g\n" +
 	"\x12CountStoredRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12 \n" +
-	"\vdescriptors\x18\x02 \x01(\fR\vdescriptors\"\xe6\x01\n" +
+	"\vdescriptors\x18\x02 \x01(\fR\vdescriptors\x12\x1b\n" +
+	"\town_kinds\x18\x03 \x01(\bR\bownKinds\"\xe6\x01\n" +
 	"\x13CountStoredResponse\x12B\n" +
 	"\x05kinds\x18\x01 \x03(\v2,.writ.node.v1.CountStoredResponse.KindsEntryR\x05kinds\x126\n" +
 	"\n" +
