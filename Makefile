@@ -118,6 +118,10 @@ compat: tools-generate ## Fail if a public Go package or a proto has changed inc
 	bin/buf breaking --against "$$release"; \
 	go run -C test/compat . "$$release" '$(CURDIR)'
 
+.PHONY: test-release
+test-release: build ## The last release's own examples and library tests, against this code
+	@scripts/test-release $(RELEASE) dist/writ
+
 .PHONY: fmt
 fmt: tools-lint ## Format the Go code
 	bin/golangci-lint fmt
@@ -344,7 +348,7 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 #   little CPU time to keep its leaders.
 # - pages runs commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
-ci-stages := chaos-quick lint -lint-sdk test-next +test-slow faults -sim -combined -check-generate -compat -power-cuts +pages +console +race
+ci-stages := chaos-quick lint -lint-sdk test-next +test-slow faults -sim -combined -check-generate -compat test-release -power-cuts +pages +console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change

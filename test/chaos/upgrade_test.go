@@ -99,6 +99,11 @@ func testUpgrade(t *testing.T, old, next string, from, to uint32) {
 	})
 	says(fmt.Sprintf("active format %d: all nodes read %d", from, to))
 	r.wantFormats(ctx, from)
+	// The old binary's check finds nothing, although Writ's own stored messages may have new fields.
+	r.writ(0, "", "entities", "rewrite", "--kind", "account", "--prefix", "none")
+	if res, err := (CLI{Binary: old}).Run(ctx, "check", "--addr", r.addr()); err != nil || !strings.HasPrefix(string(res.Stdout), "0 breaking changes, 0 warnings") {
+		t.Errorf("writ check before the rollback: %v: %s%s", err, res.Stdout, res.Stderr)
+	}
 	phase("back", func() {
 		roll(old, nodes[1])
 		order("n2", 1)
