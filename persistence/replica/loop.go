@@ -32,9 +32,10 @@ type loop struct {
 	delays meanTime // how late the loop is for its ticks
 
 	// Only the loop's goroutine uses these fields.
-	groups  map[uint32]*group
-	touched []*group // the groups whose Raft cores were called in this iteration of the loop
-	ticks   uint64
+	groups   map[uint32]*group
+	touched  []*group // the groups whose Raft cores were called in this iteration of the loop
+	ticks    uint64
+	patience patience
 	// active holds the groups that need every tick. Idle groups get several ticks at once instead, so that an
 	// idle node does not load the state of hundreds of groups into the CPU's caches at each tick.
 	active   map[*group]struct{}
@@ -93,7 +94,7 @@ func (l *loop) run() {
 
 func (l *loop) tick() {
 	onlyTicks := func(*consensus.Core) {}
-	l.ticks++
+	l.ticks = l.patience.next(l.ticks, &l.host.config)
 	if l.ticks%consensus.QuiescentTicks == 0 {
 		l.stepAll(onlyTicks)
 		now := time.Now()
@@ -131,7 +132,9 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 	err := syncutil.Recover(func() error {
 		for g.ticks = cmp.Or(g.ticks, l.ticks); g.ticks < l.ticks; {
 			g.ticks++
-			g.core.Tick(g.ticks)
+			if !l.patience.skips(g.ticks, g.core) {
+				g.core.Tick(g.ticks)
+			}
 		}
 		f(g.core)
 		return nil

@@ -123,7 +123,7 @@ func (c *loadedCluster) startLoad(ctx context.Context, setup loadSetup) (stop fu
 		port = httpPort
 	}
 	cmd := exec.CommandContext(ctx, binary, "-client", setup.client, "-addr", addresses(c.nodes, port), "-deadline", setup.deadline.String())
-	cmd.Stderr, cmd.Env = os.Stderr, append(os.Environ(), "GOGC=400")
+	cmd.Stderr = os.Stderr
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
@@ -208,7 +208,6 @@ func (c *loadedCluster) recovery(ctx context.Context, p plan.Plan) float64 {
 type health struct {
 	newTerms, failedStatus, unready float64
 	peakMemory, peakEvents          float64
-	problems                        []string
 }
 
 // observe checks and logs the cluster's health while work runs.
@@ -243,7 +242,6 @@ func (c *loadedCluster) check(ctx context.Context, round int, h *health) (terms 
 	for _, p := range status.GetProblems() {
 		codes = append(codes, p.GetCode())
 	}
-	h.problems = append(h.problems, codes...)
 	ctx, cancel := context.WithTimeout(ctx, checkInterval)
 	defer cancel()
 	for _, n := range c.nodes {

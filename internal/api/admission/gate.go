@@ -197,6 +197,12 @@ func (a *Gate) Shed(ref entity.Ref, deadline time.Time) error {
 	return err
 }
 
+// Pace delays a request briefly while the node is saturated. Call it before any other work on the request.
+func (a *Gate) Pace() { a.queue.intake.pass() }
+
+// Saturated reports whether calls have had to wait for a CPU in the last few seconds. It takes no lock.
+func (a *Gate) Saturated() bool { return a.queue.saturated.Load() > 0 }
+
 // Queue describes the calls that wait in [Gate.Await].
 func (a *Gate) Queue() QueueStats { return a.queue.stats() }
 

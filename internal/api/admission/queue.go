@@ -4,6 +4,7 @@ import (
 	"context"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -21,12 +22,17 @@ const (
 	probeInterval = 25 * time.Millisecond
 	// probeFrom is the number of calls in progress from which the lag is measured.
 	probeFrom = 16
+	// saturatedTicks is how long a node counts as saturated after calls had to wait for a CPU.
+	saturatedTicks = 30
 )
 
 // queue holds the calls that wait for a place in the window. It is safe for concurrent use.
 type queue struct {
 	// yield returns once the caller has had to queue for a CPU.
-	yield func()
+	yield  func()
+	intake intake
+	// saturated counts down the ticks since calls last had to wait for a busy CPU.
+	saturated atomic.Int64
 
 	mu      sync.Mutex
 	window  window
@@ -92,6 +98,7 @@ func (q *queue) shed(ref entity.Ref, deadline time.Time, full bool) error {
 
 func (q *queue) refuse(now time.Time, with *refusals) error {
 	q.refused++
+	q.startProbing(now)
 	return with.after(q.bound.Refuse(now))
 }
 
@@ -104,9 +111,8 @@ func (q *queue) enter(ctx context.Context, ref entity.Ref) (place, error) {
 	}
 	q.mu.Lock()
 	q.timeout += (timeout - q.timeout) / 16
-	if !q.probing && q.window.held >= probeFrom {
-		q.probing = true
-		q.probe(lagProbe{began: now})
+	if q.window.held >= probeFrom {
+		q.startProbing(now)
 	}
 	if !q.window.full() {
 		defer q.mu.Unlock()
@@ -119,10 +125,13 @@ func (q *queue) enter(ctx context.Context, ref entity.Ref) (place, error) {
 	case <-w.done:
 	case <-ctx.Done():
 		q.mu.Lock()
-		defer q.mu.Unlock()
 		if !w.settled {
 			w.settle(place{}, q.refuse(time.Now(), &q.tooLate))
 		}
+		q.mu.Unlock()
+	}
+	if w.err != nil {
+		q.intake.pass() // many calls may have become late together
 	}
 	return w.place, w.err
 }
@@ -169,6 +178,13 @@ type lagProbe struct {
 	samples int
 }
 
+func (q *queue) startProbing(now time.Time) {
+	if !q.probing {
+		q.probing = true
+		q.probe(lagProbe{began: now})
+	}
+}
+
 // probe schedules the next measurement. The lag is the time by which the measurements run late. They end by
 // themselves once the node has few calls, so an idle node has no timer.
 func (q *queue) probe(p lagProbe) {
@@ -190,14 +206,22 @@ func (q *queue) endTick(now time.Time, took, lag time.Duration) bool {
 	defer q.mu.Unlock()
 	q.window.resize(lag, q.timeout)
 	freed := q.window.endTick(took)
-	if _, overloaded := q.bound.Overload(now); overloaded || q.waiting.Len() > 0 {
+	_, overloaded := q.bound.Overload(now)
+	excess := overloaded || q.waiting.Len() > 0
+	if excess {
 		q.bound.Served(freed, took, q.latency)
+	}
+	if excess && q.window.busy() {
+		q.saturated.Store(saturatedTicks)
+		q.intake.batch.Store(int64(intakeBatch + q.window.size))
+	} else if q.saturated.Load() > 0 && q.saturated.Add(-1) == 0 {
+		q.intake.batch.Store(0)
 	}
 	q.waiting.DeleteFunc(func(w *waiter) bool { return q.dropped(now, w) })
 	q.start(now)
-	q.probing = q.window.held >= probeFrom || q.window.size < idleWindow
+	q.probing = q.window.held >= probeFrom || q.window.size < idleWindow || q.saturated.Load() > 0
 	if !q.probing {
-		q.window.size = idleWindow
+		q.window.size, q.window.lag = idleWindow, 0
 	}
 	return q.probing
 }

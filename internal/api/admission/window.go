@@ -12,7 +12,7 @@ const (
 	// bottleneck. From harmfulLag on, Raft's heartbeats are at risk. That is more than the 100 ms for which a
 	// CPU limit suspends a container.
 	busyLag    = 20 * time.Millisecond
-	harmfulLag = 150 * time.Millisecond
+	harmfulLag = 250 * time.Millisecond
 
 	// These are the smallest windows below busyLag, below harmfulLag, and above it.
 	idleWindow, busyWindow, minWindow = 256, 64, 4
@@ -27,12 +27,15 @@ const (
 type window struct {
 	size, held int
 	ticks      int
+	lag        time.Duration   // the recent peak, which fades within a few ticks
 	leases     [leaseTicks]int // the places that are held, by the tick in which they were taken
 	freed      int             // the places that became free in this tick
 	rate       float64         // the same per second, on average
 }
 
 func (w *window) full() bool { return w.held >= w.size }
+
+func (w *window) busy() bool { return w.lag >= busyLag }
 
 // take takes a place, and returns the argument for release.
 func (w *window) take() (lease int) {
@@ -66,12 +69,13 @@ func (w *window) endTick(took time.Duration) (freed int) {
 func (w *window) resize(lag, timeout time.Duration) {
 	// By Little's law, this many calls in progress give the desired latency.
 	enough := int(w.rate * min(busyLatency, timeout/4).Seconds())
+	w.lag = max(min(lag, harmfulLag), w.lag*2/3)
 	switch {
 	case lag >= harmfulLag:
 		w.size = max(minWindow, min(w.size, w.held)*2/3)
-	case lag >= busyLag:
-		w.size = min(max(busyWindow, enough, w.size*3/4), w.size+w.size/8+1)
+	case w.busy():
+		w.size = min(max(busyWindow, enough, w.size*3/4), w.size+w.size/4)
 	default:
-		w.size = min(max(idleWindow, enough, 4*w.held), 4*w.size)
+		w.size = min(max(idleWindow, enough, 2*w.held), 2*w.size)
 	}
 }

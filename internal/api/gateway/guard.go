@@ -28,6 +28,9 @@ import (
 // inProcess is what net.Addr.Network returns for a caller within this process.
 const inProcess = "pipe"
 
+// entityMethods is the prefix of the methods of EntityService.
+const entityMethods = "/writ.v1.EntityService/"
+
 // AuditLog records operators' calls. In its methods, "who" is the name of the caller's token, or empty if the
 // caller has no known token, and "request" may be nil.
 type AuditLog interface {
@@ -46,12 +49,17 @@ type guard struct {
 	audit       AuditLog
 	refusals    *refusalLog
 	log         *slog.Logger
+	gate        *admission.Gate
 }
 
 // tap records who owns a connection that is not authenticated yet. It runs as soon as a call's headers
 // arrive, without waiting for the message. Otherwise a connection with a valid token could be closed as
-// anonymous while it uploads a large first message.
+// anonymous while it uploads a large first message. It also paces the calls to entities, before each gets
+// a goroutine.
 func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
+	if strings.HasPrefix(info.FullMethodName, entityMethods) {
+		g.gate.Pace()
+	}
 	if conn := admission.ConnOf(ctx); conn.Anonymous() {
 		if who, err := g.caller(ctx, info.FullMethodName); err == nil {
 			// Ignore an error here, because guard.hold tries again later and returns it.
@@ -172,7 +180,7 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 	case permission == auth.Nodes:
 		return nil, g.node(ctx)
 	// EntityService authorizes its calls itself, because it must also check the kind of each call.
-	case permission == auth.Anybody, strings.HasPrefix(method, "/writ.v1.EntityService/"):
+	case permission == auth.Anybody, strings.HasPrefix(method, entityMethods):
 		return nil, nil
 	}
 	id, err := g.credentials.Bearer(ctx)

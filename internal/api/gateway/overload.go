@@ -35,6 +35,9 @@ func refOf(tenant string, e *writv1.EntityRef) entity.Ref {
 	return entity.Ref{Tenant: tenant, Kind: e.GetKind(), ID: e.GetId()}
 }
 
+// Pace delays a client's request briefly while the node is saturated, so that other work gets a CPU.
+func (s *EntityService) Pace() { s.gate.Pace() }
+
 // Shed returns OVERLOADED if the gate would refuse a call to the entity now. It lets a caller avoid the cost of
 // decoding that call.
 func (s *EntityService) Shed(ref entity.Ref, deadline time.Time) error {
@@ -76,6 +79,9 @@ func pushBack(ctx context.Context, err error) {
 	}
 	_ = grpc.SetTrailer(ctx, metadata.MD{pushbackTrailer: {strconv.FormatInt(wait.Milliseconds(), 10)}}) // fails only if the call has ended
 }
+
+// Saturated reports whether calls have had to wait for a CPU in the last few seconds.
+func (s *Server) Saturated() bool { return s.clients.Saturated() || s.nodes.Saturated() }
 
 // Queues describes the queues for the calls of "clients", and for those that other "nodes" forward.
 func (s *Server) Queues() map[string]admission.QueueStats {

@@ -107,7 +107,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 }
 
 func options(cfg ServerConfig) []grpc.ServerOption {
-	guard := guard{credentials: cfg.Credentials, secret: cfg.Secret, audit: cfg.AuditLog, refusals: cfg.Entity.refusals, log: cfg.Logger}
+	guard := guard{credentials: cfg.Credentials, secret: cfg.Secret, audit: cfg.AuditLog, refusals: cfg.Entity.refusals, log: cfg.Logger, gate: cfg.Entity.gate}
 	return []grpc.ServerOption{
 		grpc.ForceServerCodecV2(lenientCodec{encoding.GetCodecV2(proto.Name)}),
 		grpc.MaxRecvMsgSize(cfg.Limits.Message),

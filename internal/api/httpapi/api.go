@@ -177,6 +177,7 @@ func (a *API) fail(w http.ResponseWriter, r *http.Request, err error) {
 }
 
 func (a *API) serve(w http.ResponseWriter, r *http.Request, call func(*http.Request) error) {
+	a.cfg.Service.Pace()
 	// Set the deadlines per request, because server-wide timeouts would also cut off long pprof requests on
 	// this port. The server resets the deadlines for the next request.
 	control := http.NewResponseController(w)
