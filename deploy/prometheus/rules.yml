@@ -230,6 +230,15 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writcommitslow
           summary: The 99th percentile of commit latency on {{ $labels.instance }} is {{ $value }} s
+      - alert: WritNodeOverloaded
+        expr: >-
+          sum by (job, namespace, cluster, instance) (rate(writ_gate_refused_total[2m])) > 0
+          or max by (job, namespace, cluster, instance) (writ_gate_delay_seconds) > 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writnodeoverloaded
+          summary: Node {{ $labels.instance }} gets more calls than it can answer
       - alert: WritNodeSlow
         expr: avg_over_time(writ_node_slow[5m]) > 0.5
         for: 2m

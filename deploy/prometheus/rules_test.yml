@@ -686,6 +686,24 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writtenantrefused
               summary: Calls of tenant acme keep being refused as overloaded
+  - name: overloaded nodes
+    interval: 1m
+    input_series:
+      - {series: 'writ_gate_refused_total{instance="n1", callers="clients"}', values: 0+600x10}
+      - {series: 'writ_gate_delay_seconds{instance="n2", callers="nodes"}', values: 4x10}
+      - {series: 'writ_gate_refused_total{instance="n3", callers="clients"}', values: 0x5 900x5}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: WritNodeOverloaded
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writnodeoverloaded
+              summary: Node n1 gets more calls than it can answer
+          - exp_labels: {severity: ticket, instance: n2}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writnodeoverloaded
+              summary: Node n2 gets more calls than it can answer
   - name: splits
     interval: 1m
     input_series:

@@ -13,8 +13,9 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
+	"runtime/debug"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"writ/test/load/plan"
@@ -27,11 +28,9 @@ type generator struct {
 	send     sender
 	deadline time.Duration
 
-	mu     sync.Mutex
-	plan   plan.Plan
-	counts plan.Counts
-	due    float64 // the calls that the open loop has yet to start
-	loops  int     // the callers of the closed loop
+	// These fields need no lock, at which a hundred thousand calls would queue.
+	plan                                               atomic.Pointer[plan.Plan]
+	started, retries, answered, prompt, unknown, ended atomic.Int64
 }
 
 func main() {
@@ -41,9 +40,11 @@ func main() {
 	flag.DurationVar(&g.deadline, "deadline", time.Minute, "the deadline of a call, with all of its attempts")
 	flag.Parse()
 	var err error
-	if g.send, err = newSender(*name, strings.Split(*addresses, ","), g.retried); err != nil {
+	if g.send, err = newSender(*name, strings.Split(*addresses, ","), func() { g.retries.Add(1) }); err != nil {
 		log.Fatal(err)
 	}
+	debug.SetGCPercent(300) // each collection scans the stacks of all open calls
+	g.plan.Store(&plan.Plan{})
 	go g.pace()
 	for in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout); ; {
 		var next plan.Plan
@@ -54,76 +55,55 @@ func main() {
 }
 
 func (g *generator) follow(next plan.Plan) plan.Counts {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if next != g.plan {
-		g.plan, g.due = next, 0
-	}
-	for ; g.loops < next.Callers; g.loops++ {
-		go func() {
-			for g.loopContinues() {
-				g.call()
-			}
-		}()
-	}
-	return g.counts
-}
-
-func (g *generator) loopContinues() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.loops > g.plan.Callers {
-		g.loops--
-		return false
-	}
-	return true
-}
-
-// pace runs the open loop.
-func (g *generator) pace() {
-	last := time.Now()
-	for now := range time.Tick(10 * time.Millisecond) {
-		g.mu.Lock()
-		for g.due += now.Sub(last).Seconds() * g.plan.Rate; g.due >= 1; g.due-- {
-			go g.call()
+	if next != *g.plan.Load() {
+		g.plan.Store(&next)
+		for range next.Callers {
+			go func() {
+				for g.plan.Load() == &next {
+					g.call(next)
+				}
+			}()
 		}
-		g.mu.Unlock()
-		last = now
+	}
+	ended := g.ended.Load() // first, so that no call is missing from both the open and the answered ones
+	return plan.Counts{
+		Answered: float64(g.answered.Load()), Prompt: float64(g.prompt.Load()), Unknown: float64(g.unknown.Load()),
+		Offered: float64(g.started.Load() + g.retries.Load()), Open: float64(g.started.Load() - ended),
 	}
 }
 
-// retried counts a stock client's retry as part of the offered load.
-func (g *generator) retried() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.counts.Offered++
-	g.due = max(g.due-1, -g.plan.Rate)
+// pace runs the open loop. Each retry of a stock client replaces a new call.
+func (g *generator) pace() {
+	var due float64
+	var counted int64
+	last := time.Now()
+	for range time.Tick(10 * time.Millisecond) {
+		p, now, retries := *g.plan.Load(), time.Now(), g.retries.Load()
+		due = max(due+now.Sub(last).Seconds()*p.Rate-float64(retries-counted), -p.Rate)
+		for last, counted = now, retries; due >= 1; due-- {
+			go g.call(p)
+		}
+	}
 }
 
-func (g *generator) call() {
-	g.mu.Lock()
-	g.counts.Offered++
-	g.counts.Open++
-	p, id := g.plan, rand.N(entities)
-	g.mu.Unlock()
+func (g *generator) call(p plan.Plan) {
+	g.started.Add(1)
+	defer g.ended.Add(1)
+	id := rand.N(entities)
 	if rand.Float64() < p.Skew {
 		id = 0
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), g.deadline)
 	defer cancel()
 	began := time.Now()
-	result := g.send(ctx, fmt.Sprint(p.Handler, "_", id))
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.counts.Open--
-	switch result {
+	switch g.send(ctx, fmt.Sprint(p.Handler, "_", id)) {
 	case answered:
-		g.counts.Answered++
+		g.answered.Add(1)
 		if time.Since(began) < plan.Prompt {
-			g.counts.Prompt++
+			g.prompt.Add(1)
 		}
 	case unknown:
-		g.counts.Unknown++
+		g.unknown.Add(1)
 	case refused:
 	}
 }

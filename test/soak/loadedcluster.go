@@ -83,6 +83,7 @@ func withLoad(ctx context.Context, o options, setup loadSetup, experiment func(*
 			return nil, err
 		}
 		results, err := experiment(c)
+		c.run(ctx, plan.Plan{}, time.Second/4) // the calls that are due still start
 		sent := c.offer(plan.Plan{})
 		stop()
 		if err := errors.Join(err, c.err, ctx.Err()); err != nil {

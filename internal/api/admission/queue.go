@@ -3,6 +3,7 @@ package admission
 import (
 	"context"
 	"runtime"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,9 @@ const (
 	probeFrom = 16
 	// saturatedTicks is how long a node counts as saturated after calls had to wait for a CPU.
 	saturatedTicks = 30
+	// Once so many callers have hung up, each after more than twice delay.Target, callers evidently have a
+	// timeout that they do not announce.
+	manyHangUps = 32
 )
 
 // queue holds the calls that wait for a place in the window. It is safe for concurrent use.
@@ -44,6 +48,7 @@ type queue struct {
 	latency, timeout time.Duration
 	tooLate, tooMany refusals
 	refused          uint64
+	hangUps          int // during this overload
 }
 
 // waiter is a call in the queue. Its fields are guarded by queue.mu until done is closed.
@@ -63,7 +68,8 @@ type place struct {
 
 // newQueue returns an empty queue. full is the refusal of a gate that has reached its limit on calls.
 func newQueue(full *entity.Error) *queue {
-	late := entity.Errorf(entity.Overloaded, "the node is overloaded: retry later with the same key").With("limit", DelayLimit)
+	late := entity.Errorf(entity.Overloaded, "the node is overloaded: retry later with the same key").
+		With("limit", DelayLimit).With("max", strconv.FormatInt(delay.Target.Milliseconds(), 10))
 	return &queue{
 		yield: runtime.Gosched, window: window{size: idleWindow}, timeout: delay.MaxWait,
 		tooLate: refusals{model: late}, tooMany: refusals{model: full},
@@ -126,6 +132,9 @@ func (q *queue) enter(ctx context.Context, ref entity.Ref) (place, error) {
 	case <-ctx.Done():
 		q.mu.Lock()
 		if !w.settled {
+			if time.Since(now) > 2*delay.Target && (!bounded || time.Until(deadline) > tick) {
+				q.hangUps++
+			}
 			w.settle(place{}, q.refuse(time.Now(), &q.tooLate))
 		}
 		q.mu.Unlock()
@@ -166,7 +175,10 @@ func (q *queue) start(now time.Time) {
 
 // dropped refuses a call that has become late, and reports whether the call has stopped waiting.
 func (q *queue) dropped(now time.Time, w *waiter) bool {
-	if !w.settled && q.bound.Late(now, w.queued, w.deadline) {
+	// Refuse the backlog before its callers hang up too. They would not learn that their calls were not
+	// executed, and over HTTP/1 each would need a new connection.
+	doomed := q.hangUps >= manyHangUps && now.Sub(w.queued) > 2*delay.Target
+	if !w.settled && (doomed || q.bound.Late(now, w.queued, w.deadline)) {
 		w.settle(place{}, q.refuse(now, &q.tooLate))
 	}
 	return w.settled
@@ -207,6 +219,9 @@ func (q *queue) endTick(now time.Time, took, lag time.Duration) bool {
 	q.window.resize(lag, q.timeout)
 	freed := q.window.endTick(took)
 	_, overloaded := q.bound.Overload(now)
+	if !overloaded {
+		q.hangUps = 0
+	}
 	excess := overloaded || q.waiting.Len() > 0
 	if excess {
 		q.bound.Served(freed, took, q.latency)
@@ -221,7 +236,7 @@ func (q *queue) endTick(now time.Time, took, lag time.Duration) bool {
 	q.start(now)
 	q.probing = q.window.held >= probeFrom || q.window.size < idleWindow || q.saturated.Load() > 0
 	if !q.probing {
-		q.window.size, q.window.lag = idleWindow, 0
+		q.window.size, q.window.lag, q.hangUps = idleWindow, 0, 0
 	}
 	return q.probing
 }

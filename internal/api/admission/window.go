@@ -74,7 +74,11 @@ func (w *window) resize(lag, timeout time.Duration) {
 	case lag >= harmfulLag:
 		w.size = max(minWindow, min(w.size, w.held)*2/3)
 	case w.busy():
-		w.size = min(max(busyWindow, enough, w.size*3/4), w.size+w.size/4)
+		step := w.size / 4
+		if lag < harmfulLag/2 {
+			step = max(step, minWindow)
+		}
+		w.size = min(max(busyWindow, enough, w.size*3/4), w.size+step)
 	default:
 		w.size = min(max(idleWindow, enough, 2*w.held), 2*w.size)
 	}

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 
 	"writ/actors/entity"
 	"writ/internal/api/auth"
@@ -31,7 +32,10 @@ type route struct {
 	serve       func(*API, http.ResponseWriter, *http.Request, *call) error
 }
 
-func routes() []route {
+// routes returns the table of routes. It is built once, because each request consults it several times.
+var routes = sync.OnceValue(newRoutes) //nolint:gochecknoglobals // it never changes
+
+func newRoutes() []route {
 	read, issued := []string{"min_version", "stale", "wait", encodingParameter}, []string{"issued_at"}
 	return []route{
 		{"read", "Read the state", http.MethodGet, "", read, false, false, (*API).read},

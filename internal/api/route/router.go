@@ -264,7 +264,7 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 	send = unlessSuperseded(r, send)
 	var over <-chan time.Time // limits the total wait for a leader; started at the first refusal
 	again := firstRetry
-	var newLeader, tookToken, last bool
+	var newLeader, tookToken, heldBack, last bool
 	for try := 1; ; try++ {
 		// Get the channel before reading the table, so that no change is missed.
 		wakeup := r.Changed()
@@ -296,14 +296,14 @@ func toLeaderOf[Resp any](ctx context.Context, r *Router, shard uint32, wait tim
 			if tookToken {
 				break
 			}
-			step = r.waitForOther(ctx, shard, tried, wakeup, over, again)
-			if step == givesUp && ctx.Err() == nil {
-				step, last = asksOther, true
-			}
+			step, heldBack = r.waitForOther(ctx, shard, tried, wakeup, over, again), true
 		}
 		switch step {
 		case givesUp:
-			return none, r.hint(shard, err)
+			if !heldBack || ctx.Err() != nil {
+				return none, r.hint(shard, err)
+			}
+			last = true
 		case asksAgain:
 			again *= 2
 		case asksOther:
