@@ -209,6 +209,7 @@ func (c *loadedCluster) recovery(ctx context.Context, p plan.Plan) float64 {
 type health struct {
 	newTerms, failedStatus, unready float64
 	peakMemory, peakEvents          float64
+	problems                        []string
 }
 
 // observe checks and logs the cluster's health while work runs.
@@ -243,6 +244,7 @@ func (c *loadedCluster) check(ctx context.Context, round int, h *health) (terms 
 	for _, p := range status.GetProblems() {
 		codes = append(codes, p.GetCode())
 	}
+	h.problems = append(h.problems, codes...)
 	ctx, cancel := context.WithTimeout(ctx, checkInterval)
 	defer cancel()
 	for _, n := range c.nodes {
