@@ -51,7 +51,7 @@ func (s *shardActor) watchQueues() {
 	for e, since := range s.contended {
 		e.Queue.Expire(now)
 		switch load, listed := e.Queue.Load(now), now.Sub(since) >= busyFor; {
-		case load.Overloaded || load.Wait >= longWait || listed && load.Busy >= saturated:
+		case load.Overloaded || load.Wait >= longWait || listed && load.Busy >= saturated && load.Running < busyFor:
 			if listed {
 				list = append(list, EntityLoad{e.ref, s.shard.Number, load})
 			}

@@ -10,7 +10,6 @@ import (
 )
 
 func TestBusiestEntitiesAndFailingHandlersAreListed(t *testing.T) {
-	t.Parallel()
 	virtual.Test(t, func(t *testing.T) {
 		c := operate(t, 3, ownKinds)
 		writ := func(node string, args ...string) result {
