@@ -21,6 +21,7 @@ import (
 	"writ/connectors/httpcall"
 	"writ/connectors/webhook"
 	"writ/internal/base/format"
+	"writ/internal/base/storedtext"
 	"writ/internal/kinds/definitions"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -185,12 +186,12 @@ func (w *sinkWorld) wantParked(from entity.Ref, reason string) {
 	if l := w.lane(from, outlet); l.GetStatus() != recordv1.Lane_PARKED || !strings.Contains(l.GetReason(), reason) {
 		w.t.Fatalf("the lane is {%v}, want it parked with %q", l, reason)
 	}
-	want := recordv1.Park_OTHER
-	if reason == "UNKNOWN_EFFECT" {
-		want = recordv1.Park_UNKNOWN_EFFECT
-	}
-	if l := w.lane(from, outlet); l.GetParkCode() != want {
-		w.t.Fatalf("the lane is {%v}, want the code %v", l, want)
+	// Formats before 7 store only the text, which must say the same as the code.
+	coded := w.lane(from, outlet)
+	text := &recordv1.Lane{Status: coded.GetStatus(), Reason: coded.GetReason()}
+	if coded.GetParkCode() == recordv1.Park_CODE_UNSPECIFIED || storedtext.ParkedAsUnknown(coded) != storedtext.ParkedAsUnknown(text) ||
+		storedtext.AwaitsDefinition(outlet.Kind, coded) != storedtext.AwaitsDefinition(outlet.Kind, text) {
+		w.t.Fatalf("the code of the lane {%v} does not fit its reason", coded)
 	}
 }
 

@@ -39,9 +39,8 @@ func testAuditAfterALostSkip(t *testing.T) {
 	c, archive := operate(t, 1, kinds, secrets), t.TempDir()
 	c.backUp(archive)
 	entitytest.Call(t, c.Client(), send, id, &accountv1.Deposit{})
-	for _, action := range []string{"pause", "skip", "resume"} {
-		c.writ("lanes", action, "--entity", "sender/"+id, "--yes")
-	}
+	c.writ("lanes", "pause", "--entity", "sender/"+id, "--yes") // unless it has parked already
+	c.writ("lanes", "skip", "--entity", "sender/"+id, "--replay", "--yes")
 	c.Quiesce()
 	c.define("sinks", `{"cash": {"http": {"url": "secret:processor", "unknown": "park"}}}`)
 	c.writ("audit").says(t, 0, "dropped by operators 1")
