@@ -145,6 +145,14 @@ func TestHotEntityAnswersWhatItExecutes(t *testing.T) {
 func TestBurstWithinItsDeadlinesCompletes(t *testing.T) {
 	inBusyWorld(t, func(w *busyWorld) {
 		var calls sync.WaitGroup
+		ctx, cancel := context.WithCancel(w.t.Context())
+		for i := range 20 { // callers that cancel are no sign of overload
+			calls.Go(func() {
+				_, _ = w.rt.Forward(ctx, w.request(submitted{ref: hot, key: fmt.Sprint("c", i), command: &text{Value: "1ms"}}))
+			})
+		}
+		synctest.Wait()
+		cancel()
 		for range 500 {
 			calls.Go(func() {
 				if err := w.run(hot, "40ms", 20100*time.Millisecond); err != nil {

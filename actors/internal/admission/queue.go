@@ -124,7 +124,8 @@ func (q *Queue) tooLate(now time.Time, c *Call) error {
 	shed := c.sheddable() && q.bound != nil
 	switch {
 	case c.Abandoned(now):
-		if shed {
+		// A caller that cancels early has not left because of the delay.
+		if shed && (now.Sub(c.queued) >= delay.Target || q.bound.Late(now, c.queued, c.Deadline)) {
 			q.bound.Missed(now)
 			q.recent.at(now).refused++
 		}

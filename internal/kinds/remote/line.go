@@ -59,7 +59,8 @@ func (l *line) served(now time.Time, f *sentFrame, tasks, steps int, took, targe
 func (c *conn) refuse(now time.Time, t *task) error {
 	c.pool.noteBusy(now, t).refused++
 	if t.awaited == nil {
-		t.retryAfter = c.clients.bound.Refuse(now)
+		// The caller may have far more time than maxQueued, and its burst must not wait while the worker is idle.
+		t.retryAfter = min(c.clients.bound.Refuse(now), maxQueued/2)
 	}
 	return errOverloaded
 }
