@@ -172,8 +172,7 @@ func (r *Runtime) LanePostponed(number uint32, source, destination entity.Ref) b
 		return false
 	}
 	_, reason := s.TransientErrors.Of(source, destination)
-	b := s.backlog.Load()
-	return reason == entity.NotYet || b != nil && b.Postponed(relay.LaneName{Source: source, Destination: destination})
+	return reason == entity.NotYet && !r.cfg.Sinks.MayBe(destination.Kind)
 }
 
 // UnpurgedLanes yields the emitter and the destination of each lane that this node has failed to purge from a

@@ -126,11 +126,3 @@ func (b *Backlog) withoutPostponed(d *destination, lanes []LaneName) []LaneName 
 		return a != nil && a.postponed && time.Until(a.at) < maxSkipped
 	})
 }
-
-// Postponed reports whether a lane waits on disk because its sink's receiver has answered with NotYet.
-func (b *Backlog) Postponed(lane LaneName) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	d := b.destinations[lane.Destination.Kind]
-	return d != nil && d.alarms.byLane[lane] != nil && d.alarms.byLane[lane].postponed
-}
