@@ -172,6 +172,9 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		default:
 			call.State = sinkv1.Call_REFUSED
 			d.keep(call)
+			if call.GetGivenUp() { // the next step ends or parks the call
+				return step
+			}
 			step.Refusal = refusal(nodev1.Refusal_REJECTED, "%s", r.Reason)
 			if r.Park {
 				step.Refusal.Kind = nodev1.Refusal_UNDELIVERABLE

@@ -133,6 +133,7 @@ func (c *pendingCall) fromDoubt() Step {
 	if !c.call.GetGivenUp() || c.sink == nil {
 		return c.try()
 	}
+	// Let the verdict cover the restores so far. Only a verdict clears GivenUp, so the call is not sent before one.
 	if restores := c.state.GetRestores(); madeBeforeRestore(restores, c.call, c.Rows[0]) {
 		c.call.Restored, c.call.Reason = restores[len(restores)-1].GetEpoch(), restoredReason
 	}

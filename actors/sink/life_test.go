@@ -115,7 +115,11 @@ func (l *life) deliver() (ended bool) {
 			}
 		}()
 	}
-	return l.commit(step.Attempt.End(l.ledger))
+	end := step.Attempt.End(l.ledger)
+	if l.call().GetGivenUp() && end.Refusal != nil && end.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT {
+		l.t.Fatalf("a call that was given up is parked where it cannot be settled: %v", end.Refusal)
+	}
+	return l.commit(end)
 }
 
 func (l *life) run() {
