@@ -10,6 +10,8 @@ const (
 	maxTurnWait = 10 * time.Second
 	// recentFor is how long an event counts as recent.
 	recentFor = 5 * time.Second
+	// promptFor is the age up to which an event that is turned away before its first attempt is retried on time.
+	promptFor = 20 * time.Second
 
 	waitingForReceiver = "backing off after the receiver's last failure: "
 )
@@ -61,11 +63,14 @@ type Turn struct {
 func (c *pendingCall) takeTurn(events int) (*Turn, Step) {
 	k, t := c.sink, c.Turn
 	class, age := c.classify()
-	// Retry the first attempt at a recent event on time, so that it does not wait among the lanes that fail.
+	// Ask for a call that has not failed at a certain time, so that it does not wait among the lanes that fail.
 	later := func(wait time.Duration, why string) (*Turn, Step) {
 		err := c.delay(wait, why)
-		if class == recent || class == postponed || class == untried && c.Held {
-			err = dueIn(err, max(wait, min(age, recentFor/2), firstProbeEvery))
+		switch {
+		case class == postponed, class.first() && c.Held:
+			err = dueIn(err, max(wait, time.Second))
+		case class.first() && age < promptFor:
+			err = dueIn(err, max(wait, 2*age, firstProbeEvery))
 		}
 		return nil, Step{Trouble: err}
 	}
