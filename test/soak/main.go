@@ -67,6 +67,7 @@ func rows() []row {
 		{"shards", "three nodes with 8 and with 64 shards, twice in turns, each under a sixth of -brief of load", manyShards},
 		{"scaling", "three, six and nine nodes, each with the same CPU limit, shards and clients, under a quarter of -brief of load", scaling},
 		{"latency", "three nodes at six fixed rates of transfers, each for a sixth of -brief, and the same on the last release", latency},
+		{"ordinary", "throughput and p99 of three nodes without overload, nine times in turns with the last release", ordinary},
 		{"refusal", "CPU time of a refusal and of a command, for each of -clients", refusalCost},
 		{"overload", "three nodes with -cpu cores each, at three times their capacity for -brief, for each of -clients", overload},
 		{"goodput", "the same at five loads up to three times the capacity, each for a third of -brief", goodput},

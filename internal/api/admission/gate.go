@@ -46,6 +46,8 @@ type Gate struct {
 	tenants map[string]*tenantLoad
 	// forgetAt is the number of tracked tenants at which the entries of idle tenants are deleted.
 	forgetAt int
+	// contended is when a kind last found the gate full of the calls of others.
+	contended time.Time
 }
 
 type inProgress struct {
@@ -57,6 +59,7 @@ type inProgress struct {
 // tenantLoad holds one tenant's calls in progress, counters and rate limiter.
 type tenantLoad struct {
 	inProgress
+	kinds             map[string]*inProgress
 	admitted, refused uint64
 	limits            auth.TenantLimits
 	// limiter is nil until the tenant has made a call under a rate limit.
@@ -138,6 +141,7 @@ func ForStreams(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 type charge struct {
 	// tenant is empty for work that counts toward the total limits, but toward no tenant's limits.
 	tenant string
+	kind   string // empty unless the call is for an entity
 	bytes  int64
 	waits  int
 	// decoding is true if the charge covers only the memory for decoding a request. The call itself is
@@ -156,12 +160,16 @@ type charge struct {
 // call the returned function exactly once. The result noWait is normally empty. If a limit is nearly reached,
 // it is the name of that limit, and the call must not wait for a deferred reply.
 func (a *Gate) Enter(ctx context.Context, tenant string, request proto.Message) (leave func(), noWait string, err error) {
-	c := charge{tenant: tenant, bytes: int64(proto.Size(request)), alwaysWaits: alwaysWaits(request)}
+	return a.admit(chargeOf(ctx, tenant, "", request))
+}
+
+func chargeOf(ctx context.Context, tenant, kind string, request proto.Message) charge {
+	c := charge{tenant: tenant, kind: kind, bytes: int64(proto.Size(request)), alwaysWaits: alwaysWaits(request)}
 	c.noWait, _ = ctx.Value(noWaitKey{}).(string)
 	if waitsForVersion(request) {
 		c.waits = 1
 	}
-	return a.admit(c)
+	return c
 }
 
 // Await is like [Gate.Enter] for a call to an entity, and also waits for the call's turn.
@@ -170,7 +178,7 @@ func (a *Gate) Await(ctx context.Context, ref entity.Ref, request proto.Message)
 	if err := a.Shed(ref, deadline); err != nil {
 		return nil, "", err
 	}
-	release, noWait, err := a.Enter(ctx, ref.Tenant, request)
+	release, noWait, err := a.admit(chargeOf(ctx, ref.Tenant, ref.Kind, request))
 	if err != nil {
 		return nil, "", err
 	}
@@ -190,7 +198,11 @@ func (a *Gate) Await(ctx context.Context, ref entity.Ref, request proto.Message)
 func (a *Gate) Shed(ref entity.Ref, deadline time.Time) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	err := a.queue.shed(ref, deadline, a.total.calls >= a.maxCalls)
+	full := a.total.calls >= a.maxCalls
+	if full {
+		a.noteFull(a.tenant(ref.Tenant).kind(ref.Kind))
+	}
+	err := a.queue.shed(ref, deadline, full)
 	if err != nil {
 		a.tenant(ref.Tenant).refused++
 	}
@@ -231,7 +243,15 @@ func (a *Gate) admit(c charge) (leave func(), noWait string, err error) {
 	defer a.mu.Unlock()
 	t := a.tenant(c.tenant)
 	noWait = cmp.Or(c.noWait, a.nearlyFull(t, c))
+	kind := t.kind(c.kind)
 	err = a.checkTotal(c)
+	switch {
+	case c.kind == "":
+	case err != nil:
+		a.noteFull(kind)
+	default:
+		err = a.checkKind(c.kind, kind)
+	}
 	// While a limit is nearly reached, refuse a call that might block. Make an exception if the tenant has no
 	// other call in progress. Otherwise the call could never run under a limit of 1, which is always nearly
 	// reached.
@@ -252,11 +272,13 @@ func (a *Gate) admit(c charge) (leave func(), noWait string, err error) {
 	waits, bytes := c.waits, c.bytes
 	a.total.add(1, waits, bytes)
 	t.add(1, waits, bytes)
+	kind.add(1, waits, bytes)
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.total.add(-1, -waits, -bytes)
 		t.add(-1, -waits, -bytes)
+		kind.add(-1, -waits, -bytes)
 	}, noWait, nil
 }
 
@@ -277,7 +299,7 @@ func (a *Gate) tenant(name string) *tenantLoad {
 			})
 			a.forgetAt = len(a.tenants) + maxIdleTenants
 		}
-		t = new(tenantLoad)
+		t = &tenantLoad{kinds: map[string]*inProgress{}}
 		a.tenants[name] = t
 	}
 	if !a.forwarded {

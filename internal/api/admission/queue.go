@@ -113,7 +113,7 @@ func (q *queue) enter(ctx context.Context, ref entity.Ref) (place, error) {
 	now, timeout := time.Now(), delay.MaxWait
 	deadline, bounded := ctx.Deadline()
 	if bounded {
-		timeout = min(timeout, deadline.Sub(now))
+		timeout = max(0, min(timeout, deadline.Sub(now)))
 	}
 	q.mu.Lock()
 	q.timeout += (timeout - q.timeout) / 16

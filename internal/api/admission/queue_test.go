@@ -218,3 +218,27 @@ func TestIntakeLetsOthersRun(t *testing.T) {
 		t.Error("nothing else ran during four batches of requests")
 	}
 }
+
+func TestOneKindCannotKeepTheGateFull(t *testing.T) {
+	onMachine(t, func(m *machine) {
+		m.gate.maxCalls = 100
+		fill := func(kind string) (leaves []func()) {
+			for {
+				leave, _, err := m.gate.Await(context.Background(), entity.Ref{Tenant: auth.DefaultTenant, Kind: kind}, &writv1.SubmitRequest{})
+				if err != nil {
+					return leaves
+				}
+				leaves = append(leaves, leave)
+			}
+		}
+		for _, want := range [][2]int{{100, 0}, {75, 19}} {
+			greedy, other := fill("greedy"), fill("other")
+			if got := [2]int{len(greedy), len(other)}; got != want {
+				t.Errorf("the kinds got %v places, want %v", got, want)
+			}
+			for _, leave := range append(greedy, other...) {
+				leave()
+			}
+		}
+	})
+}

@@ -11,7 +11,7 @@ const (
 	// Lag is how long a goroutine that is ready must wait for a CPU. From busyLag on, the CPUs are the
 	// bottleneck. From harmfulLag on, Raft's heartbeats are at risk. That is more than the 100 ms for which a
 	// CPU limit suspends a container.
-	busyLag    = 20 * time.Millisecond
+	busyLag    = 40 * time.Millisecond
 	harmfulLag = 250 * time.Millisecond
 
 	// These are the smallest windows below busyLag, below harmfulLag, and above it.
@@ -69,7 +69,7 @@ func (w *window) endTick(took time.Duration) (freed int) {
 func (w *window) resize(lag, timeout time.Duration) {
 	// By Little's law, this many calls in progress give the desired latency.
 	enough := int(w.rate * min(busyLatency, timeout/4).Seconds())
-	w.lag = max(min(lag, harmfulLag), w.lag*2/3)
+	w.lag = max(min(lag, tick), w.lag*3/4)
 	switch {
 	case lag >= harmfulLag:
 		w.size = max(minWindow, min(w.size, w.held)*2/3)

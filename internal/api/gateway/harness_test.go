@@ -20,6 +20,7 @@ import (
 	"writ/internal/api/gateway"
 	"writ/internal/api/route"
 	"writ/internal/base/apilimits"
+	"writ/internal/base/lineage"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -201,7 +202,8 @@ type setup struct {
 	limits      func(*apilimits.Limits)
 	wait        time.Duration
 	grace       time.Duration // of a superseded node
-	admin       bool          // register an operators' service
+	position    func() lineage.Position
+	admin       bool // register an operators' service
 }
 
 type cluster struct {
@@ -262,7 +264,7 @@ func (c *cluster) node(tb testing.TB, node string, host route.Executor, s setup)
 	})
 	must(tb, err)
 	server, err := gateway.NewServer(gateway.ServerConfig{
-		Entity: clients, Node: nodes, Secret: s.secret, Credentials: creds, Limits: c.limits, Logger: log,
+		Entity: clients, Node: nodes, Position: s.position, Secret: s.secret, Credentials: creds, Limits: c.limits, Logger: log,
 	})
 	must(tb, err)
 	c.servers[node] = server

@@ -13,7 +13,9 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/route"
+	"writ/internal/base/lineage"
 	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
 )
 
 func TestPushback(t *testing.T) {
@@ -66,4 +68,16 @@ func TestForwardingRetriesHaveABudget(t *testing.T) {
 			t.Errorf("%d calls made %d attempts", calls, n)
 		}
 	})
+}
+
+func TestRestoredClusterLetsGRPCRetryARefusal(t *testing.T) {
+	t.Parallel()
+	host := &counted{Executor: fails(entity.Errorf(entity.Overloaded, "busy"))}
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": host}, leader: "n1", position: func() lineage.Position { return lineage.Position{Epoch: 1} }})
+	address, _ := c.table.Address("n1")
+	conn := dial(t, address, grpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{}], "retryPolicy": {"maxAttempts": 2,
+		"initialBackoff": "3600s", "maxBackoff": "3600s", "backoffMultiplier": 1, "retryableStatusCodes": ["RESOURCE_EXHAUSTED"]}}]}`))
+	if _, err := writv1.NewEntityServiceClient(conn).Submit(ctx(t), deposit("k")); host.forwards.Load() != 2 {
+		t.Errorf("%d attempts: %v", host.forwards.Load(), err)
+	}
 }
