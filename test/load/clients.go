@@ -49,7 +49,11 @@ func newSender(name string, addresses []string, retried func()) (sender, error) 
 		return grpcSender(addresses, retried)
 	case "http", "http-close":
 		transport := &http.Transport{MaxIdleConnsPerHost: 4096, DisableKeepAlives: name == "http-close"}
-		return (&httpSender{client: http.Client{Transport: transport, Timeout: 5 * time.Second}, addresses: addresses, retried: retried}).send, nil
+		s := &httpSender{client: http.Client{Transport: transport, Timeout: 5 * time.Second}, addresses: addresses, firstNodes: 1, retried: retried}
+		if name == "http" {
+			s.firstNodes = len(addresses)
+		}
+		return s.send, nil
 	}
 	return nil, fmt.Errorf("there is no client %q", name)
 }
@@ -121,11 +125,13 @@ func (attemptWatcher) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.C
 func (attemptWatcher) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
 func (attemptWatcher) HandleConn(context.Context, stats.ConnStats)                       {}
 
-// httpSender follows examples/python/submit.py, except that each call begins at a random node.
+// httpSender follows examples/python/submit.py.
 type httpSender struct {
 	client    http.Client
 	addresses []string
-	retried   func()
+	// firstNodes is the number of nodes among which the first attempts are spread.
+	firstNodes int
+	retried    func()
 
 	mu       sync.Mutex
 	tokens   float64
@@ -148,7 +154,7 @@ func (s *httpSender) send(ctx context.Context, id string) (failure result) {
 	path := "/v1/" + plan.Kind + "/" + id + "/Deposit?issued_at=" + time.Now().UTC().Format(time.RFC3339)
 	deadline, _ := ctx.Deadline()
 	key, pause, retryCost := client.NewKey(), 100*time.Millisecond, 0.0
-	for node := rand.N(len(s.addresses)); ; node++ {
+	for node := rand.N(s.firstNodes); ; node++ {
 		code, wait := s.attempt(context.WithoutCancel(ctx), "http://"+s.addresses[node%len(s.addresses)]+path, key)
 		switch code {
 		case http.StatusOK:

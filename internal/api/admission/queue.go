@@ -25,8 +25,8 @@ const (
 	probeFrom = 16
 	// saturatedTicks is how long a node counts as saturated after calls had to wait for a CPU.
 	saturatedTicks = 30
-	// Once so many callers have hung up, each after more than twice delay.Target, callers evidently have a
-	// timeout that they do not announce.
+	// Once so many callers of a tenant have hung up, each after more than twice delay.Target, its callers
+	// evidently have a timeout that they do not announce.
 	manyHangUps = 32
 )
 
@@ -48,11 +48,12 @@ type queue struct {
 	latency, timeout time.Duration
 	tooLate, tooMany refusals
 	refused          uint64
-	hangUps          int // during this overload
+	hangUps          map[string]int // by tenant, during this overload
 }
 
 // waiter is a call in the queue. Its fields are guarded by queue.mu until done is closed.
 type waiter struct {
+	tenant           string
 	queued, deadline time.Time
 	settled          bool
 	done             chan struct{}
@@ -71,7 +72,7 @@ func newQueue(full *entity.Error) *queue {
 	late := entity.Errorf(entity.Overloaded, "the node is overloaded: retry later with the same key").
 		With("limit", DelayLimit).With("max", strconv.FormatInt(delay.Target.Milliseconds(), 10))
 	return &queue{
-		yield: runtime.Gosched, window: window{size: idleWindow}, timeout: delay.MaxWait,
+		yield: runtime.Gosched, window: window{size: idleWindow}, timeout: delay.MaxWait, hangUps: map[string]int{},
 		tooLate: refusals{model: late}, tooMany: refusals{model: full},
 	}
 }
@@ -92,7 +93,7 @@ func (q *queue) shed(ref entity.Ref, deadline time.Time, full bool) error {
 	if full {
 		return q.refuse(time.Now(), &q.tooMany)
 	}
-	if q.waiting.Len() == 0 {
+	if !q.window.full() {
 		return nil
 	}
 	now, owner := time.Now(), ownerOf(ref)
@@ -124,7 +125,7 @@ func (q *queue) enter(ctx context.Context, ref entity.Ref) (place, error) {
 		defer q.mu.Unlock()
 		return place{q.window.take(), now}, nil
 	}
-	w, owner := &waiter{queued: now, deadline: deadline, done: make(chan struct{})}, ownerOf(ref)
+	w, owner := &waiter{tenant: ref.Tenant, queued: now, deadline: deadline, done: make(chan struct{})}, ownerOf(ref)
 	q.waiting.Push(w, owner[:]...)
 	q.mu.Unlock()
 	select {
@@ -133,7 +134,7 @@ func (q *queue) enter(ctx context.Context, ref entity.Ref) (place, error) {
 		q.mu.Lock()
 		if !w.settled {
 			if time.Since(now) > 2*delay.Target && (!bounded || time.Until(deadline) > tick) {
-				q.hangUps++
+				q.hangUps[w.tenant]++
 			}
 			w.settle(place{}, q.refuse(time.Now(), &q.tooLate))
 		}
@@ -177,7 +178,7 @@ func (q *queue) start(now time.Time) {
 func (q *queue) dropped(now time.Time, w *waiter) bool {
 	// Refuse the backlog before its callers hang up too. They would not learn that their calls were not
 	// executed, and over HTTP/1 each would need a new connection.
-	doomed := q.hangUps >= manyHangUps && now.Sub(w.queued) > 2*delay.Target
+	doomed := q.hangUps[w.tenant] >= manyHangUps && now.Sub(w.queued) > 2*delay.Target
 	if !w.settled && (doomed || q.bound.Late(now, w.queued, w.deadline)) {
 		w.settle(place{}, q.refuse(now, &q.tooLate))
 	}
@@ -220,7 +221,7 @@ func (q *queue) endTick(now time.Time, took, lag time.Duration) bool {
 	freed := q.window.endTick(took)
 	_, overloaded := q.bound.Overload(now)
 	if !overloaded {
-		q.hangUps = 0
+		clear(q.hangUps)
 	}
 	excess := overloaded || q.waiting.Len() > 0
 	if excess {
@@ -236,7 +237,8 @@ func (q *queue) endTick(now time.Time, took, lag time.Duration) bool {
 	q.start(now)
 	q.probing = q.window.held >= probeFrom || q.window.size < idleWindow || q.saturated.Load() > 0
 	if !q.probing {
-		q.window.size, q.window.lag, q.hangUps = idleWindow, 0, 0
+		q.window.size, q.window.lag = idleWindow, 0
+		clear(q.hangUps)
 	}
 	return q.probing
 }

@@ -5,9 +5,7 @@ import (
 	"strings"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
 	"writ/internal/base/grpcerr"
@@ -35,8 +33,9 @@ func (f epochFence) unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 		return nil, err
 	}
 	resp, err := handler(ctx, req)
-	// gRPC's retry policy does not retry a call that has received a header.
-	if status.Code(err) != codes.ResourceExhausted {
+	// gRPC's retry policy does not retry a call that has received a header, so send none if the call was not
+	// executed and should be retried.
+	if reason := entity.ReasonOf(grpcerr.FromStatus(ctx, err, true)); reason != entity.Overloaded && reason != entity.NotExecuted && reason != entity.NotYet {
 		f.announce(ctx, info.FullMethod)
 	}
 	return resp, err

@@ -55,7 +55,7 @@ type guard struct {
 // tap records who owns a connection that is not authenticated yet. It runs as soon as a call's headers
 // arrive, without waiting for the message. Otherwise a connection with a valid token could be closed as
 // anonymous while it uploads a large first message. It also paces the calls to entities, before each gets
-// a goroutine.
+// a goroutine. That holds up the whole connection, but only for some rounds of Go's scheduler.
 func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if strings.HasPrefix(info.FullMethodName, entityMethods) {
 		g.gate.Pace()
