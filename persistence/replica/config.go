@@ -45,8 +45,8 @@ type Config struct {
 	// that all transfers in progress have yet to write. If it returns an error, the transfer is postponed. If
 	// CheckSpace is nil, space is not checked.
 	CheckSpace func(bytes int64) error
-	// Overloaded reports whether the node has more calls than CPU time. Its groups then wait three to four times
-	// as long for a silent peer. It must return quickly, and may be nil.
+	// Overloaded reports whether this node or a peer has more calls than CPU time. The groups then wait three
+	// to four times as long for a silent peer. It must return quickly, and may be nil.
 	Overloaded func() bool
 	// OnLeadership is called each time this node begins to lead a shard. By then, the shard's previous
 	// Leadership has ended and answered all its proposals. OnLeader is called with the node that a replica

@@ -6,9 +6,8 @@ import (
 	"writ/persistence/consensus"
 )
 
-// patience slows down Raft's timeouts while the node is overloaded. Its peers are then usually overloaded too,
-// and an election would replace a leader that is only late. A leader whose connections close is still replaced
-// at once.
+// patience slows down Raft's timeouts while this node or a peer is overloaded, because an election would
+// replace a leader that is only late. A leader whose connections close is still replaced at once.
 type patience struct {
 	active bool
 	beat   time.Time // when the last tick for all groups began

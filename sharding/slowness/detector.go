@@ -47,6 +47,8 @@ type Status struct {
 	HandsOver bool
 	// Busy is true if the node has no CPU time to spare, whatever its peers have.
 	Busy bool
+	// PeerSaturated is true if a peer has recently said that it is saturated.
+	PeerSaturated bool
 	// LongSyncs is true if the node's syncs take long, whatever those of its peers take.
 	LongSyncs bool
 	// DoubtsDisk asks for a write in the next interval, so that an idle node keeps measuring its disk.
@@ -217,6 +219,10 @@ func (d *Detector) mostly(n int, holds func(Vitals) bool) bool {
 
 func (d *Detector) publish(now time.Time, own Vitals) {
 	s := &d.status
+	s.PeerSaturated = false
+	for _, m := range d.peers {
+		s.PeerSaturated = s.PeerSaturated || m.Saturated
+	}
 	s.Busy, s.LongSyncs = d.mostly(busySamples, Vitals.busy), d.mostly(syncSamples, Vitals.longSync)
 	s.Vitals, s.HandsOver, s.Reason = own, s.Cause != "" && !d.KeepLeaderships, ""
 	if s.Cause == "" {

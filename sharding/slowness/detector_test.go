@@ -138,3 +138,15 @@ func FuzzHear(f *testing.F) {
 		}
 	})
 }
+
+func TestPeersLearnOfASaturatedNode(t *testing.T) {
+	peer := observe(make([]Detector, 3), 12, func(node, second int, v *Vitals) {
+		v.Saturated = node == 0
+		if node == 0 && second >= 5 {
+			*v = Vitals{}
+		}
+	})[1]
+	if !peer[2].PeerSaturated || peer[11].PeerSaturated {
+		t.Errorf("while it is saturated: %t; long after it has gone silent: %t", peer[2].PeerSaturated, peer[11].PeerSaturated)
+	}
+}

@@ -21,6 +21,8 @@ type Vitals struct {
 	CPUUsed, CPULimit float64
 	// Sent is the size of the log entries that the node has sent, in bytes per second.
 	Sent float64
+	// Saturated is true if calls wait at the node's gate for a CPU.
+	Saturated bool
 }
 
 // Cause names the part of a node that is slow. The values are labels of a metric.

@@ -17,7 +17,7 @@ import (
 const cpuLimitEvery = 4
 
 // WatchSlowness passes the node's measurements to its slowness detector and to its peers, until the context ends.
-func WatchSlowness(ctx context.Context, n *localnode.Node, p *localnode.Parts) {
+func WatchSlowness(ctx context.Context, n *localnode.Node, p *localnode.Parts, saturated func() bool) {
 	began, used, limit := time.Now(), system.ProcessorTime(), 0.0
 	for i := 0; pause.For(ctx, slowness.Interval); i++ {
 		now, usedNow, m := time.Now(), system.ProcessorTime(), p.Host.TakeMeasurements()
@@ -28,7 +28,7 @@ func WatchSlowness(ctx context.Context, n *localnode.Node, p *localnode.Parts) {
 		own := slowness.Vitals{
 			Sync: m.Sync, Lag: m.Lag, Sent: float64(m.SentBytes) / length.Seconds(),
 			CPUDelay: max(m.LoopDelay, length-2*slowness.Interval), // after a pause, the loop may not have run yet
-			CPUUsed:  float64(usedNow-used) / float64(length), CPULimit: limit,
+			CPUUsed:  float64(usedNow-used) / float64(length), CPULimit: limit, Saturated: saturated(),
 		}
 		began, used = now, usedNow
 
