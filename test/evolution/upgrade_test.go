@@ -1,6 +1,7 @@
 package evolution
 
 import (
+	"os"
 	"os/exec"
 	"regexp"
 	"testing"
@@ -34,8 +35,8 @@ func untypedLibraries(t *testing.T) string {
 
 // TestTypeScriptLibrariesServeEachOthersManifests upgrades the library of an app whose code stays the same.
 func TestTypeScriptLibrariesServeEachOthersManifests(t *testing.T) {
-	if testing.Short() {
-		t.Skip("SKIP: slow, and needs Node.js")
+	if os.Getenv("WRIT_LONG") == "" {
+		t.Skip("it compiles two libraries: run make long")
 	}
 	t.Parallel()
 	with := func(root string) []string {
@@ -93,6 +94,7 @@ func TestLifeOfAnApp(t *testing.T) {
 	c.start(last)
 	c.expect(0, `"id":"a".*"status":"canceled","total":"0"`)(c.writ("export --kind order"))
 	c.expect(200, `"replayed":true`)(c.call("order/a/Order", `{"status":"cancelled"}`))
+	c.expect(1, "total: is required")(c.writ("entities send --kind order --command Order"))
 	c.expect(400, "total: is required")(c.call("order/e/Order", `{"status":"cancelled"}`))
 	c.expect(200, `"status":"canceled"`)(c.call("order/e/Order", `{"status":"cancelled","total":"0"}`))
 
