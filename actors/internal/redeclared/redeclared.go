@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
+	"writ/internal/base/fieldtype"
 )
 
 // A note follows the first of a key's one or two fingerprints, where entity.SameCommand does not look. Its length
@@ -39,7 +40,7 @@ func Annotate(fingerprints []byte, command proto.Message) []byte {
 	}
 	if s.zero != 0 {
 		note = binary.BigEndian.AppendUint64(note, s.zero)
-		note = append(note, entity.Fingerprint(view{command.ProtoReflect(), &former{noZeros: true}})[:hashBytes]...)
+		note = append(note, entity.Fingerprint(view{command.ProtoReflect(), &former{omits: isDefault}})[:hashBytes]...)
 	}
 	if len(fingerprints) > sha256.Size {
 		fingerprints = slices.Clip(fingerprints) // do not move the caller's second fingerprint
@@ -63,12 +64,14 @@ func Same(command proto.Message, stored []byte) bool {
 	}
 	// Zeros are left out only if each difference among them is in a field whose declaration has changed.
 	differing := was.zero ^ now.zero
-	noZeros := len(note) > 0 && differing != 0 && differing&^(was.optional^now.optional) == 0
-	if !noZeros {
-		hash = stored[:sha256.Size]
+	omissions := []omission{isZero, isDefault}
+	if len(note) == 0 || differing == 0 || differing&^(was.optional^now.optional) != 0 {
+		omissions, hash = []omission{nil}, stored[:sha256.Size]
 	}
 	matches := func(single []protoreflect.FullName) bool {
-		return bytes.HasPrefix(entity.Fingerprint(view{command.ProtoReflect(), &former{noZeros, single}}), hash)
+		return slices.ContainsFunc(omissions, func(omits omission) bool {
+			return bytes.HasPrefix(entity.Fingerprint(view{command.ProtoReflect(), &former{omits, single}}), hash)
+		})
 	}
 	tried := now.lists[:min(len(now.lists), maxListsTried)]
 	for chosen := range 1 << len(tried) {
@@ -104,7 +107,7 @@ func (s *shape) add(m protoreflect.Message, offset uint) {
 		switch {
 		case optionalScalar(f):
 			s.optional |= 1 << (at % 64)
-			if m.Has(f) && m.Get(f).Equal(f.Default()) {
+			if m.Has(f) && isDefault(f, m.Get(f)) {
 				s.zero |= 1 << (at % 64)
 			}
 		case f.IsMap():
@@ -141,4 +144,15 @@ func (s *shape) addList(f protoreflect.FieldDescriptor, list protoreflect.List, 
 
 func optionalScalar(f protoreflect.FieldDescriptor) bool {
 	return f.HasPresence() && f.Message() == nil
+}
+
+func isZero(f protoreflect.FieldDescriptor, v protoreflect.Value) bool { return v.Equal(f.Default()) }
+
+// isDefault also accepts the zero of a decimal, date or UUID, which a typed client sends only in an optional field.
+func isDefault(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+	if zero := isZero(f, v); zero || f.Kind() != protoreflect.StringKind {
+		return zero
+	}
+	t := fieldtype.Of(f)
+	return t.IsText() && !t.IsEnum() && v.String() == t.GetDefault()
 }

@@ -7,10 +7,14 @@ import (
 	"github.com/bufbuild/protocompile"
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"writ/actors/entity"
 	"writ/actors/internal/redeclared"
+	schemav1 "writ/proto/writ/schema/v1"
 )
 
 func command(t *testing.T, fields, text string) proto.Message {
@@ -22,7 +26,16 @@ func command(t *testing.T, fields, text string) proto.Message {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := dynamicpb.NewMessage(files[0].Messages().Get(0))
+	described := protodesc.ToFileDescriptorProto(files[0])
+	if f := described.GetMessageType()[0].GetField()[0]; f.GetName() == "price" {
+		f.Options = &descriptorpb.FieldOptions{}
+		proto.SetExtension(f.GetOptions(), schemav1.E_Field, &schemav1.Field{Type: schemav1.Type_DECIMAL, Default: "0"})
+	}
+	file, err := protodesc.NewFile(described, protoregistry.GlobalFiles)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := dynamicpb.NewMessage(file.Messages().Get(0))
 	if err := prototext.Unmarshal([]byte(text), m); err != nil {
 		t.Fatal(err)
 	}
@@ -72,5 +85,17 @@ func TestRetriesAcrossDeploys(t *testing.T) {
 	}
 	if redeclared.Same(command(t, one, "n: 0"), entity.Fingerprints(command(t, one, ""))) {
 		t.Error("a key without a note takes zero for unset")
+	}
+}
+
+// A typed client omits a decimal's zero until the field is required. A client that writes JSON may send it.
+func TestADecimalBecomesRequired(t *testing.T) {
+	t.Parallel()
+	retry := command(t, "optional string price = 1; optional int64 n = 2;", `price: "0" n: 0`)
+	for text, want := range map[string]bool{"": true, `price: "0"`: true, `price: "1"`: false} {
+		first := command(t, "string price = 1; int64 n = 2;", text)
+		if redeclared.Same(retry, redeclared.Annotate(entity.Fingerprints(first), first)) != want {
+			t.Errorf("after %q, same must be %v", text, want)
+		}
 	}
 }

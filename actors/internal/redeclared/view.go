@@ -6,10 +6,13 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
+// omission reports whether the value of an optional field counts as unset.
+type omission func(protoreflect.FieldDescriptor, protoreflect.Value) bool
+
 // former says how a view differs from its message.
 type former struct {
-	noZeros bool                    // optional fields that hold zero are unset
-	single  []protoreflect.FullName // these lists are single values, if they have one element
+	omits  omission                // may be nil
+	single []protoreflect.FullName // these lists are single values, if they have one element
 }
 
 // view shows a message as other declarations would decode it, as far as a fingerprint reads it.
@@ -25,7 +28,7 @@ func (v view) Range(visit func(protoreflect.FieldDescriptor, protoreflect.Value)
 		if slices.Contains(v.as.single, f.FullName()) && value.List().Len() == 1 {
 			f = singular{f}
 		}
-		return v.as.noZeros && optionalScalar(f) && value.Equal(f.Default()) || visit(f, v.Get(f))
+		return v.as.omits != nil && optionalScalar(f) && v.as.omits(f, value) || visit(f, v.Get(f))
 	})
 }
 
