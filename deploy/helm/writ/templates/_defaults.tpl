@@ -4,7 +4,8 @@ installed chart. A new value belongs here unless its default is empty. Templates
 */}}
 {{- define "writ.defaults" }}
 {{- /* These are the values of 0.4.0. In later ones, a field of the security context is missing if it was set to null. */}}
-{{- if not (and (hasKey .Values.scheduling "priorityClassName") (hasKey .Values.monitoring "alerts") (hasKey .Values "rollout")) }}
+{{- $lacking := not (and (hasKey .Values.scheduling "priorityClassName") (hasKey .Values.monitoring "alerts") .Values.rollout) }}
+{{- if and $lacking (not (and .Values.podSecurityContext (.Values.rollout).wait (.Values.rollout).resources)) }}
 {{- $context := dict "runAsNonRoot" true "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532 "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
 {{- include "writ.fill" (list .Values (dict "rollout" dict "podSecurityContext" dict "podLabels" dict "podAnnotations" dict)) }}
 {{- include "writ.fill" (list .Values.podSecurityContext $context) }}
