@@ -39,7 +39,7 @@ const (
 var (
 	errTenantInUse = errors.New("the tenant keeps getting new entities: remove its tokens first")
 	errDraining    = errors.New("the tenant's events: " + dropAdvice)
-	errUndrained   = errors.New("the tenant's timers are cancelled, but its events are waiting: " + dropAdvice)
+	errUndrained   = errors.New("the tenant's timers are cancelled, but its events are waiting, so the removal must be repeated: " + dropAdvice)
 )
 
 // RemoveTenant starts the job that deletes all entities of a tenant, without running a handler. It refuses if a

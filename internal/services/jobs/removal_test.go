@@ -62,6 +62,14 @@ func testRemovalOfABusyTenant(t *testing.T) {
 	c.expect(exitcode.Failed, "tenants remove default --yes", "--drop-events")
 	c.expect(0, "tenants remove default --yes --drop-events", "deleted 5 entities")
 	c.expect(0, "tenants remove default", "no entities")
+
+	// Only the lane is stopped, so the events behind a skipped one could be delivered.
+	c.create(1, &v1.Told{})
+	c.writ(0, "lanes resume --all --yes")
+	c.writ(0, "audit")
+	c.writ(0, "lanes pause --entity customer/c0 --yes")
+	c.create(1, &v1.Told{})
+	c.expect(0, "tenants remove default --yes --drop-events", "dropped 3 events")
 	c.writ(0, "audit")
 }
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"writ/internal/base/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
@@ -16,15 +18,26 @@ import (
 const (
 	droppedLanes = 32 // at once
 	dropTimeout  = 30 * time.Second
+	// holdDelay gives the other nodes time to learn of a paused destination.
+	holdDelay  = time.Second
+	dropReason = "its tenant is being removed"
 )
 
-// DropEvents skips the events of a tenant that are waiting now, and returns their number. An event can still be
-// delivered before its turn. If a lane fails, the others go on, and the first error is returned.
-func DropEvents(ctx context.Context, admin nodev1.AdminServiceClient, tenant string) (uint64, error) {
+// DropEvents skips the events of a tenant that are waiting now, and returns their number. Meanwhile it pauses
+// their destinations for that tenant, because each skip restarts a lane. If a lane fails, the others go on.
+func DropEvents(ctx context.Context, admin nodev1.AdminServiceClient, tenant string) (_ uint64, err error) {
 	var dropped atomic.Uint64
 	var lanes errgroup.Group
 	lanes.SetLimit(droppedLanes)
-	err := EachLane(ctx, admin, &nodev1.ListLanesRequest{Filter: &nodev1.LaneFilter{Tenant: tenant}}, func(l Lane) error {
+	held := map[string]*nodev1.PausedDestination{}
+	err = EachLane(ctx, admin, &nodev1.ListLanesRequest{Filter: &nodev1.LaneFilter{Tenant: tenant}}, func(l Lane) error {
+		if kind := l.Info.GetDestination().GetKind(); held[kind] == nil && l.Waiting() > 0 {
+			held[kind] = &nodev1.PausedDestination{Tenant: tenant, Kind: kind, Reason: dropReason}
+			if err := hold(ctx, admin, held[kind], false); err != nil {
+				return err
+			}
+			pause.For(ctx, holdDelay)
+		}
 		lanes.Go(func() (err error) {
 			before := l.Info.GetLane()
 			for err == nil && l.Waiting() > 0 && l.Info.GetLane().GetConfirmed() < before.GetNumbered() {
@@ -36,7 +49,20 @@ func DropEvents(ctx context.Context, admin nodev1.AdminServiceClient, tenant str
 		return nil
 	})
 	err = cmp.Or(lanes.Wait(), err)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
+	defer cancel()
+	for _, to := range held {
+		err = cmp.Or(err, hold(ctx, admin, to, true))
+	}
 	return dropped.Load(), err
+}
+
+func hold(ctx context.Context, admin nodev1.AdminServiceClient, to *nodev1.PausedDestination, resume bool) error {
+	_, err := admin.PauseDestination(ctx, &nodev1.PauseDestinationRequest{Destination: to, Resume: resume})
+	if status.Code(err) == codes.InvalidArgument { // the kind is not defined, so nothing reaches it
+		return nil
+	}
+	return err
 }
 
 // dropFirst skips a lane's first event, and waits until it has left the lane.
@@ -44,15 +70,21 @@ func dropFirst(ctx context.Context, admin nodev1.AdminServiceClient, l *Lane) er
 	ctx, cancel := context.WithTimeout(ctx, dropTimeout)
 	defer cancel()
 	apply := func(action nodev1.ChangeLaneRequest_Verb) (err error) {
-		if c := (Change{Action: action, Because: "its tenant is being removed"}); c.Fits(*l) {
+		if c := (Change{Action: action, Because: dropReason}); c.Fits(*l) {
 			_, err = c.Apply(ctx, admin, l)
 		}
 		return err
 	}
 	first := l.Info.GetLane().GetConfirmed() + 1
-	// Restart the lane even if the skip fails, which it does for an event that has just been applied.
-	err := cmp.Or(apply(nodev1.ChangeLaneRequest_PAUSE), apply(nodev1.ChangeLaneRequest_SKIP),
-		apply(nodev1.ChangeLaneRequest_RESUME), apply(nodev1.ChangeLaneRequest_REPLAY))
+	if err := apply(nodev1.ChangeLaneRequest_PAUSE); err != nil {
+		return err
+	}
+	err := apply(nodev1.ChangeLaneRequest_SKIP)
+	// An event that has been applied cannot be skipped, and leaves the lane when that restarts. After any other
+	// failure the lane stays stopped, so that a call with an unknown outcome is not repeated.
+	if err == nil || status.Code(err) == codes.InvalidArgument && l.State() != Unknown {
+		err = cmp.Or(apply(nodev1.ChangeLaneRequest_RESUME), apply(nodev1.ChangeLaneRequest_REPLAY), err)
+	}
 	show := &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}, Limit: 1}
 	for wait := time.Millisecond; err == nil && l.Info.GetLane().GetConfirmed() < first && l.Info.GetLane().GetStatus() == recordv1.Lane_ACTIVE; wait *= 2 {
 		pause.For(ctx, wait)
