@@ -17,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"writ/internal/base/format"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
 	nodev1 "writ/proto/writ/node/v1"
@@ -348,7 +349,7 @@ func TestOlderCopyOfADirectoryIsLogCorruption(t *testing.T) {
 }
 
 func testOlderCopyOfADirectoryIsLogCorruption(t *testing.T) {
-	c := newCluster(t, 2, nil)
+	c := newCluster(t, 2, func(c *Config) { c.format = format.Base }) // in later formats, the stamps notice it first
 	c.start("a")
 	c.open("a", shardConfig(0, 1, []Server{c.server("a", 1)}))
 	c.onLeader("a learner", func(r *Replica) error { return r.AddLearner(t.Context(), c.server("b", 2)) })

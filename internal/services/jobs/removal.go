@@ -158,6 +158,7 @@ func (r *runner) removeSome(ctx context.Context, job *nodev1.Job, step *nodev1.J
 	return result
 }
 
+<<<<<<< HEAD
 // removeUnstored removes a tenant within the caller's request, for a cluster whose format has no such jobs.
 func (s *Service) removeUnstored(ctx context.Context, job *nodev1.Job) (err error) {
 	job.State, job.Deleted = nodev1.Job_DONE, map[string]uint64{}
@@ -202,6 +203,8 @@ func (at *removal) plan(found inventory, capped bool) error {
 	return nil
 }
 
+=======
+>>>>>>> dac2e713 (Move the removal of a tenant without a job into legacy.go)
 // deletePage deletes the next entities of a tenant, and counts them by kind. The removal is done once a pass
 // finds no entities. It may need several, because a deleted entity sends its remaining journal entries to the
 // read models, which can create their entities again.
