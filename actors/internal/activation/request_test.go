@@ -16,7 +16,7 @@ func TestBadPayloadsAreNamed(t *testing.T) {
 		"\x12\x01\xff": "does not decode: string field contains invalid UTF-8",
 		"\x98\x06\x01": "does not know: 99; upgrade the nodes",
 	} {
-		_, err := decodePayload("command", h, []byte(payload))
+		_, err := new(Node).decodePayload("command", h, []byte(payload))
 		if entity.ReasonOf(err) != entity.Invalid || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", payload, err, want)
 		}
