@@ -19,7 +19,7 @@ func (s *Service) removeUnstored(ctx context.Context, job *nodev1.Job) (err erro
 		if result, err = s.deletePage(ctx, job.GetSpec().GetTenant(), &at, job.GetDeleted()); err == nil {
 			progressed = time.Now()
 		} else {
-			result.Done, result.Rest = errors.Is(err, errTenantInUse) || time.Since(progressed) > unstoredPatience, poll
+			result.Done, result.Rest = errors.Is(err, errTenantInUse) || errors.Is(err, errUndrained) || time.Since(progressed) > unstoredPatience, poll
 		}
 		return at, result, nil
 	}})

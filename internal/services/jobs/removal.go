@@ -158,25 +158,6 @@ func (r *runner) removeSome(ctx context.Context, job *nodev1.Job, step *nodev1.J
 	return result
 }
 
-<<<<<<< HEAD
-// removeUnstored removes a tenant within the caller's request, for a cluster whose format has no such jobs.
-func (s *Service) removeUnstored(ctx context.Context, job *nodev1.Job) (err error) {
-	job.State, job.Deleted = nodev1.Job_DONE, map[string]uint64{}
-	progressed := time.Now()
-	task.Run(ctx, s.cfg.Tasks, task.Task[removal]{Name: "jobs", Step: func(ctx context.Context, at removal) (_ removal, result task.Result, _ error) {
-		if result, err = s.deletePage(ctx, job.GetSpec().GetTenant(), &at, job.GetDeleted()); err == nil {
-			progressed = time.Now()
-		} else {
-			result.Done, result.Rest = errors.Is(err, errTenantInUse) || errors.Is(err, errUndrained) || time.Since(progressed) > unstoredPatience, poll
-		}
-		return at, result, nil
-	}})
-	if err != nil {
-		err = entity.Errorf(entity.Invalid, "the removal has stopped, and continues if you repeat it: %v", err)
-	}
-	return cmp.Or(ctx.Err(), err)
-}
-
 // plan chooses the next pass. While events wait, it cancels timers and deletes nothing, so that their handlers
 // find the states that they expect. At the disk cap it deletes at once, because the events wait for that space.
 func (at *removal) plan(found inventory, capped bool) error {
@@ -203,8 +184,6 @@ func (at *removal) plan(found inventory, capped bool) error {
 	return nil
 }
 
-=======
->>>>>>> dac2e713 (Move the removal of a tenant without a job into legacy.go)
 // deletePage deletes the next entities of a tenant, and counts them by kind. The removal is done once a pass
 // finds no entities. It may need several, because a deleted entity sends its remaining journal entries to the
 // read models, which can create their entities again.

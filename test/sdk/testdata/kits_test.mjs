@@ -84,7 +84,7 @@ async function main() {
   throws(() => checkCalendar("0 0 * * FRI-MON"), RangeError);
 
   // A request without a receiver expires.
-  const waiting = new World(suite.app, new Date(1000_000));
+  const waiting = new World(suite.app, new Date(1000000));
   waiting.call(suite.charge, "a", { n: 1060 });
   for (const notes of [[], ["too late"]]) {
     waiting.advance(30_000);
