@@ -87,7 +87,7 @@ async function main() {
   const waiting = new World(suite.app, new Date(1000000));
   waiting.call(suite.charge, "a", { n: 1060 });
   for (const notes of [[], ["too late"]]) {
-    waiting.advance(30_000);
+    waiting.advance(30000);
     equal(waiting.get(suite.box, "a").notes, notes);
   }
 
