@@ -14,8 +14,9 @@ const (
 	busyLag    = 40 * time.Millisecond
 	harmfulLag = 250 * time.Millisecond
 
-	// These are the smallest windows below busyLag, below harmfulLag, and above it.
-	idleWindow, busyWindow, minWindow = 256, 64, 4
+	// These are the smallest windows below busyLag, below harmfulLag, and above it. The lag may come from
+	// other work, so even the last must let commands share their commits.
+	idleWindow, busyWindow, minWindow = 256, 64, 32
 
 	// busyLatency is the latency that the window of a busy node aims for. It lets a commit span several
 	// periods of a CPU limit.
@@ -74,11 +75,7 @@ func (w *window) resize(lag, timeout time.Duration) {
 	case lag >= harmfulLag:
 		w.size = max(minWindow, min(w.size, w.held)*2/3)
 	case w.busy():
-		step := w.size / 4
-		if lag < harmfulLag/2 {
-			step = max(step, minWindow)
-		}
-		w.size = min(max(busyWindow, enough, w.size*3/4), w.size+step)
+		w.size = min(max(busyWindow, enough, w.size*3/4), w.size*5/4)
 	default:
 		w.size = min(max(idleWindow, enough, 2*w.held), 2*w.size)
 	}
