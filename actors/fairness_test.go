@@ -47,7 +47,7 @@ type busyWorld struct {
 
 func inBusyWorld(t *testing.T, test func(*busyWorld)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { //nolint:thelper // the test itself
+	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { pause(time.Minute) }) // as in inVirtualTime
 		var kinds []entity.Definer
 		for _, name := range []string{"a", "b"} {
