@@ -97,9 +97,10 @@ func buildPython(t *testing.T, dir string, kinds []kind) []string {
 	source := testdata(t, "app.py")
 	for n, k := range kinds {
 		for _, f := range k.fields {
-			if f.name == "enum" {
+			switch f.name {
+			case "enum":
 				source += fmt.Sprintf("class %s(enum.IntEnum): %s\n", f.enum(), f.numbered("%s = %d;"))
-			} else if f.name == "strenum" {
+			case "strenum":
 				if f.formerNames() != "" {
 					source += fmt.Sprintf("@writ.FormerNames(%s)\n", f.formerNames())
 				}

@@ -75,7 +75,7 @@ func (c *Change) so(format string, args ...any) *Change {
 func (c *Change) which(clause string) *Change { return c.set(&c.consequence, "which %s", clause) }
 
 // advise sets the remedy, or what else the reader must consider.
-func (c *Change) advise(format string, args ...any) *Change { return c.set(&c.advice, format, args...) }
+func (c *Change) advise(format string, args ...any) { c.set(&c.advice, format, args...) }
 
 func (c *Change) set(part *string, format string, args ...any) *Change {
 	*part = fmt.Sprintf(format, args...)
