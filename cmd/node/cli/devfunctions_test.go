@@ -2,6 +2,8 @@ package cli
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -28,6 +30,8 @@ func TestDevDefinesTheSinksOfFunctions(t *testing.T) {
 	writ := towards("--addr", strings.Fields(example)[0])
 	expectOutput(t, writ(t, "deploy", "--min-workers", "0", "--file", manifestFileOf(t, conformance.App())), 0, "version")
 	awaitText(t, func() string { return writ(t, "sinks", "show", "vendor").out }, `"provisional": true`)
-	expectOutput(t, writ(t, "sinks", "set", "-f", manifestFile(t, `{"vendor": {"worker": {"timeout": "9s"}}}`)), 0, "is changed")
+	own := filepath.Join(t.TempDir(), "sinks.json")
+	noError(t, os.WriteFile(own, []byte(`{"vendor": {"worker": {"timeout": "9s"}}}`), 0o600))
+	expectOutput(t, writ(t, "sinks", "set", "-f", own), 0, "is changed")
 	expectOutput(t, writ(t, "sinks", "list"), 0, "missing") // the HTTP sink still needs its address
 }

@@ -219,7 +219,7 @@ func testEndingCalls(t *testing.T) {
 	r.writ("sinks check vendor", "exit 0")
 
 	const two = `{"event_id": "doubt0", "verdict": "happened", "reply": {"reference": "ch_1"}}` + "\r\n" + `{"eventId": "doubt1", "verdict": "failed"}` + "\n"
-	r.writ("sinks settle vendor -f "+r.file(strings.Replace(two, "reference", "refrence", 1)), "line 1", "refrence")
+	r.writ("sinks settle vendor -f "+r.file(strings.Replace(two, "reference", "receipt", 1)), "line 1", "receipt")
 	r.writ("sinks settle vendor -f "+r.file(two+`{"event_id": "typo", "verdict": "failed"}`), "exit 1", "line 3")
 	r.writ("sinks settle vendor --dry-run -f "+r.file(two), "exit 0", "would be settled as failed")
 	r.await(0, "calls in doubt are not answered", func() bool { return len(r.answers) == 5 })
