@@ -14,6 +14,8 @@ const budget = {
   },
 };
 
+let calls = 0; // each call begins at the next node, to spread the load
+
 /**
  * Resolves to the node's answer, whose `executed` is "yes", "no" or "unknown".
  *
@@ -30,7 +32,7 @@ export async function submit(nodes, kind, id, command, payload, {key, issuedAt, 
   const request = {method: "POST", headers, body: JSON.stringify(payload)};
   const deadline = performance.now() + 1000 * seconds;
   let doubt = false, overloaded = false, pause = 100;
-  for (let n = 0; ; n++) {
+  for (let n = calls++; ; n++) {
     const {status, after, answer} = await attempt(new URL(nodes[n % nodes.length].replace(/\/$/, "") + path), request);
     if (answer.executed === "yes" || answer.rejected) {
       budget.tokens += overloaded ? 1.2 : 0.2; // an answered retry gets its token back

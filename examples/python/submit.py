@@ -33,6 +33,7 @@ class RetryBudget:
 
 
 budget = RetryBudget()  # shared by all calls
+calls = itertools.count()  # each call begins at the next node, to spread the load
 
 
 def submit(nodes, kind, entity_id, command, payload, *, key, issued_at, token=None, seconds=60):
@@ -52,7 +53,8 @@ def submit(nodes, kind, entity_id, command, payload, *, key, issued_at, token=No
     body = json.dumps(payload).encode()
     deadline, pause, doubt = time.monotonic() + seconds, 0.1, False
     overloaded = False
-    for node in itertools.cycle(nodes):
+    for n in itertools.count(next(calls)):
+        node = nodes[n % len(nodes)]
         status, wait, answer = attempt(urllib.request.Request(node.rstrip("/") + path, body, headers))
         if answer["executed"] == "yes" or answer.get("rejected"):
             budget.tokens += 1.2 if overloaded else 0.2  # an answered retry gets its token back

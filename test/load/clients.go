@@ -121,9 +121,11 @@ func (retried attemptWatcher) HandleRPC(ctx context.Context, event stats.RPCStat
 	}
 }
 
-func (attemptWatcher) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
+func (attemptWatcher) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context { return ctx }
+
 func (attemptWatcher) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }
-func (attemptWatcher) HandleConn(context.Context, stats.ConnStats)                       {}
+
+func (attemptWatcher) HandleConn(context.Context, stats.ConnStats) {}
 
 // httpSender follows examples/python/submit.py.
 type httpSender struct {

@@ -13,7 +13,7 @@ import (
 var (
 	makeSpan = regexp.MustCompile("`make ([a-z-]+)[^`]*`")
 	target   = regexp.MustCompile(`(?m)^([a-z-]+):`)
-	makeLine = regexp.MustCompile(`(?m)^make ([a-z-]+)$`)
+	makeLine = regexp.MustCompile(`(?m)^(?:scripts/with-pinned-go )?make ([a-z-]+)$`)
 )
 
 // Every target of make that the text names is one.
