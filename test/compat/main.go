@@ -37,8 +37,9 @@ func public() []promise {
 		{pattern: "writ/actors/entity"},
 		{pattern: "writ/actors/entitytest"},
 		{pattern: "writ/actors/gateway"},
-		{pattern: "writ/internal/api/apilimits", only: []string{"Limits"}, movedTo: "writ/internal/base/apilimits"},
-		{pattern: "writ/internal/security/keys", only: []string{"TLS"}, movedTo: "writ/internal/api/keys"}, // as node.TLSConfig
+		{pattern: "writ/actors/worker"},
+		{pattern: "writ/internal/base/apilimits", only: []string{"Limits"}},
+		{pattern: "writ/internal/api/keys", only: []string{"TLS"}}, // as node.TLSConfig
 		{pattern: "writ/cmd/node/cli"},
 		{pattern: "writ/cmd/node/node"},
 		{pattern: "writ/cmd/node/nodetest"},
