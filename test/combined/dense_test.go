@@ -32,7 +32,10 @@ func (w *world) runDense(steps []step) {
 	clients := []func(*user){w.application.watchChanges}
 	for _, address := range w.addresses(grpcPort) {
 		c := w.newClient(0, address)
-		clients = append(clients, func(u *user) { w.application.sendLocally(u, c) }, func(u *user) { w.application.readLocally(u, c) })
+		send := func(u *user) { w.application.sendLocally(u, c) }
+		// Reads do not wait for each other, so that a node finds several of them when it thaws.
+		read := func(u *user) { w.operations.Go(func() { w.application.readLocally(u, c) }) }
+		clients = append(clients, send, read)
 	}
 	stop := w.runClients(clients, 150*time.Millisecond)
 	for _, s := range steps {
