@@ -339,7 +339,8 @@ func (m *Monitor) evaluate(before *verdict) *verdict {
 			v.excess = v.Offset
 		}
 		v.backed = m.backs(v)
-		v.unsure = before.unsure && !v.backed
+		// A clock can jump before the node knows of any member. Its earlier time is then no basis either.
+		v.unsure = (before.unsure || !m.anchored && len(m.peers) > 0) && !v.backed
 		v.Problem = fmt.Sprintf("its clock has jumped %s, and is not trusted until it has run steadily for %v",
 			describe(step, "forward", "back"), m.stepHold)
 		return v

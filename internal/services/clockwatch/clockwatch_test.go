@@ -398,3 +398,23 @@ func TestSuspensionIsNoJump(t *testing.T) {
 		})
 	}
 }
+
+// A time server often corrects a clock just after the machine has booted.
+func TestJumpBeforeTheFirstMemberLeavesANodeUnsure(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, others := start(t, -time.Hour), start(t, 0, 0)
+		others.run(2 * time.Second)
+		c.offsets[0] = 0
+		c.want("-")
+		m := c.monitors[0]
+		m.Joined("other")
+		if !m.Unsure() {
+			t.Errorf("the node is sure of a time that is %v behind", time.Since(m.ClusterTime()))
+		}
+		m.Probed("other", 0, others.monitors[0].Reading())
+		if m.Unsure() || !m.ClusterTime().Equal(time.Now()) {
+			t.Errorf("the node does not follow the confirmed clock: %v", m.ClusterTime())
+		}
+	})
+}
