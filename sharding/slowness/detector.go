@@ -28,7 +28,8 @@ const (
 	// Spikes that all nodes have in turns are then either too rare to add up, or part of the comparison.
 	historySize = 20
 	peakRank    = 3
-	// A node is busy if it was in most of its last busySamples intervals, and likewise for long syncs.
+	// A node stays busy while it was so in most of its last busySamples intervals. Long syncs count if they have
+	// occurred in most of the last syncSamples.
 	busySamples, syncSamples = 5, 15
 	// staleAfter is how long a peer's message is used.
 	staleAfter = 3 * Interval
@@ -223,7 +224,7 @@ func (d *Detector) publish(now time.Time, own Vitals) {
 	for _, m := range d.peers {
 		s.PeerSaturated = s.PeerSaturated || m.Saturated
 	}
-	s.Busy, s.LongSyncs = d.mostly(busySamples, Vitals.busy), d.mostly(syncSamples, Vitals.longSync)
+	s.Busy, s.LongSyncs = own.busy() || d.mostly(busySamples, Vitals.busy), d.mostly(syncSamples, Vitals.longSync)
 	s.Vitals, s.HandsOver, s.Reason = own, s.Cause != "" && !d.KeepLeaderships, ""
 	if s.Cause == "" {
 		return

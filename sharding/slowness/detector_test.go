@@ -109,6 +109,14 @@ func TestDisksThatAreSlowEverywhereAreReported(t *testing.T) {
 	}
 }
 
+func TestNodeIsBusyFromItsFirstStarvedSecond(t *testing.T) {
+	t.Parallel()
+	statuses := observe(make([]Detector, 3), 31, first(3, func(v *Vitals) { v.CPUDelay = 100 * ms }))[0]
+	if statuses[29].Busy || !statuses[30].Busy {
+		t.Errorf("before: %+v; after: %+v", statuses[29], statuses[30])
+	}
+}
+
 func TestHoldDoublesWithEachRelapse(t *testing.T) {
 	t.Parallel()
 	const period = 600
