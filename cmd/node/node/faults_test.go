@@ -113,8 +113,8 @@ func testFaultOutcomeUnknown(t *testing.T) {
 	c.audit()
 }
 
-// A node whose parent shard is sealed must not be ready before it has the children, or a rolling restart would go
-// on to the next node. The test is not parallel, because the fault point holds the splits of the whole process.
+// A node whose parent shard is sealed stays ready for as long as a split normally takes, but not if the children
+// never come. The test is not parallel, because the fault point holds the splits of the whole process.
 func TestFaultNodeWithoutTheChildrenOfASplitIsNotReady(t *testing.T) {
 	virtual.Test(t, testFaultNodeWithoutTheChildrenOfASplitIsNotReady)
 }
@@ -135,10 +135,17 @@ func testFaultNodeWithoutTheChildrenOfASplitIsNotReady(t *testing.T) {
 	if child := st.GetChildren()[0]; child.GetState() != "missing" {
 		t.Errorf("a child that does not exist has the status %v", child)
 	}
-	if st, err := admin.Status(t.Context(), &nodev1.StatusRequest{}); err != nil || st.GetReady() {
-		t.Errorf("the node is ready without the children (%v)", err)
+	if st, err := admin.Status(t.Context(), &nodev1.StatusRequest{}); err != nil || !st.GetReady() {
+		t.Errorf("the seal has made the node unready (%v)", err)
 	}
 	c.awaitPrecondition("n1", "replicas_complete", false)
+	eventually(t, func(ctx context.Context) (*nodev1.StatusResponse, error) {
+		st, err := admin.Status(ctx, &nodev1.StatusRequest{})
+		if st.GetReady() {
+			return nil, fmt.Errorf("the node is still ready with the children %v", st.GetChildren())
+		}
+		return st, err
+	})
 	c.arm(fault.AfterSeal, fault.None)
 	c.awaitShards(2)
 	c.awaitReady()
