@@ -18,7 +18,8 @@ func TestBusiestEntitiesAndFailingHandlersAreListed(t *testing.T) {
 		act := func(id string, key int, body string) result {
 			return writ("n1", "submit", "--kind", "shop", "--id", id, "--key", fmt.Sprint(key), "--command", "writ.testing.v1.Act", "--json", body)
 		}
-		for i := range 4 {
+		// Each node counts its own failures, and a new cluster moves its leaders in its first seconds.
+		for i := range 15 {
 			act("broken", i, `{"what": "panic"}`)
 			<-time.After(2 * time.Second)
 		}
