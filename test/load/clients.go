@@ -49,10 +49,7 @@ func newSender(name string, addresses []string, retried func()) (sender, error) 
 		return grpcSender(addresses, retried)
 	case "http", "http-close":
 		transport := &http.Transport{MaxIdleConnsPerHost: 4096, DisableKeepAlives: name == "http-close"}
-		s := &httpSender{client: http.Client{Transport: transport, Timeout: 5 * time.Second}, addresses: addresses, firstNodes: 1, retried: retried}
-		if name == "http" {
-			s.firstNodes = len(addresses)
-		}
+		s := &httpSender{client: http.Client{Transport: transport, Timeout: 5 * time.Second}, addresses: addresses, retried: retried}
 		return s.send, nil
 	}
 	return nil, fmt.Errorf("there is no client %q", name)
@@ -131,9 +128,7 @@ func (attemptWatcher) HandleConn(context.Context, stats.ConnStats) {}
 type httpSender struct {
 	client    http.Client
 	addresses []string
-	// firstNodes is the number of nodes among which the first attempts are spread.
-	firstNodes int
-	retried    func()
+	retried   func()
 
 	mu       sync.Mutex
 	tokens   float64
@@ -156,7 +151,7 @@ func (s *httpSender) send(ctx context.Context, id string) (failure result) {
 	path := "/v1/" + plan.Kind + "/" + id + "/Deposit?issued_at=" + time.Now().UTC().Format(time.RFC3339)
 	deadline, _ := ctx.Deadline()
 	key, pause, retryCost := client.NewKey(), 100*time.Millisecond, 0.0
-	for node := rand.N(s.firstNodes); ; node++ {
+	for node := rand.N(len(s.addresses)); ; node++ {
 		code, wait := s.attempt(context.WithoutCancel(ctx), "http://"+s.addresses[node%len(s.addresses)]+path, key)
 		switch code {
 		case http.StatusOK:

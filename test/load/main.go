@@ -35,7 +35,7 @@ type generator struct {
 
 func main() {
 	g := &generator{}
-	name := flag.String("client", "writ", "writ, grpc, http, or http-close, which opens a connection per request and begins each call at the first node")
+	name := flag.String("client", "writ", "writ, grpc, http, or http-close, which opens a connection per request")
 	addresses := flag.String("addr", "", "the nodes' addresses for that client, separated by commas")
 	flag.DurationVar(&g.deadline, "deadline", time.Minute, "the deadline of a call, with all of its attempts")
 	flag.Parse()
