@@ -1,4 +1,4 @@
-# Run "make help" for the list of targets.
+# Run "make help" for the list of targets. It prints each "##@" heading, and each target that has a "##" comment.
 
 SHELL       := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -39,14 +39,22 @@ export AWS_EC2_METADATA_DISABLED := true
 packages = $$(go list ./... | grep -vE '/test/(chaos|pages|sim|style)')
 compose  = $$(docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose) -p writ
 
+##@ Build
+
 .PHONY: all
 all: build lint test ## Build, lint and test
 
+.PHONY: build
+build: ## Build the static binary dist/writ, also under its former name dist/node
+	@[ -e dist/writ ] || echo 'Building Writ. The first time this takes a minute or two.'
+	go build -ldflags '-s -w -X writ/cmd/node/cli.commit=$(COMMIT)' -o dist/ ./cmd/node ./examples/transfers
+	@ln -f dist/node dist/writ
+
 .PHONY: help
 help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^##@ / { printf "%s%s:\n", gap, substr($$0, 5); gap = "\n" } /^[a-z-]+:.*## / { printf "  %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-## Tools, pinned, in ./bin. A tool is installed if it is missing or of another version.
+# The tools are pinned, in ./bin. A tool is installed if it is missing or of another version.
 
 # $(call install,path of the command,version of its module)
 define install
@@ -83,7 +91,7 @@ tools-servers:
 tools-helm:
 	$(call install,helm.sh/helm/v4/cmd/helm,$(HELM_VERSION))
 
-## Code.
+##@ Generate and check the code
 
 .PHONY: generate
 generate: tools-generate ## Generate Go code from proto/
@@ -135,14 +143,14 @@ lint: tools-lint ## Lint, and check the imports between layers
 	cd test/ship && ../../bin/golangci-lint run --allow-parallel-runners
 	cd test/console && ../../bin/golangci-lint run --allow-parallel-runners
 
-.PHONY: build
-build: ## Build the program, dist/writ, a static binary; dist/node is its name of version 0.1
-	@[ -e dist/writ ] || echo 'Building Writ. The first time this takes a minute or two.'
-	go build -ldflags '-s -w -X writ/cmd/node/cli.commit=$(COMMIT)' -o dist/ ./cmd/node ./examples/transfers
-	@ln -f dist/node dist/writ
+.PHONY: lint-sdk
+lint-sdk: ## Lint and type-check the clients for Python and TypeScript
+	@scripts/lint-sdk
 
-## Tests. The -timeout of a package is for what hangs, some times what it takes: each test
-## bounds itself. -vet=off: "make lint" vets all of it, once.
+##@ Tests (test/README.md)
+
+# Each test has its own timeouts, so a package's -timeout only catches a hang.
+# The tests run with -vet=off, because "make lint" vets everything once.
 
 # Tests mostly wait, so packages run concurrently, with the slowest ones first.
 gotestsum = WRIT_NODE='$(CURDIR)/dist/writ' bin/gotestsum --format pkgname-and-test-fails --format-hide-empty-pkg --format-icons text
@@ -176,7 +184,7 @@ timing: build tools-test ## "make test-full" with its limits on wall-clock time 
 	@WRIT_LONG= COMBINED_DURATION= WRIT_TIMING=1 $(gotestsum) -- $(test-flags) -p 1 -parallel 4 $(test-packages)
 
 .PHONY: portable
-portable: ## What nodes do on macOS in place of Linux's own calls, run on Linux
+portable: ## The code paths for macOS, run on Linux
 	go test -tags portable -vet=off -count=1 -timeout=10m -run 'Allocate|Lock|Map|Disk|Counts|Dev' ./internal/base/platform/system ./internal/base/platform/disk ./internal/services/crashloop ./cmd/node/node ./cmd/node/cli
 
 # Never the long forms, not at night either: they measure, and would measure the detector.
@@ -213,10 +221,6 @@ console: ## The console in chromium; CONSOLE_PICTURES=/a/directory keeps a pictu
 	go build -o dist/ ./test/consolenode
 	WRIT_NODE='$(CURDIR)/dist/consolenode' go test -C test/console -v -vet=off -count=1 -timeout=15m . | grep -a --line-buffered -vE '^=== '
 
-.PHONY: lint-sdk
-lint-sdk: ## Lint and type-check the clients for Python and TypeScript
-	@scripts/lint-sdk
-
 .PHONY: pages
 pages: build ## Type every command of README.md and docs as it stands there, PAGE=upgrade for one page
 	@go mod download # the readers' machines have no network
@@ -226,6 +230,8 @@ pages: build ## Type every command of README.md and docs as it stands there, PAG
 ship: build tools-helm ## The Helm chart and its pods in Docker, the systemd unit, packages and released modules
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m . | grep -a --line-buffered -vE '^=== '
 
+##@ Fault tests (docs/internals/fault-testing.md)
+
 # Tests that have a long form, which WRIT_LONG=1 runs.
 LONG := Browser|HangingLanes|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|AuditDuringSplits|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert|RandomRestores
 
@@ -234,7 +240,7 @@ LONG := Browser|HangingLanes|HotEntity|PoisonCostsOthersNothing|TimersAcrossLead
 chaos-test = go test -v -vet=off -count=1 -parallel 6 -timeout=30m -run '$(chaos-cases)' ./test/chaos | grep -a --line-buffered -vE '^=== '
 
 .PHONY: chaos
-chaos: chaos-beside chaos-alone ## Processes under load, faults of all sorts, and an audit of what is left
+chaos: chaos-beside chaos-alone ## Inject random faults into real processes under load, then audit the data
 
 .PHONY: chaos-beside
 chaos-beside: ## The cases of "make chaos" that run side by side
@@ -247,7 +253,7 @@ chaos-quick: ## The cases of "make chaos" that "make ci" runs
 	$(chaos-test)
 
 .PHONY: chaos-alone
-chaos-alone: ## Its cases that measure pauses and throughput: they need a calm machine
+chaos-alone: ## The cases of "make chaos" that measure pauses and throughput; needs an idle machine
 	CHAOS_ONLY=alone WRIT_TIMING=1 $(chaos-test)
 
 .PHONY: chaos-long
@@ -292,6 +298,8 @@ mutants: ## Switch off one safeguard at a time: a test must notice
 .PHONY: model
 model: ## Check the model of the protocol, docs/internals/model, where spin is installed
 	@if command -v spin >/dev/null; then docs/internals/model/check; else echo 'SKIP model: spin is not installed'; fi
+
+##@ Benchmarks (docs/internals/benchmarks.md)
 
 .PHONY: bench
 bench: ## Go benchmarks, COUNT=10 BENCH=.
@@ -342,6 +350,8 @@ soak: build wallets ## The steady state against its targets, over an hour on a q
 soak-short: build ## Three minutes of load on a million entities in a 512 MiB container: no kill, no refusal
 	go run ./test/soak -rows keys -keys 2000000 -duration 3m -memory-mb 512 -survival -out dist/soak-short
 
+##@ Continuous integration
+
 # What "make ci" runs after "make test", two stages at a time; scripts/stages explains + and -.
 # Tests that judge wall-clock time run nightly. These stages need the machine to themselves:
 # - test-slow has many clusters in one process, which beside dozens of node processes gets too
@@ -381,7 +391,7 @@ nightly: tools $(if $(filter +chaos-beside faults +timing,$(nightly-stages)),too
 	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=2000 COMBINED_DURATION=20m RACE='./actors/... ./persistence/... ./sharding/...' \
 	  scripts/stages 2 $(nightly-stages)
 
-## Shipping it: docs/operate/install.md.
+##@ Packages and releases (docs/operate/install.md)
 
 .PHONY: manifests
 manifests: tools-helm ## Copy the alert rules into the Helm chart, and generate deploy/kubernetes from it
@@ -406,7 +416,7 @@ fixtures: ## Let a new release in test/releases/releases.txt write the data that
 release: ## Program, package, archive, module and image of TAG=v0.6.0
 	@scripts/release '$(TAG)'
 
-## Running it.
+##@ Run a cluster
 
 .PHONY: demo
 demo: build ## See it work: three nodes, a command sent twice, a node killed under load; Ctrl-C ends it
@@ -430,6 +440,8 @@ grow: ## Add a fourth node to the nodes of "make up"
 .PHONY: down
 down: ## Stop the nodes of "make up"; their volumes stay
 	WRIT_IMAGE='$(IMAGE)' $(compose) --profile grow down
+
+##@ Clean up
 
 .PHONY: clean
 clean: ## Remove build results; tools and data stay

@@ -27,7 +27,7 @@ type promise struct {
 	movedTo string
 }
 
-// public lists what CHANGELOG.md promises.
+// public lists what docs/reference/compatibility.md promises.
 func public() []promise {
 	return []promise{
 		{pattern: "writ/actors", only: []string{"Limits", "DefaultLimits"}},

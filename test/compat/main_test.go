@@ -58,16 +58,16 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-func TestChangelogListsThePublicPackages(t *testing.T) {
+func TestPromisesListThePublicPackages(t *testing.T) {
 	t.Parallel()
-	changelog, err := os.ReadFile("../../CHANGELOG.md")
+	promises, err := os.ReadFile("../../docs/reference/compatibility.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range public() {
 		// Users reach the types of an internal package only through aliases.
-		if !strings.Contains(p.pattern, "/internal/") && !strings.Contains(string(changelog), "`"+p.pattern+"`") {
-			t.Errorf("CHANGELOG.md does not name %s", p.pattern)
+		if !strings.Contains(p.pattern, "/internal/") && !strings.Contains(string(promises), "`"+p.pattern+"`") {
+			t.Errorf("docs/reference/compatibility.md does not name %s", p.pattern)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -191,13 +192,11 @@ func TestVersionsAgree(t *testing.T) {
 	for _, r := range slices.Backward(All()) {
 		listed = append(listed, r.Version)
 	}
-	var headings []string
-	for line := range strings.Lines(read("CHANGELOG.md")) {
-		if words := strings.Fields(line); len(words) > 1 && words[0] == "##" && strings.Contains(words[1], ".") {
-			headings = append(headings, words[1])
-		}
+	var described []string // by a heading, or by a row that links to the release's page
+	for _, m := range regexp.MustCompile(`(?m)^(?:## |\| \[)(\d+\.\d+\.\d+)`).FindAllStringSubmatch(read("CHANGELOG.md"), -1) {
+		described = append(described, m[1])
 	}
-	if diff := cmp.Diff(slices.Compact(listed), headings); diff != "" {
+	if diff := cmp.Diff(slices.Compact(listed), described); diff != "" {
 		t.Errorf("versions (-node.Version and releases.txt +CHANGELOG.md):\n%s", diff)
 	}
 }
