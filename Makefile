@@ -105,6 +105,10 @@ generate: tools-generate ## Generate Go code from proto/
 reference: ## Generate the manual's pages of subcommands, environment variables and metrics
 	WRIT_REFERENCE=write go test -vet=off -count=1 -run '^TestReference$$' ./cmd/node/cli ./cmd/node/node
 
+.PHONY: snippets
+snippets: ## Copy the code of the manual's snippets from their sources
+	WRIT_REFERENCE=write go test -vet=off -count=1 -run '^TestSnippetsMatch' ./test/pages
+
 .PHONY: check-generate
 check-generate: tools-generate ## Fail if the generated code in git is not what proto/ says
 	bin/buf lint
