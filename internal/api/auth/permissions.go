@@ -133,6 +133,7 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	grpc_reflection_v1alpha.ServerReflection_ServerReflectionInfo_FullMethodName: Anybody,
 
 	writv1.EntityService_Read_FullMethodName:         Read,
+	writv1.EntityService_ReadStream_FullMethodName:   Read,
 	writv1.EntityService_Outcome_FullMethodName:      Read,
 	writv1.EntityService_Submit_FullMethodName:       Write,
 	writv1.EntityService_SubmitStream_FullMethodName: Write,

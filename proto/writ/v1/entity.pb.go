@@ -138,7 +138,7 @@ func (x OutcomeResponse_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OutcomeResponse_State.Descriptor instead.
 func (OutcomeResponse_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_v1_entity_proto_rawDescGZIP(), []int{6, 0}
+	return file_writ_v1_entity_proto_rawDescGZIP(), []int{8, 0}
 }
 
 // EntityRef names an entity within the caller's tenant.
@@ -569,6 +569,148 @@ func (x *ReadResponse) GetAge() *durationpb.Duration {
 	return nil
 }
 
+// ReadStreamRequest is a read or a control message.
+type ReadStreamRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Copied into the answer.
+	Tag     uint64         `protobuf:"varint,1,opt,name=tag,proto3" json:"tag,omitempty"`
+	Control *StreamControl `protobuf:"bytes,2,opt,name=control,proto3" json:"control,omitempty"`
+	Read    *ReadRequest   `protobuf:"bytes,3,opt,name=read,proto3" json:"read,omitempty"`
+	// The tenant of this read. It overrides the tenant of the stream.
+	Tenant        *string `protobuf:"bytes,4,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadStreamRequest) Reset() {
+	*x = ReadStreamRequest{}
+	mi := &file_writ_v1_entity_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadStreamRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadStreamRequest) ProtoMessage() {}
+
+func (x *ReadStreamRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_entity_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadStreamRequest.ProtoReflect.Descriptor instead.
+func (*ReadStreamRequest) Descriptor() ([]byte, []int) {
+	return file_writ_v1_entity_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ReadStreamRequest) GetTag() uint64 {
+	if x != nil {
+		return x.Tag
+	}
+	return 0
+}
+
+func (x *ReadStreamRequest) GetControl() *StreamControl {
+	if x != nil {
+		return x.Control
+	}
+	return nil
+}
+
+func (x *ReadStreamRequest) GetRead() *ReadRequest {
+	if x != nil {
+		return x.Read
+	}
+	return nil
+}
+
+func (x *ReadStreamRequest) GetTenant() string {
+	if x != nil && x.Tenant != nil {
+		return *x.Tenant
+	}
+	return ""
+}
+
+// ReadStreamResponse is the answer or the error of the read with its tag.
+type ReadStreamResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Tag   uint64                 `protobuf:"varint,1,opt,name=tag,proto3" json:"tag,omitempty"`
+	// Only on a shared stream, in place of an answer.
+	Notice *StreamNotice `protobuf:"bytes,2,opt,name=notice,proto3" json:"notice,omitempty"`
+	Answer *ReadResponse `protobuf:"bytes,3,opt,name=answer,proto3" json:"answer,omitempty"`
+	// The error that Read would return.
+	Error         *status.Status `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadStreamResponse) Reset() {
+	*x = ReadStreamResponse{}
+	mi := &file_writ_v1_entity_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadStreamResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadStreamResponse) ProtoMessage() {}
+
+func (x *ReadStreamResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_v1_entity_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadStreamResponse.ProtoReflect.Descriptor instead.
+func (*ReadStreamResponse) Descriptor() ([]byte, []int) {
+	return file_writ_v1_entity_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ReadStreamResponse) GetTag() uint64 {
+	if x != nil {
+		return x.Tag
+	}
+	return 0
+}
+
+func (x *ReadStreamResponse) GetNotice() *StreamNotice {
+	if x != nil {
+		return x.Notice
+	}
+	return nil
+}
+
+func (x *ReadStreamResponse) GetAnswer() *ReadResponse {
+	if x != nil {
+		return x.Answer
+	}
+	return nil
+}
+
+func (x *ReadStreamResponse) GetError() *status.Status {
+	if x != nil {
+		return x.Error
+	}
+	return nil
+}
+
 // OutcomeRequest names one idempotency key of one entity.
 type OutcomeRequest struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -588,7 +730,7 @@ type OutcomeRequest struct {
 
 func (x *OutcomeRequest) Reset() {
 	*x = OutcomeRequest{}
-	mi := &file_writ_v1_entity_proto_msgTypes[5]
+	mi := &file_writ_v1_entity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -600,7 +742,7 @@ func (x *OutcomeRequest) String() string {
 func (*OutcomeRequest) ProtoMessage() {}
 
 func (x *OutcomeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_entity_proto_msgTypes[5]
+	mi := &file_writ_v1_entity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -613,7 +755,7 @@ func (x *OutcomeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeRequest.ProtoReflect.Descriptor instead.
 func (*OutcomeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_v1_entity_proto_rawDescGZIP(), []int{5}
+	return file_writ_v1_entity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *OutcomeRequest) GetEntity() *EntityRef {
@@ -663,7 +805,7 @@ type OutcomeResponse struct {
 
 func (x *OutcomeResponse) Reset() {
 	*x = OutcomeResponse{}
-	mi := &file_writ_v1_entity_proto_msgTypes[6]
+	mi := &file_writ_v1_entity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -675,7 +817,7 @@ func (x *OutcomeResponse) String() string {
 func (*OutcomeResponse) ProtoMessage() {}
 
 func (x *OutcomeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_entity_proto_msgTypes[6]
+	mi := &file_writ_v1_entity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -688,7 +830,7 @@ func (x *OutcomeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomeResponse.ProtoReflect.Descriptor instead.
 func (*OutcomeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_v1_entity_proto_rawDescGZIP(), []int{6}
+	return file_writ_v1_entity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *OutcomeResponse) GetState() OutcomeResponse_State {
@@ -725,7 +867,7 @@ type StreamControl struct {
 
 func (x *StreamControl) Reset() {
 	*x = StreamControl{}
-	mi := &file_writ_v1_entity_proto_msgTypes[7]
+	mi := &file_writ_v1_entity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -737,7 +879,7 @@ func (x *StreamControl) String() string {
 func (*StreamControl) ProtoMessage() {}
 
 func (x *StreamControl) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_entity_proto_msgTypes[7]
+	mi := &file_writ_v1_entity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -750,7 +892,7 @@ func (x *StreamControl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamControl.ProtoReflect.Descriptor instead.
 func (*StreamControl) Descriptor() ([]byte, []int) {
-	return file_writ_v1_entity_proto_rawDescGZIP(), []int{7}
+	return file_writ_v1_entity_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StreamControl) GetHello() bool {
@@ -791,7 +933,7 @@ type StreamNotice struct {
 
 func (x *StreamNotice) Reset() {
 	*x = StreamNotice{}
-	mi := &file_writ_v1_entity_proto_msgTypes[8]
+	mi := &file_writ_v1_entity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -803,7 +945,7 @@ func (x *StreamNotice) String() string {
 func (*StreamNotice) ProtoMessage() {}
 
 func (x *StreamNotice) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_entity_proto_msgTypes[8]
+	mi := &file_writ_v1_entity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -816,7 +958,7 @@ func (x *StreamNotice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamNotice.ProtoReflect.Descriptor instead.
 func (*StreamNotice) Descriptor() ([]byte, []int) {
-	return file_writ_v1_entity_proto_rawDescGZIP(), []int{8}
+	return file_writ_v1_entity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StreamNotice) GetWindow() uint32 {
@@ -856,7 +998,7 @@ type Routes struct {
 
 func (x *Routes) Reset() {
 	*x = Routes{}
-	mi := &file_writ_v1_entity_proto_msgTypes[9]
+	mi := &file_writ_v1_entity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -868,7 +1010,7 @@ func (x *Routes) String() string {
 func (*Routes) ProtoMessage() {}
 
 func (x *Routes) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_v1_entity_proto_msgTypes[9]
+	mi := &file_writ_v1_entity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -881,7 +1023,7 @@ func (x *Routes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Routes.ProtoReflect.Descriptor instead.
 func (*Routes) Descriptor() ([]byte, []int) {
-	return file_writ_v1_entity_proto_rawDescGZIP(), []int{9}
+	return file_writ_v1_entity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Routes) GetNode() string {
@@ -948,7 +1090,18 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	"\x05state\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x05state\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1b\n" +
 	"\tlog_index\x18\x03 \x01(\x04R\blogIndex\x12+\n" +
-	"\x03age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\xf5\x01\n" +
+	"\x03age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\xa9\x01\n" +
+	"\x11ReadStreamRequest\x12\x10\n" +
+	"\x03tag\x18\x01 \x01(\x04R\x03tag\x120\n" +
+	"\acontrol\x18\x02 \x01(\v2\x16.writ.v1.StreamControlR\acontrol\x12(\n" +
+	"\x04read\x18\x03 \x01(\v2\x14.writ.v1.ReadRequestR\x04read\x12\x1b\n" +
+	"\x06tenant\x18\x04 \x01(\tH\x00R\x06tenant\x88\x01\x01B\t\n" +
+	"\a_tenant\"\xae\x01\n" +
+	"\x12ReadStreamResponse\x12\x10\n" +
+	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12-\n" +
+	"\x06notice\x18\x02 \x01(\v2\x15.writ.v1.StreamNoticeR\x06notice\x12-\n" +
+	"\x06answer\x18\x03 \x01(\v2\x15.writ.v1.ReadResponseR\x06answer\x12(\n" +
+	"\x05error\x18\x04 \x01(\v2\x12.google.rpc.StatusR\x05error\"\xf5\x01\n" +
 	"\x0eOutcomeRequest\x12*\n" +
 	"\x06entity\x18\x01 \x01(\v2\x12.writ.v1.EntityRefR\x06entity\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12!\n" +
@@ -981,11 +1134,13 @@ const file_writ_v1_entity_proto_rawDesc = "" +
 	"\aleaders\x18\x03 \x03(\tR\aleaders**\n" +
 	"\vConsistency\x12\x10\n" +
 	"\fLINEARIZABLE\x10\x00\x12\t\n" +
-	"\x05STALE\x10\x012\xbf\x02\n" +
+	"\x05STALE\x10\x012\x8a\x03\n" +
 	"\rEntityService\x129\n" +
 	"\x06Submit\x12\x16.writ.v1.SubmitRequest\x1a\x17.writ.v1.SubmitResponse\x12C\n" +
 	"\fSubmitStream\x12\x16.writ.v1.SubmitRequest\x1a\x17.writ.v1.SubmitResponse(\x010\x01\x123\n" +
-	"\x04Read\x12\x14.writ.v1.ReadRequest\x1a\x15.writ.v1.ReadResponse\x12<\n" +
+	"\x04Read\x12\x14.writ.v1.ReadRequest\x1a\x15.writ.v1.ReadResponse\x12I\n" +
+	"\n" +
+	"ReadStream\x12\x1a.writ.v1.ReadStreamRequest\x1a\x1b.writ.v1.ReadStreamResponse(\x010\x01\x12<\n" +
 	"\aOutcome\x12\x17.writ.v1.OutcomeRequest\x1a\x18.writ.v1.OutcomeResponse\x12;\n" +
 	"\x06Cancel\x12\x17.writ.v1.OutcomeRequest\x1a\x18.writ.v1.OutcomeResponseB\x1bZ\x19writ/proto/writ/v1;writv1b\x06proto3"
 
@@ -1002,7 +1157,7 @@ func file_writ_v1_entity_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_v1_entity_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_writ_v1_entity_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_writ_v1_entity_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_writ_v1_entity_proto_goTypes = []any{
 	(Consistency)(0),              // 0: writ.v1.Consistency
 	(OutcomeResponse_State)(0),    // 1: writ.v1.OutcomeResponse.State
@@ -1011,50 +1166,59 @@ var file_writ_v1_entity_proto_goTypes = []any{
 	(*SubmitResponse)(nil),        // 4: writ.v1.SubmitResponse
 	(*ReadRequest)(nil),           // 5: writ.v1.ReadRequest
 	(*ReadResponse)(nil),          // 6: writ.v1.ReadResponse
-	(*OutcomeRequest)(nil),        // 7: writ.v1.OutcomeRequest
-	(*OutcomeResponse)(nil),       // 8: writ.v1.OutcomeResponse
-	(*StreamControl)(nil),         // 9: writ.v1.StreamControl
-	(*StreamNotice)(nil),          // 10: writ.v1.StreamNotice
-	(*Routes)(nil),                // 11: writ.v1.Routes
-	(*anypb.Any)(nil),             // 12: google.protobuf.Any
-	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
-	(*status.Status)(nil),         // 14: google.rpc.Status
-	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
+	(*ReadStreamRequest)(nil),     // 7: writ.v1.ReadStreamRequest
+	(*ReadStreamResponse)(nil),    // 8: writ.v1.ReadStreamResponse
+	(*OutcomeRequest)(nil),        // 9: writ.v1.OutcomeRequest
+	(*OutcomeResponse)(nil),       // 10: writ.v1.OutcomeResponse
+	(*StreamControl)(nil),         // 11: writ.v1.StreamControl
+	(*StreamNotice)(nil),          // 12: writ.v1.StreamNotice
+	(*Routes)(nil),                // 13: writ.v1.Routes
+	(*anypb.Any)(nil),             // 14: google.protobuf.Any
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
+	(*status.Status)(nil),         // 16: google.rpc.Status
+	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
 }
 var file_writ_v1_entity_proto_depIdxs = []int32{
 	2,  // 0: writ.v1.SubmitRequest.entity:type_name -> writ.v1.EntityRef
-	12, // 1: writ.v1.SubmitRequest.command:type_name -> google.protobuf.Any
-	13, // 2: writ.v1.SubmitRequest.issued_at:type_name -> google.protobuf.Timestamp
-	9,  // 3: writ.v1.SubmitRequest.control:type_name -> writ.v1.StreamControl
-	12, // 4: writ.v1.SubmitResponse.reply:type_name -> google.protobuf.Any
-	13, // 5: writ.v1.SubmitResponse.accepted_at:type_name -> google.protobuf.Timestamp
-	14, // 6: writ.v1.SubmitResponse.rejection:type_name -> google.rpc.Status
-	10, // 7: writ.v1.SubmitResponse.notice:type_name -> writ.v1.StreamNotice
+	14, // 1: writ.v1.SubmitRequest.command:type_name -> google.protobuf.Any
+	15, // 2: writ.v1.SubmitRequest.issued_at:type_name -> google.protobuf.Timestamp
+	11, // 3: writ.v1.SubmitRequest.control:type_name -> writ.v1.StreamControl
+	14, // 4: writ.v1.SubmitResponse.reply:type_name -> google.protobuf.Any
+	15, // 5: writ.v1.SubmitResponse.accepted_at:type_name -> google.protobuf.Timestamp
+	16, // 6: writ.v1.SubmitResponse.rejection:type_name -> google.rpc.Status
+	12, // 7: writ.v1.SubmitResponse.notice:type_name -> writ.v1.StreamNotice
 	2,  // 8: writ.v1.ReadRequest.entity:type_name -> writ.v1.EntityRef
-	12, // 9: writ.v1.ReadRequest.query:type_name -> google.protobuf.Any
+	14, // 9: writ.v1.ReadRequest.query:type_name -> google.protobuf.Any
 	0,  // 10: writ.v1.ReadRequest.consistency:type_name -> writ.v1.Consistency
-	12, // 11: writ.v1.ReadResponse.state:type_name -> google.protobuf.Any
-	15, // 12: writ.v1.ReadResponse.age:type_name -> google.protobuf.Duration
-	2,  // 13: writ.v1.OutcomeRequest.entity:type_name -> writ.v1.EntityRef
-	13, // 14: writ.v1.OutcomeRequest.issued_at:type_name -> google.protobuf.Timestamp
-	1,  // 15: writ.v1.OutcomeResponse.state:type_name -> writ.v1.OutcomeResponse.State
-	4,  // 16: writ.v1.OutcomeResponse.outcome:type_name -> writ.v1.SubmitResponse
-	11, // 17: writ.v1.StreamNotice.routes:type_name -> writ.v1.Routes
-	3,  // 18: writ.v1.EntityService.Submit:input_type -> writ.v1.SubmitRequest
-	3,  // 19: writ.v1.EntityService.SubmitStream:input_type -> writ.v1.SubmitRequest
-	5,  // 20: writ.v1.EntityService.Read:input_type -> writ.v1.ReadRequest
-	7,  // 21: writ.v1.EntityService.Outcome:input_type -> writ.v1.OutcomeRequest
-	7,  // 22: writ.v1.EntityService.Cancel:input_type -> writ.v1.OutcomeRequest
-	4,  // 23: writ.v1.EntityService.Submit:output_type -> writ.v1.SubmitResponse
-	4,  // 24: writ.v1.EntityService.SubmitStream:output_type -> writ.v1.SubmitResponse
-	6,  // 25: writ.v1.EntityService.Read:output_type -> writ.v1.ReadResponse
-	8,  // 26: writ.v1.EntityService.Outcome:output_type -> writ.v1.OutcomeResponse
-	8,  // 27: writ.v1.EntityService.Cancel:output_type -> writ.v1.OutcomeResponse
-	23, // [23:28] is the sub-list for method output_type
-	18, // [18:23] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	14, // 11: writ.v1.ReadResponse.state:type_name -> google.protobuf.Any
+	17, // 12: writ.v1.ReadResponse.age:type_name -> google.protobuf.Duration
+	11, // 13: writ.v1.ReadStreamRequest.control:type_name -> writ.v1.StreamControl
+	5,  // 14: writ.v1.ReadStreamRequest.read:type_name -> writ.v1.ReadRequest
+	12, // 15: writ.v1.ReadStreamResponse.notice:type_name -> writ.v1.StreamNotice
+	6,  // 16: writ.v1.ReadStreamResponse.answer:type_name -> writ.v1.ReadResponse
+	16, // 17: writ.v1.ReadStreamResponse.error:type_name -> google.rpc.Status
+	2,  // 18: writ.v1.OutcomeRequest.entity:type_name -> writ.v1.EntityRef
+	15, // 19: writ.v1.OutcomeRequest.issued_at:type_name -> google.protobuf.Timestamp
+	1,  // 20: writ.v1.OutcomeResponse.state:type_name -> writ.v1.OutcomeResponse.State
+	4,  // 21: writ.v1.OutcomeResponse.outcome:type_name -> writ.v1.SubmitResponse
+	13, // 22: writ.v1.StreamNotice.routes:type_name -> writ.v1.Routes
+	3,  // 23: writ.v1.EntityService.Submit:input_type -> writ.v1.SubmitRequest
+	3,  // 24: writ.v1.EntityService.SubmitStream:input_type -> writ.v1.SubmitRequest
+	5,  // 25: writ.v1.EntityService.Read:input_type -> writ.v1.ReadRequest
+	7,  // 26: writ.v1.EntityService.ReadStream:input_type -> writ.v1.ReadStreamRequest
+	9,  // 27: writ.v1.EntityService.Outcome:input_type -> writ.v1.OutcomeRequest
+	9,  // 28: writ.v1.EntityService.Cancel:input_type -> writ.v1.OutcomeRequest
+	4,  // 29: writ.v1.EntityService.Submit:output_type -> writ.v1.SubmitResponse
+	4,  // 30: writ.v1.EntityService.SubmitStream:output_type -> writ.v1.SubmitResponse
+	6,  // 31: writ.v1.EntityService.Read:output_type -> writ.v1.ReadResponse
+	8,  // 32: writ.v1.EntityService.ReadStream:output_type -> writ.v1.ReadStreamResponse
+	10, // 33: writ.v1.EntityService.Outcome:output_type -> writ.v1.OutcomeResponse
+	10, // 34: writ.v1.EntityService.Cancel:output_type -> writ.v1.OutcomeResponse
+	29, // [29:35] is the sub-list for method output_type
+	23, // [23:29] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_writ_v1_entity_proto_init() }
@@ -1063,13 +1227,14 @@ func file_writ_v1_entity_proto_init() {
 		return
 	}
 	file_writ_v1_entity_proto_msgTypes[1].OneofWrappers = []any{}
+	file_writ_v1_entity_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_v1_entity_proto_rawDesc), len(file_writ_v1_entity_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   10,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,7 @@ const (
 	EntityService_Submit_FullMethodName       = "/writ.v1.EntityService/Submit"
 	EntityService_SubmitStream_FullMethodName = "/writ.v1.EntityService/SubmitStream"
 	EntityService_Read_FullMethodName         = "/writ.v1.EntityService/Read"
+	EntityService_ReadStream_FullMethodName   = "/writ.v1.EntityService/ReadStream"
 	EntityService_Outcome_FullMethodName      = "/writ.v1.EntityService/Outcome"
 	EntityService_Cancel_FullMethodName       = "/writ.v1.EntityService/Cancel"
 )
@@ -44,6 +45,9 @@ type EntityServiceClient interface {
 	SubmitStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[SubmitRequest, SubmitResponse], error)
 	// Read returns an entity's state or the answer to a named query.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (*ReadResponse, error)
+	// ReadStream makes many reads on one stream, which costs less than a call for
+	// each. Answers carry the request's tag and come in any order.
+	ReadStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ReadStreamRequest, ReadStreamResponse], error)
 	// Outcome returns the status of an idempotency key. It is linearizable.
 	Outcome(ctx context.Context, in *OutcomeRequest, opts ...grpc.CallOption) (*OutcomeResponse, error)
 	// Cancel ensures that a key that has not been executed never will be: within
@@ -92,6 +96,19 @@ func (c *entityServiceClient) Read(ctx context.Context, in *ReadRequest, opts ..
 	return out, nil
 }
 
+func (c *entityServiceClient) ReadStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ReadStreamRequest, ReadStreamResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &EntityService_ServiceDesc.Streams[1], EntityService_ReadStream_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ReadStreamRequest, ReadStreamResponse]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type EntityService_ReadStreamClient = grpc.BidiStreamingClient[ReadStreamRequest, ReadStreamResponse]
+
 func (c *entityServiceClient) Outcome(ctx context.Context, in *OutcomeRequest, opts ...grpc.CallOption) (*OutcomeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(OutcomeResponse)
@@ -128,6 +145,9 @@ type EntityServiceServer interface {
 	SubmitStream(grpc.BidiStreamingServer[SubmitRequest, SubmitResponse]) error
 	// Read returns an entity's state or the answer to a named query.
 	Read(context.Context, *ReadRequest) (*ReadResponse, error)
+	// ReadStream makes many reads on one stream, which costs less than a call for
+	// each. Answers carry the request's tag and come in any order.
+	ReadStream(grpc.BidiStreamingServer[ReadStreamRequest, ReadStreamResponse]) error
 	// Outcome returns the status of an idempotency key. It is linearizable.
 	Outcome(context.Context, *OutcomeRequest) (*OutcomeResponse, error)
 	// Cancel ensures that a key that has not been executed never will be: within
@@ -151,6 +171,9 @@ func (UnimplementedEntityServiceServer) SubmitStream(grpc.BidiStreamingServer[Su
 }
 func (UnimplementedEntityServiceServer) Read(context.Context, *ReadRequest) (*ReadResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Read not implemented")
+}
+func (UnimplementedEntityServiceServer) ReadStream(grpc.BidiStreamingServer[ReadStreamRequest, ReadStreamResponse]) error {
+	return status.Error(codes.Unimplemented, "method ReadStream not implemented")
 }
 func (UnimplementedEntityServiceServer) Outcome(context.Context, *OutcomeRequest) (*OutcomeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Outcome not implemented")
@@ -222,6 +245,13 @@ func _EntityService_Read_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _EntityService_ReadStream_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(EntityServiceServer).ReadStream(&grpc.GenericServerStream[ReadStreamRequest, ReadStreamResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type EntityService_ReadStreamServer = grpc.BidiStreamingServer[ReadStreamRequest, ReadStreamResponse]
+
 func _EntityService_Outcome_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(OutcomeRequest)
 	if err := dec(in); err != nil {
@@ -286,6 +316,12 @@ var EntityService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "SubmitStream",
 			Handler:       _EntityService_SubmitStream_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "ReadStream",
+			Handler:       _EntityService_ReadStream_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},
