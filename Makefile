@@ -395,7 +395,7 @@ nightly: tools $(if $(filter +chaos-beside faults +timing,$(nightly-stages)),too
 	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=2000 COMBINED_DURATION=20m RACE='./actors/... ./persistence/... ./sharding/...' \
 	  scripts/stages 2 $(nightly-stages)
 
-##@ Packages and releases (docs/operate/install.md)
+##@ Packages and releases (docs/internals/releasing.md)
 
 .PHONY: manifests
 manifests: tools-helm ## Copy the alert rules into the Helm chart, and generate deploy/kubernetes from it

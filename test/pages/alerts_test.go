@@ -52,7 +52,9 @@ func sections(t *testing.T, text, prefix string) map[string]string {
 // alerts returns the text of each alert rule by its name.
 func alerts(t *testing.T) map[string]string {
 	t.Helper()
-	return sections(t, read(t, rulesFile), "      - alert: ")
+	// The chart has one rule of its own, which is indented by one more level.
+	chart := strings.ReplaceAll(read(t, "deploy/helm/writ/templates/verify-alert.yaml"), "\n  ", "\n")
+	return sections(t, read(t, rulesFile)+chart, "      - alert: ")
 }
 
 func TestEveryAlertHasARunbookEntry(t *testing.T) {

@@ -19,4 +19,5 @@ spec:
           annotations:
             summary: The latest backup has not passed its verification
             description: Read the log of the last Job of the CronJob {{ .Release.Name }}-verify. If the backup is damaged, run "writ backup create --full".
+            runbook: docs/operate/alerts.md#writbackupunverified
 {{- end }}
