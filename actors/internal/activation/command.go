@@ -20,6 +20,7 @@ import (
 	"writ/actors/internal/redeclared"
 	"writ/actors/internal/small"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fault/boundary"
 	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/shardmap"
@@ -202,6 +203,7 @@ func (cmds *commands) join(c *admission.Call, s *submit, p *proposal) {
 			c.Refuse(errCancelled())
 		case err == nil && same:
 			cmds.a.cfg.Metrics.Add(ports.Attached, "", 1)
+			boundary.Count(boundary.Replayed, 1)
 			c.Answer(submitResponse(key, result, s.tag, true), nil)
 		case err == nil:
 			c.Refuse(errKeyReused(result))
@@ -223,6 +225,7 @@ func (cmds *commands) recall(c *admission.Call, s *submit, stored *recordv1.KeyR
 		return
 	}
 	cmds.a.cfg.Metrics.Add(ports.Replayed, "", 1)
+	boundary.Count(boundary.Replayed, 1)
 	c.Answer(answer, nil)
 }
 
@@ -400,6 +403,7 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 		c.Refuse(err)
 		return
 	}
+	boundary.Reach(boundary.BeforeCommit)
 	if d.deferred() != nil {
 		a.replies.deferReply(c, d, commit, span)
 		return

@@ -17,6 +17,7 @@ import (
 	"writ/actors/internal/spanattr"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fault"
+	"writ/internal/base/fault/boundary"
 	"writ/internal/base/storedtext"
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/trace"
@@ -45,7 +46,8 @@ type Delivery struct {
 	handled int
 	// lane is the state of the delivery's lane. It is set once all events of the delivery have been applied
 	// or proposed, and is updated as they are committed.
-	lane *inboundLane
+	lane    *inboundLane
+	counted bool // a sink has counted its duplicates
 }
 
 // OpenDelivery validates a request that delivers events of one lane. It stores the destination in c.Ref, and
@@ -179,6 +181,7 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 		case known:
 			if i >= d.handled {
 				in.appliedBefore(event)
+				boundary.Count(boundary.Discarded, 1)
 			}
 		case beyond:
 			in.gap(c, d)
@@ -332,6 +335,7 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span, cau
 		}
 		in.sources[protoref.Entity(event.GetSource())] = s
 	}
+	boundary.Reach(boundary.DuringApply)
 	if err := fault.Point(fault.ConsumerBeforeCommit); err != nil {
 		return nil, entity.Errorf(entity.NotExecuted, "%v", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
 	"writ/internal/base/fault"
+	"writ/internal/base/fault/boundary"
 	"writ/internal/base/util/trace"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -164,6 +165,7 @@ func (rs *replies) answerWaits(done completion) {
 		default:
 			if !w.first {
 				rs.a.cfg.Metrics.Add(ports.Attached, "", 1)
+				boundary.Count(boundary.Replayed, 1)
 			}
 			w.call.Answer(submitResponse(key, result, s.tag, !w.first), nil)
 		}

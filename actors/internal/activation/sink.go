@@ -12,6 +12,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/nanos"
 	"writ/actors/sink"
+	"writ/internal/base/fault/boundary"
 	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
@@ -115,6 +116,14 @@ func (sc *sinkCaller) advance(c *admission.Call, d *Delivery, turn *sink.Turn) {
 		return
 	}
 	first := slices.IndexFunc(d.events, func(event *recordv1.Row) bool { return s.orderOf(event) != known })
+	if !d.counted {
+		d.counted = true
+		duplicates := first
+		if first < 0 {
+			duplicates = len(d.events)
+		}
+		boundary.Count(boundary.Discarded, duplicates)
+	}
 	if first < 0 {
 		a.settled(func(err error) { a.inbox.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 		return

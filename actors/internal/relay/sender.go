@@ -18,6 +18,7 @@ import (
 	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
 	"writ/internal/base/fault"
+	"writ/internal/base/fault/boundary"
 	"writ/internal/base/util/fair"
 	"writ/internal/base/util/trace"
 	nodev1 "writ/proto/writ/node/v1"
@@ -320,6 +321,7 @@ func (j *job) read(bytes int) error {
 // send delivers batches in one call, and returns each of their jobs to its relay with the result. The
 // parameter "node" names the receiving node, and is used only if there are several batches.
 func (s *Sender) send(node string, batches ...*batch) {
+	boundary.Reach(boundary.BeforeSend)
 	if err := fault.Point(fault.BeforeSend); err != nil {
 		for _, p := range batches {
 			s.end(p, err)
@@ -334,6 +336,9 @@ func (s *Sender) send(node string, batches ...*batch) {
 		if p := batches[batch]; p.jobs[lane] != nil {
 			j := p.jobs[lane]
 			p.jobs[lane] = nil
+			if err == nil && answer.GetApplied() > 0 {
+				boundary.Reach(boundary.BeforeAck)
+			}
 			s.finish(p.route, j, answer, cmp.Or(fault.Point(fault.AfterSend), err))
 		}
 	}
@@ -381,6 +386,7 @@ func (s *Sender) request(p *batch) *nodev1.DeliverBatchRequest {
 		events += len(j.events)
 	}
 	s.cfg.Metrics.Add(ports.RowsSent, "", events)
+	boundary.Count(boundary.Sent, events)
 	return req
 }
 

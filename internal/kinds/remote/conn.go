@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/internal/base/fault/boundary"
 	"writ/internal/base/workerproto"
 )
 
@@ -291,6 +292,9 @@ func (c *conn) read(in *bufio.Reader) error {
 		}
 		if err != nil {
 			return err
+		}
+		if f.Type == workerproto.Results && boundary.WorkerKilled(boundary.Handler, boundary.Call{App: c.App}) {
+			return errLost
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/fault/boundary"
 	"writ/internal/base/workerproto"
 )
 
@@ -83,6 +84,11 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 		return result, nil, nil
 	}
 	reply, err := f.returned.Bytes(*result.Reply)
+	if err == nil && boundary.WorkerKilled(boundary.Function, boundary.Call{
+		App: kind.App, Sink: call.Sink, Request: call.Message.Type, Tenant: call.Tenant, Key: call.Key, Reply: reply,
+	}) {
+		return nil, nil, errLost
+	}
 	return result, reply, err
 }
 
