@@ -73,6 +73,8 @@ const (
 	IdleLanesRemoved = ports.IdleLanesRemoved
 	RepliesDeferred  = ports.RepliesDeferred
 	RepliesCompleted = ports.RepliesCompleted
+	SagasStarted     = ports.SagasStarted
+	SagasEnded       = ports.SagasEnded
 	ReplyAge         = ports.ReplyAge
 	TimersFired      = ports.TimersFired
 	TimersSkipped    = ports.TimersSkipped

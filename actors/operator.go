@@ -147,6 +147,18 @@ func (r *Runtime) ChangeTimer(ctx context.Context, number uint32, req *nodev1.Ch
 	return err
 }
 
+// ChangeSaga carries out an operator's decision on a saga in a shard that this node leads. It returns when the
+// decision is committed, and does not wait for the saga to act on it.
+func (r *Runtime) ChangeSaga(ctx context.Context, number uint32, req *nodev1.ChangeSagaRequest) error {
+	c := admission.NewCall(ctx)
+	c.Ref, c.Work = protoref.Entity(req.GetEntity()), req
+	if !r.cfg.Limits.ValidRef(c.Ref) || !config.ValidName(req.GetSaga(), activation.MaxTimerName) {
+		return entity.Errorf(entity.Invalid, "give the tenant, kind and id of the entity, and the id of the saga")
+	}
+	_, err := r.enter(ctx, number, c)
+	return err
+}
+
 // LaneTrouble returns why a lane is stuck: the transient error of its latest delivery, or the reason why it
 // cannot be purged. It returns "" if no reason is known. Only the node that leads the emitter's shard knows
 // these reasons.

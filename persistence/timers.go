@@ -154,11 +154,15 @@ func yieldTimer(position, key string, value []byte, yield func(string, entity.Re
 // ReplyTimers returns the names of the timers that hold an entity's deferred replies. It needs no limit,
 // because the leader caps the number of such timers.
 func (s *Store) ReplyTimers(ref entity.Ref) (names []string, err error) {
-	// Scan only the names that have the length of a reply timer's name. They are adjacent, because timers are
-	// ordered by the length of their names first.
-	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(entity.ReplyTimerLength))
+	return s.TimersNamed(ref, entity.ReplyPrefix, entity.ReplyTimerLength)
+}
+
+// TimersNamed returns the names of an entity's timers that have the given prefix and length. They are adjacent,
+// because timers are ordered by the length of their names first.
+func (s *Store) TimersNamed(ref entity.Ref, prefix string, length int) (names []string, err error) {
+	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(length))
 	err = s.read(func(v *shardfile.View) error {
-		c := v.Cursor(codec.TimersBucket, string(name)+entity.ReplyPrefix)
+		c := v.Cursor(codec.TimersBucket, string(name)+prefix)
 		for ok := c.First(); ok; ok = c.Next() {
 			names = append(names, c.Key()[len(name):])
 		}

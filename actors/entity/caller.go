@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"writ/internal/base/entityext"
 )
 
 // Private prevents clients from sending a command: the API refuses it, and the OpenAPI document leaves it
@@ -11,6 +13,7 @@ import (
 //
 //   - the entity's own timers;
 //   - the sources named in the arguments, and sources with a [Source.Route] to the command;
+//   - entities of the kinds that [RequestedBy] names;
 //   - batch jobs ("writ entities send");
 //   - an operator who has the permission "repair" and uses "writ submit --private".
 //
@@ -18,6 +21,13 @@ import (
 // would see the rejection.
 func Private(sources ...string) HandleOption {
 	return func(h *Handler) { h.private, h.sources = true, append(h.sources, sources...) }
+}
+
+// RequestedBy makes a command [Private], and accepts it as a request from entities of the given kinds.
+func RequestedBy(kinds ...string) HandleOption {
+	return func(h *Handler) {
+		h.private, entityext.Of(h).RequestedBy = true, append(entityext.Of(h).RequestedBy, kinds...)
+	}
 }
 
 // Private reports whether the command was declared with the option [Private].
@@ -30,7 +40,14 @@ func (h *Handler) Admit(from Caller) error {
 	if !h.private || from.Timer != "" || from.Job != "" || from.Source != "" && slices.Contains(h.sources, from.Source) {
 		return nil
 	}
+	kinds := entityext.Of(h).RequestedBy
+	if from.Entity.Kind != "" && slices.Contains(kinds, from.Entity.Kind) {
+		return nil
+	}
 	senders := "the entity's timers"
+	if len(kinds) > 0 {
+		senders += " and these kinds: " + strings.Join(kinds, ", ")
+	}
 	if len(h.sources) > 0 {
 		senders += fmt.Sprintf(" and these sources: %s", strings.Join(slices.Compact(slices.Sorted(slices.Values(h.sources))), ", "))
 	}
@@ -47,6 +64,8 @@ type Caller struct {
 	Timer string
 	// Job is the name of the batch job that sent the command. A job may send a [Private] command.
 	Job string
+	// Entity is the entity that has requested the command. It belongs to the same tenant.
+	Entity Address
 }
 
 // Caller returns the sender of the command being handled. In the handler of an event or a query, it returns

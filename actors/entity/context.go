@@ -38,6 +38,7 @@ type rareChanges struct {
 	replies     []ReplyChange
 	journaled   []JournalChange
 	traceparent string
+	saga        entityext.SagaRun
 }
 
 func (c *Context) readRare() rareChanges {
@@ -117,13 +118,13 @@ func (c *Context) EmitWithKey(to Address, event proto.Message, key string) {
 	e.Key, e.Keyed = key, true
 }
 
-// EmitOptions are the optional properties of a request to a sink.
+// EmitOptions are the optional properties of a request to a sink or an entity.
 type EmitOptions struct {
 	// Key, if not empty, is the idempotency key, as in [Context.EmitWithKey].
 	Key string
 	// Deadline, if not zero, ends a request that has certainly had no effect by then: it is never sent afterwards,
 	// and its answer has Expired set. A request that may have taken effect is still repeated or parked, so it can
-	// succeed after its deadline. Only a request to a sink can have one. Compute it from [Context.Time].
+	// succeed after its deadline. An ordinary event cannot have one. Compute it from [Context.Time].
 	Deadline time.Time
 }
 
@@ -169,6 +170,8 @@ func (c *Context) Ignore() error {
 // initial state. The version and event sequence numbers keep counting,
 // idempotency keys are kept for their window, and applied events stay recorded,
 // so an old command or event is still recognized as a duplicate.
+//
+// While the entity has an open saga, the message is rejected with [SagaOpen] instead.
 func (c *Context) Delete() { c.deleted = true }
 
 // Deleted reports whether the handler has called [Context.Delete].

@@ -77,20 +77,26 @@ func (p portable) Define(from entityext.Deployed[handlerFunc]) {
 		}
 		Singleton(k, s.GetId(), s.GetName(), t, s.GetTenants()...)
 	}
+	for _, r := range kind.GetRequests() {
+		d.addRequest(r, answerBy(from.Handler(entityext.Answer)))
+	}
 	for _, s := range kind.GetSinks() {
 		var answer answerFunc
 		if s.GetAnswered() {
-			call := from.Handler(entityext.Answer)
-			answer = func(c *Context, state proto.Message, raw *sinkv1.Answer) error {
-				_, err := call(c, state, raw)
-				return err
-			}
+			answer = answerBy(from.Handler(entityext.Answer))
 		}
 		d.attach(sinkDeclaration{
 			declaration{s.GetName(), s.GetSettings()},
 			protoreflect.FullName(s.GetRequest()), protoreflect.FullName(s.GetReply()),
 			commandjson.Discard{UnknownEnums: s.GetAcceptUnknownEnums()},
 		}, answer)
+	}
+}
+
+func answerBy(call handlerFunc) answerFunc {
+	return func(c *Context, state proto.Message, raw *sinkv1.Answer) error {
+		_, err := call(c, state, raw)
+		return err
 	}
 }
 
@@ -114,6 +120,10 @@ func (p portable) defineCommand(from entityext.Deployed[handlerFunc], command *a
 	for _, r := range command.GetRoutes() {
 		NewSource(r.GetSource(), r.GetSettings()).Route(r.GetType(), r.GetRoute())(h)
 	}
+	entityext.Of(h).RequestedBy = command.GetRequestedBy()
+	if saga := command.GetSaga(); saga != nil {
+		entityext.Of(h).Saga, entityext.Of(h).Steps = saga, &Handler{Type: h.Type, call: from.Handler(entityext.SagaStep)}
+	}
 	if command.GetOnDeadline() {
 		entityext.Of(h).Deadline = &Handler{Type: h.Type, call: from.Handler(entityext.Deadline)}
 	}
@@ -135,6 +145,7 @@ func (p portable) Describe() (*appv1.Kind, error) {
 	kind := &appv1.Kind{
 		Name: d.name, State: nameOf(d.state), Events: d.Events(), Tables: map[string]string{}, Schema: d.schema,
 		Window: optionalDuration(d.window), PurgeDeleted: d.purgesDeleted, ExpireIdle: optionalDuration(d.idleExpiry),
+		Requests: slices.Clone(entityext.Of(d).Requests),
 	}
 	for _, name := range d.Commands() {
 		h := d.Command(name)
@@ -144,6 +155,7 @@ func (p portable) Describe() (*appv1.Kind, error) {
 		command := &appv1.Command{
 			Message: name, Reply: nameOf(h.Reply), AtLeastOnce: h.AtLeastOnce, Private: h.private, Sources: h.sources,
 			FormerNames: entityext.Of(h).FormerNames, OnDeadline: entityext.Of(h).Deadline != nil,
+			RequestedBy: entityext.Of(h).RequestedBy, Saga: proto.CloneOf(entityext.Of(h).Saga),
 		}
 		for _, r := range h.routes {
 			command.Routes = append(command.Routes, &appv1.Route{Source: r.source.name, Settings: r.source.settings, Type: r.recordType, Route: r.text})

@@ -38,3 +38,11 @@ func (c *internals) AddJournal(change JournalChange) {
 func (c *internals) SetTraceparent(traceparent string) {
 	(*Context)(c).writeRare().traceparent = traceparent
 }
+
+// Saga returns the handler's part in sagas. Unless create is set, it may return nil if there is none.
+func (c *internals) Saga(create bool) *entityext.SagaRun {
+	if c.rare == nil && !create {
+		return nil
+	}
+	return &(*Context)(c).writeRare().saga
+}

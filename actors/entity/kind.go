@@ -158,7 +158,11 @@ func (h *Handler) Call(c *Context, state, message proto.Message) (proto.Message,
 		fieldtype.Normalize(state)
 		message = fieldtype.Normalized(message)
 	}
-	return h.call(c, state, message)
+	reply, err := h.call(c, state, message)
+	if err == nil && c != nil && (c.rare != nil || c.deleted) {
+		err = c.admitSagas(h, message)
+	}
+	return reply, err
 }
 
 // Definition is a kind without its Go types. It is immutable once registered and safe for concurrent use.
@@ -186,6 +190,7 @@ type Definition struct {
 	upgrades  map[protoreflect.FullName]*Handler // by the former state's message name
 	moved     map[protoreflect.FullName]*Handler // the commands, by their former names
 	schedules []Schedule
+	sagas     []*sagaDefinition
 
 	sinks   []sinkDeclaration
 	calls   map[sinkCall]answerFunc // nil for a request without an answer
@@ -334,7 +339,7 @@ func (d *Definition) check() []error {
 			}
 		}
 	}
-	return slices.Concat(errs, d.checkUpgrades(), d.checkTableUpgrades(), d.checkFormerNames(), d.checkSchedules(), d.problems)
+	return slices.Concat(errs, d.checkUpgrades(), d.checkTableUpgrades(), d.checkFormerNames(), d.checkSchedules(), d.checkSagas(), d.problems)
 }
 
 func validKindName(name string) bool {

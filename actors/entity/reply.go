@@ -23,7 +23,8 @@ const MaxReplyDelay = 24 * time.Hour
 const (
 	// ReplyTimeout means that the deadline has passed.
 	ReplyTimeout = "REPLY_TIMEOUT"
-	// ReplyAbandoned means that the entity was deleted while the reply was still pending.
+	// ReplyAbandoned means that the entity was deleted while the reply was still pending, or that an operator
+	// has abandoned the command's saga or skipped one of its undos.
 	ReplyAbandoned = "REPLY_ABANDONED"
 )
 
@@ -118,22 +119,28 @@ func pending[C, R proto.Message](c *Context, all bool) (list []*Pending[C, R]) {
 		if r.Type != string(proto.MessageName(zero)) || c.completed(r.Name) {
 			continue
 		}
-		command := messageType(zero).New().Interface()
-		if err := proto.Unmarshal(r.Data, command); err != nil {
-			c.fail(fmt.Errorf("the deferred command %s: %w", r.Type, err))
-		}
-		if path, found := DropReserved(command); found {
-			switch known, err := entityext.Of(c).DropRemoved(c.self.Kind, command); {
-			case err != nil:
-				c.fail(err)
-			case !known: // a newer binary deferred it
-				c.fail(Errorf(NotExecuted, "the deferred command %s has a field that this node does not know: %.256s (finish the deploy or the rollback on all nodes)", r.Type, path))
-			}
-		}
-		fieldtype.Normalize(command)
-		list = append(list, &Pending[C, R]{c, r.Name, command.(C)})
+		list = append(list, &Pending[C, R]{c, r.Name, storedCommand[C](c, r.Data)})
 	}
 	return list
+}
+
+// storedCommand decodes a command that an earlier handler has left unfinished.
+func storedCommand[C proto.Message](c *Context, data []byte) C {
+	var zero C
+	command := messageType(zero).New().Interface()
+	if err := proto.Unmarshal(data, command); err != nil {
+		c.fail(fmt.Errorf("the deferred command %s: %w", proto.MessageName(zero), err))
+	}
+	if path, found := DropReserved(command); found {
+		switch known, err := entityext.Of(c).DropRemoved(c.self.Kind, command); {
+		case err != nil:
+			c.fail(err)
+		case !known: // a newer binary deferred it
+			c.fail(Errorf(NotExecuted, "the deferred command %s has a field that this node does not know: %.256s (finish the deploy or the rollback on all nodes)", proto.MessageName(zero), path))
+		}
+	}
+	fieldtype.Normalize(command)
+	return command.(C)
 }
 
 // Command is the message of the deferred command.

@@ -16,7 +16,7 @@ import (
 )
 
 // Sink declares that a kind with state S sends requests Q to an external system, which replies
-// with A. The kind's definition must call [Sink.OnAnswer] or [Sink.WithoutAnswer].
+// with A. The kind's definition must call [Sink.OnAnswer], [Sink.ForSagas] or [Sink.WithoutAnswer].
 type Sink[S, Q, A proto.Message] struct {
 	declared[S]
 	name, settings string
@@ -92,7 +92,8 @@ func (d Sink[S, Q, A]) admit(c *Context, request Q) {
 	}
 }
 
-// Answer is the outcome of one request to a sink.
+// Answer is the outcome of one request to a sink or an entity. If an entity has declined it, Declined is a
+// [*Rejection].
 type Answer[Q, A proto.Message] struct {
 	Request Q
 	// Reply is the receiver's JSON body, decoded into the message type A. Fields that A lacks are dropped.
@@ -113,6 +114,9 @@ type Answer[Q, A proto.Message] struct {
 	Body    []byte
 	// Expired is true if the request was declined because of its deadline. See [EmitOptions].
 	Expired bool
+	// Unknown is true if an entity has deferred its reply and never completed it. The command may have taken effect
+	// although Declined is set, so check Unknown first. It is never true for a sink.
+	Unknown bool
 }
 
 // OnAnswer defines the event handler that receives the sink's answers, exactly one for each request. A
@@ -139,6 +143,9 @@ func (d Sink[S, Q, A]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[Q, A]) e
 // OnAnswer. If the receiver declines a request, the request's lane is then parked.
 func (d Sink[S, Q, A]) WithoutAnswer(k *Kind[S]) { d.attach(k, nil) }
 
+// ForSagas declares that only the kind's sagas need the sink's answers. Call it instead of OnAnswer.
+func (d Sink[S, Q, A]) ForSagas(k *Kind[S]) { d.attach(k, nil) }
+
 func (d Sink[S, Q, A]) attach(k *Kind[S], answer answerFunc) {
 	var request Q
 	var reply A
@@ -158,15 +165,23 @@ func (d Sink[S, Q, A]) attach(k *Kind[S], answer answerFunc) {
 // attach records that the kind sends one type of request to a sink, and how it handles the answers. The
 // answer function is nil if the kind needs no answer.
 func (d *Definition) attach(sink sinkDeclaration, answer answerFunc) {
-	call := sinkCall{sink.name, sink.request}
+	part, request := entityext.Of(d), entityext.SinkRequest{Sink: sink.name, Type: string(sink.request)}
+	if part.SinkReplies == nil {
+		part.SinkReplies, part.SinkDiscards = map[entityext.SinkRequest]protoreflect.FullName{}, map[entityext.SinkRequest]commandjson.Discard{}
+	}
+	part.SinkReplies[request], part.SinkDiscards[request], d.sinks = sink.reply, sink.discard, append(d.sinks, sink)
+	d.onAnswer("sink", sinkCall{sink.name, sink.request}, answer)
+}
+
+// onAnswer records the handler of the answers to one type of request. "what" is "sink" or "kind".
+func (d *Definition) onAnswer(what string, call sinkCall, answer answerFunc) {
 	if _, twice := d.calls[call]; twice {
-		d.wrong("request %s to sink %s is defined twice", call.request, sink.name)
+		d.wrong("request %s to %s %s is defined twice", call.request, what, call.sink)
 	}
 	if d.calls == nil {
-		d.calls, entityext.Of(d).SinkReplies = map[sinkCall]answerFunc{}, map[entityext.SinkRequest]protoreflect.FullName{}
+		d.calls = map[sinkCall]answerFunc{}
 	}
-	entityext.Of(d).SinkReplies[entityext.SinkRequest{Sink: sink.name, Type: string(sink.request)}] = sink.reply
-	d.calls[call], d.sinks = answer, append(d.sinks, sink)
+	d.calls[call] = answer
 	if answer != nil {
 		d.answers = &Handler{Type: messageType((*sinkv1.Answer)(nil)), call: d.answer}
 	}

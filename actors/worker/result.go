@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/entityext"
 	"writ/internal/base/workerproto"
 )
 
@@ -101,6 +102,7 @@ func (r *taskRun) succeeded(c *entity.Context, role workerproto.Role, state, rep
 	if reply != nil && reply.ProtoReflect().IsValid() {
 		result.Reply = e.span(reply)
 	}
+	e.addSaga(&result, entityext.SagaIfAny(c))
 	return result, e.err
 }
 

@@ -59,7 +59,10 @@ func (r *taskRun) step(s *workerproto.Step) (result workerproto.Result) {
 		source = entity.Ref{Tenant: self.Tenant, Kind: s.Source.Kind, ID: s.Source.ID}
 	}
 	c := entity.NewContext(self, source, time.UnixMicro(r.task.Time).UTC())
-	c.SetCaller(new(entity.Caller(s.Caller)))
+	c.SetCaller(&entity.Caller{Client: s.Caller.Client, Source: s.Caller.Source, Timer: s.Caller.Timer, Job: s.Caller.Job, Entity: entity.Address(s.Requester)})
+	if s.Saga != nil {
+		entityext.SagaOf(c).Input = r.sagaInput(s)
+	}
 	c.SetTables(&r.tables)
 	entityext.SetTraceparent(c, s.Traceparent)
 	c.SetReplies(replies{r, s})
@@ -118,11 +121,16 @@ func (r *taskRun) open(s *workerproto.Step) (h *entity.Handler, message proto.Me
 		h = r.def.Query(name)
 	case workerproto.Deadline:
 		h = entityext.Of(r.def.Command(name)).Deadline
+	case workerproto.Saga:
+		h, data = entityext.Of(r.def.Command(name)).Steps, nil
 	case workerproto.Answer:
 		a := s.Answer
 		raw := &sinkv1.Answer{
 			EventId: a.ID, Event: &anypb.Any{TypeUrl: "type.googleapis.com/" + name, Value: data}, Taken: a.Declined == "",
 			Status: a.Status, Headers: a.Headers, Body: r.bytes(a.Body), Settled: a.Settled, Expired: a.Expired,
+		}
+		if no := a.Rejection; no != nil {
+			raw.Code, raw.Reason, raw.Message, raw.Details, raw.Unknown = no.Code, no.Reason, no.Message, no.Details, a.Unknown
 		}
 		return r.def.Event(string(proto.MessageName(raw))), raw, nil
 	}

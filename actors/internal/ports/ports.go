@@ -61,6 +61,8 @@ type Store interface {
 	TimerNames(ref entity.Ref, limit int) ([]string, error)
 	// ReplyTimers returns the names of the timers that hold pending replies.
 	ReplyTimers(ref entity.Ref) ([]string, error)
+	// TimersNamed returns the names of the timers that have the given prefix and length.
+	TimersNamed(ref entity.Ref, prefix string, length int) ([]string, error)
 	// KeyHorizon returns the acceptance times up to which idempotency keys may have expired, for three groups
 	// of keys:
 	//   - dated: the keys of this kind's commands that had an issued_at;
@@ -115,7 +117,8 @@ type Metrics interface {
 	// Add increases a counter by n. The label depends on the counter. For Refused it is an entity.Reason. For
 	// Attempts and Parks it is the kind of refusal. For TimersFired and TimersSkipped it says how late the
 	// timer was. For PurgeSteps it is the step, for IdleLanesRemoved it is "source" or "destination", and for
-	// RepliesCompleted it says what ended the reply. It is empty for all other counters.
+	// RepliesCompleted it says what ended the reply. For SagasEnded it is the saga's state. It is empty for all
+	// other counters.
 	Add(counter Counter, label string, n int)
 }
 
@@ -149,6 +152,9 @@ const (
 	RepliesDeferred  Counter = "replies_deferred"
 	RepliesCompleted Counter = "replies_completed"
 	ReplyAge         Counter = "reply_age_milliseconds"
+
+	SagasStarted Counter = "sagas_started"
+	SagasEnded   Counter = "sagas_ended"
 
 	TimersFired    Counter = "timers_fired"
 	TimersSkipped  Counter = "timers_skipped"

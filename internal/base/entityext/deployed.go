@@ -18,8 +18,8 @@ type Deployed[F any] struct {
 	Handler func(Role) F
 }
 
-// Role says what a handler handles: a command, an event, a query, a sink's answer, or the deadline of a
-// deferred reply.
+// Role says what a handler handles: a command, an event, a query, an answer, the deadline of a deferred
+// reply, or the steps of a saga.
 type Role int
 
 // These are the roles of handlers.
@@ -29,6 +29,7 @@ const (
 	Query
 	Answer
 	Deadline
+	SagaStep
 )
 
 // Portable converts between a kind's entity.Definition and the kind's entry in an app's manifest.

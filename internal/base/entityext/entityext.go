@@ -8,6 +8,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/internal/base/commandjson"
+	appv1 "writ/proto/writ/app/v1"
 )
 
 // Part adds a value to the struct that embeds it, without adding an exported field or method.
@@ -31,6 +34,10 @@ type Kind struct {
 	FunctionReplies []string
 	// SinkReplies has the type of the reply to each declared request.
 	SinkReplies map[SinkRequest]protoreflect.FullName
+	// SinkDiscards says what may be dropped from those replies.
+	SinkDiscards map[SinkRequest]commandjson.Discard
+	// Requests lists the commands whose answers the kind handles.
+	Requests []*appv1.Request
 	// KeyedIndexes holds the field of each index on an enum, number, time or typed string. See package indexkey.
 	KeyedIndexes map[string]protoreflect.FieldDescriptor
 	// TableUpgrades holds the conversions of table entries from former message types. It is indexed by the
@@ -51,6 +58,11 @@ type Handler[H any] struct {
 	FormerNames []string
 	// Deadline runs when a deferred reply of the command reaches its deadline. It may be nil.
 	Deadline H
+	// RequestedBy lists the kinds that may request a private command.
+	RequestedBy []string
+	// Saga is set if the command begins a saga. Steps then runs the step that [SagaRun.Input] names.
+	Saga  *appv1.Saga
+	Steps H
 }
 
 // Context holds the internal fields of an entity.Context. D is *entity.Definition.
@@ -59,7 +71,9 @@ type Context[D any] struct {
 	// Registry is nil outside a node.
 	Registry *Registry[D]
 	// Urgency may be nil.
-	Urgency  Urgency
+	Urgency Urgency
+	// Sagas is nil outside a node.
+	Sagas    SagaGuard
 	caughtUp bool
 }
 

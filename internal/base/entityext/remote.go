@@ -19,7 +19,9 @@ type Upcoming struct {
 	Message proto.Message
 	// Client and Source name the sender of a command.
 	Client, Source string
-	// EmitterKind and EmitterID name the emitter of an event. They are empty for a command.
+	// Requested is set for a command that the emitter has requested.
+	Requested bool
+	// EmitterKind and EmitterID name the emitter of an event. They are empty for a client's command.
 	EmitterKind, EmitterID string
 	Traceparent            string
 }
@@ -50,3 +52,6 @@ type Urgency interface {
 	// client waits for the same entity.
 	Background() <-chan struct{}
 }
+
+// WaitsForWorker is the value of the error detail "waits_for" if no worker could run a message.
+const WaitsForWorker = "WORKER"

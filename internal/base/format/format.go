@@ -127,6 +127,8 @@ const (
 	// FieldTypes is the first format in which nodes use the declared types of an app's fields, and let the workers
 	// of an equivalent manifest run it.
 	FieldTypes uint32 = 7
+	// Sagas is the first format with sagas, and with requests from one entity to another.
+	Sagas uint32 = 7
 )
 
 const (

@@ -51,6 +51,7 @@ const (
 	Query    Role = "query"
 	Deadline Role = "deadline"
 	Answer   Role = "answer"
+	Saga     Role = "saga"
 )
 
 // Header is the JSON part of a frame.
@@ -125,7 +126,7 @@ type Task struct {
 	Pages  []Page `json:"pages,omitempty"`
 	Steps  []Step `json:"steps"`
 	// Deadlines says that the node reads Emission.Deadline, which version 0.5.0 would ignore. It is set only for kinds
-	// that have sinks.
+	// that have sinks or requests.
 	Deadlines bool `json:"deadlines,omitempty"`
 }
 
@@ -158,6 +159,9 @@ type Step struct {
 	Pending     []Pending   `json:"pending,omitzero"`
 	AllPending  []Pending   `json:"all_pending,omitzero"`
 	Answer      *SinkAnswer `json:"answer,omitempty"`
+	// Requester is the entity that has requested a command.
+	Requester Address    `json:"requester,omitzero"`
+	Saga      *SagaInput `json:"saga,omitempty"`
 }
 
 // Caller is the sender of a command.
@@ -174,7 +178,7 @@ type Pending struct {
 	Command Message `json:"command"`
 }
 
-// SinkAnswer is the outcome of a request to a sink.
+// SinkAnswer is the outcome of a request to a sink or an entity.
 type SinkAnswer struct {
 	Reply    Message           `json:"reply"`
 	Declined string            `json:"declined,omitempty"`
@@ -184,6 +188,9 @@ type SinkAnswer struct {
 	Status   uint32            `json:"status,omitempty"`
 	Headers  map[string]string `json:"headers,omitempty"`
 	Body     Span              `json:"body"`
+	// Rejection and Unknown are set only in the answer of an entity.
+	Rejection *Rejection `json:"rejection,omitempty"`
+	Unknown   bool       `json:"unknown,omitempty"`
 }
 
 // Result is a handler's decision on one step.
@@ -205,6 +212,9 @@ type Result struct {
 	ReplyLater  *int64          `json:"reply_later,omitempty"`
 	Completions []Completion    `json:"completions,omitempty"`
 	Logs        []LogLine       `json:"logs,omitempty"`
+	Next        *Next           `json:"next,omitempty"`
+	Undo        *Request        `json:"undo,omitempty"`
+	Signals     []Signal        `json:"signals,omitempty"`
 }
 
 // Succeeded reports whether the step's changes take effect.

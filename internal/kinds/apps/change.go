@@ -100,6 +100,10 @@ func (v *Version) CheckFormat(active uint32) error {
 		}
 	}
 	for _, k := range v.Manifest.GetKinds() {
+		usesSagas := func(c *appv1.Command) bool { return c.GetSaga() != nil || len(c.GetRequestedBy()) > 0 }
+		if (len(k.GetRequests()) > 0 || slices.ContainsFunc(k.GetCommands(), usesSagas)) && active < format.Sagas {
+			return format.Require(active, format.Sagas, "an app with sagas or requests")
+		}
 		if slices.ContainsFunc(k.GetSinks(), (*appv1.Sink).GetAcceptUnknownEnums) && active < format.UnknownEnums {
 			return format.Require(active, format.UnknownEnums, "a sink that accepts unknown enum names")
 		}

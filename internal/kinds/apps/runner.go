@@ -24,7 +24,7 @@ func (r Runner) Handlers(app *manifest.App, kind string) func(manifest.Role) man
 	k := RemoteKind(app, kind)
 	roles := map[manifest.Role]remote.Role{
 		manifest.Command: remote.Command, manifest.Event: remote.Event, manifest.Query: remote.Query,
-		manifest.Answer: remote.Answer, manifest.Deadline: remote.Deadline,
+		manifest.Answer: remote.Answer, manifest.Deadline: remote.Deadline, manifest.SagaStep: remote.Saga,
 	}
 	return func(role manifest.Role) manifest.Func { return r.Pool.Handler(k, roles[role]) }
 }
@@ -35,6 +35,7 @@ func RemoteKind(app *manifest.App, name string) *remote.Kind {
 	kind := app.Kind(name)
 	k := &remote.Kind{
 		App: app.Name, Manifest: app.Hash, Name: name, Types: appTypes{app}, Emits: slices.Clone(app.Manifest.GetEmitsTo()),
+		Requests: kind.GetRequests(), Sagas: map[protoreflect.FullName]bool{},
 		Replies: map[protoreflect.FullName]protoreflect.MessageDescriptor{},
 		Tables:  map[string]protoreflect.FullName{}, Journals: map[string]protoreflect.FullName{},
 	}
@@ -43,6 +44,9 @@ func RemoteKind(app *manifest.App, name string) *remote.Kind {
 	}
 	for _, c := range kind.GetCommands() {
 		k.Replies[protoreflect.FullName(c.GetMessage())] = app.Message(c.GetReply()).Descriptor()
+		if c.GetSaga() != nil {
+			k.Sagas[protoreflect.FullName(c.GetMessage())] = true
+		}
 	}
 	for _, q := range kind.GetQueries() {
 		k.Replies[protoreflect.FullName(q.GetMessage())] = app.Message(q.GetReply()).Descriptor()

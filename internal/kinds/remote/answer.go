@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"writ/actors/entity"
+	"writ/internal/base/entityext"
 	"writ/internal/base/util/truncate"
 	"writ/internal/base/workerproto"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -33,9 +34,20 @@ func RejectionHeaders(r *workerproto.Rejection) map[string]string {
 	return map[string]string{reasonHeader: truncate.UTF8(cmp.Or(r.Reason, "REJECTED"), maxText), messageHeader: truncate.UTF8(r.Message, maxText)}
 }
 
+// HasProtobufBody reports whether an answer's body is the reply of a sink function.
+func HasProtobufBody(raw *sinkv1.Answer) bool {
+	_, binary := raw.GetHeaders()[protobufHeader]
+	return binary
+}
+
+// FunctionRejection returns the reason and the message with which a sink function has rejected a request, if it has.
+func FunctionRejection(raw *sinkv1.Answer) (reason, message string) {
+	return raw.GetHeaders()[reasonHeader], raw.GetHeaders()[messageHeader]
+}
+
 // withJSONBody converts the reply of a sink function to JSON, as any other receiver would have sent it.
 func withJSONBody(raw *sinkv1.Answer, of protoreflect.MessageDescriptor) (_ *sinkv1.Answer, err error) {
-	if _, binary := raw.GetHeaders()[protobufHeader]; !binary || of.Fields().Len() == 0 {
+	if !HasProtobufBody(raw) || of.Fields().Len() == 0 {
 		return raw, nil
 	}
 	if raw.GetCut() {
@@ -74,6 +86,14 @@ func (k *Kind) sink(name string, request protoreflect.FullName) *Sink {
 // be decoded.
 func (h *call) answerStep(s step, raw *sinkv1.Answer) (step, error) {
 	request := raw.GetEvent().MessageName()
+	if declared := entityext.FindRequest(h.kind.Requests, s.source.Kind, string(request)); declared != nil {
+		reply, err := entityext.ReplyAs(declared.GetReply(), raw.GetReplyType(), raw.GetBody())
+		if err != nil {
+			return s, h.c.Reject(entity.FailedPrecondition, "UNREADABLE_ANSWER", "the answer of %v cannot be read: %v", s.source, err)
+		}
+		s.name, s.data, s.answer = string(request), raw.GetEvent().GetValue(), &sinkAnswer{raw, declared.GetReply(), reply}
+		return s, nil
+	}
 	sink := h.kind.sink(s.source.Kind, request)
 	if sink == nil || !sink.Answered {
 		return s, h.c.Reject(entity.NotFound, "UNKNOWN_ANSWER", "kind %q does not handle the answers of sink %s to %s", h.kind.Name, s.source.Kind, request)
@@ -128,6 +148,9 @@ func (a *sinkAnswer) encode(f *workerproto.Frame) *workerproto.SinkAnswer {
 	}
 	switch {
 	case raw.GetTaken():
+	case raw.GetReason() != "":
+		out.Declined, out.Expired, out.Unknown = raw.GetReason(), raw.GetExpired(), raw.GetUnknown()
+		out.Rejection = &workerproto.Rejection{Code: raw.GetCode(), Reason: raw.GetReason(), Message: raw.GetMessage(), Details: raw.GetDetails()}
 	case raw.GetExpired():
 		out.Declined, out.Expired = "not sent: its deadline has passed", true
 	case raw.GetSettled():

@@ -111,6 +111,9 @@ func (h *call) is(u entityext.Upcoming) bool {
 }
 
 func upcomingStep(tenant string, u entityext.Upcoming) step {
+	if u.Requested {
+		return step{role: Command, caller: entity.Caller{Entity: entity.To(u.EmitterKind, u.EmitterID)}, traceparent: u.Traceparent}
+	}
 	if u.EmitterKind != "" {
 		return step{role: Event, source: entity.Ref{Tenant: tenant, Kind: u.EmitterKind, ID: u.EmitterID}, traceparent: u.Traceparent}
 	}

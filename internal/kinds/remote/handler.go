@@ -13,6 +13,7 @@ import (
 	"writ/internal/base/entityext"
 	"writ/internal/base/util/truncate"
 	"writ/internal/base/workerproto"
+	appv1 "writ/proto/writ/app/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -27,6 +28,7 @@ const (
 	Query    = workerproto.Query
 	Deadline = workerproto.Deadline
 	Answer   = workerproto.Answer
+	Saga     = workerproto.Saga
 )
 
 // Types finds the message types of an app.
@@ -48,6 +50,9 @@ type Kind struct {
 	// message types. "*" allows all destinations.
 	Emits []string
 	Sinks []Sink
+	// Requests lists the commands whose answers the kind handles, and Sagas its own commands that begin a saga.
+	Requests []*appv1.Request
+	Sagas    map[protoreflect.FullName]bool
 }
 
 // Sink describes one type of request that a kind sends to the named sink, and the type of the reply.
@@ -70,7 +75,7 @@ type internals interface {
 
 const (
 	// WaitsForWorker is the value of the error detail "waits_for" if no worker could run a message.
-	WaitsForWorker = "WORKER"
+	WaitsForWorker = entityext.WaitsForWorker
 	retryPause     = 250 * time.Millisecond
 	// resendTime is how long the node keeps resending a message to other workers when connections fail,
 	// counted from the first attempt. After that, it returns a retryable error.
@@ -149,6 +154,11 @@ func (h *call) step() (s step, err error) {
 	s = step{role: h.role, name: string(proto.MessageName(h.message)), caller: h.c.Caller(), source: h.c.Source(), due: h.c.Due(), traceparent: h.c.Traceparent()}
 	if raw, ok := h.message.(*sinkv1.Answer); ok && h.role == Answer {
 		return h.answerStep(s, raw)
+	}
+	if h.role == Saga {
+		s.saga = entityext.SagaOf(h.c).Input
+		s.data = s.saga.Command
+		return s, nil
 	}
 	s.data, err = bytesOf(h.message)
 	return s, err

@@ -43,7 +43,7 @@ func (h *call) apply(r *workerproto.Result) (reply proto.Message, err error) {
 	}
 	h.log(r.Logs)
 	return reply, cmp.Or(each(r.Events, h.emit), each(r.Timers, h.changeTimer), each(r.Entries, h.changeEntry),
-		each(r.Journal, h.changeJournal), each(r.Completions, h.complete))
+		each(r.Journal, h.changeJournal), each(r.Completions, h.complete), each(r.Signals, h.signal), h.continueSaga(r))
 }
 
 func each[T any](list []T, apply func(T) error) error {

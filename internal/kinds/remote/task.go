@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/entityext"
 	"writ/internal/base/util/fair"
 	"writ/internal/base/workerproto"
 )
@@ -54,6 +55,7 @@ type step struct {
 	source      entity.Ref
 	due         time.Time
 	answer      *sinkAnswer
+	saga        *entityext.StepInput
 	traceparent string
 }
 
@@ -64,6 +66,11 @@ func (t *task) size() int {
 	n := len(t.state) + t.extraBytes
 	for i := range t.steps {
 		n += len(t.steps[i].data) + stepOverhead
+		if in := t.steps[i].saga; in != nil {
+			for _, m := range in.Messages {
+				n += len(m.GetData()) + stepOverhead
+			}
+		}
 	}
 	return n
 }
@@ -81,15 +88,17 @@ func (t *task) owner() fair.Owner {
 func (t *task) encode(f *workerproto.Frame) workerproto.Task {
 	out := workerproto.Task{
 		Tenant: t.ref.Tenant, Kind: t.ref.Kind, ID: t.ref.ID, Time: t.now.UnixMicro(), Exists: t.exists, State: f.Add(t.state),
-		Steps: make([]workerproto.Step, t.offered), Deadlines: len(t.kind.Sinks) > 0,
+		Steps: make([]workerproto.Step, t.offered), Deadlines: len(t.kind.Sinks)+len(t.kind.Requests) > 0,
 	}
 	for _, p := range t.pages {
 		out.Pages = append(out.Pages, p.encode(f))
 	}
 	for i, s := range t.steps[:t.offered] {
 		out.Steps[i] = workerproto.Step{
-			Handler: s.role, Message: f.AddMessage(s.name, s.data), Caller: workerproto.Caller(s.caller),
-			Source: workerproto.Address{Kind: s.source.Kind, ID: s.source.ID}, Answer: s.answer.encode(f), Traceparent: s.traceparent,
+			Handler: s.role, Message: f.AddMessage(s.name, s.data), Saga: encodeSagaInput(f, s.saga),
+			Caller:    workerproto.Caller{Client: s.caller.Client, Source: s.caller.Source, Timer: s.caller.Timer, Job: s.caller.Job},
+			Requester: workerproto.Address(s.caller.Entity),
+			Source:    workerproto.Address{Kind: s.source.Kind, ID: s.source.ID}, Answer: s.answer.encode(f), Traceparent: s.traceparent,
 		}
 		if !s.due.IsZero() {
 			out.Steps[i].Due = s.due.UnixMicro()

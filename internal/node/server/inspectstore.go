@@ -8,6 +8,7 @@ import (
 	"writ/actors/sink"
 	"writ/internal/base/entityext"
 	"writ/internal/base/util/protoref"
+	"writ/internal/kinds/saga"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -107,7 +108,8 @@ func findPending(store *persistence.Store, def *entity.Definition, ref entity.Re
 
 // dropPayloads removes the bytes of a timer's messages, and keeps their types.
 func dropPayloads(t *recordv1.Timer) {
-	for _, p := range []*recordv1.Payload{t.GetMessage(), t.GetReply().GetCarrier(), t.GetReply().GetOutcome().GetReply()} {
+	saga.DropData(t.GetSaga())
+	for _, p := range []*recordv1.Payload{t.GetMessage(), t.GetReply().GetCarrier(), t.GetReply().GetRequestedBy().GetEvent(), t.GetReply().GetOutcome().GetReply()} {
 		if p != nil {
 			p.Data = nil
 		}

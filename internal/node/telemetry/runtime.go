@@ -44,6 +44,8 @@ func counterHelp() map[actors.Counter]struct{ help, label string } {
 		actors.IdleLanesRemoved: {"Idle lanes whose removal was committed, by end: source or destination. A lane that is used at that very moment stays, but is counted.", "end"},
 
 		actors.RepliesDeferred:  {"Commands that deferred their reply.", ""},
+		actors.SagasStarted:     {"Sagas that have begun.", ""},
+		actors.SagasEnded:       {"Sagas that have ended, by their state: completed, undone or abandoned.", "state"},
 		actors.RepliesCompleted: {"Deferred replies that have ended, by what ended them: a handler, their deadline, or the deletion of their entity.", "by"},
 
 		actors.TimersFired:    {"Timers fired, by how late they were.", "late"},

@@ -38,6 +38,7 @@ func canonicalize(m *appv1.Manifest) {
 		sortBy(kind.GetCommands(), (*appv1.Command).GetMessage)
 		sortBy(kind.GetQueries(), (*appv1.Query).GetMessage)
 		sortBy(kind.GetIndexes(), (*appv1.Index).GetName)
+		sortBy(kind.GetRequests(), func(r *appv1.Request) string { return r.GetKind() + " " + r.GetCommand() })
 		for _, s := range kind.GetSchedules() {
 			slices.Sort(s.GetTenants())
 		}
@@ -46,6 +47,8 @@ func canonicalize(m *appv1.Manifest) {
 		}
 		for _, c := range kind.GetCommands() {
 			c.Sources = slices.Sorted(slices.Values(c.GetSources()))
+			c.RequestedBy = slices.Sorted(slices.Values(c.GetRequestedBy()))
+			sortBy(c.GetSaga().GetSteps(), (*appv1.Step).GetName)
 			sortBy(c.GetRoutes(), func(r *appv1.Route) string { return r.GetSource() + " " + r.GetType() })
 			for _, r := range c.GetRoutes() {
 				r.Settings, r.Route = canonicalJSON(r.GetSettings()), canonicalJSON(r.GetRoute())

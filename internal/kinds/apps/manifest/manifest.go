@@ -134,6 +134,9 @@ func (a *App) check(kind *appv1.Kind) (errs []error) {
 	for _, s := range kind.GetSinks() {
 		s.Reply = cmp.Or(s.GetReply(), empty)
 	}
+	for _, r := range kind.GetRequests() {
+		r.Reply = cmp.Or(r.GetReply(), empty)
+	}
 	for _, name := range usedMessages(kind) {
 		if a.Message(name) == nil {
 			errs = append(errs, fmt.Errorf("message %.128q is not defined in the manifest: define it, and name it with its package", name))
@@ -156,6 +159,14 @@ func usedMessages(kind *appv1.Kind) []string {
 	}
 	for _, c := range kind.GetCommands() {
 		add(c.GetMessage(), c.GetReply())
+		for _, step := range c.GetSaga().GetSteps() {
+			if step.GetInput() != "" {
+				add(step.GetInput(), "")
+			}
+		}
+	}
+	for _, r := range kind.GetRequests() {
+		add(r.GetCommand(), r.GetReply())
 	}
 	for _, q := range kind.GetQueries() {
 		add(q.GetMessage(), q.GetReply())
@@ -191,7 +202,7 @@ func (a *App) Kind(name string) *appv1.Kind {
 	return nil
 }
 
-// Role says what a handler is for: commands, events, queries, sinks' answers or deadlines.
+// Role says what a handler is for: commands, events, queries, answers, deadlines or the steps of sagas.
 type Role = entityext.Role
 
 // These are the roles of handlers.
@@ -201,6 +212,7 @@ const (
 	Query    = entityext.Query
 	Answer   = entityext.Answer
 	Deadline = entityext.Deadline
+	SagaStep = entityext.SagaStep
 )
 
 // Func is the signature of an app's handlers. A handler modifies the state in place.

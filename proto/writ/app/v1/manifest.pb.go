@@ -25,6 +25,66 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Step_Role int32
+
+const (
+	// It gets the reply to one request, a signal, or nothing after a sleep.
+	Step_STEP Step_Role = 0
+	// It gets the replies to several requests.
+	Step_JOIN Step_Role = 1
+	// It gets a refusal, or the timeout of a wait.
+	Step_RECOVERY Step_Role = 2
+	// It gets the reply to a request, and returns the request that undoes it.
+	Step_UNDO Step_Role = 3
+	// It runs when everything is undone. A saga has at most one.
+	Step_UNDONE Step_Role = 4
+)
+
+// Enum value maps for Step_Role.
+var (
+	Step_Role_name = map[int32]string{
+		0: "STEP",
+		1: "JOIN",
+		2: "RECOVERY",
+		3: "UNDO",
+		4: "UNDONE",
+	}
+	Step_Role_value = map[string]int32{
+		"STEP":     0,
+		"JOIN":     1,
+		"RECOVERY": 2,
+		"UNDO":     3,
+		"UNDONE":   4,
+	}
+)
+
+func (x Step_Role) Enum() *Step_Role {
+	p := new(Step_Role)
+	*p = x
+	return p
+}
+
+func (x Step_Role) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Step_Role) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_app_v1_manifest_proto_enumTypes[0].Descriptor()
+}
+
+func (Step_Role) Type() protoreflect.EnumType {
+	return &file_writ_app_v1_manifest_proto_enumTypes[0]
+}
+
+func (x Step_Role) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Step_Role.Descriptor instead.
+func (Step_Role) EnumDescriptor() ([]byte, []int) {
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{5, 0}
+}
+
 // CatchUp selects what happens to missed occurrences.
 type Schedule_CatchUp int32
 
@@ -62,11 +122,11 @@ func (x Schedule_CatchUp) String() string {
 }
 
 func (Schedule_CatchUp) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_app_v1_manifest_proto_enumTypes[0].Descriptor()
+	return file_writ_app_v1_manifest_proto_enumTypes[1].Descriptor()
 }
 
 func (Schedule_CatchUp) Type() protoreflect.EnumType {
-	return &file_writ_app_v1_manifest_proto_enumTypes[0]
+	return &file_writ_app_v1_manifest_proto_enumTypes[1]
 }
 
 func (x Schedule_CatchUp) Number() protoreflect.EnumNumber {
@@ -75,7 +135,7 @@ func (x Schedule_CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Schedule_CatchUp.Descriptor instead.
 func (Schedule_CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{7, 0}
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{10, 0}
 }
 
 // Manifest describes one version of an app. An application prints it as one line of JSON, and the SHA-256 hash of
@@ -185,6 +245,7 @@ type Kind struct {
 	PurgeDeleted bool `protobuf:"varint,13,opt,name=purge_deleted,json=purgeDeleted,proto3" json:"purge_deleted,omitempty"`
 	// Delete an entity that has committed nothing for this long and has no timers.
 	ExpireIdle    *durationpb.Duration `protobuf:"bytes,14,opt,name=expire_idle,json=expireIdle,proto3" json:"expire_idle,omitempty"`
+	Requests      []*Request           `protobuf:"bytes,15,rep,name=requests,proto3" json:"requests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -317,6 +378,13 @@ func (x *Kind) GetExpireIdle() *durationpb.Duration {
 	return nil
 }
 
+func (x *Kind) GetRequests() []*Request {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
 // Command is a command that a kind handles.
 type Command struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -332,7 +400,11 @@ type Command struct {
 	// The earlier full names of the message, oldest first.
 	FormerNames []string `protobuf:"bytes,7,rep,name=former_names,json=formerNames,proto3" json:"former_names,omitempty"`
 	// A handler runs when a deferred reply of the command reaches its deadline.
-	OnDeadline    bool `protobuf:"varint,8,opt,name=on_deadline,json=onDeadline,proto3" json:"on_deadline,omitempty"`
+	OnDeadline bool `protobuf:"varint,8,opt,name=on_deadline,json=onDeadline,proto3" json:"on_deadline,omitempty"`
+	// The kinds whose entities may request the command although it is private.
+	RequestedBy []string `protobuf:"bytes,9,rep,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
+	// Set if the command begins a saga.
+	Saga          *Saga `protobuf:"bytes,10,opt,name=saga,proto3" json:"saga,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -423,6 +495,209 @@ func (x *Command) GetOnDeadline() bool {
 	return false
 }
 
+func (x *Command) GetRequestedBy() []string {
+	if x != nil {
+		return x.RequestedBy
+	}
+	return nil
+}
+
+func (x *Command) GetSaga() *Saga {
+	if x != nil {
+		return x.Saga
+	}
+	return nil
+}
+
+// Request declares that a kind sends a command to entities, and has a handler for the answers. The requests of
+// sagas need no declaration.
+type Request struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The kind that handles the command.
+	Kind    string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Command string `protobuf:"bytes,2,opt,name=command,proto3" json:"command,omitempty"`
+	// Empty means google.protobuf.Empty.
+	Reply         string `protobuf:"bytes,3,opt,name=reply,proto3" json:"reply,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Request) Reset() {
+	*x = Request{}
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Request) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Request) ProtoMessage() {}
+
+func (x *Request) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Request.ProtoReflect.Descriptor instead.
+func (*Request) Descriptor() ([]byte, []int) {
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Request) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Request) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+func (x *Request) GetReply() string {
+	if x != nil {
+		return x.Reply
+	}
+	return ""
+}
+
+// Saga declares the handlers that follow a command's own.
+type Saga struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The time after which the saga is undone. By default, there is no limit.
+	Deadline      *durationpb.Duration `protobuf:"bytes,1,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	Steps         []*Step              `protobuf:"bytes,2,rep,name=steps,proto3" json:"steps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Saga) Reset() {
+	*x = Saga{}
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Saga) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Saga) ProtoMessage() {}
+
+func (x *Saga) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Saga.ProtoReflect.Descriptor instead.
+func (*Saga) Descriptor() ([]byte, []int) {
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Saga) GetDeadline() *durationpb.Duration {
+	if x != nil {
+		return x.Deadline
+	}
+	return nil
+}
+
+func (x *Saga) GetSteps() []*Step {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+// Step is a named handler of a saga.
+type Step struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Role  Step_Role              `protobuf:"varint,2,opt,name=role,proto3,enum=writ.app.v1.Step_Role" json:"role,omitempty"`
+	// The message of the reply or signal. Empty accepts every message. google.protobuf.Empty ignores it.
+	Input string `protobuf:"bytes,3,opt,name=input,proto3" json:"input,omitempty"`
+	// The step's earlier names, oldest first.
+	FormerNames   []string `protobuf:"bytes,4,rep,name=former_names,json=formerNames,proto3" json:"former_names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Step) Reset() {
+	*x = Step{}
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Step) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Step) ProtoMessage() {}
+
+func (x *Step) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Step.ProtoReflect.Descriptor instead.
+func (*Step) Descriptor() ([]byte, []int) {
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Step) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Step) GetRole() Step_Role {
+	if x != nil {
+		return x.Role
+	}
+	return Step_STEP
+}
+
+func (x *Step) GetInput() string {
+	if x != nil {
+		return x.Input
+	}
+	return ""
+}
+
+func (x *Step) GetFormerNames() []string {
+	if x != nil {
+		return x.FormerNames
+	}
+	return nil
+}
+
 // Route turns a source's records of one type into a command.
 type Route struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -439,7 +714,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[3]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -451,7 +726,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[3]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -464,7 +739,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{3}
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Route) GetSource() string {
@@ -506,7 +781,7 @@ type Query struct {
 
 func (x *Query) Reset() {
 	*x = Query{}
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[4]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -518,7 +793,7 @@ func (x *Query) String() string {
 func (*Query) ProtoMessage() {}
 
 func (x *Query) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[4]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -531,7 +806,7 @@ func (x *Query) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Query.ProtoReflect.Descriptor instead.
 func (*Query) Descriptor() ([]byte, []int) {
-	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{4}
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Query) GetMessage() string {
@@ -560,7 +835,7 @@ type Index struct {
 
 func (x *Index) Reset() {
 	*x = Index{}
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[5]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -572,7 +847,7 @@ func (x *Index) String() string {
 func (*Index) ProtoMessage() {}
 
 func (x *Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[5]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -585,7 +860,7 @@ func (x *Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Index.ProtoReflect.Descriptor instead.
 func (*Index) Descriptor() ([]byte, []int) {
-	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{5}
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Index) GetName() string {
@@ -617,7 +892,7 @@ type Journal struct {
 
 func (x *Journal) Reset() {
 	*x = Journal{}
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[6]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -629,7 +904,7 @@ func (x *Journal) String() string {
 func (*Journal) ProtoMessage() {}
 
 func (x *Journal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[6]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -642,7 +917,7 @@ func (x *Journal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Journal.ProtoReflect.Descriptor instead.
 func (*Journal) Descriptor() ([]byte, []int) {
-	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{6}
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Journal) GetName() string {
@@ -698,7 +973,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[7]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -710,7 +985,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[7]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -723,7 +998,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{7}
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Schedule) GetName() string {
@@ -822,7 +1097,7 @@ type Sink struct {
 
 func (x *Sink) Reset() {
 	*x = Sink{}
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[8]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -834,7 +1109,7 @@ func (x *Sink) String() string {
 func (*Sink) ProtoMessage() {}
 
 func (x *Sink) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_app_v1_manifest_proto_msgTypes[8]
+	mi := &file_writ_app_v1_manifest_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -847,7 +1122,7 @@ func (x *Sink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sink.ProtoReflect.Descriptor instead.
 func (*Sink) Descriptor() ([]byte, []int) {
-	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{8}
+	return file_writ_app_v1_manifest_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Sink) GetName() string {
@@ -905,7 +1180,7 @@ const file_writ_app_v1_manifest_proto_rawDesc = "" +
 	"\bemits_to\x18\x05 \x03(\tR\aemitsTo\x1a9\n" +
 	"\vProtosEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x84\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb6\x05\n" +
 	"\x04Kind\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x120\n" +
@@ -922,10 +1197,11 @@ const file_writ_app_v1_manifest_proto_rawDesc = "" +
 	"\x06schema\x18\f \x01(\rR\x06schema\x12#\n" +
 	"\rpurge_deleted\x18\r \x01(\bR\fpurgeDeleted\x12:\n" +
 	"\vexpire_idle\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"expireIdle\x1a9\n" +
+	"expireIdle\x120\n" +
+	"\brequests\x18\x0f \x03(\v2\x14.writ.app.v1.RequestR\brequests\x1a9\n" +
 	"\vTablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x81\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcb\x02\n" +
 	"\aCommand\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessage\x12\x14\n" +
 	"\x05reply\x18\x02 \x01(\tR\x05reply\x12\"\n" +
@@ -935,7 +1211,29 @@ const file_writ_app_v1_manifest_proto_rawDesc = "" +
 	"\x06routes\x18\x06 \x03(\v2\x12.writ.app.v1.RouteR\x06routes\x12!\n" +
 	"\fformer_names\x18\a \x03(\tR\vformerNames\x12\x1f\n" +
 	"\von_deadline\x18\b \x01(\bR\n" +
-	"onDeadline\"e\n" +
+	"onDeadline\x12!\n" +
+	"\frequested_by\x18\t \x03(\tR\vrequestedBy\x12%\n" +
+	"\x04saga\x18\n" +
+	" \x01(\v2\x11.writ.app.v1.SagaR\x04saga\"M\n" +
+	"\aRequest\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
+	"\acommand\x18\x02 \x01(\tR\acommand\x12\x14\n" +
+	"\x05reply\x18\x03 \x01(\tR\x05reply\"f\n" +
+	"\x04Saga\x125\n" +
+	"\bdeadline\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdeadline\x12'\n" +
+	"\x05steps\x18\x02 \x03(\v2\x11.writ.app.v1.StepR\x05steps\"\xbf\x01\n" +
+	"\x04Step\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
+	"\x04role\x18\x02 \x01(\x0e2\x16.writ.app.v1.Step.RoleR\x04role\x12\x14\n" +
+	"\x05input\x18\x03 \x01(\tR\x05input\x12!\n" +
+	"\fformer_names\x18\x04 \x03(\tR\vformerNames\">\n" +
+	"\x04Role\x12\b\n" +
+	"\x04STEP\x10\x00\x12\b\n" +
+	"\x04JOIN\x10\x01\x12\f\n" +
+	"\bRECOVERY\x10\x02\x12\b\n" +
+	"\x04UNDO\x10\x03\x12\n" +
+	"\n" +
+	"\x06UNDONE\x10\x04\"e\n" +
 	"\x05Route\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x1a\n" +
 	"\bsettings\x18\x02 \x01(\tR\bsettings\x12\x12\n" +
@@ -991,47 +1289,56 @@ func file_writ_app_v1_manifest_proto_rawDescGZIP() []byte {
 	return file_writ_app_v1_manifest_proto_rawDescData
 }
 
-var file_writ_app_v1_manifest_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_writ_app_v1_manifest_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_writ_app_v1_manifest_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_writ_app_v1_manifest_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_writ_app_v1_manifest_proto_goTypes = []any{
-	(Schedule_CatchUp)(0),         // 0: writ.app.v1.Schedule.CatchUp
-	(*Manifest)(nil),              // 1: writ.app.v1.Manifest
-	(*Kind)(nil),                  // 2: writ.app.v1.Kind
-	(*Command)(nil),               // 3: writ.app.v1.Command
-	(*Route)(nil),                 // 4: writ.app.v1.Route
-	(*Query)(nil),                 // 5: writ.app.v1.Query
-	(*Index)(nil),                 // 6: writ.app.v1.Index
-	(*Journal)(nil),               // 7: writ.app.v1.Journal
-	(*Schedule)(nil),              // 8: writ.app.v1.Schedule
-	(*Sink)(nil),                  // 9: writ.app.v1.Sink
-	nil,                           // 10: writ.app.v1.Manifest.ProtosEntry
-	nil,                           // 11: writ.app.v1.Kind.TablesEntry
-	(*durationpb.Duration)(nil),   // 12: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 13: google.protobuf.Timestamp
+	(Step_Role)(0),                // 0: writ.app.v1.Step.Role
+	(Schedule_CatchUp)(0),         // 1: writ.app.v1.Schedule.CatchUp
+	(*Manifest)(nil),              // 2: writ.app.v1.Manifest
+	(*Kind)(nil),                  // 3: writ.app.v1.Kind
+	(*Command)(nil),               // 4: writ.app.v1.Command
+	(*Request)(nil),               // 5: writ.app.v1.Request
+	(*Saga)(nil),                  // 6: writ.app.v1.Saga
+	(*Step)(nil),                  // 7: writ.app.v1.Step
+	(*Route)(nil),                 // 8: writ.app.v1.Route
+	(*Query)(nil),                 // 9: writ.app.v1.Query
+	(*Index)(nil),                 // 10: writ.app.v1.Index
+	(*Journal)(nil),               // 11: writ.app.v1.Journal
+	(*Schedule)(nil),              // 12: writ.app.v1.Schedule
+	(*Sink)(nil),                  // 13: writ.app.v1.Sink
+	nil,                           // 14: writ.app.v1.Manifest.ProtosEntry
+	nil,                           // 15: writ.app.v1.Kind.TablesEntry
+	(*durationpb.Duration)(nil),   // 16: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 17: google.protobuf.Timestamp
 }
 var file_writ_app_v1_manifest_proto_depIdxs = []int32{
-	10, // 0: writ.app.v1.Manifest.protos:type_name -> writ.app.v1.Manifest.ProtosEntry
-	2,  // 1: writ.app.v1.Manifest.kinds:type_name -> writ.app.v1.Kind
-	3,  // 2: writ.app.v1.Kind.commands:type_name -> writ.app.v1.Command
-	5,  // 3: writ.app.v1.Kind.queries:type_name -> writ.app.v1.Query
-	11, // 4: writ.app.v1.Kind.tables:type_name -> writ.app.v1.Kind.TablesEntry
-	6,  // 5: writ.app.v1.Kind.indexes:type_name -> writ.app.v1.Index
-	7,  // 6: writ.app.v1.Kind.journals:type_name -> writ.app.v1.Journal
-	8,  // 7: writ.app.v1.Kind.schedules:type_name -> writ.app.v1.Schedule
-	9,  // 8: writ.app.v1.Kind.sinks:type_name -> writ.app.v1.Sink
-	12, // 9: writ.app.v1.Kind.window:type_name -> google.protobuf.Duration
-	12, // 10: writ.app.v1.Kind.expire_idle:type_name -> google.protobuf.Duration
-	4,  // 11: writ.app.v1.Command.routes:type_name -> writ.app.v1.Route
-	12, // 12: writ.app.v1.Journal.retain_for:type_name -> google.protobuf.Duration
-	12, // 13: writ.app.v1.Schedule.every:type_name -> google.protobuf.Duration
-	12, // 14: writ.app.v1.Schedule.after:type_name -> google.protobuf.Duration
-	13, // 15: writ.app.v1.Schedule.at:type_name -> google.protobuf.Timestamp
-	0,  // 16: writ.app.v1.Schedule.catch_up:type_name -> writ.app.v1.Schedule.CatchUp
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	14, // 0: writ.app.v1.Manifest.protos:type_name -> writ.app.v1.Manifest.ProtosEntry
+	3,  // 1: writ.app.v1.Manifest.kinds:type_name -> writ.app.v1.Kind
+	4,  // 2: writ.app.v1.Kind.commands:type_name -> writ.app.v1.Command
+	9,  // 3: writ.app.v1.Kind.queries:type_name -> writ.app.v1.Query
+	15, // 4: writ.app.v1.Kind.tables:type_name -> writ.app.v1.Kind.TablesEntry
+	10, // 5: writ.app.v1.Kind.indexes:type_name -> writ.app.v1.Index
+	11, // 6: writ.app.v1.Kind.journals:type_name -> writ.app.v1.Journal
+	12, // 7: writ.app.v1.Kind.schedules:type_name -> writ.app.v1.Schedule
+	13, // 8: writ.app.v1.Kind.sinks:type_name -> writ.app.v1.Sink
+	16, // 9: writ.app.v1.Kind.window:type_name -> google.protobuf.Duration
+	16, // 10: writ.app.v1.Kind.expire_idle:type_name -> google.protobuf.Duration
+	5,  // 11: writ.app.v1.Kind.requests:type_name -> writ.app.v1.Request
+	8,  // 12: writ.app.v1.Command.routes:type_name -> writ.app.v1.Route
+	6,  // 13: writ.app.v1.Command.saga:type_name -> writ.app.v1.Saga
+	16, // 14: writ.app.v1.Saga.deadline:type_name -> google.protobuf.Duration
+	7,  // 15: writ.app.v1.Saga.steps:type_name -> writ.app.v1.Step
+	0,  // 16: writ.app.v1.Step.role:type_name -> writ.app.v1.Step.Role
+	16, // 17: writ.app.v1.Journal.retain_for:type_name -> google.protobuf.Duration
+	16, // 18: writ.app.v1.Schedule.every:type_name -> google.protobuf.Duration
+	16, // 19: writ.app.v1.Schedule.after:type_name -> google.protobuf.Duration
+	17, // 20: writ.app.v1.Schedule.at:type_name -> google.protobuf.Timestamp
+	1,  // 21: writ.app.v1.Schedule.catch_up:type_name -> writ.app.v1.Schedule.CatchUp
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_writ_app_v1_manifest_proto_init() }
@@ -1044,8 +1351,8 @@ func file_writ_app_v1_manifest_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_app_v1_manifest_proto_rawDesc), len(file_writ_app_v1_manifest_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   11,
+			NumEnums:      2,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -16,8 +16,9 @@ import (
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+	v12 "writ/proto/writ/app/v1"
 	v11 "writ/proto/writ/record/v1"
-	v12 "writ/proto/writ/sink/v1"
+	v13 "writ/proto/writ/sink/v1"
 	v1 "writ/proto/writ/v1"
 )
 
@@ -3372,6 +3373,10 @@ type KindOptions struct {
 	Tables map[string]string `protobuf:"bytes,8,rep,name=tables,proto3" json:"tables,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The former messages that tables can convert, as "table/message", sorted.
 	TableUpgrades []string `protobuf:"bytes,130,rep,name=table_upgrades,json=tableUpgrades,proto3" json:"table_upgrades,omitempty"`
+	// The kind's sagas, by the name under which their command's keys are stored. It needs format 7.
+	Sagas map[string]*v12.Saga `protobuf:"bytes,9,rep,name=sagas,proto3" json:"sagas,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The commands whose answers the kind handles. It needs format 7.
+	Requests      []*v12.Request `protobuf:"bytes,10,rep,name=requests,proto3" json:"requests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3465,6 +3470,20 @@ func (x *KindOptions) GetTables() map[string]string {
 func (x *KindOptions) GetTableUpgrades() []string {
 	if x != nil {
 		return x.TableUpgrades
+	}
+	return nil
+}
+
+func (x *KindOptions) GetSagas() map[string]*v12.Saga {
+	if x != nil {
+		return x.Sagas
+	}
+	return nil
+}
+
+func (x *KindOptions) GetRequests() []*v12.Request {
+	if x != nil {
+		return x.Requests
 	}
 	return nil
 }
@@ -8279,7 +8298,7 @@ type InspectResponse struct {
 	// There are more lanes to this entity than shown.
 	CutIncoming bool `protobuf:"varint,12,opt,name=cut_incoming,json=cutIncoming,proto3" json:"cut_incoming,omitempty"`
 	// Set if the entity is a sink's.
-	Ledger *v12.Ledger `protobuf:"bytes,13,opt,name=ledger,proto3" json:"ledger,omitempty"`
+	Ledger *v13.Ledger `protobuf:"bytes,13,opt,name=ledger,proto3" json:"ledger,omitempty"`
 	// While the key's reply is pending, this is set instead of key. It is the reply's timer, without
 	// payloads.
 	Pending *v11.Timer `protobuf:"bytes,40,opt,name=pending,proto3" json:"pending,omitempty"`
@@ -8412,7 +8431,7 @@ func (x *InspectResponse) GetCutIncoming() bool {
 	return false
 }
 
-func (x *InspectResponse) GetLedger() *v12.Ledger {
+func (x *InspectResponse) GetLedger() *v13.Ledger {
 	if x != nil {
 		return x.Ledger
 	}
@@ -8593,7 +8612,7 @@ type KindOptions_Retention struct {
 
 func (x *KindOptions_Retention) Reset() {
 	*x = KindOptions_Retention{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[122]
+	mi := &file_writ_node_v1_node_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8605,7 +8624,7 @@ func (x *KindOptions_Retention) String() string {
 func (*KindOptions_Retention) ProtoMessage() {}
 
 func (x *KindOptions_Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[122]
+	mi := &file_writ_node_v1_node_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8618,7 +8637,7 @@ func (x *KindOptions_Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindOptions_Retention.ProtoReflect.Descriptor instead.
 func (*KindOptions_Retention) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37, 3}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{37, 4}
 }
 
 func (x *KindOptions_Retention) GetMaxAge() int64 {
@@ -8639,7 +8658,7 @@ var File_writ_node_v1_node_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x17writ/node/v1/apps.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x17writ/node/v1/mesh.proto\x1a\x19writ/node/v1/repair.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x1bwrit/node/v1/security.proto\x1a\x18writ/node/v1/split.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xc8\x03\n" +
+	"\x17writ/node/v1/node.proto\x12\fwrit.node.v1\x1a\x17google/rpc/status.proto\x1a\x1awrit/app/v1/manifest.proto\x1a\x17writ/node/v1/apps.proto\x1a\x1awrit/node/v1/catalog.proto\x1a\x1ewrit/node/v1/definitions.proto\x1a\x17writ/node/v1/mesh.proto\x1a\x19writ/node/v1/repair.proto\x1a\x1awrit/node/v1/restore.proto\x1a\x18writ/node/v1/sagas.proto\x1a\x1bwrit/node/v1/security.proto\x1a\x18writ/node/v1/split.proto\x1a\x1bwrit/record/v1/record.proto\x1a\x17writ/sink/v1/sink.proto\x1a\x14writ/v1/entity.proto\x1a\x17writ/v1/guarantee.proto\"\xc8\x03\n" +
 	"\x0eForwardRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -8944,7 +8963,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a;\n" +
 	"\rJournalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xba\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf5\x06\n" +
 	"\vKindOptions\x12\x16\n" +
 	"\x06window\x18\x01 \x01(\x03R\x06window\x12\x1f\n" +
 	"\vidle_expiry\x18\x02 \x01(\x03R\n" +
@@ -8957,7 +8976,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05folds\x18\x06 \x03(\tR\x05folds\x12D\n" +
 	"\tkey_names\x18\a \x03(\v2'.writ.node.v1.KindOptions.KeyNamesEntryR\bkeyNames\x12=\n" +
 	"\x06tables\x18\b \x03(\v2%.writ.node.v1.KindOptions.TablesEntryR\x06tables\x12&\n" +
-	"\x0etable_upgrades\x18\x82\x01 \x03(\tR\rtableUpgrades\x1ab\n" +
+	"\x0etable_upgrades\x18\x82\x01 \x03(\tR\rtableUpgrades\x12:\n" +
+	"\x05sagas\x18\t \x03(\v2$.writ.node.v1.KindOptions.SagasEntryR\x05sagas\x120\n" +
+	"\brequests\x18\n" +
+	" \x03(\v2\x14.writ.app.v1.RequestR\brequests\x1ab\n" +
 	"\x0fRetentionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x129\n" +
 	"\x05value\x18\x02 \x01(\v2#.writ.node.v1.KindOptions.RetentionR\x05value:\x028\x01\x1a;\n" +
@@ -8966,7 +8988,11 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a9\n" +
 	"\vTablesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aE\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aK\n" +
+	"\n" +
+	"SagasEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
+	"\x05value\x18\x02 \x01(\v2\x11.writ.app.v1.SagaR\x05value:\x028\x01\x1aE\n" +
 	"\tRetention\x12\x17\n" +
 	"\amax_age\x18\x01 \x01(\x03R\x06maxAge\x12\x1f\n" +
 	"\vmax_entries\x18\x02 \x01(\x04R\n" +
@@ -9445,7 +9471,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
-	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xc0\x18\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xdf\x19\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -9471,7 +9497,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x10PauseDestination\x12%.writ.node.v1.PauseDestinationRequest\x1a&.writ.node.v1.PauseDestinationResponse\x12H\n" +
 	"\n" +
 	"ListTimers\x12\x1f.writ.node.v1.ListTimersRequest\x1a\x17.writ.node.v1.TimerInfo0\x01\x12R\n" +
-	"\vChangeTimer\x12 .writ.node.v1.ChangeTimerRequest\x1a!.writ.node.v1.ChangeTimerResponse\x12[\n" +
+	"\vChangeTimer\x12 .writ.node.v1.ChangeTimerRequest\x1a!.writ.node.v1.ChangeTimerResponse\x12L\n" +
+	"\tListSagas\x12\x1e.writ.node.v1.ListSagasRequest\x1a\x1f.writ.node.v1.ListSagasResponse\x12O\n" +
+	"\n" +
+	"ChangeSaga\x12\x1f.writ.node.v1.ChangeSagaRequest\x1a .writ.node.v1.ChangeSagaResponse\x12[\n" +
 	"\x0eDeleteEntities\x12#.writ.node.v1.DeleteEntitiesRequest\x1a$.writ.node.v1.DeleteEntitiesResponse\x12U\n" +
 	"\fRepairEntity\x12!.writ.node.v1.RepairEntityRequest\x1a\".writ.node.v1.RepairEntityResponse\x12R\n" +
 	"\vAcceptKinds\x12 .writ.node.v1.AcceptKindsRequest\x1a!.writ.node.v1.AcceptKindsResponse\x12R\n" +
@@ -9506,7 +9535,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 139)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(Split_Phase)(0),                  // 1: writ.node.v1.Split.Phase
@@ -9635,109 +9664,116 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	nil,                               // 124: writ.node.v1.KindOptions.RetentionsEntry
 	nil,                               // 125: writ.node.v1.KindOptions.KeyNamesEntry
 	nil,                               // 126: writ.node.v1.KindOptions.TablesEntry
-	(*KindOptions_Retention)(nil),     // 127: writ.node.v1.KindOptions.Retention
-	nil,                               // 128: writ.node.v1.SchemaHistory.ProgramsEntry
-	nil,                               // 129: writ.node.v1.SchemaHistory.NodesEntry
-	nil,                               // 130: writ.node.v1.ProgramHistory.KindsEntry
-	nil,                               // 131: writ.node.v1.ProgramHistory.RemovedEntry
-	nil,                               // 132: writ.node.v1.KindHistory.FormerCommandsEntry
-	nil,                               // 133: writ.node.v1.KindHistory.FormerTablesEntry
-	nil,                               // 134: writ.node.v1.KindHistory.FormerJournalsEntry
-	nil,                               // 135: writ.node.v1.KindRecord.RemovedEntry
-	nil,                               // 136: writ.node.v1.RecordKindsRequest.RecordsEntry
-	nil,                               // 137: writ.node.v1.RecordKindsRequest.ReplacesEntry
-	nil,                               // 138: writ.node.v1.StatusResponse.SchemasEntry
-	nil,                               // 139: writ.node.v1.ShardStatus.FollowerLagEntry
-	nil,                               // 140: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 141: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 142: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 143: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 144: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 145: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 146: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 147: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 148: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 149: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 150: writ.record.v1.Purge
-	(*status.Status)(nil),             // 151: google.rpc.Status
-	(*Link)(nil),                      // 152: writ.node.v1.Link
-	(*NodeApps)(nil),                  // 153: writ.node.v1.NodeApps
-	(*Restore)(nil),                   // 154: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 155: writ.node.v1.AuditLog
-	(*AutoSplit)(nil),                 // 156: writ.node.v1.AutoSplit
-	(*v1.Precondition)(nil),           // 157: writ.v1.Precondition
-	(*v1.Problem)(nil),                // 158: writ.v1.Problem
-	(*SplitStatus)(nil),               // 159: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 160: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 161: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 162: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 163: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 164: writ.record.v1.Timer
-	(*v11.Counters)(nil),              // 165: writ.record.v1.Counters
-	(*v1.Guarantee)(nil),              // 166: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 167: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 168: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 169: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 170: writ.node.v1.Definition
-	(*App)(nil),                       // 171: writ.node.v1.App
-	(*SearchRequest)(nil),             // 172: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 173: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 174: writ.node.v1.ResumeRequest
-	(*RepairEntityRequest)(nil),       // 175: writ.node.v1.RepairEntityRequest
-	(*DeployRequest)(nil),             // 176: writ.node.v1.DeployRequest
-	(*ListAppsRequest)(nil),           // 177: writ.node.v1.ListAppsRequest
-	(*ListDefinitionsRequest)(nil),    // 178: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 179: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 180: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 181: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 182: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 183: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 184: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 185: writ.node.v1.ResumeResponse
-	(*RepairEntityResponse)(nil),      // 186: writ.node.v1.RepairEntityResponse
-	(*DeployResponse)(nil),            // 187: writ.node.v1.DeployResponse
-	(*ListAppsResponse)(nil),          // 188: writ.node.v1.ListAppsResponse
-	(*ListDefinitionsResponse)(nil),   // 189: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 190: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 191: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 192: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 193: writ.node.v1.EraseCallReasonsResponse
+	nil,                               // 127: writ.node.v1.KindOptions.SagasEntry
+	(*KindOptions_Retention)(nil),     // 128: writ.node.v1.KindOptions.Retention
+	nil,                               // 129: writ.node.v1.SchemaHistory.ProgramsEntry
+	nil,                               // 130: writ.node.v1.SchemaHistory.NodesEntry
+	nil,                               // 131: writ.node.v1.ProgramHistory.KindsEntry
+	nil,                               // 132: writ.node.v1.ProgramHistory.RemovedEntry
+	nil,                               // 133: writ.node.v1.KindHistory.FormerCommandsEntry
+	nil,                               // 134: writ.node.v1.KindHistory.FormerTablesEntry
+	nil,                               // 135: writ.node.v1.KindHistory.FormerJournalsEntry
+	nil,                               // 136: writ.node.v1.KindRecord.RemovedEntry
+	nil,                               // 137: writ.node.v1.RecordKindsRequest.RecordsEntry
+	nil,                               // 138: writ.node.v1.RecordKindsRequest.ReplacesEntry
+	nil,                               // 139: writ.node.v1.StatusResponse.SchemasEntry
+	nil,                               // 140: writ.node.v1.ShardStatus.FollowerLagEntry
+	nil,                               // 141: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 142: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 143: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 144: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 145: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 146: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 147: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 148: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 149: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 150: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 151: writ.record.v1.Purge
+	(*status.Status)(nil),             // 152: google.rpc.Status
+	(*Link)(nil),                      // 153: writ.node.v1.Link
+	(*NodeApps)(nil),                  // 154: writ.node.v1.NodeApps
+	(*Restore)(nil),                   // 155: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 156: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 157: writ.node.v1.AutoSplit
+	(*v12.Request)(nil),               // 158: writ.app.v1.Request
+	(*v1.Precondition)(nil),           // 159: writ.v1.Precondition
+	(*v1.Problem)(nil),                // 160: writ.v1.Problem
+	(*SplitStatus)(nil),               // 161: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 162: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 163: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 164: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 165: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 166: writ.record.v1.Timer
+	(*v11.Counters)(nil),              // 167: writ.record.v1.Counters
+	(*v1.Guarantee)(nil),              // 168: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 169: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 170: writ.record.v1.KeyRecord
+	(*v13.Ledger)(nil),                // 171: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 172: writ.node.v1.Definition
+	(*App)(nil),                       // 173: writ.node.v1.App
+	(*v12.Saga)(nil),                  // 174: writ.app.v1.Saga
+	(*SearchRequest)(nil),             // 175: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 176: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 177: writ.node.v1.ResumeRequest
+	(*ListSagasRequest)(nil),          // 178: writ.node.v1.ListSagasRequest
+	(*ChangeSagaRequest)(nil),         // 179: writ.node.v1.ChangeSagaRequest
+	(*RepairEntityRequest)(nil),       // 180: writ.node.v1.RepairEntityRequest
+	(*DeployRequest)(nil),             // 181: writ.node.v1.DeployRequest
+	(*ListAppsRequest)(nil),           // 182: writ.node.v1.ListAppsRequest
+	(*ListDefinitionsRequest)(nil),    // 183: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 184: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 185: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 186: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 187: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 188: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 189: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 190: writ.node.v1.ResumeResponse
+	(*ListSagasResponse)(nil),         // 191: writ.node.v1.ListSagasResponse
+	(*ChangeSagaResponse)(nil),        // 192: writ.node.v1.ChangeSagaResponse
+	(*RepairEntityResponse)(nil),      // 193: writ.node.v1.RepairEntityResponse
+	(*DeployResponse)(nil),            // 194: writ.node.v1.DeployResponse
+	(*ListAppsResponse)(nil),          // 195: writ.node.v1.ListAppsResponse
+	(*ListDefinitionsResponse)(nil),   // 196: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 197: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 198: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 199: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 200: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	7,   // 0: writ.node.v1.ForwardRequest.job:type_name -> writ.node.v1.JobCall
-	143, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	144, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	145, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	145, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	146, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	147, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	148, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	144, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	145, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	146, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	146, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	147, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	148, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	149, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
 	8,   // 8: writ.node.v1.ForwardResponse.job:type_name -> writ.node.v1.JobAnswer
-	149, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	150, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	150, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	151, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	14,  // 11: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	150, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
+	151, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
 	9,   // 13: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	11,  // 14: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
 	13,  // 15: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	10,  // 16: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	151, // 17: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	152, // 17: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 18: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
 	54,  // 19: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	152, // 20: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	153, // 21: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
+	153, // 20: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	154, // 21: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
 	115, // 22: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
 	29,  // 23: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
 	31,  // 24: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
 	27,  // 25: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
 	26,  // 26: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	154, // 27: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	155, // 27: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
 	116, // 28: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
 	117, // 29: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
 	25,  // 30: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	155, // 31: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	156, // 31: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
 	24,  // 32: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	156, // 33: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	157, // 33: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
 	118, // 34: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
 	119, // 35: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
 	43,  // 36: writ.node.v1.MetaState.schema_history:type_name -> writ.node.v1.SchemaHistory
@@ -9760,192 +9796,199 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	124, // 53: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
 	125, // 54: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
 	126, // 55: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
-	128, // 56: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
-	129, // 57: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
-	130, // 58: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
-	131, // 59: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
-	41,  // 60: writ.node.v1.KindHistory.schema:type_name -> writ.node.v1.KindSchema
-	132, // 61: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
-	133, // 62: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
-	134, // 63: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
-	43,  // 64: writ.node.v1.GetSchemaHistoryResponse.history:type_name -> writ.node.v1.SchemaHistory
-	41,  // 65: writ.node.v1.KindRecord.schema:type_name -> writ.node.v1.KindSchema
-	135, // 66: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
-	136, // 67: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
-	137, // 68: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
-	44,  // 69: writ.node.v1.RecordKindsRequest.version:type_name -> writ.node.v1.ProgramHistory
-	23,  // 70: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	54,  // 71: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	55,  // 72: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	157, // 73: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
-	37,  // 74: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
-	158, // 75: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
-	159, // 76: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
-	54,  // 77: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
-	138, // 78: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	160, // 79: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	139, // 80: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
-	59,  // 81: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	58,  // 82: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	140, // 83: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	141, // 84: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	161, // 85: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	161, // 86: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	67,  // 87: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	99,  // 88: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	161, // 89: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	161, // 90: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	162, // 91: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	99,  // 92: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	68,  // 93: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	149, // 94: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	99,  // 95: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	3,   // 96: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	68,  // 97: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	67,  // 98: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	149, // 99: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	163, // 100: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	161, // 101: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	4,   // 102: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	161, // 103: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	164, // 104: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	83,  // 105: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
-	161, // 106: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
-	85,  // 107: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 108: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	142, // 109: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	31,  // 110: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	27,  // 111: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	27,  // 112: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	161, // 113: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	161, // 114: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	99,  // 115: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	61,  // 116: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	165, // 117: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
-	25,  // 118: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	166, // 119: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	161, // 120: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	161, // 121: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	167, // 122: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	168, // 123: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	112, // 124: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	61,  // 125: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	169, // 126: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	164, // 127: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	161, // 128: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	162, // 129: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	149, // 130: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	28,  // 131: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	170, // 132: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	170, // 133: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	171, // 134: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
-	48,  // 135: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	127, // 136: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
-	44,  // 137: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
-	45,  // 138: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
-	48,  // 139: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	41,  // 140: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 141: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	11,  // 142: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	15,  // 143: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	17,  // 144: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	19,  // 145: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	21,  // 146: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	100, // 147: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	102, // 148: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	104, // 149: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	172, // 150: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	36,  // 151: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	56,  // 152: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	60,  // 153: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	62,  // 154: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	66,  // 155: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	89,  // 156: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	91,  // 157: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	173, // 158: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	63,  // 159: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	113, // 160: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	39,  // 161: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
-	93,  // 162: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	174, // 163: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	95,  // 164: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	106, // 165: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	108, // 166: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
-	69,  // 167: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	71,  // 168: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	97,  // 169: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	75,  // 170: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	76,  // 171: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	78,  // 172: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	175, // 173: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
-	51,  // 174: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
-	49,  // 175: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
-	46,  // 176: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
-	84,  // 177: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	81,  // 178: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
-	87,  // 179: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	73,  // 180: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	110, // 181: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	176, // 182: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
-	177, // 183: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
-	178, // 184: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	179, // 185: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	180, // 186: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	181, // 187: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	182, // 188: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 189: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	12,  // 190: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	16,  // 191: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	18,  // 192: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	20,  // 193: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	22,  // 194: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	101, // 195: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	103, // 196: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	105, // 197: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	183, // 198: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	53,  // 199: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	57,  // 200: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	61,  // 201: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	65,  // 202: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	68,  // 203: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	90,  // 204: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	92,  // 205: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	184, // 206: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	64,  // 207: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	114, // 208: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	40,  // 209: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
-	94,  // 210: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	185, // 211: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	96,  // 212: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	107, // 213: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	109, // 214: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
-	70,  // 215: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	72,  // 216: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	98,  // 217: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	80,  // 218: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	77,  // 219: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	79,  // 220: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	186, // 221: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
-	52,  // 222: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
-	50,  // 223: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
-	47,  // 224: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
-	86,  // 225: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	82,  // 226: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
-	88,  // 227: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	74,  // 228: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	111, // 229: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	187, // 230: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
-	188, // 231: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
-	189, // 232: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	190, // 233: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	191, // 234: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	192, // 235: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	193, // 236: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	189, // [189:237] is the sub-list for method output_type
-	141, // [141:189] is the sub-list for method input_type
-	141, // [141:141] is the sub-list for extension type_name
-	141, // [141:141] is the sub-list for extension extendee
-	0,   // [0:141] is the sub-list for field type_name
+	127, // 56: writ.node.v1.KindOptions.sagas:type_name -> writ.node.v1.KindOptions.SagasEntry
+	158, // 57: writ.node.v1.KindOptions.requests:type_name -> writ.app.v1.Request
+	129, // 58: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
+	130, // 59: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
+	131, // 60: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
+	132, // 61: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
+	41,  // 62: writ.node.v1.KindHistory.schema:type_name -> writ.node.v1.KindSchema
+	133, // 63: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
+	134, // 64: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
+	135, // 65: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
+	43,  // 66: writ.node.v1.GetSchemaHistoryResponse.history:type_name -> writ.node.v1.SchemaHistory
+	41,  // 67: writ.node.v1.KindRecord.schema:type_name -> writ.node.v1.KindSchema
+	136, // 68: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
+	137, // 69: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
+	138, // 70: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
+	44,  // 71: writ.node.v1.RecordKindsRequest.version:type_name -> writ.node.v1.ProgramHistory
+	23,  // 72: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	54,  // 73: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	55,  // 74: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	159, // 75: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
+	37,  // 76: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
+	160, // 77: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
+	161, // 78: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	54,  // 79: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
+	139, // 80: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	162, // 81: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	140, // 82: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
+	59,  // 83: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	58,  // 84: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	141, // 85: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	142, // 86: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	163, // 87: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	163, // 88: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	67,  // 89: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	99,  // 90: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	163, // 91: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	163, // 92: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	164, // 93: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	99,  // 94: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	68,  // 95: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	150, // 96: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	99,  // 97: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 98: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	68,  // 99: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	67,  // 100: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	150, // 101: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	165, // 102: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	163, // 103: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 104: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	163, // 105: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	166, // 106: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	83,  // 107: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
+	163, // 108: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
+	85,  // 109: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 110: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	143, // 111: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	31,  // 112: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	27,  // 113: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	27,  // 114: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	163, // 115: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	163, // 116: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	99,  // 117: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	61,  // 118: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	167, // 119: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
+	25,  // 120: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	168, // 121: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	163, // 122: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	163, // 123: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	169, // 124: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	170, // 125: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	112, // 126: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	61,  // 127: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	171, // 128: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	166, // 129: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	163, // 130: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	164, // 131: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	150, // 132: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	28,  // 133: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	172, // 134: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	172, // 135: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	173, // 136: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
+	48,  // 137: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	128, // 138: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
+	174, // 139: writ.node.v1.KindOptions.SagasEntry.value:type_name -> writ.app.v1.Saga
+	44,  // 140: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
+	45,  // 141: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
+	48,  // 142: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	41,  // 143: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 144: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	11,  // 145: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	15,  // 146: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	17,  // 147: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	19,  // 148: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	21,  // 149: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	100, // 150: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	102, // 151: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	104, // 152: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	175, // 153: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	36,  // 154: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	56,  // 155: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	60,  // 156: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	62,  // 157: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	66,  // 158: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	89,  // 159: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	91,  // 160: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	176, // 161: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	63,  // 162: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	113, // 163: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	39,  // 164: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
+	93,  // 165: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	177, // 166: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	95,  // 167: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	106, // 168: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	108, // 169: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
+	69,  // 170: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	71,  // 171: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	97,  // 172: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	75,  // 173: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	76,  // 174: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	178, // 175: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
+	179, // 176: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
+	78,  // 177: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	180, // 178: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
+	51,  // 179: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
+	49,  // 180: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
+	46,  // 181: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
+	84,  // 182: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	81,  // 183: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
+	87,  // 184: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	73,  // 185: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	110, // 186: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	181, // 187: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
+	182, // 188: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
+	183, // 189: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	184, // 190: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	185, // 191: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	186, // 192: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	187, // 193: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 194: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	12,  // 195: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	16,  // 196: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	18,  // 197: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	20,  // 198: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	22,  // 199: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	101, // 200: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	103, // 201: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	105, // 202: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	188, // 203: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	53,  // 204: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	57,  // 205: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	61,  // 206: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	65,  // 207: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	68,  // 208: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	90,  // 209: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	92,  // 210: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	189, // 211: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	64,  // 212: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	114, // 213: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	40,  // 214: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
+	94,  // 215: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	190, // 216: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	96,  // 217: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	107, // 218: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	109, // 219: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
+	70,  // 220: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	72,  // 221: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	98,  // 222: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	80,  // 223: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	77,  // 224: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	191, // 225: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
+	192, // 226: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
+	79,  // 227: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	193, // 228: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
+	52,  // 229: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
+	50,  // 230: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
+	47,  // 231: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
+	86,  // 232: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	82,  // 233: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
+	88,  // 234: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	74,  // 235: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	111, // 236: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	194, // 237: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
+	195, // 238: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
+	196, // 239: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	197, // 240: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	198, // 241: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	199, // 242: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	200, // 243: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	194, // [194:244] is the sub-list for method output_type
+	144, // [144:194] is the sub-list for method input_type
+	144, // [144:144] is the sub-list for extension type_name
+	144, // [144:144] is the sub-list for extension extendee
+	0,   // [0:144] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -9959,6 +10002,7 @@ func file_writ_node_v1_node_proto_init() {
 	file_writ_node_v1_mesh_proto_init()
 	file_writ_node_v1_repair_proto_init()
 	file_writ_node_v1_restore_proto_init()
+	file_writ_node_v1_sagas_proto_init()
 	file_writ_node_v1_security_proto_init()
 	file_writ_node_v1_split_proto_init()
 	file_writ_node_v1_node_proto_msgTypes[0].OneofWrappers = []any{
@@ -9985,7 +10029,7 @@ func file_writ_node_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   138,
+			NumMessages:   139,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -523,6 +523,8 @@ const (
 	AdminService_PauseDestination_FullMethodName  = "/writ.node.v1.AdminService/PauseDestination"
 	AdminService_ListTimers_FullMethodName        = "/writ.node.v1.AdminService/ListTimers"
 	AdminService_ChangeTimer_FullMethodName       = "/writ.node.v1.AdminService/ChangeTimer"
+	AdminService_ListSagas_FullMethodName         = "/writ.node.v1.AdminService/ListSagas"
+	AdminService_ChangeSaga_FullMethodName        = "/writ.node.v1.AdminService/ChangeSaga"
 	AdminService_DeleteEntities_FullMethodName    = "/writ.node.v1.AdminService/DeleteEntities"
 	AdminService_RepairEntity_FullMethodName      = "/writ.node.v1.AdminService/RepairEntity"
 	AdminService_AcceptKinds_FullMethodName       = "/writ.node.v1.AdminService/AcceptKinds"
@@ -595,6 +597,10 @@ type AdminServiceClient interface {
 	ListTimers(ctx context.Context, in *ListTimersRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TimerInfo], error)
 	// ChangeTimer retries, fires or cancels one timer. It answers when the change is committed.
 	ChangeTimer(ctx context.Context, in *ChangeTimerRequest, opts ...grpc.CallOption) (*ChangeTimerResponse, error)
+	// ListSagas lists or counts a shard's sagas, one page at a time.
+	ListSagas(ctx context.Context, in *ListSagasRequest, opts ...grpc.CallOption) (*ListSagasResponse, error)
+	// ChangeSaga carries out an operator's decision on one saga. It answers when the change is committed.
+	ChangeSaga(ctx context.Context, in *ChangeSagaRequest, opts ...grpc.CallOption) (*ChangeSagaResponse, error)
 	// DeleteEntities deletes entities without running a handler. It answers when all
 	// deletions are committed, and repeating it does no harm.
 	DeleteEntities(ctx context.Context, in *DeleteEntitiesRequest, opts ...grpc.CallOption) (*DeleteEntitiesResponse, error)
@@ -881,6 +887,26 @@ func (c *adminServiceClient) ChangeTimer(ctx context.Context, in *ChangeTimerReq
 	return out, nil
 }
 
+func (c *adminServiceClient) ListSagas(ctx context.Context, in *ListSagasRequest, opts ...grpc.CallOption) (*ListSagasResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListSagasResponse)
+	err := c.cc.Invoke(ctx, AdminService_ListSagas_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) ChangeSaga(ctx context.Context, in *ChangeSagaRequest, opts ...grpc.CallOption) (*ChangeSagaResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangeSagaResponse)
+	err := c.cc.Invoke(ctx, AdminService_ChangeSaga_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) DeleteEntities(ctx context.Context, in *DeleteEntitiesRequest, opts ...grpc.CallOption) (*DeleteEntitiesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DeleteEntitiesResponse)
@@ -1113,6 +1139,10 @@ type AdminServiceServer interface {
 	ListTimers(*ListTimersRequest, grpc.ServerStreamingServer[TimerInfo]) error
 	// ChangeTimer retries, fires or cancels one timer. It answers when the change is committed.
 	ChangeTimer(context.Context, *ChangeTimerRequest) (*ChangeTimerResponse, error)
+	// ListSagas lists or counts a shard's sagas, one page at a time.
+	ListSagas(context.Context, *ListSagasRequest) (*ListSagasResponse, error)
+	// ChangeSaga carries out an operator's decision on one saga. It answers when the change is committed.
+	ChangeSaga(context.Context, *ChangeSagaRequest) (*ChangeSagaResponse, error)
 	// DeleteEntities deletes entities without running a handler. It answers when all
 	// deletions are committed, and repeating it does no harm.
 	DeleteEntities(context.Context, *DeleteEntitiesRequest) (*DeleteEntitiesResponse, error)
@@ -1224,6 +1254,12 @@ func (UnimplementedAdminServiceServer) ListTimers(*ListTimersRequest, grpc.Serve
 }
 func (UnimplementedAdminServiceServer) ChangeTimer(context.Context, *ChangeTimerRequest) (*ChangeTimerResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ChangeTimer not implemented")
+}
+func (UnimplementedAdminServiceServer) ListSagas(context.Context, *ListSagasRequest) (*ListSagasResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListSagas not implemented")
+}
+func (UnimplementedAdminServiceServer) ChangeSaga(context.Context, *ChangeSagaRequest) (*ChangeSagaResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeSaga not implemented")
 }
 func (UnimplementedAdminServiceServer) DeleteEntities(context.Context, *DeleteEntitiesRequest) (*DeleteEntitiesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DeleteEntities not implemented")
@@ -1654,6 +1690,42 @@ func _AdminService_ChangeTimer_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_ListSagas_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListSagasRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ListSagas(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ListSagas_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ListSagas(ctx, req.(*ListSagasRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_ChangeSaga_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeSagaRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).ChangeSaga(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_ChangeSaga_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).ChangeSaga(ctx, req.(*ChangeSagaRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_DeleteEntities_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(DeleteEntitiesRequest)
 	if err := dec(in); err != nil {
@@ -2031,6 +2103,14 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ChangeTimer",
 			Handler:    _AdminService_ChangeTimer_Handler,
+		},
+		{
+			MethodName: "ListSagas",
+			Handler:    _AdminService_ListSagas_Handler,
+		},
+		{
+			MethodName: "ChangeSaga",
+			Handler:    _AdminService_ChangeSaga_Handler,
 		},
 		{
 			MethodName: "DeleteEntities",

@@ -243,7 +243,7 @@ func (x Purge_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Purge_Step.Descriptor instead.
 func (Purge_Step) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15, 0}
 }
 
 type Outcome_Decision int32
@@ -295,7 +295,7 @@ func (x Outcome_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Decision.Descriptor instead.
 func (Outcome_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19, 0}
 }
 
 // Code classifies a reason, so that no decision depends on its wording.
@@ -352,7 +352,7 @@ func (x Park_Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Park_Code.Descriptor instead.
 func (Park_Code) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24, 0}
 }
 
 type Lane_Status int32
@@ -401,7 +401,7 @@ func (x Lane_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Lane_Status.Descriptor instead.
 func (Lane_Status) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30, 0}
 }
 
 // CatchUp says how a repeating timer handles the occurrences that it has missed.
@@ -452,7 +452,192 @@ func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Timer_CatchUp.Descriptor instead.
 func (Timer_CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31, 0}
+}
+
+type Saga_State int32
+
+const (
+	Saga_RUNNING   Saga_State = 0
+	Saga_UNDOING   Saga_State = 1
+	Saga_COMPLETED Saga_State = 2
+	Saga_UNDONE    Saga_State = 3
+	// An operator has ended the saga or skipped an undo, so some effects may remain.
+	Saga_ABANDONED Saga_State = 4
+)
+
+// Enum value maps for Saga_State.
+var (
+	Saga_State_name = map[int32]string{
+		0: "RUNNING",
+		1: "UNDOING",
+		2: "COMPLETED",
+		3: "UNDONE",
+		4: "ABANDONED",
+	}
+	Saga_State_value = map[string]int32{
+		"RUNNING":   0,
+		"UNDOING":   1,
+		"COMPLETED": 2,
+		"UNDONE":    3,
+		"ABANDONED": 4,
+	}
+)
+
+func (x Saga_State) Enum() *Saga_State {
+	p := new(Saga_State)
+	*p = x
+	return p
+}
+
+func (x Saga_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Saga_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_record_v1_record_proto_enumTypes[7].Descriptor()
+}
+
+func (Saga_State) Type() protoreflect.EnumType {
+	return &file_writ_record_v1_record_proto_enumTypes[7]
+}
+
+func (x Saga_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Saga_State.Descriptor instead.
+func (Saga_State) EnumDescriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34, 0}
+}
+
+type SagaStep_Action int32
+
+const (
+	SagaStep_REQUEST SagaStep_Action = 0
+	SagaStep_SLEEP   SagaStep_Action = 1
+	SagaStep_WAIT    SagaStep_Action = 2
+	SagaStep_FINISH  SagaStep_Action = 3
+	SagaStep_REJECT  SagaStep_Action = 4
+)
+
+// Enum value maps for SagaStep_Action.
+var (
+	SagaStep_Action_name = map[int32]string{
+		0: "REQUEST",
+		1: "SLEEP",
+		2: "WAIT",
+		3: "FINISH",
+		4: "REJECT",
+	}
+	SagaStep_Action_value = map[string]int32{
+		"REQUEST": 0,
+		"SLEEP":   1,
+		"WAIT":    2,
+		"FINISH":  3,
+		"REJECT":  4,
+	}
+)
+
+func (x SagaStep_Action) Enum() *SagaStep_Action {
+	p := new(SagaStep_Action)
+	*p = x
+	return p
+}
+
+func (x SagaStep_Action) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SagaStep_Action) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_record_v1_record_proto_enumTypes[8].Descriptor()
+}
+
+func (SagaStep_Action) Type() protoreflect.EnumType {
+	return &file_writ_record_v1_record_proto_enumTypes[8]
+}
+
+func (x SagaStep_Action) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SagaStep_Action.Descriptor instead.
+func (SagaStep_Action) EnumDescriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35, 0}
+}
+
+type SagaCall_State int32
+
+const (
+	// It has not been sent.
+	SagaCall_PLANNED SagaCall_State = 0
+	SagaCall_OPEN    SagaCall_State = 1
+	// The destination has answered NotYet. It is sent again at retry_at.
+	SagaCall_POSTPONED SagaCall_State = 2
+	SagaCall_DONE      SagaCall_State = 3
+	// It has had no effect.
+	SagaCall_REFUSED SagaCall_State = 4
+	// It may have taken effect, and an operator must settle it.
+	SagaCall_UNKNOWN SagaCall_State = 5
+	// It has taken effect, but its reply cannot be read.
+	SagaCall_UNREADABLE SagaCall_State = 6
+	// It has had no effect, and is no longer needed.
+	SagaCall_WITHDRAWN SagaCall_State = 7
+	// An operator has skipped this undo.
+	SagaCall_SKIPPED SagaCall_State = 8
+)
+
+// Enum value maps for SagaCall_State.
+var (
+	SagaCall_State_name = map[int32]string{
+		0: "PLANNED",
+		1: "OPEN",
+		2: "POSTPONED",
+		3: "DONE",
+		4: "REFUSED",
+		5: "UNKNOWN",
+		6: "UNREADABLE",
+		7: "WITHDRAWN",
+		8: "SKIPPED",
+	}
+	SagaCall_State_value = map[string]int32{
+		"PLANNED":    0,
+		"OPEN":       1,
+		"POSTPONED":  2,
+		"DONE":       3,
+		"REFUSED":    4,
+		"UNKNOWN":    5,
+		"UNREADABLE": 6,
+		"WITHDRAWN":  7,
+		"SKIPPED":    8,
+	}
+)
+
+func (x SagaCall_State) Enum() *SagaCall_State {
+	p := new(SagaCall_State)
+	*p = x
+	return p
+}
+
+func (x SagaCall_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SagaCall_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_record_v1_record_proto_enumTypes[9].Descriptor()
+}
+
+func (SagaCall_State) Type() protoreflect.EnumType {
+	return &file_writ_record_v1_record_proto_enumTypes[9]
+}
+
+func (x SagaCall_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SagaCall_State.Descriptor instead.
+func (SagaCall_State) EnumDescriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37, 0}
 }
 
 // Ref names an entity. The tenant is part of the identity everywhere.
@@ -676,6 +861,10 @@ type Row struct {
 	Opens bool `protobuf:"varint,16,opt,name=opens,proto3" json:"opens,omitempty"`
 	// From format 7 on, and only in a request to a sink: its deadline in Unix nanoseconds, or 0.
 	Deadline int64 `protobuf:"varint,17,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	// From format 7 on: set if the event is a command for an entity, or a saga's request to a sink.
+	Request *Request `protobuf:"bytes,18,opt,name=request,proto3" json:"request,omitempty"`
+	// From format 7 on: the request that this event answers.
+	Answers *Request `protobuf:"bytes,19,opt,name=answers,proto3" json:"answers,omitempty"`
 	// The pending reply whose command led to this event. It needs format 4.
 	Awaited       *Awaited `protobuf:"bytes,40,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -831,11 +1020,115 @@ func (x *Row) GetDeadline() int64 {
 	return 0
 }
 
+func (x *Row) GetRequest() *Request {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *Row) GetAnswers() *Request {
+	if x != nil {
+		return x.Answers
+	}
+	return nil
+}
+
 func (x *Row) GetAwaited() *Awaited {
 	if x != nil {
 		return x.Awaited
 	}
 	return nil
+}
+
+// Request marks an event that must be answered. The answer carries a copy of it.
+type Request struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The event is a command for an entity.
+	Command bool `protobuf:"varint,1,opt,name=command,proto3" json:"command,omitempty"`
+	// The time from which that command is not executed, in Unix nanoseconds, or 0.
+	Deadline int64 `protobuf:"varint,2,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	// The id of the emitter's saga, if any, and the number of its call.
+	Saga string `protobuf:"bytes,3,opt,name=saga,proto3" json:"saga,omitempty"`
+	Call uint32 `protobuf:"varint,4,opt,name=call,proto3" json:"call,omitempty"`
+	// A handler of the saga reads the reply.
+	NeedsReply bool `protobuf:"varint,5,opt,name=needs_reply,json=needsReply,proto3" json:"needs_reply,omitempty"`
+	// How often the destination has answered NotYet. A saga counts that in its call instead.
+	Postponed     uint32 `protobuf:"varint,6,opt,name=postponed,proto3" json:"postponed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Request) Reset() {
+	*x = Request{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Request) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Request) ProtoMessage() {}
+
+func (x *Request) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Request.ProtoReflect.Descriptor instead.
+func (*Request) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Request) GetCommand() bool {
+	if x != nil {
+		return x.Command
+	}
+	return false
+}
+
+func (x *Request) GetDeadline() int64 {
+	if x != nil {
+		return x.Deadline
+	}
+	return 0
+}
+
+func (x *Request) GetSaga() string {
+	if x != nil {
+		return x.Saga
+	}
+	return ""
+}
+
+func (x *Request) GetCall() uint32 {
+	if x != nil {
+		return x.Call
+	}
+	return 0
+}
+
+func (x *Request) GetNeedsReply() bool {
+	if x != nil {
+		return x.NeedsReply
+	}
+	return false
+}
+
+func (x *Request) GetPostponed() uint32 {
+	if x != nil {
+		return x.Postponed
+	}
+	return 0
 }
 
 // Entry is the content of one Raft log entry.
@@ -852,7 +1145,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	mi := &file_writ_record_v1_record_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -864,7 +1157,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	mi := &file_writ_record_v1_record_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -877,7 +1170,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{4}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Entry) GetFormat() uint32 {
@@ -925,7 +1218,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	mi := &file_writ_record_v1_record_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -937,7 +1230,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	mi := &file_writ_record_v1_record_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -950,7 +1243,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{5}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Record) GetEpoch() uint64 {
@@ -1128,7 +1421,7 @@ type TermStart struct {
 
 func (x *TermStart) Reset() {
 	*x = TermStart{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[6]
+	mi := &file_writ_record_v1_record_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1140,7 +1433,7 @@ func (x *TermStart) String() string {
 func (*TermStart) ProtoMessage() {}
 
 func (x *TermStart) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[6]
+	mi := &file_writ_record_v1_record_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1153,7 +1446,7 @@ func (x *TermStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TermStart.ProtoReflect.Descriptor instead.
 func (*TermStart) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{6}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TermStart) GetNode() string {
@@ -1188,7 +1481,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[7]
+	mi := &file_writ_record_v1_record_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1200,7 +1493,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[7]
+	mi := &file_writ_record_v1_record_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1213,7 +1506,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{7}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Checkpoint) GetAudit() string {
@@ -1238,7 +1531,7 @@ type Seal struct {
 
 func (x *Seal) Reset() {
 	*x = Seal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	mi := &file_writ_record_v1_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1250,7 +1543,7 @@ func (x *Seal) String() string {
 func (*Seal) ProtoMessage() {}
 
 func (x *Seal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	mi := &file_writ_record_v1_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1263,7 +1556,7 @@ func (x *Seal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Seal.ProtoReflect.Descriptor instead.
 func (*Seal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Seal) GetChildren() []*Seal_Child {
@@ -1298,7 +1591,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[9]
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1310,7 +1603,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[9]
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1323,7 +1616,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Note) GetText() string {
@@ -1352,7 +1645,7 @@ type Mutation struct {
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1364,7 +1657,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1377,7 +1670,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Mutation) GetBucket() Bucket {
@@ -1432,7 +1725,7 @@ type Indexed struct {
 
 func (x *Indexed) Reset() {
 	*x = Indexed{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1444,7 +1737,7 @@ func (x *Indexed) String() string {
 func (*Indexed) ProtoMessage() {}
 
 func (x *Indexed) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1457,7 +1750,7 @@ func (x *Indexed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Indexed.ProtoReflect.Descriptor instead.
 func (*Indexed) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Indexed) GetValues() []*IndexValue {
@@ -1482,7 +1775,7 @@ type IndexValue struct {
 
 func (x *IndexValue) Reset() {
 	*x = IndexValue{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1494,7 +1787,7 @@ func (x *IndexValue) String() string {
 func (*IndexValue) ProtoMessage() {}
 
 func (x *IndexValue) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1507,7 +1800,7 @@ func (x *IndexValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexValue.ProtoReflect.Descriptor instead.
 func (*IndexValue) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *IndexValue) GetName() string {
@@ -1553,7 +1846,7 @@ type Reindex struct {
 
 func (x *Reindex) Reset() {
 	*x = Reindex{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1565,7 +1858,7 @@ func (x *Reindex) String() string {
 func (*Reindex) ProtoMessage() {}
 
 func (x *Reindex) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1578,7 +1871,7 @@ func (x *Reindex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reindex.ProtoReflect.Descriptor instead.
 func (*Reindex) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Reindex) GetEntity() *Ref {
@@ -1626,7 +1919,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1638,7 +1931,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1651,7 +1944,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Purge) GetStep() Purge_Step {
@@ -1736,7 +2029,7 @@ type IdleLane struct {
 
 func (x *IdleLane) Reset() {
 	*x = IdleLane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1748,7 +2041,7 @@ func (x *IdleLane) String() string {
 func (*IdleLane) ProtoMessage() {}
 
 func (x *IdleLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1761,7 +2054,7 @@ func (x *IdleLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdleLane.ProtoReflect.Descriptor instead.
 func (*IdleLane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *IdleLane) GetSource() *Ref {
@@ -1821,7 +2114,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1833,7 +2126,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1846,7 +2139,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Commit) GetEntity() *Ref {
@@ -1965,7 +2258,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1977,7 +2270,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1990,7 +2283,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Key) GetCommandType() string {
@@ -2062,7 +2355,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2074,7 +2367,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2087,7 +2380,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Outcome) GetDecision() Outcome_Decision {
@@ -2181,7 +2474,7 @@ type Emitted struct {
 
 func (x *Emitted) Reset() {
 	*x = Emitted{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2193,7 +2486,7 @@ func (x *Emitted) String() string {
 func (*Emitted) ProtoMessage() {}
 
 func (x *Emitted) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2499,7 @@ func (x *Emitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Emitted.ProtoReflect.Descriptor instead.
 func (*Emitted) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Emitted) GetKind() string {
@@ -2255,7 +2548,7 @@ type AppliedMark struct {
 
 func (x *AppliedMark) Reset() {
 	*x = AppliedMark{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2560,7 @@ func (x *AppliedMark) String() string {
 func (*AppliedMark) ProtoMessage() {}
 
 func (x *AppliedMark) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2280,7 +2573,7 @@ func (x *AppliedMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedMark.ProtoReflect.Descriptor instead.
 func (*AppliedMark) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AppliedMark) GetSource() *Ref {
@@ -2346,7 +2639,7 @@ type LaneUpdate struct {
 
 func (x *LaneUpdate) Reset() {
 	*x = LaneUpdate{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2358,7 +2651,7 @@ func (x *LaneUpdate) String() string {
 func (*LaneUpdate) ProtoMessage() {}
 
 func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2371,7 +2664,7 @@ func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneUpdate.ProtoReflect.Descriptor instead.
 func (*LaneUpdate) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LaneUpdate) GetSource() *Ref {
@@ -2506,7 +2799,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2518,7 +2811,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2531,7 +2824,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Attempt) GetLaneSequence() uint64 {
@@ -2568,7 +2861,7 @@ type Park struct {
 
 func (x *Park) Reset() {
 	*x = Park{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2580,7 +2873,7 @@ func (x *Park) String() string {
 func (*Park) ProtoMessage() {}
 
 func (x *Park) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2886,7 @@ func (x *Park) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Park.ProtoReflect.Descriptor instead.
 func (*Park) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Park) GetLaneSequence() uint64 {
@@ -2627,7 +2920,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2639,7 +2932,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2652,7 +2945,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Pause) GetReason() string {
@@ -2673,7 +2966,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2685,7 +2978,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2698,7 +2991,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Expire) GetThroughGeneration() uint64 {
@@ -2740,7 +3033,7 @@ type EntityRecord struct {
 
 func (x *EntityRecord) Reset() {
 	*x = EntityRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2752,7 +3045,7 @@ func (x *EntityRecord) String() string {
 func (*EntityRecord) ProtoMessage() {}
 
 func (x *EntityRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2765,7 +3058,7 @@ func (x *EntityRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EntityRecord.ProtoReflect.Descriptor instead.
 func (*EntityRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *EntityRecord) GetVersion() uint64 {
@@ -2863,7 +3156,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2875,7 +3168,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2888,7 +3181,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *KeyRecord) GetKey() *Key {
@@ -2926,7 +3219,7 @@ type Applied struct {
 
 func (x *Applied) Reset() {
 	*x = Applied{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2938,7 +3231,7 @@ func (x *Applied) String() string {
 func (*Applied) ProtoMessage() {}
 
 func (x *Applied) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2951,7 +3244,7 @@ func (x *Applied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Applied.ProtoReflect.Descriptor instead.
 func (*Applied) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Applied) GetEpoch() uint64 {
@@ -3024,7 +3317,7 @@ type Lane struct {
 
 func (x *Lane) Reset() {
 	*x = Lane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3036,7 +3329,7 @@ func (x *Lane) String() string {
 func (*Lane) ProtoMessage() {}
 
 func (x *Lane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3049,7 +3342,7 @@ func (x *Lane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lane.ProtoReflect.Descriptor instead.
 func (*Lane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Lane) GetNumbered() uint64 {
@@ -3171,13 +3464,18 @@ type Timer struct {
 	DelayEnd int64 `protobuf:"varint,44,opt,name=delay_end,json=delayEnd,proto3" json:"delay_end,omitempty"`
 	// Set together with delay_end if the calendar's start is that time, and not an anchor that the handler gave.
 	StartsAfterDelay bool `protobuf:"varint,45,opt,name=starts_after_delay,json=startsAfterDelay,proto3" json:"starts_after_delay,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// From format 7 on: the timer holds a saga, and is due when that has something to do. While the saga is open,
+	// the timer's message is its command.
+	Saga *Saga `protobuf:"bytes,46,opt,name=saga,proto3" json:"saga,omitempty"`
+	// From format 7 on: the timer sends a request again that its destination has postponed.
+	Request       *Request `protobuf:"bytes,47,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3189,7 +3487,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3202,7 +3500,7 @@ func (x *Timer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer.ProtoReflect.Descriptor instead.
 func (*Timer) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Timer) GetSet() uint64 {
@@ -3352,6 +3650,20 @@ func (x *Timer) GetStartsAfterDelay() bool {
 	return false
 }
 
+func (x *Timer) GetSaga() *Saga {
+	if x != nil {
+		return x.Saga
+	}
+	return nil
+}
+
+func (x *Timer) GetRequest() *Request {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
 // DeferredReply holds the data of a command until its reply is completed.
 type DeferredReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3362,15 +3674,19 @@ type DeferredReply struct {
 	// Wall clock at which it was deferred, Unix nanoseconds.
 	Since int64 `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`
 	// The event in which a source sent the command, and that source's entity.
-	Carrier       *Payload `protobuf:"bytes,4,opt,name=carrier,proto3" json:"carrier,omitempty"`
-	CarriedFrom   *Ref     `protobuf:"bytes,5,opt,name=carried_from,json=carriedFrom,proto3" json:"carried_from,omitempty"`
+	Carrier     *Payload `protobuf:"bytes,4,opt,name=carrier,proto3" json:"carrier,omitempty"`
+	CarriedFrom *Ref     `protobuf:"bytes,5,opt,name=carried_from,json=carriedFrom,proto3" json:"carried_from,omitempty"`
+	// From format 7 on: the event in which an entity has requested the command.
+	RequestedBy *Row `protobuf:"bytes,6,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
+	// From format 7 on: the id of the saga that completes the reply.
+	Saga          string `protobuf:"bytes,7,opt,name=saga,proto3" json:"saga,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeferredReply) Reset() {
 	*x = DeferredReply{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3382,7 +3698,7 @@ func (x *DeferredReply) String() string {
 func (*DeferredReply) ProtoMessage() {}
 
 func (x *DeferredReply) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3395,7 +3711,7 @@ func (x *DeferredReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeferredReply.ProtoReflect.Descriptor instead.
 func (*DeferredReply) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DeferredReply) GetKey() *Key {
@@ -3433,6 +3749,20 @@ func (x *DeferredReply) GetCarriedFrom() *Ref {
 	return nil
 }
 
+func (x *DeferredReply) GetRequestedBy() *Row {
+	if x != nil {
+		return x.RequestedBy
+	}
+	return nil
+}
+
+func (x *DeferredReply) GetSaga() string {
+	if x != nil {
+		return x.Saga
+	}
+	return ""
+}
+
 // Awaited names a pending reply within a tenant.
 type Awaited struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3447,7 +3777,7 @@ type Awaited struct {
 
 func (x *Awaited) Reset() {
 	*x = Awaited{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3459,7 +3789,7 @@ func (x *Awaited) String() string {
 func (*Awaited) ProtoMessage() {}
 
 func (x *Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3472,7 +3802,7 @@ func (x *Awaited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Awaited.ProtoReflect.Descriptor instead.
 func (*Awaited) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Awaited) GetKind() string {
@@ -3501,6 +3831,764 @@ func (x *Awaited) GetDeadline() int64 {
 		return x.Deadline
 	}
 	return 0
+}
+
+// Saga is the position and the timeline of a saga. Times are Unix nanoseconds, and durations are nanoseconds.
+// Steps are stored under their original names.
+type Saga struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// It is unique within the entity.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The name under which the command's keys are stored, and its idempotency key if it has one.
+	Command string `protobuf:"bytes,2,opt,name=command,proto3" json:"command,omitempty"`
+	Key     []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	// The name by which handlers tell the entity's sagas apart.
+	Label string     `protobuf:"bytes,4,opt,name=label,proto3" json:"label,omitempty"`
+	State Saga_State `protobuf:"varint,5,opt,name=state,proto3,enum=writ.record.v1.Saga_State" json:"state,omitempty"`
+	// The steps that have run, oldest first. The first is the command's handler, and is named "start".
+	Steps     []*SagaStep `protobuf:"bytes,6,rep,name=steps,proto3" json:"steps,omitempty"`
+	UpdatedAt int64       `protobuf:"varint,7,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
+	// The deadline, or 0, and the duration from which it was computed.
+	Deadline  int64 `protobuf:"varint,8,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	TimeLimit int64 `protobuf:"varint,9,opt,name=time_limit,json=timeLimit,proto3" json:"time_limit,omitempty"`
+	// Why the saga is undone. While it is RUNNING, it still waits for the answers to open calls.
+	Failure *Refusal `protobuf:"bytes,10,opt,name=failure,proto3" json:"failure,omitempty"`
+	// An irreversible request has taken effect.
+	Irreversible bool `protobuf:"varint,11,opt,name=irreversible,proto3" json:"irreversible,omitempty"`
+	// The number of the latest call.
+	Calls uint32 `protobuf:"varint,12,opt,name=calls,proto3" json:"calls,omitempty"`
+	// The signals that no step has received yet, oldest first.
+	Signals []*SagaSignal `protobuf:"bytes,13,rep,name=signals,proto3" json:"signals,omitempty"`
+	// Since when the next handler has been failing, or 0. That time does not count toward the deadline.
+	FailingSince int64 `protobuf:"varint,14,opt,name=failing_since,json=failingSince,proto3" json:"failing_since,omitempty"`
+	// The next handler has answered NotYet, and runs again at this time.
+	NotBefore int64 `protobuf:"varint,15,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
+	// The epoch in which the saga began, and the latest one in which an operator has released it.
+	Epoch         uint64 `protobuf:"varint,16,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	ReleasedEpoch uint64 `protobuf:"varint,17,opt,name=released_epoch,json=releasedEpoch,proto3" json:"released_epoch,omitempty"`
+	// The cluster has had a sink while the saga was open.
+	ReachesSink bool `protobuf:"varint,18,opt,name=reaches_sink,json=reachesSink,proto3" json:"reaches_sink,omitempty"`
+	// The remaining fields are removed when the saga ends.
+	// What the saga's events inherit from its command. See Row.
+	Cause    []byte       `protobuf:"bytes,19,opt,name=cause,proto3" json:"cause,omitempty"`
+	CausedAt int64        `protobuf:"varint,20,opt,name=caused_at,json=causedAt,proto3" json:"caused_at,omitempty"`
+	Hops     uint32       `protobuf:"varint,21,opt,name=hops,proto3" json:"hops,omitempty"`
+	Salvaged Row_Salvaged `protobuf:"varint,22,opt,name=salvaged,proto3,enum=writ.record.v1.Row_Salvaged" json:"salvaged,omitempty"`
+	// The command's reply, while it is pending.
+	Awaited *Awaited `protobuf:"bytes,23,opt,name=awaited,proto3" json:"awaited,omitempty"`
+	// The event in which an entity has requested the command.
+	RequestedBy   *Row `protobuf:"bytes,24,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Saga) Reset() {
+	*x = Saga{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Saga) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Saga) ProtoMessage() {}
+
+func (x *Saga) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Saga.ProtoReflect.Descriptor instead.
+func (*Saga) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *Saga) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Saga) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+func (x *Saga) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Saga) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *Saga) GetState() Saga_State {
+	if x != nil {
+		return x.State
+	}
+	return Saga_RUNNING
+}
+
+func (x *Saga) GetSteps() []*SagaStep {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *Saga) GetUpdatedAt() int64 {
+	if x != nil {
+		return x.UpdatedAt
+	}
+	return 0
+}
+
+func (x *Saga) GetDeadline() int64 {
+	if x != nil {
+		return x.Deadline
+	}
+	return 0
+}
+
+func (x *Saga) GetTimeLimit() int64 {
+	if x != nil {
+		return x.TimeLimit
+	}
+	return 0
+}
+
+func (x *Saga) GetFailure() *Refusal {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+func (x *Saga) GetIrreversible() bool {
+	if x != nil {
+		return x.Irreversible
+	}
+	return false
+}
+
+func (x *Saga) GetCalls() uint32 {
+	if x != nil {
+		return x.Calls
+	}
+	return 0
+}
+
+func (x *Saga) GetSignals() []*SagaSignal {
+	if x != nil {
+		return x.Signals
+	}
+	return nil
+}
+
+func (x *Saga) GetFailingSince() int64 {
+	if x != nil {
+		return x.FailingSince
+	}
+	return 0
+}
+
+func (x *Saga) GetNotBefore() int64 {
+	if x != nil {
+		return x.NotBefore
+	}
+	return 0
+}
+
+func (x *Saga) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Saga) GetReleasedEpoch() uint64 {
+	if x != nil {
+		return x.ReleasedEpoch
+	}
+	return 0
+}
+
+func (x *Saga) GetReachesSink() bool {
+	if x != nil {
+		return x.ReachesSink
+	}
+	return false
+}
+
+func (x *Saga) GetCause() []byte {
+	if x != nil {
+		return x.Cause
+	}
+	return nil
+}
+
+func (x *Saga) GetCausedAt() int64 {
+	if x != nil {
+		return x.CausedAt
+	}
+	return 0
+}
+
+func (x *Saga) GetHops() uint32 {
+	if x != nil {
+		return x.Hops
+	}
+	return 0
+}
+
+func (x *Saga) GetSalvaged() Row_Salvaged {
+	if x != nil {
+		return x.Salvaged
+	}
+	return Row_SALVAGED_UNSPECIFIED
+}
+
+func (x *Saga) GetAwaited() *Awaited {
+	if x != nil {
+		return x.Awaited
+	}
+	return nil
+}
+
+func (x *Saga) GetRequestedBy() *Row {
+	if x != nil {
+		return x.RequestedBy
+	}
+	return nil
+}
+
+// SagaStep is one run of a step, with what it has asked for.
+type SagaStep struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	At       int64                  `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`
+	Action   SagaStep_Action        `protobuf:"varint,3,opt,name=action,proto3,enum=writ.record.v1.SagaStep_Action" json:"action,omitempty"`
+	Requests []*SagaRequest         `protobuf:"bytes,4,rep,name=requests,proto3" json:"requests,omitempty"`
+	// The step that follows, and the one that follows a refusal or a timeout.
+	Then      string `protobuf:"bytes,5,opt,name=then,proto3" json:"then,omitempty"`
+	Otherwise string `protobuf:"bytes,6,opt,name=otherwise,proto3" json:"otherwise,omitempty"`
+	// The length and the end of a sleep or wait. Both are 0 for a wait without a timeout.
+	Duration int64 `protobuf:"varint,7,opt,name=duration,proto3" json:"duration,omitempty"`
+	Until    int64 `protobuf:"varint,8,opt,name=until,proto3" json:"until,omitempty"`
+	// The signal that has ended the wait.
+	Signal *SagaSignal `protobuf:"bytes,9,opt,name=signal,proto3" json:"signal,omitempty"`
+	// The step's rejection, or the timeout of its wait.
+	Refusal       *Refusal `protobuf:"bytes,10,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SagaStep) Reset() {
+	*x = SagaStep{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SagaStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SagaStep) ProtoMessage() {}
+
+func (x *SagaStep) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SagaStep.ProtoReflect.Descriptor instead.
+func (*SagaStep) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *SagaStep) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SagaStep) GetAt() int64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
+func (x *SagaStep) GetAction() SagaStep_Action {
+	if x != nil {
+		return x.Action
+	}
+	return SagaStep_REQUEST
+}
+
+func (x *SagaStep) GetRequests() []*SagaRequest {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
+func (x *SagaStep) GetThen() string {
+	if x != nil {
+		return x.Then
+	}
+	return ""
+}
+
+func (x *SagaStep) GetOtherwise() string {
+	if x != nil {
+		return x.Otherwise
+	}
+	return ""
+}
+
+func (x *SagaStep) GetDuration() int64 {
+	if x != nil {
+		return x.Duration
+	}
+	return 0
+}
+
+func (x *SagaStep) GetUntil() int64 {
+	if x != nil {
+		return x.Until
+	}
+	return 0
+}
+
+func (x *SagaStep) GetSignal() *SagaSignal {
+	if x != nil {
+		return x.Signal
+	}
+	return nil
+}
+
+func (x *SagaStep) GetRefusal() *Refusal {
+	if x != nil {
+		return x.Refusal
+	}
+	return nil
+}
+
+// SagaRequest is a request with its undo. One that has neither an undo nor is irreversible is harmless.
+type SagaRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Call  *SagaCall              `protobuf:"bytes,1,opt,name=call,proto3" json:"call,omitempty"`
+	// With undo_step, it is unset until that handler has run.
+	Undo          *SagaCall `protobuf:"bytes,2,opt,name=undo,proto3" json:"undo,omitempty"`
+	UndoStep      string    `protobuf:"bytes,3,opt,name=undo_step,json=undoStep,proto3" json:"undo_step,omitempty"`
+	Irreversible  bool      `protobuf:"varint,4,opt,name=irreversible,proto3" json:"irreversible,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SagaRequest) Reset() {
+	*x = SagaRequest{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SagaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SagaRequest) ProtoMessage() {}
+
+func (x *SagaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SagaRequest.ProtoReflect.Descriptor instead.
+func (*SagaRequest) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *SagaRequest) GetCall() *SagaCall {
+	if x != nil {
+		return x.Call
+	}
+	return nil
+}
+
+func (x *SagaRequest) GetUndo() *SagaCall {
+	if x != nil {
+		return x.Undo
+	}
+	return nil
+}
+
+func (x *SagaRequest) GetUndoStep() string {
+	if x != nil {
+		return x.UndoStep
+	}
+	return ""
+}
+
+func (x *SagaRequest) GetIrreversible() bool {
+	if x != nil {
+		return x.Irreversible
+	}
+	return false
+}
+
+// SagaCall is a message to an entity or a sink, with its answer.
+type SagaCall struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	State SagaCall_State         `protobuf:"varint,1,opt,name=state,proto3,enum=writ.record.v1.SagaCall_State" json:"state,omitempty"`
+	// The destination. It is empty if an undo's handler has returned no request.
+	Kind    string   `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Id      string   `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	Sink    bool     `protobuf:"varint,4,opt,name=sink,proto3" json:"sink,omitempty"`
+	Message *Payload `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
+	// The idempotency key that the handler has named.
+	Key string `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`
+	// The call's own time limit, and the deadline with which it was sent. Each may be 0.
+	Timeout  int64 `protobuf:"varint,7,opt,name=timeout,proto3" json:"timeout,omitempty"`
+	Deadline int64 `protobuf:"varint,8,opt,name=deadline,proto3" json:"deadline,omitempty"`
+	// It identifies the answer, and changes whenever the call is sent again.
+	Number     uint32 `protobuf:"varint,9,opt,name=number,proto3" json:"number,omitempty"`
+	SentAt     int64  `protobuf:"varint,10,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
+	AnsweredAt int64  `protobuf:"varint,11,opt,name=answered_at,json=answeredAt,proto3" json:"answered_at,omitempty"`
+	// The reply. If the call is UNREADABLE, it has no type, and holds the receiver's body.
+	Reply *Payload `protobuf:"bytes,12,opt,name=reply,proto3" json:"reply,omitempty"`
+	// Why the call is POSTPONED, REFUSED, UNKNOWN or UNREADABLE.
+	Refusal   *Refusal `protobuf:"bytes,13,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	RetryAt   int64    `protobuf:"varint,14,opt,name=retry_at,json=retryAt,proto3" json:"retry_at,omitempty"`
+	Postponed uint32   `protobuf:"varint,15,opt,name=postponed,proto3" json:"postponed,omitempty"`
+	// How often an operator has retried the call after a refusal.
+	Retries uint32 `protobuf:"varint,16,opt,name=retries,proto3" json:"retries,omitempty"`
+	// An operator has stated the outcome.
+	Settled bool `protobuf:"varint,17,opt,name=settled,proto3" json:"settled,omitempty"`
+	// It was refused because of its deadline.
+	Expired       bool `protobuf:"varint,18,opt,name=expired,proto3" json:"expired,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SagaCall) Reset() {
+	*x = SagaCall{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SagaCall) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SagaCall) ProtoMessage() {}
+
+func (x *SagaCall) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SagaCall.ProtoReflect.Descriptor instead.
+func (*SagaCall) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *SagaCall) GetState() SagaCall_State {
+	if x != nil {
+		return x.State
+	}
+	return SagaCall_PLANNED
+}
+
+func (x *SagaCall) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *SagaCall) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *SagaCall) GetSink() bool {
+	if x != nil {
+		return x.Sink
+	}
+	return false
+}
+
+func (x *SagaCall) GetMessage() *Payload {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *SagaCall) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *SagaCall) GetTimeout() int64 {
+	if x != nil {
+		return x.Timeout
+	}
+	return 0
+}
+
+func (x *SagaCall) GetDeadline() int64 {
+	if x != nil {
+		return x.Deadline
+	}
+	return 0
+}
+
+func (x *SagaCall) GetNumber() uint32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *SagaCall) GetSentAt() int64 {
+	if x != nil {
+		return x.SentAt
+	}
+	return 0
+}
+
+func (x *SagaCall) GetAnsweredAt() int64 {
+	if x != nil {
+		return x.AnsweredAt
+	}
+	return 0
+}
+
+func (x *SagaCall) GetReply() *Payload {
+	if x != nil {
+		return x.Reply
+	}
+	return nil
+}
+
+func (x *SagaCall) GetRefusal() *Refusal {
+	if x != nil {
+		return x.Refusal
+	}
+	return nil
+}
+
+func (x *SagaCall) GetRetryAt() int64 {
+	if x != nil {
+		return x.RetryAt
+	}
+	return 0
+}
+
+func (x *SagaCall) GetPostponed() uint32 {
+	if x != nil {
+		return x.Postponed
+	}
+	return 0
+}
+
+func (x *SagaCall) GetRetries() uint32 {
+	if x != nil {
+		return x.Retries
+	}
+	return 0
+}
+
+func (x *SagaCall) GetSettled() bool {
+	if x != nil {
+		return x.Settled
+	}
+	return false
+}
+
+func (x *SagaCall) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+// SagaSignal is a message that a handler has passed to a step.
+type SagaSignal struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Step          string                 `protobuf:"bytes,1,opt,name=step,proto3" json:"step,omitempty"`
+	Message       *Payload               `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
+	At            int64                  `protobuf:"varint,3,opt,name=at,proto3" json:"at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SagaSignal) Reset() {
+	*x = SagaSignal{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SagaSignal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SagaSignal) ProtoMessage() {}
+
+func (x *SagaSignal) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SagaSignal.ProtoReflect.Descriptor instead.
+func (*SagaSignal) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *SagaSignal) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *SagaSignal) GetMessage() *Payload {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *SagaSignal) GetAt() int64 {
+	if x != nil {
+		return x.At
+	}
+	return 0
+}
+
+// Refusal is a rejection within a saga.
+type Refusal struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Code          uint32                 `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
+	Details       map[string]string      `protobuf:"bytes,4,rep,name=details,proto3" json:"details,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Refusal) Reset() {
+	*x = Refusal{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Refusal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Refusal) ProtoMessage() {}
+
+func (x *Refusal) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
+func (*Refusal) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *Refusal) GetCode() uint32 {
+	if x != nil {
+		return x.Code
+	}
+	return 0
+}
+
+func (x *Refusal) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Refusal) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *Refusal) GetDetails() map[string]string {
+	if x != nil {
+		return x.Details
+	}
+	return nil
 }
 
 // ShardMeta is the header of a shard file.
@@ -3547,7 +4635,7 @@ type ShardMeta struct {
 
 func (x *ShardMeta) Reset() {
 	*x = ShardMeta{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3559,7 +4647,7 @@ func (x *ShardMeta) String() string {
 func (*ShardMeta) ProtoMessage() {}
 
 func (x *ShardMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3572,7 +4660,7 @@ func (x *ShardMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMeta.ProtoReflect.Descriptor instead.
 func (*ShardMeta) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ShardMeta) GetFormat() uint32 {
@@ -3741,7 +4829,7 @@ type KeyHorizon struct {
 
 func (x *KeyHorizon) Reset() {
 	*x = KeyHorizon{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3753,7 +4841,7 @@ func (x *KeyHorizon) String() string {
 func (*KeyHorizon) ProtoMessage() {}
 
 func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3766,7 +4854,7 @@ func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyHorizon.ProtoReflect.Descriptor instead.
 func (*KeyHorizon) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *KeyHorizon) GetKind() string {
@@ -3827,7 +4915,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3839,7 +4927,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3852,7 +4940,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Counters) GetChanges() uint64 {
@@ -3946,7 +5034,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3958,7 +5046,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3971,7 +5059,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Generation) GetKeys() uint64 {
@@ -4035,7 +5123,7 @@ type KindStats struct {
 
 func (x *KindStats) Reset() {
 	*x = KindStats{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4047,7 +5135,7 @@ func (x *KindStats) String() string {
 func (*KindStats) ProtoMessage() {}
 
 func (x *KindStats) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4060,7 +5148,7 @@ func (x *KindStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats.ProtoReflect.Descriptor instead.
 func (*KindStats) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *KindStats) GetLive() int64 {
@@ -4098,7 +5186,7 @@ type Seal_Child struct {
 
 func (x *Seal_Child) Reset() {
 	*x = Seal_Child{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4110,7 +5198,7 @@ func (x *Seal_Child) String() string {
 func (*Seal_Child) ProtoMessage() {}
 
 func (x *Seal_Child) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4123,7 +5211,7 @@ func (x *Seal_Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Seal_Child.ProtoReflect.Descriptor instead.
 func (*Seal_Child) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9, 0}
 }
 
 func (x *Seal_Child) GetShard() uint32 {
@@ -4169,7 +5257,7 @@ type Timer_Calendar struct {
 
 func (x *Timer_Calendar) Reset() {
 	*x = Timer_Calendar{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4181,7 +5269,7 @@ func (x *Timer_Calendar) String() string {
 func (*Timer_Calendar) ProtoMessage() {}
 
 func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4194,7 +5282,7 @@ func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer_Calendar.ProtoReflect.Descriptor instead.
 func (*Timer_Calendar) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31, 0}
 }
 
 func (x *Timer_Calendar) GetCron() string {
@@ -4238,7 +5326,7 @@ type KindStats_Index struct {
 
 func (x *KindStats_Index) Reset() {
 	*x = KindStats_Index{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[40]
+	mi := &file_writ_record_v1_record_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4250,7 +5338,7 @@ func (x *KindStats_Index) String() string {
 func (*KindStats_Index) ProtoMessage() {}
 
 func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[40]
+	mi := &file_writ_record_v1_record_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4263,7 +5351,7 @@ func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats_Index.ProtoReflect.Descriptor instead.
 func (*KindStats_Index) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44, 0}
 }
 
 func (x *KindStats_Index) GetName() string {
@@ -4310,7 +5398,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aEventId\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xa3\x05\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\x89\x06\n" +
 	"\x03Row\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
@@ -4331,12 +5419,22 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\bsalvaged\x18\x0f \x01(\x0e2\x1c.writ.record.v1.Row.SalvagedR\bsalvaged\x12\x14\n" +
 	"\x05opens\x18\x10 \x01(\bR\x05opens\x12\x1a\n" +
 	"\bdeadline\x18\x11 \x01(\x03R\bdeadline\x121\n" +
+	"\arequest\x18\x12 \x01(\v2\x17.writ.record.v1.RequestR\arequest\x121\n" +
+	"\aanswers\x18\x13 \x01(\v2\x17.writ.record.v1.RequestR\aanswers\x121\n" +
 	"\aawaited\x18( \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\">\n" +
 	"\bSalvaged\x12\x18\n" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
 	"\x06ITSELF\x10\x01\x12\f\n" +
-	"\bANCESTOR\x10\x02\"l\n" +
+	"\bANCESTOR\x10\x02\"\xa6\x01\n" +
+	"\aRequest\x12\x18\n" +
+	"\acommand\x18\x01 \x01(\bR\acommand\x12\x1a\n" +
+	"\bdeadline\x18\x02 \x01(\x03R\bdeadline\x12\x12\n" +
+	"\x04saga\x18\x03 \x01(\tR\x04saga\x12\x12\n" +
+	"\x04call\x18\x04 \x01(\rR\x04call\x12\x1f\n" +
+	"\vneeds_reply\x18\x05 \x01(\bR\n" +
+	"needsReply\x12\x1c\n" +
+	"\tpostponed\x18\x06 \x01(\rR\tpostponed\"l\n" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
 	"\blog_time\x18\x02 \x01(\x03R\alogTime\x120\n" +
@@ -4554,7 +5652,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06PARKED\x10\x01\x12\n" +
 	"\n" +
-	"\x06PAUSED\x10\x02\"\xde\x06\n" +
+	"\x06PAUSED\x10\x02\"\xbb\a\n" +
 	"\x05Timer\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x12\x12\n" +
@@ -4577,7 +5675,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x06set_at\x18* \x01(\x03R\x05setAt\x12\x1f\n" +
 	"\brejected\x18+ \x01(\bH\x00R\brejected\x88\x01\x01\x12\x1b\n" +
 	"\tdelay_end\x18, \x01(\x03R\bdelayEnd\x12,\n" +
-	"\x12starts_after_delay\x18- \x01(\bR\x10startsAfterDelay\x1a`\n" +
+	"\x12starts_after_delay\x18- \x01(\bR\x10startsAfterDelay\x12(\n" +
+	"\x04saga\x18. \x01(\v2\x14.writ.record.v1.SagaR\x04saga\x121\n" +
+	"\arequest\x18/ \x01(\v2\x17.writ.record.v1.RequestR\arequest\x1a`\n" +
 	"\bCalendar\x12\x12\n" +
 	"\x04cron\x18\x01 \x01(\tR\x04cron\x12\x16\n" +
 	"\x06months\x18\x02 \x01(\rR\x06months\x12\x12\n" +
@@ -4587,18 +5687,126 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04ONCE\x10\x00\x12\b\n" +
 	"\x04SKIP\x10\x01\x12\a\n" +
 	"\x03ALL\x10\x02B\v\n" +
-	"\t_rejected\"\xea\x01\n" +
+	"\t_rejected\"\xb6\x02\n" +
 	"\rDeferredReply\x12%\n" +
 	"\x03key\x18\x01 \x01(\v2\x13.writ.record.v1.KeyR\x03key\x121\n" +
 	"\aoutcome\x18\x02 \x01(\v2\x17.writ.record.v1.OutcomeR\aoutcome\x12\x14\n" +
 	"\x05since\x18\x03 \x01(\x03R\x05since\x121\n" +
 	"\acarrier\x18\x04 \x01(\v2\x17.writ.record.v1.PayloadR\acarrier\x126\n" +
-	"\fcarried_from\x18\x05 \x01(\v2\x13.writ.record.v1.RefR\vcarriedFrom\"_\n" +
+	"\fcarried_from\x18\x05 \x01(\v2\x13.writ.record.v1.RefR\vcarriedFrom\x126\n" +
+	"\frequested_by\x18\x06 \x01(\v2\x13.writ.record.v1.RowR\vrequestedBy\x12\x12\n" +
+	"\x04saga\x18\a \x01(\tR\x04saga\"_\n" +
 	"\aAwaited\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
 	"\x05timer\x18\x03 \x01(\tR\x05timer\x12\x1a\n" +
-	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\"\xea\x05\n" +
+	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\"\x94\a\n" +
+	"\x04Saga\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\acommand\x18\x02 \x01(\tR\acommand\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\x12\x14\n" +
+	"\x05label\x18\x04 \x01(\tR\x05label\x120\n" +
+	"\x05state\x18\x05 \x01(\x0e2\x1a.writ.record.v1.Saga.StateR\x05state\x12.\n" +
+	"\x05steps\x18\x06 \x03(\v2\x18.writ.record.v1.SagaStepR\x05steps\x12\x1d\n" +
+	"\n" +
+	"updated_at\x18\a \x01(\x03R\tupdatedAt\x12\x1a\n" +
+	"\bdeadline\x18\b \x01(\x03R\bdeadline\x12\x1d\n" +
+	"\n" +
+	"time_limit\x18\t \x01(\x03R\ttimeLimit\x121\n" +
+	"\afailure\x18\n" +
+	" \x01(\v2\x17.writ.record.v1.RefusalR\afailure\x12\"\n" +
+	"\firreversible\x18\v \x01(\bR\firreversible\x12\x14\n" +
+	"\x05calls\x18\f \x01(\rR\x05calls\x124\n" +
+	"\asignals\x18\r \x03(\v2\x1a.writ.record.v1.SagaSignalR\asignals\x12#\n" +
+	"\rfailing_since\x18\x0e \x01(\x03R\ffailingSince\x12\x1d\n" +
+	"\n" +
+	"not_before\x18\x0f \x01(\x03R\tnotBefore\x12\x14\n" +
+	"\x05epoch\x18\x10 \x01(\x04R\x05epoch\x12%\n" +
+	"\x0ereleased_epoch\x18\x11 \x01(\x04R\rreleasedEpoch\x12!\n" +
+	"\freaches_sink\x18\x12 \x01(\bR\vreachesSink\x12\x14\n" +
+	"\x05cause\x18\x13 \x01(\fR\x05cause\x12\x1b\n" +
+	"\tcaused_at\x18\x14 \x01(\x03R\bcausedAt\x12\x12\n" +
+	"\x04hops\x18\x15 \x01(\rR\x04hops\x128\n" +
+	"\bsalvaged\x18\x16 \x01(\x0e2\x1c.writ.record.v1.Row.SalvagedR\bsalvaged\x121\n" +
+	"\aawaited\x18\x17 \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\x126\n" +
+	"\frequested_by\x18\x18 \x01(\v2\x13.writ.record.v1.RowR\vrequestedBy\"K\n" +
+	"\x05State\x12\v\n" +
+	"\aRUNNING\x10\x00\x12\v\n" +
+	"\aUNDOING\x10\x01\x12\r\n" +
+	"\tCOMPLETED\x10\x02\x12\n" +
+	"\n" +
+	"\x06UNDONE\x10\x03\x12\r\n" +
+	"\tABANDONED\x10\x04\"\xaf\x03\n" +
+	"\bSagaStep\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02at\x18\x02 \x01(\x03R\x02at\x127\n" +
+	"\x06action\x18\x03 \x01(\x0e2\x1f.writ.record.v1.SagaStep.ActionR\x06action\x127\n" +
+	"\brequests\x18\x04 \x03(\v2\x1b.writ.record.v1.SagaRequestR\brequests\x12\x12\n" +
+	"\x04then\x18\x05 \x01(\tR\x04then\x12\x1c\n" +
+	"\totherwise\x18\x06 \x01(\tR\totherwise\x12\x1a\n" +
+	"\bduration\x18\a \x01(\x03R\bduration\x12\x14\n" +
+	"\x05until\x18\b \x01(\x03R\x05until\x122\n" +
+	"\x06signal\x18\t \x01(\v2\x1a.writ.record.v1.SagaSignalR\x06signal\x121\n" +
+	"\arefusal\x18\n" +
+	" \x01(\v2\x17.writ.record.v1.RefusalR\arefusal\"B\n" +
+	"\x06Action\x12\v\n" +
+	"\aREQUEST\x10\x00\x12\t\n" +
+	"\x05SLEEP\x10\x01\x12\b\n" +
+	"\x04WAIT\x10\x02\x12\n" +
+	"\n" +
+	"\x06FINISH\x10\x03\x12\n" +
+	"\n" +
+	"\x06REJECT\x10\x04\"\xaa\x01\n" +
+	"\vSagaRequest\x12,\n" +
+	"\x04call\x18\x01 \x01(\v2\x18.writ.record.v1.SagaCallR\x04call\x12,\n" +
+	"\x04undo\x18\x02 \x01(\v2\x18.writ.record.v1.SagaCallR\x04undo\x12\x1b\n" +
+	"\tundo_step\x18\x03 \x01(\tR\bundoStep\x12\"\n" +
+	"\firreversible\x18\x04 \x01(\bR\firreversible\"\xad\x05\n" +
+	"\bSagaCall\x124\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x1e.writ.record.v1.SagaCall.StateR\x05state\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\x12\n" +
+	"\x04sink\x18\x04 \x01(\bR\x04sink\x121\n" +
+	"\amessage\x18\x05 \x01(\v2\x17.writ.record.v1.PayloadR\amessage\x12\x10\n" +
+	"\x03key\x18\x06 \x01(\tR\x03key\x12\x18\n" +
+	"\atimeout\x18\a \x01(\x03R\atimeout\x12\x1a\n" +
+	"\bdeadline\x18\b \x01(\x03R\bdeadline\x12\x16\n" +
+	"\x06number\x18\t \x01(\rR\x06number\x12\x17\n" +
+	"\asent_at\x18\n" +
+	" \x01(\x03R\x06sentAt\x12\x1f\n" +
+	"\vanswered_at\x18\v \x01(\x03R\n" +
+	"answeredAt\x12-\n" +
+	"\x05reply\x18\f \x01(\v2\x17.writ.record.v1.PayloadR\x05reply\x121\n" +
+	"\arefusal\x18\r \x01(\v2\x17.writ.record.v1.RefusalR\arefusal\x12\x19\n" +
+	"\bretry_at\x18\x0e \x01(\x03R\aretryAt\x12\x1c\n" +
+	"\tpostponed\x18\x0f \x01(\rR\tpostponed\x12\x18\n" +
+	"\aretries\x18\x10 \x01(\rR\aretries\x12\x18\n" +
+	"\asettled\x18\x11 \x01(\bR\asettled\x12\x18\n" +
+	"\aexpired\x18\x12 \x01(\bR\aexpired\"}\n" +
+	"\x05State\x12\v\n" +
+	"\aPLANNED\x10\x00\x12\b\n" +
+	"\x04OPEN\x10\x01\x12\r\n" +
+	"\tPOSTPONED\x10\x02\x12\b\n" +
+	"\x04DONE\x10\x03\x12\v\n" +
+	"\aREFUSED\x10\x04\x12\v\n" +
+	"\aUNKNOWN\x10\x05\x12\x0e\n" +
+	"\n" +
+	"UNREADABLE\x10\x06\x12\r\n" +
+	"\tWITHDRAWN\x10\a\x12\v\n" +
+	"\aSKIPPED\x10\b\"c\n" +
+	"\n" +
+	"SagaSignal\x12\x12\n" +
+	"\x04step\x18\x01 \x01(\tR\x04step\x121\n" +
+	"\amessage\x18\x02 \x01(\v2\x17.writ.record.v1.PayloadR\amessage\x12\x0e\n" +
+	"\x02at\x18\x03 \x01(\x03R\x02at\"\xcb\x01\n" +
+	"\aRefusal\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\rR\x04code\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
+	"\amessage\x18\x03 \x01(\tR\amessage\x12>\n" +
+	"\adetails\x18\x04 \x03(\v2$.writ.record.v1.Refusal.DetailsEntryR\adetails\x1a:\n" +
+	"\fDetailsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xea\x05\n" +
 	"\tShardMeta\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x1d\n" +
 	"\n" +
@@ -4692,8 +5900,8 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 	return file_writ_record_v1_record_proto_rawDescData
 }
 
-var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
@@ -4702,119 +5910,154 @@ var file_writ_record_v1_record_proto_goTypes = []any{
 	(Park_Code)(0),          // 4: writ.record.v1.Park.Code
 	(Lane_Status)(0),        // 5: writ.record.v1.Lane.Status
 	(Timer_CatchUp)(0),      // 6: writ.record.v1.Timer.CatchUp
-	(*Ref)(nil),             // 7: writ.record.v1.Ref
-	(*Payload)(nil),         // 8: writ.record.v1.Payload
-	(*EventId)(nil),         // 9: writ.record.v1.EventId
-	(*Row)(nil),             // 10: writ.record.v1.Row
-	(*Entry)(nil),           // 11: writ.record.v1.Entry
-	(*Record)(nil),          // 12: writ.record.v1.Record
-	(*TermStart)(nil),       // 13: writ.record.v1.TermStart
-	(*Checkpoint)(nil),      // 14: writ.record.v1.Checkpoint
-	(*Seal)(nil),            // 15: writ.record.v1.Seal
-	(*Note)(nil),            // 16: writ.record.v1.Note
-	(*Mutation)(nil),        // 17: writ.record.v1.Mutation
-	(*Indexed)(nil),         // 18: writ.record.v1.Indexed
-	(*IndexValue)(nil),      // 19: writ.record.v1.IndexValue
-	(*Reindex)(nil),         // 20: writ.record.v1.Reindex
-	(*Purge)(nil),           // 21: writ.record.v1.Purge
-	(*IdleLane)(nil),        // 22: writ.record.v1.IdleLane
-	(*Commit)(nil),          // 23: writ.record.v1.Commit
-	(*Key)(nil),             // 24: writ.record.v1.Key
-	(*Outcome)(nil),         // 25: writ.record.v1.Outcome
-	(*Emitted)(nil),         // 26: writ.record.v1.Emitted
-	(*AppliedMark)(nil),     // 27: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),      // 28: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),         // 29: writ.record.v1.Attempt
-	(*Park)(nil),            // 30: writ.record.v1.Park
-	(*Pause)(nil),           // 31: writ.record.v1.Pause
-	(*Expire)(nil),          // 32: writ.record.v1.Expire
-	(*EntityRecord)(nil),    // 33: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),       // 34: writ.record.v1.KeyRecord
-	(*Applied)(nil),         // 35: writ.record.v1.Applied
-	(*Lane)(nil),            // 36: writ.record.v1.Lane
-	(*Timer)(nil),           // 37: writ.record.v1.Timer
-	(*DeferredReply)(nil),   // 38: writ.record.v1.DeferredReply
-	(*Awaited)(nil),         // 39: writ.record.v1.Awaited
-	(*ShardMeta)(nil),       // 40: writ.record.v1.ShardMeta
-	(*KeyHorizon)(nil),      // 41: writ.record.v1.KeyHorizon
-	(*Counters)(nil),        // 42: writ.record.v1.Counters
-	(*Generation)(nil),      // 43: writ.record.v1.Generation
-	(*KindStats)(nil),       // 44: writ.record.v1.KindStats
-	(*Seal_Child)(nil),      // 45: writ.record.v1.Seal.Child
-	(*Timer_Calendar)(nil),  // 46: writ.record.v1.Timer.Calendar
-	(*KindStats_Index)(nil), // 47: writ.record.v1.KindStats.Index
+	(Saga_State)(0),         // 7: writ.record.v1.Saga.State
+	(SagaStep_Action)(0),    // 8: writ.record.v1.SagaStep.Action
+	(SagaCall_State)(0),     // 9: writ.record.v1.SagaCall.State
+	(*Ref)(nil),             // 10: writ.record.v1.Ref
+	(*Payload)(nil),         // 11: writ.record.v1.Payload
+	(*EventId)(nil),         // 12: writ.record.v1.EventId
+	(*Row)(nil),             // 13: writ.record.v1.Row
+	(*Request)(nil),         // 14: writ.record.v1.Request
+	(*Entry)(nil),           // 15: writ.record.v1.Entry
+	(*Record)(nil),          // 16: writ.record.v1.Record
+	(*TermStart)(nil),       // 17: writ.record.v1.TermStart
+	(*Checkpoint)(nil),      // 18: writ.record.v1.Checkpoint
+	(*Seal)(nil),            // 19: writ.record.v1.Seal
+	(*Note)(nil),            // 20: writ.record.v1.Note
+	(*Mutation)(nil),        // 21: writ.record.v1.Mutation
+	(*Indexed)(nil),         // 22: writ.record.v1.Indexed
+	(*IndexValue)(nil),      // 23: writ.record.v1.IndexValue
+	(*Reindex)(nil),         // 24: writ.record.v1.Reindex
+	(*Purge)(nil),           // 25: writ.record.v1.Purge
+	(*IdleLane)(nil),        // 26: writ.record.v1.IdleLane
+	(*Commit)(nil),          // 27: writ.record.v1.Commit
+	(*Key)(nil),             // 28: writ.record.v1.Key
+	(*Outcome)(nil),         // 29: writ.record.v1.Outcome
+	(*Emitted)(nil),         // 30: writ.record.v1.Emitted
+	(*AppliedMark)(nil),     // 31: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),      // 32: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),         // 33: writ.record.v1.Attempt
+	(*Park)(nil),            // 34: writ.record.v1.Park
+	(*Pause)(nil),           // 35: writ.record.v1.Pause
+	(*Expire)(nil),          // 36: writ.record.v1.Expire
+	(*EntityRecord)(nil),    // 37: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),       // 38: writ.record.v1.KeyRecord
+	(*Applied)(nil),         // 39: writ.record.v1.Applied
+	(*Lane)(nil),            // 40: writ.record.v1.Lane
+	(*Timer)(nil),           // 41: writ.record.v1.Timer
+	(*DeferredReply)(nil),   // 42: writ.record.v1.DeferredReply
+	(*Awaited)(nil),         // 43: writ.record.v1.Awaited
+	(*Saga)(nil),            // 44: writ.record.v1.Saga
+	(*SagaStep)(nil),        // 45: writ.record.v1.SagaStep
+	(*SagaRequest)(nil),     // 46: writ.record.v1.SagaRequest
+	(*SagaCall)(nil),        // 47: writ.record.v1.SagaCall
+	(*SagaSignal)(nil),      // 48: writ.record.v1.SagaSignal
+	(*Refusal)(nil),         // 49: writ.record.v1.Refusal
+	(*ShardMeta)(nil),       // 50: writ.record.v1.ShardMeta
+	(*KeyHorizon)(nil),      // 51: writ.record.v1.KeyHorizon
+	(*Counters)(nil),        // 52: writ.record.v1.Counters
+	(*Generation)(nil),      // 53: writ.record.v1.Generation
+	(*KindStats)(nil),       // 54: writ.record.v1.KindStats
+	(*Seal_Child)(nil),      // 55: writ.record.v1.Seal.Child
+	(*Timer_Calendar)(nil),  // 56: writ.record.v1.Timer.Calendar
+	nil,                     // 57: writ.record.v1.Refusal.DetailsEntry
+	(*KindStats_Index)(nil), // 58: writ.record.v1.KindStats.Index
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
-	7,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
-	7,  // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
-	7,  // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
-	8,  // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
-	9,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
+	10, // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
+	10, // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
+	10, // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
+	11, // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
+	12, // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
 	1,  // 5: writ.record.v1.Row.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	39, // 6: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
-	12, // 7: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
-	13, // 8: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	23, // 9: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	28, // 10: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	32, // 11: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
-	14, // 12: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	20, // 13: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
-	21, // 14: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
-	15, // 15: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
-	16, // 16: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	45, // 17: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
-	0,  // 18: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	7,  // 19: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	8,  // 20: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	19, // 21: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
-	7,  // 22: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
-	2,  // 23: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
-	7,  // 24: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
-	7,  // 25: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
-	22, // 26: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
-	7,  // 27: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
-	7,  // 28: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
-	7,  // 29: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	17, // 30: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	24, // 31: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	25, // 32: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	10, // 33: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	27, // 34: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	34, // 35: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
-	3,  // 36: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	8,  // 37: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	26, // 38: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	7,  // 39: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	7,  // 40: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	7,  // 41: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	29, // 42: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	30, // 43: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	31, // 44: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	4,  // 45: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
-	8,  // 46: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	24, // 47: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	25, // 48: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	5,  // 49: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	4,  // 50: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
-	8,  // 51: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	7,  // 52: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	6,  // 53: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	46, // 54: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
-	38, // 55: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
-	39, // 56: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
-	24, // 57: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
-	25, // 58: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
-	8,  // 59: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
-	7,  // 60: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
-	42, // 61: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	15, // 62: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
-	41, // 63: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
-	47, // 64: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	65, // [65:65] is the sub-list for method output_type
-	65, // [65:65] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	14, // 6: writ.record.v1.Row.request:type_name -> writ.record.v1.Request
+	14, // 7: writ.record.v1.Row.answers:type_name -> writ.record.v1.Request
+	43, // 8: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
+	16, // 9: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
+	17, // 10: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
+	27, // 11: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	32, // 12: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	36, // 13: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	18, // 14: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
+	24, // 15: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	25, // 16: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
+	19, // 17: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
+	20, // 18: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	55, // 19: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	0,  // 20: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
+	10, // 21: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	11, // 22: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	23, // 23: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	10, // 24: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	2,  // 25: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
+	10, // 26: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
+	10, // 27: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
+	26, // 28: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
+	10, // 29: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
+	10, // 30: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
+	10, // 31: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	21, // 32: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	28, // 33: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	29, // 34: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	13, // 35: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	31, // 36: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	38, // 37: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
+	3,  // 38: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	11, // 39: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	30, // 40: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	10, // 41: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	10, // 42: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	10, // 43: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	33, // 44: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	34, // 45: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	35, // 46: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	4,  // 47: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
+	11, // 48: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	28, // 49: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	29, // 50: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	5,  // 51: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	4,  // 52: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
+	11, // 53: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	10, // 54: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	6,  // 55: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	56, // 56: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	42, // 57: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
+	43, // 58: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
+	44, // 59: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
+	14, // 60: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
+	28, // 61: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
+	29, // 62: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
+	11, // 63: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
+	10, // 64: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
+	13, // 65: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
+	7,  // 66: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
+	45, // 67: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
+	49, // 68: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
+	48, // 69: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
+	1,  // 70: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
+	43, // 71: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
+	13, // 72: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
+	8,  // 73: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
+	46, // 74: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
+	48, // 75: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
+	49, // 76: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
+	47, // 77: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
+	47, // 78: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
+	9,  // 79: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
+	11, // 80: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
+	11, // 81: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
+	49, // 82: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
+	11, // 83: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
+	57, // 84: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
+	52, // 85: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	19, // 86: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
+	51, // 87: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
+	58, // 88: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	89, // [89:89] is the sub-list for method output_type
+	89, // [89:89] is the sub-list for method input_type
+	89, // [89:89] is the sub-list for extension type_name
+	89, // [89:89] is the sub-list for extension extendee
+	0,  // [0:89] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -4822,7 +6065,7 @@ func file_writ_record_v1_record_proto_init() {
 	if File_writ_record_v1_record_proto != nil {
 		return
 	}
-	file_writ_record_v1_record_proto_msgTypes[5].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[6].OneofWrappers = []any{
 		(*Record_TermStart)(nil),
 		(*Record_Commit)(nil),
 		(*Record_Lane)(nil),
@@ -4833,7 +6076,7 @@ func file_writ_record_v1_record_proto_init() {
 		(*Record_Seal)(nil),
 		(*Record_Note)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[21].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[22].OneofWrappers = []any{
 		(*LaneUpdate_Confirm)(nil),
 		(*LaneUpdate_Attempt)(nil),
 		(*LaneUpdate_Park)(nil),
@@ -4841,14 +6084,14 @@ func file_writ_record_v1_record_proto_init() {
 		(*LaneUpdate_Skip)(nil),
 		(*LaneUpdate_Pause)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[30].OneofWrappers = []any{}
+	file_writ_record_v1_record_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
-			NumEnums:      7,
-			NumMessages:   41,
+			NumEnums:      10,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -180,7 +180,20 @@ type Answer struct {
 	// for events from before format 4.
 	IdempotencyKey string `protobuf:"bytes,11,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
 	// The request's deadline has passed, and no attempt has had an effect. taken is false.
-	Expired       bool `protobuf:"varint,12,opt,name=expired,proto3" json:"expired,omitempty"`
+	Expired bool `protobuf:"varint,12,opt,name=expired,proto3" json:"expired,omitempty"`
+	// The remaining fields are set only if an entity answers a request, which needs format 7.
+	// The message that body holds in the protobuf encoding.
+	ReplyType string `protobuf:"bytes,13,opt,name=reply_type,json=replyType,proto3" json:"reply_type,omitempty"`
+	// The rejection, if taken is false.
+	Code    uint32            `protobuf:"varint,14,opt,name=code,proto3" json:"code,omitempty"`
+	Reason  string            `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`
+	Message string            `protobuf:"bytes,16,opt,name=message,proto3" json:"message,omitempty"`
+	Details map[string]string `protobuf:"bytes,17,rep,name=details,proto3" json:"details,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The command has begun, and its outcome is not known. taken is false.
+	Unknown bool `protobuf:"varint,18,opt,name=unknown,proto3" json:"unknown,omitempty"`
+	// If not 0, the command was not executed, and is sent again after this many nanoseconds. No handler sees such
+	// an answer.
+	RetryAfter    int64 `protobuf:"varint,19,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -297,6 +310,55 @@ func (x *Answer) GetExpired() bool {
 		return x.Expired
 	}
 	return false
+}
+
+func (x *Answer) GetReplyType() string {
+	if x != nil {
+		return x.ReplyType
+	}
+	return ""
+}
+
+func (x *Answer) GetCode() uint32 {
+	if x != nil {
+		return x.Code
+	}
+	return 0
+}
+
+func (x *Answer) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Answer) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *Answer) GetDetails() map[string]string {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
+func (x *Answer) GetUnknown() bool {
+	if x != nil {
+		return x.Unknown
+	}
+	return false
+}
+
+func (x *Answer) GetRetryAfter() int64 {
+	if x != nil {
+		return x.RetryAfter
+	}
+	return 0
 }
 
 // Ledger is the state of an entity of a sink.
@@ -477,6 +539,9 @@ type Call struct {
 	Postponed bool `protobuf:"varint,24,opt,name=postponed,proto3" json:"postponed,omitempty"`
 	// The number of attempts up to the latest NotYet. They do not lengthen the backoff.
 	PostponedAttempts uint32 `protobuf:"varint,25,opt,name=postponed_attempts,json=postponedAttempts,proto3" json:"postponed_attempts,omitempty"`
+	// From format 7 on: a saga waits for the answer, and whether it also needs the reply.
+	Saga       bool `protobuf:"varint,26,opt,name=saga,proto3" json:"saga,omitempty"`
+	NeedsReply bool `protobuf:"varint,27,opt,name=needs_reply,json=needsReply,proto3" json:"needs_reply,omitempty"`
 	// From format 4 on, while the call is pending: the JSON body of its first attempt, which
 	// later attempts repeat even if the event's fields are renamed or removed.
 	Body          []byte `protobuf:"bytes,30,opt,name=body,proto3" json:"body,omitempty"`
@@ -689,6 +754,20 @@ func (x *Call) GetPostponedAttempts() uint32 {
 	return 0
 }
 
+func (x *Call) GetSaga() bool {
+	if x != nil {
+		return x.Saga
+	}
+	return false
+}
+
+func (x *Call) GetNeedsReply() bool {
+	if x != nil {
+		return x.NeedsReply
+	}
+	return false
+}
+
 func (x *Call) GetBody() []byte {
 	if x != nil {
 		return x.Body
@@ -708,7 +787,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb1\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xca\x05\n" +
 	"\x06Answer\x12\x19\n" +
 	"\bevent_id\x18\x01 \x01(\tR\aeventId\x12*\n" +
 	"\x05event\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x05event\x12\x14\n" +
@@ -722,8 +801,20 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\asettled\x18\n" +
 	" \x01(\bR\asettled\x12'\n" +
 	"\x0fidempotency_key\x18\v \x01(\tR\x0eidempotencyKey\x12\x18\n" +
-	"\aexpired\x18\f \x01(\bR\aexpired\x1a:\n" +
+	"\aexpired\x18\f \x01(\bR\aexpired\x12\x1d\n" +
+	"\n" +
+	"reply_type\x18\r \x01(\tR\treplyType\x12\x12\n" +
+	"\x04code\x18\x0e \x01(\rR\x04code\x12\x16\n" +
+	"\x06reason\x18\x0f \x01(\tR\x06reason\x12\x18\n" +
+	"\amessage\x18\x10 \x01(\tR\amessage\x12;\n" +
+	"\adetails\x18\x11 \x03(\v2!.writ.sink.v1.Answer.DetailsEntryR\adetails\x12\x18\n" +
+	"\aunknown\x18\x12 \x01(\bR\aunknown\x12\x1f\n" +
+	"\vretry_after\x18\x13 \x01(\x03R\n" +
+	"retryAfter\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +
+	"\fDetailsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8e\x01\n" +
 	"\x06Ledger\x12,\n" +
@@ -734,7 +825,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x05taken\x18\x01 \x01(\x04R\x05taken\x12\x1a\n" +
 	"\bdeclined\x18\x02 \x01(\x04R\bdeclined\x12\x1c\n" +
 	"\tdiscarded\x18\x03 \x01(\x04R\tdiscarded\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\xfb\x06\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\"\xb0\a\n" +
 	"\x04Call\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\x05state\x12\x1f\n" +
 	"\vsource_kind\x18\x02 \x01(\tR\n" +
@@ -764,6 +855,9 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x05reply\x18\x17 \x01(\fR\x05reply\x12\x1c\n" +
 	"\tpostponed\x18\x18 \x01(\bR\tpostponed\x12-\n" +
 	"\x12postponed_attempts\x18\x19 \x01(\rR\x11postponedAttempts\x12\x12\n" +
+	"\x04saga\x18\x1a \x01(\bR\x04saga\x12\x1f\n" +
+	"\vneeds_reply\x18\x1b \x01(\bR\n" +
+	"needsReply\x12\x12\n" +
 	"\x04body\x18\x1e \x01(\fR\x04body\"Z\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\b\n" +
@@ -786,7 +880,7 @@ func file_writ_sink_v1_sink_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_sink_v1_sink_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_writ_sink_v1_sink_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_writ_sink_v1_sink_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_writ_sink_v1_sink_proto_goTypes = []any{
 	(Call_State)(0),   // 0: writ.sink.v1.Call.State
 	(*Request)(nil),   // 1: writ.sink.v1.Request
@@ -796,21 +890,23 @@ var file_writ_sink_v1_sink_proto_goTypes = []any{
 	(*Call)(nil),      // 5: writ.sink.v1.Call
 	nil,               // 6: writ.sink.v1.Request.HeadersEntry
 	nil,               // 7: writ.sink.v1.Answer.HeadersEntry
-	(*anypb.Any)(nil), // 8: google.protobuf.Any
+	nil,               // 8: writ.sink.v1.Answer.DetailsEntry
+	(*anypb.Any)(nil), // 9: google.protobuf.Any
 }
 var file_writ_sink_v1_sink_proto_depIdxs = []int32{
 	6, // 0: writ.sink.v1.Request.headers:type_name -> writ.sink.v1.Request.HeadersEntry
-	8, // 1: writ.sink.v1.Answer.event:type_name -> google.protobuf.Any
+	9, // 1: writ.sink.v1.Answer.event:type_name -> google.protobuf.Any
 	7, // 2: writ.sink.v1.Answer.headers:type_name -> writ.sink.v1.Answer.HeadersEntry
-	5, // 3: writ.sink.v1.Ledger.pending:type_name -> writ.sink.v1.Call
-	5, // 4: writ.sink.v1.Ledger.ended:type_name -> writ.sink.v1.Call
-	4, // 5: writ.sink.v1.Ledger.counts:type_name -> writ.sink.v1.Counts
-	0, // 6: writ.sink.v1.Call.state:type_name -> writ.sink.v1.Call.State
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	8, // 3: writ.sink.v1.Answer.details:type_name -> writ.sink.v1.Answer.DetailsEntry
+	5, // 4: writ.sink.v1.Ledger.pending:type_name -> writ.sink.v1.Call
+	5, // 5: writ.sink.v1.Ledger.ended:type_name -> writ.sink.v1.Call
+	4, // 6: writ.sink.v1.Ledger.counts:type_name -> writ.sink.v1.Counts
+	0, // 7: writ.sink.v1.Call.state:type_name -> writ.sink.v1.Call.State
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_writ_sink_v1_sink_proto_init() }
@@ -824,7 +920,7 @@ func file_writ_sink_v1_sink_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_sink_v1_sink_proto_rawDesc), len(file_writ_sink_v1_sink_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

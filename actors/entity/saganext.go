@@ -1,0 +1,126 @@
+package entity
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"writ/internal/base/entityext"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Next is the result of a saga's step, and says what happens next. Make it with [Request.Then], [All], [Sleep],
+// [Wait] or [Saga.Finish].
+type Next struct{ next entityext.Next }
+
+// Otherwise names the step that runs if a request is refused, or if a wait times out. Without one, the saga is
+// undone. The step runs once all requests are answered, and those that took effect keep their undos.
+func (n *Next) Otherwise(step StepOf[*Rejection]) *Next {
+	n.next.Otherwise = step.stepName(nil)
+	return n
+}
+
+// Deadline replaces the saga's deadline with one that lies d from now.
+func (n *Next) Deadline(d time.Duration) *Next {
+	n.next.Deadline = max(d, time.Microsecond)
+	return n
+}
+
+// Label names the saga for [Step.Signal] and [Saga.Cancel], in an entity that runs several at once. Only the first
+// step can set it.
+func (n *Next) Label(label string) *Next {
+	n.next.Label = label
+	return n
+}
+
+// StepOf is a [Step] whose input is I, whatever the state of its kind.
+type StepOf[I any] interface{ stepName(*I) string }
+
+// UndoOf is an [Undo] for a request whose reply is R.
+type UndoOf[R proto.Message] interface{ undoName(*R) string }
+
+// AnyRequest is a [Request] with any reply.
+type AnyRequest interface{ untyped() *entityext.Request }
+
+// Request is a saga's request to an entity or a sink, whose reply is R. It is sent only if a step returns it. Unless
+// it is an undo, it needs exactly one of [Request.Undo], [Request.UndoWith], [Request.Harmless] and
+// [Request.Irreversible].
+type Request[R proto.Message] struct{ request entityext.Request }
+
+// Request returns a saga's request for the command, to the entity with the given id.
+func (d Command[S, C, R]) Request(id string, command C) Request[R] {
+	return Request[R]{entityext.Request{Kind: d.Kind(), ID: id, Message: command}}
+}
+
+// Request returns a saga's request to the sink. The id is as in [Sink.Emit].
+func (d Sink[S, Q, A]) Request(id string, request Q) Request[A] {
+	return Request[A]{entityext.Request{Kind: d.name, ID: id, Message: request}}
+}
+
+func (r Request[R]) untyped() *entityext.Request { return &r.request }
+
+// Undo names the request that Writ sends if this one has taken effect and the saga is undone.
+func (r Request[R]) Undo(undo AnyRequest) Request[R] {
+	r.request.Undo = undo.untyped()
+	return r
+}
+
+// UndoWith is like Undo, for an undo that depends on the reply.
+func (r Request[R]) UndoWith(undo UndoOf[R]) Request[R] {
+	r.request.UndoStep = undo.undoName(nil)
+	return r
+}
+
+// Harmless declares that the request needs no undo.
+func (r Request[R]) Harmless() Request[R] {
+	r.request.Harmless = true
+	return r
+}
+
+// Irreversible declares that the request cannot be undone. It must be the only request of its step. Once it has taken
+// effect, the saga only goes forward, even if its deadline has passed or it was cancelled.
+func (r Request[R]) Irreversible() Request[R] {
+	r.request.Irreversible = true
+	return r
+}
+
+// Key names the idempotency key, as [Context.EmitWithKey] does. By default, Writ derives one that survives a restore.
+func (r Request[R]) Key(key string) Request[R] {
+	r.request.Key = key
+	return r
+}
+
+// Timeout refuses the request with [RequestExpired] if it has certainly had no effect after d. An undo cannot have one.
+func (r Request[R]) Timeout(d time.Duration) Request[R] {
+	r.request.Timeout = max(d, time.Microsecond)
+	return r
+}
+
+// Any hides the type of the reply, so that [All] can combine different requests.
+func (r Request[R]) Any() Request[proto.Message] { return Request[proto.Message](r) }
+
+// Then sends the request, and passes its reply to a step.
+func (r Request[R]) Then(step StepOf[R]) *Next {
+	return &Next{entityext.Next{Requests: []entityext.Request{r.request}, Then: step.stepName(nil)}}
+}
+
+// All sends several requests at once, and passes their replies to a step, in the same order. See [NewJoin].
+func All[R proto.Message](requests []Request[R], then StepOf[[]R]) *Next {
+	n := &Next{entityext.Next{Then: then.stepName(nil)}}
+	for _, r := range requests {
+		n.next.Requests = append(n.next.Requests, r.request)
+	}
+	return n
+}
+
+// Sleep runs a step after d.
+func Sleep(d time.Duration, then StepOf[*emptypb.Empty]) *Next {
+	return &Next{entityext.Next{Action: recordv1.SagaStep_SLEEP, Duration: d, Then: then.stepName(nil)}}
+}
+
+// Wait runs a step when a handler calls its [Step.Signal], or at once if one already has. After the timeout, the wait
+// is refused with [WaitTimeout]. With a timeout of 0, only the saga's deadline applies.
+func Wait[S, M proto.Message](timeout time.Duration, then Step[S, M]) *Next {
+	return &Next{entityext.Next{Action: recordv1.SagaStep_WAIT, Duration: timeout, Then: then.name}}
+}

@@ -1,0 +1,54 @@
+package worker
+
+import (
+	"errors"
+
+	"writ/internal/base/entityext"
+	"writ/internal/base/workerproto"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+func (r *taskRun) sagaInput(s *workerproto.Step) *entityext.StepInput {
+	in := &entityext.StepInput{Step: s.Saga.Step, Command: r.bytes(s.Message.Data)}
+	for _, m := range s.Saga.Inputs {
+		in.Messages = append(in.Messages, &recordv1.Payload{Type: m.Type, Data: r.bytes(m.Data)})
+	}
+	if no := s.Saga.Refusal; no != nil {
+		in.Refusal = &recordv1.Refusal{Code: no.Code, Reason: no.Reason, Message: no.Message, Details: no.Details}
+	}
+	return in
+}
+
+// addSaga adds to a result what its handler has asked of sagas. The run may be nil.
+func (e *encoder) addSaga(result *workerproto.Result, run *entityext.SagaRun) {
+	if run == nil {
+		return
+	}
+	result.Undo = e.request(run.Undo)
+	for _, s := range run.Signals {
+		result.Signals = append(result.Signals, workerproto.Signal{Saga: s.Saga, Label: s.Label, Step: s.Step, Message: e.message(s.Message)})
+	}
+	if n := run.Next; n != nil {
+		result.Next = &workerproto.Next{
+			Action: workerproto.Actions()[n.Action], Duration: n.Duration.Microseconds(), Then: n.Then, Otherwise: n.Otherwise,
+			Reply: e.span(n.Reply), Deadline: n.Deadline.Microseconds(), Label: n.Label,
+		}
+		for _, r := range n.Requests {
+			result.Next.Requests = append(result.Next.Requests, *e.request(&r))
+		}
+	}
+}
+
+func (e *encoder) request(r *entityext.Request) *workerproto.Request {
+	if r == nil {
+		return nil
+	}
+	if r.Message == nil || !r.Message.ProtoReflect().IsValid() {
+		e.err = errors.New("it requested a nil message")
+		return &workerproto.Request{}
+	}
+	return &workerproto.Request{
+		To: workerproto.Address{Kind: r.Kind, ID: r.ID}, Message: *e.message(r.Message), Key: r.Key, Timeout: r.Timeout.Microseconds(),
+		Undo: e.request(r.Undo), UndoStep: r.UndoStep, Harmless: r.Harmless, Irreversible: r.Irreversible,
+	}
+}

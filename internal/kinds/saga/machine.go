@@ -1,0 +1,407 @@
+// Package saga holds the rules of sagas as a state machine without clock, store or handlers. An entity's activation
+// feeds it answers and the results of handlers, and commits the changed saga together with the calls that it has sent.
+//
+// A saga is stored in a timer of its entity, which is due when the saga has something to do.
+package saga
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"writ/actors/entity"
+	appv1 "writ/proto/writ/app/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Never is the due time of a saga that waits only for answers, signals or an operator.
+const Never = math.MaxInt64
+
+// Machine changes one saga at one moment. After any other method, call [Machine.Advance].
+type Machine struct {
+	*recordv1.Saga
+	// Now is in Unix nanoseconds. While TimeHeld is set, it ends no sleep, wait or deadline.
+	Now      int64
+	TimeHeld bool
+	// Held is the result of [IsHeld]. A held saga records answers and signals, and does nothing else.
+	Held bool
+	// Undone names the handler that runs when everything is undone, or is empty.
+	Undone string
+	// Sent lists the calls that must be committed to the outbox together with the saga.
+	Sent []Place
+}
+
+// Place locates a call in a saga.
+type Place struct {
+	Step, Position int
+	Undo           bool
+	Call           *recordv1.SagaCall
+}
+
+// Task is a handler that must run before the saga can go on. Report its result with [Machine.Stepped],
+// [Machine.PlannedUndo], [Machine.End], [Machine.Rejected], [Machine.Postpone] or [Machine.Failed].
+type Task struct {
+	Step string
+	// Role is STEP for a join too.
+	Role     appv1.Step_Role
+	Messages []*recordv1.Payload
+	Refusal  *recordv1.Refusal
+	// From is the call whose answer the handler gets, or nil if there is not exactly one.
+	From *recordv1.SagaCall
+}
+
+// IsOpen reports whether a saga has not ended.
+func IsOpen(s *recordv1.Saga) bool { return s != nil && s.GetState() <= recordv1.Saga_UNDOING }
+
+// Refuse returns a refusal of Writ's own.
+func Refuse(reason, message string) *recordv1.Refusal {
+	return &recordv1.Refusal{Code: uint32(entity.FailedPrecondition), Reason: reason, Message: message}
+}
+
+func lastStep(s *recordv1.Saga) *recordv1.SagaStep { return s.GetSteps()[len(s.GetSteps())-1] }
+
+func (m *Machine) reached(at int64) bool { return at != 0 && at <= m.Now && !m.TimeHeld }
+
+// later adds a duration to a time without overflow. It returns 0, which means "none", if either is 0.
+func later(at, by int64) int64 {
+	if at == 0 || by == 0 {
+		return 0
+	}
+	return at + min(by, Never-at)
+}
+
+// Advance makes all transitions that need no handler. It returns the handler that can run now, or nil, and when
+// Advance must be called again.
+func (m *Machine) Advance() (task *Task, due int64) {
+	if m.Held {
+		return nil, Never
+	}
+	if m.State == recordv1.Saga_RUNNING {
+		task = m.forward()
+	}
+	if m.State == recordv1.Saga_UNDOING {
+		task = m.backward()
+	}
+	switch {
+	case task == nil:
+		return nil, m.due()
+	case m.NotBefore > m.Now:
+		return nil, min(m.NotBefore, m.due())
+	}
+	return task, m.Now
+}
+
+func (m *Machine) due() int64 {
+	due := int64(Never)
+	for _, p := range Pending(m.Saga) {
+		if p.Call.GetState() == recordv1.SagaCall_POSTPONED {
+			due = min(due, p.Call.GetRetryAt())
+		}
+	}
+	if m.Failure != nil || m.State != recordv1.Saga_RUNNING {
+		return due
+	}
+	if step := lastStep(m.Saga); step.GetSignal() == nil && step.GetRefusal() == nil && !m.reached(step.GetUntil()) {
+		due = min(due, cmp.Or(step.GetUntil(), Never))
+	}
+	return min(due, cmp.Or(m.Deadline, Never))
+}
+
+func (m *Machine) forward() *Task {
+	step := lastStep(m.Saga)
+	m.checkTime(step)
+	refusal, from := refusalOf(step)
+	if refusal != nil && step.GetOtherwise() == "" {
+		m.stop(refusal)
+	}
+	definite := true
+	for i, r := range step.GetRequests() {
+		call := r.GetCall()
+		if m.Failure != nil && isUnsent(call) {
+			call.State = recordv1.SagaCall_WITHDRAWN
+		}
+		m.sendIfDue(Place{len(m.Steps) - 1, i, false, call})
+		definite = definite && isDefinite(call)
+	}
+	switch {
+	case !definite:
+		return nil
+	case m.Failure != nil:
+		m.State, m.FailingSince, m.NotBefore = recordv1.Saga_UNDOING, 0, 0
+		return nil
+	case refusal == nil:
+		return m.following(step)
+	case step.GetOtherwise() == "": // the saga is irreversible, so it needs an operator
+		return nil
+	}
+	return &Task{Step: step.GetOtherwise(), Role: appv1.Step_RECOVERY, Refusal: refusal, From: from}
+}
+
+// checkTime applies the saga's deadline, and ends the step's wait.
+func (m *Machine) checkTime(step *recordv1.SagaStep) {
+	over := m.reached(m.Deadline) && m.FailingSince == 0
+	for _, r := range step.GetRequests() {
+		switch call := r.GetCall(); {
+		case !call.GetExpired():
+		case call.GetDeadline() == m.Deadline: // the destination's clock has reached it first
+			over = true
+		case call.GetTimeout() == 0: // the saga's deadline has moved since
+			plan(call)
+		}
+	}
+	if over {
+		m.stop(Refuse(entity.SagaDeadline, "the saga has not finished by its deadline"))
+	}
+	if m.Failure != nil || !Awaits(m.Saga, step.GetThen()) {
+		return
+	}
+	if i := slices.IndexFunc(m.Signals, func(s *recordv1.SagaSignal) bool { return s.GetStep() == step.GetThen() }); i >= 0 {
+		step.Signal = m.Signals[i]
+		m.Signals = slices.Delete(m.Signals, i, i+1)
+	} else if m.reached(step.GetUntil()) {
+		step.Refusal = Refuse(entity.WaitTimeout, "step "+step.GetThen()+" has not got its signal in time")
+	}
+}
+
+// Awaits reports whether a saga waits for a signal to the given step.
+func Awaits(s *recordv1.Saga, name string) bool {
+	step := lastStep(s)
+	return step.GetAction() == recordv1.SagaStep_WAIT && step.GetThen() == name && step.GetSignal() == nil && step.GetRefusal() == nil
+}
+
+// stop makes the saga start nothing new, unless it can only go forward. The first reason counts.
+func (m *Machine) stop(why *recordv1.Refusal) {
+	if !m.Irreversible && m.Failure == nil {
+		m.Failure = why
+	}
+}
+
+// refusalOf returns a step's own refusal, or else that of its first refused call.
+func refusalOf(step *recordv1.SagaStep) (*recordv1.Refusal, *recordv1.SagaCall) {
+	for _, r := range step.GetRequests() {
+		if r.GetCall().GetState() == recordv1.SagaCall_REFUSED {
+			return r.GetCall().GetRefusal(), r.GetCall()
+		}
+	}
+	return step.GetRefusal(), nil
+}
+
+// following returns the task that follows a step that nothing has refused, or nil while the step sleeps or waits.
+func (m *Machine) following(step *recordv1.SagaStep) *Task {
+	task := &Task{Step: step.GetThen()}
+	switch {
+	case step.GetSignal() != nil:
+		task.Messages = []*recordv1.Payload{step.GetSignal().GetMessage()}
+	case step.GetAction() == recordv1.SagaStep_SLEEP && m.reached(step.GetUntil()):
+		task.Messages = []*recordv1.Payload{nil}
+	case step.GetAction() != recordv1.SagaStep_REQUEST:
+		return nil
+	}
+	for _, r := range step.GetRequests() {
+		task.Messages = append(task.Messages, r.GetCall().GetReply())
+	}
+	if len(step.GetRequests()) == 1 {
+		task.From = step.GetRequests()[0].GetCall()
+	}
+	return task
+}
+
+func (m *Machine) backward() *Task {
+	switch r, at := nextUndo(m.Saga); {
+	case r == nil && m.Undone != "":
+		return &Task{Step: m.Undone, Role: appv1.Step_UNDONE, Refusal: m.Failure}
+	case r == nil:
+		m.End()
+	case r.GetUndo() == nil:
+		return &Task{Step: r.GetUndoStep(), Role: appv1.Step_UNDO, Messages: []*recordv1.Payload{r.GetCall().GetReply()}, From: r.GetCall()}
+	default:
+		m.sendIfDue(at)
+	}
+	return nil
+}
+
+// nextUndo returns the newest request that has taken effect and is not undone yet, or nil.
+func nextUndo(s *recordv1.Saga) (*recordv1.SagaRequest, Place) {
+	for i, step := range slices.Backward(s.GetSteps()) {
+		for j, r := range slices.Backward(step.GetRequests()) {
+			if r.GetCall().GetState() == recordv1.SagaCall_DONE && hasUndoLeft(r) {
+				return r, Place{i, j, true, r.GetUndo()}
+			}
+		}
+	}
+	return nil, Place{}
+}
+
+func hasUndoLeft(r *recordv1.SagaRequest) bool {
+	if r.GetUndo() == nil {
+		return r.GetUndoStep() != ""
+	}
+	return !isDefinite(r.GetUndo()) || r.GetUndo().GetState() == recordv1.SagaCall_REFUSED
+}
+
+// Pending returns the calls that an open saga is at: those of its latest step, or its current undo.
+func Pending(s *recordv1.Saga) (calls []Place) {
+	if s.GetState() == recordv1.Saga_RUNNING {
+		for i, r := range lastStep(s).GetRequests() {
+			calls = append(calls, Place{len(s.GetSteps()) - 1, i, false, r.GetCall()})
+		}
+	} else if _, at := nextUndo(s); IsOpen(s) && at.Call != nil {
+		calls = append(calls, at)
+	}
+	return calls
+}
+
+func isUnsent(c *recordv1.SagaCall) bool {
+	return c.GetState() == recordv1.SagaCall_PLANNED || c.GetState() == recordv1.SagaCall_POSTPONED
+}
+
+func needsVerdict(c *recordv1.SagaCall) bool {
+	return c.GetState() == recordv1.SagaCall_UNKNOWN || c.GetState() == recordv1.SagaCall_UNREADABLE
+}
+
+func isDefinite(c *recordv1.SagaCall) bool {
+	return !isUnsent(c) && !needsVerdict(c) && c.GetState() != recordv1.SagaCall_OPEN
+}
+
+// plan prepares a call that has had no effect to be sent again.
+func plan(c *recordv1.SagaCall) {
+	c.State, c.Refusal, c.Expired, c.Settled, c.AnsweredAt, c.Postponed = recordv1.SagaCall_PLANNED, nil, false, false, 0, 0
+}
+
+func (m *Machine) sendIfDue(at Place) {
+	call := at.Call
+	if !isUnsent(call) || call.GetRetryAt() > m.Now {
+		return
+	}
+	if call.GetState() == recordv1.SagaCall_PLANNED {
+		call.SentAt = m.Now
+		if own := later(m.Now, call.GetTimeout()); !at.Undo {
+			call.Deadline = min(cmp.Or(own, m.Deadline), cmp.Or(m.Deadline, own))
+		}
+	}
+	m.Calls++
+	call.State, call.Number, call.RetryAt = recordv1.SagaCall_OPEN, m.Calls, 0
+	m.Sent = append(m.Sent, at)
+}
+
+// Answer is the outcome of a call.
+type Answer struct {
+	// State is DONE, REFUSED, POSTPONED, UNKNOWN or UNREADABLE.
+	State            recordv1.SagaCall_State
+	Reply            *recordv1.Payload
+	Refusal          *recordv1.Refusal
+	Pause            time.Duration
+	Expired, Settled bool
+}
+
+// Answered records the answer to the call with the given number. It reports whether that call was open.
+func (m *Machine) Answered(number uint32, a Answer) bool {
+	for _, at := range Pending(m.Saga) {
+		if at.Call.GetNumber() == number && at.Call.GetState() == recordv1.SagaCall_OPEN {
+			m.record(at, a)
+			return true
+		}
+	}
+	return false
+}
+
+func (m *Machine) record(at Place, a Answer) {
+	call := at.Call
+	call.State, call.Reply, call.Refusal, call.Expired, call.Settled, call.AnsweredAt = a.State, a.Reply, a.Refusal, a.Expired, a.Settled, m.Now
+	if a.State == recordv1.SagaCall_POSTPONED {
+		call.RetryAt = RetryAt(m.Now, a.Pause, call.GetPostponed(), call.GetDeadline())
+		call.Postponed++
+	}
+	happened := a.State == recordv1.SagaCall_DONE || a.State == recordv1.SagaCall_UNREADABLE
+	if happened && m.Steps[at.Step].GetRequests()[at.Position].GetIrreversible() {
+		m.Irreversible, m.Failure, m.Deadline, m.TimeLimit = true, nil, 0, 0
+	}
+}
+
+// RetryAt returns when to repeat a request that its destination has postponed for a pause, and n times before. Each
+// repetition costs commits, so the pause grows.
+func RetryAt(now int64, pause time.Duration, n uint32, deadline int64) int64 {
+	at := later(now, int64(max(pause, min(10*time.Millisecond<<min(n, 12), 30*time.Second))))
+	if deadline > now {
+		return min(at, deadline)
+	}
+	return at
+}
+
+// ran notes that a handler has returned. The time for which it had failed is added to the deadline, because a bug
+// must not undo the saga.
+func (m *Machine) ran() {
+	if m.FailingSince != 0 && m.Now > m.FailingSince {
+		m.Deadline = later(m.Deadline, m.Now-m.FailingSince)
+	}
+	m.FailingSince, m.NotBefore = 0, 0
+}
+
+// Stepped appends the result of a step. A time limit other than 0 replaces the saga's deadline.
+func (m *Machine) Stepped(step *recordv1.SagaStep, timeLimit time.Duration) {
+	m.ran()
+	step.At = m.Now
+	step.Until = later(m.Now, step.GetDuration())
+	m.Steps = append(m.Steps, step)
+	if timeLimit > 0 && !m.Irreversible {
+		m.TimeLimit, m.Deadline = int64(timeLimit), later(m.Now, int64(timeLimit))
+	}
+	if step.GetAction() == recordv1.SagaStep_FINISH {
+		m.State = recordv1.Saga_COMPLETED
+	}
+}
+
+// PlannedUndo records the request that an undo's handler has returned, which is nil if there is nothing to undo.
+func (m *Machine) PlannedUndo(call *recordv1.SagaCall) {
+	m.ran()
+	r, _ := nextUndo(m.Saga)
+	r.Undo = cmp.Or(call, &recordv1.SagaCall{State: recordv1.SagaCall_WITHDRAWN, AnsweredAt: m.Now})
+}
+
+// Rejected records the rejection of a step or of an undo's handler.
+func (m *Machine) Rejected(task *Task, why *recordv1.Refusal) {
+	if task.Role == appv1.Step_UNDO {
+		m.PlannedUndo(&recordv1.SagaCall{State: recordv1.SagaCall_REFUSED, Refusal: why, AnsweredAt: m.Now})
+		return
+	}
+	m.Stepped(&recordv1.SagaStep{Name: task.Step, Action: recordv1.SagaStep_REJECT, Refusal: why}, 0)
+}
+
+// Postpone records that the handler has answered NotYet.
+func (m *Machine) Postpone(pause time.Duration) {
+	m.ran()
+	m.NotBefore = later(m.Now, int64(pause))
+}
+
+// Failed records that the handler has panicked, or has produced an invalid result.
+func (m *Machine) Failed() { m.FailingSince, m.NotBefore = cmp.Or(m.FailingSince, m.Now), 0 }
+
+// End ends a saga that has no undo left.
+func (m *Machine) End() {
+	m.ran()
+	m.State = recordv1.Saga_UNDONE
+	for _, step := range m.Steps {
+		for _, r := range step.GetRequests() {
+			if r.GetUndo().GetState() == recordv1.SagaCall_SKIPPED {
+				m.State = recordv1.Saga_ABANDONED
+			}
+		}
+	}
+}
+
+// Signal keeps a message until the saga waits for the given step.
+func (m *Machine) Signal(step string, message *recordv1.Payload) {
+	m.Signals = append(m.Signals, &recordv1.SagaSignal{Step: step, Message: message, At: m.Now})
+}
+
+// Cancel undoes the saga, unless it is or becomes irreversible. The argument says who has cancelled it.
+func (m *Machine) Cancel(by string) {
+	m.stop(Refuse(entity.SagaCancelled, by+" has cancelled the saga"))
+}
+
+// ClockJumped moves the saga's times by the positive duration that the clock has skipped.
+func (m *Machine) ClockJumped(by time.Duration) {
+	step := lastStep(m.Saga)
+	m.Deadline, m.FailingSince, step.Until = later(m.Deadline, int64(by)), later(m.FailingSince, int64(by)), later(step.GetUntil(), int64(by))
+}

@@ -1,0 +1,203 @@
+package saga
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	// OpenPrefix and EndedPrefix, followed by a saga's id, name its timer. They differ so that an entity finds its
+	// open sagas without reading the timelines of the ended ones.
+	OpenPrefix  = "writ.saga/"
+	EndedPrefix = "writ.ended/"
+	// IDLength is the length of a saga's id.
+	IDLength = 20
+)
+
+// IsTimer reports whether a timer's name is reserved for a saga.
+func IsTimer(name string) bool {
+	prefix := name[:max(0, len(name)-IDLength)]
+	return prefix == OpenPrefix || prefix == EndedPrefix
+}
+
+// These are the states in which operators see a saga.
+const (
+	Running   = "running"
+	Waiting   = "waiting"
+	Undoing   = "undoing"
+	Stuck     = "stuck"
+	Held      = "held"
+	Completed = "completed"
+	Undone    = "undone"
+	Abandoned = "abandoned"
+)
+
+// These are the reasons why a saga is stuck.
+const (
+	// StepFailed means that a handler has failed so often that it is parked.
+	StepFailed = "step_failed"
+	// UndoRejected means that an undo was refused.
+	UndoRejected = "undo_rejected"
+	// RefusedLate means that something was refused after an irreversible request.
+	RefusedLate = "refused_after_irreversible"
+	// UnknownOutcome means that a call may have taken effect.
+	UnknownOutcome = "unknown_outcome"
+	// UnreadableReply means that a call has taken effect, and that its reply is needed and cannot be read.
+	UnreadableReply = "unreadable_reply"
+	// LaneParked means that a call waits in a parked lane.
+	LaneParked = "lane_parked"
+)
+
+// IsHeld reports whether a saga must wait for an operator, because the cluster before the latest restore may have
+// continued it. The restore is nil if there was none. Any entity can pass work on to a sink, so in a cluster with
+// sinks every saga can reach one.
+func IsHeld(s *recordv1.Saga, latest *nodev1.Restore) bool {
+	byForce := latest.GetCutAt() == 0
+	return IsOpen(s) && max(s.GetEpoch(), s.GetReleasedEpoch()) < latest.GetEpoch() && (s.GetReachesSink() || len(latest.GetSinks()) > 0 || byForce)
+}
+
+// Status is a saga's position as operators see it. Its fields are those of nodev1.SagaInfo.
+type Status struct{ State, Step, Problem, WaitsFor, Reason string }
+
+// StatusOf returns the status of the saga in a timer. The function "lane" returns the lane from the saga's entity to a
+// destination, or nil.
+func StatusOf(timer *recordv1.Timer, latest *nodev1.Restore, lane func(kind, id string) *recordv1.Lane) Status {
+	s := timer.GetSaga()
+	step := lastStep(s)
+	status := Status{State: strings.ToLower(s.GetState().String()), Step: step.GetName()}
+	if !IsOpen(s) {
+		return status
+	}
+	status.Reason, status.WaitsFor = timer.GetReason(), "handler "+nextHandler(s)
+	switch r, at := nextUndo(s); {
+	case s.GetState() == recordv1.Saga_UNDOING:
+		if r != nil {
+			status.Step = s.GetSteps()[at.Step].GetName()
+		}
+	case isRefusedForGood(s):
+		status.Problem = RefusedLate
+	case Awaits(s, step.GetThen()):
+		status.State, status.Step, status.WaitsFor = Waiting, step.GetThen(), "a signal to step "+step.GetThen()
+	case step.GetAction() == recordv1.SagaStep_SLEEP && s.GetFailingSince() == 0:
+		status.State, status.Step, status.WaitsFor = Waiting, step.GetThen(), "the end of a sleep"
+	}
+	status.addCalls(s, lane)
+	if timer.GetNext() == 0 {
+		status.Problem, status.Step = StepFailed, nextHandler(s)
+	}
+	if IsHeld(s, latest) {
+		status.State, status.WaitsFor = Held, "an operator"
+	} else if status.Problem != "" {
+		status.State, status.WaitsFor = Stuck, "an operator"
+	}
+	return status
+}
+
+func (status *Status) addCalls(s *recordv1.Saga, lane func(kind, id string) *recordv1.Lane) {
+	for _, at := range slices.Backward(Pending(s)) {
+		switch call := at.Call; {
+		case call.GetState() == recordv1.SagaCall_UNKNOWN:
+			status.Problem = UnknownOutcome
+		case call.GetState() == recordv1.SagaCall_UNREADABLE:
+			status.Problem = UnreadableReply
+		case at.Undo && blocks(s, at):
+			status.Problem = UndoRejected
+		case !isDefinite(call):
+			status.WaitsFor = "the answer of " + call.GetKind() + " to " + call.GetMessage().GetType()
+			if l := lane(call.GetKind(), call.GetId()); l.GetParkCode() == recordv1.Park_UNKNOWN_EFFECT {
+				status.Problem, status.Reason = UnknownOutcome, l.GetReason()
+			} else if l.GetStatus() == recordv1.Lane_PARKED {
+				status.Problem, status.Reason = LaneParked, l.GetReason()
+			}
+		}
+	}
+}
+
+func nextHandler(s *recordv1.Saga) string {
+	if s.GetState() == recordv1.Saga_UNDOING {
+		r, _ := nextUndo(s)
+		return cmp.Or(r.GetUndoStep(), Undone)
+	}
+	if refusal, _ := refusalOf(lastStep(s)); refusal != nil {
+		return lastStep(s).GetOtherwise()
+	}
+	return lastStep(s).GetThen()
+}
+
+// Needs returns what a deploy must keep for a saga: the original names of the handlers that it refers to and may still
+// run, and the requests that it may still send or get an answer to, as "kind or sink/message". Both are sorted.
+func Needs(s *recordv1.Saga) (steps, requests []string) {
+	if !IsOpen(s) {
+		return nil, nil
+	}
+	request := func(c *recordv1.SagaCall) { requests = append(requests, c.GetKind()+"/"+c.GetMessage().GetType()) }
+	if step := lastStep(s); s.GetState() == recordv1.Saga_RUNNING {
+		steps = append(steps, step.GetThen(), step.GetOtherwise())
+		if step.GetAction() == recordv1.SagaStep_REJECT {
+			steps = append(steps, step.GetName())
+		}
+		for _, signal := range s.GetSignals() {
+			steps = append(steps, signal.GetStep())
+		}
+		for _, at := range Pending(s) {
+			if !isDefinite(at.Call) || blocks(s, at) {
+				request(at.Call)
+			}
+		}
+	}
+	for _, step := range s.GetSteps() {
+		for _, r := range step.GetRequests() {
+			switch {
+			case s.GetIrreversible() || !hasUndoLeft(r) || isDefinite(r.GetCall()) && r.GetCall().GetState() != recordv1.SagaCall_DONE:
+			case r.GetUndo().GetKind() == "":
+				steps = append(steps, r.GetUndoStep())
+			default:
+				request(r.GetUndo())
+			}
+		}
+	}
+	steps = slices.DeleteFunc(steps, func(name string) bool { return name == "" })
+	slices.Sort(steps)
+	slices.Sort(requests)
+	return slices.Compact(steps), slices.Compact(requests)
+}
+
+// keptReply is the size of the largest reply or signal that the timeline of an ended saga keeps.
+const keptReply = 256
+
+// Compact reduces an ended saga to its timeline. An abandoned one keeps its messages, from which an operator can
+// finish its work.
+func Compact(s *recordv1.Saga) {
+	s.Cause, s.CausedAt, s.Hops, s.Salvaged, s.Awaited, s.RequestedBy = nil, 0, 0, 0, nil, nil
+	if s.GetState() != recordv1.Saga_ABANDONED {
+		dropData(s, keptReply)
+	}
+}
+
+// DropData removes the contents of all messages from a saga, which may be nil.
+func DropData(s *recordv1.Saga) { dropData(s, 0) }
+
+func dropData(s *recordv1.Saga, keep int) {
+	drop := func(p *recordv1.Payload, keep int) {
+		if len(p.GetData()) > keep {
+			p.Data, p.Schema = nil, 0
+		}
+	}
+	drop(s.GetRequestedBy().GetEvent(), 0)
+	for _, signal := range s.GetSignals() {
+		drop(signal.GetMessage(), keep)
+	}
+	for _, step := range s.GetSteps() {
+		drop(step.GetSignal().GetMessage(), keep)
+		for _, r := range step.GetRequests() {
+			for _, call := range []*recordv1.SagaCall{r.GetCall(), r.GetUndo()} {
+				drop(call.GetMessage(), 0)
+				drop(call.GetReply(), keep)
+			}
+		}
+	}
+}
