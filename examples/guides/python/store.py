@@ -1,0 +1,7 @@
+"""The app to which the other modules add their kinds."""
+
+# [START app]
+import writ
+
+app = writ.App("store.v1", strict=True)
+# [END app]
