@@ -116,7 +116,7 @@ linters:
             - "**/examples/**"
           allow: [
             writ/actors/account$, writ/actors/client$, writ/actors/entity$, writ/actors/entitytest$, writ/cmd/node/cli$,
-            writ/cmd/node/node$, writ/cmd/node/nodetest$, writ/connectors$, writ/examples/, writ/proto/,
+            writ/actors/worker$, writ/cmd/node/node$, writ/cmd/node/nodetest$, writ/connectors$, writ/examples/, writ/proto/,
           ]
           deny: *other-layers
         black-box-tests: # These see a node only from outside its process.
@@ -233,7 +233,7 @@ linters:
       # The test kit sleeps in virtual time.
       - {path: '^actors/entitytest/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.
-      - {path: '^(examples/(shop|billing|trip)|test/conformance)/', linters: [gochecknoglobals]}
+      - {path: '^(examples/(shop|billing|guides|trip)|test/conformance)/', linters: [gochecknoglobals]}
       # internal/base/entityext reaches these embedded fields through a generic function.
       - {path: '^actors/entity/', linters: [unused], text: '(kind|handler|registry|context)Part is unused'}
       # Examples print: their output is what is compared.

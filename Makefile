@@ -98,12 +98,12 @@ generate: tools-generate ## Generate Go code from proto/
 	bin/buf lint
 	bin/buf generate
 	go run ./cmd/protogen internal/tools/scaffold/_project/proto
-	go generate ./examples/billing
+	go generate ./examples/billing ./examples/guides
 
-# The same tests fail in "make test" if a page is stale.
+# The same tests fail in "make test" or "make pages" if a page is stale.
 .PHONY: reference
-reference: ## Generate the manual's pages of subcommands, environment variables and metrics
-	WRIT_REFERENCE=write go test -vet=off -count=1 -run '^TestReference$$' ./cmd/node/cli ./cmd/node/node
+reference: ## Generate the manual's pages of subcommands, environment variables, metrics and libraries
+	WRIT_REFERENCE=write go test -vet=off -count=1 -run '^TestReference$$' ./cmd/node/cli ./cmd/node/node ./test/pages
 
 .PHONY: snippets
 snippets: ## Copy the code of the manual's snippets from their sources

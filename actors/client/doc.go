@@ -3,9 +3,9 @@
 //	c, err := client.New(client.Config{Addresses: []string{"n1:7400", "n2:7400", "n3:7400"}})
 //	defer c.Close()
 //	key := client.NewKey() // one per intent: keep it, and send it again in every retry
-//	out, err := c.Submit(ctx, "account", "alice", key, &accountv1.Deposit{…}, client.SubmitOptions{})
+//	balance, out, err := client.Call(ctx, c, account.Deposit, "alice", key, &accountv1.Deposit{…})
 //
-// Submit repeats a call with the same key, over all addresses, until it has an
+// [Call] repeats a command with the same key, over all addresses, until it has an
 // outcome, until repeating cannot help, or until its context ends. There are
 // three kinds of result:
 //
@@ -18,8 +18,8 @@
 // A deferred reply that ends without a result is also a RejectedError, but its command may have taken effect.
 // [IsUnknown] reports true for every error whose command may have taken effect, so check it first.
 //
-// [Call], [Ask] and [Get] are Submit and Read with types that the compiler
-// checks.
+// [Get] reads a state, and [Ask] runs a query. [Client.Submit] and [Client.Read] are for programs that lack
+// the kind's declarations.
 //
 // A process that may crash between attempts should store the key and the time
 // of its first attempt (SubmitOptions.IssuedAt) durably before it calls.

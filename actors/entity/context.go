@@ -13,7 +13,17 @@ import (
 
 // Context gives a handler information about the current call and lets it emit
 // events, set timers and reject. It is valid until the handler returns and must
-// not be shared.
+// not be shared. A handler uses these methods:
+//
+//   - About the entity: [Context.ID], [Context.Tenant], [Context.Self] and [Context.Exists].
+//   - About the message: [Context.Time], [Context.Caller], [Context.Source] and [Context.Due].
+//   - To refuse it: [Context.Reject], [Context.RejectWith], [Context.Invalid], [Context.NotYet] and [Context.Ignore].
+//   - To emit an event that has no declaration: [Context.Emit], [Context.EmitWithKey] and [Context.EmitWith].
+//   - To act later: [Context.SetTimer], [Context.MoveTimer], [Context.CancelTimer] and [Context.ReplyLater].
+//   - To remove the entity: [Context.Delete].
+//   - For diagnostics: [Context.Log] and [Context.Traceparent].
+//
+// The methods that are marked as deprecated, such as Abort, Try and Timers, are only for Writ's runtime.
 type Context struct {
 	self    Ref
 	source  Ref

@@ -1,17 +1,21 @@
 // Package entity is the API for writing entity kinds: states, commands, events, handlers and errors. It
 // imports nothing of the runtime, so every other package may import it.
 //
-// A kind is defined from its state message with [NewKind] and the functions
-// [Handle] (commands), [On] (events) and [Read] (queries):
+// Declare a kind with a [Name], and its messages with [NewCommand], [NewEvent] and [NewQuery]. The compiler
+// then checks the types in both handlers and callers:
+//
+//	const PiggyBanks entity.Name[*accountv1.Balance] = "piggybank"
+//
+//	var Save = entity.NewCommand[*accountv1.Deposit, *accountv1.Balance](PiggyBanks)
 //
 //	func PiggyBank() entity.Definer {
-//		k := entity.NewKind[*accountv1.Balance]("piggybank")
-//		entity.Handle(k, func(c *entity.Context, s *accountv1.Balance, cmd *accountv1.Deposit) (*accountv1.Balance, error) {
+//		k := PiggyBanks.Kind()
+//		Save.Handle(k, func(c *entity.Context, s *accountv1.Balance, cmd *accountv1.Deposit) (*accountv1.Balance, error) {
 //			if cmd.GetAmountMinor() <= 0 {
 //				return nil, c.Reject(entity.OutOfRange, "NOTHING_IN_IT", "%d is no deposit", cmd.GetAmountMinor())
 //			}
 //			s.AmountMinor += cmd.GetAmountMinor()
-//			c.Emit(entity.To("statement", "all"), &accountv1.Posted{AmountMinor: cmd.GetAmountMinor()})
+//			account.Posted.Emit(c, "all", &accountv1.Posted{AmountMinor: cmd.GetAmountMinor()})
 //			return s, nil
 //		})
 //		return k
@@ -20,7 +24,7 @@
 // [NewRegistry] checks all kinds of a node at start. The package's example is
 // this kind, complete and run as a test; actors/account is a whole domain.
 //
-// To share a kind's types with its callers, declare a [Name] and use [NewCommand], [NewEvent] and [NewQuery].
+// [NewKind], [Handle], [On] and [Read] do the same without declarations.
 // A [Table] holds data that is too large for a state, [Upgrade] converts stored states to a new message type,
 // and [Singleton] gives an entity a schedule. [NewSink] and [NewSource] declare the external systems that a
 // kind calls or receives commands from.

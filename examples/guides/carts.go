@@ -27,7 +27,7 @@ func carts() entity.Definer {
 		s.Items += cmd.Count
 		return s, nil
 	})
-	CheckOut.Handle(k, checkOut) // a handler can also be a named function
+	CheckOut.Handle(k, checkOut) // see "Send an event"
 	return k
 }
 

@@ -27,10 +27,16 @@ func TestUnpaidOrderExpires(t *testing.T) {
 
 func TestCancelledOrderDoesNotExpire(t *testing.T) {
 	entitytest.Run(t, Kinds, func(t *testing.T, w *entitytest.World) {
-		entitytest.Call(t, w.Client(), Place, "o1", &v1.Place{})
+		// [START index]
+		entitytest.Call(t, w.Client(), Place, "o1", &v1.Place{AmountMinor: 500})
+		entitytest.Call(t, w.Client(), Place, "o2", &v1.Place{AmountMinor: 700})
 		entitytest.Call(t, w.Client(), Cancel, "o1", &v1.Cancel{})
 		w.Advance(time.Hour)
-		entitytest.Equal(t, entitytest.Get(t, w.Client(), Orders, "o1"), &v1.Order{Status: "cancelled"})
+		page, err := client.ListPage(t.Context(), w.Client(), Orders, client.ListOptions{Index: "by_status", Value: "expired"})
+		if err != nil || len(page.Entities) != 1 || page.Entities[0].ID != "o2" {
+			t.Errorf("the expired orders are %v: %v", page.Entities, err)
+		}
+		// [END index]
 	})
 }
 
@@ -126,6 +132,7 @@ func TestStateIsConvertedBothWays(t *testing.T) {
 		k := Customers.Kind()
 		entity.Upgrade(k, func(p *v1.Profile) *v1.Customer { return &v1.Customer{Name: p.Given + " " + p.Family} })
 		// [END upgrade-1]
+		entity.NewEvent[*v1.Join](Customers).On(k, func(*entity.Context, *v1.Customer, *v1.Join) error { return nil })
 		return []entity.Definer{k}
 	}
 	second := func() []entity.Definer {
@@ -137,6 +144,7 @@ func TestStateIsConvertedBothWays(t *testing.T) {
 			return &v1.Profile{Given: given, Family: family}
 		})
 		// [END upgrade-2]
+		entity.NewEvent[*v1.Join](Customers).On(k, func(*entity.Context, *v1.Profile, *v1.Join) error { return nil })
 		return []entity.Definer{k}
 	}
 	entitytest.Run(t, first, func(t *testing.T, w *entitytest.World) {

@@ -1,8 +1,6 @@
 package trip_test
 
 import (
-	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -48,22 +46,5 @@ func wantEntities(t *testing.T, c *client.Client, trips, flights uint64) {
 		if n, err := client.Count(t.Context(), c, kind, client.ListOptions{}); err != nil || n.Entities != want {
 			t.Fatalf("%s: %v, %v; want %d", kind, n, err, want)
 		}
-	}
-}
-
-func TestManualShowsThisCode(t *testing.T) {
-	t.Parallel()
-	read := func(path string) string {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
-	}
-	_, section, _ := strings.Cut(read("../../docs/guides/replies.md"), "## Ask several entities")
-	_, code, _ := strings.Cut(section, "```go\n")
-	code, _, _ = strings.Cut(code, "```")
-	if code == "" || !strings.Contains(read("kinds.go"), code) {
-		t.Errorf("kinds.go lacks the code of the manual:\n%s", code)
 	}
 }

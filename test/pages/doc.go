@@ -2,5 +2,7 @@
 // run every block of commands as a reader would, on isolated machines, and check that the
 // subcommands, flags, tests, alerts and links that the text names exist. [Blocks] finds the blocks.
 //
-// The tests of cmd/node/cli and cmd/node/node generate the reference pages with [Generated].
+// [FillSnippets] copies the code of the guides from tested source files.
+//
+// The tests of this package, cmd/node/cli and cmd/node/node generate the reference pages with [Generated].
 package pages

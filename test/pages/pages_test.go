@@ -9,7 +9,11 @@ import (
 	"testing"
 )
 
-const root = "../.."
+const (
+	root = "../.."
+	// guidesCode is the page whose commands run the code of the guides.
+	guidesCode = "examples/guides/README.md"
+)
 
 var (
 	testFunc = regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
@@ -35,6 +39,9 @@ func TestPagesNameTestsThatExist(t *testing.T) {
 	}
 	named := 0
 	page := func(path, text string) {
+		if path == "docs/reference/go.md" {
+			return // it shows the tests of an imagined application
+		}
 		for _, name := range testName.FindAllString(text, -1) {
 			named++
 			with, open := strings.CutSuffix(name, "…")
@@ -52,7 +59,7 @@ func TestPagesNameTestsThatExist(t *testing.T) {
 // walkPages shows the pages at the root and in docs, by their paths from the root.
 func walkPages(t *testing.T, show func(path, text string)) {
 	t.Helper()
-	for _, page := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "test/README.md"} {
+	for _, page := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", guidesCode, "test/README.md"} {
 		text, err := os.ReadFile(filepath.Join(root, page))
 		if err != nil {
 			t.Fatal(err)

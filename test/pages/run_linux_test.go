@@ -29,7 +29,7 @@ func TestPages(t *testing.T) {
 		if len(blocks) == 0 || path == afterReadme {
 			return
 		}
-		t.Run(strings.TrimSuffix(filepath.Base(path), ".md"), func(t *testing.T) {
+		t.Run(strings.TrimSuffix(filepath.Base(strings.TrimSuffix(path, "/README.md")), ".md"), func(t *testing.T) {
 			t.Parallel() // they wait most of the time
 			r := reader{page: path, program: program, machines: map[string]*machine{}}
 			r.prepare(t, blocks)
@@ -124,7 +124,7 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		}
 	case r.page == tutorial: // it begins with nothing
 		r.clone(t, place{alone: true})
-	case r.page == "docs/start/python.md" || r.page == "docs/start/typescript.md": // they start their own cluster
+	case r.page == "docs/start/python.md", r.page == "docs/start/typescript.md", r.page == guidesCode: // they start their own cluster
 		r.clone(t, place{alone: true, path: "/pages"})
 	default:
 		r.clone(t, place{alone: true, path: "/pages"})

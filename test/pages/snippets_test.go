@@ -29,6 +29,20 @@ func TestSnippetsMatchTheirSources(t *testing.T) {
 	})
 }
 
+// Every guide shows all three languages, and has no code in them that lacks a source.
+func TestGuidesShowEachLanguage(t *testing.T) {
+	walk(t, filepath.Join(root, "docs/guides"), ".md", func(page, text string) {
+		written := pages.WithoutSnippets(text)
+		for language, info := range map[string]string{"Go": "go", "Python": "python", "TypeScript": "ts"} {
+			if strings.Contains(written, "```"+info+"\n") {
+				t.Errorf("%s has a %s block without a source: see \"Code in the manual\" in CONTRIBUTING.md", page, language)
+			} else if label := "[" + language + "]("; strings.Count(text, label) == strings.Count(written, label) {
+				t.Errorf("%s has no %s snippet", page, language)
+			}
+		}
+	})
+}
+
 func TestFillSnippets(t *testing.T) {
 	dir := t.TempDir()
 	const source = `# [START a]

@@ -41,7 +41,7 @@ func TestWorkers(t *testing.T) {
 		node types_test.mjs
 		./python strict_test.py
 		node strict_test.mjs
-		example() { sed -n '/^'"$2"'[a-z]/,/^'"$2"'$/p' "$OLDPWD/../../docs/reference/$1.md" | grep -v "^$2"; }
+		example() { sed -n '/^## /q; /^'"$2"'[a-z]/,/^'"$2"'$/p' "$OLDPWD/../../docs/reference/$1.md" | grep -v "^$2"; }
 		example python "$1" >example.py
 		example typescript "$1" >example.mts
 		echo 'import { App, int } from "writ"; new App("a.v1").message("M", { n: int(1) });' >common.cts

@@ -6,20 +6,25 @@ from itertools import islice
 # [START define]
 from dataclasses import dataclass
 from typing import Annotated
+
 # [END define]
 import writ
 from store import app
+
 
 # [START define]
 @dataclass
 class Cart:
     items: Annotated[int, 1]
 
+
 @dataclass
 class Add:
     count: Annotated[int, 1]
 
+
 carts = app.kind("cart", Cart)
+
 
 @carts.command  # the annotations declare the command and its reply
 def add(c: writ.Context, s: Cart, cmd: Add) -> Cart:
@@ -29,36 +34,46 @@ def add(c: writ.Context, s: Cart, cmd: Add) -> Cart:
         raise writ.Reject("CART_FULL", "a cart holds 100 items")
     s.items += cmd.count
     return s
+
+
 # [END define]
+
 
 @dataclass
 class CheckOut:
     member: Annotated[str, 1]
 
+
 @dataclass
 class Member:
     points: Annotated[int, 1]
+
 
 @dataclass
 class Join:
     pass
 
+
 @dataclass
 class Grant:
     points: Annotated[int, 1]
+
 
 # [START options]
 members = app.kind("member", Member, purge_deleted=True, expire_idle=timedelta(days=400))
 # [END options]
 
+
 @members.command
 def join(c: writ.Context, s: Member, cmd: Join) -> Member:
     return s
+
 
 # [START event]
 @dataclass
 class Earned:
     points: Annotated[int, 1]
+
 
 @carts.command
 def check_out(c: writ.Context, s: Cart, cmd: CheckOut) -> Cart:
@@ -67,12 +82,16 @@ def check_out(c: writ.Context, s: Cart, cmd: CheckOut) -> Cart:
     s.items = 0
     return s
 
+
 @members.event
 def earned(c: writ.Context, s: Member, event: Earned) -> None:
     if not c.exists:
         raise writ.Ignore()
     s.points += event.points
+
+
 # [END event]
+
 
 # [START table]
 @dataclass
@@ -80,7 +99,9 @@ class Wish:
     product: Annotated[str, 1]
     count: Annotated[int, 2]
 
+
 wishes = members.table("wishes", Wish)
+
 
 @members.command
 def wish(c: writ.Context, s: Member, cmd: Wish) -> Wish:
@@ -91,25 +112,35 @@ def wish(c: writ.Context, s: Member, cmd: Wish) -> Wish:
     else:
         wishes.delete(c, cmd.product)
     return entry
+
+
 # [END table]
+
 
 # [START query]
 @dataclass
 class ListWishes:
     start: Annotated[str, 1] = ""
 
+
 @dataclass
 class Wishes:
     wishes: Annotated[list[Wish], 1]
 
+
 @members.query
 def list_wishes(c: writ.Context, s: Member, query: ListWishes) -> Wishes:
     return Wishes([entry for _, entry in islice(wishes.range(c, query.start), 50)])
+
+
 # [END query]
+
 
 # [START private]
 @members.command_with(private=True)
 def grant(c: writ.Context, s: Member, cmd: Grant) -> Member:
     s.points += cmd.points
     return s
+
+
 # [END private]

@@ -5,14 +5,17 @@ from typing import Annotated
 
 # [START timer]
 from datetime import timedelta
+
 # [END timer]
 # [START function]
 import json
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
+
 # [END function]
 import writ
 from store import app
+
 
 # [START timer]
 @dataclass
@@ -21,19 +24,24 @@ class Order:
     amount_minor: Annotated[int, 2]
     receipt: Annotated[str, 3]
 
+
 @dataclass
 class Place:
     amount_minor: Annotated[int, 1]
+
 
 @dataclass
 class Cancel:
     pass
 
+
 @dataclass
 class Expire:
     pass
 
+
 orders = app.kind("order", Order)
+
 
 @orders.command
 def place(c: writ.Context, s: Order, cmd: Place) -> Order:
@@ -43,6 +51,7 @@ def place(c: writ.Context, s: Order, cmd: Place) -> Order:
     c.set_timer("expiry", Expire(), after=timedelta(minutes=15))
     return s
 
+
 @orders.command
 def cancel(c: writ.Context, s: Order, cmd: Cancel) -> Order:
     if s.status != "open":
@@ -51,15 +60,19 @@ def cancel(c: writ.Context, s: Order, cmd: Cancel) -> Order:
     c.cancel_timer("expiry")
     return s
 
+
 @orders.command_with(private=True)
 def expire(c: writ.Context, s: Order, cmd: Expire) -> Order:
     s.status = "expired"
     return s
+
+
 # [END timer]
 
 # [START index]
 orders.index("by_status", "status")
 # [END index]
+
 
 # [START sink]
 @dataclass
@@ -67,12 +80,15 @@ class Payment:
     card: Annotated[str, 1]
     amount_minor: Annotated[int, 2]
 
+
 @dataclass
 class Receipt:
     id: Annotated[str, 1]
 
+
 payments = orders.sink("payments", Payment, Receipt, {"worker": {"key_window": "24h"}})
 # [END sink]
+
 
 # [START function]
 @payments.function  # it can also be an "async def"
@@ -86,12 +102,16 @@ def charge(call: writ.SinkCall, payment: Payment) -> Receipt:
         if error.code == 402:
             raise writ.Reject("CARD_DECLINED")
         raise  # Writ repeats the call with the same key
+
+
 # [END function]
+
 
 # [START pay]
 @dataclass
 class Pay:
     card: Annotated[str, 1]
+
 
 @orders.command
 def pay(c: writ.Context, s: Order, cmd: Pay) -> Order:
@@ -106,6 +126,7 @@ def pay(c: writ.Context, s: Order, cmd: Pay) -> Order:
     c.reply_later(timedelta(seconds=20))
     return s  # the reply if the answer takes longer
 
+
 @payments.on_answer
 def answered(c: writ.Context, s: Order, answer: writ.Answer[Payment, Receipt]) -> None:
     if answer.declined is None:
@@ -114,4 +135,6 @@ def answered(c: writ.Context, s: Order, answer: writ.Answer[Payment, Receipt]) -
         s.status = "declined"
     if pending := pay.pending(c):
         pending.reply(s)
+
+
 # [END pay]

@@ -7,17 +7,21 @@ from typing import Annotated
 import writ
 from store import app
 
+
 @dataclass
 class Plan:
     price_minor: Annotated[int, 1]
+
 
 @dataclass
 class QuoteWanted:
     pass
 
+
 @dataclass
 class Quote:
     price_minor: Annotated[int, 1]
+
 
 @dataclass
 class Subscription:
@@ -26,36 +30,44 @@ class Subscription:
     paid_minor: Annotated[int, 3]
     past_due: Annotated[bool, 4]
 
+
 @dataclass
 class Subscribe:
     plan: Annotated[str, 1]
+
 
 @dataclass
 class BillMonthly:
     pass
 
+
 @dataclass
 class BillAt:
-    cron: Annotated[str, 1]
+    cron: Annotated[str, 1, writ.Required]
     zone: Annotated[str, 2]
+
 
 @dataclass
 class Renew:
     pass
 
+
 @dataclass
 class Refund:
     amount_minor: Annotated[int, 1]
+
 
 plans = app.kind("plan", Plan)
 # [START window]
 subscriptions = app.kind("subscription", Subscription, window=timedelta(days=4))
 # [END window]
 
+
 @plans.command
 def set_price(c: writ.Context, s: Plan, cmd: Plan) -> Plan:
     s.price_minor = cmd.price_minor
     return s
+
 
 # [START ask]
 @subscriptions.command
@@ -64,9 +76,11 @@ def subscribe(c: writ.Context, s: Subscription, cmd: Subscribe) -> Subscription 
     c.reply_later(timedelta(seconds=10))
     return None
 
+
 @plans.event
 def quote_wanted(c: writ.Context, s: Plan, event: QuoteWanted) -> None:
     c.emit(subscriptions, c.source.id, Quote(s.price_minor))
+
 
 @subscriptions.event
 def quoted(c: writ.Context, s: Subscription, quote: Quote) -> None:
@@ -80,13 +94,19 @@ def quoted(c: writ.Context, s: Subscription, quote: Quote) -> None:
     else:
         s.price_minor = quote.price_minor
         pending.reply(s)
+
+
 # [END ask]
+
 
 # [START deadline]
 @subscribe.on_deadline
 def no_quote(c: writ.Context, s: Subscription, pending: writ.Pending[Subscribe, Subscription]) -> None:
     pending.reject(writ.Reject("NO_QUOTE", "the plan has not answered"))
+
+
 # [END deadline]
+
 
 @subscriptions.command
 def bill_monthly(c: writ.Context, s: Subscription, cmd: BillMonthly) -> Subscription:
@@ -94,6 +114,7 @@ def bill_monthly(c: writ.Context, s: Subscription, cmd: BillMonthly) -> Subscrip
     c.set_timer("renew", Renew(), months=1, catch_up="all")
     # [END months]
     return s
+
 
 @subscriptions.command
 def bill_at(c: writ.Context, s: Subscription, cmd: BillAt) -> Subscription:
@@ -106,17 +127,21 @@ def bill_at(c: writ.Context, s: Subscription, cmd: BillAt) -> Subscription:
     # [END cron]
     return s
 
+
 # [START sink]
 @dataclass
 class Charge:
     customer: Annotated[str, 1]
     amount_minor: Annotated[int, 2]
 
+
 @dataclass
 class ChargeResult:
     status: Annotated[str, 1]
 
+
 charges = subscriptions.sink("processor", Charge, ChargeResult, {"http": {"key_window": "24h", "declined": [402]}})
+
 
 @subscriptions.command_with(private=True)
 def renew(c: writ.Context, s: Subscription, cmd: Renew) -> Subscription:
@@ -126,20 +151,26 @@ def renew(c: writ.Context, s: Subscription, cmd: Renew) -> Subscription:
     # [END key]
     return s
 
+
 @charges.on_answer
 def charged(c: writ.Context, s: Subscription, answer: writ.Answer[Charge, ChargeResult]) -> None:
     if answer.declined is not None or answer.reply.status == "failed":
         s.past_due = True
     elif answer.reply.status == "succeeded":
         s.paid_minor += answer.request.amount_minor
+
+
 # [END sink]
 
 # [START source]
 hooks = writ.Source("processor-hooks", {"webhook": {"retry_horizon": "3d"}, "routes": {"*": "ignore"}})
 refunded = hooks.route("charge.refunded", {"id": "/customer", "fields": "/data"})
 
+
 @subscriptions.command_with(private=True, routes=[refunded])
 def refund(c: writ.Context, s: Subscription, cmd: Refund) -> Subscription:
     s.paid_minor -= cmd.amount_minor
     return s
+
+
 # [END source]

@@ -8,6 +8,7 @@ from datetime import timedelta
 
 import writ
 from writ.testing import Runtime, World
+
 # [END unit]
 from carts import Add, CheckOut, Join, add, check_out, join, members
 from deliveries import Delivery, Status, arrange
@@ -16,6 +17,7 @@ from store import app
 from subscriptions import BillAt, BillMonthly, ChargeResult, Plan, Subscribe
 from subscriptions import bill_at, bill_monthly, charges, set_price, subscribe, subscriptions
 from tills import Sale, sell, tills
+
 
 # [START unit]
 class StoreTest(unittest.TestCase):

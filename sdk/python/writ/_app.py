@@ -61,7 +61,13 @@ class App:
         expire_idle: timedelta | None = None,
         schema: int = 0,
     ) -> Kind[S]:
-        """Declares a kind. window is the least time for which its idempotency keys are remembered."""
+        """Declares a kind, whose state is a dataclass.
+
+        - `window`: The least time for which idempotency keys are remembered.
+        - `purge_deleted`: Removes the last records of a deleted entity once its window has passed.
+        - `expire_idle`: Deletes an entity that has committed nothing for this long.
+        - `schema`: A version number that is stored beside states and events. It converts nothing.
+        """
         if name in self._kinds:
             raise ValueError(f"the app already has a kind {name}")
         times = {k: seconds(v) for k, v in (("window", window), ("expire_idle", expire_idle)) if v is not None}

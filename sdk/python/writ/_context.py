@@ -84,6 +84,8 @@ class Missing(BaseException):
 
 
 class Address(NamedTuple):
+    """An entity, or an id of a sink."""
+
     kind: str
     id: str
 
@@ -130,6 +132,7 @@ class Context:
     def __init__(
         self, package: str, task: wire.Task, step: wire.Step, stored: bytes, exists: bool, earlier: Changes
     ) -> None:
+        """Only the library calls this."""
         self.tenant, self.kind, self.id = task.get("tenant", ""), task["kind"], task["id"]
         self.exists = exists
         """Whether the entity had a state before this message. It has no meaning in a query."""
@@ -157,6 +160,7 @@ class Context:
 
     @property
     def caller(self) -> Caller:
+        """The sender of the command."""
         return Caller(*(self._step.get("caller", {}).get(name, "") for name in Caller._fields))
 
     @property
@@ -198,7 +202,17 @@ class Context:
         zone: str = "",
         catch_up: CatchUp = "once",
     ) -> None:
-        """Sets or replaces a timer. The message is a command to this entity, or an event to the kind and id in to."""
+        """Sets or replaces a timer. The message is a command to this entity, or an event to the kind and id in to.
+
+        - `at`: When the timer is due.
+        - `after`: How long from now the timer is due, if no time is given.
+        - `every`: Repeats at this interval.
+        - `cron`: Repeats at the times of a cron expression, such as "0 9 * * MON".
+        - `months`: Repeats after this many calendar months.
+        - `anchor`: The time from which the months are counted, if that is not the first occurrence.
+        - `zone`: The IANA time zone of the calendar. The default is UTC.
+        - `catch_up`: After missed occurrences, fires for the oldest ("once"), the latest ("skip"), or "all".
+        """
         timer: wire.Timer = {"after": wire.micros(after), "every": wire.micros(every), "catch_up": catch_up}
         if not float(months).is_integer():
             raise ValueError(f"months is {months}: give a whole number")
@@ -214,9 +228,11 @@ class Context:
         self._result.setdefault("timers", []).append({"name": _text("the name", name), "set": timer})
 
     def move_timer(self, name: str, at: datetime) -> None:
+        """Changes when a timer is due. It does nothing if there is no such timer."""
         self._result.setdefault("timers", []).append({"name": _text("the name", name), "move_to": wire.micros(at)})
 
     def cancel_timer(self, name: str) -> None:
+        """Removes a timer, if it exists."""
         self._result.setdefault("timers", []).append({"name": _text("the name", name)})
 
     def reply_later(self, within: timedelta) -> None:
@@ -327,13 +343,16 @@ class Table(Generic[V]):
     value: type[V]
 
     def get(self, c: Context, key: str) -> V | None:
+        """Returns a copy of the entry, if there is one. To store a change, call put."""
         found = c._first(self.name, key.encode(), key.encode() + b"\0")
         return unmarshal(self.value, found[1].get("data", b"")) if found else None
 
     def put(self, c: Context, key: str, value: V) -> None:
+        """Adds or replaces an entry."""
         c._write(self.name, key.encode(), pack(value, c._package))
 
     def delete(self, c: Context, key: str) -> None:
+        """Removes an entry, if it exists."""
         c._write(self.name, key.encode(), None)
 
     def range(self, c: Context, start: str = "", end: str = "", *, reverse: bool = False) -> Iterator[tuple[str, V]]:
@@ -352,9 +371,11 @@ class Journal(Generic[V]):
     event: type[V]
 
     def append(self, c: Context, event: V) -> None:
+        """Adds an entry, which commits together with the state."""
         c._result.setdefault("journal", []).append({"journal": self.name, "event": pack(event, c._package)})
 
     def clear(self, c: Context) -> None:
+        """Removes all of the entity's entries. Their numbering continues."""
         c._result.setdefault("journal", []).append({"journal": self.name})
 
 
@@ -380,10 +401,12 @@ class Pending(Generic[C, R]):
     """A command whose reply is deferred. Only its first completion counts."""
 
     def __init__(self, c: Context, name: str, command: C, reply: type[R]) -> None:
+        """Only the library calls this."""
         self.command = command
         self._c, self._name, self._reply = c, name, reply
 
     def reply(self, reply: R) -> None:
+        """Completes the command with a reply."""
         self._complete({"name": self._name, "reply": encode_as(self._reply, reply)})
 
     def reject(self, rejection: Reject) -> None:

@@ -56,6 +56,7 @@ class Kind(Generic[S]):
     def __init__(
         self, package: str, name: str, state: type[S], options: dict[str, object], strict: bool = False
     ) -> None:
+        """Only the library calls this."""
         self.name, self.state = name, state
         self._package, self._strict = package, strict
         self._messages: set[type] = set()
@@ -83,9 +84,14 @@ class Kind(Generic[S]):
         former_names: Sequence[str] = (),
         returns_view: bool = False,
     ) -> "_CommandDecorator[S]":
-        """Is like command, with options. Only timers, sources and routes can send a private command.
+        """Declares a command as Kind.command does, with options.
 
-        returns_view allows a reply of the state's class that differs from the state, and is not meant to be stored.
+        - `private`: Refuses the command from clients. Timers, jobs and the named or routed sources can send it.
+        - `sources`: The names of sources that may send a private command without a declared route.
+        - `routes`: The results of Source.route that lead to this command.
+        - `at_least_once`: Turns off deduplication, for a command that is harmless to repeat.
+        - `former_names`: The earlier full names of the command, oldest first. They share its idempotency keys.
+        - `returns_view`: Allows a reply of the state's type that differs from the state, and is not stored.
         """
         options = {"private": private, "sources": sources, "routes": routes, "at_least_once": at_least_once}
         return _CommandDecorator(self, {**options, "former_names": former_names}, returns_view)
@@ -113,6 +119,7 @@ class Kind(Generic[S]):
         return Query(self, message, reply)
 
     def table(self, name: str, value: type[C]) -> Table[C]:
+        """Declares a table, for data that is too large for the state. Its name is stored, so never change it."""
         if name in self._tables:
             raise ValueError(f"the kind {self.name} already has a table {name}")
         self._tables[name] = self._use(value)
@@ -121,6 +128,7 @@ class Kind(Generic[S]):
     def journal(
         self, name: str, event: type[C], *, retain_for: timedelta | None = None, retain_last: int = 0
     ) -> Journal[C]:
+        """Declares a journal. retain_for limits the age of its entries, and retain_last their number."""
         retention = {"retain_for": seconds(retain_for)} if retain_for else {}
         self._add("journals", {"name": name, "message": self._use(event), "retain_last": retain_last, **retention})
         self._journals[name] = self._use(event)
@@ -143,7 +151,15 @@ class Kind(Generic[S]):
         catch_up: CatchUp = "once",
         tenants: Sequence[str] = (),
     ) -> None:
-        """Gives one entity a repeating timer that exists without any command having been sent."""
+        """Gives one entity a repeating timer that exists without any command having been sent.
+
+        - `cron`: Repeats at the times of a cron expression, such as "0 9 * * MON".
+        - `zone`: The IANA time zone of the calendar. The default is UTC.
+        - `every`: Repeats at this interval.
+        - `after`: Shifts the intervals, which are counted from 1970-01-01 UTC.
+        - `catch_up`: After missed occurrences, fires for the oldest ("once"), the latest ("skip"), or "all".
+        - `tenants`: The tenants in which it runs. The default is "default".
+        """
         check_calendar(cron, zone)
         times = {"cron": cron, "zone": zone, **{k: seconds(v) for k, v in (("every", every), ("after", after)) if v}}
         sent = {"command": self._use(type(command)), "data": base64.b64encode(marshal(command)).decode()}
@@ -158,7 +174,11 @@ class Kind(Generic[S]):
         *,
         accept_unknown_enums: bool = False,
     ) -> "Sink[S, C, R]":
-        """Declares an external system. settings is the part of its definition that all clusters share."""
+        """Declares an external system. settings is the part of its definition that all clusters share.
+
+        For a sink function, give settings such as `{"worker": {"key_window": "24h"}}`. With `accept_unknown_enums`, a
+        name that the reply's enum does not declare reads as zero, instead of parking the answer.
+        """
         entry: dict[str, object] = {"request": self._use(request), "reply": self._use(reply)}
         entry.update(name=name, settings=_settings(settings))
         if accept_unknown_enums:

@@ -75,10 +75,12 @@ class Runtime:
         return _decode(command.reply, self._request({"type": "call", "kind": command.kind.name, "id": id, **sent}))
 
     def ask(self, query: Query[S, C, R], id: str, message: C) -> R:
+        """Runs a query, and returns its reply."""
         request = {"type": "read", "kind": query.kind.name, "id": id, "message": pack(message, self._app.name)}
         return _decode(query.reply, self._request(request))
 
     def get(self, kind: Kind[S], id: str) -> S:
+        """Returns an entity's state."""
         return _decode(kind.state, self._request({"type": "read", "kind": kind.name, "id": id}))
 
     def ids(self, kind: Kind[S], where: Selection = Selection()) -> list[str]:

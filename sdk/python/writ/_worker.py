@@ -46,6 +46,7 @@ class Worker:
         run_task: Callable[[wire.Task, Callable[[], None]], list[wire.Result]],
         run_call: Callable[[wire.Call], wire.Result],
     ) -> None:
+        """Only the library calls this."""
         self._cluster, self._app, self._run_task, self._run_call = cluster, app, run_task, run_call
         self._manifests = manifests  # its own, and then those of earlier libraries
         self._connections: list[Connections] = []

@@ -87,6 +87,7 @@ class World:
         return _reply(command.reply, self._outcomes[name])
 
     def ask(self, query: Query[S, C, R], id: str, message: C) -> R:
+        """Runs a query, and returns its reply."""
         step: wire.Step = {"handler": "query", "message": pack(message, self._app.name)}
         result = _answered(self._run(_Message(query.kind.name, id, step)))
         if rejection := result.get("reject"):
@@ -94,9 +95,11 @@ class World:
         return unmarshal(query.reply, result["reply"])
 
     def get(self, kind: Kind[S], id: str) -> S:
+        """Returns an entity's state."""
         return unmarshal(kind.state, self._entity(kind.name, id).state or b"")
 
     def journal(self, kind: Kind[S], id: str, journal: Journal[C]) -> list[C]:
+        """Returns the entries of an entity's journal, oldest first."""
         return [unmarshal(journal.event, data) for data in self._entity(kind.name, id).journals.get(journal.name, [])]
 
     def sent(self, to: str, message: type[C]) -> list[C]:

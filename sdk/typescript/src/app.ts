@@ -42,10 +42,12 @@ export class App {
     return message;
   }
 
+  /** Declares an enum that is stored as a number. One member must be 0. Use it in a field with choice. */
   enum<N extends string>(name: string, members: Record<N, number>): Enum<N> {
     return new Enum(this.qualify(name), members);
   }
 
+  /** Declares a kind, whose state is a message. */
   kind<S extends object>(name: string, state: Message<S>, options: KindOptions = {}): Kind<S> {
     if (this.definitions.has(name)) throw new TypeError(`the app already has a kind ${name}`);
     const definition = new Definition(name, state, options, this.strict);

@@ -32,6 +32,7 @@ export function refusalOf(error: unknown): Result | undefined {
 
 /** Rejects a command. The rejection is stored, and every retry with the same key gets it. */
 export class Reject extends Refusal {
+  /** Only the library uses this. */
   readonly rejection: Rejection;
 
   constructor(reason: string, message = "", options: { code?: keyof typeof CODES; details?: Record<string, string> } = {}) {
@@ -65,16 +66,25 @@ export class Ignore extends Refusal {
 /** A kind or a sink, or its name. */
 export type Destination = string | { readonly name: string };
 
+/** When a timer fires. Set at most one of everyMs, cron and months. */
 export interface TimerOptions {
+  /** When the timer is due. */
   at?: Date;
+  /** How long from now the timer is due, if no time is given. */
   afterMs?: number;
   /** Makes the message an event to this kind and id. Otherwise it is a command to the entity itself. */
   to?: readonly [Destination, string];
+  /** Repeats at this interval. */
   everyMs?: number;
+  /** Repeats at the times of a cron expression, such as "0 9 * * MON". */
   cron?: string;
+  /** Repeats after this many calendar months. */
   months?: number;
+  /** The time from which the months are counted, if that is not the first occurrence. */
   anchor?: Date;
+  /** The IANA time zone of the calendar. The default is UTC. */
   zone?: string;
+  /** After missed occurrences, fires for the oldest ("once"), the latest ("skip"), or "all". */
   catchUp?: "once" | "skip" | "all";
 }
 
@@ -230,10 +240,12 @@ export class Context {
     (this.turn.result.timers ??= []).push({ name: text("the name", name), set: { ...sent, ...times, cron, months, zone, catch_up: catchUp } });
   }
 
+  /** Changes when a timer is due. It does nothing if there is no such timer. */
   moveTimer(name: string, at: Date): void {
     (this.turn.result.timers ??= []).push({ name: text("the name", name), move_to: micros(at) });
   }
 
+  /** Removes a timer, if it exists. */
   cancelTimer(name: string): void {
     (this.turn.result.timers ??= []).push({ name: text("the name", name) });
   }
@@ -270,15 +282,18 @@ export class Context {
 export class Table<V extends object> {
   constructor(readonly name: string, readonly value: Message<V>) {}
 
+  /** Returns a copy of the entry, if there is one. To store a change, call put. */
   get(c: Context, key: string): V | undefined {
     const from = keyOf(key), found = c.turn.first(this.name, from, following(from));
     return found && unmarshal(this.value, found.value.data ?? EMPTY);
   }
 
+  /** Adds or replaces an entry. */
   put(c: Context, key: string, value: Partial<V>): void {
     c.turn.write({ table: this.name, key: keyOf(key), value: pack(this.value, value) });
   }
 
+  /** Removes an entry, if it exists. */
   delete(c: Context, key: string): void {
     c.turn.write({ table: this.name, key: keyOf(key) });
   }
@@ -298,10 +313,12 @@ export class Table<V extends object> {
 export class Journal<E extends object> {
   constructor(readonly name: string, readonly event: Message<E>) {}
 
+  /** Adds an entry, which commits together with the state. */
   append(c: Context, event: Partial<E>): void {
     (c.turn.result.journal ??= []).push({ journal: this.name, event: pack(this.event, event) });
   }
 
+  /** Removes all of the entity's entries. Their numbering continues. */
   clear(c: Context): void {
     (c.turn.result.journal ??= []).push({ journal: this.name });
   }

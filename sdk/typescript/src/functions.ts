@@ -31,6 +31,7 @@ export interface SinkCall {
 /** A call as a worker passes it. */
 export type NumberedCall = SinkCall & { readonly attempt: number };
 
+/** The function that Sink.function takes. */
 export type SinkFunction<Q, R, C = SinkCall> = (call: C, request: Q) => Partial<R> | PromiseLike<Partial<R>>;
 export type RunCall = (call: RawCall) => Promise<Result>;
 

@@ -7,31 +7,47 @@ import { checkReply, checkReturned } from "./mistakes.js";
 import { EMPTY, RawAnswer } from "./protocol.js";
 import type { Message } from "./schema.js";
 
+/** The options of App.kind. */
 export interface KindOptions {
-  /** The least time for which the kind's idempotency keys are remembered. */
+  /** The least time for which idempotency keys are remembered. */
   windowMs?: number;
+  /** Removes the last records of a deleted entity once its window has passed. */
   purgeDeleted?: boolean;
+  /** Deletes an entity that has committed nothing for this long. */
   expireIdleMs?: number;
+  /** A version number that is stored beside states and events. It converts nothing. */
   schema?: number;
 }
 
+/** The options of Kind.command. */
 export interface CommandOptions {
-  /** Only timers, and the sources in sources and routes, can send the command. */
+  /** Refuses the command from clients. Timers, jobs and the named or routed sources can send it. */
   private?: boolean;
+  /** The names of sources that may send a private command without a declared route. */
   sources?: readonly string[];
+  /** The results of Source.route that lead to this command. */
   routes?: readonly ReturnType<Source["route"]>[];
+  /** Turns off deduplication, for a command that is harmless to repeat. */
   atLeastOnce?: boolean;
+  /** The earlier full names of the command, oldest first. They share its idempotency keys. */
   formerNames?: readonly string[];
-  /** Allows a reply of the state's message that differs from the state, and is not meant to be stored. */
+  /** Allows a reply of the state's type that differs from the state, and is not stored. */
   returnsView?: boolean;
 }
 
+/** When a schedule fires. Set either cron or everyMs. */
 export interface ScheduleOptions {
+  /** Repeats at the times of a cron expression, such as "0 9 * * MON". */
   cron?: string;
+  /** The IANA time zone of the calendar. The default is UTC. */
   zone?: string;
+  /** Repeats at this interval. */
   everyMs?: number;
+  /** Shifts the intervals, which are counted from 1970-01-01 UTC. */
   afterMs?: number;
+  /** After missed occurrences, fires for the oldest ("once"), the latest ("skip"), or "all". */
   catchUp?: "once" | "skip" | "all";
+  /** The tenants in which it runs. The default is "default". */
   tenants?: readonly string[];
 }
 
@@ -42,10 +58,14 @@ export interface Query<Q extends object, R extends object, K = never> {
   readonly reply: Message<R>;
 }
 
-/** The outcome of one request to a sink. declined says why the receiver declined, and is undefined if it accepted. */
+/**
+ * The outcome of one request to a sink. It also has the request's id, the status, headers and body of the response,
+ * and settled, which is true if an operator decided the outcome.
+ */
 export interface Answer<Q, R> extends Required<Omit<RawAnswer, "reply" | "declined" | "expired">> {
   request: Q;
   reply: R;
+  /** Why the request had no effect, or undefined if the receiver accepted it. */
   declined?: string;
   /** True if the request was declined because its deadline passed before it had any effect. */
   expired?: boolean;
@@ -54,6 +74,7 @@ export interface Answer<Q, R> extends Required<Omit<RawAnswer, "reply" | "declin
 /** A command whose reply is deferred. Only its first completion counts. */
 export interface Pending<C, R> {
   readonly command: C;
+  /** Completes the command with a reply. */
   reply(reply: Partial<R>): void;
   /** Completes the command with a rejection. It undoes nothing that the command has done. */
   reject(rejection: Reject): void;
@@ -159,6 +180,7 @@ export class Kind<S extends object> {
     return new Command(d, message, reply, d.add("commands", { message: d.use(message), reply: d.use(reply), ...settings }));
   }
 
+  /** Declares an event that other entities emit to this kind. The handler changes the state in place. */
   event<E extends object>(message: Message<E>, handler: Handler<S, E>): void {
     this.definition.handle(`event ${message.name}`, handler, (data) => unmarshal(message, data));
     this.definition.add("events", this.definition.use(message));
@@ -172,12 +194,14 @@ export class Kind<S extends object> {
     return { kind: this.name, query, reply };
   }
 
+  /** Declares a table, for data that is too large for the state. Its name is stored, so never change it. */
   table<V extends object>(name: string, value: Message<V>): Table<V> {
     if (this.definition.tables.has(name)) throw new TypeError(`the kind ${this.name} already has a table ${name}`);
     this.definition.tables.set(name, this.definition.use(value));
     return new Table(name, value);
   }
 
+  /** Declares a journal. forMs limits the age of its entries, and last their number. */
   journal<E extends object>(name: string, event: Message<E>, retain: { forMs?: number; last?: number } = {}): Journal<E> {
     this.definition.add("journals", { name, message: this.definition.use(event), retain_for: seconds(retain.forMs), retain_last: retain.last });
     this.definition.journals.set(name, event.name);

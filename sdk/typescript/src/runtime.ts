@@ -61,10 +61,12 @@ export class Runtime {
     return valueOf(command.reply, await this.request({ type: "call", kind: command.kind, id, message: pack(command.message, fields), idempotency_key: options.key }));
   }
 
+  /** Runs a query, and returns its reply. */
   async ask<Q extends object, R extends object, K = never>(query: Query<Q, R, K>, id: string, fields: Input<Q, K>): Promise<R> {
     return valueOf(query.reply, await this.request({ type: "read", kind: query.kind, id, message: pack(query.query, fields) }));
   }
 
+  /** Returns an entity's state. */
   async get<S extends object>(kind: Kind<S>, id: string): Promise<S> {
     return valueOf(kind.state, await this.request({ type: "read", kind: kind.name, id }));
   }

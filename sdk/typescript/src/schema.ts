@@ -16,6 +16,7 @@ export const textOf = (type: ValueType) => (type.name === "string" ? type.text :
 
 /** A field whose value has the type T. */
 export class Field<T> {
+  /** Only the library uses this, to infer types. */
   declare readonly value: T;
 
   constructor(
@@ -42,6 +43,7 @@ export class Field<T> {
     return new Field(number, type, shape, undefined, { required: true }) as RequiredField<NonNullable<T>>;
   }
 
+  /** Makes the field an array of its values. */
   repeated(): Field<NonNullable<T>[]> {
     return this.reshaped("repeated");
   }
@@ -64,6 +66,7 @@ export class Field<T> {
   }
 }
 
+/** The result of Field.required. */
 export type RequiredField<T> = Field<T> & { readonly traits: { readonly required: true } };
 
 /** The names of the required fields among the declarations F. */
@@ -99,16 +102,22 @@ type Integer = Exclude<Scalar, "double" | "float" | "bool" | "string" | "bytes">
 
 /** An integer that a number holds exactly. A value beyond 2⁵³ is an error; use bigint for those. */
 export const int = (number: number, name: Integer = "int64") => new Field<number>(number, { name });
+/** A 64-bit integer, as a bigint. */
 export const bigint = (number: number, name: Extract<Integer, `${string}64`> = "int64") => new Field<bigint>(number, { name, exact: true });
+/** A floating-point number. */
 export const float = (number: number, name: "double" | "float" = "double") => new Field<number>(number, { name });
+/** A boolean. */
 export const bool = (number: number) => new Field<boolean>(number, { name: "bool" });
+/** A string. */
 export const str = (number: number) => new Field<string>(number, { name: "string" });
+/** Binary data, as a Uint8Array. */
 export const bytes = (number: number) => new Field<Uint8Array>(number, { name: "bytes" });
 /** A google.protobuf.Timestamp, to the millisecond. */
 export const time = (number: number) => new Field<Date | undefined>(number, { name: "timestamp" }, "optional");
 
 /** A decimal number as a string, such as "12.50". */
 export const decimal = (number: number) => new Field<string>(number, { name: "string", text: { type: "DECIMAL", default: "0" } });
+/** A UUID as a string. */
 export const uuid = (number: number) => new Field<string>(number, { name: "string", text: { type: "UUID", default: "00000000-0000-0000-0000-000000000000" } });
 /** A date as a string, such as "2026-01-05". */
 export const date = (number: number) => new Field<string>(number, { name: "string", text: { type: "DATE", default: "0001-01-01" } });
@@ -144,6 +153,7 @@ function checkName(name: string, pattern = /^[A-Za-z_]\w*(\.[A-Za-z_]\w*)+$/): v
 
 const SHORT_NAME = /^[A-Za-z_]\w*$/;
 
+/** An enum that is stored as a number. Create it with App.enum. */
 export class Enum<N extends string> {
   readonly names = new Map<number, N>();
   readonly numbers: ReadonlyMap<string, number>;
@@ -168,11 +178,13 @@ export type Infer<M> = M extends Message<infer T> ? T : never;
 
 /** A message type with its full protobuf name, such as "bank.v1.Deposit". */
 export class Message<T extends object, K = never> {
+  /** Only the library uses this, to infer types. */
   declare readonly value: T;
   /** Carries the names of the required fields in the type. It does not exist at run time. */
   declare readonly required?: (name: K) => void;
   /** The fields with their names, in the order of their numbers. The variants of a union have the union's name. */
   readonly fields = new Map<number, readonly [string, Field<unknown>]>();
+  /** Only the library uses this. */
   readonly names: ReadonlySet<string>;
 
   constructor(readonly name: string, fields: Fields<T>) {

@@ -64,16 +64,19 @@ export class World {
     return replyOf(command.reply, this.outcomes.get(name));
   }
 
+  /** Runs a query, and returns its reply. */
   ask<Q extends object, R extends object, K = never>(query: Query<Q, R, K>, id: string, fields: Input<Q, K>): R {
     const result = answered(this.run({ to: { kind: query.kind, id }, step: { handler: "query", message: pack(query.query, fields) }, cause: "" }));
     if (result.reject) throw new WritError({ reason: "INVALID", detail: `${result.reject.reason}: ${result.reject.message}` });
     return replyOf(query.reply, result.reply);
   }
 
+  /** Returns an entity's state. */
   get<S extends object>(kind: Kind<S>, id: string): S {
     return unmarshal(kind.state, this.entity({ kind: kind.name, id }).state ?? EMPTY);
   }
 
+  /** Returns the entries of an entity's journal, oldest first. */
   journal<S extends object, E extends object>(kind: Kind<S>, id: string, journal: Journal<E>): E[] {
     return (this.entity({ kind: kind.name, id }).journals.get(journal.name) ?? []).map(({ data = EMPTY }) => unmarshal(journal.event, data));
   }

@@ -1,5 +1,6 @@
 import type { OutcomeUnknownError, RejectedError } from "./errors.js";
 
+/** How a client reaches the cluster. */
 export interface ClientOptions {
   /** The URLs of the nodes' HTTP APIs, such as http://localhost:7401. */
   nodes: readonly string[];
@@ -14,17 +15,21 @@ export interface ClientOptions {
   traceparent?: () => string | undefined;
 }
 
+/** The options of every call. */
 export interface CallOptions {
+  /** How long this call is retried. The default is the client's timeout. */
   timeoutMs?: number;
   /** Ends the call. A command that was already sent then throws OutcomeUnknownError. */
   signal?: AbortSignal;
 }
 
+/** The options of Client.outcome and Client.cancel. */
 export interface KeyOptions extends CallOptions {
   /** The time of the command's first attempt. */
   issuedAt?: Date;
 }
 
+/** The options for sending a command. */
 export interface SubmitOptions extends KeyOptions {
   /**
    * The idempotency key. A missing one is generated, which protects only the retries of this call. To
@@ -35,6 +40,7 @@ export interface SubmitOptions extends KeyOptions {
   ifVersion?: number;
 }
 
+/** The options of a read or a query. */
 export interface ReadOptions extends CallOptions {
   /** Waits until the entity has this version. */
   minVersion?: number;
@@ -55,12 +61,14 @@ export interface Selection extends CallOptions {
   stale?: boolean;
 }
 
+/** The options of Client.list. */
 export interface ListOptions extends Selection {
   /** Includes the entities' states. Default: true. */
   states?: boolean;
   pageSize?: number;
 }
 
+/** The options of Client.watch. */
 export interface WatchOptions extends CallOptions {
   /** Watches only this entity. */
   id?: string;

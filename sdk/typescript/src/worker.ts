@@ -7,6 +7,7 @@ import { loadPromiseHooks } from "./mistakes.js";
 import { Server, load, process, sleep } from "./node.js";
 import { Host, Result, Task } from "./protocol.js";
 
+/** How a worker reaches the cluster. */
 export interface WorkerOptions {
   /** The URLs of some nodes' HTTP APIs, or of their load balancer. Default: WRIT_URL, or http://localhost:7401. */
   nodes?: readonly string[];

@@ -8,7 +8,7 @@ const Quote = app.message("Quote", { price_minor: int(1) });
 const Subscription = app.message("Subscription", { price_minor: int(1), invoices: int(2), paid_minor: int(3), past_due: bool(4) });
 const Subscribe = app.message("Subscribe", { plan: str(1) });
 const BillMonthly = app.message("BillMonthly", {});
-const BillAt = app.message("BillAt", { cron: str(1), zone: str(2) });
+const BillAt = app.message("BillAt", { cron: str(1).required(), zone: str(2) });
 const Renew = app.message("Renew", {});
 const Refund = app.message("Refund", { amount_minor: int(1) });
 
