@@ -119,3 +119,8 @@ func (r *Runtime) openShards() []*shard {
 	defer r.mu.RUnlock()
 	return slices.Collect(maps.Values(r.shards))
 }
+
+// HungHandler returns the message of the handler that blocks an entity, or "", and for how long it has run.
+func (r *Runtime) HungHandler(ref entity.Ref) (message string, since time.Duration) {
+	return r.node.HungHandler(ref)
+}

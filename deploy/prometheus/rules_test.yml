@@ -727,6 +727,40 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writsplitswithheld
               summary: A limit keeps large or busy shards from splitting
+  - name: sagas
+    interval: 1m
+    input_series:
+      - {series: 'writ_sagas_open{instance="n1", kind="order", state="stuck"}', values: 2x40}
+      - {series: 'writ_sagas_open{instance="n2", kind="order", state="stuck"}', values: 1x40}
+      - {series: 'writ_sagas_open{instance="n2", kind="order", state="waiting"}', values: 9x40}
+      - {series: 'writ_sagas_open{instance="n2", kind="trip", state="held"}', values: 4x40}
+      - {series: 'writ_sagas_oldest_age_seconds{instance="n1", kind="order", state="undoing"}', values: 5+60x40}
+      - {series: 'writ_sagas_oldest_age_seconds{instance="n1", kind="refund", state="undoing"}', values: 259200x40}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: WritSagasHeld}
+      - {eval_time: 30m, alertname: WritSagaUndoSlow}
+      - eval_time: 10m
+        alertname: WritSagaStuck
+        exp_alerts:
+          - exp_labels: {severity: ticket, kind: order}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsagastuck
+              summary: "Stuck sagas of kind order: 3"
+              description: They are neither completed nor undone until an operator acts. Run "writ sagas list --state stuck".
+      - eval_time: 20m
+        alertname: WritSagasHeld
+        exp_alerts:
+          - exp_labels: {severity: ticket, kind: trip}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsagasheld
+              summary: "Sagas of kind trip that are held after a restore: 4"
+      - eval_time: 40m
+        alertname: WritSagaUndoSlow
+        exp_alerts:
+          - exp_labels: {severity: ticket, kind: order}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsagaundoslow
+              summary: A saga of kind order has been undoing for over 30 minutes
   - name: timers
     interval: 1m
     input_series:

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/config"
+	"writ/internal/base/chain"
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
 	"writ/internal/base/lineage"
@@ -51,9 +52,12 @@ func (a *activation) tracksCauses() bool {
 }
 
 // withCause returns a copy of the given origin, which describes the message being handled. If that message is
-// a command, the copy's cause is a hash of the command. To avoid needless hashing, withCause is called only
+// a command, the copy's cause and chain are hashes of it. To avoid needless hashing, withCause is called only
 // if the handler has emitted events or changed timers.
 func (a *activation) withCause(from origin) origin {
+	if s := from.command; s != nil && from.chain == 0 && !s.handler.AtLeastOnce && a.cfg.Format() >= format.Chains {
+		from.chain = chain.Of(a.ref.Kind, a.ref.ID, s.id.key, from.acceptedAt)
+	}
 	switch s := from.command; {
 	case s == nil || !a.tracksCauses():
 	case s.handler.AtLeastOnce:
@@ -69,7 +73,7 @@ func (a *activation) withCause(from origin) origin {
 // the handler produces inherit their cause and trace from the result.
 func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
 	timer := fired.timer
-	from := origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1, awaited: timer.GetAwaited()}
+	from := origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1, awaited: timer.GetAwaited(), chain: chain.Next(timer.GetChain())}
 	if !t.a.tracksCauses() {
 		return from
 	}

@@ -48,6 +48,7 @@ type origin struct {
 	trace      string
 	parent     *recordv1.EventId
 	hops       uint32
+	chain      uint64
 	// The next three fields correspond to the recordv1.Row fields of the same names. If the message being
 	// handled is a command, the field "cause" is nil until activation.withCause computes it.
 	cause    []byte
@@ -359,7 +360,7 @@ func (a *activation) newEvent(e entity.Emission, nth uint64, from origin) (*reco
 	}
 	m.event = recordv1.Row{
 		Source: a.name, Epoch: a.leadership.Epoch(), Destination: protoref.Set(&m.to, e.To), Event: payload,
-		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace, Awaited: from.awaited,
+		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace, Awaited: from.awaited, Chain: from.chain,
 	}
 	if err := a.setDeadline(event, e); err != nil {
 		return nil, err

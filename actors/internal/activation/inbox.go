@@ -15,6 +15,7 @@ import (
 	"writ/actors/internal/ports"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/spanattr"
+	"writ/internal/base/chain"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fault"
 	"writ/internal/base/fault/boundary"
@@ -360,6 +361,7 @@ func derived(event *recordv1.Row) origin {
 		trace:      event.GetTrace(),
 		parent:     &recordv1.EventId{Source: event.GetSource(), Epoch: event.GetEpoch(), Sequence: event.GetSequence()},
 		hops:       event.GetHops() + 1,
+		chain:      chain.Next(event.GetChain()),
 		cause:      event.GetCause(),
 		causedAt:   event.GetCausedAt(),
 		awaited:    event.GetAwaited(),

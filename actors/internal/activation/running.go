@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"writ/actors/entity"
 	"writ/actors/internal/ports"
 	"writ/internal/base/problem"
 	"writ/internal/base/util/plural"
@@ -36,6 +37,15 @@ func (n *Node) HungHandlers() (list []*writv1.Problem) {
 			plural.Count(len(hung), "handler"), kind, oldest.Message, oldest.Ref, time.Since(oldest.Since).Round(time.Second)))
 	}
 	return list
+}
+
+// HungHandler returns the message of the handler that blocks an entity, or "", and for how long it has run.
+func (n *Node) HungHandler(ref entity.Ref) (message string, since time.Duration) {
+	hung := n.running.Select(func(h runningHandler[*Shard]) bool { return h.logged && h.Shard != nil && h.Ref == ref })
+	if len(hung) == 0 {
+		return "", 0
+	}
+	return hung[0].Message, time.Since(hung[0].Since)
 }
 
 // LogAbandoned logs the handlers that are still running in a shard that is being dropped.

@@ -264,6 +264,9 @@ func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1
 		timer.SetAt = now.UnixNano()
 	}
 	t.noteDelay(timer, set, now)
+	if !repeats(timer) {
+		timer.Chain = from.chain
+	}
 	if !repeats(timer) && due <= from.awaited.GetDeadline() {
 		timer.Awaited = from.awaited
 	}
@@ -501,7 +504,7 @@ func (t *timers) fireEvent(c *admission.Call, fired *firedTimer, now time.Time, 
 	commit.Rows = []*recordv1.Row{{
 		Source: protoref.Of(a.ref), Epoch: a.leadership.Epoch(), Sequence: a.sequence + 1, Destination: protoref.Of(to), LaneSequence: numbered + 1,
 		Event: fired.timer.GetMessage(), AcceptedAt: from.acceptedAt, Hops: from.hops, Trace: from.trace, CausedAt: from.causedAt,
-		Awaited: from.awaited,
+		Awaited: from.awaited, Chain: from.chain,
 	}}
 	commit.Rows[0].Cause = eventCause(commit.GetRows()[0], 0, from)
 	if err := a.out.copyToSinks(commit); err != nil {

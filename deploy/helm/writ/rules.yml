@@ -76,6 +76,31 @@ groups:
           runbook: docs/operate/alerts.md#writlaneparked
           summary: "Parked lanes of shard {{ $labels.shard }}: {{ $value }}"
           description: A destination refuses an event. It and all events after it in its lane wait until an operator acts. Run "writ lanes list --parked".
+      - alert: WritSagaStuck
+        expr: sum by (job, namespace, cluster, kind) (writ_sagas_open{state="stuck"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writsagastuck
+          summary: "Stuck sagas of kind {{ $labels.kind }}: {{ $value }}"
+          description: They are neither completed nor undone until an operator acts. Run "writ sagas list --state stuck".
+      - alert: WritSagasHeld
+        expr: sum by (job, namespace, cluster, kind) (writ_sagas_open{state="held"}) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writsagasheld
+          summary: "Sagas of kind {{ $labels.kind }} that are held after a restore: {{ $value }}"
+      - alert: WritSagaUndoSlow
+        # The age grows by the time that passes only while the same saga is the oldest.
+        expr: >
+          abs(max by (job, namespace, cluster, kind) (writ_sagas_oldest_age_seconds{state="undoing"})
+          - max by (job, namespace, cluster, kind) (writ_sagas_oldest_age_seconds{state="undoing"} offset 30m) - 1800) < 300
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writsagaundoslow
+          summary: A saga of kind {{ $labels.kind }} has been undoing for over 30 minutes
       - alert: WritTimersParked
         expr: max by (job, namespace, cluster, shard) (writ_timer_problems{problem="parked"}) > 0
         for: 1m

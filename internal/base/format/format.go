@@ -129,6 +129,8 @@ const (
 	FieldTypes uint32 = 7
 	// Sagas is the first format with sagas, and with requests from one entity to another.
 	Sagas uint32 = 7
+	// Chains is the first format in which events, lanes and timers name the command that has led to them.
+	Chains uint32 = 7
 )
 
 const (

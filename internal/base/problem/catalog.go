@@ -44,6 +44,8 @@ const (
 	TimersAhead       = "timers_ahead"
 	TimersRejected    = "timers_rejected"
 	TimersHeld        = "timers_held"
+	SagasStuck        = "sagas_stuck"
+	SagasHeld         = "sagas_held"
 	SinkNotReady      = "sink_not_ready"
 	SinkFailing       = "sink_failing"
 	SinkPaused        = "sink_paused"
@@ -129,6 +131,8 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	TimersAhead:       {warning, "timers", "writtimersahead", private, "{n timer} too far ahead"},
 	TimersRejected:    {warning, "timers", "writtimersrejected", private, "{n timer} rejected"},
 	TimersHeld:        {warning, "timers", "writtimersheld", public, "Timers are held after a restore"},
+	SagasStuck:        {critical, "sagas", "writsagastuck", private, "{n saga} of kind {kind} stuck"},
+	SagasHeld:         {critical, "sagas", "writsagasheld", private, "{n saga} of kind {kind} held after a restore"},
 	SinkNotReady:      {critical, "sinks", "writsinknotready", private, "The sink {sink} is not ready"},
 	SinkFailing:       {critical, "sinks", "writsinkfailing", private, "The sink {sink} is failing"},
 	SinkPaused:        {warning, "sinks", "writsinkpaused", public, "Sink {sink} is paused"},

@@ -52,6 +52,31 @@ const (
 	LaneParked = "lane_parked"
 )
 
+// ProblemText describes why a saga is stuck, as a clause.
+func ProblemText(problem string) string {
+	switch problem {
+	case StepFailed:
+		return "its handler has failed too often"
+	case UndoRejected:
+		return "an undo was rejected"
+	case RefusedLate:
+		return "it was refused after an irreversible request"
+	case UnknownOutcome:
+		return "the outcome of a call is unknown"
+	case UnreadableReply:
+		return "a call has taken effect, but its reply cannot be read"
+	case LaneParked:
+		return "a call waits in a parked lane"
+	}
+	return problem
+}
+
+// OpenStates returns the states of the sagas that have not ended.
+func OpenStates() []string { return []string{Stuck, Held, Running, Waiting, Undoing} }
+
+// States returns all states, those that need an operator first.
+func States() []string { return append(OpenStates(), Abandoned, Undone, Completed) }
+
 // IsHeld reports whether a saga must wait for an operator, because the cluster before the latest restore may have
 // continued it. The restore is nil if there was none. Any entity can pass work on to a sink, so in a cluster with
 // sinks every saga can reach one.

@@ -9,7 +9,9 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/base/problem"
+	"writ/internal/kinds/saga"
 	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -30,12 +32,23 @@ type TimerCounts struct {
 	// Replies counts the deferred replies that are pending, which are stored as timers.
 	Replies     int
 	OldestReply time.Duration
+	// Sagas counts the open sagas, which are stored as timers too.
+	Sagas map[SagaGroup]SagaCount
+}
+
+// SagaGroup names the sagas of one kind that have the same state.
+type SagaGroup struct{ Kind, State string }
+
+// SagaCount is a number of sagas, with the age of the oldest.
+type SagaCount struct {
+	Count  int
+	Oldest time.Duration
 }
 
 // timerTally is the result of a complete or a partial scan.
 type timerTally struct {
 	TimerCounts
-	problems map[string]*writv1.Problem // by code
+	problems map[string]*writv1.Problem // by code, and for sagas also by kind
 }
 
 // timerScan reads all timers of a shard, because parked timers are not indexed. A scan may be spread over
@@ -50,22 +63,33 @@ type timerScan struct {
 
 // advance scans more of the shard's timers: at least one page, and then further pages until the time budget
 // is used up. It does nothing during the pause that follows a complete scan.
-func (s *timerScan) advance(store *persistence.Store, now time.Time, budget time.Duration) error {
+func (s *timerScan) advance(store *persistence.Store, restore *nodev1.Restore, now time.Time, budget time.Duration) error {
 	began := time.Now()
 	if began.Before(s.restUntil) {
 		return nil
 	}
 	if s.partial.problems == nil {
-		s.partial = timerTally{TimerCounts{ByProblem: map[string]int{}}, map[string]*writv1.Problem{}}
+		s.partial = timerTally{TimerCounts{ByProblem: map[string]int{}, Sagas: map[SagaGroup]SagaCount{}}, map[string]*writv1.Problem{}}
 	}
 	for {
 		read := 0
+		var sagas []openSaga // counted after the read, because that needs further reads
 		if err := store.TimersAfter(entity.Ref{}, s.position, timerScanPage, func(position string, ref entity.Ref, name string, t *recordv1.Timer) {
 			read++
 			s.position = position
+			if saga.IsOpen(t.GetSaga()) {
+				saga.DropData(t.GetSaga())
+				t.Message, sagas = nil, append(sagas, openSaga{ref, t})
+				if t.GetNext() == 0 { // it is reported as a stuck saga
+					return
+				}
+			}
 			s.count(ref, name, t, now.UnixNano())
 		}); err != nil {
 			return err
+		}
+		for _, open := range sagas {
+			s.countSaga(store, restore, open, now)
 		}
 		switch took := time.Since(began); {
 		case read < timerScanPage:
@@ -104,9 +128,40 @@ func (s *timerScan) count(ref entity.Ref, name string, t *recordv1.Timer, now in
 	tally.problems[code].Count++
 }
 
+type openSaga struct {
+	ref   entity.Ref
+	timer *recordv1.Timer
+}
+
+func (s *timerScan) countSaga(store *persistence.Store, restore *nodev1.Restore, open openSaga, now time.Time) {
+	tally, ref := &s.partial, open.ref
+	status := saga.StatusOf(open.timer, restore, func(kind, id string) *recordv1.Lane {
+		lane, _ := store.Lane(ref, entity.Ref{Tenant: ref.Tenant, Kind: kind, ID: id}) // the store reports its own errors
+		return lane
+	})
+	group, age := SagaGroup{ref.Kind, status.State}, now.Sub(time.Unix(0, open.timer.GetSaga().GetSteps()[0].GetAt()))
+	tally.Sagas[group] = SagaCount{tally.Sagas[group].Count + 1, max(tally.Sagas[group].Oldest, age)}
+	code, why := problem.SagasStuck, saga.ProblemText(status.Problem)
+	if status.State == saga.Held {
+		code, why = problem.SagasHeld, "the old cluster may have continued it"
+	} else if status.State != saga.Stuck {
+		return
+	}
+	key := code + " " + ref.Kind
+	if tally.problems[key] == nil {
+		tally.problems[key] = problem.New(code, &writv1.Subject{Shard: new(s.shard), Tenant: ref.Tenant, Kind: ref.Kind, Id: ref.ID},
+			`a saga of %s/%s is %s at step %s, because %s: see "writ sagas list --state %[3]s"`, ref.Kind, ref.ID, status.State, status.Step, why)
+	}
+	tally.problems[key].Count++
+}
+
 // counts returns the larger of each count in the last complete scan and in the running one.
 func (s *timerScan) counts() TimerCounts {
-	c := TimerCounts{map[string]int{}, max(s.complete.Replies, s.partial.Replies), max(s.complete.OldestReply, s.partial.OldestReply)}
+	c := TimerCounts{map[string]int{}, max(s.complete.Replies, s.partial.Replies), max(s.complete.OldestReply, s.partial.OldestReply), map[SagaGroup]SagaCount{}}
+	maps.Copy(c.Sagas, s.complete.Sagas)
+	for group, n := range s.partial.Sagas {
+		c.Sagas[group] = SagaCount{max(c.Sagas[group].Count, n.Count), max(c.Sagas[group].Oldest, n.Oldest)}
+	}
 	maps.Copy(c.ByProblem, s.complete.ByProblem)
 	for state, n := range s.partial.ByProblem {
 		c.ByProblem[state] = max(c.ByProblem[state], n)

@@ -51,6 +51,8 @@ func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *
 	if err := Inspect(store, a.node.Registry.Kind(ref.Kind), ref, req, res); err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
+	message, since := p.Runtime.HungHandler(ref)
+	res.HungOn, res.HungFor = message, int64(since)
 	if res.LanesKeptFor, err = a.lanesKeptFor(p, store, res.GetLogTime()); err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
@@ -146,6 +148,9 @@ func (a *admin) ListOutbox(req *nodev1.ListOutboxRequest, stream grpc.ServerStre
 	}
 	if store == nil {
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListOutbox)
+	}
+	if req.GetChain() != 0 {
+		return grpcerr.ToStatus(a.lanes(req.GetShard(), store).Chain(stream.Context(), req, stream.Send))
 	}
 	return grpcerr.ToStatus(a.lanes(req.GetShard(), store).Outbox(req, stream.Send))
 }

@@ -6,6 +6,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/internal/base/chain"
 	"writ/internal/base/entityext"
 	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/saga"
@@ -45,7 +46,7 @@ func Inspect(store *persistence.Store, def *entity.Definition, ref entity.Ref, r
 			res.Key.Outcome.Reply.Data = nil
 		}
 	}
-	if err := inspectOutgoing(store, ref, res); err != nil {
+	if err := inspectOutgoing(store, ref, req, res); err != nil {
 		return err
 	}
 	if req.GetSource() != nil {
@@ -117,9 +118,9 @@ func dropPayloads(t *recordv1.Timer) {
 }
 
 // inspectOutgoing adds the outgoing lanes of the entity ref to res, with the longest backlog first. If there
-// are too many, it prefers the lanes used by the command whose outcome is in res, and then those with the
-// most waiting events.
-func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.InspectResponse) (err error) {
+// are too many, it prefers the lanes used by the command whose outcome is in res or whose chain is in req, and then
+// those with the most waiting events.
+func inspectOutgoing(store *persistence.Store, ref entity.Ref, req *nodev1.InspectRequest, res *nodev1.InspectResponse) (err error) {
 	known := map[entity.Ref]bool{}
 	var named []*nodev1.InspectedLane
 	// Read the lane to each destination in the command's outcome. This needs no limit, because an outcome
@@ -133,6 +134,16 @@ func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.Inspe
 		if lane != nil && !known[to] {
 			known[to] = true
 			named = append(named, &nodev1.InspectedLane{Destination: protoref.Of(to), Lane: lane})
+		}
+	}
+	ofChain, err := chainLanes(store, ref, req)
+	if err != nil {
+		return err
+	}
+	for _, l := range ofChain {
+		if !known[l.Destination] && len(named) < maxInspected {
+			known[l.Destination] = true
+			named = append(named, &nodev1.InspectedLane{Destination: protoref.Of(l.Destination), Lane: l.Lane})
 		}
 	}
 	others, cut, err := otherLanes(store, ref, known, maxInspected-len(named))
@@ -154,6 +165,21 @@ func inspectOutgoing(store *persistence.Store, ref entity.Ref, res *nodev1.Inspe
 		}
 	}
 	return nil
+}
+
+// chainLanes returns outgoing lanes of an entity whose latest event belongs to the request's chain. An entity may
+// have millions of lanes, so it reads only the first ones, and the one back to the request's source.
+func chainLanes(store *persistence.Store, ref entity.Ref, req *nodev1.InspectRequest) ([]persistence.LaneState, error) {
+	if req.GetChain() == 0 {
+		return nil, nil
+	}
+	lanes, err := store.LanesFrom(persistence.LaneName{Source: ref}, false, 4*pageSize)
+	if err == nil && req.GetSource() != nil {
+		back := persistence.LaneState{LaneName: persistence.LaneName{Source: ref, Destination: protoref.Entity(req.GetSource())}}
+		back.Lane, err = store.Lane(ref, back.Destination)
+		lanes = append(lanes, back)
+	}
+	return slices.DeleteFunc(lanes, func(l persistence.LaneState) bool { return !chain.Same(l.Lane.GetChain(), req.GetChain()) }), err
 }
 
 // otherLanes returns up to limit outgoing lanes of an entity, preferring those with the most waiting events.

@@ -1,11 +1,13 @@
 package server
 
 import (
+	"context"
 	"iter"
 	"slices"
 	"strings"
 
 	"writ/actors/entity"
+	"writ/internal/base/chain"
 	"writ/internal/base/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -72,6 +74,22 @@ func (s Lanes) Outbox(req *nodev1.ListOutboxRequest, send func(*nodev1.OutboxRow
 	left := limitOf(req.GetLimit(), defaultOutboxEvents, maxListed)
 	return s.each(persistence.OpenLanes, persistence.LaneName{}, req.GetFilter(), func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
 		err := eachEvent(s.Store, l, left, func(event *recordv1.Row, bytes uint64) error {
+			left--
+			return send(&nodev1.OutboxRow{Row: event, Bytes: bytes, Status: l.Lane.GetStatus()})
+		})
+		return left > 0, err
+	})
+}
+
+// Chain is like Outbox for the events that result from one command. It reads all waiting events, until ctx ends.
+func (s Lanes) Chain(ctx context.Context, req *nodev1.ListOutboxRequest, send func(*nodev1.OutboxRow) error) error {
+	left := limitOf(req.GetLimit(), defaultOutboxEvents, maxListed)
+	return s.each(persistence.OpenLanes, persistence.LaneName{}, req.GetFilter(), func(l persistence.LaneState, _ *nodev1.LaneInfo) (bool, error) {
+		err := eachEvent(s.Store, l, int(waiting(l.Lane)), func(event *recordv1.Row, bytes uint64) error {
+			own := chain.Same(event.GetChain(), req.GetChain()) || event.GetChain() == 0 && event.GetAcceptedAt() == req.GetAcceptedAt()
+			if !own || left == 0 {
+				return ctx.Err()
+			}
 			left--
 			return send(&nodev1.OutboxRow{Row: event, Bytes: bytes, Status: l.Lane.GetStatus()})
 		})

@@ -5,6 +5,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/internal/base/chain"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/util/protoref"
 	"writ/persistence"
@@ -89,6 +90,10 @@ func timerMatches(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {
 		if part.want != "" && part.want != part.have {
 			return false
 		}
+	}
+	if req.GetWithoutSagas() && t.timer.GetSaga() != nil && actors.TimerProblem(t.timer, now) == "" ||
+		req.GetChain() != 0 && !chain.Same(t.timer.GetChain(), req.GetChain()) {
+		return false
 	}
 	return (!req.GetParkedOnly() || t.timer.GetNext() == 0 || req.GetAllProblems() && actors.TimerProblem(t.timer, now) != "") && (!req.GetLateOnly() || t.timer.GetDue() <= now)
 }

@@ -41,6 +41,8 @@ func changes(req any) bool {
 		return !req.GetDryRun()
 	case *nodev1.SettleCallRequest:
 		return !req.GetDryRun()
+	case *nodev1.ChangeSagaRequest:
+		return !req.GetDryRun()
 	case *nodev1.AcceptKindsRequest:
 		return len(req.GetChanges()) > 0
 	case *nodev1.RepairEntityRequest:

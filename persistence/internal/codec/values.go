@@ -126,6 +126,7 @@ type Lane struct {
 	Closing                  bool
 	Base                     uint64
 	UsedAt                   int64
+	Chain                    uint64
 }
 
 // Events returns the number of events that have been added to the lane, including the acknowledged ones.
@@ -159,6 +160,8 @@ func ParseLane(b []byte) (v Lane, err error) {
 			v.UsedAt = int64(s.Uint())
 		case 10:
 			v.ParkCode = recordv1.Park_Code(s.Uint())
+		case 11:
+			v.Chain = s.Uint()
 		default:
 			s.Unknown()
 		}
@@ -178,7 +181,7 @@ func (v Lane) Encode(buffer []byte) []byte {
 	}
 	b = wire.AppendUint(wire.AppendUint(b, 6, v.Attempts), 7, protowire.EncodeBool(v.Closing))
 	b = wire.AppendUint(wire.AppendUint(b, 8, v.Base), 9, uint64(v.UsedAt))
-	return wire.AppendUint(b, 10, uint64(v.ParkCode))
+	return wire.AppendUint(wire.AppendUint(b, 10, uint64(v.ParkCode)), 11, v.Chain)
 }
 
 // Mark is a decoded recordv1.Applied, which records how far a destination has applied a lane.

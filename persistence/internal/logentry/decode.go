@@ -103,6 +103,7 @@ type Key struct {
 type Event struct {
 	Source, Destination           codec.Name
 	Epoch, Sequence, LaneSequence uint64
+	Chain                         uint64
 	Raw                           []byte
 }
 
@@ -393,6 +394,8 @@ func (r *Event) decode(b []byte) error {
 			r.Destination, err = decodeName(s.Bytes())
 		case 5:
 			r.LaneSequence = s.Uint()
+		case 30:
+			r.Chain = s.Uint()
 		}
 	}
 	if err != nil {

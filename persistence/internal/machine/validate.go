@@ -184,6 +184,7 @@ func (sm *Machine) checkEvents(c *logentry.Commit) error {
 			return refuse("lane", "event %d has lane sequence %d, the lane's last is %d", i, event.LaneSequence, lane.Numbered)
 		}
 		lane.Numbered++
+		lane.Chain = event.Chain
 		p.laneOf = append(p.laneOf, at)
 	}
 	return nil

@@ -6039,7 +6039,10 @@ type ListOutboxRequest struct {
 	Shard  uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
 	Filter *LaneFilter            `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
 	// The maximum number of events to return. 0 means 1,000.
-	Limit         uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// If not 0: only the events of the command with this Row.chain, and those without a chain that have this accepted_at.
+	Chain         uint64 `protobuf:"varint,4,opt,name=chain,proto3" json:"chain,omitempty"`
+	AcceptedAt    int64  `protobuf:"varint,5,opt,name=accepted_at,json=acceptedAt,proto3" json:"accepted_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6091,6 +6094,20 @@ func (x *ListOutboxRequest) GetFilter() *LaneFilter {
 func (x *ListOutboxRequest) GetLimit() uint32 {
 	if x != nil {
 		return x.Limit
+	}
+	return 0
+}
+
+func (x *ListOutboxRequest) GetChain() uint64 {
+	if x != nil {
+		return x.Chain
+	}
+	return 0
+}
+
+func (x *ListOutboxRequest) GetAcceptedAt() int64 {
+	if x != nil {
+		return x.AcceptedAt
 	}
 	return 0
 }
@@ -6170,7 +6187,11 @@ type ListTimersRequest struct {
 	// At most this many; 1000 if 0.
 	Limit uint32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
 	// With parked_only: also the other timers that have a problem.
-	AllProblems   bool `protobuf:"varint,8,opt,name=all_problems,json=allProblems,proto3" json:"all_problems,omitempty"`
+	AllProblems bool `protobuf:"varint,8,opt,name=all_problems,json=allProblems,proto3" json:"all_problems,omitempty"`
+	// Leave out the timers that hold sagas, unless they have a problem.
+	WithoutSagas bool `protobuf:"varint,9,opt,name=without_sagas,json=withoutSagas,proto3" json:"without_sagas,omitempty"`
+	// If not 0: only the timers of the command with this Row.chain.
+	Chain         uint64 `protobuf:"varint,10,opt,name=chain,proto3" json:"chain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6259,6 +6280,20 @@ func (x *ListTimersRequest) GetAllProblems() bool {
 		return x.AllProblems
 	}
 	return false
+}
+
+func (x *ListTimersRequest) GetWithoutSagas() bool {
+	if x != nil {
+		return x.WithoutSagas
+	}
+	return false
+}
+
+func (x *ListTimersRequest) GetChain() uint64 {
+	if x != nil {
+		return x.Chain
+	}
+	return 0
 }
 
 type ChangeTimerRequest struct {
@@ -8124,7 +8159,9 @@ type CountEventsResponse struct {
 	Phantoms uint64 `protobuf:"varint,4,opt,name=phantoms,proto3" json:"phantoms,omitempty"`
 	Lost     uint64 `protobuf:"varint,5,opt,name=lost,proto3" json:"lost,omitempty"`
 	// It describes the difference, if there is one.
-	Finding       string `protobuf:"bytes,6,opt,name=finding,proto3" json:"finding,omitempty"`
+	Finding string `protobuf:"bytes,6,opt,name=finding,proto3" json:"finding,omitempty"`
+	// The events that operators have skipped. Version 0.5.0 does not set it.
+	Skipped       *uint64 `protobuf:"varint,7,opt,name=skipped,proto3,oneof" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8201,6 +8238,13 @@ func (x *CountEventsResponse) GetFinding() string {
 	return ""
 }
 
+func (x *CountEventsResponse) GetSkipped() uint64 {
+	if x != nil && x.Skipped != nil {
+		return *x.Skipped
+	}
+	return 0
+}
+
 // InspectRequest names an entity, and optionally one of its idempotency keys.
 type InspectRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -8208,7 +8252,9 @@ type InspectRequest struct {
 	CommandType string                 `protobuf:"bytes,2,opt,name=command_type,json=commandType,proto3" json:"command_type,omitempty"`
 	Key         []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
 	// An emitter. If it is set, the response says how far the entity has applied the lane from it.
-	Source        *v11.Ref `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
+	Source *v11.Ref `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
+	// If not 0, the response prefers the outgoing lanes whose latest event belongs to the command with this Row.chain.
+	Chain         uint64 `protobuf:"varint,5,opt,name=chain,proto3" json:"chain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8271,6 +8317,13 @@ func (x *InspectRequest) GetSource() *v11.Ref {
 	return nil
 }
 
+func (x *InspectRequest) GetChain() uint64 {
+	if x != nil {
+		return x.Chain
+	}
+	return 0
+}
+
 // InspectResponse is what the leader of the entity's shard has stored.
 type InspectResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -8305,7 +8358,10 @@ type InspectResponse struct {
 	// The nanoseconds since the key was accepted.
 	KeyAge int64 `protobuf:"varint,41,opt,name=key_age,json=keyAge,proto3" json:"key_age,omitempty"`
 	// The entity's lanes that have carried an event in this many nanoseconds are all still stored.
-	LanesKeptFor  int64 `protobuf:"varint,42,opt,name=lanes_kept_for,json=lanesKeptFor,proto3" json:"lanes_kept_for,omitempty"`
+	LanesKeptFor int64 `protobuf:"varint,42,opt,name=lanes_kept_for,json=lanesKeptFor,proto3" json:"lanes_kept_for,omitempty"`
+	// If a handler blocks the entity: the type of its message, and for how many nanoseconds it has run.
+	HungOn        string `protobuf:"bytes,43,opt,name=hung_on,json=hungOn,proto3" json:"hung_on,omitempty"`
+	HungFor       int64  `protobuf:"varint,44,opt,name=hung_for,json=hungFor,proto3" json:"hung_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8455,6 +8511,20 @@ func (x *InspectResponse) GetKeyAge() int64 {
 func (x *InspectResponse) GetLanesKeptFor() int64 {
 	if x != nil {
 		return x.LanesKeptFor
+	}
+	return 0
+}
+
+func (x *InspectResponse) GetHungOn() string {
+	if x != nil {
+		return x.HungOn
+	}
+	return ""
+}
+
+func (x *InspectResponse) GetHungFor() int64 {
+	if x != nil {
+		return x.HungFor
 	}
 	return 0
 }
@@ -9273,15 +9343,18 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"\x06RESUME\x10\x04\"@\n" +
 	"\x12ChangeLaneResponse\x12*\n" +
-	"\x04lane\x18\x01 \x01(\v2\x16.writ.node.v1.LaneInfoR\x04lane\"q\n" +
+	"\x04lane\x18\x01 \x01(\v2\x16.writ.node.v1.LaneInfoR\x04lane\"\xa8\x01\n" +
 	"\x11ListOutboxRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x120\n" +
 	"\x06filter\x18\x02 \x01(\v2\x18.writ.node.v1.LaneFilterR\x06filter\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\rR\x05limit\"}\n" +
+	"\x05limit\x18\x03 \x01(\rR\x05limit\x12\x14\n" +
+	"\x05chain\x18\x04 \x01(\x04R\x05chain\x12\x1f\n" +
+	"\vaccepted_at\x18\x05 \x01(\x03R\n" +
+	"acceptedAt\"}\n" +
 	"\tOutboxRow\x12%\n" +
 	"\x03row\x18\x01 \x01(\v2\x13.writ.record.v1.RowR\x03row\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x123\n" +
-	"\x06status\x18\x03 \x01(\x0e2\x1b.writ.record.v1.Lane.StatusR\x06status\"\xdc\x01\n" +
+	"\x06status\x18\x03 \x01(\x0e2\x1b.writ.record.v1.Lane.StatusR\x06status\"\x97\x02\n" +
 	"\x11ListTimersRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x12\n" +
@@ -9291,7 +9364,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"parkedOnly\x12\x1b\n" +
 	"\tlate_only\x18\x06 \x01(\bR\blateOnly\x12\x14\n" +
 	"\x05limit\x18\a \x01(\rR\x05limit\x12!\n" +
-	"\fall_problems\x18\b \x01(\bR\vallProblems\"\xf6\x01\n" +
+	"\fall_problems\x18\b \x01(\bR\vallProblems\x12#\n" +
+	"\rwithout_sagas\x18\t \x01(\bR\fwithoutSagas\x12\x14\n" +
+	"\x05chain\x18\n" +
+	" \x01(\x04R\x05chain\"\xf6\x01\n" +
 	"\x12ChangeTimerRequest\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12?\n" +
@@ -9419,21 +9495,25 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04keys\x18\x06 \x01(\x04R\x04keys\x12#\n" +
 	"\rlanes_checked\x18\a \x01(\x04R\flanesChecked\x12\x1a\n" +
 	"\bfindings\x18\b \x03(\tR\bfindings\"\x14\n" +
-	"\x12CountEventsRequest\"\xc8\x01\n" +
+	"\x12CountEventsRequest\"\xf3\x01\n" +
 	"\x13CountEventsResponse\x12\"\n" +
 	"\facknowledged\x18\x01 \x01(\x04R\facknowledged\x12\x1d\n" +
 	"\aapplied\x18\x02 \x01(\x04H\x00R\aapplied\x88\x01\x01\x12\x18\n" +
 	"\aemitted\x18\x03 \x01(\x04R\aemitted\x12\x1a\n" +
 	"\bphantoms\x18\x04 \x01(\x04R\bphantoms\x12\x12\n" +
 	"\x04lost\x18\x05 \x01(\x04R\x04lost\x12\x18\n" +
-	"\afinding\x18\x06 \x01(\tR\afindingB\n" +
+	"\afinding\x18\x06 \x01(\tR\afinding\x12\x1d\n" +
+	"\askipped\x18\a \x01(\x04H\x01R\askipped\x88\x01\x01B\n" +
 	"\n" +
-	"\b_applied\"\x9f\x01\n" +
+	"\b_appliedB\n" +
+	"\n" +
+	"\b_skipped\"\xb5\x01\n" +
 	"\x0eInspectRequest\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fcommand_type\x18\x02 \x01(\tR\vcommandType\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12+\n" +
-	"\x06source\x18\x04 \x01(\v2\x13.writ.record.v1.RefR\x06source\"\xf6\x04\n" +
+	"\x06source\x18\x04 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
+	"\x05chain\x18\x05 \x01(\x04R\x05chain\"\xaa\x05\n" +
 	"\x0fInspectResponse\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -9453,7 +9533,9 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06ledger\x18\r \x01(\v2\x14.writ.sink.v1.LedgerR\x06ledger\x12/\n" +
 	"\apending\x18( \x01(\v2\x15.writ.record.v1.TimerR\apending\x12\x17\n" +
 	"\akey_age\x18) \x01(\x03R\x06keyAge\x12$\n" +
-	"\x0elanes_kept_for\x18* \x01(\x03R\flanesKeptFor\"\x99\x01\n" +
+	"\x0elanes_kept_for\x18* \x01(\x03R\flanesKeptFor\x12\x17\n" +
+	"\ahung_on\x18+ \x01(\tR\x06hungOn\x12\x19\n" +
+	"\bhung_for\x18, \x01(\x03R\ahungFor\"\x99\x01\n" +
 	"\rInspectedLane\x125\n" +
 	"\vdestination\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12(\n" +
 	"\x04lane\x18\x02 \x01(\v2\x14.writ.record.v1.LaneR\x04lane\x12'\n" +

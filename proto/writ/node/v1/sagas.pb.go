@@ -107,7 +107,7 @@ type ListSagasRequest struct {
 	Id     string                 `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"`
 	// The saga's own id.
 	Saga string `protobuf:"bytes,5,opt,name=saga,proto3" json:"saga,omitempty"`
-	// The full name of the command that began the saga, and its idempotency key.
+	// The command that began the saga, with or without its package, and its idempotency key.
 	Command string `protobuf:"bytes,6,opt,name=command,proto3" json:"command,omitempty"`
 	Key     []byte `protobuf:"bytes,7,opt,name=key,proto3" json:"key,omitempty"`
 	// As in SagaInfo.
@@ -119,8 +119,10 @@ type ListSagasRequest struct {
 	After []byte `protobuf:"bytes,11,opt,name=after,proto3" json:"after,omitempty"`
 	// Return counts instead of sagas.
 	Count bool `protobuf:"varint,12,opt,name=count,proto3" json:"count,omitempty"`
-	// Include each saga's steps.
-	Timeline      bool `protobuf:"varint,13,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	// Include each saga's steps and signals. The data of their messages is JSON, or empty if it is not available.
+	Timeline bool `protobuf:"varint,13,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	// Include the data of requests in a timeline, and not only that of replies and signals.
+	Payloads      bool `protobuf:"varint,14,opt,name=payloads,proto3" json:"payloads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -246,11 +248,18 @@ func (x *ListSagasRequest) GetTimeline() bool {
 	return false
 }
 
+func (x *ListSagasRequest) GetPayloads() bool {
+	if x != nil {
+		return x.Payloads
+	}
+	return false
+}
+
 type ListSagasResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Sagas  []*SagaInfo            `protobuf:"bytes,1,rep,name=sagas,proto3" json:"sagas,omitempty"`
 	Counts []*SagaCount           `protobuf:"bytes,2,rep,name=counts,proto3" json:"counts,omitempty"`
-	// Where the next page begins. It is empty after the last page.
+	// Where the next page begins. It is empty after the last page. A page may have no sagas.
 	Next          []byte `protobuf:"bytes,3,opt,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -324,8 +333,8 @@ type SagaInfo struct {
 	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
 	// See ChangeSagaRequest.
 	Revision uint64 `protobuf:"varint,8,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The replies of the saga's calls as JSON, by the number of the call.
-	Replies       map[uint32]string `protobuf:"bytes,9,rep,name=replies,proto3" json:"replies,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// In Unix nanoseconds.
+	BeganAt       int64 `protobuf:"varint,9,opt,name=began_at,json=beganAt,proto3" json:"began_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -416,11 +425,11 @@ func (x *SagaInfo) GetRevision() uint64 {
 	return 0
 }
 
-func (x *SagaInfo) GetReplies() map[uint32]string {
+func (x *SagaInfo) GetBeganAt() int64 {
 	if x != nil {
-		return x.Replies
+		return x.BeganAt
 	}
-	return nil
+	return 0
 }
 
 // SagaCount is the number of sagas that have the same position.
@@ -673,7 +682,7 @@ var File_writ_node_v1_sagas_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_sagas_proto_rawDesc = "" +
 	"\n" +
-	"\x18writ/node/v1/sagas.proto\x12\fwrit.node.v1\x1a\x1bwrit/record/v1/record.proto\"\xae\x02\n" +
+	"\x18writ/node/v1/sagas.proto\x12\fwrit.node.v1\x1a\x1bwrit/record/v1/record.proto\"\xca\x02\n" +
 	"\x10ListSagasRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x12\n" +
@@ -688,11 +697,12 @@ const file_writ_node_v1_sagas_proto_rawDesc = "" +
 	" \x01(\rR\x05limit\x12\x14\n" +
 	"\x05after\x18\v \x01(\fR\x05after\x12\x14\n" +
 	"\x05count\x18\f \x01(\bR\x05count\x12\x1a\n" +
-	"\btimeline\x18\r \x01(\bR\btimeline\"\x86\x01\n" +
+	"\btimeline\x18\r \x01(\bR\btimeline\x12\x1a\n" +
+	"\bpayloads\x18\x0e \x01(\bR\bpayloads\"\x86\x01\n" +
 	"\x11ListSagasResponse\x12,\n" +
 	"\x05sagas\x18\x01 \x03(\v2\x16.writ.node.v1.SagaInfoR\x05sagas\x12/\n" +
 	"\x06counts\x18\x02 \x03(\v2\x17.writ.node.v1.SagaCountR\x06counts\x12\x12\n" +
-	"\x04next\x18\x03 \x01(\fR\x04next\"\xf1\x02\n" +
+	"\x04next\x18\x03 \x01(\fR\x04next\"\x91\x02\n" +
 	"\bSagaInfo\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12(\n" +
 	"\x04saga\x18\x02 \x01(\v2\x14.writ.record.v1.SagaR\x04saga\x12\x14\n" +
@@ -701,11 +711,8 @@ const file_writ_node_v1_sagas_proto_rawDesc = "" +
 	"\aproblem\x18\x05 \x01(\tR\aproblem\x12\x1b\n" +
 	"\twaits_for\x18\x06 \x01(\tR\bwaitsFor\x12\x16\n" +
 	"\x06reason\x18\a \x01(\tR\x06reason\x12\x1a\n" +
-	"\brevision\x18\b \x01(\x04R\brevision\x12=\n" +
-	"\areplies\x18\t \x03(\v2#.writ.node.v1.SagaInfo.RepliesEntryR\areplies\x1a:\n" +
-	"\fRepliesEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf7\x01\n" +
+	"\brevision\x18\b \x01(\x04R\brevision\x12\x19\n" +
+	"\bbegan_at\x18\t \x01(\x03R\abeganAt\"\xf7\x01\n" +
 	"\tSagaCount\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x18\n" +
 	"\acommand\x18\x02 \x01(\tR\acommand\x12\x14\n" +
@@ -750,7 +757,7 @@ func file_writ_node_v1_sagas_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_sagas_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_writ_node_v1_sagas_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_writ_node_v1_sagas_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_writ_node_v1_sagas_proto_goTypes = []any{
 	(ChangeSagaRequest_Action)(0), // 0: writ.node.v1.ChangeSagaRequest.Action
 	(*ListSagasRequest)(nil),      // 1: writ.node.v1.ListSagasRequest
@@ -759,23 +766,21 @@ var file_writ_node_v1_sagas_proto_goTypes = []any{
 	(*SagaCount)(nil),             // 4: writ.node.v1.SagaCount
 	(*ChangeSagaRequest)(nil),     // 5: writ.node.v1.ChangeSagaRequest
 	(*ChangeSagaResponse)(nil),    // 6: writ.node.v1.ChangeSagaResponse
-	nil,                           // 7: writ.node.v1.SagaInfo.RepliesEntry
-	(*v1.Ref)(nil),                // 8: writ.record.v1.Ref
-	(*v1.Saga)(nil),               // 9: writ.record.v1.Saga
+	(*v1.Ref)(nil),                // 7: writ.record.v1.Ref
+	(*v1.Saga)(nil),               // 8: writ.record.v1.Saga
 }
 var file_writ_node_v1_sagas_proto_depIdxs = []int32{
 	3, // 0: writ.node.v1.ListSagasResponse.sagas:type_name -> writ.node.v1.SagaInfo
 	4, // 1: writ.node.v1.ListSagasResponse.counts:type_name -> writ.node.v1.SagaCount
-	8, // 2: writ.node.v1.SagaInfo.entity:type_name -> writ.record.v1.Ref
-	9, // 3: writ.node.v1.SagaInfo.saga:type_name -> writ.record.v1.Saga
-	7, // 4: writ.node.v1.SagaInfo.replies:type_name -> writ.node.v1.SagaInfo.RepliesEntry
-	8, // 5: writ.node.v1.ChangeSagaRequest.entity:type_name -> writ.record.v1.Ref
-	0, // 6: writ.node.v1.ChangeSagaRequest.action:type_name -> writ.node.v1.ChangeSagaRequest.Action
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	7, // 2: writ.node.v1.SagaInfo.entity:type_name -> writ.record.v1.Ref
+	8, // 3: writ.node.v1.SagaInfo.saga:type_name -> writ.record.v1.Saga
+	7, // 4: writ.node.v1.ChangeSagaRequest.entity:type_name -> writ.record.v1.Ref
+	0, // 5: writ.node.v1.ChangeSagaRequest.action:type_name -> writ.node.v1.ChangeSagaRequest.Action
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_sagas_proto_init() }
@@ -789,7 +794,7 @@ func file_writ_node_v1_sagas_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_sagas_proto_rawDesc), len(file_writ_node_v1_sagas_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

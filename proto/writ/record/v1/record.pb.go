@@ -865,6 +865,9 @@ type Row struct {
 	Request *Request `protobuf:"bytes,18,opt,name=request,proto3" json:"request,omitempty"`
 	// From format 7 on: the request that this event answers.
 	Answers *Request `protobuf:"bytes,19,opt,name=answers,proto3" json:"answers,omitempty"`
+	// From format 7 on: the command that has led to this event, and the number of steps since. It is only for
+	// diagnosis. See the package internal/base/chain.
+	Chain uint64 `protobuf:"varint,30,opt,name=chain,proto3" json:"chain,omitempty"`
 	// The pending reply whose command led to this event. It needs format 4.
 	Awaited       *Awaited `protobuf:"bytes,40,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1032,6 +1035,13 @@ func (x *Row) GetAnswers() *Request {
 		return x.Answers
 	}
 	return nil
+}
+
+func (x *Row) GetChain() uint64 {
+	if x != nil {
+		return x.Chain
+	}
+	return 0
 }
 
 func (x *Row) GetAwaited() *Awaited {
@@ -3310,7 +3320,9 @@ type Lane struct {
 	// From format 5 on: the log time of the latest acknowledgement.
 	UsedAt int64 `protobuf:"varint,9,opt,name=used_at,json=usedAt,proto3" json:"used_at,omitempty"`
 	// From format 7 on: why the lane is parked.
-	ParkCode      Park_Code `protobuf:"varint,10,opt,name=park_code,json=parkCode,proto3,enum=writ.record.v1.Park_Code" json:"park_code,omitempty"`
+	ParkCode Park_Code `protobuf:"varint,10,opt,name=park_code,json=parkCode,proto3,enum=writ.record.v1.Park_Code" json:"park_code,omitempty"`
+	// From format 7 on: the field "chain" of the latest event.
+	Chain         uint64 `protobuf:"varint,11,opt,name=chain,proto3" json:"chain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3415,6 +3427,13 @@ func (x *Lane) GetParkCode() Park_Code {
 	return Park_CODE_UNSPECIFIED
 }
 
+func (x *Lane) GetChain() uint64 {
+	if x != nil {
+		return x.Chain
+	}
+	return 0
+}
+
 // Timer is a value of the bucket timers, keyed by entity and name. It is stored as the data of a
 // Payload. Apply also maintains an index of timers by the field next.
 type Timer struct {
@@ -3468,7 +3487,9 @@ type Timer struct {
 	// the timer's message is its command.
 	Saga *Saga `protobuf:"bytes,46,opt,name=saga,proto3" json:"saga,omitempty"`
 	// From format 7 on: the timer sends a request again that its destination has postponed.
-	Request       *Request `protobuf:"bytes,47,opt,name=request,proto3" json:"request,omitempty"`
+	Request *Request `protobuf:"bytes,47,opt,name=request,proto3" json:"request,omitempty"`
+	// From format 7 on, in a timer that does not repeat: as in Row.
+	Chain         uint64 `protobuf:"varint,60,opt,name=chain,proto3" json:"chain,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3662,6 +3683,13 @@ func (x *Timer) GetRequest() *Request {
 		return x.Request
 	}
 	return nil
+}
+
+func (x *Timer) GetChain() uint64 {
+	if x != nil {
+		return x.Chain
+	}
+	return 0
 }
 
 // DeferredReply holds the data of a command until its reply is completed.
@@ -5398,7 +5426,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aEventId\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\x89\x06\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\x9f\x06\n" +
 	"\x03Row\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
@@ -5420,7 +5448,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05opens\x18\x10 \x01(\bR\x05opens\x12\x1a\n" +
 	"\bdeadline\x18\x11 \x01(\x03R\bdeadline\x121\n" +
 	"\arequest\x18\x12 \x01(\v2\x17.writ.record.v1.RequestR\arequest\x121\n" +
-	"\aanswers\x18\x13 \x01(\v2\x17.writ.record.v1.RequestR\aanswers\x121\n" +
+	"\aanswers\x18\x13 \x01(\v2\x17.writ.record.v1.RequestR\aanswers\x12\x14\n" +
+	"\x05chain\x18\x1e \x01(\x04R\x05chain\x121\n" +
 	"\aawaited\x18( \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\">\n" +
 	"\bSalvaged\x12\x18\n" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
@@ -5633,7 +5662,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\askipped\x18\x03 \x01(\x04R\askipped\x12\x16\n" +
 	"\x06opened\x18\x04 \x01(\fR\x06opened\x12\x12\n" +
 	"\x04base\x18\x05 \x01(\x04R\x04base\x12\x17\n" +
-	"\aused_at\x18\x06 \x01(\x03R\x06usedAt\"\xf0\x02\n" +
+	"\aused_at\x18\x06 \x01(\x03R\x06usedAt\"\x86\x03\n" +
 	"\x04Lane\x12\x1a\n" +
 	"\bnumbered\x18\x01 \x01(\x04R\bnumbered\x12\x1c\n" +
 	"\tconfirmed\x18\x02 \x01(\x04R\tconfirmed\x12\x18\n" +
@@ -5645,14 +5674,15 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04base\x18\b \x01(\x04R\x04base\x12\x17\n" +
 	"\aused_at\x18\t \x01(\x03R\x06usedAt\x126\n" +
 	"\tpark_code\x18\n" +
-	" \x01(\x0e2\x19.writ.record.v1.Park.CodeR\bparkCode\",\n" +
+	" \x01(\x0e2\x19.writ.record.v1.Park.CodeR\bparkCode\x12\x14\n" +
+	"\x05chain\x18\v \x01(\x04R\x05chain\",\n" +
 	"\x06Status\x12\n" +
 	"\n" +
 	"\x06ACTIVE\x10\x00\x12\n" +
 	"\n" +
 	"\x06PARKED\x10\x01\x12\n" +
 	"\n" +
-	"\x06PAUSED\x10\x02\"\xbb\a\n" +
+	"\x06PAUSED\x10\x02\"\xd1\a\n" +
 	"\x05Timer\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x12\x12\n" +
@@ -5677,7 +5707,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\tdelay_end\x18, \x01(\x03R\bdelayEnd\x12,\n" +
 	"\x12starts_after_delay\x18- \x01(\bR\x10startsAfterDelay\x12(\n" +
 	"\x04saga\x18. \x01(\v2\x14.writ.record.v1.SagaR\x04saga\x121\n" +
-	"\arequest\x18/ \x01(\v2\x17.writ.record.v1.RequestR\arequest\x1a`\n" +
+	"\arequest\x18/ \x01(\v2\x17.writ.record.v1.RequestR\arequest\x12\x14\n" +
+	"\x05chain\x18< \x01(\x04R\x05chain\x1a`\n" +
 	"\bCalendar\x12\x12\n" +
 	"\x04cron\x18\x01 \x01(\tR\x04cron\x12\x16\n" +
 	"\x06months\x18\x02 \x01(\rR\x06months\x12\x12\n" +

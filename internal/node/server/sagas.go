@@ -1,0 +1,233 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/actors/entity"
+	"writ/internal/base/entityext"
+	"writ/internal/base/grpcerr"
+	"writ/internal/base/util/protoref"
+	"writ/internal/base/util/truncate"
+	"writ/internal/kinds/saga"
+	"writ/internal/kinds/stored"
+	"writ/persistence"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	// A response of ListSagas ends after this many sagas, bytes, or timers that it has read.
+	sagasPerResponse     = 1000
+	sagaBytesPerResponse = 1 << 20
+	timersPerResponse    = 20_000
+	// pageSagas is the number of timers in one read from the store. It is low because a saga can be large.
+	pageSagas = 64
+	// timelineJSONBytes limits the JSON of all messages in one timeline.
+	timelineJSONBytes = 1 << 20
+)
+
+// ListSagas implements AdminService.
+func (a *admin) ListSagas(ctx context.Context, req *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
+	store, err := a.storeIfLeading(ctx, req.GetShard())
+	if err != nil {
+		return nil, grpcerr.ToStatus(err)
+	}
+	if store == nil {
+		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.ListSagas)
+	}
+	l := sagaListing{store: store, registry: a.node.Registry, restore: a.node.Parts().Restore(), req: req, counts: map[string]*nodev1.SagaCount{}}
+	if err := l.run(); err != nil {
+		return nil, grpcerr.ToStatus(err)
+	}
+	return &l.res, nil
+}
+
+// sagaListing builds one response of ListSagas.
+type sagaListing struct {
+	store    *persistence.Store
+	registry *entity.Registry
+	restore  *nodev1.Restore
+	req      *nodev1.ListSagasRequest
+	res      nodev1.ListSagasResponse
+	counts   map[string]*nodev1.SagaCount
+	bytes    int
+}
+
+func (l *sagaListing) run() error {
+	of := entity.Ref{Tenant: l.req.GetTenant(), Kind: l.req.GetKind(), ID: l.req.GetId()}
+	if of.Tenant == "" || of.Kind == "" || of.ID == "" {
+		of = entity.Ref{}
+	}
+	limit := limitOf(l.req.GetLimit(), sagasPerResponse, sagasPerResponse)
+	for position, read := string(l.req.GetAfter()), 0; ; {
+		var page []timerAt
+		if err := l.store.TimersAfter(of, position, pageSagas, func(position string, ref entity.Ref, _ string, t *recordv1.Timer) {
+			page = append(page, timerAt{position: position, ref: ref, timer: t})
+		}); err != nil {
+			return err
+		}
+		for _, t := range page {
+			if len(l.res.GetSagas()) == limit || l.bytes >= sagaBytesPerResponse || read == timersPerResponse {
+				l.res.Next = []byte(position)
+				return nil
+			}
+			if err := l.add(t.ref, t.timer); err != nil {
+				return err
+			}
+			position, read = t.position, read+1
+		}
+		if len(page) < pageSagas {
+			return nil
+		}
+	}
+}
+
+// add adds the saga in a timer to the response, if there is one that the request selects.
+func (l *sagaListing) add(ref entity.Ref, timer *recordv1.Timer) (err error) {
+	s := timer.GetSaga()
+	if s == nil || !l.selects(ref, s) {
+		return nil
+	}
+	status := saga.StatusOf(timer, l.restore, func(kind, id string) (lane *recordv1.Lane) {
+		if err == nil {
+			lane, err = l.store.Lane(ref, entity.Ref{Tenant: ref.Tenant, Kind: kind, ID: id})
+		}
+		return lane
+	})
+	switch states := l.req.GetStates(); {
+	case err != nil, len(states) > 0 && !slices.Contains(states, status.State), !l.selectsStep(ref.Kind, s, status.Step):
+		return err
+	case l.req.GetCount():
+		l.count(ref.Kind, s, status)
+		return nil
+	}
+	info := &nodev1.SagaInfo{
+		Entity: protoref.Of(ref), Saga: s, Revision: timer.GetSet(), BeganAt: s.GetSteps()[0].GetAt(),
+		State: status.State, Step: status.Step, Problem: status.Problem, WaitsFor: status.WaitsFor, Reason: status.Reason,
+	}
+	if by := s.GetRequestedBy(); by != nil {
+		withoutPayload(by)
+	}
+	if l.req.GetTimeline() {
+		l.messagesToJSON(ref.Kind, s)
+	} else {
+		s.Steps, s.Signals = nil, nil
+	}
+	l.res.Sagas, l.bytes = append(l.res.Sagas, info), l.bytes+proto.Size(info)
+	return nil
+}
+
+func (l *sagaListing) selects(ref entity.Ref, s *recordv1.Saga) bool {
+	req := l.req
+	for _, part := range []struct{ want, have string }{
+		{req.GetTenant(), ref.Tenant}, {req.GetKind(), ref.Kind}, {req.GetId(), ref.ID}, {req.GetSaga(), s.GetId()}, {string(req.GetKey()), string(s.GetKey())},
+	} {
+		if part.want != "" && part.want != part.have {
+			return false
+		}
+	}
+	is := func(name protoreflect.FullName) bool {
+		return req.GetCommand() == string(name) || req.GetCommand() == string(name.Name())
+	}
+	if req.GetCommand() == "" || is(protoreflect.FullName(s.GetCommand())) {
+		return true
+	}
+	h := l.handler(ref.Kind, s)
+	return h != nil && is(h.Type.Descriptor().FullName())
+}
+
+// selectsStep reports whether the request asks for a step, by its original name or by a later one.
+func (l *sagaListing) selectsStep(kind string, s *recordv1.Saga, step string) bool {
+	if want := l.req.GetStep(); want == "" || want == step {
+		return true
+	}
+	h := l.handler(kind, s)
+	return h != nil && entityext.OriginalName(entityext.FindStep(entityext.Of(h).Saga, l.req.GetStep())) == step
+}
+
+// handler returns the command of a saga, or nil if a deploy has removed it.
+func (l *sagaListing) handler(kind string, s *recordv1.Saga) *entity.Handler {
+	if def := l.registry.Kind(kind); def != nil {
+		return def.Command(s.GetCommand())
+	}
+	return nil
+}
+
+func (l *sagaListing) count(kind string, s *recordv1.Saga, status saga.Status) {
+	steps, requests := saga.Needs(s)
+	key, began := fmt.Sprintln(kind, s.GetCommand(), status.State, status.Step, status.Problem, steps, requests), s.GetSteps()[0].GetAt()
+	c := l.counts[key]
+	if c == nil {
+		c = &nodev1.SagaCount{
+			Kind: kind, Command: s.GetCommand(), State: status.State, Step: status.Step, Problem: status.Problem,
+			NeededSteps: steps, NeededRequests: requests, Oldest: began,
+		}
+		l.counts[key], l.res.Counts, l.bytes = c, append(l.res.Counts, c), l.bytes+proto.Size(c)
+	}
+	c.Count, c.Oldest = c.GetCount()+1, min(c.GetOldest(), began)
+}
+
+// messagesToJSON replaces the data of a saga's messages, as ListSagasRequest.timeline describes.
+func (l *sagaListing) messagesToJSON(kind string, s *recordv1.Saga) {
+	kinds, left := entityext.Of(l.registry), timelineJSONBytes
+	types := stored.Types{Types: kinds, History: kinds.History, Kind: kind}
+	convert := func(p *recordv1.Payload, wanted bool) {
+		if p == nil {
+			return
+		}
+		var text []byte
+		if wanted {
+			text = payloadJSON(types, p)
+		}
+		if p.Data = nil; len(text) <= left {
+			p.Data, left = text, left-len(text)
+		}
+	}
+	for _, signal := range s.GetSignals() {
+		convert(signal.GetMessage(), true)
+	}
+	for _, step := range s.GetSteps() {
+		convert(step.GetSignal().GetMessage(), true)
+		for _, r := range step.GetRequests() {
+			for _, call := range []*recordv1.SagaCall{r.GetCall(), r.GetUndo()} {
+				convert(call.GetMessage(), l.req.GetPayloads())
+				convert(call.GetReply(), true)
+			}
+		}
+	}
+}
+
+// payloadJSON returns a message as JSON, or nil if its data was dropped or cannot be decoded.
+func payloadJSON(types stored.Types, p *recordv1.Payload) (text []byte) {
+	switch {
+	case p.GetType() == "" && len(p.GetData()) > 0: // a receiver's body
+		text, _ = json.Marshal(truncate.UTF8(string(p.GetData()), maxReason)) // it cannot fail for a string
+	case p.GetSchema() != 0:
+		if j, err := types.JSON(&anypb.Any{TypeUrl: p.GetType(), Value: p.GetData()}, protojson.MarshalOptions{UseProtoNames: true}); err == nil {
+			text, _ = json.Marshal(j.Whole()) // this removes protojson's random spaces
+		}
+	}
+	return text
+}
+
+// ChangeSaga implements AdminService.
+func (a *admin) ChangeSaga(ctx context.Context, req *nodev1.ChangeSagaRequest) (*nodev1.ChangeSagaResponse, error) {
+	return atOwner(ctx, a, protoref.Entity(req.GetEntity()), func(shard uint32) (*nodev1.ChangeSagaResponse, error) {
+		p, leadership, err := a.leading(shard)
+		if err != nil {
+			return nil, grpcerr.ToStatus(err)
+		}
+		if leadership == nil {
+			return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.ChangeSaga)
+		}
+		return &nodev1.ChangeSagaResponse{}, grpcerr.ToStatus(p.Runtime.ChangeSaga(ctx, shard, req))
+	})
+}
