@@ -27,7 +27,7 @@ func carts() entity.Definer {
 		s.Items += cmd.Count
 		return s, nil
 	})
-	CheckOut.Handle(k, checkOut) // see "Send an event"
+	CheckOut.Handle(k, checkOut) // defined below
 	return k
 }
 
