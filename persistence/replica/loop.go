@@ -73,7 +73,9 @@ func (l *loop) run() {
 		case f := <-l.inbox:
 			f()
 		case due := <-ticker.C:
-			l.delays.add(time.Since(due))
+			late := time.Since(due)
+			l.delays.add(late)
+			l.patience.observe(late, l.host.config.Timing)
 			l.tick()
 		case <-l.deferral.timer.C:
 		case <-l.sync.timer.C:

@@ -43,8 +43,10 @@ func TestProcessStarved(t *testing.T) {
 	set(quota, 10_000)
 	r.deposits(within(t, time.Minute), "starved-", 500)
 	set(quota, 1_000_000)
-	if after := highestTerm(); after > before+maxElections {
-		t.Errorf("the highest term rose from %d to %d", before, after)
+	after := highestTerm()
+	t.Logf("the highest term went from %d to %d", before, after)
+	if after > before+maxElections {
+		t.Errorf("a shard had more than %d elections", maxElections)
 	}
 	r.audit()
 }
