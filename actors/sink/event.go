@@ -153,6 +153,8 @@ func (c *Config) answers(row *recordv1.Row) bool {
 	switch {
 	case row.GetCopy():
 		return false
+	case row.GetRequest() != nil:
+		return true
 	case def == nil: // the kind is removed, or this node lacks it: the answer waits in its lane
 		return schema.HandlesAnswers(c.State().GetSchemaHistory(), row.GetSource().GetKind())
 	}
@@ -169,7 +171,7 @@ func (c *Config) answer(row *recordv1.Row, call *sinkv1.Call, reply *connectors.
 		Taken: call.GetState() == sinkv1.Call_TAKEN, Replayed: call.GetReplayed(), Attempts: call.GetAttempts(), Settled: call.GetSettled(),
 		IdempotencyKey: call.GetIdempotencyKey(), Expired: call.GetExpired(),
 	}
-	if data := row.GetEvent().GetData(); len(data) <= maxEcho {
+	if data := row.GetEvent().GetData(); len(data) <= maxEcho && !call.GetSaga() {
 		a.Event.Value = data
 	}
 	if reply != nil {

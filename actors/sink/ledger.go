@@ -76,6 +76,7 @@ func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row
 			call = proto.CloneOf(call)
 			// A recovered ledger can hold an earlier event with the same key.
 			call.LaneSequence, call.Deadline = row.GetLaneSequence(), row.GetDeadline()
+			call.Saga, call.NeedsReply = fresh.GetSaga(), fresh.GetNeedsReply()
 			return call
 		}
 	}
@@ -88,6 +89,7 @@ func newCall(s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
 	call := &sinkv1.Call{
 		EventId: idOf(s, row), IdempotencyKey: idempotencyKey(s, row),
 		SourceKind: row.GetSource().GetKind(), SourceId: row.GetSource().GetId(), LaneSequence: row.GetLaneSequence(), Deadline: row.GetDeadline(),
+		Saga: row.GetRequest().GetSaga() != "", NeedsReply: row.GetRequest().GetNeedsReply(),
 	}
 	if k != nil && k.promise.SendsKey {
 		call.EventId = cmp.Or(call.GetIdempotencyKey(), call.GetEventId())
@@ -103,8 +105,11 @@ func guarded(call *sinkv1.Call) bool { return call.GetInDoubt() && len(call.GetR
 // keepsDoubt reports whether the ledger must not forget that a call is in doubt. It would then be repeated
 // unsafely, or reported as not sent.
 func keepsDoubt(call *sinkv1.Call) bool {
-	return guarded(call) || call.GetInDoubt() && call.GetDeadline() != 0
+	return guarded(call) || call.GetInDoubt() && needsProof(call)
 }
+
+// needsProof reports whether a call's emitter relies on knowing that it was not sent.
+func needsProof(call *sinkv1.Call) bool { return call.GetDeadline() != 0 || call.GetSaga() }
 
 // expendable reports whether a call can safely be dropped from the ledger, because nothing would be lost but
 // its count of attempts.

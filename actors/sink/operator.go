@@ -139,6 +139,8 @@ func settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, er
 		return l, nil
 	case call.GetState() != sinkv1.Call_UNKNOWN:
 		return nil, entity.Errorf(entity.Invalid, "the call of event %s is %s: only an unknown one can be settled", call.GetEventId(), call.GetState())
+	case state == sinkv1.Call_TAKEN && call.GetNeedsReply() && len(req.GetReply()) == 0:
+		return nil, entity.Errorf(entity.Invalid, "a saga needs the reply to event %s for its next step or its undo: get it from the receiver, and pass it with --reply", call.GetEventId())
 	}
 	// Record the operator's verdict. If it says that the receiver accepted or refused the call, leave InDoubt
 	// set. Otherwise a full ledger could evict the call, and so lose the verdict, before the call's event is

@@ -102,10 +102,10 @@ func (c *pendingCall) try() Step {
 // batch returns the longest prefix of rows that can be sent together and marked as applied in one log record.
 // An event that a forced recovery has salvaged always begins a new batch. Such an event is in doubt, because
 // the record that emitted it may never have been committed, and markInDoubt checks only the first event of a
-// batch. So does a request with a deadline.
+// batch. So does a request with a deadline, or of a saga.
 func (k *sink) batch(rows []*recordv1.Row) []*recordv1.Row {
 	for i, row := range rows {
-		if row.GetEvent() == nil || i >= maxAnswers && k.cfg.answers(row) || i > 0 && (row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED || row.GetDeadline() != 0) {
+		if row.GetEvent() == nil || i >= maxAnswers && k.cfg.answers(row) || i > 0 && (row.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED || row.GetDeadline() != 0 || row.GetRequest() != nil) {
 			return rows[:i]
 		}
 	}
@@ -196,8 +196,8 @@ func (c *pendingCall) prepare() Step {
 }
 
 // records reports whether the ledger must record each attempt at a call before it is sent. For a request with a
-// deadline, the absence of that record is the proof that it was not sent.
-func (k *sink) records(call *sinkv1.Call) bool { return k.promise.OpenMark || call.GetDeadline() != 0 }
+// deadline or of a saga, the absence of that record is the proof that it was not sent.
+func (k *sink) records(call *sinkv1.Call) bool { return k.promise.OpenMark || needsProof(call) }
 
 // start returns the step that begins an attempt, which has its turn.
 func (c *pendingCall) start(a *Attempt, now int64) Step {

@@ -60,6 +60,7 @@ type activation struct {
 	out       outbox
 	timers    timers
 	replies   replies
+	sagas     sagas
 	tables    tables
 	journals  journals
 	sink      sinkCaller
@@ -113,6 +114,7 @@ func New(
 	}
 	a.memory.a, a.commands.a, a.reads.a, a.inbox.a, a.out.a, a.timers.a = a, a, a, a, a, a
 	a.replies.a, a.tables.a, a.journals.a, a.sink.a, a.purging.a, a.scheduler.a = a, a, a, a, a, a
+	a.sagas.a = a
 	return a
 }
 
@@ -371,6 +373,8 @@ func (a *activation) dispatch(c *admission.Call) {
 		a.timers.fire(c, work)
 	case *nodev1.ChangeTimerRequest:
 		a.timers.change(c, work)
+	case *nodev1.ChangeSagaRequest:
+		a.sagas.change(c, work)
 	case *nodev1.SettleCallRequest:
 		a.sink.settleCall(c, work)
 	default:

@@ -64,9 +64,26 @@ func (a *activation) withCause(from origin) origin {
 		// The command has no idempotency key, so give each execution a cause of its own.
 		from.cause = causeOf(binary.AppendVarint(nil, from.acceptedAt), a.current.version, "execution")
 	default:
-		from.cause = causeOf(s.fingerprint[:sha256.Size], 0, "command", s.id.commandType, s.id.key)
+		from.cause = s.cause()
 	}
 	return from
+}
+
+// cause returns the cause of a command that has an idempotency key.
+func (s *submit) cause() []byte {
+	return causeOf(s.fingerprint[:sha256.Size], 0, "command", s.id.commandType, s.id.key)
+}
+
+// causedBeforeRestore returns the value of Row.caused_at for an event that continues work from the given time and
+// epoch. It is 0 unless the cluster before the latest restore may have done that work too.
+func (a *activation) causedBeforeRestore(at int64, epoch uint64) int64 {
+	switch r := a.cfg.Restore(); {
+	case r == nil || epoch >= r.GetEpoch() && at > lineage.FenceTime(r):
+		return 0
+	case at > r.GetRestoredAt():
+		return max(1, r.GetCutAt())
+	}
+	return at
 }
 
 // firingOrigin describes a timer that fires, as the origin of its handler's run. The events and timers that

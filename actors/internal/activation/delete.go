@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
+	"writ/internal/kinds/saga"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -34,7 +36,8 @@ func (a *activation) deleteForced(c *admission.Call, req ForcedDeletion) {
 	a.deleteWithoutHandler(c, func() {})
 }
 
-// stopTimers cancels as many of the entity's timers as one commit may change. Schedules and pending replies stay.
+// stopTimers cancels as many of the entity's timers as one commit may change. Schedules, pending replies and open
+// sagas stay.
 func (a *activation) stopTimers(c *admission.Call) {
 	names, err := a.shard.Store.TimerNames(a.ref, maxTimers)
 	if err != nil {
@@ -43,7 +46,7 @@ func (a *activation) stopTimers(c *admission.Call) {
 	}
 	changes := &timerChanges{}
 	for _, name := range append(slices.Sorted(maps.Keys(a.timers.pending)), names...) {
-		if !isSchedule(name) && !entity.IsReplyTimer(name) && len(changes.names) < a.cfg.Limits.Timers {
+		if !isSchedule(name) && !entity.IsReplyTimer(name) && (!saga.IsTimer(name) || strings.HasPrefix(name, saga.EndedPrefix)) && len(changes.names) < a.cfg.Limits.Timers {
 			changes.put(name, nil)
 		}
 	}
@@ -64,6 +67,10 @@ func (a *activation) stopTimers(c *admission.Call) {
 // deleteWithoutHandler commits a deletion as Context.Delete would. If the commit succeeds, it runs the given
 // callback before it answers the call.
 func (a *activation) deleteWithoutHandler(c *admission.Call, committed func()) {
+	if err := a.sagas.checkNoneOpen(); err != nil {
+		a.refuseFinally(c, err)
+		return
+	}
 	d := &decision{state: a.def.NewState(), deleted: true, now: a.cfg.Clock().UTC()}
 	if ledger, ok := a.current.state.(*journalv1.Ledger); ok {
 		// The entity is the ledger of a read model, which records the revision that serves reads. Keep that

@@ -39,6 +39,17 @@ type decision struct {
 	guessed bool          // set if the time that the handler got was only a guess
 	fired   *firedTimer   // the timer that sent the message, if any
 	changes *timerChanges // set by compose
+
+	saga *entityext.SagaRun // nil unless the handler has begun or signalled a saga
+	// rows and own are the events and timers that the runtime adds for requests and sagas.
+	rows       []*recordv1.Row
+	own        *timerChanges
+	keepsState bool // set if no handler has succeeded
+}
+
+// withoutHandler returns a decision that leaves the entity's state as it is.
+func (a *activation) withoutHandler(now time.Time) decision {
+	return decision{state: a.current.state, now: now.UTC(), keepsState: true}
 }
 
 // origin describes the command, event or timer that made a handler run. Its fields are copied into the events
@@ -56,6 +67,7 @@ type origin struct {
 	salvaged recordv1.Row_Salvaged
 	command  *submit
 	awaited  *recordv1.Awaited
+	request  *recordv1.Row // the event in which an entity has requested the command
 }
 
 // handlerError reports that a handler panicked or produced an invalid result. Its "how" field may be shown to
@@ -89,7 +101,7 @@ func (a *activation) run(
 	leave, running := a.node.listInFlight(inFlightID, d.state), a.node.running.Begin(a.shard, a.ref, a.handlerName)
 	ctx.SetTables(upgrading(a.def, currentTables{a}))
 	entityext.Of(ctx).Existence, entityext.Of(ctx).Registry = entityext.Present, entityext.Of(a.cfg.Registry)
-	entityext.Of(ctx).Urgency = &a.scheduler
+	entityext.Of(ctx).Urgency, entityext.Of(ctx).Sagas = &a.scheduler, &a.sagas
 	if a.purging.stateless {
 		entityext.Of(ctx).Existence = entityext.Absent
 	}
@@ -121,7 +133,10 @@ func (a *activation) run(
 	}
 	d.emitted, d.timers, d.deleted = ctx.Emitted(), ctx.Timers(), ctx.Deleted()
 	d.entries, d.logged = ctx.Entries(), ctx.Logged()
-	d.replies = ctx.Replies()
+	d.replies, d.saga = ctx.Replies(), entityext.SagaIfAny(ctx)
+	if d.saga != nil && d.saga.Begins != nil {
+		reply = d.saga.Next.Reply
+	}
 	if d.deleted {
 		d.state = a.def.NewState()
 	}
@@ -219,13 +234,17 @@ func (a *activation) checkHandlerError(err error) error {
 	switch {
 	case !out.Code.Valid():
 		return a.handlerFailed("it rejected with code %d, which handlers may not use", out.Code)
-	case strings.Trim(out.Reason, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_") != "":
+	case !validReason(out.Reason):
 		return a.handlerFailed("it rejected with reason %.100q, which must consist of capital letters, digits and underscores", out.Reason)
 	case !utf8.ValidString(out.Message):
 		return a.handlerFailed("it rejected with a message that is not UTF-8")
 	}
 	out.Reason, out.Message = truncate.UTF8(out.Reason, 64), truncate.UTF8(out.Message, a.cfg.Limits.Text)
 	return &out
+}
+
+func validReason(reason string) bool {
+	return strings.Trim(reason, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_") == ""
 }
 
 // handlerFailed logs and returns the error for a handler that produced an invalid result.
@@ -279,7 +298,10 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 	}
 	commit, state := &m.commit, &m.state
 	commit.Entity, commit.BaseVersion = a.name, a.current.version
-	err := a.encodeInto(state, d.state)
+	var err error
+	if !d.keepsState {
+		err = a.encodeInto(state, d.state)
+	}
 	if err != nil {
 		return nil, a.handlerFailed("its state: %v", err)
 	}
@@ -288,7 +310,7 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 		return nil, config.TooLarge("state", "State", size, limits.State)
 	}
 	commit.Tombstone = d.deleted
-	if !d.deleted {
+	if !d.deleted && !d.keepsState {
 		m.mutation = recordv1.Mutation{Bucket: recordv1.Bucket_STATE, Value: state, Indexed: d.indexed}
 		commit.Mutations = append(m.mutations[:0], &m.mutation)
 	}
@@ -298,6 +320,11 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 	}
 	if len(d.replies) > 0 || from.awaited != nil || d.deleted {
 		if from.awaited, err = a.replies.plan(d, from); err != nil {
+			return nil, err
+		}
+	}
+	if d.saga != nil {
+		if err := a.sagas.plan(d, from); err != nil {
 			return nil, err
 		}
 	}
@@ -322,10 +349,15 @@ func (a *activation) compose(d *decision, from origin) (*recordv1.Commit, error)
 		event.Sequence, event.LaneSequence = a.sequence+uint64(i)+1, lane.numbered+lane.added
 		commit.Rows = append(commit.Rows, event)
 	}
+	for _, event := range d.rows {
+		if err := a.out.appendEvent(commit, event); err != nil {
+			return nil, err
+		}
+	}
 	if err := a.out.copyToSinks(commit); err != nil {
 		return nil, err
 	}
-	if len(d.timers) == 0 && !d.deleted && d.fired == nil && d.planned == nil {
+	if len(d.timers) == 0 && !d.deleted && d.fired == nil && d.planned == nil && d.own == nil {
 		return commit, nil
 	}
 	return commit, a.timers.compose(commit, d, from)
@@ -361,6 +393,9 @@ func (a *activation) newEvent(e entity.Emission, nth uint64, from origin) (*reco
 	m.event = recordv1.Row{
 		Source: a.name, Epoch: a.leadership.Epoch(), Destination: protoref.Set(&m.to, e.To), Event: payload,
 		AcceptedAt: from.acceptedAt, Parent: from.parent, Hops: from.hops, Trace: from.trace, Awaited: from.awaited, Chain: from.chain,
+	}
+	if err := a.markRequest(event, e.Deadline); err != nil {
+		return nil, err
 	}
 	if err := a.setDeadline(event, e); err != nil {
 		return nil, err

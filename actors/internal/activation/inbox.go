@@ -287,43 +287,17 @@ func (in *inbox) refuseEvent(c *admission.Call, d *Delivery, sequence uint64, re
 // arrives.
 func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span, caughtUp *bool) (*nodev1.Refusal, error) {
 	a := in.a
-	var commit *recordv1.Commit
-	state, timers := a.current.state, (*timerChanges)(nil)
 	d := &decision{}
-	if event.GetEvent() != nil { // an event that an operator has skipped has no payload, and only advances the applied mark
-		inFlightID := eventInFlight(a.ref, event)
-		h, message, refused := in.openEvent(event, inFlightID)
-		if refused != nil {
-			return refused, nil
-		}
-		if path, err := a.dropRemoved(message, caughtUp); err != nil {
-			return nil, err
-		} else if path != "" {
-			// The event has an unknown field, which a newer node wrote. Dropping it would lose information.
-			return refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s",
-				event.GetEvent().GetType(), a.cfg.Node, truncate.UTF8(path, 256), reserveHint), nil
-		}
-		from := derived(event)
-		from.trace = traceAfter(span, from.trace)
-		now, guessed := a.now()
-		d.guessed = guessed
-		ctx := entity.NewContext(a.ref, protoref.Entity(event.GetSource()), now.UTC())
-		a.replies.offer(ctx, from.awaited)
-		entityext.SetTraceparent(ctx, from.trace)
-		err := a.run(d, h, ctx, message, inFlightID)
-		if err == nil && !d.ignored {
-			commit, err = a.composeHandled(d, from)
-		}
-		if mustWait(err) {
-			return nil, err
-		}
-		if err != nil {
-			return in.refusalOf(err), nil
-		}
-		state, timers = d.state, d.changes
+	commit, refused, err := in.decide(d, event, span, caughtUp)
+	if refused != nil || mustWait(err) {
+		return refused, err
 	}
+	if err != nil {
+		return in.refusalOf(err), nil
+	}
+	state, timers := d.state, d.changes
 	if commit == nil {
-		commit = a.emptyCommit()
+		commit, state, timers = a.emptyCommit(), a.current.state, nil
 	}
 	commit.Applied = []*recordv1.AppliedMark{s.mark(event)}
 	size := proto.Size(commit)
@@ -349,6 +323,64 @@ func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span, cau
 	}
 	a.gather(p, size)
 	return nil, nil
+}
+
+// decide returns the commit for an event, without its applied mark. The commit is nil if the event changes nothing.
+func (in *inbox) decide(d *decision, event *recordv1.Row, span trace.Span, caughtUp *bool) (*recordv1.Commit, *nodev1.Refusal, error) {
+	from := derived(event)
+	from.trace = traceAfter(span, from.trace)
+	switch {
+	case event.GetRequest().GetCommand():
+		return in.decideRequest(d, event, from, caughtUp)
+	case event.GetEvent() == nil: // an operator has skipped it
+		return nil, nil, nil
+	case event.GetAnswers() != nil:
+		return in.takeAnswer(d, event, from, caughtUp)
+	}
+	return in.handle(d, event, from, caughtUp)
+}
+
+// handle runs the handler of an ordinary event.
+func (in *inbox) handle(d *decision, event *recordv1.Row, from origin, caughtUp *bool) (*recordv1.Commit, *nodev1.Refusal, error) {
+	a := in.a
+	inFlightID := eventInFlight(a.ref, event)
+	h, message, refused, err := in.open(event, inFlightID, caughtUp)
+	if refused != nil || err != nil {
+		return nil, refused, err
+	}
+	now, guessed := a.now()
+	d.guessed = guessed
+	ctx := entity.NewContext(a.ref, protoref.Entity(event.GetSource()), now.UTC())
+	a.replies.offer(ctx, from.awaited)
+	entityext.SetTraceparent(ctx, from.trace)
+	if err := a.run(d, h, ctx, message, inFlightID); err != nil || d.ignored {
+		return nil, nil, err
+	}
+	commit, err := a.composeHandled(d, from)
+	return commit, nil, err
+}
+
+// open is like openEvent, and also drops the fields that a deploy has removed.
+func (in *inbox) open(event *recordv1.Row, inFlightID string, caughtUp *bool) (*entity.Handler, proto.Message, *nodev1.Refusal, error) {
+	h, message, refused := in.openEvent(event, inFlightID)
+	if refused != nil {
+		return nil, nil, refused, nil
+	}
+	path, err := in.a.dropRemoved(message, caughtUp)
+	if path != "" {
+		// The event has an unknown field, which a newer node wrote. Dropping it would lose information.
+		refused = refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s",
+			event.GetEvent().GetType(), in.a.cfg.Node, truncate.UTF8(path, 256), reserveHint)
+	}
+	return h, message, refused, err
+}
+
+// handlerOf returns the kind's handler of an event or a requested command, or nil.
+func (a *activation) handlerOf(event *recordv1.Row) *entity.Handler {
+	if event.GetRequest().GetCommand() {
+		return a.def.Command(event.GetEvent().GetType())
+	}
+	return a.def.Event(event.GetEvent().GetType())
 }
 
 // derived returns the details that an incoming event passes on to the events that its handler emits, such as
@@ -383,8 +415,8 @@ func (in *inbox) openEvent(event *recordv1.Row, inFlightID string) (*entity.Hand
 		return nil, nil, storedtext.Undefined("kind", a.ref.Kind, a.cfg.Node)
 	}
 	name := event.GetEvent().GetType()
-	h := a.def.Event(name)
-	if h == nil {
+	h := a.handlerOf(event)
+	if h == nil && event.GetRequest() == nil {
 		h = a.journals.feedHandler(name)
 	}
 	if h == nil {

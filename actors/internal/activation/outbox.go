@@ -306,6 +306,9 @@ func (o *outbox) copyToSinks(commit *recordv1.Commit) error {
 			(to.Internal() || len(to.Projections()) > 0) {
 			continue // do not copy internal events, such as a rejection reported to a source
 		}
+		if event.GetRequest().GetCommand() || event.GetAnswers().GetCommand() {
+			continue // a command is not an event, and may be rejected
+		}
 		sinks, err := a.cfg.Sinks.Subscribers(a.ref, event.GetEvent().GetType(), event.GetDestination().GetKind())
 		if err != nil {
 			return err
@@ -313,6 +316,7 @@ func (o *outbox) copyToSinks(commit *recordv1.Commit) error {
 		for _, name := range sinks {
 			second := proto.CloneOf(event)
 			second.Destination.Kind, second.Destination.Id, second.Copy = name, a.ref.ID, true
+			second.Request, second.Answers = nil, nil
 			if err := o.appendEvent(commit, second); err != nil {
 				return err
 			}

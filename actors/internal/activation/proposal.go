@@ -200,11 +200,12 @@ const sharedBytes = 256 << 10
 // events that arrive in one message into a single record. That record holds the state of the last commit. It
 // also holds the applied marks, emitted events, timers and version increments of all the commits.
 //
-// A commit is not merged if it deletes the entity, skips or ignores an event, or defers or completes a reply.
+// A commit is not merged if it deletes the entity, leaves its state as it is, or defers or completes a reply.
 // size is the commit's encoded size.
 func (a *activation) gather(p *proposal, size int) {
 	commit := p.commit
-	if commit.GetTombstone() || commit.GetMutations() == nil || p.timers != nil && p.timers.replies != nil ||
+	if commit.GetTombstone() || commit.GetMutations() == nil || commit.GetMutations()[0].GetBucket() != recordv1.Bucket_STATE ||
+		p.timers != nil && p.timers.replies != nil ||
 		a.cfg.Format() < format.Batches {
 		a.advance(p)
 		return

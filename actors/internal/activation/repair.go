@@ -155,6 +155,11 @@ func (r *repair) plan(a *activation) (*proposal, *nodev1.RepairEntityResponse, e
 	if r.state == nil && a.purging.stateless {
 		return nil, nil, entity.Errorf(entity.Invalid, "the entity does not exist")
 	}
+	if r.deletes {
+		if err := a.sagas.checkNoneOpen(); err != nil {
+			return nil, nil, err
+		}
+	}
 	res := &nodev1.RepairEntityResponse{Version: a.current.version}
 	changed, err := r.changedEntries(a, res)
 	if err == nil && !a.purging.stateless {

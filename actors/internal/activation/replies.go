@@ -104,6 +104,9 @@ func (r currentReplies) Find(all bool) (found []entity.StoredReply, err error) {
 	}
 	caughtUp := false
 	for _, p := range list {
+		if p.timer.GetReply().GetSaga() != "" { // only the saga may complete it
+			continue
+		}
 		command, data := p.timer.GetMessage().GetType(), p.timer.GetMessage().GetData()
 		if h := r.a.def.Command(command); h != nil && err == nil { // the reply may be stored under a former name
 			command = string(h.Type.Descriptor().FullName())
@@ -255,7 +258,7 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 		}
 		return nil, err
 	}
-	reply := &recordv1.DeferredReply{Since: d.now.UnixNano(), Outcome: &recordv1.Outcome{Deferred: true}}
+	reply := &recordv1.DeferredReply{Since: d.now.UnixNano(), Outcome: &recordv1.Outcome{Deferred: true}, RequestedBy: keptRequest(from.request)}
 	if a.cfg.Tracer != nil {
 		reply.Outcome.Trace = from.trace
 	}
@@ -294,7 +297,7 @@ func (rs *replies) deferredKey(d *decision, command proto.Message, from origin) 
 		id, key.Fingerprint = from.command.id, from.command.annotated
 	case d.fired != nil:
 		id, key.Fingerprint = d.fired.key, entity.Fingerprint(command)
-	default: // a source's command needs no key, because its lane deduplicates it
+	default: // the command of a source or an entity needs no key, because its lane deduplicates it
 		return nil, entity.ReplyTimer("", fmt.Sprint(rs.a.current.version))
 	}
 	key.CommandType, key.Key = id.commandType, []byte(id.key)
@@ -341,9 +344,9 @@ func (rs *replies) abandon(d *decision) error {
 
 // fallBack completes the deferred reply r without running a handler. It uses the reply's fallback if there is
 // one, and the given rejection otherwise. The parameter "by" says what ended the reply, such as
-// ReplyByDeadline.
+// ReplyByDeadline. An entity gets no fallback, because it could not tell that the outcome is unknown.
 func (rs *replies) fallBack(d *decision, r namedReply, by string, otherwise *entity.Rejection) error {
-	if fallback := r.timer.GetReply().GetOutcome().GetReply(); fallback != nil {
+	if fallback := r.timer.GetReply().GetOutcome().GetReply(); fallback != nil && r.timer.GetReply().GetRequestedBy() == nil {
 		return rs.complete(d, r, by, fallback, nil)
 	}
 	return rs.complete(d, r, by, nil, otherwise)
@@ -376,7 +379,14 @@ func (rs *replies) complete(
 	}
 	changes := d.replyChanges()
 	changes.completed = append(changes.completed, completion{r, &recordv1.KeyRecord{Key: key, Outcome: result}, by})
-	return nil
+	if deferred.GetRequestedBy() == nil {
+		return nil
+	}
+	var why *recordv1.Refusal
+	if rejection != nil {
+		why, _ = a.storedRefusal(rejection) // a.reject has validated its details
+	}
+	return a.answerRequest(d, deferred.GetRequestedBy(), answerOf(reply, why))
 }
 
 // report emits the event that tells a source, such as a webhook, the outcome of its command. The parameter
@@ -421,21 +431,18 @@ func addReplies(commit *recordv1.Commit, planned *replyChanges, changes *timerCh
 // expire completes a reply at its deadline, for a command that has no deadline handler.
 func (rs *replies) expire(c *admission.Call, r namedReply, now time.Time) {
 	a := rs.a
-	d, commit, changes := &decision{state: a.current.state, now: now}, a.emptyCommit(), &timerChanges{}
+	d := new(a.withoutHandler(now))
+	var commit *recordv1.Commit
 	err := rs.timeOut(d, r)
-	// No handler ran, so the only possible event is the one that tells a source its command's outcome.
-	if err == nil && len(d.emitted) > 0 {
-		var event *recordv1.Row
-		if event, err = a.newEvent(d.emitted[0], 0, origin{acceptedAt: now.UnixNano(), hops: 1}); err == nil {
-			err = a.out.appendEvent(commit, event)
-		}
+	if err == nil {
+		commit, err = a.compose(d, origin{acceptedAt: now.UnixNano(), hops: 1})
 	}
-	if err = cmp.Or(err, addReplies(commit, d.planned, changes), a.timers.addTo(commit, d, changes)); err != nil {
+	if err != nil {
 		c.Refuse(err)
 		return
 	}
 	a.advance(&proposal{
-		commit: commit, after: snapshot{commit.GetBaseVersion() + 1, d.state}, timers: changes,
+		commit: commit, after: snapshot{commit.GetBaseVersion() + 1, d.state}, timers: d.changes,
 		then: []func(error){func(err error) { c.Answer(nil, err) }},
 	})
 }

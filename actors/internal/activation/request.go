@@ -34,14 +34,22 @@ func (n *Node) decodePayload(what string, h *entity.Handler, payload []byte) (pr
 		return nil, entity.Errorf(entity.Invalid,
 			"%s %s has a field that this node does not know: %s; upgrade the nodes before the clients", what, name, path).With("field", path)
 	}
+	if err := n.checkInput(message); err != nil {
+		return nil, err
+	}
+	return message, nil
+}
+
+// checkInput refuses a command or query whose values do not fit the declared types of their fields.
+func (n *Node) checkInput(message proto.Message) error {
 	var fields []*entity.FieldError
 	for _, v := range fieldtype.CheckInput(message) {
 		fields = append(fields, &entity.FieldError{Field: v.Path, Problem: v.Problem})
 	}
 	if len(fields) > 0 {
-		return nil, n.invalidFields(fields)
+		return n.invalidFields(fields)
 	}
-	return message, nil
+	return nil
 }
 
 // parseIssuedAt returns the time at which the client says it first sent a command, or zero if it gave none.

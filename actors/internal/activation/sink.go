@@ -56,7 +56,7 @@ func hasDeadline(event *recordv1.Row) bool { return event.GetDeadline() != 0 }
 // setDeadline copies the deadline of an emitted request to its event. The destination relies on the check that only
 // requests to sinks have one.
 func (a *activation) setDeadline(event *recordv1.Row, e entity.Emission) error {
-	if e.Deadline.IsZero() {
+	if e.Deadline.IsZero() || event.GetRequest() != nil {
 		return nil
 	}
 	if _, declared := a.cfg.Registry.Sinks()[e.To.Kind]; a.cfg.Sinks == nil || a.cfg.Registry.Kind(e.To.Kind) != nil || !declared && !a.cfg.Sinks.MayBe(e.To.Kind) {
@@ -312,6 +312,7 @@ func (sc *sinkCaller) composeStep(s *inboundLane, step sink.Step) (*recordv1.Com
 		answer, err := a.newEvent(entity.Emission{To: protoref.Entity(m.Row.GetSource()), Event: m.Answer}, 0,
 			derived(m.Row))
 		if err == nil {
+			answer.Answers = m.Row.GetRequest()
 			err = a.out.appendEvent(commit, answer)
 		}
 		if err != nil {

@@ -23,6 +23,7 @@ import (
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/trace"
 	"writ/internal/base/util/truncate"
+	"writ/internal/kinds/saga"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -76,7 +77,8 @@ type timers struct {
 type timerChanges struct {
 	names   []string
 	byName  map[string]*recordv1.Timer
-	replies *replyChanges // the changes of deferred replies, which are stored as timers; nil if there are none
+	replies *replyChanges         // the changes of deferred replies, which are stored as timers; nil if there are none
+	sagas   []recordv1.Saga_State // RUNNING for each saga that begins, and the state of each that ends
 }
 
 func (t *timerChanges) put(name string, timer *recordv1.Timer) {
@@ -98,6 +100,7 @@ func (t *timerChanges) then(later *timerChanges) *timerChanges {
 	for _, name := range later.names {
 		t.put(name, later.byName[name])
 	}
+	t.sagas = append(t.sagas, later.sagas...)
 	return t
 }
 
@@ -138,6 +141,9 @@ func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) erro
 		if entity.IsReplyTimer(change.Name) {
 			return a.handlerFailed("it named a timer %q, which is the name of a pending reply", change.Name)
 		}
+		if saga.IsTimer(change.Name) {
+			return a.handlerFailed("it named a timer %q, which is the name of a saga", change.Name)
+		}
 		timer, err := t.changed(changes, change, d.now, from)
 		if err != nil {
 			return err
@@ -153,6 +159,7 @@ func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) erro
 	if len(changes.names) > a.cfg.Limits.Timers {
 		return entity.TooMany("changed timers", config.LimitName("Timers"), len(changes.names), a.cfg.Limits.Timers)
 	}
+	changes = d.own.then(changes)
 	if err := addReplies(commit, d.planned, changes); err != nil {
 		return err
 	}
@@ -162,6 +169,17 @@ func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) erro
 		}
 	}
 	return t.addTo(commit, d, changes)
+}
+
+// putOwn adds one of the runtime's own timers to a decision, or its removal if the timer is nil.
+func (t *timers) putOwn(d *decision, name string, timer *recordv1.Timer) {
+	if timer != nil {
+		timer.Set, timer.Term = t.a.current.version+1, t.a.leadership.Term()
+	}
+	if d.own == nil {
+		d.own = &timerChanges{}
+	}
+	d.own.put(name, timer)
 }
 
 // addTo encodes changes of timers as mutations of a commit, and records them in d.changes.
@@ -349,6 +367,7 @@ func (t *timers) committed(p *proposal) {
 	}
 	t.announce(p)
 	t.a.replies.committed(p.timers.replies)
+	t.a.sagas.committed(p.timers.sagas)
 }
 
 // announce tells the shard actor when the earliest timer of a proposal is due.
@@ -358,7 +377,7 @@ func (t *timers) announce(p *proposal) {
 	}
 	next := int64(0)
 	for _, timer := range p.timers.byName {
-		if at := timer.GetNext(); at != 0 && (next == 0 || at < next) {
+		if at := timer.GetNext(); at != 0 && at != saga.Never && (next == 0 || at < next) {
 			next = at
 		}
 	}
@@ -442,6 +461,8 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	// Clamp the lateness to zero, because an operator can fire a timer before it is due.
 	late := max(0, now.UnixNano()-timerqueue.Due(fired.timer))
 	switch deadline := a.deadlineHandler(timer); {
+	case timer.GetSaga() != nil:
+		a.sagas.fire(c, fired, now, late)
 	case timer.GetReply() != nil && a.def != nil && deadline == nil:
 		a.replies.expire(c, namedReply{f.Name, timer}, now)
 	case a.out.full() && late > int64(timerqueue.LateAfter):
@@ -507,6 +528,9 @@ func (t *timers) fireEvent(c *admission.Call, fired *firedTimer, now time.Time, 
 		Awaited: from.awaited, Chain: from.chain,
 	}}
 	commit.Rows[0].Cause = eventCause(commit.GetRows()[0], 0, from)
+	if request := fired.timer.GetRequest(); request != nil {
+		commit.Rows[0].Request, commit.Rows[0].Cause = request, fired.timer.GetCause()
+	}
 	if err := a.out.copyToSinks(commit); err != nil {
 		endSpan(fired.span, err)
 		c.Refuse(err)

@@ -9,6 +9,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/timerqueue"
+	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -78,6 +79,8 @@ func (t *timers) checkChange(req *nodev1.ChangeTimerRequest, timer *recordv1.Tim
 	case action == nodev1.ChangeTimerRequest_CANCEL && isSchedule(name) && a.def != nil &&
 		a.def.Schedule(a.ref, name) != nil:
 		return entity.Errorf(entity.Invalid, "timer %q is a schedule: to stop it, remove its declaration and deploy", name)
+	case saga.IsOpen(timer.GetSaga()) && action != nodev1.ChangeTimerRequest_RETRY:
+		return entity.Errorf(entity.Invalid, `timer %q holds an open saga: change it with "writ sagas"`, name)
 	case action == nodev1.ChangeTimerRequest_CANCEL && timer.GetReply() != nil:
 		return entity.Errorf(entity.Invalid,
 			`timer %q holds a pending reply, whose command a retry would execute again: "writ timers fire" ends the reply now`, name)

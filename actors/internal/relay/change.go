@@ -40,6 +40,9 @@ func (s *Sender) SkipAtDestination(
 	if err != nil || len(events) == 0 || events[0].GetLaneSequence() != sequence || events[0].GetEvent() == nil {
 		return false, err
 	}
+	if err := checkSkip(events[0]); err != nil {
+		return false, err
+	}
 	events[0].Event = nil
 	ctx, cancel := context.WithTimeout(ctx, cfg.SendTimeout)
 	defer cancel()
@@ -57,6 +60,19 @@ func (s *Sender) SkipAtDestination(
 			"%v has applied event %d: replay or resume the lane, and it will be acknowledged", destination, sequence)
 	}
 	return true, nil
+}
+
+// checkSkip refuses a skip that would leave a saga without its answer. An entity answers a skipped request itself.
+func checkSkip(event *recordv1.Row) error {
+	if id := event.GetAnswers().GetSaga(); id != "" {
+		return entity.Errorf(entity.Invalid,
+			`the event is an answer that saga %s needs: fix the cause, or end the saga with "writ sagas abandon", and then replay the lane`, id)
+	}
+	if r := event.GetRequest(); r.GetSaga() != "" && !r.GetCommand() {
+		return entity.Errorf(entity.Invalid,
+			`saga %s must learn whether this call has taken effect: end the call with "writ sinks give-up" or "writ sinks settle"`, r.GetSaga())
+	}
+	return nil
 }
 
 // DeliverOne sends the delivery of a single lane as a batch of its own, and returns the destination's answer.

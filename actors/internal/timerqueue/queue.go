@@ -2,9 +2,11 @@ package timerqueue
 
 import (
 	"log/slog"
+	"math"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
+	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/actors/internal/actorsystem"
@@ -222,7 +224,7 @@ func (t *Queue) attr() slog.Attr { return slog.Uint64("shard", uint64(t.Number))
 
 // arm ensures that a pass over the due timers starts no later than the given time.
 func (t *Queue) arm(at int64) {
-	if at == 0 || (t.next != 0 && t.next <= at) {
+	if at == 0 || at == math.MaxInt64 || (t.next != 0 && t.next <= at) {
 		return
 	}
 	t.next = at
@@ -279,8 +281,8 @@ func (t *Queue) readPage(after string, ahead *overtaking) {
 		page := &timerRead{inTerm: inTerm{t.Leadership}, limit: limit, ahead: ahead}
 		page.next, page.err = t.Store.DueTimers(after, until, limit,
 			func(position string, ref entity.Ref, name string, timer *recordv1.Timer) {
-				page.due = append(page.due, dueTimer{timerID{ref, name}, timer, int64(len(timer.GetMessage().GetData()))})
-				page.position, timer.Message = position, nil // drop the message to save memory; the entity reads it again
+				page.due = append(page.due, dueTimer{timerID{ref, name}, timer, int64(len(timer.GetMessage().GetData()) + proto.Size(timer.GetSaga()))})
+				page.position, timer.Message, timer.Saga = position, nil, nil // save memory; the entity reads them again
 			})
 		t.tell(page)
 	})

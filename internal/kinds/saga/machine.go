@@ -266,7 +266,8 @@ func isDefinite(c *recordv1.SagaCall) bool {
 
 // plan prepares a call that has had no effect to be sent again.
 func plan(c *recordv1.SagaCall) {
-	c.State, c.Refusal, c.Expired, c.Settled, c.AnsweredAt, c.Postponed = recordv1.SagaCall_PLANNED, nil, false, false, 0, 0
+	c.State, c.Refusal, c.Expired, c.Settled = recordv1.SagaCall_PLANNED, nil, false, false
+	c.AnsweredAt, c.RetryAt, c.Postponed = 0, 0, 0
 }
 
 func (m *Machine) sendIfDue(at Place) {
@@ -276,9 +277,9 @@ func (m *Machine) sendIfDue(at Place) {
 	}
 	if call.GetState() == recordv1.SagaCall_PLANNED {
 		call.SentAt = m.Now
-		if own := later(m.Now, call.GetTimeout()); !at.Undo {
-			call.Deadline = min(cmp.Or(own, m.Deadline), cmp.Or(m.Deadline, own))
-		}
+	}
+	if own := later(call.GetSentAt(), call.GetTimeout()); !at.Undo {
+		call.Deadline = min(cmp.Or(own, m.Deadline), cmp.Or(m.Deadline, own))
 	}
 	m.Calls++
 	call.State, call.Number, call.RetryAt = recordv1.SagaCall_OPEN, m.Calls, 0
@@ -295,19 +296,31 @@ type Answer struct {
 	Expired, Settled bool
 }
 
-// Answered records the answer to the call with the given number. It reports whether that call was open.
-func (m *Machine) Answered(number uint32, a Answer) bool {
+// OpenCall returns the open call with the given number, or the zero Place.
+func (m *Machine) OpenCall(number uint32) Place {
 	for _, at := range Pending(m.Saga) {
 		if at.Call.GetNumber() == number && at.Call.GetState() == recordv1.SagaCall_OPEN {
-			m.record(at, a)
-			return true
+			return at
 		}
 	}
-	return false
+	return Place{}
+}
+
+// Answered records the answer to the call with the given number. It reports whether that call was open.
+func (m *Machine) Answered(number uint32, a Answer) bool {
+	at := m.OpenCall(number)
+	if at.Call != nil {
+		m.record(at, a)
+	}
+	return at.Call != nil
 }
 
 func (m *Machine) record(at Place, a Answer) {
 	call := at.Call
+	if at.Undo && a.State == recordv1.SagaCall_DONE {
+		drop(call.GetMessage(), keptReply)
+		drop(a.Reply, keptReply)
+	}
 	call.State, call.Reply, call.Refusal, call.Expired, call.Settled, call.AnsweredAt = a.State, a.Reply, a.Refusal, a.Expired, a.Settled, m.Now
 	if a.State == recordv1.SagaCall_POSTPONED {
 		call.RetryAt = RetryAt(m.Now, a.Pause, call.GetPostponed(), call.GetDeadline())
@@ -343,6 +356,9 @@ func (m *Machine) Stepped(step *recordv1.SagaStep, timeLimit time.Duration) {
 	m.ran()
 	step.At = m.Now
 	step.Until = later(m.Now, step.GetDuration())
+	if len(m.Steps) > 0 && step.GetAction() != recordv1.SagaStep_REJECT {
+		dropUsed(lastStep(m.Saga))
+	}
 	m.Steps = append(m.Steps, step)
 	if timeLimit > 0 && !m.Irreversible {
 		m.TimeLimit, m.Deadline = int64(timeLimit), later(m.Now, int64(timeLimit))
@@ -388,6 +404,31 @@ func (m *Machine) End() {
 			}
 		}
 	}
+}
+
+// Runs counts the steps with the given name.
+func Runs(steps []*recordv1.SagaStep, name string) (n int) {
+	for _, step := range steps {
+		if step.GetName() == name {
+			n++
+		}
+	}
+	return n
+}
+
+// Occurrence returns a number that tells a task from the other runs of its handler.
+func (m *Machine) Occurrence(task *Task) int {
+	if task.Role == appv1.Step_UNDO {
+		_, at := nextUndo(m.Saga)
+		return at.Step*MaxRequests + at.Position
+	}
+	return Runs(m.Steps, task.Step)
+}
+
+// MayGoOn reports whether the saga may still run another step.
+func (m *Machine) MayGoOn() bool {
+	return m.State == recordv1.Saga_RUNNING &&
+		(m.Failure == nil || slices.ContainsFunc(lastStep(m.Saga).GetRequests(), (*recordv1.SagaRequest).GetIrreversible))
 }
 
 // Signal keeps a message until the saga waits for the given step.

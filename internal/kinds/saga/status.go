@@ -206,12 +206,24 @@ func Compact(s *recordv1.Saga) {
 // DropData removes the contents of all messages from a saga, which may be nil.
 func DropData(s *recordv1.Saga) { dropData(s, 0) }
 
-func dropData(s *recordv1.Saga, keep int) {
-	drop := func(p *recordv1.Payload, keep int) {
-		if len(p.GetData()) > keep {
-			p.Data, p.Schema = nil, 0
+func drop(p *recordv1.Payload, keep int) {
+	if len(p.GetData()) > keep {
+		p.Data, p.Schema = nil, 0
+	}
+}
+
+// dropUsed removes the large messages that no handler needs once the following step has run.
+func dropUsed(step *recordv1.SagaStep) {
+	drop(step.GetSignal().GetMessage(), keptReply)
+	for _, r := range step.GetRequests() {
+		drop(r.GetCall().GetMessage(), keptReply)
+		if r.GetUndoStep() == "" {
+			drop(r.GetCall().GetReply(), keptReply)
 		}
 	}
+}
+
+func dropData(s *recordv1.Saga, keep int) {
 	drop(s.GetRequestedBy().GetEvent(), 0)
 	for _, signal := range s.GetSignals() {
 		drop(signal.GetMessage(), keep)

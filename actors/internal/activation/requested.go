@@ -1,0 +1,229 @@
+package activation
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/actors/entity"
+	"writ/actors/internal/nanos"
+	"writ/internal/base/entityext"
+	"writ/internal/base/format"
+	"writ/internal/base/util/truncate"
+	"writ/internal/kinds/saga"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// A request is a command that travels as an event. Its destination always decides it in a commit that advances the
+// applied mark, so it has one outcome, and one answer. That includes NotYet: the requester then sends it again as a
+// new event, so that it never blocks its lane.
+
+// requestTimer begins the name of a timer that sends a postponed request again.
+const requestTimer = "writ.request/"
+
+// markRequest makes an event a request if the kind declares it as one. The deadline may be zero.
+func (a *activation) markRequest(event *recordv1.Row, deadline time.Time) error {
+	kind := event.GetDestination().GetKind()
+	if a.def == nil || entityext.FindRequest(entityext.Of(a.def).Requests, kind, event.GetEvent().GetType()) == nil {
+		return nil
+	}
+	if size := len(event.GetEvent().GetData()); size > saga.MaxMessage {
+		return entity.OverLimit("request to kind "+kind, "of a request that is answered", size, saga.MaxMessage)
+	}
+	event.Request = &recordv1.Request{Command: true}
+	if !deadline.IsZero() {
+		event.Request.Deadline = nanos.Due(deadline)
+	}
+	return format.RequireAs(entity.NotExecuted, a.cfg.Format(), format.Sagas, "a request to an entity")
+}
+
+// decideRequest is the counterpart of inbox.handle for a request.
+func (in *inbox) decideRequest(d *decision, event *recordv1.Row, from origin, caughtUp *bool) (*recordv1.Commit, *nodev1.Refusal, error) {
+	a := in.a
+	now, guessed := a.now()
+	var answer *sinkv1.Answer
+	switch deadline := event.GetRequest().GetDeadline(); {
+	case event.GetEvent() == nil:
+		answer = declined(saga.Refuse(entity.RequestSkipped, "an operator has skipped the request"))
+	case deadline != 0 && (guessed || now.UnixNano() >= deadline && a.cfg.ClockIsSuspect()):
+		return nil, nil, a.errGuessedTime("check the deadline of a request")
+	case deadline != 0 && now.UnixNano() >= deadline:
+		answer = declined(saga.Refuse(entity.RequestExpired, "the request was not executed by its deadline"))
+		answer.Expired = true
+	default:
+		inFlightID := eventInFlight(a.ref, event)
+		h, command, refused, err := in.open(event, inFlightID, caughtUp)
+		if refused != nil || err != nil {
+			return nil, refused, err
+		}
+		d.guessed, from.request = guessed, event
+		commit, err := in.runRequest(d, h, entity.NewContext(a.ref, entity.Ref{}, now.UTC()), command, inFlightID, from)
+		if answer, err = a.answerFor(err); answer == nil {
+			return commit, nil, err
+		}
+	}
+	*d = a.withoutHandler(now)
+	if err := a.answerRequest(d, event, answer); err != nil {
+		return nil, nil, err
+	}
+	commit, err := a.compose(d, origin{})
+	return commit, nil, err
+}
+
+func (in *inbox) runRequest(d *decision, h *entity.Handler, ctx *entity.Context, command proto.Message, inFlightID string, from origin) (*recordv1.Commit, error) {
+	a, source := in.a, from.request.GetSource()
+	caller := entity.Caller{Entity: entity.To(source.GetKind(), source.GetId())}
+	if a.def.Internal() {
+		return nil, entity.Errorf(entity.Denied, "kind %s is a part of Writ", a.ref.Kind)
+	}
+	if err := cmp.Or(h.Admit(caller), a.node.checkInput(command)); err != nil {
+		return nil, err
+	}
+	ctx.SetCaller(&caller)
+	a.replies.offer(ctx, from.awaited)
+	entityext.SetTraceparent(ctx, from.trace)
+	if err := a.run(d, h, ctx, command, inFlightID); err != nil {
+		return nil, err
+	}
+	if size := len(d.reply.GetData()); size > saga.MaxMessage {
+		return nil, entity.OverLimit("reply", "of the reply to a request", size, saga.MaxMessage)
+	}
+	if !d.beginsSaga() && !slices.ContainsFunc(d.replies, func(r entity.ReplyChange) bool { return r.Name == "" }) {
+		if err := a.answerRequest(d, from.request, answerOf(d.reply, nil)); err != nil {
+			return nil, err
+		}
+	}
+	return a.composeHandled(d, from)
+}
+
+// answerFor returns the answer to a request whose handler has ended with err. If the lane must deliver the request
+// again instead, it returns that error.
+func (a *activation) answerFor(err error) (*sinkv1.Answer, error) {
+	if rejection, ok := errors.AsType[*entity.Rejection](err); ok {
+		why, err := a.storedRefusal(rejection)
+		if err != nil {
+			return nil, err
+		}
+		return declined(why), nil
+	}
+	e, ok := errors.AsType[*entity.Error](err)
+	if !ok {
+		return nil, err
+	}
+	answer := declined(saga.Refuse(string(e.Reason), truncate.UTF8(e.Message, a.cfg.Limits.Text)))
+	switch {
+	case asksToWait(e) || e.Reason == entity.NotExecuted && e.Details["limit"] != "":
+		answer.RetryAfter = int64(max(e.RetryAfter, time.Millisecond))
+	case e.Reason == entity.Denied:
+		answer.Code = uint32(entity.PermissionDenied)
+	case e.Reason != entity.Invalid && e.Reason != entity.TooLarge:
+		return nil, err
+	}
+	return answer, nil
+}
+
+// asksToWait reports whether a handler has itself answered NotYet. The error may be nil.
+func asksToWait(e *entity.Error) bool {
+	return e != nil && e.Reason == entity.NotYet && e.Details[entity.WaitsFor] != entityext.WaitsForWorker
+}
+
+// storedRefusal converts a validated rejection, and limits its details as for a client.
+func (a *activation) storedRefusal(r *entity.Rejection) (*recordv1.Refusal, error) {
+	pairs, err := a.storedDetails(r.Details())
+	why := &recordv1.Refusal{Code: uint32(r.Code), Reason: r.Reason, Message: r.Message, Details: map[string]string{}}
+	for pair := range slices.Chunk(pairs, 2) {
+		why.Details[pair[0]] = pair[1]
+	}
+	return why, err
+}
+
+func declined(why *recordv1.Refusal) *sinkv1.Answer {
+	return &sinkv1.Answer{Code: why.GetCode(), Reason: why.GetReason(), Message: why.GetMessage(), Details: why.GetDetails()}
+}
+
+// answerOf returns the answer for a command that has committed changes, and ends with a reply or else a refusal.
+func answerOf(reply *recordv1.Payload, why *recordv1.Refusal) *sinkv1.Answer {
+	if size := len(reply.GetData()); why == nil && size <= saga.MaxMessage {
+		return &sinkv1.Answer{Taken: true, ReplyType: reply.GetType(), Body: reply.GetData()}
+	} else if why == nil {
+		why = saga.Refuse(entity.ReplyAbandoned, fmt.Sprintf("the command has succeeded, but its reply has %d bytes, and the limit is %d", size, saga.MaxMessage))
+	}
+	answer := declined(why)
+	answer.Unknown = entity.Unfinished(why.GetReason())
+	return answer
+}
+
+// answerRequest adds the event that answers a request to a decision.
+func (a *activation) answerRequest(d *decision, request *recordv1.Row, answer *sinkv1.Answer) error {
+	if command := request.GetEvent(); request.GetRequest().GetSaga() == "" {
+		if command == nil { // as for a sink, a skipped request has lost the type that selects its answer's handler
+			return nil
+		}
+		answer.Event = &anypb.Any{TypeUrl: "type.googleapis.com/" + command.GetType(), Value: command.GetData()}
+	}
+	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(answer)
+	from := derived(request)
+	event := a.newRow(request.GetSource(), &recordv1.Payload{Type: string(proto.MessageName(answer)), Schema: 1, Data: data}, from)
+	// A deferred answer must not look as if it had waited in its lane.
+	event.AcceptedAt, event.CausedAt = d.now.UnixNano(), a.causedBeforeRestore(cmp.Or(from.causedAt, from.acceptedAt), request.GetEpoch())
+	event.Answers, event.Cause = request.GetRequest(), from.cause
+	if answer.GetRetryAfter() == 0 && request.GetRequest().GetSaga() == "" {
+		event.Cause = eventCause(event, 0, from)
+	}
+	d.rows = append(d.rows, event)
+	return err
+}
+
+// newRow returns an event that no handler has emitted, without its cause and its sequence numbers.
+func (a *activation) newRow(to *recordv1.Ref, message *recordv1.Payload, from origin) *recordv1.Row {
+	return &recordv1.Row{
+		Source: a.name, Epoch: a.leadership.Epoch(), Destination: to, Event: message, AcceptedAt: from.acceptedAt, CausedAt: from.causedAt,
+		Parent: from.parent, Hops: from.hops, Trace: from.trace, Awaited: from.awaited, Salvaged: from.salvaged, Chain: from.chain,
+	}
+}
+
+// keptRequest returns what must be stored of a request to answer it later. It returns nil for nil.
+func keptRequest(request *recordv1.Row) *recordv1.Row {
+	kept := proto.CloneOf(request)
+	if kept.GetRequest().GetSaga() != "" {
+		kept.Event = nil
+	}
+	return kept
+}
+
+// takeAnswer is the counterpart of inbox.handle for the answer to a request.
+func (in *inbox) takeAnswer(d *decision, event *recordv1.Row, from origin, caughtUp *bool) (*recordv1.Commit, *nodev1.Refusal, error) {
+	a, answer := in.a, &sinkv1.Answer{}
+	switch err := proto.Unmarshal(event.GetEvent().GetData(), answer); {
+	case err != nil:
+		return nil, nil, err
+	case event.GetAnswers().GetSaga() != "":
+		return a.sagas.answered(d, event, answer, from)
+	case answer.GetRetryAfter() == 0:
+		return in.handle(d, event, from, caughtUp)
+	}
+	now, guessed := a.now()
+	if guessed {
+		return nil, nil, a.errGuessedTime("repeat a request")
+	}
+	*d = a.withoutHandler(now)
+	request := proto.CloneOf(event.GetAnswers())
+	due := saga.RetryAt(now.UnixNano(), time.Duration(answer.GetRetryAfter()), request.GetPostponed(), request.GetDeadline())
+	request.Postponed++
+	timer := &recordv1.Timer{
+		Due: due, Next: due, Destination: event.GetSource(), Request: request, Trace: from.trace, Chain: from.chain, Awaited: from.awaited,
+		Message: &recordv1.Payload{Type: string(answer.GetEvent().MessageName()), Schema: 1, Data: answer.GetEvent().GetValue()},
+		Cause:   from.cause, SetLate: max(0, due-cmp.Or(from.causedAt, from.acceptedAt)),
+	}
+	a.timers.setReason(timer, answer.GetReason()+": "+answer.GetMessage(), false)
+	a.timers.putOwn(d, fmt.Sprint(requestTimer, a.current.version), timer)
+	commit, err := a.compose(d, origin{})
+	return commit, nil, err
+}

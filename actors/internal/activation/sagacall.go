@@ -1,0 +1,183 @@
+package activation
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/actors/entity"
+	"writ/actors/internal/config"
+	"writ/internal/base/entityext"
+	"writ/internal/base/util/truncate"
+	"writ/internal/kinds/remote"
+	"writ/internal/kinds/saga"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// This file turns a saga's requests into events, and the answers of entities and sinks into one form.
+
+func (sg *sagas) planner(s *openSaga) saga.Planner {
+	return saga.Planner{Declared: s.declared, Call: sg.planCall}
+}
+
+// encode encodes a message that a saga stores. "what" names it in errors.
+func (sg *sagas) encode(what string, m proto.Message) (*recordv1.Payload, error) {
+	if m == nil || !m.ProtoReflect().IsValid() {
+		return nil, fmt.Errorf("the %s is nil", what)
+	}
+	p, err := sg.a.encode(m)
+	if size := len(p.GetData()); size > saga.MaxMessage {
+		return nil, entity.OverLimit(what, "of a saga's message", size, saga.MaxMessage)
+	}
+	return p, err
+}
+
+// planCall validates a request. It checks the destination now, because an undo must not turn out to be undeliverable.
+func (sg *sagas) planCall(r *entityext.Request) (*recordv1.SagaCall, error) {
+	a := sg.a
+	message, err := sg.encode("request", r.Message)
+	switch {
+	case err != nil:
+		return nil, err
+	case !config.ValidName(r.ID, a.cfg.Limits.Name):
+		return nil, fmt.Errorf("the id in its request to %.64s has %d bytes: an id is a text of 1 to %d bytes", r.Kind, len(r.ID), a.cfg.Limits.Name)
+	case r.Key != "" && !config.ValidName(r.Key, maxCallKey):
+		return nil, fmt.Errorf("the key of its request to %.64s has %d bytes: a key is a text of 1 to %d bytes", r.Kind, len(r.Key), maxCallKey)
+	}
+	call := &recordv1.SagaCall{Kind: r.Kind, Id: r.ID, Message: message, Key: r.Key}
+	if r.Timeout != 0 {
+		call.Timeout = max(1, int64(r.Timeout))
+	}
+	if _, call.Sink = entityext.Of(a.def).SinkReplies[sinkRequest(call)]; call.GetSink() {
+		return call, nil
+	}
+	switch to, err := a.cfg.Registry.Find(r.Kind); {
+	case mustWait(err):
+		return nil, err
+	case err != nil:
+		return nil, fmt.Errorf("%.64q is neither a kind, nor a sink for which kind %q declares the request %s (in Go, with ForSagas)", r.Kind, a.ref.Kind, message.GetType())
+	case to.Command(message.GetType()) == nil:
+		return nil, a.node.unlessOutdated(to, fmt.Errorf("kind %q has no command %s", r.Kind, message.GetType()))
+	}
+	return call, nil
+}
+
+func sinkRequest(call *recordv1.SagaCall) entityext.SinkRequest {
+	return entityext.SinkRequest{Sink: call.GetKind(), Type: call.GetMessage().GetType()}
+}
+
+// replyType returns the type of a call's reply, or nil if this node does not know it.
+func (sg *sagas) replyType(call *recordv1.SagaCall) protoreflect.MessageType {
+	a := sg.a
+	if call.GetSink() && a.def != nil {
+		t, _ := entityext.Of(a.cfg.Registry).FindMessageByName(entityext.Of(a.def).SinkReplies[sinkRequest(call)])
+		return t
+	}
+	if to := a.cfg.Registry.Kind(call.GetKind()); to != nil && to.Command(call.GetMessage().GetType()) != nil {
+		return to.Command(call.GetMessage().GetType()).Reply
+	}
+	return nil
+}
+
+func (sg *sagas) needsReply(s *openSaga, at saga.Place) bool {
+	t := sg.replyType(at.Call)
+	return saga.ReadsReply(s.declared, s.Saga, at) && (t == nil || t.Descriptor().Fields().Len() > 0)
+}
+
+// eventOf returns the event that sends a call. Receivers remember the keys that derive from its cause, so the input of
+// that hash must never change. It includes an operator's retries, because a receiver would replay its refusal.
+func (sg *sagas) eventOf(s *openSaga, at saga.Place, from origin) *recordv1.Row {
+	ref, call := sg.a.ref, at.Call
+	event := sg.a.newRow(&recordv1.Ref{Tenant: ref.Tenant, Kind: call.GetKind(), Id: call.GetId()}, call.GetMessage(), from)
+	event.Request = &recordv1.Request{Saga: s.Id, Call: call.GetNumber()}
+	if call.GetSink() {
+		event.Deadline, event.Request.NeedsReply = call.GetDeadline(), sg.needsReply(s, at)
+	} else {
+		event.Request.Command, event.Request.Deadline = true, call.GetDeadline()
+	}
+	if event.Key = call.GetKey(); event.GetKey() != "" {
+		event.Cause = causeOf(nil, 0, "key", ref.Tenant, call.GetKind(), call.GetId(), call.GetKey())
+		return event
+	}
+	name := s.Steps[at.Step].GetName()
+	event.Cause = causeOf(s.Cause, uint64(call.GetRetries()), "call", ref.Tenant, ref.Kind, ref.ID,
+		name, strconv.Itoa(saga.Runs(s.Steps[:at.Step], name)), strconv.Itoa(at.Position), strconv.FormatBool(at.Undo))
+	return event
+}
+
+// readAnswer converts the answer in an event. It returns false if this node does not know the type of a needed reply.
+func (sg *sagas) readAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer) (_ saga.Answer, known bool) {
+	answer := saga.Answer{State: recordv1.SagaCall_DONE, Expired: raw.GetExpired(), Settled: raw.GetSettled(), Pause: time.Duration(raw.GetRetryAfter())}
+	switch call := s.OpenCall(event.GetAnswers().GetCall()).Call; {
+	case raw.GetUnknown():
+		answer.State, answer.Refusal = recordv1.SagaCall_UNKNOWN, refusalIn(raw)
+	case answer.Pause > 0:
+		answer.State, answer.Refusal = recordv1.SagaCall_POSTPONED, refusalIn(raw)
+	case !raw.GetTaken():
+		answer.State, answer.Refusal = recordv1.SagaCall_REFUSED, refusalIn(raw)
+	case !call.GetSink():
+		answer.Reply = &recordv1.Payload{Type: raw.GetReplyType(), Schema: 1, Data: raw.GetBody()}
+	default:
+		var err error
+		if answer.Reply, err = sg.sinkReply(call, raw); err != nil && event.GetAnswers().GetNeedsReply() {
+			answer.State, answer.Refusal = recordv1.SagaCall_UNREADABLE, saga.Refuse("UNREADABLE_ANSWER", truncate.UTF8(err.Error(), sg.a.cfg.Limits.Text))
+			if body := raw.GetBody(); len(body) <= saga.MaxMessage {
+				answer.Reply = &recordv1.Payload{Schema: 1, Data: body}
+			}
+			return answer, sg.replyType(call) != nil
+		}
+	}
+	return answer, true
+}
+
+// refusalIn returns why an entity or a sink has not taken a request, in a form that can reject the saga's command.
+func refusalIn(raw *sinkv1.Answer) *recordv1.Refusal {
+	switch reason, message := remote.FunctionRejection(raw); {
+	case raw.GetReason() != "":
+		return &recordv1.Refusal{Code: raw.GetCode(), Reason: raw.GetReason(), Message: raw.GetMessage(), Details: raw.GetDetails()}
+	case raw.GetExpired():
+		return saga.Refuse(entity.RequestExpired, "the request was not sent by its deadline")
+	case raw.GetSettled():
+		return saga.Refuse(entity.RequestSkipped, "an operator has given up the call")
+	case reason != "" && validReason(reason) && !entity.Unfinished(reason):
+		return saga.Refuse(truncate.UTF8(reason, 64), message)
+	case reason != "":
+		return saga.Refuse(entity.RequestDeclined, strings.TrimSuffix(reason+": "+message, ": "))
+	case raw.GetStatus() == 0:
+		return saga.Refuse(entity.RequestDeclined, "the receiver has declined the call, or the sink has discarded it")
+	}
+	status := strconv.Itoa(int(raw.GetStatus()))
+	why := saga.Refuse(entity.RequestDeclined, "the receiver has declined the call with status "+status)
+	why.Details = map[string]string{"status": status}
+	return why
+}
+
+// sinkReply converts a receiver's body to protobuf, which an undo can still read after a deploy has renamed fields.
+func (sg *sagas) sinkReply(call *recordv1.SagaCall, raw *sinkv1.Answer) (*recordv1.Payload, error) {
+	t, body, binary := sg.replyType(call), raw.GetBody(), remote.HasProtobufBody(raw)
+	switch {
+	case t == nil:
+		return nil, errors.New("the kind does not declare the request")
+	case t.Descriptor().Fields().Len() == 0:
+		return sg.encode("reply", t.New().Interface())
+	case raw.GetCut() && (binary || len(body) == 0) || binary && len(body) > saga.MaxMessage:
+		return nil, errors.New("the reply is too large")
+	case raw.GetSettled() && len(body) == 0:
+		return nil, errors.New("the reply is lost")
+	case binary || len(body) == 0:
+		return &recordv1.Payload{Type: string(t.Descriptor().FullName()), Schema: 1, Data: body}, nil
+	}
+	reply, discard := t.New().Interface(), entityext.Of(sg.a.def).SinkDiscards[sinkRequest(call)]
+	if err := cmp.Or(protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(body, reply), discard.Check(body, t.Descriptor())); err != nil {
+		return nil, fmt.Errorf("the reply is not a %s: %w", t.Descriptor().FullName(), err)
+	}
+	return sg.encode("reply", reply)
+}

@@ -1,0 +1,195 @@
+package activation
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/internal/base/entityext"
+	"writ/internal/kinds/saga"
+	appv1 "writ/proto/writ/app/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// This file holds the changes that reach a saga from outside: from the entity's other handlers, and from operators.
+
+// Admit implements entityext.SagaGuard. It applies the signals to copies of their sagas, which sagas.plan stores.
+func (sg *sagas) Admit(signals []entityext.Signal, deletes, command bool) (err error) {
+	sg.signalled = nil
+	if deletes {
+		if err = sg.checkNoneOpen(); entity.ReasonOf(err) == entity.Invalid {
+			return sagaRejection(entity.SagaOpen, "the entity cannot be deleted while it has an open saga")
+		}
+	}
+	for i := 0; i < len(signals) && err == nil; i++ {
+		err = sg.signal(signals[i], command)
+	}
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason == entity.TooLarge {
+		return sagaRejection(string(e.Reason), e.Message)
+	} else if ok { // this is the only transient error with which a handler can end
+		return entity.Errorf(entity.NotYet, "%s", e.Message).With(entity.WaitsFor, "SAGA").Retry(time.Second)
+	}
+	return err
+}
+
+func sagaRejection(reason, message string) error {
+	return &entity.Rejection{Code: entity.FailedPrecondition, Reason: reason, Message: message}
+}
+
+// checkNoneOpen refuses the deletion of an entity with an open saga, which would drop its undos.
+func (sg *sagas) checkNoneOpen() error {
+	ids, err := sg.openIDs("")
+	if len(ids) > 0 {
+		return entity.Errorf(entity.Invalid, `%v has the open saga %s: wait for its end, or end it with "writ sagas cancel"`, sg.a.ref, ids[0])
+	}
+	return err
+}
+
+func (sg *sagas) signal(signal entityext.Signal, command bool) error {
+	h := sg.a.def.Command(signal.Saga)
+	if h == nil || entityext.Of(h).Saga == nil {
+		return sg.a.handlerFailed("it signalled %.128s, which is not a saga of this kind", signal.Saga)
+	}
+	found, err := sg.find(entityext.Of(h).KeyName, signal.Label)
+	if err != nil {
+		return err
+	}
+	if signal.Step != "" {
+		return sg.pass(found, entityext.Of(h).Saga, signal)
+	}
+	err = sagaRejection(entity.SagaNotRunning, "there is no open saga to cancel")
+	for _, s := range found {
+		switch {
+		case s.Held:
+			return entity.Errorf(entity.NotExecuted, "the saga is held after a restore, and only an operator can undo it")
+		case !s.Irreversible:
+			s.Cancel("a handler")
+			sg.keep(s)
+			err = nil
+		case err != nil:
+			err = sagaRejection(entity.SagaIrreversible, "the saga can no longer be cancelled")
+		}
+	}
+	if !command {
+		return nil
+	}
+	return err
+}
+
+// find returns the open sagas with a command and a label, oldest first.
+func (sg *sagas) find(command, label string) (found []*openSaga, _ error) {
+	ids, err := sg.openIDs(idPrefix(command, label))
+	for _, id := range ids {
+		var s *openSaga
+		if i := slices.IndexFunc(sg.signalled, func(s *openSaga) bool { return s.Id == id }); i >= 0 {
+			s = sg.signalled[i]
+		} else if s, err = sg.load(id); err != nil {
+			return nil, err
+		}
+		if s != nil && s.Command == command && s.Label == label {
+			s.Advance() // its time may be over, although its timer has not fired yet
+			found = append(found, s)
+		}
+	}
+	slices.SortStableFunc(found, func(x, y *openSaga) int { return cmp.Compare(x.Steps[0].GetAt(), y.Steps[0].GetAt()) })
+	return found, err
+}
+
+func (sg *sagas) keep(s *openSaga) {
+	if !slices.Contains(sg.signalled, s) {
+		sg.signalled = append(sg.signalled, s)
+	}
+}
+
+// pass gives a signal to the oldest saga that waits for it, or else to the oldest one that may still do so.
+func (sg *sagas) pass(found []*openSaga, declared *appv1.Saga, signal entityext.Signal) error {
+	step, unknown := saga.Planner{Declared: declared}.Name(signal.Step, appv1.Step_STEP)
+	message, unfit := sg.encode("signal", signal.Message)
+	_, mistyped := entityext.ReplyAs(entityext.FindStep(declared, step).GetInput(), message.GetType(), nil)
+	if err := cmp.Or(unknown, unfit, mistyped); err != nil {
+		return sg.invalid(signal.Step, err)
+	}
+	found = slices.DeleteFunc(found, func(s *openSaga) bool { return !s.MayGoOn() })
+	if len(found) == 0 {
+		return sagaRejection(entity.SagaNotRunning, "no saga is running that could wait for this message")
+	}
+	s := found[max(0, slices.IndexFunc(found, func(s *openSaga) bool { return saga.Awaits(s.Saga, step) }))]
+	if len(s.Signals) >= saga.MaxSignals && (s.Held || !saga.Awaits(s.Saga, step)) {
+		return entity.Errorf(entity.NotExecuted, "the saga already keeps %d signals for which it does not wait yet", len(s.Signals))
+	}
+	s.Signal(step, message)
+	sg.keep(s)
+	return nil
+}
+
+// change carries out an operator's decision.
+func (sg *sagas) change(c *admission.Call, req *nodev1.ChangeSagaRequest) {
+	a, d := sg.a, &decision{}
+	switch commit, err := sg.planChange(d, req); {
+	case err != nil:
+		a.refuseFinally(c, err)
+	case req.GetDryRun():
+		a.barrier(func(err error) { c.Answer(nil, asNotExecuted(err)) })
+	default:
+		a.advance(&proposal{
+			commit: commit, after: snapshot{a.current.version + 1, d.state}, timers: d.changes,
+			then: []func(error){func(err error) { c.Answer(nil, err) }},
+		})
+	}
+}
+
+func (sg *sagas) planChange(d *decision, req *nodev1.ChangeSagaRequest) (*recordv1.Commit, error) {
+	a := sg.a
+	s, err := sg.load(req.GetSaga())
+	switch err = cmp.Or(err, a.checkCapacity()); {
+	case err != nil:
+		return nil, err
+	case s == nil:
+		return nil, entity.Errorf(entity.Invalid, "%v has no open saga %q: it may have ended", a.ref, req.GetSaga())
+	case req.GetRevision() != 0 && req.GetRevision() != s.timer.GetSet():
+		return nil, entity.Errorf(entity.Invalid, "saga %s has changed since it was listed: look at it again", s.Id)
+	case len(req.GetReply()) > 0 && req.GetAction() != nodev1.ChangeSagaRequest_SETTLE_HAPPENED:
+		return nil, entity.Errorf(entity.Invalid, "only a call that is settled as happened takes a reply")
+	case a.cfg.ClockIsSuspect():
+		return nil, entity.Errorf(entity.NotExecuted, "%s", a.cfg.TimersHeld())
+	}
+	err = s.Change(saga.Change{Action: req.GetAction(), Call: req.GetCall(), Epoch: a.cfg.Restore().GetEpoch(), Reply: func(at saga.Place) (*recordv1.Payload, error) {
+		if req.GetAction() == nodev1.ChangeSagaRequest_RETRY {
+			return sg.sinkReply(at.Call, &sinkv1.Answer{Body: at.Call.GetReply().GetData(), Settled: true})
+		}
+		return sg.suppliedReply(s, at, req.GetReply())
+	}})
+	if err != nil {
+		return nil, entity.Errorf(entity.Invalid, "saga %s of %v: %v", s.Id, a.ref, err)
+	}
+	return sg.decide(d, s, nil, nil)
+}
+
+// suppliedReply converts the JSON that an operator has supplied as the reply to a call.
+func (sg *sagas) suppliedReply(s *openSaga, at saga.Place, text []byte) (*recordv1.Payload, error) {
+	t := sg.replyType(at.Call)
+	switch {
+	case len(text) == 0 && !sg.needsReply(s, at):
+		return nil, nil
+	case t == nil || sg.a.def == nil:
+		return nil, errors.New("the type of the call's reply is not known: deploy a version that declares it")
+	case len(text) == 0:
+		return nil, fmt.Errorf("its next step or its undo reads the reply: supply a %s as JSON", t.Descriptor().FullName())
+	}
+	reply := t.New().Interface()
+	if err := protojson.Unmarshal(text, reply); err != nil {
+		return nil, fmt.Errorf("the reply is not a %s: %w", t.Descriptor().FullName(), err)
+	}
+	if err := checkReadable(reply); err != nil {
+		return nil, err
+	}
+	return sg.encode("reply", reply)
+}

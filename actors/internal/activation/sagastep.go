@@ -1,0 +1,239 @@
+package activation
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/actors/internal/config"
+	"writ/internal/base/entityext"
+	"writ/internal/kinds/saga"
+	appv1 "writ/proto/writ/app/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// This file runs the handlers of sagas. A commit runs at most one. If another can run, the saga's timer is due at once.
+
+// errUnknownStep is the error of a step that this node lacks, probably because a deploy is in progress.
+var errUnknownStep = errors.New("this node does not know the saga or its step" + reserveHint)
+
+// markReserve is the room that a saga's commit leaves in its record for the applied mark of an answer.
+const markReserve = 1 << 10
+
+func (sg *sagas) inFlightID(s *openSaga) string {
+	return commandInFlight(sg.a.ref, timerCommands+s.Command, saga.OpenPrefix+s.Id)
+}
+
+// answered stores the answer to a saga's call, and runs the next handler in the same commit. If that fails, it stores
+// only the answer, and leaves the handler to the saga's timer, so that the lane moves on.
+func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer, from origin) (*recordv1.Commit, *nodev1.Refusal, error) {
+	a := sg.a
+	for failed := false; ; failed = true {
+		s, err := sg.load(event.GetAnswers().GetSaga())
+		if s == nil { // an operator has abandoned it
+			return nil, nil, err
+		}
+		answer, known := sg.readAnswer(s, event, raw)
+		if !known {
+			return nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not know the request that saga %s has sent to %s%s",
+				a.ref.Kind, a.cfg.Node, s.Command, event.GetSource().GetKind(), reserveHint), nil
+		}
+		if !s.Answered(event.GetAnswers().GetCall(), answer) { // a forced recovery has rolled one of the two entities back
+			return nil, nil, nil
+		}
+		s.Salvaged, s.timer.Chain = cmp.Or(s.Salvaged, from.salvaged), max(s.timer.GetChain(), from.chain)
+		task, _ := s.Advance()
+		if task != nil && (failed || a.cfg.InFlight.Crashes(sg.inFlightID(s)) > 0) {
+			s.Failed()
+			task = nil
+		}
+		if commit, err := sg.decide(d, s, task, from.parent); err == nil || task == nil || mustWait(err) {
+			return commit, nil, err
+		}
+	}
+}
+
+// fire continues a saga whose timer is due, or removes the timeline of an ended one.
+func (sg *sagas) fire(c *admission.Call, fired *firedTimer, now time.Time, late int64) {
+	a, t, id := sg.a, &sg.a.timers, fired.timer.GetSaga().GetId()
+	if !saga.IsOpen(fired.timer.GetSaga()) {
+		t.replace(c, fired.name, nil, nil)
+		return
+	}
+	s, err := sg.load(id)
+	if err != nil {
+		c.Refuse(err)
+		return
+	}
+	task, _ := s.Advance()
+	d := &decision{}
+	var commit *recordv1.Commit
+	if fired.crashed = task != nil && a.cfg.InFlight.Count(sg.inFlightID(s)); fired.crashed {
+		err = errors.New(a.crashReason())
+	} else {
+		commit, err = sg.decide(d, s, task, nil)
+	}
+	switch {
+	case err == nil:
+		d.fired = fired
+		t.conclude(c, d, commit, late)
+	case task == nil || mustWait(err):
+		c.Refuse(err)
+	default:
+		sg.fail(c, fired, now, late, err)
+	}
+}
+
+// fail counts a failed run of a saga's handler like that of any timer, and stops the saga's deadline.
+func (sg *sagas) fail(c *admission.Call, fired *firedTimer, now time.Time, late int64, why error) {
+	s, err := sg.load(fired.timer.GetSaga().GetId())
+	if err != nil {
+		c.Refuse(err)
+		return
+	}
+	s.Now = now.UnixNano()
+	s.Failed()
+	if task, _ := s.Advance(); task == nil {
+		c.Refuse(entity.Errorf(entity.NotExecuted, "%v", why))
+		return
+	}
+	s.Failed() // Advance may have begun to undo
+	fired.timer = s.timer
+	if errors.Is(why, errUnknownStep) {
+		sg.a.timers.awaitUpgrade(c, fired, now, late, why.Error())
+	} else {
+		sg.a.timers.fail(c, fired, now, why.Error(), false)
+	}
+}
+
+// decide runs a task, unless that is nil, and returns the commit that stores the saga.
+func (sg *sagas) decide(d *decision, s *openSaga, task *saga.Task, parent *recordv1.EventId) (*recordv1.Commit, error) {
+	a, from := sg.a, sg.origin(s, parent)
+	*d = a.withoutHandler(time.Unix(0, s.Now))
+	if task != nil {
+		occurrence := s.Occurrence(task)
+		if err := sg.run(d, s, task); err != nil {
+			return nil, err
+		}
+		if len(d.emitted)+len(d.timers) > 0 {
+			from.cause = causeOf(s.Cause, 0, "step", task.Step, strconv.Itoa(occurrence))
+		}
+	}
+	if from.cause == nil {
+		from.awaited = nil // nothing inherits it, so save the lookup
+	}
+	if err := sg.store(d, s, parent); err != nil {
+		return nil, err
+	}
+	if d.deleted {
+		if ids, err := sg.openIDs(""); err != nil {
+			return nil, err
+		} else if len(ids) > 1 || saga.IsOpen(s.Saga) {
+			return nil, a.handlerFailed("step %q deleted the entity, which only the last handler of its only open saga can do", task.Step)
+		}
+	}
+	commit, err := a.composeHandled(d, from)
+	if limit := a.cfg.Limits.Record - markReserve; err == nil && payloadBytes(commit) > int64(limit/4) && proto.Size(commit) > limit {
+		err = config.TooLarge("record", "Record", proto.Size(commit), limit)
+	}
+	return commit, err
+}
+
+// run runs a task's handler, and reports its result to the saga. It changes d only if the handler succeeds.
+func (sg *sagas) run(d *decision, s *openSaga, task *saga.Task) error {
+	a, declared := sg.a, entityext.FindStep(s.declared, task.Step)
+	if declared == nil {
+		return fmt.Errorf("step %q: %w", task.Step, errUnknownStep)
+	}
+	a.handlerName = s.Command
+	input, err := saga.Input(declared, task, s.timer.GetMessage().GetData())
+	if err != nil {
+		return sg.invalid(task.Step, err)
+	}
+	var source entity.Ref
+	if task.From != nil {
+		source = entity.Ref{Tenant: a.ref.Tenant, Kind: task.From.GetKind(), ID: task.From.GetId()}
+	}
+	ctx := entity.NewContext(a.ref, source, d.now)
+	entityext.SagaOf(ctx).Input = input
+	entityext.SetTraceparent(ctx, s.timer.GetTrace())
+	a.replies.offer(ctx, nil)
+	var result decision
+	err = a.run(&result, s.handler, ctx, s.handler.Type.New().Interface(), sg.inFlightID(s))
+	if err == nil {
+		*d = result
+		d.saga = nil
+		return sg.invalid(task.Step, sg.accept(s, task, result.saga))
+	}
+	if rejection, ok := errors.AsType[*entity.Rejection](err); ok && task.Role != appv1.Step_UNDONE {
+		why, err := a.storedRefusal(rejection)
+		s.Rejected(task, why)
+		return err
+	}
+	if e, _ := errors.AsType[*entity.Error](err); asksToWait(e) {
+		s.Postpone(e.RetryAfter)
+		return nil
+	}
+	return err
+}
+
+// accept reports the result of a successful handler to its saga.
+func (sg *sagas) accept(s *openSaga, task *saga.Task, run *entityext.SagaRun) (err error) {
+	switch {
+	case run == nil:
+		return entityext.ErrIgnored
+	case len(run.Signals) > 0:
+		return errors.New("a step cannot signal or cancel a saga; to undo its own, it rejects")
+	case task.Role >= appv1.Step_UNDO && run.Next != nil || task.Role != appv1.Step_UNDO && run.Undo != nil:
+		return fmt.Errorf("its result is not that of a handler with the role %v", task.Role)
+	case task.Role == appv1.Step_UNDONE:
+		s.End()
+		return nil
+	case task.Role == appv1.Step_UNDO:
+		call, err := sg.planner(s).Undo(run.Undo)
+		s.PlannedUndo(call)
+		return err
+	}
+	if err = sg.stepped(s, task.Step, run.Next, 0); err == nil && run.Next.Reply != nil {
+		s.reply, err = sg.a.encodeReply(run.Next.Reply)
+	}
+	return err
+}
+
+// stepped appends a step to a saga. The time limit applies unless it is 0 or the step sets one.
+func (sg *sagas) stepped(s *openSaga, name string, next *entityext.Next, timeLimit time.Duration) error {
+	step, err := sg.planner(s).Step(name, next)
+	if err != nil {
+		return err
+	}
+	if next.Deadline != 0 {
+		timeLimit = max(next.Deadline, 1)
+	}
+	s.Stepped(step, timeLimit)
+	if !saga.IsOpen(s.Saga) {
+		return nil
+	}
+	if len(s.Steps) > saga.MaxSteps {
+		return entity.TooMany("steps", "of a saga", len(s.Steps), saga.MaxSteps)
+	}
+	if size := proto.Size(s.Saga); size > saga.MaxBytes {
+		return entity.OverLimit("saga", "of a saga", size, saga.MaxBytes)
+	}
+	return nil
+}
+
+// invalid turns an error in a step's result into the failure of its handler. It keeps nil, and errors with a reason.
+func (sg *sagas) invalid(step string, err error) error {
+	if err == nil || entity.ReasonOf(err) != "" {
+		return err
+	}
+	return sg.a.handlerFailed("step %q: %v", step, err)
+}

@@ -1,0 +1,299 @@
+package saga
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	appv1 "writ/proto/writ/app/v1"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// TestModel explores every small saga under every order of answers, signals, time and operators' actions, and compares
+// the machine's decisions with what has really happened.
+func TestModel(t *testing.T) {
+	bounds := []truth{{steps: 2, troubles: 2}, {steps: 1, troubles: 3}}
+	if os.Getenv("WRIT_LONG") != "" {
+		bounds = []truth{{steps: 2, troubles: 3}, {steps: 3, troubles: 2}, {steps: 1, troubles: 5}}
+	}
+	x := &explorer{t: t, seen: map[node]bool{}, reached: map[string]int{}}
+	for _, start := range bounds {
+		start.now = 1
+		x.runStep(&model{Machine: Machine{Saga: &recordv1.Saga{ReachesSink: true, Deadline: 1 + timeLimit, TimeLimit: timeLimit}}, truth: start})
+	}
+	t.Logf("%d states: %v", len(x.seen), x.reached)
+	for _, want := range []string{Completed, Undone, Abandoned, Held, Waiting, UndoRejected, RefusedLate, UnknownOutcome, UnreadableReply} {
+		if x.reached[want] == 0 {
+			t.Errorf("no saga was %s", want)
+		}
+	}
+}
+
+const timeLimit = 1e12
+
+// fact is what has really become of one request. The model keeps it apart from what the saga believes.
+type fact struct {
+	undoable, happened, undone, skipped bool
+	// doubtful is set from the sending of the request or its undo until the saga is told the outcome.
+	doubtful bool
+}
+
+type truth struct {
+	facts [6]fact
+	// steps and troubles are what is left of the bounds.
+	steps, troubles int
+	now             int64
+	// stopped is set once the saga is cancelled, and troubled once anything could justify undoing it.
+	stopped, troubled, irreversible, restored bool
+}
+
+type model struct {
+	Machine
+	truth
+}
+
+func (m *model) fact(at Place) *fact { return &m.facts[2*at.Step+at.Position] }
+
+func (m *model) restore() *nodev1.Restore {
+	if m.restored {
+		return &nodev1.Restore{Epoch: 1, CutAt: 1}
+	}
+	return nil
+}
+
+type node struct {
+	saga string
+	truth
+}
+
+type explorer struct {
+	t       *testing.T
+	seen    map[node]bool
+	path    []string
+	reached map[string]int
+}
+
+func (x *explorer) require(ok bool, m *model, rule string) {
+	if !ok {
+		x.t.Fatalf("%s\nafter %q\n%+v\n%v", rule, x.path, m.truth, m.Saga)
+	}
+}
+
+// try applies an action to a copy of the model, and explores on unless the action reports that it is not possible.
+func (x *explorer) try(from *model, name string, troubles int, action func(*model) bool) bool {
+	if troubles > from.troubles {
+		return false
+	}
+	m := &model{Machine{Saga: proto.CloneOf(from.Saga), Now: from.now, Held: from.Held, Undone: "undone"}, from.truth}
+	m.troubles -= troubles
+	if !action(m) {
+		return false
+	}
+	x.path = append(x.path, name)
+	m.now, m.Held = m.Now, IsHeld(m.Saga, m.restore())
+	task, due := m.Advance()
+	x.check(m, task)
+	data, _ := proto.Marshal(m.Saga) // it has no invalid text
+	if at := (node{string(data), m.truth}); !x.seen[at] {
+		x.seen[at] = true
+		x.expand(m, task, due)
+	}
+	x.path = x.path[:len(x.path)-1]
+	return true
+}
+
+func (x *explorer) do(from *model, name string, troubles int, action func(*model)) {
+	x.try(from, name, troubles, func(m *model) bool { action(m); return true })
+}
+
+func (x *explorer) check(m *model, task *Task) {
+	left := func(f fact) bool { return f.undoable && f.happened && !f.undone && !f.skipped }
+	certain := !slices.ContainsFunc(m.facts[:], func(f fact) bool { return f.doubtful })
+	x.require(!m.Held || task == nil && len(m.Sent) == 0, m, "a held saga does nothing")
+	x.require(certain || task == nil && m.State < recordv1.Saga_COMPLETED, m, "a saga never guesses an outcome")
+	for _, at := range m.Sent {
+		if f := m.fact(at); at.Undo {
+			x.require(certain, m, "no undo starts while a request is open")
+			x.require(left(*f), m, "only what has taken effect is undone, and only once")
+			x.require(!slices.ContainsFunc(m.facts[2*at.Step+at.Position+1:], left), m, "the newest request is undone first")
+			x.require(at.Call.GetDeadline() == 0, m, "an undo has no deadline")
+		} else {
+			x.require(!f.happened && !f.doubtful, m, "a request takes effect once")
+			x.require(m.irreversible || !m.stopped && m.Now < at.Call.GetDeadline(), m, "a stopped saga starts nothing new")
+			x.require(!m.irreversible || at.Call.GetDeadline() == 0, m, "an irreversible saga has no deadline")
+		}
+		m.fact(at).doubtful = true
+	}
+	switch skipped := slices.ContainsFunc(m.facts[:], func(f fact) bool { return f.skipped }); m.State {
+	case recordv1.Saga_RUNNING:
+	case recordv1.Saga_COMPLETED:
+		x.require(m.irreversible || !m.stopped, m, "a cancelled saga does not complete")
+	case recordv1.Saga_UNDOING:
+		x.require(!m.irreversible, m, "an irreversible saga goes only forward")
+		x.require(m.troubled || m.stopped, m, "neither a bug nor a restore undoes a saga")
+	case recordv1.Saga_UNDONE, recordv1.Saga_ABANDONED:
+		x.require(!slices.ContainsFunc(m.facts[:], left) && skipped == (m.State == recordv1.Saga_ABANDONED), m, "a rejection means that nothing is left to undo")
+	}
+	if steps, _ := Needs(m.Saga); task != nil && task.Role != appv1.Step_UNDONE {
+		x.require(slices.Contains(steps, task.Step), m, "a deploy must keep every handler that can run")
+	}
+}
+
+func (x *explorer) expand(m *model, task *Task, due int64) {
+	status := StatusOf(&recordv1.Timer{Saga: m.Saga, Next: due}, m.restore(), func(_, _ string) *recordv1.Lane { return nil })
+	x.reached[status.State]++
+	x.reached[status.Problem]++
+	if !IsOpen(m.Saga) {
+		return
+	}
+	moves := due != Never
+	x.require(task != nil || due > m.Now, m, "a saga that has nothing to do is not due")
+	if task != nil {
+		x.runHandler(m, task)
+	} else if moves && due != m.Deadline {
+		x.do(m, "it is due", 0, func(m *model) { m.troubled, m.Now = m.troubled || Awaits(m.Saga, "next"), due })
+	}
+	for _, at := range Pending(m.Saga) {
+		if at.Call.GetState() == recordv1.SagaCall_OPEN {
+			moves = true
+			x.answer(m, at)
+		}
+	}
+	listed := status.State == Stuck || status.State == Held
+	x.require(moves || listed, m, "a saga moves or is listed")
+	x.require(x.operate(m) || !listed, m, "an operator can resolve a listed saga without abandoning it")
+	x.disturb(m)
+}
+
+func (x *explorer) disturb(m *model) {
+	if m.Failure == nil && m.Deadline > m.Now {
+		x.do(m, "the deadline passes", 1, func(m *model) { m.Now, m.troubled = m.Deadline, m.troubled || m.FailingSince == 0 && !m.Held })
+	}
+	if !m.restored {
+		x.do(m, "restore", 1, func(m *model) { m.restored = true })
+	}
+	if signal := func(m *model) { m.Signal("next", nil) }; len(m.Signals) == 0 && m.MayGoOn() {
+		if Awaits(m.Saga, "next") {
+			x.do(m, "signal", 0, signal)
+		} else if m.steps > 0 {
+			x.do(m, "early signal", 1, signal)
+		}
+	}
+}
+
+func (x *explorer) runHandler(m *model, task *Task) {
+	x.do(m, "bug", 1, func(m *model) { m.Failed() })
+	x.do(m, "not yet", 1, func(m *model) { m.Postpone(1) })
+	if task.Role == appv1.Step_UNDONE {
+		x.do(m, "undone", 0, func(m *model) { m.End() })
+		return
+	}
+	x.do(m, "reject", 1, func(m *model) { m.Rejected(task, Refuse("NO", "")); m.troubled = true })
+	if task.Role == appv1.Step_UNDO {
+		x.do(m, "undo", 0, func(m *model) { m.PlannedUndo(&recordv1.SagaCall{Kind: "k"}) })
+	} else {
+		x.runStep(m)
+	}
+}
+
+// runStep tries each shape of a step. The letters are requests with a fixed Undo, with a Handler for it, with None and
+// Irreversible ones, and Sleep and Wait. "?" adds a recovery.
+func (x *explorer) runStep(m *model) {
+	if m.steps == 0 {
+		x.do(m, "finish", 0, func(m *model) { m.Stepped(&recordv1.SagaStep{Action: recordv1.SagaStep_FINISH}, 0) })
+		return
+	}
+	for _, shape := range []string{"UH", "NU?", "I", "S", "W", "W?"} {
+		x.do(m, shape, 0, func(m *model) {
+			step := &recordv1.SagaStep{Then: "next"}
+			for i, letter := range shape {
+				r := &recordv1.SagaRequest{Call: &recordv1.SagaCall{Kind: "k"}, Irreversible: letter == 'I'}
+				switch letter {
+				case '?':
+					step.Otherwise = "recover"
+					continue
+				case 'S', 'W':
+					step.Action, step.Duration = map[rune]recordv1.SagaStep_Action{'S': recordv1.SagaStep_SLEEP, 'W': recordv1.SagaStep_WAIT}[letter], 1
+					continue
+				case 'U':
+					r.Undo = &recordv1.SagaCall{Kind: "k"}
+				case 'H':
+					r.UndoStep = "undo"
+				}
+				m.facts[2*len(m.Steps)+i].undoable, step.Requests = letter == 'U' || letter == 'H', append(step.Requests, r)
+			}
+			m.steps--
+			m.Stepped(step, 0)
+		})
+	}
+}
+
+// tell records that the saga learns the true outcome of a call.
+func (m *model) tell(at Place, happened bool) {
+	f := m.fact(at)
+	f.doubtful, f.happened, f.undone = false, happened || at.Undo, happened && at.Undo
+	m.irreversible = m.irreversible || happened && m.Steps[at.Step].GetRequests()[at.Position].GetIrreversible()
+}
+
+func (x *explorer) answer(m *model, at Place) {
+	answers := []Answer{
+		{State: recordv1.SagaCall_DONE},
+		{State: recordv1.SagaCall_POSTPONED},
+		{State: recordv1.SagaCall_UNKNOWN},
+		{State: recordv1.SagaCall_REFUSED, Refusal: Refuse("NO", "")},
+	}
+	if !at.Undo {
+		answers = append(answers, Answer{State: recordv1.SagaCall_UNREADABLE})
+	}
+	if deadline := at.Call.GetDeadline(); deadline != 0 && deadline <= m.Now {
+		answers = append(answers, Answer{State: recordv1.SagaCall_REFUSED, Refusal: Refuse("EXPIRED", ""), Expired: true})
+	}
+	for i, a := range answers {
+		x.do(m, fmt.Sprint(at.Call.GetNumber(), " is ", a.State), min(i, 1), func(m *model) {
+			x.require(m.Answered(at.Call.GetNumber(), a) && !m.Answered(at.Call.GetNumber(), a), m, "a call takes one answer")
+			m.tell(at, a.State == recordv1.SagaCall_DONE || a.State == recordv1.SagaCall_UNREADABLE)
+			m.fact(at).doubtful = a.State == recordv1.SagaCall_UNKNOWN || a.State == recordv1.SagaCall_UNREADABLE
+			m.troubled = m.troubled || a.State == recordv1.SagaCall_REFUSED && !a.Expired
+		})
+	}
+}
+
+// operate tries all actions of an operator, whose verdicts are true. It reports whether one other than a cancellation
+// is possible.
+func (x *explorer) operate(m *model) (possible bool) {
+	change := func(action nodev1.ChangeSagaRequest_Action, at Place, troubles int, then func(*model)) bool {
+		return x.try(m, action.String(), troubles, func(m *model) bool {
+			err := m.Change(Change{action, at.Call.GetNumber(), 1, func(at Place) (*recordv1.Payload, error) {
+				m.tell(at, true)
+				return nil, nil
+			}})
+			then(m)
+			return err == nil
+		})
+	}
+	nothing, stop := func(*model) {}, func(m *model) { m.stopped = true }
+	if m.Failure == nil {
+		change(nodev1.ChangeSagaRequest_CANCEL, Place{}, 1, stop)
+	}
+	if m.Held {
+		change(nodev1.ChangeSagaRequest_UNDO, Place{}, 0, stop)
+		possible = change(nodev1.ChangeSagaRequest_CONTINUE, Place{}, 0, nothing)
+	}
+	if step := lastStep(m.Saga); step.GetAction() == recordv1.SagaStep_WAIT && isRefusedForGood(m.Saga) { // it could time out for ever
+		return change(nodev1.ChangeSagaRequest_RETRY, Place{}, 1, nothing) || m.troubles == 0 || possible
+	}
+	possible = change(nodev1.ChangeSagaRequest_RETRY, Place{}, 0, nothing) || possible
+	_, undo := nextUndo(m.Saga)
+	change(nodev1.ChangeSagaRequest_SKIP, Place{}, 0, func(m *model) { m.fact(undo).skipped = true })
+	for _, at := range Pending(m.Saga) {
+		if at.Call.GetState() != recordv1.SagaCall_DONE && at.Call.GetState() != recordv1.SagaCall_WITHDRAWN {
+			possible = change(nodev1.ChangeSagaRequest_SETTLE_HAPPENED, at, 0, nothing) || possible
+			change(nodev1.ChangeSagaRequest_SETTLE_FAILED, at, 0, func(m *model) { m.fact(at).doubtful, m.troubled = false, true })
+		}
+	}
+	return possible
+}
