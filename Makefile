@@ -109,6 +109,14 @@ reference: ## Generate the manual's pages of subcommands, environment variables,
 snippets: ## Copy the code of the manual's snippets from their sources
 	WRIT_REFERENCE=write go test -vet=off -count=1 -run '^TestSnippetsMatch' ./test/pages
 
+.PHONY: docs
+docs: ## Build the manual as a site with search, dist/site/index.html; a broken link fails
+	@if command -v mkdocs >/dev/null && command -v dot >/dev/null; then \
+	  scripts/docs/build.py . dist/site; echo 'Open file://$(CURDIR)/dist/site/index.html'; \
+	else \
+	  echo "$(if $(CI),SKIP )docs: install Debian's packages mkdocs, mkdocs-material, python3-pymdownx and graphviz"; [ -n '$(CI)' ]; \
+	fi
+
 .PHONY: check-generate
 check-generate: tools-generate ## Fail if the generated code in git is not what proto/ says
 	bin/buf lint
@@ -221,7 +229,7 @@ fuzz: ## Every fuzz test with FUZZ=50000 inputs, heavy ones with a 500th of that
 	done
 
 .PHONY: console
-console: ## The console in chromium; CONSOLE_PICTURES=/a/directory keeps a picture of each view
+console: ## The console, and the site of "make docs", in chromium; CONSOLE_PICTURES=/a/directory keeps a picture of each view
 	go build -o dist/ ./test/consolenode
 	WRIT_NODE='$(CURDIR)/dist/consolenode' go test -C test/console -v -vet=off -count=1 -timeout=15m . | grep -a --line-buffered -vE '^=== '
 
@@ -362,7 +370,7 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 #   little CPU time to keep its leaders.
 # - pages runs commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
-ci-stages := chaos-quick lint -lint-sdk test-next +test-slow faults -sim -combined -check-generate -compat test-release -power-cuts +pages +console +race
+ci-stages := chaos-quick lint -lint-sdk -docs test-next +test-slow faults -sim -combined -check-generate -compat test-release -power-cuts +pages +console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change

@@ -75,7 +75,7 @@ def chain(line: str, groups: list[str]) -> Iterator[str]:
 
 
 def states(lines: list[str]) -> Iterator[str]:
-    for line in lines:
+    for line in sorted(lines, key=lambda line: "-->" not in line):  # Graphviz puts the first node at the top
         if step := re.fullmatch(r"(?:(\w+)|\[\*\]) *--> *(?:(\w+)|\[\*\])(?: *: *(.+))?", line):
             source, target = step[1] or "_start", step[2] or "_end"
             for point in {source, target} & {"_start", "_end"}:

@@ -20,5 +20,4 @@ markdown_extensions:
   - pymdownx.tabbed: {alternate_style: true}
   - toc:
       permalink: true
-      toc_depth: 3
       slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}} # the anchors of GitHub

@@ -73,7 +73,8 @@ def describe_class(node: ast.ClassDef) -> Iterator[str]:
         if method.name == "__init__" and not (ast.get_docstring(method) or "").startswith("Only the library"):
             yield signature(method, node.name)
     yield docstring(node.name, node)
-    yield "\n".join(attributes(node.body))
+    if items := "\n".join(attributes(node.body)):
+        yield f"Attributes:\n\n{items}"
     for method in methods:
         if not method.name.startswith("_") and not is_property(method):
             name = f"{node.name}.{method.name}"

@@ -23,6 +23,11 @@ type tab struct {
 
 func newTab(t *testing.T, n node) *tab {
 	t.Helper()
+	return openTab(t, "http://"+n.http)
+}
+
+func openTab(t *testing.T, url string) *tab {
+	t.Helper()
 	program, err := exec.LookPath("chromium")
 	if err != nil {
 		t.Skip("chromium is not installed")
@@ -33,7 +38,7 @@ func newTab(t *testing.T, n node) *tab {
 		Set("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
 	browser := rod.New().ControlURL(chromium.MustLaunch()).NoDefaultDevice().MustConnect()
 	t.Cleanup(func() { _ = browser.Close(); chromium.Cleanup() })
-	b := &tab{t, browser.MustPage().MustSetViewport(1280, 800, 1, false), "http://" + n.http}
+	b := &tab{t, browser.MustPage().MustSetViewport(1280, 800, 1, false), url}
 	b.page.MustEvalOnNewDocument(`window.faults = [];
 		for (const type of ["error", "unhandledrejection", "securitypolicyviolation"])
 			addEventListener(type, (e) => faults.push(type + ": " + (e.message ?? e.reason ?? e.violatedDirective)));

@@ -1,12 +1,13 @@
 """Runs the handlers and the sink function for a cluster."""
+# flake8: noqa
 
-import carts  # noqa: F401
-import deliveries  # noqa: F401
-import subscriptions  # noqa: F401
-import tills  # noqa: F401
+import carts
+import deliveries
+import subscriptions
+import tills
 
 # [START main]
-import orders  # noqa: F401 (importing a module adds its kinds to the app)
+import orders  # importing a module adds its kinds to the app
 from store import app
 
 app.run()

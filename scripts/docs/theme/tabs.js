@@ -3,7 +3,7 @@ const labels = [...document.querySelectorAll(".tabbed-labels label")];
 
 function show(language) {
   for (const { control, textContent } of labels) {
-    if (textContent === language && !control.checked) {
+    if (textContent === language) {
       control.checked = true;
       control.dispatchEvent(new Event("change")); // lets the theme move its underline
     }
@@ -19,4 +19,4 @@ for (const label of labels) {
     localStorage.setItem("writ.language", label.textContent);
   });
 }
-show(localStorage.getItem("writ.language"));
+window.addEventListener("DOMContentLoaded", () => show(localStorage.getItem("writ.language")));
