@@ -27,7 +27,9 @@ func carts() entity.Definer {
 		s.Items += cmd.Count
 		return s, nil
 	})
-	CheckOut.Handle(k, checkOut) // defined below
+	// [END define]
+	CheckOut.Handle(k, checkOut)
+	// [START define]
 	return k
 }
 
@@ -49,6 +51,7 @@ var (
 // Earned is an event that members receive.
 var Earned = entity.NewEvent[*v1.Earned](Members)
 
+// checkOut handles a command of Carts.
 func checkOut(c *entity.Context, s *v1.Cart, cmd *v1.CheckOut) (*v1.Cart, error) {
 	if cmd.Member != "" {
 		Earned.Emit(c, cmd.Member, &v1.Earned{Points: s.Items})

@@ -23,9 +23,6 @@ def embed_search(site: Path) -> None:
     path = site / "search/search_index.json"
     index = json.loads(path.read_text())
     index["docs"] = [entry for entry in index["docs"] if not entry["location"].startswith("code/")]
-    for entry in index["docs"]:
-        if "#" not in entry["location"]:
-            entry["text"] = ""  # the page's sections have the same text
     (worker,) = site.glob("assets/javascripts/workers/search.*.js")
     path.with_name("offline.js").write_text(
         f"var __search = {{index: Promise.resolve({json.dumps(index)}),\n"

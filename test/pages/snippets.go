@@ -3,6 +3,7 @@ package pages
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -70,20 +71,22 @@ func readRegion(path, name string) ([]string, error) {
 	return region, nil
 }
 
-// tidy removes the first line's indentation from all lines, and drops leading, trailing and repeated empty lines.
+// tidy removes the indentation that all lines share, and drops leading, trailing and repeated empty lines.
 func tidy(lines []string) (kept []string) {
-	indent, gap := "", false
+	indent, gap := math.MaxInt, false
 	for _, line := range lines {
-		switch {
-		case line == "":
-			gap = true
-			continue
-		case kept == nil:
-			indent = strings.TrimSuffix(line, strings.TrimLeft(line, " \t"))
-		case gap:
-			kept = append(kept, "")
+		if line != "" {
+			indent = min(indent, len(line)-len(strings.TrimLeft(line, " \t")))
 		}
-		kept, gap = append(kept, strings.TrimPrefix(line, indent)), false
+	}
+	for _, line := range lines {
+		if line != "" {
+			if gap && kept != nil {
+				kept = append(kept, "")
+			}
+			kept = append(kept, line[indent:])
+		}
+		gap = line == ""
 	}
 	return kept
 }

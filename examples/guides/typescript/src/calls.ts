@@ -2,9 +2,9 @@
 import { add, listWishes, members, wish } from "./carts.js";
 import { orders, pay, place } from "./orders.js";
 import { sales, sell, tills } from "./tills.js";
+// [START call]
 import { Client, NotExecutedError, OutcomeUnknownError, RejectedError } from "./writ/index.js";
 
-// [START call]
 const client = new Client({ nodes: ["http://localhost:7401", "http://localhost:7411", "http://localhost:7421"] });
 
 const cart = await client.call(add, "c1", { count: 2 }, { key: "request-1" });
