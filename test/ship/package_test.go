@@ -66,7 +66,7 @@ func TestPackage(t *testing.T) {
 	})
 	t.Run("the manual has no dead links", func(t *testing.T) {
 		if out := sh.run(t, `cd root/usr/share/doc/writ; for page in $(find . -name '*.md'); do
-			for target in $(grep -oE '\]\([A-Za-z0-9_-]*[./][A-Za-z0-9_./-]*[#)]' $page | tr -d ']()#'); do
+			for target in $(grep -oE '\]\([A-Za-z0-9_-]*[./][A-Za-z0-9_./-]*[# )]' $page | tr -d ']()#'); do
 				[ -e "${page%/*}/$target" ] || echo "$page links to $target"
 			done
 		done`); out != "" {
