@@ -13,14 +13,14 @@ type newCommand struct {
 	Name   string `arg:"" type:"path" help:"Directory for the project, new or empty. Its last element is the project's name."`
 	Lang   string `default:"go" enum:"go,python,typescript" help:"Language of the project: go, python or typescript."`
 	Module string `type:"word" placeholder:"PATH" help:"Path of the Go module. Default: example.com/NAME."`
-	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, or [https://]HOST/PATH@VERSION. Default: the release that this binary was installed from, or the clone that contains it or the current directory."`
+	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, [https://]HOST/PATH@VERSION, or a file://, ssh:// or git@ URL with an optional @VERSION, from which the project gets a copy. Default: the release that this binary was installed from, or the clone that contains it or the current directory."`
 	NoTidy bool   `help:"Do not run \"go mod tidy\". It is needed only if Writ comes from a host, and downloads the project's dependencies."`
 	JSON   bool   `name:"json" help:"Print one JSON object."`
 }
 
-func (c *newCommand) plan() (*scaffold.Project, error) {
+func (c *newCommand) plan(ctx context.Context) (*scaffold.Project, error) {
 	if c.Lang == "go" {
-		return scaffold.Plan(c.Name, c.Module, c.Writ)
+		return scaffold.Plan(ctx, c.Name, c.Module, c.Writ)
 	}
 	if c.Module != "" || c.Writ != "" {
 		return nil, fmt.Errorf("--module and --writ are only for Go: a %s project gets a copy of the library", c.Lang)
@@ -30,7 +30,7 @@ func (c *newCommand) plan() (*scaffold.Project, error) {
 
 // Run implements the subcommand.
 func (c *newCommand) Run(ctx context.Context, std streams) error {
-	project, err := c.plan()
+	project, err := c.plan(ctx)
 	if err != nil {
 		return &exitcode.UsageError{Err: err}
 	}

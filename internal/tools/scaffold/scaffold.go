@@ -34,13 +34,14 @@ type Project struct {
 	Tidy bool `json:"needs_tidy"`
 
 	texts map[string]string
+	writ  fs.FS // the source to copy into copyDir, or nil
 }
 
 // Plan validates the arguments and prepares a project without writing anything. The project is named after
 // its directory, dir. The parameter "module" is the project's Go module path. The parameter "writ" says where
-// to get Writ's source: either the directory of a clone, or a module as PATH@VERSION. If either of these two
+// to get Writ's source: the directory of a clone, a git URL, or a module as PATH@VERSION. If either of these two
 // is empty, a default is used.
-func Plan(dir, module, writ string) (*Project, error) {
+func Plan(ctx context.Context, dir, module, writ string) (*Project, error) {
 	p, name, err := newProject(dir)
 	if err != nil {
 		return nil, err
@@ -49,11 +50,11 @@ func Plan(dir, module, writ string) (*Project, error) {
 	if !modulePath.MatchString(p.Module) {
 		return nil, fmt.Errorf("--module %q: write it as example.com/team/%s", module, name)
 	}
-	from, err := findSource(writ)
+	from, err := findSource(ctx, writ)
 	if err != nil {
 		return nil, err
 	}
-	p.Tidy = from.sums == ""
+	p.Tidy, p.writ = from.sums == "", from.files
 	p.texts = map[string]string{"go.mod": from.goMod(p.Module), "go.sum": from.sums}
 	const protoImport = `"writ/schema/` // it does not depend on the module's path
 	fill := strings.NewReplacer("example.com/PROJECT", p.Module, "PROJECT", name, protoImport, protoImport, `"`+ownModule()+"/", `"`+from.module+"/")
@@ -92,7 +93,10 @@ func (p *Project) Write() error {
 			return fmt.Errorf("%w; the project is not complete: empty its directory before you try again", err)
 		}
 	}
-	return nil
+	if p.writ == nil {
+		return nil
+	}
+	return os.CopyFS(filepath.Join(p.Dir, copyDir), p.writ)
 }
 
 // RunTidy runs "go mod tidy" in the project, which must have been written, and sends the output to the given

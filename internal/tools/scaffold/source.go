@@ -1,8 +1,10 @@
 package scaffold
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -26,21 +28,26 @@ type source struct {
 	// These fields hold the go.mod (without its module line) and the go.sum of a clone of Writ. With them, a
 	// new project builds immediately, using the dependency versions that Writ is tested with.
 	requirements, sums string
+	// files is the source to copy into the project, or nil.
+	files fs.FS
 }
 
 // ownModule returns the path of Writ's own Go module: "writ", or the path under which it was released.
 func ownModule() string { return strings.TrimSuffix(reflect.TypeFor[source]().PkgPath(), ownPackage) }
 
-func findSource(location string) (source, error) {
+func findSource(ctx context.Context, location string) (source, error) {
 	if location == "" {
 		return ownSource()
 	}
 	if s, ok := clone(location); ok {
 		return s, nil
 	}
+	if url := gitURL.FindStringSubmatch(location); url != nil {
+		return fetch(ctx, url[1], url[2])
+	}
 	path, version, _ := strings.Cut(strings.TrimPrefix(location, "https://"), "@")
 	if !modulePath.MatchString(path) || !revision.MatchString(version) {
-		return source{}, fmt.Errorf("--writ %q is neither the directory of a clone of Writ nor a module with its version, such as example.com/team/writ.git@v0.1.0", location)
+		return source{}, fmt.Errorf("--writ %q is not the directory of a clone of Writ, a file:// or git@ URL, or a module with its version, such as example.com/team/writ.git@v0.1.0", location)
 	}
 	return remote(path, version), nil
 }
@@ -73,12 +80,20 @@ func ownSource() (source, error) {
 }
 
 func clone(dir string) (s source, ok bool) {
-	dir, errDir := filepath.Abs(dir)
-	_, errOwn := os.Stat(filepath.Join(dir, ownPackage))
-	mod, errMod := os.ReadFile(filepath.Join(dir, "go.mod"))
-	sums, errSums := os.ReadFile(filepath.Join(dir, "go.sum"))
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return source{}, false
+	}
+	return sourceIn(os.DirFS(dir), dir)
+}
+
+// sourceIn reads Writ's source, which a project will find in dir. It returns false if the files are something else.
+func sourceIn(files fs.FS, dir string) (s source, ok bool) {
+	_, errOwn := fs.Stat(files, strings.TrimPrefix(ownPackage, "/"))
+	mod, errMod := fs.ReadFile(files, "go.mod")
+	sums, errSums := fs.ReadFile(files, "go.sum")
 	name := moduleLine.FindSubmatch(mod)
-	if errors.Join(errDir, errOwn, errMod, errSums) != nil || name == nil {
+	if errors.Join(errOwn, errMod, errSums) != nil || name == nil {
 		return source{}, false
 	}
 	return source{
