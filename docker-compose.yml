@@ -1,4 +1,5 @@
-# Three nodes on one machine: "make up" builds the image and starts them. Works
+# Three nodes on one machine. "docker-compose up" builds the image from source if it is
+# missing; "make up" builds it with this machine's Go, and pulls nothing. Works
 # with docker-compose 1.29 and with "docker compose". Clients: 127.0.0.1:7400,
 # :7410 and :7420, and HTTP one port higher. Without tokens whoever reaches these
 # ports may send commands, so they are published on loopback only.
@@ -27,6 +28,12 @@ x-environment: &environment
 services:
   n1:
     <<: *node
+    # The other nodes use the image that this one builds.
+    build:
+      context: .
+      dockerfile: Dockerfile.source
+      args:
+        GO_IMAGE: ${WRIT_GO_IMAGE:-golang:1.26}
     hostname: n1
     environment:
       <<: *environment

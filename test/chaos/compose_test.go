@@ -92,6 +92,15 @@ func startCompose(t *testing.T, config ComposeConfig) (*rig, *Compose) {
 	return r, c
 }
 
+// Plain Compose finds the source build, and the project of "make up". The nightly test/ship runs both.
+func TestComposeNeedsNoFlags(t *testing.T) {
+	for file, want := range map[string]string{".env": "\nCOMPOSE_PROJECT_NAME=writ\n", "docker-compose.yml": "dockerfile: Dockerfile.source\n"} {
+		if text, err := os.ReadFile(filepath.Join("..", "..", file)); !strings.Contains(string(text), want) {
+			t.Errorf("%s lacks %q: %v", file, want, err)
+		}
+	}
+}
+
 // The program goes by both of its names, after the entry point and in its place.
 func TestComposeNames(t *testing.T) {
 	beside(t)
