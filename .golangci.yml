@@ -126,7 +126,7 @@ linters:
             - "**/test/check/*.go"
           allow: [
             writ/actors/client$, writ/connectors$, writ/connectors/, writ/internal/base/format$, writ/internal/base/util/wait$,
-            writ/proto/, writ/test/,
+            writ/internal/tools/process$, writ/proto/, writ/test/,
           ]
           deny: *other-layers
         # --- one heavy dependency, one importer --------------------------------------------

@@ -12,6 +12,7 @@ GOTESTSUM_VERSION          := v1.13.0
 VERSITYGW_VERSION          := v1.8.0
 NATS_SERVER_VERSION        := v2.10.29
 HELM_VERSION               := v4.3.2
+GRPCURL_VERSION            := v1.9.3
 GOVULNCHECK_VERSION        := v1.10.0
 BENCHSTAT_VERSION          := v0.0.0-20250813145418-2f7363a06fe1
 
@@ -37,7 +38,7 @@ export AWS_EC2_METADATA_DISABLED := true
 
 # Unit, transcript and in-process cluster tests: everything but what runs the program from outside.
 packages = $$(go list ./... | grep -vE '/test/(chaos|pages|sim|style)')
-compose  = $$(docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose) -p writ
+compose  = $$(docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose)
 
 ##@ Build
 
@@ -240,6 +241,7 @@ pages: build ## Type every command of README.md and docs as it stands there, PAG
 
 .PHONY: ship
 ship: build tools-helm ## The Helm chart and its pods in Docker, the systemd unit, packages and released modules
+	$(call install,github.com/fullstorydev/grpcurl/cmd/grpcurl,$(GRPCURL_VERSION))
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m . | grep -a --line-buffered -vE '^=== '
 
 ##@ Fault tests (docs/internals/fault-testing.md)
@@ -260,7 +262,7 @@ chaos-beside: ## The cases of "make chaos" that run side by side
 
 # These need what the combined test cannot imitate: a kernel, containers, or the binary of another release.
 .PHONY: chaos-quick
-chaos-quick: chaos-cases = ^Test(Compose(FileIsDerived|TransfersUnderKills)|ReleaseHasNoFaultPoints|Process(TransfersUnderKills|Nemesis|FullDisk|Upgrade|UpgradeToNext|Migration|ForcedRecovery))$$
+chaos-quick: chaos-cases = ^Test(Compose(FileIsDerived|NeedsNoFlags|TransfersUnderKills)|ReleaseHasNoFaultPoints|KillsInMidRelay|Chaos.*|GRPC.*|Process(Nemesis|FullDisk|Upgrade|UpgradeToNext|Migration|ForcedRecovery))$$
 chaos-quick: ## The cases of "make chaos" that "make ci" runs
 	$(chaos-test)
 

@@ -1,11 +1,8 @@
-"""Deposits 5 EUR for an order, once, however often it is run for that order.
+"""Deposits 5 EUR for an order over gRPC, once, however often it is run for that order.
 
-    deposit.py ORDER [ADDRESS [ISSUED_AT]]
+    deposit.py ORDER [TARGET [ISSUED_AT]]
 
-It needs grpcio, protobuf and the messages as Python code. From the repository's root:
-
-    protoc -I proto --python_out=examples/python google/rpc/status.proto \\
-        writ/v1/entity.proto writ/account/v1/account.proto
+It needs grpcio, protobuf and the stubs that docs/guides/grpc.md generates.
 """
 
 import pathlib
@@ -14,38 +11,43 @@ import sys
 import grpc
 
 from writ.account.v1 import account_pb2
-from writ.v1 import entity_pb2
+from writ.v1 import entity_pb2, entity_pb2_grpc
 
-# With it gRPC sends the same request again, key and time included, up to five times in all.
-# If that ends in UNAVAILABLE or DEADLINE_EXCEEDED, the outcome is unknown: call again.
+# [START channel]
+NODES = "ipv4:127.0.0.1:7400,127.0.0.1:7410,127.0.0.1:7420"
 CONFIG = pathlib.Path(__file__).resolve().parents[2] / "deploy/grpc/service_config.json"
 OPTIONS = [
     ("grpc.service_config", CONFIG.read_text()),
+    ("grpc.keepalive_time_ms", 6000),
+    ("grpc.keepalive_timeout_ms", 2000),
+    ("grpc.http2.ping_timeout_ms", 2000),  # newer releases of grpcio use this timeout
+    ("grpc.keepalive_permit_without_calls", 1),
+    ("grpc.http2.max_pings_without_data", 0),
     ("grpc.max_receive_message_length", 16 << 20),
 ]
 
 
-def submit(channel, request):
-    call = channel.unary_unary(
-        "/writ.v1.EntityService/Submit",
-        request_serializer=entity_pb2.SubmitRequest.SerializeToString,
-        response_deserializer=entity_pb2.SubmitResponse.FromString,
-    )
-    return call(request)
+def connect(target: str = NODES) -> entity_pb2_grpc.EntityServiceStub:
+    return entity_pb2_grpc.EntityServiceStub(grpc.insecure_channel(target, OPTIONS))
+# [END channel]
 
 
-request = entity_pb2.SubmitRequest(idempotency_key=sys.argv[1])
-request.entity.kind = "account"
-request.entity.id = "alice"
-request.command.Pack(account_pb2.Deposit(amount_minor=500, currency="EUR"))
-# If retries may come after a day, store this time with the order and send it again.
-if len(sys.argv) > 3:
-    request.issued_at.FromJsonString(sys.argv[3])
-else:
-    request.issued_at.GetCurrentTime()
+# [START submit]
+def deposit(entities: entity_pb2_grpc.EntityServiceStub, order: str, issued_at: str = "") -> None:
+    request = entity_pb2.SubmitRequest(entity={"kind": "account", "id": "alice"}, idempotency_key=order)
+    request.command.Pack(account_pb2.Deposit(amount_minor=500, currency="EUR"))
+    if issued_at:  # if retries may come after a day, store the first attempt's time with the order
+        request.issued_at.FromJsonString(issued_at)
+    else:
+        request.issued_at.GetCurrentTime()
+    response = entities.Submit(request)
+    balance = account_pb2.Balance()
+    response.reply.Unpack(balance)
+    print("replayed:" if response.replayed else "executed:", balance.amount_minor, balance.currency)
+# [END submit]
 
-with grpc.insecure_channel(sys.argv[2] if len(sys.argv) > 2 else "127.0.0.1:7400", OPTIONS) as channel:
-    answer = submit(channel, request)
-balance = account_pb2.Balance()
-answer.reply.Unpack(balance)
-print("replayed:" if answer.replayed else "executed:", balance.amount_minor, balance.currency)
+
+if __name__ == "__main__":
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    deposit(connect(*sys.argv[2:3]), sys.argv[1], *sys.argv[3:])

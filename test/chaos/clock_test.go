@@ -34,6 +34,7 @@ func TestReleaseHasNoFaultPoints(t *testing.T) {
 	}
 	for binary, want := range map[string]int{release: http.StatusNotFound, faults: http.StatusOK} {
 		r := prepare(t, ProcessConfig{Binary: binary, Nodes: []string{"n1"}})
+		r.process.SetEnv("n1", "WRIT_CHAOS_NODE=n1") // "writ chaos" would refuse to start with it
 		r.up("n1")
 		for _, path := range []string{"/debug/fault?point=before-propose&action=none", "/debug/clock?offset=0s"} {
 			res, err := http.Post("http://"+r.cluster.Addrs("n1").HTTP+path, "", nil)

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"writ/internal/tools/process"
 )
 
 // ComposeConfig describes a cluster of containers.
@@ -34,7 +36,7 @@ type Compose struct {
 	config ComposeConfig
 	tool   []string
 	file   string
-	ports  Ports
+	ports  process.Ports
 	addrs  map[string]Addrs
 	order  []string
 }

@@ -18,6 +18,8 @@
 //     accounts (these in test/check, shared with the simulation), the audit holds
 //     and all replicas are equal.
 //
+// The kills in mid-relay are those of "writ chaos", which these tests run as a user does.
+//
 // The seed of every random choice is printed. The environment variable
 // CHAOS_SEED repeats a choice of load and faults (the interleaving is the
 // machine's and cannot be repeated); CHAOS_LONG=1 runs the full numbers;

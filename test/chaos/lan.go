@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"writ/internal/tools/process"
 )
 
 // LAN is a private network of this machine: a switch and seats for nodes, each in a
@@ -160,13 +162,9 @@ func host(args ...string) error {
 // number against other test processes. It is one of those that are set aside for
 // tests of networks (RFC 2544), which Docker does not use.
 func takeSubnet() (netip.Prefix, *os.File, error) {
-	dir, err := lockDir("subnets")
-	if err != nil {
-		return netip.Prefix{}, nil, err
-	}
 	for range 100 {
 		number := rand.IntN(2 << 8)
-		lock, err := lockNumber(dir, number)
+		lock, err := process.Lock("subnets", number)
 		if err != nil {
 			return netip.Prefix{}, nil, err
 		}

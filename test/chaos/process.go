@@ -1,15 +1,12 @@
 package chaos
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -17,6 +14,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"writ/internal/tools/process"
 )
 
 // ProcessConfig describes a cluster of operating system processes.
@@ -38,7 +37,7 @@ type ProcessConfig struct {
 // Process is a cluster of processes. It implements [Cluster].
 type Process struct {
 	config ProcessConfig
-	ports  Ports
+	ports  process.Ports
 
 	mu    sync.Mutex
 	nodes map[string]*child
@@ -57,10 +56,7 @@ type child struct {
 	// env names the variables that differ from the test's own.
 	env []string
 
-	cmd    *exec.Cmd
-	output *os.File
-	ended  chan struct{} // closed when cmd has ended
-	code   int           // valid once ended is closed
+	process *process.Process // the latest one, or nil
 }
 
 // NewProcess prepares the nodes' addresses and directories; nothing runs yet.
@@ -249,19 +245,7 @@ func (p *Process) Empty() error { return emptyDisk(p.Dir(p.small)) }
 func (p *Process) Running(node string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.nodes[node].running()
-}
-
-func (n *child) running() bool {
-	if n.cmd == nil {
-		return false
-	}
-	select {
-	case <-n.ended:
-		return false
-	default:
-		return true
-	}
+	return p.nodes[node].process.Running()
 }
 
 // Start implements [Lifecycle].
@@ -272,89 +256,54 @@ func (p *Process) Start(node string) error {
 	if n == nil {
 		return fmt.Errorf("start %s: no such node", node)
 	}
-	if n.running() {
+	if n.process.Running() {
 		return fmt.Errorf("start %s: it runs already", node)
 	}
 	return n.start(cmp.Or(n.binary, p.config.Binary))
 }
 
-func (n *child) start(binary string) error {
-	output, err := os.OpenFile(n.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	if err != nil {
-		return fmt.Errorf("log of %s: %w", n.name, err)
-	}
-	note(output, "start", strings.Join(n.args, " "))
+func (n *child) start(binary string) (err error) {
 	line := append([]string{binary}, n.args...)
 	if n.seat != nil {
 		line = append(inNetwork(n.seat.space.pid()), line...)
 	}
-	cmd := exec.Command(line[0], line[1:]...)
-	cmd.Stdout, cmd.Stderr = output, output
-	cmd.SysProcAttr = childAttributes()
-	cmd.Env = append(os.Environ(), n.env...)
-	if err := cmd.Start(); err != nil {
-		return errors.Join(fmt.Errorf("start %s: %w", n.name, err), output.Close())
+	if n.process, err = process.Start(process.Command{Args: line, Env: n.env, Log: n.log}); err != nil {
+		return fmt.Errorf("start %s: %w", n.name, err)
 	}
-	ended := make(chan struct{})
-	n.cmd, n.output, n.ended = cmd, output, ended
-	go func() {
-		_ = cmd.Wait() // the state says it all
-		n.code = cmd.ProcessState.ExitCode()
-		note(output, "ended", cmd.ProcessState.String())
-		_ = output.Close()
-		close(ended)
-	}()
 	return nil
 }
 
-// note puts a line of the test's own between those of the node. A log that
-// cannot be written is no reason to stop.
-func note(log io.Writer, what, text string) {
-	_, _ = fmt.Fprintf(log, "--- %s %s %s\n", what, time.Now().Format(time.RFC3339Nano), text)
-}
-
-// signal sends a signal and returns the channel that tells the end; nil if the
-// node does not run.
-func (p *Process) signal(node string, sig syscall.Signal) (*child, <-chan struct{}, error) {
+// latest returns a node's latest process, or nil if it has had none.
+func (p *Process) latest(node string) *process.Process {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	n := p.nodes[node]
-	if n == nil {
-		return nil, nil, fmt.Errorf("%v to %s: no such node", sig, node)
+	return p.nodes[node].process
+}
+
+// signal sends a signal to a node and returns its process, or nil if it does not run.
+func (p *Process) signal(node string, sig syscall.Signal) (*process.Process, error) {
+	if latest := p.latest(node); latest.Running() {
+		return latest, latest.Signal(sig)
 	}
-	if !n.running() {
-		return n, nil, nil
-	}
-	if err := n.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		return n, nil, fmt.Errorf("%v to %s: %w", sig, node, err)
-	}
-	return n, n.ended, nil
+	return nil, nil
 }
 
 // Stop implements [Lifecycle].
 func (p *Process) Stop(ctx context.Context, node string) (code int, took time.Duration, err error) {
 	start := time.Now()
-	n, ended, err := p.signal(node, syscall.SIGTERM)
-	if err != nil || ended == nil {
+	if running, err := p.signal(node, syscall.SIGTERM); err != nil || running == nil {
 		return 0, 0, err
 	}
-	select {
-	case <-ended:
-		return n.code, time.Since(start), nil
-	case <-ctx.Done():
-		return 0, time.Since(start), fmt.Errorf("stop %s: still running after %v: %w", node, time.Since(start).Round(time.Millisecond), ctx.Err())
-	}
+	code, err = p.Exit(ctx, node)
+	return code, time.Since(start), err
 }
 
 // Exit waits until a node has ended by itself and returns its exit code.
 func (p *Process) Exit(ctx context.Context, node string) (int, error) {
-	p.mu.Lock()
-	n := p.nodes[node]
-	ended := n.ended
-	p.mu.Unlock()
+	latest := p.latest(node)
 	select {
-	case <-ended:
-		return n.code, nil
+	case <-latest.Ended():
+		return latest.Wait().ExitCode(), nil
 	case <-ctx.Done():
 		return 0, fmt.Errorf("exit of %s: it still runs: %w", node, ctx.Err())
 	}
@@ -362,41 +311,24 @@ func (p *Process) Exit(ctx context.Context, node string) (int, error) {
 
 // Kill implements [Lifecycle].
 func (p *Process) Kill(node string) error {
-	_, ended, err := p.signal(node, syscall.SIGKILL)
-	if err == nil && ended != nil {
-		<-ended
-	}
-	return err
+	p.latest(node).Kill()
+	return nil
 }
 
 // Pause implements [Faults].
 func (p *Process) Pause(node string) error {
-	n, ended, err := p.signal(node, syscall.SIGSTOP)
-	if err != nil || ended == nil {
+	running, err := p.signal(node, syscall.SIGSTOP)
+	if err != nil || running == nil {
 		return err
 	}
 	// The signal is only on its way: a thread on another processor may still answer.
-	return awaitStopped(n.cmd.Process.Pid, ended)
+	return awaitStopped(running.PID(), running.Ended())
 }
 
 // Resume implements [Faults].
 func (p *Process) Resume(node string) error {
-	_, _, err := p.signal(node, syscall.SIGCONT)
+	_, err := p.signal(node, syscall.SIGCONT)
 	return err
-}
-
-// AwaitFrozen waits until a node that freezes itself has done so. It says so a moment
-// earlier, and a Resume in that moment would be lost.
-func (p *Process) AwaitFrozen(ctx context.Context, node string) error {
-	p.mu.Lock()
-	path := fmt.Sprintf("/proc/%d/stat", p.nodes[node].cmd.Process.Pid)
-	p.mu.Unlock()
-	return eventually(ctx, "the freeze of "+node, func(context.Context) error {
-		if stat, err := os.ReadFile(path); err == nil && !bytes.Contains(stat, []byte(") T ")) {
-			return errors.New("it runs")
-		}
-		return nil // without /proc nobody can tell
-	})
 }
 
 // Wipe implements [Faults].
@@ -412,12 +344,7 @@ func (p *Process) Logs(node string, lines int) string {
 	p.mu.Lock()
 	path := p.nodes[node].log
 	p.mu.Unlock()
-	text, err := tail(path, 256<<10)
-	if err != nil {
-		return err.Error()
-	}
-	all := bytes.Split(bytes.TrimRight(text, "\n"), []byte("\n"))
-	return string(bytes.Join(all[max(0, len(all)-lines):], []byte("\n")))
+	return process.Tail(path, lines)
 }
 
 // Since returns what a node has logged since its last start.
@@ -427,23 +354,6 @@ func (p *Process) Since(node string) string {
 		return text[at+1:]
 	}
 	return text
-}
-
-// tail reads the last bytes of a file.
-func tail(path string, limit int64) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = f.Close() }()
-	info, err := f.Stat()
-	if err != nil {
-		return nil, err
-	}
-	if _, err := f.Seek(max(0, info.Size()-limit), io.SeekStart); err != nil {
-		return nil, err
-	}
-	return io.ReadAll(f)
 }
 
 // Close implements [Cluster]: it kills what still runs.

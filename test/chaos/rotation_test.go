@@ -185,7 +185,7 @@ func (r *rotation) change(all ...secrets) {
 		r.mount(node, all[0].key+"\n"+all[len(all)-1].key, all...)
 		switch node {
 		case "n1":
-			_, _, err := r.process.signal(node, syscall.SIGHUP)
+			_, err := r.process.signal(node, syscall.SIGHUP)
 			must(r.t, err)
 		case "n2":
 			r.await("the status says that n1 and n2 differ from n3", func() bool { // it leaves out a node that answers late

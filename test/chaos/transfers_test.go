@@ -159,9 +159,3 @@ func (r *rig) replayed(files []string, lines int) {
 		r.t.Errorf("%d lines, %d replays", lines, total)
 	}
 }
-
-// Every node in turn is killed under a file of transfers.
-func TestProcessTransfersUnderKills(t *testing.T) {
-	beside(t)
-	transfersUnderKills(start(t, ProcessConfig{}))
-}

@@ -46,16 +46,17 @@ func LeftToPowerCuts() []fault.Name {
 	return []fault.Name{fault.Snapshot, fault.Restore, fault.Restored, fault.MergeRuns, fault.Compacting, fault.Compacted}
 }
 
+// LeftToChaos returns the points that match a boundary of "writ chaos". TestKillsInMidRelay in test/chaos kills there.
+func LeftToChaos() []fault.Name {
+	return []fault.Name{fault.BeforePropose, fault.BeforeSend, fault.AfterSend, fault.ConsumerBeforeCommit}
+}
+
 // Cases are all other points.
 func Cases() []Case {
 	return []Case{
-		{fault.BeforePropose, Source, "before the producer's commit"},
 		{fault.BeforeAppend, Source, "before the producer's commit, and its own log has nothing"},
 		{fault.AfterAppend, Source, "before the producer's commit, and the log has it"},
 		{fault.AfterCommit, Source, "after the commit, before the answer"},
-		{fault.BeforeSend, Source, "after the commit, before the send"},
-		{fault.AfterSend, Source, "after the send, before the mark"},
-		{fault.ConsumerBeforeCommit, Destination, "during the consumer's apply"},
 		{fault.ConsumerAfterCommit, Destination, "after the consumer's commit, before the confirmation"},
 		{fault.MidBatch, Destination, "between the answers of one batch"},
 		{fault.BeforeCall, Caller, "after a call is recorded as open, before it is made"},

@@ -19,7 +19,7 @@ func TestEveryPointHasACase(t *testing.T) {
 	used := pointsInCode(t)
 	for _, name := range fault.All() {
 		hasCase := slices.ContainsFunc(faults.Cases(), func(c faults.Case) bool { return c.Point == name })
-		if !hasCase && !slices.Contains(append(faults.LeftToCombined(), faults.LeftToPowerCuts()...), name) {
+		if !hasCase && !slices.Contains(slices.Concat(faults.LeftToCombined(), faults.LeftToPowerCuts(), faults.LeftToChaos()), name) {
 			t.Errorf("point %s has no case", name)
 		}
 		if !used[constantOf(name)] {

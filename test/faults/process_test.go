@@ -283,11 +283,11 @@ func command(account, key, body string) string {
 // TestPoints kills a process at each boundary while transfers run, retries
 // every command with its key, and then wants each to have taken effect once:
 // balances, the audit of all keys, lanes and replicas, and replays of all commands.
-// Each case needs a sound cluster and waits most of the time, so three clusters share
+// Each case needs a sound cluster and waits most of the time, so two clusters share
 // the points.
 func TestPoints(t *testing.T) {
 	t.Parallel()
-	const towns = 3
+	const towns = 2
 	cases := casesOf(faults.Source, faults.Destination, faults.Drained)
 	for i := range towns {
 		t.Run(fmt.Sprintf("town-%d", i), func(t *testing.T) {

@@ -17,14 +17,14 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
+	"writ/internal/tools/process"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/chaos"
 )
 
 // freePorts is the first of four ports that nobody uses, TCP or UDP.
 func freePorts(t *testing.T) string {
 	t.Helper()
-	var held chaos.Ports
+	var held process.Ports
 	t.Cleanup(func() {
 		if err := held.Release(); err != nil {
 			t.Error(err)

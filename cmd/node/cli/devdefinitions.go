@@ -12,7 +12,7 @@ import (
 
 // devDefinitions holds the flags that name the files of sink and source definitions that "writ dev" loads.
 type devDefinitions struct {
-	SinkFile   string `name:"sinks" type:"path" placeholder:"FILE" help:"Set the sinks in this JSON file at the start, as \"writ sinks set --yes\" does. With --tokens, it uses the token in WRIT_TOKEN."`
+	SinkFile   string `name:"sinks" type:"path" placeholder:"FILE" help:"Set the sinks in this JSON file at the start, as \"writ sinks set --yes\" does. If the cluster has tokens, it uses the one in WRIT_TOKEN."`
 	SourceFile string `name:"sources" type:"path" placeholder:"FILE" help:"Set the sources in this JSON file at the start."`
 }
 

@@ -25,7 +25,8 @@ func TestHelpFitsAScreenAndFlagsAreUniform(t *testing.T) {
 		has := func(name string) bool {
 			return slices.ContainsFunc(flagsOf(leaf), func(f *kong.Flag) bool { return f.Name == name })
 		}
-		if (has("yes") || has("check") || has("if-version")) && !has("dry-run") || has("kind") && has("id") && !has("entity") {
+		previews := has("check") && leaf.Name != "chaos" // whose --check is the user's command
+		if (has("yes") || previews || has("if-version")) && !has("dry-run") || has("kind") && has("id") && !has("entity") {
 			t.Errorf("writ %s lacks --dry-run or --entity", leaf.Path())
 		}
 	}

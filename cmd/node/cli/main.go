@@ -62,6 +62,7 @@ type commands struct {
 
 	Contract contractCommand `cmd:"" group:"Verify and measure" help:"Show whether the guarantee holds, or change its parameters."`
 	Audit    auditCommand    `cmd:"" group:"Verify and measure" help:"Check that keys, effects, events and replicas are consistent. Exits with 1 if they are not."`
+	Chaos    chaosCommand    `cmd:"" group:"Verify and measure" help:"Test an application on a new local cluster: kill nodes and workers under load, then check the data. Exits with 1 if the test fails."`
 	Bench    benchCommand    `cmd:"" group:"Verify and measure" help:"Measure throughput and latency, then audit the cluster."`
 	Version  versionCommand  `cmd:"" group:"Verify and measure" help:"Print the version."`
 

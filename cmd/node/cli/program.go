@@ -12,7 +12,7 @@ import (
 )
 
 // MainWith is like [Main], for a program that has flags of its own. The parameter "flags" points to
-// a struct whose exported fields become flags of the subcommands serve, dev and check. The fields
+// a struct whose exported fields become flags of the subcommands serve, dev, chaos and check. The fields
 // take the struct tags of github.com/alecthomas/kong, such as help, default, env and required.
 //
 // The function "kinds" is called after the flags are parsed, and only by a subcommand that needs
@@ -47,7 +47,8 @@ func (e embedder) grammar(args []string) (any, error) {
 		return nil, fmt.Errorf("the flags given to cli.MainWith are a %T: pass a pointer to a struct", e.flags)
 	}
 	root := &commands{}
-	root.Dev.Plugins, root.Serve.Plugins, root.Check.Plugins = kong.Plugins{e.flags}, kong.Plugins{e.flags}, kong.Plugins{e.flags}
+	own := kong.Plugins{e.flags}
+	root.Dev.Plugins, root.Serve.Plugins, root.Chaos.Plugins, root.Check.Plugins = own, own, own, own
 	return root, nil
 }
 

@@ -27,10 +27,10 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
+	"writ/internal/tools/process"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/test/chaos"
 )
 
 // What ends a node's process: handlers that call os.Exit, run in real processes
@@ -174,7 +174,7 @@ func (s *supervised) start(name string) {
 // system gives to others, and held against other tests.
 func ports(t *testing.T, n int) (list []string) {
 	t.Helper()
-	var held chaos.Ports
+	var held process.Ports
 	t.Cleanup(func() {
 		if err := held.Release(); err != nil {
 			t.Error(err)

@@ -17,11 +17,12 @@ func TestPythonExample(t *testing.T) {
 	if python == "" {
 		t.Skip("no python3 imports grpc")
 	}
-	if _, err := exec.LookPath("protoc"); err != nil {
-		t.Skip("protoc is missing (Debian: protobuf-compiler)")
+	plugin, err := exec.LookPath("grpc_python_plugin")
+	if err != nil {
+		t.Skip("protoc's gRPC plugin is missing (Debian: protobuf-compiler-grpc)")
 	}
 	code := t.TempDir()
-	protoc := exec.CommandContext(t.Context(), "protoc", "-I", "../../../proto", "--python_out="+code,
+	protoc := exec.CommandContext(t.Context(), "protoc", "-I", "../../../proto", "--python_out="+code, "--grpc_out="+code, "--plugin=protoc-gen-grpc="+plugin,
 		"google/rpc/status.proto", "writ/v1/entity.proto", "writ/account/v1/account.proto")
 	if out, err := protoc.CombinedOutput(); err != nil {
 		t.Fatalf("protoc: %v: %s", err, out)

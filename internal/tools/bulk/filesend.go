@@ -28,7 +28,7 @@ type sender struct {
 	// answered is called for each line that gets an answer from the cluster.
 	answered func()
 	arrivals *arrivals
-	pacer    *pacer
+	pace     func(context.Context)
 
 	capacity chan struct{}
 	// The channel order holds all input lines that have not been reported yet, in file order. The channel
@@ -100,7 +100,7 @@ func newSender(cl *client.Client, cluster *adminclient.Cluster, c Config) *sende
 		client: cl, clients: c.Clients, timeout: c.Timeout, keepGoing: c.KeepGoing, answered: cluster.Answered,
 		capacity: make(chan struct{}, maxReserved), order: make(chan *sending, maxReserved), ready: make(chan *sending, maxReserved),
 		last: map[[2]string]*sending{}, failed: map[uint64]blocker{}, seed: maphash.MakeSeed(), named: map[string][]*sending{},
-		arrivals: newArrivals(cluster), pacer: newPacer(c.Rate),
+		arrivals: newArrivals(cluster), pace: newPacer(c.Rate).wait,
 	}
 }
 
@@ -303,7 +303,7 @@ func (s *sender) send(ctx, calls context.Context, w *sending) {
 		w.result = heldBack("not sent, because " + by.describe())
 		return
 	}
-	s.pacer.wait(ctx)
+	s.pace(ctx)
 	if ctx.Err() != nil {
 		w.result, w.cutOff = heldBack("not sent, because the run was interrupted"), true
 		return

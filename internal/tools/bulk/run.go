@@ -26,6 +26,8 @@ type Config struct {
 	Clients int
 	// Rate is the highest number of commands per second, or 0 for no limit. Retries do not count.
 	Rate float64
+	// Pace replaces Rate if it is set. It blocks until the next of a regular file's commands may be sent.
+	Pace func(ctx context.Context, commands int)
 	// CSV is set if the file is CSV.
 	CSV *CSV
 	// Check validates the file without sending it.
@@ -184,6 +186,9 @@ func (r *fileRun) send(whole context.Context, cl *client.Client) error {
 	ctx, stop := context.WithCancelCause(whole)
 	defer stop(nil)
 	s := newSender(cl, r.cluster, r.Config)
+	if r.Pace != nil {
+		s.pace = func(ctx context.Context) { r.Pace(ctx, r.check.lines) }
+	}
 	fed := make(chan error, 1)
 	go func() {
 		fed <- r.feed(ctx, s)

@@ -7,6 +7,8 @@ AsyncClient has the same methods for asyncio. App declares kinds and runs their 
 The package needs only the standard library.
 """
 
+from pkgutil import extend_path as _extend_path
+
 from ._app import App, Empty
 from ._async import AsyncClient
 from ._codec import marshal, unmarshal
@@ -20,6 +22,9 @@ from ._kind import Command, Kind, Query, Sink, Source
 from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
 from ._sync import Client
 from ._worker import Worker
+
+# protoc writes gRPC stubs into another directory named writ, which this package would otherwise hide.
+__path__ = _extend_path(__path__, __name__)
 
 __all__ = [
     "Address",

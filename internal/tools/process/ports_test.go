@@ -1,21 +1,21 @@
-package chaos
+package process
 
 import (
+	"errors"
 	"slices"
 	"testing"
 )
 
 func TestPortsAreHeld(t *testing.T) {
 	var a, b Ports
-	first, err := a.Take(20)
-	must(t, err)
-	second, err := b.Take(20)
-	must(t, err)
+	first, errA := a.Take(20)
+	second, errB := b.Take(20)
+	if err := errors.Join(errA, errB, a.Release(), b.Release()); err != nil {
+		t.Fatal(err)
+	}
 	for _, port := range first {
 		if slices.Contains(second, port) {
 			t.Errorf("port %d was given out twice", port)
 		}
 	}
-	must(t, a.Release())
-	must(t, b.Release())
 }

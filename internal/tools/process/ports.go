@@ -1,4 +1,4 @@
-package chaos
+package process
 
 import (
 	"errors"
@@ -8,7 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"syscall"
+
+	"writ/internal/base/platform/system"
 )
 
 // The ports given out lie below those that the system usually picks for outgoing
@@ -72,11 +73,7 @@ func (p *Ports) TakeRow(n int) (int, error) {
 
 // hold holds a port if it is free.
 func (p *Ports) hold(port int) (bool, error) {
-	dir, err := lockDir("ports")
-	if err != nil {
-		return false, err
-	}
-	lock, err := lockNumber(dir, port)
+	lock, err := Lock("ports", port)
 	if lock == nil || err != nil {
 		return false, err
 	}
@@ -109,25 +106,19 @@ func outgoingPorts() (first, last int) {
 	return first, last
 }
 
-// lockDir is where this user's lock files are: those that root has made are for
-// nobody else to write. Between users only a port that is in use is held.
-func lockDir(name string) (string, error) {
-	dir := filepath.Join(os.TempDir(), fmt.Sprintf("writ-chaos-%s-%d", name, os.Getuid()))
-	if err := os.MkdirAll(dir, 0o777); err != nil {
-		return "", fmt.Errorf("locks of %s: %w", name, err)
+// Lock reserves a number of the named set against this user's other processes, until the file is closed. It returns
+// nil if the number is taken. Each user has separate locks, because nobody else can write those of root.
+func Lock(set string, number int) (*os.File, error) {
+	dir := filepath.Join(os.TempDir(), fmt.Sprintf("writ-chaos-%s-%d", set, os.Getuid()))
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("locks of %s: %w", set, err)
 	}
-	return dir, nil
-}
-
-// lockNumber returns nil if another process, or this one, holds the number.
-func lockNumber(dir string, number int) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(dir, strconv.Itoa(number)), os.O_CREATE|os.O_RDWR, 0o666)
+	f, err := os.OpenFile(filepath.Join(dir, strconv.Itoa(number)), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("lock: %w", err)
 	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		_ = f.Close()
-		return nil, nil
+	if locked, err := system.TryLock(f); !locked {
+		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
 }

@@ -1,0 +1,129 @@
+package chaos
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"writ/internal/base/util/pause"
+	"writ/internal/base/util/plural"
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	// deliverWithin is how long the events may take to arrive after the last kill.
+	deliverWithin = time.Minute
+	auditWait     = 15 * time.Second
+)
+
+// settle waits for the work that the load has left behind, which can still be killed, and then ends the kills.
+func (r *run) settle(ctx context.Context) error {
+	r.begin("waiting for the remaining events")
+	for before := -1; ; {
+		kills, recovering := r.schedule.progress()
+		if kills == before || ctx.Err() != nil {
+			break
+		}
+		if recovering {
+			pause.For(ctx, pollEvery)
+			continue
+		}
+		before = kills
+		_ = adminclient.AwaitDelivery(ctx, r.cluster.admin, deliverWithin) // a kill can fail it, and the audit lists what is left
+	}
+	r.schedule.setActive(false)
+	return await(ctx, func(context.Context) error {
+		if _, recovering := r.schedule.progress(); recovering {
+			return errors.New("the cluster has not recovered from the last kill")
+		}
+		return nil
+	})
+}
+
+// audit checks what Writ can judge without knowing the application.
+func (r *run) audit(ctx context.Context) (err error) {
+	r.begin("running the audit")
+	report := &r.report
+	if report.Audit, err = adminclient.Audit(ctx, r.cluster.admin, auditWait); err != nil {
+		return fmt.Errorf("the audit could not run: %w", adminclient.Readable(err))
+	}
+	if a := report.Audit; !a.Healthy() {
+		report.record(fmt.Errorf("the audit has found %d effects for %d keys, %d phantom events and %d lost ones:\n%s",
+			a.Effects, a.Keys, a.Phantoms, a.Lost, strings.Join(a.Findings[:min(len(a.Findings), linesShown)], "\n")))
+	} else if !a.OK {
+		report.record(fmt.Errorf("the audit could not compare the replicas on %s", strings.Join(a.Unreachable, ", ")))
+	}
+	// Replies can differ for a harmless reason, such as a timestamp. A check can tell, so it has the last word.
+	for _, suspicion := range r.repeats.fill(report) {
+		if r.Check != "" {
+			report.Warnings = append(report.Warnings, suspicion)
+		} else {
+			report.Failures = append(report.Failures, suspicion+"; if its replies may differ, count its effects with --check")
+		}
+	}
+	return r.judgeLanes(ctx)
+}
+
+// laneGroup is a number of lanes with the same problem, and one example.
+type laneGroup struct {
+	count   int
+	example string
+}
+
+func (g laneGroup) describe(problem string) []string {
+	if g.count == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s %s, such as %s", plural.Of(g.count, "lane is", "lanes are"), problem, g.example)}
+}
+
+// judgeLanes reports the events that have not arrived. A sink that must not repeat a call is meant to park it
+// after a kill, and a repeating timer always has events under way, so those two are only warnings.
+func (r *run) judgeLanes(ctx context.Context) error {
+	var stuck, unknown, busy laneGroup
+	err := adminclient.EachLane(ctx, r.cluster.admin, &nodev1.ListLanesRequest{}, func(l adminclient.Lane) error {
+		lane, group := l.Info.GetLane(), &stuck
+		reason := cmp.Or(lane.GetReason(), l.Info.GetTrouble())
+		switch {
+		case l.Waiting() == 0:
+			return nil
+		case lane.GetParkCode() == recordv1.Park_UNKNOWN_EFFECT:
+			group = &unknown
+		case reason == "" && lane.GetAttempts() == 0:
+			group = &busy
+		}
+		group.count++
+		group.example = strings.TrimSuffix(fmt.Sprintf("%s to %s: %s", adminclient.NameOf(l.Info.GetSource()), adminclient.NameOf(l.Info.GetDestination()), reason), ": ")
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("list the lanes: %w", adminclient.Readable(err))
+	}
+	r.report.Failures = append(r.report.Failures, stuck.describe("stuck")...)
+	r.report.Warnings = append(r.report.Warnings, unknown.describe("waiting for an operator to settle a call")...)
+	r.report.Warnings = append(r.report.Warnings, busy.describe("still delivering events")...)
+	return nil
+}
+
+// check checks the application's own rules.
+func (r *run) check(ctx context.Context) (err error) {
+	if r.builtIn() {
+		r.begin("checking every balance")
+		err = checkTransfers(ctx, r.cluster.client, r.Kills)
+	} else if r.Check == "" {
+		return nil
+	}
+	if err == nil && r.Check != "" {
+		r.begin("running the check")
+		err = r.shell(ctx, "check", r.Check)
+	}
+	if ctx.Err() == nil {
+		r.report.Check = r.report.record(err)
+	}
+	return nil
+}

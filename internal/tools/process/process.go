@@ -1,0 +1,131 @@
+// Package process runs the child processes of a cluster under test, and reserves their ports. No child outlives
+// its parent, even if the parent is killed. "writ chaos" and Writ's own fault tests share this package.
+package process
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+)
+
+// Command describes a process.
+type Command struct {
+	Args []string
+	// Env is added to this process's environment.
+	Env []string
+	// Log is the file to which the output is appended.
+	Log string
+	// Files become the file descriptors from 3 on.
+	Files []*os.File
+}
+
+// Process is a started command. When it exits, the processes that it has started are killed.
+type Process struct {
+	cmd   *exec.Cmd
+	group *group
+	ended chan struct{}
+}
+
+// Start starts a command in a process group of its own, so that the terminal's signals do not reach it.
+func Start(c Command) (*Process, error) {
+	log, err := os.OpenFile(c.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return nil, err
+	}
+	note(log, "start", fmt.Sprintf("%q", c.Args))
+	p := &Process{cmd: exec.Command(c.Args[0], c.Args[1:]...), ended: make(chan struct{})}
+	p.cmd.Stdout, p.cmd.Stderr, p.cmd.Env, p.cmd.ExtraFiles = log, log, append(os.Environ(), c.Env...), c.Files
+	if p.group, err = startGroup(p.cmd); err != nil {
+		return nil, errors.Join(err, log.Close())
+	}
+	go func() {
+		_ = p.cmd.Wait() // Wait returns the state
+		p.group.kill()
+		note(log, "ended", p.cmd.ProcessState.String())
+		_ = log.Close()
+		close(p.ended)
+	}()
+	return p, nil
+}
+
+// note adds a line to a process's log. A log that cannot be written is no reason to stop.
+func note(log io.Writer, what, text string) {
+	_, _ = fmt.Fprintf(log, "--- %s %s %s\n", what, time.Now().Format(time.RFC3339Nano), text)
+}
+
+// PID returns the process id.
+func (p *Process) PID() int { return p.cmd.Process.Pid }
+
+// Ended is closed when the process has exited.
+func (p *Process) Ended() <-chan struct{} { return p.ended }
+
+// Wait returns how the process has exited.
+func (p *Process) Wait() *os.ProcessState {
+	<-p.ended
+	return p.cmd.ProcessState
+}
+
+// Running reports whether the process has not exited yet. It is false for nil.
+func (p *Process) Running() bool {
+	if p == nil {
+		return false
+	}
+	select {
+	case <-p.ended:
+		return false
+	default:
+		return true
+	}
+}
+
+// Signal sends a signal to the process, but not to its children. It does nothing after the exit.
+func (p *Process) Signal(signal os.Signal) error {
+	if err := p.cmd.Process.Signal(signal); !errors.Is(err, os.ErrProcessDone) {
+		return err
+	}
+	return nil
+}
+
+// Kill sends SIGKILL to the process and its children, and waits for its exit. It does nothing for nil.
+func (p *Process) Kill() {
+	if p != nil {
+		p.group.kill()
+		_ = p.cmd.Process.Kill() // it may have left the group
+		<-p.ended
+	}
+}
+
+// Suspend stops the process and its children until resume is called.
+func (p *Process) Suspend() (resume func()) { return p.group.suspend() }
+
+// Tail returns the last lines of a log, or the reason why it cannot be read.
+func Tail(log string, lines int) string {
+	const maxBytes = 256 << 10
+	f, err := os.Open(log)
+	if err != nil {
+		return err.Error()
+	}
+	defer func() { _ = f.Close() }()
+	_, _ = f.Seek(-maxBytes, io.SeekEnd) // a shorter file is read from its start
+	text, err := io.ReadAll(f)
+	if err != nil {
+		return err.Error()
+	}
+	all := bytes.Split(bytes.TrimRight(text, "\n"), []byte("\n"))
+	return string(bytes.Join(all[max(0, len(all)-lines):], []byte("\n")))
+}
+
+// Output returns the last lines that the latest process has written to a log.
+func Output(log string, lines int) string {
+	text := Tail(log, lines+1)
+	if at := strings.LastIndex(text, "--- start "); at >= 0 {
+		_, text, _ = strings.Cut(text[at:], "\n")
+	}
+	text, _, _ = strings.Cut(text, "--- ended ")
+	return strings.TrimRight(text, "\n")
+}
