@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"encoding/binary"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -169,4 +170,21 @@ func (s *Store) TimersNamed(ref entity.Ref, prefix string, length int) (names []
 		return nil
 	})
 	return names, err
+}
+
+// TenantHasTimer reports whether any entity of a tenant has a timer whose name has the given prefix and length.
+func (s *Store) TenantHasTimer(tenant, prefix string, length int) (found bool, err error) {
+	name := string(binary.AppendUvarint(nil, uint64(length))) + prefix
+	err = s.readDetached(nil, func(v *shardfile.View) error {
+		c := v.Cursor(codec.TimersBucket, string(codec.AppendPart(nil, tenant)))
+		for ok := c.First(); ok && !found; ok = c.Next() {
+			_, rest, err := codec.CutRef(c.Key())
+			if err != nil {
+				return err
+			}
+			found = strings.HasPrefix(rest, name)
+		}
+		return nil
+	}, codec.TimersBucket)
+	return found, err
 }

@@ -106,9 +106,9 @@ func (a *application) explain(r *rand.Rand) output {
 		a.w.report(violated("explain knows an executed command", "%v: %v", s, out))
 	case m != nil && says("everything that it caused has been applied") && !a.w.was(unrelatedCuts, s.at, time.Now()):
 		a.w.report(violated("explain does not overlook what waits", "%v has not taken effect: %v", m, out))
-	case says("downstream and may result from it") && len(s.sent) == 0 && !a.kindOf(s.ref).journal:
+	case says(" downstream.\n") && len(s.sent) == 0 && !a.kindOf(s.ref).journal:
 		a.w.report(violated("explain does not invent what waits", "%v has emitted nothing: %v", s, out))
-	case m != nil && says("downstream and may result from it"):
+	case m != nil && says(" downstream.\n"):
 		a.w.count(explainedWaiting)
 	}
 	return out

@@ -44,7 +44,7 @@ func TestABadDay(t *testing.T) {
 	b.press("account/alice")
 	b.look("entity", `"amount_minor": "489"`, "invoice-7", "opening")
 	b.press("Show trace")
-	b.look("explain-key", "Command with the key", "bank/bob", "parked", "account is locked", "that may belong to other commands")
+	b.look("explain-key", "Command with the key", "bank/bob", "parked", "account is locked", "1 event waits downstream")
 	b.press("Open lane")
 	b.look("lane", "account is locked", `"amount_minor": "11"`)
 	b.press("Replay…")

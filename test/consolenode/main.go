@@ -1,9 +1,11 @@
 // Command consolenode is the node that test/console runs. It adds a kind with a journal, timers and a
-// deferred reply to the built-in ones. With the argument "worker", it is the worker of an app.
+// deferred reply to the built-in ones. With the argument "worker", it is the worker of an app. A node named
+// "shop" has the kinds of test/sagashop instead.
 package main
 
 import (
 	"os"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -13,6 +15,7 @@ import (
 	"writ/actors/worker"
 	"writ/cmd/node/cli"
 	accountv1 "writ/proto/writ/account/v1"
+	"writ/test/sagashop"
 )
 
 // diary returns a kind that keeps each deposit in a journal, and sets a daily timer that is named after its
@@ -48,6 +51,8 @@ func main() {
 		worker.Main(worker.App{Name: "jars", Kinds: []entity.Definer{idle[*accountv1.Balance]("jar")}})
 	case os.Getenv("CONSOLENODE_MISREAD") != "": // a release that has changed the type of a state
 		cli.Main(append(account.Kinds(), idle[*accountv1.Posted]("diary"))...)
+	case slices.Contains(os.Args, "shop"): // the name of the node
+		cli.Main(sagashop.Kinds()...)
 	default:
 		cli.Main(append(account.Kinds(), diary())...)
 	}

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"writ/internal/kinds/apps"
 	"writ/internal/tools/adminclient"
+	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -75,6 +77,7 @@ type appsRemoveCommand struct {
 	target     `embed:""`
 	App        string `arg:"" help:"The app's name."`
 	Yes        bool   `help:"Remove it. Without this flag, only say what would happen."`
+	Force      bool   `help:"Remove it even if open sagas need its kinds."`
 	dryRunFlag `embed:""`
 }
 
@@ -82,6 +85,9 @@ type appsRemoveCommand struct {
 func (c *appsRemoveCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
 	app, err := findApp(ctx, cluster, c.App)
 	if err != nil {
+		return err
+	}
+	if err := c.checkSagas(ctx, cluster, app); err != nil {
 		return err
 	}
 	if !c.Yes {
@@ -92,4 +98,23 @@ func (c *appsRemoveCommand) Run(ctx context.Context, std streams, cluster *admin
 	}
 	_, err = fmt.Fprintf(std.out, "App %s is removed.\n", c.App)
 	return err
+}
+
+// checkSagas returns an error if open sagas need the app.
+func (c *appsRemoveCommand) checkSagas(ctx context.Context, cluster *adminclient.Cluster, app *nodev1.App) error {
+	v, err := apps.Load(app.GetCurrent(), nil)
+	if c.Force || err != nil { // an app that cannot be loaded runs no sagas
+		return nil
+	}
+	n, err := adminclient.SagasOfKinds(ctx, appsAdmin(cluster), v.KindNames())
+	hasSagas := slices.ContainsFunc(v.Manifest.GetKinds(), func(k *appv1.Kind) bool {
+		return slices.ContainsFunc(k.GetCommands(), func(c *appv1.Command) bool { return c.GetSaga() != nil })
+	})
+	switch {
+	case n > 0:
+		return fmt.Errorf(`app %s is needed by %s, which could neither finish nor be undone: see "writ sagas count", or add --force`, c.App, count(n, "open saga"))
+	case err != nil && hasSagas:
+		return fmt.Errorf("the open sagas of app %s cannot be counted, so removing it needs --force: %w", c.App, err)
+	}
+	return nil
 }

@@ -3,14 +3,18 @@ package cli
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"writ/actors/client"
+	"writ/actors/entity"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/virtual"
 )
 
@@ -67,11 +71,10 @@ func testExplainWhatIsConfirmed(t *testing.T) {
 	text := explain(explainCommand{Entity: "account/alice", Key: "pay"})
 	for _, want := range []string{
 		"Transfer was executed once", "It emitted 2 events.",
-		"Position 1 in its lane to account/bob: applied once and acknowledged; the destination has applied the lane up to position 1.",
-		"account/bob has emitted 1 event to account/alice: all acknowledged.",
-		"account/bob has emitted 1 event to statement/all: all acknowledged.",
-		"Position 2 in its lane to statement/all: applied once and acknowledged; the destination has applied the lane up to position 2.",
-		"account/alice has emitted 2 events to statement/all: all acknowledged.",
+		"Step 1: position 1 in the lane from account/alice to account/bob: applied once and acknowledged.",
+		"Step 1: position 2 in the lane from account/alice to statement/all: applied once and acknowledged.",
+		"Step 2: position 1 in the lane from account/bob to account/alice: applied once and acknowledged.",
+		"Step 2: position 1 in the lane from account/bob to statement/all: applied once and acknowledged.",
 		"Nothing waits downstream: everything that it caused has been applied.",
 		"It was not traced",
 	} {
@@ -79,7 +82,7 @@ func testExplainWhatIsConfirmed(t *testing.T) {
 			t.Errorf("nothing says %q in:\n%s", want, text)
 		}
 	}
-	if text := explain(explainCommand{Entity: "account/alice", Key: "open"}); !strings.Contains(text, "It emitted 1 event.") || !strings.Contains(text, "Position 1 in its lane to statement/all") {
+	if text := explain(explainCommand{Entity: "account/alice", Key: "open"}); !strings.Contains(text, "It emitted 1 event.") || !strings.Contains(text, "position 1 in the lane from account/alice to statement/all") || strings.Contains(text, "bob") {
 		t.Errorf("the first command:\n%s", text)
 	}
 	t.Log(text)
@@ -94,4 +97,81 @@ func pendingOf(ctx context.Context, t *testing.T, admin nodev1.AdminServiceClien
 		n += l.GetLane().GetNumbered() - l.GetLane().GetConfirmed()
 	}
 	return n
+}
+
+// handWritten returns a saga of events: a cart asks shelf/tea, and then charges at the vendor. What says whether it
+// defers its reply, waits for a timer before it charges, or makes the shelf hang until the channel is closed.
+func handWritten(released <-chan struct{}) []entity.Definer {
+	cart, shelf := entity.NewKind[*testingv1.Sum]("cart"), entity.NewKind[*testingv1.Sum]("shelf")
+	entity.Handle(cart, func(c *entity.Context, s *testingv1.Sum, a *testingv1.Act) (*testingv1.Sum, error) {
+		if c.Emit(entity.To("shelf", "tea"), a); a.GetWhat() == "deferred" {
+			return nil, c.ReplyLater(time.Hour)
+		}
+		return s, nil
+	})
+	entity.On(shelf, func(c *entity.Context, _ *testingv1.Sum, a *testingv1.Act) error {
+		if a.GetWhat() == "hang" {
+			<-released
+		}
+		c.Emit(entity.To("cart", c.Source().ID), a)
+		return nil
+	})
+	charge := func(c *entity.Context) {
+		c.EmitWithKey(entity.To("vendor", c.ID()), &testingv1.Told{}, "charge/"+c.ID())
+	}
+	entity.On(cart, func(c *entity.Context, _ *testingv1.Sum, a *testingv1.Act) error {
+		if a.GetWhat() == "timer" {
+			c.SetTimer("charge", entity.Timer{After: time.Minute, Command: &testingv1.Touch{}})
+		} else {
+			charge(c)
+		}
+		return nil
+	})
+	entity.Handle(cart, func(c *entity.Context, s *testingv1.Sum, _ *testingv1.Touch) (*testingv1.Sum, error) {
+		charge(c)
+		return s, nil
+	})
+	return []entity.Definer{cart, shelf}
+}
+
+func TestExplainFollowsOnlyItsOwnEffects(t *testing.T) {
+	virtual.Test(t, testExplainFollowsOnlyItsOwnEffects)
+}
+
+func testExplainFollowsOnlyItsOwnEffects(t *testing.T) {
+	released := make(chan struct{})
+	defer close(released)
+	r := newSagaRig(t, 1, func() []entity.Definer { return handWritten(released) })
+	var others strings.Builder
+	for i := range 120 { // more than an inspection of the shelf shows, and all accepted at the same time
+		fmt.Fprintf(&others, `{"kind": "cart", "id": "a%d", "key": "k", "command": {"@type": "writ.testing.v1.Act"}}`+"\n", i)
+	}
+	r.vendor.statuses.Store("charge/a98", http.StatusTooManyRequests)
+	r.writ(0, "submit --file "+r.file(others.String()))
+	buy := func(id, what string) {
+		r.vendor.statuses.Store("charge/"+id, http.StatusTooManyRequests)
+		r.cli(t, strings.Fields(fmt.Sprintf(`submit --entity cart/%s --key k --command Act --timeout 1s --data {"what":%q}`, id, what))...)
+	}
+	explains := func(id string, inOrder ...string) {
+		t.Helper()
+		line := "explain --key k --entity cart/" + id
+		for _, want := range inOrder {
+			r.await(line, want)
+		}
+		text := r.writ(0, line)
+		if strings.Count(text, "cart/") != strings.Count(text, "cart/"+id) || !slices.IsSortedFunc(inOrder, func(a, b string) int { return strings.Index(text, a) - strings.Index(text, b) }) {
+			t.Errorf("it shows other carts, or its steps in another order:\n%s", text)
+		}
+	}
+	for _, id := range []string{"plain", "deferred"} {
+		buy(id, id)
+		explains(id, "Step 1: position 1 in the lane from cart/", "Step 2: position 1 in the lane from shelf/tea", "Step 3: event 2 of cart/", "429", "1 event waits downstream.")
+	}
+	explains("a99", "Step 2", "to vendor/a99: applied once", "the receiver answered 200", "everything that it caused has been applied")
+	buy("later", "timer")
+	explains("later", `timer "charge" of cart/later`, "1 timer is still set")
+	explains("later", "in its lane to vendor/later", "429")
+	buy("hung", "hang")
+	explains("hung", "The handler of shelf/tea hangs: it has been handling writ.testing.v1.Act for")
+	r.writ(0, "explain --entity shelf/tea", "The handler of shelf/tea hangs")
 }

@@ -40,6 +40,7 @@ type commands struct {
 	Explain explainCommand `cmd:"" group:"Events and timers" help:"Trace a key, an event or an entity, and show what it is waiting for."`
 	Lanes   lanesCommand   `cmd:"" group:"Events and timers" help:"Inspect and repair lanes, the ordered event streams between entities."`
 	Outbox  outboxCommand  `cmd:"" group:"Events and timers" help:"List events that have not been acknowledged yet."`
+	Sagas   sagasCommand   `cmd:"" group:"Events and timers" help:"List sagas, show their steps, and cancel or repair them."`
 	Timers  timersCommand  `cmd:"" group:"Events and timers" help:"List, retry, fire and cancel timers."`
 
 	Jobs        jobsCommand        `cmd:"" group:"Events and timers" help:"Show, pause, resume and cancel batch jobs."`

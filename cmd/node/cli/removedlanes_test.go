@@ -51,7 +51,7 @@ func TestReportsAfterALaneIsRemoved(t *testing.T) {
 		c.writ("lanes", "pause", "--destination", "bank", "--yes")
 		order("first")
 		<-time.After(15 * time.Minute)
-		c.writ("explain", "--entity", "order/1", "--key", "first").says(t, 0, "lanes from invoice/1 may have been removed since the command")
+		c.writ("explain", "--entity", "order/1", "--key", "first").says(t, 0, "Step 2: an event from invoice/1 to payment/1: applied once", "waits at position 1 in its lane to bank/1")
 		c.writ("lanes", "resume", "--destination", "bank", "--yes")
 		order("second")
 		c.writ("audit", "--json").says(t, 0, `"acknowledged": 6`, `"applied": 6`, `"emitted": 6`)

@@ -13,6 +13,7 @@ import (
 	"writ/actors/client"
 	"writ/cmd/node/node"
 	"writ/internal/base/lineage"
+	"writ/internal/kinds/saga"
 	"writ/internal/services/backup"
 	"writ/internal/services/backup/restore"
 	"writ/internal/tools/adminclient"
@@ -161,6 +162,7 @@ func (c *clusterResumeCommand) Run(ctx context.Context, std streams, admin nodev
 			res.TimersHeld, res.WaitingFor = r.GetTimersHeld(), r.GetWaitingFor()
 		}
 	}
+	defer warnOfHeldSagas(ctx, std, admin)
 	if c.JSON {
 		return printMessage(std.out, res)
 	}
@@ -174,6 +176,18 @@ func (c *clusterResumeCommand) Run(ctx context.Context, std streams, admin nodev
 	}
 	_, err = fmt.Fprintf(std.out, "%s\n%s\n", events, timers)
 	return err
+}
+
+func warnOfHeldSagas(ctx context.Context, std streams, admin nodev1.AdminServiceClient) {
+	// The token may not allow this, and the list of problems has the held sagas too.
+	held, _ := adminclient.Sagas(ctx, admin, &nodev1.ListSagasRequest{States: []string{saga.Held}, Count: true})
+	var n uint64
+	for _, c := range held.GetCounts() {
+		n += c.GetCount()
+	}
+	if n > 0 {
+		fmt.Fprintf(std.err, "warning: %s held until you decide: see docs/operate/sagas.md#release-sagas-after-a-restore\n", number(n, "saga is", "sagas are"))
+	}
 }
 
 func heldTimers(waitingFor string) string {

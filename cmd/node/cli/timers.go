@@ -36,7 +36,7 @@ type timersListCommand struct {
 }
 
 func (c *timersListCommand) request() (*nodev1.ListTimersRequest, error) {
-	req := &nodev1.ListTimersRequest{Tenant: c.Tenant, Kind: c.Kind, LateOnly: c.Late, ParkedOnly: c.Parked || c.Problems, AllProblems: c.Problems && !c.Parked, Limit: c.Limit}
+	req := &nodev1.ListTimersRequest{Tenant: c.Tenant, Kind: c.Kind, LateOnly: c.Late, ParkedOnly: c.Parked || c.Problems, AllProblems: c.Problems && !c.Parked, Limit: c.Limit, WithoutSagas: true}
 	if c.Entity != "" {
 		ref, err := parseEntity(c.Tenant, c.Kind, c.Entity)
 		if err != nil {
@@ -106,6 +106,9 @@ func timerColumns(t *nodev1.TimerInfo) []any {
 }
 
 func timerDoes(timer *recordv1.Timer) string {
+	if s := timer.GetSaga(); s != nil {
+		return "saga " + s.GetCommand()
+	}
 	if to := timer.GetDestination(); to != nil {
 		return fmt.Sprintf("event %s to %s/%s", timer.GetMessage().GetType(), to.GetKind(), to.GetId())
 	}

@@ -191,6 +191,22 @@ func Needs(s *recordv1.Saga) (steps, requests []string) {
 	return slices.Compact(steps), slices.Compact(requests)
 }
 
+// Messages returns the signals, requests and replies that an open saga holds. Some may be nil.
+func Messages(s *recordv1.Saga) (all []*recordv1.Payload) {
+	if !IsOpen(s) {
+		return nil
+	}
+	for _, signal := range append(slices.Clip(s.GetSignals()), lastStep(s).GetSignal()) {
+		all = append(all, signal.GetMessage())
+	}
+	for _, step := range s.GetSteps() {
+		for _, r := range step.GetRequests() {
+			all = append(all, r.GetCall().GetMessage(), r.GetCall().GetReply(), r.GetUndo().GetMessage())
+		}
+	}
+	return all
+}
+
 // keptReply is the size of the largest reply or signal that the timeline of an ended saga keeps.
 const keptReply = 256
 

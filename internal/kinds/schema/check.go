@@ -34,6 +34,7 @@ func (c *Cluster) Judge(program string, registry *entity.Registry) (*Report, err
 	run.unchecked()
 	run.waitingMessages()
 	run.kinds()
+	run.sagas()
 	if err := run.messages(); err != nil {
 		return nil, err
 	}
@@ -321,6 +322,16 @@ func (c *check) amounts() map[string]Amount {
 	}
 	for t, amount := range c.waitingFor() {
 		byType[t.message] = byType[t.message].plus(amount)
+	}
+	for _, open := range c.Sagas {
+		add(open.GetKind(), open.GetCommand(), Amount{Sagas: open.GetCount()})
+		for _, request := range open.GetNeededRequests() {
+			to, message, _ := strings.Cut(request, "/")
+			if !c.concerns(to) {
+				to = open.GetKind()
+			}
+			add(to, message, Amount{Sagas: open.GetCount()})
+		}
 	}
 	for name, kind := range c.Stored {
 		for message, n := range kind.GetStates() {

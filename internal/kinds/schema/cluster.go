@@ -37,6 +37,9 @@ type Cluster struct {
 	ListedPerShard int
 	// HiddenJobs is the number of unfinished jobs whose command's fields could not be read.
 	HiddenJobs int
+	// Sagas counts the open sagas. SagasUnread is set if the token may not list them.
+	Sagas       []*nodev1.SagaCount
+	SagasUnread bool
 
 	waiting map[waitingType]Amount
 	jobs    []*nodev1.JobSpec
@@ -64,19 +67,20 @@ type waitingType struct {
 	command               bool
 }
 
-// AddWaiting counts timers and waiting events by the handler that they need.
+// AddWaiting counts timers and waiting events by the handler that they need. The field Sagas covers those of sagas.
 func (c *Cluster) AddWaiting(timers []*nodev1.TimerInfo, events []*nodev1.OutboxRow) {
 	for _, t := range timers {
 		// Ignore the timers of schedules, because a deploy replaces them.
-		if !strings.HasPrefix(t.GetName(), entity.SchedulePrefix) {
+		if !strings.HasPrefix(t.GetName(), entity.SchedulePrefix) && t.GetTimer().GetSaga() == nil && t.GetTimer().GetReply().GetSaga() == "" {
 			to := t.GetTimer().GetDestination()
-			of := waitingType{t.GetTimer().GetMessage().GetType(), cmp.Or(to, t.GetEntity()).GetKind(), t.GetEntity().GetKind(), to == nil}
+			of := waitingType{t.GetTimer().GetMessage().GetType(), cmp.Or(to, t.GetEntity()).GetKind(), t.GetEntity().GetKind(), to == nil || t.GetTimer().GetRequest().GetCommand()}
 			c.count(of, Amount{Timers: 1})
 		}
 	}
 	for _, e := range events {
-		if event := e.GetRow().GetEvent(); event != nil { // a skipped event has no payload
-			of := waitingType{message: event.GetType(), kind: e.GetRow().GetDestination().GetKind(), sender: e.GetRow().GetSource().GetKind()}
+		row := e.GetRow()
+		if event := row.GetEvent(); event != nil && row.GetAnswers().GetSaga() == "" { // a skipped event has no payload
+			of := waitingType{event.GetType(), row.GetDestination().GetKind(), row.GetSource().GetKind(), row.GetRequest().GetCommand()}
 			c.count(of, Amount{Events: 1})
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
 	"writ/internal/kinds/journal"
+	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -39,6 +40,7 @@ func options(def *entity.Definition) *nodev1.KindOptions {
 	o := &nodev1.KindOptions{
 		Window: int64(def.Window()), IdleExpiry: int64(def.IdleExpiry()), PurgesDeleted: def.PurgesDeleted(),
 		Retentions: map[string]*nodev1.KindOptions_Retention{}, KeyNames: map[string]string{}, Tables: map[string]string{},
+		Sagas: map[string]*appv1.Saga{}, Requests: entityext.Of(def).Requests,
 	}
 	for _, j := range def.Journals() {
 		o.Retentions[j.Name] = &nodev1.KindOptions_Retention{MaxAge: int64(j.MaxAge), MaxEntries: j.MaxEntries}
@@ -50,6 +52,9 @@ func options(def *entity.Definition) *nodev1.KindOptions {
 		o.KeyNames[name] = ""
 		if h := def.Command(name); !h.AtLeastOnce {
 			o.KeyNames[name] = entityext.Of(h).KeyName
+		}
+		if saga := entityext.Of(def.Command(name)).Saga; saga != nil {
+			o.Sagas[o.GetKeyNames()[name]] = saga
 		}
 	}
 	for name, t := range entityext.Of(def).Tables {

@@ -314,6 +314,11 @@ func (k *kindDiff) handlers() {
 			k.add(false, "it no longer handles the private command %s; timers and sources that still send one are parked", name)
 		}
 	}
+	for _, r := range k.old.GetOptions().GetRequests() {
+		if entityext.FindRequest(k.next.GetOptions().GetRequests(), r.GetKind(), r.GetCommand()) == nil {
+			k.add(false, "it no longer handles the answers of kind %q to %s; keep the handler until all such requests are answered", r.GetKind(), r.GetCommand())
+		}
+	}
 	for _, event := range k.old.GetEvents() {
 		if k.def.Event(event) == nil {
 			k.add(false, "it no longer handles event %s; lanes that still bring one are parked", event)

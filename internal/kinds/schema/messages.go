@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
+	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -66,6 +67,19 @@ func encodedMessages(registry *entity.Registry, def *entity.Definition) messageS
 	}
 	all.addNamed(registry, def, def.FormerStates()...)
 	all.addNamed(registry, def, entityext.Of(def).FunctionReplies...)
+	for _, name := range def.Commands() {
+		for _, step := range entityext.Of(def.Command(name)).Saga.GetSteps() {
+			switch role := step.GetRole(); {
+			case step.GetInput() != "":
+				all.addNamed(registry, def, step.GetInput())
+			case role != appv1.Step_RECOVERY && role != appv1.Step_UNDONE: // it takes the reply of any sink
+				all.addNamed(registry, def, def.SinkMessages()...)
+			}
+		}
+	}
+	for _, r := range entityext.Of(def).Requests {
+		all.addNamed(registry, def, r.GetCommand(), r.GetReply())
+	}
 	for requestAndReply := range slices.Chunk(def.SinkMessages(), 2) {
 		all.addNamed(registry, def, requestAndReply[0])
 	}

@@ -42,7 +42,7 @@ func compareChanges(a, b Change) int {
 // Change is one difference between a binary and the cluster.
 type Change struct {
 	Breaks bool `json:"breaks"`
-	// Subject names a kind, a message, an enum, a sink or a source, or is "cluster".
+	// Subject names a kind, a saga, a message, an enum, a sink or a source, or is "cluster".
 	Subject string `json:"subject"`
 	Text    string `json:"text"`
 	// These are the parts of the text. The consequence begins with its conjunction.
@@ -107,6 +107,9 @@ func (c Change) String() string {
 	if c.Jobs > 0 {
 		parts = append(parts, plural.Count(c.Jobs, "unfinished job"))
 	}
+	if c.Sagas > 0 {
+		parts = append(parts, plural.Count(c.Sagas, "open saga"))
+	}
 	text := c.Subject + ": " + c.Text + "."
 	switch last := len(parts) - 1; last {
 	case -1:
@@ -139,10 +142,11 @@ type Amount struct {
 	Tables         uint64 `json:"tables"`
 	JournalEntries uint64 `json:"journal_entries"`
 	Jobs           uint64 `json:"jobs,omitempty"`
+	Sagas          uint64 `json:"sagas,omitempty"`
 }
 
 func (a Amount) plus(b Amount) Amount {
-	return Amount{a.Timers + b.Timers, a.Events + b.Events, a.States + b.States, a.Tables + b.Tables, a.JournalEntries + b.JournalEntries, a.Jobs + b.Jobs}
+	return Amount{a.Timers + b.Timers, a.Events + b.Events, a.States + b.States, a.Tables + b.Tables, a.JournalEntries + b.JournalEntries, a.Jobs + b.Jobs, a.Sagas + b.Sagas}
 }
 
 // diff collects the changes of one subject.

@@ -53,6 +53,7 @@ func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *
 	}
 	message, since := p.Runtime.HungHandler(ref)
 	res.HungOn, res.HungFor = message, int64(since)
+	// Only the command line of version 0.5.0 reads LanesKeptFor and KeyAge.
 	if res.LanesKeptFor, err = a.lanesKeptFor(p, store, res.GetLogTime()); err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}

@@ -38,12 +38,13 @@ const (
 
 var (
 	errTenantInUse = errors.New("the tenant keeps getting new entities: remove its tokens first")
+	errSagasOpen   = errors.New(`the tenant has open sagas, whose undos would be lost: let them end, or run "writ sagas cancel --tenant"; "writ sagas list --tenant" shows them`)
 	errDraining    = errors.New("the tenant's events: " + dropAdvice)
 	errUndrained   = errors.New("the tenant's timers are cancelled, but its events are waiting, so the removal must be repeated: " + dropAdvice)
 )
 
 // RemoveTenant starts the job that deletes all entities of a tenant, without running a handler. It refuses if a
-// source would create them again, or if an event waits for an operator.
+// source would create them again, if a saga is open, or if an event waits for an operator.
 func (s *Service) RemoveTenant(ctx context.Context, caller auth.Identity, req *nodev1.RemoveTenantRequest) (*nodev1.Job, error) {
 	meta, tenant := s.cfg.Meta(), req.GetTenant()
 	if meta == nil {
@@ -72,6 +73,9 @@ func (s *Service) startRemoval(ctx context.Context, caller auth.Identity, req *n
 			return nil, entity.Errorf(entity.Invalid, `source %q feeds tenant %q: remove it first, with "writ sources remove"`, name, tenant)
 		}
 	}
+	if found.sagas {
+		return nil, entity.Errorf(entity.Invalid, "%v", errSagasOpen)
+	}
 	if found.stopped && !req.GetSkipsEvents() {
 		return nil, entity.Errorf(entity.Invalid, "events of tenant %q are waiting, and their lanes or destinations may be parked or paused: %s", tenant, dropAdvice)
 	}
@@ -95,6 +99,8 @@ type inventory struct {
 	deletable, undefined map[string]uint64
 	// waiting is set if an event is undelivered, and stopped if it may be waiting for an operator.
 	waiting, stopped bool
+	// sagas is set if a saga is open.
+	sagas bool
 }
 
 func (s *Service) inventoryOf(ctx context.Context, tenant string) (inventory, error) {
@@ -105,7 +111,7 @@ func (s *Service) inventoryOf(ctx context.Context, tenant string) (inventory, er
 	meta := s.cfg.Meta()
 	paused := slices.ContainsFunc(meta.GetPaused(), func(p *nodev1.PausedDestination) bool { return cmp.Or(p.GetTenant(), tenant) == tenant })
 	found := inventory{
-		deletable: map[string]uint64{}, undefined: map[string]uint64{},
+		deletable: map[string]uint64{}, undefined: map[string]uint64{}, sagas: groups.GetSagasOpen(),
 		waiting: groups.GetEventsWaiting(), stopped: groups.GetEventsStopped() || groups.GetEventsWaiting() && paused,
 	}
 	for _, g := range groups.GetGroups() {
@@ -145,7 +151,7 @@ func (r *runner) removeSome(ctx context.Context, job *nodev1.Job, step *nodev1.J
 	result, err := r.deletePage(ctx, job.GetSpec().GetTenant(), &r.removal, step.GetDeleted())
 	step.Counts.Executed, step.Progressed, step.Page = uint64(result.Items), result.Items > 0, &nodev1.JobPage{Last: result.Done}
 	switch {
-	case errors.Is(err, errTenantInUse):
+	case errors.Is(err, errTenantInUse), errors.Is(err, errSagasOpen):
 		step.Counts.Failed, step.Page.Last = 1, true
 		step.Problems = []*nodev1.JobProblem{{Outcome: outcomeFailed, Reason: "TENANT_IN_USE", Message: err.Error()}}
 	case errors.Is(err, errUndrained):
@@ -161,6 +167,9 @@ func (r *runner) removeSome(ctx context.Context, job *nodev1.Job, step *nodev1.J
 // plan chooses the next pass. While events wait, it cancels timers and deletes nothing, so that their handlers
 // find the states that they expect. At the disk cap it deletes at once, because the events wait for that space.
 func (at *removal) plan(found inventory, capped bool) error {
+	if found.sagas {
+		return errSagasOpen
+	}
 	kinds := slices.Sorted(maps.Keys(found.deletable))
 	if !found.waiting || capped && len(kinds) > 0 {
 		if at.passes == maxPasses {

@@ -7,6 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/shardwalk"
+	"writ/internal/kinds/saga"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -15,7 +16,7 @@ import (
 const maxGroups = 1000
 
 // Groups returns the kinds of one tenant, with the number of their entities. A kind whose entities are all
-// deleted is included until they are purged. It reads only the shards' statistics, so it is cheap.
+// deleted is included until they are purged. It reads no entity.
 func (s *Service) Groups(ctx context.Context, tenant string) (*nodev1.GroupsPart, error) {
 	return s.groups(ctx, tenant, &nodev1.SearchGroups{})
 }
@@ -42,6 +43,7 @@ func (s *Service) groups(ctx context.Context, tenant string, req *nodev1.SearchG
 		all.Groups = append(all.Groups, part.GetGroups()...)
 		all.More, all.EventsWaiting = all.GetMore() || part.GetMore(), all.GetEventsWaiting() || part.GetEventsWaiting()
 		all.EventsStopped = all.GetEventsStopped() || part.GetEventsStopped()
+		all.SagasOpen = all.GetSagasOpen() || part.GetSagasOpen()
 	}
 	// A shard that has more has sent a full page, so the page of the sum ends no later than that shard's.
 	sumGroups(all, tenant == "")
@@ -82,6 +84,9 @@ func searchGroups(store *persistence.Store, tenant string, req *nodev1.SearchGro
 	part.EventsWaiting, err = eventsWaiting(store, persistence.OpenLanes, tenant)
 	if err == nil && part.GetEventsWaiting() {
 		part.EventsStopped, err = eventsWaiting(store, persistence.StoppedLanes, tenant)
+	}
+	if err == nil {
+		part.SagasOpen, err = store.TenantHasTimer(tenant, saga.OpenPrefix, len(saga.OpenPrefix)+saga.IDLength)
 	}
 	return &nodev1.SearchResponse{Groups: part}, err
 }

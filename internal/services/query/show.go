@@ -246,6 +246,9 @@ func (h *history) incoming() error {
 func (h *history) timers() error {
 	err := h.store.TimersAfter(h.ref, "", h.limit+1, func(_ string, _ entity.Ref, name string, t *recordv1.Timer) {
 		timer := &writv1.ShowResponse_Timer{Name: name, Type: t.GetMessage().GetType(), Due: timestamppb.New(time.Unix(0, t.GetDue())), Parked: t.GetNext() == 0}
+		if s := t.GetSaga(); s != nil {
+			timer.Type = s.GetCommand()
+		}
 		if t.GetEvery() > 0 {
 			timer.Every = durationpb.New(time.Duration(t.GetEvery()))
 		}

@@ -13,6 +13,7 @@ import (
 	"writ/internal/base/fieldtype"
 	"writ/internal/base/shardwalk"
 	"writ/internal/kinds/journal"
+	"writ/internal/kinds/saga"
 	"writ/internal/kinds/schema"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -116,6 +117,9 @@ func (s *valueScan) nextTimers() error {
 		s.entry = inTimers + position
 		if !strings.HasPrefix(name, entity.SchedulePrefix) { // a deploy replaces those
 			s.check("timer", name, t.GetMessage().GetType(), t.GetMessage().GetData())
+		}
+		for _, p := range saga.Messages(t.GetSaga()) {
+			s.check("saga", t.GetSaga().GetId(), p.GetType(), p.GetData())
 		}
 	})
 }

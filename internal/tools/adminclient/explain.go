@@ -5,12 +5,14 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"writ/actors/entity"
 	"writ/internal/base/storedtext"
 	"writ/internal/base/util/userjson"
+	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -23,12 +25,14 @@ type Question struct {
 	// Key is the idempotency key of a command that was sent to the entity in About.Source. Command is that
 	// command's type, if known.
 	Key, Command string
+	// WithoutTimelines leaves the steps of sagas out of the text. They are still in [Hop.Sagas].
+	WithoutTimelines bool
 }
 
 // Explain traces a key, an event or an entity across nodes, including the events that followed from it. It
 // writes its findings to out as text, and returns them as a tree.
 func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, out io.Writer) (*Hop, error) {
-	ref, x := q.About.GetSource(), &explainer{admin: admin, out: out, began: time.Now()}
+	ref, x := q.About.GetSource(), &explainer{admin: admin, out: out, withoutTimelines: q.WithoutTimelines}
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: ref, CommandType: q.Command, Key: []byte(q.Key)})
 	if err != nil {
 		return nil, fmt.Errorf("inspect %s: %w", NameOf(ref), err)
@@ -37,8 +41,9 @@ func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, o
 	first.Text = fmt.Sprintf("Shard %d, led by %s.", seen.GetShard(), seen.GetLeader())
 	switch {
 	case q.Key != "":
+		x.findSagas(ctx, ref, &nodev1.ListSagasRequest{Command: cmp.Or(seen.GetKey().GetKey().GetCommandType(), q.Command), Key: []byte(q.Key)})
 		x.key(ctx, ref, q.Key, seen)
-		return commandHop(q.Key, seen, x.decision, first), nil
+		first = commandHop(q.Key, seen, x.decision, first)
 	case q.About.GetSequence() != 0:
 		x.event(ctx, q.About, seen)
 		if x.decision != "" {
@@ -47,6 +52,7 @@ func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, o
 	default:
 		x.entity(ctx, ref, seen)
 	}
+	first.Sagas = x.sagas
 	return first, nil
 }
 
@@ -57,7 +63,6 @@ const explainDepth = 8
 type explainer struct {
 	admin       nodev1.AdminServiceClient
 	out         io.Writer
-	began       time.Time
 	causalTrace causalTrace
 	// decision is the line of output that answers the question: the outcome of the command with the requested
 	// idempotency key, or what happened to the requested event if it is not in the outbox.
@@ -65,6 +70,12 @@ type explainer struct {
 	// explained holds the ids of the sink calls that were already described, because an explanation can reach
 	// the same call more than once.
 	explained []string
+	// hung holds the entities whose hanging handler was already described.
+	hung             []string
+	sagas            []*Saga
+	withoutTimelines bool
+	// muted is set while events are only drawn.
+	muted bool
 }
 
 func (x *explainer) decide(format string, args ...any) {
@@ -74,18 +85,37 @@ func (x *explainer) decide(format string, args ...any) {
 
 // say writes a line.
 func (x *explainer) say(depth int, format string, args ...any) {
+	if x.muted {
+		return
+	}
 	_, _ = fmt.Fprintln(x.out, strings.Repeat("  ", depth)+userjson.OneLine(fmt.Sprintf(format, args...)))
 }
 
 // ago formats a time, and how long ago it was.
 func (x *explainer) ago(unixNano int64) string {
 	at := time.Unix(0, unixNano)
-	return fmt.Sprintf("%s (%v ago)", at.UTC().Format("2006-01-02T15:04:05.000Z"), time.Since(at).Round(time.Millisecond))
+	return fmt.Sprintf("%s (%v ago)", stamp(at), time.Since(at).Round(time.Millisecond))
 }
+
+func stamp(at time.Time) string { return at.UTC().Format("2006-01-02T15:04:05.000Z") }
 
 // where prints which shard an entity is in, and which node leads that shard.
 func (x *explainer) where(ref *recordv1.Ref, seen *nodev1.InspectResponse) {
 	x.say(0, "%s of tenant %s is in shard %d, led by %s in term %d.", NameOf(ref), ref.GetTenant(), seen.GetShard(), seen.GetLeader(), seen.GetTerm())
+	x.sayHung(NameOf(ref), seen)
+}
+
+// sayHung says once that an entity's handler hangs, if it does.
+func (x *explainer) sayHung(name string, seen *nodev1.InspectResponse) {
+	if seen.GetHungOn() != "" && !slices.Contains(x.hung, name) {
+		x.say(0, "%s", x.hangs(name, seen))
+	}
+}
+
+func (x *explainer) hangs(name string, seen *nodev1.InspectResponse) string {
+	x.hung = append(x.hung, name)
+	return fmt.Sprintf("The handler of %s hangs: it has been handling %s for %v on node %s, and the entity handles nothing else until it returns. See docs/operate/alerts.md#writhandlershung.",
+		name, seen.GetHungOn(), time.Duration(seen.GetHungFor()).Round(time.Second), seen.GetLeader())
 }
 
 // key writes what happened to the command that was sent to the entity ref with the given idempotency key, and
@@ -97,7 +127,12 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 		k, outcome = timer.GetReply().GetKey(), timer.GetReply().GetOutcome()
 		x.decide("Key %q: %s was accepted %s, produced version %d, and deferred its reply. The reply is pending until %s at the latest, and retries wait for it.",
 			key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), timer.GetSet(), time.Unix(0, max(timer.GetDue(), timer.GetNext())).UTC().Format(time.RFC3339))
-		x.consequences(ctx, ref, seen, k, outcome)
+		x.consequences(ctx, ref, k, outcome)
+		return
+	}
+	if k == nil && len(x.sagas) > 0 {
+		x.decide("Key %q is no longer stored, but the saga that its command began is.", key)
+		x.saySagas()
 		return
 	}
 	if k == nil {
@@ -121,8 +156,13 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetReason(), outcome.GetMessage())
 			break
 		}
+		if len(x.sagas) > 0 && outcome.GetDeferred() {
+			x.decide("Key %q: %s was accepted %s and began a saga, which was undone: %s: %s. Every retry gets this answer.",
+				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetReason(), outcome.GetMessage())
+			break
+		}
 		if outcome.GetDeferred() {
-			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended in a rejection at version %d: %s: %s. Writ has not undone the command's changes, and every retry gets this answer.",
+			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended in a rejection at version %d: %s: %s. The rejection itself has undone nothing, and every retry gets this answer.",
 				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion(), outcome.GetReason(), outcome.GetMessage())
 			break
 		}
@@ -135,25 +175,7 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	}
 	x.say(0, "The key is remembered for at least another %v by the shard's clock.", time.Duration(max(0, k.GetExpiresAt()-seen.GetLogTime())).Round(time.Second))
 	if outcome.GetDecision() == recordv1.Outcome_EXECUTED || outcome.GetDeferred() {
-		x.consequences(ctx, ref, seen, k, outcome)
-	}
-}
-
-// consequences writes what happened to the events that a command emitted: which are still waiting and why,
-// and which have been applied. The command is given by its stored idempotency key and its outcome.
-func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse, k *recordv1.Key, outcome *recordv1.Outcome) {
-	waiting := x.waitingEvents(ctx, 1, ref, seen, func(event *recordv1.Row) bool { return emittedBy(k, outcome, event) })
-	if waiting == 0 && outcome.GetRows() == 0 {
-		x.say(0, "None of its events is waiting: it emitted none, or their destinations have acknowledged them all.")
-	}
-	x.emitted(ctx, ref, seen, outcome)
-	if seen.GetCut() {
-		x.say(0, "%s has more outgoing lanes than the %d that were checked.", NameOf(ref), len(seen.GetOutgoing()))
-	}
-	if id := traceID(outcome.GetTrace()); id != "" {
-		x.say(0, "Its trace ID is %s; the trace shows the time and attempt of each delivery.", id)
-	} else if outcome.GetRows() > 0 {
-		x.say(0, "It was not traced, so the times of its deliveries are not known.")
+		x.consequences(ctx, ref, k, outcome)
 	}
 }
 
@@ -204,13 +226,6 @@ func laneTo(seen *nodev1.InspectResponse, to *recordv1.Ref) *nodev1.InspectedLan
 		}
 	}
 	return nil // the listing was truncated before this lane
-}
-
-func positionsOf(e *recordv1.Emitted) string {
-	if e.GetRows() == 1 {
-		return fmt.Sprintf("Position %d", e.GetLaneSequence())
-	}
-	return fmt.Sprintf("Positions %d to %d", e.GetLaneSequence(), e.GetLaneSequence()+uint64(e.GetRows())-1)
 }
 
 // traceID returns the trace id in a W3C traceparent, or "" if it is malformed.
@@ -303,6 +318,8 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 		x.say(0, "It is deleted; its version and counters are kept.")
 	}
 	x.ledger(seen.GetLedger())
+	x.findSagas(ctx, ref, &nodev1.ListSagasRequest{States: saga.OpenStates()})
+	x.saySagas()
 	x.timers(ctx, ref, seen.GetShard())
 	for _, l := range seen.GetIncoming() {
 		x.say(0, "Incoming from %s: %s applied.", NameOf(l.GetSource()), events(l.GetApplied()-l.GetBase()))
@@ -400,6 +417,8 @@ func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *des
 		return fmt.Sprintf("An operator has paused the lane: %s.", lane.GetReason())
 	case there.err != nil:
 		return fmt.Sprintf("The leader of %s does not answer (%v): the event is resent until it does, and this does not count as an attempt.", to, Plain(there.err.Error()))
+	case there.seen.GetHungOn() != "":
+		return x.hangs(to, there.seen)
 	case pendingCall(there.seen.GetLedger(), event) != nil:
 		return x.call(pendingCall(there.seen.GetLedger(), event))
 	case there.delay != "":

@@ -1,14 +1,12 @@
 package adminclient
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"google.golang.org/grpc"
 
@@ -22,7 +20,7 @@ import (
 func laneOf(change func(*recordv1.Lane)) *nodev1.InspectedLane {
 	l := &nodev1.InspectedLane{Destination: ref("b"), Lane: &recordv1.Lane{Numbered: 3}}
 	for i := range uint64(3) {
-		l.Rows = append(l.Rows, &recordv1.Row{Source: ref("a"), Destination: ref("b"), Epoch: 1, Sequence: 10 + i, LaneSequence: i + 1, AcceptedAt: 5, Event: &recordv1.Payload{Type: "t.Event"}})
+		l.Rows = append(l.Rows, &recordv1.Row{Source: ref("a"), Destination: ref("b"), Epoch: 1, Sequence: 10 + i, LaneSequence: i + 1, AcceptedAt: 5, Hops: 1, Event: &recordv1.Payload{Type: "t.Event"}})
 	}
 	if change != nil {
 		change(l.GetLane())
@@ -93,29 +91,47 @@ type inspected struct {
 }
 
 func (i inspected) Inspect(_ context.Context, req *nodev1.InspectRequest, _ ...grpc.CallOption) (*nodev1.InspectResponse, error) {
-	res := i.by[req.GetEntity().GetId()]
-	res.LanesKeptFor = cmp.Or(res.GetLanesKeptFor(), int64(time.Hour))
-	return res, nil
+	if res := i.by[req.GetEntity().GetId()]; res != nil {
+		return res, nil
+	}
+	return nil, errors.New("no leader")
 }
 
+func (inspected) Status(context.Context, *nodev1.StatusRequest, ...grpc.CallOption) (*nodev1.StatusResponse, error) {
+	return &nodev1.StatusResponse{}, nil
+}
+
+func (inspected) CountEvents(context.Context, *nodev1.CountEventsRequest, ...grpc.CallOption) (*nodev1.CountEventsResponse, error) {
+	return &nodev1.CountEventsResponse{}, nil
+}
+
+func (inspected) ListTimers(context.Context, *nodev1.ListTimersRequest, ...grpc.CallOption) (grpc.ServerStreamingClient[nodev1.TimerInfo], error) {
+	return noTimers{}, nil
+}
+
+type noTimers struct{ grpc.ClientStream }
+
+func (noTimers) Recv() (*nodev1.TimerInfo, error) { return nil, io.EOF }
+
+// The events are from before format 7, and name no command.
 func TestExplainFollowsTheChain(t *testing.T) {
 	t.Parallel()
 	next := &nodev1.InspectedLane{Destination: ref("c"), Lane: &recordv1.Lane{Numbered: 1}, Rows: []*recordv1.Row{{
 		Source: ref("b"), Destination: ref("c"), Epoch: 1, Sequence: 1, LaneSequence: 1, Event: &recordv1.Payload{Type: "t.Next"},
-		Parent: &recordv1.EventId{Source: ref("a"), Epoch: 1, Sequence: 10},
+		Parent: &recordv1.EventId{Source: ref("a"), Epoch: 1, Sequence: 10}, AcceptedAt: 5, Hops: 2,
 	}}}
 	from := &nodev1.InspectResponse{
 		Entity: &recordv1.EntityRecord{Version: 7, SourceSequence: 12}, Outgoing: []*nodev1.InspectedLane{laneOf(nil)},
-		Key: &recordv1.KeyRecord{Key: &recordv1.Key{CommandType: "t.Do", AcceptedAt: 5}, Outcome: &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: 7}},
+		Key: &recordv1.KeyRecord{Key: &recordv1.Key{CommandType: "t.Do", AcceptedAt: 5}, Outcome: &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: 7, Rows: 3}},
 	}
 	var out strings.Builder
-	x := &explainer{out: &out, began: time.Now(), admin: inspected{by: map[string]*nodev1.InspectResponse{
-		"b": {Applied: 1, Outgoing: []*nodev1.InspectedLane{next}}, "c": {},
+	x := &explainer{out: &out, admin: inspected{by: map[string]*nodev1.InspectResponse{
+		"a": from, "b": {Applied: 1, Outgoing: []*nodev1.InspectedLane{next}}, "c": {},
 	}}}
 	x.key(t.Context(), ref("a"), "k", from)
 	for _, want := range []string{
-		"t.Do was executed once", "produced version 7", "Event 10 of account/a, t.Event, is at position 1 in its lane to account/b",
-		"account/b has applied it", "Event 1 of account/b, t.Next, is at position 1 in its lane to account/c", "It is the next event for account/c",
+		"t.Do was executed once", "produced version 7", "Step 1: event 10 of account/a, t.Event, waits at position 1 in its lane to account/b",
+		"account/b has applied it", "Step 2: event 1 of account/b, t.Next, waits at position 1 in its lane to account/c. It names no command", "It is the next event for account/c",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("nothing says %q in:\n%s", want, out.String())
@@ -159,12 +175,12 @@ func TestExplainSkipped(t *testing.T) {
 		Key:      &recordv1.KeyRecord{Key: &recordv1.Key{CommandType: "t.Do", AcceptedAt: 5}, Outcome: outcome},
 	}
 	var out strings.Builder
-	x := &explainer{out: &out, began: time.Now(), admin: inspected{by: map[string]*nodev1.InspectResponse{"b": {Applied: 1}}}}
+	x := &explainer{out: &out, admin: inspected{by: map[string]*nodev1.InspectResponse{"a": from, "b": {Applied: 1}}}}
 	x.key(t.Context(), ref("a"), "k", from)
 	got := out.String()
 	for _, want := range []string{
-		"Event 10 of account/a, skipped by an operator, is at position 1 in its lane to account/b",
-		"Position 1 in its lane to account/b: event 10 was skipped by an operator, and the lane is stopped until you run \"writ lanes replay --tenant default --entity account/a --destination account/b\".",
+		"event 10 of account/a, skipped by an operator, waits at position 1 in its lane to account/b",
+		"event 10 was skipped by an operator, and the lane is stopped until you run \"writ lanes replay --tenant default --entity account/a --destination account/b\".",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("nothing says %q in:\n%s", want, got)
@@ -177,120 +193,35 @@ func TestExplainSkipped(t *testing.T) {
 
 func ref(id string) *recordv1.Ref { return &recordv1.Ref{Tenant: "default", Kind: "account", Id: id} }
 
-// TestExplainWhatStillWaits checks what Explain concludes about downstream events, including for cycles and
-// truncated listings.
-func TestExplainWhatStillWaits(t *testing.T) {
+// TestExplainClaimsOnlyWhatItKnows checks the conclusions about two events that no listing shows.
+func TestExplainClaimsOnlyWhatItKnows(t *testing.T) {
 	t.Parallel()
-	lane := func(to string, numbered, confirmed, skipped uint64) *nodev1.InspectedLane {
-		return &nodev1.InspectedLane{Destination: ref(to), Lane: &recordv1.Lane{Numbered: numbered, Confirmed: confirmed, Skipped: skipped}}
-	}
-	outcome := &recordv1.Outcome{Rows: 3, Trace: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", Emitted: []*recordv1.Emitted{
-		{Kind: "account", Id: "b", LaneSequence: 4, Rows: 2}, {Kind: "account", Id: "c", LaneSequence: 1, Rows: 1},
-	}}
-	from := &nodev1.InspectResponse{Outgoing: []*nodev1.InspectedLane{lane("b", 5, 5, 0), lane("c", 1, 1, 1)}}
-	by := map[string]*nodev1.InspectResponse{
-		"a": from, "b": {Applied: 5, Outgoing: []*nodev1.InspectedLane{lane("a", 2, 2, 0), lane("d", 3, 2, 0)}}, "c": {}, "d": {},
-	}
-	var out strings.Builder
-	x := &explainer{out: &out, began: time.Now(), admin: inspected{by: by}}
-	x.emitted(t.Context(), ref("a"), from, outcome)
-	for _, want := range []string{
-		"Positions 4 to 5 in its lane to account/b: applied once", "account/b has emitted 3 events to account/d: 1 event waits.",
-		"Position 1 in its lane to account/c: acknowledged; an operator has skipped 1 in this lane.", "1 event waits downstream and may result from it.",
+	outcome := &recordv1.Outcome{Rows: 2, Trace: "00-0af7-b7ad-01", Emitted: []*recordv1.Emitted{{Kind: "account", Id: "b", LaneSequence: 4, Rows: 2}}}
+	for want, tt := range map[string]struct {
+		lane *recordv1.Lane
+		down bool
+	}{
+		"positions 4 to 5 in the lane from account/a to account/b: applied once": {lane: &recordv1.Lane{Numbered: 9, Confirmed: 5}},
+		"\n1 event waits downstream":                                        {lane: &recordv1.Lane{Numbered: 9, Confirmed: 4}},
+		"\n2 events wait downstream":                                        {lane: &recordv1.Lane{Numbered: 9, Confirmed: 1}},
+		"acknowledged; an operator has skipped 1 event":                     {lane: &recordv1.Lane{Numbered: 5, Confirmed: 5, Skipped: 1}},
+		"the lane was removed afterwards":                                   {lane: &recordv1.Lane{Numbered: 9, Confirmed: 7, Base: 7}},
+		"not everything could be checked: account/b could not be inspected": {&recordv1.Lane{Numbered: 5, Confirmed: 5}, true},
 	} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("nothing says %q in:\n%s", want, out.String())
+		by := map[string]*nodev1.InspectResponse{"a": {Outgoing: []*nodev1.InspectedLane{{Destination: ref("b"), Lane: tt.lane}}}, "b": {}}
+		if tt.down {
+			delete(by, "b")
 		}
-	}
-	// b has sent events back to a, so the walk returns to the lane that it began with.
-	from.Outgoing[0] = lane("b", 5, 4, 0)
-	by["b"].GetOutgoing()[1].Lane.Confirmed = 3
-	out.Reset()
-	x.emitted(t.Context(), ref("a"), from, outcome)
-	if !strings.Contains(out.String(), "\n1 event waits downstream") {
-		t.Errorf("one event waits:\n%s", out.String())
-	}
-	// The lane is missing from a truncated listing.
-	shown := from.GetOutgoing()
-	from.Outgoing, from.Cut = shown[1:], true
-	out.Reset()
-	x.emitted(t.Context(), ref("a"), from, outcome)
-	if got := out.String(); !strings.Contains(got, "Positions 4 to 5 in its lane to account/b: applied once.") || !strings.Contains(got, "\nNothing that was checked is waiting, but not everything could be checked: the lane from account/a to account/b is not among those that are shown; account/a has more outgoing lanes than the 1 that are shown.\n") {
-		t.Errorf("nothing waits in a lane that is not shown:\n%s", got)
-	}
-	// The lane is missing from a complete listing.
-	from.Cut = false
-	out.Reset()
-	x.emitted(t.Context(), ref("a"), from, outcome)
-	if got := out.String(); !strings.Contains(got, "account/b: acknowledged; the lane was removed afterwards.") {
-		t.Errorf("a removed lane has delivered its events:\n%s", got)
-	}
-	from.Outgoing = shown
-	from.Outgoing[0] = lane("b", 5, 5, 0)
-	out.Reset()
-	x.emitted(t.Context(), ref("a"), from, outcome)
-	if got := out.String(); !strings.Contains(got, "may have skipped what it caused: the lane from account/a to account/c has 1 skipped event.") {
-		t.Errorf("a skipped event was not applied:\n%s", got)
-	}
-	from.Outgoing[1] = lane("c", 1, 1, 0)
-	// A truncated list of incoming lanes does not make the result incomplete, because the walk follows only
-	// outgoing lanes. A truncated list of outgoing lanes does.
-	by["b"].CutIncoming = true
-	out.Reset()
-	x.emitted(t.Context(), ref("a"), from, outcome)
-	if got := out.String(); !strings.Contains(got, "\nNothing waits downstream: everything that it caused has been applied.\n") {
-		t.Errorf("a destination with many sources:\n%s", got)
-	}
-	by["d"].Cut = true
-	out.Reset()
-	x.emitted(t.Context(), ref("a"), from, outcome)
-	if got := out.String(); !strings.Contains(got, "could be checked: account/d has more outgoing lanes than the 0 that are shown.\n") {
-		t.Errorf("an entity with many destinations:\n%s", got)
-	}
-	by["d"].Cut = false
-	for i := range 40 { // more entities than one walk visits
-		by["d"].Outgoing = append(by["d"].GetOutgoing(), lane(fmt.Sprint("e", i), 1, 1, 0))
-		by[fmt.Sprint("e", i)] = &nodev1.InspectResponse{}
-	}
-	out.Reset()
-	x.emitted(t.Context(), ref("a"), from, outcome)
-	if !strings.Contains(out.String(), "not everything could be checked: more than 32 entities would have to be inspected.\n") {
-		t.Errorf("a walk that was cut says:\n%s", out.String())
-	}
-	if id := traceID(outcome.GetTrace()); id != "0af7651916cd43dd8448eb211c80319c" {
-		t.Errorf("trace %q", id)
+		var out strings.Builder
+		(&explainer{out: &out, admin: inspected{by: by}}).consequences(t.Context(), ref("a"), &recordv1.Key{}, outcome)
+		if got := out.String(); !strings.Contains(got, want) || !strings.Contains(got, "trace ID is 0af7;") || strings.Contains(got, "everything that it caused") {
+			t.Errorf("want %q, and no claim that everything is applied:\n%s", want, got)
+		}
 	}
 }
 
 func (inspected) ShowLane(context.Context, *nodev1.ShowLaneRequest, ...grpc.CallOption) (*nodev1.ShowLaneResponse, error) {
 	return &nodev1.ShowLaneResponse{}, nil
-}
-
-// slowlyInspected answers a second after it has inspected the entity.
-type slowlyInspected struct{ inspected }
-
-func (i slowlyInspected) Inspect(ctx context.Context, req *nodev1.InspectRequest, _ ...grpc.CallOption) (*nodev1.InspectResponse, error) {
-	<-time.After(time.Second)
-	return i.inspected.Inspect(ctx, req)
-}
-
-// The command is 10 s old at the first inspection, and 13 s at the last. By then, a lane that it used is removed.
-func TestExplainCountsItsOwnDuration(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		outcome := &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Rows: 1, Emitted: []*recordv1.Emitted{{Kind: "account", Id: "b", LaneSequence: 1, Rows: 1}}}
-		admin := slowlyInspected{inspected{by: map[string]*nodev1.InspectResponse{
-			"a": {
-				KeyAge: int64(10 * time.Second), Key: &recordv1.KeyRecord{Key: &recordv1.Key{AcceptedAt: time.Now().Add(-9 * time.Second).UnixNano()}, Outcome: outcome},
-				Outgoing: []*nodev1.InspectedLane{{Destination: ref("b"), Lane: &recordv1.Lane{Numbered: 1, Confirmed: 1}}},
-			},
-			"b": {Entity: &recordv1.EntityRecord{SourceSequence: 1}, LanesKeptFor: int64(12500 * time.Millisecond)},
-		}}}
-		var out strings.Builder
-		_, err := Explain(t.Context(), admin, Question{About: &recordv1.EventId{Source: ref("a")}, Key: "k"}, &out)
-		if err != nil || !strings.Contains(out.String(), "(10s ago)") || !strings.Contains(out.String(), "lanes from account/b may have been removed") {
-			t.Errorf("%v:\n%s", err, &out)
-		}
-	})
 }
 
 func TestAPendingCallIsToldOnce(t *testing.T) {
@@ -333,7 +264,7 @@ func TestLaterCallsAreNotDrawnAsACommandsOwn(t *testing.T) {
 		"sink": {Ledger: &sinkv1.Ledger{Ended: []*sinkv1.Call{call(1), call(2)}}},
 	}
 	x := &explainer{out: &strings.Builder{}, admin: inspected{by: by}}
-	x.walk(t.Context(), ref("a"), by["a"], &recordv1.Outcome{Emitted: []*recordv1.Emitted{
+	x.consequences(t.Context(), ref("a"), &recordv1.Key{}, &recordv1.Outcome{Emitted: []*recordv1.Emitted{
 		{Kind: "account", Id: "b", LaneSequence: 1, Rows: 1}, {Kind: "account", Id: "sink", LaneSequence: 1, Rows: 1},
 	}})
 	if calls := x.causalTrace.lane(ref("a"), ref("sink")).Next; len(calls) != 1 || calls[0].Name != "1" || calls[0].Text != "the receiver answered 423 Locked" {

@@ -25,12 +25,12 @@ func (x *explainer) ledger(l *sinkv1.Ledger) {
 // calls writes how a sink's receiver answered the events at positions [first, last] of the lane from the
 // given emitter. It takes the answers from l, the sink's ledger. If the lane's destination is not a sink, l
 // is nil and nothing is written.
-func (x *explainer) calls(depth int, hop *Hop, maybe bool, l *sinkv1.Ledger, source *recordv1.Ref, first, last uint64) {
+func (x *explainer) calls(depth int, hop *Hop, l *sinkv1.Ledger, source *recordv1.Ref, first, last uint64) {
 	found := false
 	for _, call := range slices.Concat(l.GetEnded(), l.GetPending()) {
 		if n := call.GetLaneSequence(); EmitterOf(call) == NameOf(source) && first <= n && n <= last {
 			found = true
-			hop.call(call, maybe)
+			hop.call(call)
 			if x.firstMention(call) {
 				x.say(depth, "%s", x.call(call))
 			}

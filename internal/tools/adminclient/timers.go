@@ -92,30 +92,38 @@ const timersShown = 100
 
 // timers explains an entity's timers.
 func (x *explainer) timers(ctx context.Context, ref *recordv1.Ref, shard uint32) {
-	list, err := Timers(ctx, x.admin, &nodev1.ListTimersRequest{Shard: shard, Tenant: ref.GetTenant(), Kind: ref.GetKind(), Id: ref.GetId(), Limit: timersShown})
+	list, err := Timers(ctx, x.admin, &nodev1.ListTimersRequest{Shard: shard, Tenant: ref.GetTenant(), Kind: ref.GetKind(), Id: ref.GetId(), Limit: timersShown, WithoutSagas: true})
 	if err != nil {
 		x.say(0, "Its timers could not be listed: %s", Plain(err.Error()))
 	}
 	for _, t := range list {
 		timer := t.GetTimer()
+		if timer.GetSaga() != nil && TimerProblem(t) == "parked" { // its timeline says so
+			continue
+		}
 		due := time.Unix(0, timer.GetDue()).UTC().Format(time.RFC3339)
 		if reply := timer.GetReply(); reply != nil {
 			x.say(0, "The reply to %s with key %q is pending since %s; timer %q ends it at %s.", timer.GetMessage().GetType(), reply.GetKey().GetKey(), x.ago(reply.GetSince()), t.GetName(), due)
 		} else {
 			x.say(0, "Timer %q sends %s, due %s.", t.GetName(), timer.GetMessage().GetType(), due)
 		}
-		switch problem, reason := TimerProblem(t), TimerReason(t); {
-		case problem == "parked":
-			x.say(1, `It is parked: %s. Fix the cause, then run "writ timers retry".`, reason)
-		case problem == "rejected":
-			x.say(1, "Its last firing was %s. The series continues.", reason)
-		case problem == "ahead":
-			x.say(1, "It is too far ahead: %s.", reason)
-		case reason != "":
-			x.say(1, "It is %v late: %s.", time.Duration(t.GetLate()).Round(time.Second), reason)
-		}
+		x.timerProblem(t)
 	}
 	if len(list) == timersShown {
 		x.say(0, `It may have more timers: see "writ timers list --entity".`)
+	}
+}
+
+// timerProblem says why a timer has not fired, if it should have.
+func (x *explainer) timerProblem(t *nodev1.TimerInfo) {
+	switch problem, reason := TimerProblem(t), TimerReason(t); {
+	case problem == "parked":
+		x.say(1, `It is parked: %s. Fix the cause, then run "writ timers retry".`, reason)
+	case problem == "rejected":
+		x.say(1, "Its last firing was %s. The series continues.", reason)
+	case problem == "ahead":
+		x.say(1, "It is too far ahead: %s.", reason)
+	case reason != "":
+		x.say(1, "It is %v late: %s.", time.Duration(t.GetLate()).Round(time.Second), reason)
 	}
 }

@@ -25,15 +25,15 @@ type Hop struct {
 	From   *recordv1.Ref `json:"from,omitempty"`
 	Entity *recordv1.Ref `json:"entity,omitempty"`
 	// Maybe is set if it is uncertain whether the traced command or event caused the events that lead to this
-	// hop. That cannot be checked for acknowledged events, because their cause is not recorded.
+	// hop. Events from before format 7 do not name their command.
 	Maybe bool   `json:"maybe,omitempty"`
 	Next  []*Hop `json:"next,omitempty"`
+	// Sagas is set only in the root of a trace.
+	Sagas []*Saga `json:"sagas,omitempty"`
 
 	// The field "event" is the type of the first undelivered event in the lane that leads to this hop. The
 	// field "why" explains in full why that event is waiting.
 	event, why string
-	// position is set in the hop of a sink call. It is the number of the call's event within its lane.
-	position uint64
 }
 
 // causalTrace arranges lanes, which can form cycles, as a tree. An entity can appear in the tree several
@@ -56,6 +56,13 @@ func (w *causalTrace) lane(from, to *recordv1.Ref) *Hop {
 	hop := w.entity(from).next(&Hop{Role: "entity", Name: NameOf(to), From: from, Entity: to})
 	w.reach(hop)
 	return hop
+}
+
+// join attaches an entity to the root if no known lane leads to it.
+func (w *causalTrace) join(root, ref *recordv1.Ref) {
+	if top := w.entity(root); w.first[NameOf(ref)] == nil {
+		top.next(w.entity(ref)).Via = "Earlier steps, of which no record is left"
+	}
 }
 
 // next adds a child hop, or returns the existing child of the same name.
@@ -103,31 +110,28 @@ func (x *explainer) draw(ctx context.Context, from, to *recordv1.Ref, l *nodev1.
 	return hop
 }
 
-// drawEvent records an undelivered event in the trace tree, unless the tree already has a state for its lane.
+// drawEvent records an undelivered event in the trace tree, unless the tree already has one for its lane.
 func (x *explainer) drawEvent(l *nodev1.InspectedLane, row *recordv1.Row, there *destinationView) {
 	hop := x.causalTrace.lane(row.GetSource(), l.GetDestination())
-	if hop.State != "" {
+	if hop.State != "" && hop.State != Confirmed {
 		return
 	}
 	hop.event = row.GetEvent().GetType()
 	hop.State, hop.Via, hop.why = stateOf(l.GetLane(), there.delay), hop.event, x.why(l, row, there)
 	hop.Text = hop.why
-	if !stoppedAtSkipped(l) {
+	if !stoppedAtSkipped(l) && there.seen.GetHungOn() == "" {
 		hop.Text = cmp.Or(there.delay, l.GetLane().GetReason(), hop.why)
 	}
-	if call := pendingCall(there.seen.GetLedger(), row); call != nil {
-		hop.call(call, false)
+	if call := pendingCall(there.seen.GetLedger(), row); call != nil && call.GetLaneSequence() == row.GetLaneSequence() {
+		hop.call(call)
 	}
 }
 
-// call adds a sink call to the trace, as a child of this hop. The parameter "maybe" is true if it is uncertain
-// that the traced command caused the call. If the same call is added several times, it stays marked as
-// uncertain only if "maybe" was true each time.
-func (s *Hop) call(c *sinkv1.Call, maybe bool) {
+// call adds a sink call to the trace, as a child of this hop.
+func (s *Hop) call(c *sinkv1.Call) {
 	s.Role = "sink"
-	hop := s.next(&Hop{
-		Role: "receiver", Name: c.GetEventId(), Maybe: true, position: c.GetLaneSequence(), State: State(strings.ToLower(c.GetState().String())),
+	s.next(&Hop{
+		Role: "receiver", Name: c.GetEventId(), State: State(strings.ToLower(c.GetState().String())),
 		Via: fmt.Sprintf("Position %d, %s", c.GetLaneSequence(), count(c.GetAttempts(), "attempt")), Text: strings.Join(callDetails(c), "; "),
 	})
-	hop.Maybe = hop.Maybe && maybe
 }

@@ -104,6 +104,6 @@ func (c *console) explain(ctx context.Context, q url.Values) (_ any, err error) 
 		return nil, err
 	}
 	var text strings.Builder
-	way, err := adminclient.Explain(ctx, c.admin, adminclient.Question{About: about, Key: q.Get("key"), Command: q.Get("command")}, &text)
+	way, err := adminclient.Explain(ctx, c.admin, adminclient.Question{About: about, Key: q.Get("key"), Command: q.Get("command"), WithoutTimelines: true}, &text)
 	return object{"way": way, "text": text.String()}, err
 }

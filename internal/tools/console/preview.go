@@ -22,6 +22,8 @@ type preview struct {
 	Call     *message `json:"call"`
 	// Permission is the permission that the action requires.
 	Permission string `json:"permission"`
+	// Confirm replaces the usual words on the button that carries the action out.
+	Confirm string `json:"confirm,omitempty"`
 	// Choices is empty if there is nothing to do.
 	Choices []choice `json:"choices"`
 }
@@ -40,6 +42,8 @@ func (p *preview) note(format string, args ...any) {
 
 func (c *console) preview(ctx context.Context, q url.Values) (any, error) {
 	switch action := q.Get("action"); {
+	case q.Has("saga"):
+		return c.previewSaga(ctx, q, action)
 	case action == "resume" && (q.Has("sink") || q.Has("source")):
 		return c.previewDefinition(ctx, q)
 	case action == "resume" || action == "replay":

@@ -23,6 +23,7 @@ const maxRequestBytes = 1 << 20
 type operation struct {
 	Action string     `json:"action"`
 	Lanes  []seenLane `json:"lanes,omitempty"`
+	Saga   *seenSaga  `json:"saga,omitempty"`
 	// Event, Attempts and Verdict are set when an operator tells a sink what happened to a call whose outcome
 	// is unknown.
 	Event    string            `json:"event,omitempty"`
@@ -72,6 +73,8 @@ func (c *console) repair(ctx context.Context, r *http.Request) (any, error) {
 		return nil, invalid("the request cannot be read: %v", err)
 	}
 	switch {
+	case o.Saga != nil:
+		err = c.changeSaga(ctx, o)
 	case o.Action == "retry":
 		return c.retry(ctx, o)
 	case o.Name != "":

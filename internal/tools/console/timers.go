@@ -19,7 +19,7 @@ func (c *console) timers(ctx context.Context, q url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	filter := &nodev1.ListTimersRequest{Tenant: q.Get("tenant"), ParkedOnly: q.Has("problems"), AllProblems: q.Has("problems"), Limit: timersShown + 1}
+	filter := &nodev1.ListTimersRequest{Tenant: q.Get("tenant"), ParkedOnly: q.Has("problems"), AllProblems: q.Has("problems"), Limit: timersShown + 1, WithoutSagas: true}
 	filter.Kind, filter.Id, _ = strings.Cut(q.Get("entity"), "/")
 	found, missed := adminclient.SurveyTimers(ctx, c.admin, cluster, filter)
 	if len(missed) == len(cluster.GetMeta().GetShards()) {

@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/util/pause"
+	"writ/internal/kinds/saga"
 	"writ/internal/kinds/schema"
 	"writ/internal/services/jobs"
 	"writ/internal/tools/adminclient"
@@ -40,7 +41,7 @@ func Retry[T any](ctx context.Context, read func() (T, error)) (T, error) {
 	}
 }
 
-// Read gets the history of a cluster's schemas, and its timers, waiting events and unfinished jobs. Unless
+// Read gets the history of a cluster's schemas, and its timers, waiting events, sagas and unfinished jobs. Unless
 // skipCount is set, it also counts the stored data, which requires reading every entity.
 func Read(ctx context.Context, cluster *adminclient.Cluster, skipCount bool) (*schema.Cluster, error) {
 	c, err := Retry(ctx, func() (*schema.Cluster, error) {
@@ -49,7 +50,8 @@ func Read(ctx context.Context, cluster *adminclient.Cluster, skipCount bool) (*s
 			err = readWaiting(ctx, c, cluster)
 		}
 		if denied(err) && c != nil {
-			c.Uncounted, err = `the token lacks the permission "view", so timers, waiting events and jobs were not checked either`, nil
+			c.Uncounted, err = `the token lacks the permission "view", so timers, waiting events, sagas and jobs were not checked either`, nil
+			c.SagasUnread = true
 		}
 		return c, err
 	})
@@ -99,7 +101,7 @@ func count(ctx context.Context, c *schema.Cluster, tenants nodev1.TenantServiceC
 	return nil
 }
 
-// readWaiting reads the contract, and the timers, events and jobs that wait for a handler.
+// readWaiting reads the contract, and the timers, events, sagas and jobs that wait for a handler.
 func readWaiting(ctx context.Context, c *schema.Cluster, cluster *adminclient.Cluster) error {
 	admin := cluster.Admin()
 	res, err := admin.Status(ctx, &nodev1.StatusRequest{})
@@ -110,6 +112,11 @@ func readWaiting(ctx context.Context, c *schema.Cluster, cluster *adminclient.Cl
 	if err := readJobs(ctx, c, nodev1.NewJobServiceClient(cluster.Conn(adminclient.HasShards))); err != nil {
 		return err
 	}
+	open, err := adminclient.Sagas(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates(), Count: true})
+	if err != nil {
+		return err
+	}
+	c.Sagas = open.GetCounts()
 	return adminclient.EachShard(ctx, admin, func(shard uint32) error { return readShard(ctx, c, admin, shard) })
 }
 
@@ -143,7 +150,7 @@ func readShard(ctx context.Context, c *schema.Cluster, admin nodev1.AdminService
 	var timers []*nodev1.TimerInfo
 	// List parked timers separately, because the normal listing leaves them out.
 	for _, parked := range []bool{false, true} {
-		some, err := adminclient.Timers(ctx, admin, &nodev1.ListTimersRequest{Shard: shard, ParkedOnly: parked, Limit: adminclient.MaxListed})
+		some, err := adminclient.Timers(ctx, admin, &nodev1.ListTimersRequest{Shard: shard, ParkedOnly: parked, WithoutSagas: true, Limit: adminclient.MaxListed})
 		if err != nil {
 			return err
 		}

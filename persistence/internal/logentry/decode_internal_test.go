@@ -99,7 +99,7 @@ func fromProto(t *testing.T, r *recordv1.Record) Record {
 			d.Commit.Completed = append(d.Commit.Completed, Completion{Key: key(k.Key), Outcome: raw(k.Outcome)})
 		}
 		for _, r := range c.Rows {
-			d.Commit.Events = append(d.Commit.Events, Event{n(r.Source), n(r.Destination), r.Epoch, r.Sequence, r.LaneSequence, raw(r)})
+			d.Commit.Events = append(d.Commit.Events, Event{n(r.Source), n(r.Destination), r.Epoch, r.Sequence, r.LaneSequence, r.Chain, raw(r)})
 		}
 		for _, a := range c.Applied {
 			d.Commit.Marks = append(d.Commit.Marks, Mark{n(a.Source), a.Epoch, a.LaneSequence, a.Skipped, a.Opened, a.Opens})

@@ -11,6 +11,7 @@ export function concerns(list) {
   const laneStates = {lanes_parked: "parked", lanes_paused: "paused", calls_unknown: "unknown", events_delayed: "delayed"};
   const details = ({code, subject: s}) => {
     if (laneStates[code]) return open("Show lanes", "effects", s.lane ? {to: s.lane, state: laneStates[code]} : {});
+    if (code.startsWith("sagas_")) return open("Show sagas", "sagas", {entity: s?.kind, state: code.slice("sagas_".length)});
     if (s?.id && s.kind) return open("Show entity", "entity", {tenant: s.tenant, entity: nameOf(s)});
     if (s?.shard !== undefined) return open("Show shards", "shards");
     if (s?.source) return open("Show source", "source", {source: s.source});

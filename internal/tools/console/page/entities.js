@@ -2,6 +2,7 @@
 import {caller, get, may} from "./api.js";
 import {journalsOf} from "./journals.js";
 import {badge, check, choose, empty, entityLink, facts, failure, field, filters, h, heading, hidden, link, nameOf, note, section, shortType, table, when} from "./parts.js";
+import {sagaTable} from "./sagas.js";
 
 export const entities = {
   title: "Entities",
@@ -48,12 +49,17 @@ export const entity = {
     const forOperators = (view, params, text) => may("view") && link(view, {tenant, ...params}, text);
     const list = (title, name, columns, row) => history[name].length > 0 &&
       section(title, table(columns, history[name].map(row)), history.more.includes(name) && note("There are more than are shown."));
+    const timers = history.timers.filter((t) => !/^writ\.(saga|ended)\//.test(t.name));
+    const sagas = may("view") && timers.length < history.timers.length &&
+      await get("sagas", {tenant, entity}).then((found) => section("Sagas", sagaTable(found.sagas)), (error) => failure(error.message));
+    history.timers = timers;
     const laneState = (l) => l.status !== "ACTIVE" ? l.status.toLowerCase() : l.waiting > 0 ? "waiting" : "confirmed";
     return [
       history.outgoing.filter((l) => l.status !== "ACTIVE").slice(0, 3).map((l) =>
         note(`Its lane to ${nameOf(l.entity)} is ${laneState(l)}. `, forOperators("lane", {from: entity, to: nameOf(l.entity)}, "See why"))),
       answer,
       section(`State at version ${version}`, h("div.card", deleted ? badge("deleted") : h("pre", state), facts(history.indexes))),
+      sagas,
       journalsOf(entity).length > 0 && section("Journals", table(["Journal"], journalsOf(entity).map((journal) => [link("journal", {tenant, entity, journal}, journal)]))),
       list("Tables", "tables", ["Table"], (name) => [link("entity", {tenant, entity, table: name}, name)]),
       opened && section(`Table ${opened}`, table(["Key", "Value"], entries.map((e) => [e.key, h("code.brief", e.value)]), "It has no entries here."),

@@ -14,6 +14,7 @@ import {job, jobs} from "./jobs.js";
 import {journal} from "./journals.js";
 import {badge, entityView, failure, field, fill, form, go, h, heading, href, notify, when} from "./parts.js";
 import {projections} from "./projections.js";
+import {saga, sagas} from "./sagas.js";
 import {source, sources} from "./sources.js";
 import {storage, tenants} from "./storage.js";
 import {timers} from "./timers.js";
@@ -21,7 +22,7 @@ import {timers} from "./timers.js";
 const groups = {
   "": {overview},
   "Application": {entities, entity, commands, journal, projections, tenants, apps},
-  "Work": {effects, lane, explain, timers, sources, source, jobs, job},
+  "Work": {effects, lane, explain, sagas, saga, timers, sources, source, jobs, job},
   "Cluster": {activity, shards, network, storage, orders},
 };
 const views = new Map(Object.values(groups).flatMap(Object.entries));

@@ -1,9 +1,9 @@
-// The dialog for replay, resume, skip, settle and retry. The node builds the preview, and gets back the chosen operation.
+// The dialog for all repairs. The node builds the preview, and gets back the chosen operation.
 import {caller, get, mayRepair, post, query} from "./api.js";
 import {badge, capital, count, facts, failure, fill, form, h, note, notify, refresh, table, when} from "./parts.js";
 
 const dialog = document.querySelector("dialog");
-const done = {replay: "Replayed", skip: "Skipped", settle: "Settled", resume: "Resumed", retry: "Retried"};
+const done = {replay: "Replayed", skip: "Skipped", settle: "Settled", resume: "Resumed", retry: "Retried", cancel: "Cancelled", continue: "Continued", undo: "Began to undo"};
 
 export const callFacts = (call) => facts({
   "ID at the receiver": h("code", call.event_id),
@@ -59,7 +59,8 @@ function choices(box, action, p) {
       : h("p", c.follows)),
     !allowed && note("The console is read-only: ", caller.who.open ? "this node has no tokens. Use the command line, or start it with --tokens." : `your token lacks the permission "${p.permission}".`),
     h("details", {open: !allowed}, h("summary", "Equivalent command"), h("pre", p.choices.map((c) => c.command).join("\n"))),
-    h("div.actions", closer("Cancel"), h(action === "skip" ? "button.primary.bad" : "button.primary", {disabled: !allowed}, action === "skip" ? "Skip permanently" : capital(action) + " now")));
+    h("div.actions", closer(action === "cancel" ? "Close" : "Cancel"),
+      h(action === "skip" ? "button.primary.bad" : "button.primary", {disabled: !allowed}, p.confirm ?? (action === "skip" ? "Skip permanently" : capital(action) + " now"))));
 }
 
 async function order(box, action, what) {

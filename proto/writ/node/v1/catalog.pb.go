@@ -327,6 +327,8 @@ type GroupsPart struct {
 	EventsWaiting bool `protobuf:"varint,3,opt,name=events_waiting,json=eventsWaiting,proto3" json:"events_waiting,omitempty"`
 	// Whether one of them is in a parked or paused lane.
 	EventsStopped bool `protobuf:"varint,4,opt,name=events_stopped,json=eventsStopped,proto3" json:"events_stopped,omitempty"`
+	// For one tenant: whether it has an open saga.
+	SagasOpen     bool `protobuf:"varint,5,opt,name=sagas_open,json=sagasOpen,proto3" json:"sagas_open,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -385,6 +387,13 @@ func (x *GroupsPart) GetEventsWaiting() bool {
 func (x *GroupsPart) GetEventsStopped() bool {
 	if x != nil {
 		return x.EventsStopped
+	}
+	return false
+}
+
+func (x *GroupsPart) GetSagasOpen() bool {
+	if x != nil {
+		return x.SagasOpen
 	}
 	return false
 }
@@ -1347,13 +1356,15 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x04call\"E\n" +
 	"\fSearchGroups\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12!\n" +
-	"\fafter_tenant\x18\x02 \x01(\tR\vafterTenant\"\xef\x01\n" +
+	"\fafter_tenant\x18\x02 \x01(\tR\vafterTenant\"\x8e\x02\n" +
 	"\n" +
 	"GroupsPart\x126\n" +
 	"\x06groups\x18\x01 \x03(\v2\x1e.writ.node.v1.GroupsPart.GroupR\x06groups\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12%\n" +
 	"\x0eevents_waiting\x18\x03 \x01(\bR\reventsWaiting\x12%\n" +
-	"\x0eevents_stopped\x18\x04 \x01(\bR\reventsStopped\x1aG\n" +
+	"\x0eevents_stopped\x18\x04 \x01(\bR\reventsStopped\x12\x1d\n" +
+	"\n" +
+	"sagas_open\x18\x05 \x01(\bR\tsagasOpen\x1aG\n" +
 	"\x05Group\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +

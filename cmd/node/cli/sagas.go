@@ -1,0 +1,175 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"writ/internal/kinds/saga"
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// sagasCommand shows and repairs sagas.
+type sagasCommand struct {
+	List     sagasListCommand   `cmd:"" default:"withargs" help:"List sagas with their state, their step and what they wait for. By default, only the open ones."`
+	Count    sagasCountCommand  `cmd:"" help:"Count sagas by their state and step. By default, only the open ones."`
+	Show     sagasShowCommand   `cmd:"" help:"Show the steps of an entity's sagas, with their times, answers and undos."`
+	Cancel   sagasChangeCommand `cmd:"" help:"Make sagas start nothing new, and undo what has taken effect."`
+	Retry    sagasChangeCommand `cmd:"" help:"Try a failing step or a rejected undo again, after its cause is fixed."`
+	Skip     sagasChangeCommand `cmd:"" help:"Leave out an undo that fails, and go on with the others. Its request stays in effect."`
+	Settle   sagasSettleCommand `cmd:"" help:"State whether a saga's request or undo took effect, or supply a reply that cannot be read."`
+	Continue sagasChangeCommand `cmd:"" help:"Let sagas go on that are held after a restore."`
+	Undo     sagasChangeCommand `cmd:"" help:"Undo sagas that are held after a restore."`
+	Abandon  sagasChangeCommand `cmd:"" help:"End sagas at once, without undoing anything more."`
+}
+
+// sagaFilter holds the flags that select sagas.
+type sagaFilter struct {
+	target  `embed:""`
+	Tenant  filterText `placeholder:"TENANT" help:"Only sagas of this tenant. Default: all tenants, but with --entity the token's own."`
+	Kind    filterText `placeholder:"KIND" help:"Only sagas of this kind."`
+	Entity  filterText `placeholder:"KIND/ID" help:"Only sagas of this entity."`
+	Saga    filterText `placeholder:"ID" help:"Only the saga with this id."`
+	Key     filterText `placeholder:"KEY" help:"Only sagas whose command has this idempotency key."`
+	Command filterText `placeholder:"TYPE" help:"Only sagas of this command."`
+	State   filterText `placeholder:"STATE,..." help:"Only sagas in these states: running, waiting, undoing, stuck, held, completed, undone, abandoned, or all."`
+	Step    filterText `placeholder:"NAME" help:"Only sagas at this step."`
+}
+
+// find completes a request from the flags, and returns what it selects. The request's states are the default.
+func (f *sagaFilter) find(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
+	req.Tenant, req.Kind, req.Saga, req.Key, req.Command, req.Step = string(f.Tenant), string(f.Kind), string(f.Saga), []byte(f.Key), string(f.Command), string(f.Step)
+	if f.State == "all" {
+		req.States = nil
+	} else if f.State != "" {
+		req.States = strings.Split(string(f.State), ",")
+	}
+	for _, state := range req.GetStates() {
+		if !slices.Contains(saga.States(), state) {
+			return nil, usage("there is no state %q: give all, or some of %s", state, strings.Join(saga.States(), ","))
+		}
+	}
+	if f.Entity != "" {
+		ref, err := parseEntity(req.GetTenant(), req.GetKind(), string(f.Entity))
+		if err == nil {
+			req.Kind, req.Id = ref.GetKind(), ref.GetId()
+			req.Tenant, err = f.cluster.TenantOr(ctx, req.GetTenant())
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	found, err := adminclient.Sagas(ctx, admin, req)
+	if err == nil && len(found.GetSagas())+len(found.GetCounts()) == 0 {
+		err = adminclient.CheckKinds(ctx, admin, req.GetKind())
+	}
+	return found, err
+}
+
+// first returns at most limit sagas, or all if that is 0. It says so if it leaves some out.
+func (f *sagaFilter) first(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.ListSagasRequest, limit uint32) ([]*nodev1.SagaInfo, error) {
+	if limit > 0 {
+		req.Limit = limit + 1
+	}
+	found, err := f.find(ctx, admin, req)
+	if err != nil || limit == 0 || len(found.GetSagas()) <= int(limit) {
+		return found.GetSagas(), err
+	}
+	fmt.Fprintf(std.err, "warning: more than %s match: narrow the filter, or use --limit 0\n", count(limit, "saga"))
+	return found.GetSagas()[:limit], nil
+}
+
+type sagasListCommand struct {
+	sagaFilter `embed:""`
+	Limit      uint32 `default:"1000" help:"Print at most this many sagas. 0 prints all."`
+	JSON       bool   `name:"json" help:"Print one JSON object per line."`
+}
+
+// Run implements the subcommand.
+func (c *sagasListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	list, err := c.first(ctx, std, admin, &nodev1.ListSagasRequest{States: saga.OpenStates()}, c.Limit)
+	if err != nil {
+		return err
+	}
+	if len(list) == 0 {
+		fmt.Fprintln(std.err, "no saga matches")
+	}
+	return printSagas(std.out, list, c.JSON)
+}
+
+func printSagas(out io.Writer, list []*nodev1.SagaInfo, asJSON bool) (err error) {
+	table := newTable(out)
+	if !asJSON && len(list) > 0 {
+		fmt.Fprintln(table, "TENANT\tENTITY\tSAGA\tCOMMAND\tBEGAN\tSTATE\tSTEP\tPROBLEM\tWAITS FOR")
+	}
+	for i := 0; i < len(list) && err == nil; i++ {
+		if s := adminclient.SagaOf(list[i]); asJSON {
+			err = json.NewEncoder(out).Encode(s)
+		} else {
+			err = row(table, s.Tenant, s.Entity, s.ID, s.Command, s.BeganAt.Format(time.RFC3339), s.State, s.Step, cmp.Or(s.Problem, "-"), cmp.Or(s.WaitsFor, "-"))
+		}
+	}
+	return cmp.Or(err, table.Flush())
+}
+
+type sagasCountCommand struct {
+	sagaFilter `embed:""`
+	JSON       bool `name:"json" help:"Print one JSON object per line."`
+}
+
+// Run implements the subcommand.
+func (c *sagasCountCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	found, err := c.find(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates(), Count: true})
+	if err != nil {
+		return err
+	}
+	table := newTable(std.out)
+	if !c.JSON {
+		fmt.Fprintln(table, "KIND\tCOMMAND\tSTATE\tSTEP\tPROBLEM\tSAGAS\tOLDEST BEGAN")
+	}
+	for _, g := range adminclient.SagaGroups(found.GetCounts()) {
+		if c.JSON {
+			err = errors.Join(err, json.NewEncoder(std.out).Encode(g))
+		} else {
+			err = errors.Join(err, row(table, g.Kind, g.Command, g.State, g.Step, cmp.Or(g.Problem, "-"), g.Count, g.Oldest.Format(time.RFC3339)))
+		}
+	}
+	return cmp.Or(err, table.Flush())
+}
+
+type sagasShowCommand struct {
+	sagaFilter `embed:""`
+	Payloads   bool   `help:"Also show the contents of requests. Only open and abandoned sagas keep them."`
+	Limit      uint32 `default:"20" help:"Print at most this many sagas. 0 prints all."`
+	JSON       bool   `name:"json" help:"Print one JSON object per line."`
+}
+
+// Run implements the subcommand.
+func (c *sagasShowCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	if c.Entity+c.Saga+c.Key+c.State == "" {
+		return usage("say which sagas to show: --entity KIND/ID, --saga ID, --key KEY or --state STATE")
+	}
+	list, err := c.first(ctx, std, admin, &nodev1.ListSagasRequest{Timeline: true, Payloads: c.Payloads}, c.Limit)
+	if err == nil && len(list) == 0 {
+		return errors.New("no saga matches; one that has ended is kept for one idempotency window, or until its entity is deleted")
+	}
+	for i := 0; i < len(list) && err == nil; i++ {
+		s := adminclient.Timeline(ctx, admin, list[i])
+		if c.JSON {
+			err = json.NewEncoder(std.out).Encode(s)
+			continue
+		}
+		if i > 0 {
+			fmt.Fprintln(std.out)
+		}
+		s.Print(std.out)
+	}
+	return err
+}

@@ -1,0 +1,187 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/alecthomas/kong"
+	"google.golang.org/protobuf/proto"
+
+	"writ/internal/kinds/saga"
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// sagasChecked is the number of sagas up to which a preview asks whether each would take the change, and the number
+// of errors that are printed.
+const sagasChecked = 10
+
+// sagasChangeCommand applies the action that its subcommand names.
+type sagasChangeCommand struct {
+	sagaChange `embed:""`
+	All        bool   `help:"All sagas for which the action is meant."`
+	File       string `short:"f" placeholder:"FILE" help:"Only the sagas in this file, or - for standard input. It has lines of \"writ sagas list --json\"."`
+}
+
+// sagaChange holds the flags that all changes of sagas share.
+type sagaChange struct {
+	sagaFilter `embed:""`
+	Yes        bool `help:"Apply the change. Without this flag, the matching sagas are only listed."`
+	JSON       bool `name:"json" help:"Print one JSON object for each saga, as it was before the change."`
+	dryRunFlag `embed:""`
+}
+
+// Run implements the subcommand.
+func (c *sagasChangeCommand) Run(ctx context.Context, parsed *kong.Context, std streams, admin nodev1.AdminServiceClient) error {
+	name := parsed.Selected().Name
+	if !c.All && c.File == "" && c.Tenant+c.Kind+c.Entity+c.Saga+c.Key+c.Command+c.State+c.Step == "" {
+		return usage("say which sagas to %s: --entity KIND/ID, another filter, --file or --all", name)
+	}
+	action := adminclient.SagaActions()[name]
+	list, err := c.selected(ctx, admin, action)
+	if err == nil && c.File != "" {
+		list, err = sagasInFile(std, c.File, list)
+	}
+	if err != nil {
+		return err
+	}
+	return c.apply(ctx, std, admin, action, &nodev1.ChangeSagaRequest{Action: action.Action}, list)
+}
+
+// selected returns the sagas that the flags select, and for which the action is meant. If the flags name an entity or
+// a saga and there is none, it returns the other open ones, so that the node decides and gives its reason.
+func (c *sagaChange) selected(ctx context.Context, admin nodev1.AdminServiceClient, action adminclient.SagaAction) ([]*nodev1.SagaInfo, error) {
+	found, err := c.find(ctx, admin, &nodev1.ListSagasRequest{States: action.States})
+	named := c.Entity+c.Saga+c.Key != ""
+	if err == nil && named && len(found.GetSagas()) == 0 {
+		found, err = c.find(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates()})
+	}
+	list := slices.DeleteFunc(found.GetSagas(), func(s *nodev1.SagaInfo) bool { return !saga.IsOpen(s.GetSaga()) })
+	if err == nil && named && len(list) == 0 {
+		err = errors.New(`no open saga matches: "writ sagas show" with the same filter shows those that have ended`)
+	}
+	return list, err
+}
+
+// sagasInFile returns those of the sagas that a file names.
+func sagasInFile(std streams, name string, list []*nodev1.SagaInfo) ([]*nodev1.SagaInfo, error) {
+	read := os.ReadFile
+	if name == "-" {
+		name, read = "standard input", func(string) ([]byte, error) { return io.ReadAll(os.Stdin) }
+	}
+	file, err := read(name)
+	if err != nil {
+		return nil, err
+	}
+	type sagaName struct{ Tenant, Entity, Saga string }
+	named := map[sagaName]bool{}
+	for i, line := range bytes.Split(bytes.TrimPrefix(file, []byte("\ufeff")), []byte("\n")) {
+		if len(bytes.TrimSpace(line)) == 0 {
+			continue
+		}
+		var s sagaName
+		if json.Unmarshal(line, &s) != nil || s.Tenant == "" || s.Entity == "" || s.Saga == "" {
+			return nil, usage(`%s: line %d must be a JSON object with "tenant", "entity" and "saga", as "writ sagas list --json" prints it`, name, i+1)
+		}
+		named[s] = true
+	}
+	list = slices.DeleteFunc(list, func(s *nodev1.SagaInfo) bool {
+		return !named[sagaName{s.GetEntity().GetTenant(), nameOf(s.GetEntity()), s.GetSaga().GetId()}]
+	})
+	if left := len(named) - len(list); left > 0 {
+		fmt.Fprintf(std.err, "warning: %s of %s left out: not found, or in another state\n", number(uint64(left), "saga", "sagas"), name)
+	}
+	return list, nil
+}
+
+// apply sends a change for each saga, or previews it. It prints the sagas that take it. One that fails does not stop
+// the others.
+func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminServiceClient, action adminclient.SagaAction, change *nodev1.ChangeSagaRequest, list []*nodev1.SagaInfo) error {
+	errs := make([]error, len(list))
+	if change.DryRun = !c.Yes; c.Yes || len(list) <= sagasChecked {
+		// A cancellation may meet a saga that has moved on, unless its position has selected it.
+		errs = changeSagas(ctx, admin, change, list, change.GetAction() != nodev1.ChangeSagaRequest_CANCEL || c.Step+c.State != "")
+	}
+	var taken []*nodev1.SagaInfo
+	var failed []error
+	for i, err := range errs {
+		switch {
+		case err == nil:
+			taken = append(taken, list[i])
+		case errors.Is(err, adminclient.ErrUnknown): // it must decide the exit status
+			failed = slices.Insert(failed, 0, err)
+		default:
+			failed = append(failed, err)
+		}
+	}
+	if more := len(failed) - sagasChecked; more > 0 {
+		failed = append(failed[:sagasChecked], fmt.Errorf("%d more have failed", more))
+	}
+	err := errors.Join(append(failed, printSagas(std.out, taken, c.JSON))...)
+	switch {
+	case len(list) == 0:
+		fmt.Fprintln(std.err, "no saga matches")
+	case len(taken) == 0:
+	case c.Yes:
+		fmt.Fprintln(std.err, action.Done, count(len(taken), "saga"))
+	default:
+		fmt.Fprintln(std.err, action.Follows)
+		return cmp.Or(err, unconfirmed("nothing was changed: add --yes to change %s", count(len(taken), "saga")))
+	}
+	return err
+}
+
+// changeSagas returns the result of a change for each saga. With asListed, a saga that has changed since refuses it.
+func changeSagas(ctx context.Context, admin nodev1.AdminServiceClient, change *nodev1.ChangeSagaRequest, list []*nodev1.SagaInfo, asListed bool) []error {
+	errs := make([]error, len(list))
+	_ = eachCall(io.Discard, len(list), func(i int) (string, error) { // the errors are in errs
+		req := proto.CloneOf(change)
+		if req.Entity, req.Saga = list[i].GetEntity(), list[i].GetSaga().GetId(); asListed {
+			req.Revision = list[i].GetRevision()
+		}
+		if _, err := admin.ChangeSaga(ctx, req); err != nil {
+			errs[i] = fmt.Errorf("%s: %w", oneLine(nameOf(req.GetEntity())), err)
+		}
+		return "", nil
+	})
+	return errs
+}
+
+type sagasSettleCommand struct {
+	sagaChange `embed:""`
+	Call       uint32  `placeholder:"N" help:"The number of the call, as \"writ sagas show\" prints it. It is needed if several can be settled."`
+	Happened   bool    `xor:"verdict" help:"The call took effect, or you have done its work by hand."`
+	Failed     bool    `xor:"verdict" help:"The call had no effect, and never will."`
+	Reply      *string `placeholder:"JSON" help:"With --happened: the reply, which the saga's next step and the undo get."`
+}
+
+// Run implements the subcommand.
+func (c *sagasSettleCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	action := adminclient.SagaActions()["settle"]
+	change := &nodev1.ChangeSagaRequest{Action: action.Action, Call: c.Call}
+	switch {
+	case c.Entity == "" || c.Happened == c.Failed:
+		return usage("give --entity KIND/ID, and --happened or --failed")
+	case c.Reply != nil && (c.Failed || !json.Valid([]byte(*c.Reply))):
+		return usage(`--reply needs --happened, and must be JSON, such as '{"id": "ch_1"}'`)
+	case c.Reply != nil:
+		change.Reply = []byte(*c.Reply)
+	case c.Failed:
+		change.Action = nodev1.ChangeSagaRequest_SETTLE_FAILED
+	}
+	list, err := c.selected(ctx, admin, action)
+	if err != nil {
+		return err
+	}
+	if len(list) > 1 {
+		return usage(`%d sagas match, and each needs its own verdict: add --saga ID from "writ sagas list"`, len(list))
+	}
+	return c.apply(ctx, std, admin, action, change, list)
+}

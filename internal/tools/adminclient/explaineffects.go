@@ -1,0 +1,156 @@
+package adminclient
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// effectsShown limits the acknowledged events in an explanation, and also the waiting ones.
+const effectsShown = 50
+
+// consequences writes what has resulted from a command, in order: its sagas, its events and its timers.
+func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, k *recordv1.Key, outcome *recordv1.Outcome) {
+	w := walkFrom(ctx, x.admin, ref, k, outcome)
+	for _, t := range w.timers {
+		if s := t.GetTimer().GetSaga(); s != nil && !x.hasSaga(t.GetEntity(), s.GetId()) {
+			x.findSagas(ctx, t.GetEntity(), &nodev1.ListSagasRequest{Saga: s.GetId()})
+		}
+	}
+	x.saySagas()
+	x.effects(ctx, w)
+	timers := 0
+	for _, t := range w.timers {
+		if t.GetTimer().GetSaga() == nil && t.GetTimer().GetReply() == nil {
+			timers++
+			x.say(0, "It has led to timer %q of %s, which sends %s at %s.", t.GetName(), NameOf(t.GetEntity()), t.GetTimer().GetMessage().GetType(), stamp(time.Unix(0, t.GetTimer().GetDue())))
+			x.timerProblem(t)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(w.entities)) {
+		x.sayHung(name, w.entities[name])
+	}
+	x.conclude(ctx, w, timers)
+	if id := traceID(outcome.GetTrace()); id != "" {
+		x.say(0, "Its trace ID is %s; the trace shows the time and attempt of each delivery.", id)
+	} else if outcome.GetRows() > 0 && len(x.sagas) == 0 {
+		x.say(0, "It was not traced, so the times of its deliveries are not known.")
+	}
+}
+
+// effects writes and draws the events that a walk has found. It does not write those that a saga's timeline covers.
+func (x *explainer) effects(ctx context.Context, w *walk) {
+	if len(w.effects) > 0 && len(x.sagas) == 0 {
+		x.say(0, "It emitted %s. These are its steps, except for acknowledged ones of which no record is left:", events(uint64(w.outcome.GetRows())))
+	}
+	shown, omitted := map[bool]int{}, 0
+	for _, e := range w.effects {
+		if shown[e.row != nil]++; shown[e.row != nil] > effectsShown {
+			omitted++
+			continue
+		}
+		x.causalTrace.join(w.root, e.from)
+		x.muted = len(x.sagas) > 0 && (w.waiting(e) == 0 || x.hasSaga(e.from, e.row.GetRequest().GetSaga()))
+		if e.row != nil {
+			x.waitingEffect(ctx, w, e)
+		} else {
+			x.pastEffect(ctx, w, e)
+		}
+	}
+	if x.muted = false; omitted > 0 {
+		x.say(1, "%d more are not shown.", omitted)
+	}
+}
+
+func (x *explainer) waitingEffect(ctx context.Context, w *walk, e effect) {
+	doubt := ""
+	if e.uncertain() {
+		doubt = " It names no command, but was accepted at the same time."
+	}
+	x.say(1, "Step %d: event %d of %s, %s, waits at position %d in its lane to %s.%s", e.step, e.row.GetSequence(), NameOf(e.from),
+		cmp.Or(e.row.GetEvent().GetType(), "skipped by an operator"), e.first, NameOf(e.to), doubt)
+	l := w.lane(e)
+	if len(l.GetRows()) == 0 {
+		l = x.showLane(ctx, e.from, e.to)
+	}
+	if len(l.GetRows()) > 0 {
+		there := x.destination(ctx, l)
+		x.sayWhy(2, l, e.row, there)
+		x.drawEvent(l, e.row, there)
+		x.causalTrace.lane(e.from, e.to).Maybe = e.uncertain()
+	}
+}
+
+// showLane returns a lane with its first waiting events. It has none if the lane cannot be read.
+func (x *explainer) showLane(ctx context.Context, from, to *recordv1.Ref) *nodev1.InspectedLane {
+	shown, _ := x.admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: from, Destination: to}})
+	return &nodev1.InspectedLane{Destination: to, Lane: shown.GetLane().GetLane(), Rows: shown.GetRows()}
+}
+
+func (x *explainer) pastEffect(ctx context.Context, w *walk, e effect) {
+	hop, l, source := x.causalTrace.lane(e.from, e.to), w.lane(e), w.entities[NameOf(e.from)]
+	what, progress, state := fmt.Sprintf("position %d in the lane", e.first), "applied once and acknowledged", Confirmed
+	if e.last > e.first {
+		what = fmt.Sprintf("positions %d to %d in the lane", e.first, e.last)
+	}
+	switch lane := l.GetLane(); {
+	case e.first == 0:
+		what, progress = "an event", "applied once"
+	case source == nil:
+		progress, state = "the lane could not be read", ""
+	case l == nil || lane.GetBase() >= e.last: // a lane is removed only after all its events are acknowledged
+		progress = "acknowledged; the lane was removed afterwards"
+	case w.waiting(e) > 0:
+		progress, state = "not acknowledged yet", x.draw(ctx, e.from, e.to, l, e.last).State
+	case lane.GetSkipped() > 0:
+		progress = fmt.Sprintf("acknowledged; an operator has skipped %s in this lane", events(lane.GetSkipped()))
+		hop.Text = cmp.Or(hop.Text, fmt.Sprintf("An operator has skipped %s in this lane.", events(lane.GetSkipped())))
+	}
+	x.say(1, "Step %d: %s from %s to %s: %s.", e.step, what, NameOf(e.from), NameOf(e.to), progress)
+	hop.State, hop.Via = cmp.Or(hop.State, state), cmp.Or(hop.Via, events(e.last-e.first+1))
+	if e.first != 0 {
+		x.calls(2, hop, w.entities[NameOf(e.to)].GetLedger(), e.from, e.first, e.last)
+	}
+}
+
+// conclude says whether anything of the command is left to do.
+func (x *explainer) conclude(ctx context.Context, w *walk, timers int) {
+	var waiting uint64
+	for _, e := range w.effects {
+		waiting += w.waiting(e)
+	}
+	// Ask again, because the shards are not read at one moment, and an event can move to one that was already read.
+	moved := waiting == 0 && len(w.missed) == 0 && len(w.waitingRows(ctx)) > 0
+	switch {
+	case waiting > 0:
+		x.say(0, "%s downstream.", events(waiting)+wait(waiting))
+		if len(w.missed) > 0 {
+			x.say(0, "There may be more, because not everything could be checked: %s.", firstFew(w.missed))
+		}
+	case len(w.missed) > 0:
+		x.say(0, "Nothing that was checked is waiting, but not everything could be checked: %s.", firstFew(w.missed))
+	case moved:
+		x.say(0, "Its events moved during the check: run it again.")
+	case slices.ContainsFunc(x.sagas, func(s *Saga) bool { return s.Open }):
+	case timers > 0:
+		x.say(0, "None of its events waits, but %s still set.", number(uint64(timers), "timer is", "timers are"))
+	case len(w.effects) == 0 && w.outcome.GetRows() == 0:
+		x.say(0, "None of its events is waiting: it emitted none, or their destinations have acknowledged them all.")
+	case x.noneSkipped(ctx):
+		x.say(0, "Nothing waits downstream: everything that it caused has been applied.")
+	default:
+		x.say(0, "Nothing waits downstream: each event that it caused has been applied, unless an operator has skipped it.")
+	}
+}
+
+// noneSkipped reports whether it is known that no operator has ever skipped an event in this cluster.
+func (x *explainer) noneSkipped(ctx context.Context) bool {
+	totals, err := x.admin.CountEvents(ctx, &nodev1.CountEventsRequest{})
+	return err == nil && totals.Skipped != nil && totals.GetSkipped() == 0
+}

@@ -1,0 +1,262 @@
+package adminclient
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"writ/internal/kinds/saga"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Saga is a saga as the command line and the console show it. Its JSON is the output of "writ sagas".
+type Saga struct {
+	Tenant   string `json:"tenant"`
+	Entity   string `json:"entity"`
+	ID       string `json:"saga"`
+	Command  string `json:"command"`
+	Key      string `json:"key,omitempty"`
+	Label    string `json:"label,omitempty"`
+	Open     bool   `json:"open"`
+	State    string `json:"state"`
+	Step     string `json:"step"`
+	WaitsFor string `json:"waits_for,omitempty"`
+	// Problem is a code, Why says the same in words, and Reason is the error of a handler or a lane.
+	Problem string `json:"problem,omitempty"`
+	Why     string `json:"why,omitempty"`
+	Reason  string `json:"reason,omitempty"`
+	// Failure is why the saga is undone.
+	Failure      string    `json:"failure,omitempty"`
+	Irreversible bool      `json:"irreversible,omitempty"`
+	RequestedBy  string    `json:"requested_by,omitempty"`
+	BeganAt      time.Time `json:"began_at"`
+	UpdatedAt    time.Time `json:"updated_at"`
+	Deadline     time.Time `json:"deadline,omitzero"`
+	Revision     uint64    `json:"revision,string"`
+
+	// Only a timeline has the remaining fields. Signals holds those that no step has received yet.
+	Steps   []SagaStep    `json:"steps,omitempty"`
+	Signals []*SagaSignal `json:"signals,omitempty"`
+	Advice  string        `json:"advice,omitempty"`
+}
+
+// SagaStep is one run of a step.
+type SagaStep struct {
+	Name string    `json:"name"`
+	At   time.Time `json:"at"`
+	// Action is "request", "sleep", "wait", "finish" or "reject".
+	Action   string        `json:"action"`
+	Then     string        `json:"then,omitempty"`
+	Until    time.Time     `json:"until,omitzero"`
+	Signal   *SagaSignal   `json:"signal,omitempty"`
+	Refusal  string        `json:"refusal,omitempty"`
+	Requests []SagaRequest `json:"requests,omitempty"`
+}
+
+// SagaSignal is a message that a handler has passed to a step.
+type SagaSignal struct {
+	Step    string          `json:"step"`
+	Type    string          `json:"type"`
+	At      time.Time       `json:"at"`
+	Message json.RawMessage `json:"message,omitempty"`
+}
+
+// SagaRequest is a request with its undo, which is nil if the request is harmless or irreversible.
+type SagaRequest struct {
+	SagaCall
+	Irreversible bool      `json:"irreversible,omitempty"`
+	Undo         *SagaCall `json:"undo,omitempty"`
+}
+
+// SagaCall is a message to an entity or a sink, with its answer.
+type SagaCall struct {
+	Number uint32 `json:"call,omitempty"`
+	// Handler names the handler of an undo. To and Type are empty until that has returned a request.
+	Handler string `json:"handler,omitempty"`
+	To      string `json:"to,omitempty"`
+	Type    string `json:"type,omitempty"`
+	Sink    bool   `json:"sink,omitempty"`
+	Key     string `json:"key,omitempty"`
+	// State is a state of recordv1.SagaCall in lower case. An undo can also be "unneeded" or "abandoned".
+	State      string          `json:"state"`
+	SentAt     time.Time       `json:"sent_at,omitzero"`
+	AnsweredAt time.Time       `json:"answered_at,omitzero"`
+	RetryAt    time.Time       `json:"retry_at,omitzero"`
+	Deadline   time.Time       `json:"deadline,omitzero"`
+	Request    json.RawMessage `json:"request,omitempty"`
+	Reply      json.RawMessage `json:"reply,omitempty"`
+	Refusal    string          `json:"refusal,omitempty"`
+	Settled    bool            `json:"settled,omitempty"`
+	Retries    uint32          `json:"retries,omitempty"`
+	// Waits says why an open call has no answer yet. Lane is the state of its lane, while the call is in it.
+	Waits string `json:"waits,omitempty"`
+	Lane  State  `json:"lane,omitempty"`
+}
+
+// SagaOf describes a saga without its steps.
+func SagaOf(info *nodev1.SagaInfo) *Saga {
+	s := info.GetSaga()
+	v := &Saga{
+		Tenant: info.GetEntity().GetTenant(), Entity: NameOf(info.GetEntity()), ID: s.GetId(), Command: s.GetCommand(), Key: string(s.GetKey()), Label: s.GetLabel(),
+		Open: saga.IsOpen(s), State: info.GetState(), Step: info.GetStep(), WaitsFor: info.GetWaitsFor(),
+		Problem: info.GetProblem(), Why: saga.ProblemText(info.GetProblem()), Reason: info.GetReason(), Failure: refusalText(s.GetFailure()),
+		Irreversible: s.GetIrreversible(), BeganAt: timeOf(info.GetBeganAt()), UpdatedAt: timeOf(s.GetUpdatedAt()), Revision: info.GetRevision(),
+	}
+	if v.Open && v.Failure == "" {
+		v.Deadline = timeOf(s.GetDeadline())
+	}
+	if by := s.GetRequestedBy(); by != nil {
+		v.RequestedBy = NameOf(by.GetSource())
+	}
+	return v
+}
+
+// Flags returns the command-line flags that select the saga.
+func (s *Saga) Flags() string {
+	return fmt.Sprintf("--tenant %s --entity %s --saga %s", ShellWord(s.Tenant), ShellWord(s.Entity), ShellWord(s.ID))
+}
+
+// Timeline describes a saga that was listed with its timeline, and finds out what its open calls wait for.
+func Timeline(ctx context.Context, admin nodev1.AdminServiceClient, info *nodev1.SagaInfo) *Saga {
+	v, s, x := SagaOf(info), info.GetSaga(), &explainer{admin: admin}
+	var unknownSink string
+	describe := func(c *recordv1.SagaCall) SagaCall {
+		call := callOf(c)
+		if c.GetState() == recordv1.SagaCall_OPEN && v.Open {
+			if call.Lane, call.Waits = x.whyOpen(ctx, info, c); call.Lane == Unknown {
+				unknownSink = c.GetKind()
+			}
+		}
+		return call
+	}
+	for _, step := range s.GetSteps() {
+		shown := SagaStep{
+			Name: step.GetName(), At: timeOf(step.GetAt()), Action: strings.ToLower(step.GetAction().String()), Then: step.GetThen(),
+			Until: timeOf(step.GetUntil()), Signal: signalOf(step.GetSignal()), Refusal: refusalText(step.GetRefusal()),
+		}
+		for _, r := range step.GetRequests() {
+			request := SagaRequest{SagaCall: describe(r.GetCall()), Irreversible: r.GetIrreversible()}
+			if r.GetUndo() != nil || r.GetUndoStep() != "" {
+				request.Undo = new(describe(r.GetUndo()))
+				request.Undo.Handler, request.Undo.State = r.GetUndoStep(), cmp.Or(unusedUndo(s, r), request.Undo.State)
+			}
+			shown.Requests = append(shown.Requests, request)
+		}
+		v.Steps = append(v.Steps, shown)
+	}
+	for _, signal := range s.GetSignals() {
+		v.Signals = append(v.Signals, signalOf(signal))
+	}
+	v.Advice = v.advice(unknownSink)
+	return v
+}
+
+// unusedUndo returns the state of an undo that will never be sent, or "".
+func unusedUndo(s *recordv1.Saga, r *recordv1.SagaRequest) string {
+	switch call, undo := r.GetCall().GetState(), r.GetUndo().GetState(); {
+	case undo != recordv1.SagaCall_PLANNED && undo != recordv1.SagaCall_WITHDRAWN:
+	case undo == recordv1.SagaCall_WITHDRAWN, call == recordv1.SagaCall_REFUSED, call == recordv1.SagaCall_WITHDRAWN,
+		s.GetIrreversible(), s.GetState() == recordv1.Saga_COMPLETED:
+		return "unneeded"
+	case s.GetState() == recordv1.Saga_ABANDONED:
+		return saga.Abandoned
+	}
+	return ""
+}
+
+func callOf(c *recordv1.SagaCall) SagaCall {
+	call := SagaCall{
+		Number: c.GetNumber(), Type: c.GetMessage().GetType(), Sink: c.GetSink(), Key: c.GetKey(), State: strings.ToLower(c.GetState().String()),
+		SentAt: timeOf(c.GetSentAt()), AnsweredAt: timeOf(c.GetAnsweredAt()), Deadline: timeOf(c.GetDeadline()),
+		Request: c.GetMessage().GetData(), Reply: c.GetReply().GetData(), Refusal: refusalText(c.GetRefusal()), Settled: c.GetSettled(), Retries: c.GetRetries(),
+	}
+	if c.GetKind() != "" {
+		call.To = c.GetKind() + "/" + c.GetId()
+	}
+	if c.GetState() == recordv1.SagaCall_POSTPONED {
+		call.RetryAt = timeOf(c.GetRetryAt())
+	}
+	return call
+}
+
+func signalOf(s *recordv1.SagaSignal) *SagaSignal {
+	if s == nil {
+		return nil
+	}
+	return &SagaSignal{s.GetStep(), s.GetMessage().GetType(), timeOf(s.GetAt()), s.GetMessage().GetData()}
+}
+
+func refusalText(r *recordv1.Refusal) string {
+	if r.GetReason() == "" || r.GetMessage() == "" {
+		return r.GetReason() + r.GetMessage()
+	}
+	return r.GetReason() + ": " + r.GetMessage()
+}
+
+// timeOf converts Unix nanoseconds. It returns the zero time for 0.
+func timeOf(unixNano int64) time.Time {
+	if unixNano == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, unixNano).UTC()
+}
+
+// whyOpen says why a call has no answer yet. It also returns the state of the call's lane if the call is still in it.
+func (x *explainer) whyOpen(ctx context.Context, info *nodev1.SagaInfo, c *recordv1.SagaCall) (State, string) {
+	from := info.GetEntity()
+	to := &recordv1.Ref{Tenant: from.GetTenant(), Kind: c.GetKind(), Id: c.GetId()}
+	find := func(l *nodev1.InspectedLane, mark func(*recordv1.Row) *recordv1.Request) int {
+		return slices.IndexFunc(l.GetRows(), func(row *recordv1.Row) bool {
+			return mark(row).GetSaga() == info.GetSaga().GetId() && mark(row).GetCall() == c.GetNumber()
+		})
+	}
+	out := x.showLane(ctx, from, to)
+	if i := find(out, (*recordv1.Row).GetRequest); i >= 0 {
+		there := x.destination(ctx, out)
+		return stateOf(out.GetLane(), there.delay), x.why(out, out.GetRows()[i], there)
+	}
+	back := x.showLane(ctx, to, from)
+	if i := find(back, (*recordv1.Row).GetAnswers); i >= 0 {
+		return "", "Its answer is on the way back. " + x.why(back, back.GetRows()[i], x.destination(ctx, back))
+	}
+	for _, l := range []*nodev1.InspectedLane{out, back} {
+		if n := len(l.GetRows()); n > 0 && l.GetRows()[n-1].GetLaneSequence() < l.GetLane().GetNumbered() {
+			return "", "It or its answer may wait behind many other events. " + x.why(l, l.GetRows()[n-1], x.destination(ctx, l))
+		}
+	}
+	return "", fmt.Sprintf(`Neither it nor its answer was found in a lane. Its destination may still be working on it: run "writ explain --tenant %s --entity %s".`,
+		ShellWord(to.GetTenant()), ShellWord(NameOf(to)))
+}
+
+// advice says what an operator must do. The argument names the sink that has an unknown call of the saga, if any.
+func (s *Saga) advice(unknownSink string) string {
+	run := func(action string) string { return fmt.Sprintf(`"writ sagas %s %s"`, action, s.Flags()) }
+	switch {
+	case s.State == saga.Held:
+		return fmt.Sprintf(`The old cluster may have continued it. Find out from the receivers what happened, and then run %s, or "writ sagas undo" with the same flags.`, run("continue"))
+	case s.State == saga.Abandoned:
+		return "Writ does nothing more for it. Check the requests that are not undone, and correct them by hand."
+	case unknownSink != "":
+		return fmt.Sprintf(`Ask the receiver whether the call took effect, and then settle it. "writ sinks settle %s" lists its id.`, ShellWord(unknownSink))
+	}
+	switch s.Problem {
+	case saga.StepFailed:
+		return fmt.Sprintf("Deploy a corrected handler, and then run %s.", run("retry"))
+	case saga.UndoRejected:
+		return fmt.Sprintf(`Fix the cause, and then run %s. If you undo the request by hand instead, use "writ sagas settle --happened". To leave it in effect, use "writ sagas skip".`, run("retry"))
+	case saga.RefusedLate:
+		return fmt.Sprintf(`It cannot be undone. Fix the cause, and then run %s. To give up, use "writ sagas abandon".`, run("retry"))
+	case saga.UnknownOutcome:
+		return fmt.Sprintf("Wait until the destination has finished, and find out whether the call took effect. Then run %s with --happened or --failed.", run("settle"))
+	case saga.UnreadableReply:
+		return fmt.Sprintf("Supply the reply: run %s with --happened and --reply.", run("settle"))
+	case saga.LaneParked:
+		return "Fix the cause, and then replay the lane."
+	}
+	return ""
+}

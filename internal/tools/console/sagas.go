@@ -1,0 +1,119 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"writ/internal/kinds/saga"
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const sagasShown = 100
+
+// sagas counts and lists the sagas that match a filter. Without a state or an entity, those are the open ones.
+func (c *console) sagas(ctx context.Context, q url.Values) (any, error) {
+	cluster, err := c.status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	filter := &nodev1.ListSagasRequest{Tenant: q.Get("tenant"), Command: q.Get("command"), Step: q.Get("step"), States: q["state"], Count: true}
+	filter.Kind, filter.Id, _ = strings.Cut(q.Get("entity"), "/")
+	if !q.Has("state") && filter.GetId() == "" {
+		filter.States = saga.OpenStates()
+	}
+	counted, missed := adminclient.SurveySagas(ctx, c.admin, cluster, filter)
+	groups, list := adminclient.SagaGroups(counted.GetCounts()), []*adminclient.Saga{}
+	// List only the states that come first, so that many waiting sagas do not crowd out a stuck one.
+	filter.Count, filter.Limit = false, sagasShown
+	for _, states := range [][]string{{saga.Stuck}, {saga.Held}, saga.States()[2:]} {
+		filter.States = slices.DeleteFunc(states, func(state string) bool {
+			return !slices.ContainsFunc(groups, func(g adminclient.SagaGroup) bool { return g.State == state })
+		})
+		if len(filter.GetStates()) > 0 && len(list) < sagasShown {
+			found, failed := adminclient.SurveySagas(ctx, c.admin, cluster, filter)
+			missed = append(missed, failed...)
+			for _, info := range found.GetSagas() {
+				list = append(list, adminclient.SagaOf(info))
+			}
+		}
+	}
+	if len(groups) == 0 {
+		err = adminclient.CheckKinds(ctx, c.admin, filter.GetKind())
+	}
+	slices.Sort(missed)
+	return object{"groups": groups, "sagas": list[:min(len(list), sagasShown)], "missed": slices.Compact(missed)}, err
+}
+
+func (c *console) findSaga(ctx context.Context, q url.Values) (*nodev1.SagaInfo, error) {
+	ref, err := refOf(q, q.Get("entity"))
+	if err != nil {
+		return nil, err
+	}
+	found, err := adminclient.Sagas(ctx, c.admin, &nodev1.ListSagasRequest{
+		Tenant: ref.GetTenant(), Kind: ref.GetKind(), Id: ref.GetId(), Saga: q.Get("saga"), Limit: 1, Timeline: true, Payloads: true,
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(found.GetSagas()) == 0 {
+		return nil, invalid("There is no such saga. One that has ended is kept for one idempotency window, or until its entity is deleted.")
+	}
+	return found.GetSagas()[0], nil
+}
+
+func (c *console) saga(ctx context.Context, q url.Values) (any, error) {
+	info, err := c.findSaga(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return adminclient.Timeline(ctx, c.admin, info), nil
+}
+
+// seenSaga is a saga as a preview has shown it.
+type seenSaga struct {
+	Entity   *recordv1.Ref `json:"entity"`
+	ID       string        `json:"id"`
+	Revision uint64        `json:"revision,string"`
+}
+
+// sagaAction returns an action that the console offers, and the words on its button.
+func sagaAction(name string) (action adminclient.SagaAction, label string, err error) {
+	label = map[string]string{"cancel": "Cancel the saga", "retry": "Retry the saga", "skip": "Skip the undo", "continue": "Continue the saga", "undo": "Undo the saga"}[name]
+	if label == "" {
+		err = invalid("the action on a saga must be cancel, retry, skip, continue or undo")
+	}
+	return adminclient.SagaActions()[name], label, err
+}
+
+func (c *console) previewSaga(ctx context.Context, q url.Values, name string) (*preview, error) {
+	action, label, err := sagaAction(name)
+	if err != nil {
+		return nil, err
+	}
+	info, err := c.findSaga(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	s, p := adminclient.SagaOf(info), &preview{Title: label, Confirm: label, Permission: "lanes"}
+	p.note("The saga %s of %s is %s at step %s.", s.Command, s.Entity, s.State, s.Step)
+	if slices.Contains(action.States, s.State) {
+		p.Choices = []choice{{
+			Follows: action.Follows, Command: fmt.Sprintf("writ sagas %s %s --yes", name, s.Flags()),
+			Order: operation{Action: name, Saga: &seenSaga{info.GetEntity(), s.ID, s.Revision}},
+		}}
+	}
+	return p, nil
+}
+
+func (c *console) changeSaga(ctx context.Context, o operation) error {
+	action, _, err := sagaAction(o.Action)
+	if err == nil {
+		_, err = c.admin.ChangeSaga(ctx, &nodev1.ChangeSagaRequest{Entity: o.Saga.Entity, Saga: o.Saga.ID, Revision: o.Saga.Revision, Action: action.Action})
+	}
+	return err
+}

@@ -1,0 +1,58 @@
+package console
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+)
+
+func TestSagas(t *testing.T) {
+	t.Parallel()
+	n := start(t, "shop", "--tokens", file(t, tokens))[0]
+	vendor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.Header.Get("Idempotency-Key") {
+		case "charge/lost":
+			http.Error(w, "upstream timed out", http.StatusGatewayTimeout)
+		case "charge/declined":
+			http.Error(w, markup, http.StatusPaymentRequired)
+		default:
+			_ = json.NewEncoder(w).Encode(map[string]string{"text": "<b>receipt 7"})
+		}
+	}))
+	t.Cleanup(vendor.Close)
+	n.writ(t, "sinks", "set", "-f", file(t, fmt.Sprintf(`{"vendor": {"http": {"url": %q, "unknown": "park"}}}`, vendor.URL)))
+	send := func(to, key, command, data string) {
+		n.writ(t, "submit", "--entity", to, "--key", key, "--command", command, "--data", data)
+	}
+	for _, id := range []string{"ann", "bob", "lost", "declined", markup} {
+		send("order/"+id, "place", "Act", `{"to_id": "tea"}`)
+	}
+	send("order/bob", "approve", "Touch", "{}")
+
+	b := newTab(t, n)
+	b.enter("Token", "operator-token")
+	b.press("Show sagas")
+	b.press("Show steps")
+	b.look("saga-unknown", "order/lost", "The outcome of a call is unknown", "writ sinks settle vendor", "Open lane")
+	b.open("sagas")
+	b.look("sagas", "By step", "Waits for a signal to step ship", markup)
+	b.open("explain?entity=order/bob&key=place")
+	b.look("saga-explained", "completed", "Irreversible", "<b>receipt 7", "everything that it caused has been applied")
+	b.open("entity?entity=order/declined")
+	b.look("saga-entity", "undone", "REQUEST_DECLINED")
+
+	send("stock/tea", "close", "Act", `{"what": "closed"}`)
+	b.open("sagas?entity=order/ann")
+	b.press("Show steps")
+	b.look("saga-waiting", "Wait for a signal to step ship", "planned")
+	b.press("Cancel the saga…")
+	b.look("saga-cancel", "Nothing has been changed", "is waiting at step ship")
+	b.press("Cancel the saga")
+	b.look("saga-stuck", "An undo was rejected", "the warehouse takes no returns", "Skip the undo")
+	send("stock/tea", "open", "Act", "{}")
+	b.press("Retry…")
+	b.press("Retry the saga")
+	b.look("saga-undone", "undone", "Ended", "SAGA_CANCELLED")
+}
