@@ -87,7 +87,7 @@ func Run(ctx context.Context, config Config) *Report {
 	}
 	report.Boundaries = r.schedule.tallies()
 	if report.Audit == nil {
-		r.repeats.fill(report)
+		report.Warnings = r.repeats.fill(report)
 	} else {
 		report.judgeCoverage()
 	}

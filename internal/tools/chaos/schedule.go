@@ -15,6 +15,9 @@ const (
 	// maxCalm limits the random pause between a recovery and the next kill, which varies the work that is hit. The
 	// first round has no pause, so that even a short load is killed at every boundary.
 	maxCalm = 100 * time.Millisecond
+	// A rest is a longer pause, in which pending retries succeed. Without rests, an unlucky command could be hit by
+	// one kill after another until its client gives up.
+	restFor, restEvery = 500 * time.Millisecond, 20 * time.Second
 )
 
 // schedule decides where to kill. It works in rounds, each with one kill at every target, in the order in which the
@@ -29,6 +32,7 @@ type schedule struct {
 	recovering bool
 	active     bool
 	calmUntil  time.Time
+	rested     time.Time
 	waiting    time.Time // when work first passed a boundary since the last recovery; zero if none has
 }
 
@@ -93,8 +97,12 @@ func (s *schedule) recovered() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.recovering, s.waiting = false, time.Time{}
-	if s.round > 1 {
-		s.calmUntil = time.Now().Add(rand.N(maxCalm))
+	switch now := time.Now(); {
+	case s.round == 1:
+	case now.Sub(s.rested) >= restEvery:
+		s.calmUntil, s.rested = now.Add(restFor), now
+	default:
+		s.calmUntil = now.Add(rand.N(maxCalm))
 	}
 }
 
@@ -102,7 +110,7 @@ func (s *schedule) recovered() {
 func (s *schedule) setActive(active bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.active = active
+	s.active, s.rested = active, time.Now()
 }
 
 // planned returns the number of kills if the load reaches every target often enough.

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -39,6 +40,22 @@ func TestKillsAreSpreadOverAFile(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRetriesGetARest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSchedule(100, nil)
+		s.setActive(true)
+		for began := time.Now(); time.Since(began) < 2*restEvery; {
+			if !slices.ContainsFunc(s.tallies(), func(t Tally) bool { return s.reach(t.Target) }) {
+				return
+			}
+			pause.For(t.Context(), downtime)
+			s.recovered()
+			pause.For(t.Context(), 2*maxCalm)
+		}
+		t.Error("one kill followed another without a rest")
+	})
 }
 
 func TestOnlyAChangedReplyIsSuspicious(t *testing.T) {
