@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/internal/base/format"
@@ -296,9 +294,7 @@ func TestRestoredSagaIsHeld(t *testing.T) {
 				wantReason(w.t, w.operate(action, ""), entity.Invalid)
 				w.transport.cut()
 				w.pass(40 * time.Second)
-				restored := proto.CloneOf(w.meta.Load())
-				restored.Restores = []*nodev1.Restore{{Epoch: 2, CutAt: time.Now().UnixNano(), RestoredAt: time.Now().UnixNano()}}
-				w.meta.Store(restored)
+				w.restore()
 				w.pass(flowDeadline)
 				w.transport.set(nil) // the request to b expires, although the old cluster may have executed it
 				w.want(script, stillOpen, "+a")
@@ -319,6 +315,48 @@ func TestClockJumpUndoesNoSaga(t *testing.T) {
 		w.want("a sleep b", stillOpen, "+a")
 		w.pass(35 * time.Second)
 		w.want("a sleep b", "done", "+a +b")
+	})
+}
+
+func TestSagaFromAClockThatWasAhead(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.jump.Store(new(time.Now()))
+		w.start("a wait", "")
+		w.jump.Store(nil)
+		timer := w.sagas()[0]
+		noError(w.t, w.rt.ChangeTimer(w.t.Context(), 0, &nodev1.ChangeTimerRequest{
+			Entity: protoref.Of(theFlow), Name: saga.OpenPrefix + timer.GetSaga().GetId(), Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
+		}))
+		w.pass(flowDeadline)
+		w.want("a wait", entity.WaitTimeout, "+a -a")
+	})
+}
+
+func TestRequestFromBeforeARestoreIsHandedBack(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+			if event := req.GetRows()[0]; event.GetRequest().GetCall() == 1 {
+				event.Epoch--
+				w.restore()
+			}
+			return deliver()
+		})
+		w.start("a!", "")
+		w.want("a!", stillOpen, "")
+		noError(w.t, w.operate(nodev1.ChangeSagaRequest_CONTINUE, ""))
+		w.want("a!", "done", "+a")
+	})
+}
+
+func TestRestoreParksAnIrreversibleCall(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.behave("vendor=repeats")
+		w.define(`{"tenants": ["t"], "vendor": {"again": true}}`)
+		w.start("$a!", "+$a=wait")
+		w.start("$b", "+$b=wait")
+		w.restore()
+		w.behave("+$a= +$b=")
+		w.want("$a!", stillOpen, "+$b")
 	})
 }
 

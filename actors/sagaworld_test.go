@@ -105,6 +105,14 @@ func (w *sagaWorld) define(text string) {
 	w.meta.Store(next)
 }
 
+// restore records a restore in the meta state, from a backup of this moment.
+func (w *sagaWorld) restore() {
+	next := proto.CloneOf(w.meta.Load())
+	next.Restores = []*nodev1.Restore{{Epoch: 2, CutAt: time.Now().UnixNano(), RestoredAt: time.Now().UnixNano()}}
+	next.Version++
+	w.meta.Store(next)
+}
+
 // behave takes settings such as "+a=reject -b=".
 func (w *sagaWorld) behave(settings string) {
 	w.mu.Lock()

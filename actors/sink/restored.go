@@ -97,6 +97,11 @@ func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *r
 			}
 			continue
 		}
+		if waited && row.GetRequest().GetIrreversible() {
+			call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), restoredReason
+			park = "it is irreversible, while the old cluster may instead have undone its saga"
+			continue
+		}
 		if !waited && !repeated(row, r) {
 			continue
 		}

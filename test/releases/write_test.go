@@ -90,6 +90,9 @@ func fill(n *testNode, r Release) {
 			commands = append(commands, say(kind, "a", "one"), say(kind, "a", "two"), say(kind, "b", "three"), say(kind, "deleted", "four"), remove(kind, "deleted"))
 		}
 	}
+	if r.Format >= format.Sagas {
+		commands = append(commands, say("errand", "waiting", "wait"))
+	}
 	n.submit("flushed.jsonl", commands...)
 	n.awaitLines("outbox list", 1)
 	n.awaitLines("lanes list --parked", 1)

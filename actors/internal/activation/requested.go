@@ -52,6 +52,10 @@ func (in *inbox) decideRequest(d *decision, event *recordv1.Row, from origin, ca
 	switch deadline := event.GetRequest().GetDeadline(); {
 	case event.GetEvent() == nil:
 		answer = declined(saga.Refuse(entity.RequestSkipped, "an operator has skipped the request"))
+	case event.GetRequest().GetSaga() != "" && event.GetEpoch() < a.leadership.Epoch():
+		// The old cluster may have undone the saga. Hand the request back, so that it waits if the saga is held.
+		answer = declined(saga.Refuse(string(entity.NotYet), "the request is from before a restore"))
+		answer.RetryAfter = 1
 	case deadline != 0 && (guessed || now.UnixNano() >= deadline && a.cfg.ClockIsSuspect()):
 		return nil, nil, a.errGuessedTime("check the deadline of a request")
 	case deadline != 0 && now.UnixNano() >= deadline:

@@ -93,8 +93,11 @@ func (sg *sagas) load(id string) (*openSaga, error) {
 	if a.cfg.ClockLag != nil {
 		lag = a.cfg.ClockLag(time.Unix(0, timer.GetSaga().GetUpdatedAt()))
 	}
+	if back := now.Sub(time.Unix(0, timer.GetSaga().GetUpdatedAt())); back < -time.Minute && !a.cfg.ClockIsSuspect() { // it was stored by a clock that was ahead
+		lag = back
+	}
 	s := sg.open(timer, now)
-	if lag > 0 {
+	if lag != 0 {
 		s.ClockJumped(lag)
 	}
 	return s, nil
@@ -224,7 +227,10 @@ func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error
 	}
 	if saga.IsOpen(s.Saga) {
 		clearFailures(s.timer)
-		s.timer.Due, s.timer.Next = due, due
+		s.timer.Due, s.timer.Next, s.timer.SetAt = due, due, s.Now
+		if due == saga.Never {
+			s.timer.SetAt = 0
+		}
 		a.timers.putOwn(d, saga.OpenPrefix+s.Id, s.timer)
 		return nil
 	}
@@ -232,7 +238,7 @@ func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error
 	a.timers.putOwn(d, saga.OpenPrefix+s.Id, nil)
 	if a.def != nil {
 		due = nanos.Add(s.Now, a.cfg.WindowOf(a.def))
-		a.timers.putOwn(d, saga.EndedPrefix+s.Id, &recordv1.Timer{Due: due, Next: due, Saga: s.Saga})
+		a.timers.putOwn(d, saga.EndedPrefix+s.Id, &recordv1.Timer{Due: due, Next: due, SetAt: s.Now, Saga: s.Saga})
 	}
 	d.own.sagas = append(d.own.sagas, s.State)
 	return nil

@@ -100,6 +100,7 @@ func (sg *sagas) eventOf(s *openSaga, at saga.Place, from origin) *recordv1.Row 
 	event.Request = &recordv1.Request{Saga: s.Id, Call: call.GetNumber()}
 	if call.GetSink() {
 		event.Deadline, event.Request.NeedsReply = call.GetDeadline(), sg.needsReply(s, at)
+		event.Request.Irreversible = s.Steps[at.Step].GetRequests()[at.Position].GetIrreversible()
 	} else {
 		event.Request.Command, event.Request.Deadline = true, call.GetDeadline()
 	}

@@ -79,7 +79,7 @@ func (t *timers) checkChange(req *nodev1.ChangeTimerRequest, timer *recordv1.Tim
 	case action == nodev1.ChangeTimerRequest_CANCEL && isSchedule(name) && a.def != nil &&
 		a.def.Schedule(a.ref, name) != nil:
 		return entity.Errorf(entity.Invalid, "timer %q is a schedule: to stop it, remove its declaration and deploy", name)
-	case saga.IsOpen(timer.GetSaga()) && action != nodev1.ChangeTimerRequest_RETRY:
+	case saga.IsOpen(timer.GetSaga()) && (action == nodev1.ChangeTimerRequest_CANCEL || action == nodev1.ChangeTimerRequest_FIRE):
 		return entity.Errorf(entity.Invalid, `timer %q holds an open saga: change it with "writ sagas"`, name)
 	case action == nodev1.ChangeTimerRequest_CANCEL && timer.GetReply() != nil:
 		return entity.Errorf(entity.Invalid,

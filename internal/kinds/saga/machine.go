@@ -146,7 +146,7 @@ func (m *Machine) checkTime(step *recordv1.SagaStep) {
 		case !call.GetExpired():
 		case call.GetDeadline() == m.Deadline: // the destination's clock has reached it first
 			over = true
-		case call.GetTimeout() == 0: // the saga's deadline has moved since
+		case call.GetDeadline() != later(call.GetSentAt(), call.GetTimeout()): // its deadline has moved since
 			plan(call)
 		}
 	}
@@ -441,8 +441,13 @@ func (m *Machine) Cancel(by string) {
 	m.stop(Refuse(entity.SagaCancelled, by+" has cancelled the saga"))
 }
 
-// ClockJumped moves the saga's times by the positive duration that the clock has skipped.
+// ClockJumped moves the times that the saga waits for by a step of the clock, which is not 0.
 func (m *Machine) ClockJumped(by time.Duration) {
-	step := lastStep(m.Saga)
-	m.Deadline, m.FailingSince, step.Until = later(m.Deadline, int64(by)), later(m.FailingSince, int64(by)), later(step.GetUntil(), int64(by))
+	times := []*int64{&m.Deadline, &m.FailingSince, &m.NotBefore, &lastStep(m.Saga).Until}
+	for _, at := range Pending(m.Saga) {
+		times = append(times, &at.Call.SentAt, &at.Call.RetryAt)
+	}
+	for _, t := range times {
+		*t = later(*t, int64(by))
+	}
 }

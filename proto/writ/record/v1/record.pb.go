@@ -1064,7 +1064,9 @@ type Request struct {
 	// A handler of the saga reads the reply.
 	NeedsReply bool `protobuf:"varint,5,opt,name=needs_reply,json=needsReply,proto3" json:"needs_reply,omitempty"`
 	// How often the destination has answered NotYet. A saga counts that in its call instead.
-	Postponed     uint32 `protobuf:"varint,6,opt,name=postponed,proto3" json:"postponed,omitempty"`
+	Postponed uint32 `protobuf:"varint,6,opt,name=postponed,proto3" json:"postponed,omitempty"`
+	// The saga cannot undo this call to a sink.
+	Irreversible  bool `protobuf:"varint,7,opt,name=irreversible,proto3" json:"irreversible,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1139,6 +1141,13 @@ func (x *Request) GetPostponed() uint32 {
 		return x.Postponed
 	}
 	return 0
+}
+
+func (x *Request) GetIrreversible() bool {
+	if x != nil {
+		return x.Irreversible
+	}
+	return false
 }
 
 // Entry is the content of one Raft log entry.
@@ -5455,7 +5464,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
 	"\x06ITSELF\x10\x01\x12\f\n" +
-	"\bANCESTOR\x10\x02\"\xa6\x01\n" +
+	"\bANCESTOR\x10\x02\"\xca\x01\n" +
 	"\aRequest\x12\x18\n" +
 	"\acommand\x18\x01 \x01(\bR\acommand\x12\x1a\n" +
 	"\bdeadline\x18\x02 \x01(\x03R\bdeadline\x12\x12\n" +
@@ -5463,7 +5472,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04call\x18\x04 \x01(\rR\x04call\x12\x1f\n" +
 	"\vneeds_reply\x18\x05 \x01(\bR\n" +
 	"needsReply\x12\x1c\n" +
-	"\tpostponed\x18\x06 \x01(\rR\tpostponed\"l\n" +
+	"\tpostponed\x18\x06 \x01(\rR\tpostponed\x12\"\n" +
+	"\firreversible\x18\a \x01(\bR\firreversible\"l\n" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
 	"\blog_time\x18\x02 \x01(\x03R\alogTime\x120\n" +
