@@ -1,0 +1,142 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"writ/actors/client"
+	"writ/cmd/node/cli"
+)
+
+// node is a cluster of one process, with its worker and the vendor behind its sinks.
+type node struct {
+	dir       string
+	addresses struct{ GRPC, HTTP string }
+	pids      []int
+	client    *client.Client
+	calls     atomic.Int64
+	cleanups  []func()
+}
+
+func (n *node) close() {
+	for _, cleanup := range slices.Backward(n.cleanups) {
+		cleanup()
+	}
+}
+
+// retry calls try until it succeeds, for up to two minutes.
+func retry(try func() error) error {
+	for began := time.Now(); ; <-time.After(250 * time.Millisecond) {
+		if err := try(); err == nil || time.Since(began) > 2*time.Minute {
+			return err
+		}
+	}
+}
+
+func (n *node) spawn(ctx context.Context, role string, args ...string) error {
+	child := exec.CommandContext(ctx, "/proc/self/exe", args...)
+	child.Env = append(os.Environ(), roleVariable+"="+role, "WRIT_URL=http://"+n.addresses.HTTP)
+	if err := child.Start(); err != nil {
+		return err
+	}
+	n.pids, n.cleanups = append(n.pids, child.Process.Pid), append(n.cleanups, func() { _, _ = child.Process.Kill(), child.Wait() })
+	return nil
+}
+
+func (n *node) start(ctx context.Context, withWorker bool, flags []string) (err error) {
+	if n.dir, err = os.MkdirTemp("", "sagabench"); err != nil {
+		return err
+	}
+	vendor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			n.calls.Add(1)
+		}
+		_, _ = io.WriteString(w, `{"text": "receipt-0123456789"}`)
+	}))
+	n.cleanups = append(n.cleanups, vendor.Close, func() { _ = os.RemoveAll(n.dir) })
+	if err := n.serve(ctx, map[bool]string{false: "compiled", true: "bare"}[withWorker], flags); err != nil {
+		return err
+	}
+	if withWorker {
+		manifest, err := app().Manifest()
+		if err := cmp.Or(err, n.spawn(ctx, "worker"), n.withFile(ctx, manifest, "deploy", "--file")); err != nil {
+			return err
+		}
+	}
+	sink := fmt.Sprintf(`{"concurrency": %d, "http": {"url": %q, "key_window": "24h"}}`, callers, vendor.URL)
+	if err := n.withFile(ctx, fmt.Appendf(nil, `{"payments": %s, "carrier": %[1]s}`, sink), "sinks", "set", "-f"); err != nil {
+		return err
+	}
+	if n.client, err = client.New(client.Config{Addresses: []string{n.addresses.GRPC}}); err == nil {
+		n.cleanups = append(n.cleanups, func() { _ = n.client.Close() })
+	}
+	return err
+}
+
+func (n *node) serve(ctx context.Context, role string, flags []string) error {
+	file := filepath.Join(n.dir, "addresses")
+	args := append([]string{"serve", "--id", "n1", "--initial-nodes", "n1", "--dir", filepath.Join(n.dir, "n1"), "--address-file", file, "--http-api", "on"}, flags...)
+	for _, listener := range []string{"--grpc", "--http", "--gossip", "--raft"} {
+		args = append(args, listener, "127.0.0.1:0")
+	}
+	if err := n.spawn(ctx, role, args...); err != nil {
+		return err
+	}
+	return retry(func() error {
+		text, err := os.ReadFile(file)
+		if err = cmp.Or(err, json.Unmarshal(text, &n.addresses)); err == nil {
+			_, err = n.writ(ctx, "sagas", "count")
+		}
+		return err
+	})
+}
+
+func (n *node) writ(ctx context.Context, args ...string) ([]byte, error) {
+	var stdout, stderr strings.Builder
+	if cli.Run(ctx, append(args, "--addr", n.addresses.GRPC), &stdout, &stderr) != 0 {
+		return nil, fmt.Errorf("writ %s: %s%s", strings.Join(args, " "), &stdout, &stderr)
+	}
+	return []byte(stdout.String()), nil
+}
+
+// withFile runs a subcommand whose last argument is a file with the given content.
+func (n *node) withFile(ctx context.Context, content []byte, args ...string) error {
+	file := filepath.Join(n.dir, "input.json")
+	err := os.WriteFile(file, content, 0o600)
+	if err == nil {
+		_, err = n.writ(ctx, append(args, file)...)
+	}
+	return err
+}
+
+// cpu returns the CPU time of the node and its worker.
+func (n *node) cpu() (total time.Duration) {
+	for _, pid := range n.pids {
+		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // a child has this file until it is waited for
+		for _, field := range strings.Fields(string(stat))[13:15] {
+			ticks, _ := strconv.Atoi(field)
+			total += time.Duration(ticks) * 10 * time.Millisecond
+		}
+	}
+	return total
+}
+
+// memory returns the node's peak resident memory, which includes mapped files, and its current anonymous memory.
+func (n *node) memory() string {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.pids[0])) // as in cpu
+	return strings.Join(strings.Fields(strings.Join(regexp.MustCompile(`(VmHWM|RssAnon):.*`).FindAllString(string(status), -1), ", ")), " ")
+}
