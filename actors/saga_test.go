@@ -348,6 +348,32 @@ func TestRequestFromBeforeARestoreIsHandedBack(t *testing.T) {
 	})
 }
 
+func TestSagaThatTheOldClusterMayHaveRunIsHeld(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		now := time.Now().UnixNano()
+		w.restoreAs(&nodev1.Restore{Epoch: 1, CutAt: now, RestoredAt: now})
+		w.start("a @b", "")
+		w.want("a @b", stillOpen, "")
+		noError(w.t, w.operate(nodev1.ChangeSagaRequest_CONTINUE, ""))
+		w.want("a @b", "done", "+a +b")
+		w.start("c", "")
+		w.want("c", "done", "+a +b +c")
+	})
+}
+
+// The saga's next call is emitted after the restore, but the old cluster may have made it too.
+func TestContinuedSagaDoubtsItsCalls(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		now := time.Now().UnixNano()
+		w.restoreAs(&nodev1.Restore{Epoch: 1, CutAt: now, RestoredAt: now})
+		w.start("a $b~", "+$b=wait")
+		noError(w.t, w.operate(nodev1.ChangeSagaRequest_CONTINUE, ""))
+		w.pass(flowDeadline)
+		w.want("a $b~", stillOpen, "+a")
+		w.wantStatus("stuck step1 unknown_outcome")
+	})
+}
+
 func TestRestoreParksAnIrreversibleCall(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
 		w.behave("vendor=repeats")

@@ -107,8 +107,12 @@ func (w *sagaWorld) define(text string) {
 
 // restore records a restore in the meta state, from a backup of this moment.
 func (w *sagaWorld) restore() {
+	w.restoreAs(&nodev1.Restore{Epoch: 2, CutAt: time.Now().UnixNano(), RestoredAt: time.Now().UnixNano()})
+}
+
+func (w *sagaWorld) restoreAs(r *nodev1.Restore) {
 	next := proto.CloneOf(w.meta.Load())
-	next.Restores = []*nodev1.Restore{{Epoch: 2, CutAt: time.Now().UnixNano(), RestoredAt: time.Now().UnixNano()}}
+	next.Restores = []*nodev1.Restore{r}
 	next.Version++
 	w.meta.Store(next)
 }

@@ -61,7 +61,7 @@ func run(ctx context.Context, mode string, o options, out io.Writer) error {
 	n, measure, flags := &node{}, compare, []string(nil)
 	switch mode {
 	case "waiting": // the budget of a container with 512 MiB
-		measure, flags = wait, []string{"--memory-max-mb", "256", "--window", waitingWindow.String()}
+		measure, flags = wait, []string{"--memory-max-mb", "256", "--window", waitingWindow.String(), "--retry-horizon", "10s"}
 	case "compiled", "worker":
 	default:
 		return fmt.Errorf("the mode is %q: give compiled, worker or waiting", mode)
@@ -84,7 +84,7 @@ func send(ctx context.Context, n *node, kind string, first, count int, command f
 	for range callers {
 		all.Go(func() (err error) {
 			for i := int(next.Add(1)); i <= count && err == nil; i = int(next.Add(1)) {
-				_, err = n.client.Submit(ctx, kind, fmt.Sprint("order-", first+i), client.NewKey(), command(i))
+				_, err = n.client.Submit(ctx, kind, fmt.Sprint("order-", first+i), client.NewKey(), command(i), client.SubmitOptions{})
 			}
 			return err
 		})

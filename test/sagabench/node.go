@@ -99,7 +99,7 @@ func (n *node) serve(ctx context.Context, role string, flags []string) error {
 	return retry(func() error {
 		text, err := os.ReadFile(file)
 		if err = cmp.Or(err, json.Unmarshal(text, &n.addresses)); err == nil {
-			_, err = n.writ(ctx, "sagas", "count")
+			_, err = n.writ(ctx, "timers", "list")
 		}
 		return err
 	})

@@ -170,6 +170,12 @@ func (sg *sagas) begin(d *decision, from origin) error {
 		stored.Awaited, r.timer.Reply.Saga = from.awaited, stored.GetId()
 	}
 	s := sg.open(&recordv1.Timer{Saga: stored, Message: command, Trace: from.trace, Chain: from.chain}, d.now)
+	// The cluster before a restore may have run this saga too, and undone it. The parent of a requested saga has been
+	// held for that already.
+	if r := a.cfg.Restore(); a.causedBeforeRestore(s.CausedAt, s.Epoch) != 0 && from.request.GetRequest().GetSaga() == "" {
+		s.Epoch = r.GetEpoch() - 1
+		s.Held = saga.IsHeld(s.Saga, r)
+	}
 	if err := sg.stepped(s, entityext.FirstStep, next, s.declared.GetDeadline().AsDuration()); err != nil {
 		return sg.invalid(entityext.FirstStep, err)
 	}

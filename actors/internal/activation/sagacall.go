@@ -56,7 +56,8 @@ func (sg *sagas) planCall(r *entityext.Request) (*recordv1.SagaCall, error) {
 	if r.Timeout != 0 {
 		call.Timeout = max(1, int64(r.Timeout))
 	}
-	if _, call.Sink = entityext.Of(a.def).SinkReplies[sinkRequest(call)]; call.GetSink() {
+	_, call.Sink = entityext.Of(a.def).SinkReplies[sinkRequest(call)]
+	if call.GetSink() {
 		return call, nil
 	}
 	switch to, err := a.cfg.Registry.Find(r.Kind); {
@@ -104,7 +105,8 @@ func (sg *sagas) eventOf(s *openSaga, at saga.Place, from origin) *recordv1.Row 
 	} else {
 		event.Request.Command, event.Request.Deadline = true, call.GetDeadline()
 	}
-	if event.Key = call.GetKey(); event.GetKey() != "" {
+	event.Key = call.GetKey()
+	if event.GetKey() != "" {
 		event.Cause = causeOf(nil, 0, "key", ref.Tenant, call.GetKind(), call.GetId(), call.GetKey())
 		return event
 	}

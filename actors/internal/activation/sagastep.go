@@ -76,7 +76,8 @@ func (sg *sagas) fire(c *admission.Call, fired *firedTimer, now time.Time, late 
 	task, _ := s.Advance()
 	d := &decision{}
 	var commit *recordv1.Commit
-	if fired.crashed = task != nil && a.cfg.InFlight.Count(sg.inFlightID(s)); fired.crashed {
+	fired.crashed = task != nil && a.cfg.InFlight.Count(sg.inFlightID(s))
+	if fired.crashed {
 		err = errors.New(a.crashReason())
 	} else {
 		commit, err = sg.decide(d, s, task, nil)
