@@ -89,7 +89,7 @@ func (n *node) start(ctx context.Context, withWorker bool, flags []string) (err 
 
 func (n *node) serve(ctx context.Context, role string, flags []string) error {
 	file := filepath.Join(n.dir, "addresses")
-	args := append([]string{"serve", "--id", "n1", "--initial-nodes", "n1", "--dir", filepath.Join(n.dir, "n1"), "--address-file", file, "--http-api", "on"}, flags...)
+	args := append([]string{"serve", "--id", "n1", "--cluster", "sagabench", "--initial-nodes", "n1", "--dir", filepath.Join(n.dir, "n1"), "--address-file", file, "--http-api", "on"}, flags...)
 	for _, listener := range []string{"--grpc", "--http", "--gossip", "--raft"} {
 		args = append(args, listener, "127.0.0.1:0")
 	}
