@@ -68,13 +68,13 @@ func (w *World) DefineSinks(file string) {
 	}
 }
 
-// simulated holds the fields of a sink's definition that take effect in a [World]. Receiver names the
+// simulated holds the fields of a sink's definition that take effect in a [World]. Receiver describes the
 // simulated receiver that replaces the real connector.
 type simulated struct {
-	Subscribe json.RawMessage `json:"subscribe,omitempty"`
-	Tenants   json.RawMessage `json:"tenants,omitempty"`
-	Discard   json.RawMessage `json:"discard,omitempty"`
-	Receiver  string          `json:"receiver"`
+	Subscribe json.RawMessage  `json:"subscribe,omitempty"`
+	Tenants   json.RawMessage  `json:"tenants,omitempty"`
+	Discard   json.RawMessage  `json:"discard,omitempty"`
+	Receiver  receiverSettings `json:"receiver"`
 }
 
 // publish merges the test's sink definitions with the settings that the kinds declare in code. It stores the
@@ -82,15 +82,17 @@ type simulated struct {
 func (o *external) publish(registry *entity.Registry) {
 	state := proto.CloneOf(o.state.Load())
 	state.Sinks = map[string]*nodev1.Definition{}
+	recorded := o.functions.enabled() || o.injector.isArmed() || hasSagas(registry)
 	for name, text := range o.sinks {
 		complete := []byte(definitions.Declarations(registry.Sinks()).Complete(&nodev1.MetaState{ActiveFormat: format.Max}, name, text))
 		var all struct {
 			simulated
-			HTTP struct{ Declined []int }
+			HTTP   struct{ Declined []int }
+			Worker json.RawMessage
 		}
 		_ = json.Unmarshal(complete, &all) // DefineSinks reports invalid definitions
 		o.declined.Store(name, all.HTTP.Declined)
-		all.Receiver = name
+		all.Receiver = receiverSettings{name, recorded, all.Worker}
 		kept, _ := json.Marshal(all.simulated) // cannot fail, because the value was decoded from JSON
 		state.Sinks[name] = o.state.Load().GetSinks()[name]
 		if state.GetSinks()[name].GetJson() != string(kept) {

@@ -135,6 +135,7 @@ func (w *World) apply(l *leadership, rec *recordv1.Record) error {
 	}
 	if results[0] == nil && rec.GetCommit() != nil {
 		w.runLog.committed(rec)
+		w.noteRequests(rec.GetCommit())
 	}
 	return results[0]
 }

@@ -159,7 +159,14 @@ func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev
 	if req.GetPurge() != nil {
 		return n.deliver(ctx, req)
 	}
-	events := req.GetRows()
+	events, delay := n.world.injector.intercept(req.GetRows())
+	if delay > 0 {
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
 	lane := laneOf(events[0])
 	draw, err := n.world.scheduler.travel(ctx, fmt.Sprintf("event %v %020d", lane.Source, events[0].GetSequence()), lane.Destination.Kind)
 	if err != nil {
@@ -168,10 +175,14 @@ func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev
 	// In a run with random delays (see [Shuffle]), deliver only a random prefix of the events. The emitter
 	// sends the rest again, which lets events of other lanes arrive in between.
 	answer, err := n.deliver(ctx, &nodev1.DeliverRequest{Rows: events[:len(events)-int(draw%uint64(len(events)))], Stamp: req.GetStamp()})
+	if err == nil && n.world.injector.losesAck(events[0]) {
+		return nil, entity.Errorf(entity.OutcomeUnknown, "the test has lost the acknowledgement")
+	}
+	stalled := err != nil && n.world.external.functions.stall(lane) != notStalled
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.postponed, lane)
-	if entity.ReasonOf(err) == entity.NotYet {
+	if stalled || entity.ReasonOf(err) == entity.NotYet {
 		n.postponed[lane] = notYet{n.world.changes(), err}
 	}
 	return answer, err
@@ -189,6 +200,12 @@ func (n *network) waits(lane persistence.LaneName) notYet {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.postponed[lane]
+}
+
+func (n *network) forget(lane persistence.LaneName) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.postponed, lane)
 }
 
 func (n *network) commands() []*nodev1.ForwardRequest {

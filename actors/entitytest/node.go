@@ -39,6 +39,9 @@ func (w *World) start() error {
 	if err != nil {
 		return fmt.Errorf("a node would not start: %w", err)
 	}
+	if w.external.functions.enabled() {
+		w.external.endPauses() // an interrupted call would return to a pause that retrySinks has ended
+	}
 	n := node{registry: registry, journal: journal.New(registry), sinks: sink.NewSet(sink.Config{
 		Node: nodeName, Registry: registry, Connectors: map[string]connectors.Open{"receiver": w.external.open},
 		State: w.external.state.Load, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},

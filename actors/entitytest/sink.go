@@ -43,6 +43,9 @@ func (w *World) Sink(name string, answer func(connectors.Event) *sinkv1.Answer) 
 	}
 	w.external.sinks[name] = cmp.Or(w.external.sinks[name], `{"tenants": ["*"]}`)
 	w.external.publish(registry)
+	if w.external.functions.enabled() {
+		w.retrySinks()
+	}
 	return r
 }
 
@@ -85,30 +88,47 @@ type external struct {
 	state     atomic.Pointer[nodev1.MetaState]
 	receivers sync.Map // the *Receiver of each sink
 	declined  sync.Map // the statuses that each sink lists as "declined"
+	functions *functions
+	injector  *injector
 
 	// Only the test's goroutine uses these fields.
 	sinks   map[string]string // the JSON definitions that the test has given, by sink name
 	sources *nodev1.MetaState
 }
 
-func newExternal() *external {
-	o := &external{sinks: map[string]string{}, sources: &nodev1.MetaState{ActiveFormat: format.Max}}
+func newExternal(log *runLog, in *injector) *external {
+	o := &external{functions: &functions{runLog: log}, injector: in, sinks: map[string]string{}, sources: &nodev1.MetaState{ActiveFormat: format.Max}}
 	o.state.Store(&nodev1.MetaState{ClusterId: nodeName})
 	return o
 }
 
 func (o *external) open(settings []byte, _ connectors.Secrets) (connectors.Connector, error) {
 	c := connector{external: o}
-	err := json.Unmarshal(settings, &c.sink)
+	err := json.Unmarshal(settings, &c.receiverSettings)
 	return c, err
 }
 
-type connector struct {
-	external *external
-	sink     string
+// receiverSettings configures the connector of a simulated receiver.
+type receiverSettings struct {
+	Sink string
+	// Recorded makes the sink record each attempt before it sends it, as for a receiver that takes idempotency keys.
+	Recorded bool
+	Worker   json.RawMessage
 }
 
-func (connector) Promise() connectors.Promise { return connectors.Promise{} }
+type connector struct {
+	receiverSettings
+	external *external
+}
+
+func (c connector) Promise() connectors.Promise {
+	if !c.Recorded {
+		return connectors.Promise{}
+	}
+	s := cmp.Or(workerSettingsOf(c.Worker), &workerSettings{})
+	return connectors.Promise{OpenMark: true, SendsKey: true, KeyWindow: s.KeyWindow.Or(never), Timeout: s.Timeout.Or(connectors.DefaultTimeout)}
+}
+
 func (connector) Check(context.Context) error { return nil }
 func (connector) Close()                      {}
 
@@ -120,9 +140,14 @@ func (c connector) Send(ctx context.Context, events []connectors.Event) (results
 			results = []connectors.Result{connectors.Unfit(fmt.Errorf("the test's answer panicked: %v", p))}
 		}
 	}()
-	r, served := c.external.receivers.Load(c.sink)
-	if !served {
-		r = newReceiver(nil)
-	}
-	return connectors.OneByOne(ctx, events, r.(*Receiver).receive)
+	served, _ := c.external.receivers.Load(c.Sink)
+	r, _ := served.(*Receiver)
+	return connectors.OneByOne(ctx, events, func(e *connectors.Event) connectors.Result {
+		return c.external.injector.call(e, func() connectors.Result {
+			if c.external.functions.enabled() {
+				return c.external.functions.send(ctx, e, r, workerSettingsOf(c.Worker))
+			}
+			return cmp.Or(r, newReceiver(nil)).receive(e)
+		})
+	})
 }

@@ -40,6 +40,7 @@ type World struct {
 	network   *network
 	runLog    *runLog
 	external  *external
+	injector  *injector
 	client    *client.Client
 	watchdog  *time.Timer
 	releases  []func()
@@ -54,7 +55,8 @@ type World struct {
 
 func newWorld(t *testing.T, seed uint64, kinds func() []entity.Definer) *World {
 	t.Helper()
-	w := &World{t: t, seed: seed, kinds: kinds, began: time.Now(), scheduler: newScheduler(seed), runLog: newRunLog(t), external: newExternal()}
+	w := &World{t: t, seed: seed, kinds: kinds, began: time.Now(), scheduler: newScheduler(seed), runLog: newRunLog(t), injector: &injector{}}
+	w.external = newExternal(w.runLog, w.injector)
 	w.network = &network{world: w, postponed: map[persistence.LaneName]notYet{}}
 	t.Cleanup(w.runLog.print)
 
@@ -150,7 +152,7 @@ func (w *World) moving() (*persistence.LaneName, error) {
 			// must be free to commit the change.
 			go w.resume(l.LaneName)
 			return &l.LaneName, nil
-		case l.Lane.GetStatus() != recordv1.Lane_ACTIVE || w.scheduler.holds(l.Destination.Kind):
+		case l.Lane.GetStatus() != recordv1.Lane_ACTIVE || w.scheduler.holds(l.Destination.Kind) || w.injector.delays(l.LaneName):
 		case waits.why == nil:
 			return &l.LaneName, nil
 		case waits.changes != w.changes():
@@ -184,7 +186,8 @@ func (w *World) Advance(d time.Duration) {
 	w.Quiesce()
 }
 
-// Hold keeps events from reaching a kind or a sink, until release is called or the test ends.
+// Hold keeps events from reaching a kind or a sink, until release is called or the test ends. After
+// [World.RunFunctions], a held sink is like an unavailable receiver, so its requests expire at their deadlines.
 func (w *World) Hold(kind string) (release func()) {
 	w.t.Helper()
 	if n := w.node.Load(); !n.sinks.MayBe(kind) {
@@ -192,6 +195,12 @@ func (w *World) Hold(kind string) (release func()) {
 		w.must(err)
 	}
 	hold := func(by int) { w.scheduler.between(func() { w.scheduler.hold(kind, by) }) }
+	if w.external.functions.enabled() && w.external.sinks[kind] != "" {
+		hold = func(by int) {
+			w.scheduler.between(func() { w.external.functions.hold(kind, by) })
+			w.retrySinks()
+		}
+	}
 	hold(+1)
 	release = sync.OnceFunc(func() { hold(-1) })
 	w.releases = append(w.releases, release)
@@ -276,7 +285,7 @@ func (w *World) conclude() {
 	lanes, err := w.openLanes()
 	w.must(err)
 	for _, l := range lanes {
-		if why := w.network.waits(l.LaneName).why; why != nil {
+		if why := w.network.waits(l.LaneName).why; why != nil && w.external.functions.stall(l.LaneName) != unserved {
 			w.runLog.fault(fmt.Sprintf("at the end an event from %v still waits for %v: %v", l.Source, l.Destination, why))
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"writ/internal/base/util/truncate"
 	"writ/internal/base/workerproto"
 	"writ/internal/kinds/apps/manifest"
+	"writ/internal/kinds/sinkfunc"
 )
 
 // maxText limits the texts in a function's result, in bytes.
@@ -39,10 +40,9 @@ type SinkCall struct {
 }
 
 // SinkFunction is a function for [App.Functions]. Create it with [Function].
-type SinkFunction struct {
-	id   manifest.Function
-	call func(context.Context, SinkCall, []byte) ([]byte, error)
-}
+type SinkFunction sinkfunc.Function
+
+func (f SinkFunction) spec() sinkfunc.Spec { return sinkfunc.Function(f).Spec() }
 
 // Function declares the function that handles the requests to a sink whose settings name the connector "worker".
 // It runs in a goroutine of its own and may do I/O. Its context ends at the sink's timeout.
@@ -52,7 +52,7 @@ type SinkFunction struct {
 func Function[S, Q, A proto.Message](sink entity.Sink[S, Q, A], fn func(context.Context, SinkCall, Q) (A, error)) SinkFunction {
 	var none Q
 	id := manifest.Function{Kind: sink.Kind(), Sink: sink.Name(), Request: string(proto.MessageName(none))}
-	return SinkFunction{id, func(ctx context.Context, call SinkCall, data []byte) ([]byte, error) {
+	body := functionBody(func(ctx context.Context, call SinkCall, data []byte) ([]byte, error) {
 		request := none.ProtoReflect().New().Interface().(Q)
 		if err := proto.Unmarshal(data, request); err != nil {
 			return nil, err
@@ -63,7 +63,9 @@ func Function[S, Q, A proto.Message](sink entity.Sink[S, Q, A], fn func(context.
 			return nil, err
 		}
 		return proto.Marshal(reply)
-	}}
+	})
+	var reply A
+	return SinkFunction(sinkfunc.New(sinkfunc.Spec{ID: id, Reply: reply.ProtoReflect().Type(), Run: body.run}))
 }
 
 // decisionError is a sink function's deliberate decision that a call has no effect.
@@ -96,9 +98,10 @@ func (a App) checkFunctions(line []byte) error {
 	}
 	missing := described.Functions
 	for _, f := range a.Functions {
-		i := slices.Index(missing, f.id)
+		id := f.spec().ID
+		i := slices.Index(missing, id)
 		if i < 0 {
-			return fmt.Errorf(`sink %s has a function for %s that would never run: list it once, and give the sink settings such as {"worker": {"key_window": "24h"}}`, f.id.Sink, f.id.Request)
+			return fmt.Errorf(`sink %s has a function for %s that would never run: list it once, and give the sink settings such as {"worker": {"key_window": "24h"}}`, id.Sink, id.Request)
 		}
 		missing = slices.Delete(missing, i, i+1)
 	}
@@ -111,31 +114,37 @@ func (a App) checkFunctions(line []byte) error {
 // runCall runs the function that a frame calls, and returns the encoded frame of its result.
 func (w *worker) runCall(ctx context.Context, in *workerproto.Frame) ([]byte, error) {
 	out := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Return, Return: &workerproto.FunctionReturn{Number: in.Call.Number}}}
-	reply, err := w.invoke(ctx, in)
-	if decision, ok := errors.AsType[*decisionError](err); ok {
-		out.Return.Result = decision.result
-	} else if err != nil {
-		w.cfg.Logger.Error("a sink function failed", slog.String("sink", in.Call.Sink), slog.String("key", in.Call.Key), slog.Any("error", err))
-		out.Return.Result.Error = new(cut(err.Error()))
-	} else {
-		out.Return.Result.Reply = new(out.Add(reply[:min(len(reply), workerproto.MaxReply)]))
+	result, reply := w.invoke(ctx, in)
+	if result.Error != nil {
+		w.cfg.Logger.Error("a sink function failed", slog.String("sink", in.Call.Sink), slog.String("key", in.Call.Key), slog.String("error", *result.Error))
+		result.Error = new(cut(*result.Error))
+	} else if result.Reply != nil {
+		result.Reply = new(out.Add(reply[:min(len(reply), workerproto.MaxReply)]))
 	}
+	out.Return.Result = result
 	return out.Encode()
 }
 
-func (w *worker) invoke(ctx context.Context, in *workerproto.Frame) (reply []byte, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("%v\n%s", p, debug.Stack())
-		}
-	}()
+func (w *worker) invoke(ctx context.Context, in *workerproto.Frame) (workerproto.Result, []byte) {
 	c := in.Call
 	id := manifest.Function{Kind: c.Source.Kind, Sink: c.Sink, Request: c.Message.Type}
-	i := slices.IndexFunc(w.functions, func(f SinkFunction) bool { return f.id == id })
+	i := slices.IndexFunc(w.functions, func(f SinkFunction) bool { return f.spec().ID == id })
 	request, err := in.Bytes(c.Message.Data)
 	if i < 0 || err != nil {
-		return nil, errors.New("the call does not match the manifest")
+		return workerproto.Result{Error: new("the call does not match the manifest")}, nil
 	}
+	return w.functions[i].spec().Run(ctx, *c, request)
+}
+
+// functionBody is a sink function with an encoded request and reply.
+type functionBody func(context.Context, SinkCall, []byte) ([]byte, error)
+
+func (body functionBody) run(ctx context.Context, c workerproto.FunctionCall, request []byte) (result workerproto.Result, reply []byte) {
+	defer func() {
+		if p := recover(); p != nil {
+			result.Error = new(fmt.Sprintf("%v\n%s", p, debug.Stack()))
+		}
+	}()
 	// A worker that stops lets its calls finish, because interrupting them would leave their outcome unknown.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(c.Timeout)*time.Microsecond)
 	defer cancel()
@@ -144,5 +153,11 @@ func (w *worker) invoke(ctx context.Context, in *workerproto.Frame) (reply []byt
 	if c.Deadline != nil {
 		call.Deadline = time.UnixMicro(*c.Deadline).UTC()
 	}
-	return w.functions[i].call(ctx, call, request)
+	reply, err := body(ctx, call, request)
+	if decision, ok := errors.AsType[*decisionError](err); ok {
+		return decision.result, nil
+	} else if err != nil {
+		return workerproto.Result{Error: new(err.Error())}, nil
+	}
+	return workerproto.Result{Reply: &workerproto.Span{0, uint32(len(reply))}}, reply
 }

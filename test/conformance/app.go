@@ -1,5 +1,5 @@
 // Package conformance tests a worker library against real nodes. Each library implements the application of
-// this file, and passes the command that runs it to [Run].
+// this file and of saga.go, and passes the command that runs it to [Run].
 package conformance
 
 import (
@@ -63,6 +63,8 @@ func App() worker.App {
 	vendor.OnAnswer(k, onVendorAnswer)
 	misbehave.Handle(k, onMisbehave)
 	remove.Handle(k, onRemove)
+	defineRequests(k)
+	defineSaga(k)
 	return worker.App{Name: "writ.conformance.v1", Kinds: []entity.Definer{k}, Functions: []worker.SinkFunction{vendorFunction()}}
 }
 
@@ -200,7 +202,7 @@ func vendorFunction() worker.SinkFunction {
 		switch n := request.GetN(); {
 		case !call.Deadline.IsZero() && call.Attempt < 3:
 			return nil, worker.NotYet(time.Millisecond, "BUSY", "")
-		case !call.Deadline.IsZero():
+		case n >= 1000:
 			return &v1.Receipt{Id: fmt.Sprint("until ", call.Deadline.Unix())}, nil
 		case n == 100:
 			<-released

@@ -104,6 +104,9 @@ func Run(t *testing.T, w Worker) {
 	t.Run("sinks", s.sinks)
 	t.Run("sink functions", s.functions)
 	t.Run("deadlines", s.deadlines)
+	t.Run("requests", s.requests)
+	t.Run("sagas", s.sagas)
+	t.Run("undone sagas", s.undoneSagas)
 	t.Run("sources", s.sources)
 	t.Run("hot entity", func(t *testing.T) { s.hotEntity(t, "hot") })
 	t.Run("replacing the worker", func(t *testing.T) {
@@ -326,6 +329,45 @@ func (s suite) deadlines(t *testing.T) {
 	entitytest.Call(t, s.client, charge, "hurried", &v1.Charge{N: 1000})
 	entitytest.Call(t, s.client, charge, "hurried", &v1.Charge{N: 7_000_000_000})
 	s.await(t, "hurried", &v1.Box{Notes: []string{"too late", "until 7000000000"}})
+}
+
+func (s suite) requests(t *testing.T) {
+	entitytest.Call(t, s.client, add, "lender", &v1.Add{N: 5})
+	for _, cmd := range []*v1.Borrow{{Box: "lender", N: 3}, {Box: "lender", N: 4}, {Box: "lender", N: 1, Late: true}} {
+		entitytest.Call(t, s.client, borrow, "debtor", cmd)
+	}
+	s.await(t, "debtor", &v1.Box{Notes: []string{"lender gave 3, has 2", "SHORT 11 too few 2", "too late"}})
+	s.await(t, "lender", &v1.Box{Total: 2, Label: "for box/debtor"})
+	_, _, err := client.Call(t.Context(), s.client, take, "lender", "private", &v1.Take{N: 1})
+	_ = refusal(t, err, "DENIED")
+}
+
+const hourMs = 3_600_000
+
+// sagas completes one saga with a signal, and one through the recovery of its wait.
+func (s suite) sagas(t *testing.T) {
+	entitytest.Call(t, s.client, add, "east", &v1.Add{N: 5})
+	entitytest.Call(t, s.client, add, "west", &v1.Add{N: 9})
+	call := entitytest.Start(t, s.client, collect, "fund", &v1.Collect{Boxes: []string{"west", "east"}, Label: "a", WaitMs: hourMs, DeadlineMs: hourMs})
+	entitytest.Rejected(t, s.client, decide, "fund", &v1.Decide{Label: "b", N: 1}, entity.SagaNotRunning)
+	entitytest.Call(t, s.client, decide, "fund", &v1.Decide{Label: "a", N: 7})
+	entitytest.Equal(t, call.Reply(), &v1.Box{Total: 7, Notes: []string{"left 8", "left 4"}})
+	entitytest.Equal(t, entitytest.Call(t, s.client, collect, "idle", &v1.Collect{WaitMs: 1, DeadlineMs: hourMs}), &v1.Box{Label: entity.WaitTimeout})
+}
+
+// undoneSagas ends sagas with a refusal, a cancellation and the deadline.
+func (s suite) undoneSagas(t *testing.T) {
+	entitytest.Call(t, s.client, add, "north", &v1.Add{N: 5})
+	entitytest.Rejected(t, s.client, collect, "refused", &v1.Collect{Boxes: []string{"north", "void"}, WaitMs: hourMs, DeadlineMs: hourMs}, "SHORT")
+	s.await(t, "refused", &v1.Box{Notes: []string{"undone SHORT"}})
+
+	early := &v1.Collect{Boxes: []string{"north"}, Label: "a", WaitMs: hourMs, DeadlineMs: hourMs, Early: true}
+	entitytest.Equal(t, entitytest.Call(t, s.client, collect, "dropped", early), &v1.Box{Label: "early"})
+	entitytest.Call(t, s.client, decide, "dropped", &v1.Decide{Label: "a"})
+	s.await(t, "dropped", &v1.Box{Label: "vendor refunds fee-dropped default/box/dropped", Notes: []string{"left 4", "undone SAGA_CANCELLED"}})
+	s.await(t, "north", &v1.Box{Total: 5, Label: "for box/dropped"})
+
+	entitytest.Rejected(t, s.client, collect, "overdue", &v1.Collect{WaitMs: hourMs, DeadlineMs: 50}, entity.SagaDeadline)
 }
 
 func (s suite) sources(t *testing.T) {

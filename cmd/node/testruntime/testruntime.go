@@ -2,19 +2,24 @@
 // in virtual time. The test's process runs the handlers.
 //
 // The two processes take turns, and send frames as in the worker protocol. The test sends a request. Until its
-// "done" frame, the runtime may send "tasks" and "sink" frames, each of which the test answers. The virtual
-// clock stands still during the test's turn, because a goroutine that waits for a pipe does not count as idle.
+// "done" frame, the runtime may send "tasks", "sink" and "call" frames, each of which the test answers. The
+// virtual clock stands still during the test's turn, because a goroutine that waits for a pipe does not count as idle.
+//
+// With the option "explore", each run of entitytest.ExploreFailures has two parts, in which the test begins its sagas
+// and checks them. Each part starts with a "done" frame, and the test ends it with "close".
 package testruntime
 
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"log/slog"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -41,6 +46,7 @@ const seedOffset = 999_999
 // header is the JSON part of a frame in either direction.
 type header struct {
 	workerproto.Header
+	options
 	Manifest string               `json:"manifest,omitempty"`
 	Kind     string               `json:"kind,omitempty"`
 	ID       string               `json:"id,omitempty"`
@@ -50,7 +56,16 @@ type header struct {
 	Micros   int64                `json:"micros,omitempty"`
 	Select   *selection           `json:"select,omitempty"`
 	IDs      []string             `json:"ids,omitempty"`
+	Request  string               `json:"request,omitempty"`
+	NoWait   bool                 `json:"no_wait,omitempty"`
+	Pending  bool                 `json:"pending,omitempty"`
 	Error    *callError           `json:"error,omitempty"`
+}
+
+// options is a part of the test's first frame. Each "done" frame repeats it, to show that this binary knows them.
+type options struct {
+	SinkFunctions bool `json:"sink_functions,omitempty"`
+	Explore       bool `json:"explore,omitempty"`
 }
 
 type selection struct{ Prefix, Index, Value, Start, End string }
@@ -81,7 +96,9 @@ func (f *frame) setMessage(m proto.Message) (err error) {
 }
 
 type session struct {
-	app *manifest.App
+	options
+	app      *manifest.App
+	releases map[string]func() // of the holds, by the test's keys
 
 	turn sync.Mutex
 	in   io.Reader
@@ -106,8 +123,14 @@ func Main(in io.Reader, out io.Writer, seed uint32) error {
 			}
 		}
 	}
+	s.options = first.options
 	run := entitytest.Run
-	if seed > 0 {
+	if s.Explore {
+		run = func(t *testing.T, kinds func() []entity.Definer, begin func(*testing.T, *entitytest.World)) {
+			t.Helper()
+			entitytest.ExploreFailures(t, kinds, begin, s.serve)
+		}
+	} else if seed > 0 {
 		run, err = entitytest.Shuffle, os.Setenv("ENTITYTEST_SEED", strconv.FormatUint(seedOffset+uint64(seed), 10))
 	}
 	testing.Init()
@@ -116,7 +139,7 @@ func Main(in io.Reader, out io.Writer, seed uint32) error {
 	}
 	os.Stdout = os.Stderr //nolint:reassign // package testing reports there, and the frames must stay intact
 	testing.Main(func(_, _ string) (bool, error) { return true, nil },
-		[]testing.InternalTest{{Name: "Runtime", F: func(t *testing.T) { run(t, s.kinds, s.serve) }}}, nil, nil) //nolint:thelper // it is the test
+		[]testing.InternalTest{{Name: "Runtime", F: func(t *testing.T) { run(t, s.kinds, s.begin) }}}, nil, nil) //nolint:thelper // it is the test
 	return nil
 }
 
@@ -153,12 +176,24 @@ func (s *session) kinds() []entity.Definer {
 	})})
 }
 
+// begin prepares a new world, and serves it.
+func (s *session) begin(t *testing.T, w *entitytest.World) {
+	t.Helper()
+	s.releases = map[string]func(){}
+	if s.SinkFunctions {
+		w.RunFunctions(s.functions(t, false, func(f manifest.Function) bool { return slices.Contains(s.app.Functions, f) })...)
+	}
+	s.serve(t, w)
+}
+
 func (s *session) serve(t *testing.T, w *entitytest.World) {
 	t.Helper()
 	for done := (&frame{}); ; {
-		done.Type, done.Micros = "done", time.Now().UnixMicro()
+		done.Type, done.Micros, done.options = "done", time.Now().UnixMicro(), s.options
 		req, err := s.exchange(done)
-		if err != nil {
+		if errors.Is(err, io.EOF) { // the test has failed, and reads the report
+			t.FailNow()
+		} else if err != nil {
 			t.Fatal(err)
 		}
 		if req.Type == "close" {
@@ -177,11 +212,7 @@ func (s *session) handle(t *testing.T, w *entitytest.World, req, done *frame) er
 	}
 	switch string(req.Type) {
 	case "call":
-		outcome, err := w.Client().Submit(t.Context(), req.Kind, req.ID, cmp.Or(req.Key, client.NewKey()), message, client.SubmitOptions{})
-		if err != nil {
-			return err
-		}
-		return done.setMessage(outcome.Reply)
+		return s.submit(t, w, req, message, done)
 	case "read":
 		state, err := w.Client().Read(t.Context(), req.Kind, req.ID, client.ReadOptions{Query: message})
 		if err != nil {
@@ -199,13 +230,15 @@ func (s *session) handle(t *testing.T, w *entitytest.World, req, done *frame) er
 			done.IDs = append(done.IDs, e.ID)
 		}
 	case "answer":
-		w.Sink(req.Kind, func(e connectors.Event) *sinkv1.Answer {
-			answer, err := s.callSink(e)
-			if err != nil {
-				t.Errorf("sink %s: %v", e.Sink, err)
-			}
-			return answer
-		})
+		s.playReceiver(t, w, req)
+	case "hold":
+		s.releases[req.Key] = w.Hold(req.Kind)
+	case "release":
+		if release := s.releases[req.Key]; release != nil {
+			release()
+		}
+	case "finish_sagas":
+		w.FinishSagas()
 	case "advance":
 		w.Advance(time.Duration(req.Micros) * time.Microsecond)
 	case "outage":
@@ -214,6 +247,51 @@ func (s *session) handle(t *testing.T, w *entitytest.World, req, done *frame) er
 		return fmt.Errorf("this binary does not know the request %q: use the library of the same version", req.Type)
 	}
 	return nil
+}
+
+// submit sends a command. If the request says when the command was first sent, submit waits for a deferred reply for as
+// long as that takes, or with NoWait not at all. Otherwise it gives up when a client would.
+func (s *session) submit(t *testing.T, w *entitytest.World, req *frame, command proto.Message, done *frame) error {
+	t.Helper()
+	key, options := cmp.Or(req.Key, client.NewKey()), client.SubmitOptions{NoWait: req.NoWait}
+	if req.Micros != 0 {
+		options.IssuedAt = time.UnixMicro(req.Micros)
+	}
+	for began := time.Now(); ; {
+		outcome, err := w.Client().Submit(t.Context(), req.Kind, req.ID, key, command, options)
+		switch e, failed := errors.AsType[*client.Error](err); {
+		case err == nil:
+			return done.setMessage(outcome.Reply)
+		case !failed || req.Micros == 0 || time.Since(began) > 2*entity.MaxReplyDelay:
+			return err
+		case req.NoWait && e.Details[entity.PendingUntil] != "":
+			done.Pending = true
+			return nil
+		case req.NoWait && e.Reason == client.ReasonInFlight: // an earlier attempt is being committed
+			time.Sleep(e.RetryAfter)
+		case !e.Unknown || !errors.Is(err, context.DeadlineExceeded):
+			return err
+		case t.Failed(): // the fault explains why there is no reply
+			t.FailNow()
+		default:
+			w.Quiesce()
+		}
+	}
+}
+
+func (s *session) playReceiver(t *testing.T, w *entitytest.World, req *frame) {
+	t.Helper()
+	if s.SinkFunctions {
+		w.RunFunctions(s.functions(t, true, func(f manifest.Function) bool { return f.Sink == req.Kind && f.Request == req.Request })...)
+		return
+	}
+	w.Sink(req.Kind, func(e connectors.Event) *sinkv1.Answer {
+		answer, err := s.callSink(e)
+		if err != nil {
+			t.Errorf("sink %s: %v", e.Sink, err)
+		}
+		return answer
+	})
 }
 
 // message decodes a frame's message. It returns nil if there is none.

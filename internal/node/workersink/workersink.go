@@ -3,21 +3,19 @@
 package workersink
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
 	"writ/connectors"
 	"writ/connectors/all"
 	"writ/internal/base/format"
-	"writ/internal/base/workerproto"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/remote"
+	"writ/internal/node/workersink/funccall"
 )
 
 // Node is what the connector needs of its node. The zero value is enough to validate settings.
@@ -124,15 +122,7 @@ func (c *connector) send(ctx context.Context, e *connectors.Event) connectors.Re
 			return connectors.Unfit(fmt.Errorf("kind %s has no function for %s: deploy an app with one, and replay the lane", e.SourceKind, e.Type))
 		}
 	}
-	call := workerproto.FunctionCall{
-		Sink: e.Sink, ID: e.Key, Tenant: e.Tenant, Source: workerproto.Address{Kind: e.SourceKind, ID: e.SourceID},
-		Message: workerproto.Message{Type: e.Type}, Key: cmp.Or(e.IdempotencyKey, e.ID), InDoubt: e.InDoubt, Traceparent: e.TraceParent,
-		Attempt: e.Attempt,
-	}
-	if !e.Deadline.IsZero() {
-		call.Deadline = new(e.Deadline.UnixMicro())
-	}
-	result, reply, err := c.node.Workers.Call(ctx, kinds[0], call, e.Data)
+	result, reply, err := c.node.Workers.Call(ctx, kinds[0], funccall.Of(e), e.Data)
 	switch running, ok := errors.AsType[*remote.RunningError](err); {
 	case ok:
 		return connectors.Result{Outcome: connectors.Unknown, Reason: err.Error(), Running: running.Ended}
@@ -141,29 +131,5 @@ func (c *connector) send(ctx context.Context, e *connectors.Event) connectors.Re
 	case err != nil:
 		return connectors.Unknown.Because("%v", err)
 	}
-	return outcomeOf(result, reply)
-}
-
-func outcomeOf(r *workerproto.Result, reply []byte) (result connectors.Result) {
-	switch {
-	case r.Error != nil:
-		result = connectors.Unknown.Because("the function failed: %s", *r.Error)
-		result.LaneOnly = true
-	case r.NotYet != nil:
-		result = connectors.Trouble.Because("the function asks for a retry: %s %s", r.NotYet.Reason, r.NotYet.Message)
-		result.RetryAfter, result.LaneOnly = time.Duration(min(r.NotYet.Pause, time.Hour.Microseconds()))*time.Microsecond, true
-		result.NotYet = true
-	case r.Reject != nil:
-		// The status 402 tells the sink that the refusal also covers earlier attempts with this key.
-		result = connectors.Refused.Because("the function rejected it: %s %s", r.Reject.Reason, r.Reject.Message)
-		result.Answer = &connectors.Answer{Status: http.StatusPaymentRequired, Headers: remote.RejectionHeaders(r.Reject)}
-	case r.Reply != nil:
-		result = connectors.Result{Outcome: connectors.Taken, Answer: &connectors.Answer{
-			Status: http.StatusOK, Headers: remote.ReplyHeaders(),
-			Body: reply[:min(len(reply), connectors.AnswerMax)], Cut: len(reply) > connectors.AnswerMax,
-		}}
-	default:
-		return connectors.Unknown.Because("the function's result has none of reply, reject, not_yet and error")
-	}
-	return result
+	return funccall.Outcome(result, reply)
 }

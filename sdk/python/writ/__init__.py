@@ -9,17 +9,32 @@ The package needs only the standard library.
 
 from pkgutil import extend_path as _extend_path
 
-from ._app import App, Empty
+from ._app import App
 from ._async import AsyncClient
 from ._codec import marshal, unmarshal
-from ._context import Address, Answer, Caller, Code, Context, Ignore, Invalid, Journal, NotYet, Pending, Reject, Table
+from ._context import (
+    Address,
+    Answer,
+    Caller,
+    Code,
+    Context,
+    Ignore,
+    Invalid,
+    Journal,
+    NotYet,
+    Pending,
+    Reject,
+    Rejection,
+    Table,
+)
 from ._cron import check_calendar
-from ._declarations import FormerNames, Required
+from ._declarations import Empty, FormerNames, Required
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._functions import SinkCall
 from ._json import Json, decode
-from ._kind import Command, Kind, Query, Sink, Source
+from ._kind import Command, Kind, Query, Requester, Saga, Sink, Source
 from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
+from ._steps import Callee, ForeignCommand, Join, Next, Recovery, Request, Step, Undo, gather, sleep, wait
 from ._sync import Client
 from ._worker import Worker
 
@@ -31,6 +46,7 @@ __all__ = [
     "Answer",
     "App",
     "AsyncClient",
+    "Callee",
     "Caller",
     "Changes",
     "Client",
@@ -39,32 +55,45 @@ __all__ = [
     "Context",
     "Empty",
     "Entity",
+    "ForeignCommand",
     "FormerNames",
     "Ignore",
     "Invalid",
+    "Join",
     "Journal",
     "Json",
     "KeyOutcome",
     "Kind",
+    "Next",
     "NotExecutedError",
     "NotYet",
     "Outcome",
     "OutcomeUnknownError",
     "Pending",
     "Query",
+    "Recovery",
     "Reject",
     "RejectedError",
+    "Rejection",
     "Reply",
+    "Request",
+    "Requester",
     "Required",
+    "Saga",
     "Selection",
     "Sink",
     "SinkCall",
     "Source",
+    "Step",
     "Table",
+    "Undo",
     "Worker",
     "WritError",
     "check_calendar",
     "decode",
+    "gather",
     "marshal",
+    "sleep",
     "unmarshal",
+    "wait",
 ]

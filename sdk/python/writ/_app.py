@@ -6,7 +6,6 @@ import ssl
 import time
 import traceback
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
 from typing import TypeVar, cast
@@ -21,20 +20,15 @@ from ._mistakes import Unawaited
 from ._protos import former_proto_files, proto_files
 from ._retry import Cluster, log
 from ._schema import declared_types
+from ._steps import ForeignCommand
 from ._worker import Worker
 
 S = TypeVar("S")
+R = TypeVar("R")
 
 # A task's remaining steps are left to the node once its states add up to this, or after this many seconds.
 _MAX_TASK_BYTES = 1 << 20
 _MAX_TASK_TIME = 0.25
-
-
-@dataclass
-class Empty:
-    """A message without fields, for a reply that says nothing."""
-
-    proto_name = "google.protobuf.Empty"
 
 
 class App:
@@ -79,6 +73,10 @@ class App:
         """Declares a message that no handler names, such as an event for a kind of another app."""
         self._messages.add(cls)
         return cls
+
+    def foreign_command(self, kind: str, message: type[S], reply: type[R]) -> ForeignCommand[S, R]:
+        """Declares a command of a kind outside this app, for sagas and requesters. Name the kind in emits_to."""
+        return ForeignCommand(kind, self.message(message), self.message(reply), self.name)
 
     def manifest(self) -> str:
         """Returns the line of JSON that "writ deploy" stores. Its hash identifies this version of the app."""
@@ -148,8 +146,8 @@ class App:
                     settings = '{"worker": {"key_window": "24h"}}'
                     raise ValueError(f"the function of the sink {sink} would never run: declare it with {settings}")
 
-    def _run_call(self, call: wire.Call) -> wire.Result:
-        return self._kinds[call["source"]["kind"]]._functions[call["sink"], call["message"]["type"]].run(call)
+    def _run_call(self, call: wire.Call, quiet: bool = False) -> wire.Result:
+        return self._kinds[call["source"]["kind"]]._functions[call["sink"], call["message"]["type"]].run(call, quiet)
 
     def _run_task(self, task: wire.Task, begin_step: Callable[[], None] | None = None) -> list[wire.Result]:
         """Runs a task. A worker passes begin_step, and gets the handlers' exceptions in its log too."""
@@ -183,6 +181,8 @@ class App:
     def _run_step(self, c: Context) -> wire.Result:
         role, message, result, kind = c._step["handler"], c._step["message"], c._result, self._kinds[c.kind]
         name = f"{c.source.kind} {message['type']}" if role == "answer" else message["type"]
+        if role == "saga":
+            name += " " + c._step["saga"]["step"]
         try:
             state = unmarshal(kind.state, c._stored)
         except ValueError as error:

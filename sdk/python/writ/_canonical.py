@@ -18,8 +18,10 @@ def _canonical(name: str, value: object) -> object:
         return {key: _canonical(key, item) for key, item in value.items()}
     if name in ("settings", "route") and value:
         return json.dumps(json.loads(str(value)), sort_keys=True)
-    if name in ("sources", "tenants") and isinstance(value, (list, tuple)):
+    if name in ("sources", "tenants", "requested_by") and isinstance(value, (list, tuple)):
         return sorted(value)
+    if name == "steps" and isinstance(value, list):
+        return sorted(value, key=lambda step: str(step["name"]))
     if name == "routes" and isinstance(value, (list, tuple)):  # those for one type of record are tried in their order
         return [_canonical("", route) for route in sorted(value, key=lambda route: (route["source"], route["type"]))]
     return value

@@ -40,6 +40,8 @@ def check_result(
         raise ValueError("only a command can reply later, and its deadline must be within 24 hours")
     for emission in result.get("events", ()):
         check_event(emission["to"], emission["message"])
+    for request in [result["undo"]] if "undo" in result else result.get("next", {}).get("requests", []):
+        check_event(request["to"], request["message"])
     for change in result.get("timers", ()):
         if not 0 < len(change["name"].encode()) <= 200 or change["name"].startswith("writ.schedule/"):
             raise ValueError("a timer's name has 1 to 200 bytes, and does not begin with writ.schedule/")

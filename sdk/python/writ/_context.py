@@ -57,6 +57,24 @@ class Reject(Refusal):
         self.result = {"reject": {"code": int(code), "reason": str(reason), "message": _cut(message), "details": texts}}
 
 
+@dataclass(frozen=True)
+class Rejection:
+    """Why a request was refused, or why a saga was undone."""
+
+    reason: str
+    """The reason that a handler or a sink function gave, or one of Writ's own, such as SAGA_DEADLINE."""
+    message: str
+    """An explanation for people."""
+    code: int
+    """The status code, as in Code."""
+    details: dict[str, str]
+    """Details for programs."""
+
+
+def rejection_of(raw: wire.Rejection) -> Rejection:
+    return Rejection(raw.get("reason", ""), raw.get("message", ""), raw.get("code", 0), raw.get("details", {}))
+
+
 class Invalid(Refusal):
     """Refuses a malformed message, and stores nothing. Use Reject for checks that depend on state or time."""
 
@@ -155,13 +173,18 @@ class Context:
 
     @property
     def source(self) -> Address:
-        """The emitter of the event. Its fields are empty in a command."""
+        """The emitter of the event, or who has answered a request. Its fields are empty in a command."""
         return Address(**self._step.get("source", {"kind": "", "id": ""}))
 
     @property
     def caller(self) -> Caller:
         """The sender of the command."""
         return Caller(*(self._step.get("caller", {}).get(name, "") for name in Caller._fields))
+
+    @property
+    def requester(self) -> Address:
+        """The entity that has requested the command. Its fields are empty if another caller has sent it."""
+        return Address(**self._step.get("requester", {"kind": "", "id": ""}))
 
     @property
     def traceparent(self) -> str:
@@ -249,6 +272,10 @@ class Context:
             raise TypeError('the second argument of log is the level: write c.log("overdue", since=c.time)')
         if len(lines := self._result.setdefault("logs", [])) < _MAX_LOG_LINES:
             lines.append({"level": level, "message": _cut(message), "attrs": {k: _cut(v) for k, v in attrs.items()}})
+
+    def _signal(self, signal: wire.Signal, label: str) -> None:
+        signal["label"] = _text("the label", label)
+        self._result.setdefault("signals", []).append(signal)
 
     def _afresh(self) -> "Context":
         """Returns the context as it was before the handler ran."""
@@ -381,7 +408,7 @@ class Journal(Generic[V]):
 
 @dataclass(frozen=True)
 class Answer(Generic[C, R]):
-    """The outcome of one request to a sink."""
+    """The outcome of one request to a sink or an entity."""
 
     request: C
     reply: R
@@ -395,6 +422,10 @@ class Answer(Generic[C, R]):
     body: bytes
     expired: bool = False
     """True if the request was declined because its deadline passed before it had any effect."""
+    rejection: Rejection | None = None
+    """The whole rejection, if an entity has declined the request."""
+    unknown: bool = False
+    """True if an entity has deferred its reply and not completed it. declined is set, but it may have had an effect."""
 
 
 class Pending(Generic[C, R]):

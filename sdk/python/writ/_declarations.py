@@ -1,9 +1,17 @@
-"""What an app can declare about a field besides its type and number."""
+"""What an app can declare about a field besides its type and number, and the message without fields."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import TypeVar
 
 E = TypeVar("E", bound=type)
+
+
+@dataclass
+class Empty:
+    """A message without fields, for a reply that says nothing."""
+
+    proto_name = "google.protobuf.Empty"
 
 
 class Required:

@@ -49,7 +49,7 @@ class Function:
     request: type
     reply: type
 
-    def run(self, raw: wire.Call) -> wire.Result:
+    def run(self, raw: wire.Call, quiet: bool = False) -> wire.Result:
         timeout, in_doubt, trace = raw["timeout"] / 1e6, raw.get("in_doubt", False), raw.get("traceparent", "")
         source, attempt = Address(**raw["source"]), raw.get("attempt", 1)
         deadline = wire.moment(raw["deadline"]) if "deadline" in raw else None
@@ -64,7 +64,8 @@ class Function:
         except (Reject, NotYet) as decision:
             return decision.result
         except BaseException as error:
-            log.exception("writ: the function of the sink %s failed for the key %s", raw["sink"], call.key)
+            if not quiet:
+                log.exception("writ: the function of the sink %s failed for the key %s", raw["sink"], call.key)
             return {"error": "".join(traceback.format_exception_only(type(error), error)).strip()[:4096]}
 
 

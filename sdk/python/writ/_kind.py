@@ -10,16 +10,32 @@ from datetime import timedelta
 from typing import Generic, Literal, NamedTuple, TypeVar, cast
 
 from ._codec import marshal, unmarshal
-from ._context import Answer, CatchUp, Context, Deadline, Journal, Pending, Table, encode_as
+from ._context import Answer, CatchUp, Context, Deadline, Journal, Pending, Rejection, Table, encode_as, rejection_of
 from ._cron import check_calendar
 from ._functions import Function, SinkCall
 from ._mistakes import check_reply, check_returned, warn_if_frozen
 from ._schema import fields, full_name, without_none
+from ._steps import (
+    Callee,
+    ForeignCommand,
+    Join,
+    NamedHandler,
+    Next,
+    Recovery,
+    Request,
+    Step,
+    Undo,
+    duration,
+    record_next,
+    record_undo,
+)
 from ._validation import validated
 
 S = TypeVar("S")
 C = TypeVar("C")
 R = TypeVar("R")
+M = TypeVar("M")
+H = TypeVar("H", bound=NamedHandler)
 Run = Callable[[Context, S, bytes], bytes | None]
 
 
@@ -29,6 +45,11 @@ def seconds(duration: timedelta | None) -> str:
 
 def _settings(settings: Mapping[str, object] | None) -> str:
     return json.dumps(settings) if settings else ""
+
+
+def _access(private: bool, requested_by: Sequence[str]) -> dict[str, object]:
+    kinds = [requested_by] if isinstance(requested_by, str) else list(requested_by)
+    return {"private": True, "requested_by": kinds} if kinds else {"private": private}
 
 
 class Source(NamedTuple):
@@ -83,6 +104,7 @@ class Kind(Generic[S]):
         at_least_once: bool = False,
         former_names: Sequence[str] = (),
         returns_view: bool = False,
+        requested_by: Sequence[str] = (),
     ) -> "_CommandDecorator[S]":
         """Declares a command as Kind.command does, with options.
 
@@ -92,9 +114,32 @@ class Kind(Generic[S]):
         - `at_least_once`: Turns off deduplication, for a command that is harmless to repeat.
         - `former_names`: The earlier full names of the command, oldest first. They share its idempotency keys.
         - `returns_view`: Allows a reply of the state's type that differs from the state, and is not stored.
+        - `requested_by`: Makes the command private, and names the kinds whose entities may request it.
         """
-        options = {"private": private, "sources": sources, "routes": routes, "at_least_once": at_least_once}
-        return _CommandDecorator(self, {**options, "former_names": former_names}, returns_view)
+        options = {"sources": sources, "routes": routes, "at_least_once": at_least_once, "former_names": former_names}
+        return _CommandDecorator(self, {**options, **_access(private, requested_by)}, returns_view)
+
+    def saga(
+        self,
+        *,
+        deadline: timedelta | None = None,
+        private: bool = False,
+        sources: Sequence[str] = (),
+        routes: Sequence[dict[str, str]] = (),
+        former_names: Sequence[str] = (),
+        requested_by: Sequence[str] = (),
+    ) -> "_SagaDecorator[S]":
+        """Declares a command that takes several steps. The decorated function is the first, and returns Next[Reply].
+
+        The saga is undone unless it has finished or become irreversible within the deadline. The other options are
+        those of command_with.
+        """
+        options = {"sources": sources, "routes": routes, "former_names": former_names}
+        return _SagaDecorator(self, {**options, **_access(private, requested_by)}, deadline)
+
+    def requester(self, command: Callee[C, R]) -> "Requester[S, C, R]":
+        """Declares that this kind sends a command to entities, and handles their answers. A saga needs no requester."""
+        return Requester(self, command._destination())
 
     def event(self, handler: Callable[[Context, S, C], R]) -> Callable[[Context, S, C], R]:
         """Declares an event from its handler's annotations."""
@@ -209,6 +254,18 @@ class Kind(Generic[S]):
         self._add("commands", entry)
         return Command(self, message, reply, entry)
 
+    def _on_answer(self, to: ForeignCommand[C, R], handler: Callable[[Context, S, Answer[C, R]], object]) -> None:
+        def run(c: Context, state: S, data: bytes) -> None:
+            a = c._step.get("answer", {})
+            request, reply = unmarshal(to.message, data), unmarshal(to.reply, a.get("reply", {}).get("data", b""))
+            raw = a.get("id", ""), a.get("status", 0), a.get("headers", {}), a.get("body", b"")
+            rejection = rejection_of(a["rejection"]) if "rejection" in a else None
+            why = a.get("expired", False), rejection, a.get("unknown", False)
+            answer = Answer(request, reply, a.get("declined"), a.get("settled", False), *raw, *why)
+            check_returned(handler(c, state, answer), state, to.message.__name__, self._strict)
+
+        self._handle("answer", f"{to.kind} {self._use(to.message)}", handler, run)
+
     def _handle(self, role: str, name: str, handler: object, run: Run[S]) -> str:
         lazy = inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR
         if inspect.isfunction(handler) and handler.__code__.co_flags & lazy:
@@ -237,6 +294,32 @@ class _CommandDecorator(Generic[S]):
 
 
 @dataclass(frozen=True)
+class _SagaDecorator(Generic[S]):
+    kind: Kind[S]
+    options: dict[str, object]
+    deadline: timedelta | None
+
+    def __call__(self, handler: Callable[[Context, S, C], Next[R]]) -> "Saga[S, C, R]":
+        kind, (message, hint) = self.kind, _signature(handler)
+        if typing.get_origin(hint) is not Next:
+            raise TypeError(f"annotate the result of {handler.__name__} as writ.Next[Reply]")
+        reply: type[R] = typing.get_args(hint)[0]
+
+        def run(c: Context, state: S, data: bytes) -> None:
+            command = unmarshal(message, data) if c.due else validated(message, data, kind._strict)
+            record_next(c, handler(c, state, command))
+
+        steps: list[object] = []
+        saga: dict[str, object] = {"steps": steps}
+        if self.deadline is not None:
+            saga["deadline"] = f"{duration('the deadline', self.deadline) / 1e6:.6f}s"
+        entry: dict[str, object] = {"reply": kind._use(reply), "saga": saga, **self.options}
+        entry["message"] = kind._handle("command", kind._use(message), handler, run)
+        kind._add("commands", entry)
+        return Saga(kind, message, reply, entry, steps)
+
+
+@dataclass(frozen=True)
 class Query(Generic[S, C, R]):
     """A declared query. Clients send it with ask."""
 
@@ -246,7 +329,7 @@ class Query(Generic[S, C, R]):
 
 
 @dataclass(frozen=True)
-class Command(Generic[S, C, R]):
+class Command(Callee[C, R], Generic[S, C, R]):
     """A declared command. Clients send it with call."""
 
     kind: Kind[S]
@@ -272,13 +355,131 @@ class Command(Generic[S, C, R]):
         self.kind._handle("deadline", self.kind._use(self.message), handler, run)
         self._entry["on_deadline"] = True
 
+    def _destination(self) -> ForeignCommand[C, R]:
+        return ForeignCommand(self.kind.name, self.message, self.reply, self.kind._package)
+
     def _find(self, c: Context, which: Literal["pending", "all_pending"]) -> list[Pending[C, R]]:
         own = (w for w in c._waiting(which) if w["command"]["type"] == self._entry["message"])
         return [Pending(c, w["name"], unmarshal(self.message, w["command"].get("data", b"")), self.reply) for w in own]
 
 
 @dataclass(frozen=True)
-class Sink(Generic[S, C, R]):
+class Saga(Command[S, C, R]):
+    """A command that takes several steps. Declare it with Kind.saga.
+
+    After a refusal, the deadline or a cancellation, Writ waits for the answers to all open requests, undoes those
+    that took effect, newest first, and then rejects the command. Other messages are handled between the steps.
+    """
+
+    _steps: list[object]
+
+    def step(self, handler: Callable[[Context, S, M], Next[R]]) -> Step[M, R]:
+        """Declares a step. If it raises Reject, its changes are dropped and the saga is undone.
+
+        Running sagas refer to a step, join, recovery or undo by its function's name. After renaming one, call
+        new_name.renamed_from("old_name") with all of its earlier names, oldest first.
+        """
+        step: Step[M, R] = Step(self._name, handler.__name__)
+        inputs = self._inputs(step, _signature(handler)[0])
+        return self._declare(step, handler, lambda c, s, _: record_next(c, handler(c, s, inputs(c)[0])))
+
+    def join(self, handler: Callable[[Context, S, list[M]], Next[R]]) -> Join[M, R]:
+        """Declares a step that gets the replies of gather, as a list[Seat] or a list[Seat | Room]."""
+        join: Join[M, R] = Join(self._name, handler.__name__)
+        hint = _signature(handler)[0]
+        if typing.get_origin(hint) is not list:
+            raise TypeError(f"annotate the last parameter of {handler.__name__} as list[Reply]")
+        inputs = self._inputs(join, cast(type[M], typing.get_args(hint)[0]))
+        return self._declare(join, handler, lambda c, s, _: record_next(c, handler(c, s, inputs(c))))
+
+    def recovery(self, handler: Callable[[Context, S, Rejection], Next[R]]) -> Recovery[R]:
+        """Declares a step for Next.otherwise. It gets the first refusal, and Context.source says whose it is."""
+        recovery: Recovery[R] = Recovery(self._name, handler.__name__)
+        return self._declare(recovery, handler, lambda c, s, _: record_next(c, handler(c, s, _refusal(c))))
+
+    def undo(self, handler: Callable[[Context, S, M], Request[object] | None]) -> Undo[M]:
+        """Declares an undo that needs the reply to its request. It returns None if there is nothing to undo."""
+        undo: Undo[M] = Undo(self._name, handler.__name__)
+        inputs = self._inputs(undo, _signature(handler)[0])
+        return self._declare(undo, handler, lambda c, s, _: record_undo(c, handler(c, s, inputs(c)[0])))
+
+    def on_undone(self, handler: Callable[[Context, S, Rejection], None]) -> None:
+        """Declares the handler that corrects the entity's own state when everything is undone. It gets the reason."""
+
+        def run(c: Context, state: S, _: bytes) -> None:
+            check_returned(handler(c, state, _refusal(c)), state, self.message.__name__, self.kind._strict)
+
+        self._declare(NamedHandler(self._name, "undone"), handler, run)
+
+    def finish(self, reply: R) -> Next[R]:
+        """Ends the saga with its reply. Nothing is undone afterwards."""
+        return self.reply_now(reply, Next({"action": "finish"}))
+
+    def reply_now(self, reply: R, then: Next[R]) -> Next[R]:
+        """Answers the caller now, and continues. Use it in a saga that takes longer than its caller can wait."""
+        return then._with({"reply": encode_as(self.reply, reply)}, NamedHandler(self._name, "the reply"))
+
+    def command(self, c: Context) -> C:
+        """Returns the command that began the saga. Only the saga's own handlers can call it."""
+        if c._step["message"]["type"] != self._name:
+            raise TypeError(f"only the handlers of the saga {self._name} can ask for its command")
+        return unmarshal(self.message, c._step["message"].get("data", b""))
+
+    def cancel(self, c: Context, *, label: str = "") -> None:
+        """Undoes the entity's open saga, from an ordinary handler.
+
+        If there is none to undo, the command being handled is rejected with SAGA_NOT_RUNNING or SAGA_IRREVERSIBLE.
+        The saga still completes if an irreversible request is under way and takes effect.
+        """
+        c._signal({"saga": self._name}, label)
+
+    @property
+    def _name(self) -> str:
+        return str(self._entry["message"])
+
+    def _inputs(self, step: NamedHandler, hint: type[M]) -> Callable[[Context], list[M]]:
+        """Declares a step's input, which is a class or a union of classes, and returns its decoder."""
+        if typing.get_origin(hint) is list or issubclass(Rejection, hint):
+            raise TypeError(f"{step._name} must get a message: a list needs @saga.join, and a Rejection @saga.recovery")
+        classes = {self.kind._use(cls): cls for cls in typing.get_args(hint) or (hint,)}
+        step._entry["input"] = next(iter(classes)) if len(classes) == 1 else ""
+        return lambda c: [unmarshal(classes[m["type"]], m.get("data", b"")) for m in c._step["saga"].get("inputs", [])]
+
+    def _declare(self, step: H, handler: object, run: Run[S]) -> H:
+        self.kind._handle("saga", f"{self._name} {step._name}", handler, run)
+        self._steps.append(step._entry)
+        return step
+
+
+def _refusal(c: Context) -> Rejection:
+    return rejection_of(c._step["saga"]["refusal"])
+
+
+@dataclass(frozen=True)
+class Requester(Generic[S, C, R]):
+    """Sends the command C to other entities, outside a saga. Declare it with Kind.requester."""
+
+    _kind: Kind[S]
+    _to: ForeignCommand[C, R]
+
+    def emit(
+        self, c: Context, id: str, command: C, *, key: str | None = None, deadline: Deadline | None = None
+    ) -> None:
+        """Sends the command to an entity, which runs its ordinary handler once, unless the deadline has passed."""
+        handler = "answer", f"{self._to.kind} {full_name(command.__class__, c._package)}"
+        if c.kind != self._kind.name or handler not in self._kind._handlers:
+            raise TypeError(f"the kind {c.kind} has no handler for the answer of {handler[1]}: use on_answer")
+        c.emit(self._to.kind, id, command, key=key, deadline=deadline)
+
+    def on_answer(self, handler: Callable[[Context, S, Answer[C, R]], object]) -> None:
+        """Declares the handler that gets one answer for each request. Context.source is the entity that answers."""
+        kind, to = self._kind, self._to
+        kind._on_answer(to, handler)
+        kind._add("requests", {"kind": to.kind, "command": kind._use(to.message), "reply": kind._use(to.reply)})
+
+
+@dataclass(frozen=True)
+class Sink(Callee[C, R], Generic[S, C, R]):
     """An external system to which a kind sends requests C, and which replies with R."""
 
     kind: Kind[S]
@@ -311,13 +512,8 @@ class Sink(Generic[S, C, R]):
 
     def on_answer(self, handler: Callable[[Context, S, Answer[C, R]], object]) -> None:
         """Declares the handler that gets one answer for each request. Without it, a declined request parks."""
-
-        def run(c: Context, state: S, data: bytes) -> None:
-            a = c._step.get("answer", {})
-            request, reply = unmarshal(self.request, data), unmarshal(self.reply, a.get("reply", {}).get("data", b""))
-            raw = a.get("id", ""), a.get("status", 0), a.get("headers", {}), a.get("body", b"")
-            answer = Answer(request, reply, a.get("declined"), a.get("settled", False), *raw, a.get("expired", False))
-            check_returned(handler(c, state, answer), state, self.request.__name__, self.kind._strict)
-
-        self.kind._handle("answer", f"{self.name} {self._entry['request']}", handler, run)
+        self.kind._on_answer(self._destination(), handler)
         self._entry["answered"] = True
+
+    def _destination(self) -> ForeignCommand[C, R]:
+        return ForeignCommand(self.name, self.request, self.reply, self.kind._package)

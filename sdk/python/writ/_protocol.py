@@ -40,6 +40,19 @@ class Waiting(TypedDict):
     command: Packed
 
 
+class Rejection(TypedDict):
+    code: int
+    reason: str
+    message: str
+    details: dict[str, str]
+
+
+class SagaInput(TypedDict, total=False):
+    step: str
+    inputs: list[Packed]
+    refusal: Rejection
+
+
 class RawAnswer(TypedDict, total=False):
     reply: Packed
     declined: str
@@ -49,6 +62,8 @@ class RawAnswer(TypedDict, total=False):
     status: int
     headers: dict[str, str]
     body: bytes
+    rejection: Rejection
+    unknown: bool
 
 
 class Step(TypedDict, total=False):
@@ -61,6 +76,8 @@ class Step(TypedDict, total=False):
     pending: list[Waiting]
     all_pending: list[Waiting]
     answer: RawAnswer
+    requester: Address
+    saga: SagaInput
 
 
 class Task(TypedDict, total=False):
@@ -88,13 +105,6 @@ class Call(TypedDict, total=False):
     deadline: int
     timeout: int
     traceparent: str
-
-
-class Rejection(TypedDict):
-    code: int
-    reason: str
-    message: str
-    details: dict[str, str]
 
 
 class Emission(TypedDict, total=False):
@@ -141,6 +151,35 @@ class Postponement(TypedDict):
     message: str
 
 
+class Request(TypedDict, total=False):
+    to: Address
+    message: Packed
+    key: str
+    timeout: int
+    undo: "Request"
+    undo_step: str
+    harmless: bool
+    irreversible: bool
+
+
+class Next(TypedDict, total=False):
+    action: str
+    requests: list[Request]
+    duration: int
+    then: str
+    otherwise: str
+    reply: bytes
+    deadline: int
+    label: str
+
+
+class Signal(TypedDict, total=False):
+    saga: str
+    label: str
+    step: str
+    message: Packed
+
+
 class Result(TypedDict, total=False):
     reject: Rejection
     invalid: list[dict[str, str]]
@@ -158,6 +197,9 @@ class Result(TypedDict, total=False):
     reply_later: int
     completions: list[Completion]
     logs: list[dict[str, object]]
+    next: Next
+    undo: Request
+    signals: list[Signal]
 
 
 def succeeded(result: Result) -> bool:

@@ -3,15 +3,16 @@
 import os
 import subprocess
 import tempfile
+import uuid
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
-from typing import IO, TypedDict, TypeVar, cast
+from typing import IO, Generic, TypedDict, TypeVar, cast
 
 from . import _protocol as wire
 from ._app import App
 from ._codec import unmarshal
-from ._context import Reject, pack
+from ._context import NotYet, Reject, pack
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._kind import Command, Kind, Query, Sink
 from ._link import encode_frame, encode_results, read_frame
@@ -34,6 +35,27 @@ class _Frame(TypedDict, total=False):
     ids: list[str]
     micros: int
     error: _Error
+    call: wire.Call
+    pending: bool
+    sink_functions: bool
+
+
+class Started(Generic[R]):
+    """A command that is committed, and whose reply may still be pending. Runtime.start returns it."""
+
+    def __init__(self, reply: type[R], send: Callable[[bool], _Frame]) -> None:
+        self._reply, self._send = reply, send
+
+    def pending(self) -> bool:
+        """Reports whether the reply is still pending."""
+        try:
+            return self._send(False).get("pending", False)
+        except RejectedError:
+            return False
+
+    def reply(self) -> R:
+        """Lets time pass until the command has an outcome, and returns or raises it as Runtime.call does."""
+        return _decode(self._reply, self._send(True))
 
 
 class Runtime:
@@ -41,18 +63,34 @@ class Runtime:
 
     The clock starts on 1 January 2000. A seed above 0 injects crashes and delays. The binary's default is
     WRIT_BINARY, or "writ". Closing fails if a handler has failed, or if a duplicate had an effect.
+
+    With sink_functions, sinks behave as on a node. The app's sink functions run, so give them a fake of the external
+    system. Each call that succeeds is repeated with the same key, and must get the same reply. NotYet is retried, a
+    request without a function or a receiver waits, and call waits for a deferred reply for more than a minute.
     """
 
-    def __init__(self, app: App, *, seed: int = 0, binary: str | None = None) -> None:
+    _explores = False
+
+    def __init__(self, app: App, *, seed: int = 0, binary: str | None = None, sink_functions: bool = False) -> None:
+        if sink_functions:
+            app._check_functions()
+        self._sink_functions = sink_functions
         self._app, manifest = app, app.manifest()
         self._receivers: dict[tuple[str, str], Callable[[bytes], wire.Packed]] = {}
         self._report = tempfile.TemporaryFile()
         argv = [binary or os.environ.get("WRIT_BINARY") or "writ", "test-runtime", "--seed", str(seed)]
-        self._process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._report)
+        try:
+            self._process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._report)
+        except FileNotFoundError:
+            self._report.close()
+            raise FileNotFoundError(f"{argv[0]} was not found: put writ on the PATH, or set WRIT_BINARY") from None
         self._in, self._out = cast(IO[bytes], self._process.stdout), cast(IO[bytes], self._process.stdin)
         self.time: datetime
         """The virtual time."""
-        self._request({"manifest": manifest})
+        first = self._request({"manifest": manifest, "sink_functions": sink_functions, "explore": self._explores})
+        if sink_functions and not first.get("sink_functions"):
+            self.close()
+            raise RuntimeError(f"{argv[0]} cannot run sink functions: use version 0.6.0 or later")
 
     def __enter__(self) -> "Runtime":
         return self
@@ -71,8 +109,13 @@ class Runtime:
 
     def call(self, command: Command[S, C, R], id: str, message: C, *, key: str | None = None) -> R:
         """Sends a command, and raises what Client.call would. For a deferred reply, it lets time pass."""
-        sent = {"message": pack(message, self._app.name), "idempotency_key": key or ""}
-        return _decode(command.reply, self._request({"type": "call", "kind": command.kind.name, "id": id, **sent}))
+        return self._prepare(command, id, message, key, patient=self._sink_functions).reply()
+
+    def start(self, command: Command[S, C, R], id: str, message: C, *, key: str | None = None) -> Started[R]:
+        """Sends a command, and returns as soon as it has an outcome or has deferred its reply, as a saga does."""
+        started = self._prepare(command, id, message, key, patient=True)
+        started.pending()
+        return started
 
     def ask(self, query: Query[S, C, R], id: str, message: C) -> R:
         """Runs a query, and returns its reply."""
@@ -89,12 +132,22 @@ class Runtime:
         return self._request({"type": "ids", "kind": kind.name, "select": select}).get("ids", [])
 
     def answer(self, sink: Sink[S, C, R], receiver: Callable[[C], R]) -> None:
-        """Plays the external system behind a sink. The receiver declines a request by raising Reject."""
+        """Plays the external system behind a sink, in place of its function. The receiver declines with Reject."""
         known = any(name == sink.name for name, _ in self._receivers)
         key = sink.name, full_name(sink.request, self._app.name)
         self._receivers[key] = lambda data: pack(receiver(unmarshal(sink.request, data)), self._app.name)
-        if not known:
-            self._request({"type": "answer", "kind": sink.name})
+        if self._sink_functions or not known:
+            self._request({"type": "answer", "kind": sink.name, "request": key[1]})
+
+    def hold(self, destination: Kind[S] | Sink[S, C, R]) -> Callable[[], object]:
+        """Keeps events and requests from reaching a kind or a whole sink, until the returned function is called."""
+        hold = {"kind": destination.name, "idempotency_key": str(uuid.uuid4())}
+        self._request({"type": "hold", **hold})
+        return lambda: self._request({"type": "release", **hold})
+
+    def finish_sagas(self) -> None:
+        """Lets time pass until all sagas have ended. It fails if one needs an operator, or never ends."""
+        self._request({"type": "finish_sagas"})
 
     def quiesce(self) -> None:
         """Delivers all events, and those that they cause."""
@@ -108,11 +161,18 @@ class Runtime:
         """Kills the node, and restarts it after the outage with only its committed data."""
         self._request({"type": "outage", "micros": wire.micros(outage)})
 
+    def _prepare(self, command: Command[S, C, R], id: str, message: C, key: str | None, patient: bool) -> Started[R]:
+        call = {"type": "call", "kind": command.kind.name, "id": id, "message": pack(message, self._app.name)}
+        identity = {"idempotency_key": key or str(uuid.uuid4()), "micros": wire.micros(self.time) if patient else 0}
+        return Started(command.reply, lambda wait: self._request({**call, **identity, "no_wait": not wait}))
+
     def _request(self, request: Mapping[str, object]) -> _Frame:
         outgoing = encode_frame(request)
         while frame := self._exchange(outgoing):
             if frame["type"] == "tasks":
                 outgoing = encode_results([self._app._run_task(task) for task in frame["tasks"]], may_skip=False)
+            elif frame["type"] == "call":
+                outgoing = encode_frame({"type": "return", "return": {"result": self._run_call(frame["call"])}})
             elif frame["type"] == "sink":
                 outgoing = encode_frame(self._receive(frame["kind"], frame["message"]))
             else:
@@ -135,6 +195,14 @@ class Runtime:
         except ConnectionError:
             return None
 
+    def _run_call(self, call: wire.Call) -> wire.Result:
+        if not (receiver := self._receivers.get((call["sink"], call["message"]["type"]))):
+            return self._app._run_call(call, quiet=call.get("attempt", 1) > 1)
+        try:
+            return {"reply": receiver(call["message"].get("data", b""))["data"]}
+        except (Reject, NotYet) as decision:
+            return decision.result
+
     def _receive(self, sink: str, request: wire.Packed) -> dict[str, object]:
         receiver = self._receivers.get((sink, request["type"]))
         try:
@@ -152,6 +220,35 @@ class Runtime:
         with self._report:
             self._report.seek(0)
             return self._report.read().decode(errors="replace")
+
+
+class _Explorer(Runtime):
+    _explores = True
+
+
+def explore_failures(
+    app: App, begin: Callable[[Runtime], object], check: Callable[[Runtime], None], *, binary: str | None = None
+) -> int:
+    """Tests sagas against every failure, and returns the number of runs.
+
+    Each run has an empty Runtime with sink_functions. It calls begin, lets all sagas end, and calls check, which
+    raises if an invariant is broken. Let begin reset your fakes, and send its commands with Runtime.start.
+
+    In turn, each request is refused, arrives late, is answered late, and loses its reply, and the node crashes at
+    each commit. The first run that fails raises AssertionError, with its failures and commits.
+    """
+    runs = 0
+    with _Explorer(app, binary=binary, sink_functions=True) as runtime:
+        while runtime._process.returncode is None:
+            runs += 1
+            runtime._receivers.clear()
+            for part in (begin, check):
+                try:
+                    part(runtime)
+                except Exception as error:
+                    raise AssertionError(f"{type(error).__name__}: {error}\n{runtime._wait()}") from error
+                runtime.close()
+    return runs
 
 
 def _decode(cls: type[R], done: _Frame) -> R:

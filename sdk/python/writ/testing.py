@@ -13,10 +13,10 @@ from ._codec import unmarshal
 from ._context import Journal, Reject, pack
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._kind import Command, Kind, Query, Sink
-from ._runtime import Runtime
+from ._runtime import Runtime, Started, explore_failures
 from ._schema import full_name
 
-__all__ = ["Runtime", "World"]
+__all__ = ["Runtime", "Started", "World", "explore_failures"]
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -47,7 +47,7 @@ class World:
     """Runs every handler twice, and fails if the results differ, which exposes side effects and clocks.
 
     It refuses what a node would refuse. Pass check_limits=False if your nodes have raised their limits.
-    It does not run schedules, calendar timers, indexes or expiry: use Runtime for those.
+    It does not run sagas, requests to entities, schedules, calendar timers, indexes or expiry: use Runtime for those.
     """
 
     def __init__(
@@ -202,7 +202,12 @@ class World:
             raise AssertionError(f"the handler of {name} depends on more than its arguments: {result}, then {again}")
         if self._check_limits and (problem := exceeded_limit(result)):
             raise NotExecutedError("TOO_LARGE", problem)
+        if "next" in result or "signals" in result:
+            raise AssertionError(f"{name} uses a saga, which World does not run: test it with writ.testing.Runtime")
         for to, event in [(e["to"], e["message"]["type"]) for e in result.get("events", [])]:
+            own = self._app._kinds[m.kind]
+            if ("answer", f"{to['kind']} {event}") in own._handlers and (to["kind"], event) not in own._requests:
+                raise AssertionError(f"World does not run requests to entities: test {name} with writ.testing.Runtime")
             if to["kind"] in self._app._kinds and ("event", event) not in self._app._kinds[to["kind"]]._handlers:
                 raise AssertionError(f"the kind {to['kind']} has no handler for the event {event}")
         if wire.succeeded(result) and role != "query":

@@ -9,6 +9,7 @@ import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises } from "./mistak
 import { EMPTY, Host, RawCall, Result, Task, compare, succeeded } from "./protocol.js";
 import { formerProtoFiles, protoFiles } from "./protos.js";
 import { Enum, Fields, Message, RequiredNames, Types, declaredTypes } from "./schema.js";
+import { ForeignCommand } from "./steps.js";
 import { Worker, WorkerOptions } from "./worker.js";
 
 // A task's remaining steps are left to the node once its states add up to this, or after this time.
@@ -53,6 +54,12 @@ export class App {
     const definition = new Definition(name, state, options, this.strict);
     this.definitions.set(name, definition);
     return new Kind(name, state, definition);
+  }
+
+  /** Declares a command of a kind outside this app, for sagas and requesters. Name the kind in emitsTo. */
+  foreignCommand<C extends object, R extends object, K = never>(kind: string, message: Message<C, K>, reply: Message<R>): ForeignCommand<C, R, K> {
+    this.messages.push(message, reply);
+    return new ForeignCommand(kind, message, reply);
   }
 
   /** Returns the line of JSON that "writ deploy" stores. Its hash identifies this version of the app. */
@@ -117,7 +124,8 @@ export class App {
     return results;
   }
 
-  private checkFunctions(): void {
+  /** Only the library uses this. */
+  checkFunctions(): void {
     const kinds = [...this.definitions.values()];
     for (const { requests, functions } of kinds) {
       for (const key of requests) {
@@ -128,15 +136,16 @@ export class App {
     }
   }
 
-  private async runCall(call: RawCall): Promise<Result> {
+  /** Only the library uses this. */
+  async runCall(call: RawCall, quiet = false): Promise<Result> {
     const run = this.definitions.get(call.source.kind)?.functions.get(`${call.sink} ${call.message.type}`);
-    return run ? run(call) : { error: "the call does not match the manifest" };
+    return run ? run(call, quiet) : { error: "the call does not match the manifest" };
   }
 
   private runStep(turn: Turn): Result {
-    const { task, step: { handler: role, message, source }, stored } = turn;
+    const { task, step: { handler: role, message, source, saga }, stored } = turn;
     const kind = this.definitions.get(task.kind);
-    const handler = kind?.handlers.get(role === "answer" ? `answer ${source?.kind} ${message.type}` : `${role} ${message.type}`);
+    const handler = kind?.handlers.get(role === "answer" ? `answer ${source?.kind} ${message.type}` : saga ? `saga ${message.type} ${saga.step}` : `${role} ${message.type}`);
     if (!kind || !handler) throw new Error(`the kind ${task.kind} has no handler for the ${role} ${message.type}`);
     const state = (turn.state = unmarshal(kind.state, stored));
     let { result } = turn;

@@ -28,6 +28,7 @@ export function checkResult(result: Result, role: string, kind: Definition, { me
     refuse("only a command can reply later, and its deadline must be within 24 hours");
   }
   for (const { to, message } of result.events ?? []) checkEvent(to, message);
+  for (const { to, message } of result.undo ? [result.undo] : result.next?.requests ?? []) checkEvent(to, message);
   for (const { name, set } of result.timers ?? []) {
     if (!name || byteLength(name) > 200 || name.startsWith("writ.schedule/")) refuse("a timer's name has 1 to 200 bytes, and does not begin with writ.schedule/");
     if (set) checkTimer(set);

@@ -93,12 +93,12 @@ export function pack<T extends object>(type: Message<T>, value: Partial<T>): Pac
 }
 
 // The node would replace half of a surrogate pair, so that two ids could become one.
-function text(what: string, value: string): string {
+export function text(what: string, value: string): string {
   if (typeof value !== "string" || /\p{Surrogate}/u.test(value)) throw new TypeError(`${what} must be a well-formed string`);
   return value;
 }
 
-function address(to: Destination, id: string): Address {
+export function address(to: Destination, id: string): Address {
   return { kind: typeof to === "string" ? to : to.name, id: text("the id", id) };
 }
 
@@ -207,9 +207,11 @@ export class Context {
   readonly time: Date;
   /** The time at which the timer was due, if a timer sent the message. */
   readonly due?: Date;
-  /** The emitter of the event. Its fields are empty in a command. */
+  /** The emitter of the event, or who has answered a request. Its fields are empty in a command. */
   readonly source: Address;
   readonly caller: Caller;
+  /** The entity that has requested the command. Its fields are empty if another caller has sent it. */
+  readonly requester: Address;
   /** The W3C trace context of the message, or "". Use it for diagnostics only, never for a decision. */
   readonly traceparent: string;
 
@@ -221,6 +223,7 @@ export class Context {
     this.due = step.due ? new Date(step.due / 1000) : undefined;
     this.source = step.source ?? { kind: "", id: "" };
     this.caller = step.caller ?? {};
+    this.requester = step.requester ?? { kind: "", id: "" };
     this.traceparent = step.traceparent ?? "";
   }
 

@@ -33,11 +33,11 @@ export type NumberedCall = SinkCall & { readonly attempt: number };
 
 /** The function that Sink.function takes. */
 export type SinkFunction<Q, R, C = SinkCall> = (call: C, request: Q) => Partial<R> | PromiseLike<Partial<R>>;
-export type RunCall = (call: RawCall) => Promise<Result>;
+export type RunCall = (call: RawCall, quiet?: boolean) => Promise<Result>;
 
 /** Returns the runner of a function. Its promises never fail. */
 export function runnerOf<Q extends object, R extends object>(request: Message<Q>, reply: Message<R>, body: SinkFunction<Q, R, NumberedCall>): RunCall {
-  return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline }) => {
+  return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline }, quiet) => {
     const abort = new AbortController(), timer = setTimeout(() => abort.abort(), Math.min(timeout / 1000, MAX_TIMER_MS));
     try {
       const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal };
@@ -46,7 +46,7 @@ export function runnerOf<Q extends object, R extends object>(request: Message<Q>
     } catch (error) {
       const decision = refusalOf(error);
       if (decision?.reject || decision?.not_yet) return decision;
-      console.error(`writ: the function of the sink ${sink} failed for the key ${key}:`, error);
+      if (!quiet) console.error(`writ: the function of the sink ${sink} failed for the key ${key}:`, error);
       return { error: error instanceof Error ? `${error.name}: ${error.message}`.slice(0, 4096) : "it threw a value that is not an Error" };
     } finally {
       clearTimeout(timer);

@@ -1,11 +1,12 @@
 /** Declares a kind: its state, its handlers and its options. */
 import { invalidField, marshal, needsValidation, unmarshal } from "./codec.js";
-import { Context, EmitOptions, Invalid, Journal, Reject, Table } from "./context.js";
+import { Context, EmitOptions, Invalid, Journal, Reject, Table, pack, text } from "./context.js";
 import { checkCalendar } from "./cron.js";
 import { NumberedCall, RunCall, SinkFunction, runnerOf } from "./functions.js";
 import { checkReply, checkReturned } from "./mistakes.js";
-import { EMPTY, RawAnswer } from "./protocol.js";
-import type { Message } from "./schema.js";
+import { EMPTY, Packed, RawAnswer, Rejection } from "./protocol.js";
+import type { Infer, Input, Message } from "./schema.js";
+import { AnyRequest, ForeignCommand, Join, NamedHandler, Next, Recovery, Request, RequestOptions, Step, Undo, recordNext, recordUndo, requestTo } from "./steps.js";
 
 /** The options of App.kind. */
 export interface KindOptions {
@@ -33,6 +34,20 @@ export interface CommandOptions {
   formerNames?: readonly string[];
   /** Allows a reply of the state's type that differs from the state, and is not stored. */
   returnsView?: boolean;
+  /** Makes the command private, and names the kinds whose entities may request it. */
+  requestedBy?: readonly string[];
+}
+
+/** The options of a saga. Most are those of a command. */
+export interface SagaOptions extends Omit<CommandOptions, "atLeastOnce" | "returnsView"> {
+  /** The saga is undone unless it has finished or become irreversible within this time. */
+  deadlineMs?: number;
+}
+
+/** The options of a saga's step or undo. */
+export interface StepOptions {
+  /** Its earlier names, oldest first, so that running sagas still find it. */
+  formerNames?: readonly string[];
 }
 
 /** When a schedule fires. Set either cron or everyMs. */
@@ -59,7 +74,7 @@ export interface Query<Q extends object, R extends object, K = never> {
 }
 
 /**
- * The outcome of one request to a sink. It also has the request's id, the status, headers and body of the response,
+ * The outcome of one request to a sink or an entity. It also has the request's id, the status, headers and body of the response,
  * and settled, which is true if an operator decided the outcome.
  */
 export interface Answer<Q, R> extends Required<Omit<RawAnswer, "reply" | "declined" | "expired">> {
@@ -69,6 +84,10 @@ export interface Answer<Q, R> extends Required<Omit<RawAnswer, "reply" | "declin
   declined?: string;
   /** True if the request was declined because its deadline passed before it had any effect. */
   expired?: boolean;
+  /** The whole rejection, if an entity has declined the request. */
+  rejection?: Rejection;
+  /** True if an entity has deferred its reply and not completed it. declined is set, but it may have had an effect. */
+  unknown?: boolean;
 }
 
 /** A command whose reply is deferred. Only its first completion counts. */
@@ -84,6 +103,7 @@ type Handler<S, M, R = void> = (c: Context, state: S, message: M) => R;
 type Entry = Record<string, unknown>;
 
 const seconds = (ms?: number) => (ms === undefined ? undefined : `${(ms / 1000).toFixed(6)}s`);
+const rejectionOf = (raw?: Partial<Rejection>): Rejection => ({ code: 0, reason: "", message: "", details: {}, ...raw });
 const settingsText = (settings?: object) => (settings ? JSON.stringify(settings) : "");
 
 /** Returns a function that decodes a client's message, and throws Invalid for a missing or bad value. */
@@ -118,6 +138,8 @@ export class Definition {
   readonly functions = new Map<string, RunCall>();
   /** The sinks whose settings name the connector "worker". */
   readonly workerSinks = new Set<string>();
+  /** The commands of the sagas. */
+  readonly sagas: string[] = [];
   private readonly lists: Record<string, unknown[]> = {};
 
   constructor(readonly name: string, readonly state: Message<object>, private readonly options: KindOptions, private readonly strict = false) {
@@ -134,8 +156,8 @@ export class Definition {
     return entry;
   }
 
-  /** Registers a handler under its role and message. argument makes its last parameter from the payload. */
-  handle<S, M, R>(key: string, handler: Handler<S, M, R>, argument: (data: Uint8Array, c: Context) => M, reply?: Message<object>, options: CommandOptions = {}): void {
+  /** Registers a handler under its role and message. argument makes its last parameter from the payload, and reply encodes or records its result. */
+  handle<S, M, R>(key: string, handler: Handler<S, M, R>, argument: (data: Uint8Array, c: Context) => M, reply?: Message<object> | typeof recordNext, options: CommandOptions = {}): void {
     const lazy = new TypeError(`the handler of the ${key} must be a plain function: call other systems through a sink`);
     if (/Async|Generator/.test(handler.constructor.name)) throw lazy;
     if (this.handlers.has(key)) throw new TypeError(`the kind ${this.name} already has a handler for the ${key}`);
@@ -145,6 +167,7 @@ export class Definition {
         value.catch(() => undefined); // an unhandled rejection would end the process
         throw lazy;
       }
+      if (typeof reply === "function") return reply(c, value);
       const { stored, result, step } = c.turn;
       if (!reply) checkReturned(this.state, value, state, step.message.type, this.strict);
       if (reply === this.state && step.handler === "command" && !options.returnsView && !result.delete && result.reply_later === undefined) {
@@ -157,7 +180,23 @@ export class Definition {
     });
   }
 
+  addCommand(message: Message<object>, reply: Message<object>, options: CommandOptions): Entry {
+    const { sources, routes, atLeastOnce, formerNames, requestedBy } = options;
+    const settings = { private: requestedBy?.length ? true : options.private, sources, routes, at_least_once: atLeastOnce, former_names: formerNames, requested_by: requestedBy };
+    return this.add("commands", { message: this.use(message), reply: this.use(reply), ...settings });
+  }
+
+  onAnswer<S, Q extends object, R extends object>(from: string, request: Message<Q>, replyType: Message<R>, handler: Handler<S, Answer<Q, R>>): void {
+    this.handle(`answer ${from} ${request.name}`, handler, (data, c) => {
+      const { reply, declined, rejection, unknown = false, expired = false, settled = false, id = "", status = 0, headers = {}, body = EMPTY } = c.turn.step.answer ?? {};
+      const ofEntity = rejection && { rejection: rejectionOf(rejection), unknown };
+      return { request: unmarshal(request, data), reply: unmarshal(replyType, reply?.data ?? EMPTY), declined, expired, settled, id, status, headers, body, ...ofEntity };
+    });
+  }
+
   manifest(arrange: <E>(entries: E[]) => E[]): Entry {
+    const unstarted = this.sagas.find((name) => !this.handlers.has(`command ${name}`));
+    if (unstarted) throw new TypeError(`the saga ${unstarted} has no first step: declare one with saga.start()`);
     const { windowMs, purgeDeleted, expireIdleMs, schema } = this.options;
     const options = { window: seconds(windowMs), purge_deleted: purgeDeleted, expire_idle: seconds(expireIdleMs), schema };
     const lists = arrange(Object.entries(this.lists)).map(([section, entries]) => [section, arrange(entries)]);
@@ -175,9 +214,17 @@ export class Kind<S extends object> {
   ): Command<S, C, R, K> {
     const d = this.definition;
     d.handle(`command ${message.name}`, handler, validating(message), reply, options);
-    const { sources, routes, atLeastOnce, formerNames } = options;
-    const settings = { private: options.private, sources, routes, at_least_once: atLeastOnce, former_names: formerNames };
-    return new Command(d, message, reply, d.add("commands", { message: d.use(message), reply: d.use(reply), ...settings }));
+    return new Command(d, message, reply, d.addCommand(message, reply, options));
+  }
+
+  /** Declares a command that takes several steps. Saga.start declares the first. */
+  saga<C extends object, R extends object, K = never>(message: Message<C, K>, reply: Message<R>, options: SagaOptions = {}): Saga<S, C, R, K> {
+    return new Saga(this.definition, message, reply, options);
+  }
+
+  /** Declares that this kind sends a command to entities, and handles their answers. A saga needs no requester. */
+  requester<C extends object, R extends object, K = never>(command: ForeignCommand<C, R, K>): Requester<S, C, R, K> {
+    return new Requester(this.definition, command);
   }
 
   /** Declares an event that other entities emit to this kind. The handler changes the state in place. */
@@ -238,8 +285,13 @@ export class Command<S, C extends object, R extends object, K = never> {
   readonly kind: string;
   readonly private: boolean;
 
-  constructor(private readonly definition: Definition, readonly message: Message<C, K>, readonly reply: Message<R>, private readonly entry: Entry) {
+  constructor(protected readonly definition: Definition, readonly message: Message<C, K>, readonly reply: Message<R>, private readonly entry: Entry) {
     [this.kind, this.private] = [definition.name, entry.private === true];
+  }
+
+  /** Returns a request to the entity with the given id, for a saga's step or undo to return. */
+  call(id: string, fields: Input<C, K>, options?: RequestOptions<R>): Request<R> {
+    return requestTo(this.kind, id, this.message, fields, options);
   }
 
   /** Returns the deferred command that led to the message being handled, if its reply is still pending. */
@@ -273,11 +325,138 @@ export class Command<S, C extends object, R extends object, K = never> {
   }
 }
 
+/**
+ * A command that takes several steps. Declare it with Kind.saga. After a refusal, the deadline or a cancellation, Writ
+ * waits for the answers to all open requests, undoes those that took effect, newest first, and then rejects the
+ * command. Other messages are handled between the steps.
+ */
+export class Saga<S, C extends object, R extends object, K = never> extends Command<S, C, R, K> {
+  private readonly steps: Entry[];
+
+  constructor(definition: Definition, message: Message<C, K>, reply: Message<R>, options: SagaOptions) {
+    const saga = { deadline: seconds(options.deadlineMs), steps: [] };
+    super(definition, message, reply, Object.assign(definition.addCommand(message, reply, options), { saga }));
+    this.steps = saga.steps;
+    definition.sagas.push(message.name);
+  }
+
+  /** Declares the first step, which is the command's handler. If it throws, no saga begins. */
+  start(handler: Handler<S, C, Next>): void {
+    this.definition.handle(`command ${this.message.name}`, handler, validating(this.message), recordNext);
+  }
+
+  /** Declares a step. If it throws Reject, its changes are dropped and the saga is undone. In a loop of steps, annotate one result as Next. */
+  step<M extends object>(name: string, input: Message<M>, handler: Handler<S, M, Next>, options?: StepOptions): Step<M> {
+    this.definition.handle(this.key(name), handler, (_, c) => inputsOf(c, [input])[0] as M, recordNext);
+    const signal = (c: Context, message: Partial<M>, label = "") => this.signal(c, label, { step: name, message: pack(input, message) });
+    return { ...this.declare(name, "STEP", [input], options), signal };
+  }
+
+  /** Declares a step that gets the replies of gather. If their messages differ, list them all. */
+  join<T extends Message<object>>(name: string, input: T | readonly T[], handler: Handler<S, Infer<T>[], Next>, options?: StepOptions): Join<Infer<T>> {
+    const types = ([] as T[]).concat(input);
+    this.definition.handle(this.key(name), handler, (_, c) => inputsOf(c, types) as Infer<T>[], recordNext);
+    return this.declare(name, "JOIN", types, options);
+  }
+
+  /** Declares a step for Next.otherwise. It gets the first refusal, and Context.source says whose it is. */
+  recovery(name: string, handler: Handler<S, Rejection, Next>, options?: StepOptions): Recovery {
+    this.definition.handle(this.key(name), handler, (_, c) => rejectionOf(c.turn.step.saga?.refusal), recordNext);
+    return this.declare(name, "RECOVERY", [], options);
+  }
+
+  /** Declares an undo that needs the reply to its request. It returns undefined if there is nothing to undo. */
+  undo<M extends object>(name: string, input: Message<M>, handler: Handler<S, M, AnyRequest | undefined>, options?: StepOptions): Undo<M> {
+    this.definition.handle(this.key(name), handler, (_, c) => inputsOf(c, [input])[0] as M, recordUndo);
+    return this.declare(name, "UNDO", [input], options);
+  }
+
+  /** Declares the handler that corrects the entity's own state when everything is undone. It gets the reason. */
+  onUndone(handler: Handler<S, Rejection>): void {
+    this.definition.handle(this.key("undone"), handler, (_, c) => rejectionOf(c.turn.step.saga?.refusal));
+    this.declare("undone", "UNDONE", []);
+  }
+
+  /** Ends the saga with its reply. Nothing is undone afterwards. */
+  finish(reply: Partial<R>): Next {
+    return this.replyNow(reply, new Next({ action: "finish" }));
+  }
+
+  /** Answers the caller now, and continues. Use it in a saga that takes longer than its caller can wait. */
+  replyNow(reply: Partial<R>, next: Next): Next {
+    return new Next({ ...next.raw, reply: marshal(this.reply, reply) }, [...next.handlers, { saga: this.message.name, name: "the reply", role: "" }]);
+  }
+
+  /** Returns the command that began the saga. Only the saga's own handlers can call it. */
+  command(c: Context): C {
+    const { type, data = EMPTY } = c.turn.step.message;
+    if (type !== this.message.name) throw new TypeError(`only the handlers of the saga ${this.message.name} can ask for its command`);
+    return unmarshal(this.message, data);
+  }
+
+  /**
+   * Undoes the entity's open saga, from an ordinary handler. If there is none to undo, the command being handled is
+   * rejected with SAGA_NOT_RUNNING or SAGA_IRREVERSIBLE. The saga still completes if an irreversible request is under
+   * way and takes effect.
+   */
+  cancel(c: Context, label = ""): void {
+    this.signal(c, label, {});
+  }
+
+  private signal({ turn }: Context, label: string, to: { step?: string; message?: Packed }): void {
+    (turn.result.signals ??= []).push({ saga: this.message.name, label: text("the label", label), ...to });
+  }
+
+  private key(name: string): string {
+    return `saga ${this.message.name} ${name}`;
+  }
+
+  private declare<Role extends string>(name: string, role: Role, inputs: Message<object>[], options?: StepOptions): NamedHandler<Role> {
+    const names = inputs.map((input) => this.definition.use(input));
+    this.steps.push({ name, role, input: names.length === 1 ? names[0] : "", former_names: options?.formerNames });
+    return { saga: this.message.name, name, role };
+  }
+}
+
+function inputsOf({ turn }: Context, types: readonly Message<object>[]): object[] {
+  return (turn.step.saga?.inputs ?? []).map(({ type, data = EMPTY }) => {
+    const declared = types.find(({ name }) => name === type);
+    if (!declared) throw new TypeError(`the step ${turn.step.saga?.step} got a ${type}: add that message to its inputs`);
+    return unmarshal(declared, data);
+  });
+}
+
+/** Sends the command C to other entities, outside a saga. Declare it with Kind.requester. */
+export class Requester<S, C extends object, R extends object, K = never> {
+  constructor(private readonly definition: Definition, private readonly to: ForeignCommand<C, R, K>) {}
+
+  /** Sends the command to an entity, which runs its ordinary handler once, unless the deadline has passed. */
+  emit(c: Context, id: string, command: Input<C, K>, options?: EmitOptions): void {
+    const { kind, message } = this.to;
+    if (c.kind !== this.definition.name || !this.definition.handlers.has(`answer ${kind} ${message.name}`)) {
+      throw new TypeError(`the kind ${c.kind} has no handler for the answer of ${kind} ${message.name}: use onAnswer`);
+    }
+    c.emit(kind, id, message, command, options);
+  }
+
+  /** Declares the handler that gets one answer for each request. Context.source is the entity that answers. */
+  onAnswer(handler: Handler<S, Answer<C, R>>): void {
+    const d = this.definition, { kind, message, reply } = this.to;
+    d.onAnswer(kind, message, reply, handler);
+    d.add("requests", { kind, command: d.use(message), reply: d.use(reply) });
+  }
+}
+
 /** An external system to which a kind sends requests Q, and which replies with R. */
 export class Sink<S, Q extends object, R extends object> {
   constructor(
     private readonly definition: Definition, readonly name: string, readonly request: Message<Q>, readonly reply: Message<R>, private readonly entry: Entry,
   ) {}
+
+  /** Returns a request for a saga's step or undo to return. The id is as in emit. */
+  call(id: string, request: Partial<Q>, options?: RequestOptions<R>): Request<R> {
+    return requestTo(this.name, id, this.request, request, options);
+  }
 
   /** Sends a request. Requests with the same id are sent in order. */
   emit(c: Context, id: string, request: Partial<Q>, keyOrOptions?: string | EmitOptions): void {
@@ -296,10 +475,7 @@ export class Sink<S, Q extends object, R extends object> {
 
   /** Declares the handler that gets one answer for each request. Without it, a declined request parks. */
   onAnswer(handler: Handler<S, Answer<Q, R>>): void {
-    this.definition.handle(`answer ${this.name} ${this.request.name}`, handler, (data, c) => {
-      const { reply, declined, expired = false, settled = false, id = "", status = 0, headers = {}, body = EMPTY } = c.turn.step.answer ?? {};
-      return { request: unmarshal(this.request, data), reply: unmarshal(this.reply, reply?.data ?? EMPTY), declined, expired, settled, id, status, headers, body };
-    });
+    this.definition.onAnswer(this.name, this.request, this.reply, handler);
     this.entry.answered = true;
   }
 }

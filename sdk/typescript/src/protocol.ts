@@ -5,8 +5,19 @@ export interface Address { kind: string; id: string }
 export interface Entry { table?: string; key?: Uint8Array; value?: Packed }
 export interface Page { table: string; from?: Uint8Array; to?: Uint8Array; entries?: Entry[] }
 export interface Waiting { name: string; command: Packed }
-export interface Rejection { code: number; reason: string; message: string; details: Record<string, string> }
 export interface Emission { to: Address; message: Packed; key?: string; deadline?: number }
+
+/** Why a request was refused, or why a saga was undone. */
+export interface Rejection {
+  /** The gRPC status code. */
+  code: number;
+  /** The reason that a handler or a sink function gave, or one of Writ's own, such as SAGA_DEADLINE. */
+  reason: string;
+  /** An explanation for people. */
+  message: string;
+  /** Details for programs. */
+  details: Record<string, string>;
+}
 
 /** The sender of a command: a client's token, a source or a timer. At most one field is set. */
 export interface Caller { client?: string; source?: string; timer?: string }
@@ -31,7 +42,9 @@ export interface Step {
   traceparent?: string;
   pending?: Waiting[];
   all_pending?: Waiting[];
-  answer?: RawAnswer;
+  answer?: RawAnswer & { rejection?: Partial<Rejection>; unknown?: boolean };
+  requester?: Address;
+  saga?: { step: string; inputs?: Packed[]; refusal?: Partial<Rejection> };
 }
 
 export interface Task {
@@ -75,6 +88,28 @@ export interface Timer {
   catch_up?: string;
 }
 
+export interface RawRequest {
+  to: Address;
+  message: Packed;
+  key?: string;
+  timeout?: number;
+  undo?: RawRequest;
+  undo_step?: string;
+  harmless?: boolean;
+  irreversible?: boolean;
+}
+
+export interface RawNext {
+  action: "request" | "sleep" | "wait" | "finish";
+  requests?: RawRequest[];
+  duration?: number;
+  then?: string;
+  otherwise?: string;
+  reply?: Uint8Array;
+  deadline?: number;
+  label?: string;
+}
+
 export interface Result {
   reject?: Rejection;
   invalid?: { field: string; problem: string }[];
@@ -91,6 +126,9 @@ export interface Result {
   journal?: { journal: string; event?: Packed }[];
   reply_later?: number;
   completions?: { name: string; reply?: Uint8Array; reject?: Rejection }[];
+  next?: RawNext;
+  undo?: RawRequest;
+  signals?: { saga: string; label: string; step?: string; message?: Packed }[];
   logs?: { level: string; message: string; attrs: Record<string, string> }[];
 }
 

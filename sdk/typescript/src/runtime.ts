@@ -7,7 +7,7 @@ import type { Command, Kind, Query, Sink } from "./kind.js";
 import { Link, encodeFrame, encodeResults } from "./link.js";
 import { loadPromiseHooks } from "./mistakes.js";
 import { Child, load, process } from "./node.js";
-import { EMPTY, Packed, Task, micros } from "./protocol.js";
+import { EMPTY, Packed, RawCall, Result, Task, micros } from "./protocol.js";
 import type { Input, Message } from "./schema.js";
 import type { Selection } from "./types.js";
 
@@ -19,7 +19,34 @@ interface Frame {
   ids?: string[];
   micros?: number;
   error?: Problem & { class: "rejected" | "not_executed" | "unknown" };
+  call?: RawCall;
+  pending?: boolean;
+  sink_functions?: boolean;
 }
+
+/** The options of Runtime.start. */
+export interface RuntimeOptions {
+  /** A seed above 0 injects crashes and delays. */
+  seed?: number;
+  /** The default is WRIT_BINARY, or "writ". */
+  binary?: string;
+  /**
+   * Makes sinks behave as on a node. The app's sink functions run, so give them a fake of the external system. Each
+   * call that succeeds is repeated with the same key, and must get the same reply. NotYet is retried, a request without
+   * a function or a receiver waits, and call waits for a deferred reply for more than a minute.
+   */
+  sinkFunctions?: boolean;
+}
+
+/** A command that is committed, and whose reply may still be pending. */
+export interface Started<R> {
+  /** Reports whether the reply is still pending. */
+  pending(): Promise<boolean>;
+  /** Lets time pass until the command has an outcome, and returns or throws it as Runtime.call does. */
+  reply(): Promise<R>;
+}
+
+type Part = (runtime: Runtime) => Promise<unknown>;
 
 /**
  * Runs an app on the runtime and the store of a real node. The handlers run in this process, and the clock starts on
@@ -33,8 +60,9 @@ export class Runtime {
   /** Resolves when the runtime has ended: to its report if it has failed, and otherwise to undefined. */
   private readonly ended: Promise<string | undefined>;
   private queue: Promise<unknown> = Promise.resolve();
+  private keys = 0;
 
-  private constructor(private readonly app: App, private readonly child: Child) {
+  private constructor(private readonly app: App, private readonly child: Child, private readonly sinkFunctions: boolean) {
     let report = "";
     this.link = new Link(child.stdout, child.stdin);
     child.stderr.on("data", (chunk) => (report += new TextDecoder().decode(chunk)));
@@ -42,12 +70,38 @@ export class Runtime {
     this.ended = new Promise((resolve) => child.on("close", (status) => resolve(status === 0 ? undefined : report)));
   }
 
-  /** A seed above 0 injects crashes and delays. The binary's default is WRIT_BINARY, or "writ". */
-  static async start(app: App, options: { seed?: number; binary?: string } = {}): Promise<Runtime> {
-    const { seed = 0, binary = process.env.WRIT_BINARY || "writ" } = options, manifest = app.manifest();
+  /** Starts a runtime without entities. */
+  static start(app: App, options: RuntimeOptions = {}): Promise<Runtime> {
+    return Runtime.launch(app, options, false);
+  }
+
+  /** Only the library uses this. */
+  static async explore(app: App, parts: Part[], binary?: string): Promise<number> {
+    const runtime = await Runtime.launch(app, { binary, sinkFunctions: true }, true);
+    for (let runs = 1; ; runs++) {
+      runtime.receivers.clear();
+      for (const part of parts) {
+        try {
+          await part(runtime);
+        } catch (error) {
+          runtime.child.stdin.end();
+          throw Object.assign(new Error(`${String(error)}\n${await runtime.ended}`), { cause: error });
+        }
+        if ((await runtime.request({ type: "close" })).type !== "done") return runs;
+      }
+    }
+  }
+
+  private static async launch(app: App, options: RuntimeOptions, explore: boolean): Promise<Runtime> {
+    const { seed = 0, binary = process.env.WRIT_BINARY || "writ", sinkFunctions = false } = options, manifest = app.manifest();
+    if (sinkFunctions) app.checkFunctions();
     await loadPromiseHooks();
-    const runtime = new Runtime(app, (await load("child_process")).spawn(binary, ["test-runtime", "--seed", String(seed)]));
-    await runtime.request({ manifest });
+    const runtime = new Runtime(app, (await load("child_process")).spawn(binary, ["test-runtime", "--seed", String(seed)]), sinkFunctions);
+    const first = await runtime.request({ manifest, sink_functions: sinkFunctions, explore });
+    if (sinkFunctions && !first.sink_functions) {
+      await runtime.close();
+      throw new Error(`${binary} cannot run sink functions: use version 0.6.0 or later`);
+    }
     return runtime;
   }
 
@@ -58,7 +112,19 @@ export class Runtime {
 
   /** Sends a command, and throws what Client.call would. For a deferred reply, it lets time pass. */
   async call<S, C extends object, R extends object, K = never>(command: Command<S, C, R, K>, id: string, fields: Input<C, K>, options: { key?: string } = {}): Promise<R> {
-    return valueOf(command.reply, await this.request({ type: "call", kind: command.kind, id, message: pack(command.message, fields), idempotency_key: options.key }));
+    const issued = this.sinkFunctions ? micros(this.time) : 0;
+    return valueOf(command.reply, await this.request({ type: "call", kind: command.kind, id, message: pack(command.message, fields), idempotency_key: options.key, micros: issued }));
+  }
+
+  /** Sends a command, and returns as soon as it has an outcome or has deferred its reply, as a saga does. */
+  async start<S, C extends object, R extends object, K = never>(command: Command<S, C, R, K>, id: string, fields: Input<C, K>, options: { key?: string } = {}): Promise<Started<R>> {
+    const call = { type: "call", kind: command.kind, id, message: pack(command.message, fields), idempotency_key: options.key || this.newKey(), micros: micros(this.time) };
+    const pending = () => this.request({ ...call, no_wait: true }).then((done) => done.pending === true, (error: unknown) => {
+      if (error instanceof RejectedError) return false;
+      throw error;
+    });
+    await pending();
+    return { pending, reply: async () => valueOf(command.reply, await this.request(call)) };
   }
 
   /** Runs a query, and returns its reply. */
@@ -76,11 +142,23 @@ export class Runtime {
     return (await this.request({ type: "ids", kind: kind.name, select: { prefix, index, value, start: from, end: to } })).ids ?? [];
   }
 
-  /** Plays the external system behind a sink. The receiver declines a request by throwing Reject. */
+  /** Plays the external system behind a sink, in place of its function. The receiver declines a request by throwing Reject. */
   async answer<S, Q extends object, R extends object>(sink: Sink<S, Q, R>, receiver: (request: Q) => Partial<R>): Promise<void> {
     const known = [...this.receivers.keys()].some((key) => key.startsWith(`${sink.name} `));
     this.receivers.set(`${sink.name} ${sink.request.name}`, (data) => pack(sink.reply, receiver(unmarshal(sink.request, data))));
-    if (!known) await this.request({ type: "answer", kind: sink.name });
+    if (this.sinkFunctions || !known) await this.request({ type: "answer", kind: sink.name, request: sink.request.name });
+  }
+
+  /** Keeps events and requests from reaching a kind or a whole sink, until the returned function is called. */
+  async hold(destination: { readonly name: string }): Promise<() => Promise<void>> {
+    const hold = { kind: destination.name, idempotency_key: this.newKey() };
+    await this.request({ type: "hold", ...hold });
+    return async () => void (await this.request({ type: "release", ...hold }));
+  }
+
+  /** Lets time pass until all sagas have ended. It fails if one needs an operator, or never ends. */
+  async finishSagas(): Promise<void> {
+    await this.request({ type: "finish_sagas" });
   }
 
   /** Delivers all events, and those that they cause. */
@@ -96,6 +174,10 @@ export class Runtime {
   /** Kills the node, and restarts it after the outage with only its committed data. */
   async crash(outageMs = 0): Promise<void> {
     await this.request({ type: "outage", micros: micros(outageMs) });
+  }
+
+  private newKey(): string {
+    return `writ-runtime-${++this.keys}`;
   }
 
   /** Sends a request once the earlier ones are done, because the runtime takes one at a time. */
@@ -115,6 +197,10 @@ export class Runtime {
         if (request.type !== "call") throw new WritError(error);
         throw error.class === "rejected" ? new RejectedError(error, false, 0) : new (error.class === "unknown" ? OutcomeUnknownError : NotExecutedError)(error);
       }
+      if (frame.call) {
+        this.link.send(encodeFrame({ type: "return", return: { result: await this.runCall(frame.call) } }));
+        continue;
+      }
       const checks: Promise<void>[] = [], results = frame.tasks?.map((task) => this.app.runTask(task, { checks }));
       await Promise.all(checks);
       this.link.send(results ? encodeResults(results) : encodeFrame(this.receive(frame)));
@@ -122,6 +208,19 @@ export class Runtime {
     const report = await this.ended;
     if (report !== undefined || request.type !== "close") throw new Error(`the runtime reports:\n${report ?? "it is closed"}`);
     return {};
+  }
+
+  private async runCall(call: RawCall): Promise<Result> {
+    const receiver = this.receivers.get(`${call.sink} ${call.message.type}`);
+    if (!receiver) return this.app.runCall(call, (call.attempt ?? 1) > 1);
+    try {
+      return { reply: receiver(call.message.data ?? EMPTY).data };
+    } catch (error) {
+      const decision = refusalOf(error);
+      if (decision?.reject || decision?.not_yet) return decision;
+      this.child.kill();
+      throw error;
+    }
   }
 
   private receive({ kind, message }: Frame): object {
@@ -133,6 +232,20 @@ export class Runtime {
       throw error;
     }
   }
+}
+
+/**
+ * Tests sagas against every failure, and returns the number of runs. Each run has an empty Runtime with sinkFunctions.
+ * It calls begin, lets all sagas end, and calls check, which throws if an invariant is broken. Let begin reset your
+ * fakes, and send its commands with start.
+ *
+ * In turn, each request is refused, arrives late, is answered late, and loses its reply, and the node crashes at each
+ * commit. The first run that fails throws an error with its failures and commits.
+ */
+export function exploreFailures(
+  app: App, begin: (runtime: Runtime) => Promise<unknown>, check: (runtime: Runtime) => Promise<void>, options: { binary?: string } = {},
+): Promise<number> {
+  return Runtime.explore(app, [begin, check], options.binary);
 }
 
 function valueOf<R extends object>(type: Message<R>, { message }: Frame): R {

@@ -29,7 +29,7 @@ class Entity {
 /**
  * Runs every handler twice, and fails if the results differ, which exposes side effects and clocks. It refuses what a node
  * would refuse; set checkLimits to false if your nodes have raised their limits. It does not run schedules, calendar
- * timers, indexes or expiry: use Runtime for those.
+ * timers, indexes, expiry, sagas or requests to entities: use Runtime for those.
  */
 export class World {
   private now: number;
@@ -178,7 +178,11 @@ export class World {
     }
     const excess = this.options.checkLimits !== false && exceededLimit(result);
     if (excess) throw new NotExecutedError({ reason: "TOO_LARGE", detail: excess });
+    if (result.next || result.signals) throw new Error(`${step.message.type} uses a saga, which World does not run: test it with Runtime`);
     for (const { to: { kind }, message } of result.events ?? []) {
+      if (this.handles(to.kind, `answer ${kind} ${message.type}`) && !this.app.definitions.get(to.kind)?.requests.has(`${kind} ${message.type}`)) {
+        throw new Error(`World does not run requests to entities: test ${step.message.type} with Runtime`);
+      }
       if (this.app.definitions.has(kind) && !this.handles(kind, `event ${message.type}`)) throw new Error(`the kind ${kind} has no handler for the event ${message.type}`);
     }
     if (succeeded(result) && step.handler !== "query") this.commit(delivery, entity, result);

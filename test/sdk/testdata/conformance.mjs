@@ -1,5 +1,5 @@
 // The application of test/conformance.
-import { App, Ignore, Invalid, NotYet, Reject, Source, bigint, bool, int, nested, str } from "writ";
+import { App, Empty, Ignore, Invalid, NotYet, Reject, Source, bigint, bool, gather, int, nested, sleep, str, wait as waitFor } from "writ";
 
 export const app = new App("writ.conformance.v1");
 const Box = app.message("Box", { total: bigint(1), label: str(2), notes: str(3).repeated() });
@@ -38,7 +38,7 @@ box.event(Added, (c, b, { n }) => {
   b.label = `from ${c.source.kind}/${c.source.id}`;
 });
 
-command(app.message("Label", { label: str(1) }), (c, b, { label }) => (b.label = label));
+const relabel = command(app.message("Label", { label: str(1) }), (c, b, { label }) => (b.label = label));
 
 export const put = box.command(app.message("Put", { items: nested(1, Item).repeated() }), Total, (c, b, cmd) => {
   const total = Total.create();
@@ -92,7 +92,7 @@ const released = new Promise((resolve) => (release = resolve));
 
 vendor.function(async (call, { n }) => {
   if (call.deadline && call.attempt < 3) throw new NotYet(1, "BUSY");
-  if (call.deadline) return { id: `until ${call.deadline.getTime() / 1000}` };
+  if (n >= 1000) return { id: `until ${call.deadline.getTime() / 1000}` };
   if (n === 100) await released;
   if (n === 101 && !postponed++) throw new NotYet(100, "BUSY");
   if (n === 102) throw call.inDoubt ? new Reject("EXPIRED", "the card has expired") : new Error("on purpose");
@@ -113,5 +113,45 @@ command(app.message("Misbehave", { how: str(1) }), (c, b, { how }) => {
 });
 
 export const remove = command(app.message("Remove", {}), (c) => c.delete());
+
+const take = box.command(app.message("Take", { n: bigint(1) }), Total, (c, b, { n }) => {
+  if (b.total < n) throw new Reject("SHORT", "too few", { code: "OUT_OF_RANGE", details: { has: b.total } });
+  [b.total, b.label] = [b.total - n, `for ${c.requester.kind}/${c.requester.id}`];
+  return { sum: Number(b.total) };
+}, { requestedBy: ["box"] });
+
+const loans = box.requester(app.foreignCommand("box", take.message, Total));
+
+export const borrow = command(app.message("Borrow", { box: str(1), n: bigint(2), late: bool(3) }), (c, b, cmd) =>
+  loans.emit(c, cmd.box, { n: cmd.n }, cmd.late ? { deadline: new Date(c.time - 3600000) } : {}));
+
+loans.onAnswer((c, b, { request, reply, expired, rejection: no }) => {
+  if (no) b.notes.push(expired ? "too late" : `${no.reason} ${no.code} ${no.message} ${no.details.has}`);
+  else b.notes.push(`${c.source.id} gave ${request.n}, has ${reply.sum}`);
+});
+
+const Collect = app.message("Collect", { boxes: str(1).repeated(), label: str(2), wait_ms: int(3), deadline_ms: int(4), early: bool(5) });
+const Decide = app.message("Decide", { label: str(1), n: bigint(2) });
+export const collect = box.saga(Collect, Box, { deadlineMs: 3600000 });
+
+collect.start((c, b, cmd) =>
+  gather(cmd.boxes.map((id) => take.call(id, { n: 1n }, { undo: add.call(id, { n: 1n }) })), taken).label(cmd.label).deadline(cmd.deadline_ms));
+
+const taken = collect.join("taken", [Receipt, Total], (c, b, totals) => {
+  b.notes.push(...totals.map((total) => `left ${total.sum}`));
+  return vendor.call(c.id, { n: 200 }, { undo: refund, key: `fee-${c.id}`, timeoutMs: 3600000 }).next(paid);
+});
+const refund = collect.undo("refund", Receipt, (c, b, { id }) => relabel.call(c.id, { label: `${c.source.kind} refunds ${id}` }));
+const paid = collect.step("paid", Receipt, () => sleep(1, rested));
+const rested = collect.step("rested", Empty, (c) => {
+  const { wait_ms, early } = collect.command(c), waiting = waitFor(decided, { timeoutMs: wait_ms }).otherwise(undecided);
+  return early ? collect.replyNow({ label: "early" }, waiting) : waiting;
+});
+const decided = collect.step("decided", Decide, (c, b, { n }) => add.call(c.id, { n }, { irreversible: true }).next(done), { formerNames: ["approved"] });
+const undecided = collect.recovery("undecided", (c, b, { reason }) => relabel.call(c.id, { label: reason }, { harmless: true }).next(done));
+const done = collect.step("done", Box, (c, b, reply) => collect.finish(reply));
+collect.onUndone((c, b, { reason }) => b.notes.push(`undone ${reason}`));
+
+command(Decide, (c, b, cmd) => (cmd.n ? decided.signal(c, cmd, cmd.label) : collect.cancel(c, cmd.label)));
 
 if (process.argv[1].endsWith("conformance.mjs")) app.run();

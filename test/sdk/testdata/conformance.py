@@ -8,7 +8,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Annotated
 
 import writ
-from writ import Context
+from writ import Context, Next
 
 
 @dataclass
@@ -102,6 +102,33 @@ class Misbehave:
 @dataclass
 class Remove:
     pass
+
+
+@dataclass
+class Take:
+    n: Annotated[int, 1]
+
+
+@dataclass
+class Borrow:
+    box: Annotated[str, 1]
+    n: Annotated[int, 2]
+    late: Annotated[bool, 3]
+
+
+@dataclass
+class Collect:
+    boxes: Annotated[list[str], 1]
+    label: Annotated[str, 2]
+    wait_ms: Annotated[int, 3]
+    deadline_ms: Annotated[int, 4]
+    early: Annotated[bool, 5]
+
+
+@dataclass
+class Decide:
+    label: Annotated[str, 1]
+    n: Annotated[int, 2]
 
 
 app = writ.App("writ.conformance.v1")
@@ -224,7 +251,7 @@ released, postponed, cancelled = threading.Event(), threading.Event(), threading
 def sell(call: writ.SinkCall, request: Charge) -> Receipt | Awaitable[Receipt]:
     if call.deadline and call.attempt < 3:
         raise writ.NotYet(timedelta(milliseconds=1), "BUSY")
-    if call.deadline:
+    if call.deadline and request.n >= 1000:
         return Receipt(f"until {call.deadline.timestamp():.0f}")
     if request.n == 100:
         released.wait()
@@ -272,6 +299,92 @@ def misbehave(c: Context, b: Box, cmd: Misbehave) -> Box:
 @box.command
 def remove(c: Context, b: Box, cmd: Remove) -> Box:
     c.delete()
+    return b
+
+
+@box.command_with(requested_by=["box"])
+def take(c: Context, b: Box, cmd: Take) -> Total:
+    if b.total < cmd.n:
+        raise writ.Reject("SHORT", "too few", code=writ.Code.OUT_OF_RANGE, details={"has": str(b.total)})
+    b.total, b.label = b.total - cmd.n, f"for {c.requester.kind}/{c.requester.id}"
+    return Total(0, b.total)
+
+
+loans = box.requester(app.foreign_command("box", Take, Total))
+
+
+@box.command
+def borrow(c: Context, b: Box, cmd: Borrow) -> Box:
+    loans.emit(c, cmd.box, Take(cmd.n), deadline=timedelta(hours=-1) if cmd.late else None)
+    return b
+
+
+@loans.on_answer
+def lent(c: Context, b: Box, a: writ.Answer[Take, Total]) -> None:
+    if no := a.rejection:
+        b.notes.append("too late" if a.expired else f"{no.reason} {no.code} {no.message} {no.details['has']}")
+    else:
+        b.notes.append(f"{c.source.id} gave {a.request.n}, has {a.reply.sum}")
+
+
+@box.saga(deadline=timedelta(hours=1))
+def collect(c: Context, b: Box, cmd: Collect) -> Next[Box]:
+    requests = [take.call(id, Take(1), undo=add.call(id, Add(1, ""))) for id in cmd.boxes]
+    return writ.gather(requests, taken).label(cmd.label).deadline(timedelta(milliseconds=cmd.deadline_ms))
+
+
+@collect.join
+def taken(c: Context, b: Box, totals: list[Total | Receipt]) -> Next[Box]:
+    b.notes += [f"left {total.sum}" for total in totals if isinstance(total, Total)]
+    return vendor.call(c.id, Charge(200), undo=refund, key=f"fee-{c.id}", timeout=timedelta(hours=1)).then(paid)
+
+
+@collect.undo
+def refund(c: Context, b: Box, receipt: Receipt) -> writ.Request[Box]:
+    return label.call(c.id, Label(f"{c.source.kind} refunds {receipt.id}"))
+
+
+@collect.step
+def paid(c: Context, b: Box, receipt: Receipt) -> Next[Box]:
+    return writ.sleep(timedelta(milliseconds=1), rested)
+
+
+@collect.step
+def rested(c: Context, b: Box, _: writ.Empty) -> Next[Box]:
+    cmd = collect.command(c)
+    waiting = writ.wait(decided, timeout=timedelta(milliseconds=cmd.wait_ms)).otherwise(undecided)
+    return collect.reply_now(Box(label="early"), waiting) if cmd.early else waiting
+
+
+@collect.step
+def decided(c: Context, b: Box, decision: Decide) -> Next[Box]:
+    return add.call(c.id, Add(decision.n, ""), irreversible=True).then(done)
+
+
+decided.renamed_from("approved")
+
+
+@collect.recovery
+def undecided(c: Context, b: Box, why: writ.Rejection) -> Next[Box]:
+    return label.call(c.id, Label(why.reason), harmless=True).then(done)
+
+
+@collect.step
+def done(c: Context, b: Box, reply: Box) -> Next[Box]:
+    return collect.finish(reply)
+
+
+@collect.on_undone
+def undone(c: Context, b: Box, why: writ.Rejection) -> None:
+    b.notes.append(f"undone {why.reason}")
+
+
+@box.command
+def decide(c: Context, b: Box, cmd: Decide) -> Box:
+    if cmd.n:
+        decided.signal(c, cmd, label=cmd.label)
+    else:
+        collect.cancel(c, label=cmd.label)
     return b
 
 

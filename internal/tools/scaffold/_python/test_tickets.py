@@ -2,16 +2,17 @@ import unittest
 
 import writ
 from tickets import Book, Offer, app, book, guests, offer
-from writ.testing import World
+from writ.testing import Runtime
 
 
 class TicketsTest(unittest.TestCase):
     def test_no_seat_is_sold_twice(self) -> None:
-        world = World(app)
-        world.call(offer, "hamlet", Offer(seats=3))
-        for _ in range(2):  # a retry has no effect
-            world.call(book, "hamlet", Book("alice", seats=2), key="order-1")
-        with self.assertRaisesRegex(writ.RejectedError, "SOLD_OUT"):
-            world.call(book, "hamlet", Book("bob", seats=2))
-        world.quiesce()  # all events have arrived
-        self.assertEqual(world.get(guests, "alice").tickets, 2)
+        # Sink functions really run, so replace the external system with a fake when you add one.
+        with Runtime(app, sink_functions=True) as runtime:
+            runtime.call(offer, "hamlet", Offer(seats=3))
+            for _ in range(2):  # a retry has no effect
+                runtime.call(book, "hamlet", Book("alice", seats=2), key="order-1")
+            with self.assertRaisesRegex(writ.RejectedError, "SOLD_OUT"):
+                runtime.call(book, "hamlet", Book("bob", seats=2))
+            runtime.quiesce()  # all events have arrived
+            self.assertEqual(runtime.get(guests, "alice").tickets, 2)

@@ -825,6 +825,245 @@ func (*Remove) Descriptor() ([]byte, []int) {
 	return file_writ_conformance_v1_conformance_proto_rawDescGZIP(), []int{16}
 }
 
+// Take is a command that only boxes can request. It subtracts from the total.
+type Take struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	N             int64                  `protobuf:"varint,1,opt,name=n,proto3" json:"n,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Take) Reset() {
+	*x = Take{}
+	mi := &file_writ_conformance_v1_conformance_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Take) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Take) ProtoMessage() {}
+
+func (x *Take) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_conformance_v1_conformance_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Take.ProtoReflect.Descriptor instead.
+func (*Take) Descriptor() ([]byte, []int) {
+	return file_writ_conformance_v1_conformance_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *Take) GetN() int64 {
+	if x != nil {
+		return x.N
+	}
+	return 0
+}
+
+// Borrow is a command that requests Take outside a saga.
+type Borrow struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Box   string                 `protobuf:"bytes,1,opt,name=box,proto3" json:"box,omitempty"`
+	N     int64                  `protobuf:"varint,2,opt,name=n,proto3" json:"n,omitempty"`
+	// If this is set, the request's deadline has passed.
+	Late          bool `protobuf:"varint,3,opt,name=late,proto3" json:"late,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Borrow) Reset() {
+	*x = Borrow{}
+	mi := &file_writ_conformance_v1_conformance_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Borrow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Borrow) ProtoMessage() {}
+
+func (x *Borrow) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_conformance_v1_conformance_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Borrow.ProtoReflect.Descriptor instead.
+func (*Borrow) Descriptor() ([]byte, []int) {
+	return file_writ_conformance_v1_conformance_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *Borrow) GetBox() string {
+	if x != nil {
+		return x.Box
+	}
+	return ""
+}
+
+func (x *Borrow) GetN() int64 {
+	if x != nil {
+		return x.N
+	}
+	return 0
+}
+
+func (x *Borrow) GetLate() bool {
+	if x != nil {
+		return x.Late
+	}
+	return false
+}
+
+// Collect is a saga that takes 1 from several boxes, pays, sleeps, and waits for Decide.
+type Collect struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Boxes      []string               `protobuf:"bytes,1,rep,name=boxes,proto3" json:"boxes,omitempty"`
+	Label      string                 `protobuf:"bytes,2,opt,name=label,proto3" json:"label,omitempty"`
+	WaitMs     int64                  `protobuf:"varint,3,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
+	DeadlineMs int64                  `protobuf:"varint,4,opt,name=deadline_ms,json=deadlineMs,proto3" json:"deadline_ms,omitempty"`
+	// If this is set, the saga replies before it waits.
+	Early         bool `protobuf:"varint,5,opt,name=early,proto3" json:"early,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Collect) Reset() {
+	*x = Collect{}
+	mi := &file_writ_conformance_v1_conformance_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Collect) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Collect) ProtoMessage() {}
+
+func (x *Collect) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_conformance_v1_conformance_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Collect.ProtoReflect.Descriptor instead.
+func (*Collect) Descriptor() ([]byte, []int) {
+	return file_writ_conformance_v1_conformance_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Collect) GetBoxes() []string {
+	if x != nil {
+		return x.Boxes
+	}
+	return nil
+}
+
+func (x *Collect) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *Collect) GetWaitMs() int64 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
+}
+
+func (x *Collect) GetDeadlineMs() int64 {
+	if x != nil {
+		return x.DeadlineMs
+	}
+	return 0
+}
+
+func (x *Collect) GetEarly() bool {
+	if x != nil {
+		return x.Early
+	}
+	return false
+}
+
+// Decide is a command that signals Collect.
+type Decide struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Label string                 `protobuf:"bytes,1,opt,name=label,proto3" json:"label,omitempty"`
+	// Zero cancels the saga.
+	N             int64 `protobuf:"varint,2,opt,name=n,proto3" json:"n,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Decide) Reset() {
+	*x = Decide{}
+	mi := &file_writ_conformance_v1_conformance_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Decide) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Decide) ProtoMessage() {}
+
+func (x *Decide) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_conformance_v1_conformance_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Decide.ProtoReflect.Descriptor instead.
+func (*Decide) Descriptor() ([]byte, []int) {
+	return file_writ_conformance_v1_conformance_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *Decide) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
+}
+
+func (x *Decide) GetN() int64 {
+	if x != nil {
+		return x.N
+	}
+	return 0
+}
+
 var File_writ_conformance_v1_conformance_proto protoreflect.FileDescriptor
 
 const file_writ_conformance_v1_conformance_proto_rawDesc = "" +
@@ -868,7 +1107,23 @@ const file_writ_conformance_v1_conformance_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x1d\n" +
 	"\tMisbehave\x12\x10\n" +
 	"\x03how\x18\x01 \x01(\tR\x03how\"\b\n" +
-	"\x06RemoveB.Z,writ/proto/writ/conformance/v1;conformancev1b\x06proto3"
+	"\x06Remove\"\x14\n" +
+	"\x04Take\x12\f\n" +
+	"\x01n\x18\x01 \x01(\x03R\x01n\"<\n" +
+	"\x06Borrow\x12\x10\n" +
+	"\x03box\x18\x01 \x01(\tR\x03box\x12\f\n" +
+	"\x01n\x18\x02 \x01(\x03R\x01n\x12\x12\n" +
+	"\x04late\x18\x03 \x01(\bR\x04late\"\x85\x01\n" +
+	"\aCollect\x12\x14\n" +
+	"\x05boxes\x18\x01 \x03(\tR\x05boxes\x12\x14\n" +
+	"\x05label\x18\x02 \x01(\tR\x05label\x12\x17\n" +
+	"\await_ms\x18\x03 \x01(\x03R\x06waitMs\x12\x1f\n" +
+	"\vdeadline_ms\x18\x04 \x01(\x03R\n" +
+	"deadlineMs\x12\x14\n" +
+	"\x05early\x18\x05 \x01(\bR\x05early\",\n" +
+	"\x06Decide\x12\x14\n" +
+	"\x05label\x18\x01 \x01(\tR\x05label\x12\f\n" +
+	"\x01n\x18\x02 \x01(\x03R\x01nB.Z,writ/proto/writ/conformance/v1;conformancev1b\x06proto3"
 
 var (
 	file_writ_conformance_v1_conformance_proto_rawDescOnce sync.Once
@@ -882,7 +1137,7 @@ func file_writ_conformance_v1_conformance_proto_rawDescGZIP() []byte {
 	return file_writ_conformance_v1_conformance_proto_rawDescData
 }
 
-var file_writ_conformance_v1_conformance_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_writ_conformance_v1_conformance_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_writ_conformance_v1_conformance_proto_goTypes = []any{
 	(*Box)(nil),       // 0: writ.conformance.v1.Box
 	(*Add)(nil),       // 1: writ.conformance.v1.Add
@@ -901,6 +1156,10 @@ var file_writ_conformance_v1_conformance_proto_goTypes = []any{
 	(*Receipt)(nil),   // 14: writ.conformance.v1.Receipt
 	(*Misbehave)(nil), // 15: writ.conformance.v1.Misbehave
 	(*Remove)(nil),    // 16: writ.conformance.v1.Remove
+	(*Take)(nil),      // 17: writ.conformance.v1.Take
+	(*Borrow)(nil),    // 18: writ.conformance.v1.Borrow
+	(*Collect)(nil),   // 19: writ.conformance.v1.Collect
+	(*Decide)(nil),    // 20: writ.conformance.v1.Decide
 }
 var file_writ_conformance_v1_conformance_proto_depIdxs = []int32{
 	4, // 0: writ.conformance.v1.Put.items:type_name -> writ.conformance.v1.Item
@@ -922,7 +1181,7 @@ func file_writ_conformance_v1_conformance_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_conformance_v1_conformance_proto_rawDesc), len(file_writ_conformance_v1_conformance_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

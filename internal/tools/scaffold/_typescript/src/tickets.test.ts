@@ -1,16 +1,20 @@
 import { app, book, guests, offer } from "./tickets.js";
-import { RejectedError, World } from "./writ/index.js";
+import { RejectedError, Runtime } from "./writ/index.js";
 
-const world = new World(app);
-world.call(offer, "hamlet", { seats: 3 });
-world.call(book, "hamlet", { guest: "alice", seats: 2 }, { key: "order-1" });
-world.call(book, "hamlet", { guest: "alice", seats: 2 }, { key: "order-1" }); // a retry has no effect
-try {
-  world.call(book, "hamlet", { guest: "bob", seats: 2 });
-  throw new Error("a seat was sold twice");
-} catch (error) {
-  if (!(error instanceof RejectedError && error.reason === "SOLD_OUT")) throw error;
+async function noSeatIsSoldTwice(): Promise<void> {
+  // Sink functions really run, so replace the external system with a fake when you add one.
+  const runtime = await Runtime.start(app, { sinkFunctions: true });
+  try {
+    await runtime.call(offer, "hamlet", { seats: 3 });
+    await runtime.call(book, "hamlet", { guest: "alice", seats: 2 }, { key: "order-1" });
+    await runtime.call(book, "hamlet", { guest: "alice", seats: 2 }, { key: "order-1" }); // a retry has no effect
+    const late = await runtime.call(book, "hamlet", { guest: "bob", seats: 2 }).catch((error: unknown) => error);
+    if (!(late instanceof RejectedError && late.reason === "SOLD_OUT")) throw new Error("bob should get SOLD_OUT");
+    await runtime.quiesce(); // all events have arrived
+    if ((await runtime.get(guests, "alice")).tickets !== 2) throw new Error("alice should have two tickets");
+  } finally {
+    await runtime.close();
+  }
 }
-world.quiesce(); // all events have arrived
-if (world.get(guests, "alice").tickets !== 2) throw new Error("alice should have two tickets");
-console.log("ok");
+
+void noSeatIsSoldTwice().then(() => console.log("ok"));

@@ -1,0 +1,189 @@
+package entitytest
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/base/entityext"
+	"writ/internal/kinds/saga"
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const (
+	// maxFailures limits the failures in one run, because a saga that tries again makes a new request after each.
+	maxFailures = 3
+	// sagaPatience is how long FinishSagas waits after the last deadline. It exceeds the longest pause of a sink.
+	sagaPatience = 2 * time.Hour
+)
+
+// ExploreFailures tests sagas against every failure. Each run has a new world, in which it calls begin,
+// [World.FinishSagas], and then check. Let begin send its commands with [Start], and let check verify what must hold
+// however the sagas have ended.
+//
+// The first run has no failures. For each of its requests to an entity or a sink, there is then a run in which the
+// request is refused, one in which it arrives after its deadline, one in which its answer does, and one in which its
+// reply is lost. Requests that appear only after a failure, such as undos, are explored in the same way, with up to
+// three failures in a run. A request is not refused if that would need an operator, as an undo's refusal does. Each
+// run that has made new requests is also repeated with a crash before and after each commit.
+//
+// ExploreFailures stops at the first run that fails, and prints its failures and commits.
+func ExploreFailures(t *testing.T, kinds func() []entity.Definer, begin, check func(*testing.T, *World)) {
+	t.Helper()
+	runWith := func(plan []failure, crashAt uint64) (made *injector, boundaries uint64) {
+		boundaries = run(t, crashAt, kinds, func(t *testing.T, w *World) {
+			t.Helper()
+			made, w.runLog.epilogue = w.injector, describePlan(plan, crashAt)
+			made.arm(plan)
+			begin(t, w)
+			w.FinishSagas()
+			check(t, w)
+		})
+		return made, boundaries
+	}
+	seen := map[requestID]bool{}
+	for plans := [][]failure{nil}; len(plans) > 0; plans = plans[1:] {
+		plan := plans[0]
+		made, boundaries := runWith(plan, 0)
+		if plan != nil && made.lastHit == 0 {
+			t.Fatalf("%s. But that request was not made again: use the same ids and a new fake of each external system in every run", describePlan(plan, 0))
+		}
+		fresh := slices.DeleteFunc(made.requests, func(r *request) bool { return seen[r.id] })
+		for _, r := range fresh {
+			seen[r.id] = true
+			for _, how := range r.mishaps() {
+				if len(plan) < maxFailures {
+					plans = append(plans, append(slices.Clip(plan), failure{r.id, how}))
+				}
+			}
+		}
+		for at := made.lastHit + 1; at <= boundaries && (plan == nil || len(fresh) > 0); at++ {
+			runWith(plan, at)
+		}
+	}
+}
+
+func describePlan(plan []failure, crashAt uint64) string {
+	var parts []string
+	for _, f := range plan {
+		parts = append(parts, f.String())
+	}
+	if crashAt > 0 {
+		parts = append(parts, "the node crashes")
+	}
+	if parts == nil {
+		return "this run has no injected failure"
+	}
+	return "in this run, " + strings.Join(parts, ", and ")
+}
+
+// FinishSagas lets time pass until all sagas have ended, no reply is pending, and no event waits. The test fails if a
+// saga needs an operator, or is still open two hours after its last deadline.
+func (w *World) FinishSagas() {
+	w.t.Helper()
+	w.Quiesce()
+	for began, last := time.Now(), time.Now(); !w.t.Failed(); w.Advance(max(50*time.Millisecond, time.Since(began)/4)) {
+		var open openWork
+		w.do(func() error { return open.find(w) })
+		if latest := time.Unix(0, open.latest); latest.After(last) {
+			last = latest
+		}
+		over := open.stuck || time.Since(last) > sagaPatience
+		if len(open.sagas) == 0 && (over || !open.waits) {
+			return
+		}
+		if over {
+			w.t.Fatal(strings.Join(open.sagas, "\n"))
+		}
+	}
+	w.t.FailNow()
+}
+
+// openWork is what FinishSagas waits for.
+type openWork struct {
+	sagas  []string // their descriptions
+	stuck  bool
+	waits  bool  // a reply, a request or an event is pending
+	latest int64 // the last deadline, in Unix nanoseconds
+}
+
+func (o *openWork) find(w *World) error {
+	lanes, err := w.openLanes()
+	if err != nil {
+		return err
+	}
+	o.waits, o.latest = len(lanes) > 0, w.injector.lastDelay()
+	return w.store.TimersAfter(entity.Ref{}, "", math.MaxInt, func(_ string, ref entity.Ref, name string, timer *recordv1.Timer) {
+		switch s := timer.GetSaga(); {
+		case saga.IsOpen(s):
+			o.latest = max(o.latest, s.GetDeadline(), s.GetSteps()[len(s.GetSteps())-1].GetUntil())
+			o.addSaga(w, ref, timer)
+		case timer.GetRequest() != nil:
+			o.waits, o.latest = true, max(o.latest, timer.GetRequest().GetDeadline())
+		case entity.IsReplyTimer(name) && timer.GetReply().GetSaga() == "":
+			o.waits, o.latest = true, max(o.latest, timer.GetDue())
+		}
+	})
+}
+
+func (o *openWork) addSaga(w *World, ref entity.Ref, timer *recordv1.Timer) {
+	status := saga.StatusOf(timer, nil, func(string, string) *recordv1.Lane { return nil }) // a parked lane is a fault already
+	words := []string{fmt.Sprintf("saga %s of %v is %s at step %s, and waits for %s", timer.GetMessage().GetType(), ref, status.State, status.Step, status.WaitsFor), status.Problem, status.Reason}
+	for _, at := range saga.Pending(timer.GetSaga()) {
+		lane := persistence.LaneName{Source: ref, Destination: entity.Ref{Tenant: ref.Tenant, Kind: at.Call.GetKind(), ID: at.Call.GetId()}}
+		words = append(words, at.Call.GetRefusal().GetReason())
+		if why := w.network.waits(lane).why; why != nil {
+			words = append(words, why.Error())
+		}
+	}
+	o.sagas = append(o.sagas, strings.Join(slices.DeleteFunc(words, func(s string) bool { return s == "" }), ": "))
+	o.stuck = o.stuck || status.State == saga.Stuck
+}
+
+// noteRequests tells the injector of the requests in a commit that has just been applied.
+func (w *World) noteRequests(commit *recordv1.Commit) {
+	if !w.injector.isArmed() {
+		return
+	}
+	registry := w.node.Load().registry
+	for _, row := range commit.GetRows() {
+		lane, r := laneOf(row), &request{row: row, answered: true, refusable: true}
+		switch from := registry.Kind(lane.Source.Kind); {
+		case row.GetRequest().GetSaga() != "":
+			r.refusable = w.survivesRefusal(lane.Source, row.GetRequest().GetSaga())
+		case row.GetRequest() != nil:
+		case from != nil && registry.Kind(lane.Destination.Kind) == nil && !row.GetCopy():
+			r.answered = from.WantsAnswer(lane.Destination.Kind, row.GetEvent().GetType())
+			r.refusable = r.answered
+		default:
+			continue
+		}
+		w.injector.note(r, w.boundaries)
+	}
+}
+
+// survivesRefusal reports whether a saga, and those that have requested it, need no operator if its current
+// requests are refused.
+func (w *World) survivesRefusal(ref entity.Ref, id string) bool {
+	timer, _ := w.store.Timer(ref, saga.OpenPrefix+id) // the final audit reports a store that cannot be read
+	s := timer.GetSaga()
+	if s == nil || s.GetState() != recordv1.Saga_RUNNING || s.GetIrreversible() && s.GetSteps()[len(s.GetSteps())-1].GetOtherwise() == "" {
+		return false
+	}
+	parent := s.GetRequestedBy()
+	return parent.GetRequest().GetSaga() == "" || w.survivesRefusal(laneOf(parent).Source, parent.GetRequest().GetSaga())
+}
+
+func hasSagas(registry *entity.Registry) bool {
+	for def := range registry.All() {
+		if slices.ContainsFunc(def.Commands(), func(name string) bool { return entityext.Of(def.Command(name)).Saga != nil }) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,30 @@
+// Package sinkfunc holds a sink function without its Go types, so that both a worker and the test kit can run it.
+package sinkfunc
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/internal/base/workerproto"
+	"writ/internal/kinds/apps/manifest"
+)
+
+// Spec describes a sink function.
+type Spec struct {
+	ID    manifest.Function
+	Reply protoreflect.MessageType
+	// Run makes one attempt. The reply counts only if the result has no rejection, postponement or error.
+	Run func(ctx context.Context, call workerproto.FunctionCall, request []byte) (result workerproto.Result, reply []byte)
+	// Simulated marks a function with which a test plays the external system. It is not given the same call twice.
+	Simulated bool
+}
+
+// Function converts to and from worker.SinkFunction, whose users do not see the spec.
+type Function struct{ spec Spec }
+
+// New wraps a spec.
+func New(spec Spec) Function { return Function{spec} }
+
+// Spec returns what [New] was given.
+func (f Function) Spec() Spec { return f.spec }

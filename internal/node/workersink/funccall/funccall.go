@@ -1,0 +1,51 @@
+// Package funccall converts between a sink's attempt and the call of a sink function. The connector "worker" and the
+// test kit share it, so that a function's result means the same in both.
+package funccall
+
+import (
+	"cmp"
+	"net/http"
+	"time"
+
+	"writ/connectors"
+	"writ/internal/base/workerproto"
+	"writ/internal/kinds/remote"
+)
+
+// Of returns the call for an event, without its timeout and its data.
+func Of(e *connectors.Event) workerproto.FunctionCall {
+	call := workerproto.FunctionCall{
+		Sink: e.Sink, ID: e.Key, Tenant: e.Tenant, Source: workerproto.Address{Kind: e.SourceKind, ID: e.SourceID},
+		Message: workerproto.Message{Type: e.Type}, Key: cmp.Or(e.IdempotencyKey, e.ID), InDoubt: e.InDoubt, Traceparent: e.TraceParent,
+		Attempt: e.Attempt,
+	}
+	if !e.Deadline.IsZero() {
+		call.Deadline = new(e.Deadline.UnixMicro())
+	}
+	return call
+}
+
+// Outcome returns what a function's result means to its sink.
+func Outcome(r *workerproto.Result, reply []byte) (result connectors.Result) {
+	switch {
+	case r.Error != nil:
+		result = connectors.Unknown.Because("the function failed: %s", *r.Error)
+		result.LaneOnly = true
+	case r.NotYet != nil:
+		result = connectors.Trouble.Because("the function asks for a retry: %s %s", r.NotYet.Reason, r.NotYet.Message)
+		result.RetryAfter, result.LaneOnly = time.Duration(min(r.NotYet.Pause, time.Hour.Microseconds()))*time.Microsecond, true
+		result.NotYet = true
+	case r.Reject != nil:
+		// The status 402 tells the sink that the refusal also covers earlier attempts with this key.
+		result = connectors.Refused.Because("the function rejected it: %s %s", r.Reject.Reason, r.Reject.Message)
+		result.Answer = &connectors.Answer{Status: http.StatusPaymentRequired, Headers: remote.RejectionHeaders(r.Reject)}
+	case r.Reply != nil:
+		result = connectors.Result{Outcome: connectors.Taken, Answer: &connectors.Answer{
+			Status: http.StatusOK, Headers: remote.ReplyHeaders(),
+			Body: reply[:min(len(reply), connectors.AnswerMax)], Cut: len(reply) > connectors.AnswerMax,
+		}}
+	default:
+		return connectors.Unknown.Because("the function's result has none of reply, reject, not_yet and error")
+	}
+	return result
+}
