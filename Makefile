@@ -99,7 +99,7 @@ generate: tools-generate ## Generate Go code from proto/
 	bin/buf lint
 	bin/buf generate
 	go run ./cmd/protogen internal/tools/scaffold/_project/proto
-	go generate ./examples/billing ./examples/guides
+	go generate ./examples/billing ./examples/guides ./examples/sagas
 
 # The same tests fail in "make test" or "make pages" if a page is stale.
 .PHONY: reference
@@ -280,6 +280,7 @@ long: ## Poison rows, hot entities, timers and alerts with their full numbers, a
 	WRIT_LONG=1 go test -p 1 -parallel 1 -v -count=1 -timeout=3h -run '$(LONG)' ./actors ./cmd/node/cli ./cmd/node/node ./test/sim | grep -a --line-buffered -vE '^=== '
 	WRIT_LONG=1 go test -count=5 -timeout=1h ./test/evolution -seed 0
 	WRIT_LONG=1 go test -count=1 -timeout=1h ./internal/kinds/saga
+	WRIT_LONG=1 go test -v -count=1 -timeout=1h -run 'TestWorkers/(python|typescript)/orders' ./test/sdk
 
 .PHONY: sim
 sim: ## Simulated clusters under virtual time, SEEDS=100, or SEED= for one of them; WRIT_LONG=1 adds the slow tests

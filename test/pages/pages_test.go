@@ -11,8 +11,9 @@ import (
 
 const (
 	root = "../.."
-	// guidesCode is the page whose commands run the code of the guides.
+	// guidesCode and sagasCode are the pages whose commands run the code of the guides.
 	guidesCode = "examples/guides/README.md"
+	sagasCode  = "examples/sagas/README.md"
 )
 
 var (
@@ -59,7 +60,7 @@ func TestPagesNameTestsThatExist(t *testing.T) {
 // walkPages shows the pages at the root and in docs, by their paths from the root.
 func walkPages(t *testing.T, show func(path, text string)) {
 	t.Helper()
-	for _, page := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", guidesCode, "test/README.md"} {
+	for _, page := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", guidesCode, sagasCode, "test/README.md"} {
 		text, err := os.ReadFile(filepath.Join(root, page))
 		if err != nil {
 			t.Fatal(err)

@@ -124,7 +124,7 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		}
 	case r.page == tutorial: // it begins with nothing
 		r.clone(t, place{alone: true})
-	case r.page == "docs/start/python.md", r.page == "docs/start/typescript.md", r.page == guidesCode: // they start their own cluster
+	case r.page == "docs/start/python.md", r.page == "docs/start/typescript.md", r.page == guidesCode, r.page == sagasCode: // they start their own cluster
 		r.clone(t, place{alone: true, path: "/pages"})
 	default:
 		r.clone(t, place{alone: true, path: "/pages"})

@@ -28,10 +28,10 @@ func TestWorkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out, err := exec.CommandContext(t.Context(), "bash", "-euc", `
-		cp ../../examples/checkout/*/shop.* ../../examples/*/submit.* "$0"
+		cp ../../examples/sagas/python/{order,vendor}.py ../../examples/sagas/typescript/src/{{order,vendor,worker}.ts,node.d.ts} ../../examples/*/submit.* "$0"
 		cd "$0"
 		export WRIT_BINARY=$2
-		mv shop.ts shop.mts
+		for name in order vendor worker; do sed 's|./writ/index.js|writ|; s|\.js"|.mjs"|' $name.ts >$name.mts; done
 		./python budget_test.py
 		node budget_test.mjs
 		./python offline_test.py
@@ -45,7 +45,9 @@ func TestWorkers(t *testing.T) {
 		example python "$1" >example.py
 		example typescript "$1" >example.mts
 		echo 'import { App, int } from "writ"; new App("a.v1").message("M", { n: int(1) });' >common.cts
-		tsc --strict --target es2020 --module node16 --skipLibCheck shop.mts example.mts common.cts
+		tsc --strict --target es2020 --module node16 --skipLibCheck node.d.ts worker.mts example.mts common.cts
+		./python sagas_test.py
+		node sagas_test.mjs
 		./python example.py
 		node example.mjs
 		node common.cjs
@@ -61,7 +63,7 @@ func TestWorkers(t *testing.T) {
 			t.Parallel()
 			t.Run("codec", func(t *testing.T) { compareCodec(t, run[0], filepath.Join(dir, "codec"+run[1])) })
 			t.Run("secure", func(t *testing.T) { secureWorker(t, run[0], filepath.Join(dir, "meter"+run[1])) })
-			t.Run("checkout", func(t *testing.T) { checkout(t, run[0], filepath.Join(dir, "shop"+run[1])) })
+			t.Run("orders", func(t *testing.T) { placeOrders(t, run[0], dir, language) })
 			t.Run("conformance", func(t *testing.T) {
 				conformance.Run(t, conformance.Command(run[0], filepath.Join(dir, "conformance"+run[1])))
 			})

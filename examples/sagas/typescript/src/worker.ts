@@ -1,0 +1,3 @@
+import { app } from "./order.js";
+
+await app.run();

@@ -1,0 +1,54 @@
+// Tests that the kits find the mistakes of sagas and sink functions, and that sinks behave as on a node.
+import assert from "node:assert/strict";
+import test from "node:test";
+import { NotYet, Reject, Runtime, World, exploreFailures } from "writ";
+import * as conformance from "./conformance.mjs";
+import { app, charges, place, restock, stock } from "./order.mjs";
+import { vendor } from "./vendor.mjs";
+
+const tea = { sku: "tea", quantity: 2 };
+
+async function begin(runtime) {
+  await runtime.call(restock, "tea", { count: 5 });
+  return runtime.start(place, "o1", tea);
+}
+
+async function withRuntime(of, use) {
+  const runtime = await Runtime.start(of, { sinkFunctions: true });
+  await use(runtime).finally(() => runtime.close());
+}
+
+test("World refers to Runtime", () => {
+  assert.throws(() => new World(app).call(place, "o1", tea), /with Runtime/);
+  assert.throws(() => new World(conformance.app).call(conformance.borrow, "a", { box: "b" }), /with Runtime/);
+});
+
+test("a forgotten key", () => {
+  vendor.post = async () => ({ id: String(Math.random()) });
+  return assert.rejects(withRuntime(app, begin), /not idempotent/);
+});
+
+test("a broken invariant", () => {
+  vendor.post = async (_, id) => ({ id });
+  const check = async (runtime) => assert.equal((await runtime.get(stock, "tea")).count, 3);
+  return assert.rejects(exploreFailures(app, begin, check), /5 !== 3.*Reserve number 1 .* is refused/s);
+});
+
+test("a hold, a retry and a reason", () => withRuntime(app, async (runtime) => {
+  const errors = [new NotYet(300000, "BUSY"), new Reject("NO_FUNDS")];
+  await runtime.answer(charges, () => {
+    throw errors.shift();
+  });
+  const release = await runtime.hold(stock), placing = await begin(runtime);
+  await runtime.advance(60000);
+  assert.ok(await placing.pending());
+  await release();
+  await assert.rejects(placing.reply(), { reason: "NO_FUNDS" });
+  assert.equal(runtime.time.getUTCMinutes(), 6);
+}));
+
+test("a request waits for its receiver", () => withRuntime(conformance.app, async (runtime) => {
+  await runtime.call(conformance.charge, "a", { n: 1 });
+  await runtime.advance(600000);
+  assert.deepEqual((await runtime.get(conformance.box, "a")).notes, []);
+}));

@@ -1,0 +1,78 @@
+"""Tests that the kits find the mistakes of sagas and sink functions, and that sinks behave as on a node."""
+
+import unittest
+import uuid
+from datetime import timedelta
+from unittest.mock import Mock, patch
+
+import conformance
+import writ
+from order import Cancel, Place, Receipt, Stock, app, cancel, charges, orders, place, restock, shipments, stock
+from writ.testing import Runtime, World, explore_failures
+
+TEA = Place("tea", 2, "visa", "1 Main St")
+
+
+def begin(runtime):
+    runtime.call(restock, "tea", Stock(5, 450))
+    return runtime.start(place, "o1", TEA)
+
+
+@patch("vendor.post", lambda book, key, *_: key)
+class SagasTest(unittest.TestCase):
+    def test_world_refers_to_runtime(self):
+        with self.assertRaisesRegex(AssertionError, "testing.Runtime"):
+            World(app).call(place, "o1", TEA)
+        with self.assertRaisesRegex(AssertionError, "testing.Runtime"):
+            World(conformance.app).call(conformance.borrow, "a", conformance.Borrow("b", 1, False))
+
+    def test_no_function_runs_by_default(self):
+        with patch("vendor.post") as post, Runtime(app) as runtime:
+            for sink in (charges, shipments):
+                runtime.answer(sink, lambda _: Receipt("r"))
+            self.assertEqual(begin(runtime).reply().tracking, "r")
+        post.assert_not_called()
+
+    def test_forgotten_key(self):
+        with patch("vendor.post", lambda *_: str(uuid.uuid4())), self.assertRaisesRegex(AssertionError, "idempotent"):
+            with Runtime(app, sink_functions=True) as runtime:
+                begin(runtime)
+
+    def test_broken_invariant(self):
+        with self.assertRaisesRegex(AssertionError, "(?s)5 != 3.*Reserve number 1 .* is refused"):
+            explore_failures(app, begin, lambda runtime: self.assertEqual(runtime.get(stock, "tea").count, 3))
+
+    def test_retry_and_reason(self):
+        with Runtime(app, sink_functions=True) as runtime:
+            busy = writ.NotYet(timedelta(minutes=5), "BUSY")
+            runtime.answer(charges, Mock(side_effect=[busy, writ.Reject("NO_FUNDS")]))
+            with self.assertRaisesRegex(writ.RejectedError, "NO_FUNDS"):
+                begin(runtime).reply()
+            self.assertEqual(runtime.time.minute, 5)
+
+    def test_failing_function(self):
+        with patch("vendor.post", side_effect=KeyError("typo")), self.assertLogs():
+            with self.assertRaisesRegex(AssertionError, "(?s)step pay.*typo"):
+                explore_failures(app, begin, lambda _: None)
+
+    def test_cancel_while_held(self):
+        with Runtime(app, sink_functions=True) as runtime:
+            release = runtime.hold(charges)
+            placing = begin(runtime)
+            runtime.advance(timedelta(minutes=1))
+            runtime.call(cancel, "o1", Cancel())
+            release()
+            runtime.quiesce()
+            self.assertEqual((placing.pending(), runtime.get(orders, "o1").failure), (False, "SAGA_CANCELLED"))
+
+    def test_request_waits_for_its_receiver(self):
+        with Runtime(conformance.app, sink_functions=True) as runtime:
+            runtime.call(conformance.charge, "a", conformance.Charge(1))
+            runtime.advance(timedelta(minutes=10))
+            self.assertEqual(runtime.get(conformance.box, "a").notes, [])
+            runtime.answer(conformance.processor, lambda _: conformance.Receipt("late"))
+            runtime.quiesce()
+            self.assertEqual(runtime.get(conformance.box, "a").notes, ["paid 1 late"])
+
+
+unittest.main()
