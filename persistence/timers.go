@@ -61,6 +61,19 @@ func (s *Store) TimersAfter(
 	of entity.Ref, after string, limit int,
 	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
 ) error {
+	_, err := s.TimersWhere(of, after, limit, nil, yield)
+	return err
+}
+
+// maxTimersPassed limits the timers that one call of TimersWhere passes over.
+const maxTimersPassed = 1024
+
+// TimersWhere is like TimersAfter, but decodes only the timers whose names are wanted, or all if that function is nil.
+// It may yield fewer than limit timers. It returns the position after which to continue, or "" at the end.
+func (s *Store) TimersWhere(
+	of entity.Ref, after string, limit int, wanted func(name string) bool,
+	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
+) (next string, err error) {
 	prefix, from := "", codec.PrefixEnd(codec.TimerDuePrefix) // skip the index of due times, which sorts first
 	if of != (entity.Ref{}) {
 		prefix = string(codec.AppendRef(nil, of))
@@ -69,14 +82,22 @@ func (s *Store) TimersAfter(
 	if after != "" {
 		from = after + "\x00"
 	}
-	return s.readDetached(nil, func(v *shardfile.View) error {
-		n, anyDropped := 0, v.Cursor(codec.PurgeBucket, codec.PurgeTimers).First()
+	err = s.readDetached(nil, func(v *shardfile.View) error {
+		n, passed, anyDropped := 0, 0, v.Cursor(codec.PurgeBucket, codec.PurgeTimers).First()
 		counted := func(position string, ref entity.Ref, name string, t *recordv1.Timer) {
 			n++
 			yield(position, ref, name, t)
 		}
 		c := v.Cursor(codec.TimersBucket, prefix)
-		for ok := c.Seek(from); ok && n < limit; ok = c.Next() {
+		for ok := c.Seek(from); ok; ok = c.Next() {
+			if n >= limit || passed == maxTimersPassed {
+				return nil
+			}
+			next = c.Key()
+			if wanted != nil && !wanted(timerName(next)) {
+				passed++
+				continue
+			}
 			if anyDropped && droppedTimer(v, c.Key()) {
 				continue
 			}
@@ -84,8 +105,17 @@ func (s *Store) TimersAfter(
 				return err
 			}
 		}
+		next = ""
 		return nil
 	}, codec.TimersBucket, codec.PurgeBucket)
+	return next, err
+}
+
+// timerName returns the name in a timer's key, or "" if the key is malformed.
+func timerName(key string) string {
+	_, rest, _ := codec.CutRef(key)
+	name, _, _ := codec.CutPart(rest)
+	return name
 }
 
 // droppedTimer reports whether the timer with the given key was cancelled by the deletion of its entity.

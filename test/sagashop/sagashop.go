@@ -23,7 +23,8 @@ func Stock(takesReleases bool) entity.Definer {
 		return s, nil
 	})
 	entity.Handle(k, func(c *entity.Context, s *v1.Act, _ *accountv1.Withdraw) (*v1.Sum, error) {
-		if s.Code++; s.GetWhat() == "silent" {
+		s.Code++
+		if s.GetWhat() == "silent" {
 			return nil, c.ReplyLater(5 * time.Second)
 		}
 		return &v1.Sum{AmountMinor: 450}, nil
@@ -58,7 +59,8 @@ func Order(refundName string, formerNames ...string) entity.Definer {
 	refund := entity.NewUndo[*v1.Told](place, refundName, formerNames...)
 	place.Start(func(_ *entity.Context, s, cmd *v1.Act) (*entity.Next, error) {
 		next := reserve.Request(cmd.GetToId(), &accountv1.Withdraw{AmountMinor: 1}).Undo(release.Request(cmd.GetToId(), &accountv1.Deposit{AmountMinor: 1})).Then(pay)
-		if s.What = cmd.GetWhat(); s.GetWhat() == "patient" {
+		s.What = cmd.GetWhat()
+		if s.GetWhat() == "patient" {
 			return next, nil
 		}
 		return place.Reply(s, next), nil

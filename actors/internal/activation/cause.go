@@ -90,7 +90,7 @@ func (a *activation) causedBeforeRestore(at int64, epoch uint64) int64 {
 // the handler produces inherit their cause and trace from the result.
 func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
 	timer := fired.timer
-	from := origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1, awaited: timer.GetAwaited(), chain: chain.Next(timer.GetChain())}
+	from := origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1, awaited: timer.GetAwaited(), chain: timer.GetChain()}
 	if !t.a.tracksCauses() {
 		return from
 	}

@@ -104,7 +104,8 @@ func pendingOf(ctx context.Context, t *testing.T, admin nodev1.AdminServiceClien
 func handWritten(released <-chan struct{}) []entity.Definer {
 	cart, shelf := entity.NewKind[*testingv1.Sum]("cart"), entity.NewKind[*testingv1.Sum]("shelf")
 	entity.Handle(cart, func(c *entity.Context, s *testingv1.Sum, a *testingv1.Act) (*testingv1.Sum, error) {
-		if c.Emit(entity.To("shelf", "tea"), a); a.GetWhat() == "deferred" {
+		c.Emit(entity.To("shelf", "tea"), a)
+		if a.GetWhat() == "deferred" {
 			return nil, c.ReplyLater(time.Hour)
 		}
 		return s, nil
@@ -154,11 +155,7 @@ func testExplainFollowsOnlyItsOwnEffects(t *testing.T) {
 	}
 	explains := func(id string, inOrder ...string) {
 		t.Helper()
-		line := "explain --key k --entity cart/" + id
-		for _, want := range inOrder {
-			r.await(line, want)
-		}
-		text := r.writ(0, line)
+		text := r.await("explain --key k --entity cart/"+id, inOrder...)
 		if strings.Count(text, "cart/") != strings.Count(text, "cart/"+id) || !slices.IsSortedFunc(inOrder, func(a, b string) int { return strings.Index(text, a) - strings.Index(text, b) }) {
 			t.Errorf("it shows other carts, or its steps in another order:\n%s", text)
 		}
@@ -170,7 +167,7 @@ func testExplainFollowsOnlyItsOwnEffects(t *testing.T) {
 	explains("a99", "Step 2", "to vendor/a99: applied once", "the receiver answered 200", "everything that it caused has been applied")
 	buy("later", "timer")
 	explains("later", `timer "charge" of cart/later`, "1 timer is still set")
-	explains("later", "in its lane to vendor/later", "429")
+	explains("later", "Step 3", "in its lane to vendor/later", "429")
 	buy("hung", "hang")
 	explains("hung", "The handler of shelf/tea hangs: it has been handling writ.testing.v1.Act for")
 	r.writ(0, "explain --entity shelf/tea", "The handler of shelf/tea hangs")

@@ -36,7 +36,7 @@ type sagaFilter struct {
 	Tenant  filterText `placeholder:"TENANT" help:"Only sagas of this tenant. Default: all tenants, but with --entity the token's own."`
 	Kind    filterText `placeholder:"KIND" help:"Only sagas of this kind."`
 	Entity  filterText `placeholder:"KIND/ID" help:"Only sagas of this entity."`
-	Saga    filterText `placeholder:"ID" help:"Only the saga with this id."`
+	Saga    filterText `placeholder:"ID" help:"With --entity: only the saga with this id."`
 	Key     filterText `placeholder:"KEY" help:"Only sagas whose command has this idempotency key."`
 	Command filterText `placeholder:"TYPE" help:"Only sagas of this command."`
 	State   filterText `placeholder:"STATE,..." help:"Only sagas in these states: running, waiting, undoing, stuck, held, completed, undone, abandoned, or all."`
@@ -55,6 +55,9 @@ func (f *sagaFilter) find(ctx context.Context, admin nodev1.AdminServiceClient, 
 		if !slices.Contains(saga.States(), state) {
 			return nil, usage("there is no state %q: give all, or some of %s", state, strings.Join(saga.States(), ","))
 		}
+	}
+	if f.Saga != "" && f.Entity == "" {
+		return nil, usage("--saga needs --entity, because the sagas of two entities can have the same id")
 	}
 	if f.Entity != "" {
 		ref, err := parseEntity(req.GetTenant(), req.GetKind(), string(f.Entity))
@@ -153,8 +156,8 @@ type sagasShowCommand struct {
 
 // Run implements the subcommand.
 func (c *sagasShowCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	if c.Entity+c.Saga+c.Key+c.State == "" {
-		return usage("say which sagas to show: --entity KIND/ID, --saga ID, --key KEY or --state STATE")
+	if c.Entity+c.Key+c.State == "" {
+		return usage("say which sagas to show: --entity KIND/ID, --key KEY or --state STATE")
 	}
 	list, err := c.first(ctx, std, admin, &nodev1.ListSagasRequest{Timeline: true, Payloads: c.Payloads}, c.Limit)
 	if err == nil && len(list) == 0 {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -21,6 +22,7 @@ import (
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
 	accountv1 "writ/proto/writ/account/v1"
+	testingv1 "writ/proto/writ/testing/v1"
 	"writ/test/sagashop"
 	"writ/test/virtual"
 )
@@ -44,7 +46,9 @@ func (v *shopVendor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if status/100 != 4 {
 		v.books.Store(key, body.Text)
 	}
-	if w.WriteHeader(status); status == http.StatusAccepted {
+	w.Header().Set("Retry-After", "10") // no attempt is under way when an operator gives a call up
+	w.WriteHeader(status)
+	if status == http.StatusAccepted {
 		fmt.Fprint(w, "<html>")
 	}
 	fmt.Fprintf(w, `{"text": "receipt-%s"}`, key)
@@ -92,15 +96,15 @@ func (r *sagaRig) writ(status int, line string, texts ...string) string {
 	return res.out
 }
 
-// await repeats a subcommand until it prints a text. Its limit is in virtual time.
-func (r *sagaRig) await(line, text string) {
+// await repeats a subcommand until it prints all the texts, and returns that output. Its limit is in virtual time.
+func (r *sagaRig) await(line string, texts ...string) string {
 	r.t.Helper()
 	for pause := 10 * time.Millisecond; ; pause += pause / 2 {
 		res := r.cli(r.t, strings.Fields(line)...)
-		if strings.Contains(res.out+res.err, text) {
-			return
+		if !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(res.out+res.err, text) }) {
+			return res.out
 		} else if pause > 5*time.Minute {
-			r.t.Fatalf("%s: nothing says %q: %v", line, text, res)
+			r.t.Fatalf("%s: nothing says %q: %v", line, texts, res)
 		}
 		<-time.After(pause)
 	}
@@ -166,11 +170,12 @@ func testListAndShowSagas(t *testing.T) {
 	}
 	r.writ(0, "sagas count --json", `"state":"waiting","step":"ship","count":2`)
 	r.writ(2, "sagas list --state parked", "there is no state")
+	r.writ(2, "sagas cancel --yes --saga 0123", "needs --entity")
 	r.writ(2, "sagas cancel --yes", "say which sagas to cancel")
 	r.writ(1, "sagas cancel --yes --entity order/a", "no open saga matches")
-	r.writ(0, "explain --entity order/slow --key slow", "is running at step pay", "Withdraw to stock/slow (call 1): done", `Reply: {"amount_minor":"450"}`,
+	r.await("explain --entity order/slow --key slow", "is running at step pay", "Withdraw to stock/slow (call 1): done", `Reply: {"amount_minor":"450"}`,
 		"Undo: writ.account.v1.Deposit to stock/slow: planned", "vendor/slow (call 2): open since", "429", "Its deadline is", "1 event waits downstream")
-	r.writ(0, "explain --entity order/a --key a", "got writ.testing.v1.Touch", "Irreversible: ", "Undo: handler refund: unneeded", "everything that it caused has been applied")
+	r.await("explain --entity order/a --key a", "got writ.testing.v1.Touch", "Irreversible: ", "Undo: handler refund: unneeded", "everything that it caused has been applied")
 	r.writ(0, "explain --entity order/b", forApproval)
 	r.writ(0, "sagas show --entity order/slow --payloads", `"currency":"EUR"`)
 	if got := r.writ(0, "sagas show --json --entity order/slow") + r.writ(0, "timers list"); strings.Contains(got, "EUR") || strings.Contains(got, "writ.saga/") {
@@ -201,6 +206,32 @@ func TestSagasArePaged(t *testing.T) {
 			t.Errorf("%d of 1100 sagas are listed", strings.Count(got, "\n"))
 		}
 		r.writ(0, "explain --entity order/3 --key 1099", "behind many other events", "paused", "1 event waits downstream")
+
+		// An open saga is found behind more ended ones than one read passes over.
+		r.writ(0, "sagas abandon --all --yes", "abandoned 1100 sagas")
+		r.writ(0, "explain --entity order/3 --key 3", "was abandoned", "waits at position 1 in its lane to stock/tea")
+		r.place("last", "", "is running")
+		r.writ(0, "sagas count --json", `"count":1,`)
+		r.writ(0, "sagas count --json --state abandoned", `"count":1100,`)
+	})
+}
+
+func TestExplainShowsARequestedSaga(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		r := newSagaRig(t, 1, func() []entity.Definer {
+			const gifts, orders entity.Name[*testingv1.Act] = "gift", "order"
+			k := gifts.Kind()
+			give := entity.NewCommand[*testingv1.Touch, *testingv1.Act](gifts).Saga(k, 0)
+			done := entity.NewStep[*testingv1.Act](give, "done")
+			give.Start(func(_ *entity.Context, s *testingv1.Act, _ *testingv1.Touch) (*entity.Next, error) {
+				return give.Reply(s, entity.NewCommand[*testingv1.Act, *testingv1.Act](orders).Request("o", &testingv1.Act{ToId: "o"}).Irreversible().Then(done)), nil
+			})
+			done.Handle(func(_ *entity.Context, s, _ *testingv1.Act) (*entity.Next, error) { return give.Finish(s), nil })
+			return append(sagashop.Kinds(), k)
+		})
+		r.send("gift/g", "Touch", "")
+		r.reaches("o", forApproval)
+		r.writ(0, "explain --entity gift/g --key Touch", "is running at step start", "requested by gift/g) "+forApproval)
 	})
 }
 
@@ -236,7 +267,7 @@ func testRepairStuckSagas(t *testing.T) {
 	r.vendor.statuses.Store("charge/garbled", http.StatusAccepted)
 	r.place("garbled", "", "its reply cannot be read")
 	r.cancel("garbled")
-	r.writ(0, "sagas show --entity order/garbled", "html")
+	r.writ(0, "sagas show --entity order/garbled", `Reply: "<html>`)
 	r.writ(1, "sagas settle --yes --entity order/garbled --failed", "has taken effect")
 	r.writ(1, "sagas settle --yes --entity order/garbled --happened", "supply a writ.testing.v1.Told")
 	r.writ(0, `sagas settle --yes --entity order/garbled --happened --reply {"text":"receipt-charge/garbled"}`)
@@ -362,7 +393,7 @@ func TestNoOperatorActionStrandsASaga(t *testing.T) {
 			r.place("o", "patient", forApproval)
 			var s adminclient.Saga
 			noError(r.t, json.Unmarshal([]byte(r.writ(0, "sagas list --json")), &s))
-			for _, action := range []string{"cancel", "fire", "reset"} {
+			for _, action := range []string{"cancel", "fire"} {
 				r.writ(1, "timers "+action+" --entity order/o --name writ.saga/"+s.ID, "writ sagas")
 			}
 			reply := " --entity order/o --name " + entity.ReplyTimer(s.Command, "o")

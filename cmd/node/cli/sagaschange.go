@@ -56,10 +56,10 @@ func (c *sagasChangeCommand) Run(ctx context.Context, parsed *kong.Context, std 
 }
 
 // selected returns the sagas that the flags select, and for which the action is meant. If the flags name an entity or
-// a saga and there is none, it returns the other open ones, so that the node decides and gives its reason.
+// a key and there is none, it returns the other open ones, so that the node decides and gives its reason.
 func (c *sagaChange) selected(ctx context.Context, admin nodev1.AdminServiceClient, action adminclient.SagaAction) ([]*nodev1.SagaInfo, error) {
 	found, err := c.find(ctx, admin, &nodev1.ListSagasRequest{States: action.States})
-	named := c.Entity+c.Saga+c.Key != ""
+	named := c.Entity+c.Key != ""
 	if err == nil && named && len(found.GetSagas()) == 0 {
 		found, err = c.find(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates()})
 	}
@@ -96,7 +96,7 @@ func sagasInFile(std streams, name string, list []*nodev1.SagaInfo) ([]*nodev1.S
 		return !named[sagaName{s.GetEntity().GetTenant(), nameOf(s.GetEntity()), s.GetSaga().GetId()}]
 	})
 	if left := len(named) - len(list); left > 0 {
-		fmt.Fprintf(std.err, "warning: %s of %s left out: not found, or in another state\n", number(uint64(left), "saga", "sagas"), name)
+		fmt.Fprintf(std.err, "warning: %s of %s left out: not found, or in another state\n", count(left, "saga"), name)
 	}
 	return list, nil
 }
@@ -105,7 +105,8 @@ func sagasInFile(std streams, name string, list []*nodev1.SagaInfo) ([]*nodev1.S
 // the others.
 func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminServiceClient, action adminclient.SagaAction, change *nodev1.ChangeSagaRequest, list []*nodev1.SagaInfo) error {
 	errs := make([]error, len(list))
-	if change.DryRun = !c.Yes; c.Yes || len(list) <= sagasChecked {
+	change.DryRun = !c.Yes
+	if c.Yes || len(list) <= sagasChecked {
 		// A cancellation may meet a saga that has moved on, unless its position has selected it.
 		errs = changeSagas(ctx, admin, change, list, change.GetAction() != nodev1.ChangeSagaRequest_CANCEL || c.Step+c.State != "")
 	}
@@ -143,7 +144,8 @@ func changeSagas(ctx context.Context, admin nodev1.AdminServiceClient, change *n
 	errs := make([]error, len(list))
 	_ = eachCall(io.Discard, len(list), func(i int) (string, error) { // the errors are in errs
 		req := proto.CloneOf(change)
-		if req.Entity, req.Saga = list[i].GetEntity(), list[i].GetSaga().GetId(); asListed {
+		req.Entity, req.Saga = list[i].GetEntity(), list[i].GetSaga().GetId()
+		if asListed {
 			req.Revision = list[i].GetRevision()
 		}
 		if _, err := admin.ChangeSaga(ctx, req); err != nil {

@@ -24,6 +24,9 @@ func IsTimer(name string) bool {
 	return prefix == OpenPrefix || prefix == EndedPrefix
 }
 
+// IsOpenTimer reports whether a timer's name is that of an open saga.
+func IsOpenTimer(name string) bool { return IsTimer(name) && strings.HasPrefix(name, OpenPrefix) }
+
 // These are the states in which operators see a saga.
 const (
 	Running   = "running"

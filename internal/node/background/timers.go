@@ -71,12 +71,10 @@ func (s *timerScan) advance(store *persistence.Store, restore *nodev1.Restore, n
 	if s.partial.problems == nil {
 		s.partial = timerTally{TimerCounts{ByProblem: map[string]int{}, Sagas: map[SagaGroup]SagaCount{}}, map[string]*writv1.Problem{}}
 	}
+	notEnded := func(name string) bool { return !saga.IsTimer(name) || saga.IsOpenTimer(name) }
 	for {
-		read := 0
 		var sagas []openSaga // counted after the read, because that needs further reads
-		if err := store.TimersAfter(entity.Ref{}, s.position, timerScanPage, func(position string, ref entity.Ref, name string, t *recordv1.Timer) {
-			read++
-			s.position = position
+		next, err := store.TimersWhere(entity.Ref{}, s.position, timerScanPage, notEnded, func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
 			if saga.IsOpen(t.GetSaga()) {
 				saga.DropData(t.GetSaga())
 				t.Message, sagas = nil, append(sagas, openSaga{ref, t})
@@ -85,14 +83,16 @@ func (s *timerScan) advance(store *persistence.Store, restore *nodev1.Restore, n
 				}
 			}
 			s.count(ref, name, t, now.UnixNano())
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
+		s.position = next
 		for _, open := range sagas {
 			s.countSaga(store, restore, open, now)
 		}
 		switch took := time.Since(began); {
-		case read < timerScanPage:
+		case next == "":
 			*s = timerScan{shard: s.shard, complete: s.partial, restUntil: time.Now().Add(min(timerScanRest*(s.took+took), time.Minute))}
 			return nil
 		case took >= budget:

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -24,10 +25,10 @@ import (
 )
 
 const (
-	// A response of ListSagas ends after this many sagas, bytes, or timers that it has read.
+	// A response of ListSagas ends after this many sagas, bytes, or reads from the store.
 	sagasPerResponse     = 1000
 	sagaBytesPerResponse = 1 << 20
-	timersPerResponse    = 20_000
+	readsPerResponse     = 256
 	// pageSagas is the number of timers in one read from the store. It is low because a saga can be large.
 	pageSagas = 64
 	// timelineJSONBytes limits the JSON of all messages in one timeline.
@@ -67,27 +68,31 @@ func (l *sagaListing) run() error {
 		of = entity.Ref{}
 	}
 	limit := limitOf(l.req.GetLimit(), sagasPerResponse, sagasPerResponse)
-	for position, read := string(l.req.GetAfter()), 0; ; {
+	wanted, open := saga.IsTimer, saga.OpenStates()
+	if states := l.req.GetStates(); len(states) > 0 && !slices.ContainsFunc(states, func(s string) bool { return !slices.Contains(open, s) }) {
+		wanted = saga.IsOpenTimer // the ended sagas of a whole window usually outnumber them by far
+	}
+	l.res.Next = l.req.GetAfter()
+	for range readsPerResponse {
 		var page []timerAt
-		if err := l.store.TimersAfter(of, position, pageSagas, func(position string, ref entity.Ref, _ string, t *recordv1.Timer) {
+		next, err := l.store.TimersWhere(of, string(l.res.GetNext()), pageSagas, wanted, func(position string, ref entity.Ref, _ string, t *recordv1.Timer) {
 			page = append(page, timerAt{position: position, ref: ref, timer: t})
-		}); err != nil {
-			return err
-		}
+		})
 		for _, t := range page {
-			if len(l.res.GetSagas()) == limit || l.bytes >= sagaBytesPerResponse || read == timersPerResponse {
-				l.res.Next = []byte(position)
-				return nil
-			}
 			if err := l.add(t.ref, t.timer); err != nil {
 				return err
 			}
-			position, read = t.position, read+1
+			if len(l.res.GetSagas()) == limit || l.bytes >= sagaBytesPerResponse {
+				l.res.Next = []byte(t.position)
+				return nil
+			}
 		}
-		if len(page) < pageSagas {
-			return nil
+		l.res.Next = []byte(next)
+		if next == "" || err != nil {
+			return err
 		}
 	}
+	return nil
 }
 
 // add adds the saga in a timer to the response, if there is one that the request selects.
@@ -187,7 +192,8 @@ func (l *sagaListing) messagesToJSON(kind string, s *recordv1.Saga) {
 		if wanted {
 			text = payloadJSON(types, p)
 		}
-		if p.Data = nil; len(text) <= left {
+		p.Data = nil
+		if len(text) <= left {
 			p.Data, left = text, left-len(text)
 		}
 	}
@@ -206,16 +212,19 @@ func (l *sagaListing) messagesToJSON(kind string, s *recordv1.Saga) {
 }
 
 // payloadJSON returns a message as JSON, or nil if its data was dropped or cannot be decoded.
-func payloadJSON(types stored.Types, p *recordv1.Payload) (text []byte) {
+func payloadJSON(types stored.Types, p *recordv1.Payload) []byte {
+	var text bytes.Buffer
+	out := json.NewEncoder(&text) // it writes nothing if it fails
+	out.SetEscapeHTML(false)
 	switch {
 	case p.GetType() == "" && len(p.GetData()) > 0: // a receiver's body
-		text, _ = json.Marshal(truncate.UTF8(string(p.GetData()), maxReason)) // it cannot fail for a string
+		_ = out.Encode(truncate.UTF8(string(p.GetData()), maxReason))
 	case p.GetSchema() != 0:
 		if j, err := types.JSON(&anypb.Any{TypeUrl: p.GetType(), Value: p.GetData()}, protojson.MarshalOptions{UseProtoNames: true}); err == nil {
-			text, _ = json.Marshal(j.Whole()) // this removes protojson's random spaces
+			_ = out.Encode(j.Whole())
 		}
 	}
-	return text
+	return bytes.TrimSpace(text.Bytes())
 }
 
 // ChangeSaga implements AdminService.

@@ -51,19 +51,21 @@ func (x *explainer) effects(ctx context.Context, w *walk) {
 	}
 	shown, omitted := map[bool]int{}, 0
 	for _, e := range w.effects {
-		if shown[e.row != nil]++; shown[e.row != nil] > effectsShown {
+		shown[e.row != nil]++
+		if shown[e.row != nil] > effectsShown {
 			omitted++
 			continue
 		}
 		x.causalTrace.join(w.root, e.from)
-		x.muted = len(x.sagas) > 0 && (w.waiting(e) == 0 || x.hasSaga(e.from, e.row.GetRequest().GetSaga()))
+		x.muted = len(x.sagas) > 0 && (w.waiting(e) == 0 || x.showsOpen(e.from, e.row.GetRequest()))
 		if e.row != nil {
 			x.waitingEffect(ctx, w, e)
 		} else {
 			x.pastEffect(ctx, w, e)
 		}
 	}
-	if x.muted = false; omitted > 0 {
+	x.muted = false
+	if omitted > 0 {
 		x.say(1, "%d more are not shown.", omitted)
 	}
 }
@@ -82,6 +84,9 @@ func (x *explainer) waitingEffect(ctx context.Context, w *walk, e effect) {
 	if len(l.GetRows()) > 0 {
 		there := x.destination(ctx, l)
 		x.sayWhy(2, l, e.row, there)
+		if call := pendingCall(there.seen.GetLedger(), e.row); call.GetLaneSequence() == e.first && x.firstMention(call) {
+			x.say(2, "%s", x.call(call))
+		}
 		x.drawEvent(l, e.row, there)
 		x.causalTrace.lane(e.from, e.to).Maybe = e.uncertain()
 	}
@@ -113,7 +118,7 @@ func (x *explainer) pastEffect(ctx context.Context, w *walk, e effect) {
 		hop.Text = cmp.Or(hop.Text, fmt.Sprintf("An operator has skipped %s in this lane.", events(lane.GetSkipped())))
 	}
 	x.say(1, "Step %d: %s from %s to %s: %s.", e.step, what, NameOf(e.from), NameOf(e.to), progress)
-	hop.State, hop.Via = cmp.Or(hop.State, state), cmp.Or(hop.Via, events(e.last-e.first+1))
+	hop.State, hop.Via = cmp.Or(hop.State, state), cmp.Or(hop.Via, fmt.Sprint("Step ", e.step))
 	if e.first != 0 {
 		x.calls(2, hop, w.entities[NameOf(e.to)].GetLedger(), e.from, e.first, e.last)
 	}

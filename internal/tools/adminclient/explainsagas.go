@@ -39,6 +39,13 @@ func (x *explainer) hasSaga(of *recordv1.Ref, id string) bool {
 	return slices.ContainsFunc(x.sagas, func(s *Saga) bool { return s.ID == id && s.Entity == NameOf(of) })
 }
 
+// showsOpen reports whether a timeline says what a request of an entity waits for.
+func (x *explainer) showsOpen(of *recordv1.Ref, request *recordv1.Request) bool {
+	return slices.ContainsFunc(x.sagas, func(s *Saga) bool {
+		return s.ID == request.GetSaga() && s.Entity == NameOf(of) && slices.Contains(s.openCalls, request.GetCall())
+	})
+}
+
 func (x *explainer) saySagas() {
 	if x.withoutTimelines {
 		return

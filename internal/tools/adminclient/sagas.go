@@ -19,7 +19,8 @@ import (
 // shardSagas reads the pages of one shard's sagas, until it has as many sagas as the filter's limit, if there is one.
 func shardSagas(ctx context.Context, admin nodev1.AdminServiceClient, shard uint32, filter *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
 	all, req := &nodev1.ListSagasResponse{}, proto.CloneOf(filter)
-	for req.Shard = shard; ; {
+	req.Shard = shard
+	for {
 		page, err := admin.ListSagas(ctx, req)
 		all.Sagas, all.Counts, req.After = append(all.Sagas, page.GetSagas()...), append(all.Counts, page.GetCounts()...), page.GetNext()
 		if len(req.GetAfter()) == 0 || req.GetLimit() > 0 && len(all.GetSagas()) >= int(req.GetLimit()) {

@@ -43,6 +43,8 @@ type Saga struct {
 	Steps   []SagaStep    `json:"steps,omitempty"`
 	Signals []*SagaSignal `json:"signals,omitempty"`
 	Advice  string        `json:"advice,omitempty"`
+
+	openCalls []uint32
 }
 
 // SagaStep is one run of a step.
@@ -107,7 +109,7 @@ func SagaOf(info *nodev1.SagaInfo) *Saga {
 		Problem: info.GetProblem(), Why: saga.ProblemText(info.GetProblem()), Reason: info.GetReason(), Failure: refusalText(s.GetFailure()),
 		Irreversible: s.GetIrreversible(), BeganAt: timeOf(info.GetBeganAt()), UpdatedAt: timeOf(s.GetUpdatedAt()), Revision: info.GetRevision(),
 	}
-	if v.Open && v.Failure == "" {
+	if v.Open && v.Failure == "" && v.State != saga.Held && s.GetFailingSince() == 0 { // otherwise it does not apply
 		v.Deadline = timeOf(s.GetDeadline())
 	}
 	if by := s.GetRequestedBy(); by != nil {
@@ -128,7 +130,9 @@ func Timeline(ctx context.Context, admin nodev1.AdminServiceClient, info *nodev1
 	describe := func(c *recordv1.SagaCall) SagaCall {
 		call := callOf(c)
 		if c.GetState() == recordv1.SagaCall_OPEN && v.Open {
-			if call.Lane, call.Waits = x.whyOpen(ctx, info, c); call.Lane == Unknown {
+			v.openCalls = append(v.openCalls, c.GetNumber())
+			call.Lane, call.Waits = x.whyOpen(ctx, info, c)
+			if call.Lane == Unknown {
 				unknownSink = c.GetKind()
 			}
 		}

@@ -38,9 +38,10 @@ export const explain = {
   async body(params) {
     if (!params.entity) return empty("Enter an entity. If you do not know the key, find the entity first: its page lists its commands.");
     const {way, text} = await get("explain", params);
-    return [way.sagas?.map(timeline), h("div.beside",
+    const trace = h("div.beside",
       section("Causal trace", h("ul.way", draw(way)),
         guessed(way) && h("p.quiet.more", "Dashed: events that name no command, but were accepted at the same time as this one.")),
-      section("Explanation", h("div.card.words", words(text))))];
+      section("Explanation", h("div.card.words", words(text))));
+    return [way.sagas?.map(timeline), trace];
   },
 };

@@ -26,7 +26,7 @@ function call(s, c, role) {
     !idle && facts({
       "Sent": c.sent_at && [when(c.sent_at), `, as call ${c.call}`], "Key": c.key, "Message": json(c.request), "Reply": json(c.reply), "Reason": c.refusal,
       "Next attempt": when(c.retry_at), "Settled": c.settled && "By an operator",
-      "Waiting": c.waits && [h("p", commands(c.waits)), c.lane && h("a.button", {href: href("lane", {tenant: s.tenant, from: s.entity, to: c.to})}, "Open lane")],
+      "Waiting": c.waits && [h("p", c.waits), c.lane && h("a.button", {href: href("lane", {tenant: s.tenant, from: s.entity, to: c.to})}, "Open lane")],
     }));
 }
 
@@ -35,12 +35,14 @@ const signal = (got) => [shortType(got.type), " ", json(got.message), " at ", wh
 function step(s, one, i) {
   const requests = one.requests ?? [], shades = requests.flatMap((r) => r.undo ? [shade(r), shade(r.undo)] : shade(r));
   const waits = i === s.steps.length - 1 && s.state === "waiting";
+  const interrupted = i === s.steps.length - 1 && (s.failure || !s.open) && one.then && !one.signal && !one.refusal;
   const reversed = requests.some((r) => r.undo?.state === "done") || s.failure && requests.length === 0;
   const tone = one.refusal || shades.includes("bad") ? "bad" : waits || shades.includes("warn") ? "warn" : reversed ? "plain" : "good";
   const does = {sleep: "Sleep", wait: ["Wait for a signal to step ", h("strong", one.then)], finish: "Finish", reject: "Reject"}[one.action];
   return h("li." + tone,
     h("div.line", h("strong", one.name), h("small", when(one.at), i > 0 && ` (+${between(s.began_at, one.at)})`)),
-    does && h("div.card", h("div.line", h("p", does), waits && badge("waiting", "warn")), facts({Until: when(one.until), Signal: one.signal && signal(one.signal), Reason: one.refusal})),
+    does && h("div.card", h("div.line", h("p", does), waits && badge("waiting", "warn"), interrupted && badge("interrupted")),
+      facts({Until: when(one.until), Signal: one.signal && signal(one.signal), Reason: one.refusal})),
     requests.map((r) => h("div.card", call(s, r, r.irreversible ? "Irreversible" : r.undo ? "Request" : "Harmless"), r.undo && call(s, r.undo, "Undo"))));
 }
 
