@@ -15,18 +15,24 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 )
 
+// PiggyBanks is the name of the kind.
+const PiggyBanks entity.Name[*accountv1.Balance] = "piggybank"
+
+// Deposit adds money, and replies with the balance.
+var Deposit = entity.NewCommand[*accountv1.Deposit, *accountv1.Balance](PiggyBanks)
+
 func main() { cli.Main(append(account.Kinds(), PiggyBank())...) }
 
 // PiggyBank defines a kind that accepts deposits, and reports each one to the entity statement/all.
 func PiggyBank() entity.Definer {
-	k := entity.NewKind[*accountv1.Balance]("piggybank")
-	entity.Handle(k, func(c *entity.Context, s *accountv1.Balance, cmd *accountv1.Deposit) (*accountv1.Balance, error) {
+	k := PiggyBanks.Kind()
+	Deposit.Handle(k, func(c *entity.Context, s *accountv1.Balance, cmd *accountv1.Deposit) (*accountv1.Balance, error) {
 		if cmd.GetAmountMinor() <= 0 {
 			return nil, c.Reject(entity.OutOfRange, "NOTHING_IN_IT", "%d is no deposit", cmd.GetAmountMinor())
 		}
 		s.AmountMinor += cmd.GetAmountMinor()
 		s.Currency = cmd.GetCurrency()
-		c.Emit(entity.To("statement", "all"), &accountv1.Posted{
+		account.Posted.Emit(c, "all", &accountv1.Posted{
 			AmountMinor: cmd.GetAmountMinor(), Currency: cmd.GetCurrency(), Day: c.Time().UTC().Format(time.DateOnly),
 		})
 		return s, nil
