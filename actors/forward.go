@@ -37,7 +37,7 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 		defer q.Close()
 		// Run the query in this goroutine, so that it does not delay the entity's other messages. That is
 		// safe because the snapshot of the state is immutable.
-		finish = func(value any) (*nodev1.ForwardResponse, error) { return q.Answer(value) }
+		finish = func(value any) (*nodev1.ForwardResponse, error) { return r.finishRead(req.GetShard(), c, q, value) }
 	case *nodev1.ForwardRequest_Outcome:
 		err = r.node.OpenOutcome(c, req.GetTenant(), body.Outcome, false)
 	case *nodev1.ForwardRequest_Cancel:
@@ -58,6 +58,19 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 		return nil, err
 	}
 	return finish(value)
+}
+
+// finishRead builds the response to a read from the answer to its call.
+func (r *Runtime) finishRead(shard uint32, c *admission.Call, q *activation.Query, answer any) (_ *nodev1.ForwardResponse, err error) {
+	state := q.Snapshot(answer)
+	if state == nil {
+		again := admission.NewCall(c.Caller)
+		again.Ref, again.Work, again.Size, again.Retried = c.Ref, c.Work, c.Size, c.Retried
+		if state, err = r.enter(c.Caller, shard, again); err != nil {
+			return nil, err
+		}
+	}
+	return q.Answer(state)
 }
 
 // enter sends a call to the shard actor and waits for the answer. If ctx ends while the call is being
@@ -82,7 +95,11 @@ func (r *Runtime) enter(ctx context.Context, number uint32, c *admission.Call) (
 	select {
 	case a := <-c.Reply:
 		return a.Value, a.Err
-	default: // this should not happen, because a shard actor answers every call before it stops
+	default:
+		if activation.IsRead(c) { // a shard actor does not wait for the reads of inactive entities
+			return nil, errClosed()
+		}
+		// This should not happen, because a shard actor answers every other call before it stops.
 		r.log.Error("a call was left unanswered by a shard actor that has stopped", slog.String("entity", c.Ref.String()))
 		return nil, entity.Errorf(entity.OutcomeUnknown, "the shard was closed: retry with the same key")
 	}

@@ -273,7 +273,7 @@ func (s *shardActor) enqueue(e *entry, now time.Time, calls ...*admission.Call) 
 
 // admit counts a call against its entity's limits, and returns the entry of the activation that should get
 // the call. It starts that activation if necessary. It returns nil if the caller has nothing to send, because
-// the call was refused, held back or passed to the purger.
+// the call was refused, held back or passed to the purger, or is a read that needs no activation.
 func (s *shardActor) admit(c actor.Context, now time.Time, call *admission.Call) *entry {
 	if !s.leads() {
 		call.Refuse(s.refusal())
@@ -295,6 +295,9 @@ func (s *shardActor) admit(c actor.Context, now time.Time, call *admission.Call)
 	}
 	e := s.entries[call.Ref]
 	if e == nil {
+		if activation.ReadInactive(call, &s.shard.Shard, s.leadership) {
+			return nil
+		}
 		var err error
 		if e, err = s.activate(c, call.Ref); err != nil {
 			s.rt.log.Error("cannot start an activation", s.attr(), slog.Any("error", err))

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/internal/base/mux"
 	"writ/internal/base/util/retrybudget"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
@@ -31,6 +32,7 @@ type Client struct {
 	nodes   nodes
 	next    atomic.Uint64
 	retries retrybudget.Budget
+	large   mux.LargeReads
 }
 
 // New makes a client. It connects on first use.

@@ -20,7 +20,7 @@ const DefaultCallTimeout = 60 * time.Second
 // Config holds the addresses, credentials and timeouts of a client. Only
 // Addresses is required.
 type Config struct {
-	// Addresses lists nodes as host:port. Any node serves any entity, so a few are enough. A command goes to
+	// Addresses lists nodes as host:port. Any node serves any entity, so a few are enough. A command or read goes to
 	// its entity's leader if the leader is in this list, which saves a hop. Otherwise the client uses the
 	// listed nodes in rotation.
 	Addresses []string
@@ -58,8 +58,8 @@ type Config struct {
 	// MessageMax is the maximum size of a request or response in bytes. The
 	// default is 16 MiB.
 	MessageMax int
-	// Unary gives every command a gRPC call of its own, for proxies that balance, limit
-	// or log by call. Otherwise commands share one stream to each node, which is faster.
+	// Unary gives every command and read a gRPC call of its own, for proxies that balance, limit
+	// or log by call. Otherwise they share streams to each node, which is faster.
 	Unary bool
 	// Dial, if set, opens the connection to one of Addresses, for example
 	// through a tunnel.

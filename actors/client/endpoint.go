@@ -41,13 +41,10 @@ type endpoint struct {
 	conn    *grpc.ClientConn
 	monitor *dial.Monitor
 	service writv1.EntityServiceClient
-	stream  *sharedStream
-	// streamEpoch is the cluster's epoch, as far as the client knew when it opened its shared command stream
-	// to this node. The client replaces the stream once it learns of a newer epoch, which means that the
-	// cluster was restored.
-	streamEpoch atomic.Pointer[string]
-	// name is the name that the node last reported on the shared command stream. It is nil until the first
-	// report.
+	// Reads have their own stream, so that large or waiting reads delay no command.
+	commands sharedStream[*writv1.SubmitRequest, *writv1.SubmitResponse]
+	reads    sharedStream[*writv1.ReadStreamRequest, *writv1.ReadStreamResponse]
+	// name is the name that the node last reported on a shared stream. It is nil until the first report.
 	name atomic.Pointer[string]
 	// created is when the endpoint was created. The two times below are stored as nanoseconds since then on
 	// the monotonic clock, so that a jump of the wall clock cannot make a node look unresponsive.

@@ -60,7 +60,7 @@ func (n *nodes) grow(address string, to int) error {
 		if err != nil {
 			return fmt.Errorf("address %q: %w", address, err)
 		}
-		e.stream = n.newSharedStream(e)
+		n.initStreams(e)
 		all = append(all, e)
 	}
 	n.current.Store(&all)
@@ -93,7 +93,8 @@ func (n *nodes) close() error {
 	var errs []error
 	for _, e := range n.all() {
 		errs = append(errs, e.conn.Close())
-		e.stream.Close()
+		e.commands.Close()
+		e.reads.Close()
 	}
 	return errors.Join(errs...)
 }

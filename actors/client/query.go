@@ -55,15 +55,18 @@ func (c *Client) Read(ctx context.Context, kind, id string, opts ReadOptions) (*
 	if err := c.checkSize(req); err != nil {
 		return nil, err
 	}
-	var resp *writv1.ReadResponse
-	call := c.newCall(false, func(ctx context.Context, s writv1.EntityServiceClient, opts ...grpc.CallOption) (err error) {
-		resp, err = s.Read(ctx, req, opts...)
+	call := c.newCall(false, nil)
+	call.read = req
+	call.try = func(ctx context.Context, s writv1.EntityServiceClient, opts ...grpc.CallOption) (err error) {
+		call.state, err = s.Read(ctx, req, opts...)
 		return err
-	})
+	}
 	if !opts.Stale {
 		call.entity = req.GetEntity()
 	}
 	err = call.run(ctx)
+	resp := call.state
+	c.large.Note(req, resp)
 	if err != nil {
 		return nil, err
 	}

@@ -50,6 +50,9 @@ type call struct {
 	// command and outcome hold the request and the response of a Submit. Other calls leave them nil.
 	command *writv1.SubmitRequest
 	outcome *writv1.SubmitResponse
+	// read and state hold those of a Read.
+	read  *writv1.ReadRequest
+	state *writv1.ReadResponse
 	// effect is set if the call can change something. Only such a call can end with an unknown outcome.
 	effect bool
 	// unknown is set if an attempt may have been executed.
@@ -186,7 +189,7 @@ func (k *call) once(ctx context.Context, node *endpoint) (*answer, retryDecision
 	return &a, classify(a, sent)
 }
 
-// send sends the request to a node. If possible, it uses the stream that this client's commands share, and
+// send sends the request to a node. If possible, it uses a stream that this client's calls share, and
 // otherwise it makes a unary call. It reports whether the request may have left this process.
 func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
 	shares := k.shares(ctx)
@@ -205,7 +208,7 @@ func (k *call) send(ctx context.Context, node *endpoint) (bool, error) {
 	k.replayed = len(header.Get(replayedHeader))+len(trailer.Get(replayedHeader)) > 0
 	// An overloaded node needs the stream most, because calls on it cost less.
 	if shares && (err == nil || status.Code(err) == codes.ResourceExhausted) {
-		node.stream.Prepare()
+		k.prepareStream(node)
 	}
 	return sent.Load(), err
 }

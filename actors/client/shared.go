@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"math"
+	"sync/atomic"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -14,17 +15,42 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// sharedStream carries the commands of all callers to one node.
-type sharedStream = mux.Client[*writv1.SubmitRequest, *writv1.SubmitResponse]
+// sharedStream carries the commands, or the reads, of all callers to one node.
+type sharedStream[Req proto.Message, Resp mux.Response] struct {
+	*mux.Client[Req, Resp]
+	fence *epochFence
+	// epoch is the cluster's epoch, as far as the client knew when it opened the stream.
+	epoch atomic.Pointer[string]
+}
 
-func (n *nodes) newSharedStream(e *endpoint) *sharedStream {
-	return mux.New(mux.Config[*writv1.SubmitRequest, *writv1.SubmitResponse]{
-		Open: func(ctx context.Context) (grpc.ClientStream, error) {
-			e.streamEpoch.Store(n.fence.latest.Load())
-			// Turn off gRPC's size limits, because one oversized response would make gRPC end the stream for
-			// all callers. The method onStream checks the size of each response instead.
-			return e.service.SubmitStream(n.cfg.authorize(ctx), grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32))
-		},
+// init prepares the stream for a gRPC method. cfg needs only the functions that depend on the messages.
+func (s *sharedStream[Req, Resp]) init(n *nodes, e *endpoint, method string, cfg mux.Config[Req, Resp]) {
+	cfg.Open = func(ctx context.Context) (grpc.ClientStream, error) {
+		s.epoch.Store(n.fence.latest.Load())
+		// Turn off gRPC's size limits, because one oversized response would make gRPC end the stream for
+		// all callers. The method checkReceived checks the size of each response instead.
+		return e.conn.NewStream(n.cfg.authorize(ctx), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method,
+			grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32))
+	}
+	cfg.Routes = func(routes *writv1.Routes) {
+		e.name.Store(&routes.Node)
+		n.routes.Store(routes)
+	}
+	s.Client, s.fence = mux.New(cfg), &n.fence
+}
+
+// call is like [mux.Client.Call]. It replaces a stream that was opened before the client learned of the latest
+// restore, because that stream may lead to the cluster that was replaced.
+func (s *sharedStream[Req, Resp]) call(ctx context.Context, req Req) (none Resp, _ mux.SendStatus, _ error) {
+	if s.epoch.Load() != s.fence.latest.Load() {
+		s.Replace()
+		return none, mux.Declined, nil
+	}
+	return s.Call(ctx, req)
+}
+
+func (n *nodes) initStreams(e *endpoint) {
+	e.commands.init(n, e, writv1.EntityService_SubmitStream_FullMethodName, mux.Config[*writv1.SubmitRequest, *writv1.SubmitResponse]{
 		Wrap: func(req *writv1.SubmitRequest, tag uint64, control *writv1.StreamControl) proto.Message {
 			if req == nil {
 				req = new(writv1.SubmitRequest)
@@ -33,33 +59,44 @@ func (n *nodes) newSharedStream(e *endpoint) *sharedStream {
 			return req
 		},
 		New: func() *writv1.SubmitResponse { return new(writv1.SubmitResponse) },
-		Routes: func(routes *writv1.Routes) {
-			e.name.Store(&routes.Node)
-			n.routes.Store(routes)
+	})
+	e.reads.init(n, e, writv1.EntityService_ReadStream_FullMethodName, mux.Config[*writv1.ReadStreamRequest, *writv1.ReadStreamResponse]{
+		Wrap: func(req *writv1.ReadStreamRequest, tag uint64, control *writv1.StreamControl) proto.Message {
+			if req == nil {
+				req = new(writv1.ReadStreamRequest)
+			}
+			req.Tag, req.Control = tag, control
+			return req
 		},
+		New: func() *writv1.ReadStreamResponse { return new(writv1.ReadStreamResponse) },
 	})
 }
 
-// shares reports whether the call can use a node's shared stream, which carries the commands of all this
-// client's callers. It cannot if the caller has attached its own gRPC metadata, such as a traceparent or a
-// token.
+// shares reports whether the call can use one of a node's shared streams. It cannot if the caller has attached
+// its own gRPC metadata, such as a traceparent or a token.
 func (k *call) shares(ctx context.Context) bool {
-	if k.command == nil || k.client.cfg.Unary {
+	if k.command == nil && k.read == nil || k.client.cfg.Unary {
 		return false
 	}
 	_, own := metadata.FromOutgoingContext(ctx)
 	return !own
 }
 
-// onStream makes an attempt on the node's shared stream. It returns the same error as a unary call would.
-func (k *call) onStream(ctx context.Context, node *endpoint) (mux.SendStatus, error) {
-	// Do not keep using a stream that was opened before the client learned of the latest restore, because it
-	// may lead to the cluster that was replaced.
-	if node.streamEpoch.Load() != k.client.nodes.fence.latest.Load() {
-		node.stream.Replace()
-		return mux.Declined, nil
+// prepareStream opens the stream that later calls of the same sort can share.
+func (k *call) prepareStream(node *endpoint) {
+	if k.read != nil {
+		node.reads.Prepare()
+	} else {
+		node.commands.Prepare()
 	}
-	resp, sendStatus, err := node.stream.Call(ctx, k.command)
+}
+
+// onStream makes an attempt on a shared stream. It returns the same error as a unary call would.
+func (k *call) onStream(ctx context.Context, node *endpoint) (mux.SendStatus, error) {
+	if k.read != nil {
+		return k.readOnStream(ctx, node)
+	}
+	resp, sendStatus, err := node.commands.call(ctx, k.command)
 	// Clear the fields that only a stream uses, because a node refuses them if the retry is a unary call.
 	k.command.Tag, k.command.Control = 0, nil
 	if sendStatus == mux.Declined || err != nil {
@@ -69,9 +106,28 @@ func (k *call) onStream(ctx context.Context, node *endpoint) (mux.SendStatus, er
 		k.replayed = resp.GetReplayed()
 		return sendStatus, status.ErrorProto(resp.GetRejection())
 	}
-	if size, maximum := proto.Size(resp), k.client.cfg.MessageMax; size > maximum {
-		return sendStatus, status.Errorf(codes.ResourceExhausted, "received message larger than max (%d vs. %d)", size, maximum)
-	}
 	k.outcome = resp
-	return sendStatus, nil
+	return sendStatus, k.checkReceived(resp)
+}
+
+func (k *call) readOnStream(ctx context.Context, node *endpoint) (mux.SendStatus, error) {
+	if k.client.large.Likely(k.read) {
+		return mux.Declined, nil
+	}
+	resp, sendStatus, err := node.reads.call(ctx, &writv1.ReadStreamRequest{Read: k.read, Tenant: k.client.cfg.tenant(ctx)})
+	if sendStatus == mux.Declined || err != nil {
+		return sendStatus, err
+	}
+	if resp.GetError() != nil {
+		return sendStatus, status.ErrorProto(resp.GetError())
+	}
+	k.state = resp.GetAnswer()
+	return sendStatus, k.checkReceived(k.state)
+}
+
+func (k *call) checkReceived(resp proto.Message) error {
+	if size, maximum := proto.Size(resp), k.client.cfg.MessageMax; size > maximum {
+		return status.Errorf(codes.ResourceExhausted, "received message larger than max (%d vs. %d)", size, maximum)
+	}
+	return nil
 }

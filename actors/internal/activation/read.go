@@ -35,6 +35,8 @@ type reads struct {
 // activation answers with a snapshot of the state, and the query then runs in the caller's goroutine.
 type read struct {
 	minVersion uint64
+	// activates is set if the read must go to an activation, even if the entity has none yet.
+	activates bool
 	// loan is the memory for the query, if the state is large. The activation reserves it, and Query.Close
 	// returns it.
 	loan atomic.Pointer[admission.Loan]
@@ -63,6 +65,7 @@ func (n *Node) OpenRead(c *admission.Call, shard uint32, tenant string, body *wr
 		return nil, err
 	}
 	q.read.minVersion, q.deadline = body.GetMinVersion(), c.Deadline
+	q.read.activates = q.read.minVersion > 0
 	c.Ref, c.Work = q.ref, &q.read
 	return q, nil
 }

@@ -189,29 +189,43 @@ func (s *EntityService) forward(ctx context.Context, tenant, traceparent string,
 
 // Read returns an entity's state or the answer to a query.
 func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*writv1.ReadResponse, error) {
-	id, err := s.allow(ctx, Call{Method: "Read", Permission: auth.Read, Entity: req.GetEntity()})
+	answer, err := s.read(ctx, nil, req)
 	if err != nil {
 		return nil, s.status(err)
+	}
+	return answer, nil
+}
+
+// read authorizes, admits, validates and routes one read, from a unary call or a stream. If tenant is not nil,
+// the caller acts for that tenant.
+func (s *EntityService) read(ctx context.Context, tenant *string, req *writv1.ReadRequest) (*writv1.ReadResponse, error) {
+	id, err := s.credentials.Authenticate(ctx)
+	if err == nil && tenant != nil {
+		id, err = id.InTenant(*tenant)
+	}
+	if err == nil {
+		err = s.Authorize(ctx, id, Call{Method: "Read", Permission: auth.Read, Entity: req.GetEntity()})
+	}
+	if err != nil {
+		return nil, err
 	}
 	began := time.Now()
 	leave, _, err := s.gate.Await(ctx, s.owner(refOf(id.Tenant, req.GetEntity())), req)
 	if err != nil {
 		s.unserved.note(req.GetEntity().GetKind(), began, err)
-		return nil, s.status(err)
+		return nil, err
 	}
 	defer leave()
 	if _, err := current(s.validator, req.GetEntity(), func() (*writv1.ReadRequest, error) { return req, s.validator.read(req) }); err != nil {
-		return nil, s.status(err)
+		return nil, err
 	}
-	call := &nodev1.ForwardRequest{Tenant: id.Tenant}
-	call.Call = &nodev1.ForwardRequest_Read{Read: req}
-	resp, err := s.forwarder.Route(ctx, call)
+	resp, err := s.forwarder.Route(ctx, &nodev1.ForwardRequest{Tenant: id.Tenant, Call: &nodev1.ForwardRequest_Read{Read: req}})
 	if err != nil {
 		s.unserved.note(req.GetEntity().GetKind(), began, err)
-		return nil, s.status(err)
+		return nil, err
 	}
 	if resp.GetRead() == nil {
-		return nil, s.status(errMismatchedAnswer())
+		return nil, errMismatchedAnswer()
 	}
 	return resp.GetRead(), nil
 }

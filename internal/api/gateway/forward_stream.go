@@ -9,12 +9,13 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/auth"
+	"writ/internal/api/route"
 	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
-// forwardService serves the streams on which other nodes forward commands.
+// forwardService serves the streams on which other nodes forward commands and reads.
 type forwardService struct {
 	nodev1.UnimplementedForwardServiceServer
 	node     *NodeService
@@ -29,8 +30,14 @@ func (s forwardService) ForwardStream(stream nodev1.ForwardService_ForwardStream
 
 func (forwardService) request() *nodev1.ForwardStreamRequest { return new(nodev1.ForwardStreamRequest) }
 
+func (forwardService) minStreams() int { return minStreamsToShare }
+
 func (s forwardService) shed(req *nodev1.ForwardStreamRequest, deadline time.Time) error {
-	return s.node.gate.Shed(refOf(req.GetCall().GetTenant(), req.GetCall().GetSubmit().GetEntity()), deadline)
+	ref, err := route.CallRef(req.GetCall())
+	if err != nil {
+		return err
+	}
+	return s.node.gate.Shed(ref, deadline)
 }
 
 func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamRequest) (proto.Message, error) {
@@ -40,7 +47,11 @@ func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamReq
 		return nil, entity.Errorf(entity.NotExecuted, "the gossip key of the node that took the call has been removed on the leader: see \"writ security status\"")
 	}
 	answer, err := s.node.Forward(ctx, req.GetCall())
-	return &nodev1.ForwardStreamResponse{Tag: req.GetTag(), Answer: answer, Error: status.Convert(err).Proto()}, nil
+	resp := &nodev1.ForwardStreamResponse{Tag: req.GetTag(), Answer: answer, Error: status.Convert(err).Proto()}
+	if refusal := oversized(resp, s.node.cfg.Limits.Message); refusal != nil && answer.GetRead() != nil {
+		resp.Answer, resp.Error = nil, refusal.Proto()
+	}
+	return resp, nil
 }
 
 func (forwardService) refusal(err error, tag uint64) proto.Message {

@@ -153,9 +153,9 @@ func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	defer g.finish(info.FullMethod, end, &err)
 	permission, _ := auth.PermissionOf(info.FullMethod)
 	// Most streams are ended as soon as their token loses its permission (see below). Skip that for streams
-	// that need no token, and for streams of commands. A stream of commands checks the token for each command
+	// that need no token, and for streams of commands or reads. Those check the token for each call
 	// instead, because ending the stream would leave the outcomes of its commands unknown.
-	if permission == auth.Anybody || permission == auth.Nodes || permission == auth.Write || !g.credentials.Required() {
+	if permission == auth.Anybody || permission == auth.Nodes || strings.HasPrefix(info.FullMethod, entityMethods) || !g.credentials.Required() {
 		return handler(srv, stream)
 	}
 	ctx, cancel := context.WithCancel(stream.Context())

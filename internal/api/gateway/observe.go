@@ -13,8 +13,8 @@ import (
 )
 
 // Observer is called for each response. The argument "method" is always the name of a registered method,
-// never text from a caller. A command on a client's stream is reported as a call of Submit, so that metrics
-// do not depend on how a client sends commands. The stream itself is reported when it ends, with a negative
+// never text from a caller. A call on a client's stream is reported as one of Submit or Read, so that metrics
+// do not depend on how a client sends it. The stream itself is reported when it ends, with a negative
 // duration, because its lifetime is not a latency.
 type Observer func(method string, code codes.Code, took time.Duration)
 
@@ -51,6 +51,12 @@ func codeSent(err error) codes.Code {
 func (c submitCalls) answered(answer proto.Message, began time.Time) {
 	if res, ok := answer.(*writv1.SubmitResponse); ok && c.service.observe != nil {
 		c.service.observe(writv1.EntityService_Submit_FullMethodName, codes.Code(res.GetRejection().GetCode()), time.Since(began))
+	}
+}
+
+func (c readCalls) answered(answer proto.Message, began time.Time) {
+	if res, ok := answer.(*writv1.ReadStreamResponse); ok && c.service.observe != nil {
+		c.service.observe(writv1.EntityService_Read_FullMethodName, codes.Code(res.GetError().GetCode()), time.Since(began))
 	}
 }
 

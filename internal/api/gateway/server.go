@@ -36,6 +36,9 @@ const (
 	// Clients that have vanished are noticed within clientPing + clientPingTimeout.
 	clientPing        = 30 * time.Second
 	clientPingTimeout = 10 * time.Second
+	// callWorkers is the number of goroutines that are kept for calls, because a new one has to grow its stack.
+	// It is no limit: further calls get new goroutines.
+	callWorkers = 128
 )
 
 // ServerConfig holds what a [Server] needs. Entity, Node, Credentials, Limits and Logger must be set.
@@ -121,6 +124,7 @@ func options(cfg ServerConfig) []grpc.ServerOption {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: clientPing, Timeout: clientPingTimeout}),
 		// Make Stop wait for the handlers, which would otherwise use components that are already closed.
 		grpc.WaitForHandlers(true),
+		grpc.NumStreamWorkers(callWorkers),
 		grpc.InTapHandle(guard.tap),
 		grpc.ChainUnaryInterceptor(guard.unary),
 		grpc.ChainStreamInterceptor(guard.stream),

@@ -25,16 +25,18 @@ const (
 	minStreamsToShare = 8
 )
 
-// streamRequest is a message that comes in on a stream of commands.
+// streamRequest is a message that comes in on a stream of commands or reads.
 type streamRequest interface {
 	proto.Message
 	GetTag() uint64
 	GetControl() *writv1.StreamControl
 }
 
-// streamCalls is the behavior that differs between a client's stream and a node's stream.
+// streamCalls is the behavior that differs between the streams of commands, of reads and of other nodes.
 type streamCalls[Req streamRequest] interface {
 	request() Req
+	// minStreams returns the lowest Limits.ConnectionStreams at which the stream may be shared.
+	minStreams() int
 	// shed returns an error if the node is too busy for the request.
 	shed(req Req, deadline time.Time) error
 	answer(ctx context.Context, req Req) (proto.Message, error)
@@ -97,7 +99,7 @@ func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Re
 			return err
 		case in.err != nil:
 			s.refuse(entity.Errorf(entity.Invalid, "the request does not decode: %s", plain(in.err)), in.tag)
-		case req.GetControl().GetHello() && first && limits.ConnectionStreams >= minStreamsToShare:
+		case req.GetControl().GetHello() && first && limits.ConnectionStreams >= calls.minStreams():
 			// This stream carries the commands of many callers, in place of unary calls. Allow it as many
 			// concurrent commands as a connection may have concurrent calls.
 			s.share(limits.ConnectionStreams, stopping, ended)

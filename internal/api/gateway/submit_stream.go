@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/api/route"
 	"writ/internal/base/header"
 	writv1 "writ/proto/writ/v1"
 )
@@ -32,24 +31,18 @@ func (s *EntityService) SubmitStream(stream grpc.BidiStreamingServer[writv1.Subm
 				"a stream carries many commands: set idempotency_key in each of them instead of the metadata %s", name))
 		}
 	}
-	return serveStream(stream, submitCalls{s, id.Tenant}, s.limits, s.stopping, s.log)
+	return serveStream(stream, submitCalls{clientStream{s, id.Tenant}}, s.limits, s.stopping, s.log)
 }
 
 // submitCalls is the streamCalls implementation for SubmitStream, on which a client sends commands.
-type submitCalls struct {
-	service *EntityService
-	// tenant is the caller's tenant when the stream began. It is used only to tell the client which nodes
-	// lead the shards and to shed load, never to authorize a command.
-	tenant string
-}
+type submitCalls struct{ clientStream }
+
+func (submitCalls) minStreams() int { return minStreamsToShare }
 
 func (submitCalls) request() *writv1.SubmitRequest { return new(writv1.SubmitRequest) }
 
 func (c submitCalls) shed(req *writv1.SubmitRequest, deadline time.Time) error {
-	if req.Tenant != nil { // it has to be authorized first
-		return nil
-	}
-	return c.service.Shed(refOf(c.tenant, req.GetEntity()), deadline)
+	return c.shedFor(req.Tenant, req.GetEntity(), deadline)
 }
 
 func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (proto.Message, error) {
@@ -66,23 +59,8 @@ func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (pro
 	return c.service.submit(ctx, id.Tenant, id.Caller(), req)
 }
 
-func (c submitCalls) routesStale() <-chan struct{} {
-	if router, ok := c.service.forwarder.(*route.Router); ok {
-		return router.Changed()
-	}
-	return nil
-}
-
 func (submitCalls) refusal(err error, tag uint64) proto.Message { return refused(err, tag) }
 
 func (submitCalls) notice(n *writv1.StreamNotice) proto.Message {
 	return &writv1.SubmitResponse{Notice: n}
-}
-
-func (c submitCalls) routes() *writv1.Routes {
-	router, ok := c.service.forwarder.(*route.Router)
-	if !ok {
-		return nil
-	}
-	return router.Routes(c.tenant)
 }

@@ -15,7 +15,7 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-// forwardStream is the stream on which this node forwards commands to one other node.
+// forwardStream is the stream on which this node forwards commands or reads to one other node.
 type forwardStream = mux.Client[*nodev1.ForwardRequest, *nodev1.ForwardStreamResponse]
 
 func newForwardStream(conn *grpc.ClientConn) *forwardStream {
@@ -30,10 +30,11 @@ func newForwardStream(conn *grpc.ClientConn) *forwardStream {
 	})
 }
 
-// Forward sends a client's call to a node. Commands travel on a shared stream. Reads do not, because a large
-// response would delay the commands.
+// Forward sends a client's call to a node. Commands share a stream. Reads share another, on a connection of their
+// own, so that large or waiting reads delay no command.
 func (p *Peers) Forward(ctx context.Context, node string, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 	resp, err := p.forward(ctx, node, req)
+	p.large.Note(req.GetRead(), resp.GetRead())
 	return resp, retryIfDenied(node, err)
 }
 
@@ -48,10 +49,14 @@ func retryIfDenied(node string, err error) error {
 }
 
 func (p *Peers) forward(ctx context.Context, node string, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
-	if req.GetSubmit() == nil {
-		return invoke(ctx, p.pool, node, commands, req, nodev1.NodeServiceClient.Forward)
+	class, shares := commands, req.GetSubmit() != nil
+	if read := req.GetRead(); read != nil {
+		class, shares = reads, !p.large.Likely(read)
 	}
-	l, err := p.pool.acquire(node, commands)
+	if !shares {
+		return invoke(ctx, p.pool, node, class, req, nodev1.NodeServiceClient.Forward)
+	}
+	l, err := p.pool.acquire(node, class)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +67,7 @@ func (p *Peers) forward(ctx context.Context, node string, req *nodev1.ForwardReq
 		}
 		return resp.GetAnswer(), grpcerr.FromStatus(ctx, err, true)
 	}
-	resp, err := invoke(ctx, p.pool, node, commands, req, nodev1.NodeServiceClient.Forward)
+	resp, err := invoke(ctx, p.pool, node, class, req, nodev1.NodeServiceClient.Forward)
 	// An overloaded node needs the stream most, because calls on it cost less.
 	if err == nil || entity.ReasonOf(err) == entity.Overloaded {
 		l.stream.Prepare()

@@ -7,13 +7,17 @@ import (
 
 	"writ/internal/base/dial"
 	"writ/internal/base/grpcerr"
+	"writ/internal/base/mux"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
 // Peers calls other nodes by name. Its methods return the context's error or an *[entity.Error]. If the
 // connection fails, the reason is NOT_EXECUTED when nothing was sent, and otherwise OUTCOME_UNKNOWN. It is
 // safe for concurrent use.
-type Peers struct{ pool *Pool }
+type Peers struct {
+	pool  *Pool
+	large mux.LargeReads
+}
 
 // NewPeers returns a client that uses a pool. The caller remains responsible for closing the pool.
 func NewPeers(pool *Pool) *Peers { return &Peers{pool: pool} }

@@ -49,6 +49,7 @@ type traffic int
 
 const (
 	commands traffic = iota
+	reads
 	events
 	control
 	searches
@@ -96,7 +97,7 @@ type linkKey struct {
 type link struct {
 	address string
 	conn    *grpc.ClientConn
-	stream  *forwardStream // used only for commands
+	stream  *forwardStream // used only for commands and reads
 	users   int            // guarded by Pool.mu
 	retired bool
 }

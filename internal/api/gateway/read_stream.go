@@ -1,0 +1,73 @@
+package gateway
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/base/grpcerr"
+	writv1 "writ/proto/writ/v1"
+)
+
+// ReadStream answers many reads, under the rules of [EntityService.SubmitStream].
+func (s *EntityService) ReadStream(stream grpc.BidiStreamingServer[writv1.ReadStreamRequest, writv1.ReadStreamResponse]) error {
+	id, err := s.credentials.Authenticate(stream.Context())
+	if err != nil {
+		return s.status(err)
+	}
+	return serveStream(stream, readCalls{clientStream{s, id.Tenant}}, s.limits, s.stopping, s.log)
+}
+
+// readCalls is the streamCalls implementation for ReadStream.
+type readCalls struct{ clientStream }
+
+func (readCalls) request() *writv1.ReadStreamRequest { return new(writv1.ReadStreamRequest) }
+
+// minStreams is higher than for commands, because this is the second shared stream of a connection.
+func (readCalls) minStreams() int { return 4 * minStreamsToShare }
+
+func (c readCalls) shed(req *writv1.ReadStreamRequest, deadline time.Time) error {
+	return c.shedFor(req.Tenant, req.GetRead().GetEntity(), deadline)
+}
+
+func (c readCalls) answer(ctx context.Context, req *writv1.ReadStreamRequest) (proto.Message, error) {
+	if err := rejectUnknownFields(req, req.GetControl()); err != nil {
+		return nil, err
+	}
+	if req.GetRead() == nil {
+		return nil, entity.Errorf(entity.Invalid, "the message holds no read: set its field \"read\"")
+	}
+	// Each read is authorized, so a removed token stops working on open streams.
+	answer, err := c.service.read(ctx, req.Tenant, req.GetRead())
+	if err != nil {
+		c.service.NoteRefusal(ctx, writv1.EntityService_ReadStream_FullMethodName, err)
+		return nil, err
+	}
+	resp := &writv1.ReadStreamResponse{Tag: req.GetTag(), Answer: answer}
+	if refusal := oversized(resp, c.service.limits.Message); refusal != nil {
+		resp.Answer, resp.Error = nil, refusal.Proto()
+	}
+	return resp, nil
+}
+
+// oversized returns the status of a unary call whose response exceeds the limit, or nil. On a stream, gRPC
+// would fail all other calls too.
+func oversized(resp proto.Message, limit int) *status.Status {
+	if size := proto.Size(resp); size > limit {
+		return status.Newf(codes.ResourceExhausted, "trying to send message larger than max (%d vs. %d)", size, limit)
+	}
+	return nil
+}
+
+func (readCalls) refusal(err error, tag uint64) proto.Message {
+	return &writv1.ReadStreamResponse{Tag: tag, Error: grpcerr.Proto(err)}
+}
+
+func (readCalls) notice(n *writv1.StreamNotice) proto.Message {
+	return &writv1.ReadStreamResponse{Notice: n}
+}
