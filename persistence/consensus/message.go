@@ -54,6 +54,16 @@ func (m Message) Acknowledged() uint64 {
 	return m.raft.GetIndex()
 }
 
+// Confirmation returns the number of the reads' confirmation that a heartbeat asks for, or that its response
+// gives. A confirmation includes those with lower numbers. For any other message, the number is 0.
+func (m Message) Confirmation() (number uint64, asks bool) {
+	kind, context := m.raft.GetType(), m.raft.GetContext()
+	if kind != pb.MsgHeartbeat && kind != pb.MsgHeartbeatResp || len(context) != 8 {
+		return 0, false
+	}
+	return binary.LittleEndian.Uint64(context), kind == pb.MsgHeartbeat
+}
+
 // Rejects reports whether m is a follower's refusal of entries that do not continue its log.
 func (m Message) Rejects() bool { return m.raft.GetType() == pb.MsgAppResp && m.raft.GetReject() }
 

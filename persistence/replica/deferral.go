@@ -29,35 +29,42 @@ const (
 //
 //   - A leader sends an entry at once only to the fastest followers that it needs for a majority. The others
 //     get many entries in one message, and sync them together.
+//   - The same holds for the heartbeats that confirm a leader for its reads. The others get only the latest.
 //   - A follower of a busy leader applies many entries together.
 //
 // The first work after a quiet interval is not held. To Raft, the delay looks like a slow network or state
 // machine, so safety does not depend on it. Only the event loop's goroutine uses a deferral.
 type deferral struct {
-	peers    roundTrips
-	groups   []*group    // the groups that may hold work
-	released time.Time   // when work was last released
-	timer    *time.Timer // wakes an idle loop, so that it releases the work
+	peers      roundTrips
+	confirmers roundTrips  // times heartbeats, because a node that only serves reads sends no entries
+	groups     []*group    // the groups that may hold work
+	released   time.Time   // when work was last released
+	timer      *time.Timer // wakes an idle loop, so that it releases the work
 
 	ready []transport.Envelope // the messages to send at the end of the event loop's current iteration
 }
 
 // heldWork is the deferred work of one group.
 type heldWork struct {
-	appends []consensus.Message // at most one for each follower
-	entries []consensus.Committed
-	bytes   int  // the size of entries
-	listed  bool // set while the group is in deferral.groups
+	appends    []consensus.Message // at most one for each follower
+	heartbeats []consensus.Message // likewise
+	entries    []consensus.Committed
+	bytes      int  // the size of entries
+	listed     bool // set while the group is in deferral.groups
 }
 
 func newDeferral() deferral {
-	return deferral{peers: roundTrips{}, timer: time.NewTimer(0)}
+	return deferral{peers: roundTrips{}, confirmers: roundTrips{}, timer: time.NewTimer(0)}
 }
 
 // send queues a Raft message for the end of the event loop's current iteration. If the message carries
 // entries for a follower that the leader does not need for a majority, send instead holds it, to merge it
 // with later messages.
 func (d *deferral) send(g *group, m consensus.Message, now time.Time) {
+	if _, asks := m.Confirmation(); asks && g.key.Shard != metaShard {
+		d.confirm(g, m, now)
+		return
+	}
 	if !m.Appends() {
 		d.emit(g, m, now)
 		return
@@ -84,12 +91,36 @@ func (d *deferral) send(g *group, m consensus.Message, now time.Time) {
 	d.list(g)
 }
 
+// confirm is like send, for a heartbeat that reads are waiting for.
+func (d *deferral) confirm(g *group, m consensus.Message, now time.Time) {
+	g.held.heartbeats = slices.DeleteFunc(g.held.heartbeats, func(held consensus.Message) bool { return held.To == m.To })
+	spare := g.core.Spare(m.To, func(s sharding.Server) bool { return d.confirmers.faster(s.Node, m.To.Node, now) })
+	d.confirmers.setSpare(m.To.Node, spare)
+	if !spare {
+		d.emit(g, m, now)
+		return
+	}
+	g.held.heartbeats = append(g.held.heartbeats, m)
+	d.list(g)
+}
+
+// received ends the round trips that a message answers.
+func (d *deferral) received(shard uint32, m consensus.Message) {
+	d.peers.received(shard, m)
+	if number, asks := m.Confirmation(); number > 0 && !asks {
+		d.confirmers.answered(m.From.Node, shard, number)
+	}
+}
+
 // emit queues a message to be sent at the end of the event loop's current iteration. It drops the message if
 // the local replica has stopped or is suspended. Such a replica has told its peers that it is leaving (see
 // group.announceExit), and a later message would make them treat it as their leader again.
 func (d *deferral) emit(g *group, m consensus.Message, now time.Time) {
 	if g.ctx.Err() == nil && !g.suspended.Load() {
 		d.peers.sent(g.key.Shard, m, now)
+		if number, asks := m.Confirmation(); asks {
+			d.confirmers.start(m.To.Node, g.key.Shard, number, now)
+		}
 		d.ready = append(d.ready, transport.Envelope{Shard: g.key.Shard, Epoch: g.key.Epoch, Message: m})
 	}
 }
@@ -136,7 +167,7 @@ func (d *deferral) list(g *group) {
 func (d *deferral) finishTurn(now time.Time) (messages []transport.Envelope) {
 	if len(d.groups) > 0 && now.Sub(d.released) >= deferInterval {
 		for _, g := range d.groups {
-			for _, m := range g.held.appends {
+			for _, m := range slices.Concat(g.held.appends, g.held.heartbeats) {
 				d.emit(g, m, now)
 			}
 			g.releaseEntries(nil)
@@ -145,6 +176,7 @@ func (d *deferral) finishTurn(now time.Time) (messages []transport.Envelope) {
 		d.groups, d.released = nil, now
 		d.timer.Stop()
 		d.peers.prune(now)
+		d.confirmers.prune(now)
 	}
 	messages, d.ready = d.ready, nil
 	return messages

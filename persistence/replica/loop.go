@@ -154,7 +154,7 @@ func (l *loop) step(g *group, f func(*consensus.Core)) {
 func (l *loop) receive(messages []transport.Envelope) {
 	for _, m := range messages {
 		if g := l.groups[m.Shard]; g != nil && g.key.Epoch == m.Epoch && !g.suspended.Load() {
-			l.deferral.peers.received(m.Shard, m.Message)
+			l.deferral.received(m.Shard, m.Message)
 			l.sync.received(m.Message)
 			l.step(g, func(c *consensus.Core) { c.Receive(m.Message) })
 		}

@@ -47,31 +47,40 @@ func (r roundTrips) sent(shard uint32, m consensus.Message, now time.Time) {
 	if t != nil && t.index != 0 {
 		t.waiting = now.Sub(t.sent)
 	}
-	if m.LastIndex() == 0 {
-		return
+	if m.LastIndex() > 0 {
+		r.start(m.To.Node, shard, m.LastIndex(), now)
+		r[m.To.Node].bytes += m.Size()
 	}
+}
+
+// start begins to time the message with an index, unless another message to the node is being timed.
+func (r roundTrips) start(node string, shard uint32, index uint64, now time.Time) {
+	t := r[node]
 	if t == nil {
 		t = &roundTrip{}
-		r[m.To.Node] = t
+		r[node] = t
 	}
-	t.bytes += m.Size()
 	if t.index != 0 {
 		if now.Sub(t.sent) < max(sampleTimeout, 4*t.average) {
 			return
 		}
 		t.observe(now) // the entry or its acknowledgement may be lost
 	}
-	t.sent, t.shard, t.index = now, shard, m.LastIndex()
+	t.sent, t.shard, t.index = now, shard, index
 }
 
 // received records a round trip if the message acknowledges the entry that is being timed for the node that
 // the message came from.
 func (r roundTrips) received(shard uint32, m consensus.Message) {
-	switch t := r[m.From.Node]; {
-	case t == nil || t.index == 0 || t.shard != shard:
-	case m.Rejects():
+	if t := r[m.From.Node]; t != nil && t.shard == shard && m.Rejects() {
 		t.index = 0 // no acknowledgement will come, however fast the node is
-	case m.Acknowledged() >= t.index:
+	}
+	r.answered(m.From.Node, shard, m.Acknowledged())
+}
+
+// answered records a round trip if the index covers the message that is being timed for the node.
+func (r roundTrips) answered(node string, shard uint32, index uint64) {
+	if t := r[node]; t != nil && t.index != 0 && t.shard == shard && index >= t.index {
 		now := time.Now()
 		took := max(1, now.Sub(t.sent))
 		t.shortest = min(cmp.Or(t.shortest, maxDistance), took)
