@@ -330,13 +330,13 @@ bench-compare: ## Go benchmarks against REF=, fails if allocations grow by more 
 
 .PHONY: peers
 peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd and JetStream, on a quiet machine; PEERS=-long for the steady state, PEERS=-h lists options
-	go build -C test/peers -o ../../dist/peers .
+	go build -C test/peers -mod=mod -o ../../dist/peers .
 	@dist/peers $(PEERS)
 
 .PHONY: peers-workers
 peers-workers: ## Kinds in Go, Python and Node.js workers in turns with compiled ones and PostgreSQL, on a quiet machine
 	go build -o dist/workerbench ./test/workerbench
-	go build -C test/peers -o ../../dist/peers .
+	go build -C test/peers -mod=mod -o ../../dist/peers .
 	tsc -p sdk/typescript
 	@PYTHONPATH=sdk/python PYTHONDONTWRITEBYTECODE=1 dist/peers -workers -writ dist/workerbench $(PEERS)
 

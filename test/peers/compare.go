@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"maps"
 	"math"
 	"runtime"
 	"slices"
@@ -16,11 +17,11 @@ import (
 type figures [figureCount]float64
 
 const (
-	perSecond   = iota
-	p50         // ms
-	p99         // ms
-	processor   // seconds of all servers for 1,000 calls
-	allocations // of Writ's nodes, per command; 0 if not measured
+	perSecond = iota
+	p50       // ms
+	p99       // ms
+	processor // seconds of all servers for 1,000 calls
+	longest   // ms
 	figureCount
 )
 
@@ -40,21 +41,22 @@ const (
 	onEtcd          = "service on etcd, three members"
 	onJetStream     = "service on JetStream, three replicas"
 	onRelease       = ", last release"
-	loneClient      = ", lone client"
+	loneClient      = ", lone Go client"
 	oneHotEntity    = ", one hot entity"
-	fewEntities     = ", a thousand entities"
-	manyEntities    = ", two million entities"
+	fewEntities     = goClient + ", a thousand entities"
+	manyEntities    = goClient + ", two million entities"
 )
 
+// comparison calls every system with unary gRPC, and Writ also through its Go client.
 func comparison() []row {
 	return []row{
-		{writOne, writ(1)},
-		{writOne + onRelease, released(1)},
+		{writOne, called(1, viaGRPC)},
+		{writOne + goClient, called(1, viaGo)},
 		{onPostgres, peer("postgres", startPostgres)},
 		{onRedis, peer("redis", startRedis)},
 		{onLog, peer("log", startLog)},
-		{writThree, writ(3)},
-		{writThree + onRelease, released(3)},
+		{writThree, called(3, viaGRPC)},
+		{writThree + goClient, called(3, viaGo)},
 		{onReplicatedLog, peer("log", startReplicatedLog)},
 		{onEtcd, peer("etcd", startThree("etcd"))},
 		{onJetStream, peer("nats", startThree("nats"))},
@@ -63,7 +65,7 @@ func comparison() []row {
 
 func extremes() []row {
 	return []row{
-		{writOne + oneHotEntity, writ(1, "--entities=1")},
+		{writOne + goClient + oneHotEntity, writ(1, "--entities=1")},
 		{writOne + loneClient, writ(1, "--clients=1")},
 		{writThree + loneClient, writ(3, "--clients=1")},
 	}
@@ -97,22 +99,28 @@ func compare(ctx context.Context, o options, rows []row, w io.Writer) error {
 	if len(rows) == 0 || o.rounds < 1 || o.entities < 1 || o.duration <= 0 {
 		return errors.New("nothing to measure: -only must match a row, and -rounds, -entities and -duration must be positive")
 	}
-	all := results{}
+	all, failed, suffixes := results{}, map[string]bool{}, map[string]bool{}
 	var errs []error
 	for round := range o.rounds {
 		for _, r := range rows {
-			if len(all[r.name]) < round || ctx.Err() != nil {
+			if failed[r.name] || ctx.Err() != nil {
 				continue
 			}
-			f, err := runOnce(ctx, o, r)
+			loads, err := runOnce(ctx, o, r)
 			if err != nil {
 				log.Printf("round %d: %s failed", round+1, r.name)
 				errs = append(errs, fmt.Errorf("%s: %w", r.name, err))
-				delete(all, r.name)
+				failed[r.name] = true
+				for suffix := range suffixes {
+					delete(all, r.name+suffix)
+				}
 				continue
 			}
-			log.Printf("round %d: %s: %.0f/s, %.0f µs of CPU each", round+1, r.name, f[perSecond], 1e3*f[processor])
-			all[r.name] = append(all[r.name], f)
+			for _, suffix := range slices.Sorted(maps.Keys(loads)) {
+				name, f := r.name+suffix, loads[suffix]
+				log.Printf("round %d: %s: %.0f/s, %.0f µs of CPU each, p99 %.1f ms, longest %.0f ms", round+1, name, f[perSecond], 1e3*f[processor], f[p99], f[longest])
+				all[name], suffixes[suffix] = append(all[name], f), true
+			}
 		}
 	}
 	verdicts, missed := judge(all.targets(o))
@@ -120,7 +128,7 @@ func compare(ctx context.Context, o options, rows []row, w io.Writer) error {
 		errs = append(errs, errors.New("a target is missed"))
 	}
 	text := fmt.Sprintf("Medians of %d rounds of %s after %s of warm-up, with %d entities, on %d cores.\n\n",
-		o.rounds, o.duration, o.warmup, o.entities, runtime.NumCPU()) + all.table(rows) + verdicts
+		o.rounds, o.duration, o.warmup, o.entities, runtime.NumCPU()) + all.table(rows, slices.Sorted(maps.Keys(suffixes))) + verdicts
 	_, err := io.WriteString(w, text)
 	return errors.Join(append(errs, err, ctx.Err())...)
 }
@@ -146,34 +154,33 @@ func (r results) median(name string, figure int) float64 {
 	return median
 }
 
-func (r results) table(rows []row) string {
+// table lists the rows that have figures, load by load.
+func (r results) table(rows []row, suffixes []string) string {
 	var b strings.Builder
-	b.WriteString("| | per second (range) | p50 / p99, ms | servers' CPU per command, µs | allocations per command | share of the bare log |\n|---|---|---|---|---|---|\n")
-	for _, row := range rows {
-		least, median, most := r.spread(row.name, perSecond)
-		if math.IsNaN(median) {
-			fmt.Fprintf(&b, "| %s | failed | | | | |\n", row.name)
-			continue
+	b.WriteString("| | per second (range) | p50 / p99 / longest, ms | servers' CPU per call, µs | share of the bare log |\n|---|---|---|---|---|\n")
+	for _, suffix := range suffixes {
+		for _, row := range rows {
+			name := row.name + suffix
+			least, median, most := r.spread(name, perSecond)
+			if math.IsNaN(median) {
+				continue
+			}
+			latency := "–"
+			if r.median(name, p50) > 0 {
+				latency = fmt.Sprintf("%.2f / %.1f / %.0f", r.median(name, p50), r.median(name, p99), r.median(name, longest))
+			}
+			fmt.Fprintf(&b, "| %s | %.1fk (%.1f–%.1f) | %s | %.0f | %s |\n",
+				name, median/1e3, least/1e3, most/1e3, latency, 1e3*r.median(name, processor), r.shareOfLimit(row.name, suffix))
 		}
-		latency := "–"
-		if r.median(row.name, p50) > 0 {
-			latency = fmt.Sprintf("%.2f / %.1f", r.median(row.name, p50), r.median(row.name, p99))
-		}
-		allocated := ""
-		if n := r.median(row.name, allocations); n > 0 {
-			allocated = fmt.Sprintf("%.0f", n)
-		}
-		fmt.Fprintf(&b, "| %s | %.1fk (%.1f–%.1f) | %s | %.0f | %s | %s |\n",
-			row.name, median/1e3, least/1e3, most/1e3, latency, 1e3*r.median(row.name, processor), allocated, r.shareOfLimit(row.name))
 	}
 	return b.String()
 }
 
 // shareOfLimit formats a row's throughput as a share of that of the bare log with as many replicas. It is empty
-// for a row that is not Writ's, or that has another load.
-func (r results) shareOfLimit(name string) string {
-	limit := map[string]string{writOne: onLog, writThree: onReplicatedLog}[strings.TrimSuffix(name, onRelease)]
-	if share := r.ratio(name, limit, perSecond); !math.IsNaN(share) {
+// for a row that is not Writ's, or that has another load or client.
+func (r results) shareOfLimit(name, suffix string) string {
+	limit := map[string]string{writOne: onLog, writThree: onReplicatedLog}[name]
+	if share := r.ratio(name+suffix, limit+suffix, perSecond); !math.IsNaN(share) {
 		return fmt.Sprintf("%.2f", share)
 	}
 	return ""

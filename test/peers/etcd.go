@@ -79,6 +79,14 @@ func (s *etcdStore) execute(ctx context.Context, c command) (tally, error) {
 	return tally{}, errOtherWriter
 }
 
+func (s *etcdStore) read(ctx context.Context, account int) (t tally, err error) {
+	found, err := s.client.Get(ctx, "a/"+strconv.Itoa(account))
+	if err != nil || len(found.Kvs) == 0 {
+		return t, err
+	}
+	return tallyOf(found.Kvs[0].Value), nil
+}
+
 func (s *etcdStore) relay(ctx context.Context) error {
 	var queues [relays]chan command // a statement belongs to one of them
 	applied := make(chan string, 1<<20)

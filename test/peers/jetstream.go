@@ -135,6 +135,15 @@ func (s *jetStreamStore) execute(ctx context.Context, c command) (tally, error) 
 	return tallyOf(stored.Data), nil
 }
 
+// read asks the stream's leader, which answers without a round trip to its followers.
+func (s *jetStreamStore) read(ctx context.Context, account int) (t tally, err error) {
+	stored, err := s.streams[0].GetLastMsgForSubject(ctx, "accounts.state."+strconv.Itoa(account))
+	if err != nil {
+		return t, err
+	}
+	return tallyOf(stored.Data), nil
+}
+
 func (s *jetStreamStore) relay(ctx context.Context) error {
 	events := make(chan jetstream.Msg, 1<<17)
 	if _, err := s.outbox.Consume(func(m jetstream.Msg) { events <- m }, jetstream.PullMaxMessages(1000)); err != nil {

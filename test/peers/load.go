@@ -5,94 +5,107 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	mrand "math/rand/v2"
-	"net"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
+	"golang.org/x/sync/errgroup"
 )
 
-// peer measures the service on a store, whose servers start starts.
-func peer(name string, start func(*run) (endpoints []string, err error)) func(context.Context, *run) (figures, error) {
-	return func(ctx context.Context, r *run) (figures, error) {
-		endpoints, err := start(r)
-		if err != nil {
-			return figures{}, err
-		}
-		address := r.address()
-		if err := r.startChild(besideClients, append([]string{"service", name, address}, endpoints...)...); err != nil {
-			return figures{}, err
-		}
-		if err := awaitPort(ctx, address); err != nil {
-			return figures{}, err
-		}
-		return load(ctx, r, address)
-	}
+// caller is a client of the system that is measured. A store is one too.
+type caller interface {
+	// execute is one transaction: it looks the key up, changes the account, and stores the answer and an
+	// event. A key that is known gets its stored answer.
+	execute(ctx context.Context, c command) (tally, error)
+	// read returns an account, with every command that was answered before the call.
+	read(ctx context.Context, account int) (tally, error)
 }
 
-func awaitPort(ctx context.Context, address string) error {
-	return eventually(ctx, func() error {
-		conn, err := net.Dial("tcp", address)
-		if err != nil {
-			return err
-		}
-		return conn.Close()
-	})
+// These suffixes name the loads that follow a row's commands.
+const (
+	ofReads = ": reads"
+	ofMix   = ": nine reads to one command"
+)
+
+// load drives one running system, in the same way whatever it is.
+type load struct {
+	*run
+	payload int
+	// settle, if set, waits for the events of a measurement, so that their CPU time counts.
+	settle func(ctx context.Context, commandsPerSecond float64) error
+
+	done     tally
+	versions []atomic.Int64 // of each account, as far as commands have been answered
 }
 
-// load does to a service what "writ bench" does to Writ.
-func load(ctx context.Context, r *run, address string) (figures, error) {
-	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
-	if err != nil {
-		return figures{}, err
+func newLoad(r *run, payload int) *load {
+	return &load{run: r, payload: payload, versions: make([]atomic.Int64, r.entities)}
+}
+
+// all measures commands, reads and their mix. It calls audit after commands, which also lets a relay catch up.
+func (l *load) all(ctx context.Context, via caller, audit func() error) (commands figures, err error) {
+	for _, part := range []struct {
+		suffix string
+		reads  float64
+	}{{"", 0}, {ofReads, 1}, {ofMix, 0.9}} {
+		f, err := l.measure(ctx, via, part.reads)
+		if err == nil && part.reads < 1 {
+			err = audit()
+		}
+		if err != nil || l.workers {
+			return f, err
+		}
+		if part.suffix == "" {
+			// The stores are warm now, and reads are many, so shorter runs suffice.
+			commands, l.warmup, l.duration = f, min(l.warmup, time.Second), l.duration/2
+		} else {
+			l.further[part.suffix] = f
+		}
 	}
-	defer func() { _ = conn.Close() }()
-	before, from := r.processorSeconds(), time.Now().Add(r.warmup)
-	var all [clients]client
-	var wg sync.WaitGroup
-	next := pacer(r.rate)
+	return commands, nil
+}
+
+// measure runs the clients once. The given share of their calls are reads, of accounts that exist.
+func (l *load) measure(ctx context.Context, via caller, reads float64) (figures, error) {
+	var existing []int
+	for i := range l.versions {
+		if l.versions[i].Load() > 0 {
+			existing = append(existing, i)
+		}
+	}
+	before, from, next := l.processorSeconds(), time.Now().Add(l.warmup), pacer(l.rate)
+	var all [clients]loadClient
+	running, calls := errgroup.WithContext(ctx)
 	for i := range all {
-		wg.Go(func() { all[i].err = all[i].run(ctx, conn, next, from, from.Add(r.duration)) })
+		all[i] = loadClient{load: l, via: via, reads: reads, existing: existing}
+		running.Go(func() error { return all[i].call(calls, next, from, from.Add(l.duration)) })
 	}
-	wg.Wait()
-	used := r.processorSeconds() - before // in the peer's favour: its relay may be behind
-	var total client
-	for _, c := range all {
-		total = client{total.done.plus(c.done), append(total.ms, c.ms...), cmp.Or(total.err, c.err)}
+	err := running.Wait()
+	var total loadClient
+	for _, u := range all {
+		l.done, total.calls, total.ms = l.done.plus(u.done), total.calls+u.calls, append(total.ms, u.ms...)
 	}
 	n := len(total.ms)
-	if total.err != nil || n == 0 {
-		return figures{}, cmp.Or(total.err, errors.New("no command was answered while measuring"))
+	if err != nil || n == 0 {
+		return figures{}, cmp.Or(err, errors.New("no call was answered while measuring"))
 	}
+	rate := float64(n) / l.duration.Seconds()
+	if l.settle != nil {
+		err = l.settle(ctx, rate*(1-reads))
+	}
+	used := l.processorSeconds() - before
 	slices.Sort(total.ms)
 	return figures{
-		perSecond: float64(n) / r.duration.Seconds(), p50: total.ms[n/2], p99: total.ms[n*99/100],
-		processor: 1000 * used / float64(total.done.Count),
-	}, eventually(ctx, func() error { return check(ctx, conn, total.done) })
+		perSecond: rate, p50: total.ms[n/2], p99: total.ms[n*99/100], longest: total.ms[n-1],
+		processor: 1000 * used / float64(total.calls),
+	}, err
 }
 
-// check passes if every command has had one effect on an account, and one on a statement.
-func check(ctx context.Context, conn *grpc.ClientConn, done tally) error {
-	out, err := invoke(ctx, conn, "/peers/Audit", nil)
-	var got audit
-	if err := cmp.Or(err, json.Unmarshal(out, &got)); err != nil {
-		return fmt.Errorf("audit: %w", err)
-	}
-	if want := (audit{Accounts: done, Statements: done, Keys: 2 * done.Count}); got != want {
-		return fmt.Errorf("audit: the store holds %+v, want %+v", got, want)
-	}
-	return nil
-}
-
-// pacer returns a function that waits until the next command is due, and returns that time. Without a rate, a
-// command is due as soon as a client is free.
+// pacer returns a function that waits until the next call is due, and returns that time. Without a rate, a
+// call is due as soon as a client is free.
 func pacer(rate int) func() time.Time {
 	if rate == 0 {
 		return time.Now
@@ -106,30 +119,62 @@ func pacer(rate int) func() time.Time {
 	}
 }
 
-// client sends its next command when the last one is answered.
-type client struct {
-	done tally
-	ms   []float64 // of the answers that were measured
-	err  error
+// loadClient makes its next call when the last one is answered.
+type loadClient struct {
+	load     *load
+	via      caller
+	reads    float64
+	existing []int
+
+	done  tally
+	calls int
+	ms    []float64 // of the calls that were measured
 }
 
-func (c *client) run(ctx context.Context, conn *grpc.ClientConn, next func() time.Time, from, to time.Time) error {
-	cmd := command(bytes.Repeat([]byte("x"), commandHead+payload))
+func (u *loadClient) call(ctx context.Context, next func() time.Time, from, to time.Time) error {
+	cmd := command(bytes.Repeat([]byte("x"), commandHead+u.load.payload))
 	for began := next(); time.Now().Before(to); began = next() {
-		rand.Read(cmd[:commandHead])
-		answer, err := invoke(ctx, conn, "/peers/Execute", cmd)
+		var answer tally
+		var err error
+		reads := mrand.Float64() < u.reads
+		if reads {
+			err = u.read(ctx)
+		} else {
+			answer, err = u.execute(ctx, cmd)
+		}
 		if err != nil {
 			return err
 		}
-		c.done = c.done.plus(cmd.effect())
-		if now := time.Now(); now.After(from) && now.Before(to) {
-			c.ms = append(c.ms, 1e3*now.Sub(began).Seconds())
+		u.calls++
+		if now := time.Now(); now.After(from) { // also after the end, so that no stall is left out
+			u.ms = append(u.ms, 1e3*now.Sub(began).Seconds())
 		}
-		if mrand.Float64() < duplicates {
-			if again, err := invoke(ctx, conn, "/peers/Execute", cmd); !bytes.Equal(again, answer) {
+		if !reads && mrand.Float64() < duplicates {
+			if again, err := u.via.execute(ctx, cmd); again != answer {
 				return cmp.Or(err, errors.New("a command that was sent twice has got two answers"))
 			}
 		}
 	}
 	return nil
+}
+
+// execute makes cmd a new command, and sends it.
+func (u *loadClient) execute(ctx context.Context, cmd command) (tally, error) {
+	rand.Read(cmd[:commandHead])
+	answer, err := u.via.execute(ctx, cmd)
+	if err == nil {
+		u.done = u.done.plus(cmd.effect())
+		u.load.versions[cmd.entity()].Add(1)
+	}
+	return answer, err
+}
+
+func (u *loadClient) read(ctx context.Context) error {
+	account := u.existing[mrand.IntN(len(u.existing))]
+	answered := u.load.versions[account].Load()
+	got, err := u.via.read(ctx, account)
+	if err == nil && got.Count < answered {
+		return fmt.Errorf("a read of account %d shows %d commands, after %d were answered", account, got.Count, answered)
+	}
+	return err
 }

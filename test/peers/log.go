@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"syscall"
 )
@@ -24,6 +25,9 @@ type logStore struct {
 	buffer    []byte
 	steps     chan *logStep
 	outbox    chan command
+
+	mu     sync.Mutex
+	synced []tally // the accounts as reads see them
 }
 
 // Kinds of records. A record is its kind, a command, and a checksum; after the first
@@ -101,7 +105,7 @@ func openLog(ctx context.Context, endpoints []string) (store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &logStore{file: f, state: newLogState(), steps: make(chan *logStep, 4096), outbox: make(chan command, 1<<20)}
+	s := &logStore{file: f, state: newLogState(), synced: make([]tally, entities), steps: make(chan *logStep, 4096), outbox: make(chan command, 1<<20)}
 	s.followers, err = dialFollowers(ctx, endpoints[1:])
 	return s, err
 }
@@ -118,6 +122,13 @@ func (s *logStore) execute(_ context.Context, c command) (tally, error) {
 	return step.answer, nil
 }
 
+func (s *logStore) read(ctx context.Context, account int) (t tally, err error) {
+	s.followers.confirm()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.synced[account], ctx.Err()
+}
+
 func (s *logStore) relay(context.Context) error {
 	deliver := func() error {
 		events := gather(s.outbox, relayBatch)
@@ -125,7 +136,7 @@ func (s *logStore) relay(context.Context) error {
 		s.begin(logConfirm, events...)
 		return nil
 	}
-	return repeat(append(slices.Repeat([]func() error{deliver}, relays), s.commit)...)
+	return repeat(append(slices.Repeat([]func() error{deliver}, relays), s.commit, s.followers.ping)...)
 }
 
 // commit makes all steps that wait durable with one sync.
@@ -155,6 +166,11 @@ func (s *logStore) commit() error {
 		return err
 	}
 	s.followers.await(s.end.Add(int64(len(b))))
+	s.mu.Lock()
+	for _, c := range events {
+		s.synced[c.entity()] = s.state.accounts[c.entity()]
+	}
+	s.mu.Unlock()
 	for _, c := range events {
 		s.outbox <- c
 	}

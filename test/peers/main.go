@@ -16,6 +16,8 @@ import (
 	"strconv"
 	"syscall"
 	"time"
+
+	"writ/internal/base/platform/heap"
 )
 
 // The load, which is that of "writ bench" by default.
@@ -25,6 +27,9 @@ const (
 	duplicates = 0.01
 )
 
+// heapFloor is the default of Writ's --heap-floor-mb. Every server in Go paces its garbage collector as Writ does.
+const heapFloor = 128 << 20
+
 // entities is the number of accounts. A service gets it from its environment.
 var entities = 1000
 
@@ -32,13 +37,14 @@ const entitiesEnv = "PEERS_ENTITIES"
 
 // options are those of a whole comparison.
 type options struct {
-	writ, release    string
+	writ             string
 	dir              string
 	only             *regexp.Regexp
 	rounds, port     int
 	entities         int
 	long, strict     bool
 	workers          bool
+	clients          bool
 	transfers        bool
 	wallet           string
 	rate             int
@@ -50,12 +56,12 @@ type options struct {
 func main() {
 	log.SetFlags(0)
 	if len(os.Args) > 2 && os.Args[1] == "child" {
+		heap.SetFloor(heapFloor)
 		entities, _ = strconv.Atoi(os.Getenv(entitiesEnv))
 		log.Fatalf("%s: %v", os.Args[2], child(os.Args[2], os.Args[3:]))
 	}
 	o := options{only: regexp.MustCompile("")}
 	flag.StringVar(&o.writ, "writ", "dist/writ", "the program to measure")
-	flag.StringVar(&o.release, "release", "dist/writ-release", "the binary of the last release")
 	flag.StringVar(&o.dir, "dir", "/var/tmp", "a directory on the disk to measure")
 	flag.TextVar(o.only, "only", o.only, "measure only the rows that match this `expression`")
 	flag.IntVar(&o.rounds, "rounds", 3, "runs of each row; the tables show medians")
@@ -70,6 +76,7 @@ func main() {
 	flag.DurationVar(&o.delay, "delay", 0, "round trip between the members of a cluster; needs root")
 	flag.IntVar(&o.rate, "rate", 0, "send this many commands per second, and count latency from when each was due")
 	flag.BoolVar(&o.transfers, "transfers", false, "measure transfers between random entities, in turns with the last release")
+	flag.BoolVar(&o.clients, "clients", false, "measure the Go client, a generated gRPC client and HTTP, in turns with the last release; changes the defaults to -entities 100000 -duration 5s")
 	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/wallet; that of the last release has the suffix -release")
 	flag.Parse()
 	rows := comparison()
@@ -89,6 +96,11 @@ func main() {
 	if o.workers {
 		rows = workerRows(o.writ)
 	}
+	if o.clients {
+		o.entities, o.duration, rows = 100_000, 5*time.Second, clientRows()
+		flag.Parse()
+	}
+	entities = o.entities
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := compareOnNetwork(ctx, o, rows)
 	stop()

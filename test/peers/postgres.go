@@ -108,6 +108,11 @@ func (s *postgresStore) execute(ctx context.Context, c command) (t tally, err er
 	return t, err
 }
 
+func (s *postgresStore) read(ctx context.Context, account int) (t tally, err error) {
+	err = s.commands.QueryRow(ctx, `SELECT n, total FROM accounts WHERE id = $1`, account).Scan(&t.Count, &t.Sum)
+	return t, err
+}
+
 func (s *postgresStore) relay(ctx context.Context) error {
 	step := func() error {
 		var n int

@@ -79,6 +79,14 @@ func (s *redisStore) execute(ctx context.Context, c command) (t tally, err error
 	return t, err
 }
 
+func (s *redisStore) read(ctx context.Context, account int) (t tally, err error) {
+	fields, err := s.client.Do(ctx, s.client.B().Hmget().Key("a:"+strconv.Itoa(account)).Field("n", "t").Build()).AsIntSlice()
+	if err != nil {
+		return t, err
+	}
+	return tally{fields[0], fields[1]}, nil
+}
+
 func (s *redisStore) relay(ctx context.Context) error {
 	return repeat(slices.Repeat([]func() error{func() error { return s.deliver(ctx) }}, relays)...)
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -37,6 +38,11 @@ func follow(path, address string) error {
 	if err != nil {
 		return err
 	}
+	go func() { // a second connection carries the pings for reads
+		if pings, err := listener.Accept(); err == nil {
+			_, _ = io.Copy(struct{ io.Writer }{pings}, struct{ io.Reader }{pings}) // hides splice, which is meant for bulk data
+		}
+	}()
 	buffer, length := make([]byte, 4<<20), int64(0)
 	return repeat(func() error {
 		n, err := leader.Read(buffer)
@@ -57,10 +63,12 @@ type followers struct {
 	conns  []net.Conn
 	acks   chan int64
 	synced int64 // the longest log that a follower has acknowledged
+	pings  net.Conn
+	reads  chan chan struct{}
 }
 
 func dialFollowers(ctx context.Context, addresses []string) (*followers, error) {
-	f := &followers{acks: make(chan int64, 1<<16)}
+	f := &followers{acks: make(chan int64, 1<<16), reads: make(chan chan struct{}, clients)}
 	for _, address := range addresses {
 		var conn net.Conn
 		if err := eventually(ctx, func() (err error) {
@@ -77,7 +85,33 @@ func dialFollowers(ctx context.Context, addresses []string) (*followers, error) 
 			}
 		}()
 	}
-	return f, nil
+	var err error
+	if len(addresses) > 0 {
+		f.pings, err = net.Dial("tcp", addresses[0])
+	}
+	return f, err
+}
+
+// confirm waits for a round trip to one follower, the least that makes a read linearizable without clocks.
+func (f *followers) confirm() {
+	if f.pings != nil {
+		confirmed := make(chan struct{})
+		f.reads <- confirmed
+		<-confirmed
+	}
+}
+
+// ping makes one round trip for all reads that wait.
+func (f *followers) ping() error {
+	reads, b := gather(f.reads, clients), []byte{0}
+	_, err := f.pings.Write(b)
+	if err == nil {
+		_, err = f.pings.Read(b)
+	}
+	for _, confirmed := range reads {
+		close(confirmed)
+	}
+	return err
 }
 
 func (f *followers) send(records []byte) error {

@@ -17,14 +17,16 @@ import (
 // run is one measurement, with new processes and an empty directory.
 type run struct {
 	options
-	server    string   // the binary of Writ's nodes
-	output    *os.File // of all servers
-	processes []*exec.Cmd
-	http      []string // the HTTP addresses of Writ's nodes
+	server     string   // the binary of Writ's nodes
+	output     *os.File // of all servers
+	processes  []*exec.Cmd
+	grpc, http []string           // the addresses of Writ's nodes
+	further    map[string]figures // of the loads after the first, by the suffix of their names
 }
 
-func runOnce(ctx context.Context, o options, row row) (f figures, err error) {
-	r := &run{options: o, server: o.writ}
+// runOnce returns the figures of a row's loads, by the suffix of their names.
+func runOnce(ctx context.Context, o options, row row) (f map[string]figures, err error) {
+	r := &run{options: o, server: o.writ, further: map[string]figures{}}
 	if r.dir, err = os.MkdirTemp(o.dir, "writ-peers-"); err != nil {
 		return f, err
 	}
@@ -33,13 +35,17 @@ func runOnce(ctx context.Context, o options, row row) (f figures, err error) {
 		return f, err
 	}
 	defer r.stop()
-	ctx, cancel := context.WithTimeout(ctx, o.warmup+o.duration+5*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 7*(o.warmup+o.duration)+5*time.Minute)
 	defer cancel()
-	if f, err = row.measure(ctx, r); err != nil {
+	first, err := row.measure(ctx, r)
+	if err != nil {
 		said, _ := os.ReadFile(r.output.Name())
 		return f, fmt.Errorf("%w\n%s", err, said[max(0, len(said)-2000):])
 	}
-	return f, nil
+	if first != (figures{}) {
+		r.further[""] = first
+	}
+	return r.further, nil
 }
 
 // address gives out the next port.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"log"
 	"net"
@@ -9,6 +10,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"writ/internal/base/apilimits"
 )
 
 // serve is the gRPC service before a store, with its relay. It listens once the store is ready.
@@ -31,10 +34,15 @@ func serve(name, address string, endpoints []string) error {
 }
 
 func newService(s store) *grpc.Server {
-	server := grpc.NewServer()
+	server := grpc.NewServer( // tuned as Writ's is
+		grpc.NumStreamWorkers(128), grpc.StaticStreamWindowSize(apilimits.StreamWindow), grpc.StaticConnWindowSize(apilimits.ConnectionWindow))
 	server.RegisterService(&grpc.ServiceDesc{ServiceName: "peers", Methods: []grpc.MethodDesc{
 		method("Execute", func(ctx context.Context, in []byte) ([]byte, error) {
 			answer, err := s.execute(ctx, in)
+			return answer.bytes(), err
+		}),
+		method("Read", func(ctx context.Context, in []byte) ([]byte, error) {
+			answer, err := s.read(ctx, int(binary.LittleEndian.Uint32(in)))
 			return answer.bytes(), err
 		}),
 		method("Audit", func(ctx context.Context, _ []byte) ([]byte, error) {

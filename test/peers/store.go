@@ -10,9 +10,7 @@ import (
 // store does Writ's unit of work on a peer, in three durable steps. No faults are made
 // here, so any error ends the run, and nothing recovers from one.
 type store interface {
-	// execute is one transaction: it looks the key up, changes the account, and stores
-	// the answer and an event. A key that is known gets its stored answer.
-	execute(ctx context.Context, c command) (tally, error)
+	caller
 	// relay takes events in batches, for ever. One transaction records their keys and adds
 	// them to their statements; another one takes them out of the outbox.
 	relay(ctx context.Context) error

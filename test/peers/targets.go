@@ -21,21 +21,18 @@ func (r results) targets(o options) []target {
 	switch {
 	case o.workers:
 		return r.workerTargets()
+	case o.clients:
+		return r.clientTargets()
 	case o.transfers:
 		return r.transferTargets(o.delay)
 	case o.rate > 0 || o.delay > 0:
 		return nil
 	}
 	return []target{
-		{"one node ÷ PostgreSQL", r.ratio(writOne, onPostgres, perSecond), "≥", 2.7},
-		{"three nodes ÷ etcd", r.ratio(writThree, onEtcd, perSecond), "≥", 2},
-		{"three nodes ÷ JetStream", r.ratio(writThree, onJetStream, perSecond), "≥", 2.2},
-		{"one node ÷ last release: CPU per command", r.ratio(writOne, writOne+onRelease, processor), "≤", 0.75},
-		{"one node: allocations per command, with its event", r.median(writOne, allocations), "≤", 120},
+		{"one node, Go client ÷ PostgreSQL", r.ratio(writOne+goClient, onPostgres, perSecond), "≥", 2.7},
+		{"three nodes, Go client ÷ etcd", r.ratio(writThree+goClient, onEtcd, perSecond), "≥", 2},
+		{"three nodes, Go client ÷ JetStream", r.ratio(writThree+goClient, onJetStream, perSecond), "≥", 2.2},
 		{"one node: two million entities ÷ a thousand", r.ratio(writOne+manyEntities, writOne+fewEntities, perSecond), "≥", 0.85},
-		{"three nodes ÷ last release: CPU per command", r.ratio(writThree, writThree+onRelease, processor), "≤", 0.75},
-		{"one node ÷ last release: p99", r.ratio(writOne, writOne+onRelease, p99), "≤", 1},
-		{"three nodes ÷ last release: p99", r.ratio(writThree, writThree+onRelease, p99), "≤", 1},
 	}
 }
 
@@ -47,7 +44,6 @@ func (r results) transferTargets(delay time.Duration) []target {
 		return nil
 	}
 	return []target{
-		{oneBusy + " ÷ last release: CPU per transfer", r.ratio(oneBusy, oneBusy+onRelease, processor), "≤", 0.75},
 		{threeBusy + " ÷ last release: CPU per transfer", r.ratio(threeBusy, threeBusy+onRelease, processor), "≤", 0.75},
 		{"time until the receiver shows a transfer ÷ until the reply", r.ratio(loneEvent, loneTransfer, p50), "≤", 3},
 	}

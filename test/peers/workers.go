@@ -43,7 +43,6 @@ func withWorker(size string, worker []string, flags ...string) func(context.Cont
 			role = "compiled"
 		}
 		grpc, http, gossip := r.address(), r.address(), r.address()
-		r.http = []string{http}
 		if err := r.start(exec.Command(r.writ, role, size, "serve", "--cluster", "peers", "--id", "n1", "--dir", filepath.Join(r.dir, "n1"),
 			"--grpc", grpc, "--http", http, "--http-api", "on", "--gossip", gossip, "--raft", r.address(), "--initial-nodes", "n1", "--join", gossip)); err != nil {
 			return figures{}, err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,8 +11,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
-	"golang.org/x/sync/errgroup"
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // writ measures a cluster of processes with default settings, by "writ bench".
@@ -25,12 +28,53 @@ func writ(nodes int, flags ...string) func(context.Context, *run) (figures, erro
 	}
 }
 
-// released is like writ, with nodes of the last release. The load always comes from this version.
-func released(nodes int) func(context.Context, *run) (figures, error) {
+// called measures a cluster with the same load as the other systems.
+func called(nodes int, via connect) func(context.Context, *run) (figures, error) {
 	return func(ctx context.Context, r *run) (figures, error) {
-		r.server = r.release
-		return writ(nodes)(ctx, r)
+		l, audit, err := loadOnWrit(ctx, r, nodes, payload)
+		if err != nil {
+			return figures{}, err
+		}
+		c, err := via(ctx, r)
+		if err != nil {
+			return figures{}, err
+		}
+		return l.all(ctx, c, audit)
 	}
+}
+
+// loadOnWrit starts a cluster, and waits until its leaders are balanced. It returns a load for it, and a
+// function that checks that each of that load's commands has had one effect.
+func loadOnWrit(ctx context.Context, r *run, nodes, payload int) (l *load, audit func() error, err error) {
+	if r.grpc, err = startWrit(ctx, r, nodes); err != nil {
+		return nil, nil, err
+	}
+	conn, err := dial(ctx, r.grpc[0])
+	if err != nil {
+		return nil, nil, err
+	}
+	admin, l := nodev1.NewAdminServiceClient(conn), newLoad(r, payload)
+	l.settle = func(ctx context.Context, commandsPerSecond float64) error {
+		pending, err := adminclient.PendingEvents(ctx, admin)
+		if float64(pending) > max(2*commandsPerSecond, 100) { // acknowledgements alone can lag by a second
+			return fmt.Errorf("the run does not count, because it has left a backlog of %d events", pending)
+		}
+		return cmp.Or(err, adminclient.AwaitDelivery(ctx, admin, time.Minute))
+	}
+	audit = func() error {
+		report, err := adminclient.Audit(ctx, admin, time.Minute)
+		if err == nil && (!report.OK || int64(report.Effects) != l.done.Count) {
+			return fmt.Errorf("audit after %d commands: %+v", l.done.Count, report)
+		}
+		return err
+	}
+	return l, audit, eventually(ctx, func() error {
+		status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+		if err == nil && !adminclient.LeadersSettled(status) {
+			return errors.New("the leaders are not balanced")
+		}
+		return err
+	})
 }
 
 // bench runs "writ bench". prefix holds the arguments that come before the subcommand.
@@ -46,34 +90,26 @@ func bench(ctx context.Context, r *run, prefix, addresses, flags []string) (figu
 		"bench", "--json", "--addr", strings.Join(addresses, ","), "--warmup", r.warmup.String(), "--duration", r.duration.String(),
 	}, flags)...)
 	cmd.Stderr = r.output
-	var allocated float64
-	var counting errgroup.Group
-	if !slices.ContainsFunc(flags, func(f string) bool { return strings.HasPrefix(f, "--load=") }) { // other loads prepare their accounts first
-		counting.Go(func() (err error) {
-			allocated, err = r.allocationsPerCommand(ctx)
-			return err
-		})
-	}
 	out, err := cmd.Output() // fails unless its audit passes
 	if err != nil {
 		return figures{}, fmt.Errorf("writ bench: %w: %s", err, out)
 	}
 	var report struct {
-		PerSecond float64                    `json:"acked_per_s"`
-		Latency   struct{ P50, P99 float64 } `json:"latency_ms"`
-		Processor float64                    `json:"processor_s_per_1000"`
+		PerSecond float64                         `json:"acked_per_s"`
+		Latency   struct{ P50, P99, Max float64 } `json:"latency_ms"`
+		Processor float64                         `json:"processor_s_per_1000"`
 		Backlog   struct {
 			Before, After int
 			Grew          bool
 		}
 	}
-	err = errors.Join(json.Unmarshal(out, &report), counting.Wait())
+	err = json.Unmarshal(out, &report)
 	if b := report.Backlog; b.Grew {
 		return figures{}, fmt.Errorf("the run does not count, because its backlog grew from %d to %d events", b.Before, b.After)
 	}
 	return figures{
-		perSecond: report.PerSecond, p50: report.Latency.P50, p99: report.Latency.P99,
-		processor: report.Processor, allocations: allocated,
+		perSecond: report.PerSecond, p50: report.Latency.P50, p99: report.Latency.P99, longest: report.Latency.Max,
+		processor: report.Processor,
 	}, err
 }
 
@@ -85,7 +121,7 @@ func startWrit(ctx context.Context, r *run, nodes int) (addresses []string, err 
 	}
 	for i, name := range names {
 		if err := r.start(r.on(i)(r.server, "serve", "--cluster", "peers", "--id", name, "--dir", filepath.Join(r.dir, name),
-			"--grpc", addresses[i], "--http", r.http[i], "--gossip", gossip[i], "--raft", r.addressOn(i),
+			"--grpc", addresses[i], "--http", r.http[i], "--http-api", "on", "--gossip", gossip[i], "--raft", r.addressOn(i),
 			"--initial-nodes", strings.Join(names, ","), "--join", strings.Join(gossip, ","))); err != nil {
 			return nil, err
 		}
