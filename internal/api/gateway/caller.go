@@ -8,6 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/auth"
+	"writ/internal/api/route"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/header"
 	writv1 "writ/proto/writ/v1"
@@ -30,7 +31,8 @@ func (a tcpAddress) String() string { return string(a) }
 // Authenticate identifies the caller from the request's headers. It returns a context that carries those
 // headers as gRPC metadata.
 func (s *EntityService) Authenticate(ctx context.Context, get func(name string) []string) (context.Context, auth.Identity, error) {
-	ctx = metadata.NewIncomingContext(ctx, metadata.MD{"authorization": get("authorization"), header.Tenant: get(header.Tenant), header.Trace: get(header.Trace)})
+	// Package http finds names in their canonical form without allocating.
+	ctx = metadata.NewIncomingContext(ctx, metadata.MD{"authorization": get("Authorization"), header.Tenant: get("Writ-Tenant"), header.Trace: get("Traceparent")})
 	id, err := s.credentials.Authenticate(ctx)
 	return ctx, id, err
 }
@@ -53,4 +55,12 @@ func (s *EntityService) SubmitAs(ctx context.Context, tenant string, from entity
 		return nil, grpcerr.FromStatus(ctx, s.status(err), true)
 	}
 	return answer, nil
+}
+
+// Locate is like [route.Router.Locate].
+func (s *EntityService) Locate(ref entity.Ref) (node, leader string, ranges int) {
+	if router, ok := s.forwarder.(*route.Router); ok {
+		return router.Locate(ref)
+	}
+	return "", "", 0
 }

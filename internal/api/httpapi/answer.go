@@ -44,6 +44,15 @@ type outcome struct {
 	AcceptedAt time.Time         `json:"accepted_at,omitzero"`
 }
 
+// reading is the JSON body of the response to a read. It has a State, or the Reply to a query.
+type reading struct {
+	AgeSeconds *float64 `json:"age_seconds,omitempty"`
+	LogIndex   *uint64  `json:"log_index,omitempty"`
+	Reply      *any     `json:"reply,omitempty"`
+	State      *any     `json:"state,omitempty"`
+	Version    uint64   `json:"version"`
+}
+
 func (a *API) outcomeOf(as encoding, res *writv1.SubmitResponse) outcome {
 	o := outcome{Executed: "yes", Replayed: res.GetReplayed(), Reply: a.encoded(as, res.GetReply()), Version: res.GetVersion()}
 	if at := res.GetAcceptedAt(); at != nil {
@@ -66,8 +75,8 @@ func (a *API) messageJSON(packed *anypb.Any) any {
 	}
 	// Use the history only for a removed message. A client of the current version expects no removed fields.
 	for _, types := range []stored.Types{{Types: entityext.Of(a.cfg.Registry)}, a.storedTypes("")} {
-		if j, err := types.JSON(packed, protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}); err == nil {
-			return j.Text
+		if text, err := types.Text(packed, protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}); err == nil {
+			return text
 		}
 	}
 	return rawMessage(packed)

@@ -30,6 +30,8 @@ const keyHeader = "Idempotency-Key"
 // prescribes that form for the header's value.
 var quoted = regexp.MustCompile(`^"([^"\\]|\\["\\])*"$`)
 
+var unescaper = strings.NewReplacer(`\"`, `"`, `\\`, `\`) //nolint:gochecknoglobals // it never changes, and is costly to build
+
 // keyOf returns the idempotency key of a request, which may be bare or quoted.
 func keyOf(h http.Header, optional bool) (string, error) {
 	key := h.Get(keyHeader)
@@ -44,8 +46,8 @@ func keyOf(h http.Header, optional bool) (string, error) {
 		// Refuse the strings that JavaScript sends for a missing value. All commands from a web page with
 		// that bug would share one key, and would be mistaken for retries of the first one.
 		return "", entity.Errorf(entity.Invalid, "the %s is %s, as JavaScript sends a variable without a value; if that is the key, put it in quotation marks", keyHeader, key)
-	case quoted.MatchString(key):
-		key = strings.NewReplacer(`\"`, `"`, `\\`, `\`).Replace(key[1 : len(key)-1])
+	case strings.HasPrefix(key, `"`) && quoted.MatchString(key):
+		key = unescaper.Replace(key[1 : len(key)-1])
 	case header.Folded(key):
 		// Refuse a value that looks like repeated headers joined with commas. Otherwise a retry whose header
 		// was added twice would have a different key, and would be executed as a new command.

@@ -117,9 +117,11 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 		defer cancel()
 	}
 	deadline, _ := ctx.Deadline()
-	if err := a.cfg.Service.Shed(entity.Ref{Tenant: id.Tenant, Kind: parts[0], ID: parts[1]}, deadline); err != nil {
+	ref := entity.Ref{Tenant: id.Tenant, Kind: parts[0], ID: parts[1]}
+	if err := a.cfg.Service.Shed(ref, deadline); err != nil {
 		return err
 	}
+	a.tellRoute(w, r, ref)
 	return rt.serve(a, w, r.WithContext(ctx), c)
 }
 
@@ -242,7 +244,7 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
 }
 
 func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) {
-	req, field := &writv1.ReadRequest{Entity: c.entity, MinVersion: c.minVersion}, "state"
+	req := &writv1.ReadRequest{Entity: c.entity, MinVersion: c.minVersion}
 	if c.stale {
 		req.Consistency = writv1.Consistency_STALE
 	}
@@ -250,15 +252,17 @@ func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) 
 		if req.Query, err = a.message(r, c); err != nil {
 			return err
 		}
-		field = "reply"
 	}
 	res, err := a.cfg.Service.Read(r.Context(), req)
 	if err != nil {
 		return grpcerr.FromStatus(r.Context(), err, true)
 	}
-	answer := object{field: a.encoded(c.encoding, res.GetState()), "version": res.GetVersion()}
+	answer := reading{State: new(a.encoded(c.encoding, res.GetState())), Version: res.GetVersion()}
+	if c.handler != nil {
+		answer.State, answer.Reply = nil, answer.State
+	}
 	if c.stale {
-		answer["log_index"], answer["age_seconds"] = res.GetLogIndex(), res.GetAge().AsDuration().Seconds()
+		answer.LogIndex, answer.AgeSeconds = new(res.GetLogIndex()), new(res.GetAge().AsDuration().Seconds())
 	}
 	write(w, http.StatusOK, answer)
 	return nil

@@ -69,16 +69,14 @@ func ParseAny(text []byte) (*Value, error) {
 	if !utf8.Valid(text) {
 		return nil, errors.New("it is not UTF-8, so characters would be lost: save the file as UTF-8")
 	}
-	var whole json.RawMessage
-	if err := json.Unmarshal(text, &whole); err != nil {
-		return nil, explainJSON(text, err)
+	if !json.Valid(text) {
+		return nil, explainJSON(text, json.Unmarshal(text, new(json.RawMessage)))
 	}
-	if surrogate.Match(text) && protojson.Unmarshal(text, new(structpb.Value)) != nil {
+	if bytes.Contains(text, []byte(`\u`)) && surrogate.Match(text) && protojson.Unmarshal(text, new(structpb.Value)) != nil {
 		return nil, errors.New(`it has half a character, \ud800 to \udfff: write the character itself`)
 	}
-	tokens := json.NewDecoder(bytes.NewReader(text))
-	tokens.UseNumber()
-	v, err := readJSON(text, tokens, 0)
+	rest := scanner(text)
+	v, err := rest.value(0)
 	return &v, err
 }
 
@@ -128,36 +126,79 @@ const maxDepth = 100
 
 var surrogate = regexp.MustCompile(`\\u[dD][89a-fA-F]`)
 
-// readJSON reads the next value of a text that is known to be JSON.
-func readJSON(text []byte, tokens *json.Decoder, depth int) (v Value, err error) {
+// scanner is the rest of a text that is known to be JSON. It costs a fraction of json.Decoder's tokens.
+type scanner []byte
+
+// peek skips white space and separators, and returns the first byte of the next token.
+func (s *scanner) peek() byte {
+	for c := (*s)[0]; c <= ' ' || c == ',' || c == ':'; c = (*s)[0] {
+		*s = (*s)[1:]
+	}
+	return (*s)[0]
+}
+
+func (s *scanner) take(n int) (token []byte) {
+	token, *s = (*s)[:n], (*s)[n:]
+	return token
+}
+
+// value reads the next value.
+func (s *scanner) value(depth int) (v Value, err error) {
 	if depth > maxDepth {
 		return v, fmt.Errorf("it is nested too deeply: at most %d levels are read", maxDepth)
 	}
-	from := tokens.InputOffset()
-	defer func() { v.Raw = bytes.TrimLeft(text[from:tokens.InputOffset()], ",: \t\r\n") }()
-	token, err := tokens.Token()
-	if err != nil {
-		return v, err
-	}
-	switch token := token.(type) {
-	case bool:
-		return Value{Sort: Bool}, nil
-	case json.Number:
-		return Value{Sort: Number, Text: token.String()}, nil
-	case string:
-		return Value{Sort: Text, Text: token}, nil
-	case json.Delim:
-		v.Sort = List
-		if token == '{' {
-			v.Sort = Object
-		}
+	first := s.peek()
+	from := *s
+	switch first {
+	case '{':
+		v, err = s.members(Object, depth)
+	case '[':
+		v, err = s.members(List, depth)
+	case '"':
+		v.Sort = Text
+		v.Text, err = s.text()
+	case 't', 'f':
+		v.Sort = Bool
+		s.literal()
+	case 'n':
+		s.literal()
 	default:
-		return v, nil
+		v.Sort, v.Text = Number, string(s.literal())
 	}
-	seen := map[string]bool{}
-	for tokens.More() {
-		if v.Sort == Object {
-			name, err := readJSON(text, tokens, depth+1)
+	v.Raw = from[:len(from)-len(*s)]
+	return v, err
+}
+
+func (s *scanner) literal() []byte {
+	if end := bytes.IndexAny(*s, ",]} \t\r\n"); end >= 0 {
+		return s.take(end)
+	}
+	return s.take(len(*s))
+}
+
+func (s *scanner) text() (string, error) {
+	end, escaped := 1, false
+	for ; (*s)[end] != '"'; end++ {
+		if (*s)[end] == '\\' {
+			end, escaped = end+1, true
+		}
+	}
+	quoted := s.take(end + 1)
+	if !escaped {
+		return string(quoted[1:end]), nil
+	}
+	var text string
+	err := json.Unmarshal(quoted, &text)
+	return text, err
+}
+
+// members reads an object or a list.
+func (s *scanner) members(sort Sort, depth int) (Value, error) {
+	v, seen := Value{Sort: sort}, map[string]bool{}
+	s.take(1)
+	for s.peek() != '}' && s.peek() != ']' {
+		if sort == Object {
+			name, err := s.value(depth + 1)
 			if err != nil {
 				return v, err
 			}
@@ -167,14 +208,14 @@ func readJSON(text []byte, tokens *json.Decoder, depth int) (v Value, err error)
 			seen[name.Text] = true
 			v.Names = append(v.Names, name.Text)
 		}
-		member, err := readJSON(text, tokens, depth+1)
+		member, err := s.value(depth + 1)
 		if err != nil {
 			return v, err
 		}
 		v.Members = append(v.Members, member)
 	}
-	_, err = tokens.Token() // the end of the object or list
-	return v, err
+	s.take(1)
+	return v, nil
 }
 
 // explainJSON returns an error that says what to fix in a text that is not valid JSON.

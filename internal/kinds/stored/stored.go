@@ -82,17 +82,7 @@ type JSON struct {
 // JSON formats a message with the values that a handler sees. It first unpacks an Any. A removed
 // field appears only if it is set.
 func (t Types) JSON(m proto.Message, o protojson.MarshalOptions) (j JSON, err error) {
-	if packed, ok := m.(*anypb.Any); ok {
-		if m, err = anypb.UnmarshalNew(packed, proto.UnmarshalOptions{Resolver: t, AllowPartial: true}); err != nil {
-			return j, err
-		}
-	}
-	if fieldtype.Rewrites(m.ProtoReflect().Descriptor()) {
-		m = proto.Clone(m)
-		fieldtype.NormalizeExcept(m.ProtoReflect(), isRemovedField)
-	}
-	o.Resolver, o.AllowPartial = t, true
-	if j.Text, err = o.Marshal(withoutUnsetRemoved{m.ProtoReflect()}); err != nil {
+	if m, j.Text, err = t.format(m, o); err != nil {
 		return j, err
 	}
 	err = protorange.Options{Resolver: t}.Range(m.ProtoReflect(), func(at protopath.Values) error {
@@ -102,6 +92,27 @@ func (t Types) JSON(m proto.Message, o protojson.MarshalOptions) (j JSON, err er
 		return nil
 	}, nil)
 	return j, err
+}
+
+// Text is like [Types.JSON], without the cost of searching for unknown fields.
+func (t Types) Text(m proto.Message, o protojson.MarshalOptions) (json.RawMessage, error) {
+	_, text, err := t.format(m, o)
+	return text, err
+}
+
+func (t Types) format(m proto.Message, o protojson.MarshalOptions) (unpacked proto.Message, text []byte, err error) {
+	if packed, ok := m.(*anypb.Any); ok {
+		if m, err = anypb.UnmarshalNew(packed, proto.UnmarshalOptions{Resolver: t, AllowPartial: true}); err != nil {
+			return nil, nil, err
+		}
+	}
+	if fieldtype.Rewrites(m.ProtoReflect().Descriptor()) {
+		m = proto.Clone(m)
+		fieldtype.NormalizeExcept(m.ProtoReflect(), isRemovedField)
+	}
+	o.Resolver, o.AllowPartial = t, true
+	text, err = o.Marshal(withoutUnsetRemoved{m.ProtoReflect()})
+	return m, text, err
 }
 
 func (j *JSON) addUnknown(path string, raw []byte) {

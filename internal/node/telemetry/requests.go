@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,9 +20,9 @@ import (
 type requests struct {
 	total   *prometheus.CounterVec
 	seconds *prometheus.HistogramVec
-	// The field "submitted" caches the Prometheus series for successful Submit calls, because those make up
-	// nearly all responses of a busy node.
-	submitted requestSeries
+	// succeeded caches the requestSeries of successful calls by method, because those make up nearly all
+	// responses of a busy node.
+	succeeded sync.Map
 	history   History
 }
 
@@ -33,32 +34,40 @@ type requestSeries struct {
 func newRequests() *requests {
 	r := &requests{
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "writ_requests_total", Help: "Requests that this node has answered. Each command of a client's stream counts as a Submit.",
+			Name: "writ_requests_total", Help: "Requests that this node has answered. Each call on a client's stream counts as a Submit or a Read.",
 		}, []string{"protocol", "method", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "writ_request_seconds", Help: "Request latency; for HTTP, until the first byte of the response. Excludes gRPC streams, but includes each command sent on one.",
+			Name: "writ_request_seconds", Help: "Request latency; for HTTP, until the first byte of the response. Excludes gRPC streams, but includes each call sent on one.",
 			Buckets: prometheus.ExponentialBuckets(0.00025, 2, 18),
 		}, []string{"protocol", "method"}),
 	}
-	r.submitted = r.grpcSeries(writv1.EntityService_Submit_FullMethodName, codes.OK, true)
+	r.series("grpc", writv1.EntityService_Submit_FullMethodName, int(codes.OK), true) // exported from the start
 	return r
 }
 
-func (r *requests) grpcSeries(method string, code codes.Code, timed bool) requestSeries {
-	method = strings.TrimPrefix(method, "/")
-	s := requestSeries{total: r.total.WithLabelValues("grpc", method, rpccode.Code(code).String())}
+// series returns the series for a method and its gRPC code or HTTP status.
+func (r *requests) series(protocol, method string, code int, timed bool) requestSeries {
+	success := code == int(codes.OK) || code == http.StatusOK
+	if cached, ok := r.succeeded.Load(method); ok && success {
+		return cached.(requestSeries)
+	}
+	name, codeName := method, strconv.Itoa(code)
+	if protocol == "grpc" {
+		name, codeName = strings.TrimPrefix(method, "/"), rpccode.Code(code).String()
+	}
+	s := requestSeries{total: r.total.WithLabelValues(protocol, name, codeName)}
 	if timed {
-		s.seconds = r.seconds.WithLabelValues("grpc", method)
+		s.seconds = r.seconds.WithLabelValues(protocol, name)
+	}
+	if success {
+		r.succeeded.Store(method, s)
 	}
 	return s
 }
 
 // grpc is a gateway.Observer.
 func (r *requests) grpc(method string, code codes.Code, took time.Duration) {
-	s := r.submitted
-	if code != codes.OK || method != writv1.EntityService_Submit_FullMethodName {
-		s = r.grpcSeries(method, code, took >= 0)
-	}
+	s := r.series("grpc", method, int(code), took >= 0)
 	s.total.Inc()
 	if method == writv1.EntityService_Submit_FullMethodName {
 		r.history.command(took, code == codes.ResourceExhausted, code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Internal)
@@ -94,10 +103,11 @@ func (a *meteredResponse) count(status int) {
 	}
 	a.counted = true
 	method := cmp.Or(httpapi.CallName(a.request), a.request.Pattern, "other")
-	a.requests.total.WithLabelValues("http", method, strconv.Itoa(status)).Inc()
-	a.requests.seconds.WithLabelValues("http", method).Observe(time.Since(a.began).Seconds())
+	s, took := a.requests.series("http", method, status, true), time.Since(a.began)
+	s.total.Inc()
+	s.seconds.Observe(took.Seconds())
 	if method == "submit" {
-		a.requests.history.command(time.Since(a.began), status == http.StatusTooManyRequests, status >= http.StatusInternalServerError)
+		a.requests.history.command(took, status == http.StatusTooManyRequests, status >= http.StatusInternalServerError)
 	}
 }
 
