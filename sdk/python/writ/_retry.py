@@ -14,6 +14,7 @@ from urllib.parse import quote, unquote, urlsplit
 from ._budget import RetryBudget
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._json import Json
+from ._leaders import Leaders
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -60,6 +61,7 @@ class Cluster:
         tenant: str | None,
         tls: ssl.SSLContext | None,
         traceparent: Callable[[], str | None] | None = None,
+        prefer_leaders: bool = False,
     ) -> None:
         self.traceparent = traceparent
         urls = [u.strip() for u in (urls.split(",") if isinstance(urls, str) else urls) if u.strip()]
@@ -69,6 +71,7 @@ class Cluster:
             tls = ssl.create_default_context()
         self.nodes = [_parse_node(url, tls) for url in urls]
         self.preferred = random.randrange(len(self.nodes))
+        self.leaders = Leaders(len(urls)) if prefer_leaders and len(urls) > 1 else None
         self.budget = RetryBudget()
         self.headers = {"Content-Type": "application/json"}
         if token:
@@ -115,6 +118,7 @@ class Response(NamedTuple):
     body: bytes
     entity: str | None = None
     key: str | None = None
+    route: str | None = None
 
 
 class TransportError(Exception):
@@ -164,6 +168,11 @@ class Call(Generic[T]):
         self.headers = {**cluster.headers, **request.headers}
         self._cluster = cluster
         self._index = cluster.preferred
+        self._leaders = cluster.leaders if request.subject[0] else None
+        if self._leaders:
+            self._range = self._leaders.range_of(request.subject[0])
+            self._index = self._leaders.choose(self._range, self._index)
+            self.headers["Writ-Route"] = "?1"
         self._deadline = time.monotonic() + timeout
         self._attempts = 0
         self._attempt_limit = MIN_ATTEMPT
@@ -199,6 +208,8 @@ class Call(Generic[T]):
 
     def unanswered(self) -> None:
         """Makes later calls begin at another node."""
+        if self._leaders:
+            self._leaders.avoid(self._index)
         if self._cluster.preferred == self._index:
             self._cluster.preferred = (self._index + 1) % len(self._cluster.nodes)
 
@@ -211,6 +222,8 @@ class Call(Generic[T]):
             result = self.request.parse(body, self._attempts)
         except (KeyError, TypeError, ValueError):
             return None
+        if self._leaders:
+            self._leaders.learn(self._index, self._range, response.route)
         self.succeeded()
         return (result,)
 
@@ -232,6 +245,8 @@ class Call(Generic[T]):
         if body.get("rejected"):
             self._answered()
             raise self._describe(stored_error(body))
+        if self._leaders and body["reason"] == "NOT_EXECUTED":  # the node may be cut off from the others
+            self._leaders.avoid(self._index)
         self._in_doubt |= body["executed"] == "unknown"
         wait = float(response.retry_after) if response.retry_after and response.retry_after.isdecimal() else 0
         return self._retry(_problem(body), str(body["reason"]) in RETRIED, wait)
