@@ -65,7 +65,7 @@ func rows() []row {
 		{"queue-pop", "CPU time of the eighth thousand pops from a table and of the first, in one store", queuePop},
 		{"jobs", "a batch job and an export over -entities accounts, each beside a third of -brief of load", batchJob},
 		{"shards", "three nodes with 8 and with 64 shards, twice in turns, each under a sixth of -brief of load", manyShards},
-		{"scaling", "three, six and nine nodes, each with the same CPU limit, shards and clients, under a quarter of -brief of load", scaling},
+		{"scaling", "three, six and nine nodes, each with the same CPU limit, shards and clients, beside separate clusters of three, under a quarter of -brief of load", scaling},
 		{"latency", "three nodes at six fixed rates of transfers, each for a sixth of -brief, and the same on the last release", latency},
 		{"ordinary", "throughput and p99 of three nodes without overload, nine times in turns with the last release", ordinary},
 		{"refusal", "CPU time of a refusal and of a command, for each of -clients", refusalCost},

@@ -5,60 +5,94 @@ import (
 	"encoding/json"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strconv"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
 )
 
-// Every node of the row scaling has the same CPU limit, shards and clients. The limit lets nine nodes and the
+// Every node of the row scaling has the same CPU limit, shards, clients and entities. The limit lets nine nodes and the
 // load fit onto two cores.
 const (
 	scalingCPU     = 0.18
 	scalingShards  = 4
 	scalingClients = 32
+	// scalingEntities is small, so that separate clusters finish creating them at about the same time.
+	scalingEntities = 1000
 )
 
 // scaling measures how throughput grows with the number of nodes, for deposits without an event and for
-// transfers between random entities.
+// transfers between random entities. Its control is the same number of nodes in separate clusters of three, which
+// share nothing but the machine.
 func scaling(ctx context.Context, o options) (results []result, _ error) {
-	bench, loads := o.writ, []string{"commands", "transfers"}
-	o.writ, o.memoryMB = o.wallet, max(o.memoryMB, 512)
-	rates := map[string][]point{}
+	loads := []string{"commands", "transfers"}
+	charts := []chart{{"Deposits per second", " nodes", make([][]point, 2)}, {"Transfers per second", " nodes", make([][]point, 2)}}
 	for _, size := range []int{3, 6, 9} {
-		if _, err := withManyNodes(ctx, o, size, func(nodes []*node) ([]result, error) {
-			if err := startCluster(ctx, nodes, scalingShards*size); err != nil {
-				return nil, err
-			}
-			for _, n := range nodes {
-				const period = 10_000 // µs; a short period keeps a throttled node's pauses short
-				if _, err := docker(ctx, nil, "update", "--cpu-period", strconv.Itoa(period), "--cpu-quota", fmt.Sprint(int(scalingCPU*period)), n.name()); err != nil {
-					return nil, err
-				}
-			}
-			for _, load := range loads {
-				t, err := sustained(ctx, bench, "--addr", addresses(nodes, grpcPort), "--load", load, "--payload", "0",
-					"--entities", strconv.Itoa(min(o.entities, 100_000)), "--clients", strconv.Itoa(scalingClients*size),
-					"--warmup", (o.brief / 12).String(), "--duration", (o.brief / 4).String())
-				if err != nil {
-					return nil, fmt.Errorf("%s on %d nodes: %w", load, size, err)
-				}
-				rates[load] = append(rates[load], point{float64(size), t.PerSecond})
+		joined, err := clusterRates(ctx, o, size, size, loads)
+		control := joined
+		if err == nil && size > 3 {
+			control, err = clusterRates(ctx, o, size, 3, loads)
+		}
+		if err != nil {
+			return results, fmt.Errorf("%d nodes: %w", size, err)
+		}
+		for i, load := range loads {
+			lines := charts[i].lines
+			lines[0], lines[1] = append(lines[0], point{float64(size), joined[i]}), append(lines[1], point{float64(size), control[i]})
+			results = append(results, result{name: fmt.Sprintf("%s per second on %d nodes", load, size), value: joined[i]})
+			if size > 3 {
 				results = append(results,
-					result{name: fmt.Sprintf("%s per second on %d nodes", load, size), value: t.PerSecond},
-					result{name: "CPU seconds per 1,000 of them", value: t.CPU})
+					result{name: "the same in separate clusters of three", value: control[i]},
+					result{name: "one cluster ÷ separate clusters", value: joined[i] / control[i]})
 			}
-			return nil, nil
-		}); err != nil {
-			return results, err
 		}
 	}
-	of := func(title, load string) chart {
-		first, last := rates[load][0], rates[load][2]
-		return chart{title, " nodes", [][]point{rates[load], {first, {last.x, first.y * last.x / first.x}}}}
-	}
-	image := plot([]string{"Measured", "In proportion to the nodes"}, of("Deposits per second", "commands"), of("Transfers per second", "transfers"))
-	return append(results,
-		result{name: "commands: nine nodes ÷ three", value: rates["commands"][2].y / rates["commands"][0].y},
-		result{name: "transfers: nine nodes ÷ three", value: rates["transfers"][2].y / rates["transfers"][0].y},
-	), savePlot(o.out, "scaling.svg", image)
+	return results, savePlot(o.out, "scaling.svg", plot([]string{"One cluster", "Separate clusters of three"}, charts...))
+}
+
+// clusterRates divides a number of nodes into clusters of one size. For each load, it returns the total throughput
+// of those clusters, which run it at the same time.
+func clusterRates(ctx context.Context, o options, total, size int, loads []string) ([]float64, error) {
+	bench, rates := o.writ, make([]float64, len(loads))
+	o.writ, o.memoryMB = o.wallet, max(o.memoryMB, 512)
+	_, err := withManyNodes(ctx, o, total, func(all []*node) ([]result, error) {
+		eachCluster := func(do func([]*node) error) error {
+			var running errgroup.Group
+			for nodes := range slices.Chunk(all, size) {
+				running.Go(func() error { return do(nodes) })
+			}
+			return running.Wait()
+		}
+		if err := eachCluster(func(nodes []*node) error { return startCluster(ctx, nodes, scalingShards*size) }); err != nil {
+			return nil, err
+		}
+		for _, n := range all {
+			const period = 10_000 // µs; a short period keeps a throttled node's pauses short
+			if _, err := docker(ctx, nil, "update", "--cpu-period", strconv.Itoa(period), "--cpu-quota", fmt.Sprint(int(scalingCPU*period)), n.name()); err != nil {
+				return nil, err
+			}
+		}
+		var mu sync.Mutex
+		for i, load := range loads {
+			if err := eachCluster(func(nodes []*node) error {
+				t, err := sustained(ctx, bench, "--addr", addresses(nodes, grpcPort), "--load", load, "--payload", "0",
+					"--entities", strconv.Itoa(scalingEntities*size), "--clients", strconv.Itoa(scalingClients*size),
+					"--warmup", (o.brief / 12).String(), "--duration", (o.brief / 4).String())
+				if err != nil {
+					return fmt.Errorf("%s in clusters of %d: %w", load, size, err)
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				rates[i] += t.PerSecond
+				return nil
+			}); err != nil {
+				return nil, err
+			}
+		}
+		return nil, nil
+	})
+	return rates, err
 }
 
 // latency measures the latency of transfers on three nodes at several fixed rates, for this version and for the
