@@ -234,7 +234,7 @@ func TestTakeoverOfIdleEntities(t *testing.T) {
 		w.wantValue(ref("counter", "7"), 1)
 		last := w.logs[0].last()
 		pause(time.Second)
-		if woken := w.metrics.get("activations"); woken != 1 {
+		if woken := w.metrics.get("activations"); woken != 0 { // not even for the read
 			t.Errorf("%d activations", woken)
 		}
 		if now := w.logs[0].last(); now != last {

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -26,6 +27,8 @@ type deferringNode struct {
 	distance         time.Duration
 	appends, batches int // the messages with entries that it has received, and the tasks of its applier
 	last             uint64
+	heartbeats       int
+	reads            []time.Duration // how long each answered read took
 }
 
 const deferringStep = 500 * time.Microsecond
@@ -91,7 +94,10 @@ func (w *deferringGroup) run(length time.Duration, propose bool) {
 			if m.LastIndex() != 0 {
 				to.appends++
 			}
-			to.peers.received(0, m)
+			if _, asks := m.Confirmation(); asks {
+				to.heartbeats++
+			}
+			to.received(0, m)
 			to.core.Receive(m)
 		}
 		delete(w.inFlight, time.Now())
@@ -114,6 +120,11 @@ func (n *deferringNode) turn() []transport.Envelope {
 		out := n.core.Output()
 		for _, f := range out.Fetch { // only the first entry is not in memory
 			_ = n.core.Fetched(f, consensus.Bootstrap(n.core.Configuration().Voters).Entries, nil)
+		}
+		for _, a := range out.Answers {
+			if began, ok := a.Token.(time.Time); ok && a.Err == nil {
+				n.reads = append(n.reads, time.Since(began))
+			}
 		}
 		for _, m := range out.Send {
 			n.send(n.group, m, time.Now())
@@ -202,6 +213,39 @@ func TestSuspendedLeaderDropsHeldEntries(t *testing.T) {
 		leader.suspended.Store(true)
 		if sent := leader.finishTurn(time.Now().Add(deferInterval)); len(sent) > 0 {
 			t.Errorf("a suspended replica sent %d messages", len(sent))
+		}
+	})
+}
+
+func TestReadsAreConfirmedByTheFastestMajority(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newDeferringGroup(t, 4*time.Millisecond, time.Millisecond)
+		w.run(100*time.Millisecond, false)
+		leader, far, near := w.nodes[0], w.nodes[1], w.nodes[2]
+		const reads = 500
+		slowestRead := func() time.Duration {
+			leader.reads, far.heartbeats = nil, 0
+			for range reads {
+				leader.core.Read(leader.core.Status().Term, time.Now())
+				w.run(time.Millisecond, false)
+			}
+			w.run(2*maxDeferral, false)
+			if len(leader.reads) != reads {
+				t.Fatalf("%d reads were answered", len(leader.reads))
+			}
+			return slices.Max(leader.reads)
+		}
+		slowestRead()
+		if took := slowestRead(); took > near.distance || far.heartbeats > reads/10 {
+			t.Errorf("a read took %v, and the distant follower got %d heartbeats", took, far.heartbeats)
+		}
+		near.distance = time.Hour
+		if took := slowestRead(); took > maxDeferral+far.distance {
+			t.Errorf("a read took %v when the near follower stalled", took)
+		}
+		if took := slowestRead(); took > far.distance {
+			t.Errorf("a read took %v long after the near follower stalled", took)
 		}
 	})
 }

@@ -93,6 +93,7 @@ func testUpgrade(t *testing.T, old, next string, from, to uint32) {
 	phase("forward", func() {
 		order("nothing to do", 0)
 		roll(next, nodes[0])
+		r.readAcrossVersions(ctx, nodes[0], nodes[1:]...)
 		order("n2, n3", 1)
 		says(fmt.Sprintf("active format %d: not all nodes read %d yet", from, to))
 		roll(next, nodes[1:]...)

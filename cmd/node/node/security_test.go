@@ -132,13 +132,21 @@ func (g guarded) method(t *testing.T, conn *grpc.ClientConn, m protoreflect.Meth
 		refused = append(refused, "drainer", "admin")
 	}
 	req := dynamicpb.NewMessage(m.Input())
-	_ = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal([]byte(`{"kind": "account", "entity": {"kind": "account", "id": "a"}, "selection": {"kind": "account"}}`), req)
+	_ = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal([]byte(`{"kind": "account", "entity": {"kind": "account", "id": "a"},
+		"read": {"entity": {"kind": "account", "id": "a"}}, "selection": {"kind": "account"}}`), req)
 	for _, caller := range refused {
 		stream, err := conn.NewStream(g.as(t.Context(), caller), &grpc.StreamDesc{ServerStreams: true}, name)
 		noError(t, err)
 		_ = stream.SendMsg(req)
-		var res writv1.SubmitResponse // a stream of commands refuses in its answers
-		if err = stream.RecvMsg(&res); err == nil {
+		var res writv1.SubmitResponse // a stream of commands or reads refuses in its answers
+		var read writv1.ReadStreamResponse
+		if m.Name() == "ReadStream" {
+			err = stream.RecvMsg(&read)
+			res.Rejection = read.GetError()
+		} else {
+			err = stream.RecvMsg(&res)
+		}
+		if err == nil {
 			err = status.ErrorProto(res.GetRejection())
 		}
 		if code := status.Code(err); code != codes.PermissionDenied && (caller != "stranger" || code != codes.Unauthenticated) {

@@ -58,6 +58,9 @@ func newSharedWorld(tb testing.TB, s setup, cfg client.Config, nodes ...string) 
 }
 
 func (w *sharedWorld) forward(c context.Context, req *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	if req.GetRead() != nil {
+		return w.answerRead(c, req)
+	}
 	switch req.GetSubmit().GetIdempotencyKey() {
 	case "hold":
 		w.held <- c
