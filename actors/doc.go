@@ -49,6 +49,8 @@
 //
 // # Memory
 //
+// A read of a small entity starts no activation (activation.ReadInactive).
+//
 // Activations are a cache of the store. An entity that is rarely used is evicted
 // soon, and idle ones stay within Config.IdleBytes (passivation.go). A relay
 // exists only while there are events to send. Lanes that do not fit into memory

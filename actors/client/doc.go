@@ -24,10 +24,10 @@
 // A process that may crash between attempts should store the key and the time
 // of its first attempt (SubmitOptions.IssuedAt) durably before it calls.
 //
-// Use one Client for all goroutines: their commands share one stream to each
-// node, and each keeps its own deadline and cancellation. A command gets a gRPC
+// Use one Client for all goroutines: their commands and reads share streams to
+// each node, and each keeps its own deadline and cancellation. One gets a gRPC
 // call of its own if it is over 60 KiB, if its context has outgoing metadata,
-// or while there is no stream.
+// or while there is no stream. So do the reads of a kind with large answers.
 //
 // The calls of a Client share a retry budget. While the cluster is overloaded or
 // down, a call that finds the budget empty waits longer between its attempts.
