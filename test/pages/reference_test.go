@@ -25,6 +25,9 @@ func TestReferenceIsComplete(t *testing.T) {
 					return // only Writ's own tests use these
 				}
 				for _, m := range pattern.FindAllStringSubmatch(goComment.ReplaceAllString(text, ""), -1) {
+					if m[1] == "WRIT_CHAOS_NODE" {
+						continue // "writ chaos" sets it for its own child processes
+					}
 					found++
 					if !strings.Contains(defined, "`"+m[1]+"`") {
 						t.Errorf("%s has %s, which docs/reference/%s does not define", path, m[1], page)
