@@ -17,5 +17,5 @@ func TestGrpcurlGuide(t *testing.T) {
 		awk '/^grpcurl/,/localhost/' "$TREE/docs/guides/grpc.md" | sed s/localhost/$at/ >guide
 		for _ in 1 2; do bash -e guide || true; done # its last command is rejected
 		cat protos/writ/account/v1/account.proto`,
-		`"replayed": true`, "EntityService.Cancel", "INSUFFICIENT_FUNDS", `"outcome": "rejected"`, "message Balance")
+		`"replayed": true`, "EntityService.Cancel", "OVERDRAFT", `"outcome": "rejected"`, "message Balance")
 }
