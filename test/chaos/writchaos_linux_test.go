@@ -104,7 +104,7 @@ func TestChaosOnNewProjects(t *testing.T) {
 }
 
 func TestChaosFindsAForgottenKey(t *testing.T) {
-	const check = `--check 'python3 orders.py check'`
+	const check = `--check 'python3 charges.py check'`
 	for name, c := range map[string]struct {
 		forget, flags string
 		status        int
@@ -118,8 +118,8 @@ func TestChaosFindsAForgottenKey(t *testing.T) {
 			if name != "by the check" {
 				onlyLong(t)
 			}
-			newTerminal(t, "python3").run(`cp "$TREE/examples/chaos/orders.py" .; PYTHONPATH="$TREE/sdk/python" FORGET_KEY=`+c.forget+
-				` writ chaos --dir out --kills 1 --load 'python3 orders.py load' `+c.flags+` -- python3 orders.py`, c.status, c.says)
+			newTerminal(t, "python3").run(`cp "$TREE/examples/chaos/charges.py" .; PYTHONPATH="$TREE/sdk/python" FORGET_KEY=`+c.forget+
+				` writ chaos --dir out --kills 1 --load 'python3 charges.py load' `+c.flags+` -- python3 charges.py`, c.status, c.says)
 		})
 	}
 }
@@ -144,6 +144,9 @@ func TestChaosExplainsFailures(t *testing.T) {
 	term.run(`cd shop; sed -i 's/guest.tickets += .*/raise ValueError("a bug")/' tickets.py
 		printf '{"kind": "show", "id": "s", "key": "k", "command": {"@type": "tickets.v1.%s, "seats": 1}}\n' 'Offer"' 'Book", "guest": "g"' >load
 		writ chaos --dir ../stuck --kills 1 --file load -- python3 worker.py`, 1, "1 lane is stuck", "guest/g")
+	term.run(`cd shop; sed -E 's/return place.finish.*/raise writ.Reject("LATE")/; s/return (payments.call.*)/return place.reply_now(order, then=\1)/' \
+			"$TREE/examples/chaos/charges.py" >charges.py
+		writ chaos --dir ../saga --kills 1 --load 'python3 charges.py load' -- python3 charges.py`, 1, "error: 30 sagas are stuck")
 }
 
 // The signal arrives while the load is suspended, and has a child that ignores signals.

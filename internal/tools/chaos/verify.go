@@ -10,6 +10,7 @@ import (
 
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/plural"
+	"writ/internal/kinds/saga"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -66,7 +67,7 @@ func (r *run) audit(ctx context.Context) (err error) {
 			report.Failures = append(report.Failures, suspicion+"; if its replies may differ, count its effects with --check")
 		}
 	}
-	return r.judgeLanes(ctx)
+	return errors.Join(r.judgeLanes(ctx), r.judgeSagas(ctx))
 }
 
 // laneGroup is a number of lanes with the same problem, and one example.
@@ -107,6 +108,23 @@ func (r *run) judgeLanes(ctx context.Context) error {
 	r.report.Failures = append(r.report.Failures, stuck.describe("stuck")...)
 	r.report.Warnings = append(r.report.Warnings, unknown.describe("waiting for an operator to settle a call")...)
 	r.report.Warnings = append(r.report.Warnings, busy.describe("still delivering events")...)
+	return nil
+}
+
+// judgeSagas reports the sagas that have not ended. It leaves a parked lane's verdict to judgeLanes.
+func (r *run) judgeSagas(ctx context.Context) error {
+	open, err := adminclient.Sagas(ctx, r.cluster.admin, &nodev1.ListSagasRequest{States: saga.OpenStates(), Count: true})
+	if err != nil {
+		return fmt.Errorf("list the sagas: %w", adminclient.Readable(err))
+	}
+	for _, g := range adminclient.SagaGroups(open.GetCounts()) {
+		list := &r.report.Warnings
+		if g.State == saga.Stuck && g.Problem != saga.UnknownOutcome && g.Problem != saga.LaneParked {
+			list = &r.report.Failures
+		}
+		text := fmt.Sprintf("%s %s at step %s of kind %s: %s", plural.Of(g.Count, "saga is", "sagas are"), g.State, g.Step, g.Kind, saga.ProblemText(g.Problem))
+		*list = append(*list, strings.TrimSuffix(text, ": "))
+	}
 	return nil
 }
 

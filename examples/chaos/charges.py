@@ -1,6 +1,6 @@
 """Orders that charge a card, with a load and a check for "writ chaos". See docs/guides/chaos.md.
 
-    orders.py [load | check]
+    charges.py [load | check]
 
 With FORGET_KEY=1, the sink function has a bug that only a crash reveals.
 """
@@ -50,11 +50,15 @@ orders = app.kind("order", Order)
 payments = orders.sink("payments", Charge, Receipt, {"worker": {"key_window": "24h"}})
 
 
-@orders.command
-def place(c: writ.Context, order: Order, cmd: Place) -> Order:
-    payments.emit(c, c.id, Charge(c.id, cmd.amount_minor))
-    c.reply_later(timedelta(minutes=1))
-    return order
+@orders.saga(deadline=timedelta(minutes=15))
+def place(c: writ.Context, order: Order, cmd: Place) -> writ.Next[Order]:
+    return payments.call(c.id, Charge(c.id, cmd.amount_minor), irreversible=True).then(charged)
+
+
+@place.step
+def charged(c: writ.Context, order: Order, receipt: Receipt) -> writ.Next[Order]:
+    order.charge = receipt.id
+    return place.finish(order)
 
 
 @payments.function
@@ -65,14 +69,7 @@ def charge(call: writ.SinkCall, request: Charge) -> Receipt:
         return Receipt(db.execute("SELECT rowid FROM charges WHERE key = ?", (key,)).fetchone()[0])
 
 
-@payments.on_answer
-def charged(c: writ.Context, order: Order, answer: writ.Answer[Charge, Receipt]) -> None:
-    order.charge = answer.reply.id
-    if pending := place.pending(c):
-        pending.reply(order)
-
-
-ORDERS = [f"o{n}" for n in range(100)]
+ORDERS = [f"o{n}" for n in range(30)]
 
 
 def load(client: writ.Client) -> None:
