@@ -235,6 +235,24 @@ func TestExplainShowsARequestedSaga(t *testing.T) {
 	})
 }
 
+func TestSagaWithAnOverdueAnswerIsStuck(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		r := newSagaRig(t, 1, sagashop.Kinds)
+		r.vendor.statuses.Store("charge/undelivered", http.StatusTooManyRequests)
+		r.place("undelivered", "", "429")
+		r.place("o", "", forApproval)
+		r.writ(0, "lanes pause --destination order --yes")
+		r.place("in-time", "", "on the way back")
+		r.cancel("o")
+		r.await("sagas show --entity order/o", "is undoing", "on the way back")
+		<-time.After(11 * time.Minute)
+		r.writ(0, "cluster status", "1 saga of kind order stuck")
+		r.writ(0, "sagas show --state stuck", "of order/o ", "its answer is overdue", "paused")
+		r.writ(0, "lanes resume --destination order --yes")
+		r.undone("o")
+	})
+}
+
 func TestRepairStuckSagas(t *testing.T) { virtual.Test(t, testRepairStuckSagas) }
 
 func testRepairStuckSagas(t *testing.T) {

@@ -68,6 +68,8 @@ func ProblemText(problem string) string {
 		return "the outcome of a call is unknown"
 	case UnreadableReply:
 		return "a call has taken effect, but its reply cannot be read"
+	case NoAnswer:
+		return "a call was delivered, but its answer is overdue"
 	case LaneParked:
 		return "a call waits in a parked lane"
 	}

@@ -135,7 +135,7 @@ type openSaga struct {
 
 func (s *timerScan) countSaga(store *persistence.Store, restore *nodev1.Restore, open openSaga, now time.Time) {
 	tally, ref := &s.partial, open.ref
-	status := saga.StatusOf(open.timer, restore, func(kind, id string) *recordv1.Lane {
+	status := saga.StatusAt(now, open.timer, restore, func(kind, id string) *recordv1.Lane {
 		lane, _ := store.Lane(ref, entity.Ref{Tenant: ref.Tenant, Kind: kind, ID: id}) // the store reports its own errors
 		return lane
 	})

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -44,7 +45,10 @@ func (a *admin) ListSagas(ctx context.Context, req *nodev1.ListSagasRequest) (*n
 	if store == nil {
 		return forwardUnary(ctx, a, req.GetShard(), req, nodev1.AdminServiceClient.ListSagas)
 	}
-	l := sagaListing{store: store, registry: a.node.Registry, restore: a.node.Parts().Restore(), req: req, counts: map[string]*nodev1.SagaCount{}}
+	l := sagaListing{
+		store: store, registry: a.node.Registry, restore: a.node.Parts().Restore(), now: a.node.Clocks.ClusterTime(),
+		req: req, counts: map[string]*nodev1.SagaCount{},
+	}
 	if err := l.run(); err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
@@ -56,6 +60,7 @@ type sagaListing struct {
 	store    *persistence.Store
 	registry *entity.Registry
 	restore  *nodev1.Restore
+	now      time.Time
 	req      *nodev1.ListSagasRequest
 	res      nodev1.ListSagasResponse
 	counts   map[string]*nodev1.SagaCount
@@ -101,7 +106,7 @@ func (l *sagaListing) add(ref entity.Ref, timer *recordv1.Timer) (err error) {
 	if s == nil || !l.selects(ref, s) {
 		return nil
 	}
-	status := saga.StatusOf(timer, l.restore, func(kind, id string) (lane *recordv1.Lane) {
+	status := saga.StatusAt(l.now, timer, l.restore, func(kind, id string) (lane *recordv1.Lane) {
 		if err == nil {
 			lane, err = l.store.Lane(ref, entity.Ref{Tenant: ref.Tenant, Kind: kind, ID: id})
 		}

@@ -259,6 +259,8 @@ func (s *Saga) advice(unknownSink string) string {
 		return fmt.Sprintf("Wait until the destination has finished, and find out whether the call took effect. Then run %s with --happened or --failed.", run("settle"))
 	case saga.UnreadableReply:
 		return fmt.Sprintf("Supply the reply: run %s with --happened and --reply.", run("settle"))
+	case saga.NoAnswer:
+		return "Restart the lane in which the answer waits, or find out why the destination has not finished. The saga then goes on by itself."
 	case saga.LaneParked:
 		return "Fix the cause, and then replay the lane."
 	}
