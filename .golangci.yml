@@ -233,7 +233,7 @@ linters:
       # The test kit sleeps in virtual time.
       - {path: '^actors/entitytest/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.
-      - {path: '^(examples/(shop|billing|guides|sagas)|test/conformance)/', linters: [gochecknoglobals]}
+      - {path: '^(examples/(shop|billing|guides|sagas|trip)|test/conformance)/', linters: [gochecknoglobals]}
       # internal/base/entityext reaches these embedded fields through a generic function.
       - {path: '^actors/entity/', linters: [unused], text: '(kind|handler|registry|context)Part is unused'}
       # Examples print: their output is what is compared.

@@ -1,5 +1,5 @@
 // Package trip shows a fan-out with a timeout: a trip asks several flights for a seat, and keeps all of the seats
-// or none. docs/guides/replies.md explains it.
+// or none. It uses only events and a deferred reply; examples/sagas/trip does the same as a declared saga.
 package trip
 
 import (

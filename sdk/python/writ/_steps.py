@@ -127,8 +127,8 @@ class Callee(Generic[C, R]):
     ) -> Request[R]:
         """Returns a request for a saga's step or undo to return. The id names the entity, or is as in Sink.emit.
 
-        A step's request needs exactly one of undo, harmless and irreversible. key replaces the idempotency key that
-        Writ derives. A request that has certainly had no effect after the timeout is refused with REQUEST_EXPIRED.
+        A step's request needs exactly one of undo, harmless and irreversible. key names the idempotency key for a
+        sink. A request that has certainly had no effect after the timeout is refused with REQUEST_EXPIRED.
         """
         to = self._destination()
         request: wire.Request = {"to": _address(to.kind, id), "harmless": harmless, "irreversible": irreversible}

@@ -44,7 +44,7 @@ export interface RequestOptions<R> {
   harmless?: boolean;
   /** Once the request has taken effect, the saga only goes forward. It must be the only request of its step. */
   irreversible?: boolean;
-  /** Replaces the idempotency key that Writ derives. */
+  /** Replaces the idempotency key that Writ derives for a call to a sink. */
   key?: string;
   /** A request that has certainly had no effect after this time is refused with REQUEST_EXPIRED. */
   timeoutMs?: number;
