@@ -292,6 +292,29 @@ func TestDevUndoesAnEdit(t *testing.T) {
 	}
 }
 
+func TestDevWaitsForItsWorker(t *testing.T) {
+	t.Parallel()
+	n := nodetest.Start(t, 1, account.Kinds, withAPI).Addresses("n1")
+	var said strings.Builder
+	w := &devWorker{nodes: []readyNode{{GRPC: n.GRPC}}, std: streams{io.Discard, io.Discard}}
+	w.argv = []string{"cat", manifestFileOf(t, visitsApp(false))}
+	noError(t, w.start(t.Context()))
+	exited := w.exited.Load()
+	w.stop()
+	if !exited {
+		t.Error("start returned before the worker had connected or exited")
+	}
+
+	w.exited.Store(false)
+	w.std.err = &said
+	runWorker(t, n.HTTP, visitsApp(false))
+	w.awaitConnected(t.Context())
+	expectOutput(t, towards("--addr", n.GRPC)(t, "apps", "list"), 0, "1 on n1")
+	if said.Len() > 0 {
+		t.Error(said.String())
+	}
+}
+
 func TestDevTakesABuildForNoEdit(t *testing.T) {
 	n := nodetest.Start(t, 1, account.Kinds).Addresses("n1")
 	w := &devWorker{nodes: []readyNode{{GRPC: n.GRPC}}, std: streams{io.Discard, io.Discard}, end: func() {}}

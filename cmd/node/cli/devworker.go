@@ -5,12 +5,14 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"writ/internal/base/util/pause"
@@ -32,6 +34,8 @@ type devWorker struct {
 	seen    string // the sources before the latest manifest was written
 	// deployed has the hashes of the latest manifests that this process has deployed.
 	deployed []string
+	app      string      // the name in the latest manifest
+	exited   atomic.Bool // a worker process has ended
 
 	cancel  context.CancelFunc // nil before start
 	running sync.WaitGroup
@@ -41,7 +45,10 @@ type devWorker struct {
 // maxUndo is the number of earlier manifests to which "writ dev" always returns.
 const maxUndo = 100
 
-// start deploys the app and starts its worker. It does nothing if there is no command.
+// connectWithin is how long "writ dev" waits for its worker before it announces the cluster anyway.
+const connectWithin = 30 * time.Second
+
+// start deploys the app, starts its worker, and waits for it. It does nothing if there is no command.
 func (w *devWorker) start(ctx context.Context) error {
 	if len(w.argv) == 0 {
 		return nil
@@ -51,6 +58,7 @@ func (w *devWorker) start(ctx context.Context) error {
 	if err := w.reload(ctx); err != nil {
 		return err
 	}
+	w.awaitConnected(ctx)
 	w.running.Go(func() {
 		for last := w.seen; pause.For(ctx, 300*time.Millisecond); {
 			now := w.sources()
@@ -64,6 +72,27 @@ func (w *devWorker) start(ctx context.Context) error {
 		}
 	})
 	return nil
+}
+
+// awaitConnected waits until every node has a worker of the app, because a node refuses commands before that.
+// It gives up if the worker exits.
+func (w *devWorker) awaitConnected(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, connectWithin)
+	defer cancel()
+	cluster := w.cluster()
+	defer cluster.Close()
+	for !w.exited.Load() && pause.For(ctx, 50*time.Millisecond) {
+		all, err := listApps(ctx, cluster, false)
+		workers := slices.Collect(maps.Values(all[w.app].GetCurrentWorkers()))
+		if err == nil && len(workers) >= len(w.nodes) && !slices.Contains(workers, 0) {
+			return
+		}
+	}
+	fmt.Fprintln(w.std.err, "the worker has not connected yet: its commands are refused until it does")
+}
+
+func (w *devWorker) cluster() *adminclient.Cluster {
+	return adminclient.NewCluster(adminclient.Config{Addresses: []string{w.nodes[0].GRPC}, Token: os.Getenv("WRIT_TOKEN")})
 }
 
 func (w *devWorker) stop() {
@@ -86,7 +115,12 @@ func (w *devWorker) reload(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{w.nodes[0].GRPC}, Token: os.Getenv("WRIT_TOKEN")})
+	app, err := manifest.Parse(line)
+	if err != nil {
+		return err
+	}
+	w.app = app.Name
+	cluster := w.cluster()
 	defer cluster.Close()
 	// Undoing an edit is never refused, even if it would be in production.
 	hash := manifest.Hash(line)
@@ -112,6 +146,7 @@ func (w *devWorker) supervise(ctx context.Context) {
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "WRIT_URL=http://"+w.nodes[0].HTTP), w.std.out, w.std.err
 		cmd.WaitDelay = 5 * time.Second
 		err := runGroup(ctx, cmd)
+		w.exited.Store(true)
 		if pause.For(ctx, time.Second) {
 			fmt.Fprintf(w.std.err, "the worker has exited (%v): restarting it\n", err)
 		}

@@ -112,7 +112,7 @@ func KnowsShards(s *nodev1.StatusResponse) error {
 }
 
 // CheckKinds returns an error if one of the given kinds is not defined on the node. It ignores empty names.
-// Call it only to explain why a lane filter has matched nothing: a filter for an undefined kind can be valid,
+// Call it only to explain why a filter has matched nothing: a filter for an undefined kind can be valid,
 // because stored events can belong to a kind that the node's binary lacks.
 func CheckKinds(ctx context.Context, admin nodev1.AdminServiceClient, kinds ...string) error {
 	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
@@ -121,7 +121,7 @@ func CheckKinds(ctx context.Context, admin nodev1.AdminServiceClient, kinds ...s
 	}
 	for _, kind := range kinds {
 		if known := status.GetKinds(); kind != "" && len(known) > 0 && !slices.Contains(known, kind) && status.GetMeta().GetSinks()[kind] == nil {
-			return fmt.Errorf("no lane matches the filter, and kind %q is not registered; registered: %s", kind, strings.Join(known, ", "))
+			return fmt.Errorf("nothing matches the filter, and kind %q is not registered; registered: %s", kind, strings.Join(known, ", "))
 		}
 	}
 	return nil
