@@ -16,7 +16,7 @@ from ._checks import check_result
 from ._codec import marshal, unmarshal
 from ._context import Changes, Context, Refusal
 from ._kind import Kind, seconds
-from ._mistakes import Unawaited
+from ._mistakes import Unawaited, Unsent
 from ._protos import former_proto_files, proto_files
 from ._retry import Cluster, log
 from ._schema import declared_types
@@ -188,7 +188,7 @@ class App:
         except ValueError as error:
             raise ValueError(f'the state cannot be read ({error}): correct it with "writ entities repair"') from None
         try:
-            with Unawaited(self._strict):
+            with Unawaited(self._strict), Unsent(name, result):
                 reply = kind._handlers[role, name](c, state, message.get("data", b""))
         except Refusal as refusal:
             result = refusal.result

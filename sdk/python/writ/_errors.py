@@ -43,4 +43,5 @@ class OutcomeUnknownError(WritError):
     """
 
     def __str__(self) -> str:
-        return f"the command with key {self.key!r} may have taken effect: {super().__str__()}"
+        key = "" if self.key is None else f" with key {self.key!r}"
+        return f"the command{key} may have taken effect: {super().__str__()}"

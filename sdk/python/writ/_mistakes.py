@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from types import FrameType
 
+from . import _protocol as wire
 from ._codec import marshal, unmarshal
 from ._schema import fields
 
@@ -87,9 +88,35 @@ def _copies(handler: Callable[[object], object], state: object) -> bool:
 
 class _Running(threading.local):
     coroutines: list[str] | None = None
+    requests: list[wire.Request] | None = None
 
 
 _running = _Running()
+
+
+class Unsent:
+    """Warns of a request that a handler has made but not returned. It never fails, because a step may choose one."""
+
+    def __init__(self, name: str, result: wire.Result) -> None:
+        self._name, self._result = name, result
+
+    @staticmethod
+    def note(request: wire.Request) -> None:
+        if _running.requests is not None:
+            _running.requests.append(request)
+
+    def __enter__(self) -> None:
+        _running.requests = []
+
+    def __exit__(self, failure: object, *_: object) -> None:
+        made, _running.requests = _running.requests, None
+        if failure or not made:
+            return
+        sent = [self._result["undo"]] if "undo" in self._result else self._result.get("next", {}).get("requests", [])
+        used = {id(part) for request in sent for part in (request, request.get("undo"))}
+        if unsent := [request["message"]["type"] for request in made if id(request) not in used]:
+            problem = f"the handler of {self._name} made a request {unsent[-1]} that is never sent"
+            warnings.warn(f"{problem}: return it from a saga's step, or use emit", RuntimeWarning)
 
 
 class Unawaited:

@@ -23,6 +23,7 @@ S = TypeVar("S")
 C = TypeVar("C")
 R = TypeVar("R")
 
+_USE_START = "\nIf a failure may cause this rejection, send the command with runtime.start instead of runtime.call."
 _ERRORS = {"rejected": RejectedError, "not_executed": NotExecutedError, "unknown": OutcomeUnknownError}
 _Error = TypedDict("_Error", {"class": str, "reason": str, "detail": str, "metadata": dict[str, str]})
 
@@ -70,6 +71,7 @@ class Runtime:
     """
 
     _explores = False
+    _idle = False  # the runtime waits for the next request
 
     def __init__(self, app: App, *, seed: int = 0, binary: str | None = None, sink_functions: bool = False) -> None:
         if sink_functions:
@@ -95,9 +97,14 @@ class Runtime:
     def __enter__(self) -> "Runtime":
         return self
 
-    def __exit__(self, failure: object, *_: object) -> None:
+    def __exit__(self, _: object, failure: BaseException | None, __: object) -> None:
         if failure is None:
             self.close()
+        elif self._idle and isinstance(failure, Exception):
+            # A handler's traceback is only in the report, and often explains why the test has failed.
+            report = AssertionError(f"the runtime reports:\n{self._wait()}")
+            report.__cause__ = failure.__cause__ if failure.__suppress_context__ else failure.__context__
+            failure.__cause__ = report
         else:
             self._process.kill()
             self._wait()
@@ -167,7 +174,7 @@ class Runtime:
         return Started(command.reply, lambda wait: self._request({**call, **identity, "no_wait": not wait}))
 
     def _request(self, request: Mapping[str, object]) -> _Frame:
-        outgoing = encode_frame(request)
+        outgoing, self._idle = encode_frame(request), False
         while frame := self._exchange(outgoing):
             if frame["type"] == "tasks":
                 outgoing = encode_results([self._app._run_task(task) for task in frame["tasks"]], may_skip=False)
@@ -176,7 +183,7 @@ class Runtime:
             elif frame["type"] == "sink":
                 outgoing = encode_frame(self._receive(frame["kind"], frame["message"]))
             else:
-                self.time = wire.moment(frame["micros"])
+                self.time, self._idle = wire.moment(frame["micros"]), True
                 if error := frame.get("error"):
                     cls = _ERRORS[error["class"]] if request.get("type") == "call" else WritError
                     raise cls(error["reason"], error["detail"], error.get("metadata"))
@@ -211,6 +218,7 @@ class Runtime:
             return {"status": 402}
 
     def _wait(self) -> str:
+        self._idle = False
         with suppress(OSError):
             self._out.close()
         self._in.close()
@@ -246,7 +254,8 @@ def explore_failures(
                 try:
                     part(runtime)
                 except Exception as error:
-                    raise AssertionError(f"{type(error).__name__}: {error}\n{runtime._wait()}") from error
+                    hint = _USE_START if part is begin and isinstance(error, RejectedError) else ""
+                    raise AssertionError(f"{type(error).__name__}: {error}{hint}\n{runtime._wait()}") from error
                 runtime.close()
     return runs
 

@@ -8,6 +8,7 @@ from typing import ClassVar, Generic, TypeVar, cast
 from . import _protocol as wire
 from ._context import Context, _address, _text, encode_as, pack
 from ._declarations import Empty
+from ._mistakes import Unsent
 from ._schema import full_name
 
 C = TypeVar("C")
@@ -136,6 +137,9 @@ class Callee(Generic[C, R]):
         request["key"] = _text("the key", key)
         if timeout is not None:
             request["timeout"] = duration("the timeout", timeout)
+        if isinstance(undo, Callee):
+            raise TypeError("undo needs a request, not a command or a sink: add .call(id, message)")
+        Unsent.note(request)
         if isinstance(undo, Request):
             request["undo"] = undo._wire
         elif undo is not None:
@@ -161,7 +165,10 @@ class ForeignCommand(Callee[C, R]):
 
 
 def gather(requests: Iterable[Request[M]], then: Join[M, R]) -> Next[R]:
-    """Sends up to 64 requests at once, and passes their replies to a step, in the same order."""
+    """Sends up to 64 requests at once, and passes their replies to a step, in the same order.
+
+    If the replies differ, mypy needs the type of the list, as in `requests: list[Request[Seat | Room]] = [...]`.
+    """
     sent = list(requests)
     undos = [handler for request in sent for handler in request._handlers]
     return Next({"action": "request", "requests": [r._wire for r in sent], "then": _name(then, Join)}, (then, *undos))

@@ -5,7 +5,7 @@ import { Declared, checkResult } from "./checks.js";
 import { marshal, unmarshal } from "./codec.js";
 import { Context, Turn, refusalOf } from "./context.js";
 import { Definition, Kind, KindOptions } from "./kind.js";
-import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises } from "./mistakes.js";
+import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises, watchRequests } from "./mistakes.js";
 import { EMPTY, Host, RawCall, Result, Task, compare, succeeded } from "./protocol.js";
 import { formerProtoFiles, protoFiles } from "./protos.js";
 import { Enum, Fields, Message, RequiredNames, Types, declaredTypes } from "./schema.js";
@@ -150,7 +150,8 @@ export class App {
     const state = (turn.state = unmarshal(kind.state, stored));
     let { result } = turn;
     try {
-      const reply = handler(new Context(turn), state, message.data ?? EMPTY) ?? undefined;
+      const name = saga ? `${message.type} ${saga.step}` : message.type;
+      const reply = watchRequests(name, result, () => handler(new Context(turn), state, message.data ?? EMPTY)) ?? undefined;
       if (turn.changes.length > 0) result.entries = turn.changes;
       if (role === "query") {
         const changed = Object.keys(result).filter((name) => name !== "logs");

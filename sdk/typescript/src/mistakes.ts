@@ -2,7 +2,7 @@
 import { marshal, unmarshal } from "./codec.js";
 import { refusalOf } from "./context.js";
 import { PromiseHooks, load, process } from "./node.js";
-import { compare } from "./protocol.js";
+import { RawRequest, Result, compare } from "./protocol.js";
 import type { Message } from "./schema.js";
 
 const IN_PLACE = "change the state in place, as in s.n += 1";
@@ -43,6 +43,26 @@ export function checkReply(type: Message<object>, reply: unknown, state: object,
   if (compare(marshal(type, state), marshal(type, original)) !== 0) return;
   if (strict && ORIGINAL in Object(rerun(Object.assign(original, { [ORIGINAL]: true })))) throw new TypeError(`the handler ${NOT_STORED}. ${AS_VIEW}`); // a spread copies the symbol
   warn(name, `returned a new ${type.name}, which is not stored: ${IN_PLACE}. ${AS_VIEW}`);
+}
+
+let requests: RawRequest[] | undefined;
+
+/** Tells watchRequests of a request that the running handler has made. */
+export function noteRequest(request: RawRequest): void {
+  requests?.push(request);
+}
+
+/** Runs a handler, and warns of a request that it has made but not returned. That never fails, because a step may choose one. */
+export function watchRequests<T>(name: string, result: Result, handler: () => T): T {
+  const made: RawRequest[] = (requests = []);
+  try {
+    const reply = handler(), sent = result.undo ? [result.undo] : result.next?.requests;
+    const unsent = made.filter((request) => !sent?.some((r) => r === request || r.undo === request)).pop();
+    if (unsent) warn(name, `made a request ${unsent.message.type} that is never sent: return it from a saga's step, or use emit`);
+    return reply;
+  } finally {
+    requests = undefined;
+  }
 }
 
 let v8: PromiseHooks | undefined = process?.getBuiltinModule?.("v8");

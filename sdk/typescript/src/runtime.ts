@@ -46,6 +46,8 @@ export interface Started<R> {
   reply(): Promise<R>;
 }
 
+const USE_START = "\nIf a failure may cause this rejection, send the command with runtime.start instead of runtime.call.";
+
 type Part = (runtime: Runtime) => Promise<unknown>;
 
 /**
@@ -85,7 +87,8 @@ export class Runtime {
           await part(runtime);
         } catch (error) {
           runtime.child.stdin.end();
-          throw Object.assign(new Error(`${String(error)}\n${await runtime.ended}`), { cause: error });
+          const hint = part === parts[0] && error instanceof RejectedError ? USE_START : "";
+          throw Object.assign(new Error(`${String(error)}${hint}\n${await runtime.ended}`), { cause: error });
         }
         if ((await runtime.request({ type: "close" })).type !== "done") return runs;
       }

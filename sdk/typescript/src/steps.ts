@@ -1,5 +1,6 @@
 /** The steps of a saga, and what they return. These are only descriptions: the node runs the saga. */
 import { Context, address, pack, text } from "./context.js";
+import { noteRequest } from "./mistakes.js";
 import { RawNext, RawRequest, micros } from "./protocol.js";
 import type { Input, Message } from "./schema.js";
 
@@ -101,6 +102,7 @@ export interface Request<R> extends AnyRequest<R> {
 export function requestTo<C extends object, R>(to: string, id: string, type: Message<C>, fields: Partial<C>, options: RequestOptions<R> = {}): Request<R> {
   const { undo, harmless, irreversible, key = "", timeoutMs } = options, handlers: NamedHandler[] = [];
   const raw: RawRequest = { to: address(to, id), message: pack(type, fields), key: text("the key", key), timeout: duration(timeoutMs), harmless, irreversible };
+  noteRequest(raw);
   if (undo && "raw" in undo) {
     raw.undo = undo.raw;
   } else if (undo) {

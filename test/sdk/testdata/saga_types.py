@@ -22,6 +22,16 @@ def mistakes(c: Context, pause: timedelta) -> None:
     collect.finish(Receipt(""))  # type: ignore[arg-type]
 
 
+def mixes_replies(total: writ.Request[Total], receipt: writ.Request[Receipt]) -> Next[Box]:
+    requests: list[writ.Request[Total | Receipt]] = [total, receipt]
+    return writ.gather(requests, mixed)
+
+
+@collect.join
+def mixed(c: Context, b: Box, replies: list[Total | Receipt]) -> Next[Box]:
+    return collect.finish(b)
+
+
 @collect.step
 def names_a_later_step(c: Context, b: Box, total: Total) -> Next[Box]:
     return take.call("a", Take(1), harmless=True).then(lacks_then)  # type: ignore[arg-type]

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import test from "node:test";
 import { NotYet, Reject, Runtime, World, exploreFailures } from "writ";
 import * as conformance from "./conformance.mjs";
-import { app, charges, place, restock, stock } from "./order.mjs";
+import { app, cancel, charges, place, restock, shipments, stock } from "./order.mjs";
 import { vendor } from "./vendor.mjs";
 
 const tea = { sku: "tea", quantity: 2 };
@@ -33,6 +33,22 @@ test("a broken invariant", () => {
   const check = async (runtime) => assert.equal((await runtime.get(stock, "tea")).count, 3);
   return assert.rejects(exploreFailures(app, begin, check), /5 !== 3.*Reserve number 1 .* is refused/s);
 });
+
+test("call instead of start", () =>
+  assert.rejects(exploreFailures(app, (runtime) => runtime.call(place, "o1", tea), assert.fail), /SOLD_OUT.*with runtime.start/s));
+
+test("an unsent request", (t) => withRuntime(app, async (runtime) => {
+  const warnings = t.mock.method(console, "warn", () => undefined).mock;
+  vendor.post = async (_, id) => ({ id });
+  await runtime.answer(shipments, () => {
+    throw new Reject("NO_ROAD");
+  });
+  await assert.rejects((await begin(runtime)).reply(), { reason: "NO_ROAD" });
+  assert.equal(warnings.calls.length, 0);
+  t.mock.method(place, "cancel", (c) => charges.call(c.id, {}));
+  await runtime.call(cancel, "o1", {});
+  assert.match(warnings.calls[0].arguments[0], /Cancel made a request .*Charge that is never sent/);
+}));
 
 test("a hold, a retry and a reason", () => withRuntime(app, async (runtime) => {
   const errors = [new NotYet(300000, "BUSY"), new Reject("NO_FUNDS")];

@@ -1,13 +1,15 @@
 """Tests that the kits find the mistakes of sagas and sink functions, and that sinks behave as on a node."""
 
+import traceback
 import unittest
 import uuid
+import warnings
 from datetime import timedelta
 from unittest.mock import Mock, patch
 
 import conformance
 import writ
-from order import Cancel, Place, Receipt, Stock, app, cancel, charges, orders, place, restock, shipments, stock
+from order import Cancel, Charge, Place, Receipt, Stock, app, cancel, charges, orders, place, restock, shipments, stock
 from writ.testing import Runtime, World, explore_failures
 
 TEA = Place("tea", 2, "visa", "1 Main St")
@@ -41,6 +43,30 @@ class SagasTest(unittest.TestCase):
     def test_broken_invariant(self):
         with self.assertRaisesRegex(AssertionError, "(?s)5 != 3.*Reserve number 1 .* is refused"):
             explore_failures(app, begin, lambda runtime: self.assertEqual(runtime.get(stock, "tea").count, 3))
+
+    def test_call_instead_of_start(self):
+        with self.assertRaisesRegex(AssertionError, "(?s)SOLD_OUT.*with runtime.start"):
+            explore_failures(app, lambda runtime: runtime.call(place, "o1", TEA), lambda _: None)
+
+    def test_failed_test_shows_the_failed_handler(self):
+        with patch("order.Reserve", side_effect=KeyError("typo")), self.assertRaises(writ.NotExecutedError) as caught:
+            with Runtime(app) as runtime:
+                begin(runtime)
+        self.assertIn("KeyError: 'typo'", "".join(traceback.format_exception(caught.exception)))
+
+    def test_sink_as_undo(self):
+        with self.assertRaisesRegex(TypeError, "add .call"):
+            charges.call("o1", Charge(1, "visa"), undo=charges)
+
+    def test_unsent_request(self):
+        with warnings.catch_warnings(record=True) as caught, Runtime(app, sink_functions=True) as runtime:
+            warnings.simplefilter("always", RuntimeWarning)
+            runtime.answer(shipments, Mock(side_effect=writ.Reject("NO_ROAD")))
+            self.assertRaises(writ.RejectedError, begin(runtime).reply)
+            self.assertEqual(caught, [])
+            with patch("order.place", Mock(cancel=lambda c: charges.call(c.id, Charge(1, "visa")))):
+                runtime.call(cancel, "o1", Cancel())
+            self.assertRegex(str(caught[0].message), "Cancel made a request .*Charge that is never sent")
 
     def test_retry_and_reason(self):
         with Runtime(app, sink_functions=True) as runtime:
