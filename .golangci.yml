@@ -91,7 +91,7 @@ linters:
         libraries: # Their dependencies become those of every user.
           list-mode: strict
           files: ["**/actors/entity/*.go", "**/actors/client/*.go", "**/actors/worker/*.go", "**/actors/account/*.go", "!$test"]
-          allow: [$gostd, writ/internal/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/internal/kinds/apps/manifest$, github.com/cenkalti/backoff/v5, google.golang.org/]
+          allow: [$gostd, writ/internal/base/, writ/actors/entity$, writ/proto/, writ/sharding$, writ/internal/kinds/apps/manifest$, writ/internal/kinds/sinkfunc$, github.com/cenkalti/backoff/v5, google.golang.org/]
         state-machine: # It must give the same result on every replica.
           list-mode: lax
           files: ["**/persistence/*.go", "**/persistence/internal/**", "**/sharding/*.go", "!$test"]
@@ -231,9 +231,9 @@ linters:
       # The steps of the pods' test are subtests, not helpers.
       - {path: '_test\.go', linters: [thelper], source: '^\sstep\('}
       # The test kit sleeps in virtual time.
-      - {path: '^actors/entitytest/', linters: [forbidigo], text: 'synctest'}
+      - {path: '^(actors/entitytest|cmd/node/testruntime)/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.
-      - {path: '^(examples/(shop|billing|guides|sagas|trip)|test/conformance)/', linters: [gochecknoglobals]}
+      - {path: '^(examples/(piggybank|shop|billing|guides|sagas|trip)|test/conformance)/', linters: [gochecknoglobals]}
       # internal/base/entityext reaches these embedded fields through a generic function.
       - {path: '^actors/entity/', linters: [unused], text: '(kind|handler|registry|context)Part is unused'}
       # Examples print: their output is what is compared.

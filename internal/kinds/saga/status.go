@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// OpenPrefix and EndedPrefix, followed by a saga's id, name its timer. They differ so that an entity finds its
-	// open sagas without reading the timelines of the ended ones.
-	OpenPrefix  = "writ.saga/"
+	// OpenPrefix, followed by a saga's id, names the timer of an open saga.
+	OpenPrefix = "writ.saga/"
+	// EndedPrefix replaces it at the end, so that an entity finds its open sagas without reading the ended ones.
 	EndedPrefix = "writ.ended/"
 	// IDLength is the length of a saga's id.
 	IDLength = 20

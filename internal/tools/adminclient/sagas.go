@@ -135,7 +135,9 @@ func SagaActions() map[string]SagaAction {
 	stuck, held := []string{saga.Stuck}, []string{saga.Held}
 	return map[string]SagaAction{
 		"cancel": {
-			nodev1.ChangeSagaRequest_CANCEL, []string{saga.Running, saga.Waiting, saga.Stuck}, "cancelled",
+			nodev1.ChangeSagaRequest_CANCEL,
+			[]string{saga.Running, saga.Waiting, saga.Stuck},
+			"cancelled",
 			"The saga waits for the answers to its open requests, and then undoes those that took effect. It still completes if an irreversible request takes effect.",
 		},
 		"retry": {nodev1.ChangeSagaRequest_RETRY, stuck, "retried", "What has failed is tried again. If the cause is still there, the saga gets stuck again."},
