@@ -2,9 +2,11 @@ package route
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -144,8 +146,19 @@ func NewPool(cfg PoolConfig) (*Pool, error) {
 	}
 	p := &Pool{node: cfg.Node, addresses: cfg.Addresses, network: cfg.Network, links: make(map[linkKey]*link)}
 	p.mesh = mesh.New(cfg.Peers, meshTransport{p}, cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)))
-	p.options = slices.Concat(options, []grpc.DialOption{grpc.WithContextDialer(p.mesh.Dial)})
+	p.options = slices.Concat(options, []grpc.DialOption{dialer(p.mesh.Dial)})
 	return p, nil
+}
+
+// dialer is like grpc.WithContextDialer. It also sets the TCP timeout that gRPC sets only on a bare *net.TCPConn.
+func dialer(connect func(context.Context, string) (net.Conn, error)) grpc.DialOption {
+	return grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := connect(ctx, address)
+		if tcp, ok := conn.(interface{ SetUserTimeout(time.Duration) }); ok {
+			tcp.SetUserTimeout(pingTimeout)
+		}
+		return conn, err
+	})
 }
 
 // Mesh returns the mesh, which decides whether a connection is direct or uses a tunnel. All connections are
@@ -229,7 +242,7 @@ func (p *Pool) use(key linkKey, address string) (l, old *link, err error) {
 	if l == nil {
 		var direct []grpc.DialOption
 		if key.traffic == tunnels {
-			direct = append(direct, grpc.WithContextDialer(meshTransport{p}.Dial))
+			direct = append(direct, dialer(meshTransport{p}.Dial))
 		}
 		conn, err := p.Connect(address, direct...)
 		if err != nil {

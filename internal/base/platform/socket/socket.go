@@ -43,7 +43,18 @@ func Listen(address string) (net.Listener, error) {
 	if n := Replacement(); n != nil {
 		return n.Listen(address)
 	}
-	return net.Listen("tcp", address)
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	return listener{l}, nil
+}
+
+type listener struct{ net.Listener }
+
+func (l listener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	return direct(conn), err
 }
 
 // Dial connects to a TCP address.
@@ -56,15 +67,19 @@ func DialHTTP(ctx context.Context, _, address string) (net.Conn, error) { return
 
 // DialTimeout is Dial with a time limit. A timeout of 0 means no limit.
 func DialTimeout(ctx context.Context, address string, timeout time.Duration) (net.Conn, error) {
+	origin, _ := ctx.Value(originKey{}).(string)
 	n := Replacement()
 	if n == nil {
-		return (&net.Dialer{Timeout: timeout}).DialContext(ctx, "tcp", address)
+		conn, err := (&net.Dialer{Timeout: timeout}).DialContext(ctx, "tcp", address)
+		if origin != "" { // leave the scheduling of users' programs alone
+			conn = direct(conn)
+		}
+		return conn, err
 	}
 	if timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
-	origin, _ := ctx.Value(originKey{}).(string)
 	return n.Dial(ctx, origin, address)
 }
