@@ -13,6 +13,9 @@ import (
 // leaders covers clients that prefer leaders: with every node's address, behind load balancers, and with a node
 // that fails.
 func leaders(d driver) {
+	if output, err := exec.CommandContext(d.Context(), d.command[0], strings.Replace(d.command[1], "driver.", "probes_test.", 1)).CombinedOutput(); err != nil {
+		d.Errorf("%v\n%s", err, output)
+	}
 	var ids []string
 	for size := range 140 { // every branch of the hash, and lengths of two bytes
 		ids = append(ids, "é/"+d.name[:1]+strings.Repeat("x", size))

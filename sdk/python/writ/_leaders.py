@@ -5,8 +5,8 @@ from urllib.parse import unquote
 
 from ._hash import entity_hash
 
-# For this many seconds after a node has failed, it is not preferred as a leader.
-_AVOID = 30.0
+# A node that has not answered yet, or has failed, gets one call after each pause. The pauses double, in seconds.
+_MIN_PAUSE, _MAX_PAUSE = 5.0, 600.0
 _MAX_RANGES = 65536
 
 
@@ -16,6 +16,7 @@ class Leaders:
     def __init__(self, nodes: int) -> None:
         self._names: list[str | None] = [None] * nodes
         self._avoided_until = [0.0] * nodes
+        self._pauses = [_MIN_PAUSE] * nodes  # 0 while a node answers
         self._tenant, self._ranges = "", 0
         self._leaders: dict[int, str] = {}
 
@@ -30,6 +31,8 @@ class Leaders:
             for wanted in (leader, None):
                 for index, name in enumerate(self._names):
                     if name == wanted and self._avoided_until[index] <= time.monotonic():
+                        self._pauses[index] = min(2 * self._pauses[index], _MAX_PAUSE)
+                        self._avoided_until[index] = time.monotonic() + self._pauses[index]
                         return index
         return default
 
@@ -37,13 +40,19 @@ class Leaders:
         """Reads the header Writ-Route, which a node of 0.5.0 does not send."""
         words = (route or "").split(" ")
         if len(words) < 4 or not words[3].isdecimal():
-            self.avoid(index)
             return
+        self._pauses[index] = self._avoided_until[index] = 0
         self._names[index], tenant, ranges = words[0], unquote(words[2]), min(int(words[3]), _MAX_RANGES)
         if (tenant, ranges) == (self._tenant, self._ranges):
             self._leaders[hash_range] = words[1]
         else:
             self._tenant, self._ranges, self._leaders = tenant, ranges, {}
 
+    def forget(self, index: int) -> None:
+        """Stops preferring a node until a response names it as a leader again."""
+        self._leaders = {at: name for at, name in self._leaders.copy().items() if name != self._names[index]}
+
     def avoid(self, index: int) -> None:
-        self._names[index], self._avoided_until[index] = None, time.monotonic() + _AVOID
+        self.forget(index)
+        self._pauses[index] = max(self._pauses[index], _MIN_PAUSE)
+        self._avoided_until[index] = time.monotonic() + self._pauses[index]

@@ -215,6 +215,8 @@ class Call(Generic[T]):
 
     def result(self, response: Response) -> tuple[T] | None:
         """Returns the result in a tuple, or None if the response is not a success from Writ."""
+        if self._leaders:
+            self._leaders.learn(self._index, self._range, response.route)
         body = parse_object(response.body) if response.status == 200 else None
         if body is None or self.request.key is not None and body.get("executed") != "yes":
             return None
@@ -222,8 +224,6 @@ class Call(Generic[T]):
             result = self.request.parse(body, self._attempts)
         except (KeyError, TypeError, ValueError):
             return None
-        if self._leaders:
-            self._leaders.learn(self._index, self._range, response.route)
         self.succeeded()
         return (result,)
 
@@ -246,7 +246,7 @@ class Call(Generic[T]):
             self._answered()
             raise self._describe(stored_error(body))
         if self._leaders and body["reason"] == "NOT_EXECUTED":  # the node may be cut off from the others
-            self._leaders.avoid(self._index)
+            self._leaders.forget(self._index)
         self._in_doubt |= body["executed"] == "unknown"
         wait = float(response.retry_after) if response.retry_after and response.retry_after.isdecimal() else 0
         return self._retry(_problem(body), str(body["reason"]) in RETRIED, wait)

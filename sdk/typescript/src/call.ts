@@ -103,7 +103,7 @@ export class Call {
         response = await attempt.within(this.limit(), this.send(attempt));
         text = await attempt.within(this.limit(), response.text());
         this.checkSubject(response);
-        if (this.range !== undefined && response.status === 200) this.cluster.leaders?.learn(this.index, this.range, response.headers.get("Writ-Route"));
+        if (this.range !== undefined) this.cluster.leaders?.learn(this.index, this.range, response.headers.get("Writ-Route"));
       } catch (error) {
         await this.failed(error);
         continue;
@@ -168,7 +168,7 @@ export class Call {
       this.answered();
       throw this.describe(storedError(body));
     }
-    if (body.reason === "NOT_EXECUTED") this.cluster.leaders?.avoid(this.index); // it may be cut off from the others
+    if (body.reason === "NOT_EXECUTED") this.cluster.leaders?.forget(this.index); // it may be cut off from the others
     this.inDoubt ||= body.executed === "unknown";
     return this.retry(problemOf(body), RETRIED.has(String(body.reason)), 1000 * Number(retryAfter) || 0);
   }
