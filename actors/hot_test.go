@@ -16,6 +16,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
 )
 
 // pause lets a handler take its time.
@@ -240,5 +241,30 @@ func TestTakeoverOfIdleEntities(t *testing.T) {
 		if now := w.logs[0].last(); now != last {
 			t.Errorf("%d entries were written by nobody", now-last)
 		}
+	})
+}
+
+// Reads that need no activation cannot fill their shard.
+func TestReadsOfAnInactiveEntityAreLimited(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		const limit, reads = 4, 20
+		w := newWorld(t, worldConfig{change: func(c *actors.Config) {
+			c.Limits = actors.DefaultLimits()
+			c.Limits.EntityCalls = limit
+		}})
+		w.leaderships[0].hold()
+		results := make(chan error, reads)
+		for range reads {
+			go func() {
+				_, err := w.readWith(ref("counter", "a"), func(*writv1.ReadRequest) {})
+				results <- err
+			}()
+			pause(time.Millisecond)
+		}
+		if waiting := reads - len(results); waiting != limit+limit/2 {
+			t.Fatalf("%d reads wait", waiting)
+		}
+		wantReason(t, <-results, entity.Overloaded)
+		w.leaderships[0].release()
 	})
 }

@@ -295,7 +295,8 @@ func (s *shardActor) admit(c actor.Context, now time.Time, call *admission.Call)
 	}
 	e := s.entries[call.Ref]
 	if e == nil {
-		if activation.ReadInactive(call, &s.shard.Shard, s.leadership) {
+		// On a crowded shard, reads get an activation too, so that the limits of their entity apply.
+		if s.shard.calls.Load() <= int64(s.rt.cfg.Limits.EntityCalls/2) && activation.ReadInactive(call, &s.shard.Shard, s.leadership) {
 			return nil
 		}
 		var err error

@@ -118,6 +118,9 @@ func (k *call) readOnStream(ctx context.Context, node *endpoint) (mux.SendStatus
 	if sendStatus == mux.Declined || err != nil {
 		return sendStatus, err
 	}
+	if mux.IsTooLarge(resp.GetError()) {
+		return mux.Declined, nil
+	}
 	if resp.GetError() != nil {
 		return sendStatus, status.ErrorProto(resp.GetError())
 	}

@@ -47,11 +47,7 @@ func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamReq
 		return nil, entity.Errorf(entity.NotExecuted, "the gossip key of the node that took the call has been removed on the leader: see \"writ security status\"")
 	}
 	answer, err := s.node.Forward(ctx, req.GetCall())
-	resp := &nodev1.ForwardStreamResponse{Tag: req.GetTag(), Answer: answer, Error: status.Convert(err).Proto()}
-	if refusal := oversized(resp, s.node.cfg.Limits.Message); refusal != nil && answer.GetRead() != nil {
-		resp.Answer, resp.Error = nil, refusal.Proto()
-	}
-	return resp, nil
+	return &nodev1.ForwardStreamResponse{Tag: req.GetTag(), Answer: answer, Error: status.Convert(err).Proto()}, nil
 }
 
 func (forwardService) refusal(err error, tag uint64) proto.Message {

@@ -5,12 +5,12 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/internal/base/grpcerr"
+	"writ/internal/base/mux"
+	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -48,20 +48,22 @@ func (c readCalls) answer(ctx context.Context, req *writv1.ReadStreamRequest) (p
 		c.service.NoteRefusal(ctx, writv1.EntityService_ReadStream_FullMethodName, err)
 		return nil, err
 	}
-	resp := &writv1.ReadStreamResponse{Tag: req.GetTag(), Answer: answer}
-	if refusal := oversized(resp, c.service.limits.Message); refusal != nil {
-		resp.Answer, resp.Error = nil, refusal.Proto()
-	}
-	return resp, nil
+	return &writv1.ReadStreamResponse{Tag: req.GetTag(), Answer: answer}, nil
 }
 
-// oversized returns the status of a unary call whose response exceeds the limit, or nil. On a stream, gRPC
-// would fail all other calls too.
-func oversized(resp proto.Message, limit int) *status.Status {
-	if size := proto.Size(resp); size > limit {
-		return status.Newf(codes.ResourceExhausted, "trying to send message larger than max (%d vs. %d)", size, limit)
+// dropLargeRead replaces the answer in a read's response with an error, if it is too large for its stream. On a
+// shared stream it would delay other callers, and above the limit on messages gRPC would end the stream.
+func dropLargeRead(resp proto.Message, shared bool, limit int) {
+	switch r := resp.(type) {
+	case *writv1.ReadStreamResponse:
+		if shared && mux.Large(r.GetAnswer()) || !shared && proto.Size(r) > limit {
+			r.Answer, r.Error = nil, mux.TooLarge()
+		}
+	case *nodev1.ForwardStreamResponse:
+		if mux.Large(r.GetAnswer().GetRead()) {
+			r.Answer, r.Error = nil, mux.TooLarge()
+		}
 	}
-	return nil
 }
 
 func (readCalls) refusal(err error, tag uint64) proto.Message {

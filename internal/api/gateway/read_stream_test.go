@@ -3,11 +3,11 @@ package gateway_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
 	"writ/actors/entity"
@@ -34,7 +34,7 @@ func (w *sharedWorld) answerRead(c context.Context, req *nodev1.ForwardRequest) 
 	case "tenant":
 		state = packed(&accountv1.Balance{Currency: req.GetTenant()})
 	case "large":
-		state = &anypb.Any{Value: make([]byte, 1<<20)}
+		state = packed(&accountv1.Balance{Currency: method + strings.Repeat(" ", 1<<20)})
 	}
 	return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Read{Read: &writv1.ReadResponse{State: state}}}, nil
 }
@@ -45,7 +45,7 @@ func (w *sharedWorld) read(c context.Context, id string) (way string, err error)
 		return "", err
 	}
 	balance, _ := got.State.(*accountv1.Balance)
-	return balance.GetCurrency(), nil
+	return strings.TrimSpace(balance.GetCurrency()), nil
 }
 
 // awaitReads reads until several reads in a row have come one way.
@@ -112,10 +112,10 @@ func TestLargeReadsLeaveTheStreams(t *testing.T) {
 	} {
 		w := newSharedWorld(t, setup{}, client.Config{}, node)
 		w.awaitReads(t, ways[0])
-		_, err := w.read(ctx(t), "large")
-		must(t, err)
-		if way, err := w.read(ctx(t), "a"); way != ways[1] {
-			t.Errorf("through %s after a large answer: %s, %v", node, way, err)
+		for _, id := range []string{"large", "a"} {
+			if way, err := w.read(ctx(t), id); way != ways[1] {
+				t.Errorf("%s through %s: %s, %v", id, node, way, err)
+			}
 		}
 		w.await(t, ways[2])
 	}

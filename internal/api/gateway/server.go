@@ -37,7 +37,7 @@ const (
 	clientPing        = 30 * time.Second
 	clientPingTimeout = 10 * time.Second
 	// callWorkers is the number of goroutines that are kept for calls, because a new one has to grow its stack.
-	// It is no limit: further calls get new goroutines.
+	// It is no limit: further calls get new goroutines. An open stream occupies one of them.
 	callWorkers = 128
 )
 

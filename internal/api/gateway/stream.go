@@ -56,7 +56,9 @@ type streamServer[Req streamRequest] struct {
 
 	// Only the receiving goroutine uses these fields.
 	window, workers int
-	shared          bool
+
+	shared     bool // set before the first call
+	maxMessage int
 
 	notifier routeNotifier
 
@@ -81,7 +83,7 @@ type streamJob[Req any] struct {
 // the caller to close it.
 func serveStream[Req streamRequest](wire grpc.ServerStream, calls streamCalls[Req], limits apilimits.Limits, stopping <-chan struct{}, log *slog.Logger) error {
 	s := &streamServer[Req]{
-		wire: wire, calls: calls, log: log, window: limits.StreamInFlight,
+		wire: wire, calls: calls, log: log, window: limits.StreamInFlight, maxMessage: limits.Message,
 		jobs: make(chan streamJob[Req]), cancels: map[uint64]context.CancelFunc{},
 	}
 	ended := make(chan struct{})
@@ -200,6 +202,7 @@ func (s *streamServer[Req]) work() {
 		s.mu.Unlock()
 		job.cancel()
 		s.active.Add(-1)
+		dropLargeRead(answer, s.shared, s.maxMessage)
 		s.send(answer)
 	}
 }

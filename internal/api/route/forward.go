@@ -61,7 +61,7 @@ func (p *Peers) forward(ctx context.Context, node string, req *nodev1.ForwardReq
 		return nil, err
 	}
 	defer p.pool.release(l)
-	if resp, sendStatus, err := l.stream.Call(ctx, req); sendStatus == mux.Sent {
+	if resp, sendStatus, err := l.stream.Call(ctx, req); sendStatus == mux.Sent && (class != reads || !mux.IsTooLarge(resp.GetError())) {
 		if resp.GetError() != nil {
 			err = status.ErrorProto(resp.GetError())
 		}

@@ -647,7 +647,7 @@ type ReadStreamResponse struct {
 	// Only on a shared stream, in place of an answer.
 	Notice *StreamNotice `protobuf:"bytes,2,opt,name=notice,proto3" json:"notice,omitempty"`
 	Answer *ReadResponse `protobuf:"bytes,3,opt,name=answer,proto3" json:"answer,omitempty"`
-	// The error that Read would return.
+	// The error that Read would return, or OUT_OF_RANGE if the answer is too large for the stream: call Read then.
 	Error         *status.Status `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
