@@ -2,7 +2,12 @@ package main
 
 import (
 	"context"
+	"errors"
+	"math/rand/v2"
+	"path/filepath"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // These name the rows of -clients and their loads. The program is test/wallet.
@@ -17,42 +22,59 @@ const (
 )
 
 // clientRows measures each sort of client on three nodes, in turns with the last release.
-func clientRows() []row {
-	each := row{measure: eachClient}
-	return []row{{thisVersion, serving(false, each)}, {lastRelease, serving(true, each)}}
-}
+func clientRows() []row { return []row{{measure: eachClient}} }
 
-// eachClient runs all loads on one cluster. It has only further figures.
-func eachClient(ctx context.Context, r *run) (none figures, _ error) {
-	l, audit, err := loadOnWrit(ctx, r, 3, 0)
-	if err != nil {
-		return none, err
+// eachClient runs each load on a cluster of each version, one directly after the other, because the speed of a
+// virtual machine drifts within a minute. It has only further figures.
+func eachClient(ctx context.Context, r *run) (none figures, err error) {
+	old := *r
+	r.server, old.server = r.wallet, r.wallet+"-release"
+	old.dir, old.port = filepath.Join(r.dir, "release"), r.port+20
+	defer func() { r.processes = append(r.processes, old.processes...) }()
+	var loads [2]*load
+	var audits [2]func() error
+	var starting errgroup.Group
+	for i, cluster := range []*run{r, &old} {
+		starting.Go(func() (err error) {
+			loads[i], audits[i], err = loadOnWrit(ctx, cluster, 3, 0)
+			return err
+		})
 	}
-	measure := func(name string, via connect, reads float64) error {
-		ctx, disconnect := context.WithCancel(ctx) // a client that reads must not have learned from commands
-		defer disconnect()
-		c, err := via(ctx, r)
-		if err == nil {
-			r.further[name], err = l.measure(ctx, c, reads)
-		}
-		return err
-	}
-	for reads, calls := range []string{ofCommands, ofReads} {
-		for _, c := range []struct {
-			name string
-			via  connect
-		}{{goClient, viaGo}, {grpcClient, viaGRPC}, {httpClient, viaHTTP}} {
-			if err := measure(calls+c.name, c.via, float64(reads)); err != nil {
-				return none, err
+	err = starting.Wait()
+	// both does nothing after an error.
+	both := func(name string, via connect, reads float64) {
+		for _, i := range rand.Perm(len(loads)) {
+			if err == nil {
+				r.further[[]string{thisVersion, lastRelease}[i]+name], err = withNewClient(ctx, loads[i], via, reads, name == ofFailover+goClient)
 			}
 		}
 	}
-	if err := audit(); err != nil {
-		return none, err
+	both(ofCommands+goClient, viaGo, 0) // lets the heaps grow; its figures are replaced
+	for reads, calls := range []string{ofCommands, ofReads} {
+		both(calls+grpcClient, viaGRPC, float64(reads))
+		both(calls+httpClient, viaHTTP, float64(reads))
+		both(calls+goClient, viaGo, float64(reads))
 	}
-	l.settle, r.duration = nil, time.Second
-	defer time.AfterFunc(r.warmup, func() { _ = r.processes[1].Process.Kill() }).Stop()
-	return none, measure(ofFailover+goClient, viaGo, 0)
+	if err == nil {
+		err = errors.Join(audits[0](), audits[1]())
+	}
+	both(ofFailover+goClient, viaGo, 0)
+	return none, err
+}
+
+// withNewClient measures with a client that has learned nothing yet. With kill, a node dies after the warm-up.
+func withNewClient(ctx context.Context, l *load, via connect, reads float64, kill bool) (figures, error) {
+	ctx, disconnect := context.WithCancel(ctx)
+	defer disconnect()
+	c, err := via(ctx, l.run)
+	if err != nil {
+		return figures{}, err
+	}
+	if kill {
+		l.settle, l.duration = nil, time.Second
+		defer time.AfterFunc(l.warmup, func() { _ = l.processes[1].Process.Kill() }).Stop()
+	}
+	return l.measure(ctx, c, reads)
 }
 
 func (r results) clientTargets() []target {

@@ -65,7 +65,7 @@ func main() {
 	flag.StringVar(&o.dir, "dir", "/var/tmp", "a directory on the disk to measure")
 	flag.TextVar(o.only, "only", o.only, "measure only the rows that match this `expression`")
 	flag.IntVar(&o.rounds, "rounds", 3, "runs of each row; the tables show medians")
-	flag.IntVar(&o.port, "port", 22100, "the first of 20 free ports on loopback")
+	flag.IntVar(&o.port, "port", 22100, "the first of 40 free ports on loopback")
 	flag.DurationVar(&o.warmup, "warmup", time.Second, "load before each measurement")
 	flag.DurationVar(&o.duration, "duration", 4*time.Second, "length of each measurement")
 	loads := flag.Bool("loads", false, "measure Writ alone: 1 to 1,024 clients, reads and a file")
@@ -76,7 +76,7 @@ func main() {
 	flag.DurationVar(&o.delay, "delay", 0, "round trip between the members of a cluster; needs root")
 	flag.IntVar(&o.rate, "rate", 0, "send this many commands per second, and count latency from when each was due")
 	flag.BoolVar(&o.transfers, "transfers", false, "measure transfers between random entities, in turns with the last release")
-	flag.BoolVar(&o.clients, "clients", false, "measure the Go client, a generated gRPC client and HTTP, in turns with the last release; changes the defaults to -entities 100000 -duration 5s")
+	flag.BoolVar(&o.clients, "clients", false, "measure the Go client, a generated gRPC client and HTTP, in turns with the last release; changes the default to -entities 100000")
 	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/wallet; that of the last release has the suffix -release")
 	flag.Parse()
 	rows := comparison()
@@ -97,7 +97,7 @@ func main() {
 		rows = workerRows(o.writ)
 	}
 	if o.clients {
-		o.entities, o.duration, rows = 100_000, 5*time.Second, clientRows()
+		o.entities, rows = 100_000, clientRows()
 		flag.Parse()
 	}
 	entities = o.entities

@@ -35,7 +35,7 @@ func runOnce(ctx context.Context, o options, row row) (f map[string]figures, err
 		return f, err
 	}
 	defer r.stop()
-	ctx, cancel := context.WithTimeout(ctx, 7*(o.warmup+o.duration)+5*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 16*(o.warmup+o.duration)+5*time.Minute)
 	defer cancel()
 	first, err := row.measure(ctx, r)
 	if err != nil {
