@@ -26,6 +26,10 @@ const (
 	ledgerChecked      = "a ledger has been idle for its window"
 	callSettled        = "a call is settled"
 	requestExpired     = "a request has expired"
+	sagaCompleted      = "a saga is complete"
+	sagaUndone         = "a saga has undone a call"
+	sagaContinued      = "a held saga is continued"
+	sagaRetried        = "a rejected undo is retried"
 	journalTrimmed     = "retention has removed entries"
 	jobChecked         = "a job's report is checked"
 	appRolledBack      = "an app is rolled back"
@@ -41,7 +45,7 @@ func rareEvents() []string {
 	events := []string{
 		keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
-		keyReused, snapshotInstalled, requestExpired,
+		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}
 	for _, point := range faults.LeftToCombined() {

@@ -18,6 +18,7 @@ func allFeatures(a *application) []feature {
 		newTotals(a),      // read models and their rebuilds
 		newApprovals(),    // deferred replies that wait for a command, a tenant's limits
 		newShipments(a.w), // deadlines of requests, and calls that cannot be repeated
+		newSagas(a.w),     // generated sagas, with requests to entities and to a sink
 		drafts{},          // refused deploys
 	}
 }
