@@ -267,6 +267,14 @@ func TestSagaWaitsForAnUnknownCall(t *testing.T) {
 	})
 }
 
+func TestCallOfAnAbandonedSagaCanBeSkipped(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.start("$a", "+$a=lost")
+		noError(w.t, w.operate(nodev1.ChangeSagaRequest_ABANDON, ""))
+		noError(w.t, w.skipFirst(theFlow, ref("out", "$a")))
+	})
+}
+
 // The connector records no attempts of its own accord, and the call has no deadline.
 func TestDiscardDoesNotDeclineAnInterruptedCall(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {

@@ -61,7 +61,7 @@ func run(ctx context.Context, mode string, o options, out io.Writer) error {
 	n, measure, flags := &node{}, compare, []string(nil)
 	switch mode {
 	case "waiting": // the budget of a container with 512 MiB
-		measure, flags = wait, []string{"--memory-max-mb", "256", "--window", waitingWindow.String(), "--retry-horizon", "10s"}
+		measure, flags = wait, []string{"--memory-max-mb", "256", "--window", waitingWindow.String()}
 	case "compiled", "worker":
 	default:
 		return fmt.Errorf("the mode is %q: give compiled, worker or waiting", mode)

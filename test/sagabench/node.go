@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"log"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -50,10 +51,18 @@ func retry(try func() error) error {
 func (n *node) spawn(ctx context.Context, role string, args ...string) error {
 	child := exec.CommandContext(ctx, "/proc/self/exe", args...)
 	child.Env = append(os.Environ(), roleVariable+"="+role, "WRIT_URL=http://"+n.addresses.HTTP)
+	var output strings.Builder
+	child.Stderr = &output
 	if err := child.Start(); err != nil {
 		return err
 	}
-	n.pids, n.cleanups = append(n.pids, child.Process.Pid), append(n.cleanups, func() { _, _ = child.Process.Kill(), child.Wait() })
+	n.pids = append(n.pids, child.Process.Pid)
+	n.cleanups = append(n.cleanups, func() {
+		_, _ = child.Process.Kill(), child.Wait()
+		if child.ProcessState.Exited() {
+			log.Printf("the %s process has exited:\n%s", role, &output)
+		}
+	})
 	return nil
 }
 
@@ -90,6 +99,7 @@ func (n *node) start(ctx context.Context, withWorker bool, flags []string) (err 
 func (n *node) serve(ctx context.Context, role string, flags []string) error {
 	file := filepath.Join(n.dir, "addresses")
 	args := append([]string{"serve", "--id", "n1", "--cluster", "sagabench", "--initial-nodes", "n1", "--dir", filepath.Join(n.dir, "n1"), "--address-file", file, "--http-api", "on"}, flags...)
+	args = append(args, "--retry-horizon", "10s")
 	for _, listener := range []string{"--grpc", "--http", "--gossip", "--raft"} {
 		args = append(args, listener, "127.0.0.1:0")
 	}

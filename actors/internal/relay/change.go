@@ -7,6 +7,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
+	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -40,7 +41,7 @@ func (s *Sender) SkipAtDestination(
 	if err != nil || len(events) == 0 || events[0].GetLaneSequence() != sequence || events[0].GetEvent() == nil {
 		return false, err
 	}
-	if err := checkSkip(events[0]); err != nil {
+	if err := checkSkip(store, source, events[0]); err != nil {
 		return false, err
 	}
 	events[0].Event = nil
@@ -63,12 +64,15 @@ func (s *Sender) SkipAtDestination(
 }
 
 // checkSkip refuses a skip that would leave a saga without its answer. An entity answers a skipped request itself.
-func checkSkip(event *recordv1.Row) error {
+func checkSkip(store ports.Store, source entity.Ref, event *recordv1.Row) error {
 	if id := event.GetAnswers().GetSaga(); id != "" {
 		return entity.Errorf(entity.Invalid,
 			`the event is an answer that saga %s needs: fix the cause, or end the saga with "writ sagas abandon", and then replay the lane`, id)
 	}
 	if r := event.GetRequest(); r.GetSaga() != "" && !r.GetCommand() {
+		if open, err := store.Timer(source, saga.OpenPrefix+r.GetSaga()); open == nil { // it is abandoned
+			return err
+		}
 		return entity.Errorf(entity.Invalid,
 			`saga %s must learn whether this call has taken effect: end the call with "writ sinks give-up" or "writ sinks settle"`, r.GetSaga())
 	}
