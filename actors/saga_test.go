@@ -40,7 +40,7 @@ func TestSagaEndsByItself(t *testing.T) {
 		"sink waits too long":      {"a $b?", "+$b=wait", entity.SagaDeadline, "+a -a"},
 		"late irreversible":        {"a $b! c", "+$b=late", "done", "+a +$b +c"},
 		"recovery":                 {"a b? c", "+b=reject", "done", "+a b:NO +c"},
-		"recovery keeps undos":     {"a1,a2? c", "+a2=reject +c=reject", "NO", "+a1 a:NO -a1"},
+		"recovery keeps undos":     {"a1,a2? c", "+a2=reject +c=reject", "NO", "+a1 a:NO1 -a1"},
 		"timeout of a request":     {"a~? $b~? c", "+a=wait +$b=wait", "done", "a:REQUEST_EXPIRED $b:REQUEST_EXPIRED +c"},
 		"sleep":                    {"a sleep b", "", "done", "+a +b"},
 		"sleep beyond deadline":    {"a sleep sleep b", "", entity.SagaDeadline, "+a -a"},
@@ -81,19 +81,22 @@ func TestSagaNeedsAnOperator(t *testing.T) {
 		refused, action                   nodev1.ChangeSagaRequest_Action
 		reply, outcome, after             string
 	}{
-		"a bug refunds nobody": {"a code b", "code=panic", "step1 step_failed", "+a", skip, retry, "", "done", " +b"},
-		"bug, cancelled":       {"a code b", "code=panic", "step1 step_failed", "+a", failed, cancel, "", entity.SagaCancelled, " -a"},
-		"undo retried":         {"a $b c", "+c=reject -$b=reject", "step1 undo_rejected", "+a +$b", failed, retry, "", "NO", " -$b -a"},
-		"undo skipped":         {"a b c", "+c=reject -b=reject", "step1 undo_rejected", "+a +b", failed, skip, "", entity.ReplyAbandoned, " -a"},
-		"undo done by hand":    {"a b c", "+c=reject -b=reject", "step1 undo_rejected", "+a +b", failed, happened, "", "NO", " -a"},
-		"undo handler rejects": {"$b c", "+c=reject refund=reject", "start undo_rejected", "+$b", failed, retry, "", "NO", " -$b"},
-		"undo handler panics":  {"a $b c", "+c=reject refund=panic", "refund step_failed", "+a +$b", failed, skip, "", entity.ReplyAbandoned, " -a"},
-		"refused too late":     {"a! b", "+b=reject", "step1 refused_after_irreversible", "+a", cancel, retry, "", "done", " +b"},
-		"rejects too late":     {"a! code b", "code=reject", "step1 refused_after_irreversible", "+a", skip, retry, "", "done", " +b"},
-		"abandoned":            {"a! b", "+b=reject", "step1 refused_after_irreversible", "+a", cancel, nodev1.ChangeSagaRequest_ABANDON, "", entity.ReplyAbandoned, ""},
-		"fallback, happened":   {"a b", "+b=fallback", "step1 unknown_outcome", "+a +b", happened, happened, "{}", entity.SagaDeadline, " -b -a"},
-		"fallback, failed":     {"a b", "+b=fallback", "step1 unknown_outcome", "+a +b", retry, failed, "", entity.SagaDeadline, " -a"},
-		"unreadable":           {"$a", "+$a=garbled", "start unreadable_reply", "+$a", failed, happened, `{"text": "id"}`, entity.SagaDeadline, " -id"},
+		"a bug refunds nobody":    {"a code b", "code=panic", "step1 step_failed", "+a", skip, retry, "", "done", " +b"},
+		"bug, cancelled":          {"a code b", "code=panic", "step1 step_failed", "+a", failed, cancel, "", entity.SagaCancelled, " -a"},
+		"undo retried":            {"a $b c", "+c=reject -$b=reject", "step1 undo_rejected", "+a +$b", failed, retry, "", "NO", " -$b -a"},
+		"undo skipped":            {"a b c", "+c=reject -b=reject", "step1 undo_rejected", "+a +b", failed, skip, "", entity.ReplyAbandoned, " -a"},
+		"undo done by hand":       {"a b c", "+c=reject -b=reject", "step1 undo_rejected", "+a +b", failed, happened, "", "NO", " -a"},
+		"undo handler rejects":    {"$b c", "+c=reject refund=reject", "start undo_rejected", "+$b", failed, retry, "", "NO", " -$b"},
+		"undo handler panics":     {"a $b c", "+c=reject refund=panic", "refund step_failed", "+a +$b", failed, skip, "", entity.ReplyAbandoned, " -a"},
+		"refused too late":        {"a! b", "+b=reject", "step1 refused_after_irreversible", "+a", cancel, retry, "", "done", " +b"},
+		"rejects too late":        {"a! code b", "code=reject", "step1 refused_after_irreversible", "+a", skip, retry, "", "done", " +b"},
+		"abandoned":               {"a! b", "+b=reject", "step1 refused_after_irreversible", "+a", cancel, nodev1.ChangeSagaRequest_ABANDON, "", entity.ReplyAbandoned, ""},
+		"fallback, happened":      {"a b", "+b=fallback", "step1 unknown_outcome", "+a +b", happened, happened, "{}", entity.SagaDeadline, " -b -a"},
+		"fallback, failed":        {"a b", "+b=fallback", "step1 unknown_outcome", "+a +b", retry, failed, "", entity.SagaDeadline, " -a"},
+		"undo panics at deadline": {"$a sleep sleep", "refund=panic", "refund step_failed", "+$a", failed, retry, "", entity.SagaDeadline, " -$a"},
+		"no reply for the undo":   {"$a", "+$a=empty", "start unreadable_reply", "+$a", retry, happened, `{"text": "id"}`, entity.SagaDeadline, " -id"},
+		"key of an earlier saga":  {"$a $b!", "+$a=replayed", "start unknown_outcome", "+$a", retry, failed, "", entity.SagaDeadline, ""},
+		"unreadable":              {"$a", "+$a=garbled", "start unreadable_reply", "+$a", failed, happened, `{"text": "id"}`, entity.SagaDeadline, " -id"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSagas(t, func(w *sagaWorld) {
@@ -137,6 +140,26 @@ func TestSagaSignals(t *testing.T) {
 		w.pass(20 * time.Second)
 		w.want("c wait d#y", "done", "+a +b +c +d")
 		w.control("signal#x", entity.SagaNotRunning)
+	})
+}
+
+// The event arrives while b is undone, ahead of the answer to the undo of a.
+func TestLateSignalBlocksNoUndo(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.start("a b wait", "+a=signals -b=late")
+		w.pass(2 * flowDeadline)
+		w.want("a b wait", entity.WaitTimeout, "+a +b -b -a")
+	})
+}
+
+func TestSagaAfterAForcedRecovery(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.start("a b", "+b=late")
+		wantReason(w.t, w.operate(nodev1.ChangeSagaRequest_SETTLE_HAPPENED, "{}"), entity.Invalid)
+		w.restoreAs(&nodev1.Restore{Epoch: 2, RestoredAt: time.Now().UnixNano()})
+		noError(w.t, w.operate(nodev1.ChangeSagaRequest_SETTLE_HAPPENED, "{}"))
+		noError(w.t, w.operate(nodev1.ChangeSagaRequest_UNDO, ""))
+		w.want("a b", entity.SagaCancelled, "+a +b -b -a")
 	})
 }
 
@@ -204,6 +227,8 @@ func TestOpenSagaIsProtected(t *testing.T) {
 		w.start("b delete", "")
 		w.pass(flowDeadline)
 		w.want("a wait", entity.WaitTimeout, "+a +b -a")
+		w.want("b delete", "done", "+a +b -a")
+		w.wantValue(theFlow, -4)
 	})
 }
 
@@ -342,6 +367,9 @@ func TestSagaFromAClockThatWasAhead(t *testing.T) {
 
 func TestRequestFromBeforeARestoreIsHandedBack(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
+		w.transport.cut()
+		w.start("a!", "")
+		w.control("cancel", "") // in the old cluster, the request may have overridden it
 		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
 			if event := req.GetRows()[0]; event.GetRequest().GetCall() == 1 {
 				event.Epoch--
@@ -349,7 +377,6 @@ func TestRequestFromBeforeARestoreIsHandedBack(t *testing.T) {
 			}
 			return deliver()
 		})
-		w.start("a!", "")
 		w.want("a!", stillOpen, "")
 		noError(w.t, w.operate(nodev1.ChangeSagaRequest_CONTINUE, ""))
 		w.want("a!", "done", "+a")

@@ -107,7 +107,7 @@ func (w *sagaWorld) define(text string) {
 
 // restore records a restore in the meta state, from a backup of this moment.
 func (w *sagaWorld) restore() {
-	w.restoreAs(&nodev1.Restore{Epoch: 2, CutAt: time.Now().UnixNano(), RestoredAt: time.Now().UnixNano()})
+	w.restoreAs(&nodev1.Restore{Epoch: 2, CutAt: time.Now().UnixNano(), RestoredAt: time.Now().UnixNano(), RepeatCalls: true})
 }
 
 func (w *sagaWorld) restoreAs(r *nodev1.Restore) {
@@ -169,6 +169,8 @@ func (w *sagaWorld) depots() entity.Definer {
 		case "late":
 			c.SetTimer("reply", entity.Timer{After: flowDeadline + 10*time.Second, Command: &flag{}})
 			return nil, c.ReplyLater(time.Hour)
+		case "signals":
+			c.SetTimer("signal", entity.Timer{After: 35 * time.Second, To: c.Caller().Entity, Event: &text{}})
 		case "fallback":
 			return cmd, c.ReplyLater(time.Second)
 		}
@@ -217,7 +219,7 @@ func (w *sagaWorld) flows() entity.Definer {
 		f.at[i].signalled.Handle(func(c *entity.Context, s *num, _ *text) (*entity.Next, error) { return run(c, s) })
 		f.at[i].slept.Handle(func(c *entity.Context, s *num, _ *emptypb.Empty) (*entity.Next, error) { return run(c, s) })
 		f.at[i].recovered.Handle(func(c *entity.Context, s *num, why *entity.Rejection) (*entity.Next, error) {
-			w.note(&w.effects, c.Source().ID+":"+why.Reason)
+			w.note(&w.effects, c.Source().ID+":"+why.Reason+why.Details()["refused"])
 			return run(c, s)
 		})
 	}
@@ -253,6 +255,10 @@ func (w *sagaWorld) addControls(k *entity.Kind[*num], f *flowSaga) {
 			plain.EmitWith(c, "a", &told{Text: what}, entity.EmitOptions{Deadline: c.Time().Add(flowDeadline)})
 		}
 		return s, nil
+	})
+	entity.On(k, func(c *entity.Context, _ *num, event *text) error {
+		f.at[2].signalled.Signal(c, "", event)
+		return nil
 	})
 	plain.OnAnswer(k, func(_ *entity.Context, _ *num, a entity.Answer[*told, *told]) error {
 		reason, _, _ := strings.Cut(fmt.Sprint(a.Declined), ":")
@@ -346,6 +352,10 @@ func (v sagaVendor) Send(ctx context.Context, events []connectors.Event) []conne
 		result.Outcome, result.Answer.Status = connectors.Refused, 402
 	case "lost":
 		result = connectors.Result{Outcome: connectors.Unknown}
+	case "empty":
+		result.Answer.Body = nil
+	case "replayed":
+		result.Answer.Replayed = true
 	case "garbled":
 		result.Answer.Body = []byte("<html>")
 	case "late":

@@ -181,7 +181,8 @@ func (c *Context) Ignore() error {
 // idempotency keys are kept for their window, and applied events stay recorded,
 // so an old command or event is still recognized as a duplicate.
 //
-// While the entity has an open saga, the message is rejected with [SagaOpen] instead.
+// While the entity has an open saga, the message is rejected with [SagaOpen] instead. A saga's last handler can
+// delete the entity, but that has no effect while another saga is open.
 func (c *Context) Delete() { c.deleted = true }
 
 // Deleted reports whether the handler has called [Context.Delete].

@@ -172,6 +172,7 @@ func NewJoin[M, S, C, R proto.Message](saga Saga[S, C, R], name string, formerNa
 }
 
 // NewRecovery declares a step for [Next.Otherwise]. It gets the first refusal, and [Context.Source] says whose it is.
+// After [All], the detail "refused" has the positions of all refused requests, such as "0,2". The others took effect.
 func NewRecovery[S, C, R proto.Message](saga Saga[S, C, R], name string, formerNames ...string) Step[S, *Rejection] {
 	return Step[S, *Rejection]{saga.def.declare(name, appv1.Step_RECOVERY, nil, formerNames), refusalInput}
 }
@@ -187,8 +188,8 @@ func (s Step[S, I]) Handle(fn func(*Context, S, I) (*Next, error)) {
 }
 
 // Signal passes a message from an ordinary handler to this step, and so ends a [Wait]. A saga that does not wait yet
-// keeps the message. The label is that of [Next.Label], and usually "". If no such saga is running, the message being
-// handled is rejected with [SagaNotRunning].
+// keeps the message. The label is that of [Next.Label], and usually "". If no such saga is running, the command being
+// handled is rejected with [SagaNotRunning], while an event is applied without its signal.
 func (s Step[S, I]) Signal(c *Context, label string, message I) {
 	m, ok := any(message).(proto.Message)
 	if !ok {
@@ -247,6 +248,13 @@ func refusalInput(_ *Context, in *entityext.StepInput) *Rejection {
 // the handler's signals. It runs as a part of the handler, so that [Context.Try] sees its result.
 func (c *Context) admitSagas(h *Handler, message proto.Message) error {
 	guard, run := entityext.Of(c).Sagas, c.readRare().saga
+	if guard != nil && run.Input != nil && c.deleted { // failing instead would let two sagas wait for each other
+		several, err := guard.Several()
+		if err != nil {
+			c.fail(err)
+		}
+		c.deleted = !several
+	}
 	if guard == nil || run.Input != nil {
 		return nil
 	}

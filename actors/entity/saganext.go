@@ -85,7 +85,8 @@ func (r Request[R]) Irreversible() Request[R] {
 	return r
 }
 
-// Key names the idempotency key, as [Context.EmitWithKey] does. By default, Writ derives one that survives a restore.
+// Key names the idempotency key of a request to a sink, as [Context.EmitWithKey] does. By default, Writ derives one
+// that survives a restore. A request to an entity needs no key, and ignores it.
 func (r Request[R]) Key(key string) Request[R] {
 	r.request.Key = key
 	return r

@@ -86,7 +86,7 @@ func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) (park string) {
 	for _, r := range restores {
 		waited := row.GetEpoch() < r.GetEpoch()
-		if call.GetRestored() >= r.GetEpoch() || r.GetRepeatCalls() {
+		if call.GetRestored() >= r.GetEpoch() || r.GetRepeatCalls() && (!waited || !row.GetRequest().GetIrreversible()) {
 			continue
 		}
 		if how := row.GetSalvaged(); r.GetCutAt() == 0 && (how == recordv1.Row_ITSELF && waited || how == recordv1.Row_ANCESTOR) {

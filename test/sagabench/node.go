@@ -3,10 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -100,7 +100,13 @@ func (n *node) serve(ctx context.Context, role string, flags []string) error {
 	file := filepath.Join(n.dir, "addresses")
 	args := append([]string{"serve", "--id", "n1", "--cluster", "sagabench", "--initial-nodes", "n1", "--dir", filepath.Join(n.dir, "n1"), "--address-file", file, "--http-api", "on"}, flags...)
 	args = append(args, "--retry-horizon", "10s")
-	for _, listener := range []string{"--grpc", "--http", "--gossip", "--raft"} {
+	free, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return err
+	}
+	n.addresses.HTTP, _ = free.Addr().String(), free.Close()
+	args = append(args, "--http", n.addresses.HTTP)
+	for _, listener := range []string{"--grpc", "--gossip", "--raft"} {
 		args = append(args, listener, "127.0.0.1:0")
 	}
 	if err := n.spawn(ctx, role, args...); err != nil {
@@ -108,7 +114,8 @@ func (n *node) serve(ctx context.Context, role string, flags []string) error {
 	}
 	return retry(func() error {
 		text, err := os.ReadFile(file)
-		if err = cmp.Or(err, json.Unmarshal(text, &n.addresses)); err == nil {
+		if err == nil {
+			n.addresses.GRPC = strings.TrimSpace(string(text))
 			_, err = n.writ(ctx, "timers", "list")
 		}
 		return err

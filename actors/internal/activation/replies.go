@@ -22,6 +22,7 @@ import (
 	"writ/internal/base/format"
 	"writ/internal/base/storedtext"
 	"writ/internal/base/util/protoref"
+	"writ/internal/kinds/saga"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -385,6 +386,8 @@ func (rs *replies) complete(
 	var why *recordv1.Refusal
 	if rejection != nil {
 		why, _ = a.storedRefusal(rejection) // a.reject has validated its details
+	} else if by == ReplyByDeadline { // like a fallback, it may mean that the work goes on
+		why = saga.Refuse(entity.ReplyTimeout, "the command was answered by the handler of its deadline")
 	}
 	return a.answerRequest(d, deferred.GetRequestedBy(), answerOf(reply, why))
 }

@@ -52,6 +52,8 @@ func (in *inbox) decideRequest(d *decision, event *recordv1.Row, from origin, ca
 	switch deadline := event.GetRequest().GetDeadline(); {
 	case event.GetEvent() == nil:
 		answer = declined(saga.Refuse(entity.RequestSkipped, "an operator has skipped the request"))
+		// After a forced recovery, operators skip what was applied although its mark is lost.
+		answer.Unknown = event.GetEpoch() < a.leadership.Epoch() && a.cfg.Restore().GetCutAt() == 0
 	case event.GetRequest().GetSaga() != "" && event.GetEpoch() < a.leadership.Epoch():
 		// The old cluster may have undone the saga. Hand the request back, so that it waits if the saga is held.
 		answer = declined(saga.Refuse(string(entity.NotYet), "the request is from before a restore"))

@@ -52,12 +52,13 @@ func (sg *sagas) planCall(r *entityext.Request) (*recordv1.SagaCall, error) {
 	case r.Key != "" && !config.ValidName(r.Key, maxCallKey):
 		return nil, fmt.Errorf("the key of its request to %.64s has %d bytes: a key is a text of 1 to %d bytes", r.Kind, len(r.Key), maxCallKey)
 	}
-	call := &recordv1.SagaCall{Kind: r.Kind, Id: r.ID, Message: message, Key: r.Key}
+	call := &recordv1.SagaCall{Kind: r.Kind, Id: r.ID, Message: message}
 	if r.Timeout != 0 {
 		call.Timeout = max(1, int64(r.Timeout))
 	}
 	_, call.Sink = entityext.Of(a.def).SinkReplies[sinkRequest(call)]
 	if call.GetSink() {
+		call.Key = r.Key // at an entity, it would give two executions the same keys for their own calls
 		return call, nil
 	}
 	switch to, err := a.cfg.Registry.Find(r.Kind); {
@@ -119,7 +120,13 @@ func (sg *sagas) eventOf(s *openSaga, at saga.Place, from origin) *recordv1.Row 
 // readAnswer converts the answer in an event. It returns false if this node does not know the type of a needed reply.
 func (sg *sagas) readAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer) (_ saga.Answer, known bool) {
 	answer := saga.Answer{State: recordv1.SagaCall_DONE, Expired: raw.GetExpired(), Settled: raw.GetSettled(), Pause: time.Duration(raw.GetRetryAfter())}
-	switch call := s.OpenCall(event.GetAnswers().GetCall()).Call; {
+	at := s.OpenCall(event.GetAnswers().GetCall())
+	var request *recordv1.SagaRequest // nil for an undo
+	if at.Call != nil && !at.Undo {
+		request = s.Steps[at.Step].GetRequests()[at.Position]
+	}
+	undoable := request.GetUndo() != nil || request.GetUndoStep() != ""
+	switch call := at.Call; {
 	case raw.GetUnknown():
 		answer.State, answer.Refusal = recordv1.SagaCall_UNKNOWN, refusalIn(raw)
 	case answer.Pause > 0:
@@ -128,9 +135,16 @@ func (sg *sagas) readAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer
 		answer.State, answer.Refusal = recordv1.SagaCall_REFUSED, refusalIn(raw)
 	case !call.GetSink():
 		answer.Reply = &recordv1.Payload{Type: raw.GetReplyType(), Schema: 1, Data: raw.GetBody()}
+	case undoable && raw.GetReplayed() && raw.GetAttempts() == 1 && !raw.GetSettled() && sg.a.causedBeforeRestore(s.CausedAt, s.Epoch) == 0:
+		answer.State = recordv1.SagaCall_UNKNOWN
+		answer.Refusal = saga.Refuse("KEY_REPLAYED", "the receiver knows the call's key from an earlier saga, which may have undone it")
 	default:
 		var err error
-		if answer.Reply, err = sg.sinkReply(call, raw); err != nil && event.GetAnswers().GetNeedsReply() {
+		answer.Reply, err = sg.sinkReply(call, raw)
+		if undo := entityext.FindStep(s.declared, request.GetUndoStep()); undo != nil && undo.GetInput() != entityext.NoInput && len(raw.GetBody()) == 0 && !remote.HasProtobufBody(raw) {
+			err = errors.New("the receiver has sent no body, and the undo needs one")
+		}
+		if err != nil && event.GetAnswers().GetNeedsReply() {
 			answer.State, answer.Refusal = recordv1.SagaCall_UNREADABLE, saga.Refuse("UNREADABLE_ANSWER", truncate.UTF8(err.Error(), sg.a.cfg.Limits.Text))
 			if body := raw.GetBody(); len(body) <= saga.MaxMessage {
 				answer.Reply = &recordv1.Payload{Schema: 1, Data: body}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -40,6 +41,12 @@ func (sg *sagas) Admit(signals []entityext.Signal, deletes, command bool) (err e
 	return err
 }
 
+// Several implements entityext.SagaGuard.
+func (sg *sagas) Several() (bool, error) {
+	ids, err := sg.openIDs("")
+	return len(ids) > 1, err
+}
+
 func sagaRejection(reason, message string) error {
 	return &entity.Rejection{Code: entity.FailedPrecondition, Reason: reason, Message: message}
 }
@@ -63,7 +70,7 @@ func (sg *sagas) signal(signal entityext.Signal, command bool) error {
 		return err
 	}
 	if signal.Step != "" {
-		return sg.pass(found, entityext.Of(h).Saga, signal)
+		return sg.pass(found, entityext.Of(h).Saga, signal, command)
 	}
 	err = sagaRejection(entity.SagaNotRunning, "there is no open saga to cancel")
 	for _, s := range found {
@@ -110,7 +117,7 @@ func (sg *sagas) keep(s *openSaga) {
 }
 
 // pass gives a signal to the oldest saga that waits for it, or else to the oldest one that may still do so.
-func (sg *sagas) pass(found []*openSaga, declared *appv1.Saga, signal entityext.Signal) error {
+func (sg *sagas) pass(found []*openSaga, declared *appv1.Saga, signal entityext.Signal, command bool) error {
 	step, unknown := saga.Planner{Declared: declared}.Name(signal.Step, appv1.Step_STEP)
 	message, unfit := sg.encode("signal", signal.Message)
 	_, mistyped := entityext.ReplyAs(entityext.FindStep(declared, step).GetInput(), message.GetType(), nil)
@@ -118,12 +125,20 @@ func (sg *sagas) pass(found []*openSaga, declared *appv1.Saga, signal entityext.
 		return sg.invalid(signal.Step, err)
 	}
 	found = slices.DeleteFunc(found, func(s *openSaga) bool { return !s.MayGoOn() })
+	if len(found) == 0 && !command { // a refused event would block its lane, and the answers to the saga's undos with it
+		sg.a.cfg.Logger.Warn("an event has signalled a saga that is not running", sg.a.attr(), slog.String("step", signal.Step))
+		return nil
+	}
 	if len(found) == 0 {
 		return sagaRejection(entity.SagaNotRunning, "no saga is running that could wait for this message")
 	}
 	s := found[max(0, slices.IndexFunc(found, func(s *openSaga) bool { return saga.Awaits(s.Saga, step) }))]
 	if len(s.Signals) >= saga.MaxSignals && (s.Held || !saga.Awaits(s.Saga, step)) {
-		return entity.Errorf(entity.NotExecuted, "the saga already keeps %d signals for which it does not wait yet", len(s.Signals))
+		reason := entity.NotExecuted
+		if !command { // park the lane, which may hold the answer that the saga waits for
+			reason = entity.TooLarge
+		}
+		return entity.Errorf(reason, "the saga already keeps %d signals for which it does not wait yet", len(s.Signals))
 	}
 	s.Signal(step, message)
 	sg.keep(s)
@@ -161,7 +176,8 @@ func (sg *sagas) planChange(d *decision, req *nodev1.ChangeSagaRequest) (*record
 	case a.cfg.ClockIsSuspect():
 		return nil, entity.Errorf(entity.NotExecuted, "%s", a.cfg.TimersHeld())
 	}
-	err = s.Change(saga.Change{Action: req.GetAction(), Call: req.GetCall(), Epoch: a.cfg.Restore().GetEpoch(), Reply: func(at saga.Place) (*recordv1.Payload, error) {
+	lost := func(call *recordv1.SagaCall) bool { return sg.mayBeLost(s, call) }
+	err = s.Change(saga.Change{Action: req.GetAction(), Call: req.GetCall(), Epoch: a.cfg.Restore().GetEpoch(), Lost: lost, Reply: func(at saga.Place) (*recordv1.Payload, error) {
 		if req.GetAction() == nodev1.ChangeSagaRequest_RETRY {
 			return sg.sinkReply(at.Call, &sinkv1.Answer{Body: at.Call.GetReply().GetData(), Settled: true})
 		}
@@ -171,6 +187,14 @@ func (sg *sagas) planChange(d *decision, req *nodev1.ChangeSagaRequest) (*record
 		return nil, entity.Errorf(entity.Invalid, "saga %s of %v: %v", s.Id, a.ref, err)
 	}
 	return sg.decide(d, s, nil, nil)
+}
+
+// mayBeLost reports whether a forced recovery may have lost an open call, or its answer.
+func (sg *sagas) mayBeLost(s *openSaga, call *recordv1.SagaCall) bool {
+	a, r := sg.a, sg.a.cfg.Restore()
+	lane, err := a.shard.Store.Lane(a.ref, entity.Ref{Tenant: a.ref.Tenant, Kind: call.GetKind(), ID: call.GetId()})
+	return err == nil && lane.GetConfirmed() == lane.GetNumbered() &&
+		s.Epoch < r.GetEpoch() && r.GetCutAt() == 0 && max(call.GetSentAt(), call.GetAnsweredAt()) <= r.GetRestoredAt()
 }
 
 // suppliedReply converts the JSON that an operator has supplied as the reply to a call.

@@ -62,7 +62,7 @@ func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer, 
 }
 
 // fire continues a saga whose timer is due, or removes the timeline of an ended one.
-func (sg *sagas) fire(c *admission.Call, fired *firedTimer, now time.Time, late int64) {
+func (sg *sagas) fire(c *admission.Call, fired *firedTimer, late int64) {
 	a, t, id := sg.a, &sg.a.timers, fired.timer.GetSaga().GetId()
 	if !saga.IsOpen(fired.timer.GetSaga()) {
 		t.replace(c, fired.name, nil, nil)
@@ -89,7 +89,7 @@ func (sg *sagas) fire(c *admission.Call, fired *firedTimer, now time.Time, late 
 	case task == nil || mustWait(err):
 		c.Refuse(err)
 	default:
-		sg.fail(c, fired, now, late, err)
+		sg.fail(c, fired, time.Unix(0, s.Now), late, err)
 	}
 }
 
@@ -101,12 +101,11 @@ func (sg *sagas) fail(c *admission.Call, fired *firedTimer, now time.Time, late 
 		return
 	}
 	s.Now = now.UnixNano()
-	s.Failed()
 	if task, _ := s.Advance(); task == nil {
 		c.Refuse(entity.Errorf(entity.NotExecuted, "%v", why))
 		return
 	}
-	s.Failed() // Advance may have begun to undo
+	s.Failed()
 	fired.timer = s.timer
 	if errors.Is(why, errUnknownStep) {
 		sg.a.timers.awaitUpgrade(c, fired, now, late, why.Error())
@@ -134,12 +133,8 @@ func (sg *sagas) decide(d *decision, s *openSaga, task *saga.Task, parent *recor
 	if err := sg.store(d, s, parent); err != nil {
 		return nil, err
 	}
-	if d.deleted {
-		if ids, err := sg.openIDs(""); err != nil {
-			return nil, err
-		} else if len(ids) > 1 || saga.IsOpen(s.Saga) {
-			return nil, a.handlerFailed("step %q deleted the entity, which only the last handler of its only open saga can do", task.Step)
-		}
+	if d.deleted && saga.IsOpen(s.Saga) {
+		return nil, a.handlerFailed("step %q deleted the entity, which only a saga's last handler can do", task.Step)
 	}
 	commit, err := a.composeHandled(d, from)
 	if limit := a.cfg.Limits.Record - markReserve; err == nil && payloadBytes(commit) > int64(limit/4) && proto.Size(commit) > limit {

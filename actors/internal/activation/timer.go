@@ -462,7 +462,7 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	late := max(0, now.UnixNano()-timerqueue.Due(fired.timer))
 	switch deadline := a.deadlineHandler(timer); {
 	case timer.GetSaga() != nil:
-		a.sagas.fire(c, fired, now, late)
+		a.sagas.fire(c, fired, late)
 	case timer.GetReply() != nil && a.def != nil && deadline == nil:
 		a.replies.expire(c, namedReply{f.Name, timer}, now)
 	case a.out.full() && late > int64(timerqueue.LateAfter):

@@ -74,6 +74,8 @@ type SagaGuard interface {
 	// Admit returns the error with which a handler must end if the sagas cannot take its signals, or do not allow it
 	// to delete the entity. "command" says whether it handles a command.
 	Admit(signals []Signal, deletes, command bool) error
+	// Several reports whether more than one saga is open.
+	Several() (bool, error)
 }
 
 type sagaContext interface{ Saga(create bool) *SagaRun }

@@ -8,7 +8,11 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	appv1 "writ/proto/writ/app/v1"
@@ -135,7 +139,22 @@ func (m *Machine) forward() *Task {
 	case step.GetOtherwise() == "": // the saga is irreversible, so it needs an operator
 		return nil
 	}
-	return &Task{Step: step.GetOtherwise(), Role: appv1.Step_RECOVERY, Refusal: refusal, From: from}
+	return &Task{Step: step.GetOtherwise(), Role: appv1.Step_RECOVERY, Refusal: withPositions(refusal, step), From: from}
+}
+
+// withPositions adds to a refusal which of several requests were refused, so that a recovery knows what took effect.
+func withPositions(refusal *recordv1.Refusal, step *recordv1.SagaStep) *recordv1.Refusal {
+	var refused []string
+	for i, r := range step.GetRequests() {
+		if r.GetCall().GetState() == recordv1.SagaCall_REFUSED {
+			refused = append(refused, strconv.Itoa(i))
+		}
+	}
+	if len(step.GetRequests()) > 1 {
+		refusal = proto.CloneOf(refusal)
+		proto.Merge(refusal, &recordv1.Refusal{Details: map[string]string{"refused": strings.Join(refused, ",")}})
+	}
+	return refusal
 }
 
 // checkTime applies the saga's deadline, and ends the step's wait.

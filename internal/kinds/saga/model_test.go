@@ -267,7 +267,7 @@ func (x *explorer) answer(m *model, at Place) {
 func (x *explorer) operate(m *model) (possible bool) {
 	change := func(action nodev1.ChangeSagaRequest_Action, at Place, troubles int, then func(*model)) bool {
 		return x.try(m, action.String(), troubles, func(m *model) bool {
-			err := m.Change(Change{action, at.Call.GetNumber(), 1, func(at Place) (*recordv1.Payload, error) {
+			err := m.Change(Change{action, at.Call.GetNumber(), 1, func(*recordv1.SagaCall) bool { return false }, func(at Place) (*recordv1.Payload, error) {
 				m.tell(at, true)
 				return nil, nil
 			}})
@@ -281,7 +281,9 @@ func (x *explorer) operate(m *model) (possible bool) {
 	}
 	if m.Held {
 		change(nodev1.ChangeSagaRequest_UNDO, Place{}, 0, stop)
-		possible = change(nodev1.ChangeSagaRequest_CONTINUE, Place{}, 0, nothing)
+		possible = change(nodev1.ChangeSagaRequest_CONTINUE, Place{}, 0, func(m *model) {
+			m.stopped = m.stopped && (m.State != recordv1.Saga_RUNNING || !slices.ContainsFunc(lastStep(m.Saga).GetRequests(), (*recordv1.SagaRequest).GetIrreversible))
+		})
 	}
 	if step := lastStep(m.Saga); step.GetAction() == recordv1.SagaStep_WAIT && isRefusedForGood(m.Saga) { // it could time out for ever
 		return change(nodev1.ChangeSagaRequest_RETRY, Place{}, 1, nothing) || m.troubles == 0 || possible

@@ -16,6 +16,8 @@ type Change struct {
 	Call uint32
 	// Epoch is the cluster's current one.
 	Epoch uint64
+	// Lost reports whether an open call may never be answered.
+	Lost func(*recordv1.SagaCall) bool
 	// Reply returns the reply of a call that has taken effect: the one that the operator has supplied, or for a retry
 	// the one that could not be read.
 	Reply func(Place) (*recordv1.Payload, error)
@@ -65,9 +67,10 @@ func (m *Machine) release(c Change) error {
 	if c.Action == nodev1.ChangeSagaRequest_UNDO {
 		return m.cancelByOperator()
 	}
-	if m.Failure != nil {
+	if !m.MayGoOn() {
 		return nil
 	}
+	m.Failure = nil // an irreversible request may have overridden it in the old cluster
 	// The old cluster may have finished in time. If the time of the outage counted, this one would undo the saga
 	// without knowing the later calls.
 	step := lastStep(m.Saga)
@@ -146,8 +149,9 @@ func (m *Machine) settle(c Change) (err error) {
 	happened := c.Action == nodev1.ChangeSagaRequest_SETTLE_HAPPENED
 	var found []Place
 	for _, at := range Pending(m.Saga) {
+		lost := at.Call.GetState() == recordv1.SagaCall_OPEN && c.Lost(at.Call)
 		// A refused call can be settled as happened, if an operator has done its work by hand.
-		if (c.Call == 0 || c.Call == at.Call.GetNumber()) && (needsVerdict(at.Call) || happened && blocks(m.Saga, at)) {
+		if (c.Call == 0 || c.Call == at.Call.GetNumber()) && (needsVerdict(at.Call) || lost || happened && blocks(m.Saga, at)) {
 			found = append(found, at)
 		}
 	}

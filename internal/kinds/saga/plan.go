@@ -20,7 +20,8 @@ const (
 	// MaxMessage limits the bytes of a saga's command, and of each request, reply and signal.
 	MaxMessage = entity.MaxAnsweredRequest
 	// MaxBytes limits the size at which a saga can still continue with another step. Answers are always stored.
-	MaxBytes = 256 << 10
+	// It is well above what signals can add.
+	MaxBytes = 2 << 20
 	// MaxSignals limits the signals that a saga keeps for later waits.
 	MaxSignals = 16
 	// MaxOpen limits the open sagas of one entity.
