@@ -97,27 +97,22 @@ func (n *node) start(ctx context.Context, withWorker bool, flags []string) (err 
 }
 
 func (n *node) serve(ctx context.Context, role string, flags []string) error {
-	file := filepath.Join(n.dir, "addresses")
-	args := append([]string{"serve", "--id", "n1", "--cluster", "sagabench", "--initial-nodes", "n1", "--dir", filepath.Join(n.dir, "n1"), "--address-file", file, "--http-api", "on"}, flags...)
-	args = append(args, "--retry-horizon", "10s")
-	free, err := net.Listen("tcp", "127.0.0.1:0")
+	for _, address := range []*string{&n.addresses.GRPC, &n.addresses.HTTP} {
+		free, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return err
+		}
+		*address, _ = free.Addr().String(), free.Close()
+	}
+	err := n.spawn(ctx, role, append([]string{
+		"serve", "--id", "n1", "--cluster", "sagabench", "--initial-nodes", "n1", "--dir", filepath.Join(n.dir, "n1"), "--retry-horizon", "10s",
+		"--grpc", n.addresses.GRPC, "--http", n.addresses.HTTP, "--http-api", "on", "--gossip", "127.0.0.1:0", "--raft", "127.0.0.1:0",
+	}, flags...)...)
 	if err != nil {
 		return err
 	}
-	n.addresses.HTTP, _ = free.Addr().String(), free.Close()
-	args = append(args, "--http", n.addresses.HTTP)
-	for _, listener := range []string{"--grpc", "--gossip", "--raft"} {
-		args = append(args, listener, "127.0.0.1:0")
-	}
-	if err := n.spawn(ctx, role, args...); err != nil {
-		return err
-	}
 	return retry(func() error {
-		text, err := os.ReadFile(file)
-		if err == nil {
-			n.addresses.GRPC = strings.TrimSpace(string(text))
-			_, err = n.writ(ctx, "timers", "list")
-		}
+		_, err := n.writ(ctx, "timers", "list")
 		return err
 	})
 }
