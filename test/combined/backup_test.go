@@ -165,6 +165,11 @@ func restore(w *world, r *rand.Rand) {
 		}
 		return rolledBack, report.Cut
 	})
+	for _, f := range w.features {
+		if s, ok := f.(*sagas); ok { // release the held ones now, so that they meet the later faults
+			s.repair(w, nil)
+		}
+	}
 }
 
 // forceRecovery replaces the cluster by one from a single node's directory. Shards of which that
