@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/worker"
 	"writ/cmd/node/cli"
@@ -40,7 +41,7 @@ func main() {
 	case "compiled":
 		cli.Main(kinds()...)
 	case "bare":
-		cli.Main()
+		cli.Main(account.Statement()) // a node needs a kind
 	case "worker":
 		worker.Main(app())
 	default:
