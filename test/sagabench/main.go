@@ -46,8 +46,8 @@ func main() {
 		worker.Main(app())
 	default:
 		var o options
-		flag.IntVar(&o.rounds, "rounds", 6, "rounds of the comparison")
-		flag.IntVar(&o.orders, "orders", 5000, "orders of each kind in a round")
+		flag.IntVar(&o.rounds, "rounds", 24, "rounds of the comparison")
+		flag.IntVar(&o.orders, "orders", 1000, "orders of each kind in a round")
 		flag.IntVar(&o.waiting, "waiting", 100_000, "waiting sagas")
 		flag.Parse()
 		if err := run(context.Background(), flag.Arg(0), o, os.Stdout); err != nil {
