@@ -180,7 +180,7 @@ func (r results) table(rows []row, suffixes []string) string {
 // for a row that is not Writ's, or that has another load or client.
 func (r results) shareOfLimit(name, suffix string) string {
 	limit := map[string]string{writOne: onLog, writThree: onReplicatedLog}[name]
-	if share := r.ratio(name+suffix, limit+suffix, perSecond); !math.IsNaN(share) {
+	if share := r.ratio(name+suffix, limit+suffix, perSecond); limit != "" && !math.IsNaN(share) {
 		return fmt.Sprintf("%.2f", share)
 	}
 	return ""
