@@ -299,7 +299,7 @@ func TestChangeInTheMiddleOfABatch(t *testing.T) {
 		w.must(w.skip())
 		close(back)
 		<-time.After(time.Second)
-		if lane := w.lane(w.a, w.x); !proto.Equal(lane, &recordv1.Lane{Numbered: 2, Confirmed: 2, Skipped: 1, UsedAt: lane.GetUsedAt()}) {
+		if lane := w.lane(w.a, w.x); !proto.Equal(lane, &recordv1.Lane{Numbered: 2, Confirmed: 2, Skipped: 1, UsedAt: lane.GetUsedAt(), Chain: lane.GetChain()}) {
 			t.Errorf("lane %v", lane)
 		}
 	})

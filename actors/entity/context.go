@@ -23,7 +23,7 @@ import (
 //   - To remove the entity: [Context.Delete].
 //   - For diagnostics: [Context.Log] and [Context.Traceparent].
 //
-// The methods that are marked as deprecated, such as Abort, Try and Timers, are only for Writ's runtime.
+// A handler must not call the methods that are marked as deprecated, such as Abort, Try and Timers.
 type Context struct {
 	self    Ref
 	source  Ref
