@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// OpenPrefix, followed by a saga's id, names the timer of an open saga.
+	// OpenPrefix and a saga's id name the timer of an open saga.
 	OpenPrefix = "writ.saga/"
 	// EndedPrefix replaces it at the end, so that an entity finds its open sagas without reading the ended ones.
 	EndedPrefix = "writ.ended/"
