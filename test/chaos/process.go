@@ -18,6 +18,9 @@ import (
 	"writ/internal/tools/process"
 )
 
+// Ports reserves free ports against the other tests on this machine.
+type Ports = process.Ports
+
 // ProcessConfig describes a cluster of operating system processes.
 type ProcessConfig struct {
 	// Binary is the program, as `go build ./cmd/node` makes it.
@@ -329,6 +332,18 @@ func (p *Process) Pause(node string) error {
 func (p *Process) Resume(node string) error {
 	_, err := p.signal(node, syscall.SIGCONT)
 	return err
+}
+
+// AwaitFrozen waits until a node that freezes itself has done so. It says so a moment
+// earlier, and a Resume in that moment would be lost.
+func (p *Process) AwaitFrozen(ctx context.Context, node string) error {
+	path := fmt.Sprintf("/proc/%d/stat", p.latest(node).PID())
+	return eventually(ctx, "the freeze of "+node, func(context.Context) error {
+		if stat, err := os.ReadFile(path); err == nil && !strings.Contains(string(stat), ") T ") {
+			return errors.New("it runs")
+		}
+		return nil // without /proc nobody can tell
+	})
 }
 
 // Wipe implements [Faults].
