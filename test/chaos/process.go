@@ -19,7 +19,7 @@ import (
 )
 
 // Ports reserves free ports against the other tests on this machine.
-type Ports = process.Ports
+type Ports struct{ process.Ports }
 
 // ProcessConfig describes a cluster of operating system processes.
 type ProcessConfig struct {
