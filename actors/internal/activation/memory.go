@@ -96,7 +96,7 @@ func (m *memory) reserve(c *admission.Call) bool {
 	case granted || cost >= admission.LargeWork && !m.pool.Large():
 		return false // change the pool once the commits in flight have ended
 	}
-	if granted && m.pool.Saturated() {
+	if granted && m.pool.Saturated(m.requests[c.Class].loan) {
 		m.withdraw(c.Class)
 		return false
 	}

@@ -169,7 +169,10 @@ const overdraft = 3
 func (p *Pool) Overdrawn(own int64) bool { return (p.used.Load()-own)/overdraft >= p.limit() }
 
 // Saturated reports whether the work that p has started since it granted a request leaves no room for that request.
-func (p *Pool) Saturated() bool { return p.turns.crowded() || !p.Large() && p.Overdrawn(0) }
+// The request's own loan does not count, or it could be granted and withdrawn forever.
+func (p *Pool) Saturated(granted *Loan) bool {
+	return p.turns.crowded() || !p.Large() && p.Overdrawn(granted.Bytes())
+}
 
 // add changes the number of reserved bytes, and returns the previous number.
 func (p *Pool) add(bytes int64) (before int64) {
