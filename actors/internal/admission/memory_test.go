@@ -39,3 +39,17 @@ func TestOnlyTheBytesOfOthersOverdrawAPool(t *testing.T) {
 		t.Errorf("overdrawn by others: %t, and with one byte of the caller's: %t", p.Overdrawn(0), p.Overdrawn(1))
 	}
 }
+
+// Otherwise a request that is larger than a small pool would be granted and withdrawn forever.
+func TestOwnLoanDoesNotSaturateAPool(t *testing.T) {
+	p := newPool()
+	own := p.Lend(owner, overdraft*poolBytes)
+	defer own.Return()
+	if p.Saturated(own) {
+		t.Error("saturated by the request's own loan")
+	}
+	defer p.Lend(owner, overdraft*poolBytes).Return()
+	if !p.Saturated(own) {
+		t.Error("not saturated by the loan of another")
+	}
+}
