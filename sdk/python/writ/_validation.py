@@ -9,7 +9,7 @@ from typing import TypeVar, cast
 
 from ._codec import FieldError, check_required, unmarshal
 from ._context import Invalid
-from ._rewrites import rewrites_what_it_refused
+from ._masking import masks_what_it_refused
 from ._schema import fields
 
 T = TypeVar("T")
@@ -84,8 +84,8 @@ def _validate(message: object, path: str, strict: bool) -> None:
         try:
             cls(**{f.name: getattr(message, f.name) for f in dataclasses.fields(cls) if f.init})
         except Exception as error:
-            if not strict and rewrites_what_it_refused(cls, error):
-                problem = f"the validator of {cls.__name__} refuses a field that it also changes, so it is not enforced"
+            if not strict and masks_what_it_refused(cls, error):
+                problem = f"the validator of {cls.__name__} refuses a field that it also masks, so it is not enforced"
                 warnings.warn(f"{problem}: let it accept its own output, and use App(strict=True)", RuntimeWarning)
             elif isinstance(error, (ValueError, AssertionError)):
                 raise FieldError(path.rstrip(".") or cls.__name__, str(error) or "is not valid") from None

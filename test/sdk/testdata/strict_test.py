@@ -81,6 +81,18 @@ def trim_then_check(self):
     masked(self.card)
 
 
+def check_then_normalize(self):
+    assert self.n >= 0
+    assert self.card.isdigit()
+    self.card, self.n = self.card.strip().lower()[:19], round(self.n, -1)
+
+
+def mask_and_round(self):
+    assert self.n >= 0
+    assert self.card.isdigit() and len(self.card) > 2
+    self.card, self.n = self.card[-2:], round(self.n)
+
+
 def payment(validator):
     members = [("card", Annotated[str, 1]), ("n", Annotated[int, 2])]
     return make_dataclass("Pay", members, namespace={"__post_init__": validator})("4242", 1)
@@ -98,7 +110,7 @@ class Strict(unittest.TestCase):
             self.assertRaisesRegex(AssertionError, text, call, User(), body, strict=True)
 
     def test_validators_that_refuse_their_own_output(self):
-        for validator in (check_then_mask, mask_in_one_step, mask_frozen, mask_elsewhere):
+        for validator in (check_then_mask, mask_in_one_step, mask_frozen, mask_elsewhere, mask_and_round):
             with self.subTest(validator.__name__):
                 pay = payment(validator)
                 self.assertWarnsRegex(RuntimeWarning, "own output", call, pay, strict=False)
@@ -107,9 +119,14 @@ class Strict(unittest.TestCase):
                 self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
 
     def test_other_validators_are_enforced(self):
-        pay = payment(trim_then_check)
-        pay.card = "x"
-        self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
+        for validator, card, n in (
+            (trim_then_check, "x", 1),
+            (check_then_normalize, "x", 1),
+            (check_then_normalize, "4242", -500),
+        ):
+            pay = payment(validator)
+            pay.card, pay.n = card, n
+            self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
 
     @unittest.skipUnless(importlib.util.find_spec("pydantic_core"), "pydantic 2 is not installed")
     def test_pydantic(self):
@@ -127,7 +144,7 @@ class Strict(unittest.TestCase):
             @pydantic.field_validator("n")
             def positive(cls, n):
                 assert n > 0
-                return n
+                return round(n)
 
         pay = Pay("4242", 1)
         self.assertWarnsRegex(RuntimeWarning, "own output", call, pay, strict=False)
