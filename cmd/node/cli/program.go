@@ -48,7 +48,10 @@ func (e embedder) grammar(args []string) (any, error) {
 	}
 	root := &commands{}
 	own := kong.Plugins{e.flags}
-	root.Dev.Plugins, root.Serve.Plugins, root.Chaos.Plugins, root.Check.Plugins = own, own, own, own
+	root.Dev.Plugins, root.Serve.Plugins, root.Check.Plugins = own, own, own
+	if len(args) > 0 && args[0] == "chaos" { // a clash with one of its flags must not stop the other subcommands
+		root.Chaos.Plugins = own
+	}
 	return root, nil
 }
 

@@ -24,6 +24,7 @@ func TestOwnFlags(t *testing.T) {
 	var flags struct {
 		Word  string        `required:""`
 		Every time.Duration `default:"50ms"`
+		File  string        // "writ chaos" has a flag of this name too
 	}
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
