@@ -39,6 +39,8 @@ export AWS_EC2_METADATA_DISABLED := true
 # Unit, transcript and in-process cluster tests: everything but what runs the program from outside.
 packages = $$(go list ./... | grep -vE '/test/(chaos|pages|sim|style)')
 compose  = $$(docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose)
+# A user's own .env may lack the project's name, and under another name the volumes would be empty.
+compose += $(if $(COMPOSE_PROJECT_NAME)$(shell grep -s '^COMPOSE_PROJECT_NAME=' .env),,-p writ)
 
 ##@ Build
 

@@ -131,6 +131,8 @@ const (
 	Sagas uint32 = 7
 	// Chains is the first format in which events, lanes and timers name the command that has led to them.
 	Chains uint32 = 7
+	// StoppedEvents is the first format in which every node tells events that are stuck from those on their way.
+	StoppedEvents uint32 = 7
 )
 
 const (

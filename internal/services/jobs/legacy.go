@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	"writ/internal/base/task"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -28,3 +29,6 @@ func (s *Service) removeUnstored(ctx context.Context, job *nodev1.Job) (err erro
 	}
 	return cmp.Or(ctx.Err(), err)
 }
+
+// anyEventMayBeStopped reports whether a shard's leader may be too old to report its stopped events.
+func (s *Service) anyEventMayBeStopped() bool { return s.cfg.Format() < format.StoppedEvents }

@@ -17,7 +17,6 @@ import (
 func (a *Auditor) CountEvents(ctx context.Context) (*nodev1.CountEventsResponse, error) {
 	var sums [3]uint64
 	var skipped uint64
-	complete := true
 	for i, counter := range [...]func(*recordv1.Counters) uint64{
 		(*recordv1.Counters).GetConfirmed, (*recordv1.Counters).GetApplied, (*recordv1.Counters).GetNumbered,
 	} {
@@ -31,11 +30,7 @@ func (a *Auditor) CountEvents(ctx context.Context) (*nodev1.CountEventsResponse,
 		for _, answer := range answers {
 			skipped += answer.GetCounters().GetSkipped()
 			sums[i] += counter(answer.GetCounters())
-			complete = complete && answer.GetCounters() != nil
 		}
-	}
-	if !complete { // a leader runs version 0.4.0 or older
-		return &nodev1.CountEventsResponse{}, nil
 	}
 	totals := &nodev1.CountEventsResponse{Acknowledged: sums[0], Emitted: sums[2], Skipped: &skipped}
 	surplus, known := lineage.AppliedSurplus(a.cluster.Meta())
