@@ -10,10 +10,12 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/sink"
+	"writ/internal/base/entityext"
 	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -52,6 +54,9 @@ func TestSagaEndsByItself(t *testing.T) {
 		"child":                    {"a @reply/sleep/b c", "", "done", "+a +b +c"},
 		"child is undone":          {"a @b/reply/c", "+c=reject", "NO", "+a +b -b -a"},
 		"last step deletes":        {"a delete", "", "done", "+a"},
+		"removed field":            {"a sleep b", "command=outdated", "done", "+a +b"},
+		"large saga":               {"a^,a^,a^,a^,a^", "", "done", "+a +a +a +a +a"},
+		"too large a saga":         {strings.Repeat("a^,", saga.MaxBytes/saga.MaxMessage) + "a^", "", "TOO_LARGE", ""},
 		"no undo":                  {"bare", "", "HANDLER_PANIC", ""},
 		"undeliverable undo":       {"nowhere", "", "HANDLER_PANIC", ""},
 		"irreversible with others": {"a!,b", "", "HANDLER_PANIC", ""},
@@ -83,7 +88,7 @@ func TestSagaNeedsAnOperator(t *testing.T) {
 	}{
 		"a bug refunds nobody":    {"a code b", "code=panic", "step1 step_failed", "+a", skip, retry, "", "done", " +b"},
 		"bug, cancelled":          {"a code b", "code=panic", "step1 step_failed", "+a", failed, cancel, "", entity.SagaCancelled, " -a"},
-		"undo retried":            {"a $b c", "+c=reject -$b=reject", "step1 undo_rejected", "+a +$b", failed, retry, "", "NO", " -$b -a"},
+		"undo retried":            {"a $b c", "+c=reject -$b=reject", "step1 undo_rejected", "+a +$b", cancel, retry, "", "NO", " -$b -a"},
 		"undo skipped":            {"a b c", "+c=reject -b=reject", "step1 undo_rejected", "+a +b", failed, skip, "", entity.ReplyAbandoned, " -a"},
 		"undo done by hand":       {"a b c", "+c=reject -b=reject", "step1 undo_rejected", "+a +b", failed, happened, "", "NO", " -a"},
 		"undo handler rejects":    {"$b c", "+c=reject refund=reject", "start undo_rejected", "+$b", failed, retry, "", "NO", " -$b"},
@@ -92,6 +97,7 @@ func TestSagaNeedsAnOperator(t *testing.T) {
 		"rejects too late":        {"a! code b", "code=reject", "step1 refused_after_irreversible", "+a", skip, retry, "", "done", " +b"},
 		"abandoned":               {"a! b", "+b=reject", "step1 refused_after_irreversible", "+a", cancel, nodev1.ChangeSagaRequest_ABANDON, "", entity.ReplyAbandoned, ""},
 		"fallback, happened":      {"a b", "+b=fallback", "step1 unknown_outcome", "+a +b", happened, happened, "{}", entity.SagaDeadline, " -b -a"},
+		"reply at the deadline":   {"a b", "+b=overdue", "step1 unknown_outcome", "+a +b", retry, happened, "{}", entity.SagaDeadline, " -b -a"},
 		"fallback, failed":        {"a b", "+b=fallback", "step1 unknown_outcome", "+a +b", retry, failed, "", entity.SagaDeadline, " -a"},
 		"undo panics at deadline": {"$a sleep sleep", "refund=panic", "refund step_failed", "+$a", failed, retry, "", entity.SagaDeadline, " -$a"},
 		"no reply for the undo":   {"$a", "+$a=empty", "start unreadable_reply", "+$a", retry, happened, `{"text": "id"}`, entity.SagaDeadline, " -id"},
@@ -470,5 +476,88 @@ func TestPlainRequests(t *testing.T) {
 		if !slices.Equal(w.answers, want) || strings.Join(w.effects, " ") != "late yes unsure soon" {
 			w.t.Errorf("after %v, the answers are\n%s", w.effects, strings.Join(w.answers, "\n"))
 		}
+	})
+}
+
+func TestPlainRequestThatAnOperatorEndsIsAnswered(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.behave("skipped=panic cancelled=wait")
+		w.control("skipped", "")
+		w.pass(10 * time.Second)
+		noError(w.t, w.skipFirst(theFlow, ref("depot", "a")))
+		w.replay(theFlow, ref("depot", "a"))
+		w.control("cancelled", "")
+		w.pass(time.Second / 2)
+		cancel := &nodev1.ChangeTimerRequest{Entity: protoref.Of(theFlow), Action: nodev1.ChangeTimerRequest_CANCEL}
+		noError(w.t, w.stores[0].TimersAfter(theFlow, "", 1, func(_ string, _ entity.Ref, name string, t *recordv1.Timer) {
+			cancel.Name, cancel.Set = name, t.GetSet()
+		}))
+		w.behave("cancelled=")
+		noError(w.t, w.rt.ChangeTimer(w.t.Context(), 0, cancel))
+		w.pass(5 * time.Second)
+		want := []string{`skipped: "" REQUEST_SKIPPED expired=false unknown=false`, `cancelled: "" REQUEST_EXPIRED expired=true unknown=false`}
+		if !slices.Equal(w.answers, want) || len(w.effects) > 0 {
+			w.t.Errorf("after %v, the answers are %q", w.effects, w.answers)
+		}
+	})
+}
+
+// The vendor fails the test if the two requested sagas call it with the same key.
+func TestRequestToAnEntityIgnoresItsKey(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.start("@$a @$a", "")
+		w.want("@$a @$a", "done", "+$a +$a")
+	})
+}
+
+// Each event is ahead of the answer that the saga waits for, so waiting would never end.
+func TestEventThatASagaRefusesParksItsLane(t *testing.T) {
+	t.Parallel()
+	for behavior, reason := range map[string]string{"floods": "already keeps 16 signals", "deletes": entity.SagaOpen} {
+		t.Run(behavior, func(t *testing.T) {
+			withSagas(t, func(w *sagaWorld) {
+				depot := ref("depot", "a")
+				w.start("a b", "+a="+behavior)
+				w.want("a b", stillOpen, "+a")
+				if l := w.lane(depot, theFlow); l.GetStatus() != recordv1.Lane_PARKED || !strings.Contains(l.GetReason(), reason) {
+					w.t.Fatalf("the lane is %v", l)
+				}
+				noError(w.t, w.skipFirst(depot, theFlow))
+				w.replay(depot, theFlow)
+				w.want("a b", "done", "+a +b")
+			})
+		})
+	}
+}
+
+func TestSkipAfterAForcedRecoveryIsUnknown(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.start("a b", "+b=panic")
+		w.pass(10 * time.Second)
+		w.restoreAs(&nodev1.Restore{Epoch: 2, RestoredAt: time.Now().UnixNano()})
+		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+			if event := req.GetRows()[0]; event.GetEvent() == nil {
+				event.Epoch--
+			}
+			return deliver()
+		})
+		noError(w.t, w.skipFirst(theFlow, ref("depot", "b")))
+		noError(w.t, w.operate(nodev1.ChangeSagaRequest_CONTINUE, ""))
+		w.want("a b", stillOpen, "+a")
+		w.wantStatus("stuck step1 unknown_outcome")
+	})
+}
+
+func TestSagaAtAMissingStepIsParked(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.start("a sleep b", "")
+		kinds := entityext.Of(w.cfg.Registry)
+		deployed := kinds.Load()
+		kinds.Store(&entityext.Snapshot[*entity.Definition]{})
+		w.pass(3 * flowDeadline)
+		w.wantStatus("stuck slept2 step_failed")
+		kinds.Store(deployed)
+		noError(w.t, w.operate(nodev1.ChangeSagaRequest_RETRY, ""))
+		w.want("a sleep b", "done", "+a +b")
 	})
 }

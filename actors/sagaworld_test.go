@@ -19,6 +19,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/connectors"
+	"writ/internal/base/entityext"
 	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/util/protoref"
@@ -51,6 +52,7 @@ var (
 //	a,b   requests "+a" of depot a and "+b" of depot b, which "-a" and "-b" undo; a1 and a2 share depot a
 //	$a    requests "+$a" of a sink, and undoes it with the help of the reply
 //	a! a? a~  is irreversible; skips to the next step if refused; has a timeout of 10 s
+//	a^    has a large undo
 //	@a    runs the script "a" as the saga of another entity
 //
 // The other steps are in sagaWorld.step.
@@ -83,6 +85,8 @@ func withSagas(t *testing.T, test func(w *sagaWorld)) {
 			})
 			t.Cleanup(w.sinks.Close)
 			c.Sinks, c.SendTimeout, c.ClockLag, c.Retry.Most = w.sinks, time.Hour, w.lag, time.Second
+			entityext.Of(c.Registry).History, entityext.Of(c.Registry).CatchUp = removals{}, func() error { return nil }
+			c.UpgradePatience = flowDeadline
 			c.Restore = func() *nodev1.Restore { return lineage.Latest(w.meta.Load()) }
 		}})
 		w.define(`{"tenants": ["t"], "vendor": {}}`)
@@ -171,11 +175,23 @@ func (w *sagaWorld) depots() entity.Definer {
 			return nil, c.ReplyLater(time.Hour)
 		case "signals":
 			c.SetTimer("signal", entity.Timer{After: 35 * time.Second, To: c.Caller().Entity, Event: &text{}})
-		case "fallback":
+		case "floods":
+			for range saga.MaxSignals + 1 {
+				c.Emit(c.Caller().Entity, &text{})
+			}
+		case "deletes":
+			c.Emit(c.Caller().Entity, &flag{})
+		case "fallback", "overdue":
 			return cmd, c.ReplyLater(time.Second)
 		}
 		return &told{Text: what + " for " + c.Caller().Entity.ID}, nil
 	}, entity.RequestedBy("flow"))
+	useDepot.OnDeadline(k, func(_ *entity.Context, _ *num, p *entity.Pending[*told, *told]) error {
+		if w.behavior(p.Command().GetText()) == "overdue" {
+			p.Reply(&told{})
+		}
+		return nil
+	})
 	entity.Handle(k, func(c *entity.Context, _ *num, _ *flag) (*told, error) {
 		useDepot.Pending(c).Reply(&told{Text: "late"})
 		return &told{}, nil
@@ -203,6 +219,9 @@ func (w *sagaWorld) flows() entity.Definer {
 	f := &flowSaga{Saga: runFlow.Saga(k, flowDeadline), vendor: entity.NewSink[*told, *told](flows, "out", "")}
 	f.vendor.ForSagas(k)
 	f.Start(func(c *entity.Context, s *num, cmd *told) (*entity.Next, error) {
+		if w.behavior("command") == "outdated" {
+			cmd.ProtoReflect().SetUnknown([]byte("\x98\x06\x01"))
+		}
 		next, err := w.step(f, c, s, cmd, 0)
 		if _, label, _ := strings.Cut(cmd.GetText(), "#"); err == nil {
 			next.Label(label)
@@ -210,7 +229,10 @@ func (w *sagaWorld) flows() entity.Definer {
 		return next, err
 	})
 	for i := range f.at {
-		run := func(c *entity.Context, s *num) (*entity.Next, error) { return w.step(f, c, s, f.Command(c), i) }
+		run := func(c *entity.Context, s *num) (*entity.Next, error) {
+			entityext.Of(c).Registry = nil // as in a worker
+			return w.step(f, c, s, f.Command(c), i)
+		}
 		f.at[i] = flowSteps{
 			entity.NewJoin[*told](f.Saga, fmt.Sprint("joined", i), fmt.Sprint("step", i)), entity.NewStep[*text](f.Saga, fmt.Sprint("signalled", i)),
 			entity.NewStep[*emptypb.Empty](f.Saga, fmt.Sprint("slept", i)), entity.NewRecovery(f.Saga, fmt.Sprint("recovered", i)),
@@ -260,6 +282,10 @@ func (w *sagaWorld) addControls(k *entity.Kind[*num], f *flowSaga) {
 		f.at[2].signalled.Signal(c, "", event)
 		return nil
 	})
+	entity.On(k, func(c *entity.Context, _ *num, _ *flag) error {
+		c.Delete()
+		return nil
+	})
 	plain.OnAnswer(k, func(_ *entity.Context, _ *num, a entity.Answer[*told, *told]) error {
 		reason, _, _ := strings.Cut(fmt.Sprint(a.Declined), ":")
 		w.note(&w.answers, fmt.Sprintf("%s: %q %s expired=%v unknown=%v", a.Request.GetText(), a.Reply.GetText(), reason, a.Expired, a.Unknown))
@@ -305,7 +331,7 @@ func (w *sagaWorld) step(f *flowSaga, c *entity.Context, s *num, cmd *told, i in
 }
 
 func (f *flowSaga) request(what string) entity.Request[*told] {
-	name := strings.TrimRight(what, "!~")
+	name := strings.TrimRight(what, "!~^")
 	r := useDepot.Request(name[:1], &told{Text: "+" + name})
 	switch {
 	case name == "bare":
@@ -315,7 +341,7 @@ func (f *flowSaga) request(what string) entity.Request[*told] {
 	case name == "nowhere":
 		return r.Undo(entity.NewCommand[*num, *num](depots).Request("a", &num{}))
 	case name[0] == '@':
-		return runFlow.Request("child", &told{Text: strings.ReplaceAll(name[1:], "/", " ")}).Harmless()
+		return runFlow.Request("child", &told{Text: strings.ReplaceAll(name[1:], "/", " ")}).Key("ignored").Harmless()
 	case name[0] == '$':
 		r = f.vendor.Request(name, &told{Text: "+" + name})
 	}
@@ -324,6 +350,8 @@ func (f *flowSaga) request(what string) entity.Request[*told] {
 		return r.Irreversible()
 	case "~":
 		r = r.Timeout(10 * time.Second)
+	case "^":
+		return r.Undo(useDepot.Request(name[:1], &told{Text: strings.Repeat("x", saga.MaxMessage-8)}))
 	}
 	if name[0] == '$' {
 		return r.UndoWith(f.refund)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"writ/actors/internal/nanos"
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
+	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/truncate"
 	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
@@ -54,6 +56,8 @@ func (in *inbox) decideRequest(d *decision, event *recordv1.Row, from origin, ca
 		answer = declined(saga.Refuse(entity.RequestSkipped, "an operator has skipped the request"))
 		// After a forced recovery, operators skip what was applied although its mark is lost.
 		answer.Unknown = event.GetEpoch() < a.leadership.Epoch() && a.cfg.Restore().GetCutAt() == 0
+		event = proto.CloneOf(event)
+		event.Event, event.Request.Skipped = event.GetRequest().GetSkipped(), nil
 	case event.GetRequest().GetSaga() != "" && event.GetEpoch() < a.leadership.Epoch():
 		// The old cluster may have undone the saga. Hand the request back, so that it waits if the saga is held.
 		answer = declined(saga.Refuse(string(entity.NotYet), "the request is from before a restore"))
@@ -169,7 +173,9 @@ func answerOf(reply *recordv1.Payload, why *recordv1.Refusal) *sinkv1.Answer {
 // answerRequest adds the event that answers a request to a decision.
 func (a *activation) answerRequest(d *decision, request *recordv1.Row, answer *sinkv1.Answer) error {
 	if command := request.GetEvent(); request.GetRequest().GetSaga() == "" {
-		if command == nil { // as for a sink, a skipped request has lost the type that selects its answer's handler
+		if command == nil { // a forced recovery has lost the commit that answered the skip
+			a.cfg.Logger.Warn("a skipped request cannot be answered, because its command is lost", a.attr(),
+				slog.String("requester", protoref.Entity(request.GetSource()).String()))
 			return nil
 		}
 		answer.Event = &anypb.Any{TypeUrl: "type.googleapis.com/" + command.GetType(), Value: command.GetData()}

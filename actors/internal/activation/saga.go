@@ -244,7 +244,7 @@ func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error
 	a.timers.putOwn(d, saga.OpenPrefix+s.Id, nil)
 	if a.def != nil {
 		due = nanos.Add(s.Now, a.cfg.WindowOf(a.def))
-		a.timers.putOwn(d, saga.EndedPrefix+s.Id, &recordv1.Timer{Due: due, Next: due, SetAt: s.Now, Saga: s.Saga})
+		a.timers.putOwn(d, saga.EndedPrefix+s.Id, &recordv1.Timer{Due: due, Next: due, SetAt: s.Now, Saga: s.Saga, Chain: s.timer.GetChain()})
 	}
 	d.own.sagas = append(d.own.sagas, s.State)
 	return nil

@@ -150,7 +150,12 @@ func (sg *sagas) run(d *decision, s *openSaga, task *saga.Task) error {
 		return fmt.Errorf("step %q: %w", task.Step, errUnknownStep)
 	}
 	a.handlerName = s.Command
-	input, err := saga.Input(declared, task, s.timer.GetMessage().GetData())
+	// A worker cannot tell a field that a deploy or a rollback has removed from one that it does not know yet.
+	command, err := a.withoutRemoved(a.def.Command(s.Command), s.timer.GetMessage().GetData(), new(bool))
+	if err != nil {
+		return err
+	}
+	input, err := saga.Input(declared, task, command)
 	if err != nil {
 		return sg.invalid(task.Step, err)
 	}

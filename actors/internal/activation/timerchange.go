@@ -25,7 +25,8 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 		t.a.refuseFinally(c, err)
 		return
 	}
-	if req.GetAction() == nodev1.ChangeTimerRequest_CANCEL {
+	cancels := req.GetAction() == nodev1.ChangeTimerRequest_CANCEL
+	if cancels && timer.GetRequest() == nil {
 		t.replace(c, req.GetName(), nil, nil)
 		return
 	}
@@ -38,6 +39,9 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 	timer = proto.CloneOf(timer)
 	timer.Next, timer.Term = nanos.Due(t.a.cfg.Clock()), t.a.leadership.Term()
 	clearFailures(timer)
+	if cancels { // a postponed request must be answered, so let its destination find it expired
+		timer.Request.Deadline = 1
+	}
 	t.replace(c, req.GetName(), timer, nil)
 }
 

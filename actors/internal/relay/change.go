@@ -44,6 +44,9 @@ func (s *Sender) SkipAtDestination(
 	if err := checkSkip(store, source, events[0]); err != nil {
 		return false, err
 	}
+	if r := events[0].GetRequest(); r.GetCommand() {
+		r.Skipped = events[0].GetEvent()
+	}
 	events[0].Event = nil
 	ctx, cancel := context.WithTimeout(ctx, cfg.SendTimeout)
 	defer cancel()

@@ -59,6 +59,9 @@ func (c *sagasChangeCommand) Run(ctx context.Context, parsed *kong.Context, std 
 // a key and there is none, it returns the other open ones, so that the node decides and gives its reason.
 func (c *sagaChange) selected(ctx context.Context, admin nodev1.AdminServiceClient, action adminclient.SagaAction) ([]*nodev1.SagaInfo, error) {
 	found, err := c.find(ctx, admin, &nodev1.ListSagasRequest{States: action.States})
+	if err == nil && action.Action == nodev1.ChangeSagaRequest_CANCEL {
+		found.Sagas = slices.DeleteFunc(found.GetSagas(), func(s *nodev1.SagaInfo) bool { return s.GetSaga().GetFailure() != nil })
+	}
 	named := c.Entity+c.Key != ""
 	if err == nil && named && len(found.GetSagas()) == 0 {
 		found, err = c.find(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates()})

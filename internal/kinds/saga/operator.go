@@ -34,6 +34,9 @@ func (m *Machine) Change(c Change) error {
 		m.State = recordv1.Saga_ABANDONED
 		return nil
 	case nodev1.ChangeSagaRequest_CANCEL:
+		if m.Failure != nil && !m.Held {
+			return fmt.Errorf(`it has already stopped with %s, so cancelling it changes nothing: "writ sagas show" says what it waits for`, m.Failure.GetReason())
+		}
 		return m.unlessHeld(m.cancelByOperator)
 	case nodev1.ChangeSagaRequest_RETRY:
 		return m.unlessHeld(func() error { return m.retry(c) })

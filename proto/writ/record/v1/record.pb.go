@@ -1066,7 +1066,9 @@ type Request struct {
 	// How often the destination has answered NotYet. A saga counts that in its call instead.
 	Postponed uint32 `protobuf:"varint,6,opt,name=postponed,proto3" json:"postponed,omitempty"`
 	// The saga cannot undo this call to a sink.
-	Irreversible  bool `protobuf:"varint,7,opt,name=irreversible,proto3" json:"irreversible,omitempty"`
+	Irreversible bool `protobuf:"varint,7,opt,name=irreversible,proto3" json:"irreversible,omitempty"`
+	// The command that an operator is skipping, which its answer must repeat. It is never stored.
+	Skipped       *Payload `protobuf:"bytes,8,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1148,6 +1150,13 @@ func (x *Request) GetIrreversible() bool {
 		return x.Irreversible
 	}
 	return false
+}
+
+func (x *Request) GetSkipped() *Payload {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
 }
 
 // Entry is the content of one Raft log entry.
@@ -5464,7 +5473,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
 	"\x06ITSELF\x10\x01\x12\f\n" +
-	"\bANCESTOR\x10\x02\"\xca\x01\n" +
+	"\bANCESTOR\x10\x02\"\xfd\x01\n" +
 	"\aRequest\x12\x18\n" +
 	"\acommand\x18\x01 \x01(\bR\acommand\x12\x1a\n" +
 	"\bdeadline\x18\x02 \x01(\x03R\bdeadline\x12\x12\n" +
@@ -5473,7 +5482,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vneeds_reply\x18\x05 \x01(\bR\n" +
 	"needsReply\x12\x1c\n" +
 	"\tpostponed\x18\x06 \x01(\rR\tpostponed\x12\"\n" +
-	"\firreversible\x18\a \x01(\bR\firreversible\"l\n" +
+	"\firreversible\x18\a \x01(\bR\firreversible\x121\n" +
+	"\askipped\x18\b \x01(\v2\x17.writ.record.v1.PayloadR\askipped\"l\n" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
 	"\blog_time\x18\x02 \x01(\x03R\alogTime\x120\n" +
@@ -6014,91 +6024,92 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	14, // 6: writ.record.v1.Row.request:type_name -> writ.record.v1.Request
 	14, // 7: writ.record.v1.Row.answers:type_name -> writ.record.v1.Request
 	43, // 8: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
-	16, // 9: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
-	17, // 10: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	27, // 11: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	32, // 12: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	36, // 13: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
-	18, // 14: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	24, // 15: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
-	25, // 16: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
-	19, // 17: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
-	20, // 18: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	55, // 19: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
-	0,  // 20: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	10, // 21: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	11, // 22: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	23, // 23: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
-	10, // 24: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
-	2,  // 25: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
-	10, // 26: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
-	10, // 27: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
-	26, // 28: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
-	10, // 29: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
-	10, // 30: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
-	10, // 31: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	21, // 32: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	28, // 33: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	29, // 34: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	13, // 35: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	31, // 36: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	38, // 37: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
-	3,  // 38: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	11, // 39: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	30, // 40: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	10, // 41: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	10, // 42: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	10, // 43: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	33, // 44: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	34, // 45: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	35, // 46: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	4,  // 47: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
-	11, // 48: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	28, // 49: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	29, // 50: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	5,  // 51: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	4,  // 52: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
-	11, // 53: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	10, // 54: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	6,  // 55: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	56, // 56: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
-	42, // 57: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
-	43, // 58: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
-	44, // 59: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
-	14, // 60: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
-	28, // 61: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
-	29, // 62: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
-	11, // 63: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
-	10, // 64: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
-	13, // 65: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
-	7,  // 66: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
-	45, // 67: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
-	49, // 68: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
-	48, // 69: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
-	1,  // 70: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	43, // 71: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
-	13, // 72: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
-	8,  // 73: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
-	46, // 74: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
-	48, // 75: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
-	49, // 76: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
-	47, // 77: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
-	47, // 78: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
-	9,  // 79: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
-	11, // 80: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
-	11, // 81: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
-	49, // 82: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
-	11, // 83: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
-	57, // 84: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
-	52, // 85: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	19, // 86: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
-	51, // 87: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
-	58, // 88: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	89, // [89:89] is the sub-list for method output_type
-	89, // [89:89] is the sub-list for method input_type
-	89, // [89:89] is the sub-list for extension type_name
-	89, // [89:89] is the sub-list for extension extendee
-	0,  // [0:89] is the sub-list for field type_name
+	11, // 9: writ.record.v1.Request.skipped:type_name -> writ.record.v1.Payload
+	16, // 10: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
+	17, // 11: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
+	27, // 12: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	32, // 13: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	36, // 14: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	18, // 15: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
+	24, // 16: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	25, // 17: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
+	19, // 18: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
+	20, // 19: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	55, // 20: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	0,  // 21: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
+	10, // 22: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	11, // 23: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	23, // 24: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	10, // 25: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	2,  // 26: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
+	10, // 27: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
+	10, // 28: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
+	26, // 29: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
+	10, // 30: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
+	10, // 31: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
+	10, // 32: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	21, // 33: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	28, // 34: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	29, // 35: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	13, // 36: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	31, // 37: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	38, // 38: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
+	3,  // 39: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	11, // 40: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	30, // 41: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	10, // 42: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	10, // 43: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	10, // 44: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	33, // 45: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	34, // 46: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	35, // 47: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	4,  // 48: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
+	11, // 49: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	28, // 50: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	29, // 51: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	5,  // 52: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	4,  // 53: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
+	11, // 54: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	10, // 55: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	6,  // 56: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	56, // 57: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	42, // 58: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
+	43, // 59: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
+	44, // 60: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
+	14, // 61: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
+	28, // 62: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
+	29, // 63: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
+	11, // 64: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
+	10, // 65: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
+	13, // 66: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
+	7,  // 67: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
+	45, // 68: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
+	49, // 69: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
+	48, // 70: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
+	1,  // 71: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
+	43, // 72: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
+	13, // 73: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
+	8,  // 74: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
+	46, // 75: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
+	48, // 76: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
+	49, // 77: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
+	47, // 78: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
+	47, // 79: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
+	9,  // 80: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
+	11, // 81: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
+	11, // 82: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
+	49, // 83: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
+	11, // 84: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
+	57, // 85: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
+	52, // 86: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	19, // 87: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
+	51, // 88: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
+	58, // 89: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	90, // [90:90] is the sub-list for method output_type
+	90, // [90:90] is the sub-list for method input_type
+	90, // [90:90] is the sub-list for extension type_name
+	90, // [90:90] is the sub-list for extension extendee
+	0,  // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
