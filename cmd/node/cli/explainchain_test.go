@@ -172,3 +172,37 @@ func testExplainFollowsOnlyItsOwnEffects(t *testing.T) {
 	explains("hung", "The handler of shelf/tea hangs: it has been handling writ.testing.v1.Act for")
 	r.writ(0, "explain --entity shelf/tea", "The handler of shelf/tea hangs")
 }
+
+// Both commands pass through the lane from hop/1 to hop/2, which remembers only the second.
+func TestExplainLooksBeyondAReusedLane(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		r := newSagaRig(t, 1, func() []entity.Definer {
+			k := entity.NewKind[*testingv1.Sum]("hop")
+			entity.Handle(k, func(c *entity.Context, s *testingv1.Sum, a *testingv1.Act) (*testingv1.Sum, error) {
+				if a.GetToId() == "" {
+					return nil, c.Reject(entity.NotFound, "NO_ROUTE", "")
+				}
+				c.Emit(entity.To("hop", "1"), a)
+				return s, nil
+			})
+			entity.On(k, func(c *entity.Context, _ *testingv1.Sum, a *testingv1.Act) error {
+				switch c.ID() {
+				case "1":
+					c.Emit(entity.To("hop", "2"), a)
+				case "2":
+					c.Emit(entity.To("hop", a.GetToId()), a)
+					c.SetTimer(a.GetToId(), entity.Timer{After: time.Hour, Command: a})
+				}
+				return nil
+			})
+			return []entity.Definer{k}
+		})
+		for _, key := range []string{"a", "b"} {
+			r.writ(0, fmt.Sprintf(`submit --entity hop/0 --key %s --command Act --data {"to_id":%[1]q}`, key))
+			r.await("explain --entity hop/0 --key "+key, "1 timer is still set")
+		}
+		r.writ(0, "explain --entity hop/0 --key a", "Step 2: applied, but no record", "from hop/2 to hop/a: applied once", `timer "a" of hop/2`)
+		r.await("submit --entity hop/0 --key c --command Act --data {}", "NO_ROUTE")
+		r.writ(0, "explain --entity hop/0 --key c", "NO_ROUTE. The state")
+	})
+}

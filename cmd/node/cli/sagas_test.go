@@ -232,6 +232,8 @@ func TestExplainShowsARequestedSaga(t *testing.T) {
 		r.send("gift/g", "Touch", "")
 		r.reaches("o", forApproval)
 		r.writ(0, "explain --entity gift/g --key Touch", "is running at step start", "requested by gift/g) "+forApproval)
+		r.send("order/o", "Touch", "")
+		r.await("explain --entity gift/g --key Touch", "of order/o (writ.testing.v1.Act) was completed")
 	})
 }
 
@@ -271,6 +273,8 @@ func testRepairStuckSagas(t *testing.T) {
 		return text
 	}, `writ_sagas_open{kind="order",state="stuck"} `, `writ_sagas_oldest_age_seconds{kind="order",state="stuck"}`, `code="sagas_stuck"`)
 	r.writ(0, "sagas show --entity order/retried", "CLOSED: the warehouse takes no returns", "writ sagas retry --tenant default --entity order/retried --saga ")
+	r.writ(1, "sagas cancel --yes --entity order/retried", "cancelling it changes nothing")
+	r.writ(0, "sagas cancel --yes --step start --state stuck", "no saga matches")
 	r.send("stock/retried", "Act", "")
 	r.writ(0, "sagas retry --yes --entity order/retried")
 	r.undone("retried")
@@ -439,6 +443,15 @@ func TestNoOperatorActionStrandsASaga(t *testing.T) {
 			r.reaches("o", "the outcome of a call is unknown")
 			r.writ(0, "sagas settle --entity order/o --failed --yes")
 		},
+		"split the shards": func(r *sagaRig) {
+			r.writ(0, "lanes pause --destination order --yes")
+			r.place("o", "patient", "on the way back")
+			r.writ(0, "cluster split 0")
+			r.writ(0, "cluster split 1")
+			r.writ(0, "sagas count --json", `"count":1,`)
+			r.writ(0, "lanes resume --destination order --yes")
+			r.await("explain --entity order/o --key o", forApproval)
+		},
 		"remove the tenant": func(r *sagaRig) {
 			r.place("o", "", forApproval)
 			r.writ(1, "tenants remove default --yes", "has open sagas")
@@ -495,15 +508,12 @@ func TestDeploysAreCheckedAgainstSagas(t *testing.T) {
 
 func testDeploysAreCheckedAgainstSagas(t *testing.T) {
 	r := newSagaRig(t, 1, func() []entity.Definer { return []entity.Definer{sagashop.Stock(true)} })
-	app := func(name string, former ...string) worker.App {
-		return worker.App{Name: "shop", Kinds: []entity.Definer{sagashop.Order(name, former...)}, EmitsTo: []string{"stock"}, Messages: []proto.Message{&accountv1.Deposit{}}}
-	}
 	deploy := func(name string, former ...string) string {
-		return "deploy --min-workers 0 --file " + manifestFileOf(t, app(name, former...))
+		return "deploy --min-workers 0 --file " + manifestFileOf(t, shopApp(name, former...))
 	}
 	r.writ(0, deploy("void"))
 	r.writ(0, deploy("refund"), `warning saga writ.testing.v1.Act of kind order: step "void" is not in this version`, "No saga needs it now")
-	stop := runWorker(t, r.nodes.Addresses("n1").HTTP, app("refund"))
+	stop := runWorker(t, r.nodes.Addresses("n1").HTTP, shopApp("refund"))
 	r.place("a", "", forApproval)
 	r.place("b", "", forApproval)
 	const removed = `BREAKS  saga writ.testing.v1.Act of kind order: step "refund" is not in this version`
@@ -516,12 +526,41 @@ func testDeploysAreCheckedAgainstSagas(t *testing.T) {
 
 	r.writ(0, deploy("repay", "refund"), "0 breaking changes, 0 warnings")
 	stop()
-	runWorker(t, r.nodes.Addresses("n1").HTTP, app("repay", "refund"))
+	runWorker(t, r.nodes.Addresses("n1").HTTP, shopApp("repay", "refund"))
 	r.writ(0, "deploy --back shop --dry-run", "0 breaking changes, 0 warnings")
 	r.writ(0, "sagas cancel --all --yes")
 	r.undone("a")
 	r.undone("b")
 	r.writ(0, "apps remove shop --yes")
+}
+
+// Forced changes stand in for sagas that have reached a step between a deploy's check and its switch.
+func TestSagaAtAMissingStepIsListedAndRecovers(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		r := newSagaRig(t, 1, func() []entity.Definer { return []entity.Definer{sagashop.Stock(true)} })
+		deploy := func(name string) (stop func()) {
+			r.writ(0, "deploy --min-workers 0 --force --file "+manifestFileOf(t, shopApp(name)))
+			return runWorker(t, r.nodes.Addresses("n1").HTTP, shopApp(name))
+		}
+		stop := deploy("refund")
+		r.place("a", "", forApproval)
+		r.place("b", "", forApproval)
+		stop()
+		stop = deploy("repay")
+		r.cancel("a")
+		r.reaches("a", "the deployed version lacks its step")
+		r.await("cluster status", "1 saga of kind order stuck")
+		stop()
+		r.writ(0, "apps remove shop --yes --force")
+		r.reaches("b", "is stuck at step ship")
+		deploy("refund")
+		r.undone("a")
+		r.reaches("b", forApproval)
+	})
+}
+
+func shopApp(refund string, former ...string) worker.App {
+	return worker.App{Name: "shop", Kinds: []entity.Definer{sagashop.Order(refund, former...)}, EmitsTo: []string{"stock"}, Messages: []proto.Message{&accountv1.Deposit{}}}
 }
 
 // check runs "writ check" of a binary with the given kinds.

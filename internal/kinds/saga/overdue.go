@@ -3,6 +3,8 @@ package saga
 import (
 	"time"
 
+	"writ/actors/entity"
+	"writ/internal/base/entityext"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -14,11 +16,15 @@ const NoAnswer = "no_answer"
 // answerPatience is how long an answer may take once it is expected.
 const answerPatience = 10 * time.Minute
 
-// StatusAt is like [StatusOf], but also finds the problem that depends on the time.
-func StatusAt(now time.Time, timer *recordv1.Timer, latest *nodev1.Restore, lane func(kind, id string) *recordv1.Lane) Status {
+// StatusAt is like [StatusOf], but also finds the problems that depend on the time and on the saga's kind, which is nil
+// if it is not deployed.
+func StatusAt(now time.Time, def *entity.Definition, timer *recordv1.Timer, latest *nodev1.Restore, lane func(kind, id string) *recordv1.Lane) Status {
 	status := StatusOf(timer, latest, lane)
-	if status.State != Running && status.State != Undoing {
+	if status.State != Running && status.State != Undoing && status.State != Waiting {
 		return status
+	}
+	if s := timer.GetSaga(); isAtMissingStep(s, def) {
+		return Status{State: Stuck, Step: nextHandler(s), Problem: StepMissing, WaitsFor: "an operator"}
 	}
 	for _, at := range Pending(timer.GetSaga()) {
 		expected := at.Call.GetSentAt()
@@ -33,4 +39,18 @@ func StatusAt(now time.Time, timer *recordv1.Timer, latest *nodev1.Restore, lane
 		}
 	}
 	return status
+}
+
+// isAtMissingStep reports whether a saga has tried to run a step that its kind lacks, or waits for a signal to one.
+func isAtMissingStep(s *recordv1.Saga, def *entity.Definition) bool {
+	running := s.GetState() == recordv1.Saga_RUNNING
+	switch undo, _ := nextUndo(s); {
+	case s.GetFailingSince() == 0 && (!running || !Awaits(s, lastStep(s).GetThen())):
+		return false
+	case def == nil || def.Command(s.GetCommand()) == nil:
+		return true
+	case !running && undo == nil: // the last handler is optional, and can have any name
+		return entityext.Of(def.Command(s.GetCommand())).Saga == nil
+	}
+	return entityext.FindStep(entityext.Of(def.Command(s.GetCommand())).Saga, nextHandler(s)) == nil
 }

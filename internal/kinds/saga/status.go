@@ -27,6 +27,9 @@ func IsTimer(name string) bool {
 // IsOpenTimer reports whether a timer's name is that of an open saga.
 func IsOpenTimer(name string) bool { return IsTimer(name) && strings.HasPrefix(name, OpenPrefix) }
 
+// IsEndedTimer reports whether a timer's name is that of an ended saga.
+func IsEndedTimer(name string) bool { return IsTimer(name) && strings.HasPrefix(name, EndedPrefix) }
+
 // These are the states in which operators see a saga.
 const (
 	Running   = "running"
@@ -43,6 +46,8 @@ const (
 const (
 	// StepFailed means that a handler has failed so often that it is parked.
 	StepFailed = "step_failed"
+	// StepMissing means that the saga is at a step that the deployed version does not declare.
+	StepMissing = "step_missing"
 	// UndoRejected means that an undo was refused.
 	UndoRejected = "undo_rejected"
 	// RefusedLate means that something was refused after an irreversible request.
@@ -60,6 +65,8 @@ func ProblemText(problem string) string {
 	switch problem {
 	case StepFailed:
 		return "its handler has failed too often"
+	case StepMissing:
+		return "the deployed version lacks its step"
 	case UndoRejected:
 		return "an undo was rejected"
 	case RefusedLate:

@@ -69,7 +69,7 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 				s.EventDelay = max(s.EventDelay, now.Sub(at))
 			}
 			scan := cmp.Or(scans[shard], &timerScan{shard: shard})
-			if scan.advance(store, p.Restore(), now, timerScanBudget/time.Duration(len(stores))) == nil { // the store reports its own errors
+			if scan.advance(store, w.node.Registry, p.Restore(), now, timerScanBudget/time.Duration(len(stores))) == nil { // the store reports its own errors
 				next[shard], s.Timers[shard] = scan, scan.counts()
 				s.problems = append(s.problems, scan.problems()...)
 			}

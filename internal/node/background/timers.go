@@ -63,7 +63,7 @@ type timerScan struct {
 
 // advance scans more of the shard's timers: at least one page, and then further pages until the time budget
 // is used up. It does nothing during the pause that follows a complete scan.
-func (s *timerScan) advance(store *persistence.Store, restore *nodev1.Restore, now time.Time, budget time.Duration) error {
+func (s *timerScan) advance(store *persistence.Store, kinds *entity.Registry, restore *nodev1.Restore, now time.Time, budget time.Duration) error {
 	began := time.Now()
 	if began.Before(s.restUntil) {
 		return nil
@@ -71,7 +71,7 @@ func (s *timerScan) advance(store *persistence.Store, restore *nodev1.Restore, n
 	if s.partial.problems == nil {
 		s.partial = timerTally{TimerCounts{ByProblem: map[string]int{}, Sagas: map[SagaGroup]SagaCount{}}, map[string]*writv1.Problem{}}
 	}
-	notEnded := func(name string) bool { return !saga.IsTimer(name) || saga.IsOpenTimer(name) }
+	notEnded := func(name string) bool { return !saga.IsEndedTimer(name) }
 	for {
 		var sagas []openSaga // counted after the read, because that needs further reads
 		next, err := store.TimersWhere(entity.Ref{}, s.position, timerScanPage, notEnded, func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
@@ -89,7 +89,7 @@ func (s *timerScan) advance(store *persistence.Store, restore *nodev1.Restore, n
 		}
 		s.position = next
 		for _, open := range sagas {
-			s.countSaga(store, restore, open, now)
+			s.countSaga(store, kinds.Kind(open.ref.Kind), restore, open, now)
 		}
 		switch took := time.Since(began); {
 		case next == "":
@@ -133,9 +133,9 @@ type openSaga struct {
 	timer *recordv1.Timer
 }
 
-func (s *timerScan) countSaga(store *persistence.Store, restore *nodev1.Restore, open openSaga, now time.Time) {
+func (s *timerScan) countSaga(store *persistence.Store, def *entity.Definition, restore *nodev1.Restore, open openSaga, now time.Time) {
 	tally, ref := &s.partial, open.ref
-	status := saga.StatusAt(now, open.timer, restore, func(kind, id string) *recordv1.Lane {
+	status := saga.StatusAt(now, def, open.timer, restore, func(kind, id string) *recordv1.Lane {
 		lane, _ := store.Lane(ref, entity.Ref{Tenant: ref.Tenant, Kind: kind, ID: id}) // the store reports its own errors
 		return lane
 	})

@@ -121,7 +121,7 @@ func (a *admin) ListTimers(req *nodev1.ListTimersRequest, stream grpc.ServerStre
 		return forwardStream(a, stream, req.GetShard(), req, nodev1.AdminServiceClient.ListTimers)
 	}
 	runtime := a.node.Parts().Runtime
-	return grpcerr.ToStatus(ListTimers(store, req, a.node.Clocks.ClusterTime().UnixNano(), func(t *nodev1.TimerInfo) error {
+	return grpcerr.ToStatus(ListTimers(stream.Context(), store, req, a.node.Clocks.ClusterTime().UnixNano(), func(t *nodev1.TimerInfo) error {
 		if t.GetLate() > 0 && t.GetTimer().GetNext() != 0 && t.GetTimer().GetReason() == "" {
 			t.Timer.Reason = runtime.TimerDelay(req.GetShard(), protoref.Entity(t.GetEntity()), t.GetName())
 		}

@@ -106,7 +106,7 @@ func (l *sagaListing) add(ref entity.Ref, timer *recordv1.Timer) (err error) {
 	if s == nil || !l.selects(ref, s) {
 		return nil
 	}
-	status := saga.StatusAt(l.now, timer, l.restore, func(kind, id string) (lane *recordv1.Lane) {
+	status := saga.StatusAt(l.now, l.registry.Kind(ref.Kind), timer, l.restore, func(kind, id string) (lane *recordv1.Lane) {
 		if err == nil {
 			lane, err = l.store.Lane(ref, entity.Ref{Tenant: ref.Tenant, Kind: kind, ID: id})
 		}

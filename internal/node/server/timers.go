@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 
 	"writ/actors"
@@ -8,6 +9,7 @@ import (
 	"writ/internal/base/chain"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/util/protoref"
+	"writ/internal/kinds/saga"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -31,15 +33,14 @@ type timerAt struct {
 }
 
 // ListTimers sends the timers that match a request. now is in Unix nanoseconds.
-func ListTimers(store *persistence.Store, req *nodev1.ListTimersRequest, now int64, send func(*nodev1.TimerInfo) error) error {
+func ListTimers(ctx context.Context, store *persistence.Store, req *nodev1.ListTimersRequest, now int64, send func(*nodev1.TimerInfo) error) error {
 	left := limitOf(req.GetLimit(), timersShown, maxListed)
 	for position := ""; ; {
-		page, err := timerPage(store, req, position, now)
-		if err != nil {
+		page, next, err := timerPage(store, req, position, now)
+		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
 		for _, t := range page {
-			position = t.position
 			if !timerMatches(req, t, now) {
 				continue
 			}
@@ -51,36 +52,43 @@ func ListTimers(store *persistence.Store, req *nodev1.ListTimersRequest, now int
 				return nil
 			}
 		}
-		if len(page) < pageTimers {
+		if next == "" {
 			return nil
 		}
+		position = next
 	}
 }
 
 // timerPage reads the page of timers that follows the given position. Timers are normally in order of due
-// time. They are in order of name if the request is for a single entity, or only for parked timers, which
-// have no due time.
-func timerPage(store *persistence.Store, req *nodev1.ListTimersRequest, position string, now int64) (page []timerAt, err error) {
+// time. They are in order of name if the request is for a single entity, for a chain, or only for parked timers,
+// which have no due time. It also returns the position after which to continue, or "" at the end.
+func timerPage(store *persistence.Store, req *nodev1.ListTimersRequest, position string, now int64) (page []timerAt, next string, err error) {
 	add := func(position string, ref entity.Ref, name string, t *recordv1.Timer) {
 		bytes := uint64(len(t.GetMessage().GetData()))
 		dropPayloads(t)
 		page = append(page, timerAt{position, ref, name, t, bytes})
 	}
 	one := req.GetTenant() != "" && req.GetKind() != "" && req.GetId() != ""
-	if one || req.GetParkedOnly() {
-		of := entity.Ref{}
+	if one || req.GetParkedOnly() || req.GetChain() != 0 {
+		var of entity.Ref
+		var wanted func(name string) bool
 		if one {
 			of = entity.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: req.GetId()}
+		} else if req.GetChain() != 0 { // the ended sagas of a whole window would take long to decode
+			wanted = func(name string) bool { return !saga.IsEndedTimer(name) }
 		}
-		err = store.TimersAfter(of, position, pageTimers, add)
-		return page, err
+		next, err = store.TimersWhere(of, position, pageTimers, wanted, add)
+		return page, next, err
 	}
 	until := int64(1<<63 - 1)
 	if req.GetLateOnly() {
 		until = now
 	}
 	_, err = store.DueTimers(position, until, pageTimers, add)
-	return page, err
+	if len(page) >= pageTimers {
+		next = page[len(page)-1].position
+	}
+	return page, next, err
 }
 
 func timerMatches(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {

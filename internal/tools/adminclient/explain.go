@@ -150,24 +150,25 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	case recordv1.Outcome_EXECUTED:
 		x.decide("Key %q: %s was executed once, accepted %s, and produced version %d.", key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion())
 	case recordv1.Outcome_REJECTED:
+		why := refusalText(&recordv1.Refusal{Reason: outcome.GetReason(), Message: outcome.GetMessage()})
 		if entity.Unfinished(outcome.GetReason()) {
-			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended without a result: %s: %s. "+
+			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended without a result: %s. "+
 				"It may have taken effect, so do not send it with a new key. Every retry gets this answer.",
-				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetReason(), outcome.GetMessage())
+				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), why)
 			break
 		}
 		if len(x.sagas) > 0 && outcome.GetDeferred() {
-			x.decide("Key %q: %s was accepted %s and began a saga, which was undone: %s: %s. Every retry gets this answer.",
-				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetReason(), outcome.GetMessage())
+			x.decide("Key %q: %s was accepted %s and began a saga, which was undone: %s. Every retry gets this answer.",
+				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), why)
 			break
 		}
 		if outcome.GetDeferred() {
-			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended in a rejection at version %d: %s: %s. The rejection itself has undone nothing, and every retry gets this answer.",
-				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion(), outcome.GetReason(), outcome.GetMessage())
+			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended in a rejection at version %d: %s. The rejection itself has undone nothing, and every retry gets this answer.",
+				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion(), why)
 			break
 		}
-		x.decide("Key %q: %s was rejected by its handler, decided %s: %s: %s. The state did not change, and every retry gets this answer.",
-			key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetReason(), outcome.GetMessage())
+		x.decide("Key %q: %s was rejected by its handler, decided %s: %s. The state did not change, and every retry gets this answer.",
+			key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), why)
 	case recordv1.Outcome_CANCELLED:
 		x.decide("Key %q was cancelled %s: its command will never execute within the key's window.", key, x.ago(k.GetAcceptedAt()))
 	case recordv1.Outcome_DECISION_UNSPECIFIED:
@@ -401,6 +402,7 @@ func (x *explainer) destination(ctx context.Context, l *nodev1.InspectedLane) *d
 // destination.
 func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *destinationView) string {
 	lane, to := l.GetLane(), NameOf(l.GetDestination())
+	reason := strings.TrimRight(lane.GetReason(), ": ") // a rejection may have no message
 	switch {
 	case stoppedAtSkipped(l):
 		return fmt.Sprintf("The lane waits: %s.", skippedHere(l))
@@ -412,7 +414,7 @@ func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *des
 		return fmt.Sprintf("The lane is parked at position %d: %s.", lane.GetConfirmed()+1, lane.GetReason())
 	case lane.GetStatus() == recordv1.Lane_PARKED:
 		return fmt.Sprintf("The lane is parked at position %d after %s: %s. It is stopped until you run \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
-			lane.GetConfirmed()+1, number(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), lane.GetReason(), laneFlags(l))
+			lane.GetConfirmed()+1, number(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), reason, laneFlags(l))
 	case lane.GetStatus() == recordv1.Lane_PAUSED:
 		return fmt.Sprintf("An operator has paused the lane: %s.", lane.GetReason())
 	case there.err != nil:
@@ -422,9 +424,9 @@ func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *des
 	case pendingCall(there.seen.GetLedger(), event) != nil:
 		return x.call(pendingCall(there.seen.GetLedger(), event))
 	case there.delay != "":
-		return fmt.Sprintf("The lane waits: %s.", there.delay)
+		return fmt.Sprintf("The lane waits: %s.", strings.TrimRight(there.delay, ": "))
 	case lane.GetAttempts() > 0:
-		return fmt.Sprintf("The event at position %d was refused (%s): %s. It will be retried; later events wait for it.", lane.GetConfirmed()+1, count(lane.GetAttempts(), "attempt"), lane.GetReason())
+		return fmt.Sprintf("The event at position %d was refused (%s): %s. It will be retried; later events wait for it.", lane.GetConfirmed()+1, count(lane.GetAttempts(), "attempt"), reason)
 	case event.GetLaneSequence() > there.seen.GetApplied()+1:
 		return fmt.Sprintf("%s has applied the lane up to position %d; the earlier events must be applied first.", to, there.seen.GetApplied())
 	}

@@ -17,14 +17,14 @@ const effectsShown = 50
 
 // consequences writes what has resulted from a command, in order: its sagas, its events and its timers.
 func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, k *recordv1.Key, outcome *recordv1.Outcome) {
-	w := walkFrom(ctx, x.admin, ref, k, outcome)
+	w, isSaga := walkFrom(ctx, x.admin, ref, k, outcome), len(x.sagas) > 0
 	for _, t := range w.timers {
 		if s := t.GetTimer().GetSaga(); s != nil && !x.hasSaga(t.GetEntity(), s.GetId()) {
 			x.findSagas(ctx, t.GetEntity(), &nodev1.ListSagasRequest{Saga: s.GetId()})
 		}
 	}
 	x.saySagas()
-	x.effects(ctx, w)
+	x.effects(ctx, w, isSaga)
 	timers := 0
 	for _, t := range w.timers {
 		if t.GetTimer().GetSaga() == nil && t.GetTimer().GetReply() == nil {
@@ -45,19 +45,23 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, k *reco
 }
 
 // effects writes and draws the events that a walk has found. It does not write those that a saga's timeline covers.
-func (x *explainer) effects(ctx context.Context, w *walk) {
-	if len(w.effects) > 0 && len(x.sagas) == 0 {
+// isSaga says whether the command itself is a saga.
+func (x *explainer) effects(ctx context.Context, w *walk, isSaga bool) {
+	if len(w.effects) > 0 && !isSaga {
 		x.say(0, "It emitted %s. These are its steps, except for acknowledged ones of which no record is left:", events(uint64(w.outcome.GetRows())))
 	}
-	shown, omitted := map[bool]int{}, 0
+	shown, omitted, next := map[bool]int{}, 0, 1
 	for _, e := range w.effects {
+		x.muted = isSaga || omitted > 0
+		x.sayUnrecorded(next, e.step-1)
+		next = e.step + 1
 		shown[e.row != nil]++
 		if shown[e.row != nil] > effectsShown {
 			omitted++
 			continue
 		}
 		x.causalTrace.join(w.root, e.from)
-		x.muted = len(x.sagas) > 0 && (w.waiting(e) == 0 || x.showsOpen(e.from, e.row.GetRequest()))
+		x.muted = isSaga && w.waiting(e) == 0 || x.showsOpen(e.from, e.row.GetRequest())
 		if e.row != nil {
 			x.waitingEffect(ctx, w, e)
 		} else {
@@ -67,6 +71,16 @@ func (x *explainer) effects(ctx context.Context, w *walk) {
 	x.muted = false
 	if omitted > 0 {
 		x.say(1, "%d more are not shown.", omitted)
+	}
+}
+
+// sayUnrecorded accounts for the steps from first to last, if any, which are known only because a later one exists.
+func (x *explainer) sayUnrecorded(first, last int) {
+	const why = "applied, but no record was found, because a lane remembers only its latest event"
+	if first == last {
+		x.say(1, "Step %d: %s.", first, why)
+	} else if first < last {
+		x.say(1, "Steps %d to %d: %s.", first, last, why)
 	}
 }
 

@@ -38,9 +38,9 @@ func (e effect) sameLane(other effect) bool {
 // uncertain reports whether only its time of acceptance ties an event to the command.
 func (e effect) uncertain() bool { return e.row.GetChain() == 0 && e.row.GetParent() != nil }
 
-// walk finds what has resulted from one command. It finds every waiting event, because it asks all shards for the
-// command's mark. An acknowledged event is gone, and is found only if the command itself has emitted it, if it is the
-// latest of its lane, or if it is the parent of a waiting one.
+// walk finds what has resulted from one command. It finds every waiting event and timer, because it asks all shards
+// for the command's mark. An acknowledged event is gone, and is found only if the command itself has emitted it, if it
+// is the latest of its lane, or if it is the parent of a waiting one.
 type walk struct {
 	admin   nodev1.AdminServiceClient
 	root    *recordv1.Ref
@@ -63,6 +63,9 @@ func walkFrom(ctx context.Context, admin nodev1.AdminServiceClient, root *record
 		w.addRow(row)
 	}
 	w.visit(ctx, root, nil)
+	for _, t := range w.waitingTimers(ctx) {
+		w.visit(ctx, t.GetEntity(), nil)
+	}
 	for i := 0; i < len(w.effects); i++ { // visits add effects
 		e := w.effects[i]
 		w.visit(ctx, e.from, e.row.GetParent().GetSource())
@@ -92,13 +95,37 @@ func (w *walk) owns(row *recordv1.Row) bool {
 	return row.GetParent() != nil && row.GetAcceptedAt() == w.key.GetAcceptedAt() && w.outcome.GetRows() > 0
 }
 
-// waitingRows asks all shards for the command's events.
-func (w *walk) waitingRows(ctx context.Context) []*recordv1.Row {
+// fromAllShards joins the answers of all shards, and records those that are missing.
+func fromAllShards[T any](ctx context.Context, w *walk, ask func(context.Context, uint32) ([]T, error)) []T {
 	cluster, err := w.admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
 		w.miss("the shards could not be listed: %s", Plain(err.Error()))
 	}
-	rows, missed := gather(ctx, cluster, func(ctx context.Context, shard uint32) (own []*recordv1.Row, _ error) {
+	all, missed := gather(ctx, cluster, ask)
+	for _, text := range missed {
+		w.miss("%s", text)
+	}
+	return all
+}
+
+// waitingTimers asks all shards for the command's timers, because later events may have used the lanes that lead to them.
+func (w *walk) waitingTimers(ctx context.Context) []*nodev1.TimerInfo {
+	return fromAllShards(ctx, w, func(ctx context.Context, shard uint32) ([]*nodev1.TimerInfo, error) {
+		return w.timersOf(ctx, shard, nil)
+	})
+}
+
+// timersOf returns the command's timers at an entity, or in the whole shard if that is nil.
+func (w *walk) timersOf(ctx context.Context, shard uint32, at *recordv1.Ref) ([]*nodev1.TimerInfo, error) {
+	timers, err := Timers(ctx, w.admin, &nodev1.ListTimersRequest{
+		Shard: shard, Tenant: w.root.GetTenant(), Kind: at.GetKind(), Id: at.GetId(), Chain: w.mark, Limit: timersShown,
+	})
+	return slices.DeleteFunc(timers, func(t *nodev1.TimerInfo) bool { return !chain.Same(t.GetTimer().GetChain(), w.mark) }), err
+}
+
+// waitingRows asks all shards for the command's events.
+func (w *walk) waitingRows(ctx context.Context) []*recordv1.Row {
+	return fromAllShards(ctx, w, func(ctx context.Context, shard uint32) (own []*recordv1.Row, _ error) {
 		list, err := Outbox(ctx, w.admin, &nodev1.ListOutboxRequest{
 			Shard: shard, Filter: &nodev1.LaneFilter{Tenant: w.root.GetTenant()}, Limit: eventsWalked, Chain: w.mark, AcceptedAt: w.key.GetAcceptedAt(),
 		})
@@ -112,10 +139,6 @@ func (w *walk) waitingRows(ctx context.Context) []*recordv1.Row {
 		}
 		return own, err
 	})
-	for _, text := range missed {
-		w.miss("%s", text)
-	}
-	return rows
 }
 
 func (w *walk) addRow(row *recordv1.Row) {
@@ -171,13 +194,27 @@ func (w *walk) visit(ctx context.Context, at, source *recordv1.Ref) {
 	}
 	if err == nil && seen.GetLedger() == nil {
 		var timers []*nodev1.TimerInfo
-		timers, err = Timers(ctx, w.admin, &nodev1.ListTimersRequest{
-			Shard: seen.GetShard(), Tenant: at.GetTenant(), Kind: at.GetKind(), Id: at.GetId(), Chain: w.mark, Limit: timersShown,
-		})
-		w.timers = append(w.timers, slices.DeleteFunc(timers, func(t *nodev1.TimerInfo) bool { return !chain.Same(t.GetTimer().GetChain(), w.mark) })...)
+		timers, err = w.timersOf(ctx, seen.GetShard(), at)
+		w.timers = append(w.timers, timers...)
+		for _, t := range timers {
+			w.visitRequested(ctx, at, t.GetTimer().GetSaga())
+		}
 	}
 	if err != nil {
 		w.miss("%s could not be inspected: %s", NameOf(at), Plain(err.Error()))
+	}
+}
+
+// visitRequested visits the entities to which a saga, which may be nil, has sent requests or undos.
+func (w *walk) visitRequested(ctx context.Context, at *recordv1.Ref, s *recordv1.Saga) {
+	for _, step := range s.GetSteps() {
+		for _, r := range step.GetRequests() {
+			for _, call := range []*recordv1.SagaCall{r.GetCall(), r.GetUndo()} {
+				if call.GetNumber() != 0 && !call.GetSink() {
+					w.visit(ctx, &recordv1.Ref{Tenant: at.GetTenant(), Kind: call.GetKind(), Id: call.GetId()}, at)
+				}
+			}
+		}
 	}
 }
 

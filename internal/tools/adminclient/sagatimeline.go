@@ -251,6 +251,8 @@ func (s *Saga) advice(unknownSink string) string {
 	switch s.Problem {
 	case saga.StepFailed:
 		return fmt.Sprintf("Deploy a corrected handler, and then run %s.", run("retry"))
+	case saga.StepMissing:
+		return "Deploy a version that declares the step, or finish the deploy on all nodes. The saga then goes on by itself."
 	case saga.UndoRejected:
 		return fmt.Sprintf(`Fix the cause, and then run %s. If you undo the request by hand instead, use "writ sagas settle --happened". To leave it in effect, use "writ sagas skip".`, run("retry"))
 	case saga.RefusedLate:
