@@ -210,6 +210,9 @@ func awaitReady(ctx context.Context, nodes []*node.Node, out io.Writer) error {
 				text.WriteString(unready(n.Readiness()))
 			}
 			if text.String() != printed {
+				if printed == "" {
+					fmt.Fprintln(out, "the cluster is still starting, which takes longer on a busy machine; it is waiting because:")
+				}
 				printed = text.String()
 				fmt.Fprint(out, printed)
 			}

@@ -124,11 +124,17 @@ func (w *devWorker) reload(ctx context.Context) error {
 	defer cluster.Close()
 	// Undoing an edit is never refused, even if it would be in production.
 	hash := manifest.Hash(line)
-	if err := deployApp(ctx, cluster, w.std, line, deployOptions{Force: slices.Contains(w.deployed, hash)}); err != nil {
+	var output strings.Builder
+	err = deployApp(ctx, cluster, streams{out: &output, err: w.std.err}, line, deployOptions{Force: slices.Contains(w.deployed, hash)})
+	// Leave out the last line, which counts the workers before this one has started.
+	findings, _, _ := strings.Cut(output.String(), "App "+app.Name+" is at version")
+	fmt.Fprint(w.std.out, findings)
+	if err != nil {
 		return fmt.Errorf("%w (--force is a flag of \"writ deploy\"; to start without the old data, give another --dir)", adminclient.Readable(err))
 	}
 	w.deployed = append(w.deployed[max(0, len(w.deployed)-maxUndo):], hash)
 	w.end()
+	fmt.Fprintf(w.std.out, "App %s is deployed. Starting its worker.\n", app.Name)
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	w.end = func() { cancel(); <-ended }
