@@ -1,12 +1,14 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -22,9 +24,9 @@ import (
 
 // chaosCommand tests an application on a cluster of its own, whose processes it kills.
 type chaosCommand struct {
-	Load        string         `xor:"load" placeholder:"COMMAND" help:"Shell command that sends commands to the nodes in WRIT_URL (HTTP) or WRIT_ADDR (gRPC), and then exits with 0. Default: built-in transfers between accounts."`
-	File        string         `xor:"load" type:"path" placeholder:"FILE" help:"Send this file of commands as the load. It has the format of \"writ submit --file\"."`
-	Check       string         `placeholder:"COMMAND" help:"Shell command that runs after the audit, and exits with 0 if the application's data is right."`
+	Load        *string        `xor:"load" placeholder:"COMMAND" help:"Shell command that sends commands to the nodes in WRIT_URL (HTTP) or WRIT_ADDR (gRPC), and then exits with 0. Default: built-in transfers between accounts."`
+	File        string         `xor:"load" type:"path" placeholder:"FILE" help:"Send this file of commands as the load. It has one JSON object per line, as for \"writ submit --file\"."`
+	Check       *string        `placeholder:"COMMAND" help:"Shell command that runs after the audit, and exits with 0 if the application's data is right."`
 	Kills       int            `default:"3" help:"Kills at each boundary, from 1 to 100. There are fewer if the load ends first."`
 	Workers     shellCommands  `name:"worker" sep:"none" placeholder:"COMMAND" help:"Shell command that starts the worker of another app. Give it once for each."`
 	Definitions devDefinitions `embed:""`
@@ -48,39 +50,14 @@ func (c *chaosCommand) Run(ctx context.Context, kinds definers, std streams) err
 	if err := c.checkFlags(kinds); err != nil {
 		return err
 	}
-	if ctx.Value(ownsProcess{}) == nil {
-		return errors.New("writ chaos starts its own binary as the nodes, so it needs cli.Main instead of cli.Run")
-	}
-	binary, err := os.Executable()
-	if err := errors.Join(err, system.Check()); err != nil {
-		return err
-	}
-	// These describe another cluster, and must not reach the user's commands.
-	for _, name := range []string{"WRIT_ADDR", "WRIT_URL", "WRIT_HTTP", "WRIT_TOKEN", "WRIT_TLS", "WRIT_CA", "WRIT_CERT", "WRIT_CERT_KEY"} {
-		_ = os.Unsetenv(name) // the name is valid
-	}
-	config := chaos.Config{
-		Node: append([]string{binary}, os.Args[1:]...), // the nodes need the program's own flags
-		Load: c.Load, File: c.File, Check: c.Check, Kills: c.Kills, Strict: c.Strict, Timeout: c.Timeout, Progress: std.err,
-	}
-	if err := c.readApps(ctx, std, &config); err != nil {
-		return err
-	}
-	if c.Dir == "" {
-		config.Dir, err = os.MkdirTemp("", "writ-chaos-")
-	} else {
-		config.Dir, err = c.Dir, os.MkdirAll(c.Dir, 0o755)
-	}
-	if err != nil {
-		return err
-	}
-	report := chaos.Run(ctx, config)
-	if c.Dir == "" && (report.OK || ctx.Err() != nil) && os.RemoveAll(config.Dir) == nil {
-		report.Dir = ""
-	}
-	if c.JSON {
+	report, err := c.test(ctx, std)
+	switch {
+	case err != nil && c.JSON:
+		return errors.Join(err, printJSON(std.out, chaos.NotStarted(err)))
+	case err != nil:
+	case c.JSON:
 		err = printJSON(std.out, report)
-	} else {
+	default:
 		err = report.Print(std.out)
 	}
 	if err == nil && !report.OK {
@@ -89,6 +66,48 @@ func (c *chaosCommand) Run(ctx context.Context, kinds definers, std streams) err
 	return err
 }
 
+// test runs the test. It returns an error only if the test could not start.
+func (c *chaosCommand) test(ctx context.Context, std streams) (*chaos.Report, error) {
+	if ctx.Value(ownsProcess{}) == nil {
+		return nil, errors.New("writ chaos starts its own binary as the nodes, so it needs cli.Main instead of cli.Run")
+	}
+	binary, err := os.Executable()
+	if err := errors.Join(err, system.Check()); err != nil {
+		return nil, err
+	}
+	// These describe another cluster, and must not reach the user's commands.
+	for _, name := range []string{
+		"WRIT_ADDR", "WRIT_URL", "WRIT_HTTP", "WRIT_ADDRESS_FILE", "WRIT_TOKEN", "WRIT_TLS", "WRIT_CA", "WRIT_CERT", "WRIT_CERT_KEY",
+		"WRIT_DIR", "WRIT_BACKUPS", "WRIT_BACKUP_KEY_FILE",
+	} {
+		_ = os.Unsetenv(name) // the name is valid
+	}
+	config := chaos.Config{
+		Node: append([]string{binary}, os.Args[1:]...), // the nodes need the program's own flags
+		Load: *cmp.Or(c.Load, new("")), File: c.File, Check: *cmp.Or(c.Check, new("")),
+		Kills: c.Kills, Strict: c.Strict, Timeout: c.Timeout, Progress: std.err,
+	}
+	if err := c.readApps(ctx, std, &config); err != nil {
+		return nil, err
+	}
+	if c.Dir == "" {
+		config.Dir, err = os.MkdirTemp("", "writ-chaos-")
+	} else {
+		config.Dir, err = c.Dir, os.MkdirAll(c.Dir, 0o755)
+	}
+	if err != nil {
+		return nil, err
+	}
+	report := chaos.Run(ctx, config)
+	if c.Dir == "" && (report.OK || ctx.Err() != nil) && os.RemoveAll(config.Dir) == nil {
+		report.Dir = ""
+	}
+	return report, nil
+}
+
+// isBlank reports whether a flag was given without a command, as happens if a script's variable is not set.
+func isBlank(command *string) bool { return command != nil && strings.TrimSpace(*command) == "" }
+
 func (c *chaosCommand) checkFlags(kinds definers) error {
 	ownApp := len(c.Worker)+len(c.Workers) > 0 || !kinds.handle("account", "writ.account.v1.Transfer")
 	switch {
@@ -96,7 +115,13 @@ func (c *chaosCommand) checkFlags(kinds definers) error {
 		return usage("--kills is %d: give a number from 1 to 100", c.Kills)
 	case c.Timeout <= 0:
 		return usage("--timeout must be above zero")
-	case ownApp && c.Load == "" && c.File == "":
+	case isBlank(c.Load):
+		return usage("--load is empty: give a shell command")
+	case isBlank(c.Check):
+		return usage("--check is empty, so it would check nothing: give a shell command")
+	case slices.Contains([]string{".csv", ".tsv"}, strings.ToLower(filepath.Ext(c.File))):
+		return usage("--file takes one JSON object per line: to send a CSV file, give --load 'writ submit --file FILE --csv ...'")
+	case ownApp && c.Load == nil && c.File == "":
 		return usage("the built-in transfers would not test your application: give --load COMMAND or --file FILE, which sends its commands")
 	}
 	if info, err := os.Stat(c.File); c.File != "" && (err != nil || !info.Mode().IsRegular()) {

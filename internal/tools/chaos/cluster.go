@@ -75,7 +75,7 @@ func newCluster(config Config, observe func(*member, message) bool, fail func(er
 	}
 	c.env = []string{
 		"WRIT_ADDR=" + strings.Join(addresses, ","), "WRIT_URL=" + strings.Join(urls, ","),
-		"WRIT_BINARY=" + config.Node[0], "WRIT_CHAOS_DIR=" + config.Dir,
+		"WRIT_HTTP=" + c.nodes[0].node.HTTP, "WRIT_BINARY=" + config.Node[0], "WRIT_CHAOS_DIR=" + config.Dir,
 	}
 	for _, w := range config.Workers {
 		command := process.Command{Args: w.Args, Env: c.env, Log: filepath.Join(config.Dir, "worker-"+w.App.Name+".log")}

@@ -34,10 +34,7 @@ func (r *run) load(ctx context.Context) (err error) {
 			err = r.sendFile(ctx, path)
 		}
 	}
-	r.report.Load = Passed
-	if err != nil {
-		r.report.Load = Failed
-	}
+	r.report.Load = resultOf(ctx, err)
 	return err
 }
 
@@ -58,7 +55,8 @@ func (r *run) shell(ctx context.Context, name, command string) error {
 	return nil
 }
 
-// sendFile sends a file of commands. A rejection is an outcome like any other, so it is no failure.
+// sendFile sends a file of commands. A rejection is an outcome like any other, so it is no failure, unless no
+// command had an effect.
 func (r *run) sendFile(ctx context.Context, path string) error {
 	log, err := os.Create(filepath.Join(r.Dir, "load.log"))
 	if err != nil {
@@ -74,6 +72,8 @@ func (r *run) sendFile(ctx context.Context, path string) error {
 		return withOutput(fmt.Errorf("the load has failed: %w", err), log.Name())
 	case decided == 0:
 		return errors.New("the file has no commands")
+	case decided == sum.Rejected:
+		return errors.New("the handlers rejected every command of the file, so nothing was tested: results.jsonl has the reasons")
 	default:
 		r.say("sent %s, of which the handlers rejected %d", plural.Count(decided, "command"), sum.Rejected)
 		return nil

@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -59,7 +60,21 @@ const (
 	Passed Result = "passed"
 	Failed Result = "failed"
 	NotRun Result = "not run"
+	// Interrupted means that the run ended during the step, for a reason that the report's failures give.
+	Interrupted Result = "interrupted"
 )
+
+// resultOf returns the result of a step that has ended with err.
+func resultOf(ctx context.Context, err error) Result {
+	switch {
+	case err == nil:
+		return Passed
+	case ctx.Err() != nil:
+		return Interrupted
+	default:
+		return Failed
+	}
+}
 
 // Report is the result of a run.
 type Report struct {
@@ -82,13 +97,16 @@ type Report struct {
 	Dir string `json:"dir,omitempty"`
 }
 
-// record returns the result of a step that has ended with err, and lists a failure.
-func (r *Report) record(err error) Result {
-	if err == nil {
-		return Passed
+// NotStarted returns the report of a run that err has prevented.
+func NotStarted(err error) *Report {
+	return &Report{Boundaries: []Tally{}, Load: NotRun, Check: NotRun, Failures: []string{err.Error()}}
+}
+
+// record lists err as a failure, unless it is nil.
+func (r *Report) record(err error) {
+	if err != nil {
+		r.Failures = append(r.Failures, err.Error())
 	}
-	r.Failures = append(r.Failures, err.Error())
-	return Failed
 }
 
 func (r *Report) kills() (n int) {
@@ -98,10 +116,14 @@ func (r *Report) kills() (n int) {
 	return n
 }
 
-// judgeCoverage warns of each target without a kill. A run without any kill has tested nothing, and fails.
+// judgeCoverage warns of each target without a kill. A run without a kill or a commit has tested nothing, and fails.
 func (r *Report) judgeCoverage() {
 	if r.kills() == 0 {
 		r.Failures = append(r.Failures, "no command was executed, so nothing was tested: the load must send commands to the nodes in WRIT_URL or WRIT_ADDR")
+		return
+	}
+	if a := r.Audit; a != nil && a.Keys == 0 && a.Applied == 0 {
+		r.Failures = append(r.Failures, "no command was committed, so nothing was tested: after an error, the load must retry with the same key")
 		return
 	}
 	for _, t := range r.Boundaries {

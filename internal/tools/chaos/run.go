@@ -113,7 +113,7 @@ func (r *run) supervise(ctx context.Context) (err error) {
 	defer r.cluster.close()
 	background.Go(func() { fail(r.restartVictims(ctx)) })
 	background.Go(func() { r.breakSilence(ctx) })
-	for _, step := range []func(context.Context) error{r.start, r.load, r.settle, r.audit, r.check} {
+	for _, step := range []func(context.Context) error{r.start, r.load, r.settle, r.audit, r.check, r.judgeLeftovers} {
 		if err := step(ctx); ctx.Err() != nil {
 			return context.Cause(ctx)
 		} else if err != nil {

@@ -5,15 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"writ/internal/base/problem"
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/plural"
 	"writ/internal/kinds/saga"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
 )
 
 const (
@@ -67,7 +70,73 @@ func (r *run) audit(ctx context.Context) (err error) {
 			report.Failures = append(report.Failures, suspicion+"; if its replies may differ, count its effects with --check")
 		}
 	}
+	return nil
+}
+
+// judgeLeftovers reports the work that has not ended. It runs after the check, which may have waited for that work.
+func (r *run) judgeLeftovers(ctx context.Context) error {
+	r.begin("looking for stuck work")
+	admin := r.cluster.admin
+	if err := r.report.judgeTimers(ctx, r.listTimers); err != nil {
+		return fmt.Errorf("list the timers: %w", adminclient.Readable(err))
+	}
+	_ = adminclient.AwaitDelivery(ctx, admin, auditWait) // judgeLanes lists what is left
+	status, err := admin.Status(ctx, &nodev1.StatusRequest{Links: true})
+	if err != nil {
+		return fmt.Errorf("list the cluster's problems: %w", adminclient.Readable(err))
+	}
+	r.report.judgeProblems(status.GetProblems())
 	return errors.Join(r.judgeLanes(ctx), r.judgeSagas(ctx))
+}
+
+// listTimers lists the timers of all shards, except those of sagas, which judgeSagas reports.
+func (r *run) listTimers(ctx context.Context) (all []*nodev1.TimerInfo, _ error) {
+	err := adminclient.EachShard(ctx, r.cluster.admin, func(shard uint32) error {
+		for _, parked := range []bool{false, true} { // a list by due time lacks the parked ones
+			list, err := adminclient.Timers(ctx, r.cluster.admin, &nodev1.ListTimersRequest{Shard: shard, ParkedOnly: parked, Limit: adminclient.MaxListed})
+			if err != nil {
+				return err
+			}
+			all = append(all, list...)
+		}
+		return nil
+	})
+	return slices.DeleteFunc(all, func(t *nodev1.TimerInfo) bool { return t.GetTimer().GetSaga() != nil }), err
+}
+
+// judgeTimers reports the timers that are parked or keep failing. A kill can fail an attempt, and a change of leader
+// can fail the listing, so it waits for both to recover.
+func (r *Report) judgeTimers(ctx context.Context, list func(context.Context) ([]*nodev1.TimerInfo, error)) error {
+	parked := func(t *nodev1.TimerInfo) bool { return adminclient.TimerProblem(t) == "parked" }
+	healthy := func(t *nodev1.TimerInfo) bool {
+		return !parked(t) && (t.GetLate() == 0 || t.GetTimer().GetAttempts() == 0)
+	}
+	for deadline := time.Now().Add(deliverWithin); ; {
+		timers, err := list(ctx)
+		stuck := slices.DeleteFunc(timers, healthy)
+		mayRecover := err != nil || (len(stuck) > 0 && !slices.ContainsFunc(stuck, parked))
+		if mayRecover && time.Now().Before(deadline) && pause.For(ctx, time.Second) {
+			continue
+		}
+		if len(stuck) > 0 {
+			t := stuck[0]
+			r.record(fmt.Errorf("%s stuck, such as %q of %s: %s",
+				plural.Of(len(stuck), "timer is", "timers are"), t.GetName(), adminclient.NameOf(t.GetEntity()), adminclient.TimerReason(t)))
+		}
+		return err
+	}
+}
+
+// judgeProblems reports those of the cluster's problems that the application has caused, and not the kills.
+func (r *Report) judgeProblems(problems []*writv1.Problem) {
+	for _, w := range adminclient.Warnings(problems) {
+		switch text := w.Title + ": " + w.Text; w.Code {
+		case problem.ReadModelFailing, problem.SourceStopped, problem.HandlersHung:
+			r.Failures = append(r.Failures, text)
+		case problem.SourceFailing, problem.SourceRecords, problem.TimersRejected, problem.JobStalled:
+			r.Warnings = append(r.Warnings, text)
+		}
+	}
 }
 
 // laneGroup is a number of lanes with the same problem, and one example.
@@ -76,11 +145,11 @@ type laneGroup struct {
 	example string
 }
 
-func (g laneGroup) describe(problem string) []string {
+func (g laneGroup) describe(state string) []string {
 	if g.count == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s %s, such as %s", plural.Of(g.count, "lane is", "lanes are"), problem, g.example)}
+	return []string{fmt.Sprintf("%s %s, such as %s", plural.Of(g.count, "lane is", "lanes are"), state, g.example)}
 }
 
 // judgeLanes reports the events that have not arrived. A sink that must not repeat a call is meant to park it
@@ -140,8 +209,9 @@ func (r *run) check(ctx context.Context) (err error) {
 		r.begin("running the check")
 		err = r.shell(ctx, "check", r.Check)
 	}
-	if ctx.Err() == nil {
-		r.report.Check = r.report.record(err)
+	r.report.Check = resultOf(ctx, err)
+	if r.report.Check == Failed {
+		r.report.record(err)
 	}
 	return nil
 }
