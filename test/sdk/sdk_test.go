@@ -85,7 +85,6 @@ func TestClients(t *testing.T) {
 	each("deferred replies", deferredReplies)
 	each("lists", lists)
 	each("watch", watch)
-	each("leaders", leaders)
 	each("tokens and TLS", secure.test)
 	t.Run("values", func(t *testing.T) {
 		for program, script := range map[string]string{"python3": "values_test.py", "node": "values_test.mjs"} {

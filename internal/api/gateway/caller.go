@@ -8,7 +8,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/auth"
-	"writ/internal/api/route"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/header"
 	writv1 "writ/proto/writ/v1"
@@ -55,12 +54,4 @@ func (s *EntityService) SubmitAs(ctx context.Context, tenant string, from entity
 		return nil, grpcerr.FromStatus(ctx, s.status(err), true)
 	}
 	return answer, nil
-}
-
-// Locate is like [route.Router.Locate].
-func (s *EntityService) Locate(ref entity.Ref) (node, leader string, ranges int) {
-	if router, ok := s.forwarder.(*route.Router); ok {
-		return router.Locate(ref)
-	}
-	return "", "", 0
 }

@@ -121,7 +121,6 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 	if err := a.cfg.Service.Shed(ref, deadline); err != nil {
 		return err
 	}
-	a.tellRoute(w, r, ref)
 	return rt.serve(a, w, r.WithContext(ctx), c)
 }
 

@@ -496,13 +496,3 @@ func (r *Router) Routes(tenant string) *writv1.Routes {
 	}
 	return &writv1.Routes{Node: r.cfg.Node, Tenant: tenant, Leaders: leaders}
 }
-
-// Locate returns the names of this node and of an entity's leader, which is "" if it is not known, and the
-// number of hash ranges in [Router.Routes].
-func (r *Router) Locate(ref entity.Ref) (node, leader string, ranges int) {
-	if shards := r.cfg.Table.Map(); shards.Len() > 0 {
-		leader, _ = r.cfg.Table.Leader(shards.Locate(ref))
-		ranges = int(shards.Tree()) << shards.Depth()
-	}
-	return r.cfg.Node, leader, ranges
-}

@@ -38,9 +38,8 @@ class AsyncClient:
         tls: ssl.SSLContext | None = None,
         timeout: float = 60,
         traceparent: Callable[[], str | None] | None = None,
-        prefer_leaders: bool = False,
     ) -> None:
-        self._cluster = Cluster(nodes, token, tenant, tls, traceparent, prefer_leaders)
+        self._cluster = Cluster(nodes, token, tenant, tls, traceparent)
         self._timeout = timeout
         self._pools = Pools()
 

@@ -14,7 +14,6 @@ from urllib.parse import quote, unquote, urlsplit
 from ._budget import RetryBudget
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._json import Json
-from ._leaders import Leaders
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -61,7 +60,6 @@ class Cluster:
         tenant: str | None,
         tls: ssl.SSLContext | None,
         traceparent: Callable[[], str | None] | None = None,
-        prefer_leaders: bool = False,
     ) -> None:
         self.traceparent = traceparent
         urls = [u.strip() for u in (urls.split(",") if isinstance(urls, str) else urls) if u.strip()]
@@ -71,7 +69,6 @@ class Cluster:
             tls = ssl.create_default_context()
         self.nodes = [_parse_node(url, tls) for url in urls]
         self.preferred = random.randrange(len(self.nodes))
-        self.leaders = Leaders(len(urls)) if prefer_leaders and len(urls) > 1 else None
         self.budget = RetryBudget()
         self.headers = {"Content-Type": "application/json"}
         if token:
@@ -118,7 +115,6 @@ class Response(NamedTuple):
     body: bytes
     entity: str | None = None
     key: str | None = None
-    route: str | None = None
 
 
 class TransportError(Exception):
@@ -168,11 +164,6 @@ class Call(Generic[T]):
         self.headers = {**cluster.headers, **request.headers}
         self._cluster = cluster
         self._index = cluster.preferred
-        self._leaders = cluster.leaders if request.subject[0] else None
-        if self._leaders:
-            self._range = self._leaders.range_of(request.subject[0])
-            self._index = self._leaders.choose(self._range, self._index)
-            self.headers["Writ-Route"] = "?1"
         self._deadline = time.monotonic() + timeout
         self._attempts = 0
         self._attempt_limit = MIN_ATTEMPT
@@ -208,15 +199,11 @@ class Call(Generic[T]):
 
     def unanswered(self) -> None:
         """Makes later calls begin at another node."""
-        if self._leaders:
-            self._leaders.avoid(self._index)
         if self._cluster.preferred == self._index:
             self._cluster.preferred = (self._index + 1) % len(self._cluster.nodes)
 
     def result(self, response: Response) -> tuple[T] | None:
         """Returns the result in a tuple, or None if the response is not a success from Writ."""
-        if self._leaders:
-            self._leaders.learn(self._index, self._range, response.route)
         body = parse_object(response.body) if response.status == 200 else None
         if body is None or self.request.key is not None and body.get("executed") != "yes":
             return None
@@ -245,8 +232,6 @@ class Call(Generic[T]):
         if body.get("rejected"):
             self._answered()
             raise self._describe(stored_error(body))
-        if self._leaders and body["reason"] == "NOT_EXECUTED":  # the node may be cut off from the others
-            self._leaders.forget(self._index)
         self._in_doubt |= body["executed"] == "unknown"
         wait = float(response.retry_after) if response.retry_after and response.retry_after.isdecimal() else 0
         return self._retry(_problem(body), str(body["reason"]) in RETRIED, wait)

@@ -71,8 +71,7 @@ class Connection:
         while piece := await self._piece():
             pieces.append(piece)
         header = self._headers.get
-        echoed = header("writ-entity"), header("writ-key"), header("writ-route")
-        return Response(self.status, header("retry-after"), b"".join(pieces), *echoed)
+        return Response(self.status, header("retry-after"), b"".join(pieces), header("writ-entity"), header("writ-key"))
 
     async def readline(self) -> bytes:
         """Reads the next line of the body, and raises EOFError after the last one."""

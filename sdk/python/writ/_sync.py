@@ -31,7 +31,6 @@ class Client:
     nodes are the URLs of the nodes' HTTP APIs. tenant acts for another tenant than the token's own.
     tls verifies https nodes; the default trusts the system's authorities. timeout is the number of
     seconds for which a call is retried. traceparent returns the caller's current W3C trace context.
-    prefer_leaders sends each call to its entity's leader if that is among nodes, which saves a hop.
     """
 
     def __init__(
@@ -43,9 +42,8 @@ class Client:
         tls: ssl.SSLContext | None = None,
         timeout: float = 60,
         traceparent: Callable[[], str | None] | None = None,
-        prefer_leaders: bool = False,
     ) -> None:
-        self._cluster = Cluster(nodes, token, tenant, tls, traceparent, prefer_leaders)
+        self._cluster = Cluster(nodes, token, tenant, tls, traceparent)
         self._timeout = timeout
         self._pool = _Pool()
 
@@ -303,8 +301,9 @@ def _send(
 def _read(response: http.client.HTTPResponse) -> Response:
     try:
         header = response.getheader
-        echoed = header("Writ-Entity"), header("Writ-Key"), header("Writ-Route")
-        return Response(response.status, header("Retry-After"), response.read(), *echoed)
+        return Response(
+            response.status, header("Retry-After"), response.read(), header("Writ-Entity"), header("Writ-Key")
+        )
     except _IO_ERRORS as error:
         raise TransportError(error, sent=True) from error
 

@@ -68,8 +68,6 @@ export class Attempt {
 export class Call {
   attempts = 0;
   private index: number;
-  /** The entity's hash range, if the call prefers its leader. */
-  private readonly range: number | undefined;
   private readonly deadline: number;
   private attemptMs = MIN_ATTEMPT_MS;
   private pauseMs = MIN_PAUSE_MS;
@@ -86,11 +84,6 @@ export class Call {
     this.index = cluster.preferred;
     const traceparent = cluster.traceparent?.();
     this.headers = { ...cluster.headers, ...request.headers, ...(traceparent && { traceparent: printable("the traceparent", traceparent) }) };
-    if (cluster.leaders && request.subject) {
-      this.range = cluster.leaders.rangeOf(request.subject[0]);
-      this.index = cluster.leaders.choose(this.range) ?? this.index;
-      this.headers["Writ-Route"] = "?1";
-    }
     this.deadline = performance.now() + timeoutMs;
   }
 
@@ -103,7 +96,6 @@ export class Call {
         response = await attempt.within(this.limit(), this.send(attempt));
         text = await attempt.within(this.limit(), response.text());
         this.checkSubject(response);
-        if (this.range !== undefined) this.cluster.leaders?.learn(this.index, this.range, response.headers.get("Writ-Route"));
       } catch (error) {
         await this.failed(error);
         continue;
@@ -168,7 +160,6 @@ export class Call {
       this.answered();
       throw this.describe(storedError(body));
     }
-    if (body.reason === "NOT_EXECUTED") this.cluster.leaders?.forget(this.index); // it may be cut off from the others
     this.inDoubt ||= body.executed === "unknown";
     return this.retry(problemOf(body), RETRIED.has(String(body.reason)), 1000 * Number(retryAfter) || 0);
   }
@@ -196,7 +187,6 @@ export class Call {
 
   /** Makes later calls begin at another node. */
   private unanswered(): void {
-    this.cluster.leaders?.avoid(this.index);
     if (this.cluster.preferred === this.index) this.cluster.preferred = (this.index + 1) % this.cluster.nodes.length;
   }
 

@@ -1,5 +1,4 @@
 import { RetryBudget } from "./budget.js";
-import { Leaders } from "./leaders.js";
 import type { ClientOptions } from "./types.js";
 
 /** The validated addresses and credentials of a client. */
@@ -11,10 +10,9 @@ export class Cluster {
   readonly fetch: typeof fetch;
   /** The index of the node that answered last. */
   preferred: number;
-  readonly leaders: Leaders | undefined;
   readonly traceparent: ClientOptions["traceparent"];
 
-  constructor({ nodes, token, tenant, timeoutMs, traceparent, preferLeaders, fetch: ownFetch }: ClientOptions) {
+  constructor({ nodes, token, tenant, timeoutMs, traceparent, fetch: ownFetch }: ClientOptions) {
     this.traceparent = traceparent;
     if (!Array.isArray(nodes) || nodes.length === 0) {
       throw new TypeError("nodes must list the URL of at least one node, such as http://localhost:7401");
@@ -30,7 +28,6 @@ export class Cluster {
     if (tenant !== undefined) this.headers["Writ-Tenant"] = encodeURIComponent(tenant);
     this.timeoutMs = timeoutMs ?? 60_000;
     this.fetch = (url, init) => (ownFetch ?? fetch)(url, init); // browsers refuse fetch as a method of ours
-    this.leaders = preferLeaders && nodes.length > 1 ? new Leaders(nodes.length) : undefined;
     this.preferred = Math.floor(Math.random() * this.nodes.length);
   }
 }

@@ -13,8 +13,6 @@ export interface ClientOptions {
   fetch?: typeof fetch;
   /** Returns the caller's current W3C trace context, which the handlers then see. */
   traceparent?: () => string | undefined;
-  /** Sends each call to its entity's leader if that is among the nodes, which saves a hop. */
-  preferLeaders?: boolean;
 }
 
 /** The options of every call. */
