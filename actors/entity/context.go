@@ -49,6 +49,7 @@ type rareChanges struct {
 	journaled   []JournalChange
 	traceparent string
 	saga        entityext.SagaRun
+	inSaga      sagaHandler
 }
 
 func (c *Context) readRare() rareChanges {

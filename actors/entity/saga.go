@@ -48,6 +48,12 @@ type sagaDefinition struct {
 	steps    map[string]stepFunc
 }
 
+// sagaHandler says which saga the running handler belongs to.
+type sagaHandler struct {
+	saga    string
+	command proto.Message // set only in the first step
+}
+
 type stepFunc func(c *Context, state proto.Message, in *entityext.StepInput) error
 
 // Saga begins to define the command as a saga, instead of [Command.Handle]. The saga is undone unless it has finished
@@ -67,6 +73,7 @@ func (s Saga[S, C, R]) Start(fn func(*Context, S, C) (*Next, error), options ...
 		s.def.kind.wrong("the first step of saga %s is nil", s.def.command)
 	}
 	Handle(s.kind, func(c *Context, state S, command C) (reply R, err error) {
+		c.writeRare().inSaga = sagaHandler{s.def.command, command}
 		return reply, c.setNext(fn(c, state, command))
 	}, append([]HandleOption{s.def.attach}, options...)...)
 }
@@ -74,6 +81,7 @@ func (s Saga[S, C, R]) Start(fn func(*Context, S, C) (*Next, error), options ...
 func (d *sagaDefinition) attach(h *Handler) {
 	entityext.Of(h).Saga = d.declared
 	entityext.Of(h).Steps = &Handler{Type: h.Type, call: func(c *Context, state, _ proto.Message) (proto.Message, error) {
+		c.rare.inSaga = sagaHandler{saga: d.command}
 		in := c.rare.saga.Input
 		return nil, d.steps[in.Step](c, state, in)
 	}}
@@ -84,7 +92,12 @@ func (c *Context) setNext(next *Next, err error) error {
 	case err != nil:
 		return err
 	case next == nil:
-		return errors.New("the step returned neither what happens next nor an error")
+		return errors.New("the step returned neither what happens next nor an error: return request.Then(step) or saga.Finish(reply)")
+	}
+	for _, step := range next.steps { // the node knows only names, which two sagas may share
+		if step.saga != nil && step.saga.command != c.rare.inSaga.saga {
+			return fmt.Errorf("step %q belongs to another saga, %s", step.name, step.saga.command)
+		}
 	}
 	c.writeRare().saga.Next = &next.next
 	return nil
@@ -100,7 +113,7 @@ func (s Saga[S, C, R]) OnUndone(fn func(*Context, S, *Rejection) error) {
 
 // Finish ends the saga with its reply. Nothing is undone afterwards.
 func (Saga[S, C, R]) Finish(reply R) *Next {
-	return &Next{entityext.Next{Action: recordv1.SagaStep_FINISH, Reply: reply}}
+	return &Next{next: entityext.Next{Action: recordv1.SagaStep_FINISH, Reply: reply}}
 }
 
 // Reply answers the caller now, and continues with next. Use it in a saga that can take longer than its caller waits,
@@ -110,13 +123,16 @@ func (Saga[S, C, R]) Reply(reply R, next *Next) *Next {
 	return next
 }
 
-// Command returns the command that began the saga. Only the saga's later handlers can call it.
+// Command returns the command that began the saga. Only the saga's own handlers can call it.
 func (s Saga[S, C, R]) Command(c *Context) C {
-	in := c.readRare().saga.Input
-	if in == nil {
-		c.fail(fmt.Errorf("only the later steps of saga %s can ask for its command", s.def.command))
+	in := c.readRare().inSaga
+	if in.saga != s.def.command {
+		c.fail(fmt.Errorf("only the handlers of saga %s can ask for its command", s.def.command))
 	}
-	return storedCommand[C](c, in.Command)
+	if command, first := in.command.(C); first {
+		return proto.CloneOf(command)
+	}
+	return storedCommand[C](c, c.rare.saga.Input.Command)
 }
 
 // Cancel undoes the entity's open sagas of this command that have the given [Next.Label], which is usually "". If
@@ -177,7 +193,7 @@ func NewRecovery[S, C, R proto.Message](saga Saga[S, C, R], name string, formerN
 	return Step[S, *Rejection]{saga.def.declare(name, appv1.Step_RECOVERY, nil, formerNames), refusalInput}
 }
 
-func (s Step[S, I]) stepName(*I) string { return s.name }
+func (s Step[S, I]) asStep(*I) namedStep { return s.namedStep }
 
 // Handle defines the step's handler. If it rejects, its changes are dropped and the saga is undone. If it panics, it
 // is retried and then parked, and the saga's deadline waits for it.
@@ -206,7 +222,7 @@ func NewUndo[M, S, C, R proto.Message](saga Saga[S, C, R], name string, formerNa
 	return Undo[S, M]{saga.def.declare(name, appv1.Step_UNDO, *new(M), formerNames)}
 }
 
-func (u Undo[S, R]) undoName(*R) string { return u.name }
+func (u Undo[S, R]) asUndo(*R) namedStep { return u.namedStep }
 
 // Handle defines the undo's handler, which returns nil if there is nothing to undo. [Context.Source] is the
 // destination of the request that took effect.

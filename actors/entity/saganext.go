@@ -12,12 +12,21 @@ import (
 
 // Next is the result of a saga's step, and says what happens next. Make it with [Request.Then], [All], [Sleep],
 // [Wait] or [Saga.Finish].
-type Next struct{ next entityext.Next }
+type Next struct {
+	next  entityext.Next
+	steps []namedStep // the handlers that it names
+}
+
+func newNext(next entityext.Next, then namedStep) *Next {
+	next.Then = then.name
+	return &Next{next, []namedStep{then}}
+}
 
 // Otherwise names the step that runs if a request is refused, or if a wait times out. Without one, the saga is
 // undone. The step runs once all requests are answered, and those that took effect keep their undos.
 func (n *Next) Otherwise(step StepOf[*Rejection]) *Next {
-	n.next.Otherwise = step.stepName(nil)
+	recovery := step.asStep(nil)
+	n.next.Otherwise, n.steps = recovery.name, append(n.steps, recovery)
 	return n
 }
 
@@ -35,10 +44,10 @@ func (n *Next) Label(label string) *Next {
 }
 
 // StepOf is a [Step] whose input is I, whatever the state of its kind.
-type StepOf[I any] interface{ stepName(*I) string }
+type StepOf[I any] interface{ asStep(*I) namedStep }
 
 // UndoOf is an [Undo] for a request whose reply is R.
-type UndoOf[R proto.Message] interface{ undoName(*R) string }
+type UndoOf[R proto.Message] interface{ asUndo(*R) namedStep }
 
 // AnyRequest is a [Request] with any reply.
 type AnyRequest interface{ untyped() *entityext.Request }
@@ -46,16 +55,19 @@ type AnyRequest interface{ untyped() *entityext.Request }
 // Request is a saga's request to an entity or a sink, whose reply is R. It is sent only if a step returns it. Unless
 // it is an undo, it needs exactly one of [Request.Undo], [Request.UndoWith], [Request.Harmless] and
 // [Request.Irreversible].
-type Request[R proto.Message] struct{ request entityext.Request }
+type Request[R proto.Message] struct {
+	request entityext.Request
+	undo    namedStep
+}
 
 // Request returns a saga's request for the command, to the entity with the given id.
 func (d Command[S, C, R]) Request(id string, command C) Request[R] {
-	return Request[R]{entityext.Request{Kind: d.Kind(), ID: id, Message: command}}
+	return Request[R]{request: entityext.Request{Kind: d.Kind(), ID: id, Message: command}}
 }
 
 // Request returns a saga's request to the sink. The id is as in [Sink.Emit].
 func (d Sink[S, Q, A]) Request(id string, request Q) Request[A] {
-	return Request[A]{entityext.Request{Kind: d.name, ID: id, Message: request}}
+	return Request[A]{request: entityext.Request{Kind: d.name, ID: id, Message: request}}
 }
 
 func (r Request[R]) untyped() *entityext.Request { return &r.request }
@@ -68,7 +80,8 @@ func (r Request[R]) Undo(undo AnyRequest) Request[R] {
 
 // UndoWith is like Undo, for an undo that depends on the reply.
 func (r Request[R]) UndoWith(undo UndoOf[R]) Request[R] {
-	r.request.UndoStep = undo.undoName(nil)
+	r.undo = undo.asUndo(nil)
+	r.request.UndoStep = r.undo.name
 	return r
 }
 
@@ -103,25 +116,33 @@ func (r Request[R]) Any() Request[proto.Message] { return Request[proto.Message]
 
 // Then sends the request, and passes its reply to a step.
 func (r Request[R]) Then(step StepOf[R]) *Next {
-	return &Next{entityext.Next{Requests: []entityext.Request{r.request}, Then: step.stepName(nil)}}
+	return r.addTo(newNext(entityext.Next{}, step.asStep(nil)))
+}
+
+func (r Request[R]) addTo(n *Next) *Next {
+	n.next.Requests = append(n.next.Requests, r.request)
+	if r.undo.saga != nil {
+		n.steps = append(n.steps, r.undo)
+	}
+	return n
 }
 
 // All sends several requests at once, and passes their replies to a step, in the same order. See [NewJoin].
 func All[R proto.Message](requests []Request[R], then StepOf[[]R]) *Next {
-	n := &Next{entityext.Next{Then: then.stepName(nil)}}
+	n := newNext(entityext.Next{}, then.asStep(nil))
 	for _, r := range requests {
-		n.next.Requests = append(n.next.Requests, r.request)
+		r.addTo(n)
 	}
 	return n
 }
 
 // Sleep runs a step after d.
 func Sleep(d time.Duration, then StepOf[*emptypb.Empty]) *Next {
-	return &Next{entityext.Next{Action: recordv1.SagaStep_SLEEP, Duration: d, Then: then.stepName(nil)}}
+	return newNext(entityext.Next{Action: recordv1.SagaStep_SLEEP, Duration: d}, then.asStep(nil))
 }
 
 // Wait runs a step when a handler calls its [Step.Signal], or at once if one already has. After the timeout, the wait
 // is refused with [WaitTimeout]. With a timeout of 0, only the saga's deadline applies.
 func Wait[S, M proto.Message](timeout time.Duration, then Step[S, M]) *Next {
-	return &Next{entityext.Next{Action: recordv1.SagaStep_WAIT, Duration: timeout, Then: then.name}}
+	return newNext(entityext.Next{Action: recordv1.SagaStep_WAIT, Duration: timeout}, then.asStep(nil))
 }

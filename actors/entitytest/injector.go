@@ -88,6 +88,13 @@ func (in *injector) isArmed() bool {
 	return in.armed
 }
 
+// isIdle reports whether the run has made no request.
+func (in *injector) isIdle() bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return len(in.requests) == 0
+}
+
 func (in *injector) note(r *request, boundary uint64) {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -29,8 +29,9 @@ const (
 // The first run has no failures. For each of its requests to an entity or a sink, there is then a run in which the
 // request is refused, one in which it arrives after its deadline, one in which its answer does, and one in which its
 // reply is lost. Requests that appear only after a failure, such as undos, are explored in the same way, with up to
-// three failures in a run. A request is not refused if that would need an operator, as an undo's refusal does. Each
-// run that has made new requests is also repeated with a crash before and after each commit.
+// three failures in a run. After a refusal, each later request is refused as well, which tests the undos of a recovery
+// step. A request is not refused if that would need an operator, as an undo's refusal does. Each run that has made new
+// requests is also repeated with a crash before and after each commit.
 //
 // ExploreFailures stops at the first run that fails, and prints its failures and commits.
 func ExploreFailures(t *testing.T, kinds func() []entity.Definer, begin, check func(*testing.T, *World)) {
@@ -42,6 +43,9 @@ func ExploreFailures(t *testing.T, kinds func() []entity.Definer, begin, check f
 			made.arm(plan)
 			begin(t, w)
 			w.FinishSagas()
+			if plan == nil && crashAt == 0 && made.isIdle() {
+				t.Fatal("no request was made, so there is no failure to test: see below whether the saga's command was rejected, or a signal is missing")
+			}
 			check(t, w)
 		})
 		return made, boundaries
@@ -53,19 +57,34 @@ func ExploreFailures(t *testing.T, kinds func() []entity.Definer, begin, check f
 		if plan != nil && made.lastHit == 0 {
 			t.Fatalf("%s. But that request was not made again: use the same ids and a new fake of each external system in every run", describePlan(plan, 0))
 		}
-		fresh := slices.DeleteFunc(made.requests, func(r *request) bool { return seen[r.id] })
-		for _, r := range fresh {
-			seen[r.id] = true
-			for _, how := range r.mishaps() {
-				if len(plan) < maxFailures {
-					plans = append(plans, append(slices.Clip(plan), failure{r.id, how}))
-				}
+		fresh := slices.ContainsFunc(made.requests, func(r *request) bool { return !seen[r.id] })
+		if len(plan) < maxFailures {
+			for _, f := range furtherFailures(plan, made.requests, seen, fresh) {
+				plans = append(plans, append(slices.Clip(plan), f))
 			}
 		}
-		for at := made.lastHit + 1; at <= boundaries && (plan == nil || len(fresh) > 0); at++ {
+		for _, r := range made.requests {
+			seen[r.id] = true
+		}
+		for at := made.lastHit + 1; at <= boundaries && fresh; at++ {
 			runWith(plan, at)
 		}
 	}
+}
+
+// furtherFailures returns the failures to add to a plan, given the requests of its run. A request that an earlier run
+// has seen is only refused again, and only where the saga may have reached it by another branch, with other undos.
+func furtherFailures(plan []failure, requests []*request, seen map[requestID]bool, fresh bool) (further []failure) {
+	branched, later := fresh || len(plan) == 1 && plan[0].how == refused, false
+	for _, r := range requests {
+		for _, how := range r.mishaps() {
+			if !seen[r.id] || how == refused && branched && later {
+				further = append(further, failure{r.id, how})
+			}
+		}
+		later = later || len(plan) > 0 && r.id == plan[len(plan)-1].of
+	}
+	return further
 }
 
 func describePlan(plan []failure, crashAt uint64) string {

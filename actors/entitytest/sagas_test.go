@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/actors/worker"
@@ -84,5 +85,73 @@ func TestAtMostOnceFunctionIsNotRepeated(t *testing.T) {
 		entitytest.Call(t, w.Client(), order.Place, "o1", &v1.Place{})
 	}, func(t *testing.T, w *entitytest.World) {
 		entitytest.Equal(t, entitytest.Get(t, w.Client(), order.Orders, "o1"), &v1.Order{Tracking: parcels})
+	})
+}
+
+// twoCards is an order without a deadline, which tries a second card if the first is declined, and then ships.
+func twoCards() []entity.Definer {
+	k := order.Orders.Kind()
+	order.Charges.ForSagas(k)
+	order.Refunds.ForSagas(k)
+	order.Shipments.ForSagas(k)
+	place := order.Place.Saga(k, 0)
+	retry, ship, done := entity.NewRecovery(place, "retry"), entity.NewStep[*v1.Receipt](place, "ship"), entity.NewStep[*v1.Receipt](place, "done")
+	place.Start(func(c *entity.Context, _ *v1.Order, _ *v1.Place) (*entity.Next, error) {
+		return order.Charges.Request("o", &v1.Charge{Card: place.Command(c).GetCard()}).Harmless().Then(ship).Otherwise(retry), nil
+	})
+	retry.Handle(func(*entity.Context, *v1.Order, *entity.Rejection) (*entity.Next, error) {
+		return order.Charges.Request("o", &v1.Charge{}).Undo(order.Refunds.Request("o", &v1.Refund{})).Then(ship), nil
+	})
+	ship.Handle(func(*entity.Context, *v1.Order, *v1.Receipt) (*entity.Next, error) {
+		return order.Shipments.Request("o", &v1.Ship{}).Irreversible().Then(done), nil
+	})
+	done.Handle(func(_ *entity.Context, o *v1.Order, _ *v1.Receipt) (*entity.Next, error) { return place.Finish(o), nil })
+	return []entity.Definer{k}
+}
+
+func TestExploreFailuresUndoesARecovery(t *testing.T) {
+	refunds := 0
+	entitytest.ExploreFailures(t, twoCards, func(t *testing.T, w *entitytest.World) {
+		w.RunFunctions(order.Functions(func(context.Context, string, string, string, proto.Message) (*v1.Receipt, error) {
+			return &v1.Receipt{}, nil
+		})...)
+		entitytest.Start(t, w.Client(), order.Place, "o1", &v1.Place{})
+	}, func(_ *testing.T, w *entitytest.World) { refunds += len(entitytest.Emitted[*v1.Refund](w)) })
+	if refunds == 0 {
+		t.Error("no run has refunded the second card")
+	}
+}
+
+func TestExploreFailuresNeedsARequest(t *testing.T) {
+	t.Parallel()
+	out := mustFail(t, func() {
+		entitytest.ExploreFailures(t, order.Kinds, func(*testing.T, *entitytest.World) {}, func(*testing.T, *entitytest.World) {})
+	})
+	if !strings.Contains(out, "no request was made") {
+		t.Error(out)
+	}
+}
+
+func TestPartsOfAnotherSaga(t *testing.T) {
+	kinds := func() []entity.Definer {
+		k := order.Orders.Kind()
+		place, cancel := order.Place.Saga(k, 0), order.Cancel.Saga(k, 0)
+		own, foreign := entity.NewStep[*v1.Receipt](place, "done"), entity.NewStep[*v1.Receipt](cancel, "done")
+		finish := func(_ *entity.Context, o *v1.Order, _ *v1.Receipt) (*entity.Next, error) { return place.Finish(o), nil }
+		own.Handle(finish)
+		foreign.Handle(finish)
+		place.Start(func(*entity.Context, *v1.Order, *v1.Place) (*entity.Next, error) { return entity.Wait(0, foreign), nil })
+		cancel.Start(func(c *entity.Context, _ *v1.Order, _ *v1.Cancel) (*entity.Next, error) {
+			return cancel.Finish(&v1.Order{Status: place.Command(c).GetSku()}), nil
+		})
+		return []entity.Definer{k}
+	}
+	entitytest.Run(t, kinds, func(t *testing.T, w *entitytest.World) {
+		for fault, command := range map[string]proto.Message{"belongs to another saga": &v1.Place{}, "only the handlers of saga": &v1.Cancel{}} {
+			w.ExpectFault(fault)
+			if _, err := w.Client().Submit(t.Context(), "order", "o1", fault, command, client.SubmitOptions{}); err == nil {
+				t.Errorf("%T has succeeded", command)
+			}
+		}
 	})
 }
