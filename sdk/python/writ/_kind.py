@@ -5,10 +5,11 @@ import inspect
 import json
 import typing
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Generic, Literal, NamedTuple, TypeVar, cast
 
+from . import _protocol as wire
 from ._codec import marshal, unmarshal
 from ._context import Answer, CatchUp, Context, Deadline, Journal, Pending, Rejection, Table, encode_as, rejection_of
 from ._cron import check_calendar
@@ -307,7 +308,7 @@ class _SagaDecorator(Generic[S]):
 
         def run(c: Context, state: S, data: bytes) -> None:
             command = unmarshal(message, data) if c.due else validated(message, data, kind._strict)
-            record_next(c, handler(c, state, command))
+            record_next(c, state, handler(c, state, command))
 
         steps: list[object] = []
         saga: dict[str, object] = {"steps": steps}
@@ -381,7 +382,7 @@ class Saga(Command[S, C, R]):
         """
         step: Step[M, R] = Step(self._name, handler.__name__)
         inputs = self._inputs(step, _signature(handler)[0])
-        return self._declare(step, handler, lambda c, s, _: record_next(c, handler(c, s, inputs(c)[0])))
+        return self._declare(step, handler, lambda c, s, _: record_next(c, s, handler(c, s, inputs(c)[0])))
 
     def join(self, handler: Callable[[Context, S, list[M]], Next[R]]) -> Join[M, R]:
         """Declares a step that gets the replies of gather, as a list[Seat] or a list[Seat | Room]."""
@@ -390,12 +391,12 @@ class Saga(Command[S, C, R]):
         if typing.get_origin(hint) is not list:
             raise TypeError(f"annotate the last parameter of {handler.__name__} as list[Reply]")
         inputs = self._inputs(join, cast(type[M], typing.get_args(hint)[0]))
-        return self._declare(join, handler, lambda c, s, _: record_next(c, handler(c, s, inputs(c))))
+        return self._declare(join, handler, lambda c, s, _: record_next(c, s, handler(c, s, inputs(c))))
 
     def recovery(self, handler: Callable[[Context, S, Rejection], Next[R]]) -> Recovery[R]:
         """Declares a step for Next.otherwise. It gets the first refusal, and Context.source says whose it is."""
         recovery: Recovery[R] = Recovery(self._name, handler.__name__)
-        return self._declare(recovery, handler, lambda c, s, _: record_next(c, handler(c, s, _refusal(c))))
+        return self._declare(recovery, handler, lambda c, s, _: record_next(c, s, handler(c, s, _refusal(c))))
 
     def undo(self, handler: Callable[[Context, S, M], Request[object] | None]) -> Undo[M]:
         """Declares an undo that needs the reply to its request. It returns None if there is nothing to undo."""
@@ -417,6 +418,7 @@ class Saga(Command[S, C, R]):
 
     def reply_now(self, reply: R, then: Next[R]) -> Next[R]:
         """Answers the caller now, and continues. Use it in a saga that takes longer than its caller can wait."""
+        then = replace(then, _reply=reply)
         return then._with({"reply": encode_as(self.reply, reply)}, NamedHandler(self._name, "the reply"))
 
     def command(self, c: Context) -> C:
@@ -441,9 +443,15 @@ class Saga(Command[S, C, R]):
         """Declares a step's input, which is a class or a union of classes, and returns its decoder."""
         if typing.get_origin(hint) is list or issubclass(Rejection, hint):
             raise TypeError(f"{step._name} must get a message: a list needs @saga.join, and a Rejection @saga.recovery")
-        classes = {self.kind._use(cls): cls for cls in typing.get_args(hint) or (hint,)}
+        classes: dict[str, type[M]] = {self.kind._use(cls): cls for cls in typing.get_args(hint) or (hint,)}
         step._entry["input"] = next(iter(classes)) if len(classes) == 1 else ""
-        return lambda c: [unmarshal(classes[m["type"]], m.get("data", b"")) for m in c._step["saga"].get("inputs", [])]
+
+        def decode(message: wire.Packed) -> M:
+            if message["type"] not in classes:
+                raise TypeError(f"{step._name} got a {message['type']}: add that class to its annotation")
+            return unmarshal(classes[message["type"]], message.get("data", b""))
+
+        return lambda c: [decode(message) for message in c._step["saga"].get("inputs", [])]
 
     def _declare(self, step: H, handler: object, run: Run[S]) -> H:
         self.kind._handle("saga", f"{self._name} {step._name}", handler, run)

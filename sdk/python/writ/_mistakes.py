@@ -67,6 +67,12 @@ def check_reply(
     warnings.warn(f"{problem}: {_IN_PLACE}. {_AS_VIEW}", RuntimeWarning)
 
 
+def check_saga_reply(reply: object, state: object, stored: bytes, name: str) -> None:
+    """Warns of a step that replies with a changed copy of a state that itself is unchanged."""
+    if _differs(reply, state) and marshal(state) == marshal(unmarshal(state.__class__, stored)):
+        warnings.warn(f"{_not_stored(state, name)}. If it is only a reply, give it its own class", RuntimeWarning)
+
+
 def _copies(handler: Callable[[object], object], state: object) -> bool:
     """Runs a handler again, and reports whether it passes the state to a function that makes copies."""
     copied = False
@@ -95,7 +101,7 @@ _running = _Running()
 
 
 class Unsent:
-    """Warns of a request that a handler has made but not returned. It never fails, because a step may choose one."""
+    """Warns of a request that a handler has made but not returned. That is no error: a step may choose one."""
 
     def __init__(self, name: str, result: wire.Result) -> None:
         self._name, self._result = name, result
@@ -104,6 +110,13 @@ class Unsent:
     def note(request: wire.Request) -> None:
         if _running.requests is not None:
             _running.requests.append(request)
+
+    @staticmethod
+    def forbid() -> None:
+        """Fails an undo that has made a request but returns none, because the saga would count as undone."""
+        if _running.requests:
+            made = _running.requests[-1]["message"]["type"]
+            raise TypeError(f"an undo made a request {made}, but returned None: return the request")
 
     def __enter__(self) -> None:
         _running.requests = []

@@ -4,7 +4,7 @@ import os
 import subprocess
 import tempfile
 import uuid
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import IO, Generic, TypedDict, TypeVar, cast
@@ -252,7 +252,11 @@ def explore_failures(
             runtime._receivers.clear()
             for part in (begin, check):
                 try:
-                    part(runtime)
+                    returned = part(runtime)
+                    if isinstance(returned, Awaitable):
+                        raise TypeError("begin and check must be plain functions: remove async")
+                    if part is check and returned is False:
+                        raise AssertionError("check returned False")
                 except Exception as error:
                     hint = _USE_START if part is begin and isinstance(error, RejectedError) else ""
                     raise AssertionError(f"{type(error).__name__}: {error}{hint}\n{runtime._wait()}") from error

@@ -8,7 +8,7 @@ from typing import ClassVar, Generic, TypeVar, cast
 from . import _protocol as wire
 from ._context import Context, _address, _text, encode_as, pack
 from ._declarations import Empty
-from ._mistakes import Unsent
+from ._mistakes import Unsent, check_saga_reply
 from ._schema import full_name
 
 C = TypeVar("C")
@@ -83,6 +83,7 @@ class Next(Generic[R]):
 
     _wire: wire.Next
     _handlers: tuple[NamedHandler, ...] = ()
+    _reply: object = None
 
     def otherwise(self, recovery: Recovery[R]) -> "Next[R]":
         """Names the step that runs if a request is refused or a wait times out. Without one, the saga is undone."""
@@ -139,6 +140,8 @@ class Callee(Generic[C, R]):
             request["timeout"] = duration("the timeout", timeout)
         if isinstance(undo, Callee):
             raise TypeError("undo needs a request, not a command or a sink: add .call(id, message)")
+        if isinstance(undo, Next):
+            raise TypeError("undo needs a request without then")
         Unsent.note(request)
         if isinstance(undo, Request):
             request["undo"] = undo._wire
@@ -170,6 +173,8 @@ def gather(requests: Iterable[Request[M]], then: Join[M, R]) -> Next[R]:
     If the replies differ, mypy needs the type of the list, as in `requests: list[Request[Seat | Room]] = [...]`.
     """
     sent = list(requests)
+    if not all(isinstance(request, Request) for request in sent):
+        raise TypeError("gather needs requests without then, as in reserve.call(id, message, undo=...)")
     undos = [handler for request in sent for handler in request._handlers]
     return Next({"action": "request", "requests": [r._wire for r in sent], "then": _name(then, Join)}, (then, *undos))
 
@@ -185,17 +190,21 @@ def wait(step: Step[M, R], *, timeout: timedelta | None = None) -> Next[R]:
     return Next({"action": "wait", "duration": limit, "then": _name(step, Step)}, (step,))
 
 
-def record_next(c: Context, returned: object) -> None:
+def record_next(c: Context, state: object, returned: object) -> None:
     if not isinstance(returned, Next):
         raise TypeError(f"a step returned a {type(returned).__name__}: return request.then(step) or saga.finish(reply)")
     for handler in returned._handlers:
         if handler._saga != c._step["message"]["type"]:
             raise TypeError(f"{handler._name} belongs to another saga, {handler._saga}")
+    if "delete" not in c._result:
+        check_saga_reply(returned._reply, state, c._stored, c._step["message"]["type"])
     c._result["next"] = returned._wire
 
 
 def record_undo(c: Context, returned: object) -> None:
     if isinstance(returned, Request):
         c._result["undo"] = returned._wire
-    elif returned is not None:
+    elif returned is None:
+        Unsent.forbid()
+    else:
         raise TypeError(f"an undo returned a {type(returned).__name__}: return a request without then, or None")

@@ -3,7 +3,7 @@ import { invalidField, marshal, needsValidation, unmarshal } from "./codec.js";
 import { Context, EmitOptions, Invalid, Journal, Reject, Table, pack, text } from "./context.js";
 import { checkCalendar } from "./cron.js";
 import { NumberedCall, RunCall, SinkFunction, runnerOf } from "./functions.js";
-import { checkReply, checkReturned } from "./mistakes.js";
+import { checkReply, checkReturned, checkSagaReply } from "./mistakes.js";
 import { EMPTY, Packed, RawAnswer, Rejection } from "./protocol.js";
 import type { Infer, Input, Message } from "./schema.js";
 import { AnyRequest, ForeignCommand, Join, NamedHandler, Next, Recovery, Request, RequestOptions, Step, Undo, recordNext, recordUndo, requestTo } from "./steps.js";
@@ -167,8 +167,9 @@ export class Definition {
         value.catch(() => undefined); // an unhandled rejection would end the process
         throw lazy;
       }
-      if (typeof reply === "function") return reply(c, value);
       const { stored, result, step } = c.turn;
+      if (value instanceof Next && !result.delete) checkSagaReply(this.state, value.stateReply, state, stored, step.message.type);
+      if (typeof reply === "function") return reply(c, value);
       if (!reply) checkReturned(this.state, value, state, step.message.type, this.strict);
       if (reply === this.state && step.handler === "command" && !options.returnsView && !result.delete && result.reply_later === undefined) {
         checkReply(this.state, value, state, stored, step.message.type, this.strict, (original) => {
@@ -384,7 +385,8 @@ export class Saga<S, C extends object, R extends object, K = never> extends Comm
 
   /** Answers the caller now, and continues. Use it in a saga that takes longer than its caller can wait. */
   replyNow(reply: Partial<R>, next: Next): Next {
-    return new Next({ ...next.raw, reply: marshal(this.reply, reply) }, [...next.handlers, { saga: this.message.name, name: "the reply", role: "" }]);
+    const handlers = [...next.handlers, { saga: this.message.name, name: "the reply", role: "" }];
+    return new Next({ ...next.raw, reply: marshal(this.reply, reply) }, handlers, this.reply.name === this.definition.state.name ? reply : undefined);
   }
 
   /** Returns the command that began the saga. Only the saga's own handlers can call it. */

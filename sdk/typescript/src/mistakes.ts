@@ -45,11 +45,22 @@ export function checkReply(type: Message<object>, reply: unknown, state: object,
   warn(name, `returned a new ${type.name}, which is not stored: ${IN_PLACE}. ${AS_VIEW}`);
 }
 
+/** Warns of a step that replies with a changed copy of a state that itself is unchanged. */
+export function checkSagaReply(type: Message<object>, reply: unknown, state: object, stored: Uint8Array, name: string): void {
+  if (!differs(type, reply, state) || compare(marshal(type, state), marshal(type, unmarshal(type, stored))) !== 0) return;
+  warn(name, `${NOT_STORED}. If it is only a reply, give it its own message`);
+}
+
 let requests: RawRequest[] | undefined;
 
 /** Tells watchRequests of a request that the running handler has made. */
 export function noteRequest(request: RawRequest): void {
   requests?.push(request);
+}
+
+/** Fails an undo that has made a request but returns none, because the saga would count as undone. */
+export function forbidUnsent(): void {
+  if (requests?.length) throw new TypeError(`an undo made a request ${requests.pop()?.message.type}, but returned undefined: return the request`);
 }
 
 /** Runs a handler, and warns of a request that it has made but not returned. That never fails, because a step may choose one. */

@@ -84,7 +84,7 @@ export class Runtime {
       runtime.receivers.clear();
       for (const part of parts) {
         try {
-          await part(runtime);
+          if ((await part(runtime)) === false && part !== parts[0]) throw new Error("check returned false");
         } catch (error) {
           runtime.child.stdin.end();
           const hint = part === parts[0] && error instanceof RejectedError ? USE_START : "";

@@ -1,6 +1,6 @@
 /** The steps of a saga, and what they return. These are only descriptions: the node runs the saga. */
 import { Context, address, pack, text } from "./context.js";
-import { noteRequest } from "./mistakes.js";
+import { forbidUnsent, noteRequest } from "./mistakes.js";
 import { RawNext, RawRequest, micros } from "./protocol.js";
 import type { Input, Message } from "./schema.js";
 
@@ -65,21 +65,21 @@ function nameOf(handler: NamedHandler | undefined, role: string): string {
 /** What happens after a step of a saga. Request.next, gather, sleep, wait and Saga.finish make it. */
 export class Next {
   /** Only the library uses this. */
-  constructor(readonly raw: RawNext, readonly handlers: readonly NamedHandler[] = []) {}
+  constructor(readonly raw: RawNext, readonly handlers: readonly NamedHandler[] = [], readonly stateReply?: object) {}
 
   /** Names the step that runs if a request is refused or a wait times out. Without one, the saga is undone. */
   otherwise(recovery: Recovery): Next {
-    return new Next({ ...this.raw, otherwise: nameOf(recovery, "RECOVERY") }, [...this.handlers, recovery]);
+    return new Next({ ...this.raw, otherwise: nameOf(recovery, "RECOVERY") }, [...this.handlers, recovery], this.stateReply);
   }
 
   /** Replaces the saga's deadline with one that is counted from now. */
   deadline(withinMs: number): Next {
-    return new Next({ ...this.raw, deadline: duration(withinMs) }, this.handlers);
+    return new Next({ ...this.raw, deadline: duration(withinMs) }, this.handlers, this.stateReply);
   }
 
   /** Names the saga for signal and cancel, in an entity that runs several at once. Only the first step can. */
   label(label: string): Next {
-    return new Next({ ...this.raw, label: text("the label", label) }, this.handlers);
+    return new Next({ ...this.raw, label: text("the label", label) }, this.handlers, this.stateReply);
   }
 }
 
@@ -102,8 +102,10 @@ export interface Request<R> extends AnyRequest<R> {
 export function requestTo<C extends object, R>(to: string, id: string, type: Message<C>, fields: Partial<C>, options: RequestOptions<R> = {}): Request<R> {
   const { undo, harmless, irreversible, key = "", timeoutMs } = options, handlers: NamedHandler[] = [];
   const raw: RawRequest = { to: address(to, id), message: pack(type, fields), key: text("the key", key), timeout: duration(timeoutMs), harmless, irreversible };
+  if (typeof undo === "object" && undo && "call" in undo) throw new TypeError("undo needs a request, not a command or a sink: add .call(id, fields)");
   noteRequest(raw);
   if (undo && "raw" in undo) {
+    if (!undo.raw.to) throw new TypeError("undo needs a request without next");
     raw.undo = undo.raw;
   } else if (undo) {
     raw.undo_step = nameOf(undo, "UNDO");
@@ -124,6 +126,7 @@ export class ForeignCommand<C extends object, R extends object, K = never> {
 
 /** Sends up to 64 requests at once, and passes their replies to a step, in the same order. */
 export function gather<Q extends AnyRequest>(requests: readonly Q[], next: Join<NonNullable<Q["reply"]>>): Next {
+  if (!requests.every((r) => r?.raw?.to)) throw new TypeError("gather needs requests without next, as in reserve.call(id, fields, { undo })");
   return new Next({ action: "request", requests: requests.map((r) => r.raw), then: nameOf(next, "JOIN") }, [next, ...requests.flatMap((r) => r.handlers)]);
 }
 
@@ -148,5 +151,6 @@ export function recordNext({ turn }: Context, returned: unknown): void {
 export function recordUndo({ turn }: Context, returned: unknown): void {
   const request = returned as AnyRequest | undefined;
   if (request !== undefined && !request?.raw?.to) throw new TypeError("an undo must return a request without next, or undefined");
+  if (!request) forbidUnsent();
   turn.result.undo = request?.raw;
 }

@@ -1,9 +1,9 @@
 // Tests that the kits find the mistakes of sagas and sink functions, and that sinks behave as on a node.
 import assert from "node:assert/strict";
 import test from "node:test";
-import { NotYet, Reject, Runtime, World, exploreFailures } from "writ";
+import { App, NotYet, Reject, Runtime, World, exploreFailures, gather, int } from "writ";
 import * as conformance from "./conformance.mjs";
-import { app, cancel, charges, place, restock, shipments, stock } from "./order.mjs";
+import { app, cancel, charges, place, refunds, restock, shipments, stock } from "./order.mjs";
 import { vendor } from "./vendor.mjs";
 
 const tea = { sku: "tea", quantity: 2 };
@@ -36,6 +36,34 @@ test("a broken invariant", () => {
 
 test("call instead of start", () =>
   assert.rejects(exploreFailures(app, (runtime) => runtime.call(place, "o1", tea), assert.fail), /SOLD_OUT.*with runtime.start/s));
+
+test("a check that does not throw", () => assert.rejects(exploreFailures(app, begin, async () => false), /returned false/));
+
+test("something else in place of a request", () => {
+  assert.throws(() => charges.call("o1", {}, { undo: refunds }), /add .call/);
+  assert.throws(() => charges.call("o1", {}, { undo: place.finish({}) }), /without next/);
+  assert.throws(() => gather([place.finish({})]), /without next/);
+});
+
+test("an undo without return", (t) => {
+  const call = refunds.call.bind(refunds);
+  t.mock.method(refunds, "call", (...args) => void call(...args));
+  return assert.rejects(withRuntime(app, async (runtime) => {
+    await runtime.answer(shipments, () => {
+      throw new Reject("NO_ROAD");
+    });
+    await begin(runtime);
+  }), /return the request/);
+});
+
+test("a reply with a copy", async (t) => {
+  const warnings = t.mock.method(console, "warn", () => undefined).mock;
+  const copying = new App("copying.v1"), Count = copying.message("Count", { n: int(1) });
+  const fill = copying.kind("stock", Count).saga(Count, Count);
+  fill.start((c, s) => fill.finish({ ...s, n: 1 }));
+  await withRuntime(copying, (runtime) => runtime.call(fill, "a", {}));
+  assert.match(warnings.calls[0].arguments[0], /not stored/);
+});
 
 test("an unsent request", (t) => withRuntime(app, async (runtime) => {
   const warnings = t.mock.method(console, "warn", () => undefined).mock;

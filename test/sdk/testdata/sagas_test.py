@@ -4,10 +4,12 @@ import traceback
 import unittest
 import uuid
 import warnings
+from dataclasses import replace
 from datetime import timedelta
 from unittest.mock import Mock, patch
 
 import conformance
+import order
 import writ
 from order import Cancel, Charge, Place, Receipt, Stock, app, cancel, charges, orders, place, restock, shipments, stock
 from writ.testing import Runtime, World, explore_failures
@@ -52,11 +54,40 @@ class SagasTest(unittest.TestCase):
         with patch("order.Reserve", side_effect=KeyError("typo")), self.assertRaises(writ.NotExecutedError) as caught:
             with Runtime(app) as runtime:
                 begin(runtime)
-        self.assertIn("KeyError: 'typo'", "".join(traceback.format_exception(caught.exception)))
+        report = "".join(traceback.format_exception(caught.exception))
+        self.assertIn("KeyError: 'typo'", report)
+        self.assertNotIn("goroutine", report)
 
     def test_sink_as_undo(self):
         with self.assertRaisesRegex(TypeError, "add .call"):
             charges.call("o1", Charge(1, "visa"), undo=charges)
+
+    def test_next_as_request(self):
+        with self.assertRaisesRegex(TypeError, "without then"):
+            charges.call("o1", Charge(1, "visa"), undo=writ.wait(order.done))
+        with self.assertRaisesRegex(TypeError, "without then"):
+            writ.gather([writ.wait(order.done)], order.done)
+
+    def test_check_that_does_not_raise(self):
+        with self.assertRaisesRegex(AssertionError, "returned False"):
+            explore_failures(app, begin, lambda _: False)
+
+    def test_undo_without_return(self):
+        forgetful = Mock(call=lambda *args, call=order.refunds.call: call(*args) and None)
+        with patch("order.refunds", forgetful), self.assertRaisesRegex(AssertionError, "return the request"):
+            with Runtime(app, sink_functions=True) as runtime:
+                runtime.answer(shipments, Mock(side_effect=writ.Reject("NO_ROAD")))
+                begin(runtime)
+
+    def test_reply_with_a_copy(self):
+        copying = writ.App("copying.v1")
+
+        @copying.kind("stock", Stock).saga()
+        def fill(c: writ.Context, s: Stock, cmd: Cancel) -> writ.Next[Stock]:
+            return fill.finish(replace(s, count=1))
+
+        with self.assertWarnsRegex(RuntimeWarning, "not stored"), Runtime(copying) as runtime:
+            runtime.call(fill, "a", Cancel())
 
     def test_unsent_request(self):
         with warnings.catch_warnings(record=True) as caught, Runtime(app, sink_functions=True) as runtime:
