@@ -247,10 +247,13 @@ func stalls(ctx context.Context, o options) ([]result, error) {
 		}
 	}
 	err := sideBySide(o, clusterNodes, measure(false, &automatic), measure(true, &control))
+	if err != nil {
+		return nil, err
+	}
 	return []result{
 		{"percent of its shards' commands that take over a second", automatic, "≤", 5, false},
 		{name: "with --keep-leading-when-slow", value: control},
-	}, err
+	}, nil
 }
 
 // atRest counts the new terms in clusters in which no leadership should move.
@@ -288,9 +291,12 @@ func atRest(ctx context.Context, o options) ([]result, error) {
 		return nil
 	}
 	err := sideBySide(o, clusterNodes, measure(prepareDisks, 200*time.Millisecond, &slow), measure(moveAway, 0, &distant), measure(prepareDisks, 0, &healthy))
+	if err != nil {
+		return nil, err
+	}
 	return []result{
 		{"leaderships that move with syncs of 200 ms everywhere", slow, "≤", 0, false},
 		{"with one node 30 ms away in each direction", distant, "≤", 0, false},
 		{"in a healthy cluster", healthy, "≤", 0, false},
-	}, err
+	}, nil
 }
