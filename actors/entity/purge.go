@@ -4,7 +4,7 @@ import "time"
 
 // PurgeDeleted removes all traces of a deleted entity once its idempotency window has passed. These are its
 // tombstone (the version and event counters), the lanes on which it sent or received events, and the records
-// of which of those events were applied. Without this option, they are kept forever.
+// of which of those events were applied. Without this option, the tombstone is kept forever.
 //
 // An id that is used again after the purge begins at version 0. Its events get new ids, and late copies of
 // the old entity's events have no effect.

@@ -10,8 +10,6 @@ import (
 	"syscall"
 	"time"
 	"unsafe"
-
-	"golang.org/x/sys/unix"
 )
 
 // maxDirect limits the bytes of one system call, during which the goroutine cannot be preempted.
@@ -95,7 +93,8 @@ func (c *directConn) CloseWrite() error { return c.Conn.(*net.TCPConn).CloseWrit
 
 // SetUserTimeout ends the connection when sent data stays unacknowledged for that long, if the kernel supports it.
 func (c *directConn) SetUserTimeout(timeout time.Duration) {
+	const tcpUserTimeout = 18 // not from x/sys, so that package connectors needs no other module
 	_ = c.raw.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(timeout.Milliseconds()))
+		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, tcpUserTimeout, int(timeout.Milliseconds()))
 	})
 }
