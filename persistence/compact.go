@@ -26,14 +26,6 @@ type copying struct {
 	err   error
 }
 
-// NeedsPacking reports whether the file still has the layout of an older format, although the shard
-// uses a newer one. [Store.Compact] converts it.
-func (s *Store) NeedsPacking() bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.machine.Header.Format >= format.Blocks && s.file.NeedsPacking()
-}
-
 // Compact writes the store's content into a new file, which then replaces the shard file. That returns
 // free pages to the file system, and leaves no trace of deleted data. Apply and reads continue
 // meanwhile. The disk needs free space for the new file. An error leaves the store unchanged, unless
@@ -53,8 +45,9 @@ func (f *flusher) compact(ctx context.Context, step int64, pause Pause) error {
 			return errSplitting
 		case f.copying != nil:
 			return errors.New("a compaction is under way")
-		case current < format.Blocks:
-			return fmt.Errorf("%w: %w", ErrOldFormat, format.Require(current, format.Blocks, "compaction"))
+		}
+		if err := format.Require(current, format.Blocks, "compaction"); err != nil {
+			return fmt.Errorf("%w: %w", ErrOldFormat, err)
 		}
 		return f.beginCopy(c)
 	})

@@ -18,3 +18,11 @@ func (f *flusher) dirtyFloor() int64 {
 	}
 	return minDirty
 }
+
+// NeedsPacking reports whether the file still has the layout of an older format, although the shard
+// uses a newer one. [Store.Compact] converts it.
+func (s *Store) NeedsPacking() bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.machine.Header.Format >= format.Blocks && s.file.NeedsPacking()
+}

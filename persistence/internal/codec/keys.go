@@ -11,7 +11,6 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -77,18 +76,6 @@ const (
 //nolint:gochecknoglobals // a constant
 var BucketNames = [BucketCount + 1]string{
 	"meta", "state", "idem", "outbox", "applied", "lanes", "timers", "parked", "tables", "indexes", "purge",
-}
-
-// BucketsOf returns the buckets that exist in the format f. A shard's header has hashes only for these
-// buckets, so that a newer version of Writ, which knows more buckets, writes the same header as an older one.
-func BucketsOf(f uint32) []Bucket {
-	if f < format.Catalog {
-		return Buckets[:ParkedBucket]
-	}
-	if f < format.Purge {
-		return Buckets[:IndexesBucket]
-	}
-	return Buckets[:]
 }
 
 // HashOf returns the hash of a bucket's content, as stored in a shard's header. If the header's format has no

@@ -49,16 +49,6 @@ func (sm *Machine) raiseHorizon(key *logentry.Key, undated bool) {
 	}
 }
 
-// sharedHorizon builds a single key horizon for all idempotency keys that were stored before the shard
-// tracked one horizon per kind. The kinds of those keys are not known.
-func (sm *Machine) sharedHorizon() *recordv1.KeyHorizon {
-	h := &recordv1.KeyHorizon{Forgotten: sm.Header.ExpiredThrough}
-	for _, g := range sm.Generations {
-		h.Generations, h.Latest = append(h.Generations, g.Number), append(h.Latest, g.AcceptedLast)
-	}
-	return h
-}
-
 // horizonOfPlan returns the key horizon for the kind of the entity whose commit is being applied (sm.plan). It
 // adds a horizon to the shard's header if there is none. Commands without issued_at ("undated") have a
 // separate one.

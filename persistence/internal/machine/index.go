@@ -12,8 +12,8 @@ import (
 // checkIndexed checks that the encoded index values can be stored for the entity that the current record
 // changes (sm.plan).
 func (sm *Machine) checkIndexed(indexed []byte) error {
-	if sm.Header.Format < format.Catalog {
-		return refuse("index", "format %d has no indexes", sm.Header.Format)
+	if err := sm.checkFormat("index", format.Catalog, "indexes"); err != nil {
+		return err
 	}
 	if bytes.Equal(indexed, sm.plan.value.Indexed) {
 		return nil

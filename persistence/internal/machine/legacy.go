@@ -13,6 +13,24 @@ import (
 
 // This file applies what only older formats write. Their log entries must keep exactly the effect that they had.
 
+// checkFormat refuses a record that uses a feature which the shard's format lacks. The parameter "check" is
+// that of [refuse].
+func (sm *Machine) checkFormat(check string, feature uint32, what string) error {
+	if sm.Header.Format < feature {
+		return refuse(check, "format %d has no %s", sm.Header.Format, what)
+	}
+	return nil
+}
+
+// knownStep returns the step of a purge record, or STEP_UNSPECIFIED if the shard's format has no such step.
+func (sm *Machine) knownStep(step recordv1.Purge_Step) recordv1.Purge_Step {
+	removesIdle := step == recordv1.Purge_REMOVE_IDLE_LANES || step == recordv1.Purge_REMOVE_IDLE_MARKS
+	if removesIdle && sm.Header.Format < format.IdleLanes || step == recordv1.Purge_REMOVE_ENTRIES && sm.Header.Format < format.DroppedTables {
+		return recordv1.Purge_STEP_UNSPECIFIED
+	}
+	return step
+}
+
 // closingStep applies one of the steps in which formats 4 and 5 remove a lane of a purged entity (decision 0036).
 func (sm *Machine) closingStep(lane string, r *logentry.Purge) error {
 	switch r.Step { //nolint:exhaustive // purge applies the other steps
@@ -99,4 +117,14 @@ func dropLimit(f uint32) int {
 		return math.MaxInt // older formats remove every entry, and the leader refuses the deletion if there are too many
 	}
 	return dropStep
+}
+
+// sharedHorizon builds a single key horizon for all idempotency keys that were stored before the shard
+// tracked one horizon per kind. The kinds of those keys are not known.
+func (sm *Machine) sharedHorizon() *recordv1.KeyHorizon {
+	h := &recordv1.KeyHorizon{Forgotten: sm.Header.ExpiredThrough}
+	for _, g := range sm.Generations {
+		h.Generations, h.Latest = append(h.Generations, g.Number), append(h.Latest, g.AcceptedLast)
+	}
+	return h
 }

@@ -126,12 +126,12 @@ func (sm *Machine) applyRecord(r *logentry.Record, index, term uint64) error {
 // seal applies a Seal record, which ends the shard in a split. The shard's content does not change
 // afterwards.
 func (sm *Machine) seal(encoded []byte, index, term uint64) error {
+	if err := sm.checkFormat("record", format.Splits, "splits"); err != nil {
+		return err
+	}
 	seal, own := &recordv1.Seal{}, codec.RangeOf(sm.Header)
-	switch {
-	case sm.Header.Format < format.Splits:
-		return refuse("record", "format %d has no splits", sm.Header.Format)
-	case proto.Unmarshal(encoded, seal) != nil || len(seal.Children) != 2 ||
-		!codec.Divides(codec.ChildrenOf(seal), sm.Header.Shard, own):
+	if proto.Unmarshal(encoded, seal) != nil || len(seal.Children) != 2 ||
+		!codec.Divides(codec.ChildrenOf(seal), sm.Header.Shard, own) {
 		return refuse("record", "the seal does not divide the range %v between two new shards", own)
 	}
 	seal.Index, seal.Term = index, term

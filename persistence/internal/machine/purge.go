@@ -59,15 +59,15 @@ func (sm *Machine) recordUse(v *codec.Entity) {
 }
 
 func (sm *Machine) purge(r *logentry.Purge) error {
-	if sm.Header.Format < format.Purge {
-		return refuse("record", "format %d has no purges", sm.Header.Format)
+	if err := sm.checkFormat("record", format.Purge, "purges"); err != nil {
+		return err
 	}
-	switch {
-	case sm.Header.Format < format.IdleLanes:
-	case r.Step == recordv1.Purge_REMOVE_IDLE_LANES:
+	step := sm.knownStep(r.Step)
+	if step == recordv1.Purge_REMOVE_IDLE_LANES {
 		sm.removeIdleLanes(r.Lanes)
 		return nil
-	case r.Step == recordv1.Purge_REMOVE_IDLE_MARKS:
+	}
+	if step == recordv1.Purge_REMOVE_IDLE_MARKS {
 		return sm.removeIdleMarks(r)
 	}
 	if err := sm.planEntity(r.Entity); err != nil {
@@ -79,20 +79,18 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 	if len(lane)+2*codec.NumberSize > codec.MaxKeySize || r.Due < 0 {
 		return refuse("size", "the names are too long, or the time is negative")
 	}
-	switch r.Step {
+	switch step {
 	case recordv1.Purge_QUEUE_LANE, recordv1.Purge_CLOSE_LANE, recordv1.Purge_REMOVE_MARK, recordv1.Purge_REMOVE_LANE:
 		return sm.closingStep(lane, r)
 	case recordv1.Purge_REMOVE_ENTRIES:
-		if sm.Header.Format >= format.DroppedTables {
-			sm.continueDrop(codec.PurgeTables, dropStep)
-			sm.continueDrop(codec.PurgeTimers, dropStep)
-			return nil
-		}
+		sm.continueDrop(codec.PurgeTables, dropStep)
+		sm.continueDrop(codec.PurgeTimers, dropStep)
+		return nil
 	case recordv1.Purge_REMOVE_ENTITY, recordv1.Purge_RESCHEDULE:
 		if !p.old.Exists() || p.value.Version != r.Number {
 			return refuse("version", "entity is at version %d, the record is based on %d", p.value.Version, r.Number)
 		}
-		if r.Step == recordv1.Purge_REMOVE_ENTITY && !sm.ownsMore() {
+		if step == recordv1.Purge_REMOVE_ENTITY && !sm.ownsMore() {
 			sm.countFor(string(r.Entity.Kind), p.value.LedgerTotals())
 			sm.removeEntity()
 			return nil
@@ -131,9 +129,7 @@ func (sm *Machine) removeEntity() {
 	sm.moveInIndexes(codec.IndexKeys(p.key, v.Indexed), nil)
 	sm.Stats.Change(p.key, v, codec.Entity{})
 	sm.delete(codec.StateBucket, p.key, p.old)
-	if sm.Header.Format >= format.RetiredApart {
-		sm.setPurge(codec.RetiredKey(p.key), nil)
-	}
+	sm.setPurge(codec.RetiredKey(p.key), nil)
 	if kind, _ := codec.CutKind(p.key); v.Sequence > sm.view.SequenceFloor(p.key) {
 		sm.setPurge(codec.PurgeFloor+kind, codec.AppendNumber(nil, v.Sequence))
 	}

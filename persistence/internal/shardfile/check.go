@@ -160,7 +160,7 @@ func (c *checker) pair(path []string, key, value []byte) error {
 // generationPair checks one pair in the bucket of key generation n.
 func (c *checker) generationPair(n uint64, key, value []byte) error {
 	header := c.generationHeaders[n]
-	if header == nil && c.packed && c.Header.Format >= format.Chunks && n <= c.Header.ExpiredGeneration {
+	if header == nil && leavesGarbage(c.packed, c.Header.Format) && n <= c.Header.ExpiredGeneration {
 		return nil // skip an expired generation, which Sweep will delete
 	}
 	if header == nil {

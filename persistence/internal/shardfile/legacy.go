@@ -1,6 +1,7 @@
 package shardfile
 
 import (
+	"writ/internal/base/format"
 	"writ/persistence/internal/block"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
@@ -10,6 +11,18 @@ import (
 // idempotency key is stored under its entity name, command type and key. A store keeps writing this layout as
 // long as its cluster can be rolled back to a version that needs it. Afterwards a compaction rewrites the
 // file in checksummed blocks.
+
+// staysPlain reports whether a batch is written in the plain layout. Without a compaction, only an empty file
+// becomes a packed one.
+func (f *File) staysPlain(b *Batch) bool {
+	return !f.packed && (!f.empty || b.Header.Format < format.Blocks)
+}
+
+// runPlain stores the writer's batch in a plain file, and returns the file's new state.
+func (w *writer) runPlain() (*File, error) {
+	w.file.empty = isEmpty(w.Header)
+	return w.run(w.writePlainBuckets, w.writePlainKeys, w.dropGenerations, w.writeHeader)
+}
 
 func (w *writer) writePlainBuckets() error {
 	for _, b := range codec.Buckets {
@@ -74,4 +87,27 @@ func (v *View) plainValue(b codec.Bucket, key []byte) []byte {
 		return v.idem().Bucket(key[:codec.NumberSize]).Get(key[codec.NumberSize:])
 	}
 	return v.bucket(b).Get(key)
+}
+
+// Before format 5, and in a plain file of any format, a write deletes expired keys and old values itself.
+
+// leavesGarbage reports whether writes to a file of the given layout and format leave that work to Sweep instead.
+func leavesGarbage(packed bool, f uint32) bool { return packed && f >= format.Chunks }
+
+// sweeps reports whether writes to the file leave expired keys and old values for Sweep to delete.
+func (f *File) sweeps() bool { return leavesGarbage(f.packed, f.format) }
+
+// PrepareExpiry loads into the page cache the key generations that the next write will delete: those up to
+// and including the given number. The caller thus waits for the disk before the write begins, and not during
+// it. PrepareExpiry does nothing if the file's format leaves the deletion to Sweep.
+func (f *File) PrepareExpiry(expired uint64) {
+	if f.sweeps() || f.empty || expired <= f.expired {
+		return
+	}
+	v := NewView(f, nil, nil)
+	defer v.Close()
+	idem := v.idem()
+	for _, name := range expiredGenerations(v.root, expired) {
+		idem.Bucket(name).ReadAll()
+	}
 }

@@ -1,7 +1,6 @@
 package shardfile
 
 import (
-	"writ/internal/base/format"
 	"writ/persistence/internal/block"
 	"writ/persistence/internal/codec"
 )
@@ -18,10 +17,6 @@ const (
 	// caller asks for more.
 	minSweepChunks = 1024
 )
-
-// sweeps reports whether writes to the file leave expired keys and old values for Sweep to delete, which they
-// do in a packed file from format 5 on.
-func (f *File) sweeps() bool { return f.packed && f.format >= format.Chunks }
 
 // HasGarbage reports whether Sweep has work to do.
 func (f *File) HasGarbage() bool { return f.garbage }
@@ -75,19 +70,4 @@ func (w *writer) sweepGenerations() (more bool, err error) {
 		err = parts.Delete(keys[i])
 	}
 	return true, err
-}
-
-// PrepareExpiry loads into the page cache the key generations that the next write will delete: those up to
-// and including the given number. The caller thus waits for the disk before the write begins, and not during
-// it. PrepareExpiry does nothing if the file's format leaves the deletion to Sweep.
-func (f *File) PrepareExpiry(expired uint64) {
-	if f.sweeps() || f.empty || expired <= f.expired {
-		return
-	}
-	v := NewView(f, nil, nil)
-	defer v.Close()
-	idem := v.idem()
-	for _, name := range expiredGenerations(v.root, expired) {
-		idem.Bucket(name).ReadAll()
-	}
 }

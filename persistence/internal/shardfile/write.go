@@ -9,7 +9,6 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"writ/internal/base/fault"
-	"writ/internal/base/format"
 	"writ/persistence/internal/block"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
@@ -64,14 +63,13 @@ type writer struct {
 func (f *File) Write(b *Batch) (*File, error) {
 	w := f.newWriter(b)
 	next := w.file
-	next.packed = f.packed || f.empty && b.Header.Format >= format.Blocks
-	next.empty = !next.packed && isEmpty(b.Header)
 	next.format, next.expired, next.written = b.Header.Format, b.Header.ExpiredGeneration, 0
-	steps := []func() error{w.writePlainBuckets, w.writePlainKeys, w.dropGenerations, w.writeHeader}
-	if next.packed {
-		steps = []func() error{w.writeBuckets, w.writeKeys, w.dropGenerations, w.writeHeader}
+	if f.staysPlain(b) {
+		return w.runPlain()
 	}
-	if next.packed && !f.packed {
+	next.packed, next.empty = true, false
+	steps := []func() error{w.writeBuckets, w.writeKeys, w.dropGenerations, w.writeHeader}
+	if !f.packed {
 		steps = slices.Insert(steps, 0, w.beginPacked)
 	}
 	return w.run(steps...)

@@ -1,0 +1,15 @@
+package codec
+
+import "writ/internal/base/format"
+
+// BucketsOf returns the buckets that exist in the format f. A shard's header has hashes only for these
+// buckets, so that a newer version of Writ, which knows more buckets, writes the same header as an older one.
+func BucketsOf(f uint32) []Bucket {
+	if f < format.Catalog {
+		return Buckets[:ParkedBucket]
+	}
+	if f < format.Purge {
+		return Buckets[:IndexesBucket]
+	}
+	return Buckets[:]
+}
