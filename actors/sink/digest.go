@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"writ/connectors"
-	"writ/internal/base/format"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -40,21 +39,20 @@ func (s *Set) sameReceiver(a, b string) bool {
 		defer connector.Close()
 		return receiverOf(d, connector.Promise())
 	}
-	return s.cfg.State().GetActiveFormat() >= format.CallControl && of(a) == of(b)
+	return !hashesAllSettings(s.cfg.State()) && of(a) == of(b)
 }
 
-// digest returns a hash of the request that sends the event e, and of its receiver. Before format 7, the hash covers
-// all of the connector's settings.
+// digest returns a hash of the request that sends the event e, and of its receiver.
 func (k *sink) digest(e *connectors.Event) []byte {
-	if k.cfg.State().GetActiveFormat() < format.CallControl {
-		return k.hash(k.settings, e)
+	if hashesAllSettings(k.cfg.State()) {
+		return k.formerDigest(e)
 	}
 	return k.hash(k.receiver, e)
 }
 
 // sameRequest reports whether sending e would repeat the call's last attempt exactly.
 func (k *sink) sameRequest(call *sinkv1.Call, e *connectors.Event) bool {
-	return bytes.Equal(call.GetRequestSha256(), k.hash(k.receiver, e)) || bytes.Equal(call.GetRequestSha256(), k.hash(k.settings, e))
+	return bytes.Equal(call.GetRequestSha256(), k.hash(k.receiver, e)) || bytes.Equal(call.GetRequestSha256(), k.formerDigest(e))
 }
 
 func (k *sink) hash(settings string, e *connectors.Event) []byte {

@@ -12,7 +12,6 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/base/entityext"
-	"writ/internal/base/format"
 	"writ/internal/base/util/longlock"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -132,9 +131,7 @@ func (s *Set) open(name string, state *nodev1.MetaState, previous *sink) *sink {
 	k.declared = s.Declarations().Applies(state, name)
 	k.definition, k.out, k.broken = s.connect(s.Declarations().Complete(state, name, k.stored.GetJson()))
 	if k.broken == nil {
-		if legacy, ok := k.out.(connectors.Legacy); ok && k.stored.GetCreatedFormat() < format.SafeDefaults {
-			k.warnings = legacy.UseLegacyDefaults()
-		}
+		k.keepFormerDefaults()
 		k.promise = k.out.Promise()
 		k.receiver = receiverOf(k.definition, k.promise)
 	}

@@ -120,13 +120,9 @@ func (n *Node) OpenSubmit(c *admission.Call, req *nodev1.ForwardRequest, body *w
 		}
 		return n.openRetry(c, ref, def, body, s.id.commandType, err)
 	}
-	if n.cfg.Format() >= format.Fingerprints {
-		s.fingerprint = entity.Fingerprints(s.fingerprinted())
-		s.annotated = redeclared.Annotate(s.fingerprint, s.fingerprinted())
-	} else {
-		s.fingerprint = entity.Fingerprint(s.fingerprinted())
-		s.annotated = s.fingerprint
-	}
+	s.fingerprint = entity.Fingerprints(s.fingerprinted())
+	s.annotated = redeclared.Annotate(s.fingerprint, s.fingerprinted())
+	n.downgradeFingerprint(s)
 	c.Ref, c.Work = ref, s
 	return nil
 }

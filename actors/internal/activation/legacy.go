@@ -19,6 +19,15 @@ func (n *Node) notYetReason() entity.Reason {
 	return entity.NotYet
 }
 
+// downgradeFingerprint replaces a command's fingerprints with the single, plain one that format 1 stores, if that
+// format is active.
+func (n *Node) downgradeFingerprint(s *submit) {
+	if n.cfg.Format() < format.Fingerprints {
+		s.fingerprint = entity.Fingerprint(s.fingerprinted())
+		s.annotated = s.fingerprint
+	}
+}
+
 // checkDroppable refuses to delete an entity that has too many table entries, if the format is so old that
 // replicas may have to remove them all in one step. Entries written by commits in flight are not counted,
 // because the limits on proposals already bound their number.

@@ -11,13 +11,19 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/relay"
+	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// This file removes the lanes of purged entities as formats 4 and 5 require (decision 0036). In later formats,
-// it only finishes the lanes that were queued or closed before the format was raised.
+// keepsDueTimes reports whether a change of ExpireIdle or PurgeDeleted applies only from an entity's next commit.
+// That is so in format 4, which does not record an entity's last use. Such a cluster can still be rolled back to
+// version 0.3.0, which behaves in the same way, and a rollback could not undo a deletion.
+func (t *term) keepsDueTimes() bool { return t.cfg.Format() < format.LastUse }
+
+// The rest of this file removes the lanes of purged entities as formats 4 and 5 require (decision 0036). In later
+// formats, it only finishes the lanes that were queued or closed before the format was raised.
 
 // closings is the part of a pass that closes lanes.
 type closings struct {
@@ -44,14 +50,19 @@ func (p *pass) planQueuedLanes() error {
 	return err
 }
 
-// planClosings plans to close the lanes from and to an entity.
-func (p *pass) planClosings(ref entity.Ref, destinations, sources []entity.Ref) {
+// planClosings plans to close the lanes from and to an entity, if the active format removes lanes in that way. It
+// reports whether the format does.
+func (p *pass) planClosings(ref entity.Ref, destinations, sources []entity.Ref) bool {
+	if p.cfg.Format() >= format.SinkLanes {
+		return false
+	}
 	for _, to := range destinations {
 		p.lanes[laneName{ref, to}] = 0
 	}
 	for _, from := range sources {
 		p.requests = append(p.requests, requestFor(&recordv1.Purge{Step: recordv1.Purge_QUEUE_LANE}, from, ref))
 	}
+	return true
 }
 
 func (p *pass) runClosings(ctx context.Context) error {

@@ -15,7 +15,6 @@ import (
 	"writ/actors/internal/relay"
 	"writ/actors/sink"
 	"writ/internal/base/fault"
-	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -101,7 +100,7 @@ func (p *pass) planEntity(ref entity.Ref) error {
 	case def == nil:
 		// Keep an entity of an unknown kind, because a node with a newer binary may know the kind.
 	case rec.GetState() != nil && def.IdleExpiry() > 0:
-		if due, known := p.idleDue(def, rec); known && due > p.Leadership.LogTime() { // ExpireIdle was raised
+		if due := p.idleDue(def, rec); due > p.Leadership.LogTime() && !p.keepsDueTimes() { // ExpireIdle was raised
 			step.Due = due
 			break
 		}
@@ -123,8 +122,7 @@ func (p *pass) planEntity(ref entity.Ref) error {
 func (p *pass) planRemoval(step *recordv1.Purge, destinations, sources []entity.Ref) error {
 	ref := protoref.Entity(step.GetEntity())
 	step.Step = recordv1.Purge_REMOVE_ENTITY
-	if p.cfg.Format() < format.SinkLanes {
-		p.planClosings(ref, destinations, sources)
+	if p.planClosings(ref, destinations, sources) {
 		return nil
 	}
 	window := windowOf(p.cfg, p.cfg.Registry.Kind(ref.Kind))

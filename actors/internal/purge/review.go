@@ -8,7 +8,6 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/nanos"
 	"writ/internal/base/entityext"
-	"writ/internal/base/format"
 	"writ/internal/base/task"
 	"writ/internal/base/util/protoref"
 	recordv1 "writ/proto/writ/record/v1"
@@ -50,9 +49,7 @@ func (t *term) reviewPage(ctx context.Context, at review) (review, task.Result, 
 			at.done = at.done && !removes(def)
 		}
 	}
-	// In an earlier format, the cluster can still be rolled back to a version that applies the options only from an
-	// entity's next commit. A rollback could not undo a deletion.
-	if at.done || t.cfg.Format() < format.LastUse {
+	if at.done || t.keepsDueTimes() {
 		return at, task.Result{Rest: task.UntilWoken}, nil
 	}
 	var steps []*recordv1.Purge
@@ -86,7 +83,7 @@ func (t *term) correctedDue(def *entity.Definition, rec *recordv1.EntityRecord) 
 	case rec.GetState() == nil || def.IdleExpiry() == 0:
 		return 0
 	}
-	due, _ := t.idleDue(def, rec)
+	due := t.idleDue(def, rec)
 	added, lowered := rec.GetDue() == 0, rec.GetDue() > max(due, retryTime(t.cfg, t.Leadership, def))
 	if added || lowered || rec.GetUsedAt() == 0 {
 		return due
@@ -95,8 +92,7 @@ func (t *term) correctedDue(def *entity.Definition, rec *recordv1.EntityRecord) 
 }
 
 // idleDue returns the log time at which an entity expires under its kind's current ExpireIdle. If the
-// entity's last use is not recorded, the idle period starts now. The second result is false if the active
-// format does not record the time of last use, in which case the caller must keep the stored due time.
-func (t *term) idleDue(def *entity.Definition, rec *recordv1.EntityRecord) (due int64, known bool) {
-	return nanos.Expiry(cmp.Or(rec.GetUsedAt(), t.Leadership.LogTime()), def.IdleExpiry()), t.cfg.Format() >= format.LastUse
+// entity's last use is not recorded, the idle period starts now.
+func (t *term) idleDue(def *entity.Definition, rec *recordv1.EntityRecord) int64 {
+	return nanos.Expiry(cmp.Or(rec.GetUsedAt(), t.Leadership.LogTime()), def.IdleExpiry())
 }

@@ -1,0 +1,24 @@
+package sink
+
+import (
+	"writ/connectors"
+	"writ/internal/base/format"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// keepFormerDefaults gives the connector of a sink that was defined before format 4 the default settings of that
+// time.
+func (k *sink) keepFormerDefaults() {
+	if legacy, ok := k.out.(connectors.Legacy); ok && k.stored.GetCreatedFormat() < format.SafeDefaults {
+		k.warnings = legacy.UseLegacyDefaults()
+	}
+}
+
+// hashesAllSettings reports whether new calls store [sink.formerDigest], as they do before format 7. Any change of
+// a setting then counts as a change of the receiver.
+func hashesAllSettings(state *nodev1.MetaState) bool {
+	return state.GetActiveFormat() < format.CallControl
+}
+
+// formerDigest returns a hash of the request that sends the event e, and of all the connector's settings.
+func (k *sink) formerDigest(e *connectors.Event) []byte { return k.hash(k.settings, e) }
