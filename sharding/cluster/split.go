@@ -36,11 +36,11 @@ func (c *Controller) Split(ctx context.Context, req *nodev1.SplitRequest) (res *
 }
 
 func applySplitRequest(s *nodev1.MetaState, req *nodev1.SplitRequest, now time.Time) (res *nodev1.SplitResponse, err error) {
-	switch active := activeFormat(s); {
-	case len(s.GetShards()) == 0:
+	if len(s.GetShards()) == 0 {
 		return nil, entity.Errorf(entity.NotExecuted, "the cluster has no shards yet: wait until it is ready")
-	case active < format.Splits:
-		return nil, format.RequireAs(entity.Invalid, active, format.Splits, "splitting shards")
+	}
+	if err := format.RequireAs(entity.Invalid, activeFormat(s), format.Splits, "splitting shards"); err != nil {
+		return nil, err
 	}
 	res = &nodev1.SplitResponse{}
 	switch order := req.GetOrder().(type) {

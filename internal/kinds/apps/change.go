@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -87,28 +88,29 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 }
 
 // CheckFormat returns an error if the version uses something that needs a newer format than the active one.
-func (v *Version) CheckFormat(active uint32) error {
-	if (v.stored.GetTyped() || len(v.stored.GetEquivalentHashes()) > 0) && active < format.FieldTypes {
-		return format.Require(active, format.FieldTypes, "an app with typed fields")
+func (v *Version) CheckFormat(active uint32) (err error) {
+	require := func(feature uint32, what string) { err = cmp.Or(err, format.Require(active, feature, what)) }
+	if v.stored.GetTyped() || len(v.stored.GetEquivalentHashes()) > 0 {
+		require(format.FieldTypes, "an app with typed fields")
 	}
-	if len(v.Functions) > 0 && active < format.SinkFunctions {
-		return format.Require(active, format.SinkFunctions, "the function of sink "+v.Functions[0].Sink)
+	if len(v.Functions) > 0 {
+		require(format.SinkFunctions, "the function of sink "+v.Functions[0].Sink)
 	}
 	for _, k := range v.Definitions {
-		if len(entityext.Of(k.Definition()).KeyedIndexes) > 0 && active < format.KeyedIndexes {
-			return format.Require(active, format.KeyedIndexes, "an index on an enum, number or time")
+		if len(entityext.Of(k.Definition()).KeyedIndexes) > 0 {
+			require(format.KeyedIndexes, "an index on an enum, number or time")
 		}
 	}
 	for _, k := range v.Manifest.GetKinds() {
 		usesSagas := func(c *appv1.Command) bool { return c.GetSaga() != nil || len(c.GetRequestedBy()) > 0 }
-		if (len(k.GetRequests()) > 0 || slices.ContainsFunc(k.GetCommands(), usesSagas)) && active < format.Sagas {
-			return format.Require(active, format.Sagas, "an app with sagas or requests")
+		if len(k.GetRequests()) > 0 || slices.ContainsFunc(k.GetCommands(), usesSagas) {
+			require(format.Sagas, "an app with sagas or requests")
 		}
-		if slices.ContainsFunc(k.GetSinks(), (*appv1.Sink).GetAcceptUnknownEnums) && active < format.UnknownEnums {
-			return format.Require(active, format.UnknownEnums, "a sink that accepts unknown enum names")
+		if slices.ContainsFunc(k.GetSinks(), (*appv1.Sink).GetAcceptUnknownEnums) {
+			require(format.UnknownEnums, "a sink that accepts unknown enum names")
 		}
 	}
-	return nil
+	return err
 }
 
 // checkNames returns an error if the manifest is for another app than the named one, or if one of its kinds

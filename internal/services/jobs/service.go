@@ -83,13 +83,15 @@ func errStarting() error {
 // Start creates a job for a caller, or returns the one that has the same name and specification.
 func (s *Service) Start(ctx context.Context, caller auth.Identity, req *nodev1.StartJobRequest) (*nodev1.Job, error) {
 	meta, spec, active := s.cfg.Meta(), req.GetSpec(), s.cfg.Format()
-	switch {
-	case meta == nil:
+	if meta == nil {
 		return nil, errStarting()
-	case active < format.Jobs:
-		return nil, format.RequireAs(entity.Invalid, active, format.Jobs, "a job")
-	case active < format.JobRetries && spec.GetAllTenants():
-		return nil, format.RequireAs(entity.Invalid, active, format.JobRetries, "a job for all tenants")
+	}
+	err := format.RequireAs(entity.Invalid, active, format.Jobs, "a job")
+	if err == nil && spec.GetAllTenants() {
+		err = format.RequireAs(entity.Invalid, active, format.JobRetries, "a job for all tenants")
+	}
+	if err != nil {
+		return nil, err
 	}
 	def, err := s.cfg.Find(spec.GetKind())
 	if err == nil {

@@ -142,13 +142,12 @@ func (s *Service) shards() (sharding.Map, error) {
 	if m.Len() == 0 {
 		return m, entity.Errorf(entity.NotExecuted, `this node does not know the shards yet: "writ health" shows what it is waiting for`)
 	}
-	if active := s.cfg.Format(); active < format.Catalog {
-		if s.cfg.CaughtUp != nil && !s.cfg.CaughtUp() || s.cfg.Format() != active {
-			return m, entity.Errorf(entity.NotExecuted, "this node is still reading the cluster's state: retry")
-		}
-		return m, format.RequireAs(entity.Invalid, active, format.Catalog, "a list or a stream of changes")
+	active := s.cfg.Format()
+	err := format.RequireAs(entity.Invalid, active, format.Catalog, "a list or a stream of changes")
+	if err != nil && (s.cfg.CaughtUp != nil && !s.cfg.CaughtUp() || s.cfg.Format() != active) {
+		return m, entity.Errorf(entity.NotExecuted, "this node is still reading the cluster's state: retry")
 	}
-	return m, nil
+	return m, err
 }
 
 func (s *Service) sealed(shard uint32) bool { return s.cfg.Sealed != nil && s.cfg.Sealed(shard) }
