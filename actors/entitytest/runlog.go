@@ -13,6 +13,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/base/util/protoref"
+	"writ/internal/kinds/remote"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -198,7 +199,7 @@ func (h logHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 	words, byHandler := []string{r.Message}, false
 	for _, attr := range slices.Concat(h.attrs, slices.Collect(r.Attrs)) {
-		if attr.Key == "stack" && strings.HasPrefix(words[len(words)-1], "panic=in a worker") {
+		if attr.Key == "stack" && strings.HasPrefix(words[len(words)-1], "panic="+remote.PanicPrefix) {
 			continue // the node's own stack would bury the worker's traceback
 		}
 		words = append(words, attr.String())

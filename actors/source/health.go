@@ -79,9 +79,13 @@ func (s *Sources) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
 	}
 }
 
+// StatusAdvice returns the end of the warnings that refer to a source's status. The subcommand that prints the
+// status leaves those warnings out.
+func StatusAdvice(name string) string { return fmt.Sprintf(`see "writ sources status %s"`, name) }
+
 // recordsWarning describes the records of a source that have had no effect, or returns "" if there are none.
 func (s *Sources) recordsWarning(name string, in *sourcev1.Intake) string {
-	status := fmt.Sprintf(`see "writ sources status %s"`, name)
+	status := StatusAdvice(name)
 	if open := in.GetList().GetOpen(); open > 0 {
 		return fmt.Sprintf("open problems: %d; %s", open, status)
 	}

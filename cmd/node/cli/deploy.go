@@ -42,6 +42,8 @@ type deployOptions struct {
 	Force      bool          `help:"Deploy even if the check finds breaking changes."`
 	DryRun     bool          `help:"Only run the check."`
 	SkipCount  bool          `help:"Do not count the stored states, tables and journals, which takes a scan of all entities. Their types are then not checked."`
+
+	quiet bool // if set, do not report that the version has become current
 }
 
 // Run implements the subcommand.
@@ -167,7 +169,9 @@ func awaitSwitch(ctx context.Context, cluster *adminclient.Cluster, std streams,
 		}
 		switch info := all[v.Name]; {
 		case info.GetApp().GetCurrent().GetHash() == v.Hash:
-			fmt.Fprintf(std.out, "App %s is at version %.12s. Workers: %s.\n", v.Name, v.Hash, workersText(info.GetCurrentWorkers()))
+			if !o.quiet {
+				fmt.Fprintf(std.out, "App %s is at version %.12s. Workers: %s.\n", v.Name, v.Hash, workersText(info.GetCurrentWorkers()))
+			}
 			return nil
 		case info.GetApp().GetNext().GetHash() != v.Hash:
 			return fmt.Errorf(`version %.12s of app %s was replaced before it became current: see "writ apps list"`, v.Hash, v.Name)

@@ -124,12 +124,9 @@ func (w *devWorker) reload(ctx context.Context) error {
 	defer cluster.Close()
 	// Undoing an edit is never refused, even if it would be in production.
 	hash := manifest.Hash(line)
-	var output strings.Builder
-	err = deployApp(ctx, cluster, streams{out: &output, err: w.std.err}, line, deployOptions{Force: slices.Contains(w.deployed, hash)})
-	// Leave out the last line, which counts the workers before this one has started.
-	findings, _, _ := strings.Cut(output.String(), "App "+app.Name+" is at version")
-	fmt.Fprint(w.std.out, findings)
-	if err != nil {
+	// The deploy is quiet, because its report would count the workers before this one has started.
+	options := deployOptions{Force: slices.Contains(w.deployed, hash), quiet: true}
+	if err := deployApp(ctx, cluster, w.std, line, options); err != nil {
 		return fmt.Errorf("%w (--force is a flag of \"writ deploy\"; to start without the old data, give another --dir)", adminclient.Readable(err))
 	}
 	w.deployed = append(w.deployed[max(0, len(w.deployed)-maxUndo):], hash)

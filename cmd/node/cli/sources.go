@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"writ/actors/source"
+	"writ/internal/base/storedtext"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -59,7 +60,7 @@ func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adm
 	failure := res.GetIntake().GetFailure()
 	switch {
 	case res.GetStopped():
-		fmt.Fprintln(std.out, "stopped:", oneLine(strings.TrimPrefix(failure, "stopped: ")))
+		fmt.Fprintln(std.out, "stopped:", oneLine(strings.TrimPrefix(failure, storedtext.StoppedPrefix)))
 	case failure != "" && !res.GetPaused():
 		fmt.Fprintln(std.out, "failing:", oneLine(failure))
 	}
@@ -68,7 +69,7 @@ func (c *sourceStatusCommand) Run(ctx context.Context, std streams, cluster *adm
 	}
 	for _, info := range list { // drop messages that are printed elsewhere in this output
 		info.Problems = slices.DeleteFunc(info.GetProblems(), func(p string) bool { return failure != "" && strings.HasSuffix(p, failure) })
-		info.Warnings = slices.DeleteFunc(info.GetWarnings(), func(w string) bool { return strings.Contains(w, "writ sources status") })
+		info.Warnings = slices.DeleteFunc(info.GetWarnings(), func(w string) bool { return strings.Contains(w, source.StatusAdvice(c.Name)) })
 	}
 	printProblems(std.out, list)
 	return printSource(std.out, res)

@@ -253,12 +253,15 @@ func (h *call) unavailable(t *task, why error) error {
 		With(entity.WaitsFor, WaitsForWorker).Retry(max(retryPause, t.retryAfter))
 }
 
+// PanicPrefix begins the value with which a handler panics if its function has failed in a worker.
+const PanicPrefix = "in a worker: "
+
 // refusal converts a worker's unsuccessful result into the error that the handler returns.
 func (h *call) refusal(r *workerproto.Result) error {
 	switch {
 	case r.Error != nil:
 		h.pool.count(h.kind.App, Exception)
-		panic("in a worker: " + truncate.UTF8(*r.Error, maxErrorText)) // the runtime treats it like a compiled handler's panic
+		panic(PanicPrefix + truncate.UTF8(*r.Error, maxErrorText)) // the runtime treats it like a compiled handler's panic
 	case r.Reject != nil && h.role == Query && r.Reject.Reason == "":
 		return errors.New(r.Reject.Message)
 	case r.Reject != nil:
