@@ -116,7 +116,7 @@ func timerDoes(timer *recordv1.Timer) string {
 }
 
 func timerStatus(t *nodev1.TimerInfo) string {
-	switch problem := adminclient.TimerProblem(t); {
+	switch problem := t.GetProblem(); {
 	case problem != "":
 		return strings.ToUpper(problem)
 	case t.GetTimer().GetAttempts() > 0:

@@ -26,7 +26,7 @@ func Timers(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.Li
 // SurveyTimers lists the timers of all shards that match a filter: the parked ones first, and then the others
 // by due time. The filter's limit applies to each shard. missed names the shards that did not answer.
 func SurveyTimers(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse, filter *nodev1.ListTimersRequest) (all []*nodev1.TimerInfo, missed []string) {
-	parked := func(t *nodev1.TimerInfo) bool { return TimerProblem(t) == "parked" }
+	parked := func(t *nodev1.TimerInfo) bool { return t.GetProblem() == "parked" }
 	all, missed = gather(ctx, cluster, func(ctx context.Context, shard uint32) ([]*nodev1.TimerInfo, error) {
 		req := proto.CloneOf(filter)
 		req.Shard = shard
@@ -43,16 +43,6 @@ func SurveyTimers(ctx context.Context, admin nodev1.AdminServiceClient, cluster 
 		return cmp.Or(rank[parked(a)]-rank[parked(b)], cmp.Compare(a.GetTimer().GetDue(), b.GetTimer().GetDue()))
 	})
 	return all, missed
-}
-
-// TimerProblem returns a timer's problem: "parked", "late", "rejected", "ahead" (set by a clock that ran
-// fast), or "" for none. It detects a parked timer itself instead of relying on t.Problem, which older nodes
-// do not set.
-func TimerProblem(t *nodev1.TimerInfo) string {
-	if t.GetTimer().GetNext() == 0 {
-		return "parked"
-	}
-	return t.GetProblem()
 }
 
 // longestTimerRetry exceeds every delay after which a timer that has not fired is tried again.
@@ -98,7 +88,7 @@ func (x *explainer) timers(ctx context.Context, ref *recordv1.Ref, shard uint32)
 	}
 	for _, t := range list {
 		timer := t.GetTimer()
-		if timer.GetSaga() != nil && TimerProblem(t) == "parked" { // its timeline says so
+		if timer.GetSaga() != nil && t.GetProblem() == "parked" { // its timeline says so
 			continue
 		}
 		due := time.Unix(0, timer.GetDue()).UTC().Format(time.RFC3339)
@@ -116,7 +106,7 @@ func (x *explainer) timers(ctx context.Context, ref *recordv1.Ref, shard uint32)
 
 // timerProblem says why a timer has not fired, if it should have.
 func (x *explainer) timerProblem(t *nodev1.TimerInfo) {
-	switch problem, reason := TimerProblem(t), TimerReason(t); {
+	switch problem, reason := t.GetProblem(), TimerReason(t); {
 	case problem == "parked":
 		x.say(1, `It is parked: %s. Fix the cause, then run "writ timers retry".`, reason)
 	case problem == "rejected":

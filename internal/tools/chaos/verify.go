@@ -107,7 +107,7 @@ func (r *run) listTimers(ctx context.Context) (all []*nodev1.TimerInfo, _ error)
 // judgeTimers reports the timers that are parked or keep failing. A kill can fail an attempt, and a change of leader
 // can fail the listing, so it waits for both to recover.
 func (r *Report) judgeTimers(ctx context.Context, list func(context.Context) ([]*nodev1.TimerInfo, error)) error {
-	parked := func(t *nodev1.TimerInfo) bool { return adminclient.TimerProblem(t) == "parked" }
+	parked := func(t *nodev1.TimerInfo) bool { return t.GetProblem() == "parked" }
 	healthy := func(t *nodev1.TimerInfo) bool {
 		return !parked(t) && (t.GetLate() == 0 || t.GetTimer().GetAttempts() == 0)
 	}

@@ -16,20 +16,21 @@ import (
 func TestStuckTimersFail(t *testing.T) {
 	for name, c := range map[string]struct {
 		timer    *recordv1.Timer
+		problem  string
 		firesIn  time.Duration
 		failures int
 	}{
-		"parked":        {&recordv1.Timer{}, time.Hour, 1},
-		"keeps failing": {&recordv1.Timer{Next: 1, Attempts: 3}, time.Hour, 1},
-		"recovers":      {&recordv1.Timer{Next: 1, Attempts: 1}, deliverWithin / 2, 0},
-		"only due":      {&recordv1.Timer{Next: 1}, time.Hour, 0},
+		"parked":        {&recordv1.Timer{}, "parked", time.Hour, 1},
+		"keeps failing": {&recordv1.Timer{Next: 1, Attempts: 3}, "", time.Hour, 1},
+		"recovers":      {&recordv1.Timer{Next: 1, Attempts: 1}, "", deliverWithin / 2, 0},
+		"only due":      {&recordv1.Timer{Next: 1}, "", time.Hour, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var r Report
 			began := time.Now()
 			err := r.judgeTimers(t.Context(), func(context.Context) (list []*nodev1.TimerInfo, _ error) {
 				if time.Since(began) < c.firesIn {
-					list = append(list, &nodev1.TimerInfo{Timer: c.timer, Late: 1})
+					list = append(list, &nodev1.TimerInfo{Timer: c.timer, Problem: c.problem, Late: 1})
 				}
 				return list, nil
 			})

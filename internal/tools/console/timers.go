@@ -34,7 +34,7 @@ func (c *console) timers(ctx context.Context, q url.Values) (any, error) {
 		list = append(list, object{
 			"tenant": t.GetEntity().GetTenant(), "entity": adminclient.NameOf(t.GetEntity()), "name": t.GetName(), "type": timer.GetMessage().GetType(),
 			"due": time.Unix(0, timer.GetDue()), "repeats": adminclient.TimerRepeats(timer), "reply": timer.GetReply() != nil,
-			"problem": adminclient.TimerProblem(t), "reason": adminclient.TimerReason(t),
+			"problem": t.GetProblem(), "reason": adminclient.TimerReason(t),
 		})
 	}
 	return object{"timers": list, "more": len(found) > timersShown, "missed": missed}, err
