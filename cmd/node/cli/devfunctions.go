@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/base/format"
 	"writ/internal/base/util/pause"
 	"writ/internal/kinds/apps"
 	"writ/internal/tools/adminclient"
@@ -85,13 +84,13 @@ func (f *devFunctions) define(ctx context.Context, admin nodev1.AdminServiceClie
 	return err
 }
 
+// provisionalSink is the definition that defineMissing gives a sink.
+const provisionalSink = `{"provisional": true, "tenants": ["*"]}`
+
 // defineMissing sets those of the given sinks that are not defined.
 func defineMissing(ctx context.Context, admin nodev1.AdminServiceClient, names []string) error {
 	current, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	sinks, text := map[string]string{}, `{"provisional": true, "tenants": ["*"]}`
-	if current.GetMeta().GetActiveFormat() < format.CallControl {
-		text = `{"tenants": ["*"]}`
-	}
+	sinks, text := map[string]string{}, provisionalSinkIn(current.GetMeta())
 	for _, name := range names {
 		if current.GetMeta().GetSinks()[name] == nil {
 			sinks[name] = text

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/connectors"
-	"writ/internal/base/format"
 	"writ/internal/base/util/pause"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -50,9 +49,7 @@ func printSink(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writ
 func awaitCalls(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writer, name string) {
 	ctx, cancel := context.WithTimeout(ctx, connectors.DefaultTimeout+5*time.Second)
 	defer cancel()
-	if s, err := admin.Status(ctx, &nodev1.StatusRequest{}); err == nil && s.GetMeta().GetActiveFormat() < format.CallControl {
-		fmt.Fprintf(out, "warning: nodes of 0.5.0 do not report their running calls: wait for the timeout of sink %s before you stop one\n", name)
-	}
+	warnOfUnreportedCalls(ctx, admin, out, name)
 	for first := true; first || pause.For(ctx, 200*time.Millisecond); first = false {
 		list, err := adminclient.Definitions(ctx, admin, nodev1.Definition_SINK, name, false)
 		if err != nil || len(list) == 0 {

@@ -1,39 +1,18 @@
 package apps
 
 import (
-	"maps"
-	"slices"
-
 	"writ/actors/entity"
 	"writ/internal/base/format"
 	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// History returns the history of the schemas in a meta state. If the state is too old to have one, History
-// builds it from the records of the compiled kinds, and from the previous and current version of each app.
+// History returns the history of the schemas in a meta state.
 func History(s *nodev1.MetaState) (*schema.History, error) {
 	if s.GetSchemaHistory() != nil {
 		return schema.Load(s.GetSchemaHistory()), nil
 	}
-	h, err := schema.FromRecords(s.GetKindRecords())
-	if err != nil {
-		return nil, err
-	}
-	return WithApps(h, s.GetApps()), nil
-}
-
-// WithApps adds the previous and the current version of each app to a history. It leaves out a version that
-// this binary cannot load, so that one app does not keep the node from serving the other kinds.
-func WithApps(h *schema.History, all map[string]*nodev1.App) *schema.History {
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		for _, stored := range []*nodev1.AppVersion{all[name].GetPrevious(), all[name].GetCurrent()} {
-			if stored != nil {
-				h = schemaWith(h, name, stored)
-			}
-		}
-	}
-	return h
+	return rebuildHistory(s)
 }
 
 // schemaWith is like withVersion, but only notes in the history if that fails.

@@ -3,11 +3,8 @@ package apps
 import (
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
 	"writ/actors/entity"
 	"writ/internal/base/format"
-	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -57,15 +54,10 @@ func (v *Version) Judge(c schema.Cluster, registry *entity.Registry, current *no
 
 // storedIn returns the version in a form that all nodes of a cluster read alike.
 func (v *Version) storedIn(active uint32) (*nodev1.AppVersion, error) {
-	app := *v.App
-	if active < format.FieldTypes && proto.Size(app.Manifest) > manifest.MaxBytes { // version 0.5.0 counts the types too
-		app.Manifest = manifest.WithoutTypes(app.Manifest)
-	}
-	stored, err := Stored(&app)
+	stored, err := encodeIn(active, *v.App)
 	if err != nil {
 		return nil, err
 	}
-	stored.Typed = stored.GetTyped() && active >= format.FieldTypes
 	loaded, err := Load(stored, nil)
 	if err != nil {
 		return nil, err

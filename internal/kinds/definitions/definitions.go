@@ -36,19 +36,6 @@ type Monitor interface {
 	Health(ctx context.Context, info *nodev1.DefinitionInfo)
 }
 
-// Legacy reports whether the named sink or source uses the default settings of the formats before
-// [format.SafeDefaults]. For a name that is not defined, the answer applies to a definition created now.
-func Legacy(s *nodev1.MetaState, class nodev1.Definition_Class, name string) bool {
-	return createdFormat(s, (*stored(s, class))[name]) < format.SafeDefaults
-}
-
-func createdFormat(s *nodev1.MetaState, existing *nodev1.Definition) uint32 {
-	if existing != nil || s.GetActiveFormat() < format.SafeDefaults {
-		return existing.GetCreatedFormat()
-	}
-	return s.GetActiveFormat()
-}
-
 // These limits keep the meta group's state small, because it contains all definitions.
 const (
 	maxDefinitions = 100

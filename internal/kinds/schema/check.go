@@ -11,7 +11,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/fieldtype"
-	"writ/internal/base/format"
 	"writ/internal/base/util/plural"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -290,13 +289,7 @@ func (c *check) addMessageChanges(changes []Change, affected map[protoreflect.Fu
 	for _, change := range changes {
 		subject := protoreflect.FullName(change.Subject)
 		change.Amount = affected[subject]
-		if change.needsReservation != "" && c.Format < format.SchemaHistory {
-			change.state("%s but not reserved", change.fact).so("timers and events that hold it stop").advise(`run "writ cluster upgrade" first`)
-			if c.program == Compiled {
-				change.advise("%s, or add %s", change.advice, change.needsReservation)
-			}
-			change.Breaks, change.keepsValues = true, true
-		}
+		c.requireReservation(&change)
 		if change.Breaks && !change.keepsValues {
 			if kinds == nil {
 				kinds = map[protoreflect.FullName][]string{}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -127,4 +128,17 @@ func recordedMessages(record *nodev1.KindRecord) (messageSet, error) {
 		}
 	}
 	return all, nil
+}
+
+// requireReservation makes the removal of a number that is not reserved a breaking change, if the cluster's format
+// has no history of schemas to remember the number.
+func (c *check) requireReservation(change *Change) {
+	if change.needsReservation == "" || c.Format >= format.SchemaHistory {
+		return
+	}
+	change.state("%s but not reserved", change.fact).so("timers and events that hold it stop").advise(`run "writ cluster upgrade" first`)
+	if c.program == Compiled {
+		change.advise("%s, or add %s", change.advice, change.needsReservation)
+	}
+	change.Breaks, change.keepsValues = true, true
 }

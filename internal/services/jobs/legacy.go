@@ -12,8 +12,12 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// removeUnstored removes a tenant within the caller's request, for a cluster whose format has no such jobs.
-func (s *Service) removeUnstored(ctx context.Context, job *nodev1.Job) (err error) {
+// removeUnstored removes a tenant within the caller's request, if the cluster's format has no such jobs. In later
+// formats it does nothing, and ran is false.
+func (s *Service) removeUnstored(ctx context.Context, job *nodev1.Job) (ran bool, err error) {
+	if s.cfg.Format() >= format.JobRetries {
+		return false, nil
+	}
 	job.State, job.Deleted = nodev1.Job_DONE, map[string]uint64{}
 	progressed := time.Now()
 	task.Run(ctx, s.cfg.Tasks, task.Task[removal]{Name: "jobs", Step: func(ctx context.Context, at removal) (_ removal, result task.Result, _ error) {
@@ -27,7 +31,7 @@ func (s *Service) removeUnstored(ctx context.Context, job *nodev1.Job) (err erro
 	if err != nil {
 		err = entity.Errorf(entity.Invalid, "the removal has stopped, and continues if you repeat it: %v", err)
 	}
-	return cmp.Or(ctx.Err(), err)
+	return true, cmp.Or(ctx.Err(), err)
 }
 
 // anyEventMayBeStopped reports whether a shard's leader may be too old to report its stopped events.

@@ -14,7 +14,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/auth"
-	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/task"
 	"writ/internal/base/util/truncate"
@@ -83,12 +82,12 @@ func (s *Service) startRemoval(ctx context.Context, caller auth.Identity, req *n
 	for _, n := range found.deletable {
 		job.Total += n
 	}
-	switch {
-	case req.GetDryRun():
+	if req.GetDryRun() {
 		job.State, job.Deleted = nodev1.Job_DONE, found.deletable
 		return job, nil
-	case s.cfg.Format() < format.JobRetries:
-		return job, s.removeUnstored(ctx, job)
+	}
+	if ran, err := s.removeUnstored(ctx, job); ran {
+		return job, err
 	}
 	return s.submitAndWake(ctx, &nodev1.StoredJob{Job: job, Epoch: lineage.Of(meta).Epoch})
 }

@@ -278,7 +278,7 @@ func (g *Guard) Run(ctx context.Context) {
 				g.cfg.Logger.Error("this node does not serve", slog.String("reason", reason), slog.Any("changes", changes))
 				g.cfg.Changed()
 			}
-		case active < format.SchemaHistory && (recordedIn == active || g.Admitted() && len(changes) > 0):
+		case g.leavesRecords(state, recordedIn, changes):
 			next = watchPause
 		default:
 			err = g.record(ctx, state, changes)
@@ -306,7 +306,7 @@ func (g *Guard) admit() {
 
 // request returns what the history lacks about this node, or nil.
 func (g *Guard) request(state *nodev1.MetaState) (*nodev1.RecordKindsRequest, error) {
-	if state.GetActiveFormat() < format.SchemaHistory {
+	if lacksHistory(state) {
 		return recordsOf(state, g.own, g.judge(state).misreads)
 	}
 	v, own := g.judge(state), g.version.GetFingerprint()

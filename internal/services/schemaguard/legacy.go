@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -15,6 +16,27 @@ import (
 
 // maxRecordBytes limits all records of format 5 together.
 const maxRecordBytes = 512 << 10
+
+// lacksHistory reports whether the active format is too old for the history of schemas.
+func lacksHistory(state *nodev1.MetaState) bool {
+	return state.GetActiveFormat() < format.SchemaHistory
+}
+
+// fitsFormat reports whether a request has the form that the active format needs. Only a request for the history
+// names its node, and formats before 5 accept no request.
+func fitsFormat(state *nodev1.MetaState, req *nodev1.RecordKindsRequest) bool {
+	if lacksHistory(state) {
+		return state.GetActiveFormat() >= format.KindRecords && req.GetNode() == ""
+	}
+	return req.GetNode() != ""
+}
+
+// leavesRecords reports whether the cluster has records of format 5 that this node must not update. A node writes
+// them only once, and not at all if it already serves and would misread what they describe. recordedIn is the
+// format in which the node last recorded its kinds.
+func (g *Guard) leavesRecords(state *nodev1.MetaState, recordedIn uint32, misreads []string) bool {
+	return lacksHistory(state) && (recordedIn == state.GetActiveFormat() || g.Admitted() && len(misreads) > 0)
+}
 
 // recordsOf returns the request that updates the records of format 5, or nil if they are up to date.
 func recordsOf(state *nodev1.MetaState, kinds map[string]*entity.Definition, misreads map[string][]string) (*nodev1.RecordKindsRequest, error) {

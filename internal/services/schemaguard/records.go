@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
@@ -16,10 +15,10 @@ import (
 // Apply notes in the meta state which kinds a node runs. It returns the kinds that could not be recorded
 // completely in format 5.
 func Apply(state *nodev1.MetaState, req *nodev1.RecordKindsRequest, registry *entity.Registry) (incomplete []string, err error) {
-	switch active := state.GetActiveFormat(); {
-	case req.GetClusterId() != state.GetClusterId() || active < format.KindRecords || (active >= format.SchemaHistory) != (req.GetNode() != ""):
-		return nil, entity.Errorf(entity.NotExecuted, "the schemas are not those of a node of this cluster in format %d: retry", active)
-	case active < format.SchemaHistory:
+	switch {
+	case req.GetClusterId() != state.GetClusterId() || !fitsFormat(state, req):
+		return nil, entity.Errorf(entity.NotExecuted, "the schemas are not those of a node of this cluster in format %d: retry", state.GetActiveFormat())
+	case lacksHistory(state):
 		return applyRecords(state, req, registry)
 	}
 	h, err := apps.History(state)

@@ -65,9 +65,7 @@ func countCalls(ctx context.Context, admin nodev1.AdminServiceClient) (*nodev1.C
 			sums.SkippedBySink[name] += res.GetSkippedBySink()[name]
 		}
 		sums.SkippedUnattributed += res.GetSkippedUnattributed()
-		if status.GetMeta().GetActiveFormat() < format.SinkLanes { // later formats keep the counts of what they remove
-			sums.Purged += res.GetPurged()
-		}
+		sums.Purged += purgedWithoutCounts(status.GetMeta(), res)
 		return err
 	})
 }

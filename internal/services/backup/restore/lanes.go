@@ -6,7 +6,6 @@ import (
 	"errors"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/util/protoref"
 	"writ/internal/services/verify"
@@ -179,8 +178,7 @@ func (all stores) settleRemovedMark(end *nodev1.AuditLane, r *Report) (settled b
 	case through > 0 && through >= lane.GetUsedAt():
 		// The destination heard from the emitter's shard after the lane's last acknowledgement, so it has
 		// applied all acknowledged events.
-	case source.Format() <= format.IdleLanes && fence != nil && verify.Claimed(end, 0) > 0 && all.purged:
-		// The purges of these formats record no time, so the mark may have been purged.
+	case all.mayHavePurgedMark(source, end, fence):
 		r.PossiblyLost = append(r.PossiblyLost, newLane(name, "", end.GetBase()+1, end.GetConfirmed()))
 		inDoubt = true
 	default:
