@@ -212,6 +212,9 @@ func (s *Service) Change(ctx context.Context, req *nodev1.ChangeJobRequest) (*no
 	if _, known := nodev1.ChangeJobRequest_Action_name[int32(req.GetAction())]; !known {
 		return nil, entity.Errorf(entity.Invalid, "action %d is not known here: upgrade the nodes first", req.GetAction())
 	}
+	if s.cfg.Meta() == nil {
+		return nil, errStarting()
+	}
 	if s.cfg.Format() < format.Jobs {
 		return nil, errNoJob(req.GetTenant(), req.GetName())
 	}
@@ -235,8 +238,6 @@ func (s *Service) checkRetry(ctx context.Context, req *nodev1.ChangeJobRequest) 
 		return err
 	}
 	switch {
-	case meta == nil:
-		return errStarting()
 	case stored.GetJob() == nil:
 		return errNoJob(req.GetTenant(), req.GetName())
 	case stored.GetJob().GetSpec().GetRemoveTenant():

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/format"
+	"writ/internal/base/shardmap"
 	"writ/internal/base/shardwalk"
 	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
@@ -33,10 +34,10 @@ func shardSagas(ctx context.Context, admin nodev1.AdminServiceClient, shard uint
 // oldest first. The filter's limit applies to each shard. It fails if a shard does not answer.
 func Sagas(ctx context.Context, admin nodev1.AdminServiceClient, filter *nodev1.ListSagasRequest) (*nodev1.ListSagasResponse, error) {
 	cluster, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	if err != nil || cluster.GetMeta().GetActiveFormat() < format.Sagas {
+	if err = cmp.Or(err, KnowsShards(cluster)); err != nil || cluster.GetMeta().GetActiveFormat() < format.Sagas {
 		return &nodev1.ListSagasResponse{}, err
 	}
-	shards, err := ShardMap(ctx, admin)
+	shards, err := shardmap.Of(cluster.GetMeta())
 	if err != nil {
 		return nil, err
 	}
