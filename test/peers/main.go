@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"writ/internal/base/platform/heap"
+	"writ/internal/base/platform/system"
 )
 
 // The load, which is that of "writ bench" by default.
@@ -57,6 +58,9 @@ func main() {
 	log.SetFlags(0)
 	if len(os.Args) > 2 && os.Args[1] == "child" {
 		heap.SetFloor(heapFloor)
+		if err := system.CoalesceTimers(); err != nil { // as "writ serve" does
+			log.Fatal(err)
+		}
 		entities, _ = strconv.Atoi(os.Getenv(entitiesEnv))
 		log.Fatalf("%s: %v", os.Args[2], child(os.Args[2], os.Args[3:]))
 	}

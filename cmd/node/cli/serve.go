@@ -15,6 +15,7 @@ import (
 
 	"writ/cmd/node/node"
 	"writ/internal/base/platform/heap"
+	"writ/internal/base/platform/system"
 )
 
 // serveCommand runs one node until it is told to stop.
@@ -115,6 +116,9 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 		Logger: log,
 	}
 	config.Caps = node.Caps{Memory: c.limitMemory(log), Disk: uint64(c.DiskMaxMB) << 20}
+	if err := system.CoalesceTimers(); err != nil {
+		log.Info("the timer slack stays at its default, which costs some CPU time: build with CGO_ENABLED=0", slog.Any("reason", err))
+	}
 	var last time.Time
 	for {
 		recreate, err := c.serve(ctx, config)

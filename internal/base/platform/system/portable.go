@@ -20,5 +20,8 @@ func Prefetch([]byte) {}
 // Evict does nothing, because there is no portable way to drop pages from the page cache.
 func Evict(*os.File, uintptr, int64, int64) {}
 
+// CoalesceTimers does nothing, because only Linux has a timer slack.
+func CoalesceTimers() error { return nil }
+
 // SyncAndEvict makes a file durable.
 func SyncAndEvict(f *os.File) error { return f.Sync() }
