@@ -20,8 +20,11 @@ type callBudget struct {
 // answered records an attempt that the cluster has served, even if only to say that the caller must wait.
 func (b *callBudget) answered() {
 	b.shared.Answered(b.needsToken)
-	*b = callBudget{shared: b.shared}
+	b.reset()
 }
+
+// reset lets the next attempt begin like a new call.
+func (b *callBudget) reset() { *b = callBudget{shared: b.shared} }
 
 // failed records an attempt that was refused or got no answer.
 func (b *callBudget) failed(overloaded bool) {

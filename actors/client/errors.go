@@ -200,6 +200,8 @@ type retryDecision struct {
 	notYet bool
 	// overloaded is set if a node has refused the attempt to protect itself.
 	overloaded bool
+	// awaitsVersion is set if a read has waited for a version until its attempt timed out.
+	awaitsVersion bool
 }
 
 // classify decides how to continue after a failed attempt. It uses Writ's reason if there is one, and

@@ -94,9 +94,12 @@ func (k *call) run(ctx context.Context) error {
 		k.attempts++
 		node, at = k.client.pick(at)
 		a, v := k.once(ctx, node)
-		if a == nil || a.rejected != nil || !v.again || v.notYet || a.deferred() {
+		switch {
+		case a == nil || a.rejected != nil || !v.again || v.notYet || a.deferred():
 			k.budget.answered()
-		} else {
+		case v.awaitsVersion:
+			k.budget.reset()
+		default:
 			k.budget.failed(v.overloaded)
 		}
 		if a == nil {
@@ -122,8 +125,8 @@ func (k *call) run(ctx context.Context) error {
 		if !v.again || k.givesUp(*a, v) {
 			return k.failed(*a.err, nil)
 		}
-		if a.deferred() {
-			// The reply is deferred and takes longer than one attempt. That is not a failure, so do not back
+		if a.deferred() || v.awaitsVersion {
+			// The reply or the version takes longer than one attempt. That is not a failure, so do not back
 			// off further.
 			k.backoff.Reset()
 		} else if ctx.Err() == nil {
@@ -169,9 +172,10 @@ func (k *call) reportRetry(last *Error) {
 func (k *call) once(ctx context.Context, node *endpoint) (*answer, retryDecision) {
 	ctx, cancel := context.WithTimeout(ctx, max(k.timeout, k.client.cfg.AttemptTimeout))
 	defer cancel()
-	// Track the node's responsiveness only for calls with the normal timeout. Otherwise a call that is slow
-	// by nature, such as List, would make the client avoid the node for commands too.
-	if k.timeout == 0 {
+	// A call that is slow by nature, such as List or a read that waits for a version, says nothing about the
+	// node's responsiveness. It must not make the client avoid the node for commands.
+	waits := k.read.GetMinVersion() > 0 && k.read.GetConsistency() != writv1.Consistency_STALE
+	if k.timeout == 0 && !waits {
 		node.beginAttempt(time.Now())
 		defer node.endAttempt()
 	}
@@ -180,6 +184,9 @@ func (k *call) once(ctx context.Context, node *endpoint) (*answer, retryDecision
 		return nil, retryDecision{}
 	}
 	a := read(status.Convert(err))
+	if waits && sent && !a.info && a.err.Code == codes.DeadlineExceeded {
+		return &a, retryDecision{again: true, awaitsVersion: true}
+	}
 	if failure := node.monitor.Failure(); failure != nil && !a.info && a.err.Code == codes.Unavailable {
 		a.err.Message = failure.Error()
 		if failure.Misconfigured() {
