@@ -79,13 +79,13 @@ const (
 	maxIdleTenants = 1024
 )
 
-// waitsForVersion reports whether a call is a read that waits for a version.
-func waitsForVersion(request proto.Message) bool {
+// WaitsForVersion reports whether a call is a read that waits for a version.
+func WaitsForVersion(request proto.Message) bool {
 	switch r := request.(type) {
 	case *writv1.ReadRequest:
 		return r.GetMinVersion() > 0 && r.GetConsistency() != writv1.Consistency_STALE
 	case *nodev1.ForwardRequest:
-		return waitsForVersion(r.GetRead())
+		return WaitsForVersion(r.GetRead())
 	}
 	return false
 }
@@ -166,7 +166,7 @@ func (a *Gate) Enter(ctx context.Context, tenant string, request proto.Message) 
 func chargeOf(ctx context.Context, tenant, kind string, request proto.Message) charge {
 	c := charge{tenant: tenant, kind: kind, bytes: int64(proto.Size(request)), alwaysWaits: alwaysWaits(request)}
 	c.noWait, _ = ctx.Value(noWaitKey{}).(string)
-	if waitsForVersion(request) {
+	if WaitsForVersion(request) {
 		c.waits = 1
 	}
 	return c
@@ -178,9 +178,15 @@ func (a *Gate) Await(ctx context.Context, ref entity.Ref, request proto.Message)
 	if err := a.Shed(ref, deadline); err != nil {
 		return nil, "", err
 	}
-	release, noWait, err := a.admit(chargeOf(ctx, ref.Tenant, ref.Kind, request))
+	c := chargeOf(ctx, ref.Tenant, ref.Kind, request)
+	release, noWait, err := a.admit(c)
 	if err != nil {
 		return nil, "", err
+	}
+	if c.waits > 0 {
+		a.mu.Lock()
+		a.queue.allowFor(a.total.waits)
+		a.mu.Unlock()
 	}
 	place, err := a.queue.enter(ctx, ref)
 	if err != nil {

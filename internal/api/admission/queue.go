@@ -146,6 +146,17 @@ func (q *queue) enter(ctx context.Context, ref entity.Ref) (place, error) {
 	return w.place, w.err
 }
 
+// allowFor keeps reads that wait for a version from filling the window while the CPUs are not the bottleneck.
+// On a busy node they count like other calls, because most of them find their version at once.
+func (q *queue) allowFor(waitingReads int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if w := &q.window; !w.busy() && w.size >= idleWindow {
+		w.size = max(w.size, idleWindow+waitingReads)
+		q.start(time.Now())
+	}
+}
+
 func (w *waiter) settle(p place, err error) {
 	w.settled, w.place, w.err = true, p, err
 	close(w.done)

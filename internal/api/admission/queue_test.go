@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/entity"
 	"writ/internal/api/auth"
 	"writ/internal/base/apilimits"
@@ -185,6 +187,27 @@ func TestCallsThatNeedNoCPUKeepNobodyOut(t *testing.T) {
 		}
 		if took := time.Since(began); took > time.Second/2 || m.gate.Saturated() {
 			t.Errorf("admitted after %v; saturated: %t", took, m.gate.Saturated())
+		}
+	})
+}
+
+func TestWaitingReadsDelayNoCommand(t *testing.T) {
+	onMachine(t, func(m *machine) {
+		began := time.Now()
+		for i := range 5 * idleWindow {
+			var request proto.Message = &writv1.ReadRequest{MinVersion: 1}
+			if i >= 4*idleWindow {
+				request = &writv1.SubmitRequest{}
+			}
+			leave, _, err := m.gate.Await(context.Background(), entity.Ref{}, request)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer leave()
+		}
+		if took := time.Since(began); took > 0 {
+			t.Errorf("the commands were admitted after %v", took)
 		}
 	})
 }

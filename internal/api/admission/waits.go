@@ -53,7 +53,7 @@ func alwaysWaits(request proto.Message) bool {
 	if r, ok := request.(*nodev1.ForwardRequest); ok && r.GetCancel() != nil {
 		return true
 	}
-	return waitsForVersion(request)
+	return WaitsForVersion(request)
 }
 
 // nearlyFull returns the name of a limit that would be nearly reached if the call were admitted, or "" if

@@ -221,7 +221,10 @@ func (s *EntityService) read(ctx context.Context, tenant *string, req *writv1.Re
 	}
 	resp, err := s.forwarder.Route(ctx, &nodev1.ForwardRequest{Tenant: id.Tenant, Call: &nodev1.ForwardRequest_Read{Read: req}})
 	if err != nil {
-		s.unserved.note(req.GetEntity().GetKind(), began, err)
+		// A version may never come, so a long wait for one says nothing about the cluster.
+		if !admission.WaitsForVersion(req) || time.Since(began) < longCall {
+			s.unserved.note(req.GetEntity().GetKind(), began, err)
+		}
 		return nil, err
 	}
 	if resp.GetRead() == nil {

@@ -19,6 +19,8 @@ const (
 	unservedFor = 3 * time.Second
 	// unservedGap is how long no call must fail for the problem to end.
 	unservedGap = 10 * time.Second
+	// longCall is the duration from which a call that ends without an answer is not put down to an impatient caller.
+	longCall = time.Second
 )
 
 // unserved tracks the valid calls that got no outcome, by kind. Whatever the cause, such calls then appear in
@@ -77,13 +79,13 @@ func clusterAtFault(err error, took time.Duration) bool {
 	e, typed := errors.AsType[*entity.Error](err)
 	switch {
 	case !typed:
-		return took >= time.Second && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled))
+		return took >= longCall && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled))
 	case e.Details["limit"] == admission.DelayLimit: // the overloaded node lists itself
 		return false
 	case e.Reason == entity.NotYet:
 		return e.Details["waits_for"] == remote.WaitsForWorker
 	case e.Reason == entity.OutcomeUnknown:
-		return took >= time.Second
+		return took >= longCall
 	}
 	return e.Reason == entity.Overloaded || e.Reason == entity.NotExecuted
 }
