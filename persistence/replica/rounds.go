@@ -40,7 +40,7 @@ const (
 // These constants let a congested node sync its own entries together with those of its peers (see
 // rounds.peerWait).
 const (
-	// minPeerWait is the resolution of Go's timers on an idle CPU.
+	// minPeerWait is the resolution of Go's timers on an idle CPU, where the timer slack can add as much again.
 	minPeerWait, maxPeerWait = time.Millisecond, 2 * time.Millisecond
 	// lately is how long a node counts as busy after its last full round, and expects more entries from its peers
 	// after their last ones.

@@ -51,8 +51,9 @@ const (
 	// A node is hot if it does hotFactor times the work of its busiest peer.
 	hotFactor = 2
 	// A node is busy if it waits for busyDelay, or for saturatedDelay while it uses saturatedShare of its limit.
+	// The delay is measured with a timer, which can be 2 ms late on an idle CPU.
 	busyDelay      = 30 * time.Millisecond
-	saturatedDelay = 2 * time.Millisecond
+	saturatedDelay = 3 * time.Millisecond
 	saturatedShare = 0.8
 )
 

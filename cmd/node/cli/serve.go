@@ -117,7 +117,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	}
 	config.Caps = node.Caps{Memory: c.limitMemory(log), Disk: uint64(c.DiskMaxMB) << 20}
 	if err := system.CoalesceTimers(); err != nil {
-		log.Info("the timer slack stays at its default, which costs some CPU time: build with CGO_ENABLED=0", slog.Any("reason", err))
+		log.Info("cannot raise the timer slack, so the node uses somewhat more CPU time: if this binary uses cgo, build it with CGO_ENABLED=0", slog.Any("reason", err))
 	}
 	var last time.Time
 	for {

@@ -3,7 +3,7 @@
 package system
 
 import (
-	"errors"
+	"cmp"
 	"os"
 	"strconv"
 	"syscall"
@@ -44,7 +44,7 @@ func CoalesceTimers() error {
 func setSlackInProc() error {
 	threads, err := os.ReadDir("/proc/self/task")
 	for _, thread := range threads {
-		err = errors.Join(err, os.WriteFile("/proc/"+thread.Name()+"/timerslack_ns", strconv.AppendInt(nil, int64(timerSlack), 10), 0))
+		err = cmp.Or(err, os.WriteFile("/proc/"+thread.Name()+"/timerslack_ns", strconv.AppendInt(nil, int64(timerSlack), 10), 0))
 	}
 	return err
 }
