@@ -89,7 +89,7 @@ tools-servers:
 	$(call install,github.com/versity/versitygw/cmd/versitygw,$(VERSITYGW_VERSION))
 	$(call install,github.com/nats-io/nats-server/v2,$(NATS_SERVER_VERSION))
 
-# Helm takes minutes to build, so nothing in "make ci" needs it.
+# Helm takes minutes to build the first time.
 .PHONY: tools-helm
 tools-helm:
 	$(call install,helm.sh/helm/v4/cmd/helm,$(HELM_VERSION))
@@ -154,9 +154,7 @@ lint: tools-lint ## Lint, and check the imports between layers
 	bin/golangci-lint config verify
 	bin/golangci-lint run --allow-parallel-runners
 	go test -vet=off -count=1 ./test/style
-	cd test/compat && ../../bin/golangci-lint run --allow-parallel-runners
-	cd test/ship && ../../bin/golangci-lint run --allow-parallel-runners
-	cd test/console && ../../bin/golangci-lint run --allow-parallel-runners
+	for module in compat ship console peers; do (cd test/$$module && ../../bin/golangci-lint run --allow-parallel-runners); done
 
 .PHONY: lint-sdk
 lint-sdk: ## Lint and type-check the clients for Python and TypeScript
@@ -240,6 +238,10 @@ console: ## The console, and the site of "make docs", in chromium; CONSOLE_PICTU
 pages: build ## Type every command of README.md and docs as it stands there, PAGE=upgrade for one page
 	@go mod download # the readers' machines have no network
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -v -vet=off -count=1 -parallel=8 -timeout=20m -run '$(if $(PAGE),^TestPages$$/^$(PAGE)$$)' ./test/pages | grep -a --line-buffered -vE '^=== '
+
+.PHONY: chart
+chart: tools-helm ## What the Helm chart renders
+	go test -C test/ship -vet=off -count=1 -run 'Chart|Manifests|Hooks|AllPods' .
 
 .PHONY: ship
 ship: build tools-helm ## The Helm chart and its pods in Docker, the systemd unit, packages and released modules
@@ -376,7 +378,7 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 #   little CPU time to keep its leaders.
 # - pages runs commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
-ci-stages := chaos-quick lint -lint-sdk -docs test-next +test-slow faults -sim -combined -check-generate -compat test-release -power-cuts +pages +console +race
+ci-stages := chaos-quick lint -lint-sdk -docs test-next +test-slow faults -sim -combined -check-generate -compat -chart test-release -power-cuts +pages +console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change

@@ -32,7 +32,7 @@ const (
 const heapFloor = 128 << 20
 
 // entities is the number of accounts. A service gets it from its environment.
-var entities = 1000
+var entities = 1000 //nolint:gochecknoglobals // it is set once, before the servers or the load start
 
 const entitiesEnv = "PEERS_ENTITIES"
 
