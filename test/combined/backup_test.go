@@ -213,6 +213,7 @@ func (w *world) replaceCluster(first *machine, args []string, loss func(*restore
 	defer w.beginAt(kind, intactUntil)()
 	w.mu.Lock()
 	w.timeline.recoveries = append(w.timeline.recoveries, report)
+	clear(w.timeline.leaders)
 	w.mu.Unlock()
 	for _, dir := range formerDirs {
 		w.must(os.RemoveAll(dir))

@@ -8,6 +8,7 @@ import (
 
 	"writ/actors/entity"
 	points "writ/internal/base/fault"
+	"writ/sharding"
 	"writ/test/virtual"
 )
 
@@ -72,10 +73,9 @@ func storm(w *world, r *rand.Rand) {
 	}
 }
 
-// harmSteps makes all nodes call harm at some fault points. It excuses the whole cluster, because a leader that
-// fails in this way is not replaced.
-func (w *world) harmSteps(duration time.Duration, harm func() error, names ...points.Name) {
-	machines := w.nodes
+// harmSteps makes some nodes call harm at some fault points. The nodes do not count as faulty. Only a commit that
+// is really harmed excuses anything, and only for the shards that its node leads.
+func (w *world) harmSteps(machines []*machine, duration time.Duration, harm func() error, names ...points.Name) {
 	set := func(harm func() error) {
 		for _, m := range machines {
 			for _, name := range names {
@@ -84,14 +84,18 @@ func (w *world) harmSteps(duration time.Duration, harm func() error, names ...po
 		}
 	}
 	set(harm)
-	w.inject(faulty, duration, func() { set(nil) })
+	w.inject(stepsHarmed, duration, func() { set(nil) }, machines...)
 }
 
 // failSteps makes the steps at some fault points fail at random for a while, and then always during an outage.
+// Half of the time it strikes only one node, so that the shards of the others must stay available.
 func (w *world) failSteps(r *rand.Rand, flaky, outage time.Duration, names ...points.Name) {
-	oneIn, began := pick(r, 2, 3, 6), time.Now()
-	w.describe("one in %d steps fails for %v, and then each one for %v, at %v", oneIn, flaky, outage, names)
-	w.harmSteps(flaky+outage, func() error {
+	oneIn, began, machines, where := pick(r, 2, 3, 6), time.Now(), w.nodes, "all nodes"
+	if m := w.victim(r); r.IntN(2) == 0 {
+		machines, where = []*machine{m}, m.name
+	}
+	w.describe("on %s, one in %d steps fails for %v, and then each one for %v, at %v", where, oneIn, flaky, outage, names)
+	w.harmSteps(machines, flaky+outage, func() error {
 		if time.Since(began) < flaky && r.IntN(oneIn) > 0 {
 			return nil
 		}
@@ -116,7 +120,7 @@ func refuseSteps(w *world, r *rand.Rand) {
 // delayCommits makes records wait before they enter the log, so that later ones are decided on outdated data.
 func delayCommits(w *world, r *rand.Rand, duration time.Duration) {
 	w.describe("commits take up to two seconds for %v", duration)
-	w.harmSteps(duration, func() error { <-time.After(between(r, 0, 2*time.Second)); return nil }, points.BeforePropose)
+	w.harmSteps(w.nodes, duration, func() error { <-time.After(between(r, 0, 2*time.Second)); return nil }, points.BeforePropose)
 }
 
 func faultDuration(r *rand.Rand) time.Duration {
@@ -156,6 +160,11 @@ func (w *world) minority() int { return min(1, (len(w.nodes)-1)/2) }
 // majorityConnected reports whether every group has had a healthy, connected majority between from and to.
 func (w *world) majorityConnected(from, to time.Time) bool {
 	return w.hadMajority(func(string) bool { return true }, from, to)
+}
+
+// servesAll reports whether every group must have answered since a time, as most subcommands need.
+func (w *world) servesAll(since time.Time) bool {
+	return w.majorityConnected(since, time.Now()) && !w.harmed(w.timeline.commitFailed, since, func(sharding.Range) bool { return true })
 }
 
 // hadMajority reports whether only a minority of a group's members was affected at any instant between from and to.

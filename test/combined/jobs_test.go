@@ -170,7 +170,7 @@ func (a *application) checkJob(j *job, report *nodev1.Job) error {
 			p.GetOutcome() == "failed" && ending <= defersReply && a.w.healthySince(j.began) && len(a.w.deploysSince(j.began)) == 1:
 			errs = append(errs, violated("a job reports true outcomes", "{%v} had %d effects: %v", p, effects, report))
 		case p.GetOutcome() == "unknown" && !slices.ContainsFunc(m.runs, func(s *handlerRun) bool { return !s.refused }) &&
-			!a.w.was(faulty|workersDown, j.began.Add(-recoveryTime), ended.Add(callTimeout)) && len(a.w.deploysSince(j.began)) == 1:
+			!a.w.was(anyFault|workersDown, j.began.Add(-recoveryTime), ended.Add(callTimeout)) && len(a.w.deploysSince(j.began)) == 1:
 			errs = append(errs, violated("only an entity that may have executed a job is unknown", "{%v}: %v", p, report))
 		}
 	}

@@ -441,10 +441,11 @@ func (h handler) end(c *entity.Context, s *handlerRun, r *rand.Rand) (*v1.Mark, 
 }
 
 // isLate reports whether the first run of a timer has missed its deadline. Timers wait while clocks are in doubt,
-// and until a restored cluster is resumed.
+// while their shard's commits are slow, and until a restored cluster is resumed.
 func (h handler) isLate(s *handlerRun, set, due time.Time) bool {
 	since := s.at.Add(-timerDeadline)
 	return len(s.message.runs) == 1 && due.Before(since) && h.w.serves(s.ref, since) &&
+		!h.w.harmed(h.w.timeline.commitDelayed, since, owns(s.ref)) &&
 		!h.w.was(clockWrong|clockHeld, set.Add(-clockStepHold), s.at)
 }
 

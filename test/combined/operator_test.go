@@ -82,9 +82,9 @@ func (w *world) operateAs(kind periodKind, args ...string) {
 	})
 }
 
-// expect requires that a subcommand has succeeded if a majority was connected while it ran.
+// expect requires that a subcommand has succeeded if every group was available while it ran.
 func (w *world) expect(out output, began time.Time) {
-	if out.status != 0 && w.majorityConnected(began, time.Now()) {
+	if out.status != 0 && w.servesAll(began) {
 		w.report(violated("a connected majority answers writ "+out.args[0], "%v", out))
 	}
 }

@@ -54,7 +54,7 @@ func (a *application) checkProblems() error {
 			return violated("a node that is down is a problem", "%s is not in %v", m.name, list)
 		}
 	}
-	calm := !w.was(faulty|restarting, since, time.Now())
+	calm := !w.was(anyFault|restarting, since, time.Now())
 	switch {
 	case problem.Has(list, problem.AuditFinding):
 		return violated("an audit has no finding", "%v", list)
@@ -93,7 +93,7 @@ func (w *world) checkNoProblems(lanes []*nodev1.LaneInfo) error {
 		switch {
 		case len(list) == 0:
 			return err
-		case time.Since(began) > noticeTime && !w.was(faulty, time.Now().Add(-noticeTime), time.Now()):
+		case time.Since(began) > noticeTime && !w.was(anyFault, time.Now().Add(-noticeTime), time.Now()):
 			return violated("a settled cluster has no problems", "%v", list)
 		}
 	}

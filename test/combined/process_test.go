@@ -161,7 +161,11 @@ func (w *world) watchPoints() {
 		}
 		var err error
 		if harm := p.machine.harms[name]; harm != nil {
+			began := time.Now()
 			err = harm()
+			if name == points.BeforePropose || name == points.AfterCommit {
+				w.noteCommit(p.machine, err != nil, time.Since(began) > 0)
+			}
 		} else if slices.Contains(seldom, name) && passes[name] <= 30 && random(w.seed, string(name), passes[name]).IntN(8) == 0 {
 			err = points.ErrInjected
 		}

@@ -53,7 +53,7 @@ func (a *application) inspect(u *user) {
 	}
 	// These two exit with 1 after they have answered that something is stuck or degraded.
 	answered := out.status == 1 && out.stdout != "" && (out.args[0] == "projections" || out.args[0] == "contract")
-	if out.status != 0 && !answered && w.majorityConnected(began, time.Now()) && w.hasWorkers(ref, began) {
+	if out.status != 0 && !answered && w.servesAll(began) && w.hasWorkers(ref, began) {
 		w.report(violated("a connected majority answers writ "+out.args[0], "%v", out))
 	}
 }
@@ -354,7 +354,7 @@ func (a *application) checkIndexValue(ref entity.Ref, value string) error {
 func (w *world) idleFor(since time.Time) (idle time.Duration) {
 	const tick = 5 * time.Second
 	for at := time.Now(); at.After(since) && !w.was(rolledBack, at.Add(-tick), at); at = at.Add(-tick) {
-		if !w.was(faulty|paused, at.Add(-tick), at) {
+		if !w.was(anyFault|paused, at.Add(-tick), at) {
 			idle += tick
 		}
 	}

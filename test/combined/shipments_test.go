@@ -130,7 +130,7 @@ func (s *shipments) repair(w *world, lanes []*nodev1.LaneInfo) {
 			verdict = "not-happened"
 		}
 		until := cmp.Or(got.booked, got.emitted.Add(shipmentDeadline)).Add(2 * shipmentTime)
-		if call.GetRestored() == 0 && !w.was(faulty|clockWrong|rolledBack, got.emitted.Add(-recoveryTime), until) {
+		if call.GetRestored() == 0 && !w.was(anyFault|clockWrong|rolledBack, got.emitted.Add(-recoveryTime), until) {
 			w.report(violated("a planned operation makes no short call unknown", "%v: %+v", call, got))
 		}
 		fmt.Fprintf(&file, "{\"event_id\": %q, \"attempts\": %d, \"verdict\": %q}\n", call.GetEventId(), call.GetAttempts(), verdict)

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"time"
 
 	"writ/actors/entity"
@@ -20,21 +21,34 @@ type timeline struct {
 	recoveries []*restoreReport
 	replicas   map[string][]uint32 // by node: the shards that it has had so far
 	logged     []replicaEvent
+	leaders    map[uint32]string // by shard: the node that has begun to lead it last
+	// These maps hold, by shard, when a fault last made a commit of its leader fail or wait.
+	commitFailed, commitDelayed map[uint32]time.Time
+}
+
+func newTimeline() timeline {
+	return timeline{
+		replicas: map[string][]uint32{}, leaders: map[uint32]string{},
+		commitFailed: map[uint32]time.Time{}, commitDelayed: map[uint32]time.Time{},
+	}
 }
 
 // replicaEvent records that a node has opened, split or dropped its replica of a shard.
 type replicaEvent struct {
-	node, shard string
-	dropped     bool
-	at          time.Time
+	node    string
+	shard   uint32
+	dropped bool
+	at      time.Time
 }
 
 // periodKind is a set of reasons for which a period is not normal.
 type periodKind uint
 
 const (
-	// faulty means that calls may fail or wait. Every fault sets it.
+	// faulty means that a machine, its links or its clock do not work, so calls that need it may fail or wait.
 	faulty periodKind = 1 << iota
+	// stepsHarmed means that steps fail or wait at some fault points, so background work may be late.
+	stepsHarmed
 	// restarting means that a node is stopped on purpose, which is no fault.
 	restarting
 	// linksSlow means that a call can take longer than one attempt of the client.
@@ -67,6 +81,9 @@ const (
 	unrelatedCuts
 	// splitting means that "writ cluster split" is waiting for the shards that it has ordered.
 	splitting
+
+	// anyFault includes every fault of the cluster.
+	anyFault = faulty | stepsHarmed
 )
 
 type period struct {
@@ -133,13 +150,46 @@ func (w *world) lasted(kind periodKind, since time.Time) bool {
 }
 
 // serves reports whether an entity must have been available since a time. Only the faults of nodes that have had
-// a replica of its shard count, and those of its workers.
+// a replica of its shard count, those of its workers, and commits of its shard that have failed lately.
 func (w *world) serves(ref entity.Ref, since time.Time) bool {
 	w.noteReplicas()
 	holds := func(node string) bool {
 		return slices.ContainsFunc(w.timeline.replicas[node], func(shard uint32) bool { return w.tree.Range(shard).Contains(sharding.Hash(ref)) })
 	}
-	return w.hadMajority(holds, since, time.Now()) && w.hasWorkers(ref, since)
+	return w.hadMajority(holds, since, time.Now()) && w.hasWorkers(ref, since) &&
+		!w.harmed(w.timeline.commitFailed, time.Now().Add(-recoveryTime), owns(ref))
+}
+
+// owns returns a function that reports whether a shard's range has an entity.
+func owns(ref entity.Ref) func(sharding.Range) bool {
+	return func(hashes sharding.Range) bool { return hashes.Contains(sharding.Hash(ref)) }
+}
+
+// noteCommit records what a fault has done to a commit of a node. A fault point does not know its shard, so
+// this counts for each shard that the node leads.
+func (w *world) noteCommit(m *machine, failed, delayed bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for shard, leader := range w.timeline.leaders {
+		if leader == m.name && failed {
+			w.timeline.commitFailed[shard] = time.Now()
+		}
+		if leader == m.name && delayed {
+			w.timeline.commitDelayed[shard] = time.Now()
+		}
+	}
+}
+
+// harmed reports whether commitFailed or commitDelayed has an entry since a time, for a shard that matters.
+func (w *world) harmed(commits map[uint32]time.Time, since time.Time, matters func(sharding.Range) bool) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for shard, at := range commits {
+		if !at.Before(since) && matters(w.tree.Range(shard)) {
+			return true
+		}
+	}
+	return false
 }
 
 // hasWorkers reports whether an entity needs no workers, or has had them since a time.
@@ -161,15 +211,26 @@ func (w *world) noteReplicas() {
 	}
 }
 
-var replicaLine = regexp.MustCompile(`msg="(replica opened|shard split|replica dropped)" node=(\S+) shard=(\d+)`)
+var replicaLine = regexp.MustCompile(`msg="?(replica opened|shard split|replica dropped|leading)"? node=(\S+) shard=(\d+)`)
 
-// noteReplicaEvent records the replicaEvent that a line of a node's log reports, if any.
+// noteReplicaEvent records the replicaEvent or the new leader that a line of a node's log reports, if any.
 func (w *world) noteReplicaEvent(line []byte) {
-	if found := replicaLine.FindSubmatch(line); found != nil {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.timeline.logged = append(w.timeline.logged, replicaEvent{string(found[2]), string(found[3]), string(found[1]) == "replica dropped", time.Now()})
+	found := replicaLine.FindSubmatch(line)
+	if found == nil {
+		return
 	}
+	number, _ := strconv.ParseUint(string(found[3]), 10, 32) // the pattern has matched digits
+	what, node, shard := string(found[1]), string(found[2]), uint32(number)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch what {
+	case "leading":
+		w.timeline.leaders[shard] = node
+		return
+	case "shard split":
+		delete(w.timeline.leaders, shard)
+	}
+	w.timeline.logged = append(w.timeline.logged, replicaEvent{node, shard, what == "replica dropped", time.Now()})
 }
 
 // gainedReplica reports whether a node has opened a replica since a time, or got two from a split.
@@ -187,7 +248,7 @@ func (w *world) replacedAll(shard string, since time.Time) bool {
 	kept, dropped := map[string]bool{}, map[string]bool{}
 	for _, e := range w.timeline.logged {
 		switch {
-		case e.shard != shard:
+		case fmt.Sprint(e.shard) != shard:
 		case !e.at.After(since):
 			kept[e.node] = !e.dropped
 		case e.dropped:
@@ -218,7 +279,7 @@ func (w *world) beginDeploy(r release) (finish func(deployed bool)) {
 // healthySince reports whether no fault has affected the cluster since a time. Deploys, splits and
 // other planned operations are not faults.
 func (w *world) healthySince(t time.Time) bool {
-	return !w.was(faulty, t.Add(-recoveryTime), time.Now())
+	return !w.was(anyFault, t.Add(-recoveryTime), time.Now())
 }
 
 // deploysSince returns the deploys whose release may have run at some time since t, oldest first.

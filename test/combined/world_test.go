@@ -79,7 +79,7 @@ func newWorld(ctx context.Context, seed uint64, dir string) *world {
 	w := &world{
 		ctx: ctx, seed: seed, dir: dir, start: time.Now(), verbose: os.Getenv(verboseVariable) != "",
 		network: virtual.NewNetwork(), history: fnv.New64a(), limits: node.DefaultLimits(),
-		reported: map[string]bool{}, counts: map[string]int{}, timeline: timeline{replicas: map[string][]uint32{}},
+		reported: map[string]bool{}, counts: map[string]int{}, timeline: newTimeline(),
 	}
 	w.connect()
 	return w
