@@ -100,8 +100,9 @@ func later(a, b time.Time) time.Time {
 func backUp(w *world, _ *rand.Rand) { w.operate("backup", "create", "--to", w.backups("manual")) }
 
 // checkBackups restores each backup of the present cluster, and the end of its archived log. A restore audits
-// every shard, and compares the two ends of every lane.
-func (w *world) checkBackups() {
+// every shard, and compares the two ends of every lane. It returns the latest cut of each location.
+func (w *world) checkBackups() (latest map[string]time.Time) {
+	latest = map[string]time.Time{}
 	sources := [][]string{{"--from", w.backups("log")}}
 	for _, place := range []string{w.backups("manual"), w.backups("log")} {
 		out := w.writOf(nil, []string{"backup", "list", "--json", "--from", place})
@@ -121,12 +122,23 @@ func (w *world) checkBackups() {
 		}
 		w.count("restored backups")
 		w.must(os.RemoveAll(dir))
+		latest[source[1]] = later(latest[source[1]], w.intactUntil(report.Cut))
 	}
+	return latest
+}
+
+// intactUntil returns the true time before which a backup with a cut has everything.
+func (w *world) intactUntil(cut time.Time) time.Time {
+	if w.was(clockBelieved|clockHeld, w.archive.began, time.Now()) { // the cut may be given by a wrong clock
+		return w.archive.began
+	}
+	return cut
 }
 
 // restoreReport is the part of RESTORE.json that the checks need.
 type restoreReport struct {
 	Cut    time.Time
+	Shards []struct{ Shard uint32 }
 	Damage []string
 	Lanes  []reportedLane
 	// PossiblyApplied holds the lanes that stay parked until an operator has checked their destinations.
@@ -134,7 +146,8 @@ type restoreReport struct {
 	LanesMayBeIncomplete bool                      `json:"lanes_may_be_incomplete"`
 	ReadModels           []struct{ Tenant string } `json:"read_models"`
 
-	at time.Time // when the report was made
+	at      time.Time            // when the report was made
+	backups map[string]time.Time // by location: the latest cut that was available then
 }
 
 // reportedLane is a lane whose ends a forced recovery has taken from different moments.
@@ -159,12 +172,7 @@ func (w *world) parkedByRecovery(l *nodev1.LaneInfo) bool {
 // restore replaces the cluster by one from a backup or from the archived log.
 func restore(w *world, r *rand.Rand) {
 	args := []string{"backup", "restore", "--from", w.backups(pick(r, "manual", "log", "log"))}
-	w.replaceCluster(w.nodes[0], args, func(report *restoreReport) (periodKind, time.Time) {
-		if w.was(clockBelieved|clockHeld, w.archive.began, time.Now()) { // the cut may be given by a wrong clock
-			return rolledBack, w.archive.began
-		}
-		return rolledBack, report.Cut
-	})
+	w.replaceCluster(w.nodes[0], args, rolledBack, func(report *restoreReport, _ uint32) time.Time { return w.intactUntil(report.Cut) })
 	for _, f := range w.features {
 		if s, ok := f.(*sagas); ok { // release the held ones now, so that they meet the later faults
 			s.repair(w, nil)
@@ -172,29 +180,31 @@ func restore(w *world, r *rand.Rand) {
 	}
 }
 
-// forceRecovery replaces the cluster by one from a single node's directory. Shards of which that
-// node has no replica come from a backup.
+// forceRecovery replaces the cluster by one from a single node's directory and a backup. Each shard must have
+// what the backup has, and what the node's replica has got, if it has one.
 func forceRecovery(w *world, r *rand.Rand) {
-	survivor, incomplete := pick(r, w.nodes...), w.replicasMoved
-	args := []string{"cluster", "recover", survivor.dir, "--yes", "--fill-from", w.backups(pick(r, "manual", "log"))}
-	w.replaceCluster(survivor, args, func(report *restoreReport) (periodKind, time.Time) {
-		w.recovery = report
-		if incomplete {
-			return rolledBack | unrelatedCuts, w.archive.began
+	survivor, place := pick(r, w.nodes...), w.backups(pick(r, "manual", "log"))
+	diskSince, replicated := survivor.diskSince, w.lastReplicated()
+	args := []string{"cluster", "recover", survivor.dir, "--yes", "--fill-from", place}
+	w.replaceCluster(survivor, args, rolledBack|unrelatedCuts, func(report *restoreReport, shard uint32) time.Time {
+		if w.keptReplica(survivor.name, shard, diskSince, replicated) {
+			return later(report.backups[place], replicated)
 		}
-		return rolledBack | unrelatedCuts, w.settledAt
+		return report.backups[place]
 	})
+	w.recovery = w.timeline.recoveries[len(w.timeline.recoveries)-1]
 	w.settle()
 	w.startClients()
 }
 
 // replaceCluster follows the manual's procedure for a restore. args is the subcommand that writes the
-// first node's directory, and loss says which commands its result may lack.
-func (w *world) replaceCluster(first *machine, args []string, loss func(*restoreReport) (periodKind, time.Time)) {
+// first node's directory. A shard of its result may lack only what was confirmed after intactUntil.
+func (w *world) replaceCluster(first *machine, args []string, kind periodKind, intactUntil func(*restoreReport, uint32) time.Time) {
 	defer w.begin(faulty | logDiscarded)()
 	w.endFaults()
 	w.archive.stop()
 	var formerDirs []string
+	killedAt := time.Now()
 	for _, m := range w.nodes {
 		w.killNode(m)
 		formerDirs = append(formerDirs, m.dir)
@@ -202,15 +212,20 @@ func (w *world) replaceCluster(first *machine, args []string, loss func(*restore
 	}
 	w.stopClients()
 	w.operations.Wait()
-	w.checkBackups()
+	backups := w.checkBackups()
 	w.describe("writ %s", strings.ReplaceAll(strings.Join(args, " "), w.dir+"/", ""))
 	out := w.writOf(nil, args, "--id", first.name, "--dir", first.dir, "--json")
-	report := &restoreReport{at: time.Now()}
+	report := &restoreReport{at: time.Now(), backups: backups}
 	if out.status != 0 || json.Unmarshal([]byte(out.stdout), report) != nil {
 		w.must(violated("a cluster can be restored", "%v", out))
 	}
-	kind, intactUntil := loss(report)
-	defer w.beginAt(kind, intactUntil)()
+	var losses []*period
+	for _, s := range report.Shards {
+		loss := &period{kind: kind, from: intactUntil(report, s.Shard), hashes: w.tree.Range(s.Shard)}
+		w.describe("shard %d may lack the last %v", s.Shard, killedAt.Sub(loss.from).Round(time.Millisecond))
+		losses = append(losses, loss)
+	}
+	defer w.record(losses...)()
 	w.mu.Lock()
 	w.timeline.recoveries = append(w.timeline.recoveries, report)
 	clear(w.timeline.leaders)
@@ -220,7 +235,7 @@ func (w *world) replaceCluster(first *machine, args []string, loss func(*restore
 	}
 	w.generation++
 	w.startAll()
-	w.application.followRestore(intactUntil)
+	w.application.followRestore(losses)
 	w.must(w.eventually(time.Second, func() error {
 		out := w.writ("cluster", "resume", "--json")
 		var resumed nodev1.ResumeResponse
@@ -230,7 +245,7 @@ func (w *world) replaceCluster(first *machine, args []string, loss func(*restore
 		return nil
 	}))
 	w.resumeDelivery()
-	w.noteSettled()
+	w.settledAt = time.Now()
 	w.startArchive()
 	w.pass(time.Second) // new requests must be issued after the fence time
 	w.startClients()

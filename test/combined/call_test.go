@@ -175,10 +175,12 @@ func (w *world) checkFinal(what string, err error) {
 
 // lost reports whether a restore or a recovery may have undone a request, or its decision.
 func (w *world) lost(q *request) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	if q.decidedAt.IsZero() {
-		return w.was(rolledBack, q.issuedAt, q.answeredAt)
+		return undoes(w.timeline.periods, q.Ref, q.issuedAt, q.answeredAt)
 	}
-	return w.was(rolledBack, q.decidedAt, q.decidedAt)
+	return undoes(w.timeline.periods, q.Ref, q.decidedAt, q.decidedAt)
 }
 
 // checkEffects compares the number of times that a request took effect with what its sender was told.

@@ -54,6 +54,7 @@ type machine struct {
 	startedAt    time.Time
 	downSince    time.Time
 	disk         disk
+	diskSince    time.Time     // when the disk was new
 	linkDelay    time.Duration // added to the latency of all its links
 	endRestart   func()        // ends the period that began with a stop
 	// beforeIO, if set, is called before each write or sync of the node.
@@ -131,14 +132,14 @@ func (w *world) setUp(size int) {
 	for _, f := range w.features {
 		f.setUp(w)
 	}
-	w.noteSettled()
+	w.settledAt = time.Now()
 	w.startArchive()
 	w.startClients()
 }
 
 // replaceDisk gives a stopped node an empty data directory.
 func (w *world) replaceDisk(m *machine) {
-	m.dir, m.disk, w.replicasMoved = w.path(w.newCause(m.name+"-")), disk{}, true
+	m.dir, m.disk, m.diskSince = w.path(w.newCause(m.name+"-")), disk{}, time.Now()
 }
 
 // startAll starts the nodes as a new cluster.

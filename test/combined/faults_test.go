@@ -140,7 +140,7 @@ func (w *world) beginOn(kind periodKind, machines ...*machine) (end func()) {
 // affected returns the nodes that periods of the given kinds concern between from and to.
 func (w *world) affected(kinds periodKind, from, to time.Time) (nodes []string) {
 	for _, p := range w.timeline.periods {
-		if p.kind&kinds == 0 || p.from.After(to) || !p.to.IsZero() && p.to.Before(from) {
+		if p.kind&kinds == 0 || !p.overlaps(from, to) {
 			continue
 		}
 		nodes = append(nodes, p.nodes...)

@@ -75,7 +75,7 @@ const (
 	logDiscarded
 	// paused means that an operator had paused a sink, a source or lanes.
 	paused
-	// rolledBack covers the time from a restore's cut to its resume. Commands of that time may be lost.
+	// rolledBack covers the time from a restored shard's cut to the resume. Commands of that time may be lost.
 	rolledBack
 	// unrelatedCuts is rolledBack for a forced recovery, whose shards can be from different moments.
 	unrelatedCuts
@@ -88,8 +88,18 @@ const (
 
 type period struct {
 	kind     periodKind
-	nodes    []string  // the nodes that it concerns, or nil for the whole cluster
-	from, to time.Time // to is zero while the period lasts
+	nodes    []string       // the nodes that it concerns, or nil for the whole cluster
+	from, to time.Time      // to is zero while the period lasts
+	hashes   sharding.Range // for rolledBack: the range of the shard that it concerns
+}
+
+func (p *period) overlaps(from, to time.Time) bool {
+	return !p.from.After(to) && (p.to.IsZero() || !p.to.Before(from))
+}
+
+// undoes reports whether one of the periods may have undone what happened to an entity between from and to.
+func undoes(periods []*period, ref entity.Ref, from, to time.Time) bool {
+	return slices.ContainsFunc(periods, func(p *period) bool { return p.kind&rolledBack != 0 && p.overlaps(from, to) && owns(ref)(p.hashes) })
 }
 
 // deploy is the time during which any node may have run a release.
@@ -99,18 +109,22 @@ type deploy struct {
 }
 
 // begin starts a period now, and returns the function that ends it.
-func (w *world) begin(kind periodKind) (end func()) { return w.beginAt(kind, time.Now()) }
+func (w *world) begin(kind periodKind) (end func()) {
+	return w.record(&period{kind: kind, from: time.Now()})
+}
 
-func (w *world) beginAt(kind periodKind, from time.Time) (end func()) {
+// record adds periods to the timeline, and returns the function that ends them.
+func (w *world) record(periods ...*period) (end func()) {
 	w.noteReplicas()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	p := &period{kind: kind, from: from}
-	w.timeline.periods = append(w.timeline.periods, p)
+	w.timeline.periods = append(w.timeline.periods, periods...)
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		p.to = time.Now()
+		for _, p := range periods {
+			p.to = time.Now()
+		}
 	}
 }
 
@@ -124,7 +138,7 @@ func (w *world) countPeriods(kinds periodKind, from, to time.Time) (n int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, p := range w.timeline.periods {
-		if p.kind&kinds != 0 && !p.from.After(to) && (p.to.IsZero() || !p.to.Before(from)) {
+		if p.kind&kinds != 0 && p.overlaps(from, to) {
 			n++
 		}
 	}
@@ -238,6 +252,33 @@ func (w *world) gainedReplica(node string, since time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.ContainsFunc(w.timeline.logged, func(e replicaEvent) bool { return e.node == node && !e.dropped && e.at.After(since) })
+}
+
+// lastReplicated returns the latest time before which every replica is known to have all commits. That holds when
+// the cluster has settled, and after a calm period in which no replica has come or gone.
+func (w *world) lastReplicated() time.Time {
+	const lag = time.Second // until a healthy follower has synced an entry
+	for at := time.Now().Add(-lag); at.After(w.settledAt); at = at.Add(-lag) {
+		from, to := at.Add(-recoveryTime), at.Add(lag)
+		moved := slices.ContainsFunc(w.timeline.logged, func(e replicaEvent) bool { return e.at.After(from) && !e.at.After(to) })
+		if !moved && !w.was(anyFault|restarting, from, to) {
+			return at
+		}
+	}
+	return w.settledAt
+}
+
+// keptReplica reports whether a node has had a replica of a shard, or of its ancestors, from a time until now.
+// Replicas from before diskSince were on another disk.
+func (w *world) keptReplica(node string, shard uint32, diskSince, from time.Time) (kept bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, e := range w.timeline.logged {
+		if e.node == node && !e.at.Before(diskSince) && w.tree.Covers(e.shard, shard) {
+			kept = !e.dropped && (kept || e.at.Before(from))
+		}
+	}
+	return kept
 }
 
 // replacedAll reports whether all replicas of a shard were dropped since a time, and their logs with them.

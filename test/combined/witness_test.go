@@ -326,12 +326,12 @@ func (t *witness) checkOnce(s *handlerRun) error {
 }
 
 // rewind forgets the confirmations that a restore may have undone.
-func (t *witness) rewind(cut time.Time) {
-	for _, h := range t.entities {
+func (t *witness) rewind(losses []*period) {
+	for ref, h := range t.entities {
 		h.latest, h.present = nil, nil
 		for _, s := range h.runs {
 			s.next = nil
-			if !s.confirmedAt.Before(cut) {
+			if undoes(losses, ref, s.confirmedAt, s.confirmedAt) {
 				s.confirmedAt = time.Time{}
 			}
 			if s.confirmed() {

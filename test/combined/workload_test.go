@@ -345,11 +345,11 @@ func (a *application) readAll() error {
 	return nil
 }
 
-// followRestore continues with a new cluster, which has everything that was confirmed before a time.
-func (a *application) followRestore(intactUntil time.Time) {
+// followRestore continues with a new cluster, whose shards lack only what was confirmed in some periods.
+func (a *application) followRestore(losses []*period) {
 	a.mu.Lock()
 	a.checkHistories()
-	a.rewind(intactUntil)
+	a.rewind(losses)
 	a.mu.Unlock()
 	a.restoreWorkers()
 	a.w.must(a.w.eventually(time.Second, a.readAll))

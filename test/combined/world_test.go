@@ -58,9 +58,7 @@ type world struct {
 	stopClients func()
 	rounds      int       // the number of times that the clients were started
 	settledAt   time.Time // the last time at which all replicas were known to be equal
-	// replicasMoved means that a node may lack a shard, or may have got it after settledAt.
-	replicasMoved bool
-	operations    sync.WaitGroup
+	operations  sync.WaitGroup
 
 	mu       sync.Mutex
 	timeline timeline
@@ -338,10 +336,8 @@ func (w *world) settle() {
 	w.report(w.checkNoProblems(lanes))
 	w.report(w.checkMemory())
 	w.recovery = nil
-	w.noteSettled()
+	w.settledAt = time.Now()
 }
-
-func (w *world) noteSettled() { w.settledAt, w.replicasMoved = time.Now(), len(w.nodes) > 3 }
 
 // repair runs the repairs of all features. It returns the lanes that have waiting events afterwards.
 func (w *world) repair() ([]*nodev1.LaneInfo, error) {
