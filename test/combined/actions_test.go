@@ -201,10 +201,17 @@ func (w *world) resumeDelivery() {
 
 func changeContract(w *world, r *rand.Rand) {
 	if r.IntN(2) == 0 {
-		w.operateAs(clusterWindowChanged, "contract", "set", "--window", pick(r, "2m", "24h"))
+		w.setWindow(clusterWindowChanged, pick(r, 2*time.Minute, 24*time.Hour), "--window=")
 	} else {
-		w.operateAs(kindWindowChanged, "contract", "set", "--kind", pick(r, "k0=2h", "k0=48h", "k0=0"))
+		w.setWindow(kindWindowChanged, pick(r, 2*time.Hour, 48*time.Hour, 0), "--kind=k0=")
 	}
+}
+
+// setWindow changes a window of the contract. A fault or a restore can undo a later change, so the timeline
+// records that the window may apply for the rest of the run.
+func (w *world) setWindow(kind periodKind, window time.Duration, flag string) {
+	w.record(&period{kind: kind, from: time.Now(), window: window})
+	w.operate("contract", "set", flag+window.String())
 }
 
 func split(w *world, r *rand.Rand) {

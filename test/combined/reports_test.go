@@ -350,24 +350,28 @@ func (a *application) checkIndexValue(ref entity.Ref, value string) error {
 	return violated("an index equals the states", "%v has %q instead of %q", ref, value, want)
 }
 
-// idleFor returns for how long since a time the shards have had leaders that could deliver and remove things.
-func (w *world) idleFor(since time.Time) (idle time.Duration) {
+// dueForRemoval reports whether a lane that has been idle since a time must be gone. The shards must have had
+// leaders that could remove it for one and a half windows. Changes of the contract lengthen the window, but do not
+// bring back a lane that was due before them.
+func (w *world) dueForRemoval(since time.Time, window time.Duration, changes periodKind) (due bool) {
 	const tick = 5 * time.Second
-	for at := time.Now(); at.After(since) && !w.was(rolledBack, at.Add(-tick), at); at = at.Add(-tick) {
-		if !w.was(anyFault|paused, at.Add(-tick), at) {
+	idle := -noticeTime
+	for at := since.Add(tick); !at.After(time.Now()); at = at.Add(tick) {
+		switch {
+		case w.was(rolledBack, at.Add(-tick), at):
+			idle, due = -noticeTime, false
+		case !w.was(anyFault|paused, at.Add(-tick), at):
 			idle += tick
 		}
+		due = due || idle >= max(window, w.longestSet(changes, at))*3/2
 	}
-	return idle
+	return due
 }
 
 // checkSinkLanes requires that a call under a key of its own leaves nothing behind. Its lane is gone after the
 // window of its kind, and its ledger after the lane of the answer, which has the cluster's window.
 func (a *application) checkSinkLanes() error {
 	w := a.w
-	if w.was(unrelatedCuts, w.start, time.Now()) {
-		return nil
-	}
 	a.mu.Lock()
 	answers := slices.DeleteFunc(slices.Clone(a.steps[1:]), func(s *handlerRun) bool {
 		m := s.message // a late batch can deliver an answer whose lane stays parked
@@ -378,8 +382,12 @@ func (a *application) checkSinkLanes() error {
 	defer cluster.Close()
 	admin := cluster.Admin()
 	for _, s := range answers {
-		m, idle, window := s.message, w.idleFor(s.at)-noticeTime, a.kindOf(s.ref).longestWindow(w, s.message.sender.at)
-		if idle < window+window/2 || a.kindOf(s.ref) == a.all[0] && w.was(kindWindowChanged, w.start, time.Now()) {
+		m, window, changes := s.message, a.kindOf(s.ref).longestWindow(w, s.message.sender.at), periodKind(0)
+		if a.kindOf(s.ref) == a.all[0] {
+			changes = kindWindowChanged
+		}
+		// A forced recovery can take the two ends of an earlier call from different moments.
+		if w.was(unrelatedCuts, m.sender.at, time.Now()) || !w.dueForRemoval(s.at, window, changes) {
 			continue
 		}
 		w.count(sinkLaneChecked)
@@ -391,7 +399,7 @@ func (a *application) checkSinkLanes() error {
 		if slices.ContainsFunc(caller.GetOutgoing(), func(l *nodev1.InspectedLane) bool { return protoref.Entity(l.GetDestination()) == sink }) {
 			return violated("a call to a sink leaves no lane behind", "the lane of %v still exists %v after the answer", m, time.Since(s.at))
 		}
-		if window = max(window, clusterWindow); idle < window+window/2 || w.was(clusterWindowChanged, w.start, time.Now()) {
+		if !w.dueForRemoval(s.at, max(window, clusterWindow), changes|clusterWindowChanged) {
 			continue
 		}
 		w.count(ledgerChecked)

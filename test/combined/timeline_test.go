@@ -91,6 +91,7 @@ type period struct {
 	nodes    []string       // the nodes that it concerns, or nil for the whole cluster
 	from, to time.Time      // to is zero while the period lasts
 	hashes   sharding.Range // for rolledBack: the range of the shard that it concerns
+	window   time.Duration  // for kindWindowChanged and clusterWindowChanged: the new window
 }
 
 func (p *period) overlaps(from, to time.Time) bool {
@@ -315,6 +316,18 @@ func (w *world) beginDeploy(r release) (finish func(deployed bool)) {
 			w.timeline.deploys = before
 		}
 	}
+}
+
+// longestSet returns the longest window that the periods of some kinds may have put into the contract by a time.
+func (w *world) longestSet(kinds periodKind, by time.Time) (window time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, p := range w.timeline.periods {
+		if p.kind&kinds != 0 && !p.from.After(by) {
+			window = max(window, p.window)
+		}
+	}
+	return window
 }
 
 // healthySince reports whether no fault has affected the cluster since a time. Deploys, splits and
