@@ -58,8 +58,9 @@ func (m *Material) cover(ctx context.Context, work string) (sharding.Map, error)
 	return sharding.NewMap(uint32(placed.Tree()), numbers)
 }
 
-// add records a shard file. If a shard has two files, add keeps the one with the higher index, or the first
-// if the indexes are equal.
+// add records a shard file. If a shard has two files, add keeps the one whose log ends later, or the first
+// if both end at the same entry. The term counts before the index, because a deposed leader's log can be
+// longer than a backup that has the commands of the next term.
 func (c *coverer) add(s Shard) (err error) {
 	if s.meta, err = persistence.Peek(s.File); err != nil {
 		return err
@@ -69,13 +70,18 @@ func (c *coverer) add(s Shard) (err error) {
 		return fmt.Errorf("the file for shard %d of cluster %s is that of shard %d of cluster %s, with the hashes %s",
 			s.Shard, c.meta.GetClusterId(), s.meta.GetShard(), s.meta.GetClusterId(), persistence.RangeOf(s.meta))
 	}
-	if other, ok := c.found[s.Shard]; !ok || s.meta.GetIndex() > other.meta.GetIndex() {
+	if other, ok := c.found[s.Shard]; !ok || s.end().After(other.end()) {
 		c.found[s.Shard] = s
 	}
 	for parent, ok := tree.Parent(s.Shard); ok; parent, ok = tree.Parent(parent) {
 		c.hasSplit[parent] = true
 	}
 	return nil
+}
+
+// end returns the last log entry whose effects are in the shard's file.
+func (s Shard) end() replica.End {
+	return replica.End{Term: s.meta.GetTerm(), Index: s.meta.GetIndex()}
 }
 
 // choose selects the files that cover the hash range of one shard.
