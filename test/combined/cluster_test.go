@@ -57,6 +57,7 @@ type machine struct {
 	diskSince    time.Time     // when the disk was new
 	linkDelay    time.Duration // added to the latency of all its links
 	endRestart   func()        // ends the period that began with a stop
+	deposed      bool          // see world.depose
 	// beforeIO, if set, is called before each write or sync of the node.
 	beforeIO func(ioKind)
 	// harms holds what happens when the node passes a fault point.

@@ -30,9 +30,13 @@ func denseActions() []action {
 // runDense performs the steps of a dense plan.
 func (w *world) runDense(steps []step) {
 	clients := []func(*user){w.application.watchChanges}
-	for _, address := range w.addresses(grpcPort) {
-		c := w.newClient(0, address)
-		send := func(u *user) { w.application.sendLocally(u, c) }
+	for _, m := range w.nodes {
+		c := w.newClient(0, m.address(grpcPort))
+		send := func(u *user) {
+			if !m.deposed {
+				w.application.sendLocally(u, c)
+			}
+		}
 		// Reads do not wait for each other, so that a node finds several of them when it thaws.
 		read := func(u *user) { w.operations.Go(func() { w.application.readLocally(u, c) }) }
 		clients = append(clients, send, read)
@@ -40,7 +44,11 @@ func (w *world) runDense(steps []step) {
 	stop := w.runClients(clients, 150*time.Millisecond)
 	for _, s := range steps {
 		r := random(w.seed, "step", s.number)
-		w.pass(between(r, 0, time.Second))
+		if pause := between(r, 0, time.Second); r.IntN(2) == 0 {
+			w.depose(w.victim(r), pause)
+		} else {
+			w.pass(pause)
+		}
 		w.perform(s, r)
 		if w.pass(between(r, 200*time.Millisecond, 4*time.Second)); r.IntN(4) > 0 {
 			w.endFaults()
@@ -49,6 +57,18 @@ func (w *world) runDense(steps []step) {
 	w.endFaults()
 	w.pass(2 * time.Second)
 	stop()
+}
+
+// depose isolates a node for a while, and resets its connections at the other nodes. They elect new leaders at once,
+// while the node still believes that it leads. After a silent fault, it would step down at about the same time.
+// Its client sends no commands meanwhile, because reads would wait behind them.
+func (w *world) depose(m *machine, duration time.Duration) {
+	w.describe("%s is deposed for %v", m.name, duration)
+	heal := w.network.Cut(w.linksOf(m, "send or receive")...)
+	w.network.Reset(w.linksOf(m, "send")...)
+	m.deposed = true
+	w.inject(faulty, duration, func() { heal(); m.deposed = false }, m)
+	w.pass(duration)
 }
 
 // sendLocally sends a command to a node. It leaves the balance alone, because many of these commands have an unknown

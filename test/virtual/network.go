@@ -92,6 +92,12 @@ func (n *Network) ResetPort(port int) {
 	n.closeConns(func(c *conn) bool { return c.peer.local.Port == port })
 }
 
+// Reset closes the connections on links at their receiving ends. While the reverse link is cut, the other end does
+// not notice.
+func (n *Network) Reset(links ...Link) {
+	n.closeConns(func(c *conn) bool { return slices.Contains(links, c.incoming) })
+}
+
 func (n *Network) closeConns(selected func(*conn) bool) {
 	n.mu.Lock()
 	conns := slices.Clone(n.conns)
