@@ -256,7 +256,7 @@ func stallDisk(w *world, r *rand.Rand) {
 	w.describe("the disk of %s stalls for %v", m.name, duration)
 	until := later(m.disk.stalledUntil, time.Now().Add(duration))
 	m.disk.stalledUntil = until
-	w.inject(faulty, time.Until(until), func() { <-time.After(time.Until(until)) }, m)
+	w.inject(faulty|diskStalled, time.Until(until), func() { <-time.After(time.Until(until)) }, m)
 }
 
 // loseDisk replaces one node's disk. It first waits until the cluster can afford to lose one.

@@ -27,6 +27,8 @@ const (
 	tickInterval = 20 * time.Second
 	// timerDeadline is how late a timer may fire on a shard that is available.
 	timerDeadline = 3 * time.Second
+	// stallLimit is how long the manual lets a node keep its leaderships while its disk hangs.
+	stallLimit = 5 * time.Second
 	// deliberateFailure is the error of a handler that is meant to fail.
 	deliberateFailure = "the handler fails on purpose"
 )
@@ -444,6 +446,9 @@ func (h handler) end(c *entity.Context, s *handlerRun, r *rand.Rand) (*v1.Mark, 
 // while their shard's commits are slow, and until a restored cluster is resumed.
 func (h handler) isLate(s *handlerRun, set, due time.Time) bool {
 	since := s.at.Add(-timerDeadline)
+	if h.w.was(diskStalled, due, s.at) {
+		since = since.Add(-stallLimit)
+	}
 	return len(s.message.runs) == 1 && due.Before(since) && h.w.serves(s.ref, since) &&
 		!h.w.harmed(h.w.timeline.commitDelayed, since, owns(s.ref)) &&
 		!h.w.was(clockWrong|clockHeld, set.Add(-clockStepHold), s.at)

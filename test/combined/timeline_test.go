@@ -53,6 +53,8 @@ const (
 	restarting
 	// linksSlow means that a call can take longer than one attempt of the client.
 	linksSlow
+	// diskStalled means that the syncs of a node hang.
+	diskStalled
 	// workersDown means that the kinds of the app cannot handle messages.
 	workersDown
 	// sinkUndeclared means that the app is removed, and with it the only declaration of the sink's settings.
