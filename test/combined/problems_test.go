@@ -89,7 +89,9 @@ func (w *world) checkNoProblems(lanes []*nodev1.LaneInfo) error {
 	}
 	for began := time.Now(); ; w.pass(5 * time.Second) {
 		list, err := w.problems()
-		list = slices.DeleteFunc(list, func(p *writv1.Problem) bool { return slices.Contains(caused, p.GetCode()) })
+		list = slices.DeleteFunc(list, func(p *writv1.Problem) bool {
+			return slices.Contains(caused, p.GetCode()) || p.GetCode() == problem.HandlersFailing && w.hasFoldBug(p.GetSubject().GetKind())
+		})
 		switch {
 		case len(list) == 0:
 			return err

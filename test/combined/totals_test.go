@@ -61,6 +61,14 @@ func (t *totals) revisions(r release) (all []uint32) {
 	return all
 }
 
+// hasFoldBug reports whether a kind is the read model, and the deployed release makes its fold fail.
+func (w *world) hasFoldBug(kind string) bool {
+	return kind == string(totalKind) && slices.ContainsFunc(w.features, func(f feature) bool {
+		t, ok := f.(*totals)
+		return ok && t.buggy.of(w.release())
+	})
+}
+
 // works reports whether a release contains a revision without a bug.
 func (t *totals) works(r release, revision uint32) bool {
 	return slices.Contains(t.revisions(r), revision) && (revision < t.revision.of(r) || !t.buggy.of(r))
