@@ -51,6 +51,9 @@ func eachClient(ctx context.Context, r *run) (none figures, err error) {
 	}
 	both(ofCommands+goClient, viaGo, 0) // lets the heaps grow; its figures are replaced
 	for reads, calls := range []string{ofCommands, ofReads} {
+		if reads > 0 { // reads cause no flushes, so shorter runs suffice
+			r.duration, old.duration = r.duration/2, old.duration/2
+		}
 		both(calls+grpcClient, viaGRPC, float64(reads))
 		both(calls+httpClient, viaHTTP, float64(reads))
 		both(calls+goClient, viaGo, float64(reads))

@@ -80,7 +80,7 @@ func main() {
 	flag.DurationVar(&o.delay, "delay", 0, "round trip between the members of a cluster; needs root")
 	flag.IntVar(&o.rate, "rate", 0, "send this many commands per second, and count latency from when each was due")
 	flag.BoolVar(&o.transfers, "transfers", false, "measure transfers between random entities, in turns with the last release")
-	flag.BoolVar(&o.clients, "clients", false, "measure the Go client, a generated gRPC client and HTTP, in turns with the last release; changes the default to -entities 100000")
+	flag.BoolVar(&o.clients, "clients", false, "measure the Go client, a generated gRPC client and HTTP, in turns with the last release; changes the defaults to -entities 100000 -duration 15s")
 	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/wallet; that of the last release has the suffix -release")
 	flag.Parse()
 	rows := comparison()
@@ -101,7 +101,8 @@ func main() {
 		rows = workerRows(o.writ)
 	}
 	if o.clients {
-		o.entities, rows = 100_000, clientRows()
+		// Shorter runs depend on whether a flush or the growth of the heap happens to fall into them.
+		o.entities, o.duration, rows = 100_000, 15*time.Second, clientRows()
 		flag.Parse()
 	}
 	entities = o.entities

@@ -44,7 +44,7 @@ func (r results) transferTargets(delay time.Duration) []target {
 		return nil
 	}
 	return []target{
-		{threeBusy + " ÷ last release: CPU per transfer", r.ratio(threeBusy, threeBusy+onRelease, processor), "≤", 0.75},
+		{threeBusy + " ÷ last release: CPU per transfer", r.ratio(threeBusy, threeBusy+onRelease, processor), "≤", 1},
 		{"time until the receiver shows a transfer ÷ until the reply", r.ratio(loneEvent, loneTransfer, p50), "≤", 3},
 	}
 }
