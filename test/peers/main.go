@@ -61,6 +61,7 @@ func main() {
 		if err := system.CoalesceTimers(); err != nil { // as "writ serve" does
 			log.Fatal(err)
 		}
+		system.AllowForSyncs()
 		entities, _ = strconv.Atoi(os.Getenv(entitiesEnv))
 		log.Fatalf("%s: %v", os.Args[2], child(os.Args[2], os.Args[3:]))
 	}

@@ -119,6 +119,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	if err := system.CoalesceTimers(); err != nil {
 		log.Info("cannot raise the timer slack, so the node uses somewhat more CPU time: if this binary uses cgo, build it with CGO_ENABLED=0", slog.Any("reason", err))
 	}
+	system.AllowForSyncs()
 	var last time.Time
 	for {
 		recreate, err := c.serve(ctx, config)

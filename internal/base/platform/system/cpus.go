@@ -18,6 +18,19 @@ func CPUs() int { return min(runtime.GOMAXPROCS(0), runtime.NumCPU()) }
 // limit up. It reads several files.
 func CPULimit() float64 { return min(float64(CPUs()), cgroupCPULimit(os.DirFS("/"))) }
 
+// AllowForSyncs raises GOMAXPROCS by one on a machine with one or two CPUs. After [CoalesceTimers], the thread
+// that syncs the log counts against that limit for most of each sync, so a flush would leave no thread for commands.
+// It does nothing if GOMAXPROCS is set, or under a CPU limit, which a further thread would only use up sooner.
+func AllowForSyncs() {
+	if n := runtime.NumCPU(); needsSpareThread(n, os.Getenv("GOMAXPROCS"), cgroupCPULimit(os.DirFS("/"))) {
+		runtime.GOMAXPROCS(n + 1)
+	}
+}
+
+func needsSpareThread(cpus int, setting string, limit float64) bool {
+	return cpus <= 2 && setting == "" && math.IsInf(limit, 1)
+}
+
 // cgroupCPULimit returns the lowest CPU quota of the process's cgroup and its parents, or infinity.
 func cgroupCPULimit(root fs.FS) float64 {
 	read := func(elements ...string) string {

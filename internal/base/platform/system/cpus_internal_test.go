@@ -29,3 +29,18 @@ func TestCgroupCPULimit(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyASmallMachineWithoutLimitsGetsASpareThread(t *testing.T) {
+	t.Parallel()
+	unlimited := math.Inf(1)
+	for _, tt := range []struct {
+		cpus    int
+		setting string
+		limit   float64
+		want    bool
+	}{{1, "", unlimited, true}, {2, "", unlimited, true}, {3, "", unlimited, false}, {2, "2", unlimited, false}, {2, "", 1.5, false}} {
+		if got := needsSpareThread(tt.cpus, tt.setting, tt.limit); got != tt.want {
+			t.Errorf("%+v: got %t", tt, got)
+		}
+	}
+}
