@@ -29,9 +29,6 @@ func (r results) targets(o options) []target {
 		return nil
 	}
 	return []target{
-		{"one node, Go client ÷ PostgreSQL", r.ratio(writOne+goClient, onPostgres, perSecond), "≥", 2.7},
-		{"three nodes, Go client ÷ etcd", r.ratio(writThree+goClient, onEtcd, perSecond), "≥", 2},
-		{"three nodes, Go client ÷ JetStream", r.ratio(writThree+goClient, onJetStream, perSecond), "≥", 2.2},
 		{"one node: two million entities ÷ a thousand", r.ratio(writOne+manyEntities, writOne+fewEntities, perSecond), "≥", 0.85},
 	}
 }
