@@ -174,7 +174,8 @@ func TestManyFailuresAreForgottenInSteps(t *testing.T) {
 	inOneStep(s.start("next"))
 
 	forget := &nodev1.ChangeJobRequest{Tenant: "t", Name: "done0", Action: nodev1.ChangeJobRequest_FORGET}
-	service := New(Config{Format: func() uint32 { return format.JobRetries }, Forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
+	meta := func() *nodev1.MetaState { return &nodev1.MetaState{} }
+	service := New(Config{Meta: meta, Format: func() uint32 { return format.JobRetries }, Forward: func(context.Context, *nodev1.ForwardRequest) (*nodev1.ForwardResponse, error) {
 		reply, err := anypb.New(inOneStep(change(s.c, s.all, forget)))
 		return &nodev1.ForwardResponse{Answer: &nodev1.ForwardResponse_Submit{Submit: &writv1.SubmitResponse{Reply: reply}}}, err
 	}})
