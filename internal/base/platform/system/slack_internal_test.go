@@ -1,4 +1,4 @@
-//go:build !portable && !cgo
+//go:build linux && !portable && !cgo
 
 package system
 
