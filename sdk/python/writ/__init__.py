@@ -28,7 +28,7 @@ from ._context import (
     Table,
 )
 from ._cron import check_calendar
-from ._declarations import Empty, FormerNames, Required
+from ._declarations import Empty, FormerNames, Required, skip_revalidation
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._functions import SinkCall
 from ._json import Json, decode
@@ -93,6 +93,7 @@ __all__ = [
     "decode",
     "gather",
     "marshal",
+    "skip_revalidation",
     "sleep",
     "unmarshal",
     "wait",

@@ -6,6 +6,8 @@ from typing import TypeVar
 
 E = TypeVar("E", bound=type)
 
+_SKIP = "__writ_skip_revalidation__"
+
 
 @dataclass
 class Empty:
@@ -16,6 +18,20 @@ class Empty:
 
 class Required:
     """Refuses a command or query without the field, as in Annotated[Decimal, 1, writ.Required]. Zero is a value."""
+
+
+def skip_revalidation(cls: E) -> E:
+    """Decorates a class whose validators refuse their own output, so that decoding does not run them again.
+
+    They then run only where Python code constructs the message. Calls over HTTP or gRPC reach the handler unchecked.
+    """
+    setattr(cls, _SKIP, True)
+    return cls
+
+
+def is_revalidated(cls: type) -> bool:
+    """Reports whether decoding runs a class's validators. A subclass does not inherit skip_revalidation."""
+    return _SKIP not in vars(cls)
 
 
 class FormerNames:

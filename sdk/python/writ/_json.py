@@ -14,6 +14,7 @@ from typing import TypeVar, Union, cast
 from uuid import UUID
 
 from ._codec import unmarshal, variant_of
+from ._declarations import is_revalidated
 from ._schema import Field, Type, build, fields
 from ._validation import initialized
 
@@ -119,7 +120,7 @@ def _decode(hint: object, value: Json, path: str) -> object:
 
 
 def _decode_fields(cls: type, message: dict[str, Json], path: str) -> object:
-    if _numbered(cls) and any(_lacks_plain_mapping(f) for f in fields(cls).values()):
+    if _numbered(cls) and (not is_revalidated(cls) or any(_lacks_plain_mapping(f) for f in fields(cls).values())):
         return _numbered_from_json(cls, message, path)
     hints = typing.get_type_hints(cls)
     required = {f.name: f for f in fields(cls).values() if f.required} if _numbered(cls) else {}

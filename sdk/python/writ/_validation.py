@@ -9,7 +9,8 @@ from typing import TypeVar, cast
 
 from ._codec import FieldError, check_required, unmarshal
 from ._context import Invalid
-from ._masking import masks_what_it_refused
+from ._declarations import is_revalidated
+from ._legacy import refuses_own_mask
 from ._schema import fields
 
 T = TypeVar("T")
@@ -51,7 +52,9 @@ def _items(value: object) -> Iterable[object]:
 
 @functools.cache
 def _has_validators(cls: type) -> bool:
-    """Reports whether a class has validators that its fields suffice to run."""
+    """Reports whether a class has validators that its fields suffice to run, and that may run again."""
+    if not is_revalidated(cls):
+        return False
     if not any(hasattr(cls, name) for name in ("__post_init__", "__pydantic_validator__", "__pydantic_model__")):
         return False
     try:
@@ -81,12 +84,14 @@ def _validate(message: object, path: str, strict: bool) -> None:
                 members = ", ".join(map(field.type.to_text, field.type.members))
                 raise FieldError(path + field.name, f"must be one of {members}")
     if _has_validators(cls):
+        values = {f.name: getattr(message, f.name) for f in dataclasses.fields(cls) if f.init}
         try:
-            cls(**{f.name: getattr(message, f.name) for f in dataclasses.fields(cls) if f.init})
+            cls(**values)
         except Exception as error:
-            if not strict and masks_what_it_refused(cls, error):
-                problem = f"the validator of {cls.__name__} refuses a field that it also masks, so it is not enforced"
-                warnings.warn(f"{problem}: let it accept its own output, and use App(strict=True)", RuntimeWarning)
+            if not strict and refuses_own_mask(cls, values, error):
+                problem = f"the validator of {cls.__name__} refuses a value that it has masked, which was accepted"
+                advice = "let it accept its own output, or decorate the class with @writ.skip_revalidation"
+                warnings.warn(f"{problem}: {advice}", RuntimeWarning)
             elif isinstance(error, (ValueError, AssertionError)):
                 raise FieldError(path.rstrip(".") or cls.__name__, str(error) or "is not valid") from None
             else:

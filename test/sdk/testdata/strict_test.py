@@ -1,5 +1,6 @@
 """Code that may be a mistake works with a warning, and fails only in a strict app."""
 
+import hashlib
 import importlib.util
 import unittest
 from dataclasses import dataclass, make_dataclass, replace
@@ -93,6 +94,45 @@ def mask_and_round(self):
     self.card, self.n = self.card[-2:], round(self.n)
 
 
+def mask_another_field(self):
+    if len(self.card) < 4 or "*" in self.card:
+        raise ValueError("not a card")
+    self.card = self.card.upper()
+    self.last4 = self.card[-2:]
+    self.shown = "****"
+    self.avatar = hashlib.md5(self.card.encode()).hexdigest()
+
+
+def mask_another_field_at_once(self):
+    assert len(self.card) >= 4
+    self.card, self.last4 = self.card.upper(), self.card[-2:]
+
+
+def one_check_for_both(self):
+    if not self.card.isdigit() or self.n < 0:
+        raise ValueError("not a payment")
+    shown = "*" + self.card[-2:]
+    self.card = shown
+
+
+def check_then_hash(self):
+    assert self.card.isdigit()
+    assert self.n >= 0
+    self.card = "sha256:" + hashlib.sha256(self.card.encode()).hexdigest()
+
+
+def accept_one_card(self):
+    assert self.n >= 0
+    assert self.card == "4242"
+    self.card = "ending in " + self.card[-2:]
+
+
+MASKING = (
+    *(check_then_mask, mask_in_one_step, mask_frozen, mask_elsewhere, mask_and_round),
+    *(one_check_for_both, check_then_hash, accept_one_card),
+)
+
+
 def payment(validator):
     members = [("card", Annotated[str, 1]), ("n", Annotated[int, 2])]
     return make_dataclass("Pay", members, namespace={"__post_init__": validator})("4242", 1)
@@ -110,19 +150,31 @@ class Strict(unittest.TestCase):
             self.assertRaisesRegex(AssertionError, text, call, User(), body, strict=True)
 
     def test_validators_that_refuse_their_own_output(self):
-        for validator in (check_then_mask, mask_in_one_step, mask_frozen, mask_elsewhere, mask_and_round):
+        for validator in MASKING:
             with self.subTest(validator.__name__):
                 pay = payment(validator)
                 self.assertWarnsRegex(RuntimeWarning, "own output", call, pay, strict=False)
                 self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=True)
-                pay.card, pay.n = "4242", -1
-                self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
+                for pay.card, pay.n in ((pay.card, -1), ("4242", -1), ("junk", 1), ("", 1)):
+                    self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
+
+    def test_skip_revalidation(self):
+        pay = payment(check_then_mask)
+        self.assertWarnsRegex(RuntimeWarning, "skip_revalidation", call, pay, strict=False)
+        pay = payment(check_then_mask)
+        writ.skip_revalidation(type(pay))
+        self.assertEqual(call(pay, strict=True), User())
+        self.assertEqual(writ.decode(type(pay), {"card": "*42", "n": 1}), pay)
+        heir = make_dataclass("Heir", [], bases=(type(pay),))("4242", 1)
+        self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, heir, strict=True)
 
     def test_other_validators_are_enforced(self):
         for validator, card, n in (
             (trim_then_check, "x", 1),
             (check_then_normalize, "x", 1),
             (check_then_normalize, "4242", -500),
+            *((mask_another_field, card, 1) for card in ("", "42", "****")),
+            (mask_another_field_at_once, "42", 1),
         ):
             pay = payment(validator)
             pay.card, pay.n = card, n
@@ -148,8 +200,8 @@ class Strict(unittest.TestCase):
 
         pay = Pay("4242", 1)
         self.assertWarnsRegex(RuntimeWarning, "own output", call, pay, strict=False)
-        pay.n = -1
-        self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
+        for pay.card, pay.n in ((pay.card, -1), ("junk", 1)):
+            self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
 
 
 unittest.main()
