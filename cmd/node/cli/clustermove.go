@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"writ/internal/api/auth"
 	"writ/internal/base/shardmap"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -58,6 +59,10 @@ type clusterRemoveCommand struct {
 	dryRunFlag `embed:""`
 	waitFlags  `embed:""`
 	Node       string `arg:"" help:"Name of the node."`
+}
+
+func (*clusterRemoveCommand) permit(id auth.Identity) error {
+	return id.AllowMethod(nodev1.AdminService_SetNodeState_FullMethodName, nil)
 }
 
 // Run implements the subcommand.

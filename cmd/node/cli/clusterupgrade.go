@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 
+	"writ/internal/api/auth"
 	"writ/internal/base/format"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -15,6 +16,10 @@ import (
 type clusterUpgradeCommand struct {
 	statusFlags `embed:""`
 	dryRunFlag  `embed:""`
+}
+
+func (*clusterUpgradeCommand) permit(id auth.Identity) error {
+	return id.AllowMethod(nodev1.AdminService_Upgrade_FullMethodName, nil)
 }
 
 // Run implements the subcommand.

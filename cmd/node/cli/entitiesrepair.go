@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/client"
+	"writ/internal/api/auth"
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/userjson"
 	"writ/internal/services/backup"
@@ -57,6 +59,11 @@ func (c *entitiesRepairCommand) Validate() error {
 		return errors.New("give --backup or --at, and review that difference: the backup's latest state may change between the review and the repair")
 	}
 	return nil
+}
+
+func (c *entitiesRepairCommand) permit(id auth.Identity) error {
+	ref := &recordv1.Ref{Tenant: cmp.Or(c.cluster.Tenant, id.Tenant)}
+	return id.AllowMethod(nodev1.AdminService_RepairEntity_FullMethodName, &nodev1.RepairEntityRequest{Entity: ref, IfVersion: new(uint64)})
 }
 
 // Run implements the subcommand.

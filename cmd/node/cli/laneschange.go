@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"writ/internal/api/auth"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -67,6 +68,10 @@ func (c *lanesResumeCommand) Run(ctx context.Context, std streams, admin nodev1.
 		return err
 	}
 	return c.change(ctx, std, admin, "resume", "paused", adminclient.Change{Action: nodev1.ChangeLaneRequest_RESUME})
+}
+
+func (laneAction) permit(id auth.Identity) error {
+	return id.AllowMethod(nodev1.AdminService_ChangeLane_FullMethodName, nil)
 }
 
 // destination pauses or resumes a whole destination, including lanes to it that are created later. It does

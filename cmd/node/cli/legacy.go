@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"writ/internal/base/format"
+	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -23,4 +24,17 @@ func warnOfUnreportedCalls(ctx context.Context, admin nodev1.AdminServiceClient,
 	if s, err := admin.Status(ctx, &nodev1.StatusRequest{}); err == nil && s.GetMeta().GetActiveFormat() < format.CallControl {
 		fmt.Fprintf(out, "warning: nodes of 0.5.0 do not report their running calls: wait for the timeout of sink %s before you stop one\n", sink)
 	}
+}
+
+// dropDuringUnstoredRemoval calls drop before a tenant's removal in a format before 6, if a dry run passes. Such a
+// cluster removes the tenant within the call that starts the removal, and waits there for the events.
+func dropDuringUnstoredRemoval(ctx context.Context, cluster *adminclient.Cluster, tenant string, drop func()) error {
+	s, err := cluster.Admin().Status(ctx, &nodev1.StatusRequest{})
+	if err != nil || s.GetMeta().GetActiveFormat() >= format.JobRetries {
+		return err
+	}
+	if _, err = cluster.Jobs().RemoveTenant(ctx, &nodev1.RemoveTenantRequest{Tenant: tenant, DryRun: true, SkipsEvents: true}); err == nil {
+		drop()
+	}
+	return err
 }

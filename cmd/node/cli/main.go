@@ -157,7 +157,7 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 	if err != nil {
 		return fmt.Errorf("command line: %w", err)
 	}
-	err = parse(parser, args)
+	err = parse(ctx, parser, args)
 	if err == nil || len(args) == 0 || !single(args[0]) {
 		return err
 	}
@@ -175,7 +175,7 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 var noDuration = regexp.MustCompile(`expected duration but got ("[^"]*"): time: .*?duration "[^"]*"`)
 
 // parse parses the arguments and runs the subcommand that they select.
-func parse(parser *kong.Kong, args []string) error {
+func parse(ctx context.Context, parser *kong.Kong, args []string) error {
 	if err := readSettings(); err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func parse(parser *kong.Kong, args []string) error {
 	if err := givenOnce(parsed); err != nil {
 		return err
 	}
-	return adminclient.Readable(runSelected(parsed))
+	return adminclient.Readable(runSelected(ctx, parsed))
 }
 
 // negative matches the parser's error for a flag value that is a negative number, which the parser mistakes

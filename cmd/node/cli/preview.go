@@ -1,12 +1,18 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/alecthomas/kong"
+
+	"writ/internal/api/auth"
+	"writ/internal/tools/adminclient"
 )
 
 // dryRunFlag adds --dry-run to a subcommand that has a preview. It overrides the subcommand's --yes.
@@ -23,8 +29,37 @@ func unconfirmed(format string, args ...any) error {
 	return &unconfirmedError{fmt.Sprintf(format, args...)}
 }
 
+// change is a subcommand whose preview needs fewer permissions than its real run.
+type change interface {
+	// permit returns the error with which a node would refuse the real run to a token.
+	permit(id auth.Identity) error
+	connection() *adminclient.Cluster
+}
+
+// warnOfToken warns if the real run of a change would be refused to the caller's token.
+func warnOfToken(ctx context.Context, out io.Writer, c change) {
+	cluster := c.connection()
+	if cluster == nil || cluster.Token == "" {
+		return
+	}
+	defer cluster.Close()
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if id, err := cluster.Identity(ctx); err == nil { // the preview has succeeded in any case
+		warnOfRefusal(out, c.permit(id))
+	}
+}
+
+// warnOfRefusal prints the error, if any, that the real run of a preview would get. It is no failure, because
+// somebody else may preview a change than makes it.
+func warnOfRefusal(out io.Writer, err error) {
+	if err != nil {
+		fmt.Fprintln(out, "warning: the real run would be refused:", oneLine(adminclient.Readable(err).Error()))
+	}
+}
+
 // runSelected runs the subcommand that the arguments select.
-func runSelected(parsed *kong.Context) error {
+func runSelected(ctx context.Context, parsed *kong.Context) error {
 	flags := parsed.Flags()
 	dryRun := slices.ContainsFunc(flags, func(f *kong.Flag) bool { return f.Name == "dry-run" && f.Target.Bool() })
 	for _, f := range flags {
@@ -38,7 +73,12 @@ func runSelected(parsed *kong.Context) error {
 		}
 	}
 	err := parsed.Run()
-	if preview, ok := errors.AsType[*unconfirmedError](err); ok && dryRun {
+	preview, isPreview := errors.AsType[*unconfirmedError](err)
+	lacksYes := slices.ContainsFunc(flags, func(f *kong.Flag) bool { return f.Name == "yes" && !f.Target.Bool() })
+	if c, ok := reflect.TypeAssert[change](parsed.Selected().Target.Addr()); ok && (dryRun || lacksYes) && (err == nil || isPreview) {
+		warnOfToken(ctx, parsed.Stderr, c)
+	}
+	if isPreview && dryRun {
 		_, err = fmt.Fprintln(parsed.Stderr, preview)
 	}
 	return err

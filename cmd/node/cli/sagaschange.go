@@ -14,6 +14,7 @@ import (
 	"github.com/alecthomas/kong"
 	"google.golang.org/protobuf/proto"
 
+	"writ/internal/api/auth"
 	"writ/internal/kinds/saga"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -53,6 +54,10 @@ func (c *sagasChangeCommand) Run(ctx context.Context, parsed *kong.Context, std 
 		return err
 	}
 	return c.apply(ctx, std, admin, action, &nodev1.ChangeSagaRequest{Action: action.Action}, list)
+}
+
+func (*sagaChange) permit(id auth.Identity) error {
+	return id.AllowMethod(nodev1.AdminService_ChangeSaga_FullMethodName, nil)
 }
 
 // selected returns the sagas that the flags select, and for which the action is meant. If the flags name an entity or

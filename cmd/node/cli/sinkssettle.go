@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"writ/internal/api/auth"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -27,6 +28,10 @@ type sinksSettleCommand struct {
 	SkipMissing bool    `help:"With --file, skip the calls that are not unknown, for example because an earlier run has settled them."`
 	JSON        bool    `name:"json" help:"List one JSON object per call."`
 	dryRunFlag  `embed:""`
+}
+
+func (*sinksSettleCommand) permit(id auth.Identity) error {
+	return id.AllowMethod(nodev1.AdminService_SettleCall_FullMethodName, nil)
 }
 
 // Run implements the subcommand.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"writ/actors/source"
+	"writ/internal/api/auth"
 	"writ/internal/base/storedtext"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -252,6 +253,10 @@ type sourceForgetCommand struct {
 	Tenant           string `placeholder:"TENANT" help:"The tenant that the source had. Default: the one in its definition, or the token's own if it was removed."`
 	Yes              bool   `help:"Confirm the deletion. A deleted problem cannot be retried."`
 	dryRunFlag       `embed:""`
+}
+
+func (*sourceForgetCommand) permit(id auth.Identity) error {
+	return id.AllowMethod(sourcev1.SourceService_Forget_FullMethodName, nil)
 }
 
 // Run implements the subcommand.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/actors/client"
+	"writ/internal/api/auth"
 	"writ/internal/base/commandjson"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/bulk"
@@ -37,6 +38,15 @@ type submitCommand struct {
 }
 
 func (c *submitCommand) resolveEntity() error { return c.split(&c.Kind, &c.ID) }
+
+func (c *submitCommand) permit(id auth.Identity) error {
+	id.Tenant = cmp.Or(c.cluster.Tenant, id.Tenant)
+	id.Kinds = nil // the check has read from the file's kinds
+	if c.Private {
+		return cmp.Or(id.Allow(auth.Write, ""), id.Allow(auth.Repair, ""))
+	}
+	return id.Allow(auth.Write, "")
+}
 
 // Run implements the subcommand.
 func (c *submitCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, cl *client.Client, types *adminclient.Types) error {

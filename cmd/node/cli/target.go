@@ -48,6 +48,9 @@ func (t *target) ProvideCluster(std streams) (*adminclient.Cluster, error) {
 	return t.cluster, nil
 }
 
+// connection returns the result of ProvideCluster, or nil if the subcommand has not asked for it.
+func (t *target) connection() *adminclient.Cluster { return t.cluster }
+
 // ProvideAdmin returns the client for admin operations.
 func (*target) ProvideAdmin(c *adminclient.Cluster) nodev1.AdminServiceClient { return c.Admin() }
 

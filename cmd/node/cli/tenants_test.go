@@ -119,6 +119,45 @@ func testRemoveTenant(t *testing.T) {
 	call(t, "entities", "list", "--tenant", "beta", "--kind", "account").says(t, 0, "ann")
 }
 
+func TestNothingChangesBeforeItIsAllowed(t *testing.T) {
+	virtual.Test(t, testNothingChangesBeforeItIsAllowed)
+}
+
+func testNothingChangesBeforeItIsAllowed(t *testing.T) {
+	n := startNode(t, withTokens(t, `{"root": {"tenant": "beta", "tenants": ["*"], "admin": true}, "admin": {"tenant": "acme", "admin": true},
+		"drainer": {"tenant": "beta", "may": ["cluster", "write"]}, "viewer": {"tenant": "beta", "may": ["view"]}}`))
+	as := func(token, line string) result {
+		return towards("--addr", n.Addresses().GRPC, "--token", token)(t, strings.Fields(line)...)
+	}
+	as("root", "lanes pause --destination statement --yes").says(t, 0)
+	as("root", `submit --kind account --id a --key 1 --command Deposit --data {"amount_minor":7,"currency":"EUR"}`).says(t, 0)
+	for token, refusal := range map[string]string{"admin": "may not delete", "drainer": `"lanes"`} {
+		as(token, "tenants remove beta --drop-events --dry-run").says(t, 0, "would delete", "would be refused", refusal)
+		as(token, "tenants remove beta --drop-events --yes").says(t, 1, refusal)
+		as("root", "outbox list").says(t, 0, "account/a")
+		if jobs := as("root", "jobs list"); strings.Contains(jobs.out, "_remove") {
+			t.Errorf("the removal by %s has started: %v", token, jobs)
+		}
+	}
+
+	file := filepath.Join(t.TempDir(), "commands.jsonl")
+	noError(t, os.WriteFile(file, []byte(`{"kind": "account", "id": "a", "key": "2", "command": {"@type": "writ.account.v1.Deposit"}}`), 0o600))
+	for line, token := range map[string]string{
+		"lanes replay --all":              "viewer",
+		"lanes pause --all --dry-run":     "viewer",
+		"sagas cancel --all":              "viewer",
+		"cluster upgrade --dry-run":       "viewer",
+		"submit --dry-run --file " + file: "viewer",
+		"entities repair --tenant beta --kind account --id a --delete --dry-run": "admin",
+	} {
+		as(token, line).says(t, 0, "would be refused")
+		if res := as("root", line); res.status != 0 || strings.Contains(res.err, "refused") {
+			t.Errorf("%s with all permissions: %v", line, res)
+		}
+	}
+	as("root", "tenants remove beta --drop-events --yes").says(t, 0, "dropped 1 event", "deleted 1 entity")
+}
+
 func TestOperatorWithoutAccessToData(t *testing.T) { virtual.Test(t, testOperatorWithoutAccessToData) }
 
 func testOperatorWithoutAccessToData(t *testing.T) {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,8 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"writ/internal/api/auth"
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/plural"
+	"writ/internal/services/jobs"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -24,23 +27,23 @@ type tenantsRemoveCommand struct {
 	dryRunFlag `embed:""`
 }
 
+func (c *tenantsRemoveCommand) permit(id auth.Identity) error {
+	err := id.AllowMethod(nodev1.JobService_RemoveTenant_FullMethodName, &nodev1.RemoveTenantRequest{Tenant: c.Name})
+	if err == nil && c.DropEvents {
+		return id.AllowMethod(nodev1.AdminService_ChangeLane_FullMethodName, nil)
+	}
+	return err
+}
+
 // Run implements the subcommand.
 func (c *tenantsRemoveCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
 	if c.Name == "" {
 		return usage("the tenant's name is empty")
 	}
-	if c.DropEvents && c.Yes {
-		// Drop nothing unless the removal can start.
-		if _, err := cluster.Jobs().RemoveTenant(ctx, &nodev1.RemoveTenantRequest{Tenant: c.Name, DryRun: true, SkipsEvents: true}); err != nil {
-			return err
-		}
-		defer c.dropEvents(ctx, std, cluster.Admin())()
-	}
-	jobs := cluster.Jobs()
-	job, err := jobs.RemoveTenant(ctx, &nodev1.RemoveTenantRequest{Tenant: c.Name, DryRun: !c.Yes, SkipsEvents: c.DropEvents})
-	remaining := job.GetRemaining()
-	if err == nil && job.GetState() != nodev1.Job_DONE {
-		job, err = showProgress(ctx, std, jobs, job)
+	job, dropped, err := c.remove(ctx, std, cluster)
+	// A removal waits only a minute for events, and dropping many takes longer.
+	for err == nil && dropped > 0 && slices.ContainsFunc(job.GetProblems(), func(p *nodev1.JobProblem) bool { return p.GetReason() == jobs.EventsWaiting }) {
+		job, dropped, err = c.remove(ctx, std, cluster)
 	}
 	switch {
 	case err != nil:
@@ -50,11 +53,45 @@ func (c *tenantsRemoveCommand) Run(ctx context.Context, std streams, cluster *ad
 	case len(job.GetProblems()) > 0:
 		return fmt.Errorf("the removal has stopped after %d deletions: %s", job.GetCounts().GetExecuted(), job.GetProblems()[0].GetMessage())
 	}
-	return c.report(std, job, remaining)
+	return c.report(std, job, job.GetRemaining())
+}
+
+// remove starts the removal and follows it. Events are dropped only once it has started.
+func (c *tenantsRemoveCommand) remove(ctx context.Context, std streams, cluster *adminclient.Cluster) (job *nodev1.Job, dropped uint64, err error) {
+	var stop func() uint64
+	drop := func() { stop = c.dropEvents(ctx, std, cluster.Admin()) }
+	defer func() {
+		if stop != nil {
+			dropped = stop()
+		}
+	}()
+	drops := c.DropEvents && c.Yes
+	if drops {
+		// The removal cancels timers, so it must not start if its events could not be dropped.
+		id, err := cluster.Identity(ctx)
+		if err = cmp.Or(err, c.permit(id)); err != nil {
+			return nil, 0, err
+		}
+		if err := dropDuringUnstoredRemoval(ctx, cluster, c.Name, drop); err != nil {
+			return nil, 0, err
+		}
+	}
+	job, err = cluster.Jobs().RemoveTenant(ctx, &nodev1.RemoveTenantRequest{Tenant: c.Name, DryRun: !c.Yes, SkipsEvents: c.DropEvents})
+	if err != nil || job.GetState() == nodev1.Job_DONE {
+		return job, 0, err
+	}
+	if drops && job.GetState() == nodev1.Job_RUNNING {
+		drop()
+	}
+	remaining := job.GetRemaining()
+	if job, err = showProgress(ctx, std, cluster.Jobs(), job); err == nil {
+		job.Remaining = remaining
+	}
+	return job, 0, err
 }
 
 // dropEvents skips the tenant's events, and goes on skipping new ones until the returned function is called.
-func (c *tenantsRemoveCommand) dropEvents(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (stop func()) {
+func (c *tenantsRemoveCommand) dropEvents(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (stop func() uint64) {
 	dropped, err := adminclient.DropEvents(ctx, admin, c.Name)
 	running, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -67,13 +104,14 @@ func (c *tenantsRemoveCommand) dropEvents(ctx context.Context, std streams, admi
 			dropped += more
 		}
 	}()
-	return func() {
+	return func() uint64 {
 		cancel()
 		<-done
 		fmt.Fprintln(std.err, "dropped", count(dropped, "event"))
 		if err != nil {
 			fmt.Fprintln(std.err, "warning: some events could not be dropped:", oneLine(adminclient.Readable(err).Error()))
 		}
+		return dropped
 	}
 }
 

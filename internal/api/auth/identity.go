@@ -14,6 +14,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/grpcerr"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // DefaultTenant is the tenant that a call gets if the node has no tokens and the call names no tenant.
@@ -40,6 +41,16 @@ type Identity struct {
 	own     string    // the token's tenant
 	admin   bool      // the token's entry says "admin"
 	expires time.Time // zero: never
+}
+
+// Described returns the identity that a node has described to its caller. A tool uses it to learn beforehand
+// whether the node would refuse a call.
+func Described(who *nodev1.WhoAmIResponse) Identity {
+	id := Identity{Name: who.GetName(), Tenant: who.GetTenant(), own: who.GetTenant(), Kinds: who.GetKinds(), Tenants: who.GetTenants()}
+	for _, permission := range who.GetMay() {
+		id.Permissions = append(id.Permissions, Permission(permission))
+	}
+	return id
 }
 
 // Expires returns when the token stops being valid, or the zero time if it never does.

@@ -25,6 +25,8 @@ import (
 const (
 	// RemovalName is the name of the job that removes its tenant. No other job's name begins with an underscore.
 	RemovalName = "_remove"
+	// EventsWaiting is the reason of the problem with which a removal ends if its tenant's events do not drain.
+	EventsWaiting = "EVENTS_WAITING"
 	// maxPasses limits how often a removal lists and deletes the tenant's entities, in case new ones keep being
 	// created.
 	maxPasses = 10
@@ -155,7 +157,7 @@ func (r *runner) removeSome(ctx context.Context, job *nodev1.Job, step *nodev1.J
 		step.Problems = []*nodev1.JobProblem{{Outcome: outcomeFailed, Reason: "TENANT_IN_USE", Message: err.Error()}}
 	case errors.Is(err, errUndrained):
 		step.Counts.Failed, step.Page.Last = 1, true
-		step.Problems = []*nodev1.JobProblem{{Outcome: outcomeFailed, Reason: "EVENTS_WAITING", Message: err.Error()}}
+		step.Problems = []*nodev1.JobProblem{{Outcome: outcomeFailed, Reason: EventsWaiting, Message: err.Error()}}
 	case err != nil:
 		step.WaitingFor, result.Rest = truncate.UTF8(err.Error(), maxText), poll
 	}

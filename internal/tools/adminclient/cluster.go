@@ -173,6 +173,12 @@ func (c *Cluster) TenantOr(ctx context.Context, named string) (string, error) {
 	return who.GetTenant(), nil
 }
 
+// Identity returns what the caller's token may do.
+func (c *Cluster) Identity(ctx context.Context) (auth.Identity, error) {
+	who, err := Ask(ctx, c, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.WhoAmI, &nodev1.WhoAmIRequest{})
+	return auth.Described(who), err
+}
+
 // Status returns the status of the first node that knows the cluster's shards, because a node that is starting
 // would report an empty cluster without problems. If there is none, it returns that of the first node that answers.
 func (c *Cluster) Status(ctx context.Context) (*nodev1.StatusResponse, error) {
