@@ -73,13 +73,18 @@ type injector struct {
 	plan     []failure
 	requests []*request
 	lastHit  uint64                             // the commit boundary at which the latest planned request was made
+	spared   uint64                             // the last commit boundary of the setup
 	delayed  map[persistence.LaneName]time.Time // until when
+	covered  *coverage
+	// emitted is set if the run has emitted an event, and gotSaga if it has got the command of a saga.
+	emitted, gotSaga bool
 }
 
-func (in *injector) arm(plan []failure) {
+func (in *injector) arm(plan []failure, covered *coverage) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.armed, in.plan, in.delayed = true, plan, map[persistence.LaneName]time.Time{}
+	in.covered = covered
 }
 
 func (in *injector) isArmed() bool {
@@ -88,11 +93,18 @@ func (in *injector) isArmed() bool {
 	return in.armed
 }
 
-// isIdle reports whether the run has made no request.
+// isIdle reports whether the run has made no request. Events are enough if it has no saga, because crashes test those.
 func (in *injector) isIdle() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return len(in.requests) == 0
+	return len(in.requests) == 0 && (in.gotSaga || !in.emitted)
+}
+
+func (in *injector) noteWork(emitted, gotSaga bool) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.emitted = in.emitted || emitted
+	in.gotSaga = in.gotSaga || gotSaga
 }
 
 func (in *injector) note(r *request, boundary uint64) {

@@ -3,6 +3,7 @@ package entitytest
 import (
 	"fmt"
 	"math"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -33,14 +34,36 @@ const (
 // step. A request is not refused if that would need an operator, as an undo's refusal does. Each run that has made new
 // requests is also repeated with a crash before and after each commit.
 //
-// ExploreFailures stops at the first run that fails, and prints its failures and commits.
+// ExploreFailures stops at the first run that fails, and prints its failures and commits. If all pass, it names the
+// steps and undos that never ran on the standard error, and warns there of a saga that no run has finished.
 func ExploreFailures(t *testing.T, kinds func() []entity.Definer, begin, check func(*testing.T, *World)) {
 	t.Helper()
+	ExploreFailuresWith(t, kinds, begin, check, ExploreOptions{})
+}
+
+// ExploreOptions holds the options of [ExploreFailuresWith].
+type ExploreOptions struct {
+	// Setup prepares each run's world before begin is called. Its requests do not fail, and the node does not crash.
+	Setup func(*testing.T, *World)
+	// MustFinish fails the test if no run has finished a saga that begin has started. A check that a saga is either
+	// complete or undone proves little if it is always undone.
+	MustFinish bool
+}
+
+// ExploreFailuresWith is [ExploreFailures] with options.
+func ExploreFailuresWith(t *testing.T, kinds func() []entity.Definer, begin, check func(*testing.T, *World), options ExploreOptions) {
+	t.Helper()
+	covered := &coverage{sagas: map[string]*sagaCoverage{}}
 	runWith := func(plan []failure, crashAt uint64) (made *injector, boundaries uint64) {
 		boundaries = run(t, crashAt, kinds, func(t *testing.T, w *World) {
 			t.Helper()
 			made, w.runLog.epilogue = w.injector, describePlan(plan, crashAt)
-			made.arm(plan)
+			if options.Setup != nil {
+				options.Setup(t, w)
+				w.Quiesce()
+				w.scheduler.between(func() { made.spared = w.boundaries })
+			}
+			made.arm(plan, covered)
 			begin(t, w)
 			w.FinishSagas()
 			if plan == nil && crashAt == 0 && made.isIdle() {
@@ -57,7 +80,7 @@ func ExploreFailures(t *testing.T, kinds func() []entity.Definer, begin, check f
 		if plan != nil && made.lastHit == 0 {
 			t.Fatalf("%s. But that request was not made again: use the same ids and a new fake of each external system in every run", describePlan(plan, 0))
 		}
-		fresh := slices.ContainsFunc(made.requests, func(r *request) bool { return !seen[r.id] })
+		fresh := plan == nil || slices.ContainsFunc(made.requests, func(r *request) bool { return !seen[r.id] })
 		if len(plan) < maxFailures {
 			for _, f := range furtherFailures(plan, made.requests, seen, fresh) {
 				plans = append(plans, append(slices.Clip(plan), f))
@@ -66,8 +89,20 @@ func ExploreFailures(t *testing.T, kinds func() []entity.Definer, begin, check f
 		for _, r := range made.requests {
 			seen[r.id] = true
 		}
-		for at := made.lastHit + 1; at <= boundaries && fresh; at++ {
+		for at := max(made.lastHit, made.spared) + 1; at <= boundaries && fresh; at++ {
 			runWith(plan, at)
+		}
+	}
+	// The test's log is shown only with -v. The Python and TypeScript libraries read these lines too.
+	unrun, unfinished := covered.gaps()
+	for _, text := range unrun {
+		fmt.Fprintf(os.Stderr, "writ: note: %s\n", text)
+	}
+	for _, text := range unfinished {
+		if options.MustFinish {
+			t.Error(text)
+		} else {
+			fmt.Fprintf(os.Stderr, "writ: warning: %s\n", text)
 		}
 	}
 }
@@ -170,6 +205,10 @@ func (w *World) noteRequests(commit *recordv1.Commit) {
 		return
 	}
 	registry := w.node.Load().registry
+	if def := registry.Kind(commit.GetEntity().GetKind()); def != nil {
+		w.injector.covered.committed(def, commit)
+		w.injector.noteWork(len(commit.GetRows()) > 0, isSaga(def.Command(commit.GetKey().GetCommandType())))
+	}
 	for _, row := range commit.GetRows() {
 		lane, r := laneOf(row), &request{row: row, answered: true, refusable: true}
 		switch from := registry.Kind(lane.Source.Kind); {
@@ -198,9 +237,11 @@ func (w *World) survivesRefusal(ref entity.Ref, id string) bool {
 	return parent.GetRequest().GetSaga() == "" || w.survivesRefusal(laneOf(parent).Source, parent.GetRequest().GetSaga())
 }
 
+func isSaga(command *entity.Handler) bool { return command != nil && entityext.Of(command).Saga != nil }
+
 func hasSagas(registry *entity.Registry) bool {
 	for def := range registry.All() {
-		if slices.ContainsFunc(def.Commands(), func(name string) bool { return entityext.Of(def.Command(name)).Saga != nil }) {
+		if slices.ContainsFunc(def.Commands(), func(name string) bool { return isSaga(def.Command(name)) }) {
 			return true
 		}
 	}

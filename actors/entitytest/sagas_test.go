@@ -155,3 +155,32 @@ func TestPartsOfAnotherSaga(t *testing.T) {
 		}
 	})
 }
+
+func TestExploreFailuresNamesWhatNeverRan(t *testing.T) {
+	t.Parallel()
+	out := mustFail(t, func() {
+		entitytest.ExploreFailuresWith(t, twoCards, func(t *testing.T, w *entitytest.World) {
+			w.RunFunctions(order.Functions(func(context.Context, string, string, string, proto.Message) (*v1.Receipt, error) {
+				return nil, worker.Reject("DECLINED", "")
+			})...)
+			entitytest.Start(t, w.Client(), order.Place, "o1", &v1.Place{})
+		}, func(*testing.T, *entitytest.World) {}, entitytest.ExploreOptions{MustFinish: true})
+	})
+	for _, want := range []string{"never ran: step done, step ship, undo orders.v1.Refund of step retry\n", "no run has finished saga orders.v1.Place"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("%q is not in:\n%s", want, out)
+		}
+	}
+}
+
+func TestExploreFailuresSparesTheSetup(t *testing.T) {
+	setup := func(t *testing.T, w *entitytest.World) {
+		w.RunFunctions(order.Functions(func(context.Context, string, string, string, proto.Message) (*v1.Receipt, error) {
+			return &v1.Receipt{}, nil
+		})...)
+		entitytest.Call(t, w.Client(), order.Place, "first", &v1.Place{})
+	}
+	entitytest.ExploreFailuresWith(t, twoCards, func(t *testing.T, w *entitytest.World) {
+		entitytest.Start(t, w.Client(), order.Place, "o1", &v1.Place{})
+	}, func(*testing.T, *entitytest.World) {}, entitytest.ExploreOptions{Setup: setup, MustFinish: true})
+}

@@ -47,8 +47,8 @@ func (f SinkFunction) spec() sinkfunc.Spec { return sinkfunc.Function(f).Spec() 
 // Function declares the function that handles the requests to a sink whose settings name the connector "worker".
 // It runs in a goroutine of its own and may do I/O. Its context ends at the sink's timeout.
 //
-// The function returns a reply, or an error from [Reject] or [NotYet]. Any other error or a panic leaves the
-// outcome unknown, and the call is repeated with the same key within the sink's "key_window".
+// The function returns a reply, or an error from [Reject], [NotYet] or [SendHTTP]. Any other error or a panic
+// leaves the outcome unknown, and the call is repeated with the same key within the sink's "key_window".
 func Function[S, Q, A proto.Message](sink entity.Sink[S, Q, A], fn func(context.Context, SinkCall, Q) (A, error)) SinkFunction {
 	var none Q
 	id := manifest.Function{Kind: sink.Kind(), Sink: sink.Name(), Request: string(proto.MessageName(none))}

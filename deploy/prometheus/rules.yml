@@ -84,6 +84,13 @@ groups:
           runbook: docs/operate/alerts.md#writsagastuck
           summary: "Stuck sagas of kind {{ $labels.kind }}: {{ $value }}"
           description: They are neither completed nor undone until an operator acts. Run "writ sagas list --state stuck".
+      - alert: WritSagaOverdue
+        expr: sum by (job, namespace, cluster, kind) (writ_sagas_overdue) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writsagaoverdue
+          summary: "Sagas of kind {{ $labels.kind }} that still wait after their deadline: {{ $value }}"
       - alert: WritSagasHeld
         expr: sum by (job, namespace, cluster, kind) (writ_sagas_open{state="held"}) > 0
         for: 15m

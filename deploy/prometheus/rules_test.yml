@@ -736,7 +736,16 @@ tests:
       - {series: 'writ_sagas_open{instance="n2", kind="trip", state="held"}', values: 4x40}
       - {series: 'writ_sagas_oldest_age_seconds{instance="n1", kind="order", state="undoing"}', values: 5+60x40}
       - {series: 'writ_sagas_oldest_age_seconds{instance="n1", kind="refund", state="undoing"}', values: 259200x40}
+      - {series: 'writ_sagas_overdue{instance="n1", kind="order"}', values: 2x40}
+      - {series: 'writ_sagas_overdue{instance="n1", kind="trip"}', values: 0x8 1 1 0x30}
     alert_rule_test:
+      - eval_time: 10m
+        alertname: WritSagaOverdue
+        exp_alerts:
+          - exp_labels: {severity: ticket, kind: order}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsagaoverdue
+              summary: "Sagas of kind order that still wait after their deadline: 2"
       - {eval_time: 10m, alertname: WritSagasHeld}
       - {eval_time: 30m, alertname: WritSagaUndoSlow}
       - eval_time: 10m

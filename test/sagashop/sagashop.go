@@ -43,7 +43,8 @@ func Stock(takesReleases bool) entity.Definer {
 
 // Order returns a kind whose command Act reserves the stock ToId, charges at the sink "vendor", waits for a Touch, and
 // ships. It replies at once, unless What is "patient". While What is "buggy", the step "pay" panics, and while it is
-// "picky", the last step rejects. A Renew clears What. The arguments name the undo of the charge.
+// "picky", the last step rejects. With "hasty", the deadline is short. A Renew clears What. The arguments
+// name the undo of the charge.
 func Order(refundName string, formerNames ...string) entity.Definer {
 	k := orders.Kind()
 	reserve, release := entity.NewCommand[*accountv1.Withdraw, *v1.Sum](stocks), entity.NewCommand[*accountv1.Deposit, *v1.Sum](stocks)
@@ -60,6 +61,9 @@ func Order(refundName string, formerNames ...string) entity.Definer {
 	place.Start(func(_ *entity.Context, s, cmd *v1.Act) (*entity.Next, error) {
 		next := reserve.Request(cmd.GetToId(), &accountv1.Withdraw{AmountMinor: 1}).Undo(release.Request(cmd.GetToId(), &accountv1.Deposit{AmountMinor: 1})).Then(pay)
 		s.What = cmd.GetWhat()
+		if s.GetWhat() == "hasty" {
+			next = next.Deadline(20 * time.Second)
+		}
 		if s.GetWhat() == "patient" {
 			return next, nil
 		}

@@ -255,6 +255,26 @@ func TestSagaWithAnOverdueAnswerIsStuck(t *testing.T) {
 	})
 }
 
+func TestSagaPastItsDeadlineIsListed(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		r := newSagaRig(t, 1, sagashop.Kinds)
+		r.defineVendor("", `"key_window": "24h"`)
+		r.vendor.statuses.Store("charge/o", http.StatusGatewayTimeout)
+		r.place("o", "hasty", "504")
+		if got := r.writ(0, "sagas list"); strings.Contains(got, "past_deadline") {
+			t.Errorf("the deadline has not passed yet:\n%s", got)
+		}
+		r.await("cluster status", "1 saga of kind order past the deadline")
+		r.writ(0, "sagas list --state running", "past_deadline")
+		awaitText(t, func() string {
+			_, text := fetch(t, http.MethodGet, "http://"+r.nodes.Addresses("n1").HTTP+"/metrics")
+			return text
+		}, `writ_sagas_overdue{kind="order"} 1`, `code="sagas_overdue"`)
+		r.vendor.statuses.Delete("charge/o")
+		r.undone("o")
+	})
+}
+
 func TestRepairStuckSagas(t *testing.T) { virtual.Test(t, testRepairStuckSagas) }
 
 func testRepairStuckSagas(t *testing.T) {

@@ -6,7 +6,8 @@
 // virtual clock stands still during the test's turn, because a goroutine that waits for a pipe does not count as idle.
 //
 // With the option "explore", each run of entitytest.ExploreFailures has two parts, in which the test begins its sagas
-// and checks them. Each part starts with a "done" frame, and the test ends it with "close".
+// and checks them. The option "setup" adds a part before those. Each part starts with a "done" frame, and the test ends
+// it with "close".
 package testruntime
 
 import (
@@ -66,6 +67,8 @@ type header struct {
 type options struct {
 	SinkFunctions bool `json:"sink_functions,omitempty"`
 	Explore       bool `json:"explore,omitempty"`
+	Setup         bool `json:"setup,omitempty"`
+	MustFinish    bool `json:"must_finish,omitempty"`
 }
 
 type selection struct{ Prefix, Index, Value, Start, End string }
@@ -128,7 +131,11 @@ func Main(in io.Reader, out io.Writer, seed uint32) error {
 	if s.Explore {
 		run = func(t *testing.T, kinds func() []entity.Definer, begin func(*testing.T, *entitytest.World)) {
 			t.Helper()
-			entitytest.ExploreFailures(t, kinds, begin, s.serve)
+			options := entitytest.ExploreOptions{MustFinish: s.MustFinish}
+			if s.Setup {
+				options.Setup, begin = begin, s.serve
+			}
+			entitytest.ExploreFailuresWith(t, kinds, begin, s.serve, options)
 		}
 	} else if seed > 0 {
 		run, err = entitytest.Shuffle, os.Setenv("ENTITYTEST_SEED", strconv.FormatUint(seedOffset+uint64(seed), 10))

@@ -10,7 +10,7 @@ from datetime import timedelta
 # [START function]
 import json
 from urllib.error import HTTPError
-from urllib.request import Request, urlopen
+from urllib.request import Request
 
 # [END function]
 import writ
@@ -95,8 +95,9 @@ payments = orders.sink("payments", Payment, Receipt, {"worker": {"key_window": "
 def charge(call: writ.SinkCall, payment: Payment) -> Receipt:
     body = json.dumps({"card": payment.card, "amount_minor": payment.amount_minor}).encode()
     headers = {"Content-Type": "application/json", "Idempotency-Key": call.key}
+    request = Request("http://localhost:8090/charges", body, headers)
     try:
-        with urlopen(Request("http://localhost:8090/charges", body, headers), timeout=call.timeout) as response:
+        with writ.send_http(request, timeout=call.timeout) as response:
             return Receipt(json.load(response)["id"])
     except HTTPError as error:
         if error.code == 402:

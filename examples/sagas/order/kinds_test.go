@@ -26,10 +26,12 @@ func (b books) post(_ context.Context, book, key, _ string, _ proto.Message) (*v
 
 func TestOrderIsCompleteOrUndone(t *testing.T) {
 	var vendor books
-	entitytest.ExploreFailures(t, Kinds, func(t *testing.T, w *entitytest.World) {
+	setup := func(t *testing.T, w *entitytest.World) {
 		vendor = books{"charges": {}, "refunds": {}, "parcels": {}}
 		w.RunFunctions(Functions(vendor.post)...)
 		entitytest.Call(t, w.Client(), Restock, "tea", &v1.Stock{Count: 5, Price: 450})
+	}
+	entitytest.ExploreFailuresWith(t, Kinds, func(t *testing.T, w *entitytest.World) {
 		entitytest.Start(t, w.Client(), Place, "o1", tea)
 	}, func(t *testing.T, w *entitytest.World) {
 		status := entitytest.Get(t, w.Client(), Orders, "o1").Status
@@ -38,7 +40,7 @@ func TestOrderIsCompleteOrUndone(t *testing.T) {
 		if got != map[string][3]int{"shipped": {1, 1, 3}, "failed": {0, 0, 5}}[status] {
 			t.Errorf("the order is %s, with payments, parcels and stock %v", status, got)
 		}
-	})
+	}, entitytest.ExploreOptions{Setup: setup, MustFinish: true})
 }
 
 // [END explore]

@@ -45,7 +45,7 @@ func VendorAt(base string) Vendor {
 			return nil, err
 		}
 		req.Header.Set("Idempotency-Key", key)
-		res, err := http.DefaultClient.Do(req)
+		res, err := worker.SendHTTP(http.DefaultClient, req)
 		if err != nil {
 			return nil, err
 		}

@@ -19,9 +19,11 @@ def fake_post(book: str, key: str, order: str, fields: object) -> str:
 @patch("vendor.post", fake_post)
 class OrderTest(unittest.TestCase):
     def test_complete_or_undone(self) -> None:
-        def begin(runtime: Runtime) -> None:
+        def setup(runtime: Runtime) -> None:
             books.clear()
             runtime.call(restock, "tea", Stock(count=5, price=450))
+
+        def begin(runtime: Runtime) -> None:
             runtime.start(place, "o1", TEA)
 
         def check(runtime: Runtime) -> None:
@@ -31,7 +33,7 @@ class OrderTest(unittest.TestCase):
             else:
                 self.assertIn((booked, left), [([], 5), (["charges", "refunds"], 5)])
 
-        explore_failures(app, begin, check)
+        explore_failures(app, begin, check, setup=setup, must_finish=True)
         # [END explore]
 
     def test_carrier_is_down(self) -> None:

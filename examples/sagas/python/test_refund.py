@@ -19,7 +19,6 @@ class RefundTest(unittest.TestCase):
 
     def test_paid_or_returned_to_the_budget(self) -> None:
         def begin(runtime: Runtime) -> None:
-            self.open_bank(runtime)
             runtime.start(claim, "r1", Claim("ann", 5000))
             runtime.advance(timedelta(hours=1))
             runtime.start(decide, "r1", Decide(approved=True))
@@ -28,7 +27,7 @@ class RefundTest(unittest.TestCase):
             outcome = runtime.get(refunds, "r1").status, self.paid, runtime.get(budgets, "support").cents
             self.assertIn(outcome, [("paid", 5000, 4000), ("denied", 0, 9000)])
 
-        explore_failures(app, begin, check)
+        explore_failures(app, begin, check, setup=self.open_bank, must_finish=True)
 
     def test_only_small_claims_are_paid_without_approval(self) -> None:
         with Runtime(app, sink_functions=True) as runtime:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from datetime import timedelta
 from urllib.error import HTTPError
 from urllib.parse import quote
-from urllib.request import Request, urlopen
+from urllib.request import Request
 
 import writ
 
@@ -16,7 +16,7 @@ def post(book: str, key: str, order: str, fields: Mapping[str, object]) -> str:
     url = f"{os.environ['VENDOR_URL']}/{book}?order={quote(order)}"
     headers = {"Content-Type": "application/json", "Idempotency-Key": key}
     try:
-        with urlopen(Request(url, json.dumps(fields).encode(), headers), timeout=20) as response:
+        with writ.send_http(Request(url, json.dumps(fields).encode(), headers), timeout=20) as response:
             return str(json.load(response)["id"])
     except HTTPError as error:
         if error.code == 402:

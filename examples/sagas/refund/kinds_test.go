@@ -10,7 +10,7 @@ import (
 
 func TestRefundIsPaidOrReturnsToTheBudget(t *testing.T) {
 	var bank *entitytest.Receiver
-	entitytest.ExploreFailures(t, Kinds, func(t *testing.T, w *entitytest.World) {
+	entitytest.ExploreFailuresWith(t, Kinds, func(t *testing.T, w *entitytest.World) {
 		bank = w.Sink("bank", nil)
 		entitytest.Call(t, w.Client(), Fund, "support", &v1.Budget{Cents: 9000})
 		entitytest.Start(t, w.Client(), Claim, "r1", &v1.Claim{Account: "ann", Cents: 5000})
@@ -22,7 +22,7 @@ func TestRefundIsPaidOrReturnsToTheBudget(t *testing.T) {
 		if got != map[string][2]int{"paid": {1, 4000}, "denied": {0, 9000}}[status] {
 			t.Errorf("the refund is %s, with payouts and budget %v", status, got)
 		}
-	})
+	}, entitytest.ExploreOptions{MustFinish: true})
 }
 
 func TestOnlySmallClaimsArePaidWithoutApproval(t *testing.T) {

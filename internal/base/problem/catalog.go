@@ -45,6 +45,7 @@ const (
 	TimersRejected    = "timers_rejected"
 	TimersHeld        = "timers_held"
 	SagasStuck        = "sagas_stuck"
+	SagasOverdue      = "sagas_overdue"
 	SagasHeld         = "sagas_held"
 	SinkNotReady      = "sink_not_ready"
 	SinkFailing       = "sink_failing"
@@ -132,6 +133,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	TimersRejected:    {warning, "timers", "writtimersrejected", private, "{n timer} rejected"},
 	TimersHeld:        {warning, "timers", "writtimersheld", public, "Timers are held after a restore"},
 	SagasStuck:        {critical, "sagas", "writsagastuck", private, "{n saga} of kind {kind} stuck"},
+	SagasOverdue:      {warning, "sagas", "writsagaoverdue", private, "{n saga} of kind {kind} past the deadline"},
 	SagasHeld:         {critical, "sagas", "writsagasheld", private, "{n saga} of kind {kind} held after a restore"},
 	SinkNotReady:      {critical, "sinks", "writsinknotready", private, "The sink {sink} is not ready"},
 	SinkFailing:       {critical, "sinks", "writsinkfailing", private, "The sink {sink} is failing"},

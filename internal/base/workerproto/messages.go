@@ -244,6 +244,8 @@ type NotYet struct {
 	Pause   int64  `json:"pause"`
 	Reason  string `json:"reason"`
 	Message string `json:"message"`
+	// Unreachable says that a sink function could not connect to its receiver. That counts as a failure of the sink.
+	Unreachable bool `json:"unreachable,omitempty"`
 }
 
 // Need is a worker's request for data that a handler needs but that the node did not send with the [Task]. It

@@ -13,6 +13,13 @@ import (
 // parked lane back to the saga.
 const NoAnswer = "no_answer"
 
+// PastDeadline means that a saga has not ended although its deadline has passed. Unlike the other problems, it leaves
+// the state as it is, because the saga goes on by itself when its destination recovers.
+const PastDeadline = "past_deadline"
+
+// deadlinePatience is how long a saga may take to end after its deadline.
+const deadlinePatience = 10 * time.Second
+
 // answerPatience is how long an answer may take once it is expected.
 const answerPatience = 10 * time.Minute
 
@@ -37,6 +44,10 @@ func StatusAt(now time.Time, def *entity.Definition, timer *recordv1.Timer, late
 		if l := lane(at.Call.GetKind(), at.Call.GetId()); l.GetConfirmed() == l.GetNumbered() {
 			status.State, status.Problem = Stuck, NoAnswer
 		}
+	}
+	// The deadline stands still while a handler fails.
+	if s := timer.GetSaga(); status.Problem == "" && s.GetDeadline() != 0 && s.GetFailingSince() == 0 && now.UnixNano()-s.GetDeadline() > int64(deadlinePatience) {
+		status.Problem = PastDeadline
 	}
 	return status
 }

@@ -60,7 +60,7 @@ const (
 	LaneParked = "lane_parked"
 )
 
-// ProblemText describes why a saga is stuck, as a clause.
+// ProblemText describes why a saga is stuck or overdue, as a clause.
 func ProblemText(problem string) string {
 	switch problem {
 	case StepFailed:
@@ -77,6 +77,8 @@ func ProblemText(problem string) string {
 		return "a call has taken effect, but its reply cannot be read"
 	case NoAnswer:
 		return "a call was delivered, but its answer is overdue"
+	case PastDeadline:
+		return "its deadline has passed, and it still waits"
 	case LaneParked:
 		return "a call waits in a parked lane"
 	}

@@ -41,8 +41,10 @@ type SagaGroup struct{ Kind, State string }
 
 // SagaCount is a number of sagas, with the age of the oldest.
 type SagaCount struct {
-	Count  int
-	Oldest time.Duration
+	Count int
+	// Overdue counts those with the problem [saga.PastDeadline].
+	Overdue int
+	Oldest  time.Duration
 }
 
 // timerTally is the result of a complete or a partial scan.
@@ -140,17 +142,26 @@ func (s *timerScan) countSaga(store *persistence.Store, def *entity.Definition, 
 		return lane
 	})
 	group, age := SagaGroup{ref.Kind, status.State}, now.Sub(time.Unix(0, open.timer.GetSaga().GetSteps()[0].GetAt()))
-	tally.Sagas[group] = SagaCount{tally.Sagas[group].Count + 1, max(tally.Sagas[group].Oldest, age)}
-	code, why := problem.SagasStuck, saga.ProblemText(status.Problem)
-	if status.State == saga.Held {
-		code, why = problem.SagasHeld, "the old cluster may have continued it"
-	} else if status.State != saga.Stuck {
+	n := tally.Sagas[group]
+	n.Count++
+	n.Oldest = max(n.Oldest, age)
+	code, why := "", "because "+saga.ProblemText(status.Problem)
+	switch {
+	case status.State == saga.Held:
+		code, why = problem.SagasHeld, "because the old cluster may have continued it"
+	case status.State == saga.Stuck:
+		code = problem.SagasStuck
+	case status.Problem == saga.PastDeadline:
+		code, why = problem.SagasOverdue, "and waits past its deadline for "+status.WaitsFor
+		n.Overdue++
+	}
+	if tally.Sagas[group] = n; code == "" {
 		return
 	}
 	key := code + " " + ref.Kind
 	if tally.problems[key] == nil {
 		tally.problems[key] = problem.New(code, &writv1.Subject{Shard: new(s.shard), Tenant: ref.Tenant, Kind: ref.Kind, Id: ref.ID},
-			`a saga of %s/%s is %s at step %s, because %s: see "writ sagas list --state %[3]s"`, ref.Kind, ref.ID, status.State, status.Step, why)
+			`a saga of %s/%s is %s at step %s, %s: see "writ sagas list --state %[3]s"`, ref.Kind, ref.ID, status.State, status.Step, why)
 	}
 	tally.problems[key].Count++
 }
@@ -160,7 +171,7 @@ func (s *timerScan) counts() TimerCounts {
 	c := TimerCounts{map[string]int{}, max(s.complete.Replies, s.partial.Replies), max(s.complete.OldestReply, s.partial.OldestReply), map[SagaGroup]SagaCount{}}
 	maps.Copy(c.Sagas, s.complete.Sagas)
 	for group, n := range s.partial.Sagas {
-		c.Sagas[group] = SagaCount{max(c.Sagas[group].Count, n.Count), max(c.Sagas[group].Oldest, n.Oldest)}
+		c.Sagas[group] = SagaCount{max(c.Sagas[group].Count, n.Count), max(c.Sagas[group].Overdue, n.Overdue), max(c.Sagas[group].Oldest, n.Oldest)}
 	}
 	maps.Copy(c.ByProblem, s.complete.ByProblem)
 	for state, n := range s.partial.ByProblem {

@@ -11,10 +11,10 @@ import (
 
 // timerCollector exports the timers that need attention, the pending deferred replies, and the open sagas.
 type timerCollector struct {
-	node                         Sources
-	meter                        *meter
-	desc, replies, oldestPending *prometheus.Desc
-	sagas, oldestSaga            *prometheus.Desc
+	node                            Sources
+	meter                           *meter
+	desc, replies, oldestPending    *prometheus.Desc
+	sagas, oldestSaga, overdueSagas *prometheus.Desc
 }
 
 func newTimerCollector(node Sources, meter *meter) *timerCollector {
@@ -22,9 +22,10 @@ func newTimerCollector(node Sources, meter *meter) *timerCollector {
 		node: node, meter: meter,
 		desc: prometheus.NewDesc("writ_timer_problems",
 			"Timers of shards led here that are parked, over a minute late, set by a clock that was ahead, or whose last firing was rejected.", []string{"shard", "problem"}, nil),
-		sagas:      prometheus.NewDesc("writ_sagas_open", "Open sagas in shards led here, by their state: running, waiting, undoing, stuck or held.", []string{"kind", "state"}, nil),
-		oldestSaga: prometheus.NewDesc("writ_sagas_oldest_age_seconds", "Time since the oldest open saga in each state began.", []string{"kind", "state"}, nil),
-		replies:    prometheus.NewDesc("writ_replies_pending", "Deferred replies that are pending in shards led here.", nil, nil),
+		sagas:        prometheus.NewDesc("writ_sagas_open", "Open sagas in shards led here, by their state: running, waiting, undoing, stuck or held.", []string{"kind", "state"}, nil),
+		oldestSaga:   prometheus.NewDesc("writ_sagas_oldest_age_seconds", "Time since the oldest open saga in each state began.", []string{"kind", "state"}, nil),
+		overdueSagas: prometheus.NewDesc("writ_sagas_overdue", "Open sagas in shards led here that are past their deadline, and are neither stuck nor held.", []string{"kind"}, nil),
+		replies:      prometheus.NewDesc("writ_replies_pending", "Deferred replies that are pending in shards led here.", nil, nil),
 		oldestPending: prometheus.NewDesc("writ_idempotency_oldest_pending_age_seconds",
 			"Age of the oldest command that has been executed, and is not yet committed or waits for its deferred reply; 0 if there is none.", nil, nil),
 	}
@@ -37,15 +38,18 @@ func (c *timerCollector) Describe(out chan<- *prometheus.Desc) {
 	out <- c.oldestPending
 	out <- c.sagas
 	out <- c.oldestSaga
+	out <- c.overdueSagas
 }
 
 // Collect implements prometheus.Collector.
 func (c *timerCollector) Collect(out chan<- prometheus.Metric) {
 	replies, oldest := 0, c.meter.oldestPending()
 	sagas := map[background.SagaGroup]background.SagaCount{}
+	overdue := map[string]int{} // by kind
 	for shard, counts := range c.node.Survey().Timers {
 		for group, n := range counts.Sagas {
 			sagas[group] = background.SagaCount{Count: sagas[group].Count + n.Count, Oldest: max(sagas[group].Oldest, n.Oldest)}
+			overdue[group.Kind] += n.Overdue
 		}
 		replies, oldest = replies+counts.Replies, max(oldest, counts.OldestReply)
 		for _, problem := range []string{actors.TimerParked, actors.TimerLate, actors.TimerRejected, actors.TimerAhead} {
@@ -55,6 +59,9 @@ func (c *timerCollector) Collect(out chan<- prometheus.Metric) {
 	for group, n := range sagas {
 		out <- prometheus.MustNewConstMetric(c.sagas, prometheus.GaugeValue, float64(n.Count), group.Kind, group.State)
 		out <- prometheus.MustNewConstMetric(c.oldestSaga, prometheus.GaugeValue, n.Oldest.Seconds(), group.Kind, group.State)
+	}
+	for kind, n := range overdue {
+		out <- prometheus.MustNewConstMetric(c.overdueSagas, prometheus.GaugeValue, float64(n), kind)
 	}
 	out <- prometheus.MustNewConstMetric(c.replies, prometheus.GaugeValue, float64(replies))
 	out <- prometheus.MustNewConstMetric(c.oldestPending, prometheus.GaugeValue, oldest.Seconds())

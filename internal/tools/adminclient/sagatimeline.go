@@ -263,6 +263,8 @@ func (s *Saga) advice(unknownSink string) string {
 		return fmt.Sprintf("Supply the reply: run %s with --happened and --reply.", run("settle"))
 	case saga.NoAnswer:
 		return "Restart the lane in which the answer waits, or find out why the destination has not finished. The saga then goes on by itself."
+	case saga.PastDeadline:
+		return "It is past its deadline, but cannot end yet. Repair or resume the destination that it waits for, and the saga goes on by itself."
 	case saga.LaneParked:
 		return "Fix the cause, and then replay the lane."
 	}

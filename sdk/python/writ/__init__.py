@@ -34,6 +34,7 @@ from ._functions import SinkCall
 from ._json import Json, decode
 from ._kind import Command, Kind, Query, Requester, Saga, Sink, Source
 from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
+from ._sendhttp import send_http
 from ._steps import Callee, ForeignCommand, Join, Next, Recovery, Request, Step, Undo, gather, sleep, wait
 from ._sync import Client
 from ._worker import Worker
@@ -94,6 +95,7 @@ __all__ = [
     "gather",
     "marshal",
     "skip_revalidation",
+    "send_http",
     "sleep",
     "unmarshal",
     "wait",

@@ -145,10 +145,11 @@ class Completion(TypedDict, total=False):
     reject: Rejection
 
 
-class Postponement(TypedDict):
+class Postponement(TypedDict, total=False):
     pause: int
     reason: str
     message: str
+    unreachable: bool
 
 
 class Request(TypedDict, total=False):

@@ -1,9 +1,11 @@
 """Drives the real runtime, which the writ binary runs in virtual time."""
 
 import os
+import re
 import subprocess
 import tempfile
 import uuid
+import warnings
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
@@ -17,6 +19,7 @@ from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritE
 from ._kind import Command, Kind, Query, Sink
 from ._link import encode_frame, encode_results, read_frame
 from ._results import Selection
+from ._retry import log
 from ._schema import full_name
 
 S = TypeVar("S")
@@ -39,6 +42,8 @@ class _Frame(TypedDict, total=False):
     call: wire.Call
     pending: bool
     sink_functions: bool
+    setup: bool
+    must_finish: bool
 
 
 class Started(Generic[R]):
@@ -70,7 +75,8 @@ class Runtime:
     request without a function or a receiver waits, and call waits for a deferred reply for more than a minute.
     """
 
-    _explores = False
+    _exploration: Mapping[str, bool] = {}  # the options of explore_failures
+    _last_report = ""
     _idle = False  # the runtime waits for the next request
 
     def __init__(self, app: App, *, seed: int = 0, binary: str | None = None, sink_functions: bool = False) -> None:
@@ -89,10 +95,13 @@ class Runtime:
         self._in, self._out = cast(IO[bytes], self._process.stdout), cast(IO[bytes], self._process.stdin)
         self.time: datetime
         """The virtual time."""
-        first = self._request({"manifest": manifest, "sink_functions": sink_functions, "explore": self._explores})
+        first = self._request({"manifest": manifest, "sink_functions": sink_functions, **self._exploration})
         if sink_functions and not first.get("sink_functions"):
             self.close()
             raise RuntimeError(f"{argv[0]} cannot run sink functions: use version 0.6.0 or later")
+        if missing := [name for name, on in self._exploration.items() if on and not first.get(name)]:
+            self._wait()
+            raise RuntimeError(f"{argv[0]} lacks the option {missing[0]}: use version 0.7.0 or later")
 
     def __enter__(self) -> "Runtime":
         return self
@@ -188,7 +197,7 @@ class Runtime:
                     cls = _ERRORS[error["class"]] if request.get("type") == "call" else WritError
                     raise cls(error["reason"], error["detail"], error.get("metadata"))
                 return frame
-        report = self._wait()
+        report = self._last_report = self._wait()
         if self._process.returncode or request.get("type") != "close":
             raise AssertionError(f"the runtime reports:\n{report}")
         return {}
@@ -231,11 +240,19 @@ class Runtime:
 
 
 class _Explorer(Runtime):
-    _explores = True
+    def __init__(self, app: App, binary: str | None, *, setup: bool, must_finish: bool) -> None:
+        self._exploration = {"explore": True, "setup": setup, "must_finish": must_finish}
+        super().__init__(app, binary=binary, sink_functions=True)
 
 
 def explore_failures(
-    app: App, begin: Callable[[Runtime], object], check: Callable[[Runtime], None], *, binary: str | None = None
+    app: App,
+    begin: Callable[[Runtime], object],
+    check: Callable[[Runtime], None],
+    *,
+    setup: Callable[[Runtime], object] | None = None,
+    must_finish: bool = False,
+    binary: str | None = None,
 ) -> int:
     """Tests sagas against every failure, and returns the number of runs.
 
@@ -244,23 +261,33 @@ def explore_failures(
 
     In turn, each request is refused, arrives late, is answered late, and loses its reply, and the node crashes at
     each commit. The first run that fails raises AssertionError, with its failures and commits.
+
+    setup is called before begin. Its requests do not fail, and the node does not crash during it.
+
+    The steps and undos that never ran are logged. If no run has finished a saga that begin has started, that causes a
+    RuntimeWarning, or with must_finish an AssertionError.
     """
     runs = 0
-    with _Explorer(app, binary=binary, sink_functions=True) as runtime:
+    with _Explorer(app, binary, setup=setup is not None, must_finish=must_finish) as runtime:
         while runtime._process.returncode is None:
             runs += 1
             runtime._receivers.clear()
-            for part in (begin, check):
+            for part in (setup, begin, check) if setup else (begin, check):
                 try:
                     returned = part(runtime)
                     if isinstance(returned, Awaitable):
-                        raise TypeError("begin and check must be plain functions: remove async")
+                        raise TypeError("setup, begin and check must be plain functions: remove async")
                     if part is check and returned is False:
                         raise AssertionError("check returned False")
                 except Exception as error:
                     hint = _USE_START if part is begin and isinstance(error, RejectedError) else ""
                     raise AssertionError(f"{type(error).__name__}: {error}{hint}\n{runtime._wait()}") from error
                 runtime.close()
+    for level, text in re.findall(r"^writ: (note|warning): (.*)$", runtime._last_report, re.MULTILINE):
+        if level == "note":
+            log.warning("writ: %s", text)
+        else:
+            warnings.warn(text, RuntimeWarning, stacklevel=2)
     return runs
 
 

@@ -113,7 +113,7 @@ export interface RawNext {
 export interface Result {
   reject?: Rejection;
   invalid?: { field: string; problem: string }[];
-  not_yet?: { pause: number; reason: string; message: string };
+  not_yet?: { pause: number; reason: string; message: string; unreachable?: boolean };
   ignore?: boolean;
   error?: string;
   need?: { table: string; from: Uint8Array; reverse?: true; to?: Uint8Array } | { pending: true };

@@ -22,6 +22,8 @@ interface Frame {
   call?: RawCall;
   pending?: boolean;
   sink_functions?: boolean;
+  setup?: boolean;
+  must_finish?: boolean;
 }
 
 /** The options of Runtime.start. */
@@ -36,6 +38,16 @@ export interface RuntimeOptions {
    * a function or a receiver waits, and call waits for a deferred reply for more than a minute.
    */
   sinkFunctions?: boolean;
+}
+
+/** The options of exploreFailures. */
+export interface ExploreOptions {
+  /** Runs before begin. Its requests do not fail, and the node does not crash during it. */
+  setup?: (runtime: Runtime) => Promise<unknown>;
+  /** Fails the test if no run has finished a saga that begin has started. Otherwise that causes a warning. */
+  mustFinish?: boolean;
+  /** The default is WRIT_BINARY, or "writ". */
+  binary?: string;
 }
 
 /** A command that is committed, and whose reply may still be pending. */
@@ -63,47 +75,55 @@ export class Runtime {
   private readonly ended: Promise<string | undefined>;
   private queue: Promise<unknown> = Promise.resolve();
   private keys = 0;
+  private report = "";
 
   private constructor(private readonly app: App, private readonly child: Child, private readonly sinkFunctions: boolean) {
-    let report = "";
     this.link = new Link(child.stdout, child.stdin);
-    child.stderr.on("data", (chunk) => (report += new TextDecoder().decode(chunk)));
-    child.on("error", (error) => (report += `${error.message}: put writ on the PATH, or set WRIT_BINARY`));
-    this.ended = new Promise((resolve) => child.on("close", (status) => resolve(status === 0 ? undefined : report)));
+    child.stderr.on("data", (chunk) => (this.report += new TextDecoder().decode(chunk)));
+    child.on("error", (error) => (this.report += `${error.message}: put writ on the PATH, or set WRIT_BINARY`));
+    this.ended = new Promise((resolve) => child.on("close", (status) => resolve(status === 0 ? undefined : this.report)));
   }
 
   /** Starts a runtime without entities. */
   static start(app: App, options: RuntimeOptions = {}): Promise<Runtime> {
-    return Runtime.launch(app, options, false);
+    return Runtime.launch(app, options);
   }
 
   /** Only the library uses this. */
-  static async explore(app: App, parts: Part[], binary?: string): Promise<number> {
-    const runtime = await Runtime.launch(app, { binary, sinkFunctions: true }, true);
+  static async explore(app: App, begin: Part, check: Part, options: ExploreOptions): Promise<number> {
+    const runtime = await Runtime.launch(app, { binary: options.binary, sinkFunctions: true }, options);
+    const parts = options.setup ? [options.setup, begin, check] : [begin, check];
     for (let runs = 1; ; runs++) {
       runtime.receivers.clear();
       for (const part of parts) {
         try {
-          if ((await part(runtime)) === false && part !== parts[0]) throw new Error("check returned false");
+          if ((await part(runtime)) === false && part === check) throw new Error("check returned false");
         } catch (error) {
           runtime.child.stdin.end();
-          const hint = part === parts[0] && error instanceof RejectedError ? USE_START : "";
+          const hint = part === begin && error instanceof RejectedError ? USE_START : "";
           throw Object.assign(new Error(`${String(error)}${hint}\n${await runtime.ended}`), { cause: error });
         }
-        if ((await runtime.request({ type: "close" })).type !== "done") return runs;
+        if ((await runtime.request({ type: "close" })).type === "done") continue;
+        for (const line of runtime.report.match(/^writ: (note|warning): .*$/gm) ?? []) console.warn(line);
+        return runs;
       }
     }
   }
 
-  private static async launch(app: App, options: RuntimeOptions, explore: boolean): Promise<Runtime> {
+  private static async launch(app: App, options: RuntimeOptions, explore?: ExploreOptions): Promise<Runtime> {
     const { seed = 0, binary = process.env.WRIT_BINARY || "writ", sinkFunctions = false } = options, manifest = app.manifest();
     if (sinkFunctions) app.checkFunctions();
     await loadPromiseHooks();
     const runtime = new Runtime(app, (await load("child_process")).spawn(binary, ["test-runtime", "--seed", String(seed)]), sinkFunctions);
-    const first = await runtime.request({ manifest, sink_functions: sinkFunctions, explore });
+    const setup = explore?.setup !== undefined, mustFinish = explore?.mustFinish === true;
+    const first = await runtime.request({ manifest, sink_functions: sinkFunctions, explore: explore !== undefined, setup, must_finish: mustFinish });
     if (sinkFunctions && !first.sink_functions) {
       await runtime.close();
       throw new Error(`${binary} cannot run sink functions: use version 0.6.0 or later`);
+    }
+    if ((setup && !first.setup) || (mustFinish && !first.must_finish)) {
+      runtime.child.kill();
+      throw new Error(`${binary} lacks the options setup and mustFinish: use version 0.7.0 or later`);
     }
     return runtime;
   }
@@ -243,12 +263,13 @@ export class Runtime {
  * fakes, and send its commands with start.
  *
  * In turn, each request is refused, arrives late, is answered late, and loses its reply, and the node crashes at each
- * commit. The first run that fails throws an error with its failures and commits.
+ * commit. The first run that fails throws an error with its failures and commits. If all pass, the steps and undos
+ * that never ran are logged.
  */
 export function exploreFailures(
-  app: App, begin: (runtime: Runtime) => Promise<unknown>, check: (runtime: Runtime) => Promise<void>, options: { binary?: string } = {},
+  app: App, begin: (runtime: Runtime) => Promise<unknown>, check: (runtime: Runtime) => Promise<void>, options: ExploreOptions = {},
 ): Promise<number> {
-  return Runtime.explore(app, [begin, check], options.binary);
+  return Runtime.explore(app, begin, check, options);
 }
 
 function valueOf<R extends object>(type: Message<R>, { message }: Frame): R {

@@ -1,7 +1,9 @@
 // Tests that the kits find the mistakes of sagas and sink functions, and that sinks behave as on a node.
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import test from "node:test";
-import { App, NotYet, Reject, Runtime, World, exploreFailures, gather, int } from "writ";
+import { App, NotYet, Reject, Runtime, World, exploreFailures, gather, int, sendHttp } from "writ";
 import * as conformance from "./conformance.mjs";
 import { app, cancel, charges, place, refunds, restock, shipments, stock } from "./order.mjs";
 import { vendor } from "./vendor.mjs";
@@ -38,6 +40,15 @@ test("call instead of start", () =>
   assert.rejects(exploreFailures(app, (runtime) => runtime.call(place, "o1", tea), assert.fail), /SOLD_OUT.*with runtime.start/s));
 
 test("a check that does not throw", () => assert.rejects(exploreFailures(app, begin, async () => false), /returned false/));
+
+test("a saga that never finishes", async (t) => {
+  const warnings = t.mock.method(console, "warn", () => undefined).mock;
+  const soldOut = (runtime) => runtime.start(place, "o2", { sku: "saffron", quantity: 1 });
+  await exploreFailures(app, soldOut, async () => undefined);
+  assert.match(warnings.calls.map((call) => call.arguments[0]).join(), /never ran: step done, step pay.*no run has finished saga orders.v1.Place/);
+  const setup = async (runtime) => (await begin(runtime)).reply();
+  await assert.rejects(exploreFailures(app, soldOut, async () => undefined, { setup, mustFinish: true }), /no run has finished/);
+});
 
 test("something else in place of a request", () => {
   assert.throws(() => charges.call("o1", {}, { undo: refunds }), /add .call/);
@@ -96,3 +107,18 @@ test("a request waits for its receiver", () => withRuntime(conformance.app, asyn
   await runtime.advance(600000);
   assert.deepEqual((await runtime.get(conformance.box, "a")).notes, []);
 }));
+
+test("sendHttp tells a refused connection from a lost reply", async (t) => {
+  const listen = async (handler) => {
+    const server = createServer(handler).listen(0, "127.0.0.1");
+    await once(server, "listening");
+    return [server, `http://127.0.0.1:${server.address().port}`];
+  };
+  const [closed, down] = await listen();
+  const [server, up] = await listen((request, response) => (request.url === "/lost" ? request.socket.destroy() : response.writeHead(303, { Location: down }).end()));
+  closed.close();
+  t.after(() => server.close());
+  await assert.rejects(sendHttp(down, { method: "POST" }), (error) => error instanceof NotYet && error.result.not_yet.unreachable);
+  await assert.rejects(sendHttp(`${up}/lost`, { method: "POST" }), TypeError);
+  assert.equal((await sendHttp(up, { method: "POST" })).status, 303);
+});

@@ -1,12 +1,17 @@
 """Tests that the kits find the mistakes of sagas and sink functions, and that sinks behave as on a node."""
 
+import os
+import socket
+import threading
 import traceback
 import unittest
 import uuid
 import warnings
 from dataclasses import replace
 from datetime import timedelta
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from unittest.mock import Mock, patch
+from urllib.request import Request
 
 import conformance
 import order
@@ -49,6 +54,16 @@ class SagasTest(unittest.TestCase):
     def test_call_instead_of_start(self):
         with self.assertRaisesRegex(AssertionError, "(?s)SOLD_OUT.*with runtime.start"):
             explore_failures(app, lambda runtime: runtime.call(place, "o1", TEA), lambda _: None)
+
+    def test_saga_that_never_finishes(self):
+        def sold_out(runtime):
+            runtime.start(place, "o2", replace(TEA, sku="saffron"))
+
+        with self.assertWarnsRegex(RuntimeWarning, "no run has finished"), self.assertLogs() as logs:
+            explore_failures(app, sold_out, lambda _: None)
+        self.assertRegex(logs.output[0], "never ran: step done, step pay, step ship, undo orders.v1.Release")
+        with self.assertRaisesRegex(AssertionError, "no run has finished"):
+            explore_failures(app, sold_out, lambda _: None, setup=lambda r: begin(r).reply(), must_finish=True)
 
     def test_failed_test_shows_the_failed_handler(self):
         with patch("order.Reserve", side_effect=KeyError("typo")), self.assertRaises(writ.NotExecutedError) as caught:
@@ -130,6 +145,33 @@ class SagasTest(unittest.TestCase):
             runtime.answer(conformance.processor, lambda _: conformance.Receipt("late"))
             runtime.quiesce()
             self.assertEqual(runtime.get(conformance.box, "a").notes, ["paid 1 late"])
+
+
+class SendHttpTest(unittest.TestCase):
+    def setUp(self):
+        unused = self.enterContext(socket.socket())
+        unused.bind(("127.0.0.1", 0))
+        self.down = f"http://127.0.0.1:{unused.getsockname()[1]}"
+
+    def test_order_expires_while_connections_are_refused(self):
+        with patch.dict(os.environ, VENDOR_URL=self.down), Runtime(app, sink_functions=True) as runtime:
+            self.assertRaisesRegex(writ.RejectedError, "SAGA_DEADLINE", begin(runtime).reply)
+
+    def test_request_that_has_arrived_is_in_doubt(self):
+        class Vendor(BaseHTTPRequestHandler):
+            def do_POST(handler):
+                if handler.path == "/redirect":
+                    handler.wfile.write(f"HTTP/1.0 303 See Other\r\nLocation: {self.down}\r\n\r\n".encode())
+
+        with HTTPServer(("127.0.0.1", 0), Vendor) as server:
+            for path in ("redirect", "lost"):
+                threading.Thread(target=server.handle_request).start()
+                with self.assertRaises(OSError):
+                    writ.send_http(Request(f"http://127.0.0.1:{server.server_port}/{path}", b""), timeout=60)
+
+    def test_handshake_that_hangs(self):
+        with socket.create_server(("127.0.0.1", 0)) as silent, self.assertRaises(writ.NotYet):
+            writ.send_http(Request(f"https://127.0.0.1:{silent.getsockname()[1]}", b""), timeout=0.2)
 
 
 unittest.main()

@@ -27,7 +27,7 @@ func charge(ctx context.Context, call worker.SinkCall, payment *v1.Payment) (*v1
 	}
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("Idempotency-Key", call.Key)
-	response, err := http.DefaultClient.Do(request)
+	response, err := worker.SendHTTP(http.DefaultClient, request)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,6 @@
 /** Orders, which have a timer, an index and a sink function. */
 import { app } from "./store.js";
-import { Reject, int, str } from "./writ/index.js";
+import { Reject, int, sendHttp, str } from "./writ/index.js";
 
 // [START timer]
 const Order = app.message("Order", { status: str(1), amount_minor: int(2), receipt: str(3) });
@@ -44,7 +44,7 @@ export const payments = orders.sink("payments", Payment, Receipt, { worker: { ke
 
 // [START function]
 payments.function(async (call, payment) => {
-  const response = await fetch("http://localhost:8090/charges", {
+  const response = await sendHttp("http://localhost:8090/charges", {
     method: "POST",
     headers: { "Content-Type": "application/json", "Idempotency-Key": call.key },
     body: JSON.stringify(payment),

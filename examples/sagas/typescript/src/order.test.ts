@@ -13,15 +13,18 @@ vendor.post = async (book, key) => {
   return { id: key };
 };
 
-test("an order is complete or undone", () => exploreFailures(app, async (runtime) => {
+async function setup(runtime: Runtime): Promise<void> {
   books.clear();
   await runtime.call(restock, "tea", { count: 5, price: 450 });
+}
+
+test("an order is complete or undone", () => exploreFailures(app, async (runtime) => {
   await runtime.start(place, "o1", tea);
 }, async (runtime) => {
   const shipped = (await runtime.get(orders, "o1")).status === "shipped";
   assert.match([...books.values()].join(), shipped ? /^charges,parcels$/ : /^(charges,refunds)?$/);
   assert.equal((await runtime.get(stock, "tea")).count, shipped ? 3 : 5);
-}));
+}, { setup, mustFinish: true }));
 // [END explore]
 
 test("the carrier is down", async () => {

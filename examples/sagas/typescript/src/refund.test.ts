@@ -16,14 +16,13 @@ async function openBank(runtime: Runtime): Promise<void> {
 }
 
 test("a refund is paid, or returns to the budget", () => exploreFailures(app, async (runtime) => {
-  await openBank(runtime);
   await runtime.start(claim, "r1", { account: "ann", cents: 5000 });
   await runtime.advance(HOUR);
   await runtime.start(decide, "r1", { approved: true });
 }, async (runtime) => {
   const { status } = await runtime.get(refunds, "r1"), { cents } = await runtime.get(budgets, "support");
   assert.deepEqual([status, paid, cents], paid ? ["paid", 5000, 4000] : ["denied", 0, 9000]);
-}));
+}, { setup: openBank, mustFinish: true }));
 
 test("only small claims are paid without approval", async () => {
   const runtime = await Runtime.start(app, { sinkFunctions: true });

@@ -31,6 +31,9 @@ func Outcome(r *workerproto.Result, reply []byte) (result connectors.Result) {
 	case r.Error != nil:
 		result = connectors.Unknown.Because("the function failed: %s", *r.Error)
 		result.LaneOnly = true
+	case r.NotYet != nil && r.NotYet.Unreachable:
+		result = connectors.Trouble.Because("the function has no connection to %s", r.NotYet.Message)
+		result.LaneOnly = true
 	case r.NotYet != nil:
 		result = connectors.Trouble.Because("the function asks for a retry: %s %s", r.NotYet.Reason, r.NotYet.Message)
 		result.RetryAfter, result.LaneOnly = time.Duration(min(r.NotYet.Pause, time.Hour.Microseconds()))*time.Microsecond, true

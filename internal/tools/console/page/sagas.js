@@ -62,7 +62,7 @@ export const timeline = (s) => h("div.beside.saga",
     h("div.line", h("p", stateOf(s), s.open && [" at step ", h("strong", s.step)]), actions(s)),
     s.advice && h("p.note.bad", s.why && [h("strong", capital(s.why), "."), " "], commands(s.advice)),
     facts({
-      "Waits for": s.waits_for && capital(s.waits_for), "Latest error": !s.problem && s.reason, "Reason to undo": s.failure,
+      "Waits for": s.waits_for && capital(s.waits_for), "Latest error": (!s.problem || s.problem === "past_deadline") && s.reason, "Reason to undo": s.failure,
       "Entity": entityLink(s.tenant, s.entity), "Command": s.command, "Label": s.label,
       "Key": s.key && link("explain", {tenant: s.tenant, entity: s.entity, key: s.key, command: s.command}, s.key),
       "Requested by": s.requested_by && link("sagas", {tenant: s.tenant, entity: s.requested_by}, s.requested_by),

@@ -2,7 +2,7 @@ import unittest
 
 import writ
 from tickets import Book, Offer, app, book, guests, offer
-from writ.testing import Runtime
+from writ.testing import Runtime, explore_failures
 
 
 class TicketsTest(unittest.TestCase):
@@ -16,3 +16,13 @@ class TicketsTest(unittest.TestCase):
                 runtime.call(book, "hamlet", Book("bob", seats=2))
             runtime.quiesce()  # all events have arrived
             self.assertEqual(runtime.get(guests, "alice").tickets, 2)
+
+    def test_tickets_arrive_through_failures(self) -> None:
+        # This crashes the node at each commit. When booking becomes a saga, it also fails each request.
+        explore_failures(
+            app,
+            setup=lambda runtime: runtime.call(offer, "hamlet", Offer(seats=3)),
+            begin=lambda runtime: runtime.start(book, "hamlet", Book("alice", seats=2)),
+            check=lambda runtime: self.assertEqual(runtime.get(guests, "alice").tickets, 2),
+            must_finish=True,
+        )

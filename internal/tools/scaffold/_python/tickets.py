@@ -60,6 +60,7 @@ def book(c: writ.Context, show: Show, cmd: Book) -> Show:
     return show
 
 
+# Handlers do no I/O. To call another system, add a sink function that sends its request with writ.send_http.
 @guests.event
 def booked(c: writ.Context, guest: Guest, event: Booked) -> None:
     guest.tickets += event.seats

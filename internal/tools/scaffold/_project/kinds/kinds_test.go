@@ -22,3 +22,15 @@ func TestNoSeatIsSoldTwice(t *testing.T) {
 		}
 	})
 }
+
+// This crashes the node at each commit. When booking becomes a saga, it also fails each request.
+func TestTicketsArriveThroughFailures(t *testing.T) {
+	setup := func(t *testing.T, w *entitytest.World) {
+		entitytest.Call(t, w.Client(), Offer, "hamlet", &ticketsv1.Offer{Seats: 3})
+	}
+	entitytest.ExploreFailuresWith(t, All, func(t *testing.T, w *entitytest.World) {
+		entitytest.Start(t, w.Client(), Book, "hamlet", &ticketsv1.Book{Guest: "alice", Seats: 2})
+	}, func(t *testing.T, w *entitytest.World) {
+		entitytest.Equal(t, entitytest.Get(t, w.Client(), Guests, "alice"), &ticketsv1.Guest{Tickets: 2})
+	}, entitytest.ExploreOptions{Setup: setup, MustFinish: true})
+}

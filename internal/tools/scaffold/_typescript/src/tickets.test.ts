@@ -1,5 +1,5 @@
 import { app, book, guests, offer } from "./tickets.js";
-import { RejectedError, Runtime } from "./writ/index.js";
+import { RejectedError, Runtime, exploreFailures } from "./writ/index.js";
 
 async function noSeatIsSoldTwice(): Promise<void> {
   // Sink functions really run, so replace the external system with a fake when you add one.
@@ -17,4 +17,12 @@ async function noSeatIsSoldTwice(): Promise<void> {
   }
 }
 
-void noSeatIsSoldTwice().then(() => console.log("ok"));
+// This crashes the node at each commit. When booking becomes a saga, it also fails each request.
+function ticketsArriveThroughFailures(): Promise<number> {
+  const setup = (runtime: Runtime) => runtime.call(offer, "hamlet", { seats: 3 });
+  return exploreFailures(app, (runtime) => runtime.start(book, "hamlet", { guest: "alice", seats: 2 }), async (runtime) => {
+    if ((await runtime.get(guests, "alice")).tickets !== 2) throw new Error("alice should have two tickets");
+  }, { setup, mustFinish: true });
+}
+
+void noSeatIsSoldTwice().then(ticketsArriveThroughFailures).then(() => console.log("ok"));

@@ -29,6 +29,7 @@ export const book = shows.command(Book, Show, (c, show, { guest, seats }) => {
   return show;
 });
 
+// Handlers do no I/O. To call another system, add a sink function that sends its request with sendHttp.
 guests.event(Booked, (_, guest, { seats }) => {
   guest.tickets += seats;
 });

@@ -1,0 +1,94 @@
+package entitytest
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/base/entityext"
+	"writ/internal/kinds/saga"
+	appv1 "writ/proto/writ/app/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// coverage records which parts of which sagas have run in all runs of [ExploreFailures].
+type coverage struct {
+	mu    sync.Mutex
+	sagas map[string]*sagaCoverage // by description
+}
+
+type sagaCoverage struct {
+	// ran holds the saga's handlers, and the undos that its steps have named, by description.
+	ran map[string]bool
+	// root is set if the saga was begun by something other than a saga.
+	root, finished bool
+}
+
+// committed records the sagas that a commit stores, and one whose first step has rejected.
+func (c *coverage) committed(def *entity.Definition, commit *recordv1.Commit) {
+	if commit.GetOutcome().GetDecision() == recordv1.Outcome_REJECTED {
+		c.note(def, &recordv1.Saga{Command: commit.GetKey().GetCommandType()})
+	}
+	for _, m := range commit.GetMutations() {
+		timer := &recordv1.Timer{}
+		if saga.IsTimer(string(m.GetSubkey())) && proto.Unmarshal(m.GetValue().GetData(), timer) == nil {
+			c.note(def, timer.GetSaga())
+		}
+	}
+}
+
+// note records what a saga has done so far. The saga may be nil.
+func (c *coverage) note(def *entity.Definition, s *recordv1.Saga) {
+	if !isSaga(def.Command(s.GetCommand())) {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	name := fmt.Sprintf("saga %s of kind %s", s.GetCommand(), def.Name())
+	if c.sagas[name] == nil {
+		c.sagas[name] = &sagaCoverage{ran: map[string]bool{}}
+	}
+	seen, declared := c.sagas[name], entityext.Of(def.Command(s.GetCommand())).Saga
+	seen.root = seen.root || (s.GetState() == recordv1.Saga_RUNNING && s.GetRequestedBy().GetRequest().GetSaga() == "")
+	seen.finished = seen.finished || s.GetState() == recordv1.Saga_COMPLETED
+	mark := func(part string, ran bool) { seen.ran[part] = seen.ran[part] || ran }
+	handlers := map[string]bool{} // by original name
+	for _, step := range s.GetSteps() {
+		handlers[step.GetName()] = true
+		for _, r := range step.GetRequests() {
+			if undo := r.GetUndo(); r.GetUndoStep() != "" {
+				handlers[r.GetUndoStep()] = handlers[r.GetUndoStep()] || undo != nil
+			} else if undo.GetMessage() != nil {
+				mark(fmt.Sprintf("undo %s of step %s", undo.GetMessage().GetType(), step.GetName()), undo.GetNumber() != 0)
+			}
+		}
+	}
+	for _, step := range declared.GetSteps() {
+		switch role := step.GetRole(); role {
+		case appv1.Step_UNDONE:
+			mark("the handler for an undone saga", s.GetState() == recordv1.Saga_UNDONE)
+		case appv1.Step_STEP, appv1.Step_JOIN, appv1.Step_RECOVERY, appv1.Step_UNDO:
+			mark(strings.ToLower(role.String())+" "+step.GetName(), handlers[entityext.OriginalName(step)])
+		}
+	}
+}
+
+// gaps describes the parts that never ran, and the sagas that no run has finished.
+func (c *coverage) gaps() (unrun, unfinished []string) {
+	for _, name := range slices.Sorted(maps.Keys(c.sagas)) {
+		seen := c.sagas[name]
+		if parts := slices.DeleteFunc(slices.Sorted(maps.Keys(seen.ran)), func(part string) bool { return seen.ran[part] }); len(parts) > 0 {
+			unrun = append(unrun, fmt.Sprintf("these parts of %s never ran: %s", name, strings.Join(parts, ", ")))
+		}
+		if seen.root && !seen.finished {
+			unfinished = append(unfinished, fmt.Sprintf("no run has finished %s, so its success was not tested: "+
+				"check whether it gets the commands that it waits for, and whether they are rejected", name))
+		}
+	}
+	return unrun, unfinished
+}

@@ -1,0 +1,49 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"sync/atomic"
+	"time"
+
+	"writ/internal/base/workerproto"
+)
+
+// httpConnectTimeout limits the wait for a connection. It must end before the sink's timeout, which puts a call in doubt.
+const httpConnectTimeout = 10 * time.Second
+
+// SendHTTP is client.Do for a sink function. If no connection was made, the request has certainly had no effect, and
+// the error is like that of [NotYet]: return it, and the call can still expire at its deadline. Any other error leaves
+// the outcome unknown. Use SendHTTP only for a function's first request that has an effect.
+func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error) {
+	// The error alone does not tell: after a redirect or a lost reply, the client connects again, and that can fail.
+	var sought, connected atomic.Bool
+	ctx, cancel := context.WithCancelCause(request.Context()) // the response's body needs it until the function ends
+	patience := httpConnectTimeout
+	if end, ok := ctx.Deadline(); ok {
+		patience = min(patience, time.Until(end)/2)
+	}
+	giveUp := time.AfterFunc(patience, func() {
+		if sought.Load() && !connected.Load() {
+			cancel(errors.New("timed out"))
+		}
+	})
+	defer giveUp.Stop()
+	response, err := client.Do(request.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { sought.Store(true) }, // a custom transport may report nothing
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+	})))
+	if err == nil || !sought.Load() || connected.Load() {
+		return response, err
+	}
+	if withURL, ok := errors.AsType[*url.Error](err); ok { // the URL may contain a secret
+		err = withURL.Err
+	}
+	why := &workerproto.NotYet{
+		Pause: time.Second.Microseconds(), Reason: "NO_CONNECTION", Message: cut(request.URL.Host + ": " + err.Error()), Unreachable: true,
+	}
+	return nil, &decisionError{why.Reason + " " + why.Message, workerproto.Result{NotYet: why}}
+}

@@ -1,0 +1,64 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"writ/connectors"
+	"writ/internal/base/workerproto"
+	"writ/internal/node/workersink/funccall"
+)
+
+func TestSendHTTPTellsNoConnectionFromALostReply(t *testing.T) {
+	down := httptest.NewServer(nil)
+	down.Close()
+	var vendor *httptest.Server
+	vendor = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/redirect":
+			http.Redirect(w, r, down.URL, http.StatusSeeOther)
+		case "/crash":
+			_ = vendor.Listener.Close()
+			panic(http.ErrAbortHandler)
+		}
+	}))
+	defer vendor.Close()
+	silent := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+		<-t.Context().Done()
+		return nil, errors.New("the test has ended")
+	}}}
+	for _, c := range []struct {
+		name, url string
+		client    *http.Client
+		timeout   time.Duration
+		want      connectors.Outcome
+	}{
+		{"refused", down.URL + "/secret", vendor.Client(), time.Minute, connectors.Trouble},
+		{"silent host", vendor.URL, silent, time.Second, connectors.Trouble},
+		{"refused after a redirect", vendor.URL + "/redirect", vendor.Client(), time.Minute, connectors.Unknown},
+		{"answered", vendor.URL, vendor.Client(), time.Minute, connectors.Taken},
+		// The client repeats this request by itself, because it has a key and has used an idle connection.
+		{"refused after a lost reply", vendor.URL + "/crash", vendor.Client(), time.Minute, connectors.Unknown},
+	} {
+		returned, reply := functionBody(func(ctx context.Context, _ SinkCall, _ []byte) ([]byte, error) {
+			request, _ := http.NewRequestWithContext(ctx, http.MethodPost, c.url, strings.NewReader("{}"))
+			request.Header.Set("Idempotency-Key", "k")
+			response, err := SendHTTP(c.client, request)
+			if err != nil {
+				return nil, err
+			}
+			defer response.Body.Close()
+			return io.ReadAll(response.Body)
+		}).run(t.Context(), workerproto.FunctionCall{Timeout: c.timeout.Microseconds()}, nil)
+		if got := funccall.Outcome(&returned, reply); got.Outcome != c.want || got.NotYet || strings.Contains(got.Reason, "secret") {
+			t.Errorf("%s: got %+v, want the outcome %v", c.name, got, c.want)
+		}
+	}
+}
