@@ -21,7 +21,7 @@ IMAGE    ?= writ:dev
 COMMIT   ?= $(shell git describe --always --dirty=-modified --abbrev=12 --exclude='*' 2>/dev/null)
 # Packages for the race detector. Stores and replicas have their turn every night: their
 # libraries alone take minutes to compile for it. Whoever changes them: make race RACE=./persistence/...
-RACE     ?= ./actors ./actors/internal/... ./internal/base/mux ./actors/client ./internal/api/gateway ./internal/api/route ./internal/api/admission ./sharding/cluster ./sharding/membership
+RACE     ?= ./actors ./actors/internal/... ./internal/base/mux ./actors/client ./internal/api/gateway ./internal/api/route ./internal/api/gate ./sharding/cluster ./sharding/membership
 FUZZ     ?= 50000
 COUNT    ?= 10
 BENCH    ?= .

@@ -9,7 +9,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/actors/source"
-	"writ/internal/api/admission"
+	"writ/internal/api/gate"
 	"writ/internal/api/gateway"
 	"writ/internal/api/keys"
 	"writ/internal/api/route"
@@ -97,15 +97,15 @@ func (n *Node) gauges() telemetry.Gauges {
 }
 
 // openTenants starts the service and the metrics that report usage by tenant.
-func (n *Node) openTenants(web *admission.Connections) {
+func (n *Node) openTenants(web *gate.Connections) {
 	tenants := gateway.NewTenantService(gateway.TenantConfig{
 		Node: n.cfg.ID, Nodes: n.admin.KeysCluster().Names, Peers: n.peers, Catalog: n.lists, Stored: n.catalog.Usage,
 		CountStored: n.catalog.CountStored, FindCommands: n.catalog.FindCommands,
-		Connections: []*admission.Connections{n.server.Connections(), web},
+		Connections: []*gate.Connections{n.server.Connections(), web},
 	})
 	nodev1.RegisterTenantServiceServer(n.server.Registrar(), tenants)
 	n.metrics.Registry.MustRegister(telemetry.GateQueues(n.server.Queues), telemetry.Callers{
-		Service: n.entities, Tenants: tenants, Connections: map[string]*admission.Connections{"grpc": n.server.Connections(), "http": web},
+		Service: n.entities, Tenants: tenants, Connections: map[string]*gate.Connections{"grpc": n.server.Connections(), "http": web},
 	})
 }
 

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/api/admission"
 	"writ/internal/api/auth"
+	"writ/internal/api/gate"
 	"writ/internal/base/grpcerr"
 	writv1 "writ/proto/writ/v1"
 )
@@ -31,7 +31,7 @@ type CatalogService struct {
 	catalog Catalog
 	// Lists and change streams each have their own admission limits, so that long-lived streams cannot lock
 	// out lists or commands.
-	lists, streams *admission.Gate
+	lists, streams *gate.Gate
 }
 
 // answerBytes is how many bytes a list call, or a change stream of a whole kind, counts toward the limit on
@@ -42,7 +42,7 @@ const answerBytes = 1 << 20
 func NewCatalogService(api *EntityService, catalog Catalog) *CatalogService {
 	return &CatalogService{
 		api: api, catalog: catalog,
-		lists: admission.ForLists(api.limits, api.credentials), streams: admission.ForStreams(api.limits, api.credentials),
+		lists: gate.ForLists(api.limits, api.credentials), streams: gate.ForStreams(api.limits, api.credentials),
 	}
 }
 

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"writ/actors/entity"
-	"writ/internal/api/admission"
 	"writ/internal/api/auth"
+	"writ/internal/api/gate"
 	"writ/internal/base/apilimits"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/header"
@@ -49,7 +49,7 @@ type EntityService struct {
 	forwarder   Forwarder
 	credentials *auth.Credentials
 	validator   *validator
-	gate        *admission.Gate
+	gate        *gate.Gate
 	audit       AuditLog
 	checkKind   func(kind string) error
 	refusals    *refusalLog
@@ -76,7 +76,7 @@ func NewEntityService(cfg EntityConfig) (*EntityService, error) {
 		forwarder:   cfg.Forwarder,
 		credentials: cfg.Credentials,
 		validator:   newValidator(cfg.Registry, cfg.Limits, cfg.Names),
-		gate:        admission.ForClients(cfg.Limits, cfg.Credentials),
+		gate:        gate.ForClients(cfg.Limits, cfg.Credentials),
 		audit:       cfg.Audit,
 		checkKind:   cfg.CheckKind,
 		refusals:    &refusalLog{log: cfg.Logger},
@@ -88,8 +88,8 @@ func NewEntityService(cfg EntityConfig) (*EntityService, error) {
 }
 
 // NewConnections returns a new connection limiter that uses the service's credentials and limits.
-func (s *EntityService) NewConnections() *admission.Connections {
-	return admission.NewConnections(s.limits, s.credentials)
+func (s *EntityService) NewConnections() *gate.Connections {
+	return gate.NewConnections(s.limits, s.credentials)
 }
 
 // Submit sends one command. It returns a stored rejection as an error status with the handler's code. A
@@ -222,7 +222,7 @@ func (s *EntityService) read(ctx context.Context, tenant *string, req *writv1.Re
 	resp, err := s.forwarder.Route(ctx, &nodev1.ForwardRequest{Tenant: id.Tenant, Call: &nodev1.ForwardRequest_Read{Read: req}})
 	if err != nil {
 		// A version may never come, so a long wait for one says nothing about the cluster.
-		if !admission.WaitsForVersion(req) || time.Since(began) < longCall {
+		if !gate.WaitsForVersion(req) || time.Since(began) < longCall {
 			s.unserved.note(req.GetEntity().GetKind(), began, err)
 		}
 		return nil, err

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/api/admission"
 	"writ/internal/api/auth"
+	"writ/internal/api/gate"
 	"writ/internal/api/tlsnet"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/header"
@@ -49,7 +49,7 @@ type guard struct {
 	audit       AuditLog
 	refusals    *refusalLog
 	log         *slog.Logger
-	gate        *admission.Gate
+	gate        *gate.Gate
 }
 
 // tap records who owns a connection that is not authenticated yet. It runs as soon as a call's headers
@@ -60,7 +60,7 @@ func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error)
 	if strings.HasPrefix(info.FullMethodName, entityMethods) {
 		g.gate.Pace()
 	}
-	if conn := admission.ConnOf(ctx); conn.Anonymous() {
+	if conn := gate.ConnOf(ctx); conn.Anonymous() {
 		if who, err := g.caller(ctx, info.FullMethodName); err == nil {
 			// Ignore an error here, because guard.hold tries again later and returns it.
 			_ = conn.Identify(who)
@@ -70,23 +70,23 @@ func (g guard) tap(ctx context.Context, info *tap.Info) (context.Context, error)
 }
 
 // caller authenticates a call, and returns the tenant or node whose connection limit applies to it.
-func (g guard) caller(ctx context.Context, method string) (admission.Owner, error) {
+func (g guard) caller(ctx context.Context, method string) (gate.Owner, error) {
 	permission, _ := auth.PermissionOf(method)
 	if permission == auth.Anybody {
-		return admission.Owner{}, nil
+		return gate.Owner{}, nil
 	}
 	if permission == auth.Nodes {
-		return admission.Owner{Node: true}, g.node(ctx)
+		return gate.Owner{Node: true}, g.node(ctx)
 	}
 	id, err := g.credentials.Bearer(ctx)
-	return admission.OwnerOf(g.credentials, id), err
+	return gate.OwnerOf(g.credentials, id), err
 }
 
 // hold marks the call's connection as in use, and returns it. Call the connection's End method when the call
 // is over. If the connection is not authenticated yet, hold first records the caller as its owner. If that
 // fails because of bad credentials, hold returns nil and no error, and a later check refuses the call.
-func (g guard) hold(ctx context.Context, method string) (*admission.Conn, error) {
-	conn := admission.ConnOf(ctx)
+func (g guard) hold(ctx context.Context, method string) (*gate.Conn, error) {
+	conn := gate.ConnOf(ctx)
 	if conn.Anonymous() {
 		who, refusal := g.caller(ctx, method)
 		if refusal != nil {

@@ -7,8 +7,8 @@ import (
 	"log/slog"
 
 	"writ/actors/entity"
-	"writ/internal/api/admission"
 	"writ/internal/api/auth"
+	"writ/internal/api/gate"
 	"writ/internal/api/route"
 	"writ/internal/base/apilimits"
 	"writ/internal/base/grpcerr"
@@ -50,7 +50,7 @@ type NodeConfig struct {
 type NodeService struct {
 	nodev1.UnimplementedNodeServiceServer
 	cfg  NodeConfig
-	gate *admission.Gate
+	gate *gate.Gate
 }
 
 // NewNodeService returns a service, which must be registered with a [Server].
@@ -62,7 +62,7 @@ func NewNodeService(cfg NodeConfig) (*NodeService, error) {
 		return nil, err
 	}
 	credentials := cmp.Or(cfg.Credentials, auth.OpenCredentials())
-	return &NodeService{cfg: cfg, gate: admission.ForNodes(cfg.Limits, credentials)}, nil
+	return &NodeService{cfg: cfg, gate: gate.ForNodes(cfg.Limits, credentials)}, nil
 }
 
 // Forward executes a client's call that another node has accepted.

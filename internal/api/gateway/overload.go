@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
-	"writ/internal/api/admission"
+	"writ/internal/api/gate"
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/problem"
 	"writ/internal/kinds/remote"
@@ -84,8 +84,8 @@ func pushBack(ctx context.Context, err error) {
 func (s *Server) Saturated() bool { return s.clients.Saturated() || s.nodes.Saturated() }
 
 // Queues describes the queues for the calls of "clients", and for those that other "nodes" forward.
-func (s *Server) Queues() map[string]admission.QueueStats {
-	return map[string]admission.QueueStats{"clients": s.clients.Queue(), "nodes": s.nodes.Queue()}
+func (s *Server) Queues() map[string]gate.QueueStats {
+	return map[string]gate.QueueStats{"clients": s.clients.Queue(), "nodes": s.nodes.Queue()}
 }
 
 // Problems lists the node if it keeps refusing or delaying calls because of its load.

@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 
-	"writ/internal/api/admission"
 	"writ/internal/api/auth"
+	"writ/internal/api/gate"
 	"writ/internal/api/mesh"
 	"writ/internal/api/route"
 	"writ/internal/base/apilimits"
@@ -66,10 +66,10 @@ type ServerConfig struct {
 type Server struct {
 	grpc         *grpc.Server
 	health       *health.Server
-	connections  *admission.Connections
+	connections  *gate.Connections
 	closeStreams func() // asks the callers of shared streams to close them
 
-	clients, nodes *admission.Gate
+	clients, nodes *gate.Gate
 }
 
 // NewServer builds the server and registers the services. Health checks report NOT_SERVING until
@@ -132,7 +132,7 @@ func options(cfg ServerConfig) []grpc.ServerOption {
 }
 
 // Connections returns the limiter that tracks the open connections of the gRPC port.
-func (s *Server) Connections() *admission.Connections { return s.connections }
+func (s *Server) Connections() *gate.Connections { return s.connections }
 
 // Registrar lets the node register further services. It must be used before Serve.
 func (s *Server) Registrar() grpc.ServiceRegistrar { return s.grpc }

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/api/admission"
+	"writ/internal/api/gate"
 	"writ/internal/base/apilimits"
 	writv1 "writ/proto/writ/v1"
 )
@@ -155,12 +155,12 @@ func (s *streamServer[Req]) start(req Req) {
 	s.mu.Lock()
 	s.cancels[req.GetTag()] = job.cancel
 	s.mu.Unlock()
-	if admission.NearlyFull(int(s.active.Add(1)), s.window) {
+	if gate.NearlyFull(int(s.active.Add(1)), s.window) {
 		limit := "gateway.StreamInFlight"
 		if s.shared {
 			limit = "gateway.ConnectionStreams"
 		}
-		job.ctx = admission.WithoutWaiting(job.ctx, limit)
+		job.ctx = gate.WithoutWaiting(job.ctx, limit)
 	}
 	select {
 	case s.jobs <- job:

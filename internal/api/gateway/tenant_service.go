@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"writ/internal/api/admission"
+	"writ/internal/api/gate"
 	"writ/internal/api/route"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -27,7 +27,7 @@ type TenantConfig struct {
 	Nodes       func() []string
 	Peers       *route.Peers
 	Catalog     *CatalogService
-	Connections []*admission.Connections
+	Connections []*gate.Connections
 	// Stored returns each tenant's storage in the whole cluster.
 	Stored func(context.Context) (map[string]*nodev1.TenantStorage, error)
 	// CountStored counts the whole cluster's data by kind and message type.
@@ -49,7 +49,7 @@ func NewTenantService(cfg TenantConfig) *TenantService { return &TenantService{c
 func (s *TenantService) Load() map[string]*nodev1.TenantLoad {
 	all := map[string]*nodev1.TenantLoad{}
 	add := func(tenant string, load *nodev1.TenantLoad) { addLoad(all, tenant, load) }
-	for _, gate := range []*admission.Gate{s.cfg.Catalog.api.gate, s.cfg.Catalog.lists, s.cfg.Catalog.streams} {
+	for _, gate := range []*gate.Gate{s.cfg.Catalog.api.gate, s.cfg.Catalog.lists, s.cfg.Catalog.streams} {
 		gate.EachLoad(add)
 	}
 	for _, set := range s.cfg.Connections {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/api/admission"
 	"writ/internal/api/auth"
+	"writ/internal/api/gate"
 	"writ/internal/api/gateway"
 	"writ/internal/base/apilimits"
 	"writ/internal/base/util/pause"
@@ -53,7 +53,7 @@ type Config struct {
 // API serves Writ's HTTP API, on any number of ports. It is safe for concurrent use.
 type API struct {
 	cfg         Config
-	connections *admission.Connections
+	connections *gate.Connections
 	// base is the parent of every request's context. Calling the field "interrupt" cancels it.
 	base      context.Context //nolint:containedctx // the lifetime of the API
 	interrupt context.CancelFunc
@@ -72,11 +72,11 @@ func New(cfg Config) *API {
 
 // Connections returns the connection limiter that all HTTP ports share. Wrap each port's listener with its
 // Listen method.
-func (a *API) Connections() *admission.Connections { return a.connections }
+func (a *API) Connections() *gate.Connections { return a.connections }
 
-func connOf(r *http.Request) *admission.Conn {
+func connOf(r *http.Request) *gate.Conn {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	return admission.ConnAt(local)
+	return gate.ConnAt(local)
 }
 
 // Port says what one port serves.

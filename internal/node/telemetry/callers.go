@@ -7,8 +7,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/internal/api/admission"
 	"writ/internal/api/auth"
+	"writ/internal/api/gate"
 	"writ/internal/api/gateway"
 )
 
@@ -22,7 +22,7 @@ type Callers struct {
 	Service *gateway.EntityService
 	Tenants *gateway.TenantService
 	// Connections holds the open connections by protocol.
-	Connections map[string]*admission.Connections
+	Connections map[string]*gate.Connections
 }
 
 // Describe implements prometheus.Collector. It sends no descriptors, because the set of time series changes

@@ -3,11 +3,11 @@ package telemetry
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/internal/api/admission"
+	"writ/internal/api/gate"
 )
 
 // GateQueues exports the queues of a node's gates, by the sort of their callers.
-type GateQueues func() map[string]admission.QueueStats
+type GateQueues func() map[string]gate.QueueStats
 
 // Describe implements prometheus.Collector.
 func (g GateQueues) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCollect(g, ch) }

@@ -1,16 +1,11 @@
 // Package fair shares a resource between owners, such as tenants, kinds or apps. A [Queue] decides whose waiting
-// work is next, and [Allows] keeps part of a pool free for owners that have not asked yet.
+// work is next. [Allows], [Exceeds] and [Shares] keep part of a pool free for owners that have not asked yet.
 package fair
 
 import (
 	"container/list"
 	"slices"
 )
-
-// Allows reports whether an owner may take more of a pool. The owner holds held, and all owners together hold
-// used. An owner may hold up to twice what is free, so one owner gets two thirds of the limit, two get two fifths
-// each, and some is always left for a newcomer.
-func Allows(held, used, limit int64) bool { return held/2 < limit-used }
 
 // Queue serves its owners round-robin, and each owner's items in their order of arrival. An owner is a path of
 // names, such as a tenant and a kind: the tenants take turns, and so do the kinds within each tenant. All paths in

@@ -1,20 +1,11 @@
-package admission
+package gate
 
 import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/util/fair"
 )
-
-// fairShare limits how much of a resource one tenant may hold: at most fairShare times the amount that is
-// still free. A single tenant can thus get three quarters, several busy tenants converge on equal parts, and
-// some is always left for a newcomer. The rule needs no list of active tenants. Network switches share their
-// buffers in the same way, which is known as a dynamic threshold.
-const fairShare = 3
-
-func overShare[N int | int64](held, free N, factor float64) bool {
-	return held > 0 && float64(held) >= factor*float64(free)
-}
 
 func errShare(limit string, maximum int64, tenant, what string) error {
 	return entity.Overload(limit, maximum, "tenant %q has used up its fair share of the %s on this node", tenant, what).With("share", "tenant")
@@ -42,9 +33,9 @@ func (a *Gate) noteFull(kind *inProgress) {
 // checkKind returns an error if a kind has used up its fair share of a contended gate. The caller holds a.mu.
 func (a *Gate) checkKind(name string, kind *inProgress) error {
 	limit, maximum := a.limit, int64(a.limitValue)
-	if overShare(kind.bytes, a.maxBytes-a.total.bytes, fairShare) {
+	if fair.Exceeds(kind.bytes, a.maxBytes-a.total.bytes, fair.TenantFactor) {
 		limit, maximum = "gateway.InFlightBytes", a.maxBytes
-	} else if !overShare(kind.calls, a.maxCalls-a.total.calls, fairShare) {
+	} else if !fair.Exceeds(kind.calls, a.maxCalls-a.total.calls, fair.TenantFactor) {
 		return nil
 	}
 	if time.Since(a.contended) >= contendedFor {

@@ -1,10 +1,11 @@
-package admission
+package gate
 
 import (
 	"context"
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/internal/base/util/fair"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -41,7 +42,7 @@ func (c *Conn) Context(ctx context.Context) context.Context {
 	case calls == 1 && 2*set.busy.Load() > int64(set.max) && 2*set.Stats().Clients > set.max:
 		// Forbid the call to wait for a deferred reply or a version if over half of the allowed connections
 		// are busy. The 3/4 of NearlyFull would be too high: a tenant may be limited to 3/4 of the
-		// connections (see fairShare), so none would be left for its calls that do not wait.
+		// connections (see fair.TenantFactor), so none would be left for its calls that do not wait.
 		return WithoutWaiting(ctx, "gateway.Connections")
 	}
 	return ctx
@@ -64,20 +65,20 @@ func (a *Gate) nearlyFull(t *tenantLoad, c charge) string {
 	switch {
 	case t.limits.InFlight > 0 && NearlyFull(t.calls+1, t.limits.InFlight):
 		return "tenant.in_flight"
-	case NearlyFull(calls, a.maxCalls), shared && overShare(t.calls, a.maxCalls-calls, fairShare/waitFactor):
+	case NearlyFull(calls, a.maxCalls), shared && fair.Exceeds(t.calls, a.maxCalls-calls, fair.TenantFactor/waitFactor):
 		return a.limit
 	case c.bytes*int64(a.maxCalls) <= a.maxBytes/32:
 		// Ignore the limit on bytes for a very small request. Even if the maximum number of calls were in
 		// progress, requests of this size would use at most 1/32 of that limit.
 		return ""
-	case 2*bytes > a.maxBytes, shared && overShare(t.bytes, a.maxBytes-bytes, a.byteShare/waitFactor):
+	case 2*bytes > a.maxBytes, shared && fair.Exceeds(t.bytes, a.maxBytes-bytes, a.byteShare/waitFactor):
 		return "gateway.InFlightBytes"
 	}
 	return ""
 }
 
 // waitFactor keeps a tenant's waiting calls (see [WithoutWaiting]) from using up its whole fair share of a
-// limit. For such calls, fairShare and Gate.byteShare are divided by waitFactor. For example, a tenant may
+// limit. For such calls, fair.TenantFactor and Gate.byteShare are divided by waitFactor. For example, a tenant may
 // use up to three times as many call slots as are still free on the node. But its new calls may wait only
 // while it uses fewer slots than are free.
 const waitFactor = 3

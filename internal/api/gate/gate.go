@@ -1,4 +1,4 @@
-package admission
+package gate
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/api/auth"
 	"writ/internal/base/apilimits"
+	"writ/internal/base/util/fair"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -28,7 +29,7 @@ type Gate struct {
 	limit      string
 	limitValue int
 	// byteShare limits the bytes that one tenant may have in progress: at most byteShare times the bytes that
-	// are still free in the gate. The constant fairShare limits the number of calls in the same way.
+	// are still free in the gate. fair.TenantFactor limits the number of calls in the same way.
 	byteShare float64
 	// streams is set if the gate admits long-lived calls. It then enforces the limit tenant.streams, instead
 	// of tenant.rate and tenant.in_flight.
@@ -93,7 +94,7 @@ func WaitsForVersion(request proto.Message) bool {
 func newGate(what string, limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	return &Gate{
 		what: what, maxCalls: limits.InFlight, maxBytes: limits.InFlightBytes, limit: "gateway.InFlight", limitValue: limits.InFlight,
-		byteShare: fairShare, credentials: credentials, tenants: map[string]*tenantLoad{}, forgetAt: maxIdleTenants,
+		byteShare: fair.TenantFactor, credentials: credentials, tenants: map[string]*tenantLoad{}, forgetAt: maxIdleTenants,
 	}
 }
 
@@ -107,8 +108,8 @@ func forEntities(what string, limits apilimits.Limits, credentials *auth.Credent
 	a.queue = newQueue(a.errFull())
 	// A tenant's requests in progress may take up byteShare times the bytes that are still free in the gate.
 	// Choose byteShare so that this works out to maxTenantBytes on an otherwise idle node. But never let the
-	// factor exceed its default, fairShare.
-	a.byteShare = min(fairShare, maxTenantBytes/float64(max(1, limits.InFlightBytes-maxTenantBytes)))
+	// factor exceed its default, fair.TenantFactor.
+	a.byteShare = min(fair.TenantFactor, maxTenantBytes/float64(max(1, limits.InFlightBytes-maxTenantBytes)))
 	return a
 }
 
@@ -346,11 +347,11 @@ func (a *Gate) checkTenant(t *tenantLoad, c charge) error {
 	}
 	if a.credentials.Shared(c.tenant) {
 		switch {
-		case overShare(t.calls, a.maxCalls-a.total.calls, fairShare):
+		case fair.Exceeds(t.calls, a.maxCalls-a.total.calls, fair.TenantFactor):
 			return errShare(a.limit, int64(a.limitValue), c.tenant, a.what)
-		case overShare(t.bytes, a.maxBytes-a.total.bytes, a.byteShare):
+		case fair.Exceeds(t.bytes, a.maxBytes-a.total.bytes, a.byteShare):
 			return errShare("gateway.InFlightBytes", a.maxBytes, c.tenant, "bytes of "+a.what)
-		case c.waits > 0 && overShare(t.waits, a.maxWaits()-a.total.waits, fairShare):
+		case c.waits > 0 && fair.Exceeds(t.waits, a.maxWaits()-a.total.waits, fair.TenantFactor):
 			return errShare("gateway.InFlight", int64(a.maxCalls), c.tenant, "reads that wait for a version")
 		}
 	}

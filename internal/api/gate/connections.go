@@ -1,4 +1,4 @@
-package admission
+package gate
 
 import (
 	"container/list"
@@ -15,6 +15,7 @@ import (
 	"writ/internal/api/auth"
 	"writ/internal/base/apilimits"
 	"writ/internal/base/platform/system"
+	"writ/internal/base/util/fair"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -168,7 +169,7 @@ func (cs *Connections) remove(c *Conn) {
 // returns OVERLOADED, unless the client is an operator and fits within operatorReserve.
 func (cs *Connections) makeSpace(who Owner) (surplus *Conn, err error) {
 	full := cs.stats.Clients >= cs.max
-	if !full && (!cs.credentials.Shared(who.Tenant) || !overShare(len(cs.tenants[who.Tenant]), cs.max-cs.stats.Clients, fairShare)) {
+	if !full && (!cs.credentials.Shared(who.Tenant) || !fair.Exceeds(len(cs.tenants[who.Tenant]), cs.max-cs.stats.Clients, fair.TenantFactor)) {
 		return nil, nil //nolint:nilnil // there is space
 	}
 	surplus = cs.idlest(len(cs.tenants[who.Tenant]))
