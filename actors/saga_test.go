@@ -12,6 +12,7 @@ import (
 	"writ/actors/sink"
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
+	"writ/internal/base/timerrole"
 	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
@@ -224,7 +225,7 @@ func TestOpenSagaIsProtected(t *testing.T) {
 		timer, name := w.sagas()[0], protoref.Of(theFlow)
 		id := timer.GetSaga().GetId()
 		wantReason(w.t, w.rt.ChangeTimer(w.t.Context(), 0, &nodev1.ChangeTimerRequest{
-			Entity: name, Name: saga.OpenPrefix + id, Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_CANCEL,
+			Entity: name, Name: timerrole.OpenSagaPrefix + id, Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_CANCEL,
 		}), entity.Invalid)
 		cancel := &nodev1.ChangeSagaRequest{Entity: name, Saga: id, Action: nodev1.ChangeSagaRequest_CANCEL, Revision: timer.GetSet() - 1}
 		wantReason(w.t, w.rt.ChangeSaga(w.t.Context(), 0, cancel), entity.Invalid)
@@ -364,7 +365,7 @@ func TestSagaFromAClockThatWasAhead(t *testing.T) {
 		w.jump.Store(nil)
 		timer := w.sagas()[0]
 		noError(w.t, w.rt.ChangeTimer(w.t.Context(), 0, &nodev1.ChangeTimerRequest{
-			Entity: protoref.Of(theFlow), Name: saga.OpenPrefix + timer.GetSaga().GetId(), Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
+			Entity: protoref.Of(theFlow), Name: timerrole.OpenSagaPrefix + timer.GetSaga().GetId(), Set: timer.GetSet(), Action: nodev1.ChangeTimerRequest_RESET,
 		}))
 		w.pass(flowDeadline)
 		w.want("a wait", entity.WaitTimeout, "+a -a")

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"writ/actors"
-	"writ/actors/entity"
+	"writ/internal/base/timerrole"
 	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/remote"
 	"writ/persistence"
@@ -157,7 +157,9 @@ func (j *runLog) describe(rec *recordv1.Record) string {
 		lane := persistence.LaneName{Source: protoref.Entity(mark.GetSource()), Destination: ref}
 		did = append(did, fmt.Sprintf("applied %s from %v", j.eventTypes[lanePosition{lane, mark.GetLaneSequence()}], lane.Source))
 	}
-	if slices.ContainsFunc(commit.GetMutations(), func(m *recordv1.Mutation) bool { return !m.GetDelete() && entity.IsReplyTimer(string(m.GetSubkey())) }) {
+	if slices.ContainsFunc(commit.GetMutations(), func(m *recordv1.Mutation) bool {
+		return !m.GetDelete() && timerrole.Of(string(m.GetSubkey()), nil) == timerrole.PendingReply
+	}) {
 		did = append(did, "deferred a reply")
 	}
 	if did == nil {

@@ -15,6 +15,7 @@ import (
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
 	"writ/internal/base/lineage"
+	"writ/internal/base/util/trace"
 	recordv1 "writ/proto/writ/record/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
@@ -88,9 +89,9 @@ func (a *activation) causedBeforeRestore(at int64, epoch uint64) int64 {
 
 // firingOrigin describes a timer that fires, as the origin of its handler's run. The events and timers that
 // the handler produces inherit their cause and trace from the result.
-func (t *timers) firingOrigin(fired *firedTimer, now time.Time) origin {
+func (t *timers) firingOrigin(fired *firedTimer, span trace.Span) origin {
 	timer := fired.timer
-	from := origin{acceptedAt: now.UnixNano(), trace: traceAfter(fired.span, timer.GetTrace()), hops: 1, awaited: timer.GetAwaited(), chain: timer.GetChain()}
+	from := origin{acceptedAt: fired.now.UnixNano(), trace: traceAfter(span, timer.GetTrace()), hops: 1, awaited: timer.GetAwaited(), chain: timer.GetChain()}
 	if !t.a.tracksCauses() {
 		return from
 	}

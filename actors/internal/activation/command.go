@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
-	"log/slog"
 	"slices"
 	"strconv"
 	"time"
@@ -21,7 +20,6 @@ import (
 	"writ/actors/internal/small"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fault/boundary"
-	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/shardmap"
 	"writ/internal/base/util/trace"
@@ -364,73 +362,61 @@ func (cmds *commands) accepted(now, issued int64) int64 {
 // decide runs the command's handler and proposes the result.
 func (cmds *commands) decide(c *admission.Call, s *submit) {
 	a := cmds.a
-	now, guessed := a.now()
-	accepted := now.UnixNano()
+	d := a.newDecision()
+	d.span = cmds.commitSpan(s)
+	d.from.command, d.from.trace = s, traceAfter(d.span, s.trace)
 	if !s.handler.AtLeastOnce && !s.issuedAt().IsZero() {
-		accepted = cmds.accepted(accepted, nanos.Of(s.issuedAt()))
+		d.from.acceptedAt = cmds.accepted(d.from.acceptedAt, nanos.Of(s.issuedAt()))
 	}
-	inFlightID := commandInFlight(a.ref, s.id.commandType, s.id.key)
-	if s.handler.AtLeastOnce {
-		// The command has no idempotency key, so identify it by its content when counting crashes.
-		inFlightID = callInFlight(commandPrefix, a.ref, s.id.commandType, s.fingerprint)
+	key := &recordv1.Key{CommandType: s.id.commandType, AcceptedAt: d.from.acceptedAt}
+	err := a.execute(&d, invocation{handler: s.handler, message: s.command, inFlightID: s.inFlightID(a.ref), caller: &s.caller})
+	if err == nil && !s.handler.AtLeastOnce {
+		a.setKey(&d, s.id, key, s.annotated)
 	}
-	if n := a.cfg.InFlight.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
-		a.refuseFinally(c,
-			entity.Errorf(entity.HandlerPanic, "nodes have crashed %d times while running the command's handler: it is not run again until an operator allows it (writ crashes forget)", n))
-		return
+	if err == nil {
+		err = a.compose(&d)
 	}
-	span := cmds.commitSpan(s)
-	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
-	ctx.SetCaller(&s.caller)
-	d := &decision{guessed: guessed}
-	commit, result, err := a.execute(d, s.handler, ctx, s.command, inFlightID,
-		origin{acceptedAt: accepted, trace: traceAfter(span, s.trace), hops: 1, command: s})
 	if err != nil {
-		cmds.undecided(c, err, span)
+		cmds.undecided(c, err, d.span)
 		return
 	}
+	result := d.outcome
 	if s.dryRun {
-		endSpan(span, nil)
+		endSpan(d.span, nil)
 		c.Answer(submitResponse(nil, result, s.tag, false), nil)
 		return
 	}
-	if err := cmds.checkDiskCap(d); err != nil {
-		endSpan(span, err)
+	if err := cmds.checkDiskCap(&d); err != nil {
+		endSpan(d.span, err)
 		c.Refuse(err)
 		return
 	}
 	boundary.Reach(boundary.BeforeCommit)
-	if d.deferred() != nil {
-		a.replies.deferReply(c, d, commit, span)
-		return
-	}
-	result.Trace = traceAfter(span, "")
-	key := &recordv1.Key{CommandType: s.id.commandType, AcceptedAt: accepted}
-	if !s.handler.AtLeastOnce {
-		cmds.fillKey(key, s)
-		commit.Key, commit.Outcome = key, result
-		commit.Undated = s.issuedAt().IsZero() && a.cfg.Format() >= format.KeyHorizons
-	} else if result.GetDecision() == recordv1.Outcome_REJECTED { // there is nothing to store, so answer without a record
+	if s.handler.AtLeastOnce && d.rejected() { // there is nothing to store, so answer without a record
 		result.Version--
-		endSpan(span, nil)
+		endSpan(d.span, nil)
 		a.barrier(func(err error) { cmds.finish(c, s, key, result, asNotExecuted(err)) })
 		return
 	}
-	if size := proto.Size(commit); size > a.cfg.Limits.Record {
-		cmds.undecided(c, config.TooLarge("record", "Record", size, a.cfg.Limits.Record), span)
-		return
+	d.describeCommand()
+	deferred := d.deferred()
+	if err := a.commit(&d, func(err error) {
+		if err == nil && deferred != nil {
+			a.replies.await(c, *deferred, true)
+		} else {
+			cmds.finish(c, s, key, result, err)
+		}
+	}); err != nil {
+		cmds.undecided(c, err, d.span)
 	}
-	p := &proposal{commit: commit, after: snapshot{result.GetVersion(), d.state}, timers: d.changes}
-	a.logOnCommit(p, d)
-	if span != nil {
-		span.Set(decided(result), slog.Int("writ.rows", len(commit.GetRows())))
-		p.then = append(p.then, span.End)
+}
+
+// inFlightID identifies the command when crashes are counted. One without an idempotency key is known by its content.
+func (s *submit) inFlightID(ref entity.Ref) string {
+	if s.handler.AtLeastOnce {
+		return callInFlight(commandPrefix, ref, s.id.commandType, s.fingerprint)
 	}
-	p.then = append(p.then, func(err error) { cmds.finish(c, s, key, result, err) })
-	if commit.Key != nil {
-		cmds.track(s.id, p)
-	}
-	a.advance(p)
+	return commandInFlight(ref, s.id.commandType, s.id.key)
 }
 
 // maxEmitted limits the number of lanes that a command's outcome lists. Outcomes must stay small, because
@@ -458,10 +444,12 @@ func emitted(events []*recordv1.Row) (n uint32, lanes []*recordv1.Emitted) {
 	return uint32(len(events)), lanes
 }
 
-func (cmds *commands) fillKey(key *recordv1.Key, s *submit) {
-	key.Key = []byte(s.id.key)
-	key.FingerprintAlgorithm, key.Fingerprint = entity.FingerprintAlgorithm, s.annotated
-	key.ExpiresAt = cmds.a.expiry()
+// setKey completes a key that has its acceptance time, and makes a decision store its outcome under that key.
+func (a *activation) setKey(d *decision, id keyID, key *recordv1.Key, fingerprint []byte) {
+	key.CommandType, key.Key = id.commandType, []byte(id.key)
+	key.FingerprintAlgorithm, key.Fingerprint = entity.FingerprintAlgorithm, fingerprint
+	key.ExpiresAt = a.expiry()
+	d.key, d.keyID = key, id
 }
 
 // expiry returns the log time until which a key that is stored now must be remembered.

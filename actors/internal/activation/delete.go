@@ -1,17 +1,11 @@
 package activation
 
 import (
-	"cmp"
 	"maps"
 	"slices"
-	"strings"
 
-	"google.golang.org/protobuf/proto"
-
-	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/actors/internal/config"
-	"writ/internal/kinds/saga"
+	"writ/internal/base/timerrole"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -36,8 +30,8 @@ func (a *activation) deleteForced(c *admission.Call, req ForcedDeletion) {
 	a.deleteWithoutHandler(c, func() {})
 }
 
-// stopTimers cancels as many of the entity's timers as one commit may change. Schedules, pending replies and open
-// sagas stay.
+// stopTimers cancels as many of the entity's timers as one commit may change. It keeps those that a deletion
+// would not simply cancel.
 func (a *activation) stopTimers(c *admission.Call) {
 	names, err := a.shard.Store.TimerNames(a.ref, maxTimers)
 	if err != nil {
@@ -46,7 +40,7 @@ func (a *activation) stopTimers(c *admission.Call) {
 	}
 	changes := &timerChanges{}
 	for _, name := range append(slices.Sorted(maps.Keys(a.timers.pending)), names...) {
-		if !isSchedule(name) && !entity.IsReplyTimer(name) && (!saga.IsTimer(name) || strings.HasPrefix(name, saga.EndedPrefix)) && len(changes.names) < a.cfg.Limits.Timers {
+		if timerrole.Of(name, nil).Rules().OnDeletion == timerrole.Cancelled && len(changes.names) < a.cfg.Limits.Timers {
 			changes.put(name, nil)
 		}
 	}
@@ -54,14 +48,14 @@ func (a *activation) stopTimers(c *admission.Call) {
 		answerJob(a, c, &nodev1.JobAnswer{})
 		return
 	}
-	commit := a.emptyCommit()
-	if err := cmp.Or(a.checkCapacity(), a.timers.addTo(commit, &decision{}, changes)); err != nil {
-		c.Refuse(err)
-		return
+	d := a.newDecision()
+	d.own, d.bookkeeping = changes, true
+	if err = a.checkCapacity(); err == nil {
+		err = a.commit(&d, func(err error) { c.Answer(forwardJob(&nodev1.JobAnswer{Changed: true}), err) })
 	}
-	a.advance(&proposal{commit: commit, after: snapshot{a.current.version + 1, a.current.state}, timers: changes, then: []func(error){func(err error) {
-		c.Answer(forwardJob(&nodev1.JobAnswer{Changed: true}), err)
-	}}})
+	if err != nil {
+		c.Refuse(err)
+	}
 }
 
 // deleteWithoutHandler commits a deletion as Context.Delete would. If the commit succeeds, it runs the given
@@ -71,31 +65,25 @@ func (a *activation) deleteWithoutHandler(c *admission.Call, committed func()) {
 		a.refuseFinally(c, err)
 		return
 	}
-	d := &decision{state: a.def.NewState(), deleted: true, now: a.cfg.Clock().UTC()}
+	d := a.newDecision()
+	d.setState(a.def.NewState())
+	d.deleted = true
 	if ledger, ok := a.current.state.(*journalv1.Ledger); ok {
 		// The entity is the ledger of a read model, which records the revision that serves reads. Keep that
 		// revision and clear the rest instead of deleting the entity, because nodes rely on the revision
 		// never decreasing.
 		d.state, d.deleted = &journalv1.Ledger{Serving: ledger.GetServing()}, false
 	}
-	if err := a.journals.delete(d); err != nil {
-		c.Refuse(err)
-		return
-	}
-	commit, err := a.compose(d, origin{acceptedAt: d.now.UnixNano(), hops: 1})
-	if size := proto.Size(commit); err == nil &&
-		size > a.cfg.Limits.Record {
-		// The record can be too large, because it includes the outcomes of all pending replies.
-		err = config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
+	err := a.journals.delete(&d)
+	if err == nil {
+		err = a.commit(&d, func(err error) {
+			if err == nil {
+				committed()
+			}
+			c.Answer(forwardJob(&nodev1.JobAnswer{}), err)
+		})
 	}
 	if err != nil {
 		c.Refuse(err)
-		return
 	}
-	a.advance(&proposal{commit: commit, after: snapshot{a.current.version + 1, d.state}, timers: d.changes, then: []func(error){func(err error) {
-		if err == nil {
-			committed()
-		}
-		c.Answer(forwardJob(&nodev1.JobAnswer{}), err)
-	}}})
 }

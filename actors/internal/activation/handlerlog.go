@@ -9,7 +9,7 @@ import (
 )
 
 // logOnCommit arranges for a handler's log lines to be written if p, the proposal that holds the handler's
-// changes, is committed. It must be called before p is merged with other proposals into one record.
+// changes, is committed.
 func (a *activation) logOnCommit(p *proposal, d *decision) {
 	if len(d.logged) == 0 {
 		return
@@ -23,7 +23,7 @@ func (a *activation) logOnCommit(p *proposal, d *decision) {
 	case p.commit.GetKey() != nil:
 		attrs = append(attrs, slog.String("key", string(p.commit.GetKey().GetKey())))
 	}
-	if parts := strings.Split(d.trace, "-"); len(parts) >= 4 { // version, trace, span, flags
+	if parts := strings.Split(d.from.trace, "-"); len(parts) >= 4 { // version, trace, span, flags
 		attrs = append(attrs, slog.String("trace", parts[1]))
 	}
 	lines, to := d.logged, a.cfg.Logger.Handler().WithAttrs(attrs)

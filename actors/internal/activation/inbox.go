@@ -16,12 +16,10 @@ import (
 	"writ/actors/internal/purge"
 	"writ/actors/internal/spanattr"
 	"writ/internal/base/chain"
-	"writ/internal/base/entityext"
 	"writ/internal/base/fault"
 	"writ/internal/base/fault/boundary"
 	"writ/internal/base/storedtext"
 	"writ/internal/base/util/protoref"
-	"writ/internal/base/util/trace"
 	"writ/internal/base/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -194,21 +192,16 @@ func (in *inbox) deliver(c *admission.Call, d *Delivery) {
 				a.take(c)
 				return
 			}
-			if over || i > 0 && !a.memory.reserve(c) {
+			if over || (i > 0 && !a.memory.reserve(c)) {
 				// The earlier events have used up the time or the memory. Acknowledge them, and the rest is sent again.
 				a.settled(func(err error) { in.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 				return
 			}
 			a.ahead.events, ran = d.events[i+1:], true
-			span := in.applySpan(event)
-			refusal, err := in.apply(s, event, span, &caughtUp)
-			if err != nil {
-				endSpan(span, err)
+			if refusal, err := in.apply(s, event, &caughtUp); err != nil {
 				in.postpone(c, d, i, err)
 				return
-			}
-			if refusal != nil {
-				endSpan(span, spanattr.RefusedError(refusal))
+			} else if refusal != nil {
 				in.refuseEvent(c, d, event.GetLaneSequence(), refusal)
 				return
 			}
@@ -282,97 +275,66 @@ func (in *inbox) refuseEvent(c *admission.Call, d *Delivery, sequence uint64, re
 	})
 }
 
-// apply runs the handler of one event and proposes the result. It returns a refusal if the event is at fault,
-// and an error for a transient failure. If it proposes a commit, the trace span ends when the commit's result
-// arrives.
-func (in *inbox) apply(s *inboundLane, event *recordv1.Row, span trace.Span, caughtUp *bool) (*nodev1.Refusal, error) {
-	a := in.a
-	d := &decision{}
-	commit, refused, err := in.decide(d, event, span, caughtUp)
-	if refused != nil || mustWait(err) {
-		return refused, err
-	}
-	if err != nil {
-		return in.refusalOf(err), nil
-	}
-	state, timers := d.state, d.changes
-	if commit == nil {
-		commit, state, timers = a.emptyCommit(), a.current.state, nil
-	}
-	commit.Applied = []*recordv1.AppliedMark{s.mark(event)}
-	size := proto.Size(commit)
-	if size > a.cfg.Limits.Record {
-		return in.refusalOf(config.TooLarge("record", "Record", size, a.cfg.Limits.Record)), nil
-	}
-	if s.inFlight == 0 {
-		if in.sources == nil {
-			in.sources = map[entity.Ref]*inboundLane{}
+// apply decides one event and proposes the result. It returns a refusal if the event is at fault, and an error for a
+// transient failure.
+func (in *inbox) apply(s *inboundLane, event *recordv1.Row, caughtUp *bool) (*nodev1.Refusal, error) {
+	d := in.a.newDecision()
+	d.span = in.applySpan(event)
+	d.from = derived(event)
+	d.from.trace = traceAfter(d.span, d.from.trace)
+	d.marks, d.mergeable = []*recordv1.AppliedMark{s.mark(event)}, true
+	err := in.decide(&d, event, caughtUp)
+	if err == nil {
+		boundary.Reach(boundary.DuringApply)
+		if injected := fault.Point(fault.ConsumerBeforeCommit); injected != nil {
+			err = entity.Errorf(entity.NotExecuted, "%v", injected)
+		} else {
+			err = in.a.commit(&d, nil)
 		}
-		in.sources[protoref.Entity(event.GetSource())] = s
 	}
-	boundary.Reach(boundary.DuringApply)
-	if err := fault.Point(fault.ConsumerBeforeCommit); err != nil {
-		return nil, entity.Errorf(entity.NotExecuted, "%v", err)
+	switch {
+	case err == nil:
+		in.proposed(s, event)
+		return nil, nil
+	case mustWait(err):
+		endSpan(d.span, err)
+		return nil, err
 	}
-	s.epoch, s.current = event.GetEpoch(), event.GetLaneSequence()
-	s.inFlight++
-	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, state}, timers: timers}
-	a.logOnCommit(p, d)
-	if span != nil {
-		p.then = append(p.then, span.End)
-	}
-	a.gather(p, size)
-	return nil, nil
+	refusal := in.refusalOf(err)
+	endSpan(d.span, spanattr.RefusedError(refusal))
+	return refusal, nil
 }
 
-// decide returns the commit for an event, without its applied mark. The commit is nil if the event changes nothing.
-func (in *inbox) decide(d *decision, event *recordv1.Row, span trace.Span, caughtUp *bool) (*recordv1.Commit, *nodev1.Refusal, error) {
-	from := derived(event)
-	from.trace = traceAfter(span, from.trace)
+// proposed notes that the applied mark of an event is in a commit in flight.
+func (in *inbox) proposed(s *inboundLane, event *recordv1.Row) {
+	if in.sources == nil {
+		in.sources = map[entity.Ref]*inboundLane{}
+	}
+	in.sources[protoref.Entity(event.GetSource())] = s
+	s.epoch, s.current = event.GetEpoch(), event.GetLaneSequence()
+	s.inFlight++
+}
+
+func (in *inbox) decide(d *decision, event *recordv1.Row, caughtUp *bool) error {
 	switch {
 	case event.GetRequest().GetCommand():
-		return in.decideRequest(d, event, from, caughtUp)
+		return in.decideRequest(d, event, caughtUp)
 	case event.GetEvent() == nil: // an operator has skipped it
-		return nil, nil, nil
+		return nil
 	case event.GetAnswers() != nil:
-		return in.takeAnswer(d, event, from, caughtUp)
+		return in.takeAnswer(d, event, caughtUp)
 	}
-	return in.handle(d, event, from, caughtUp)
+	return in.handle(d, event, caughtUp)
 }
 
 // handle runs the handler of an ordinary event.
-func (in *inbox) handle(d *decision, event *recordv1.Row, from origin, caughtUp *bool) (*recordv1.Commit, *nodev1.Refusal, error) {
-	a := in.a
-	inFlightID := eventInFlight(a.ref, event)
-	h, message, refused, err := in.open(event, inFlightID, caughtUp)
-	if refused != nil || err != nil {
-		return nil, refused, err
+func (in *inbox) handle(d *decision, event *recordv1.Row, caughtUp *bool) error {
+	inv, err := in.open(event, caughtUp)
+	if err != nil {
+		return err
 	}
-	now, guessed := a.now()
-	d.guessed = guessed
-	ctx := entity.NewContext(a.ref, protoref.Entity(event.GetSource()), now.UTC())
-	a.replies.offer(ctx, from.awaited)
-	entityext.SetTraceparent(ctx, from.trace)
-	if err := a.run(d, h, ctx, message, inFlightID); err != nil || d.ignored {
-		return nil, nil, err
-	}
-	commit, err := a.composeHandled(d, from)
-	return commit, nil, err
-}
-
-// open is like openEvent, and also drops the fields that a deploy has removed.
-func (in *inbox) open(event *recordv1.Row, inFlightID string, caughtUp *bool) (*entity.Handler, proto.Message, *nodev1.Refusal, error) {
-	h, message, refused := in.openEvent(event, inFlightID)
-	if refused != nil {
-		return nil, nil, refused, nil
-	}
-	path, err := in.a.dropRemoved(message, caughtUp)
-	if path != "" {
-		// The event has an unknown field, which a newer node wrote. Dropping it would lose information.
-		refused = refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s",
-			event.GetEvent().GetType(), in.a.cfg.Node, truncate.UTF8(path, 256), reserveHint)
-	}
-	return h, message, refused, err
+	inv.emitter = protoref.Entity(event.GetSource())
+	return in.a.invoke(d, inv)
 }
 
 // handlerOf returns the kind's handler of an event or a requested command, or nil.
@@ -404,36 +366,34 @@ func derived(event *recordv1.Row) origin {
 	return from
 }
 
-// openEvent finds an event's handler and decodes its payload.
-func (in *inbox) openEvent(event *recordv1.Row, inFlightID string) (*entity.Handler, proto.Message, *nodev1.Refusal) {
-	a := in.a
+// open finds an event's handler, and decodes its payload without the fields that a deploy has removed.
+func (in *inbox) open(event *recordv1.Row, caughtUp *bool) (inv invocation, _ error) {
+	a, name := in.a, event.GetEvent().GetType()
 	if int(event.GetHops()) > a.cfg.Limits.Hops {
-		return nil, nil, refusal(nodev1.Refusal_HOP_LIMIT,
+		return inv, refusal(nodev1.Refusal_HOP_LIMIT,
 			"the event is at the end of a chain of more than %d events (limit %s)", a.cfg.Limits.Hops, config.LimitName("Hops"))
 	}
 	if a.def == nil {
-		return nil, nil, storedtext.Undefined("kind", a.ref.Kind, a.cfg.Node)
+		return inv, &refusalError{storedtext.Undefined("kind", a.ref.Kind, a.cfg.Node)}
 	}
-	name := event.GetEvent().GetType()
 	h := a.handlerOf(event)
 	if h == nil && event.GetRequest() == nil {
 		h = a.journals.feedHandler(name)
 	}
 	if h == nil {
-		return nil, nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not handle event %q", a.ref.Kind,
-			a.cfg.Node, name)
+		return inv, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not handle event %q", a.ref.Kind, a.cfg.Node, name)
 	}
 	message := h.Type.New().Interface()
 	if err := proto.Unmarshal(event.GetEvent().GetData(), message); err != nil {
-		return nil, nil, refusal(nodev1.Refusal_REJECTED, "the event's bytes are not a %s", name)
+		return inv, refusal(nodev1.Refusal_REJECTED, "the event's bytes are not a %s", name)
 	}
-	if a.cfg.InFlight.Count(inFlightID) {
-		// The process has crashed earlier while it was handling this event. Refuse the event once for each
-		// such crash, so that the emitter counts the crash as a failed attempt before it sends the event
-		// again.
-		return nil, nil, refusal(nodev1.Refusal_CRASHED, "%s", a.crashReason())
+	path, err := a.dropRemoved(message, caughtUp)
+	if path != "" {
+		// The event has an unknown field, which a newer node wrote. Dropping it would lose information.
+		return inv, refusal(nodev1.Refusal_UNKNOWN_KIND, "event %s has a field that node %s does not know: %s%s",
+			name, a.cfg.Node, truncate.UTF8(path, 256), reserveHint)
 	}
-	return h, message, nil
+	return invocation{handler: h, message: message, inFlightID: eventInFlight(a.ref, event)}, err
 }
 
 // refusalOf converts an error from an event's handler, or from building its commit, into a refusal. A failed
@@ -441,10 +401,14 @@ func (in *inbox) openEvent(event *recordv1.Row, inFlightID string) (*entity.Hand
 // refusals that it has not recorded yet. An event that the entity has sent to itself would then be repeated
 // without a pause, and never be parked.
 func (in *inbox) refusalOf(err error) *nodev1.Refusal {
-	var failure *handlerError
+	if refused, ok := errors.AsType[*refusalError](err); ok {
+		return refused.Refusal
+	}
 	kind := nodev1.Refusal_REJECTED
 	switch {
-	case errors.As(err, &failure):
+	case errors.As(err, new(*crashError)):
+		kind = nodev1.Refusal_CRASHED
+	case errors.As(err, new(*handlerError)):
 		if in.a.usage.Relaying.Load() == 0 {
 			in.a.stopAccepting()
 		}
@@ -455,8 +419,13 @@ func (in *inbox) refusalOf(err error) *nodev1.Refusal {
 	return &nodev1.Refusal{Kind: kind, Reason: truncate.UTF8(err.Error(), in.a.cfg.Limits.Text)}
 }
 
-func refusal(kind nodev1.Refusal_Kind, format string, args ...any) *nodev1.Refusal {
-	return &nodev1.Refusal{Kind: kind, Reason: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}
+// refusalError says why an event cannot reach its handler.
+type refusalError struct{ *nodev1.Refusal }
+
+func (e *refusalError) Error() string { return e.GetReason() }
+
+func refusal(kind nodev1.Refusal_Kind, format string, args ...any) error {
+	return &refusalError{&nodev1.Refusal{Kind: kind, Reason: strings.ToValidUTF8(fmt.Sprintf(format, args...), "?")}}
 }
 
 // committed updates the lanes' committed positions from the applied marks of a commit.

@@ -10,7 +10,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/actors/internal/config"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fault"
 	"writ/internal/base/format"
@@ -52,22 +51,23 @@ func (j *journals) turn(ctx *entity.Context) *journal.Turn {
 }
 
 // update runs after a handler. It adds to ctx the table writes and the events that bring the entity's
-// journals and read models up to date. If that fails, it aborts ctx, so that the handler's changes are
-// discarded.
-func (j *journals) update(ctx *entity.Context, d *decision) {
-	if len(ctx.Journaled()) == 0 && !usesJournals(j.a.def) || ctx.Failure() != nil {
-		return
+// journals and read models up to date, and returns the entity's index values with theirs. If that fails, it
+// aborts ctx, so that the handler's changes are discarded.
+func (j *journals) update(ctx *entity.Context, indexed []byte) []byte {
+	if (len(ctx.Journaled()) == 0 && !usesJournals(j.a.def)) || ctx.Failure() != nil {
+		return indexed
 	}
 	err := j.check(ctx.Journaled())
 	if err == nil && j.a.cfg.Format() >= format.Journals {
 		var work bool
-		if d.indexed, work, err = j.turn(ctx).Finish(d.indexed); work {
+		if indexed, work, err = j.turn(ctx).Finish(indexed); work {
 			j.maintainAfter = j.a.current.version + 1
 		}
 	}
 	if err != nil {
 		ctx.Abort(err)
 	}
+	return indexed
 }
 
 func (j *journals) check(changes []entity.JournalChange) error {
@@ -106,7 +106,7 @@ func (j *journals) delete(d *decision) error {
 	ctx := entity.NewContext(j.a.ref, entity.Ref{}, d.now)
 	ctx.SetTables(currentTables{j.a})
 	ctx.Delete()
-	j.update(ctx, d)
+	d.indexed = j.update(ctx, nil)
 	d.emitted = ctx.Emitted()
 	return ctx.Failure()
 }
@@ -158,44 +158,29 @@ func (j *journals) delivered(through uint64, kinds ...string) (bool, error) {
 // that says why.
 func (j *journals) maintain(c *admission.Call, work *journalv1.Maintenance) {
 	a := j.a
-	inFlightID := commandInFlight(a.ref, string(proto.MessageName(work)), work.GetKind())
-	if n := a.cfg.InFlight.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
-		c.Answer(errors.New("nodes have crashed while running its projection: it is not run again until an operator allows it (writ crashes forget)"), nil)
-		return
-	}
 	if err := a.checkCapacity(); err != nil {
 		c.Refuse(err)
 		return
 	}
 	var stuck error
-	ctx := entity.NewContext(a.ref, entity.Ref{}, a.cfg.Clock().UTC())
-	d := &decision{}
-	err := a.run(d, entity.NewHandler(func(ctx *entity.Context, state proto.Message, work *journalv1.Maintenance) error {
+	handler := entity.NewHandler(func(ctx *entity.Context, state proto.Message, work *journalv1.Maintenance) error {
 		stuck = j.turn(ctx).Maintain(state, work)
 		if _, isStuck := errors.AsType[*journal.StuckError](stuck); stuck != nil && !isStuck {
 			ctx.Abort(entity.Errorf(entity.NotExecuted, "aborted")) // drops the changes without a log line
 		}
 		return nil
-	}), ctx, work, inFlightID)
-	if err != nil || len(d.entries) == 0 && !d.deleted {
+	})
+	d := a.newDecision()
+	err := a.invoke(&d, a.ownInvocation(handler, work, work.GetKind()))
+	if err != nil || (len(d.entries) == 0 && !d.deleted) {
 		j.answerUncommitted(c, cmp.Or(stuck, err))
 		return
 	}
-	commit, err := a.compose(d, origin{acceptedAt: d.now.UnixNano(), hops: 1})
-	if size := proto.Size(commit); err == nil && size > a.cfg.Limits.Record {
-		err = config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
-	}
-	if err == nil && fault.Point(fault.Tended) != nil {
-		err = entity.Errorf(entity.NotExecuted, "%v", fault.ErrInjected)
-	}
-	if err != nil {
+	if fault.Point(fault.Tended) != nil {
+		c.Refuse(entity.Errorf(entity.NotExecuted, "%v", fault.ErrInjected))
+	} else if err := a.commit(&d, func(err error) { c.Answer(err == nil, err) }); err != nil {
 		j.answerUncommitted(c, err)
-		return
 	}
-	p := &proposal{commit: commit, after: snapshot{a.current.version + 1, d.state}, timers: d.changes}
-	a.logOnCommit(p, d)
-	p.then = append(p.then, func(err error) { c.Answer(err == nil, err) })
-	a.advance(p)
 }
 
 func (j *journals) answerUncommitted(c *admission.Call, err error) {

@@ -301,6 +301,9 @@ func (o *outbox) laneChanged(change *relay.Change) {
 // event. A copy is addressed to an entity whose kind is the sink's name, and whose id is the emitter's id.
 func (o *outbox) copyToSinks(commit *recordv1.Commit) error {
 	a := o.a
+	if a.sink.calls != nil { // no sink subscribes to a sink's answers
+		return nil
+	}
 	for _, event := range commit.GetRows() {
 		if to := a.cfg.Registry.Kind(event.GetDestination().GetKind()); to != nil &&
 			(to.Internal() || len(to.Projections()) > 0) {

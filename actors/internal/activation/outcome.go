@@ -62,7 +62,7 @@ func (cmds *commands) outcome(c *admission.Call, o *outcome) {
 			c.Answer(outcomeState(writv1.OutcomeResponse_IN_FLIGHT), nil)
 			return
 		}
-		p.then = append(p.then, func(err error) { cmds.answerOutcome(c, p, err) })
+		p.then = append(p.then, func(err error) { answerOutcome(c, p.commit.GetKey(), p.commit.GetOutcome(), err) })
 		return
 	}
 	if o.cancel && cmds.answerPending(c, o) || cmds.answerStored(c, o) {
@@ -138,34 +138,28 @@ func (cmds *commands) cancel(c *admission.Call, o *outcome) {
 		c.Refuse(err)
 		return
 	}
-	now, guessed := a.now()
-	if guessed && o.issuedAt.IsZero() {
+	d := a.newDecision()
+	if d.guessed && o.issuedAt.IsZero() {
 		c.Refuse(a.errGuessedTime("cancel a key without issued_at"))
 		return
 	}
-	commit := a.emptyCommit()
-	commit.Key = &recordv1.Key{
-		CommandType: o.id.commandType, Key: []byte(o.id.key), FingerprintAlgorithm: entity.FingerprintAlgorithm,
-		AcceptedAt: now.UnixNano(), ExpiresAt: a.expiry(),
-	}
-	// Compute the key's acceptance time from the time at which the client issued the command (issued_at), by
-	// the same rule as for an executed command. The method commands.accepted explains that rule.
+	key := &recordv1.Key{AcceptedAt: d.now.UnixNano()}
 	if !o.issuedAt.IsZero() {
-		commit.Key.AcceptedAt = cmds.accepted(commit.GetKey().GetAcceptedAt(), nanos.Of(o.issuedAt))
+		key.AcceptedAt = cmds.accepted(key.GetAcceptedAt(), nanos.Of(o.issuedAt))
 	}
-	commit.Outcome = &recordv1.Outcome{Decision: recordv1.Outcome_CANCELLED, Version: commit.GetBaseVersion() + 1}
-	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, a.current.state}}
-	p.then = []func(error){func(err error) { cmds.answerOutcome(c, p, err) }}
-	cmds.track(o.id, p)
-	a.advance(p)
+	result := &recordv1.Outcome{Decision: recordv1.Outcome_CANCELLED, Version: a.current.version + 1}
+	d.outcome, d.bookkeeping = result, true
+	a.setKey(&d, o.id, key, nil)
+	if err := a.commit(&d, func(err error) { answerOutcome(c, key, result, err) }); err != nil {
+		c.Refuse(err)
+	}
 }
 
-// answerOutcome answers the call c with the outcome that the proposal p has committed, or with err if the
-// commit has failed.
-func (cmds *commands) answerOutcome(c *admission.Call, p *proposal, err error) {
+// answerOutcome answers a call with a key's outcome, or with err if the key's commit has failed.
+func answerOutcome(c *admission.Call, key *recordv1.Key, result *recordv1.Outcome, err error) {
 	if err != nil {
 		c.Refuse(err)
 		return
 	}
-	c.Answer(outcomeResponse(p.commit.GetKey(), p.commit.GetOutcome()), nil)
+	c.Answer(outcomeResponse(key, result), nil)
 }

@@ -196,7 +196,7 @@ func (a *activation) abandon() {
 // entity's state does not count toward the limit. Events that do not fit go into a new record.
 const sharedBytes = 256 << 10
 
-// gather proposes the commit of a handled event. Unlike [activation.advance], it merges the commits of all
+// gather proposes the commit of a handled event. Unlike [activation.propose], it merges the commits of all
 // events that arrive in one message into a single record. That record holds the state of the last commit. It
 // also holds the applied marks, emitted events, timers and version increments of all the commits.
 //
@@ -204,24 +204,21 @@ const sharedBytes = 256 << 10
 // size is the commit's encoded size.
 func (a *activation) gather(p *proposal, size int) {
 	commit := p.commit
-	if commit.GetTombstone() || commit.GetMutations() == nil || commit.GetMutations()[0].GetBucket() != recordv1.Bucket_STATE ||
-		p.timers != nil && p.timers.replies != nil ||
-		a.cfg.Format() < format.Batches {
-		a.advance(p)
+	storesState := len(commit.GetMutations()) > 0 && commit.GetMutations()[0].GetBucket() == recordv1.Bucket_STATE
+	if !storesState || (p.timers != nil && p.timers.replies != nil) || a.cfg.Format() < format.Batches {
+		a.propose(p)
 		return
 	}
 	// Compute the commit's size without the entity's state. The state is always the first mutation (see
-	// activation.compose).
+	// activation.composeChanges).
 	own := size - len(commit.GetMutations()[0].GetValue().GetData())
 	shared := a.shared.proposal
 	if shared == nil || a.shared.bytes+own > sharedBytes || a.shared.bytes+size >= a.cfg.Limits.Record {
 		a.proposeShared()
-		a.applySpeculatively(p)
 		a.queue.push(p)
 		a.shared = sharedRecord{p, own}
 		return
 	}
-	a.applySpeculatively(p)
 	shared.commit.FurtherVersions++
 	state, latest := shared.commit.GetMutations()[0], commit.GetMutations()[0]
 	state.Value.Data, state.Indexed = latest.GetValue().GetData(), latest.GetIndexed()

@@ -2,6 +2,7 @@ package activation
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -10,7 +11,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/actors/internal/config"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
 	"writ/internal/kinds/journal"
@@ -127,37 +127,32 @@ const maxRepairedKey = 2048
 // run commits the repair. If the request has no expected version, it is a dry run that only reports what the
 // repair would change.
 func (r *repair) run(a *activation, c *admission.Call) {
-	p, res, err := r.plan(a)
-	if err != nil || r.ifVersion == nil {
-		// The answer was computed from the entity's uncommitted state, so wait for the commits in flight.
-		a.barrier(func(failed error) {
-			if failed != nil {
-				err = asNotExecuted(failed)
-			}
-			c.Answer(res, err)
-		})
-		return
+	d := a.newDecision()
+	res, err := r.plan(a, &d)
+	if err == nil && r.ifVersion != nil {
+		res.Repaired, res.Version = true, a.current.version+1
+		if err = a.commit(&d, func(err error) { c.Answer(res, err) }); err == nil {
+			return
+		}
 	}
-	res.Repaired, res.Version = true, p.after.version
-	p.then = append(p.then, func(err error) { c.Answer(res, err) })
-	a.advance(p)
+	// The answer was computed from the entity's uncommitted state, so wait for the commits in flight.
+	a.barrier(func(failed error) { c.Answer(res, cmp.Or(asNotExecuted(failed), err)) })
 }
 
-// plan builds the proposal that replaces the entity's data, and the response. It leaves the activation
-// unchanged.
-func (r *repair) plan(a *activation) (*proposal, *nodev1.RepairEntityResponse, error) {
+// plan composes the decision that replaces the entity's data, and returns the response.
+func (r *repair) plan(a *activation, d *decision) (*nodev1.RepairEntityResponse, error) {
 	if r.ifVersion != nil && *r.ifVersion != a.current.version {
-		return nil, nil, entity.Errorf(entity.VersionMismatch, "the entity is at version %d, not %d: review the difference again", a.current.version, *r.ifVersion)
+		return nil, entity.Errorf(entity.VersionMismatch, "the entity is at version %d, not %d: review the difference again", a.current.version, *r.ifVersion)
 	}
 	if err := a.checkCapacity(); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if r.state == nil && a.purging.stateless {
-		return nil, nil, entity.Errorf(entity.Invalid, "the entity does not exist")
+		return nil, entity.Errorf(entity.Invalid, "the entity does not exist")
 	}
 	if r.deletes {
 		if err := a.sagas.checkNoneOpen(); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
 	res := &nodev1.RepairEntityResponse{Version: a.current.version}
@@ -166,11 +161,10 @@ func (r *repair) plan(a *activation) (*proposal, *nodev1.RepairEntityResponse, e
 		res.StateBefore, err = a.encode(a.current.state)
 	}
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	// Run a handler that only sets the state, so that indexes and journals are maintained as for a command.
-	d, work := &decision{}, &nodev1.RepairEntityRequest{}
-	err = a.run(d, entity.NewHandler(func(c *entity.Context, state proto.Message, _ *nodev1.RepairEntityRequest) error {
+	handler := entity.NewHandler(func(c *entity.Context, state proto.Message, _ *nodev1.RepairEntityRequest) error {
 		if r.deletes {
 			c.Delete()
 		} else if r.state != nil {
@@ -178,22 +172,18 @@ func (r *repair) plan(a *activation) (*proposal, *nodev1.RepairEntityResponse, e
 			proto.Merge(state, r.state)
 		}
 		return nil
-	}), entity.NewContext(a.ref, entity.Ref{}, a.cfg.Clock().UTC()), work, commandInFlight(a.ref, string(proto.MessageName(work)), ""))
-	if err != nil {
-		return nil, nil, err
+	})
+	if err := a.invoke(d, a.ownInvocation(handler, &nodev1.RepairEntityRequest{}, "")); err != nil {
+		return nil, err
 	}
 	d.entries = append(changed, d.entries...)
-	commit, err := a.compose(d, origin{acceptedAt: d.now.UnixNano(), hops: 1})
-	if err != nil {
-		return nil, nil, err
-	}
-	if size := proto.Size(commit); size > a.cfg.Limits.Record {
-		return nil, nil, config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
+	if err := a.compose(d); err != nil {
+		return nil, err
 	}
 	if !r.deletes {
-		res.StateAfter = commit.GetMutations()[0].GetValue()
+		res.StateAfter = d.record.GetMutations()[0].GetValue()
 	}
-	return &proposal{commit: commit, after: snapshot{a.current.version + 1, d.state}, timers: d.changes}, res, nil
+	return res, nil
 }
 
 // changedEntries returns the writes that make the entity's tables match the repair request. It also describes

@@ -280,29 +280,23 @@ func (rs *replies) planDeferral(d *decision, change *entity.ReplyChange, from or
 		}
 	}
 	var name string
-	reply.Key, name = rs.deferredKey(d, change.Command, from)
+	reply.Key, name = rs.deferredKey(d)
 	due := nanos.Due(d.now.Add(change.Within))
 	d.replyChanges().deferred = &namedReply{name, &recordv1.Timer{
-		Set: a.current.version + 1, Term: a.leadership.Term(), Due: due, Next: due, Message: command, Reply: reply,
+		Set: a.current.version + 1, Term: a.leadership.Term(), Due: due, Next: due, Message: command, Reply: reply, Trace: from.trace,
 	}}
 	return &recordv1.Awaited{Kind: a.ref.Kind, Id: a.ref.ID, Timer: name, Deadline: due}, nil
 }
 
 // deferredKey returns the key under which a deferred command's outcome will be stored, and the name of the
 // reply's timer.
-func (rs *replies) deferredKey(d *decision, command proto.Message, from origin) (*recordv1.Key, string) {
-	key := &recordv1.Key{AcceptedAt: from.acceptedAt, FingerprintAlgorithm: entity.FingerprintAlgorithm}
-	var id keyID
-	switch {
-	case from.command != nil:
-		id, key.Fingerprint = from.command.id, from.command.annotated
-	case d.fired != nil:
-		id, key.Fingerprint = d.fired.key, entity.Fingerprint(command)
-	default: // the command of a source or an entity needs no key, because its lane deduplicates it
+func (rs *replies) deferredKey(d *decision) (*recordv1.Key, string) {
+	if d.key == nil { // the command of a source or an entity needs no key, because its lane deduplicates it
 		return nil, entity.ReplyTimer("", fmt.Sprint(rs.a.current.version))
 	}
-	key.CommandType, key.Key = id.commandType, []byte(id.key)
-	return key, entity.ReplyTimer(id.commandType, id.key)
+	key := proto.CloneOf(d.key)
+	key.ExpiresAt = 0
+	return key, entity.ReplyTimer(d.keyID.commandType, d.keyID.key)
 }
 
 func (rs *replies) completeByHandler(d *decision, change entity.ReplyChange) error {
@@ -432,22 +426,16 @@ func addReplies(commit *recordv1.Commit, planned *replyChanges, changes *timerCh
 }
 
 // expire completes a reply at its deadline, for a command that has no deadline handler.
-func (rs *replies) expire(c *admission.Call, r namedReply, now time.Time) {
-	a := rs.a
-	d := new(a.withoutHandler(now))
-	var commit *recordv1.Commit
-	err := rs.timeOut(d, r)
+func (rs *replies) expire(c *admission.Call, r namedReply) {
+	d := rs.a.newDecision()
+	d.bookkeeping = true
+	err := rs.timeOut(&d, r)
 	if err == nil {
-		commit, err = a.compose(d, origin{acceptedAt: now.UnixNano(), hops: 1})
+		err = rs.a.commit(&d, func(err error) { c.Answer(nil, err) })
 	}
 	if err != nil {
 		c.Refuse(err)
-		return
 	}
-	a.advance(&proposal{
-		commit: commit, after: snapshot{commit.GetBaseVersion() + 1, d.state}, timers: d.changes,
-		then: []func(error){func(err error) { c.Answer(nil, err) }},
-	})
 }
 
 // proposed takes note of the replies that a newly proposed commit defers or completes, so that the entity's

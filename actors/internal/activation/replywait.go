@@ -2,11 +2,8 @@ package activation
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
@@ -14,8 +11,6 @@ import (
 	"writ/actors/internal/ports"
 	"writ/internal/base/fault"
 	"writ/internal/base/fault/boundary"
-	"writ/internal/base/util/trace"
-	recordv1 "writ/proto/writ/record/v1"
 )
 
 // The calls that wait for a deferred reply are tracked only in memory. Their commands have already taken
@@ -80,30 +75,6 @@ func (rs *replies) attach(c *admission.Call, s *submit) bool {
 		rs.await(c, r, false)
 	}
 	return true
-}
-
-// deferReply proposes the commit of a client's command that has deferred its reply.
-func (rs *replies) deferReply(c *admission.Call, d *decision, commit *recordv1.Commit, span trace.Span) {
-	a := rs.a
-	if size := proto.Size(commit); size > a.cfg.Limits.Record {
-		a.commands.undecided(c, config.TooLarge("record", "Record", size, a.cfg.Limits.Record), span)
-		return
-	}
-	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, d.state}, timers: d.changes}
-	a.logOnCommit(p, d)
-	if span != nil {
-		span.Set(slog.Bool("writ.deferred", true), slog.Int("writ.rows", len(commit.GetRows())))
-		p.then = append(p.then, span.End)
-	}
-	r := *d.deferred()
-	p.then = append(p.then, func(err error) {
-		if err != nil {
-			c.Refuse(err)
-			return
-		}
-		rs.await(c, r, true)
-	})
-	a.advance(p)
 }
 
 // await suspends a call until the given deferred reply is completed. While it waits, the call counts against

@@ -15,10 +15,10 @@ import (
 	"writ/actors/internal/nanos"
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
+	"writ/internal/base/timerrole"
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/truncate"
 	"writ/internal/kinds/saga"
-	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -26,9 +26,6 @@ import (
 // A request is a command that travels as an event. Its destination always decides it in a commit that advances the
 // applied mark, so it has one outcome, and one answer. That includes NotYet: the requester then sends it again as a
 // new event, so that it never blocks its lane.
-
-// requestTimer begins the name of a timer that sends a postponed request again.
-const requestTimer = "writ.request/"
 
 // markRequest makes an event a request if the kind declares it as one. The deadline may be zero.
 func (a *activation) markRequest(event *recordv1.Row, deadline time.Time) error {
@@ -47,9 +44,8 @@ func (a *activation) markRequest(event *recordv1.Row, deadline time.Time) error 
 }
 
 // decideRequest is the counterpart of inbox.handle for a request.
-func (in *inbox) decideRequest(d *decision, event *recordv1.Row, from origin, caughtUp *bool) (*recordv1.Commit, *nodev1.Refusal, error) {
-	a := in.a
-	now, guessed := a.now()
+func (in *inbox) decideRequest(d *decision, event *recordv1.Row, caughtUp *bool) error {
+	a, now := in.a, d.now.UnixNano()
 	var answer *sinkv1.Answer
 	switch deadline := event.GetRequest().GetDeadline(); {
 	case event.GetEvent() == nil:
@@ -62,55 +58,48 @@ func (in *inbox) decideRequest(d *decision, event *recordv1.Row, from origin, ca
 		// The old cluster may have undone the saga. Hand the request back, so that it waits if the saga is held.
 		answer = declined(saga.Refuse(string(entity.NotYet), "the request is from before a restore"))
 		answer.RetryAfter = 1
-	case deadline != 0 && (guessed || now.UnixNano() >= deadline && a.cfg.ClockIsSuspect()):
-		return nil, nil, a.errGuessedTime("check the deadline of a request")
-	case deadline != 0 && now.UnixNano() >= deadline:
+	case deadline != 0 && (d.guessed || (now >= deadline && a.cfg.ClockIsSuspect())):
+		return a.errGuessedTime("check the deadline of a request")
+	case deadline != 0 && now >= deadline:
 		answer = declined(saga.Refuse(entity.RequestExpired, "the request was not executed by its deadline"))
 		answer.Expired = true
 	default:
-		inFlightID := eventInFlight(a.ref, event)
-		h, command, refused, err := in.open(event, inFlightID, caughtUp)
-		if refused != nil || err != nil {
-			return nil, refused, err
+		inv, err := in.open(event, caughtUp)
+		if err != nil {
+			return err
 		}
-		d.guessed, from.request = guessed, event
-		commit, err := in.runRequest(d, h, entity.NewContext(a.ref, entity.Ref{}, now.UTC()), command, inFlightID, from)
-		if answer, err = a.answerFor(err); answer == nil {
-			return commit, nil, err
+		unchanged := *d
+		if answer, err = a.answerFor(in.runRequest(d, inv, event)); answer == nil {
+			return err
 		}
+		*d = unchanged
 	}
-	*d = a.withoutHandler(now)
-	if err := a.answerRequest(d, event, answer); err != nil {
-		return nil, nil, err
-	}
-	commit, err := a.compose(d, origin{})
-	return commit, nil, err
+	return a.answerRequest(d, event, answer)
 }
 
-func (in *inbox) runRequest(d *decision, h *entity.Handler, ctx *entity.Context, command proto.Message, inFlightID string, from origin) (*recordv1.Commit, error) {
-	a, source := in.a, from.request.GetSource()
-	caller := entity.Caller{Entity: entity.To(source.GetKind(), source.GetId())}
+// runRequest runs the handler of a requested command, and composes its decision, so that an exceeded limit is answered.
+func (in *inbox) runRequest(d *decision, inv invocation, event *recordv1.Row) error {
+	a := in.a
+	d.from.request = event
+	inv.caller = &entity.Caller{Entity: entity.To(event.GetSource().GetKind(), event.GetSource().GetId())}
 	if a.def.Internal() {
-		return nil, entity.Errorf(entity.Denied, "kind %s is a part of Writ", a.ref.Kind)
+		return entity.Errorf(entity.Denied, "kind %s is a part of Writ", a.ref.Kind)
 	}
-	if err := cmp.Or(h.Admit(caller), a.node.checkInput(command)); err != nil {
-		return nil, err
+	if err := cmp.Or(inv.handler.Admit(*inv.caller), a.node.checkInput(inv.message)); err != nil {
+		return err
 	}
-	ctx.SetCaller(&caller)
-	a.replies.offer(ctx, from.awaited)
-	entityext.SetTraceparent(ctx, from.trace)
-	if err := a.run(d, h, ctx, command, inFlightID); err != nil {
-		return nil, err
+	if err := a.invoke(d, inv); err != nil {
+		return err
 	}
 	if size := len(d.reply.GetData()); size > saga.MaxMessage {
-		return nil, entity.OverLimit("reply", "of the reply to a request", size, saga.MaxMessage)
+		return entity.OverLimit("reply", "of the reply to a request", size, saga.MaxMessage)
 	}
 	if !d.beginsSaga() && !slices.ContainsFunc(d.replies, func(r entity.ReplyChange) bool { return r.Name == "" }) {
-		if err := a.answerRequest(d, from.request, answerOf(d.reply, nil)); err != nil {
-			return nil, err
+		if err := a.answerRequest(d, event, answerOf(d.reply, nil)); err != nil {
+			return err
 		}
 	}
-	return a.composeHandled(d, from)
+	return a.compose(d)
 }
 
 // answerFor returns the answer to a request whose handler has ended with err. If the lane must deliver the request
@@ -129,7 +118,7 @@ func (a *activation) answerFor(err error) (*sinkv1.Answer, error) {
 	}
 	answer := declined(saga.Refuse(string(e.Reason), truncate.UTF8(e.Message, a.cfg.Limits.Text)))
 	switch {
-	case asksToWait(e) || e.Reason == entity.NotExecuted && e.Details["limit"] != "":
+	case asksToWait(e) || (e.Reason == entity.NotExecuted && e.Details["limit"] != ""):
 		answer.RetryAfter = int64(max(e.RetryAfter, time.Millisecond))
 	case e.Reason == entity.Denied:
 		answer.Code = uint32(entity.PermissionDenied)
@@ -211,23 +200,20 @@ func keptRequest(request *recordv1.Row) *recordv1.Row {
 }
 
 // takeAnswer is the counterpart of inbox.handle for the answer to a request.
-func (in *inbox) takeAnswer(d *decision, event *recordv1.Row, from origin, caughtUp *bool) (*recordv1.Commit, *nodev1.Refusal, error) {
+func (in *inbox) takeAnswer(d *decision, event *recordv1.Row, caughtUp *bool) error {
 	a, answer := in.a, &sinkv1.Answer{}
 	switch err := proto.Unmarshal(event.GetEvent().GetData(), answer); {
 	case err != nil:
-		return nil, nil, err
+		return err
 	case event.GetAnswers().GetSaga() != "":
-		return a.sagas.answered(d, event, answer, from)
+		return a.sagas.answered(d, event, answer)
 	case answer.GetRetryAfter() == 0:
-		return in.handle(d, event, from, caughtUp)
+		return in.handle(d, event, caughtUp)
+	case d.guessed:
+		return a.errGuessedTime("repeat a request")
 	}
-	now, guessed := a.now()
-	if guessed {
-		return nil, nil, a.errGuessedTime("repeat a request")
-	}
-	*d = a.withoutHandler(now)
-	request := proto.CloneOf(event.GetAnswers())
-	due := saga.RetryAt(now.UnixNano(), time.Duration(answer.GetRetryAfter()), request.GetPostponed(), request.GetDeadline())
+	request, from := proto.CloneOf(event.GetAnswers()), d.from
+	due := saga.RetryAt(d.now.UnixNano(), time.Duration(answer.GetRetryAfter()), request.GetPostponed(), request.GetDeadline())
 	request.Postponed++
 	timer := &recordv1.Timer{
 		Due: due, Next: due, Destination: event.GetSource(), Request: request, Trace: from.trace, Chain: from.chain, Awaited: from.awaited,
@@ -235,7 +221,6 @@ func (in *inbox) takeAnswer(d *decision, event *recordv1.Row, from origin, caugh
 		Cause:   from.cause, SetLate: max(0, due-cmp.Or(from.causedAt, from.acceptedAt)),
 	}
 	a.timers.setReason(timer, answer.GetReason()+": "+answer.GetMessage(), false)
-	a.timers.putOwn(d, fmt.Sprint(requestTimer, a.current.version), timer)
-	commit, err := a.compose(d, origin{})
-	return commit, nil, err
+	a.timers.putOwn(d, fmt.Sprint(timerrole.RequestPrefix, a.current.version), timer)
+	return nil
 }

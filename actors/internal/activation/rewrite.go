@@ -11,7 +11,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/actors/internal/config"
 	"writ/internal/base/entityext"
 	"writ/internal/kinds/journal"
 	nodev1 "writ/proto/writ/node/v1"
@@ -77,45 +76,35 @@ func (t *tables) rewrite(c *admission.Call, job *nodev1.JobCall) {
 		c.Refuse(a.errRead("entity", err))
 		return
 	}
-	inFlightID := commandInFlight(a.ref, string(proto.MessageName(job)), "")
-	if n := a.cfg.InFlight.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
-		c.Refuse(entity.Errorf(entity.HandlerPanic, "nodes have crashed %d times while rewriting the entity (see writ crashes list)", n))
-		return
-	}
-	d := &decision{}
-	if err := a.run(d, entity.NewHandler(func(ctx *entity.Context, _ proto.Message, job *nodev1.JobCall) error {
+	handler := entity.NewHandler(func(ctx *entity.Context, _ proto.Message, job *nodev1.JobCall) error {
 		next, err := t.upgradeEntries(ctx, string(job.GetNext()))
 		answer.Next = []byte(next)
 		if err != nil {
 			ctx.Abort(err)
 		}
 		return nil
-	}), entity.NewContext(a.ref, entity.Ref{}, a.cfg.Clock().UTC()), job, inFlightID); err != nil {
+	})
+	d := a.newDecision()
+	if err := a.invoke(&d, a.ownInvocation(handler, job, "")); err != nil {
 		a.commands.undecided(c, err, nil)
 		return
 	}
 	// If no state is stored, the commit that creates the entity is in flight, and has the current type.
-	answer.Changed = len(d.entries) > 0 || stored.GetState() != nil && stored.GetState().GetType() != string(proto.MessageName(d.state))
+	answer.Changed = len(d.entries) > 0 || (stored.GetState() != nil && stored.GetState().GetType() != string(proto.MessageName(d.state)))
 	if !answer.GetChanged() {
 		answerJob(a, c, answer)
 		return
 	}
-	commit, err := a.compose(d, origin{acceptedAt: d.now.UnixNano(), hops: 1})
-	if size := proto.Size(commit); err == nil && size > a.cfg.Limits.Record {
-		err = config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
+	if err = a.compose(&d); err == nil {
+		err = a.commands.checkDiskCap(&d)
 	}
-	if err == nil {
-		err = a.commands.checkDiskCap(d)
-	}
-	switch {
-	case err != nil:
-		a.commands.undecided(c, err, nil)
-	case job.GetDryRun():
+	if err == nil && job.GetDryRun() {
 		answerJob(a, c, answer)
-	default:
-		a.advance(&proposal{commit: commit, after: snapshot{a.current.version + 1, d.state}, then: []func(error){
-			func(err error) { c.Answer(forwardJob(answer), err) },
-		}})
+	} else if err == nil {
+		err = a.commit(&d, func(err error) { c.Answer(forwardJob(answer), err) })
+	}
+	if err != nil {
+		a.commands.undecided(c, err, nil)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"writ/actors/internal/ports"
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
+	"writ/internal/base/timerrole"
 	"writ/internal/kinds/saga"
 	appv1 "writ/proto/writ/app/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -59,15 +60,15 @@ func (sg *sagas) openIDs(prefix string) (ids []string, _ error) {
 	if a.purging.stateless {
 		return nil, nil
 	}
-	names, err := a.shard.Store.TimersNamed(a.ref, saga.OpenPrefix+prefix, len(saga.OpenPrefix)+saga.IDLength)
+	names, err := a.shard.Store.TimersNamed(a.ref, timerrole.OpenSagaPrefix+prefix, len(timerrole.OpenSagaPrefix)+timerrole.SagaIDLength)
 	if err != nil {
 		return nil, a.timers.errUnread(err)
 	}
 	names = slices.AppendSeq(names, maps.Keys(a.timers.pending))
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if p, pending := a.timers.pending[name]; strings.HasPrefix(name, saga.OpenPrefix+prefix) && (!pending || p.timer.GetSaga() != nil) {
-			ids = append(ids, name[len(saga.OpenPrefix):])
+		if p, pending := a.timers.pending[name]; strings.HasPrefix(name, timerrole.OpenSagaPrefix+prefix) && (!pending || p.timer.GetSaga() != nil) {
+			ids = append(ids, name[len(timerrole.OpenSagaPrefix):])
 		}
 	}
 	return ids, nil
@@ -75,7 +76,7 @@ func (sg *sagas) openIDs(prefix string) (ids []string, _ error) {
 
 // load returns an open saga, or nil if there is none with this id.
 func (sg *sagas) load(id string) (*openSaga, error) {
-	a, name := sg.a, saga.OpenPrefix+id
+	a, name := sg.a, timerrole.OpenSagaPrefix+id
 	timer, err := a.timers.get(name)
 	now, guessed := a.now()
 	switch {
@@ -157,7 +158,7 @@ func (sg *sagas) begin(d *decision, from origin) error {
 	command.Type = entityext.Of(a.def.Command(command.GetType())).KeyName
 	unique := causeOf(nil, a.current.version, "saga", strconv.FormatInt(d.now.UnixNano(), 10))
 	stored := &recordv1.Saga{
-		Id: (idPrefix(command.GetType(), next.Label) + hex.EncodeToString(unique))[:saga.IDLength], Command: command.GetType(), Label: next.Label,
+		Id: (idPrefix(command.GetType(), next.Label) + hex.EncodeToString(unique))[:timerrole.SagaIDLength], Command: command.GetType(), Label: next.Label,
 		Epoch: a.leadership.Epoch(), Cause: from.cause, CausedAt: cmp.Or(a.causedAt(from), from.acceptedAt), Hops: from.hops, Salvaged: from.salvaged,
 		RequestedBy: keptRequest(from.request),
 	}
@@ -237,14 +238,14 @@ func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error
 		if due == saga.Never {
 			s.timer.SetAt = 0
 		}
-		a.timers.putOwn(d, saga.OpenPrefix+s.Id, s.timer)
+		a.timers.putOwn(d, timerrole.OpenSagaPrefix+s.Id, s.timer)
 		return nil
 	}
 	saga.Compact(s.Saga)
-	a.timers.putOwn(d, saga.OpenPrefix+s.Id, nil)
+	a.timers.putOwn(d, timerrole.OpenSagaPrefix+s.Id, nil)
 	if a.def != nil {
 		due = nanos.Add(s.Now, a.cfg.WindowOf(a.def))
-		a.timers.putOwn(d, saga.EndedPrefix+s.Id, &recordv1.Timer{Due: due, Next: due, SetAt: s.Now, Saga: s.Saga, Chain: s.timer.GetChain()})
+		a.timers.putOwn(d, timerrole.EndedSagaPrefix+s.Id, &recordv1.Timer{Due: due, Next: due, SetAt: s.Now, Saga: s.Saga, Chain: s.timer.GetChain()})
 	}
 	d.own.sagas = append(d.own.sagas, s.State)
 	return nil

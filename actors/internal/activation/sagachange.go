@@ -147,34 +147,32 @@ func (sg *sagas) pass(found []*openSaga, declared *appv1.Saga, signal entityext.
 
 // change carries out an operator's decision.
 func (sg *sagas) change(c *admission.Call, req *nodev1.ChangeSagaRequest) {
-	a, d := sg.a, &decision{}
-	switch commit, err := sg.planChange(d, req); {
-	case err != nil:
-		a.refuseFinally(c, err)
-	case req.GetDryRun():
+	a, d := sg.a, sg.a.newDecision()
+	err := sg.planChange(&d, req)
+	if err == nil && req.GetDryRun() {
 		a.barrier(func(err error) { c.Answer(nil, asNotExecuted(err)) })
-	default:
-		a.advance(&proposal{
-			commit: commit, after: snapshot{a.current.version + 1, d.state}, timers: d.changes,
-			then: []func(error){func(err error) { c.Answer(nil, err) }},
-		})
+	} else if err == nil {
+		err = a.commit(&d, func(err error) { c.Answer(nil, err) })
+	}
+	if err != nil {
+		a.refuseFinally(c, err)
 	}
 }
 
-func (sg *sagas) planChange(d *decision, req *nodev1.ChangeSagaRequest) (*recordv1.Commit, error) {
+func (sg *sagas) planChange(d *decision, req *nodev1.ChangeSagaRequest) error {
 	a := sg.a
 	s, err := sg.load(req.GetSaga())
 	switch err = cmp.Or(err, a.checkCapacity()); {
 	case err != nil:
-		return nil, err
+		return err
 	case s == nil:
-		return nil, entity.Errorf(entity.Invalid, "%v has no open saga %q: it may have ended", a.ref, req.GetSaga())
+		return entity.Errorf(entity.Invalid, "%v has no open saga %q: it may have ended", a.ref, req.GetSaga())
 	case req.GetRevision() != 0 && req.GetRevision() != s.timer.GetSet():
-		return nil, entity.Errorf(entity.Invalid, "saga %s has changed since it was listed: look at it again", s.Id)
+		return entity.Errorf(entity.Invalid, "saga %s has changed since it was listed: look at it again", s.Id)
 	case len(req.GetReply()) > 0 && req.GetAction() != nodev1.ChangeSagaRequest_SETTLE_HAPPENED:
-		return nil, entity.Errorf(entity.Invalid, "only a call that is settled as happened takes a reply")
+		return entity.Errorf(entity.Invalid, "only a call that is settled as happened takes a reply")
 	case a.cfg.ClockIsSuspect():
-		return nil, entity.Errorf(entity.NotExecuted, "%s", a.cfg.TimersHeld())
+		return entity.Errorf(entity.NotExecuted, "%s", a.cfg.TimersHeld())
 	}
 	lost := func(call *recordv1.SagaCall) bool { return sg.mayBeLost(s, call) }
 	err = s.Change(saga.Change{Action: req.GetAction(), Call: req.GetCall(), Epoch: a.cfg.Restore().GetEpoch(), Lost: lost, Reply: func(at saga.Place) (*recordv1.Payload, error) {
@@ -184,7 +182,7 @@ func (sg *sagas) planChange(d *decision, req *nodev1.ChangeSagaRequest) (*record
 		return sg.suppliedReply(s, at, req.GetReply())
 	}})
 	if err != nil {
-		return nil, entity.Errorf(entity.Invalid, "saga %s of %v: %v", s.Id, a.ref, err)
+		return entity.Errorf(entity.Invalid, "saga %s of %v: %v", s.Id, a.ref, err)
 	}
 	return sg.decide(d, s, nil, nil)
 }

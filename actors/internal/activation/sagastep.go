@@ -11,8 +11,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/actors/internal/config"
 	"writ/internal/base/entityext"
+	"writ/internal/base/timerrole"
 	"writ/internal/kinds/saga"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -25,125 +25,110 @@ import (
 // errUnknownStep is the error of a step that this node lacks, probably because a deploy is in progress.
 var errUnknownStep = errors.New("this node does not know the saga or its step" + reserveHint)
 
-// markReserve is the room that a saga's commit leaves in its record for the applied mark of an answer.
-const markReserve = 1 << 10
-
 func (sg *sagas) inFlightID(s *openSaga) string {
-	return commandInFlight(sg.a.ref, timerCommands+s.Command, saga.OpenPrefix+s.Id)
+	return commandInFlight(sg.a.ref, timerCommands+s.Command, timerrole.OpenSagaPrefix+s.Id)
 }
 
 // answered stores the answer to a saga's call, and runs the next handler in the same commit. If that fails, it stores
 // only the answer, and leaves the handler to the saga's timer, so that the lane moves on.
-func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer, from origin) (*recordv1.Commit, *nodev1.Refusal, error) {
-	a := sg.a
+func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer) error {
+	a, unchanged, from := sg.a, *d, d.from
 	for failed := false; ; failed = true {
 		s, err := sg.load(event.GetAnswers().GetSaga())
 		if s == nil { // an operator has abandoned it
-			return nil, nil, err
+			return err
 		}
 		answer, known := sg.readAnswer(s, event, raw)
 		if !known {
-			return nil, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not know the request that saga %s has sent to %s%s",
-				a.ref.Kind, a.cfg.Node, s.Command, event.GetSource().GetKind(), reserveHint), nil
+			return refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not know the request that saga %s has sent to %s%s",
+				a.ref.Kind, a.cfg.Node, s.Command, event.GetSource().GetKind(), reserveHint)
 		}
 		if !s.Answered(event.GetAnswers().GetCall(), answer) { // a forced recovery has rolled one of the two entities back
-			return nil, nil, nil
+			return nil
 		}
-		s.Salvaged, s.timer.Chain = cmp.Or(s.Salvaged, from.salvaged), max(s.timer.GetChain(), from.chain)
+		s.Salvaged = cmp.Or(s.Salvaged, from.salvaged)
+		s.timer.Chain = max(s.timer.GetChain(), from.chain)
 		task, _ := s.Advance()
 		if task != nil && (failed || a.cfg.InFlight.Crashes(sg.inFlightID(s)) > 0) {
 			s.Failed()
 			task = nil
 		}
-		if commit, err := sg.decide(d, s, task, from.parent); err == nil || task == nil || mustWait(err) {
-			return commit, nil, err
+		if err := sg.decide(d, s, task, from.parent); err == nil || task == nil || mustWait(err) {
+			return err
 		}
+		*d = unchanged
 	}
 }
 
-// fire continues a saga whose timer is due, or removes the timeline of an ended one.
-func (sg *sagas) fire(c *admission.Call, fired *firedTimer, late int64) {
-	a, t, id := sg.a, &sg.a.timers, fired.timer.GetSaga().GetId()
-	if !saga.IsOpen(fired.timer.GetSaga()) {
-		t.replace(c, fired.name, nil, nil)
-		return
-	}
-	s, err := sg.load(id)
-	if err != nil {
-		c.Refuse(err)
-		return
-	}
-	task, _ := s.Advance()
-	d := &decision{}
-	var commit *recordv1.Commit
-	fired.crashed = task != nil && a.cfg.InFlight.Count(sg.inFlightID(s))
-	if fired.crashed {
-		err = errors.New(a.crashReason())
-	} else {
-		commit, err = sg.decide(d, s, task, nil)
-	}
-	switch {
-	case err == nil:
-		d.fired = fired
-		t.conclude(c, d, commit, late)
-	case task == nil || mustWait(err):
-		c.Refuse(err)
-	default:
-		sg.fail(c, fired, time.Unix(0, s.Now), late, err)
-	}
-}
-
-// fail counts a failed run of a saga's handler like that of any timer, and stops the saga's deadline.
-func (sg *sagas) fail(c *admission.Call, fired *firedTimer, now time.Time, late int64, why error) {
+// fire continues a saga whose timer is due.
+func (sg *sagas) fire(c *admission.Call, fired *firedTimer) {
 	s, err := sg.load(fired.timer.GetSaga().GetId())
 	if err != nil {
 		c.Refuse(err)
 		return
 	}
-	s.Now = now.UnixNano()
+	task, _ := s.Advance()
+	d := sg.a.newDecision()
+	if err = sg.decide(&d, s, task, nil); err == nil {
+		d.fired = fired
+		err = sg.a.timers.commit(c, &d)
+	}
+	switch {
+	case err == nil:
+	case task == nil || mustWait(err):
+		c.Refuse(err)
+	default:
+		fired.now = time.Unix(0, s.Now)
+		sg.fail(c, fired, err)
+	}
+}
+
+// fail counts a failed run of a saga's handler like that of any timer, and stops the saga's deadline.
+func (sg *sagas) fail(c *admission.Call, fired *firedTimer, why error) {
+	s, err := sg.load(fired.timer.GetSaga().GetId())
+	if err != nil {
+		c.Refuse(err)
+		return
+	}
+	s.Now = fired.now.UnixNano()
 	if task, _ := s.Advance(); task == nil {
 		c.Refuse(entity.Errorf(entity.NotExecuted, "%v", why))
 		return
 	}
 	s.Failed()
 	fired.timer = s.timer
-	if errors.Is(why, errUnknownStep) {
-		sg.a.timers.awaitUpgrade(c, fired, now, late, why.Error())
+	if t := &sg.a.timers; errors.Is(why, errUnknownStep) {
+		t.awaitUpgrade(c, fired, why.Error())
 	} else {
-		sg.a.timers.fail(c, fired, now, why.Error(), false)
+		t.fail(c, fired, why.Error(), t.attemptsAfter(why))
 	}
 }
 
-// decide runs a task, unless that is nil, and returns the commit that stores the saga.
-func (sg *sagas) decide(d *decision, s *openSaga, task *saga.Task, parent *recordv1.EventId) (*recordv1.Commit, error) {
-	a, from := sg.a, sg.origin(s, parent)
-	*d = a.withoutHandler(time.Unix(0, s.Now))
+// decide runs a task, unless that is nil, and composes the decision that stores the saga.
+func (sg *sagas) decide(d *decision, s *openSaga, task *saga.Task, parent *recordv1.EventId) error {
+	d.now, d.from = time.Unix(0, s.Now).UTC(), sg.origin(s, parent)
 	if task != nil {
 		occurrence := s.Occurrence(task)
 		if err := sg.run(d, s, task); err != nil {
-			return nil, err
+			return err
 		}
 		if len(d.emitted)+len(d.timers) > 0 {
-			from.cause = causeOf(s.Cause, 0, "step", task.Step, strconv.Itoa(occurrence))
+			d.from.cause = causeOf(s.Cause, 0, "step", task.Step, strconv.Itoa(occurrence))
 		}
 	}
-	if from.cause == nil {
-		from.awaited = nil // nothing inherits it, so save the lookup
+	if d.from.cause == nil {
+		d.from.awaited = nil // nothing inherits it, so save the lookup
 	}
 	if err := sg.store(d, s, parent); err != nil {
-		return nil, err
+		return err
 	}
 	if d.deleted && saga.IsOpen(s.Saga) {
-		return nil, a.handlerFailed("step %q deleted the entity, which only a saga's last handler can do", task.Step)
+		return sg.a.handlerFailed("step %q deleted the entity, which only a saga's last handler can do", task.Step)
 	}
-	commit, err := a.composeHandled(d, from)
-	if limit := a.cfg.Limits.Record - markReserve; err == nil && payloadBytes(commit) > int64(limit/4) && proto.Size(commit) > limit {
-		err = config.TooLarge("record", "Record", proto.Size(commit), limit)
-	}
-	return commit, err
+	return sg.a.compose(d)
 }
 
-// run runs a task's handler, and reports its result to the saga. It changes d only if the handler succeeds.
+// run runs a task's handler, and reports its result to the saga.
 func (sg *sagas) run(d *decision, s *openSaga, task *saga.Task) error {
 	a, declared := sg.a, entityext.FindStep(s.declared, task.Step)
 	if declared == nil {
@@ -159,20 +144,14 @@ func (sg *sagas) run(d *decision, s *openSaga, task *saga.Task) error {
 	if err != nil {
 		return sg.invalid(task.Step, err)
 	}
-	var source entity.Ref
+	inv := invocation{handler: s.handler, message: s.handler.Type.New().Interface(), inFlightID: sg.inFlightID(s), step: input}
 	if task.From != nil {
-		source = entity.Ref{Tenant: a.ref.Tenant, Kind: task.From.GetKind(), ID: task.From.GetId()}
+		inv.emitter = entity.Ref{Tenant: a.ref.Tenant, Kind: task.From.GetKind(), ID: task.From.GetId()}
 	}
-	ctx := entity.NewContext(a.ref, source, d.now)
-	entityext.SagaOf(ctx).Input = input
-	entityext.SetTraceparent(ctx, s.timer.GetTrace())
-	a.replies.offer(ctx, nil)
-	var result decision
-	err = a.run(&result, s.handler, ctx, s.handler.Type.New().Interface(), sg.inFlightID(s))
-	if err == nil {
-		*d = result
+	if err = a.invoke(d, inv); err == nil {
+		result := d.saga
 		d.saga = nil
-		return sg.invalid(task.Step, sg.accept(s, task, result.saga))
+		return sg.invalid(task.Step, sg.accept(s, task, result))
 	}
 	if rejection, ok := errors.AsType[*entity.Rejection](err); ok && task.Role != appv1.Step_UNDONE {
 		why, err := a.storedRefusal(rejection)
@@ -193,7 +172,7 @@ func (sg *sagas) accept(s *openSaga, task *saga.Task, run *entityext.SagaRun) (e
 		return entityext.ErrIgnored
 	case len(run.Signals) > 0:
 		return errors.New("a step cannot signal or cancel a saga; to undo its own, it rejects")
-	case task.Role >= appv1.Step_UNDO && run.Next != nil || task.Role != appv1.Step_UNDO && run.Undo != nil:
+	case (task.Role >= appv1.Step_UNDO && run.Next != nil) || (task.Role != appv1.Step_UNDO && run.Undo != nil):
 		return fmt.Errorf("its result is not that of a handler with the role %v", task.Role)
 	case task.Role == appv1.Step_UNDONE:
 		s.End()

@@ -2,7 +2,6 @@ package activation
 
 import (
 	"log/slog"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -22,8 +21,6 @@ type scheduleID struct {
 	ref  entity.Ref
 	name string
 }
-
-func isSchedule(timer string) bool { return strings.HasPrefix(timer, entity.SchedulePrefix) }
 
 // reschedule makes the stored timer of a schedule match the schedule as this binary declares it, by setting,
 // replacing or removing the timer. The parameter "stored" is nil if there is no timer. It reports whether it

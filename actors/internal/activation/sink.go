@@ -5,11 +5,8 @@ import (
 	"context"
 	"slices"
 
-	"google.golang.org/protobuf/proto"
-
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
-	"writ/actors/internal/config"
 	"writ/actors/internal/nanos"
 	"writ/actors/sink"
 	"writ/internal/base/fault/boundary"
@@ -272,7 +269,7 @@ func (sc *sinkCaller) abortCall(out *outCall) {
 // as events, back to the emitters.
 func (sc *sinkCaller) record(s *inboundLane, step sink.Step) error {
 	a := sc.a
-	commit, err := sc.composeStep(s, step)
+	err := sc.commitStep(s, step)
 	if entity.ReasonOf(err) == entity.TooLarge {
 		// Drop the answers' contents and try again. The call has already happened, so it must be recorded
 		// even if its answers are too large.
@@ -281,48 +278,33 @@ func (sc *sinkCaller) record(s *inboundLane, step sink.Step) error {
 				m.Answer.Headers, m.Answer.Body, m.Answer.Event.Value, m.Answer.Cut = nil, nil, nil, true
 			}
 		}
-		commit, err = sc.composeStep(s, step)
+		err = sc.commitStep(s, step)
 	}
 	if err != nil {
 		return entity.Errorf(entity.NotExecuted, "the ledger of %v cannot be written: %v", a.ref, err)
 	}
 	for _, m := range step.Marks {
-		if a.inbox.sources == nil {
-			a.inbox.sources = map[entity.Ref]*inboundLane{}
-		}
-		a.inbox.sources[protoref.Entity(m.Row.GetSource())] = s
-		s.epoch, s.current = m.Row.GetEpoch(), m.Row.GetLaneSequence()
-		s.inFlight++
+		a.inbox.proposed(s, m.Row)
 	}
-	a.advance(&proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, step.Ledger}})
 	return nil
 }
 
-func (sc *sinkCaller) composeStep(s *inboundLane, step sink.Step) (*recordv1.Commit, error) {
-	a := sc.a
-	commit, err := a.compose(&decision{state: step.Ledger}, origin{})
-	if err != nil {
-		return nil, err
-	}
+func (sc *sinkCaller) commitStep(s *inboundLane, step sink.Step) error {
+	a, d := sc.a, sc.a.newDecision()
+	d.setState(step.Ledger)
 	for _, m := range step.Marks {
-		commit.Applied = append(commit.Applied, s.mark(m.Row))
+		d.marks = append(d.marks, s.mark(m.Row))
 		if m.Answer == nil {
 			continue
 		}
-		answer, err := a.newEvent(entity.Emission{To: protoref.Entity(m.Row.GetSource()), Event: m.Answer}, 0,
-			derived(m.Row))
-		if err == nil {
-			answer.Answers = m.Row.GetRequest()
-			err = a.out.appendEvent(commit, answer)
-		}
+		answer, err := a.newEvent(entity.Emission{To: protoref.Entity(m.Row.GetSource()), Event: m.Answer}, 0, derived(m.Row))
 		if err != nil {
-			return nil, err
+			return err
 		}
+		answer.Answers = m.Row.GetRequest()
+		d.rows = append(d.rows, answer)
 	}
-	if size := proto.Size(commit); size > a.cfg.Limits.Record {
-		return nil, config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
-	}
-	return commit, nil
+	return a.commit(&d, nil)
 }
 
 // settleCall commits an operator's decision on a call.

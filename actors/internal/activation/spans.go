@@ -69,6 +69,14 @@ func traceAfter(span trace.Span, parent string) string {
 	return span.Traceparent()
 }
 
-func decided(result *recordv1.Outcome) slog.Attr {
-	return slog.String("writ.decision", result.GetDecision().String())
+// describeCommand adds the result of a command, whose decision is composed, to its span.
+func (d *decision) describeCommand() {
+	if d.span == nil {
+		return
+	}
+	result := slog.String("writ.decision", d.outcome.GetDecision().String())
+	if d.deferred() != nil {
+		result = slog.Bool("writ.deferred", true)
+	}
+	d.span.Set(result, slog.Int("writ.rows", len(d.record.GetRows())))
 }

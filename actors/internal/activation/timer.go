@@ -19,9 +19,8 @@ import (
 	"writ/actors/internal/timerqueue"
 	"writ/internal/base/format"
 	"writ/internal/base/storedtext"
+	"writ/internal/base/timerrole"
 	"writ/internal/base/util/pause"
-	"writ/internal/base/util/protoref"
-	"writ/internal/base/util/trace"
 	"writ/internal/base/util/truncate"
 	"writ/internal/kinds/saga"
 	recordv1 "writ/proto/writ/record/v1"
@@ -115,7 +114,7 @@ func (t *timers) get(name string) (*recordv1.Timer, error) {
 	if p, pending := t.pending[name]; pending {
 		return p.timer, nil
 	}
-	if t.a.purging.deleting() && !isSchedule(name) {
+	if t.a.purging.deleting() && !survivesDeletion(name) {
 		return nil, nil
 	}
 	return t.a.shard.Store.Timer(t.a.ref, name)
@@ -134,15 +133,11 @@ func (t *timers) compose(commit *recordv1.Commit, d *decision, from origin) erro
 		changes.put(d.fired.name, t.rearmed(d.fired, commit, d.now))
 	}
 	for _, change := range d.timers {
-		if !config.ValidName(change.Name, MaxTimerName) || isSchedule(change.Name) {
-			return a.handlerFailed("it named a timer %q: a name has 1 to %d bytes and does not begin with %s",
-				truncate.UTF8(change.Name, 64), MaxTimerName, entity.SchedulePrefix)
+		if !config.ValidName(change.Name, MaxTimerName) {
+			return a.handlerFailed("it named a timer %q: a name has 1 to %d bytes", truncate.UTF8(change.Name, 64), MaxTimerName)
 		}
-		if entity.IsReplyTimer(change.Name) {
-			return a.handlerFailed("it named a timer %q, which is the name of a pending reply", change.Name)
-		}
-		if saga.IsTimer(change.Name) {
-			return a.handlerFailed("it named a timer %q, which is the name of a saga", change.Name)
+		if role := timerrole.Of(change.Name, nil); role != timerrole.Ordinary {
+			return a.handlerFailed("it named a timer %q, which is the name of %s", change.Name, role.Rules().Holds)
 		}
 		timer, err := t.changed(changes, change, d.now, from)
 		if err != nil {
@@ -277,8 +272,8 @@ func (t *timers) build(set *entity.Timer, now time.Time, from origin) (*recordv1
 		return nil, err
 	}
 	timer := &recordv1.Timer{Due: due, Next: due, Message: payload, Every: int64(set.Every), Calendar: calendar, Trace: from.trace}
-	t.setCause(timer, set.Cron != "" || !set.Anchor.IsZero() || repeats(timer) && !set.At.IsZero(), now, from)
-	if repeats(timer) || set.At.IsZero() && set.Anchor.IsZero() { // its due time comes from the clock
+	t.setCause(timer, set.Cron != "" || !set.Anchor.IsZero() || (repeats(timer) && !set.At.IsZero()), now, from)
+	if repeats(timer) || (set.At.IsZero() && set.Anchor.IsZero()) { // its due time comes from the clock
 		timer.SetAt = now.UnixNano()
 	}
 	t.noteDelay(timer, set, now)
@@ -322,7 +317,7 @@ func (t *timers) rearmed(fired *firedTimer, commit *recordv1.Commit, now time.Ti
 }
 
 // cancelAll cancels all of the entity's timers, including those set by commits that are still in flight. It
-// keeps only the timers of schedules.
+// keeps only those that survive a deletion.
 func (t *timers) cancelAll(changes *timerChanges) error {
 	names, err := t.storedToCancel()
 	if err != nil {
@@ -332,11 +327,15 @@ func (t *timers) cancelAll(changes *timerChanges) error {
 		return entity.TooMany("timers", "timers of an entity that can be deleted", len(names), maxTimers)
 	}
 	for _, name := range slices.Concat(names, slices.Collect(maps.Keys(t.pending)), changes.names) {
-		if !isSchedule(name) {
+		if !survivesDeletion(name) {
 			changes.put(name, nil)
 		}
 	}
 	return nil
+}
+
+func survivesDeletion(name string) bool {
+	return timerrole.Of(name, nil).Rules().OnDeletion == timerrole.Survives
 }
 
 // proposed is called when a commit has been proposed. It records the commit's timer changes in t.pending, so
@@ -390,18 +389,18 @@ func (t *timers) announce(p *proposal) {
 type firedTimer struct {
 	name  string
 	timer *recordv1.Timer
-	span  trace.Span // nil if the firing is not traced
+	now   time.Time
+	late  int64 // in nanoseconds
 	// following is the time of the next occurrence, or 0 if the timer does not repeat.
 	following int64
-	key       keyID  // the key under which its command's outcome is stored
 	skipped   int64  // nanoseconds since the oldest skipped occurrence was due, or 0 if none is skipped
-	crashed   bool   // set if its handler has crashed the process
 	rejection string // the reason, if its command was rejected
 }
 
 // plan computes f.following, the next due time of a repeating timer. If several occurrences are overdue and
 // the timer is configured to skip missed ones, plan also moves f.timer's due time to the most recent of them.
-func (f *firedTimer) plan(now int64) error {
+func (f *firedTimer) plan() error {
+	now := f.now.UnixNano()
 	if !repeats(f.timer) {
 		return nil
 	}
@@ -431,7 +430,7 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 		c.Refuse(t.errUnread(err))
 		return
 	}
-	if isSchedule(f.Name) && t.reschedule(c, f.Name, timer) {
+	if timerrole.Of(f.Name, nil) == timerrole.Schedule && t.reschedule(c, f.Name, timer) {
 		return
 	}
 	now := a.cfg.Clock()
@@ -456,27 +455,37 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 		t.replace(c, f.Name, later, nil)
 		return
 	}
-	fired := &firedTimer{name: f.Name, timer: timer}
-	err = fired.plan(now.UnixNano())
+	fired := &firedTimer{name: f.Name, timer: timer, now: now}
+	err = fired.plan()
 	// Clamp the lateness to zero, because an operator can fire a timer before it is due.
-	late := max(0, now.UnixNano()-timerqueue.Due(fired.timer))
+	fired.late = max(0, now.UnixNano()-timerqueue.Due(fired.timer))
+	switch timerrole.Of(f.Name, timer) {
+	case timerrole.OpenSaga:
+		a.sagas.fire(c, fired)
+		return
+	case timerrole.EndedSaga:
+		t.replace(c, f.Name, nil, nil)
+		return
+	case timerrole.PendingReply:
+		if a.def != nil && a.deadlineHandler(timer) == nil {
+			a.replies.expire(c, namedReply{f.Name, timer})
+			return
+		}
+	case timerrole.Ordinary, timerrole.Schedule, timerrole.PostponedRequest:
+	}
 	switch deadline := a.deadlineHandler(timer); {
-	case timer.GetSaga() != nil:
-		a.sagas.fire(c, fired, late)
-	case timer.GetReply() != nil && a.def != nil && deadline == nil:
-		a.replies.expire(c, namedReply{f.Name, timer}, now)
-	case a.out.full() && late > int64(timerqueue.LateAfter):
+	case a.out.full() && fired.late > int64(timerqueue.LateAfter):
 		t.postpone(c, fired, "the entity's outbox is full")
 	case a.out.full():
 		c.Refuse(a.out.errFull())
 	case err != nil:
-		t.awaitUpgrade(c, fired, now, late, err.Error())
+		t.awaitUpgrade(c, fired, err.Error())
 	case deadline != nil:
-		t.fireDeadline(c, deadline, fired, now, late)
+		t.fireDeadline(c, deadline, fired)
 	case timer.GetDestination() != nil:
-		t.fireEvent(c, fired, now, late)
+		t.fireEvent(c, fired)
 	default:
-		t.fireCommand(c, fired, now, late)
+		t.fireCommand(c, fired)
 	}
 }
 
@@ -509,38 +518,32 @@ func (t *timers) postpone(c *admission.Call, fired *firedTimer, reason string) {
 	t.replace(c, fired.name, timer, nil)
 }
 
+// decisionOf begins the decision and the span of a timer's message.
+func (t *timers) decisionOf(fired *firedTimer) decision {
+	d := t.a.newDecision()
+	d.fired, d.now = fired, fired.now.UTC()
+	d.span = t.fireSpan(fired.name, fired.timer)
+	d.from = t.firingOrigin(fired, d.span)
+	return d
+}
+
 // fireEvent commits the event of a timer to the outbox.
-func (t *timers) fireEvent(c *admission.Call, fired *firedTimer, now time.Time, late int64) {
-	a := t.a
-	d := &decision{state: a.current.state, now: now, fired: fired}
-	to := protoref.Entity(fired.timer.GetDestination())
-	numbered, err := a.out.lastNumber(to)
-	if err != nil {
-		c.Refuse(err)
-		return
-	}
-	commit := a.emptyCommit()
-	fired.span = t.fireSpan(fired.name, fired.timer)
-	from := t.firingOrigin(fired, now)
-	commit.Rows = []*recordv1.Row{{
-		Source: protoref.Of(a.ref), Epoch: a.leadership.Epoch(), Sequence: a.sequence + 1, Destination: protoref.Of(to), LaneSequence: numbered + 1,
-		Event: fired.timer.GetMessage(), AcceptedAt: from.acceptedAt, Hops: from.hops, Trace: from.trace, CausedAt: from.causedAt,
-		Awaited: from.awaited, Chain: from.chain,
-	}}
-	commit.Rows[0].Cause = eventCause(commit.GetRows()[0], 0, from)
+func (t *timers) fireEvent(c *admission.Call, fired *firedTimer) {
+	d := t.decisionOf(fired)
+	event := t.a.newRow(fired.timer.GetDestination(), fired.timer.GetMessage(), d.from)
+	event.Cause = eventCause(event, 0, d.from)
 	if request := fired.timer.GetRequest(); request != nil {
-		commit.Rows[0].Request, commit.Rows[0].Cause = request, fired.timer.GetCause()
+		event.Request, event.Cause = request, fired.timer.GetCause()
 	}
-	if err := a.out.copyToSinks(commit); err != nil {
-		endSpan(fired.span, err)
+	d.rows, d.bookkeeping = []*recordv1.Row{event}, true
+	if err := t.commit(c, &d); err != nil {
+		endSpan(d.span, err)
 		c.Refuse(err)
-		return
 	}
-	t.conclude(c, d, commit, late)
 }
 
 // fireCommand runs a timer's command and stores its outcome under the timer's key.
-func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time, late int64) {
+func (t *timers) fireCommand(c *admission.Call, fired *firedTimer) {
 	a := t.a
 	timer := fired.timer
 	name := timer.GetMessage().GetType()
@@ -549,20 +552,19 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 		h = a.def.Command(name)
 	}
 	if h == nil {
-		t.awaitUpgrade(c, fired, now, late, "the kind does not handle command "+name)
+		t.awaitUpgrade(c, fired, "the kind does not handle command "+name)
 		return
 	}
 	command := h.Type.New().Interface()
 	if err := proto.Unmarshal(timer.GetMessage().GetData(), command); err != nil {
-		t.fail(c, fired, now, "the command's bytes are not a "+name, true)
+		t.fail(c, fired, "the command's bytes are not a "+name, 0)
 		return
 	}
 	if path, err := a.dropRemoved(command, new(bool)); err != nil {
 		c.Refuse(err)
 		return
 	} else if path != "" {
-		t.awaitUpgrade(c, fired, now, late,
-			"command "+name+" has a field that the node does not know: "+truncate.UTF8(path, 256)+reserveHint)
+		t.awaitUpgrade(c, fired, "command "+name+" has a field that the node does not know: "+truncate.UTF8(path, 256)+reserveHint)
 		return
 	}
 	id, err := t.unusedKey(name, fired)
@@ -570,60 +572,35 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer, now time.Time
 		c.Refuse(err)
 		return
 	}
-	fired.key = id
-	inFlightID := commandInFlight(a.ref, id.commandType, id.key)
-	if a.cfg.InFlight.Count(inFlightID) {
-		fired.crashed = true
-		t.fail(c, fired, now, a.crashReason(), false)
-		return
-	}
-	ctx := entity.NewContext(a.ref, entity.Ref{}, now.UTC())
-	ctx.SetDue(time.Unix(0, timer.GetDue()).UTC())
-	ctx.SetCaller(&entity.Caller{Timer: fired.name})
-	fired.span = t.fireSpan(fired.name, timer)
-	d := &decision{fired: fired}
-	commit, result, err := a.execute(d, h, ctx, command, inFlightID, t.firingOrigin(fired, now))
-	if err != nil {
-		endSpan(fired.span, err)
-		t.unfired(c, fired, now, err)
-		return
-	}
-	if result.GetDecision() == recordv1.Outcome_REJECTED {
-		fired.rejection = truncate.UTF8(storedtext.RejectedPrefix+result.GetReason()+": "+result.GetMessage(),
-			a.cfg.Limits.Text)
+	d := t.decisionOf(fired)
+	err = a.execute(&d, invocation{handler: h, message: command, inFlightID: commandInFlight(a.ref, id.commandType, id.key)})
+	if d.rejected() && err == nil {
+		fired.rejection = truncate.UTF8(storedtext.RejectedPrefix+d.outcome.GetReason()+": "+d.outcome.GetMessage(), a.cfg.Limits.Text)
 		if h.Private() && !repeats(timer) {
 			// The command is declared with entity.Private, so no client would see its rejection. Park the
 			// timer to make the rejection visible. The rejection is not stored as an outcome, so the handler
 			// runs again if an operator retries the timer.
-			endSpan(fired.span, nil)
-			t.fail(c, fired, now, fired.rejection, true)
+			endSpan(d.span, nil)
+			t.fail(c, fired, fired.rejection, 0)
 			return
 		}
 	}
-	result.Trace = traceAfter(fired.span, "")
-	if d.deferred() == nil {
-		commit.Key = &recordv1.Key{
-			CommandType: id.commandType, Key: []byte(id.key), AcceptedAt: now.UnixNano(),
-			FingerprintAlgorithm: entity.FingerprintAlgorithm, Fingerprint: entity.Fingerprint(command),
-			ExpiresAt: a.expiry(),
-		}
-		commit.Outcome = result
+	if err == nil {
+		a.setKey(&d, id, &recordv1.Key{AcceptedAt: d.from.acceptedAt}, entity.Fingerprint(command))
+		err = t.commit(c, &d)
 	}
-	if size := proto.Size(commit); size > a.cfg.Limits.Record {
-		err := config.TooLarge("record", "Record", size, a.cfg.Limits.Record)
-		endSpan(fired.span, err)
-		t.fail(c, fired, now, err.Error(), false)
-		return
+	if err != nil {
+		endSpan(d.span, err)
+		t.unfired(c, fired, err)
 	}
-	t.conclude(c, d, commit, late)
 }
 
 // unfired handles a timer whose command has produced no outcome. Depending on the error, it postpones the
 // timer or counts a failure.
-func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, err error) {
+func (t *timers) unfired(c *admission.Call, fired *firedTimer, err error) {
 	if e, ok := errors.AsType[*entity.Error](err); ok && e.Reason == entity.NotYet {
 		timer := proto.CloneOf(fired.timer)
-		timer.Next, timer.Term = nanos.Of(now.Add(e.RetryAfter)), t.a.leadership.Term()
+		timer.Next, timer.Term = nanos.Of(fired.now.Add(e.RetryAfter)), t.a.leadership.Term()
 		t.setReason(timer, e.Error(), false)
 		t.replace(c, fired.name, timer, nil)
 		return
@@ -632,7 +609,7 @@ func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, er
 		// The error is transient, so the timer will be tried again. Store the error in the timer's Reason
 		// field only if the timer is late, and only once per occurrence. The error's text may differ at each
 		// attempt, and storing each new text would cost a commit.
-		if reason := fired.timer.GetReason(); now.UnixNano()-fired.timer.GetDue() > int64(timerqueue.LateAfter) &&
+		if reason := fired.timer.GetReason(); fired.now.UnixNano()-fired.timer.GetDue() > int64(timerqueue.LateAfter) &&
 			(reason == "" || storedtext.TimerRejected(fired.timer)) {
 			t.postpone(c, fired, err.Error())
 		} else {
@@ -643,41 +620,35 @@ func (t *timers) unfired(c *admission.Call, fired *firedTimer, now time.Time, er
 	if _, failed := errors.AsType[*handlerError](err); failed {
 		t.a.stopAccepting()
 	}
-	t.fail(c, fired, now, err.Error(), false)
+	t.fail(c, fired, err.Error(), t.attemptsAfter(err))
+}
+
+// attemptsAfter returns how many attempts a timer gets whose handler has failed with err.
+func (t *timers) attemptsAfter(err error) int {
+	if _, crashed := errors.AsType[*crashError](err); crashed {
+		return t.a.cfg.MaxCrashes
+	}
+	return t.a.cfg.MaxAttempts
 }
 
 // awaitUpgrade handles a timer that this node cannot execute, probably because a newer node set it during a
 // rolling upgrade. The timer waits for this node's upgrade, and is parked once it is late by
 // Config.UpgradePatience.
-func (t *timers) awaitUpgrade(c *admission.Call, fired *firedTimer, now time.Time, late int64, reason string) {
-	if late < int64(t.a.cfg.UpgradePatience) {
+func (t *timers) awaitUpgrade(c *admission.Call, fired *firedTimer, reason string) {
+	if fired.late < int64(t.a.cfg.UpgradePatience) {
 		t.postpone(c, fired, reason)
 		return
 	}
-	t.fail(c, fired, now, reason, true)
+	t.fail(c, fired, reason, 0)
 }
 
-// conclude proposes the commit that results from firing a timer. That commit must also set the timer's next
-// due time or remove the timer, so conclude calls the method compose unless that has already been done.
-func (t *timers) conclude(c *admission.Call, d *decision, commit *recordv1.Commit, late int64) {
-	a := t.a
-	fired := d.fired
-	if d.changes == nil {
-		if err := t.compose(commit, d, origin{}); err != nil {
-			endSpan(fired.span, err)
-			c.Refuse(err)
-			return
-		}
-	}
-	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, d.state}, timers: d.changes}
-	a.logOnCommit(p, d)
-	if fired.span != nil {
-		p.then = append(p.then, fired.span.End)
-	}
-	p.then = append(p.then, func(err error) {
+// commit commits the decision of a timer that has fired, and then counts the firing and answers the call.
+func (t *timers) commit(c *admission.Call, d *decision) error {
+	a, fired := t.a, d.fired
+	return a.commit(d, func(err error) {
 		if err == nil {
-			a.cfg.Metrics.Add(ports.TimersFired, lateness(late), 1)
-			a.cfg.Metrics.Add(ports.TimerLateness, "", int(late/int64(time.Millisecond)))
+			a.cfg.Metrics.Add(ports.TimersFired, lateness(fired.late), 1)
+			a.cfg.Metrics.Add(ports.TimerLateness, "", int(fired.late/int64(time.Millisecond)))
 		}
 		if err == nil && fired.skipped > 0 {
 			a.cfg.Metrics.Add(ports.TimersSkipped, lateness(fired.skipped), 1)
@@ -689,10 +660,6 @@ func (t *timers) conclude(c *admission.Call, d *decision, commit *recordv1.Commi
 		}
 		c.Answer(nil, err)
 	})
-	if key := commit.GetKey(); key != nil {
-		a.commands.track(keyID{key.GetCommandType(), string(key.GetKey())}, p)
-	}
-	a.advance(p)
 }
 
 // lateness returns the metric label for how late a timer has fired.
@@ -708,20 +675,16 @@ func lateness(late int64) string {
 	return "more"
 }
 
-// fail commits a failed attempt of a timer, and schedules a retry with backoff. After too many failures, or
-// if park is set, it parks the timer until an operator retries it or a handler changes it.
-func (t *timers) fail(c *admission.Call, fired *firedTimer, now time.Time, reason string, park bool) {
+// fail commits a failed attempt of a timer, and schedules a retry with backoff. Once it has failed the given
+// number of attempts, it parks the timer until an operator retries it or a handler changes it.
+func (t *timers) fail(c *admission.Call, fired *firedTimer, reason string, attempts int) {
 	a := t.a
 	timer := proto.CloneOf(fired.timer)
 	timer.Attempts++
 	t.setReason(timer, truncate.UTF8(reason, a.cfg.Limits.Text), fired.rejection != "")
-	limit := a.cfg.MaxAttempts
-	if fired.crashed {
-		limit = a.cfg.MaxCrashes
-	}
 	delay := pause.Nth(int(timer.GetAttempts())+1, a.cfg.Retry.First, a.cfg.Retry.Most)
-	timer.Next, timer.Term = now.Add(delay).UnixNano(), a.leadership.Term()
-	parked := park || int(timer.GetAttempts()) >= limit
+	timer.Next, timer.Term = fired.now.Add(delay).UnixNano(), a.leadership.Term()
+	parked := int(timer.GetAttempts()) >= attempts
 	if parked {
 		timer.Next = 0
 	}
@@ -738,21 +701,15 @@ func (t *timers) fail(c *admission.Call, fired *firedTimer, now time.Time, reaso
 // replace proposes a commit whose only effect is to set the named timer, or to remove it if timer is nil. The
 // optional callback "committed" runs if the commit succeeds.
 func (t *timers) replace(c *admission.Call, name string, timer *recordv1.Timer, committed func()) {
-	a := t.a
-	changes := &timerChanges{}
-	changes.put(name, timer)
-	d := &decision{state: a.current.state}
-	commit := a.emptyCommit()
-	if err := t.addTo(commit, d, changes); err != nil {
-		c.Refuse(err)
-		return
-	}
-	p := &proposal{commit: commit, after: snapshot{commit.GetBaseVersion() + 1, a.current.state}, timers: changes}
-	p.then = []func(error){func(err error) {
+	d := t.a.newDecision()
+	d.own, d.bookkeeping = &timerChanges{}, true
+	d.own.put(name, timer)
+	if err := t.a.commit(&d, func(err error) {
 		if err == nil && committed != nil {
 			committed()
 		}
 		c.Answer(nil, err)
-	}}
-	a.advance(p)
+	}); err != nil {
+		c.Refuse(err)
+	}
 }

@@ -9,7 +9,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/timerqueue"
-	"writ/internal/kinds/saga"
+	"writ/internal/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -26,7 +26,7 @@ func (t *timers) change(c *admission.Call, req *nodev1.ChangeTimerRequest) {
 		return
 	}
 	cancels := req.GetAction() == nodev1.ChangeTimerRequest_CANCEL
-	if cancels && timer.GetRequest() == nil {
+	if cancels && timerrole.Of(req.GetName(), timer) != timerrole.PostponedRequest {
 		t.replace(c, req.GetName(), nil, nil)
 		return
 	}
@@ -73,6 +73,9 @@ func (t *timers) reset(c *admission.Call, name string, timer *recordv1.Timer) {
 func (t *timers) checkChange(req *nodev1.ChangeTimerRequest, timer *recordv1.Timer) error {
 	a := t.a
 	name, action := req.GetName(), req.GetAction()
+	role := timerrole.Of(name, timer)
+	rules := role.Rules()
+	undeclared := role == timerrole.Schedule && (a.def == nil || a.def.Schedule(a.ref, name) == nil)
 	switch {
 	case action < nodev1.ChangeTimerRequest_RETRY || action > nodev1.ChangeTimerRequest_RESET:
 		return entity.Errorf(entity.Invalid, "the action must be RETRY, FIRE, CANCEL or RESET")
@@ -80,14 +83,9 @@ func (t *timers) checkChange(req *nodev1.ChangeTimerRequest, timer *recordv1.Tim
 		return entity.Errorf(entity.Invalid, "%v has no timer %q: it may have fired or been cancelled", a.ref, name)
 	case timer.GetSet() != req.GetSet():
 		return entity.Errorf(entity.Invalid, "timer %q has fired or was set again since it was listed", name)
-	case action == nodev1.ChangeTimerRequest_CANCEL && isSchedule(name) && a.def != nil &&
-		a.def.Schedule(a.ref, name) != nil:
-		return entity.Errorf(entity.Invalid, "timer %q is a schedule: to stop it, remove its declaration and deploy", name)
-	case saga.IsOpen(timer.GetSaga()) && (action == nodev1.ChangeTimerRequest_CANCEL || action == nodev1.ChangeTimerRequest_FIRE):
-		return entity.Errorf(entity.Invalid, `timer %q holds an open saga: change it with "writ sagas"`, name)
-	case action == nodev1.ChangeTimerRequest_CANCEL && timer.GetReply() != nil:
-		return entity.Errorf(entity.Invalid,
-			`timer %q holds a pending reply, whose command a retry would execute again: "writ timers fire" ends the reply now`, name)
+	case action == nodev1.ChangeTimerRequest_CANCEL && !rules.Cancellable && !undeclared,
+		action == nodev1.ChangeTimerRequest_FIRE && !rules.Fireable:
+		return entity.Errorf(entity.Invalid, "timer %q holds %s: %s", name, rules.Holds, rules.Instead)
 	case action == nodev1.ChangeTimerRequest_RESET && !repeats(timer) && timer.GetSetAt() <= a.cfg.Clock().UnixNano():
 		return entity.Errorf(entity.Invalid,
 			`timer %q does not repeat and is not ahead, so it cannot be reset: "writ timers fire" runs it now`, name)

@@ -7,7 +7,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
-	"writ/internal/kinds/saga"
+	"writ/internal/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -73,7 +73,7 @@ func checkSkip(store ports.Store, source entity.Ref, event *recordv1.Row) error 
 			`the event is an answer that saga %s needs: fix the cause, or end the saga with "writ sagas abandon", and then replay the lane`, id)
 	}
 	if r := event.GetRequest(); r.GetSaga() != "" && !r.GetCommand() {
-		if open, err := store.Timer(source, saga.OpenPrefix+r.GetSaga()); open == nil { // it is abandoned
+		if open, err := store.Timer(source, timerrole.OpenSagaPrefix+r.GetSaga()); open == nil { // it is abandoned
 			return err
 		}
 		return entity.Errorf(entity.Invalid,

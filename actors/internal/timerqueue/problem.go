@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"writ/internal/base/storedtext"
+	"writ/internal/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -27,7 +28,7 @@ const (
 // Due returns when a timer is due. A pending reply keeps its original deadline in the field Due even if a jump
 // of the clock has moved that deadline.
 func Due(timer *recordv1.Timer) int64 {
-	if timer.GetReply() != nil && timer.GetSetAt() != 0 && timer.GetAttempts() == 0 {
+	if timerrole.Of("", timer) == timerrole.PendingReply && timer.GetSetAt() != 0 && timer.GetAttempts() == 0 {
 		return max(timer.GetDue(), timer.GetNext())
 	}
 	return timer.GetDue()

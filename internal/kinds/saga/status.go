@@ -9,27 +9,6 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-const (
-	// OpenPrefix and a saga's id name the timer of an open saga.
-	OpenPrefix = "writ.saga/"
-	// EndedPrefix replaces it at the end, so that an entity finds its open sagas without reading the ended ones.
-	EndedPrefix = "writ.ended/"
-	// IDLength is the length of a saga's id.
-	IDLength = 20
-)
-
-// IsTimer reports whether a timer's name is reserved for a saga.
-func IsTimer(name string) bool {
-	prefix := name[:max(0, len(name)-IDLength)]
-	return prefix == OpenPrefix || prefix == EndedPrefix
-}
-
-// IsOpenTimer reports whether a timer's name is that of an open saga.
-func IsOpenTimer(name string) bool { return IsTimer(name) && strings.HasPrefix(name, OpenPrefix) }
-
-// IsEndedTimer reports whether a timer's name is that of an ended saga.
-func IsEndedTimer(name string) bool { return IsTimer(name) && strings.HasPrefix(name, EndedPrefix) }
-
 // These are the states in which operators see a saga.
 const (
 	Running   = "running"

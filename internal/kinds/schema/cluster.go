@@ -2,11 +2,10 @@ package schema
 
 import (
 	"cmp"
-	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/entity"
+	"writ/internal/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -70,8 +69,13 @@ type waitingType struct {
 // AddWaiting counts timers and waiting events by the handler that they need. The field Sagas covers those of sagas.
 func (c *Cluster) AddWaiting(timers []*nodev1.TimerInfo, events []*nodev1.OutboxRow) {
 	for _, t := range timers {
-		// Ignore the timers of schedules, because a deploy replaces them.
-		if !strings.HasPrefix(t.GetName(), entity.SchedulePrefix) && t.GetTimer().GetSaga() == nil && t.GetTimer().GetReply().GetSaga() == "" {
+		switch timerrole.Of(t.GetName(), t.GetTimer()) {
+		case timerrole.Schedule: // a deploy replaces it
+		case timerrole.OpenSaga, timerrole.EndedSaga:
+		case timerrole.Ordinary, timerrole.PendingReply, timerrole.PostponedRequest:
+			if t.GetTimer().GetReply().GetSaga() != "" {
+				continue
+			}
 			to := t.GetTimer().GetDestination()
 			of := waitingType{t.GetTimer().GetMessage().GetType(), cmp.Or(to, t.GetEntity()).GetKind(), t.GetEntity().GetKind(), to == nil || t.GetTimer().GetRequest().GetCommand()}
 			c.count(of, Amount{Timers: 1})

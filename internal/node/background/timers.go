@@ -9,6 +9,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/base/problem"
+	"writ/internal/base/timerrole"
 	"writ/internal/kinds/saga"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -73,11 +74,11 @@ func (s *timerScan) advance(store *persistence.Store, kinds *entity.Registry, re
 	if s.partial.problems == nil {
 		s.partial = timerTally{TimerCounts{ByProblem: map[string]int{}, Sagas: map[SagaGroup]SagaCount{}}, map[string]*writv1.Problem{}}
 	}
-	notEnded := func(name string) bool { return !saga.IsEndedTimer(name) }
+	notEnded := func(name string) bool { return timerrole.Of(name, nil) != timerrole.EndedSaga }
 	for {
 		var sagas []openSaga // counted after the read, because that needs further reads
 		next, err := store.TimersWhere(entity.Ref{}, s.position, timerScanPage, notEnded, func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
-			if saga.IsOpen(t.GetSaga()) {
+			if timerrole.Of(name, t) == timerrole.OpenSaga {
 				saga.DropData(t.GetSaga())
 				t.Message, sagas = nil, append(sagas, openSaga{ref, t})
 				if t.GetNext() == 0 { // it is reported as a stuck saga

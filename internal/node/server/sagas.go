@@ -16,6 +16,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
 	"writ/internal/base/grpcerr"
+	"writ/internal/base/timerrole"
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/truncate"
 	"writ/internal/kinds/saga"
@@ -73,9 +74,12 @@ func (l *sagaListing) run() error {
 		of = entity.Ref{}
 	}
 	limit := limitOf(l.req.GetLimit(), sagasPerResponse, sagasPerResponse)
-	wanted, open := saga.IsTimer, saga.OpenStates()
-	if states := l.req.GetStates(); len(states) > 0 && !slices.ContainsFunc(states, func(s string) bool { return !slices.Contains(open, s) }) {
-		wanted = saga.IsOpenTimer // the ended sagas of a whole window usually outnumber them by far
+	states, open := l.req.GetStates(), saga.OpenStates()
+	// The ended sagas of a whole window usually outnumber the open ones by far, so decode them only if they are wanted.
+	withEnded := len(states) == 0 || slices.ContainsFunc(states, func(s string) bool { return !slices.Contains(open, s) })
+	wanted := func(name string) bool {
+		role := timerrole.Of(name, nil)
+		return role == timerrole.OpenSaga || (withEnded && role == timerrole.EndedSaga)
 	}
 	l.res.Next = l.req.GetAfter()
 	for range readsPerResponse {

@@ -8,8 +8,8 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/chain"
 	"writ/internal/base/grpcerr"
+	"writ/internal/base/timerrole"
 	"writ/internal/base/util/protoref"
-	"writ/internal/kinds/saga"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -75,7 +75,7 @@ func timerPage(store *persistence.Store, req *nodev1.ListTimersRequest, position
 		if one {
 			of = entity.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: req.GetId()}
 		} else if req.GetChain() != 0 { // the ended sagas of a whole window would take long to decode
-			wanted = func(name string) bool { return !saga.IsEndedTimer(name) }
+			wanted = func(name string) bool { return timerrole.Of(name, nil) != timerrole.EndedSaga }
 		}
 		next, err = store.TimersWhere(of, position, pageTimers, wanted, add)
 		return page, next, err
@@ -99,11 +99,16 @@ func timerMatches(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {
 			return false
 		}
 	}
-	if req.GetWithoutSagas() && t.timer.GetSaga() != nil && actors.TimerProblem(t.timer, now) == "" ||
-		req.GetChain() != 0 && !chain.Same(t.timer.GetChain(), req.GetChain()) {
+	healthy := actors.TimerProblem(t.timer, now) == ""
+	switch {
+	case req.GetWithoutSagas() && healthy && !timerrole.Of(t.name, t.timer).Rules().Listed:
+		return false
+	case req.GetChain() != 0 && !chain.Same(t.timer.GetChain(), req.GetChain()):
+		return false
+	case req.GetLateOnly() && t.timer.GetDue() > now:
 		return false
 	}
-	return (!req.GetParkedOnly() || t.timer.GetNext() == 0 || req.GetAllProblems() && actors.TimerProblem(t.timer, now) != "") && (!req.GetLateOnly() || t.timer.GetDue() <= now)
+	return !req.GetParkedOnly() || t.timer.GetNext() == 0 || (req.GetAllProblems() && !healthy)
 }
 
 func timerInfo(t timerAt, now int64) *nodev1.TimerInfo {

@@ -7,7 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/shardwalk"
-	"writ/internal/kinds/saga"
+	"writ/internal/base/timerrole"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -86,7 +86,7 @@ func searchGroups(store *persistence.Store, tenant string, req *nodev1.SearchGro
 		part.EventsStopped, err = eventsWaiting(store, persistence.StoppedLanes, tenant)
 	}
 	if err == nil {
-		part.SagasOpen, err = store.TenantHasTimer(tenant, saga.OpenPrefix, len(saga.OpenPrefix)+saga.IDLength)
+		part.SagasOpen, err = store.TenantHasTimer(tenant, timerrole.OpenSagaPrefix, len(timerrole.OpenSagaPrefix)+timerrole.SagaIDLength)
 	}
 	return &nodev1.SearchResponse{Groups: part}, err
 }

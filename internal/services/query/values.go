@@ -12,6 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/fieldtype"
 	"writ/internal/base/shardwalk"
+	"writ/internal/base/timerrole"
 	"writ/internal/kinds/journal"
 	"writ/internal/kinds/saga"
 	"writ/internal/kinds/schema"
@@ -115,7 +116,7 @@ func (s *valueScan) nextTimers() error {
 	s.entry = ""
 	return s.store.TimersAfter(s.at, after, timersAtOnce, func(position string, _ entity.Ref, name string, t *recordv1.Timer) {
 		s.entry = inTimers + position
-		if !strings.HasPrefix(name, entity.SchedulePrefix) { // a deploy replaces those
+		if timerrole.Of(name, t) != timerrole.Schedule { // a deploy replaces those
 			s.check("timer", name, t.GetMessage().GetType(), t.GetMessage().GetData())
 		}
 		for _, p := range saga.Messages(t.GetSaga()) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"writ/internal/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -27,7 +28,9 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, k *reco
 	x.effects(ctx, w, isSaga)
 	timers := 0
 	for _, t := range w.timers {
-		if t.GetTimer().GetSaga() == nil && t.GetTimer().GetReply() == nil {
+		switch timerrole.Of(t.GetName(), t.GetTimer()) {
+		case timerrole.PendingReply, timerrole.OpenSaga, timerrole.EndedSaga: // they are told above
+		case timerrole.Ordinary, timerrole.Schedule, timerrole.PostponedRequest:
 			timers++
 			x.say(0, "It has led to timer %q of %s, which sends %s at %s.", t.GetName(), NameOf(t.GetEntity()), t.GetTimer().GetMessage().GetType(), stamp(time.Unix(0, t.GetTimer().GetDue())))
 			x.timerProblem(t)

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/internal/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -88,7 +89,7 @@ func (x *explainer) timers(ctx context.Context, ref *recordv1.Ref, shard uint32)
 	}
 	for _, t := range list {
 		timer := t.GetTimer()
-		if timer.GetSaga() != nil && t.GetProblem() == "parked" { // its timeline says so
+		if timerrole.Of(t.GetName(), timer) == timerrole.OpenSaga && t.GetProblem() == "parked" { // its timeline says so
 			continue
 		}
 		due := time.Unix(0, timer.GetDue()).UTC().Format(time.RFC3339)

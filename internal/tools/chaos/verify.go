@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"writ/internal/base/problem"
+	"writ/internal/base/timerrole"
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/plural"
 	"writ/internal/kinds/saga"
@@ -101,7 +102,7 @@ func (r *run) listTimers(ctx context.Context) (all []*nodev1.TimerInfo, _ error)
 		}
 		return nil
 	})
-	return slices.DeleteFunc(all, func(t *nodev1.TimerInfo) bool { return t.GetTimer().GetSaga() != nil }), err
+	return slices.DeleteFunc(all, func(t *nodev1.TimerInfo) bool { return !timerrole.Of(t.GetName(), t.GetTimer()).Rules().Listed }), err
 }
 
 // judgeTimers reports the timers that are parked or keep failing. A kill can fail an attempt, and a change of leader

@@ -1,11 +1,9 @@
 package codec
 
 import (
-	"strings"
-
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"writ/actors/entity"
+	"writ/internal/base/timerrole"
 	"writ/persistence/internal/wire"
 )
 
@@ -13,15 +11,16 @@ import (
 func IsReplyKey(key string) bool {
 	_, rest, _ := CutRef(key)
 	name, _, _ := CutPart(rest)
-	return entity.IsReplyTimer(name)
+	return timerrole.Of(name, nil) == timerrole.PendingReply
 }
 
 // Cancelled reports whether the state machine cancels a timer when its entity is deleted. The key is that of
-// the timers bucket. Schedules outlive a deletion, and the deletion's own commit ends the pending replies.
+// the timers bucket.
 func Cancelled(key string) bool {
 	_, rest, _ := CutRef(key)
 	name, _, _ := CutPart(rest)
-	return !strings.HasPrefix(name, entity.SchedulePrefix) && !entity.IsReplyTimer(name)
+	fate := timerrole.Of(name, nil).Rules().OnDeletion
+	return fate != timerrole.Survives && fate != timerrole.Completed
 }
 
 // The timers bucket also holds an index of due times, so that a leader finds the next timers without reading

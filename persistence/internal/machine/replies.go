@@ -3,6 +3,7 @@ package machine
 import (
 	"writ/actors/entity"
 	"writ/internal/base/format"
+	"writ/internal/base/timerrole"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 )
@@ -52,7 +53,7 @@ func (sm *Machine) hasTimer(name string) bool {
 // countReply updates the entity's count of pending deferred replies if the given mutation adds or removes
 // one. Each such reply is stored as a timer. countReply must be called before the mutation is applied.
 func (sm *Machine) countReply(v *codec.Entity, m *logentry.Mutation) {
-	if len(m.Subkey) != entity.ReplyTimerLength || !entity.IsReplyTimer(string(m.Subkey)) {
+	if len(m.Subkey) != entity.ReplyTimerLength || timerrole.Of(string(m.Subkey), nil) != timerrole.PendingReply {
 		return
 	}
 	switch had := sm.hasTimer(string(m.Subkey)); {

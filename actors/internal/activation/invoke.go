@@ -1,0 +1,288 @@
+package activation
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/actors/internal/config"
+	"writ/internal/base/entityext"
+	"writ/internal/base/format"
+	"writ/internal/base/util/truncate"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// invocation is a message on its way to a handler.
+type invocation struct {
+	handler *entity.Handler
+	message proto.Message
+	// inFlightID names the message in the node's list of running handlers, so that a crash can be traced to it.
+	inFlightID string
+	caller     *entity.Caller       // set for the command of a client or an entity
+	emitter    entity.Ref           // set for an event, and for a step that gets one answer
+	step       *entityext.StepInput // set for a saga's step other than the first
+}
+
+// ownInvocation returns the invocation of one of the runtime's own handlers. The key tells its work from other work
+// with the same message when crashes are counted.
+func (a *activation) ownInvocation(h *entity.Handler, work proto.Message, key string) invocation {
+	return invocation{handler: h, message: work, inFlightID: commandInFlight(a.ref, string(proto.MessageName(work)), key)}
+}
+
+// handlerError reports that a handler panicked or produced an invalid result. Its "how" field may be shown to
+// the caller. Its "text" field may contain confidential data, and is only for the log.
+type handlerError struct {
+	how  string
+	text string
+}
+
+// The values of handlerError.how.
+const (
+	howPanicked = "panicked"
+	howError    = "returned an error that is not a rejection (to reject a command, return c.Reject)"
+	howInvalid  = "produced an invalid result"
+)
+
+func (f *handlerError) Error() string { return f.text }
+
+// invoke runs a handler on a clone of the current state, and stores its result in d. Every handler that can change an
+// entity runs here.
+//
+// A *entity.Rejection leaves d without changes, so that the caller can commit the rejection instead. Any other error is
+// a *handlerError, a *crashError, or an *entity.Error to pass on.
+func (a *activation) invoke(d *decision, inv invocation) error {
+	if err := a.checkCrashes(inv.inFlightID); err != nil {
+		return err
+	}
+	ctx := a.newContext(d, inv)
+	beginTurn(&a.memory.turn, a.memory.pool, a.current.state)
+	state := proto.Clone(a.current.state)
+	a.handlerName = string(inv.message.ProtoReflect().Descriptor().FullName())
+	leave := a.node.listInFlight(inv.inFlightID, state)
+	running := a.node.running.Begin(a.shard, a.ref, a.handlerName)
+	reply, err := a.call(inv.handler, ctx, state, inv.message)
+	d.now = ctx.Time() // a worker may have run the handler earlier; this is then the time of that run
+	// Run the index functions before the message is removed from the list of running handlers. They are user
+	// code too, and if they crash the process, that list shows which message was responsible.
+	var indexed []byte
+	if err == nil && !ctx.Deleted() {
+		indexed = a.indexed(state)
+	}
+	if err == nil {
+		indexed = a.journals.update(ctx, indexed)
+	}
+	a.memory.turn.HandlerReturned()
+	a.node.running.End(running)
+	leave()
+
+	switch failure := ctx.Failure(); {
+	case entity.ReasonOf(failure) != "":
+		return failure
+	case failure != nil:
+		return a.handlerFailed("%v", failure)
+	case errors.Is(err, entityext.ErrIgnored):
+		d.logged = ctx.Logged()
+		return nil
+	case err != nil:
+		return a.checkHandlerError(err)
+	}
+	d.setState(state)
+	d.indexed = indexed
+	return a.takeResult(d, ctx, reply)
+}
+
+// checkCrashes refuses a message whose handler has crashed the process. A client's call is refused once it has done so
+// too often. An event or a timer is refused once for each crash, so that it counts a failed attempt and is parked.
+func (a *activation) checkCrashes(inFlightID string) error {
+	if !ClientsCall(inFlightID) {
+		if a.cfg.InFlight.Count(inFlightID) {
+			return &crashError{a.cfg.Node}
+		}
+	} else if n := a.cfg.InFlight.Crashes(inFlightID); n >= a.cfg.MaxCrashes {
+		return entity.Errorf(entity.HandlerPanic,
+			"nodes have crashed %d times while running the handler: it is not run again until an operator allows it (writ crashes forget)", n)
+	}
+	return nil
+}
+
+// crashError reports a crash of the process that counts as a failed attempt of an event or a timer.
+type crashError struct{ node string }
+
+func (e *crashError) Error() string {
+	return "the process of node " + e.node + " ended while the handler ran"
+}
+
+func (a *activation) newContext(d *decision, inv invocation) *entity.Context {
+	ctx := entity.NewContext(a.ref, inv.emitter, d.now)
+	ctx.SetCaller(inv.caller)
+	if d.fired != nil {
+		ctx.SetCaller(&entity.Caller{Timer: d.fired.name})
+		ctx.SetDue(time.Unix(0, d.fired.timer.GetDue()).UTC())
+	}
+	if inv.step != nil {
+		entityext.SagaOf(ctx).Input = inv.step
+	}
+	entityext.SetTraceparent(ctx, d.from.trace)
+	ctx.SetTables(upgrading(a.def, currentTables{a}))
+	a.replies.offer(ctx, d.from.awaited)
+	part := entityext.Of(ctx)
+	part.Registry = entityext.Of(a.cfg.Registry)
+	part.Urgency = &a.scheduler
+	part.Sagas = &a.sagas
+	part.Existence = entityext.Present
+	if a.purging.stateless {
+		part.Existence = entityext.Absent
+	}
+	return ctx
+}
+
+// takeResult copies the changes of a handler that has succeeded to its decision.
+func (a *activation) takeResult(d *decision, ctx *entity.Context, reply proto.Message) (err error) {
+	d.handled = true
+	d.emitted = ctx.Emitted()
+	d.timers = ctx.Timers()
+	d.entries = ctx.Entries()
+	d.replies = ctx.Replies()
+	d.logged = ctx.Logged()
+	d.saga = entityext.SagaIfAny(ctx)
+	d.deleted = ctx.Deleted()
+	if d.deleted {
+		d.state = a.def.NewState()
+	}
+	if d.saga != nil && d.saga.Begins != nil {
+		reply = d.saga.Next.Reply
+	}
+	if reply != nil && ctx.Source() == (entity.Ref{}) {
+		d.reply, err = a.encodeReply(reply)
+	}
+	return err
+}
+
+func (a *activation) encodeReply(reply proto.Message) (*recordv1.Payload, error) {
+	encoded, err := a.encode(reply)
+	if err != nil {
+		return nil, a.handlerFailed("its reply: %v", err)
+	}
+	if size, limit := len(encoded.GetData()), a.cfg.Limits.Reply; size > limit {
+		return nil, config.TooLarge("reply", "Reply", size, limit)
+	}
+	return encoded, nil
+}
+
+// reject writes a validated rejection into an outcome.
+func (a *activation) reject(result *recordv1.Outcome, rejected *entity.Rejection) (err error) {
+	result.Decision, result.Code = recordv1.Outcome_REJECTED, uint32(rejected.Code)
+	result.Reason, result.Message = rejected.Reason, rejected.Message
+	result.Details, err = a.storedDetails(rejected.Details())
+	return err
+}
+
+// execute invokes the handler of a client's or a timer's command, and sets d.outcome. A rejection is an outcome, and
+// not an error.
+func (a *activation) execute(d *decision, inv invocation) error {
+	d.outcome = &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: a.current.version + 1, Trace: traceAfter(d.span, "")}
+	err := a.invoke(d, inv)
+	if rejected, ok := errors.AsType[*entity.Rejection](err); ok {
+		return a.reject(d.outcome, rejected)
+	}
+	d.outcome.Reply = d.reply
+	return err
+}
+
+// call invokes a handler, and turns its panic into a *handlerError.
+func (a *activation) call(
+	h *entity.Handler, ctx *entity.Context, state, message proto.Message,
+) (reply proto.Message, err error) {
+	defer func() {
+		if p := recover(); p != nil && ctx.Failure() == nil {
+			a.cfg.Logger.Error("a handler panicked", a.attr(),
+				slog.String("message", string(message.ProtoReflect().Descriptor().FullName())),
+				slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
+			a.node.noteFailure(a.ref, a.handlerName, howPanicked)
+			err = &handlerError{howPanicked, fmt.Sprintf("the handler panicked: %v", p)}
+		}
+	}()
+	return h.Call(ctx, state, message)
+}
+
+// checkHandlerError classifies the error that a handler returned. It validates a rejection and truncates its
+// texts, so that it can be stored.
+func (a *activation) checkHandlerError(err error) error {
+	if _, ok := errors.AsType[*handlerError](err); ok {
+		return err
+	}
+	if refused := a.node.unstored(err); refused != nil {
+		return refused
+	}
+	var rejection *entity.Rejection
+	if !errors.As(err, &rejection) || rejection == nil {
+		return a.logFailure(&handlerError{howError, fmt.Sprintf("the handler failed: %v", err)})
+	}
+	out := *rejection
+	if out.Code == 0 {
+		out.Code = entity.FailedPrecondition
+	}
+	if out.Reason == "" {
+		out.Reason = "REJECTED"
+	}
+	switch {
+	case !out.Code.Valid():
+		return a.handlerFailed("it rejected with code %d, which handlers may not use", out.Code)
+	case !validReason(out.Reason):
+		return a.handlerFailed("it rejected with reason %.100q, which must consist of capital letters, digits and underscores", out.Reason)
+	case !utf8.ValidString(out.Message):
+		return a.handlerFailed("it rejected with a message that is not UTF-8")
+	}
+	out.Reason, out.Message = truncate.UTF8(out.Reason, 64), truncate.UTF8(out.Message, a.cfg.Limits.Text)
+	return &out
+}
+
+func validReason(reason string) bool {
+	return strings.Trim(reason, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_") == ""
+}
+
+// handlerFailed logs and returns the error for a handler that produced an invalid result.
+func (a *activation) handlerFailed(format string, args ...any) error {
+	return a.logFailure(&handlerError{howInvalid, "the handler failed: " + fmt.Sprintf(format, args...)})
+}
+
+func (a *activation) logFailure(f *handlerError) error {
+	a.cfg.Logger.Error("a handler failed", a.attr(), slog.String("message", a.handlerName), slog.Any("error", f))
+	a.node.noteFailure(a.ref, a.handlerName, f.how)
+	return f
+}
+
+func (a *activation) encode(m proto.Message) (*recordv1.Payload, error) {
+	p := &recordv1.Payload{}
+	err := a.encodeInto(p, m)
+	if err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+func (a *activation) encodeInto(p *recordv1.Payload, m proto.Message) (err error) {
+	p.Type, p.Schema = string(m.ProtoReflect().Descriptor().FullName()), a.def.Schema()
+	p.Data, err = proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	return err
+}
+
+// indexed runs the kind's index functions and returns their encoded values. A failing function does not fail
+// the command, because a bug that only affects lists must not block the entity.
+func (a *activation) indexed(state proto.Message) []byte {
+	indexed, err := a.def.Indexed(state)
+	if err != nil {
+		a.cfg.Logger.Error("an entity could not be added to an index", a.attr(), slog.Any("error", err))
+	}
+	if indexed == nil || a.cfg.Format() < format.Catalog {
+		return nil
+	}
+	return indexed
+}

@@ -1,0 +1,123 @@
+// Package timerrole says what a stored timer is for, and what follows from that.
+//
+// Everything that an entity keeps until some time is stored as a timer, so that one bucket and one index of due times
+// serve all of it. Code that treats the roles differently asks [Of] or [Role.Rules]. A switch on a [Role] has no default,
+// so the linter finds it when a role is added.
+package timerrole
+
+import (
+	"strings"
+
+	"writ/actors/entity"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// Role is the purpose of a stored timer.
+type Role uint8
+
+const (
+	// Ordinary is a timer that a handler has set.
+	Ordinary Role = iota
+	// Schedule is a timer that a kind declares.
+	Schedule
+	// PendingReply holds a deferred reply, and is due at its deadline.
+	PendingReply
+	// PostponedRequest sends a request again that its destination has answered with NotYet.
+	PostponedRequest
+	// OpenSaga holds a saga, and is due when that has something to do.
+	OpenSaga
+	// EndedSaga holds the timeline of a saga, and is due when that is removed.
+	EndedSaga
+)
+
+const (
+	// OpenSagaPrefix and a saga's id name the timer of an open saga.
+	OpenSagaPrefix = "writ.saga/"
+	// EndedSagaPrefix replaces it at the end, so that an entity finds its open sagas without reading the ended ones.
+	EndedSagaPrefix = "writ.ended/"
+	// SagaIDLength is the length of a saga's id.
+	SagaIDLength = 20
+	// RequestPrefix and a version of the entity name the timer of a postponed request.
+	RequestPrefix = "writ.request/"
+)
+
+// Of returns a timer's role. If the timer is nil, it returns the role for which the name is reserved. The timer's
+// fields take precedence, because a handler may have used the name before it was reserved.
+func Of(name string, timer *recordv1.Timer) Role {
+	switch saga := timer.GetSaga(); {
+	case saga != nil && saga.GetState() <= recordv1.Saga_UNDOING:
+		return OpenSaga
+	case saga != nil:
+		return EndedSaga
+	case timer.GetReply() != nil:
+		return PendingReply
+	case timer.GetRequest() != nil:
+		return PostponedRequest
+	case strings.HasPrefix(name, entity.SchedulePrefix):
+		return Schedule
+	case timer != nil:
+		return Ordinary
+	case entity.IsReplyTimer(name):
+		return PendingReply
+	}
+	switch name[:max(0, len(name)-SagaIDLength)] {
+	case OpenSagaPrefix:
+		return OpenSaga
+	case EndedSagaPrefix:
+		return EndedSaga
+	}
+	if version, ok := strings.CutPrefix(name, RequestPrefix); ok && version != "" && strings.Trim(version, "0123456789") == "" {
+		return PostponedRequest
+	}
+	return Ordinary
+}
+
+// Rules says what a role allows.
+type Rules struct {
+	// Holds describes the role in messages.
+	Holds string
+	// Listed means that a list of timers shows the timer even if it has no problem.
+	Listed bool
+	// Cancellable and Fireable say what an operator may do. Instead is the advice if that is refused.
+	Cancellable, Fireable bool
+	Instead               string
+	OnDeletion            Fate
+}
+
+// Fate says what the deletion of an entity does to a timer.
+type Fate uint8
+
+const (
+	// Cancelled means that the timer is removed with its entity.
+	Cancelled Fate = iota
+	// Completed means that the deletion's own commit ends the timer's work.
+	Completed
+	// Blocks means that the entity cannot be deleted.
+	Blocks
+	// Survives means that the timer stays.
+	Survives
+)
+
+// Rules returns what the role allows.
+func (r Role) Rules() Rules {
+	switch r {
+	case Ordinary:
+	case Schedule:
+		return Rules{
+			Holds: "a schedule", Listed: true, Fireable: true, OnDeletion: Survives,
+			Instead: "to stop it, remove its declaration and deploy",
+		}
+	case PendingReply:
+		return Rules{
+			Holds: "a pending reply", Listed: true, Fireable: true, OnDeletion: Completed,
+			Instead: `a retry would execute its command again, so end the reply with "writ timers fire"`,
+		}
+	case PostponedRequest:
+		return Rules{Holds: "a postponed request", Listed: true, Cancellable: true, Fireable: true}
+	case OpenSaga:
+		return Rules{Holds: "an open saga", OnDeletion: Blocks, Instead: `change it with "writ sagas"`}
+	case EndedSaga:
+		return Rules{Holds: "an ended saga", Cancellable: true, Fireable: true}
+	}
+	return Rules{Holds: "a handler's message", Listed: true, Cancellable: true, Fireable: true}
+}
