@@ -46,6 +46,11 @@ func Stock(takesReleases bool) entity.Definer {
 // "picky", the last step rejects. With "hasty", the deadline is short. A Renew clears What. The arguments
 // name the undo of the charge.
 func Order(refundName string, formerNames ...string) entity.Definer {
+	return OrderWaitingAt("ship", refundName, formerNames...)
+}
+
+// OrderWaitingAt is like [Order], with another name for the step that gets the Touch.
+func OrderWaitingAt(approvalName, refundName string, formerNames ...string) entity.Definer {
 	k := orders.Kind()
 	reserve, release := entity.NewCommand[*accountv1.Withdraw, *v1.Sum](stocks), entity.NewCommand[*accountv1.Deposit, *v1.Sum](stocks)
 	charges, refunds := entity.NewSink[*v1.Order, *v1.Told](orders, "vendor", ""), entity.NewSink[*v1.Told, *v1.Told](orders, "vendor", "")
@@ -56,7 +61,7 @@ func Order(refundName string, formerNames ...string) entity.Definer {
 
 	place := entity.NewCommand[*v1.Act, *v1.Act](orders).Saga(k, 96*time.Hour)
 	pay, review := entity.NewStep[*v1.Sum](place, "pay"), entity.NewStep[*v1.Told](place, "review")
-	ship, done := entity.NewStep[*v1.Touch](place, "ship"), entity.NewStep[*v1.Told](place, "done")
+	ship, done := entity.NewStep[*v1.Touch](place, approvalName), entity.NewStep[*v1.Told](place, "done")
 	refund := entity.NewUndo[*v1.Told](place, refundName, formerNames...)
 	place.Start(func(_ *entity.Context, s, cmd *v1.Act) (*entity.Next, error) {
 		next := reserve.Request(cmd.GetToId(), &accountv1.Withdraw{AmountMinor: 1}).Undo(release.Request(cmd.GetToId(), &accountv1.Deposit{AmountMinor: 1})).Then(pay)

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"writ/actors/entity"
+	"writ/internal/base/fault/boundary"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -38,6 +39,8 @@ func submitResponse(key *recordv1.Key, result *recordv1.Outcome, tag uint64, rep
 	}
 	if result.GetDecision() == recordv1.Outcome_REJECTED {
 		m.submit.Rejection = rejectionStatus(result)
+	} else {
+		boundary.Count(boundary.Succeeded, 1)
 	}
 	m.answer.Submit, m.forward.Answer = &m.submit, &m.answer
 	return &m.forward

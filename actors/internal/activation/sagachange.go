@@ -133,6 +133,9 @@ func (sg *sagas) pass(found []*openSaga, declared *appv1.Saga, signal entityext.
 		return sagaRejection(entity.SagaNotRunning, "no saga is running that could wait for this message")
 	}
 	s := found[max(0, slices.IndexFunc(found, func(s *openSaga) bool { return saga.Awaits(s.Saga, step) }))]
+	if saga.LacksNextStep(s.Saga, declared) { // the signal may be meant for that step, under a name that a rollback removes
+		return entity.Errorf(entity.NotExecuted, "the saga is at a step that the deployed version lacks: deploy that step again, or list it as a former name")
+	}
 	if len(s.Signals) >= saga.MaxSignals && (s.Held || !saga.Awaits(s.Saga, step)) {
 		reason := entity.NotExecuted
 		if !command { // park the lane, which may hold the answer that the saga waits for

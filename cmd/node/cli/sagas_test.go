@@ -579,6 +579,29 @@ func TestSagaAtAMissingStepIsListedAndRecovers(t *testing.T) {
 	})
 }
 
+func TestSignalDoesNotPreventTheRollbackOfARename(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		r := newSagaRig(t, 1, func() []entity.Definer { return []entity.Definer{sagashop.Stock(true)} })
+		deploy := func(approval string) (stop func()) {
+			app := shopApp("refund")
+			app.Kinds = []entity.Definer{sagashop.OrderWaitingAt(approval, "refund")}
+			r.writ(0, "deploy --min-workers 0 --force --file "+manifestFileOf(t, app))
+			return runWorker(t, r.nodes.Addresses("n1").HTTP, app)
+		}
+		stop := deploy("ship")
+		r.place("a", "", forApproval)
+		stop()
+		stop = deploy("dispatch")
+		r.reaches("a", "the deployed version lacks its step")
+		r.cli(t, strings.Fields("submit --entity order/a --key Touch --command Touch --data {} --timeout 20s")...).says(t, 1, "that the deployed version lacks")
+		r.writ(0, "deploy --back shop --min-workers 0")
+		stop()
+		runWorker(t, r.nodes.Addresses("n1").HTTP, shopApp("refund"))
+		r.send("order/a", "Touch", "")
+		r.await("sagas list --state completed", "order/a")
+	})
+}
+
 func shopApp(refund string, former ...string) worker.App {
 	return worker.App{Name: "shop", Kinds: []entity.Definer{sagashop.Order(refund, former...)}, EmitsTo: []string{"stock"}, Messages: []proto.Message{&accountv1.Deposit{}}}
 }

@@ -11,6 +11,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/commandjson"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/util/truncate"
 	"writ/internal/base/workerproto"
 	appv1 "writ/proto/writ/app/v1"
@@ -155,6 +156,9 @@ func (h *call) step() (s step, err error) {
 	if raw, ok := h.message.(*sinkv1.Answer); ok && h.role == Answer {
 		return h.answerStep(s, raw)
 	}
+	if h.predatesAField() { // workers of every version require all fields unless the command looks like a timer's
+		s.due = h.c.Time()
+	}
 	if h.role == Saga {
 		s.saga = entityext.SagaOf(h.c).Input
 		s.data = s.saga.Command
@@ -162,6 +166,11 @@ func (h *call) step() (s step, err error) {
 	}
 	s.data, err = bytesOf(h.message)
 	return s, err
+}
+
+// predatesAField reports whether the message is a saga's request that the node has let pass without a required field.
+func (h *call) predatesAField() bool {
+	return h.role == Command && h.c.Caller().Entity.Kind != "" && len(fieldtype.CheckInput(h.message)) > 0
 }
 
 func (h *call) newTask(first step, ahead entityext.Lookahead, chainLimit int) (*task, []entityext.Upcoming, error) {

@@ -5,6 +5,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
+	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -50,6 +51,12 @@ func StatusAt(now time.Time, def *entity.Definition, timer *recordv1.Timer, late
 		status.Problem = PastDeadline
 	}
 	return status
+}
+
+// LacksNextStep reports whether a running saga is to continue at a step that is not declared.
+func LacksNextStep(s *recordv1.Saga, declared *appv1.Saga) bool {
+	then := lastStep(s).GetThen()
+	return s.GetState() == recordv1.Saga_RUNNING && then != "" && entityext.FindStep(declared, then) == nil
 }
 
 // isAtMissingStep reports whether a saga has tried to run a step that its kind lacks, or waits for a signal to one.

@@ -176,6 +176,9 @@ func (l *sagaListing) handler(kind string, s *recordv1.Saga) *entity.Handler {
 }
 
 func (l *sagaListing) count(kind string, s *recordv1.Saga, status saga.Status) {
+	if status.Problem == saga.StepMissing { // a signal that it has kept must not prevent the rollback that repairs it
+		s.Signals = nil
+	}
 	steps, requests := saga.Needs(s)
 	key, began := fmt.Sprintln(kind, s.GetCommand(), status.State, status.Step, status.Problem, steps, requests), s.GetSteps()[0].GetAt()
 	c := l.counts[key]

@@ -45,6 +45,7 @@ func (r *repeats) fill(report *Report) (suspicions []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	report.RetriesReplayed, report.DuplicatesDiscarded, report.CallsRepeated = r.counters[boundary.Replayed], r.counters[boundary.Discarded], r.calls
+	report.succeeded = r.counters[boundary.Succeeded]
 	if a := report.Audit; a != nil && a.Totals != nil {
 		sent := r.counters[boundary.Sent]
 		report.EventsSentAgain = new(sent - min(sent, a.Totals.Emitted))

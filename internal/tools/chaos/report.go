@@ -95,6 +95,9 @@ type Report struct {
 	Warnings []string                 `json:"warnings,omitempty"`
 	// Dir has the logs and the nodes' data. It is empty if they were removed.
 	Dir string `json:"dir,omitempty"`
+
+	// succeeded is the number of answers that were not rejections.
+	succeeded uint64
 }
 
 // NotStarted returns the report of a run that err has prevented.
@@ -116,7 +119,7 @@ func (r *Report) kills() (n int) {
 	return n
 }
 
-// judgeCoverage warns of each target without a kill. A run without a kill or a commit has tested nothing, and fails.
+// judgeCoverage warns of each target without a kill. A run without a kill or an effect has tested nothing, and fails.
 func (r *Report) judgeCoverage() {
 	if r.kills() == 0 {
 		r.Failures = append(r.Failures, "no command was executed, so nothing was tested: the load must send commands to the nodes in WRIT_URL or WRIT_ADDR")
@@ -124,6 +127,10 @@ func (r *Report) judgeCoverage() {
 	}
 	if a := r.Audit; a != nil && a.Keys == 0 && a.Applied == 0 {
 		r.Failures = append(r.Failures, "no command was committed, so nothing was tested: after an error, the load must retry with the same key")
+		return
+	}
+	if a := r.Audit; a != nil && a.Totals != nil && a.Totals.Emitted == 0 && r.succeeded == 0 && len(r.Failures) == 0 {
+		r.Failures = append(r.Failures, "the handlers rejected every command, so nothing was tested: let the load print the reasons")
 		return
 	}
 	for _, t := range r.Boundaries {

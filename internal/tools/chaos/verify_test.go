@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"writ/internal/base/fault/boundary"
 	"writ/internal/base/problem"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -57,5 +58,17 @@ func TestAKillWithoutACommitFails(t *testing.T) {
 	r.judgeCoverage()
 	if len(r.Failures) != 1 {
 		t.Errorf("failures %q", r.Failures)
+	}
+}
+
+func TestALoadWithOnlyRejectionsFails(t *testing.T) {
+	for succeeded, failures := range []int{1, 0} {
+		r := Report{Boundaries: []Tally{{Reached: 1, Kills: 1}}, Audit: &adminclient.AuditReport{Keys: 5, Totals: &adminclient.Totals{}}}
+		var counts repeats
+		counts.add(message{Counter: boundary.Succeeded, N: succeeded})
+		counts.fill(&r)
+		if r.judgeCoverage(); len(r.Failures) != failures {
+			t.Errorf("with %d successes: failures %q", succeeded, r.Failures)
+		}
 	}
 }

@@ -30,6 +30,8 @@ type Counter string
 
 // These are the counters.
 const (
+	// Succeeded counts the answers that carry the reply of a command that was not rejected.
+	Succeeded Counter = "succeeded"
 	// Replayed counts retries that got the outcome of an earlier attempt.
 	Replayed Counter = "replayed"
 	// Sent counts the events that were sent, including repetitions.
