@@ -11,7 +11,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
-	"writ/internal/kinds/saga"
 	appv1 "writ/proto/writ/app/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -36,7 +35,7 @@ func (c *coverage) committed(def *entity.Definition, commit *recordv1.Commit) {
 	}
 	for _, m := range commit.GetMutations() {
 		timer := &recordv1.Timer{}
-		if saga.IsTimer(string(m.GetSubkey())) && proto.Unmarshal(m.GetValue().GetData(), timer) == nil {
+		if m.GetBucket() == recordv1.Bucket_TIMERS && proto.Unmarshal(m.GetValue().GetData(), timer) == nil {
 			c.note(def, timer.GetSaga())
 		}
 	}
