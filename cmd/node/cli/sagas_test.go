@@ -593,7 +593,7 @@ func TestSignalDoesNotPreventTheRollbackOfARename(t *testing.T) {
 		stop()
 		stop = deploy("dispatch")
 		r.reaches("a", "the deployed version lacks its step")
-		r.cli(t, strings.Fields("submit --entity order/a --key Touch --command Touch --data {} --timeout 20s")...).says(t, 1, "that the deployed version lacks")
+		r.cli(t, strings.Fields("submit --entity order/a --key Touch --command Touch --data {} --timeout 20s")...).says(t, 5, "NOT_YET", "that the deployed version lacks")
 		r.writ(0, "deploy --back shop --min-workers 0")
 		stop()
 		runWorker(t, r.nodes.Addresses("n1").HTTP, shopApp("refund"))
