@@ -31,6 +31,8 @@ type ChangePlace struct {
 	// reported twice.
 	ID   string
 	Then uint64
+	// Tenant is the tenant of "ID" in a listing of Store.TenantChanges.
+	Tenant string
 	// Seen is the number of the last change that the replica had applied during the previous call of
 	// Store.Changes. If the next call goes to a replica that has applied less, it fails with ErrBehind.
 	Seen uint64
@@ -59,14 +61,9 @@ func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Ste
 	changed := func(e Selected) bool { return e.Changed < at.Next || visit(e) }
 	listAll := false
 	err = s.read(func(v *shardfile.View) error {
-		now := codec.ChangeNumber(s.machine.Header)
-		switch {
-		case at.Epoch < s.machine.Header.Epoch:
-			return ErrRestored
-		case at.Epoch > s.machine.Header.Epoch || at.Seen > now:
-			return ErrBehind
+		if err := s.resume(at); err != nil {
+			return err
 		}
-		at.Seen = now
 		switch n := s.machine.Stats.Kind(kind); {
 		case n == nil:
 		case of.ID != "":
@@ -83,7 +80,7 @@ func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Ste
 		default:
 			return step.recentlyChanged(v, &s.recent, []byte(kind), at, visit)
 		}
-		at.Next = now + 1
+		at.Next = at.Seen + 1
 		return nil
 	})
 	if err != nil || !listAll {
@@ -94,6 +91,20 @@ func (s *Store) Changes(of entity.Ref, at *ChangePlace, visit Visitor) (step Ste
 		return nil
 	}, func(v *shardfile.View) error { return step.allChanged(v, kind, at, changed) }, codec.StateBucket)
 	return step, err
+}
+
+// resume checks that this replica can continue from a position, and notes its last change there. The caller
+// holds s.mu.
+func (s *Store) resume(at *ChangePlace) error {
+	now := codec.ChangeNumber(s.machine.Header)
+	switch {
+	case at.Epoch < s.machine.Header.Epoch:
+		return ErrRestored
+	case at.Epoch > s.machine.Header.Epoch || at.Seen > now:
+		return ErrBehind
+	}
+	at.Seen = now
+	return nil
 }
 
 // allChanged scans the next few entities of a kind, and visits those that have changed. Store.Changes falls
@@ -108,10 +119,15 @@ func (st *Step) allChanged(v *shardfile.View, kind string, at *ChangePlace, chan
 	}
 	at.ID = st.Last.ID
 	if !st.More {
-		at.Next, at.ID, at.Then = at.Then, "", 0
-		st.More = at.Next <= at.Seen
+		st.endScan(at)
 	}
 	return nil
+}
+
+// endScan moves a position to the changes that have happened during its scan of all entities.
+func (st *Step) endScan(at *ChangePlace) {
+	*at = ChangePlace{Epoch: at.Epoch, Next: at.Then, Seen: at.Seen}
+	st.More = at.Next <= at.Seen
 }
 
 func (st *Step) recentlyChanged(v *shardfile.View, r *recent, kind []byte, at *ChangePlace, visit Visitor) error {
@@ -149,8 +165,14 @@ func (s *Store) AwaitChange(ctx context.Context, of entity.Ref, at *ChangePlace)
 	if of.ID != "" {
 		key = codec.StateKey(of)
 	}
+	prefix := []byte(key)
+	s.awaitChange(ctx, key, func(changed []byte) bool { return bytes.HasPrefix(changed, prefix) }, at)
+}
+
+// awaitChange waits under a key of recent.waits, unless a selected key has changed already.
+func (s *Store) awaitChange(ctx context.Context, key string, selects func([]byte) bool, at *ChangePlace) {
 	s.mu.Lock()
-	if s.state.closed || s.machine.Header.Seal != nil || s.recent.mayHave([]byte(key), at.Next) {
+	if s.state.closed || s.machine.Header.Seal != nil || s.recent.mayHave(selects, at.Next) {
 		s.mu.Unlock()
 		return
 	}

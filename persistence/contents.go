@@ -62,9 +62,10 @@ type position struct{ change, index, term uint64 }
 func newContents(cfg Config, opened *shardfile.Opened) *contents {
 	c := &contents{cfg: cfg, closing: make(chan struct{}), updated: make(chan struct{})}
 	c.machine = machine.New(machine.Hooks{
-		EntityChanged: c.recent.add,
-		TermStarted:   func(t *logentry.TermStart) { c.audits.compare(t, cfg) },
-		Checkpoint:    func(audit string) { c.audits.due = append(c.audits.due, audit) },
+		EntityChanged:  c.recent.add,
+		VersionChanged: c.recent.addVersion,
+		TermStarted:    func(t *logentry.TermStart) { c.audits.compare(t, cfg) },
+		Checkpoint:     func(audit string) { c.audits.due = append(c.audits.due, audit) },
 		Sealed: func(seal *recordv1.Seal) {
 			c.seal.Store(seal)
 			c.recent.wakeAll()

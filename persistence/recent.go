@@ -1,7 +1,6 @@
 package persistence
 
 import (
-	"bytes"
 	"iter"
 	"sort"
 
@@ -17,7 +16,7 @@ type recent struct {
 	first        uint64
 	older, newer changeList
 	// waits holds an entry for each entity or kind whose next change someone is waiting for. The map key is
-	// the key of the entity's record, or the codec.KindKey of the kind.
+	// the key of the entity's record, the codec.KindKey of the kind, or the kind's name for all its tenants.
 	waits map[string]*changeWait
 }
 
@@ -49,7 +48,18 @@ func (r *recent) reset(number uint64) {
 	*r = recent{first: number + 1, waits: map[string]*changeWait{}}
 }
 
+// add remembers a change of a state, and wakes those who wait for it.
 func (r *recent) add(number uint64, key string) {
+	r.addVersion(number, key)
+	if len(r.waits) > 0 {
+		kind, _ := codec.CutKind(key)
+		r.wake(kind, number)
+		r.wake(key, number)
+	}
+}
+
+// addVersion remembers a commit that may have changed only the version, which only watchers of several tenants report.
+func (r *recent) addVersion(number uint64, key string) {
 	if len(r.newer.keys) >= recentBytes {
 		r.first = r.newer.changes[0].number
 		r.older, r.newer = r.newer, changeList{r.older.changes[:0], r.older.keys[:0]}
@@ -58,9 +68,9 @@ func (r *recent) add(number uint64, key string) {
 	l.changes = append(l.changes, change{number, uint32(len(l.keys)), uint32(len(l.keys) + len(key))})
 	l.keys = append(l.keys, key...)
 	if len(r.waits) > 0 {
-		kind, _ := codec.CutKind(key)
+		_, rest, _ := codec.CutPart(key) // cannot fail, because Apply has built the key
+		kind, _, _ := codec.CutPart(rest)
 		r.wake(kind, number)
-		r.wake(key, number)
 	}
 }
 
@@ -92,11 +102,11 @@ func (r *recent) wakeAll() {
 	}
 }
 
-// mayHave reports whether a key with the prefix may have changed at or after the given change number. It also
+// mayHave reports whether a selected key may have changed at or after the given change number. It also
 // returns true if changes that old are no longer remembered.
-func (r *recent) mayHave(prefix []byte, number uint64) bool {
+func (r *recent) mayHave(selects func(key []byte) bool, number uint64) bool {
 	for _, key := range r.from(number) {
-		if bytes.HasPrefix(key, prefix) {
+		if selects(key) {
 			return true
 		}
 	}

@@ -322,3 +322,31 @@ func testStreamsLeaveRoomForCalls(t *testing.T) {
 	writeMemos(t, cl, "done", "m")
 	streams.Wait()
 }
+
+// A node with a small memory budget serves as many streams as the manual says, and all of them get a backlog.
+func TestManyStreamsOfAKind(t *testing.T) { virtual.Test(t, testManyStreamsOfAKind) }
+
+func testManyStreamsOfAKind(t *testing.T) {
+	const budget, streams = 16 << 20, (16 << 20) / (4 * 10 << 10) // the cluster has four shards
+	c := newCluster(t, 1, func(cfg *node.Config) {
+		withMemos(nil)(cfg)
+		cfg.Shards, cfg.Limits = 4, node.DefaultLimits()
+		cfg.Limits.Gateway.InFlightBytes = budget
+	})
+	ids := memoIDs(100)
+	writeMemos(t, c.client(), "0", ids...)
+	conn, err := virtual.DialGRPC(c.nodes["n1"].Addresses().GRPC)
+	noError(t, err)
+	defer func() { _ = conn.Close() }()
+	for i := range streams + 1 {
+		stream, err := writv1.NewCatalogServiceClient(conn).Watch(t.Context(), &writv1.WatchRequest{Kind: "memo", Existing: true})
+		for got := 0; err == nil && got < len(ids); {
+			var batch *writv1.WatchResponse
+			batch, err = stream.Recv()
+			got += len(batch.GetEntities())
+		}
+		if refused := strings.Contains(fmt.Sprint(err), "gateway.InFlightBytes"); refused != (i == streams) || (err != nil && !refused) {
+			t.Fatalf("stream %d: %v", i, err)
+		}
+	}
+}

@@ -106,6 +106,14 @@ func (id Identity) AllowAllTenants() error {
 	return entity.Errorf(entity.Denied, `the token may not act for all tenants: use one with "tenants": ["*"] in the token table`)
 }
 
+// ReadableTenants returns the tenants that the token may read, sorted, or nil if it may read all.
+func (id Identity) ReadableTenants() []string {
+	if id.May(View) || id.lists(allTenants) {
+		return nil
+	}
+	return slices.Compact(slices.Sorted(slices.Values(append([]string{id.own}, id.Tenants...))))
+}
+
 func (id Identity) actsForTenant() bool {
 	return id.Tenant == id.own || id.lists(id.Tenant)
 }

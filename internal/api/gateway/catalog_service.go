@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -22,6 +23,9 @@ type Catalog interface {
 	Count(ctx context.Context, tenant string, req *writv1.CountRequest) (*writv1.CountResponse, error)
 	Show(ctx context.Context, tenant string, req *writv1.ShowRequest) (*writv1.ShowResponse, error)
 	Watch(ctx context.Context, tenant string, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error
+	WatchTenants(ctx context.Context, tenants []string, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error
+	// StreamBytes returns the memory that an open change stream of a whole kind holds.
+	StreamBytes() int64
 }
 
 // CatalogService is the clients' entry point to a [Catalog]. It is safe for concurrent use.
@@ -34,8 +38,8 @@ type CatalogService struct {
 	lists, streams *gate.Gate
 }
 
-// answerBytes is how many bytes a list call, or a change stream of a whole kind, counts toward the limit on
-// bytes in flight. It replaces the request's size, because the responses are far larger than the request.
+// answerBytes is how many bytes a list call counts toward the limit on bytes in flight. It replaces the
+// request's size, because the responses are far larger than the request.
 const answerBytes = 1 << 20
 
 // NewCatalogService returns a service that uses the credentials and limits of api.
@@ -131,7 +135,7 @@ func (s *CatalogService) Watch(req *writv1.WatchRequest, stream writv1.CatalogSe
 // Changes is like Watch, but works with any transport. It returns an *[entity.Error], the context's error, or
 // the error of send.
 func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
-	of, size := subject(&writv1.Selection{Kind: req.GetKind()}), int64(answerBytes)
+	of, size := subject(&writv1.Selection{Kind: req.GetKind()}), s.catalog.StreamBytes()
 	if req.GetId() != "" {
 		of, size = &writv1.EntityRef{Kind: req.GetKind(), Id: req.GetId()}, 0
 	}
@@ -141,10 +145,12 @@ func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, 
 	}
 	leave, err := s.streams.EnterSized(tenant, size)
 	if err != nil {
+		s.api.unserved.note(req.GetKind(), time.Now(), err)
 		return err
 	}
 	defer leave()
-	return s.catalog.Watch(ctx, tenant, req, func(batch *writv1.WatchResponse) error {
+	var tenants []string
+	checked := func(batch *writv1.WatchResponse) error {
 		// Check the token before each batch, so that a stream ends when it loses its permission.
 		id, err := s.api.credentials.Authenticate(ctx)
 		if err = cmp.Or(err, s.api.permit(id, auth.Read, of.GetKind())); err != nil {
@@ -153,6 +159,33 @@ func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, 
 		if id.Tenant != tenant {
 			return entity.Errorf(entity.Denied, "the token belongs to another tenant now")
 		}
+		if req.GetAllTenants() && !slices.Equal(id.ReadableTenants(), tenants) {
+			return entity.Errorf(entity.Expired, "the token may read other tenants now: start again with the existing entities")
+		}
 		return send(batch)
-	})
+	}
+	if !req.GetAllTenants() {
+		return s.catalog.Watch(ctx, tenant, req, checked)
+	}
+	tenants, err = s.readableTenants(ctx, req)
+	if err != nil {
+		return err
+	}
+	return s.catalog.WatchTenants(ctx, tenants, req, checked)
+}
+
+// readableTenants returns the tenants of a stream of all tenants. The audit log names them "*".
+func (s *CatalogService) readableTenants(ctx context.Context, req *writv1.WatchRequest) ([]string, error) {
+	if req.GetId() != "" {
+		return nil, entity.Errorf(entity.Invalid, "all_tenants is for a whole kind: leave out the id")
+	}
+	id, err := s.api.credentials.Authenticate(ctx)
+	if err != nil {
+		return nil, err
+	}
+	tenants := id.ReadableTenants()
+	if len(tenants) != 1 {
+		id.Tenant = "*"
+	}
+	return tenants, s.api.Authorize(ctx, id, Call{Method: "Watch", Permission: auth.Read, Entity: &writv1.EntityRef{Kind: req.GetKind()}})
 }

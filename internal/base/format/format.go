@@ -133,6 +133,9 @@ const (
 	Chains uint32 = 7
 	// StoppedEvents is the first format in which every node tells events that are stuck from those on their way.
 	StoppedEvents uint32 = 7
+
+	// TenantStreams is the first format in which one change stream can follow a kind in several tenants.
+	TenantStreams uint32 = 8
 )
 
 const (

@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/fieldtype"
+	"writ/internal/base/platform/pace"
 	"writ/persistence"
 	writv1 "writ/proto/writ/v1"
 )
@@ -40,8 +41,11 @@ func (p *partialResult) hasSpace() bool {
 }
 
 // take adds an entity to the result without decoding its state. It is a persistence.Visitor.
-func (p *partialResult) take(s persistence.Selected) bool {
-	e := &writv1.Entity{Id: s.ID, Version: s.Version, Deleted: s.Deleted, IndexValue: s.Value}
+func (p *partialResult) take(s persistence.Selected) bool { return p.takeOf("", s) }
+
+// takeOf is like take, and labels the entity with a tenant.
+func (p *partialResult) takeOf(tenant string, s persistence.Selected) bool {
+	e := &writv1.Entity{Tenant: tenant, Id: s.ID, Version: s.Version, Deleted: s.Deleted, IndexValue: s.Value}
 	if p.states && !s.Deleted {
 		message, data := s.State()
 		if p.typeURL == "" || p.typeURL[len(typePrefix):] != string(message) {
@@ -61,7 +65,7 @@ func (p *partialResult) take(s persistence.Selected) bool {
 
 // sizeOf estimates an entity's encoded size.
 func sizeOf(e *writv1.Entity) int {
-	return 20 + len(e.GetId()) + len(e.GetIndexValue()) + len(e.GetState().GetTypeUrl()) + len(e.GetState().GetValue())
+	return 20 + len(e.GetTenant()) + len(e.GetId()) + len(e.GetIndexValue()) + len(e.GetState().GetTypeUrl()) + len(e.GetState().GetValue())
 }
 
 // These constants estimate the CPU time of reading. The time is not measured, for two reasons. Most of it is
@@ -80,11 +84,15 @@ const (
 )
 
 func (s *Service) throttle(ctx context.Context, p *partialResult) error {
+	return p.throttle(ctx, s.reading)
+}
+
+func (p *partialResult) throttle(ctx context.Context, pacer *pace.Pacer) error {
 	cost := time.Duration(p.scanned)*scanCost + time.Duration(len(p.entities))*entityCost + time.Duration(p.bytes)*byteCost
 	if cost <= freeCost && !p.continued {
 		return nil
 	}
-	return s.reading.Throttle(ctx, cost+partialCost)
+	return pacer.Throttle(ctx, cost+partialCost)
 }
 
 // upgraded converts states of a former message type to the kind's current type. A state that cannot be

@@ -13,8 +13,12 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// maxWait is how long a change stream's request waits at a replica for the next change.
-const maxWait = 3 * time.Second
+const (
+	// maxWait is how long a change stream's request waits at a replica for the next change.
+	maxWait = 3 * time.Second
+	// maxTenantsWait replaces it for a stream of all tenants, whose receiver learns its lag from the answers.
+	maxTenantsWait = 500 * time.Millisecond
+)
 
 // Search answers a request for one shard from this node's replica.
 func (s *Service) Search(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
@@ -151,7 +155,7 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 }
 
 func protoPlace(at persistence.ChangePlace) *nodev1.ChangePlace {
-	return &nodev1.ChangePlace{Epoch: at.Epoch, Next: at.Next, Id: at.ID, Then: at.Then, Seen: at.Seen}
+	return &nodev1.ChangePlace{Epoch: at.Epoch, Next: at.Next, Id: at.ID, Then: at.Then, Seen: at.Seen, Tenant: at.Tenant}
 }
 
 // changesBytes returns the size at which a shard ends an answer with changes.
@@ -159,11 +163,23 @@ func (s *Service) changesBytes() int { return s.bytes / 16 }
 
 func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchChanges, room uint64) (*nodev1.SearchResponse, error) {
 	of, from := entity.Ref{Tenant: tenant, Kind: req.GetKind(), ID: req.GetId()}, req.GetPlace()
-	at := persistence.ChangePlace{Epoch: from.GetEpoch(), Next: from.GetNext(), ID: from.GetId(), Then: from.GetThen(), Seen: from.GetSeen()}
+	at := persistence.ChangePlace{Epoch: from.GetEpoch(), Next: from.GetNext(), ID: from.GetId(), Then: from.GetThen(), Seen: from.GetSeen(), Tenant: from.GetTenant()}
 	p := partialResult{limit: maxPage, maxBytes: s.changesBytes(), states: true, room: room}
+	if room > 0 {
+		p.maxBytes = min(p.maxBytes, int(room/2)) // so that the last entity most likely fits too
+	}
+	read := func() (persistence.Step, error) { return store.Changes(of, &at, p.take) }
+	await := func(ctx context.Context) { store.AwaitChange(ctx, of, &at) }
+	longest, pacer := maxWait, s.reading
+	if tenant == "" {
+		kind := persistence.TenantKind{Kind: of.Kind, Tenants: req.GetTenants()}
+		read = func() (persistence.Step, error) { return store.TenantChanges(kind, &at, p.takeOf) }
+		await = func(ctx context.Context) { store.AwaitTenantChange(ctx, kind, &at) }
+		longest, pacer = maxTenantsWait, s.copying
+	}
 	more := true
 	for wait := req.GetWait(); more && p.hasSpace(); {
-		step, err := store.Changes(of, &at, p.take)
+		step, err := read()
 		if err != nil {
 			return nil, err
 		}
@@ -173,9 +189,9 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 		p.scanned += step.Looked
 		more = step.More
 		if !more && wait && len(p.entities) == 0 {
-			waiting, cancel := context.WithTimeout(ctx, maxWait)
+			waiting, cancel := context.WithTimeout(ctx, longest)
 			stay := context.AfterFunc(s.serving, cancel)
-			store.AwaitChange(waiting, of, &at)
+			await(waiting)
 			stay()
 			cancel()
 			more, wait, p.scanned = true, false, 0
@@ -187,5 +203,5 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 	if from.GetNext() > 0 || of.ID != "" {
 		return res, nil
 	}
-	return res, s.throttle(ctx, &p)
+	return res, p.throttle(ctx, pacer)
 }

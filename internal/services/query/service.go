@@ -74,7 +74,10 @@ type Config struct {
 	JournalsEvery time.Duration
 	// Message is the size in bytes of the largest message that the node sends, or 0 for no limit.
 	Message int
-	Logger  *slog.Logger
+	// StreamBytes bounds the memory that change streams use for full-size batches. If it is 0, one stream at a
+	// time gets them.
+	StreamBytes int64
+	Logger      *slog.Logger
 }
 
 // Service answers list and count queries and serves change streams on one node. It is safe for concurrent use.
@@ -85,8 +88,12 @@ type Service struct {
 	// larger is still returned.
 	bytes   int
 	reading *pace.Pacer
-	tasks   *task.Runner
-	poked   chan struct{}
+	// copying paces the initial listings of streams of all tenants.
+	copying *pace.Pacer
+	// wide has a slot for each change stream that may ask for full-size batches.
+	wide  *semaphore.Weighted
+	tasks *task.Runner
+	poked chan struct{}
 	// indexing lets one shard at a time hold a page of entities for an index build.
 	indexing  *semaphore.Weighted
 	rebuilder rebuilder
@@ -97,6 +104,9 @@ type Service struct {
 
 // readingShare is the fraction of a busy node's CPU time that long reads of clients may use.
 const readingShare = 0.01
+
+// copyingShare is the same for streams of all tenants. It is larger, because a mirror is out of date while it copies.
+const copyingShare = 0.05
 
 // New returns a service with the given configuration.
 func New(cfg Config) *Service {
@@ -111,6 +121,8 @@ func New(cfg Config) *Service {
 		c.bytes = min(c.bytes, cfg.Message/4)
 	}
 	c.reading, c.tasks = pace.New(readingShare*float64(system.CPUs()), c.applied), task.NewRunner(c.applied, cfg.Logger)
+	c.copying = pace.New(copyingShare*float64(system.CPUs()), c.applied)
+	c.wide = semaphore.NewWeighted(max(1, cfg.StreamBytes/int64(c.bytes)))
 	c.serving, c.stop = context.WithCancel(context.Background())
 	cfg.Journals.SetServingCheck(func(m journal.Model) error { return c.checkServing(c.serving, m) })
 	return c

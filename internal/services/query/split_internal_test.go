@@ -292,3 +292,64 @@ func TestListsAndCountsAcrossSplits(t *testing.T) {
 		}
 	}
 }
+
+// A stream of several tenants resumes after each batch here, in the middle of scans and across a split.
+func TestStreamOfTenants(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSplitting(t, 1, 0)
+		s.cfg.Format = func() uint32 { return format.TenantStreams }
+		stored := map[entity.Ref]uint64{}
+		commit := func(ref entity.Ref, mutations ...*recordv1.Mutation) {
+			s.leader(s.now.Locate(ref)).Propose(&recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
+				Entity: protoref.Of(ref), BaseVersion: stored[ref], Mutations: mutations,
+			}}}, s.must)
+			stored[ref]++
+		}
+		writeAll := func(entities int) {
+			for _, tenant := range []string{"a", "b", "c", "aa"} {
+				for i := range 2 * entities {
+					commit(entity.Ref{Tenant: tenant, Kind: []string{"memo", "other"}[i%2], ID: fmt.Sprint(i)},
+						&recordv1.Mutation{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Told"}})
+				}
+			}
+		}
+		for _, tenants := range [][]string{nil, {"aa", "b"}} {
+			seen, cursor := map[entity.Ref]uint64{}, ""
+			catchUp := func() {
+				t.Helper()
+				for complete := false; !complete; {
+					if err := s.WatchTenants(t.Context(), tenants, &writv1.WatchRequest{Kind: "memo", Existing: true, Cursor: cursor}, func(b *writv1.WatchResponse) error {
+						for _, e := range b.GetEntities() {
+							seen[entity.Ref{Tenant: e.GetTenant(), Kind: "memo", ID: e.GetId()}] = e.GetVersion()
+						}
+						cursor, complete = b.GetCursor(), b.GetCompleteUntil() != nil
+						if complete || len(b.GetEntities()) > 0 {
+							return errCaughtUp
+						}
+						return nil
+					}); !errors.Is(err, errCaughtUp) {
+						t.Fatal(err)
+					}
+				}
+				want := maps.Clone(stored)
+				maps.DeleteFunc(want, func(r entity.Ref, _ uint64) bool {
+					return r.Kind != "memo" || (tenants != nil && !slices.Contains(tenants, r.Tenant))
+				})
+				if !maps.Equal(seen, want) {
+					t.Fatalf("tenants %q: got %v, want %v", tenants, seen, want)
+				}
+			}
+			writeAll(60)
+			catchUp()
+			commit(entity.Ref{Tenant: "b", Kind: "memo", ID: "0"}) // only the version changes
+			catchUp()
+			writeAll(70)
+			s.split(s.now.Shards()[0])
+			catchUp()
+			if err := s.WatchTenants(t.Context(), []string{"a"}, &writv1.WatchRequest{Kind: "memo", Cursor: cursor}, nil); entity.ReasonOf(err) != entity.Expired {
+				t.Errorf("a cursor of other tenants: %v", err)
+			}
+		}
+	})
+}

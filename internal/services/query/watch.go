@@ -5,11 +5,14 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	"writ/internal/base/shardmap"
 	"writ/internal/base/shardwalk"
 	"writ/internal/base/util/pause"
@@ -26,10 +29,17 @@ const (
 	// maxQuiet is the longest time for which a stream sends nothing. Proxies and clients treat a longer
 	// silence as a failure.
 	maxQuiet = 5 * time.Second
+	// maxTenantsQuiet replaces it for a stream of all tenants, whose receiver learns its lag from the batches.
+	maxTenantsQuiet = time.Second
 	// A shard that does not answer is asked every retryInterval. After maxOutage the stream
 	// ends, since this node may be the one that is cut off.
 	retryInterval = 100 * time.Millisecond
 	maxOutage     = 3 * time.Second
+	// narrowAnswer is the size up to which a shard's answer to a stream of a whole kind needs neither a slot in
+	// Service.wide nor a reservation.
+	narrowAnswer = 2 << 10
+	// shardStreamBytes is the memory that such a stream holds for each shard: a goroutine and a narrow answer.
+	shardStreamBytes = 10 << 10
 )
 
 // watch is one change stream. Its cursor holds one position per shard, or a single position if the stream
@@ -37,15 +47,21 @@ const (
 // parent's numbering of changes.
 type watch struct {
 	*Service
-	of     entity.Ref
-	tree   sharding.Tree
-	scope  scope
-	cursor *nodev1.ChangeCursor
+	// of has no tenant in a stream of all tenants. The field "tenants" then lists them, or is empty for all.
+	of      entity.Ref
+	tenants []string
+	tree    sharding.Tree
+	scope   scope
+	cursor  *nodev1.ChangeCursor
 	// placedIn[i] is the shard that the cursor's ith position refers to. caughtUp[i] is true if the stream
 	// has read all of that shard's changes.
-	placedIn    []uint32
-	caughtUp    []bool
+	placedIn []uint32
+	caughtUp []bool
+	// complete[i] is when that shard last said that it has no further changes, or zero.
+	complete    []time.Time
 	changeBatch chan changeBatch
+	// isWide is set while the stream holds a slot in Service.wide.
+	isWide atomic.Bool
 	// turn lets the stream reserve memory for one large response at a time, so that a slow receiver holds
 	// little. sending is the reservation of the batch that is being sent.
 	turn    chan struct{}
@@ -58,9 +74,10 @@ type watch struct {
 // changeBatch is a response from one of the shards that a change stream watches. If its SearchResponse is
 // nil, the shard has split.
 type changeBatch struct {
-	nth     int
-	opening bool
-	held    reservation
+	nth      int
+	opening  bool
+	held     reservation
+	received time.Time
 	*nodev1.SearchResponse
 }
 
@@ -68,17 +85,37 @@ func errRestored() error {
 	return entity.Errorf(entity.Expired, "the cursor is from another cluster or from before a restore, so changes already delivered may have been undone: start again with the existing entities")
 }
 
+// StreamBytes returns the memory that a change stream of a whole kind holds while it is open.
+func (s *Service) StreamBytes() int64 { return int64(s.cfg.Map().Len()) * shardStreamBytes }
+
 // Watch sends batches of changes until an error occurs or the context ends. A slow receiver delays only its
 // own stream, unless its states are so large that they need a reservation.
 func (s *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
+	return s.watch(ctx, tenant, nil, req, send)
+}
+
+// WatchTenants is like Watch for a whole kind in several tenants, which must be sorted. No tenants means all.
+func (s *Service) WatchTenants(ctx context.Context, tenants []string, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
+	if _, err := s.shards(); err != nil {
+		return err
+	}
+	if err := format.RequireAs(entity.NotExecuted, s.cfg.Format(), format.TenantStreams, "a stream of all tenants"); err != nil {
+		return err
+	}
+	return s.watch(ctx, "", tenants, req, send)
+}
+
+func (s *Service) watch(ctx context.Context, tenant string, tenants []string, req *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
+	opened := time.Now()
 	w := &watch{
-		Service: s, of: entity.Ref{Tenant: tenant, Kind: req.GetKind(), ID: req.GetId()},
+		Service: s, of: entity.Ref{Tenant: tenant, Kind: req.GetKind(), ID: req.GetId()}, tenants: tenants,
 		scope: scopeOf("watch", tenant, req.GetKind(), req.GetId()), cursor: &nodev1.ChangeCursor{}, changeBatch: make(chan changeBatch),
 		turn: make(chan struct{}, 1),
 	}
 	if err := w.begin(ctx, req); err != nil {
 		return err
 	}
+	defer w.narrow()
 	var followers sync.WaitGroup
 	defer followers.Wait()
 	ctx, end := context.WithCancelCause(ctx)
@@ -101,15 +138,45 @@ func (s *Service) Watch(ctx context.Context, tenant string, req *writv1.WatchReq
 		if batch.Cursor, err = w.scope.token(w.cursor); err != nil {
 			return err
 		}
+		if until := slices.MinFunc(w.complete, time.Time.Compare); tenant == "" && !until.IsZero() {
+			batch.CompleteUntil = durationpb.New(until.Sub(opened))
+		}
 		if err := send(batch); err != nil {
 			return err
 		}
 		w.sending.free()
+		w.resize(batch)
 		if w.of.ID == "" && batch.GetCaughtUp() && len(batch.GetEntities()) > 0 {
 			pause.For(ctx, linger)
 		}
 	}
 	return context.Cause(ctx)
+}
+
+// resize lets a stream with a backlog ask for full-size batches if a slot is free, until its batches are small
+// again. Without a slot it continues with small batches, so slow receivers cannot stop the others.
+func (w *watch) resize(sent *writv1.WatchResponse) {
+	switch entities := sent.GetEntities(); {
+	case w.of.ID != "":
+	case sent.GetCaughtUp() && len(entities) <= len(w.caughtUp):
+		w.narrow()
+	case len(entities) > 0 && !w.isWide.Load():
+		w.isWide.Store(w.wide.TryAcquire(1))
+	}
+}
+
+func (w *watch) narrow() {
+	if w.isWide.Swap(false) {
+		w.wide.Release(1)
+	}
+}
+
+// tenantsSum identifies the tenants of a stream of all tenants. It is 0 if they are not listed.
+func (w *watch) tenantsSum() uint32 {
+	if len(w.tenants) == 0 {
+		return 0
+	}
+	return uint32(scopeOf(w.tenants...))
 }
 
 // begin sets the stream's starting position in each shard.
@@ -123,7 +190,7 @@ func (w *watch) begin(ctx context.Context, req *writv1.WatchRequest) error {
 	case w.serving.Err() != nil:
 		return errStopping()
 	case req.GetCursor() == "":
-		if w.isModel(w.of.Kind) {
+		if w.of.Tenant != "" && w.isModel(w.of.Kind) {
 			if err := w.checkServing(ctx, journal.Model{Tenant: w.of.Tenant, Kind: w.of.Kind}); err != nil {
 				return err
 			}
@@ -133,8 +200,10 @@ func (w *watch) begin(ctx context.Context, req *writv1.WatchRequest) error {
 		return entity.Errorf(entity.Invalid, "the cursor is invalid or belongs to another stream: pass it unchanged, with the same kind and id")
 	case w.cursor.GetClusterId() != w.cfg.ClusterID() || !w.locatePlaces(shards):
 		return errRestored()
+	case w.cursor.GetTenants() != w.tenantsSum():
+		return entity.Errorf(entity.Expired, "the token may read other tenants than when the cursor was made: start again with the existing entities")
 	}
-	w.caughtUp = make([]bool, len(w.placedIn))
+	w.caughtUp, w.complete = make([]bool, len(w.placedIn)), make([]time.Time, len(w.placedIn))
 	return err
 }
 
@@ -173,7 +242,7 @@ func (w *watch) beginNow(ctx context.Context, shards sharding.Map, existing bool
 	if err != nil {
 		return err
 	}
-	w.cursor.ClusterId, w.cursor.Shards = w.cfg.ClusterID(), places
+	w.cursor.ClusterId, w.cursor.Shards, w.cursor.Tenants = w.cfg.ClusterID(), places, w.tenantsSum()
 	for nth, place := range places {
 		w.placedIn = append(w.placedIn, place.GetShard())
 		w.move(nth, place)
@@ -202,6 +271,7 @@ func (w *watch) split(nth int, opening bool) {
 	case w.of.ID == "":
 		successors = append(successors, len(w.placedIn))
 		w.placedIn, w.caughtUp, w.cursor.Shards = append(w.placedIn, high), append(w.caughtUp, w.caughtUp[nth]), append(w.cursor.Shards, nil)
+		w.complete = append(w.complete, w.complete[nth])
 	case shardmap.Owns(w.tree, high, w.of):
 		w.placedIn[nth] = high
 	}
@@ -215,10 +285,13 @@ func (w *watch) split(nth int, opening bool) {
 // knows the current position. Requests for a single entity also go to the leader, to reduce latency. All
 // other requests go to any replica.
 func (w *watch) changes(ctx context.Context, shard uint32, question *nodev1.SearchChanges, held *reservation) (*nodev1.SearchResponse, error) {
-	question.Kind, question.Id = w.of.Kind, w.of.ID
+	question.Kind, question.Id, question.Tenants = w.of.Kind, w.of.ID, w.tenants
 	room := smallAnswer
-	if w.of.ID == "" {
+	switch {
+	case w.isWide.Load():
 		room = max(room, 2*w.changesBytes())
+	case w.of.ID == "":
+		room = narrowAnswer
 	}
 	return w.askWithin(ctx, &nodev1.SearchRequest{
 		Shard: shard, Tenant: w.of.Tenant, Leader: question.GetOpening() || w.of.ID != "",
@@ -235,7 +308,7 @@ func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1
 			held.free()
 		}
 		select {
-		case w.changeBatch <- changeBatch{nth, opening, held, res}:
+		case w.changeBatch <- changeBatch{nth, opening, held, time.Now(), res}:
 			held.release = nil
 		case <-ctx.Done():
 			held.free()
@@ -266,6 +339,10 @@ func (w *watch) follow(ctx context.Context, nth int, shard uint32, place *nodev1
 		// Keep a copy of the position, because the original becomes part of the stream's cursor.
 		place, wait = proto.CloneOf(res.GetPlace()), res.GetCaughtUp()
 		deliver(res)
+		// Changes in other tenants end the wait too, and must not keep the stream busy.
+		if len(w.tenants) > 0 && wait && len(res.GetEntities()) == 0 {
+			pause.For(ctx, linger)
+		}
 	}
 	return nil
 }
@@ -286,12 +363,19 @@ func (w *watch) next(ctx context.Context) *writv1.WatchResponse {
 		}
 		w.move(n.nth, n.GetPlace())
 		w.caughtUp[n.nth] = n.GetCaughtUp()
+		if n.GetCaughtUp() {
+			w.complete[n.nth] = n.received
+		}
 		batch.Entities, batch.CaughtUp = append(batch.Entities, n.GetEntities()...), !slices.Contains(w.caughtUp, false)
 		for _, e := range n.GetEntities() {
 			size += sizeOf(e)
 		}
 	}
-	for quiet := time.After(maxQuiet); size == 0 && batch.GetCaughtUp() == before; {
+	longest := maxQuiet
+	if w.of.Tenant == "" {
+		longest = maxTenantsQuiet
+	}
+	for quiet := time.After(longest); size == 0 && batch.GetCaughtUp() == before; {
 		select {
 		case n := <-w.changeBatch:
 			take(n)

@@ -52,6 +52,8 @@ func (sm *Machine) commit(c *logentry.Commit) {
 	if (statePut || c.Tombstone) && sm.Header.Format >= format.Catalog {
 		v.Changed = codec.ChangeNumber(sm.Header) + 1 + c.FurtherVersions
 		sm.hooks.EntityChanged(v.Changed, p.key)
+	} else if v.State != nil {
+		sm.hooks.VersionChanged(codec.ChangeNumber(sm.Header)+1+c.FurtherVersions, p.key)
 	}
 	v.Due, v.UsedAt = sm.dueAfter(c, v), 0
 	sm.recordUse(&v)

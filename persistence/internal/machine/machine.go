@@ -26,6 +26,8 @@ type Hooks struct {
 	// EntityChanged is called when an entity's state is written or deleted. It receives the number that orders
 	// this change among the shard's changes, and the entity's key in the store.
 	EntityChanged func(number uint64, key string)
+	// VersionChanged is called instead if a commit, such as a rejection, leaves an existing state as it is.
+	VersionChanged func(number uint64, key string)
 	// TermStarted receives the first record of a new leader.
 	TermStarted func(*logentry.TermStart)
 	// Checkpoint is called when an audit's checkpoint record is applied, with the name of that audit. The

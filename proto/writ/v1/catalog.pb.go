@@ -211,7 +211,9 @@ type Entity struct {
 	Deleted bool                   `protobuf:"varint,3,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	State   *anypb.Any             `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	// Set in a list by index. Anything beyond 256 bytes is replaced by a hash.
-	IndexValue    string `protobuf:"bytes,5,opt,name=index_value,json=indexValue,proto3" json:"index_value,omitempty"`
+	IndexValue string `protobuf:"bytes,5,opt,name=index_value,json=indexValue,proto3" json:"index_value,omitempty"`
+	// Set in a stream of all tenants.
+	Tenant        string `protobuf:"bytes,6,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -277,6 +279,13 @@ func (x *Entity) GetState() *anypb.Any {
 func (x *Entity) GetIndexValue() string {
 	if x != nil {
 		return x.IndexValue
+	}
+	return ""
+}
+
+func (x *Entity) GetTenant() string {
+	if x != nil {
+		return x.Tenant
 	}
 	return ""
 }
@@ -781,7 +790,11 @@ type WatchRequest struct {
 	// empty, the stream starts now.
 	Cursor string `protobuf:"bytes,3,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// Without a cursor: start with all existing entities, including deleted ones.
-	Existing      bool `protobuf:"varint,4,opt,name=existing,proto3" json:"existing,omitempty"`
+	Existing bool `protobuf:"varint,4,opt,name=existing,proto3" json:"existing,omitempty"`
+	// Follow the kind in every tenant that the token may read, including future
+	// ones. It needs format 8, and id must be empty. If the token's tenants
+	// change, the cursor is refused as EXPIRED.
+	AllTenants    bool `protobuf:"varint,5,opt,name=all_tenants,json=allTenants,proto3" json:"all_tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -844,6 +857,13 @@ func (x *WatchRequest) GetExisting() bool {
 	return false
 }
 
+func (x *WatchRequest) GetAllTenants() bool {
+	if x != nil {
+		return x.AllTenants
+	}
+	return false
+}
+
 // WatchResponse is a batch of changes. The first batch is empty and confirms
 // that the stream is established. While nothing changes, an empty batch is sent
 // every few seconds.
@@ -853,7 +873,11 @@ type WatchResponse struct {
 	Cursor   string                 `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	// No shard had further changes when it was last polled. Every change
 	// acknowledged before the stream was opened has been delivered.
-	CaughtUp      bool `protobuf:"varint,3,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
+	CaughtUp bool `protobuf:"varint,3,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
+	// In a stream of all tenants: the time, counted from the stream's opening, up
+	// to which the changes of all shards have been delivered. It is unset until
+	// each shard has caught up once.
+	CompleteUntil *durationpb.Duration `protobuf:"bytes,4,opt,name=complete_until,json=completeUntil,proto3" json:"complete_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -907,6 +931,13 @@ func (x *WatchResponse) GetCaughtUp() bool {
 		return x.CaughtUp
 	}
 	return false
+}
+
+func (x *WatchResponse) GetCompleteUntil() *durationpb.Duration {
+	if x != nil {
+		return x.CompleteUntil
+	}
+	return nil
 }
 
 // ReadJournalRequest asks for one page of a journal. The shard's leader answers.
@@ -1706,14 +1737,15 @@ const file_writ_v1_catalog_proto_rawDesc = "" +
 	"\x02to\x18\x06 \x01(\tR\x02to\x12\x18\n" +
 	"\adeleted\x18\a \x01(\bR\adeleted\x12\x18\n" +
 	"\apartial\x18\b \x01(\bR\apartialB\b\n" +
-	"\x06_value\"\x99\x01\n" +
+	"\x06_value\"\xb1\x01\n" +
 	"\x06Entity\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x18\n" +
 	"\adeleted\x18\x03 \x01(\bR\adeleted\x12*\n" +
 	"\x05state\x18\x04 \x01(\v2\x14.google.protobuf.AnyR\x05state\x12\x1f\n" +
 	"\vindex_value\x18\x05 \x01(\tR\n" +
-	"indexValue\"\xcb\x01\n" +
+	"indexValue\x12\x16\n" +
+	"\x06tenant\x18\x06 \x01(\tR\x06tenant\"\xcb\x01\n" +
 	"\vListRequest\x120\n" +
 	"\tselection\x18\x01 \x01(\v2\x12.writ.v1.SelectionR\tselection\x126\n" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x14.writ.v1.ConsistencyR\vconsistency\x12\x16\n" +
@@ -1780,16 +1812,19 @@ const file_writ_v1_catalog_proto_rawDesc = "" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12,\n" +
 	"\x03due\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x03due\x12/\n" +
 	"\x05every\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05every\x12\x16\n" +
-	"\x06parked\x18\x05 \x01(\bR\x06parked\"f\n" +
+	"\x06parked\x18\x05 \x01(\bR\x06parked\"\x87\x01\n" +
 	"\fWatchRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x16\n" +
 	"\x06cursor\x18\x03 \x01(\tR\x06cursor\x12\x1a\n" +
-	"\bexisting\x18\x04 \x01(\bR\bexisting\"q\n" +
+	"\bexisting\x18\x04 \x01(\bR\bexisting\x12\x1f\n" +
+	"\vall_tenants\x18\x05 \x01(\bR\n" +
+	"allTenants\"\xb3\x01\n" +
 	"\rWatchResponse\x12+\n" +
 	"\bentities\x18\x01 \x03(\v2\x0f.writ.v1.EntityR\bentities\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\tR\x06cursor\x12\x1b\n" +
-	"\tcaught_up\x18\x03 \x01(\bR\bcaughtUp\"\xb4\x01\n" +
+	"\tcaught_up\x18\x03 \x01(\bR\bcaughtUp\x12@\n" +
+	"\x0ecomplete_until\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\rcompleteUntil\"\xb4\x01\n" +
 	"\x12ReadJournalRequest\x12*\n" +
 	"\x06entity\x18\x01 \x01(\v2\x12.writ.v1.EntityRefR\x06entity\x12\x18\n" +
 	"\ajournal\x18\x02 \x01(\tR\ajournal\x12\x16\n" +
@@ -1906,36 +1941,37 @@ var file_writ_v1_catalog_proto_depIdxs = []int32{
 	25, // 16: writ.v1.ShowResponse.age:type_name -> google.protobuf.Duration
 	19, // 17: writ.v1.ShowResponse.entries:type_name -> writ.v1.ShowResponse.Entry
 	2,  // 18: writ.v1.WatchResponse.entities:type_name -> writ.v1.Entity
-	26, // 19: writ.v1.ReadJournalRequest.entity:type_name -> writ.v1.EntityRef
-	13, // 20: writ.v1.ReadJournalResponse.entries:type_name -> writ.v1.JournalEntry
-	27, // 21: writ.v1.JournalEntry.time:type_name -> google.protobuf.Timestamp
-	23, // 22: writ.v1.JournalEntry.event:type_name -> google.protobuf.Any
-	0,  // 23: writ.v1.Projection.state:type_name -> writ.v1.Projection.State
-	23, // 24: writ.v1.ShowResponse.Entry.value:type_name -> google.protobuf.Any
-	27, // 25: writ.v1.ShowResponse.Command.accepted_at:type_name -> google.protobuf.Timestamp
-	28, // 26: writ.v1.ShowResponse.Command.state:type_name -> writ.v1.OutcomeResponse.State
-	26, // 27: writ.v1.ShowResponse.Lane.entity:type_name -> writ.v1.EntityRef
-	27, // 28: writ.v1.ShowResponse.Timer.due:type_name -> google.protobuf.Timestamp
-	25, // 29: writ.v1.ShowResponse.Timer.every:type_name -> google.protobuf.Duration
-	3,  // 30: writ.v1.CatalogService.List:input_type -> writ.v1.ListRequest
-	5,  // 31: writ.v1.CatalogService.Count:input_type -> writ.v1.CountRequest
-	7,  // 32: writ.v1.CatalogService.Show:input_type -> writ.v1.ShowRequest
-	9,  // 33: writ.v1.CatalogService.Watch:input_type -> writ.v1.WatchRequest
-	11, // 34: writ.v1.CatalogService.ReadJournal:input_type -> writ.v1.ReadJournalRequest
-	14, // 35: writ.v1.CatalogService.GetProjection:input_type -> writ.v1.GetProjectionRequest
-	16, // 36: writ.v1.CatalogService.ListProjections:input_type -> writ.v1.ListProjectionsRequest
-	4,  // 37: writ.v1.CatalogService.List:output_type -> writ.v1.ListResponse
-	6,  // 38: writ.v1.CatalogService.Count:output_type -> writ.v1.CountResponse
-	8,  // 39: writ.v1.CatalogService.Show:output_type -> writ.v1.ShowResponse
-	10, // 40: writ.v1.CatalogService.Watch:output_type -> writ.v1.WatchResponse
-	12, // 41: writ.v1.CatalogService.ReadJournal:output_type -> writ.v1.ReadJournalResponse
-	15, // 42: writ.v1.CatalogService.GetProjection:output_type -> writ.v1.Projection
-	17, // 43: writ.v1.CatalogService.ListProjections:output_type -> writ.v1.ListProjectionsResponse
-	37, // [37:44] is the sub-list for method output_type
-	30, // [30:37] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	25, // 19: writ.v1.WatchResponse.complete_until:type_name -> google.protobuf.Duration
+	26, // 20: writ.v1.ReadJournalRequest.entity:type_name -> writ.v1.EntityRef
+	13, // 21: writ.v1.ReadJournalResponse.entries:type_name -> writ.v1.JournalEntry
+	27, // 22: writ.v1.JournalEntry.time:type_name -> google.protobuf.Timestamp
+	23, // 23: writ.v1.JournalEntry.event:type_name -> google.protobuf.Any
+	0,  // 24: writ.v1.Projection.state:type_name -> writ.v1.Projection.State
+	23, // 25: writ.v1.ShowResponse.Entry.value:type_name -> google.protobuf.Any
+	27, // 26: writ.v1.ShowResponse.Command.accepted_at:type_name -> google.protobuf.Timestamp
+	28, // 27: writ.v1.ShowResponse.Command.state:type_name -> writ.v1.OutcomeResponse.State
+	26, // 28: writ.v1.ShowResponse.Lane.entity:type_name -> writ.v1.EntityRef
+	27, // 29: writ.v1.ShowResponse.Timer.due:type_name -> google.protobuf.Timestamp
+	25, // 30: writ.v1.ShowResponse.Timer.every:type_name -> google.protobuf.Duration
+	3,  // 31: writ.v1.CatalogService.List:input_type -> writ.v1.ListRequest
+	5,  // 32: writ.v1.CatalogService.Count:input_type -> writ.v1.CountRequest
+	7,  // 33: writ.v1.CatalogService.Show:input_type -> writ.v1.ShowRequest
+	9,  // 34: writ.v1.CatalogService.Watch:input_type -> writ.v1.WatchRequest
+	11, // 35: writ.v1.CatalogService.ReadJournal:input_type -> writ.v1.ReadJournalRequest
+	14, // 36: writ.v1.CatalogService.GetProjection:input_type -> writ.v1.GetProjectionRequest
+	16, // 37: writ.v1.CatalogService.ListProjections:input_type -> writ.v1.ListProjectionsRequest
+	4,  // 38: writ.v1.CatalogService.List:output_type -> writ.v1.ListResponse
+	6,  // 39: writ.v1.CatalogService.Count:output_type -> writ.v1.CountResponse
+	8,  // 40: writ.v1.CatalogService.Show:output_type -> writ.v1.ShowResponse
+	10, // 41: writ.v1.CatalogService.Watch:output_type -> writ.v1.WatchResponse
+	12, // 42: writ.v1.CatalogService.ReadJournal:output_type -> writ.v1.ReadJournalResponse
+	15, // 43: writ.v1.CatalogService.GetProjection:output_type -> writ.v1.Projection
+	17, // 44: writ.v1.CatalogService.ListProjections:output_type -> writ.v1.ListProjectionsResponse
+	38, // [38:45] is the sub-list for method output_type
+	31, // [31:38] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_writ_v1_catalog_proto_init() }

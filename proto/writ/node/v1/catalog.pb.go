@@ -798,7 +798,9 @@ type SearchChanges struct {
 	Wait  bool         `protobuf:"varint,4,opt,name=wait,proto3" json:"wait,omitempty"`
 	// Set on the first request of a stream. Later requests need no leadership
 	// confirmation.
-	Opening       bool `protobuf:"varint,5,opt,name=opening,proto3" json:"opening,omitempty"`
+	Opening bool `protobuf:"varint,5,opt,name=opening,proto3" json:"opening,omitempty"`
+	// If the request has no tenant: the tenants to report, or none for all.
+	Tenants       []string `protobuf:"bytes,6,rep,name=tenants,proto3" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -868,6 +870,13 @@ func (x *SearchChanges) GetOpening() bool {
 	return false
 }
 
+func (x *SearchChanges) GetTenants() []string {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
 // ChangePlace is the position up to which one shard's changes have been
 // delivered, in its change numbers.
 type ChangePlace struct {
@@ -886,7 +895,9 @@ type ChangePlace struct {
 	// In the cursor of a whole kind, the shard that this place belongs to. 0 means that the shard's
 	// number equals the place's index in the list. The place is also valid for all descendants of the
 	// shard.
-	Shard         uint32 `protobuf:"varint,6,opt,name=shard,proto3" json:"shard,omitempty"`
+	Shard uint32 `protobuf:"varint,6,opt,name=shard,proto3" json:"shard,omitempty"`
+	// During a scan of several tenants, the tenant that id belongs to.
+	Tenant        string `protobuf:"bytes,7,opt,name=tenant,proto3" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -963,11 +974,20 @@ func (x *ChangePlace) GetShard() uint32 {
 	return 0
 }
 
+func (x *ChangePlace) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
 // ChangeCursor is the content of a cursor.
 type ChangeCursor struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Shards        []*ChangePlace         `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Shards    []*ChangePlace         `protobuf:"bytes,2,rep,name=shards,proto3" json:"shards,omitempty"`
+	// In a stream of all tenants, a checksum of the tenants that its token may read.
+	Tenants       uint32 `protobuf:"fixed32,3,opt,name=tenants,proto3" json:"tenants,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1014,6 +1034,13 @@ func (x *ChangeCursor) GetShards() []*ChangePlace {
 		return x.Shards
 	}
 	return nil
+}
+
+func (x *ChangeCursor) GetTenants() uint32 {
+	if x != nil {
+		return x.Tenants
+	}
+	return 0
 }
 
 // SearchResponse answers a SearchRequest. Only the fields for the requested call are set.
@@ -1405,24 +1432,27 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x06states\x18\x06 \x01(\bR\x06states\"1\n" +
 	"\tListPlace\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\tR\x05value\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"\x92\x01\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\xac\x01\n" +
 	"\rSearchChanges\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12/\n" +
 	"\x05place\x18\x03 \x01(\v2\x19.writ.node.v1.ChangePlaceR\x05place\x12\x12\n" +
 	"\x04wait\x18\x04 \x01(\bR\x04wait\x12\x18\n" +
-	"\aopening\x18\x05 \x01(\bR\aopening\"\x85\x01\n" +
+	"\aopening\x18\x05 \x01(\bR\aopening\x12\x18\n" +
+	"\atenants\x18\x06 \x03(\tR\atenants\"\x9d\x01\n" +
 	"\vChangePlace\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\x04R\x04next\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x12\n" +
 	"\x04then\x18\x04 \x01(\x04R\x04then\x12\x12\n" +
 	"\x04seen\x18\x05 \x01(\x04R\x04seen\x12\x14\n" +
-	"\x05shard\x18\x06 \x01(\rR\x05shard\"`\n" +
+	"\x05shard\x18\x06 \x01(\rR\x05shard\x12\x16\n" +
+	"\x06tenant\x18\a \x01(\tR\x06tenant\"z\n" +
 	"\fChangeCursor\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x121\n" +
-	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\"\xb5\x05\n" +
+	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\x12\x18\n" +
+	"\atenants\x18\x03 \x01(\aR\atenants\"\xb5\x05\n" +
 	"\x0eSearchResponse\x12+\n" +
 	"\bentities\x18\x01 \x03(\v2\x0f.writ.v1.EntityR\bentities\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12+\n" +
