@@ -157,8 +157,8 @@ linters:
           deny: [{pkg: github.com/twmb/franz-go, desc: only connectors/kafka}]
         postgres-in-its-connector:
           list-mode: lax
-          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/examples/checkout/*.go", "!**/test/**"]
-          deny: [{pkg: github.com/jackc/pgx, desc: only connectors/postgres}]
+          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/internal/tools/mirror/*.go", "!**/examples/checkout/*.go", "!**/test/**"]
+          deny: [{pkg: github.com/jackc/pgx, desc: only connectors/postgres and internal/tools/mirror}]
         aws-in-awsauth:
           list-mode: lax
           files: [$all, "!**/internal/base/util/awsauth/*.go"]

@@ -459,7 +459,7 @@ grow: ## Add a fourth node to the nodes of "make up"
 
 .PHONY: down
 down: ## Stop the nodes of "make up"; their volumes stay
-	WRIT_IMAGE='$(IMAGE)' $(compose) --profile grow down
+	WRIT_IMAGE='$(IMAGE)' $(compose) --profile grow --profile mirror down
 
 ##@ Clean up
 

@@ -75,9 +75,35 @@ services:
       WRIT_ID: n4
     volumes:
       - n4:/data
+  # Started only with "--profile mirror": a live copy of the states, for SQL. See docs/guides/mirror.md.
+  mirror:
+    profiles: [mirror]
+    <<: *node
+    command: [mirror]
+    depends_on: [n1, postgres]
+    environment:
+      WRIT_ADDR: n1:7400,n2:7400,n3:7400
+      WRIT_MIRROR_URL: postgres://mirror:mirror@postgres/mirror
+      WRIT_MIRROR_HTTP: ":7430"
+      # For the image's health check.
+      WRIT_HTTP: 127.0.0.1:7430
+    ports:
+      - 127.0.0.1:7430:7430
+  postgres:
+    profiles: [mirror]
+    image: ${WRIT_POSTGRES_IMAGE:-postgres:15}
+    restart: unless-stopped
+    environment:
+      POSTGRES_USER: mirror
+      POSTGRES_PASSWORD: mirror
+    ports:
+      - 127.0.0.1:7432:5432
+    volumes:
+      - postgres:/var/lib/postgresql/data
 
 volumes:
   n1:
   n2:
   n3:
   n4:
+  postgres:

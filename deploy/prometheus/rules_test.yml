@@ -887,6 +887,28 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writhandlershung
               summary: Handlers hang (node n1, kind a)
+  - name: mirrors
+    interval: 1m
+    input_series:
+      - {series: 'writ_mirror_lag_seconds{kind="stuck"}', values: 0+60x20}
+      - {series: 'writ_mirror_lag_seconds{kind="live"}', values: 1x20}
+      - {series: 'writ_mirror_problems{kind="stuck"}', values: 0x20}
+      - {series: 'writ_mirror_problems{kind="live"}', values: 2x20}
+    alert_rule_test:
+      - eval_time: 18m
+        alertname: WritMirrorBehind
+        exp_alerts:
+          - exp_labels: {severity: ticket, kind: stuck}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writmirrorbehind
+              summary: The mirror of kind stuck is more than 5 minutes behind
+      - eval_time: 18m
+        alertname: WritMirrorLacksValues
+        exp_alerts:
+          - exp_labels: {severity: ticket, kind: live}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writmirrorlacksvalues
+              summary: The mirror of kind live lacks values of 2 entities
   - name: workers
     interval: 1m
     input_series:

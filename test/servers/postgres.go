@@ -4,21 +4,42 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"net"
 	"os"
 	"os/exec"
 	"os/user"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Database is a PostgreSQL server, and the URL of its superuser.
-type Database struct{ Addr, URL string }
+type Database struct {
+	Addr, URL string
+	// kill ends the server's processes, and relaunch starts them on the same port.
+	kill     func()
+	relaunch func(said *strings.Builder) (kill func())
+}
 
-// Postgres starts PostgreSQL. That takes a processor second: let subtests share it.
-func Postgres(t T) *Database {
+// Crash ends the server without a checkpoint, so that it must recover when it restarts.
+func (d *Database) Crash() { d.kill() }
+
+// Restart starts a server that has crashed.
+func (d *Database) Restart(t T) {
+	t.Helper()
+	var said strings.Builder
+	d.kill = d.relaunch(&said)
+	if d.kill == nil {
+		t.Fatalf("the server did not restart:\n%s", &said)
+	}
+}
+
+// Postgres starts PostgreSQL. That takes a processor second: let subtests share it. The flags, such as
+// "--fsync=on", override the defaults.
+func Postgres(t T, flags ...string) *Database {
 	t.Helper()
 	bin := filepath.Dir(program(t, "initdb", "install the package postgresql", "/usr/lib/postgresql/*/bin"))
 	dir := directory(t)
@@ -34,10 +55,16 @@ func Postgres(t T) *Database {
 	if out, err := command("initdb", "--no-sync", "--no-locale", "-E", "UTF8", "-U", User, "-A", "md5", "--pwfile", "password").CombinedOutput(); err != nil {
 		t.Fatalf("initdb: %v: %s", err, out)
 	}
-	addr := start(t, "ready to accept connections", syscall.SIGQUIT, func(port string) *exec.Cmd {
-		return command("postgres", "-h", "127.0.0.1", "-p", port, "-k", "", "-F", "-c", "shared_buffers=32MB")
-	})
-	return &Database{addr, "postgres://" + User + ":" + password + "@" + addr + "/postgres?sslmode=disable"}
+	server := func(port string) *exec.Cmd {
+		return command("postgres", append([]string{"-h", "127.0.0.1", "-p", port, "-k", "", "-F", "-c", "shared_buffers=32MB"}, flags...)...)
+	}
+	const ready = "ready to accept connections"
+	addr, kill := startKillable(t, ready, syscall.SIGQUIT, server)
+	_, port, _ := net.SplitHostPort(addr)
+	return &Database{
+		Addr: addr, URL: "postgres://" + User + ":" + password + "@" + addr + "/postgres?sslmode=disable", kill: kill,
+		relaunch: func(said *strings.Builder) func() { return launch(t, ready, syscall.SIGQUIT, server(port), said) },
+	}
 }
 
 // unprivileged gives a directory to the user nobody, if this is root: PostgreSQL refuses root.

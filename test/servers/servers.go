@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 )
@@ -74,31 +75,46 @@ func Listen(t T) net.Listener {
 // start runs a server on a free port, waits until it prints ready, and gives its address.
 func start(t T, ready string, stop syscall.Signal, command func(port string) *exec.Cmd) string {
 	t.Helper()
+	addr, _ := startKillable(t, ready, stop, command)
+	return addr
+}
+
+// startKillable is like start, and also returns a function that ends the server and waits for that.
+func startKillable(t T, ready string, stop syscall.Signal, command func(port string) *exec.Cmd) (addr string, kill func()) {
+	t.Helper()
 	var said strings.Builder
 	for range 3 { // another process may take the port first
 		free := Listen(t)
 		addr := free.Addr().String()
 		must(t, free.Close())
 		_, port, _ := net.SplitHostPort(addr)
-
-		cmd := command(port)
-		endWithParent(cmd, stop)
-		output, err := cmd.StdoutPipe()
-		must(t, err)
-		cmd.Stderr = cmd.Stdout
-		must(t, cmd.Start())
-		end := func() { _ = cmd.Process.Signal(stop) }
-		t.Cleanup(func() { end(); _ = cmd.Wait() })
-		hung := time.AfterFunc(startMax, end)
-		for lines := bufio.NewScanner(output); lines.Scan(); {
-			if strings.Contains(lines.Text(), ready) {
-				hung.Stop()
-				go func() { _, _ = io.Copy(io.Discard, output) }()
-				return addr
-			}
-			said.WriteString(lines.Text() + "\n")
+		if kill := launch(t, ready, stop, command(port), &said); kill != nil {
+			return addr, kill
 		}
 	}
 	t.Fatalf("the server did not start:\n%s", &said)
-	return ""
+	return "", nil
+}
+
+// launch runs a server until it prints ready. It returns nil if the server exits first.
+func launch(t T, ready string, stop syscall.Signal, cmd *exec.Cmd, said *strings.Builder) (kill func()) {
+	t.Helper()
+	endWithParent(cmd, stop)
+	output, err := cmd.StdoutPipe()
+	must(t, err)
+	cmd.Stderr = cmd.Stdout
+	must(t, cmd.Start())
+	end := func() { _ = cmd.Process.Signal(stop) }
+	kill = sync.OnceFunc(func() { end(); _ = cmd.Wait() })
+	t.Cleanup(kill)
+	hung := time.AfterFunc(startMax, end)
+	for lines := bufio.NewScanner(output); lines.Scan(); {
+		if strings.Contains(lines.Text(), ready) {
+			hung.Stop()
+			go func() { _, _ = io.Copy(io.Discard, output) }()
+			return kill
+		}
+		said.WriteString(lines.Text() + "\n")
+	}
+	return nil
 }

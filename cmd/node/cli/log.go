@@ -22,10 +22,13 @@ func (f *logFlags) AfterApply() error {
 }
 
 func (f *logFlags) newLogger(w io.Writer, id string, level slog.Leveler) *slog.Logger {
+	return slog.New(f.newHandler(w, level)).With(slog.String("node", id))
+}
+
+func (f *logFlags) newHandler(w io.Writer, level slog.Leveler) slog.Handler {
 	options := &slog.HandlerOptions{Level: level}
-	var handler slog.Handler = slog.NewTextHandler(w, options)
 	if f.LogFormat == "json" {
-		handler = slog.NewJSONHandler(w, options)
+		return slog.NewJSONHandler(w, options)
 	}
-	return slog.New(handler).With(slog.String("node", id))
+	return slog.NewTextHandler(w, options)
 }

@@ -48,6 +48,7 @@ type commands struct {
 
 	Sinks   sinksCommand   `cmd:"" group:"Connectors" help:"Manage sinks, which send events to external systems."`
 	Sources sourcesCommand `cmd:"" group:"Connectors" help:"Manage sources, which turn webhooks, topics and tables into commands."`
+	Mirror  mirrorCommand  `cmd:"" group:"Connectors" help:"Keep a live copy of the states in PostgreSQL, to query them with SQL."`
 
 	Check  checkCommand  `cmd:"" group:"Deploy" help:"Before a deploy, compare this binary's kinds with a running cluster. Exits with 1 if something would break."`
 	Deploy deployCommand `cmd:"" group:"Deploy" help:"Check an app whose handlers run in workers, and deploy its kinds."`

@@ -20,7 +20,7 @@ import (
 // secrets lists the environment variables whose value can be read from a file instead. The file's path is
 // given in a variable with the suffix _FILE, such as WRIT_TOKEN_FILE. A file is safer, because anyone who can
 // inspect a container can see its environment.
-var secrets = []string{"WRIT_TOKEN"} //nolint:gochecknoglobals // a constant list
+var secrets = []string{"WRIT_TOKEN", "WRIT_MIRROR_URL"} //nolint:gochecknoglobals // a constant list
 
 // readSettings unsets Writ's and OpenTelemetry's environment variables if they are empty, and loads secrets
 // from their files. It runs before the flags are parsed.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"writ/internal/tools/mirror"
 	"writ/test/pages"
 )
 
@@ -37,6 +38,7 @@ func allMetrics(t *testing.T) map[string]metric {
 	described := make(chan *prometheus.Desc)
 	go func() {
 		registry.Describe(described)
+		mirror.NewStatus(0).Describe(described)
 		close(described)
 	}()
 	metrics := map[string]metric{}

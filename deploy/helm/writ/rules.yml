@@ -579,6 +579,22 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writhandlershung
           summary: Handlers hang ({{ $labels.subject }})
+  - name: writ-mirrors
+    rules:
+      - alert: WritMirrorBehind
+        expr: writ_mirror_lag_seconds > 300
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writmirrorbehind
+          summary: The mirror of kind {{ $labels.kind }} is more than 5 minutes behind
+      - alert: WritMirrorLacksValues
+        expr: writ_mirror_problems > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writmirrorlacksvalues
+          summary: The mirror of kind {{ $labels.kind }} lacks values of {{ $value }} entities
   - name: writ-backups
     rules:
       - alert: WritBackupOld

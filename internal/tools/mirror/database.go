@@ -1,0 +1,110 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+const (
+	// maxConnections also bounds how many batches are decoded at the same time.
+	maxConnections = 8
+	// statementTimeout ends a short transaction that PostgreSQL does not answer, so that it is reported and retried.
+	statementTimeout = 2 * time.Minute
+)
+
+// database is the PostgreSQL schema that holds the tables.
+type database struct {
+	pool   *pgxpool.Pool
+	schema string
+}
+
+// openDatabase does not connect yet. Its errors do not quote the URL.
+func openDatabase(ctx context.Context, url, schema string) (*database, error) {
+	config, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, errors.New("the database's URL is not valid, or names a file that cannot be read: write postgres://USER:PASSWORD@HOST:5432/DATABASE, with special characters as %XX")
+	}
+	if schema == "" || len(schema) > maxName || !isText(schema) {
+		return nil, fmt.Errorf("the name of the schema must have 1 to %d bytes", maxName)
+	}
+	if !strings.Contains(url, "pool_max_conns") {
+		config.MaxConns = maxConnections
+	}
+	conn := config.ConnConfig
+	if conn.ConnectTimeout == 0 {
+		conn.ConnectTimeout = 10 * time.Second
+	}
+	conn.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // named statements would fail behind a pooler
+	conn.RuntimeParams["client_encoding"] = "UTF8"
+	if conn.RuntimeParams["application_name"] == "" {
+		conn.RuntimeParams["application_name"] = "writ mirror"
+	}
+	pool, err := pgxpool.NewWithConfig(ctx, config)
+	return &database{pool, schema}, err
+}
+
+// name returns the quoted name of a table in the schema.
+func (d *database) name(table string) string { return quote(d.schema, table) }
+
+// transact runs a transaction. PostgreSQL ends it if this process freezes, so that another mirror can take over.
+func (d *database) transact(ctx context.Context, do func(pgx.Tx) error) error {
+	const begin = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '30s'"
+	err := pgx.BeginTxFunc(ctx, d.pool, pgx.TxOptions{BeginQuery: begin}, do)
+	if hasCode(err, "25006") { // after a failover, the open connections lead to a standby
+		d.pool.Reset()
+	}
+	return err
+}
+
+// create creates the schema and the mirror's own tables, unless they exist.
+func (d *database) create(ctx context.Context) error {
+	return d.transact(ctx, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, "SELECT pg_advisory_xact_lock(hashtext('writ mirror ' || $1))", d.schema); err != nil {
+			return err
+		}
+		var encoding string
+		var hasSchema bool
+		var own int
+		if err := tx.QueryRow(ctx, `SELECT current_setting('server_encoding'), EXISTS (SELECT FROM pg_namespace WHERE nspname = $1),
+			(SELECT count(*) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = $1 AND relname IN ('_cursors', '_problems', '_status'))`,
+			d.schema).Scan(&encoding, &hasSchema, &own); err != nil || own == 3 {
+			return err
+		}
+		if encoding != "UTF8" {
+			return &setupError{fmt.Errorf("the database has the encoding %s, which cannot hold every text: create one with ENCODING 'UTF8'", encoding)}
+		}
+		if !hasSchema { // IF NOT EXISTS would need the permission to create it
+			if _, err := tx.Exec(ctx, "CREATE SCHEMA "+quote(d.schema)); err != nil {
+				return err
+			}
+		}
+		_, err := tx.Exec(ctx, fmt.Sprintf(`
+			CREATE TABLE IF NOT EXISTS %[1]s (
+				kind text PRIMARY KEY, table_name text NOT NULL, revision bigint NOT NULL DEFAULT 0,
+				cursor text NOT NULL DEFAULT '', cursor_time timestamptz NOT NULL DEFAULT now(), copying boolean NOT NULL DEFAULT true,
+				fingerprint text NOT NULL DEFAULT '', provisional boolean NOT NULL DEFAULT false, layout jsonb NOT NULL DEFAULT '{}',
+				complete_at timestamptz, problems bigint NOT NULL DEFAULT 0, error text);
+			CREATE TABLE IF NOT EXISTS %[2]s (kind text, tenant text, id text, problem text NOT NULL, PRIMARY KEY (kind, tenant, id));
+			CREATE OR REPLACE VIEW %[3]s AS
+				SELECT kind, table_name, copying, complete_at, clock_timestamp() - complete_at AS lag, problems, error FROM %[1]s`,
+			d.name("_cursors"), d.name("_problems"), d.name("_status")))
+		return err
+	})
+}
+
+// hasCode reports whether PostgreSQL has returned an SQLSTATE that begins with one of the prefixes.
+func hasCode(err error, prefixes ...string) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Code, prefix) })
+}
+
+// isRefusal reports whether PostgreSQL has refused a value: it is invalid, violates a constraint, or is too large.
+func isRefusal(err error) bool { return hasCode(err, "22", "23", "54") }

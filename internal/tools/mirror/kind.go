@@ -1,0 +1,123 @@
+package mirror
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"writ/internal/base/fieldtype"
+	"writ/internal/base/format"
+	"writ/internal/kinds/schema"
+	"writ/internal/kinds/stored"
+	nodev1 "writ/proto/writ/node/v1"
+	writv1 "writ/proto/writ/v1"
+)
+
+const (
+	// internalKinds is the prefix of the kinds in which Writ keeps its own data.
+	internalKinds = "writ."
+	// unpurgedGap is the longest gap for a kind that does not purge. It may have done so during the gap.
+	unpurgedGap = 24 * time.Hour
+)
+
+// kind is one deployed version of a kind.
+type kind struct {
+	name    string
+	state   protoreflect.MessageType
+	history *schema.History
+	// fingerprint changes with everything that decides how a stored state reads, or when it is purged.
+	fingerprint string
+	// provisional is set while some nodes run another version of the kind, and may still answer with its values.
+	provisional bool
+	// maxGap is how far a stream may fall behind before it can miss a deletion, because the entity was purged.
+	maxGap time.Duration
+}
+
+// describeKinds returns the kinds that the token may read, by name.
+func describeKinds(ctx context.Context, conn grpc.ClientConnInterface) (map[string]*kind, error) {
+	res, err := nodev1.NewAdminServiceClient(conn).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
+	if err != nil {
+		return nil, err
+	}
+	if err := format.Require(res.GetFormat(), format.TenantStreams, "a mirror"); err != nil {
+		return nil, &setupError{err}
+	}
+	history := schema.Load(res.GetHistory())
+	if history.Fingerprint(schema.Compiled) == 0 {
+		return nil, errors.New(`the cluster has not recorded its kinds yet: see "writ cluster status"`)
+	}
+	kinds := map[string]*kind{}
+	var contract *writv1.Contract
+	for owner, program := range res.GetHistory().GetPrograms() {
+		for name, described := range program.GetKinds() {
+			if described.GetRemoved() || strings.HasPrefix(name, internalKinds) {
+				continue
+			}
+			k := &kind{name: name, history: history, maxGap: unpurgedGap}
+			if described.GetSchema().GetOptions().GetPurgesDeleted() {
+				if contract == nil {
+					guarantee, err := writv1.NewGuaranteeServiceClient(conn).Get(ctx, &writv1.GetGuaranteeRequest{Local: true})
+					if err != nil {
+						return nil, err
+					}
+					contract = guarantee.GetContract()
+				}
+				if contract == nil {
+					return nil, errors.New("the node does not know the cluster's contract yet")
+				}
+				k.maxGap = windowOf(contract, name) * 3 / 4
+			}
+			types := stored.Types{Types: protoregistry.GlobalTypes, History: history, Kind: name}
+			k.state, err = types.FindMessageByName(protoreflect.FullName(described.GetSchema().GetState()))
+			if err != nil {
+				return nil, fmt.Errorf("the cluster's history of schemas lacks the state of kind %q: %w", name, err)
+			}
+			sum := sha256.New()
+			_, _ = fmt.Fprintln(sum, described.GetSchema().GetFormerStates(), k.maxGap) // a hash does not fail
+			describeMessage(sum, k.state.Descriptor(), map[protoreflect.FullName]bool{})
+			k.fingerprint = hex.EncodeToString(sum.Sum(nil)[:16])
+			for _, running := range res.GetHistory().GetNodes() {
+				k.provisional = k.provisional || (owner == schema.Compiled && running != program.GetFingerprint())
+			}
+			kinds[name] = k
+		}
+	}
+	return kinds, nil
+}
+
+func windowOf(contract *writv1.Contract, kind string) time.Duration {
+	if own := contract.GetWindowByKind()[kind]; own != nil {
+		return own.AsDuration()
+	}
+	return contract.GetWindow().AsDuration()
+}
+
+// describeMessage writes all that decides the JSON form of a message, and of the messages within it.
+func describeMessage(to io.Writer, m protoreflect.MessageDescriptor, seen map[protoreflect.FullName]bool) {
+	_, _ = fmt.Fprintln(to, m.FullName())
+	if seen[m.FullName()] {
+		return
+	}
+	seen[m.FullName()] = true
+	for i := range m.Fields().Len() {
+		f := m.Fields().Get(i)
+		declared, _ := proto.MarshalOptions{Deterministic: true}.Marshal(fieldtype.Of(f).Field) // it was decoded, so it is valid
+		_, _ = fmt.Fprintln(to, f.Number(), f.Name(), f.Kind(), f.Cardinality(), f.HasPresence(), schema.IsRemoved(f), hex.EncodeToString(declared))
+		for j := 0; f.Enum() != nil && j < f.Enum().Values().Len(); j++ {
+			_, _ = fmt.Fprintln(to, f.Enum().Values().Get(j).Number(), f.Enum().Values().Get(j).Name())
+		}
+		if f.Message() != nil {
+			describeMessage(to, f.Message(), seen)
+		}
+	}
+}

@@ -1,0 +1,157 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+
+	"writ/internal/base/util/pause"
+	"writ/internal/tools/adminclient"
+)
+
+const (
+	// describeEvery is how often the cluster is asked for its kinds.
+	describeEvery   = 2 * time.Second
+	describeTimeout = 15 * time.Second
+)
+
+// Config says what is mirrored, and where.
+type Config struct {
+	Cluster *adminclient.Cluster
+	// URL names the database, and Schema the schema of the tables in it.
+	URL, Schema string
+	// Kinds is empty for all kinds that the token may read, including those that are deployed later.
+	Kinds []string
+	// Once stops when all tables have caught up, or when one has failed for the time Timeout.
+	Once    bool
+	Timeout time.Duration
+	// MaxLag is the lag above which the mirror is not ready.
+	MaxLag time.Duration
+	Logger *slog.Logger
+}
+
+// Mirror keeps the tables of one schema up to date.
+type Mirror struct {
+	*Status
+	cfg    Config
+	db     *database
+	nodes  []grpc.ClientConnInterface
+	began  time.Time
+	copied atomic.Int64
+}
+
+// New returns a mirror that has not connected yet.
+func New(cfg Config) *Mirror { return &Mirror{Status: NewStatus(cfg.MaxLag), cfg: cfg} }
+
+// Copied returns the number of entities that copies have read so far. It is safe for concurrent use.
+func (m *Mirror) Copied() int64 { return m.copied.Load() }
+
+// Run mirrors until ctx ends. It fails only if the setup is wrong from the start, or if Config.Once cannot finish.
+func (m *Mirror) Run(ctx context.Context) (err error) {
+	m.began = time.Now()
+	if m.db, err = openDatabase(ctx, m.cfg.URL, m.cfg.Schema); err != nil {
+		return err
+	}
+	defer m.db.pool.Close()
+	group, running := errgroup.WithContext(ctx)
+	group.Go(func() error { return m.supervise(running, group) })
+	err = group.Wait()
+	if err == nil && m.cfg.Once && ctx.Err() != nil {
+		return errors.New("stopped before all tables had caught up: the next run continues from here")
+	}
+	return err
+}
+
+// supervise keeps a follower running for each kind, and tells it of deploys.
+func (m *Mirror) supervise(ctx context.Context, group *errgroup.Group) error {
+	followers := map[string]*follower{}
+	var failed failures
+	for ctx.Err() == nil {
+		kinds, err := m.describe(ctx, !failed.worked)
+		m.setClusterError(err)
+		if err != nil && ctx.Err() == nil {
+			if err := failed.await(ctx, err, m.cfg.Logger, m.cfg); err != nil {
+				return err
+			}
+		}
+		if err != nil {
+			continue
+		}
+		for name, k := range kinds {
+			f := followers[name]
+			if f == nil {
+				followers[name] = m.start(ctx, group, k, failed.worked)
+			} else if old := f.kind.Load(); old == nil || old.fingerprint != k.fingerprint || old.provisional != k.provisional {
+				f.kind.Store(k)
+			}
+		}
+		for name, f := range followers {
+			switch {
+			case kinds[name] != nil:
+			case len(m.cfg.Kinds) > 0:
+				f.kind.Store(nil)
+			default:
+				f.log.Warn("the table stays as it is", slog.Any("reason", errRemoved))
+				f.stop()
+				m.db.noteError(ctx, name, errRemoved)
+				m.remove(name)
+				delete(followers, name)
+			}
+		}
+		failed.end(m.cfg.Logger)
+		if m.cfg.Once {
+			break
+		}
+		pause.For(ctx, describeEvery)
+	}
+	return nil
+}
+
+// describe returns the chosen kinds. The first time, they must all exist.
+func (m *Mirror) describe(ctx context.Context, first bool) (kinds map[string]*kind, err error) {
+	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
+	defer cancel()
+	if m.nodes == nil {
+		if m.nodes, err = m.cfg.Cluster.Conns(ctx, adminclient.AnswersReflection); err != nil {
+			return nil, err
+		}
+	}
+	kinds, err = describeKinds(ctx, m.nodes[0])
+	if err != nil || len(m.cfg.Kinds) == 0 {
+		return kinds, err
+	}
+	for _, name := range m.cfg.Kinds {
+		if first && kinds[name] == nil {
+			return nil, &setupError{fmt.Errorf("the cluster has no kind %q that the token may read; it has: %s", name, strings.Join(slices.Sorted(maps.Keys(kinds)), ", "))}
+		}
+	}
+	maps.DeleteFunc(kinds, func(name string, _ *kind) bool { return !slices.Contains(m.cfg.Kinds, name) })
+	return kinds, nil
+}
+
+// start starts the follower of a kind. One that starts late never ends the process, so that the others continue.
+func (m *Mirror) start(ctx context.Context, group *errgroup.Group, k *kind, late bool) *follower {
+	ctx, stop := context.WithCancel(ctx)
+	f := &follower{
+		Mirror: m, name: k.name, stop: stop, log: m.cfg.Logger.With(slog.String("kind", k.name)),
+		types: m.cfg.Cluster.Types(ctx), status: m.add(k.name), failures: failures{worked: late},
+	}
+	f.kind.Store(k)
+	group.Go(func() error {
+		defer stop()
+		if err := f.run(ctx); err != nil {
+			return fmt.Errorf("kind %s: %w", k.name, err)
+		}
+		return nil
+	})
+	return f
+}

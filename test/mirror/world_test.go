@@ -1,0 +1,203 @@
+//go:build unix
+
+package mirror
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"writ/actors/account"
+	"writ/actors/entity"
+	"writ/cmd/node/cli"
+	"writ/cmd/node/node"
+	"writ/cmd/node/nodetest"
+	"writ/internal/base/util/wait"
+	"writ/test/servers"
+)
+
+// childVariable makes the test's binary run a subcommand.
+const childVariable = "MIRROR_TEST_CHILD"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(childVariable) != "" {
+		cli.Main(account.Kinds()...)
+	}
+	m.Run()
+}
+
+// world is a cluster and a database. The subcommands and workers use the node n1.
+type world struct {
+	*testing.T
+	db      *servers.Database
+	cluster *nodetest.Cluster
+	at      node.Addresses
+	// token is given to all subcommands, unless it is empty.
+	token string
+}
+
+func newWorld(t *testing.T, size int, kinds func() []entity.Definer, changes ...func(*node.Config)) *world {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("it starts PostgreSQL")
+	}
+	t.Parallel()
+	w := &world{T: t, db: servers.Postgres(t)}
+	w.cluster = nodetest.Start(t, size, kinds, changes...)
+	w.at = w.cluster.Addresses("n1")
+	return w
+}
+
+func (w *world) must(err error) {
+	w.Helper()
+	if err != nil {
+		w.Fatal(err)
+	}
+}
+
+// try runs a subcommand in this process.
+func (w *world) try(args ...string) (status int, out, errs string) {
+	flags := []string{"--addr", w.at.GRPC}
+	if w.token != "" && !slices.Contains(args, "--token") {
+		flags = append(flags, "--token", w.token)
+	}
+	if args[0] == "health" || slices.Contains(args, "restore") {
+		flags = nil
+	}
+	end := len(args)
+	if at := slices.Index(args, "--"); at >= 0 {
+		end = at
+	}
+	var stdout, stderr bytes.Buffer
+	status = cli.Run(w.Context(), slices.Concat(args[:end], flags, args[end:]), &stdout, &stderr, account.Kinds()...)
+	return status, stdout.String(), stderr.String()
+}
+
+func (w *world) writ(args ...string) string {
+	w.Helper()
+	status, out, errs := w.try(args...)
+	if status != 0 {
+		w.Fatalf("writ %s: exit %d\n%s%s", strings.Join(args, " "), status, out, errs)
+	}
+	return out
+}
+
+// spawn starts a process that runs until it is killed.
+func (w *world) spawn(env []string, args ...string) (kill func()) {
+	w.Helper()
+	cmd := exec.Command(args[0], args[1:]...)
+	cmd.Env, cmd.Stderr = append(os.Environ(), env...), w.Output()
+	w.must(cmd.Start())
+	kill = sync.OnceFunc(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+	w.Cleanup(kill)
+	return kill
+}
+
+// startMirror starts a mirror that reads the database's URL from a file.
+func (w *world) startMirror(flags ...string) (kill func()) {
+	w.Helper()
+	file := filepath.Join(w.TempDir(), "url")
+	w.must(os.WriteFile(file, []byte(w.db.URL+"\n"), 0o600))
+	return w.spawn([]string{childVariable + "=1", "WRIT_MIRROR_URL_FILE=" + file, "WRIT_ADDR=" + w.at.GRPC, "WRIT_TOKEN=" + w.token},
+		append([]string{os.Args[0], "mirror"}, flags...)...)
+}
+
+// app returns the command that runs a version of the Python app.
+func (w *world) app(version string) []string {
+	if _, err := exec.LookPath("python3"); err != nil {
+		w.Skip("python3 is not installed")
+	}
+	return []string{"env", "PYTHONDONTWRITEBYTECODE=1", "PYTHONPATH=../../sdk/python", "WRIT_URL=http://" + w.at.HTTP, "python3", "testdata/app.py", version}
+}
+
+// deploy starts a worker of a version, and makes that the deployed one.
+func (w *world) deploy(version string) (kill func()) {
+	w.Helper()
+	kill = w.spawn(nil, w.app(version)...)
+	w.writ(append([]string{"deploy", "--wait", "2m", "--"}, w.app(version)...)...)
+	return kill
+}
+
+// send sends a command over HTTP until it has an outcome. The path is KIND/ID/COMMAND.
+func (w *world) send(tenant, path, key, body string) error {
+	return wait.Poll(w.Context(), path, func(ctx context.Context) error {
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+w.at.HTTP+"/v1/"+path, strings.NewReader(body))
+		if err != nil {
+			return err
+		}
+		req.Header.Set("Idempotency-Key", key)
+		req.Header.Set("Writ-Tenant", tenant)
+		res, err := http.DefaultClient.Do(req)
+		if err != nil {
+			return err
+		}
+		defer res.Body.Close()
+		text, err := io.ReadAll(res.Body)
+		switch code := res.StatusCode; {
+		case code == http.StatusOK || bytes.Contains(text, []byte("is refused")):
+			return err
+		case code > http.StatusInternalServerError || code == http.StatusConflict || code == http.StatusTooManyRequests:
+			return fmt.Errorf("%s", text)
+		}
+		return &wait.FinalError{Err: fmt.Errorf("%s", text)}
+	})
+}
+
+// query returns the only value of a query, as text.
+func (w *world) query(ctx context.Context, sql string, args ...any) (value string, err error) {
+	conn, err := pgx.Connect(ctx, w.db.URL)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = conn.Close(ctx) }()
+	err = conn.QueryRow(ctx, "SELECT coalesce(("+sql+")::text, '')", args...).Scan(&value)
+	return value, err
+}
+
+// await waits until a query gives a value.
+func (w *world) await(want, sql string, args ...any) {
+	w.Helper()
+	wait.For(w.T, func(ctx context.Context) (string, error) {
+		got, err := w.query(ctx, sql, args...)
+		if err == nil && got != want {
+			err = fmt.Errorf("%s\ngives %.2000s, want %s", sql, got, want)
+		}
+		return got, err
+	})
+}
+
+// expect checks a query now. It joins columns with "|" and rows with "\n".
+func (w *world) expect(want, sql string) {
+	w.Helper()
+	if got := strings.Join(w.db.Query(w.T, sql), "\n"); got != want {
+		w.Errorf("%s\ngives\n%s\nwant\n%s", sql, got, want)
+	}
+}
+
+// awaitExport waits until a table has exactly the rows that PostgreSQL itself makes of "writ export".
+func (w *world) awaitExport(kind string, tenants ...string) {
+	w.Helper()
+	lines := []json.RawMessage{}
+	for _, tenant := range tenants {
+		for line := range strings.Lines(w.writ("export", "--states", "--kind", kind, "--tenant", tenant)) {
+			lines = append(lines, json.RawMessage(line))
+		}
+	}
+	w.await("", fmt.Sprintf(`WITH
+		exported AS (SELECT to_jsonb(jsonb_populate_record(NULL::%[1]s, (l - 'value') || (l->'value')))::text FROM jsonb_array_elements($1) l),
+		mirrored AS (SELECT to_jsonb(t)::text FROM %[1]s t)
+		SELECT string_agg(d::text, e'\n') FROM ((SELECT 'missing', * FROM exported EXCEPT SELECT 'missing', * FROM mirrored)
+			UNION ALL (SELECT 'extra', * FROM mirrored EXCEPT SELECT 'extra', * FROM exported)) d`, "mirror."+kind), lines)
+}
