@@ -95,6 +95,9 @@ const (
 // LogTimerRejected is the message of the warning that a node logs when a timer's command is rejected.
 const LogTimerRejected = activation.LogTimerRejected
 
+// LogChildRepliedEarly is the message of the warning that a node logs when a requested saga replies before its end.
+const LogChildRepliedEarly = activation.LogChildRepliedEarly
+
 // The results of TimerProblem. They are also labels of a metric.
 const (
 	TimerParked   = timerqueue.Parked

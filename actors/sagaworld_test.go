@@ -53,7 +53,9 @@ var (
 //	$a    requests "+$a" of a sink, and undoes it with the help of the reply
 //	a! a? a~  is irreversible; skips to the next step if refused; has a timeout of 10 s
 //	a^    has a large undo
-//	@a    runs the script "a" as the saga of another entity
+//	$a= $a. $a% $a*  has a named key; is harmless; is undone without an answer; is given up at its timeout
+//	@a/b  runs the script "a b" as a harmless child; "|" separates the steps of a grandchild
+//	&a :a is a child that "-child" undoes; is one that has its own undos
 //
 // The other steps are in sagaWorld.step.
 type sagaWorld struct {
@@ -66,6 +68,7 @@ type sagaWorld struct {
 	effects []string
 	keys    map[string]bool
 	answers []string
+	polls   int // how often the step "poll" repeats itself
 	// behaviors says how a request such as "+a", or the step "code", is treated if it does not simply succeed.
 	behaviors map[string]string
 }
@@ -211,7 +214,7 @@ type flowSaga struct {
 	entity.Saga[*num, *told, *told]
 	vendor entity.Sink[*num, *told, *told]
 	refund entity.Undo[*num, *told]
-	at     [5]flowSteps
+	at     [6]flowSteps
 }
 
 func (w *sagaWorld) flows() entity.Definer {
@@ -242,6 +245,9 @@ func (w *sagaWorld) flows() entity.Definer {
 		f.at[i].slept.Handle(func(c *entity.Context, s *num, _ *emptypb.Empty) (*entity.Next, error) { return run(c, s) })
 		f.at[i].recovered.Handle(func(c *entity.Context, s *num, why *entity.Rejection) (*entity.Next, error) {
 			w.note(&w.effects, c.Source().ID+":"+why.Reason+why.Details()["refused"])
+			if w.behavior("results") == "note" {
+				w.note(&w.effects, describeResults(f.Results(c)))
+			}
 			return run(c, s)
 		})
 	}
@@ -253,8 +259,26 @@ func (w *sagaWorld) flows() entity.Definer {
 		s.Value = -s.GetValue()
 		return nil
 	})
+	f.OnAbandoned(func(c *entity.Context, s *num, why *entity.Rejection) error {
+		if w.behavior("abandoned") == "note" {
+			w.note(&w.effects, fmt.Sprint(why.Reason, ":", s.GetValue()))
+		}
+		return w.misbehave(c, "abandoned")
+	})
 	w.addControls(k, f)
 	return k
+}
+
+func describeResults(results []entity.Result) string {
+	var parts []string
+	for _, r := range results {
+		if r.Refusal != nil {
+			parts = append(parts, r.Refusal.Reason+" "+string(r.Body))
+		} else {
+			parts = append(parts, r.Reply.(*told).GetText())
+		}
+	}
+	return strings.Join(parts, "|")
 }
 
 // addControls defines the commands "signal", "cancel", "delete" and "complete", which take a label after "#". Any other
@@ -311,7 +335,12 @@ func (w *sagaWorld) step(f *flowSaga, c *entity.Context, s *num, cmd *told, i in
 	case "reply":
 		return f.Reply(&told{Text: "early"}, entity.All(requests, then.joined)), nil
 	case "loop":
-		return entity.All(append(requests, f.request("$a")), f.at[i].joined), nil
+		return entity.All(append(requests, f.request(c, "$a")), f.at[i].joined), nil
+	case "poll":
+		if w.polls--; w.polls == 0 {
+			return entity.All(append(requests, f.request(c, "$p.")), then.joined), nil
+		}
+		return entity.All(append(requests, f.request(c, "$p.")), f.at[i].joined), nil
 	case "extend":
 		return entity.All(requests, then.joined).Deadline(time.Hour), nil
 	case "sleep":
@@ -320,7 +349,7 @@ func (w *sagaWorld) step(f *flowSaga, c *entity.Context, s *num, cmd *told, i in
 		next = entity.Wait(30*time.Second, then.signalled)
 	default:
 		for one := range strings.SplitSeq(what, ",") {
-			requests = append(requests, f.request(one))
+			requests = append(requests, f.request(c, one))
 		}
 		next = entity.All(requests, then.joined)
 	}
@@ -330,8 +359,19 @@ func (w *sagaWorld) step(f *flowSaga, c *entity.Context, s *num, cmd *told, i in
 	return next, nil
 }
 
-func (f *flowSaga) request(what string) entity.Request[*told] {
-	name := strings.TrimRight(what, "!~^")
+func (f *flowSaga) request(c *entity.Context, what string) entity.Request[*told] {
+	if strings.ContainsAny(what[:1], "@&:") {
+		child := runFlow.Request(c.ID()+"c", &told{Text: strings.NewReplacer("/", " ", "|", "/").Replace(what[1:])}).Key("ignored")
+		switch what[0] {
+		case '&':
+			return child.Undo(useDepot.Request("c", &told{Text: "-child"}))
+		case ':':
+			return child.OwnUndos()
+		}
+		return child.Harmless()
+	}
+	name := strings.TrimRight(what, "!~^=.%*")
+	has := func(option string) bool { return strings.Contains(what[len(name):], option) }
 	r := useDepot.Request(name[:1], &told{Text: "+" + name})
 	switch {
 	case name == "bare":
@@ -340,29 +380,41 @@ func (f *flowSaga) request(what string) entity.Request[*told] {
 		return entity.NewCommand[*flag, *told](depots).Request("a", &flag{}).Harmless()
 	case name == "nowhere":
 		return r.Undo(entity.NewCommand[*num, *num](depots).Request("a", &num{}))
-	case name[0] == '@':
-		return runFlow.Request("child", &told{Text: strings.ReplaceAll(name[1:], "/", " ")}).Key("ignored").Harmless()
 	case name[0] == '$':
-		r = f.vendor.Request(name, &told{Text: "+" + name})
+		r = f.vendor.Request(name[:2], &told{Text: "+" + name})
 	}
-	switch what[len(name):] {
-	case "!":
-		return r.Irreversible()
-	case "~":
+	if has("=") {
+		r = r.Key(name)
+	}
+	if has("~") {
 		r = r.Timeout(10 * time.Second)
-	case "^":
-		return r.Undo(useDepot.Request(name[:1], &told{Text: strings.Repeat("x", saga.MaxMessage-8)}))
 	}
-	if name[0] == '$' {
+	if has("*") {
+		r = r.GiveUp()
+	}
+	switch {
+	case has("!"):
+		return r.Irreversible()
+	case has("."):
+		return r.Harmless()
+	case has("%"):
+		return r.UndoAnyway(f.vendor.Request(name[:2], &told{Text: "-" + name}))
+	case has("^"):
+		return r.Undo(useDepot.Request(name[:1], &told{Text: strings.Repeat("x", saga.MaxMessage-8)}))
+	case name[0] == '$':
 		return r.UndoWith(f.refund)
 	}
 	return r.Undo(useDepot.Request(name[:1], &told{Text: "-" + name}))
 }
 
-// sagaVendor is a connector whose calls cannot be repeated. It fails the test if two of them share a key.
+// sagaVendor is a connector whose calls cannot be repeated, unless it "remembers" keys. Otherwise it fails the test if
+// two of them share a key.
 type sagaVendor struct{ w *sagaWorld }
 
 func (v sagaVendor) Promise() connectors.Promise {
+	if v.w.behavior("vendor") == "remembers" {
+		return connectors.Promise{OpenMark: true, SendsKey: true, KeyWindow: vendorKeyWindow, Timeout: time.Hour}
+	}
 	return connectors.Promise{OpenMark: v.w.behavior("vendor") != "repeats", SendsKey: true, Timeout: time.Hour}
 }
 func (sagaVendor) Check(context.Context) error { return nil }
@@ -376,6 +428,13 @@ func (v sagaVendor) Send(ctx context.Context, events []connectors.Event) []conne
 	switch w.behavior(what) {
 	case "wait":
 		return []connectors.Result{{Outcome: connectors.Trouble, NotYet: true, RetryAfter: time.Second}}
+	case "sleeps":
+		return []connectors.Result{{Outcome: connectors.Trouble, NotYet: true, RetryAfter: time.Hour}}
+	case "fails", "parks":
+		return []connectors.Result{{Outcome: connectors.Unknown, Park: w.behavior(what) == "parks"}}
+	case "slowly-rejects":
+		<-time.After(time.Second)
+		fallthrough
 	case "reject":
 		result.Outcome, result.Answer.Status = connectors.Refused, 402
 	case "lost":
@@ -394,12 +453,14 @@ func (v sagaVendor) Send(ctx context.Context, events []connectors.Event) []conne
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.keys[key] {
+	remembers := w.behaviors["vendor"] == "remembers"
+	if w.keys[key] && !remembers {
 		w.t.Errorf("%s has the key of an earlier call", what)
 	}
-	if w.keys[key] = true; result.Outcome != connectors.Refused {
+	if result.Outcome != connectors.Refused && !w.keys[key] {
 		w.effects = append(w.effects, what)
 	}
+	w.keys[key] = w.keys[key] || result.Outcome != connectors.Refused || !remembers
 	return []connectors.Result{result}
 }
 

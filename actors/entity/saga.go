@@ -28,11 +28,21 @@ const (
 	SagaIrreversible = "SAGA_IRREVERSIBLE"
 	// SagaOpen rejects a message that deletes an entity with an open saga.
 	SagaOpen = "SAGA_OPEN"
+	// CallKeyUsed refuses a request to a sink, before it is sent, whose idempotency key belongs to another saga of the
+	// entity. See [Request.Key].
+	CallKeyUsed = "CALL_KEY_USED"
+	// RequestUnanswered means that a saga has given up a request whose outcome is unknown. See [Request.GiveUp] and
+	// [Request.UndoAnyway].
+	RequestUnanswered = "REQUEST_UNANSWERED"
+	// UndoSkipped tells [Saga.OnAbandoned] that an operator has skipped an undo, and that the others have run.
+	UndoSkipped = "UNDO_SKIPPED"
+	// SagaAbandoned tells [Saga.OnAbandoned] that an operator has ended the saga without its remaining undos.
+	SagaAbandoned = "SAGA_ABANDONED"
 )
 
 // Saga defines a command C that takes several steps before it replies with R. Each step is a handler that may change
 // the state S, and returns what happens [Next]. After a refusal, the deadline or a cancellation, Writ waits for the
-// answers to all open requests, undoes those that took effect, newest first, and then rejects the command.
+// answers that it needs, undoes the requests that took effect, newest first, and then rejects the command.
 //
 // Other messages are handled between the steps, so a saga has no isolation.
 type Saga[S, C, R proto.Message] struct {
@@ -111,7 +121,48 @@ func (s Saga[S, C, R]) OnUndone(fn func(*Context, S, *Rejection) error) {
 	})
 }
 
-// Finish ends the saga with its reply. Nothing is undone afterwards.
+// OnAbandoned defines the handler that runs last if some of the saga's effects may remain. Its reason is [UndoSkipped]
+// or [SagaAbandoned]. After a skipped undo, it follows [Saga.OnUndone].
+func (s Saga[S, C, R]) OnAbandoned(fn func(*Context, S, *Rejection) error) {
+	s.def.declare("abandoned", appv1.Step_ABANDONED, nil, nil).handle(fn == nil, func(c *Context, state proto.Message, in *entityext.StepInput) error {
+		return fn(c, state.(S), refusalInput(c, in))
+	})
+}
+
+// Result is the outcome of one of a step's requests.
+type Result struct {
+	// Reply is nil if the request was refused, or if it went to a sink whose reply cannot be read.
+	Reply proto.Message
+	// Refusal is nil if the request has taken effect.
+	Refusal *Rejection
+	// Body is the body of a receiver's refusal, up to [MaxAnsweredRequest] bytes. No client gets it.
+	Body []byte
+}
+
+// Results returns the outcomes of the requests that have led to a recovery step, in their order. It is empty after a
+// wait, and in any other handler of the saga.
+func (s Saga[S, C, R]) Results(c *Context) (results []Result) {
+	if c.readRare().inSaga.saga != s.def.command {
+		c.fail(fmt.Errorf("only the handlers of saga %s can ask for its results", s.def.command))
+	}
+	in := c.rare.saga.Input
+	if in == nil {
+		return nil
+	}
+	for _, r := range in.Results {
+		result := Result{Body: r.Body}
+		if r.Refusal != nil {
+			result.Refusal = rejectionOf(r.Refusal)
+		}
+		if r.Reply != nil {
+			result.Reply = decodeInput(c, in.Step, r.Reply)
+		}
+		results = append(results, result)
+	}
+	return results
+}
+
+// Finish ends the saga with its reply. Nothing is undone afterwards, unless its parent has used [Request.OwnUndos].
 func (Saga[S, C, R]) Finish(reply R) *Next {
 	return &Next{next: entityext.Next{Action: recordv1.SagaStep_FINISH, Reply: reply}}
 }
@@ -189,6 +240,7 @@ func NewJoin[M, S, C, R proto.Message](saga Saga[S, C, R], name string, formerNa
 
 // NewRecovery declares a step for [Next.Otherwise]. It gets the first refusal, and [Context.Source] says whose it is.
 // After [All], the detail "refused" has the positions of all refused requests, such as "0,2". The others took effect.
+// [Saga.Results] has their replies, and the bodies of the refusals.
 func NewRecovery[S, C, R proto.Message](saga Saga[S, C, R], name string, formerNames ...string) Step[S, *Rejection] {
 	return Step[S, *Rejection]{saga.def.declare(name, appv1.Step_RECOVERY, nil, formerNames), refusalInput}
 }
@@ -243,20 +295,26 @@ func messageInput[M proto.Message](c *Context, in *entityext.StepInput) M {
 func messageInputs[M proto.Message](c *Context, in *entityext.StepInput) []M {
 	list := make([]M, len(in.Messages))
 	for i, stored := range in.Messages {
-		t, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(stored.GetType()))
-		if err == nil {
-			list[i] = t.New().Interface().(M)
-			err = decodeKnown(stored.GetData(), list[i])
-		}
-		if err != nil {
-			c.fail(fmt.Errorf("the input %s of step %q: %w", stored.GetType(), in.Step, err))
-		}
+		list[i] = decodeInput(c, in.Step, stored).(M)
 	}
 	return list
 }
 
-func refusalInput(_ *Context, in *entityext.StepInput) *Rejection {
-	r := in.Refusal
+func decodeInput(c *Context, step string, stored *recordv1.Payload) (m proto.Message) {
+	t, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(stored.GetType()))
+	if err == nil {
+		m = t.New().Interface()
+		err = decodeKnown(stored.GetData(), m)
+	}
+	if err != nil {
+		c.fail(fmt.Errorf("the input %s of step %q: %w", stored.GetType(), step, err))
+	}
+	return m
+}
+
+func refusalInput(_ *Context, in *entityext.StepInput) *Rejection { return rejectionOf(in.Refusal) }
+
+func rejectionOf(r *recordv1.Refusal) *Rejection {
 	return (&Rejection{Code: Code(r.GetCode()), Reason: r.GetReason(), Message: r.GetMessage()}).With(r.GetDetails())
 }
 
@@ -321,7 +379,7 @@ func checkSaga(h *Handler) error {
 	case saga.GetDeadline().AsDuration() < 0:
 		return errors.New("its deadline is negative")
 	}
-	taken, undone := map[string]bool{entityext.FirstStep: true}, false
+	taken, roles := map[string]bool{entityext.FirstStep: true}, map[appv1.Step_Role]int{}
 	for _, step := range saga.GetSteps() {
 		for _, name := range append([]string{step.GetName()}, step.GetFormerNames()...) {
 			if !validKindName(name) || taken[name] {
@@ -329,10 +387,10 @@ func checkSaga(h *Handler) error {
 			}
 			taken[name] = true
 		}
-		if undone && step.GetRole() == appv1.Step_UNDONE {
-			return errors.New("it has two handlers for when it is undone")
-		}
-		undone = undone || step.GetRole() == appv1.Step_UNDONE
+		roles[step.GetRole()]++
+	}
+	if roles[appv1.Step_UNDONE] > 1 || roles[appv1.Step_ABANDONED] > 1 {
+		return errors.New("it has two handlers for when it is undone, or for when it is abandoned")
 	}
 	return nil
 }

@@ -53,8 +53,8 @@ type UndoOf[R proto.Message] interface{ asUndo(*R) namedStep }
 type AnyRequest interface{ untyped() *entityext.Request }
 
 // Request is a saga's request to an entity or a sink, whose reply is R. It is sent only if a step returns it. Unless
-// it is an undo, it needs exactly one of [Request.Undo], [Request.UndoWith], [Request.Harmless] and
-// [Request.Irreversible].
+// it is an undo, it needs exactly one of [Request.Undo], [Request.UndoWith], [Request.UndoAnyway],
+// [Request.OwnUndos], [Request.Harmless] and [Request.Irreversible].
 type Request[R proto.Message] struct {
 	request entityext.Request
 	undo    namedStep
@@ -85,7 +85,29 @@ func (r Request[R]) UndoWith(undo UndoOf[R]) Request[R] {
 	return r
 }
 
-// Harmless declares that the request needs no undo.
+// UndoAnyway is like Undo, for an undo that is safe without an answer: the receiver must accept it whether or not it
+// has got the request, and must refuse the request if that arrives later. A saga that stops then sends the undo at
+// once. If the request's outcome stays unknown, the saga is undone with [RequestUnanswered], and needs no operator.
+func (r Request[R]) UndoAnyway(undo AnyRequest) Request[R] {
+	r.request.Undo, r.request.UndoAnyway = undo.untyped(), true
+	return r
+}
+
+// OwnUndos declares that the request begins a saga, which is undone with its own undos even after it has finished.
+// That saga stays open until this one has ended.
+func (r Request[R]) OwnUndos() Request[R] {
+	r.request.OwnUndos = true
+	return r
+}
+
+// GiveUp makes the [Request.Timeout] of a harmless request apply even if its outcome is unknown. The request is then
+// refused with [RequestUnanswered].
+func (r Request[R]) GiveUp() Request[R] {
+	r.request.GiveUp = true
+	return r
+}
+
+// Harmless declares that the request needs no undo. A saga that stops does not wait for its answer.
 func (r Request[R]) Harmless() Request[R] {
 	r.request.Harmless = true
 	return r
@@ -100,6 +122,9 @@ func (r Request[R]) Irreversible() Request[R] {
 
 // Key names the idempotency key of a request to a sink, as [Context.EmitWithKey] does. By default, Writ derives one
 // that survives a restore. A request to an entity needs no key, and ignores it.
+//
+// A key belongs to one saga of the entity. Another saga's request with the same key is refused with [CallKeyUsed] if
+// either of the two can be undone, so include the number of the attempt in the key.
 func (r Request[R]) Key(key string) Request[R] {
 	r.request.Key = key
 	return r

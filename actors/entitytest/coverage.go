@@ -71,6 +71,7 @@ func (c *coverage) note(def *entity.Definition, s *recordv1.Saga) {
 		switch role := step.GetRole(); role {
 		case appv1.Step_UNDONE:
 			mark("the handler for an undone saga", s.GetState() == recordv1.Saga_UNDONE)
+		case appv1.Step_ABANDONED: // only an operator can make it run
 		case appv1.Step_STEP, appv1.Step_JOIN, appv1.Step_RECOVERY, appv1.Step_UNDO:
 			mark(strings.ToLower(role.String())+" "+step.GetName(), handlers[entityext.OriginalName(step)])
 		}

@@ -208,7 +208,7 @@ func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 		byHandler = byHandler || attr.Key == "handler"
 	}
 	switch line := strings.Join(words, " "); {
-	case byHandler:
+	case byHandler, r.Message == actors.LogChildRepliedEarly:
 		h.runLog.mu.Lock()
 		defer h.runLog.mu.Unlock()
 		h.runLog.logged = append(h.runLog.logged, r.Level.String()+" "+line)

@@ -185,7 +185,7 @@ func (o *openWork) find(w *World) error {
 			if timer.GetReply().GetSaga() == "" {
 				o.waits, o.latest = true, max(o.latest, timer.GetDue())
 			}
-		case timerrole.Ordinary, timerrole.Schedule, timerrole.EndedSaga:
+		case timerrole.Ordinary, timerrole.Schedule, timerrole.EndedSaga, timerrole.KeyClaim:
 		}
 	})
 }

@@ -133,6 +133,10 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 // applied, and any refusal or transient error. Pass the sink's ledger as it is now, not the one that was
 // passed to Next, because calls for other lanes may have changed it since.
 func (a *Attempt) End(l *sinkv1.Ledger) Step {
+	return a.sink.cfg.answerUnknown(a.end(l), a.call, a.rows[0])
+}
+
+func (a *Attempt) end(l *sinkv1.Ledger) Step {
 	k, d := a.sink, edit(l)
 	step := Step{Ledger: d.Ledger}
 	a.call.GivenUp = pendingOf(l, k.lineage, k, a.rows[0]).GetGivenUp()

@@ -68,7 +68,7 @@ func (s *Set) Next(lane Lane) (step Step) {
 	}
 	k := v.sinks[row.GetDestination().GetKind()]
 	c := &pendingCall{Lane: lane, cfg: &s.cfg, state: v.state, sink: k, draft: edit(lane.Ledger), call: pendingOf(lane.Ledger, v.state, k, row)}
-	step = c.next()
+	step = c.cfg.answerUnknown(c.next(), c.call, row)
 	if k != nil && (len(step.Marks) > 0 || c.call.GetGivenUp()) {
 		k.health.ended(laneOf(row))
 	}
@@ -92,6 +92,9 @@ func (c *pendingCall) next() (step Step) {
 		c.draft.Counts.Skipped++
 		c.draft.end(c.call, sinkv1.Call_DROPPED)
 		return Step{Ledger: c.draft.Ledger, Marks: []Mark{{Row: row}}}
+	}
+	if step, ends := c.withdraw(); ends {
+		return step
 	}
 	switch c.stage() {
 	case waiting:

@@ -175,6 +175,18 @@ func (s *Set) Any() bool {
 	return v.state == nil || len(v.sinks) > 0
 }
 
+// KeyWindow returns how long the receiver of a sink remembers idempotency keys, and whether this node knows that.
+func (s *Set) KeyWindow(name string) (window time.Duration, known bool) {
+	if s == nil {
+		return 0, false
+	}
+	k := s.view().sinks[name]
+	if k == nil || k.broken != nil {
+		return 0, false
+	}
+	return k.promise.KeyWindow, true
+}
+
 // MayBe reports whether a kind is a sink. It also returns true while the node does not know the definitions
 // yet. It returns false for a nil set.
 func (s *Set) MayBe(kind string) bool {

@@ -317,6 +317,8 @@ func (in *inbox) proposed(s *inboundLane, event *recordv1.Row) {
 
 func (in *inbox) decide(d *decision, event *recordv1.Row, caughtUp *bool) error {
 	switch {
+	case event.GetRequest().GetControl() != nil:
+		return in.a.sagas.obey(d, event)
 	case event.GetRequest().GetCommand():
 		return in.decideRequest(d, event, caughtUp)
 	case event.GetEvent() == nil: // an operator has skipped it

@@ -54,6 +54,9 @@ func (t *timers) storedToCancel() ([]string, error) {
 	return t.a.shard.Store.ReplyTimers(t.a.ref)
 }
 
+// sagasAreLegacy returns the value of saga.Machine.Legacy.
+func (a *activation) sagasAreLegacy() bool { return a.cfg.Format() < format.SagaTrees }
+
 // requireCalendar refuses a timer with Cron or Months that the active format cannot store.
 func requireCalendar(active uint32, set *entity.Timer) error {
 	if active < format.CronForms && usesExtendedCron(set) {

@@ -29,7 +29,7 @@ func (t currentTables) Upcoming(limit int) (list []entityext.Upcoming) {
 	a := t.a
 	addEvents := func(events []*recordv1.Row) {
 		for _, event := range events[:min(len(events), limit-len(list))] {
-			if h := a.handlerOf(event); h != nil && event.GetAnswers() == nil {
+			if h := a.handlerOf(event); h != nil && event.GetAnswers() == nil && !isWithdrawn(event) {
 				if m := h.Type.New().Interface(); proto.Unmarshal(event.GetEvent().GetData(), m) == nil {
 					list = append(list, entityext.Upcoming{
 						Message: m, EmitterKind: event.GetSource().GetKind(), EmitterID: event.GetSource().GetId(), Traceparent: event.GetTrace(),

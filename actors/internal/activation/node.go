@@ -36,6 +36,8 @@ type Node struct {
 	// unsetSchedules holds the scheduleIDs of the declared schedules whose timers could not be set, so that
 	// each failure is logged only once.
 	unsetSchedules sync.Map
+	// earlyReplies holds the sagaName of each saga for which LogChildRepliedEarly has been logged.
+	earlyReplies sync.Map
 }
 
 // NewNode returns the shared state of a runtime's activations. storeOf must return the store of a

@@ -54,6 +54,8 @@ func (in *inbox) decideRequest(d *decision, event *recordv1.Row, caughtUp *bool)
 		answer.Unknown = event.GetEpoch() < a.leadership.Epoch() && a.cfg.Restore().GetCutAt() == 0
 		event = proto.CloneOf(event)
 		event.Event, event.Request.Skipped = event.GetRequest().GetSkipped(), nil
+	case isWithdrawn(event):
+		answer = &sinkv1.Answer{Withdrawn: true}
 	case event.GetRequest().GetSaga() != "" && event.GetEpoch() < a.leadership.Epoch():
 		// The old cluster may have undone the saga. Hand the request back, so that it waits if the saga is held.
 		answer = declined(saga.Refuse(string(entity.NotYet), "the request is from before a restore"))
@@ -75,6 +77,10 @@ func (in *inbox) decideRequest(d *decision, event *recordv1.Row, caughtUp *bool)
 		*d = unchanged
 	}
 	return a.answerRequest(d, event, answer)
+}
+
+func isWithdrawn(event *recordv1.Row) bool {
+	return event.GetRequest().GetWithdrawal() != recordv1.Request_WANTED
 }
 
 // runRequest runs the handler of a requested command, and composes its decision, so that an exceeded limit is answered.

@@ -17,6 +17,7 @@ import (
 	"writ/actors/internal/ports"
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
+	"writ/internal/base/lineage"
 	"writ/internal/base/timerrole"
 	"writ/internal/kinds/saga"
 	appv1 "writ/proto/writ/app/v1"
@@ -46,12 +47,17 @@ type openSaga struct {
 }
 
 func (d *decision) beginsSaga() bool {
-	return d.saga != nil && d.saga.Begins != nil && d.saga.Next.Action != recordv1.SagaStep_FINISH
+	if d.saga == nil || d.saga.Begins == nil {
+		return false
+	}
+	return d.saga.Next.Action != recordv1.SagaStep_FINISH || d.from.request.GetRequest().GetOwnUndos()
 }
+
+const idPrefixBytes = 2
 
 // idPrefix returns how the ids of the sagas with a command and a label begin, so that a signal reads few others.
 func idPrefix(command, label string) string {
-	return hex.EncodeToString(causeOf(nil, 0, command, label)[:2])
+	return hex.EncodeToString(causeOf(nil, 0, command, label)[:idPrefixBytes])
 }
 
 // openIDs returns the sorted ids of the open sagas that begin with a prefix. It includes the commits in flight.
@@ -110,6 +116,10 @@ func (sg *sagas) open(timer *recordv1.Timer, now time.Time) *openSaga {
 		Saga: timer.GetSaga(), Now: now.UnixNano(), TimeHeld: a.cfg.TimersHeld() != "", Held: saga.IsHeld(timer.GetSaga(), a.cfg.Restore()),
 	}}
 	s.UpdatedAt = s.Now
+	s.Legacy = a.sagasAreLegacy()
+	if a.causedBeforeRestore(s.CausedAt, s.Epoch) != 0 {
+		s.Restore = a.cfg.Restore()
+	}
 	if s.Epoch == a.leadership.Epoch() {
 		s.ReachesSink = s.ReachesSink || a.cfg.Sinks.Any()
 	}
@@ -119,10 +129,15 @@ func (sg *sagas) open(timer *recordv1.Timer, now time.Time) *openSaga {
 	}
 	if s.declared == nil {
 		s.Undone = saga.Undone // it may have such a handler, so it must not end on this node
+		if s.Abandoning != nil {
+			s.Abandoned = saga.Abandoned
+		}
 	}
 	for _, step := range s.declared.GetSteps() {
 		if step.GetRole() == appv1.Step_UNDONE {
 			s.Undone = step.GetName()
+		} else if step.GetRole() == appv1.Step_ABANDONED {
+			s.Abandoned = step.GetName()
 		}
 	}
 	return s
@@ -157,8 +172,9 @@ func (sg *sagas) begin(d *decision, from origin) error {
 	}
 	command.Type = entityext.Of(a.def.Command(command.GetType())).KeyName
 	unique := causeOf(nil, a.current.version, "saga", strconv.FormatInt(d.now.UnixNano(), 10))
+	id := idPrefix(command.GetType(), next.Label) + parentMark(from.request, from.request.GetRequest().GetCall()) + hex.EncodeToString(unique)
 	stored := &recordv1.Saga{
-		Id: (idPrefix(command.GetType(), next.Label) + hex.EncodeToString(unique))[:timerrole.SagaIDLength], Command: command.GetType(), Label: next.Label,
+		Id: id[:timerrole.SagaIDLength], Command: command.GetType(), Label: next.Label,
 		Epoch: a.leadership.Epoch(), Cause: from.cause, CausedAt: cmp.Or(a.causedAt(from), from.acceptedAt), Hops: from.hops, Salvaged: from.salvaged,
 		RequestedBy: keptRequest(from.request),
 	}
@@ -179,6 +195,9 @@ func (sg *sagas) begin(d *decision, from origin) error {
 	}
 	if err := sg.stepped(s, entityext.FirstStep, next, s.declared.GetDeadline().AsDuration()); err != nil {
 		return sg.invalid(entityext.FirstStep, err)
+	}
+	if s.Finished {
+		s.reply = d.reply
 	}
 	if err := sg.store(d, s, from.parent); err != nil {
 		return err
@@ -214,23 +233,42 @@ func (sg *sagas) admitNew(d *decision, from origin) error {
 	return format.RequireAs(entity.NotExecuted, a.cfg.Format(), format.Sagas, "a saga")
 }
 
-// origin returns what a saga's events inherit. The parent is the event being handled, or nil.
-func (sg *sagas) origin(s *openSaga, parent *recordv1.EventId) origin {
-	return origin{
+// origin returns what a saga's events inherit. The parent is the event being handled, or nil. earliest is that of the
+// step to which they belong.
+func (sg *sagas) origin(s *openSaga, parent *recordv1.EventId, earliest int64) origin {
+	from := origin{
 		acceptedAt: s.Now, trace: s.timer.GetTrace(), parent: parent, hops: s.Hops, salvaged: s.Salvaged, awaited: s.Awaited,
-		causedAt: sg.a.causedBeforeRestore(s.CausedAt, s.Epoch), chain: s.timer.GetChain(),
+		chain: s.timer.GetChain(),
 	}
+	if r := s.Restore; r != nil && (earliest <= lineage.FenceTime(r) || r.GetPaused()) {
+		from.causedAt = max(sg.a.causedBeforeRestore(s.CausedAt, s.Epoch), min(earliest, lineage.FenceTime(r)))
+	}
+	return from
 }
 
 // store adds a saga to a decision, with the calls that it sends and the reply to its caller.
 func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error {
 	a := sg.a
-	_, due := s.Advance()
-	if err := sg.answerCaller(d, s); err != nil {
+	if d.own == nil {
+		d.own = &timerChanges{}
+	}
+	due, err := s.Prepare(keyClaims{sg, s, d.own})
+	if err == nil {
+		err = sg.answerCaller(d, s)
+	}
+	if err != nil {
 		return err
 	}
 	for _, at := range s.Sent {
-		d.rows = append(d.rows, sg.eventOf(s, at, sg.origin(s, parent)))
+		d.rows = append(d.rows, sg.eventOf(s, at, sg.origin(s, parent, s.Steps[at.Step].GetEarliest())))
+	}
+	for _, control := range s.Controls {
+		if sg.mayBeSaga(control.To.Call) {
+			d.rows = append(d.rows, sg.controlEvent(s, control, sg.origin(s, parent, s.Earliest)))
+		}
+	}
+	for _, at := range s.LanesToTell() {
+		d.own.withdrawn = append(d.own.withdrawn, entity.Ref{Tenant: a.ref.Tenant, Kind: at.Call.GetKind(), ID: at.Call.GetId()})
 	}
 	if saga.IsOpen(s.Saga) {
 		clearFailures(s.timer)
@@ -259,11 +297,11 @@ func (sg *sagas) answerCaller(d *decision, s *openSaga) error {
 		why = s.Failure
 	case s.State == recordv1.Saga_ABANDONED:
 		why = saga.Refuse(entity.ReplyAbandoned, "an operator has abandoned the saga or skipped an undo, so some of its effects may remain")
-	case saga.IsOpen(s.Saga) && (s.reply == nil || s.RequestedBy != nil):
+	case saga.IsOpen(s.Saga) && !s.Finished && (s.reply == nil || s.RequestedBy != nil):
 		return nil
 	}
 	if s.RequestedBy != nil {
-		return sg.a.answerRequest(d, s.RequestedBy, answerOf(s.reply, why))
+		return sg.answerRequester(d, s, why)
 	}
 	pending, err := sg.a.replies.awaited(s.Awaited)
 	s.Awaited = nil

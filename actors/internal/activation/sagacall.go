@@ -15,6 +15,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/config"
 	"writ/internal/base/entityext"
+	"writ/internal/base/format"
 	"writ/internal/base/util/truncate"
 	"writ/internal/kinds/remote"
 	"writ/internal/kinds/saga"
@@ -52,11 +53,19 @@ func (sg *sagas) planCall(r *entityext.Request) (*recordv1.SagaCall, error) {
 	case r.Key != "" && !config.ValidName(r.Key, maxCallKey):
 		return nil, fmt.Errorf("the key of its request to %.64s has %d bytes: a key is a text of 1 to %d bytes", r.Kind, len(r.Key), maxCallKey)
 	}
+	if r.OwnUndos || r.UndoAnyway || r.GiveUp {
+		if err := format.RequireAs(entity.NotExecuted, a.cfg.Format(), format.SagaTrees, "a request with own undos, or one that needs no answer"); err != nil {
+			return nil, err
+		}
+	}
 	call := &recordv1.SagaCall{Kind: r.Kind, Id: r.ID, Message: message}
 	if r.Timeout != 0 {
 		call.Timeout = max(1, int64(r.Timeout))
 	}
 	_, call.Sink = entityext.Of(a.def).SinkReplies[sinkRequest(call)]
+	if r.OwnUndos && (call.GetSink() || !sg.mayBeSaga(call)) {
+		return nil, fmt.Errorf("its request to %.64s is to be undone with its own undos, but %s is not a saga", r.Kind, message.GetType())
+	}
 	if call.GetSink() {
 		call.Key = r.Key // at an entity, it would give two executions the same keys for their own calls
 		return call, nil
@@ -94,27 +103,33 @@ func (sg *sagas) needsReply(s *openSaga, at saga.Place) bool {
 	return saga.ReadsReply(s.declared, s.Saga, at) && (t == nil || t.Descriptor().Fields().Len() > 0)
 }
 
-// eventOf returns the event that sends a call. Receivers remember the keys that derive from its cause, so the input of
-// that hash must never change. It includes an operator's retries, because a receiver would replay its refusal.
+// eventOf returns the event that sends a call.
 func (sg *sagas) eventOf(s *openSaga, at saga.Place, from origin) *recordv1.Row {
 	ref, call := sg.a.ref, at.Call
 	event := sg.a.newRow(&recordv1.Ref{Tenant: ref.Tenant, Kind: call.GetKind(), Id: call.GetId()}, call.GetMessage(), from)
-	event.Request = &recordv1.Request{Saga: s.Id, Call: call.GetNumber()}
+	event.Request = s.Describe(at)
+	if control := event.GetRequest().GetControl(); control != nil {
+		event.Event = controlPayload(control)
+	}
 	if call.GetSink() {
 		event.Deadline, event.Request.NeedsReply = call.GetDeadline(), sg.needsReply(s, at)
 		event.Request.Irreversible = s.Steps[at.Step].GetRequests()[at.Position].GetIrreversible()
 	} else {
 		event.Request.Command, event.Request.Deadline = true, call.GetDeadline()
 	}
-	event.Key = call.GetKey()
-	if event.GetKey() != "" {
-		event.Cause = causeOf(nil, 0, "key", ref.Tenant, call.GetKind(), call.GetId(), call.GetKey())
-		return event
-	}
-	name := s.Steps[at.Step].GetName()
-	event.Cause = causeOf(s.Cause, uint64(call.GetRetries()), "call", ref.Tenant, ref.Kind, ref.ID,
-		name, strconv.Itoa(saga.Runs(s.Steps[:at.Step], name)), strconv.Itoa(at.Position), strconv.FormatBool(at.Undo))
+	event.Key, event.Cause = call.GetKey(), sg.causeOfCall(s, at)
 	return event
+}
+
+// causeOfCall returns the cause of a call. Receivers remember the keys that derive from it, so the input of that hash
+// must never change. It includes an operator's retries, because a receiver would replay its refusal.
+func (sg *sagas) causeOfCall(s *openSaga, at saga.Place) []byte {
+	ref, call := sg.a.ref, at.Call
+	if call.GetKey() != "" {
+		return causeOf(nil, 0, "key", ref.Tenant, call.GetKind(), call.GetId(), call.GetKey())
+	}
+	return causeOf(s.Cause, uint64(call.GetRetries()), "call", ref.Tenant, ref.Kind, ref.ID,
+		s.Steps[at.Step].GetName(), strconv.Itoa(saga.Run(s.Saga, at.Step)), strconv.Itoa(at.Position), strconv.FormatBool(at.Undo))
 }
 
 // readAnswer converts the answer in an event. It returns false if this node does not know the type of a needed reply.
@@ -127,15 +142,21 @@ func (sg *sagas) readAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer
 	}
 	undoable := request.GetUndo() != nil || request.GetUndoStep() != ""
 	switch call := at.Call; {
+	case raw.GetWithdrawn():
+		answer.State = recordv1.SagaCall_WITHDRAWN
 	case raw.GetUnknown():
 		answer.State, answer.Refusal = recordv1.SagaCall_UNKNOWN, refusalIn(raw)
 	case answer.Pause > 0:
 		answer.State, answer.Refusal = recordv1.SagaCall_POSTPONED, refusalIn(raw)
 	case !raw.GetTaken():
 		answer.State, answer.Refusal = recordv1.SagaCall_REFUSED, refusalIn(raw)
+		if body := raw.GetBody(); request != nil && s.Steps[at.Step].GetOtherwise() != "" && len(body) > 0 {
+			answer.Reply = &recordv1.Payload{Schema: 1, Data: body[:min(len(body), saga.MaxMessage)]}
+		}
 	case !call.GetSink():
 		answer.Reply = &recordv1.Payload{Type: raw.GetReplyType(), Schema: 1, Data: raw.GetBody()}
-	case undoable && raw.GetReplayed() && raw.GetAttempts() == 1 && !raw.GetSettled() && sg.a.causedBeforeRestore(s.CausedAt, s.Epoch) == 0:
+		answer.Earliest = event.GetAnswers().GetEarliest()
+	case undoable && raw.GetReplayed() && raw.GetAttempts() == 1 && !raw.GetSettled() && s.Restore == nil:
 		answer.State = recordv1.SagaCall_UNKNOWN
 		answer.Refusal = saga.Refuse("KEY_REPLAYED", "the receiver knows the call's key from an earlier saga, which may have undone it")
 	default:

@@ -75,6 +75,7 @@ func (sg *sagas) signal(signal entityext.Signal, command bool) error {
 	err = sagaRejection(entity.SagaNotRunning, "there is no open saga to cancel")
 	for _, s := range found {
 		switch {
+		case s.AwaitsParent || s.Abandoning != nil:
 		case s.Held:
 			return entity.Errorf(entity.NotExecuted, "the saga is held after a restore, and only an operator can undo it")
 		case !s.Irreversible:

@@ -68,6 +68,9 @@ func (sg *sagas) fire(c *admission.Call, fired *firedTimer) {
 		return
 	}
 	task, _ := s.Advance()
+	if len(s.Withdrawn) > 0 { // commit that first, because a handler that fails would lose it
+		task = nil
+	}
 	d := sg.a.newDecision()
 	if err = sg.decide(&d, s, task, nil); err == nil {
 		d.fired = fired
@@ -106,12 +109,13 @@ func (sg *sagas) fail(c *admission.Call, fired *firedTimer, why error) {
 
 // decide runs a task, unless that is nil, and composes the decision that stores the saga.
 func (sg *sagas) decide(d *decision, s *openSaga, task *saga.Task, parent *recordv1.EventId) error {
-	d.now, d.from = time.Unix(0, s.Now).UTC(), sg.origin(s, parent)
+	d.now, d.from = time.Unix(0, s.Now).UTC(), sg.origin(s, parent, s.Earliest)
 	if task != nil {
 		occurrence := s.Occurrence(task)
 		if err := sg.run(d, s, task); err != nil {
 			return err
 		}
+		d.from = sg.origin(s, parent, s.Earliest) // the step may have ended a sleep
 		if len(d.emitted)+len(d.timers) > 0 {
 			d.from.cause = causeOf(s.Cause, 0, "step", task.Step, strconv.Itoa(occurrence))
 		}
@@ -151,9 +155,12 @@ func (sg *sagas) run(d *decision, s *openSaga, task *saga.Task) error {
 	if err = a.invoke(d, inv); err == nil {
 		result := d.saga
 		d.saga = nil
+		if d.deleted { // nothing is left that a handler could correct
+			s.Abandoned = ""
+		}
 		return sg.invalid(task.Step, sg.accept(s, task, result))
 	}
-	if rejection, ok := errors.AsType[*entity.Rejection](err); ok && task.Role != appv1.Step_UNDONE {
+	if rejection, ok := errors.AsType[*entity.Rejection](err); ok && task.Role < appv1.Step_UNDONE {
 		why, err := a.storedRefusal(rejection)
 		s.Rejected(task, why)
 		return err
@@ -174,7 +181,7 @@ func (sg *sagas) accept(s *openSaga, task *saga.Task, run *entityext.SagaRun) (e
 		return errors.New("a step cannot signal or cancel a saga; to undo its own, it rejects")
 	case (task.Role >= appv1.Step_UNDO && run.Next != nil) || (task.Role != appv1.Step_UNDO && run.Undo != nil):
 		return fmt.Errorf("its result is not that of a handler with the role %v", task.Role)
-	case task.Role == appv1.Step_UNDONE:
+	case task.Role >= appv1.Step_UNDONE:
 		s.End()
 		return nil
 	case task.Role == appv1.Step_UNDO:
@@ -197,12 +204,15 @@ func (sg *sagas) stepped(s *openSaga, name string, next *entityext.Next, timeLim
 	if next.Deadline != 0 {
 		timeLimit = max(next.Deadline, 1)
 	}
+	if next.Reply != nil && next.Action != recordv1.SagaStep_FINISH && s.RequestedBy != nil {
+		sg.warnOfEarlyReply(s)
+	}
 	s.Stepped(step, timeLimit)
 	if !saga.IsOpen(s.Saga) {
 		return nil
 	}
 	if len(s.Steps) > saga.MaxSteps {
-		return entity.TooMany("steps", "of a saga", len(s.Steps), saga.MaxSteps)
+		return entity.TooMany("steps with something to undo", "of a saga", len(s.Steps), saga.MaxSteps)
 	}
 	if size := proto.Size(s.Saga); size > saga.MaxBytes {
 		return entity.OverLimit("saga", "of a saga", size, saga.MaxBytes)

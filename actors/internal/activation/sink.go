@@ -42,13 +42,15 @@ func (sc *sinkCaller) isSink() bool {
 	return sc.calls != nil || sc.a.def == nil && sc.a.cfg.Sinks.MayBe(sc.a.ref.Kind)
 }
 
-// takes reports whether a delivery goes to a sink. A request with a deadline does so even if its sink is not
-// defined, because it must be answered.
+// takes reports whether a delivery goes to a sink. A request that has a deadline or is withdrawn does so even if its
+// sink is not defined, because it must be answered.
 func (sc *sinkCaller) takes(d *Delivery) bool {
-	return sc.isSink() || sc.a.def == nil && slices.ContainsFunc(d.events, hasDeadline)
+	return sc.isSink() || (sc.a.def == nil && slices.ContainsFunc(d.events, needsAnswer))
 }
 
-func hasDeadline(event *recordv1.Row) bool { return event.GetDeadline() != 0 }
+func needsAnswer(event *recordv1.Row) bool {
+	return event.GetDeadline() != 0 || (isWithdrawn(event) && !event.GetRequest().GetCommand())
+}
 
 // setDeadline copies the deadline of an emitted request to its event. The destination relies on the check that only
 // requests to sinks have one.
@@ -94,6 +96,9 @@ func (sc *sinkCaller) ledger(known bool) (*sinkv1.Ledger, error) {
 func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 	if out := sc.calls[d.source]; out != nil {
 		out.waiting = append(out.waiting, c)
+		if out.turn != nil && isWithdrawn(d.events[0]) {
+			out.cancel() // end the wait, so that the lane acts on it
+		}
 		return
 	}
 	sc.advance(c, d, nil)
@@ -129,7 +134,7 @@ func (sc *sinkCaller) advance(c *admission.Call, d *Delivery, turn *sink.Turn) {
 		a.inbox.gap(c, d)
 		return
 	}
-	ledger, err := sc.ledger(slices.ContainsFunc(d.events, hasDeadline))
+	ledger, err := sc.ledger(slices.ContainsFunc(d.events, needsAnswer))
 	if err = cmp.Or(err, a.checkCapacity()); err != nil {
 		c.Refuse(err)
 		return
@@ -224,7 +229,7 @@ func (sc *sinkCaller) returned(out *outCall) {
 	out.cancel()
 	delete(sc.calls, out.source)
 	if out.turn != nil {
-		// The latest delivery decides, because it may be an operator's skip.
+		// The latest delivery decides, because it may be an operator's skip or a saga's withdrawal.
 		last := len(out.waiting) - 1
 		sc.advance(out.waiting[last], out.waiting[last].Work.(*Delivery), out.turn)
 		for _, c := range out.waiting[:last] {

@@ -16,6 +16,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/ports"
+	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
 	"writ/internal/base/format"
 	"writ/internal/base/storedtext"
@@ -78,6 +79,8 @@ type timerChanges struct {
 	byName  map[string]*recordv1.Timer
 	replies *replyChanges         // the changes of deferred replies, which are stored as timers; nil if there are none
 	sagas   []recordv1.Saga_State // RUNNING for each saga that begins, and the state of each that ends
+	// withdrawn holds the destinations of the calls that sagas have withdrawn.
+	withdrawn []entity.Ref
 }
 
 func (t *timerChanges) put(name string, timer *recordv1.Timer) {
@@ -100,6 +103,7 @@ func (t *timerChanges) then(later *timerChanges) *timerChanges {
 		t.put(name, later.byName[name])
 	}
 	t.sagas = append(t.sagas, later.sagas...)
+	t.withdrawn = append(t.withdrawn, later.withdrawn...)
 	return t
 }
 
@@ -367,6 +371,9 @@ func (t *timers) committed(p *proposal) {
 	t.announce(p)
 	t.a.replies.committed(p.timers.replies)
 	t.a.sagas.committed(p.timers.sagas)
+	for _, to := range p.timers.withdrawn {
+		t.a.out.enqueue(relay.Withdrawn{To: to})
+	}
 }
 
 // announce tells the shard actor when the earliest timer of a proposal is due.
@@ -463,8 +470,8 @@ func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	case timerrole.OpenSaga:
 		a.sagas.fire(c, fired)
 		return
-	case timerrole.EndedSaga:
-		t.replace(c, f.Name, nil, nil)
+	case timerrole.EndedSaga, timerrole.KeyClaim:
+		a.sagas.forget(c, fired)
 		return
 	case timerrole.PendingReply:
 		if a.def != nil && a.deadlineHandler(timer) == nil {

@@ -45,6 +45,8 @@ type Lane struct {
 	applied uint64    // the last event that the destination has applied
 
 	sending *job // the delivery that is queued or in flight, or nil
+	// withdrawn is set if a saga has withdrawn the first event since that delivery was queued.
+	withdrawn bool
 
 	writing     bool        // set while a record is in flight
 	writeFailed bool        // set after a failed proposal; holds back acknowledgements while the lane backs off
@@ -181,8 +183,11 @@ func (r *relay) sent(j *job) {
 		}
 		l.applied = max(l.applied, through)
 	}
+	withdrawn := l.withdrawn
+	l.withdrawn = false
 	switch applied := j.answer.GetApplied(); {
 	case j.outdated.Load():
+	case withdrawn && l.applied < j.from: // send it again at once, with the withdrawal
 	case errors.Is(j.err, errEventGone):
 		// The event is missing from the outbox, possibly because a newer leader has acknowledged it. Reload
 		// the lane to find out, and park it if the event is still unacknowledged.

@@ -159,6 +159,11 @@ func (r *relay) work(message any) {
 		}
 		r.step(l)
 		r.taken()
+	case Withdrawn:
+		l := r.lane(m.To)
+		r.withdraw(l)
+		r.step(l)
+		r.taken()
 	case *job:
 		r.sent(m)
 		r.step(m.lane)

@@ -300,6 +300,9 @@ func (j *job) read(bytes int) error {
 		if len(events) == 0 || events[0].GetLaneSequence() != j.from {
 			return errEventGone
 		}
+		if err := markWithdrawn(j.relay.Store, j.relay.Ref, events); err != nil {
+			return fmt.Errorf("read a saga: %w", err)
+		}
 		j.events = events
 	}
 	// Check whether an operator has changed the lane, but only after reading the events. Otherwise an event

@@ -50,6 +50,11 @@ func (c *sagasChangeCommand) Run(ctx context.Context, parsed *kong.Context, std 
 	if err == nil && c.File != "" {
 		list, err = sagasInFile(std, c.File, list)
 	}
+	if selected := len(list); err == nil && c.Saga == "" {
+		if list, err = adminclient.WithoutFollowers(ctx, admin, action.Action, list); err == nil && len(list) < selected {
+			fmt.Fprintf(std.err, "left out %s with a parent: a child follows the decision on its parent\n", count(selected-len(list), "saga"))
+		}
+	}
 	if err != nil {
 		return err
 	}

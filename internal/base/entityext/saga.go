@@ -38,6 +38,15 @@ type StepInput struct {
 	Command  []byte
 	Messages []*recordv1.Payload
 	Refusal  *recordv1.Refusal
+	// Results is set for a recovery, and has one element for each request of the step before.
+	Results []Result
+}
+
+// Result is the untyped form of entity.Result. Reply is nil if the request was refused, or if its reply cannot be read.
+type Result struct {
+	Reply   *recordv1.Payload
+	Refusal *recordv1.Refusal
+	Body    []byte
 }
 
 // Next says how a saga continues. It is the untyped form of entity.Next.
@@ -60,6 +69,8 @@ type Request struct {
 	Undo                   *Request
 	UndoStep               string
 	Harmless, Irreversible bool
+	// UndoAnyway qualifies Undo, and GiveUp qualifies Harmless.
+	OwnUndos, UndoAnyway, GiveUp bool
 }
 
 // Signal passes a message to a step of an open saga, or cancels the saga if Step is empty.

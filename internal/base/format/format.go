@@ -136,6 +136,9 @@ const (
 
 	// TenantStreams is the first format in which one change stream can follow a kind in several tenants.
 	TenantStreams uint32 = 8
+	// SagaTrees is the first format in which a saga withdraws its calls, controls the sagas that it has requested, and
+	// claims its keys.
+	SagaTrees uint32 = 8
 )
 
 const (

@@ -28,6 +28,8 @@ const (
 	OpenSaga
 	// EndedSaga holds the timeline of a saga, and is due when that is removed.
 	EndedSaga
+	// KeyClaim says which saga has used the key of a call, and is due when the receiver has forgotten that key.
+	KeyClaim
 )
 
 const (
@@ -39,6 +41,8 @@ const (
 	SagaIDLength = 20
 	// RequestPrefix and a version of the entity name the timer of a postponed request.
 	RequestPrefix = "writ.request/"
+	// ClaimPrefix and a hash of a call's key, of the length of a saga's id, name the timer of a claim.
+	ClaimPrefix = "writ.claim/"
 )
 
 // Of returns a timer's role. If the timer is nil, it returns the role for which the name is reserved. The timer's
@@ -53,6 +57,8 @@ func Of(name string, timer *recordv1.Timer) Role {
 		return PendingReply
 	case timer.GetRequest() != nil:
 		return PostponedRequest
+	case timer.GetClaim() != nil:
+		return KeyClaim
 	case strings.HasPrefix(name, entity.SchedulePrefix):
 		return Schedule
 	case timer != nil:
@@ -65,6 +71,8 @@ func Of(name string, timer *recordv1.Timer) Role {
 		return OpenSaga
 	case EndedSagaPrefix:
 		return EndedSaga
+	case ClaimPrefix:
+		return KeyClaim
 	}
 	if version, ok := strings.CutPrefix(name, RequestPrefix); ok && version != "" && strings.Trim(version, "0123456789") == "" {
 		return PostponedRequest
@@ -78,6 +86,8 @@ type Rules struct {
 	Holds string
 	// Listed means that a list of timers shows the timer even if it has no problem.
 	Listed bool
+	// Record means that the timer only keeps a fact until it is due, and holds no work.
+	Record bool
 	// Cancellable and Fireable say what an operator may do. Instead is the advice if that is refused.
 	Cancellable, Fireable bool
 	Instead               string
@@ -117,7 +127,9 @@ func (r Role) Rules() Rules {
 	case OpenSaga:
 		return Rules{Holds: "an open saga", OnDeletion: Blocks, Instead: `change it with "writ sagas"`}
 	case EndedSaga:
-		return Rules{Holds: "an ended saga", Cancellable: true, Fireable: true}
+		return Rules{Holds: "an ended saga", Record: true, Cancellable: true, Fireable: true}
+	case KeyClaim:
+		return Rules{Holds: "the claim to a call's key", Record: true, OnDeletion: Survives, Instead: "it ends by itself after the sink's key_window"}
 	}
 	return Rules{Holds: "a handler's message", Listed: true, Cancellable: true, Fireable: true}
 }

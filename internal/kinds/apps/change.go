@@ -106,6 +106,11 @@ func (v *Version) CheckFormat(active uint32) (err error) {
 		if len(k.GetRequests()) > 0 || slices.ContainsFunc(k.GetCommands(), usesSagas) {
 			require(format.Sagas, "an app with sagas or requests")
 		}
+		for _, c := range k.GetCommands() {
+			if slices.ContainsFunc(c.GetSaga().GetSteps(), func(s *appv1.Step) bool { return s.GetRole() == appv1.Step_ABANDONED }) {
+				require(format.SagaTrees, "a handler for an abandoned saga")
+			}
+		}
 		if slices.ContainsFunc(k.GetSinks(), (*appv1.Sink).GetAcceptUnknownEnums) {
 			require(format.UnknownEnums, "a sink that accepts unknown enum names")
 		}

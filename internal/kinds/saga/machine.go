@@ -6,6 +6,7 @@ package saga
 
 import (
 	"cmp"
+	"iter"
 	"math"
 	"slices"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 
 	"writ/actors/entity"
 	appv1 "writ/proto/writ/app/v1"
+	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -30,10 +32,22 @@ type Machine struct {
 	TimeHeld bool
 	// Held is the result of [IsHeld]. A held saga records answers and signals, and does nothing else.
 	Held bool
-	// Undone names the handler that runs when everything is undone, or is empty.
-	Undone string
-	// Sent lists the calls that must be committed to the outbox together with the saga.
-	Sent []Place
+	// Restore is the latest restore if the cluster before it may have run this saga too, and otherwise nil.
+	Restore *nodev1.Restore
+	// Undone and Abandoned name the handlers of those two ends. Each may be empty.
+	Undone, Abandoned string
+	// Legacy is set while the cluster's format is older than format.SagaTrees. The saga then waits for all its calls,
+	// controls no child, claims no key and drops no step.
+	Legacy bool
+
+	// Sent lists the calls that must be committed to the outbox together with the saga, and Controls the messages to
+	// children that must follow them.
+	Sent     []Place
+	Controls []Control
+	// Withdrawn lists the calls whose lanes must be told of a withdrawal after the commit. See [Withdrawal].
+	Withdrawn []Place
+	// Finished is set once a step has finished the saga.
+	Finished bool
 }
 
 // Place locates a call in a saga.
@@ -53,6 +67,8 @@ type Task struct {
 	Refusal  *recordv1.Refusal
 	// From is the call whose answer the handler gets, or nil if there is not exactly one.
 	From *recordv1.SagaCall
+	// Recovers holds the requests of the step that a recovery follows.
+	Recovers []*recordv1.SagaRequest
 }
 
 // IsOpen reports whether a saga has not ended.
@@ -64,6 +80,23 @@ func Refuse(reason, message string) *recordv1.Refusal {
 }
 
 func lastStep(s *recordv1.Saga) *recordv1.SagaStep { return s.GetSteps()[len(s.GetSteps())-1] }
+
+func (m *Machine) request(at Place) *recordv1.SagaRequest {
+	return m.Steps[at.Step].GetRequests()[at.Position]
+}
+
+// requests yields all requests of a saga, oldest first.
+func requests(s *recordv1.Saga) iter.Seq2[Place, *recordv1.SagaRequest] {
+	return func(yield func(Place, *recordv1.SagaRequest) bool) {
+		for i, step := range s.GetSteps() {
+			for j, r := range step.GetRequests() {
+				if !yield(Place{i, j, false, r.GetCall()}, r) {
+					return
+				}
+			}
+		}
+	}
+}
 
 func (m *Machine) reached(at int64) bool { return at != 0 && at <= m.Now && !m.TimeHeld }
 
@@ -102,6 +135,10 @@ func (m *Machine) due() int64 {
 		if p.Call.GetState() == recordv1.SagaCall_POSTPONED {
 			due = min(due, p.Call.GetRetryAt())
 		}
+		due = min(due, m.givesUpAt(p))
+		if m.followsGivenUp(p) {
+			due = min(due, later(m.Now, int64(remindEvery)))
+		}
 	}
 	if m.Failure != nil || m.State != recordv1.Saga_RUNNING {
 		return due
@@ -115,38 +152,45 @@ func (m *Machine) due() int64 {
 func (m *Machine) forward() *Task {
 	step := lastStep(m.Saga)
 	m.checkTime(step)
+	m.checkUnanswered()
 	refusal, from := refusalOf(step)
 	if refusal != nil && step.GetOtherwise() == "" {
 		m.stop(refusal)
 	}
 	definite := true
-	for i, r := range step.GetRequests() {
-		call := r.GetCall()
-		if m.Failure != nil && isUnsent(call) {
-			call.State = recordv1.SagaCall_WITHDRAWN
+	for _, at := range Pending(m.Saga) {
+		if m.Failure != nil {
+			m.withdraw(at)
+		} else if at.Call.GetState() == recordv1.SagaCall_WITHDRAWN { // the saga was continued after a restore
+			plan(at.Call)
 		}
-		m.sendIfDue(Place{len(m.Steps) - 1, i, false, call})
-		definite = definite && isDefinite(call)
+		m.sendIfDue(at)
+		definite = definite && isDefinite(at.Call)
 	}
 	switch {
 	case !definite:
 		return nil
 	case m.Failure != nil:
-		m.State, m.FailingSince, m.NotBefore = recordv1.Saga_UNDOING, 0, 0
+		m.beginUndoing()
 		return nil
 	case refusal == nil:
 		return m.following(step)
 	case step.GetOtherwise() == "": // the saga is irreversible, so it needs an operator
 		return nil
 	}
-	return &Task{Step: step.GetOtherwise(), Role: appv1.Step_RECOVERY, Refusal: withPositions(refusal, step), From: from}
+	return &Task{Step: step.GetOtherwise(), Role: appv1.Step_RECOVERY, Refusal: withPositions(refusal, step), From: from, Recovers: step.GetRequests()}
+}
+
+func (m *Machine) beginUndoing() {
+	m.State, m.AwaitsParent = recordv1.Saga_UNDOING, false
+	m.FailingSince, m.NotBefore = 0, 0
 }
 
 // withPositions adds to a refusal which of several requests were refused, so that a recovery knows what took effect.
 func withPositions(refusal *recordv1.Refusal, step *recordv1.SagaStep) *recordv1.Refusal {
 	var refused []string
 	for i, r := range step.GetRequests() {
-		if r.GetCall().GetState() == recordv1.SagaCall_REFUSED {
+		if isRefused(r.GetCall()) {
 			refused = append(refused, strconv.Itoa(i))
 		}
 	}
@@ -189,9 +233,9 @@ func Awaits(s *recordv1.Saga, name string) bool {
 	return step.GetAction() == recordv1.SagaStep_WAIT && step.GetThen() == name && step.GetSignal() == nil && step.GetRefusal() == nil
 }
 
-// stop makes the saga start nothing new, unless it can only go forward. The first reason counts.
+// stop makes the saga start nothing new, unless it can only go forward or has finished. The first reason counts.
 func (m *Machine) stop(why *recordv1.Refusal) {
-	if !m.Irreversible && m.Failure == nil {
+	if !m.Irreversible && !m.AwaitsParent && m.Failure == nil {
 		m.Failure = why
 	}
 }
@@ -199,7 +243,7 @@ func (m *Machine) stop(why *recordv1.Refusal) {
 // refusalOf returns a step's own refusal, or else that of its first refused call.
 func refusalOf(step *recordv1.SagaStep) (*recordv1.Refusal, *recordv1.SagaCall) {
 	for _, r := range step.GetRequests() {
-		if r.GetCall().GetState() == recordv1.SagaCall_REFUSED {
+		if isRefused(r.GetCall()) {
 			return r.GetCall().GetRefusal(), r.GetCall()
 		}
 	}
@@ -228,29 +272,44 @@ func (m *Machine) following(step *recordv1.SagaStep) *Task {
 
 func (m *Machine) backward() *Task {
 	switch r, at := nextUndo(m.Saga); {
-	case r == nil && m.Undone != "":
+	case m.Abandoning != nil && m.Abandoned != "":
+		return &Task{Step: m.Abandoned, Role: appv1.Step_ABANDONED, Refusal: m.Abandoning}
+	case m.Abandoning == nil && r == nil && m.Undone != "":
 		return &Task{Step: m.Undone, Role: appv1.Step_UNDONE, Refusal: m.Failure}
 	case r == nil:
-		m.End()
+		if m.End(); IsOpen(m.Saga) {
+			return m.backward()
+		}
 	case r.GetUndo() == nil:
 		return &Task{Step: r.GetUndoStep(), Role: appv1.Step_UNDO, Messages: []*recordv1.Payload{r.GetCall().GetReply()}, From: r.GetCall()}
 	default:
+		m.doubtUndo(at)
 		m.sendIfDue(at)
 	}
 	return nil
 }
 
-// nextUndo returns the newest request that has taken effect and is not undone yet, or nil.
+// nextUndo returns the newest request that is to be undone, or nil.
 func nextUndo(s *recordv1.Saga) (*recordv1.SagaRequest, Place) {
+	if s.GetAbandoning() != nil {
+		return nil, Place{}
+	}
 	for i, step := range slices.Backward(s.GetSteps()) {
 		for j, r := range slices.Backward(step.GetRequests()) {
-			if r.GetCall().GetState() == recordv1.SagaCall_DONE && hasUndoLeft(r) {
+			if mayHaveEffect(r.GetCall()) && hasUndoLeft(r) {
 				return r, Place{i, j, true, r.GetUndo()}
 			}
 		}
 	}
 	return nil, Place{}
 }
+
+// mayHaveEffect reports whether a call has taken effect, or was given up without an answer.
+func mayHaveEffect(c *recordv1.SagaCall) bool {
+	return c.GetState() == recordv1.SagaCall_DONE || c.GetState() == recordv1.SagaCall_GIVEN_UP
+}
+
+func hasUndo(r *recordv1.SagaRequest) bool { return r.GetUndo() != nil || r.GetUndoStep() != "" }
 
 func hasUndoLeft(r *recordv1.SagaRequest) bool {
 	if r.GetUndo() == nil {
@@ -275,6 +334,11 @@ func isUnsent(c *recordv1.SagaCall) bool {
 	return c.GetState() == recordv1.SagaCall_PLANNED || c.GetState() == recordv1.SagaCall_POSTPONED
 }
 
+// isRefused reports whether a call has a refusal that its step must handle.
+func isRefused(c *recordv1.SagaCall) bool {
+	return c.GetState() == recordv1.SagaCall_REFUSED || (c.GetState() == recordv1.SagaCall_GIVEN_UP && c.GetRefusal() != nil)
+}
+
 func needsVerdict(c *recordv1.SagaCall) bool {
 	return c.GetState() == recordv1.SagaCall_UNKNOWN || c.GetState() == recordv1.SagaCall_UNREADABLE
 }
@@ -285,7 +349,9 @@ func isDefinite(c *recordv1.SagaCall) bool {
 
 // plan prepares a call that has had no effect to be sent again.
 func plan(c *recordv1.SagaCall) {
-	c.State, c.Refusal, c.Expired, c.Settled = recordv1.SagaCall_PLANNED, nil, false, false
+	c.State = recordv1.SagaCall_PLANNED
+	c.Reply, c.Refusal = nil, nil
+	c.Expired, c.Settled, c.Withdrawing = false, false, false
 	c.AnsweredAt, c.RetryAt, c.Postponed = 0, 0, 0
 }
 
@@ -307,12 +373,14 @@ func (m *Machine) sendIfDue(at Place) {
 
 // Answer is the outcome of a call.
 type Answer struct {
-	// State is DONE, REFUSED, POSTPONED, UNKNOWN or UNREADABLE.
+	// State is DONE, REFUSED, POSTPONED, UNKNOWN, UNREADABLE or WITHDRAWN.
 	State            recordv1.SagaCall_State
 	Reply            *recordv1.Payload
 	Refusal          *recordv1.Refusal
 	Pause            time.Duration
 	Expired, Settled bool
+	// Earliest is the Saga.Earliest of a child that has finished.
+	Earliest int64
 }
 
 // OpenCall returns the open call with the given number, or the zero Place.
@@ -340,14 +408,21 @@ func (m *Machine) record(at Place, a Answer) {
 		drop(call.GetMessage(), keptReply)
 		drop(a.Reply, keptReply)
 	}
-	call.State, call.Reply, call.Refusal, call.Expired, call.Settled, call.AnsweredAt = a.State, a.Reply, a.Refusal, a.Expired, a.Settled, m.Now
+	if at.Undo && a.State == recordv1.SagaCall_UNKNOWN && m.request(at).GetOwnUndos() { // the child has ended as abandoned
+		a.State = recordv1.SagaCall_SKIPPED
+	}
+	call.State, call.AnsweredAt = a.State, m.Now
+	call.Reply, call.Refusal = a.Reply, a.Refusal
+	call.Expired, call.Settled = a.Expired, a.Settled
+	m.Earliest = max(m.Earliest, a.Earliest)
 	if a.State == recordv1.SagaCall_POSTPONED {
 		call.RetryAt = RetryAt(m.Now, a.Pause, call.GetPostponed(), call.GetDeadline())
 		call.Postponed++
 	}
 	happened := a.State == recordv1.SagaCall_DONE || a.State == recordv1.SagaCall_UNREADABLE
-	if happened && m.Steps[at.Step].GetRequests()[at.Position].GetIrreversible() {
-		m.Irreversible, m.Failure, m.Deadline, m.TimeLimit = true, nil, 0, 0
+	if happened && m.request(at).GetIrreversible() {
+		m.Irreversible, m.Failure = true, nil
+		m.Deadline, m.TimeLimit = 0, 0
 	}
 }
 
@@ -378,12 +453,22 @@ func (m *Machine) Stepped(step *recordv1.SagaStep, timeLimit time.Duration) {
 	if len(m.Steps) > 0 && step.GetAction() != recordv1.SagaStep_REJECT {
 		dropUsed(lastStep(m.Saga))
 	}
-	m.Steps = append(m.Steps, step)
+	if len(m.Steps) > 0 {
+		m.noteSleep(lastStep(m.Saga))
+	}
+	step.Earliest = m.Earliest
+	m.appendStep(step)
 	if timeLimit > 0 && !m.Irreversible {
 		m.TimeLimit, m.Deadline = int64(timeLimit), later(m.Now, int64(timeLimit))
 	}
-	if step.GetAction() == recordv1.SagaStep_FINISH {
-		m.State = recordv1.Saga_COMPLETED
+	if step.GetAction() != recordv1.SagaStep_FINISH {
+		return
+	}
+	m.Finished = true
+	if m.RequestedBy.GetRequest().GetOwnUndos() {
+		m.AwaitsParent, m.Deadline, m.TimeLimit = true, 0, 0
+	} else {
+		m.end(recordv1.Saga_COMPLETED)
 	}
 }
 
@@ -412,41 +497,41 @@ func (m *Machine) Postpone(pause time.Duration) {
 // Failed records that the handler has panicked, or has produced an invalid result.
 func (m *Machine) Failed() { m.FailingSince, m.NotBefore = cmp.Or(m.FailingSince, m.Now), 0 }
 
-// End ends a saga that has no undo left.
+// End records that a saga has no undo left, or that its handler for being abandoned has run. The saga stays open if
+// that handler is still to run.
 func (m *Machine) End() {
 	m.ran()
-	m.State = recordv1.Saga_UNDONE
-	for _, step := range m.Steps {
-		for _, r := range step.GetRequests() {
-			if r.GetUndo().GetState() == recordv1.SagaCall_SKIPPED {
-				m.State = recordv1.Saga_ABANDONED
-			}
+	if m.Abandoning != nil {
+		m.end(recordv1.Saga_ABANDONED)
+		return
+	}
+	for _, r := range requests(m.Saga) {
+		if r.GetUndo().GetState() == recordv1.SagaCall_SKIPPED {
+			m.abandon(Refuse(entity.UndoSkipped, "an operator has skipped an undo, so its request may still be in effect"))
+			return
 		}
 	}
+	m.end(recordv1.Saga_UNDONE)
 }
 
-// Runs counts the steps with the given name.
-func Runs(steps []*recordv1.SagaStep, name string) (n int) {
-	for _, step := range steps {
-		if step.GetName() == name {
-			n++
-		}
+// abandon ends the saga with effects that may remain, after its handler for that if it has one.
+func (m *Machine) abandon(why *recordv1.Refusal) {
+	if m.Abandoned == "" || m.Abandoning != nil || m.Legacy {
+		m.end(recordv1.Saga_ABANDONED)
+		return
 	}
-	return n
+	m.Abandoning, m.Deadline = why, 0
+	m.beginUndoing()
 }
 
-// Occurrence returns a number that tells a task from the other runs of its handler.
-func (m *Machine) Occurrence(task *Task) int {
-	if task.Role == appv1.Step_UNDO {
-		_, at := nextUndo(m.Saga)
-		return at.Step*MaxRequests + at.Position
-	}
-	return Runs(m.Steps, task.Step)
+func (m *Machine) end(state recordv1.Saga_State) {
+	m.State, m.AwaitsParent = state, false
+	m.releaseChildren()
 }
 
 // MayGoOn reports whether the saga may still run another step.
 func (m *Machine) MayGoOn() bool {
-	return m.State == recordv1.Saga_RUNNING &&
+	return m.State == recordv1.Saga_RUNNING && !m.AwaitsParent &&
 		(m.Failure == nil || slices.ContainsFunc(lastStep(m.Saga).GetRequests(), (*recordv1.SagaRequest).GetIrreversible))
 }
 

@@ -111,6 +111,12 @@ func (x *explorer) do(from *model, name string, troubles int, action func(*model
 }
 
 func (x *explorer) check(m *model, task *Task) {
+	for at, r := range requests(m.Saga) {
+		if at.Call.GetState() == recordv1.SagaCall_GIVEN_UP {
+			x.require(!m.fact(at).undoable && !r.GetIrreversible(), m, "only a harmless request is given up")
+			m.fact(at).doubtful = false
+		}
+	}
 	left := func(f fact) bool { return f.undoable && f.happened && !f.undone && !f.skipped }
 	certain := !slices.ContainsFunc(m.facts[:], func(f fact) bool { return f.doubtful })
 	x.require(!m.Held || task == nil && len(m.Sent) == 0, m, "a held saga does nothing")
@@ -248,6 +254,9 @@ func (x *explorer) answer(m *model, at Place) {
 	}
 	if !at.Undo {
 		answers = append(answers, Answer{State: recordv1.SagaCall_UNREADABLE})
+	}
+	if at.Call.GetWithdrawing() {
+		answers = append(answers, Answer{State: recordv1.SagaCall_WITHDRAWN})
 	}
 	if deadline := at.Call.GetDeadline(); deadline != 0 && deadline <= m.Now {
 		answers = append(answers, Answer{State: recordv1.SagaCall_REFUSED, Refusal: Refuse("EXPIRED", ""), Expired: true})

@@ -9,6 +9,11 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
+var (
+	errIrreversible = errors.New("an irreversible request has taken effect, so it cannot be undone")
+	errFinished     = errors.New("it has finished, and only its parent can undo it: change the parent instead")
+)
+
 // Change is an operator's decision on a saga.
 type Change struct {
 	Action nodev1.ChangeSagaRequest_Action
@@ -27,11 +32,14 @@ type Change struct {
 func (m *Machine) Change(c Change) error {
 	switch c.Action {
 	case nodev1.ChangeSagaRequest_CONTINUE, nodev1.ChangeSagaRequest_UNDO:
-		return m.release(c)
+		return m.releaseByOperator(c.Action == nodev1.ChangeSagaRequest_UNDO, c.Epoch)
 	case nodev1.ChangeSagaRequest_SETTLE_HAPPENED, nodev1.ChangeSagaRequest_SETTLE_FAILED:
 		return m.settle(c)
 	case nodev1.ChangeSagaRequest_ABANDON:
-		m.State = recordv1.Saga_ABANDONED
+		if m.Held { // its handler must run
+			m.Held, m.ReleasedEpoch = false, c.Epoch
+		}
+		m.abandon(Refuse(entity.SagaAbandoned, "an operator has abandoned the saga, so some of its effects may remain"))
 		return nil
 	case nodev1.ChangeSagaRequest_CANCEL:
 		if m.Failure != nil && !m.Held {
@@ -55,49 +63,25 @@ func (m *Machine) unlessHeld(change func() error) error {
 }
 
 func (m *Machine) cancelByOperator() error {
-	if m.Irreversible {
-		return errors.New("an irreversible request has taken effect, so it cannot be undone")
+	switch {
+	case m.Irreversible:
+		return errIrreversible
+	case m.AwaitsParent:
+		return errFinished
 	}
 	m.Cancel("an operator")
-	return nil
-}
-
-func (m *Machine) release(c Change) error {
-	if !m.Held {
-		return errors.New("it is not held")
-	}
-	m.Held, m.ReleasedEpoch = false, c.Epoch
-	if c.Action == nodev1.ChangeSagaRequest_UNDO {
-		return m.cancelByOperator()
-	}
-	if !m.MayGoOn() {
-		return nil
-	}
-	m.Failure = nil // an irreversible request may have overridden it in the old cluster
-	// The old cluster may have finished in time. If the time of the outage counted, this one would undo the saga
-	// without knowing the later calls.
-	step := lastStep(m.Saga)
-	m.Deadline, m.FailingSince = later(m.Now, m.TimeLimit), 0
-	if Awaits(m.Saga, step.GetThen()) {
-		step.Until = later(m.Now, step.GetDuration())
-	}
-	for _, r := range step.GetRequests() {
-		if call := r.GetCall(); !call.GetSink() && (call.GetExpired() || isUnsent(call)) {
-			plan(call)
-		}
-	}
 	return nil
 }
 
 // isRefusedForGood reports whether a saga can neither handle a refusal nor be undone.
 func isRefusedForGood(s *recordv1.Saga) bool {
 	refusal, _ := refusalOf(lastStep(s))
-	return s.GetIrreversible() && refusal != nil && lastStep(s).GetOtherwise() == ""
+	return s.GetIrreversible() && s.GetAbandoning() == nil && refusal != nil && lastStep(s).GetOtherwise() == ""
 }
 
 // blocks reports whether a call's refusal needs an operator.
 func blocks(s *recordv1.Saga, at Place) bool {
-	return at.Call.GetState() == recordv1.SagaCall_REFUSED && (at.Undo || isRefusedForGood(s))
+	return isRefused(at.Call) && (at.Undo || isRefusedForGood(s))
 }
 
 func (m *Machine) retry(c Change) error {
@@ -154,7 +138,7 @@ func (m *Machine) settle(c Change) (err error) {
 	for _, at := range Pending(m.Saga) {
 		lost := at.Call.GetState() == recordv1.SagaCall_OPEN && c.Lost(at.Call)
 		// A refused call can be settled as happened, if an operator has done its work by hand.
-		if (c.Call == 0 || c.Call == at.Call.GetNumber()) && (needsVerdict(at.Call) || lost || happened && blocks(m.Saga, at)) {
+		if (c.Call == 0 || c.Call == at.Call.GetNumber()) && (needsVerdict(at.Call) || lost || (happened && blocks(m.Saga, at))) {
 			found = append(found, at)
 		}
 	}
@@ -166,6 +150,9 @@ func (m *Machine) settle(c Change) (err error) {
 		return fmt.Errorf("it has %d calls to settle: give the number of one", len(found))
 	case happened:
 		answer.Reply, err = c.Reply(found[0])
+	case IsHeldBack(found[0].Call):
+		plan(found[0].Call)
+		return nil
 	case found[0].Call.GetState() == recordv1.SagaCall_UNREADABLE:
 		return errors.New("the call has taken effect: settle it as happened, and supply its reply")
 	default:

@@ -14,7 +14,7 @@ import (
 
 // These are the limits of sagas. A saga is rewritten at each of its commits, so it must stay small.
 const (
-	// MaxSteps limits the steps that one saga runs, and MaxRequests the requests of one step.
+	// MaxSteps limits the steps that one saga keeps, and MaxRequests the requests of one step.
 	MaxSteps    = 256
 	MaxRequests = 64
 	// MaxMessage limits the bytes of a saga's command, and of each request, reply and signal.
@@ -88,11 +88,19 @@ func (p Planner) request(r *entityext.Request, alone bool) (out *recordv1.SagaRe
 		return nil, fmt.Errorf("its request to %.64s must have one undo, or be declared either harmless or irreversible", r.Kind)
 	case r.Irreversible && !alone:
 		return nil, fmt.Errorf("its request to %.64s is irreversible, so it must be the only one of its step", r.Kind)
+	case r.GiveUp && (!r.Harmless || r.Timeout == 0):
+		return nil, fmt.Errorf("its request to %.64s is to be given up, so it must be harmless and have a timeout", r.Kind)
+	case r.UndoAnyway && r.Undo == nil:
+		return nil, fmt.Errorf("its request to %.64s is to be undone without an answer, so its undo must be a fixed request", r.Kind)
 	}
-	out = &recordv1.SagaRequest{Irreversible: r.Irreversible}
-	if out.Call, err = p.Call(r); err == nil && r.UndoStep != "" {
+	out = &recordv1.SagaRequest{Irreversible: r.Irreversible, OwnUndos: r.OwnUndos, UndoAnyway: r.UndoAnyway, GiveUp: r.GiveUp}
+	switch out.Call, err = p.Call(r); {
+	case err != nil:
+	case r.OwnUndos:
+		out.Undo = &recordv1.SagaCall{Kind: r.Kind, Id: r.ID}
+	case r.UndoStep != "":
 		out.UndoStep, err = p.Name(r.UndoStep, appv1.Step_UNDO)
-	} else if err == nil {
+	default:
 		out.Undo, err = p.Undo(r.Undo)
 	}
 	return out, err
@@ -100,7 +108,7 @@ func (p Planner) request(r *entityext.Request, alone bool) (out *recordv1.SagaRe
 
 // effects counts the ways in which a request says what is to be undone.
 func effects(r *entityext.Request) (n int) {
-	for _, set := range []bool{r.Undo != nil, r.UndoStep != "", r.Harmless, r.Irreversible} {
+	for _, set := range []bool{r.Undo != nil, r.UndoStep != "", r.OwnUndos, r.Harmless, r.Irreversible} {
 		if set {
 			n++
 		}
@@ -113,7 +121,7 @@ func (p Planner) Undo(r *entityext.Request) (*recordv1.SagaCall, error) {
 	switch {
 	case r == nil:
 		return nil, nil
-	case effects(r) > 0 || r.Timeout != 0:
+	case effects(r) > 0 || r.Timeout != 0 || r.GiveUp:
 		return nil, fmt.Errorf("its request to %.64s is an undo, which can have a key and no other option", r.Kind)
 	}
 	return p.Call(r)
@@ -122,7 +130,7 @@ func (p Planner) Undo(r *entityext.Request) (*recordv1.SagaCall, error) {
 // Input returns the arguments of a task's handler as that is declared now, which a deploy may have changed.
 func Input(declared *appv1.Step, task *Task, command []byte) (*entityext.StepInput, error) {
 	role := declared.GetRole()
-	if joins := role == appv1.Step_JOIN && task.Role == appv1.Step_STEP; !joins && (role != task.Role || role == appv1.Step_STEP && len(task.Messages) != 1) {
+	if joins := role == appv1.Step_JOIN && task.Role == appv1.Step_STEP; !joins && (role != task.Role || (role == appv1.Step_STEP && len(task.Messages) != 1)) {
 		return nil, fmt.Errorf("it is declared as %v, and had another role when the saga chose it", role)
 	}
 	in := &entityext.StepInput{Step: declared.GetName(), Command: command, Refusal: task.Refusal}
@@ -132,6 +140,15 @@ func Input(declared *appv1.Step, task *Task, command []byte) (*entityext.StepInp
 			return nil, err
 		}
 		in.Messages = append(in.Messages, &recordv1.Payload{Type: cmp.Or(declared.GetInput(), m.GetType(), entityext.NoInput), Data: data})
+	}
+	for _, r := range task.Recovers {
+		if call := r.GetCall(); isRefused(call) {
+			in.Results = append(in.Results, entityext.Result{Refusal: call.GetRefusal(), Body: call.GetReply().GetData()})
+		} else if call.GetReply().GetType() != "" {
+			in.Results = append(in.Results, entityext.Result{Reply: call.GetReply()})
+		} else {
+			in.Results = append(in.Results, entityext.Result{})
+		}
 	}
 	return in, nil
 }

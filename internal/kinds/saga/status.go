@@ -70,14 +70,6 @@ func OpenStates() []string { return []string{Stuck, Held, Running, Waiting, Undo
 // States returns all states, those that need an operator first.
 func States() []string { return append(OpenStates(), Abandoned, Undone, Completed) }
 
-// IsHeld reports whether a saga must wait for an operator, because the cluster before the latest restore may have
-// continued it. The restore is nil if there was none. Any entity can pass work on to a sink, so in a cluster with
-// sinks every saga can reach one.
-func IsHeld(s *recordv1.Saga, latest *nodev1.Restore) bool {
-	byForce := latest.GetCutAt() == 0
-	return IsOpen(s) && max(s.GetEpoch(), s.GetReleasedEpoch()) < latest.GetEpoch() && (s.GetReachesSink() || len(latest.GetSinks()) > 0 || byForce)
-}
-
 // Status is a saga's position as operators see it. Its fields are those of nodev1.SagaInfo.
 type Status struct{ State, Step, Problem, WaitsFor, Reason string }
 
@@ -96,6 +88,8 @@ func StatusOf(timer *recordv1.Timer, latest *nodev1.Restore, lane func(kind, id 
 		if r != nil {
 			status.Step = s.GetSteps()[at.Step].GetName()
 		}
+	case s.GetAwaitsParent():
+		status.State, status.WaitsFor = Waiting, "the end of its parent"
 	case isRefusedForGood(s):
 		status.Problem = RefusedLate
 	case Awaits(s, step.GetThen()):
@@ -109,6 +103,9 @@ func StatusOf(timer *recordv1.Timer, latest *nodev1.Restore, lane func(kind, id 
 	}
 	if IsHeld(s, latest) {
 		status.State, status.WaitsFor = Held, "an operator"
+		if s.GetRequestedBy().GetRequest().GetSaga() != "" {
+			status.WaitsFor = "the release of its parent"
+		}
 	} else if status.Problem != "" {
 		status.State, status.WaitsFor = Stuck, "an operator"
 	}
@@ -125,7 +122,7 @@ func (status *Status) addCalls(s *recordv1.Saga, lane func(kind, id string) *rec
 		case at.Undo && blocks(s, at):
 			status.Problem = UndoRejected
 		case !isDefinite(call):
-			status.WaitsFor = "the answer of " + call.GetKind() + " to " + call.GetMessage().GetType()
+			status.WaitsFor = "the answer of " + call.GetKind() + " to " + cmp.Or(call.GetMessage().GetType(), "the request for its own undos")
 			if l := lane(call.GetKind(), call.GetId()); l.GetParkCode() == recordv1.Park_UNKNOWN_EFFECT {
 				status.Problem, status.Reason = UnknownOutcome, l.GetReason()
 			} else if l.GetStatus() == recordv1.Lane_PARKED {
@@ -136,6 +133,9 @@ func (status *Status) addCalls(s *recordv1.Saga, lane func(kind, id string) *rec
 }
 
 func nextHandler(s *recordv1.Saga) string {
+	if s.GetAbandoning() != nil {
+		return Abandoned
+	}
 	if s.GetState() == recordv1.Saga_UNDOING {
 		r, _ := nextUndo(s)
 		return cmp.Or(r.GetUndoStep(), Undone)
@@ -149,7 +149,7 @@ func nextHandler(s *recordv1.Saga) string {
 // Needs returns what a deploy must keep for a saga: the original names of the handlers that it refers to and may still
 // run, and the requests that it may still send or get an answer to, as "kind or sink/message". Both are sorted.
 func Needs(s *recordv1.Saga) (steps, requests []string) {
-	if !IsOpen(s) {
+	if !IsOpen(s) || s.GetAbandoning() != nil {
 		return nil, nil
 	}
 	request := func(c *recordv1.SagaCall) { requests = append(requests, c.GetKind()+"/"+c.GetMessage().GetType()) }
@@ -170,7 +170,8 @@ func Needs(s *recordv1.Saga) (steps, requests []string) {
 	for _, step := range s.GetSteps() {
 		for _, r := range step.GetRequests() {
 			switch {
-			case s.GetIrreversible() || !hasUndoLeft(r) || isDefinite(r.GetCall()) && r.GetCall().GetState() != recordv1.SagaCall_DONE:
+			case s.GetIrreversible() || !hasUndoLeft(r) || (isDefinite(r.GetCall()) && !mayHaveEffect(r.GetCall())):
+			case r.GetOwnUndos(): // the child needs its own undos
 			case r.GetUndo().GetKind() == "":
 				steps = append(steps, r.GetUndoStep())
 			default:
@@ -206,7 +207,9 @@ const keptReply = 256
 // Compact reduces an ended saga to its timeline. An abandoned one keeps its messages, from which an operator can
 // finish its work.
 func Compact(s *recordv1.Saga) {
-	s.Cause, s.CausedAt, s.Hops, s.Salvaged, s.Awaited, s.RequestedBy = nil, 0, 0, 0, nil, nil
+	s.Cause, s.Awaited = nil, nil
+	s.RequestedBy, s.UndoneBy = nil, nil
+	s.CausedAt, s.Hops, s.Salvaged = 0, 0, 0
 	if s.GetState() != recordv1.Saga_ABANDONED {
 		dropData(s, keptReply)
 	}
@@ -226,7 +229,7 @@ func dropUsed(step *recordv1.SagaStep) {
 	drop(step.GetSignal().GetMessage(), keptReply)
 	for _, r := range step.GetRequests() {
 		drop(r.GetCall().GetMessage(), keptReply)
-		if r.GetUndoStep() == "" {
+		if r.GetUndoStep() == "" || isRefused(r.GetCall()) {
 			drop(r.GetCall().GetReply(), keptReply)
 		}
 	}

@@ -71,7 +71,7 @@ func (c *Cluster) AddWaiting(timers []*nodev1.TimerInfo, events []*nodev1.Outbox
 	for _, t := range timers {
 		switch timerrole.Of(t.GetName(), t.GetTimer()) {
 		case timerrole.Schedule: // a deploy replaces it
-		case timerrole.OpenSaga, timerrole.EndedSaga:
+		case timerrole.OpenSaga, timerrole.EndedSaga, timerrole.KeyClaim:
 		case timerrole.Ordinary, timerrole.PendingReply, timerrole.PostponedRequest:
 			if t.GetTimer().GetReply().GetSaga() != "" {
 				continue

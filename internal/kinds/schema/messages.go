@@ -72,7 +72,7 @@ func encodedMessages(registry *entity.Registry, def *entity.Definition) messageS
 			switch role := step.GetRole(); {
 			case step.GetInput() != "":
 				all.addNamed(registry, def, step.GetInput())
-			case role != appv1.Step_RECOVERY && role != appv1.Step_UNDONE: // it takes the reply of any sink
+			case role != appv1.Step_RECOVERY && role < appv1.Step_UNDONE: // it takes the reply of any sink
 				all.addNamed(registry, def, def.SinkMessages()...)
 			}
 		}

@@ -40,7 +40,7 @@ func (c *check) sagas() {
 		for command, was := range history.GetSchema().GetOptions().GetSagas() {
 			var steps []string
 			for _, step := range was.GetSteps() {
-				if step.GetRole() != appv1.Step_UNDONE { // no saga refers to it by name
+				if step.GetRole() < appv1.Step_UNDONE { // no saga refers to it by name
 					steps = append(steps, entityext.OriginalName(step))
 				}
 			}

@@ -74,10 +74,10 @@ func (s *timerScan) advance(store *persistence.Store, kinds *entity.Registry, re
 	if s.partial.problems == nil {
 		s.partial = timerTally{TimerCounts{ByProblem: map[string]int{}, Sagas: map[SagaGroup]SagaCount{}}, map[string]*writv1.Problem{}}
 	}
-	notEnded := func(name string) bool { return timerrole.Of(name, nil) != timerrole.EndedSaga }
+	hasWork := func(name string) bool { return !timerrole.Of(name, nil).Rules().Record }
 	for {
 		var sagas []openSaga // counted after the read, because that needs further reads
-		next, err := store.TimersWhere(entity.Ref{}, s.position, timerScanPage, notEnded, func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
+		next, err := store.TimersWhere(entity.Ref{}, s.position, timerScanPage, hasWork, func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
 			if timerrole.Of(name, t) == timerrole.OpenSaga {
 				saga.DropData(t.GetSaga())
 				t.Message, sagas = nil, append(sagas, openSaga{ref, t})

@@ -75,7 +75,7 @@ func timerPage(store *persistence.Store, req *nodev1.ListTimersRequest, position
 		if one {
 			of = entity.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: req.GetId()}
 		} else if req.GetChain() != 0 { // the ended sagas of a whole window would take long to decode
-			wanted = func(name string) bool { return timerrole.Of(name, nil) != timerrole.EndedSaga }
+			wanted = func(name string) bool { return !timerrole.Of(name, nil).Rules().Record }
 		}
 		next, err = store.TimersWhere(of, position, pageTimers, wanted, add)
 		return page, next, err

@@ -248,6 +248,8 @@ func (h *history) timers() error {
 		timer := &writv1.ShowResponse_Timer{Name: name, Type: t.GetMessage().GetType(), Due: timestamppb.New(time.Unix(0, t.GetDue())), Parked: t.GetNext() == 0}
 		if s := t.GetSaga(); s != nil {
 			timer.Type = s.GetCommand()
+		} else if claim := t.GetClaim(); claim != nil {
+			timer.Type = string(proto.MessageName(claim))
 		}
 		if t.GetEvery() > 0 {
 			timer.Every = durationpb.New(time.Duration(t.GetEvery()))

@@ -30,6 +30,7 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, k *reco
 	for _, t := range w.timers {
 		switch timerrole.Of(t.GetName(), t.GetTimer()) {
 		case timerrole.PendingReply, timerrole.OpenSaga, timerrole.EndedSaga: // they are told above
+		case timerrole.KeyClaim:
 		case timerrole.Ordinary, timerrole.Schedule, timerrole.PostponedRequest:
 			timers++
 			x.say(0, "It has led to timer %q of %s, which sends %s at %s.", t.GetName(), NameOf(t.GetEntity()), t.GetTimer().GetMessage().GetType(), stamp(time.Unix(0, t.GetTimer().GetDue())))

@@ -75,8 +75,8 @@ func (s *Saga) Print(out io.Writer) {
 	} else {
 		x.say(0, "Saga %s of %s (%s) was %s after %v.", s.ID, s.Entity, about, s.State, s.UpdatedAt.Sub(s.BeganAt).Round(time.Millisecond))
 	}
-	for i, step := range s.Steps {
-		x.say(1, "%d. %s, at %s%s", i+1, step.Name, stamp(step.At), step.text())
+	for _, step := range s.Steps {
+		x.say(1, "%d. %s, at %s%s", step.Number, step.Name, stamp(step.At), step.text())
 		for _, r := range step.Requests {
 			if r.Irreversible {
 				x.sagaCall("Irreversible: ", r.SagaCall)
@@ -137,7 +137,10 @@ func brief(json []byte) string {
 
 func (x *explainer) sagaCall(role string, c SagaCall) {
 	const depth = 3
-	what, state := c.Type+" to "+c.To, c.State
+	what, state := c.Type+" to "+c.To, strings.ReplaceAll(c.State, "_", " ")
+	if c.Type == "" {
+		what = "the own undos of " + c.To
+	}
 	switch {
 	case c.To == "":
 		what = "handler " + c.Handler

@@ -73,6 +73,7 @@ func joinSagas(parts ...*nodev1.ListSagasResponse) *nodev1.ListSagasResponse {
 	slices.SortStableFunc(all.GetSagas(), func(a, b *nodev1.SagaInfo) int {
 		return cmp.Or(slices.Index(states, a.GetState())-slices.Index(states, b.GetState()), cmp.Compare(a.GetBeganAt(), b.GetBeganAt()))
 	})
+	all.Sagas = groupHeldTrees(all.GetSagas())
 	return all
 }
 
@@ -139,7 +140,7 @@ func SagaActions() map[string]SagaAction {
 			nodev1.ChangeSagaRequest_CANCEL,
 			[]string{saga.Running, saga.Waiting, saga.Stuck},
 			"cancelled",
-			"The saga waits for the answers to its open requests, and then undoes those that took effect. It still completes if an irreversible request takes effect.",
+			"The saga cancels its children, waits for the answers that it needs, and then undoes what took effect. It still completes if an irreversible request takes effect.",
 		},
 		"retry": {nodev1.ChangeSagaRequest_RETRY, stuck, "retried", "What has failed is tried again. If the cause is still there, the saga gets stuck again."},
 		"skip": {
@@ -152,11 +153,11 @@ func SagaActions() map[string]SagaAction {
 		},
 		"continue": {
 			nodev1.ChangeSagaRequest_CONTINUE, held, "continued",
-			"The saga goes on, and repeats its calls with their original keys. If the old cluster has undone it, a receiver may report a call as done that it has since reversed.",
+			"The saga and its children go on, and repeat their calls with the original keys. If the old cluster has undone it, a receiver may report a call as done that it has since reversed.",
 		},
 		"undo": {
 			nodev1.ChangeSagaRequest_UNDO, held, "began to undo",
-			"Only the requests that this cluster knows are undone. Later calls of the old cluster stay in effect, so check at the receivers first.",
+			"The saga and its children undo only the requests that this cluster knows. Later calls of the old cluster stay in effect, so check at the receivers first.",
 		},
 		"abandon": {
 			nodev1.ChangeSagaRequest_ABANDON, saga.OpenStates(), "abandoned",

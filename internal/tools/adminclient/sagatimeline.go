@@ -31,13 +31,15 @@ type Saga struct {
 	Why     string `json:"why,omitempty"`
 	Reason  string `json:"reason,omitempty"`
 	// Failure is why the saga is undone.
-	Failure      string    `json:"failure,omitempty"`
-	Irreversible bool      `json:"irreversible,omitempty"`
-	RequestedBy  string    `json:"requested_by,omitempty"`
-	BeganAt      time.Time `json:"began_at"`
-	UpdatedAt    time.Time `json:"updated_at"`
-	Deadline     time.Time `json:"deadline,omitzero"`
-	Revision     uint64    `json:"revision,string"`
+	Failure      string `json:"failure,omitempty"`
+	Irreversible bool   `json:"irreversible,omitempty"`
+	RequestedBy  string `json:"requested_by,omitempty"`
+	// Parent is the id of the saga of that entity that has made the request, if a saga has.
+	Parent    string    `json:"parent,omitempty"`
+	BeganAt   time.Time `json:"began_at"`
+	UpdatedAt time.Time `json:"updated_at"`
+	Deadline  time.Time `json:"deadline,omitzero"`
+	Revision  uint64    `json:"revision,string"`
 
 	// Only a timeline has the remaining fields. Signals holds those that no step has received yet.
 	Steps   []SagaStep    `json:"steps,omitempty"`
@@ -45,12 +47,15 @@ type Saga struct {
 	Advice  string        `json:"advice,omitempty"`
 
 	openCalls []uint32
+	heldBack  bool // set if an undo waits for a verdict without having been sent
 }
 
 // SagaStep is one run of a step.
 type SagaStep struct {
-	Name string    `json:"name"`
-	At   time.Time `json:"at"`
+	// Number counts from 1. It has gaps where a long saga has dropped steps.
+	Number int       `json:"number"`
+	Name   string    `json:"name"`
+	At     time.Time `json:"at"`
 	// Action is "request", "sleep", "wait", "finish" or "reject".
 	Action   string        `json:"action"`
 	Then     string        `json:"then,omitempty"`
@@ -113,7 +118,7 @@ func SagaOf(info *nodev1.SagaInfo) *Saga {
 		v.Deadline = timeOf(s.GetDeadline())
 	}
 	if by := s.GetRequestedBy(); by != nil {
-		v.RequestedBy = NameOf(by.GetSource())
+		v.RequestedBy, v.Parent = NameOf(by.GetSource()), by.GetRequest().GetSaga()
 	}
 	return v
 }
@@ -129,6 +134,7 @@ func Timeline(ctx context.Context, admin nodev1.AdminServiceClient, info *nodev1
 	var unknownSink string
 	describe := func(c *recordv1.SagaCall) SagaCall {
 		call := callOf(c)
+		v.heldBack = v.heldBack || saga.IsHeldBack(c)
 		if c.GetState() == recordv1.SagaCall_OPEN && v.Open {
 			v.openCalls = append(v.openCalls, c.GetNumber())
 			call.Lane, call.Waits = x.whyOpen(ctx, info, c)
@@ -138,9 +144,10 @@ func Timeline(ctx context.Context, admin nodev1.AdminServiceClient, info *nodev1
 		}
 		return call
 	}
-	for _, step := range s.GetSteps() {
+	for i, step := range s.GetSteps() {
 		shown := SagaStep{
-			Name: step.GetName(), At: timeOf(step.GetAt()), Action: strings.ToLower(step.GetAction().String()), Then: step.GetThen(),
+			Number: i + int(step.GetDroppedSteps()) + 1,
+			Name:   step.GetName(), At: timeOf(step.GetAt()), Action: strings.ToLower(step.GetAction().String()), Then: step.GetThen(),
 			Until: timeOf(step.GetUntil()), Signal: signalOf(step.GetSignal()), Refusal: refusalText(step.GetRefusal()),
 		}
 		for _, r := range step.GetRequests() {
@@ -241,6 +248,10 @@ func (x *explainer) whyOpen(ctx context.Context, info *nodev1.SagaInfo, c *recor
 func (s *Saga) advice(unknownSink string) string {
 	run := func(action string) string { return fmt.Sprintf(`"writ sagas %s %s"`, action, s.Flags()) }
 	switch {
+	case s.State == saga.Held && s.Parent != "":
+		return fmt.Sprintf("Judge it together with its parent, saga %s of %s. Continuing or undoing that one releases this one too.", s.Parent, s.RequestedBy)
+	case s.heldBack && s.Open:
+		return fmt.Sprintf("Ask the receiver whether the request was reversed, under any key. If so, run %s with --happened. Otherwise run it with --failed, which sends the undo.", run("settle"))
 	case s.State == saga.Held:
 		return fmt.Sprintf(`The old cluster may have continued it. Find out from the receivers what happened, and then run %s, or "writ sagas undo" with the same flags.`, run("continue"))
 	case s.State == saga.Abandoned:

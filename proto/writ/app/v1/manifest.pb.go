@@ -38,6 +38,8 @@ const (
 	Step_UNDO Step_Role = 3
 	// It runs when everything is undone. A saga has at most one.
 	Step_UNDONE Step_Role = 4
+	// It runs last if an operator has skipped an undo or abandoned the saga. A saga has at most one. It needs format 8.
+	Step_ABANDONED Step_Role = 5
 )
 
 // Enum value maps for Step_Role.
@@ -48,13 +50,15 @@ var (
 		2: "RECOVERY",
 		3: "UNDO",
 		4: "UNDONE",
+		5: "ABANDONED",
 	}
 	Step_Role_value = map[string]int32{
-		"STEP":     0,
-		"JOIN":     1,
-		"RECOVERY": 2,
-		"UNDO":     3,
-		"UNDONE":   4,
+		"STEP":      0,
+		"JOIN":      1,
+		"RECOVERY":  2,
+		"UNDO":      3,
+		"UNDONE":    4,
+		"ABANDONED": 5,
 	}
 )
 
@@ -1221,19 +1225,20 @@ const file_writ_app_v1_manifest_proto_rawDesc = "" +
 	"\x05reply\x18\x03 \x01(\tR\x05reply\"f\n" +
 	"\x04Saga\x125\n" +
 	"\bdeadline\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\bdeadline\x12'\n" +
-	"\x05steps\x18\x02 \x03(\v2\x11.writ.app.v1.StepR\x05steps\"\xbf\x01\n" +
+	"\x05steps\x18\x02 \x03(\v2\x11.writ.app.v1.StepR\x05steps\"\xce\x01\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x16.writ.app.v1.Step.RoleR\x04role\x12\x14\n" +
 	"\x05input\x18\x03 \x01(\tR\x05input\x12!\n" +
-	"\fformer_names\x18\x04 \x03(\tR\vformerNames\">\n" +
+	"\fformer_names\x18\x04 \x03(\tR\vformerNames\"M\n" +
 	"\x04Role\x12\b\n" +
 	"\x04STEP\x10\x00\x12\b\n" +
 	"\x04JOIN\x10\x01\x12\f\n" +
 	"\bRECOVERY\x10\x02\x12\b\n" +
 	"\x04UNDO\x10\x03\x12\n" +
 	"\n" +
-	"\x06UNDONE\x10\x04\"e\n" +
+	"\x06UNDONE\x10\x04\x12\r\n" +
+	"\tABANDONED\x10\x05\"e\n" +
 	"\x05Route\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x1a\n" +
 	"\bsettings\x18\x02 \x01(\tR\bsettings\x12\x12\n" +

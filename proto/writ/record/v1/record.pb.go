@@ -153,6 +153,120 @@ func (Row_Salvaged) EnumDescriptor() ([]byte, []int) {
 	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{3, 0}
 }
 
+// Withdrawal says whether a saga still wants a call.
+type Request_Withdrawal int32
+
+const (
+	Request_WANTED Request_Withdrawal = 0
+	// The destination drops the call if it has certainly had no effect, and answers that.
+	Request_IF_UNSENT Request_Withdrawal = 1
+	// The destination drops the call in any case.
+	Request_GIVEN_UP Request_Withdrawal = 2
+)
+
+// Enum value maps for Request_Withdrawal.
+var (
+	Request_Withdrawal_name = map[int32]string{
+		0: "WANTED",
+		1: "IF_UNSENT",
+		2: "GIVEN_UP",
+	}
+	Request_Withdrawal_value = map[string]int32{
+		"WANTED":    0,
+		"IF_UNSENT": 1,
+		"GIVEN_UP":  2,
+	}
+)
+
+func (x Request_Withdrawal) Enum() *Request_Withdrawal {
+	p := new(Request_Withdrawal)
+	*p = x
+	return p
+}
+
+func (x Request_Withdrawal) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Request_Withdrawal) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_record_v1_record_proto_enumTypes[2].Descriptor()
+}
+
+func (Request_Withdrawal) Type() protoreflect.EnumType {
+	return &file_writ_record_v1_record_proto_enumTypes[2]
+}
+
+func (x Request_Withdrawal) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Request_Withdrawal.Descriptor instead.
+func (Request_Withdrawal) EnumDescriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{4, 0}
+}
+
+type SagaControl_Action int32
+
+const (
+	SagaControl_ACTION_UNSPECIFIED SagaControl_Action = 0
+	// The parent has stopped.
+	SagaControl_CANCEL SagaControl_Action = 1
+	// The child has finished, and must now run its own undos.
+	SagaControl_UNDO SagaControl_Action = 2
+	// The parent has ended, and will not undo the child.
+	SagaControl_RELEASE SagaControl_Action = 3
+	// An operator has continued or undone the parent, which was held after a restore.
+	SagaControl_CONTINUE_HELD SagaControl_Action = 4
+	SagaControl_UNDO_HELD     SagaControl_Action = 5
+)
+
+// Enum value maps for SagaControl_Action.
+var (
+	SagaControl_Action_name = map[int32]string{
+		0: "ACTION_UNSPECIFIED",
+		1: "CANCEL",
+		2: "UNDO",
+		3: "RELEASE",
+		4: "CONTINUE_HELD",
+		5: "UNDO_HELD",
+	}
+	SagaControl_Action_value = map[string]int32{
+		"ACTION_UNSPECIFIED": 0,
+		"CANCEL":             1,
+		"UNDO":               2,
+		"RELEASE":            3,
+		"CONTINUE_HELD":      4,
+		"UNDO_HELD":          5,
+	}
+)
+
+func (x SagaControl_Action) Enum() *SagaControl_Action {
+	p := new(SagaControl_Action)
+	*p = x
+	return p
+}
+
+func (x SagaControl_Action) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SagaControl_Action) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_record_v1_record_proto_enumTypes[3].Descriptor()
+}
+
+func (SagaControl_Action) Type() protoreflect.EnumType {
+	return &file_writ_record_v1_record_proto_enumTypes[3]
+}
+
+func (x SagaControl_Action) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SagaControl_Action.Descriptor instead.
+func (SagaControl_Action) EnumDescriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{5, 0}
+}
+
 type Purge_Step int32
 
 const (
@@ -230,11 +344,11 @@ func (x Purge_Step) String() string {
 }
 
 func (Purge_Step) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[2].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[4].Descriptor()
 }
 
 func (Purge_Step) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[2]
+	return &file_writ_record_v1_record_proto_enumTypes[4]
 }
 
 func (x Purge_Step) Number() protoreflect.EnumNumber {
@@ -243,7 +357,7 @@ func (x Purge_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Purge_Step.Descriptor instead.
 func (Purge_Step) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17, 0}
 }
 
 type Outcome_Decision int32
@@ -282,11 +396,11 @@ func (x Outcome_Decision) String() string {
 }
 
 func (Outcome_Decision) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[3].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[5].Descriptor()
 }
 
 func (Outcome_Decision) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[3]
+	return &file_writ_record_v1_record_proto_enumTypes[5]
 }
 
 func (x Outcome_Decision) Number() protoreflect.EnumNumber {
@@ -295,7 +409,7 @@ func (x Outcome_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Decision.Descriptor instead.
 func (Outcome_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21, 0}
 }
 
 // Code classifies a reason, so that no decision depends on its wording.
@@ -339,11 +453,11 @@ func (x Park_Code) String() string {
 }
 
 func (Park_Code) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[4].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[6].Descriptor()
 }
 
 func (Park_Code) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[4]
+	return &file_writ_record_v1_record_proto_enumTypes[6]
 }
 
 func (x Park_Code) Number() protoreflect.EnumNumber {
@@ -352,7 +466,7 @@ func (x Park_Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Park_Code.Descriptor instead.
 func (Park_Code) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26, 0}
 }
 
 type Lane_Status int32
@@ -388,11 +502,11 @@ func (x Lane_Status) String() string {
 }
 
 func (Lane_Status) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[5].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[7].Descriptor()
 }
 
 func (Lane_Status) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[5]
+	return &file_writ_record_v1_record_proto_enumTypes[7]
 }
 
 func (x Lane_Status) Number() protoreflect.EnumNumber {
@@ -401,7 +515,7 @@ func (x Lane_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Lane_Status.Descriptor instead.
 func (Lane_Status) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32, 0}
 }
 
 // CatchUp says how a repeating timer handles the occurrences that it has missed.
@@ -439,11 +553,11 @@ func (x Timer_CatchUp) String() string {
 }
 
 func (Timer_CatchUp) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[6].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[8].Descriptor()
 }
 
 func (Timer_CatchUp) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[6]
+	return &file_writ_record_v1_record_proto_enumTypes[8]
 }
 
 func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
@@ -452,7 +566,7 @@ func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Timer_CatchUp.Descriptor instead.
 func (Timer_CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33, 0}
 }
 
 type Saga_State int32
@@ -495,11 +609,11 @@ func (x Saga_State) String() string {
 }
 
 func (Saga_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[7].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[9].Descriptor()
 }
 
 func (Saga_State) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[7]
+	return &file_writ_record_v1_record_proto_enumTypes[9]
 }
 
 func (x Saga_State) Number() protoreflect.EnumNumber {
@@ -508,7 +622,7 @@ func (x Saga_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Saga_State.Descriptor instead.
 func (Saga_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36, 0}
 }
 
 type SagaStep_Action int32
@@ -550,11 +664,11 @@ func (x SagaStep_Action) String() string {
 }
 
 func (SagaStep_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[8].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[10].Descriptor()
 }
 
 func (SagaStep_Action) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[8]
+	return &file_writ_record_v1_record_proto_enumTypes[10]
 }
 
 func (x SagaStep_Action) Number() protoreflect.EnumNumber {
@@ -563,7 +677,7 @@ func (x SagaStep_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SagaStep_Action.Descriptor instead.
 func (SagaStep_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38, 0}
 }
 
 type SagaCall_State int32
@@ -585,6 +699,8 @@ const (
 	SagaCall_WITHDRAWN SagaCall_State = 7
 	// An operator has skipped this undo.
 	SagaCall_SKIPPED SagaCall_State = 8
+	// From format 8 on: it may have taken effect, and the saga does not wait for it.
+	SagaCall_GIVEN_UP SagaCall_State = 9
 )
 
 // Enum value maps for SagaCall_State.
@@ -599,6 +715,7 @@ var (
 		6: "UNREADABLE",
 		7: "WITHDRAWN",
 		8: "SKIPPED",
+		9: "GIVEN_UP",
 	}
 	SagaCall_State_value = map[string]int32{
 		"PLANNED":    0,
@@ -610,6 +727,7 @@ var (
 		"UNREADABLE": 6,
 		"WITHDRAWN":  7,
 		"SKIPPED":    8,
+		"GIVEN_UP":   9,
 	}
 )
 
@@ -624,11 +742,11 @@ func (x SagaCall_State) String() string {
 }
 
 func (SagaCall_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_writ_record_v1_record_proto_enumTypes[9].Descriptor()
+	return file_writ_record_v1_record_proto_enumTypes[11].Descriptor()
 }
 
 func (SagaCall_State) Type() protoreflect.EnumType {
-	return &file_writ_record_v1_record_proto_enumTypes[9]
+	return &file_writ_record_v1_record_proto_enumTypes[11]
 }
 
 func (x SagaCall_State) Number() protoreflect.EnumNumber {
@@ -637,7 +755,7 @@ func (x SagaCall_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SagaCall_State.Descriptor instead.
 func (SagaCall_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40, 0}
 }
 
 // Ref names an entity. The tenant is part of the identity everywhere.
@@ -1068,7 +1186,24 @@ type Request struct {
 	// The saga cannot undo this call to a sink.
 	Irreversible bool `protobuf:"varint,7,opt,name=irreversible,proto3" json:"irreversible,omitempty"`
 	// The command that an operator is skipping, which its answer must repeat. It is never stored.
-	Skipped       *Payload `protobuf:"bytes,8,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	Skipped *Payload `protobuf:"bytes,8,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// The remaining fields need format 8.
+	// Set if the event is not a command, but a parent's message to its child. call is then 0, unless it needs an answer.
+	Control *SagaControl `protobuf:"bytes,9,opt,name=control,proto3" json:"control,omitempty"`
+	// The child must keep its undos after it has finished, until its parent undoes or releases it.
+	OwnUndos bool `protobuf:"varint,10,opt,name=own_undos,json=ownUndos,proto3" json:"own_undos,omitempty"`
+	// Nothing but the child's own undos can reverse its requests, because every ancestor has declared own_undos.
+	OnlyOwnUndos bool `protobuf:"varint,11,opt,name=only_own_undos,json=onlyOwnUndos,proto3" json:"only_own_undos,omitempty"`
+	// The saga may end without this call's answer.
+	Dispensable bool `protobuf:"varint,12,opt,name=dispensable,proto3" json:"dispensable,omitempty"`
+	// The call's undo is safe without an answer, so a sink answers an unknown outcome instead of parking the call.
+	UndoAnyway bool `protobuf:"varint,13,opt,name=undo_anyway,json=undoAnyway,proto3" json:"undo_anyway,omitempty"`
+	// Only in a delivery: what the saga has decided since it sent the call.
+	Withdrawal Request_Withdrawal `protobuf:"varint,14,opt,name=withdrawal,proto3,enum=writ.record.v1.Request_Withdrawal" json:"withdrawal,omitempty"`
+	// Only in an answer: the child's Saga.earliest.
+	Earliest int64 `protobuf:"varint,15,opt,name=earliest,proto3" json:"earliest,omitempty"`
+	// As in SagaCall. Otherwise no field of a saga's request is required, because it may be older than the field.
+	Invalid       bool `protobuf:"varint,20,opt,name=invalid,proto3" json:"invalid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1159,6 +1294,170 @@ func (x *Request) GetSkipped() *Payload {
 	return nil
 }
 
+func (x *Request) GetControl() *SagaControl {
+	if x != nil {
+		return x.Control
+	}
+	return nil
+}
+
+func (x *Request) GetOwnUndos() bool {
+	if x != nil {
+		return x.OwnUndos
+	}
+	return false
+}
+
+func (x *Request) GetOnlyOwnUndos() bool {
+	if x != nil {
+		return x.OnlyOwnUndos
+	}
+	return false
+}
+
+func (x *Request) GetDispensable() bool {
+	if x != nil {
+		return x.Dispensable
+	}
+	return false
+}
+
+func (x *Request) GetUndoAnyway() bool {
+	if x != nil {
+		return x.UndoAnyway
+	}
+	return false
+}
+
+func (x *Request) GetWithdrawal() Request_Withdrawal {
+	if x != nil {
+		return x.Withdrawal
+	}
+	return Request_WANTED
+}
+
+func (x *Request) GetEarliest() int64 {
+	if x != nil {
+		return x.Earliest
+	}
+	return 0
+}
+
+func (x *Request) GetInvalid() bool {
+	if x != nil {
+		return x.Invalid
+	}
+	return false
+}
+
+// SagaControl is a parent's message to a saga that it has requested. It follows the request in the same lane.
+type SagaControl struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Action SagaControl_Action     `protobuf:"varint,1,opt,name=action,proto3,enum=writ.record.v1.SagaControl_Action" json:"action,omitempty"`
+	// The number of the parent's call that has begun the child.
+	Call          uint32 `protobuf:"varint,2,opt,name=call,proto3" json:"call,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SagaControl) Reset() {
+	*x = SagaControl{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SagaControl) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SagaControl) ProtoMessage() {}
+
+func (x *SagaControl) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SagaControl.ProtoReflect.Descriptor instead.
+func (*SagaControl) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *SagaControl) GetAction() SagaControl_Action {
+	if x != nil {
+		return x.Action
+	}
+	return SagaControl_ACTION_UNSPECIFIED
+}
+
+func (x *SagaControl) GetCall() uint32 {
+	if x != nil {
+		return x.Call
+	}
+	return 0
+}
+
+// KeyClaim records that a saga has sent a call with a certain idempotency key.
+type KeyClaim struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Saga  string                 `protobuf:"bytes,1,opt,name=saga,proto3" json:"saga,omitempty"`
+	// The call is an undo, or was undone, or may still be. No other saga can use the key then.
+	Exclusive     bool `protobuf:"varint,2,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyClaim) Reset() {
+	*x = KeyClaim{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyClaim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyClaim) ProtoMessage() {}
+
+func (x *KeyClaim) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyClaim.ProtoReflect.Descriptor instead.
+func (*KeyClaim) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *KeyClaim) GetSaga() string {
+	if x != nil {
+		return x.Saga
+	}
+	return ""
+}
+
+func (x *KeyClaim) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
 // Entry is the content of one Raft log entry.
 type Entry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1173,7 +1472,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	mi := &file_writ_record_v1_record_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1185,7 +1484,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	mi := &file_writ_record_v1_record_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1198,7 +1497,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{5}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Entry) GetFormat() uint32 {
@@ -1246,7 +1545,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[6]
+	mi := &file_writ_record_v1_record_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1258,7 +1557,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[6]
+	mi := &file_writ_record_v1_record_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1271,7 +1570,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{6}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Record) GetEpoch() uint64 {
@@ -1449,7 +1748,7 @@ type TermStart struct {
 
 func (x *TermStart) Reset() {
 	*x = TermStart{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[7]
+	mi := &file_writ_record_v1_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1461,7 +1760,7 @@ func (x *TermStart) String() string {
 func (*TermStart) ProtoMessage() {}
 
 func (x *TermStart) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[7]
+	mi := &file_writ_record_v1_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1474,7 +1773,7 @@ func (x *TermStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TermStart.ProtoReflect.Descriptor instead.
 func (*TermStart) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{7}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TermStart) GetNode() string {
@@ -1509,7 +1808,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1521,7 +1820,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1534,7 +1833,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Checkpoint) GetAudit() string {
@@ -1559,7 +1858,7 @@ type Seal struct {
 
 func (x *Seal) Reset() {
 	*x = Seal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[9]
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1571,7 +1870,7 @@ func (x *Seal) String() string {
 func (*Seal) ProtoMessage() {}
 
 func (x *Seal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[9]
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1584,7 +1883,7 @@ func (x *Seal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Seal.ProtoReflect.Descriptor instead.
 func (*Seal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Seal) GetChildren() []*Seal_Child {
@@ -1619,7 +1918,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1631,7 +1930,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1644,7 +1943,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Note) GetText() string {
@@ -1673,7 +1972,7 @@ type Mutation struct {
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1685,7 +1984,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1698,7 +1997,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Mutation) GetBucket() Bucket {
@@ -1753,7 +2052,7 @@ type Indexed struct {
 
 func (x *Indexed) Reset() {
 	*x = Indexed{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1765,7 +2064,7 @@ func (x *Indexed) String() string {
 func (*Indexed) ProtoMessage() {}
 
 func (x *Indexed) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1778,7 +2077,7 @@ func (x *Indexed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Indexed.ProtoReflect.Descriptor instead.
 func (*Indexed) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Indexed) GetValues() []*IndexValue {
@@ -1803,7 +2102,7 @@ type IndexValue struct {
 
 func (x *IndexValue) Reset() {
 	*x = IndexValue{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1815,7 +2114,7 @@ func (x *IndexValue) String() string {
 func (*IndexValue) ProtoMessage() {}
 
 func (x *IndexValue) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1828,7 +2127,7 @@ func (x *IndexValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexValue.ProtoReflect.Descriptor instead.
 func (*IndexValue) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *IndexValue) GetName() string {
@@ -1874,7 +2173,7 @@ type Reindex struct {
 
 func (x *Reindex) Reset() {
 	*x = Reindex{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1886,7 +2185,7 @@ func (x *Reindex) String() string {
 func (*Reindex) ProtoMessage() {}
 
 func (x *Reindex) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1899,7 +2198,7 @@ func (x *Reindex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reindex.ProtoReflect.Descriptor instead.
 func (*Reindex) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Reindex) GetEntity() *Ref {
@@ -1947,7 +2246,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1959,7 +2258,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1972,7 +2271,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Purge) GetStep() Purge_Step {
@@ -2057,7 +2356,7 @@ type IdleLane struct {
 
 func (x *IdleLane) Reset() {
 	*x = IdleLane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2069,7 +2368,7 @@ func (x *IdleLane) String() string {
 func (*IdleLane) ProtoMessage() {}
 
 func (x *IdleLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2082,7 +2381,7 @@ func (x *IdleLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdleLane.ProtoReflect.Descriptor instead.
 func (*IdleLane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *IdleLane) GetSource() *Ref {
@@ -2142,7 +2441,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2154,7 +2453,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2167,7 +2466,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Commit) GetEntity() *Ref {
@@ -2286,7 +2585,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2298,7 +2597,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2311,7 +2610,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Key) GetCommandType() string {
@@ -2383,7 +2682,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2395,7 +2694,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2408,7 +2707,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Outcome) GetDecision() Outcome_Decision {
@@ -2502,7 +2801,7 @@ type Emitted struct {
 
 func (x *Emitted) Reset() {
 	*x = Emitted{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2514,7 +2813,7 @@ func (x *Emitted) String() string {
 func (*Emitted) ProtoMessage() {}
 
 func (x *Emitted) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2527,7 +2826,7 @@ func (x *Emitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Emitted.ProtoReflect.Descriptor instead.
 func (*Emitted) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Emitted) GetKind() string {
@@ -2576,7 +2875,7 @@ type AppliedMark struct {
 
 func (x *AppliedMark) Reset() {
 	*x = AppliedMark{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2588,7 +2887,7 @@ func (x *AppliedMark) String() string {
 func (*AppliedMark) ProtoMessage() {}
 
 func (x *AppliedMark) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2601,7 +2900,7 @@ func (x *AppliedMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedMark.ProtoReflect.Descriptor instead.
 func (*AppliedMark) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AppliedMark) GetSource() *Ref {
@@ -2667,7 +2966,7 @@ type LaneUpdate struct {
 
 func (x *LaneUpdate) Reset() {
 	*x = LaneUpdate{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2679,7 +2978,7 @@ func (x *LaneUpdate) String() string {
 func (*LaneUpdate) ProtoMessage() {}
 
 func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2692,7 +2991,7 @@ func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneUpdate.ProtoReflect.Descriptor instead.
 func (*LaneUpdate) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *LaneUpdate) GetSource() *Ref {
@@ -2827,7 +3126,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2839,7 +3138,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2852,7 +3151,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Attempt) GetLaneSequence() uint64 {
@@ -2889,7 +3188,7 @@ type Park struct {
 
 func (x *Park) Reset() {
 	*x = Park{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2901,7 +3200,7 @@ func (x *Park) String() string {
 func (*Park) ProtoMessage() {}
 
 func (x *Park) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2914,7 +3213,7 @@ func (x *Park) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Park.ProtoReflect.Descriptor instead.
 func (*Park) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Park) GetLaneSequence() uint64 {
@@ -2948,7 +3247,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2960,7 +3259,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2973,7 +3272,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Pause) GetReason() string {
@@ -2994,7 +3293,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3006,7 +3305,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3019,7 +3318,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Expire) GetThroughGeneration() uint64 {
@@ -3061,7 +3360,7 @@ type EntityRecord struct {
 
 func (x *EntityRecord) Reset() {
 	*x = EntityRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3073,7 +3372,7 @@ func (x *EntityRecord) String() string {
 func (*EntityRecord) ProtoMessage() {}
 
 func (x *EntityRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3086,7 +3385,7 @@ func (x *EntityRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EntityRecord.ProtoReflect.Descriptor instead.
 func (*EntityRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *EntityRecord) GetVersion() uint64 {
@@ -3184,7 +3483,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3196,7 +3495,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3209,7 +3508,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *KeyRecord) GetKey() *Key {
@@ -3247,7 +3546,7 @@ type Applied struct {
 
 func (x *Applied) Reset() {
 	*x = Applied{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3259,7 +3558,7 @@ func (x *Applied) String() string {
 func (*Applied) ProtoMessage() {}
 
 func (x *Applied) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3272,7 +3571,7 @@ func (x *Applied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Applied.ProtoReflect.Descriptor instead.
 func (*Applied) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Applied) GetEpoch() uint64 {
@@ -3347,7 +3646,7 @@ type Lane struct {
 
 func (x *Lane) Reset() {
 	*x = Lane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3359,7 +3658,7 @@ func (x *Lane) String() string {
 func (*Lane) ProtoMessage() {}
 
 func (x *Lane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3372,7 +3671,7 @@ func (x *Lane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lane.ProtoReflect.Descriptor instead.
 func (*Lane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Lane) GetNumbered() uint64 {
@@ -3506,6 +3805,8 @@ type Timer struct {
 	Saga *Saga `protobuf:"bytes,46,opt,name=saga,proto3" json:"saga,omitempty"`
 	// From format 7 on: the timer sends a request again that its destination has postponed.
 	Request *Request `protobuf:"bytes,47,opt,name=request,proto3" json:"request,omitempty"`
+	// From format 8 on: the timer is named after a call's key, and is due when the receiver has forgotten that.
+	Claim *KeyClaim `protobuf:"bytes,48,opt,name=claim,proto3" json:"claim,omitempty"`
 	// From format 7 on, in a timer that does not repeat: as in Row.
 	Chain         uint64 `protobuf:"varint,60,opt,name=chain,proto3" json:"chain,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3514,7 +3815,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3526,7 +3827,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3539,7 +3840,7 @@ func (x *Timer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer.ProtoReflect.Descriptor instead.
 func (*Timer) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Timer) GetSet() uint64 {
@@ -3703,6 +4004,13 @@ func (x *Timer) GetRequest() *Request {
 	return nil
 }
 
+func (x *Timer) GetClaim() *KeyClaim {
+	if x != nil {
+		return x.Claim
+	}
+	return nil
+}
+
 func (x *Timer) GetChain() uint64 {
 	if x != nil {
 		return x.Chain
@@ -3732,7 +4040,7 @@ type DeferredReply struct {
 
 func (x *DeferredReply) Reset() {
 	*x = DeferredReply{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3744,7 +4052,7 @@ func (x *DeferredReply) String() string {
 func (*DeferredReply) ProtoMessage() {}
 
 func (x *DeferredReply) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3757,7 +4065,7 @@ func (x *DeferredReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeferredReply.ProtoReflect.Descriptor instead.
 func (*DeferredReply) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DeferredReply) GetKey() *Key {
@@ -3823,7 +4131,7 @@ type Awaited struct {
 
 func (x *Awaited) Reset() {
 	*x = Awaited{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3835,7 +4143,7 @@ func (x *Awaited) String() string {
 func (*Awaited) ProtoMessage() {}
 
 func (x *Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3848,7 +4156,7 @@ func (x *Awaited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Awaited.ProtoReflect.Descriptor instead.
 func (*Awaited) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Awaited) GetKind() string {
@@ -3914,6 +4222,17 @@ type Saga struct {
 	ReleasedEpoch uint64 `protobuf:"varint,17,opt,name=released_epoch,json=releasedEpoch,proto3" json:"released_epoch,omitempty"`
 	// The cluster has had a sink while the saga was open.
 	ReachesSink bool `protobuf:"varint,18,opt,name=reaches_sink,json=reachesSink,proto3" json:"reaches_sink,omitempty"`
+	// The next five fields need format 8.
+	// The saga has finished, and stays open because its parent may still undo it.
+	AwaitsParent bool `protobuf:"varint,25,opt,name=awaits_parent,json=awaitsParent,proto3" json:"awaits_parent,omitempty"`
+	// The saga ends as ABANDONED, for this reason, once its handler for that has run.
+	Abandoning *Refusal `protobuf:"bytes,26,opt,name=abandoning,proto3" json:"abandoning,omitempty"`
+	// The cluster before a restore may have reversed this child's requests with an ancestor's undo, under other keys.
+	UndosInDoubt bool `protobuf:"varint,27,opt,name=undos_in_doubt,json=undosInDoubt,proto3" json:"undos_in_doubt,omitempty"`
+	// After a restore: the earliest time at which the old cluster can have come this far, or 0.
+	Earliest int64 `protobuf:"varint,28,opt,name=earliest,proto3" json:"earliest,omitempty"`
+	// The steps that were removed to make room, sorted by name.
+	Dropped []*DroppedSteps `protobuf:"bytes,29,rep,name=dropped,proto3" json:"dropped,omitempty"`
 	// The remaining fields are removed when the saga ends.
 	// What the saga's events inherit from its command. See Row.
 	Cause    []byte       `protobuf:"bytes,19,opt,name=cause,proto3" json:"cause,omitempty"`
@@ -3923,14 +4242,16 @@ type Saga struct {
 	// The command's reply, while it is pending.
 	Awaited *Awaited `protobuf:"bytes,23,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	// The event in which an entity has requested the command.
-	RequestedBy   *Row `protobuf:"bytes,24,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
+	RequestedBy *Row `protobuf:"bytes,24,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
+	// From format 8 on: the event in which the parent has asked for the saga's own undos.
+	UndoneBy      *Row `protobuf:"bytes,30,opt,name=undone_by,json=undoneBy,proto3" json:"undone_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Saga) Reset() {
 	*x = Saga{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3942,7 +4263,7 @@ func (x *Saga) String() string {
 func (*Saga) ProtoMessage() {}
 
 func (x *Saga) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3955,7 +4276,7 @@ func (x *Saga) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Saga.ProtoReflect.Descriptor instead.
 func (*Saga) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Saga) GetId() string {
@@ -4084,6 +4405,41 @@ func (x *Saga) GetReachesSink() bool {
 	return false
 }
 
+func (x *Saga) GetAwaitsParent() bool {
+	if x != nil {
+		return x.AwaitsParent
+	}
+	return false
+}
+
+func (x *Saga) GetAbandoning() *Refusal {
+	if x != nil {
+		return x.Abandoning
+	}
+	return nil
+}
+
+func (x *Saga) GetUndosInDoubt() bool {
+	if x != nil {
+		return x.UndosInDoubt
+	}
+	return false
+}
+
+func (x *Saga) GetEarliest() int64 {
+	if x != nil {
+		return x.Earliest
+	}
+	return 0
+}
+
+func (x *Saga) GetDropped() []*DroppedSteps {
+	if x != nil {
+		return x.Dropped
+	}
+	return nil
+}
+
 func (x *Saga) GetCause() []byte {
 	if x != nil {
 		return x.Cause
@@ -4126,6 +4482,66 @@ func (x *Saga) GetRequestedBy() *Row {
 	return nil
 }
 
+func (x *Saga) GetUndoneBy() *Row {
+	if x != nil {
+		return x.UndoneBy
+	}
+	return nil
+}
+
+// DroppedSteps counts the removed steps that had one name.
+type DroppedSteps struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Count         uint32                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DroppedSteps) Reset() {
+	*x = DroppedSteps{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DroppedSteps) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DroppedSteps) ProtoMessage() {}
+
+func (x *DroppedSteps) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DroppedSteps.ProtoReflect.Descriptor instead.
+func (*DroppedSteps) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *DroppedSteps) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DroppedSteps) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
 // SagaStep is one run of a step, with what it has asked for.
 type SagaStep struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -4142,14 +4558,19 @@ type SagaStep struct {
 	// The signal that has ended the wait.
 	Signal *SagaSignal `protobuf:"bytes,9,opt,name=signal,proto3" json:"signal,omitempty"`
 	// The step's rejection, or the timeout of its wait.
-	Refusal       *Refusal `protobuf:"bytes,10,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Refusal *Refusal `protobuf:"bytes,10,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// From format 8 on: how many earlier steps were removed, in all and with the same name. Keys depend on both.
+	DroppedSteps uint32 `protobuf:"varint,11,opt,name=dropped_steps,json=droppedSteps,proto3" json:"dropped_steps,omitempty"`
+	DroppedRuns  uint32 `protobuf:"varint,12,opt,name=dropped_runs,json=droppedRuns,proto3" json:"dropped_runs,omitempty"`
+	// From format 8 on: Saga.earliest when the step ran.
+	Earliest      int64 `protobuf:"varint,13,opt,name=earliest,proto3" json:"earliest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SagaStep) Reset() {
 	*x = SagaStep{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4161,7 +4582,7 @@ func (x *SagaStep) String() string {
 func (*SagaStep) ProtoMessage() {}
 
 func (x *SagaStep) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4174,7 +4595,7 @@ func (x *SagaStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaStep.ProtoReflect.Descriptor instead.
 func (*SagaStep) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SagaStep) GetName() string {
@@ -4247,21 +4668,49 @@ func (x *SagaStep) GetRefusal() *Refusal {
 	return nil
 }
 
+func (x *SagaStep) GetDroppedSteps() uint32 {
+	if x != nil {
+		return x.DroppedSteps
+	}
+	return 0
+}
+
+func (x *SagaStep) GetDroppedRuns() uint32 {
+	if x != nil {
+		return x.DroppedRuns
+	}
+	return 0
+}
+
+func (x *SagaStep) GetEarliest() int64 {
+	if x != nil {
+		return x.Earliest
+	}
+	return 0
+}
+
 // SagaRequest is a request with its undo. One that has neither an undo nor is irreversible is harmless.
 type SagaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Call  *SagaCall              `protobuf:"bytes,1,opt,name=call,proto3" json:"call,omitempty"`
 	// With undo_step, it is unset until that handler has run.
-	Undo          *SagaCall `protobuf:"bytes,2,opt,name=undo,proto3" json:"undo,omitempty"`
-	UndoStep      string    `protobuf:"bytes,3,opt,name=undo_step,json=undoStep,proto3" json:"undo_step,omitempty"`
-	Irreversible  bool      `protobuf:"varint,4,opt,name=irreversible,proto3" json:"irreversible,omitempty"`
+	Undo         *SagaCall `protobuf:"bytes,2,opt,name=undo,proto3" json:"undo,omitempty"`
+	UndoStep     string    `protobuf:"bytes,3,opt,name=undo_step,json=undoStep,proto3" json:"undo_step,omitempty"`
+	Irreversible bool      `protobuf:"varint,4,opt,name=irreversible,proto3" json:"irreversible,omitempty"`
+	// The remaining fields need format 8.
+	// The request begins a saga, and its undo asks that saga to run its own undos.
+	OwnUndos bool `protobuf:"varint,5,opt,name=own_undos,json=ownUndos,proto3" json:"own_undos,omitempty"`
+	// The undo is safe without an answer.
+	UndoAnyway bool `protobuf:"varint,6,opt,name=undo_anyway,json=undoAnyway,proto3" json:"undo_anyway,omitempty"`
+	// The request is harmless, and is given up at its timeout.
+	GiveUp        bool `protobuf:"varint,7,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SagaRequest) Reset() {
 	*x = SagaRequest{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4273,7 +4722,7 @@ func (x *SagaRequest) String() string {
 func (*SagaRequest) ProtoMessage() {}
 
 func (x *SagaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4286,7 +4735,7 @@ func (x *SagaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaRequest.ProtoReflect.Descriptor instead.
 func (*SagaRequest) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SagaRequest) GetCall() *SagaCall {
@@ -4317,6 +4766,27 @@ func (x *SagaRequest) GetIrreversible() bool {
 	return false
 }
 
+func (x *SagaRequest) GetOwnUndos() bool {
+	if x != nil {
+		return x.OwnUndos
+	}
+	return false
+}
+
+func (x *SagaRequest) GetUndoAnyway() bool {
+	if x != nil {
+		return x.UndoAnyway
+	}
+	return false
+}
+
+func (x *SagaRequest) GetGiveUp() bool {
+	if x != nil {
+		return x.GiveUp
+	}
+	return false
+}
+
 // SagaCall is a message to an entity or a sink, with its answer.
 type SagaCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4335,7 +4805,7 @@ type SagaCall struct {
 	Number     uint32 `protobuf:"varint,9,opt,name=number,proto3" json:"number,omitempty"`
 	SentAt     int64  `protobuf:"varint,10,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
 	AnsweredAt int64  `protobuf:"varint,11,opt,name=answered_at,json=answeredAt,proto3" json:"answered_at,omitempty"`
-	// The reply. If the call is UNREADABLE, it has no type, and holds the receiver's body.
+	// The reply. If the call is UNREADABLE or REFUSED, it has no type, and holds the receiver's body.
 	Reply *Payload `protobuf:"bytes,12,opt,name=reply,proto3" json:"reply,omitempty"`
 	// Why the call is POSTPONED, REFUSED, UNKNOWN or UNREADABLE.
 	Refusal   *Refusal `protobuf:"bytes,13,opt,name=refusal,proto3" json:"refusal,omitempty"`
@@ -4346,14 +4816,23 @@ type SagaCall struct {
 	// An operator has stated the outcome.
 	Settled bool `protobuf:"varint,17,opt,name=settled,proto3" json:"settled,omitempty"`
 	// It was refused because of its deadline.
-	Expired       bool `protobuf:"varint,18,opt,name=expired,proto3" json:"expired,omitempty"`
+	Expired bool `protobuf:"varint,18,opt,name=expired,proto3" json:"expired,omitempty"`
+	// The remaining fields need format 8.
+	// The saga has stopped, and has asked the destination to drop the call unless it may have taken effect.
+	Withdrawing bool `protobuf:"varint,19,opt,name=withdrawing,proto3" json:"withdrawing,omitempty"`
+	// The hash that names the KeyClaim of the call's key, if it has one.
+	Claim []byte `protobuf:"bytes,20,opt,name=claim,proto3" json:"claim,omitempty"`
+	// The undo has been held back for an operator's verdict. See Saga.undos_in_doubt.
+	Doubted bool `protobuf:"varint,21,opt,name=doubted,proto3" json:"doubted,omitempty"`
+	// The message did not fit its command's declaration when it was stored.
+	Invalid       bool `protobuf:"varint,40,opt,name=invalid,proto3" json:"invalid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SagaCall) Reset() {
 	*x = SagaCall{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4365,7 +4844,7 @@ func (x *SagaCall) String() string {
 func (*SagaCall) ProtoMessage() {}
 
 func (x *SagaCall) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4378,7 +4857,7 @@ func (x *SagaCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaCall.ProtoReflect.Descriptor instead.
 func (*SagaCall) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SagaCall) GetState() SagaCall_State {
@@ -4507,6 +4986,34 @@ func (x *SagaCall) GetExpired() bool {
 	return false
 }
 
+func (x *SagaCall) GetWithdrawing() bool {
+	if x != nil {
+		return x.Withdrawing
+	}
+	return false
+}
+
+func (x *SagaCall) GetClaim() []byte {
+	if x != nil {
+		return x.Claim
+	}
+	return nil
+}
+
+func (x *SagaCall) GetDoubted() bool {
+	if x != nil {
+		return x.Doubted
+	}
+	return false
+}
+
+func (x *SagaCall) GetInvalid() bool {
+	if x != nil {
+		return x.Invalid
+	}
+	return false
+}
+
 // SagaSignal is a message that a handler has passed to a step.
 type SagaSignal struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4519,7 +5026,7 @@ type SagaSignal struct {
 
 func (x *SagaSignal) Reset() {
 	*x = SagaSignal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4531,7 +5038,7 @@ func (x *SagaSignal) String() string {
 func (*SagaSignal) ProtoMessage() {}
 
 func (x *SagaSignal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4544,7 +5051,7 @@ func (x *SagaSignal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaSignal.ProtoReflect.Descriptor instead.
 func (*SagaSignal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SagaSignal) GetStep() string {
@@ -4581,7 +5088,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4593,7 +5100,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4606,7 +5113,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -4681,7 +5188,7 @@ type ShardMeta struct {
 
 func (x *ShardMeta) Reset() {
 	*x = ShardMeta{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[40]
+	mi := &file_writ_record_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4693,7 +5200,7 @@ func (x *ShardMeta) String() string {
 func (*ShardMeta) ProtoMessage() {}
 
 func (x *ShardMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[40]
+	mi := &file_writ_record_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4706,7 +5213,7 @@ func (x *ShardMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMeta.ProtoReflect.Descriptor instead.
 func (*ShardMeta) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ShardMeta) GetFormat() uint32 {
@@ -4875,7 +5382,7 @@ type KeyHorizon struct {
 
 func (x *KeyHorizon) Reset() {
 	*x = KeyHorizon{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[41]
+	mi := &file_writ_record_v1_record_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4887,7 +5394,7 @@ func (x *KeyHorizon) String() string {
 func (*KeyHorizon) ProtoMessage() {}
 
 func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[41]
+	mi := &file_writ_record_v1_record_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4900,7 +5407,7 @@ func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyHorizon.ProtoReflect.Descriptor instead.
 func (*KeyHorizon) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *KeyHorizon) GetKind() string {
@@ -4961,7 +5468,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[42]
+	mi := &file_writ_record_v1_record_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4973,7 +5480,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[42]
+	mi := &file_writ_record_v1_record_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4986,7 +5493,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Counters) GetChanges() uint64 {
@@ -5080,7 +5587,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[43]
+	mi := &file_writ_record_v1_record_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5092,7 +5599,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[43]
+	mi := &file_writ_record_v1_record_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5105,7 +5612,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{43}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Generation) GetKeys() uint64 {
@@ -5169,7 +5676,7 @@ type KindStats struct {
 
 func (x *KindStats) Reset() {
 	*x = KindStats{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[44]
+	mi := &file_writ_record_v1_record_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5181,7 +5688,7 @@ func (x *KindStats) String() string {
 func (*KindStats) ProtoMessage() {}
 
 func (x *KindStats) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[44]
+	mi := &file_writ_record_v1_record_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5194,7 +5701,7 @@ func (x *KindStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats.ProtoReflect.Descriptor instead.
 func (*KindStats) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *KindStats) GetLive() int64 {
@@ -5232,7 +5739,7 @@ type Seal_Child struct {
 
 func (x *Seal_Child) Reset() {
 	*x = Seal_Child{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[45]
+	mi := &file_writ_record_v1_record_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5244,7 +5751,7 @@ func (x *Seal_Child) String() string {
 func (*Seal_Child) ProtoMessage() {}
 
 func (x *Seal_Child) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[45]
+	mi := &file_writ_record_v1_record_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5257,7 +5764,7 @@ func (x *Seal_Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Seal_Child.ProtoReflect.Descriptor instead.
 func (*Seal_Child) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11, 0}
 }
 
 func (x *Seal_Child) GetShard() uint32 {
@@ -5303,7 +5810,7 @@ type Timer_Calendar struct {
 
 func (x *Timer_Calendar) Reset() {
 	*x = Timer_Calendar{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[46]
+	mi := &file_writ_record_v1_record_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5315,7 +5822,7 @@ func (x *Timer_Calendar) String() string {
 func (*Timer_Calendar) ProtoMessage() {}
 
 func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[46]
+	mi := &file_writ_record_v1_record_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5328,7 +5835,7 @@ func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer_Calendar.ProtoReflect.Descriptor instead.
 func (*Timer_Calendar) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33, 0}
 }
 
 func (x *Timer_Calendar) GetCron() string {
@@ -5372,7 +5879,7 @@ type KindStats_Index struct {
 
 func (x *KindStats_Index) Reset() {
 	*x = KindStats_Index{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[48]
+	mi := &file_writ_record_v1_record_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5384,7 +5891,7 @@ func (x *KindStats_Index) String() string {
 func (*KindStats_Index) ProtoMessage() {}
 
 func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[48]
+	mi := &file_writ_record_v1_record_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5397,7 +5904,7 @@ func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats_Index.ProtoReflect.Descriptor instead.
 func (*KindStats_Index) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{47, 0}
 }
 
 func (x *KindStats_Index) GetName() string {
@@ -5473,7 +5980,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
 	"\x06ITSELF\x10\x01\x12\f\n" +
-	"\bANCESTOR\x10\x02\"\xfd\x01\n" +
+	"\bANCESTOR\x10\x02\"\xeb\x04\n" +
 	"\aRequest\x12\x18\n" +
 	"\acommand\x18\x01 \x01(\bR\acommand\x12\x1a\n" +
 	"\bdeadline\x18\x02 \x01(\x03R\bdeadline\x12\x12\n" +
@@ -5483,7 +5990,39 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"needsReply\x12\x1c\n" +
 	"\tpostponed\x18\x06 \x01(\rR\tpostponed\x12\"\n" +
 	"\firreversible\x18\a \x01(\bR\firreversible\x121\n" +
-	"\askipped\x18\b \x01(\v2\x17.writ.record.v1.PayloadR\askipped\"l\n" +
+	"\askipped\x18\b \x01(\v2\x17.writ.record.v1.PayloadR\askipped\x125\n" +
+	"\acontrol\x18\t \x01(\v2\x1b.writ.record.v1.SagaControlR\acontrol\x12\x1b\n" +
+	"\town_undos\x18\n" +
+	" \x01(\bR\bownUndos\x12$\n" +
+	"\x0eonly_own_undos\x18\v \x01(\bR\fonlyOwnUndos\x12 \n" +
+	"\vdispensable\x18\f \x01(\bR\vdispensable\x12\x1f\n" +
+	"\vundo_anyway\x18\r \x01(\bR\n" +
+	"undoAnyway\x12B\n" +
+	"\n" +
+	"withdrawal\x18\x0e \x01(\x0e2\".writ.record.v1.Request.WithdrawalR\n" +
+	"withdrawal\x12\x1a\n" +
+	"\bearliest\x18\x0f \x01(\x03R\bearliest\x12\x18\n" +
+	"\ainvalid\x18\x14 \x01(\bR\ainvalid\"5\n" +
+	"\n" +
+	"Withdrawal\x12\n" +
+	"\n" +
+	"\x06WANTED\x10\x00\x12\r\n" +
+	"\tIF_UNSENT\x10\x01\x12\f\n" +
+	"\bGIVEN_UP\x10\x02\"\xc4\x01\n" +
+	"\vSagaControl\x12:\n" +
+	"\x06action\x18\x01 \x01(\x0e2\".writ.record.v1.SagaControl.ActionR\x06action\x12\x12\n" +
+	"\x04call\x18\x02 \x01(\rR\x04call\"e\n" +
+	"\x06Action\x12\x16\n" +
+	"\x12ACTION_UNSPECIFIED\x10\x00\x12\n" +
+	"\n" +
+	"\x06CANCEL\x10\x01\x12\b\n" +
+	"\x04UNDO\x10\x02\x12\v\n" +
+	"\aRELEASE\x10\x03\x12\x11\n" +
+	"\rCONTINUE_HELD\x10\x04\x12\r\n" +
+	"\tUNDO_HELD\x10\x05\"<\n" +
+	"\bKeyClaim\x12\x12\n" +
+	"\x04saga\x18\x01 \x01(\tR\x04saga\x12\x1c\n" +
+	"\texclusive\x18\x02 \x01(\bR\texclusive\"l\n" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
 	"\blog_time\x18\x02 \x01(\x03R\alogTime\x120\n" +
@@ -5702,7 +6241,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06PARKED\x10\x01\x12\n" +
 	"\n" +
-	"\x06PAUSED\x10\x02\"\xd1\a\n" +
+	"\x06PAUSED\x10\x02\"\x81\b\n" +
 	"\x05Timer\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x12\x12\n" +
@@ -5727,7 +6266,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\tdelay_end\x18, \x01(\x03R\bdelayEnd\x12,\n" +
 	"\x12starts_after_delay\x18- \x01(\bR\x10startsAfterDelay\x12(\n" +
 	"\x04saga\x18. \x01(\v2\x14.writ.record.v1.SagaR\x04saga\x121\n" +
-	"\arequest\x18/ \x01(\v2\x17.writ.record.v1.RequestR\arequest\x12\x14\n" +
+	"\arequest\x18/ \x01(\v2\x17.writ.record.v1.RequestR\arequest\x12.\n" +
+	"\x05claim\x180 \x01(\v2\x18.writ.record.v1.KeyClaimR\x05claim\x12\x14\n" +
 	"\x05chain\x18< \x01(\x04R\x05chain\x1a`\n" +
 	"\bCalendar\x12\x12\n" +
 	"\x04cron\x18\x01 \x01(\tR\x04cron\x12\x16\n" +
@@ -5751,7 +6291,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
 	"\x05timer\x18\x03 \x01(\tR\x05timer\x12\x1a\n" +
-	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\"\x94\a\n" +
+	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\"\x9e\t\n" +
 	"\x04Saga\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acommand\x18\x02 \x01(\tR\acommand\x12\x10\n" +
@@ -5774,20 +6314,31 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"not_before\x18\x0f \x01(\x03R\tnotBefore\x12\x14\n" +
 	"\x05epoch\x18\x10 \x01(\x04R\x05epoch\x12%\n" +
 	"\x0ereleased_epoch\x18\x11 \x01(\x04R\rreleasedEpoch\x12!\n" +
-	"\freaches_sink\x18\x12 \x01(\bR\vreachesSink\x12\x14\n" +
+	"\freaches_sink\x18\x12 \x01(\bR\vreachesSink\x12#\n" +
+	"\rawaits_parent\x18\x19 \x01(\bR\fawaitsParent\x127\n" +
+	"\n" +
+	"abandoning\x18\x1a \x01(\v2\x17.writ.record.v1.RefusalR\n" +
+	"abandoning\x12$\n" +
+	"\x0eundos_in_doubt\x18\x1b \x01(\bR\fundosInDoubt\x12\x1a\n" +
+	"\bearliest\x18\x1c \x01(\x03R\bearliest\x126\n" +
+	"\adropped\x18\x1d \x03(\v2\x1c.writ.record.v1.DroppedStepsR\adropped\x12\x14\n" +
 	"\x05cause\x18\x13 \x01(\fR\x05cause\x12\x1b\n" +
 	"\tcaused_at\x18\x14 \x01(\x03R\bcausedAt\x12\x12\n" +
 	"\x04hops\x18\x15 \x01(\rR\x04hops\x128\n" +
 	"\bsalvaged\x18\x16 \x01(\x0e2\x1c.writ.record.v1.Row.SalvagedR\bsalvaged\x121\n" +
 	"\aawaited\x18\x17 \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\x126\n" +
-	"\frequested_by\x18\x18 \x01(\v2\x13.writ.record.v1.RowR\vrequestedBy\"K\n" +
+	"\frequested_by\x18\x18 \x01(\v2\x13.writ.record.v1.RowR\vrequestedBy\x120\n" +
+	"\tundone_by\x18\x1e \x01(\v2\x13.writ.record.v1.RowR\bundoneBy\"K\n" +
 	"\x05State\x12\v\n" +
 	"\aRUNNING\x10\x00\x12\v\n" +
 	"\aUNDOING\x10\x01\x12\r\n" +
 	"\tCOMPLETED\x10\x02\x12\n" +
 	"\n" +
 	"\x06UNDONE\x10\x03\x12\r\n" +
-	"\tABANDONED\x10\x04\"\xaf\x03\n" +
+	"\tABANDONED\x10\x04\"8\n" +
+	"\fDroppedSteps\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\rR\x05count\"\x93\x04\n" +
 	"\bSagaStep\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x127\n" +
@@ -5799,7 +6350,10 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05until\x18\b \x01(\x03R\x05until\x122\n" +
 	"\x06signal\x18\t \x01(\v2\x1a.writ.record.v1.SagaSignalR\x06signal\x121\n" +
 	"\arefusal\x18\n" +
-	" \x01(\v2\x17.writ.record.v1.RefusalR\arefusal\"B\n" +
+	" \x01(\v2\x17.writ.record.v1.RefusalR\arefusal\x12#\n" +
+	"\rdropped_steps\x18\v \x01(\rR\fdroppedSteps\x12!\n" +
+	"\fdropped_runs\x18\f \x01(\rR\vdroppedRuns\x12\x1a\n" +
+	"\bearliest\x18\r \x01(\x03R\bearliest\"B\n" +
 	"\x06Action\x12\v\n" +
 	"\aREQUEST\x10\x00\x12\t\n" +
 	"\x05SLEEP\x10\x01\x12\b\n" +
@@ -5807,12 +6361,16 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06FINISH\x10\x03\x12\n" +
 	"\n" +
-	"\x06REJECT\x10\x04\"\xaa\x01\n" +
+	"\x06REJECT\x10\x04\"\x81\x02\n" +
 	"\vSagaRequest\x12,\n" +
 	"\x04call\x18\x01 \x01(\v2\x18.writ.record.v1.SagaCallR\x04call\x12,\n" +
 	"\x04undo\x18\x02 \x01(\v2\x18.writ.record.v1.SagaCallR\x04undo\x12\x1b\n" +
 	"\tundo_step\x18\x03 \x01(\tR\bundoStep\x12\"\n" +
-	"\firreversible\x18\x04 \x01(\bR\firreversible\"\xad\x05\n" +
+	"\firreversible\x18\x04 \x01(\bR\firreversible\x12\x1b\n" +
+	"\town_undos\x18\x05 \x01(\bR\bownUndos\x12\x1f\n" +
+	"\vundo_anyway\x18\x06 \x01(\bR\n" +
+	"undoAnyway\x12\x17\n" +
+	"\agive_up\x18\a \x01(\bR\x06giveUp\"\xa8\x06\n" +
 	"\bSagaCall\x124\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1e.writ.record.v1.SagaCall.StateR\x05state\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
@@ -5833,7 +6391,11 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\tpostponed\x18\x0f \x01(\rR\tpostponed\x12\x18\n" +
 	"\aretries\x18\x10 \x01(\rR\aretries\x12\x18\n" +
 	"\asettled\x18\x11 \x01(\bR\asettled\x12\x18\n" +
-	"\aexpired\x18\x12 \x01(\bR\aexpired\"}\n" +
+	"\aexpired\x18\x12 \x01(\bR\aexpired\x12 \n" +
+	"\vwithdrawing\x18\x13 \x01(\bR\vwithdrawing\x12\x14\n" +
+	"\x05claim\x18\x14 \x01(\fR\x05claim\x12\x18\n" +
+	"\adoubted\x18\x15 \x01(\bR\adoubted\x12\x18\n" +
+	"\ainvalid\x18( \x01(\bR\ainvalid\"\x8b\x01\n" +
 	"\x05State\x12\v\n" +
 	"\aPLANNED\x10\x00\x12\b\n" +
 	"\x04OPEN\x10\x01\x12\r\n" +
@@ -5844,7 +6406,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"UNREADABLE\x10\x06\x12\r\n" +
 	"\tWITHDRAWN\x10\a\x12\v\n" +
-	"\aSKIPPED\x10\b\"c\n" +
+	"\aSKIPPED\x10\b\x12\f\n" +
+	"\bGIVEN_UP\x10\t\"c\n" +
 	"\n" +
 	"SagaSignal\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\tR\x04step\x121\n" +
@@ -5951,165 +6514,177 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 	return file_writ_record_v1_record_proto_rawDescData
 }
 
-var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
-	(Purge_Step)(0),         // 2: writ.record.v1.Purge.Step
-	(Outcome_Decision)(0),   // 3: writ.record.v1.Outcome.Decision
-	(Park_Code)(0),          // 4: writ.record.v1.Park.Code
-	(Lane_Status)(0),        // 5: writ.record.v1.Lane.Status
-	(Timer_CatchUp)(0),      // 6: writ.record.v1.Timer.CatchUp
-	(Saga_State)(0),         // 7: writ.record.v1.Saga.State
-	(SagaStep_Action)(0),    // 8: writ.record.v1.SagaStep.Action
-	(SagaCall_State)(0),     // 9: writ.record.v1.SagaCall.State
-	(*Ref)(nil),             // 10: writ.record.v1.Ref
-	(*Payload)(nil),         // 11: writ.record.v1.Payload
-	(*EventId)(nil),         // 12: writ.record.v1.EventId
-	(*Row)(nil),             // 13: writ.record.v1.Row
-	(*Request)(nil),         // 14: writ.record.v1.Request
-	(*Entry)(nil),           // 15: writ.record.v1.Entry
-	(*Record)(nil),          // 16: writ.record.v1.Record
-	(*TermStart)(nil),       // 17: writ.record.v1.TermStart
-	(*Checkpoint)(nil),      // 18: writ.record.v1.Checkpoint
-	(*Seal)(nil),            // 19: writ.record.v1.Seal
-	(*Note)(nil),            // 20: writ.record.v1.Note
-	(*Mutation)(nil),        // 21: writ.record.v1.Mutation
-	(*Indexed)(nil),         // 22: writ.record.v1.Indexed
-	(*IndexValue)(nil),      // 23: writ.record.v1.IndexValue
-	(*Reindex)(nil),         // 24: writ.record.v1.Reindex
-	(*Purge)(nil),           // 25: writ.record.v1.Purge
-	(*IdleLane)(nil),        // 26: writ.record.v1.IdleLane
-	(*Commit)(nil),          // 27: writ.record.v1.Commit
-	(*Key)(nil),             // 28: writ.record.v1.Key
-	(*Outcome)(nil),         // 29: writ.record.v1.Outcome
-	(*Emitted)(nil),         // 30: writ.record.v1.Emitted
-	(*AppliedMark)(nil),     // 31: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),      // 32: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),         // 33: writ.record.v1.Attempt
-	(*Park)(nil),            // 34: writ.record.v1.Park
-	(*Pause)(nil),           // 35: writ.record.v1.Pause
-	(*Expire)(nil),          // 36: writ.record.v1.Expire
-	(*EntityRecord)(nil),    // 37: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),       // 38: writ.record.v1.KeyRecord
-	(*Applied)(nil),         // 39: writ.record.v1.Applied
-	(*Lane)(nil),            // 40: writ.record.v1.Lane
-	(*Timer)(nil),           // 41: writ.record.v1.Timer
-	(*DeferredReply)(nil),   // 42: writ.record.v1.DeferredReply
-	(*Awaited)(nil),         // 43: writ.record.v1.Awaited
-	(*Saga)(nil),            // 44: writ.record.v1.Saga
-	(*SagaStep)(nil),        // 45: writ.record.v1.SagaStep
-	(*SagaRequest)(nil),     // 46: writ.record.v1.SagaRequest
-	(*SagaCall)(nil),        // 47: writ.record.v1.SagaCall
-	(*SagaSignal)(nil),      // 48: writ.record.v1.SagaSignal
-	(*Refusal)(nil),         // 49: writ.record.v1.Refusal
-	(*ShardMeta)(nil),       // 50: writ.record.v1.ShardMeta
-	(*KeyHorizon)(nil),      // 51: writ.record.v1.KeyHorizon
-	(*Counters)(nil),        // 52: writ.record.v1.Counters
-	(*Generation)(nil),      // 53: writ.record.v1.Generation
-	(*KindStats)(nil),       // 54: writ.record.v1.KindStats
-	(*Seal_Child)(nil),      // 55: writ.record.v1.Seal.Child
-	(*Timer_Calendar)(nil),  // 56: writ.record.v1.Timer.Calendar
-	nil,                     // 57: writ.record.v1.Refusal.DetailsEntry
-	(*KindStats_Index)(nil), // 58: writ.record.v1.KindStats.Index
+	(Request_Withdrawal)(0), // 2: writ.record.v1.Request.Withdrawal
+	(SagaControl_Action)(0), // 3: writ.record.v1.SagaControl.Action
+	(Purge_Step)(0),         // 4: writ.record.v1.Purge.Step
+	(Outcome_Decision)(0),   // 5: writ.record.v1.Outcome.Decision
+	(Park_Code)(0),          // 6: writ.record.v1.Park.Code
+	(Lane_Status)(0),        // 7: writ.record.v1.Lane.Status
+	(Timer_CatchUp)(0),      // 8: writ.record.v1.Timer.CatchUp
+	(Saga_State)(0),         // 9: writ.record.v1.Saga.State
+	(SagaStep_Action)(0),    // 10: writ.record.v1.SagaStep.Action
+	(SagaCall_State)(0),     // 11: writ.record.v1.SagaCall.State
+	(*Ref)(nil),             // 12: writ.record.v1.Ref
+	(*Payload)(nil),         // 13: writ.record.v1.Payload
+	(*EventId)(nil),         // 14: writ.record.v1.EventId
+	(*Row)(nil),             // 15: writ.record.v1.Row
+	(*Request)(nil),         // 16: writ.record.v1.Request
+	(*SagaControl)(nil),     // 17: writ.record.v1.SagaControl
+	(*KeyClaim)(nil),        // 18: writ.record.v1.KeyClaim
+	(*Entry)(nil),           // 19: writ.record.v1.Entry
+	(*Record)(nil),          // 20: writ.record.v1.Record
+	(*TermStart)(nil),       // 21: writ.record.v1.TermStart
+	(*Checkpoint)(nil),      // 22: writ.record.v1.Checkpoint
+	(*Seal)(nil),            // 23: writ.record.v1.Seal
+	(*Note)(nil),            // 24: writ.record.v1.Note
+	(*Mutation)(nil),        // 25: writ.record.v1.Mutation
+	(*Indexed)(nil),         // 26: writ.record.v1.Indexed
+	(*IndexValue)(nil),      // 27: writ.record.v1.IndexValue
+	(*Reindex)(nil),         // 28: writ.record.v1.Reindex
+	(*Purge)(nil),           // 29: writ.record.v1.Purge
+	(*IdleLane)(nil),        // 30: writ.record.v1.IdleLane
+	(*Commit)(nil),          // 31: writ.record.v1.Commit
+	(*Key)(nil),             // 32: writ.record.v1.Key
+	(*Outcome)(nil),         // 33: writ.record.v1.Outcome
+	(*Emitted)(nil),         // 34: writ.record.v1.Emitted
+	(*AppliedMark)(nil),     // 35: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),      // 36: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),         // 37: writ.record.v1.Attempt
+	(*Park)(nil),            // 38: writ.record.v1.Park
+	(*Pause)(nil),           // 39: writ.record.v1.Pause
+	(*Expire)(nil),          // 40: writ.record.v1.Expire
+	(*EntityRecord)(nil),    // 41: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),       // 42: writ.record.v1.KeyRecord
+	(*Applied)(nil),         // 43: writ.record.v1.Applied
+	(*Lane)(nil),            // 44: writ.record.v1.Lane
+	(*Timer)(nil),           // 45: writ.record.v1.Timer
+	(*DeferredReply)(nil),   // 46: writ.record.v1.DeferredReply
+	(*Awaited)(nil),         // 47: writ.record.v1.Awaited
+	(*Saga)(nil),            // 48: writ.record.v1.Saga
+	(*DroppedSteps)(nil),    // 49: writ.record.v1.DroppedSteps
+	(*SagaStep)(nil),        // 50: writ.record.v1.SagaStep
+	(*SagaRequest)(nil),     // 51: writ.record.v1.SagaRequest
+	(*SagaCall)(nil),        // 52: writ.record.v1.SagaCall
+	(*SagaSignal)(nil),      // 53: writ.record.v1.SagaSignal
+	(*Refusal)(nil),         // 54: writ.record.v1.Refusal
+	(*ShardMeta)(nil),       // 55: writ.record.v1.ShardMeta
+	(*KeyHorizon)(nil),      // 56: writ.record.v1.KeyHorizon
+	(*Counters)(nil),        // 57: writ.record.v1.Counters
+	(*Generation)(nil),      // 58: writ.record.v1.Generation
+	(*KindStats)(nil),       // 59: writ.record.v1.KindStats
+	(*Seal_Child)(nil),      // 60: writ.record.v1.Seal.Child
+	(*Timer_Calendar)(nil),  // 61: writ.record.v1.Timer.Calendar
+	nil,                     // 62: writ.record.v1.Refusal.DetailsEntry
+	(*KindStats_Index)(nil), // 63: writ.record.v1.KindStats.Index
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
-	10, // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
-	10, // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
-	10, // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
-	11, // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
-	12, // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
+	12, // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
+	12, // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
+	12, // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
+	13, // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
+	14, // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
 	1,  // 5: writ.record.v1.Row.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	14, // 6: writ.record.v1.Row.request:type_name -> writ.record.v1.Request
-	14, // 7: writ.record.v1.Row.answers:type_name -> writ.record.v1.Request
-	43, // 8: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
-	11, // 9: writ.record.v1.Request.skipped:type_name -> writ.record.v1.Payload
-	16, // 10: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
-	17, // 11: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	27, // 12: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	32, // 13: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	36, // 14: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
-	18, // 15: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	24, // 16: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
-	25, // 17: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
-	19, // 18: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
-	20, // 19: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	55, // 20: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
-	0,  // 21: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	10, // 22: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	11, // 23: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	23, // 24: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
-	10, // 25: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
-	2,  // 26: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
-	10, // 27: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
-	10, // 28: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
-	26, // 29: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
-	10, // 30: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
-	10, // 31: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
-	10, // 32: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	21, // 33: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	28, // 34: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	29, // 35: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	13, // 36: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	31, // 37: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	38, // 38: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
-	3,  // 39: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	11, // 40: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	30, // 41: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	10, // 42: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	10, // 43: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	10, // 44: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	33, // 45: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	34, // 46: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	35, // 47: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	4,  // 48: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
-	11, // 49: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	28, // 50: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	29, // 51: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	5,  // 52: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	4,  // 53: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
-	11, // 54: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	10, // 55: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	6,  // 56: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	56, // 57: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
-	42, // 58: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
-	43, // 59: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
-	44, // 60: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
-	14, // 61: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
-	28, // 62: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
-	29, // 63: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
-	11, // 64: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
-	10, // 65: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
-	13, // 66: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
-	7,  // 67: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
-	45, // 68: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
-	49, // 69: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
-	48, // 70: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
-	1,  // 71: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	43, // 72: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
-	13, // 73: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
-	8,  // 74: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
-	46, // 75: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
-	48, // 76: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
-	49, // 77: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
-	47, // 78: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
-	47, // 79: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
-	9,  // 80: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
-	11, // 81: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
-	11, // 82: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
-	49, // 83: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
-	11, // 84: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
-	57, // 85: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
-	52, // 86: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	19, // 87: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
-	51, // 88: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
-	58, // 89: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	90, // [90:90] is the sub-list for method output_type
-	90, // [90:90] is the sub-list for method input_type
-	90, // [90:90] is the sub-list for extension type_name
-	90, // [90:90] is the sub-list for extension extendee
-	0,  // [0:90] is the sub-list for field type_name
+	16, // 6: writ.record.v1.Row.request:type_name -> writ.record.v1.Request
+	16, // 7: writ.record.v1.Row.answers:type_name -> writ.record.v1.Request
+	47, // 8: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
+	13, // 9: writ.record.v1.Request.skipped:type_name -> writ.record.v1.Payload
+	17, // 10: writ.record.v1.Request.control:type_name -> writ.record.v1.SagaControl
+	2,  // 11: writ.record.v1.Request.withdrawal:type_name -> writ.record.v1.Request.Withdrawal
+	3,  // 12: writ.record.v1.SagaControl.action:type_name -> writ.record.v1.SagaControl.Action
+	20, // 13: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
+	21, // 14: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
+	31, // 15: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	36, // 16: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	40, // 17: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	22, // 18: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
+	28, // 19: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	29, // 20: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
+	23, // 21: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
+	24, // 22: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	60, // 23: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	0,  // 24: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
+	12, // 25: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	13, // 26: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	27, // 27: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	12, // 28: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	4,  // 29: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
+	12, // 30: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
+	12, // 31: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
+	30, // 32: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
+	12, // 33: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
+	12, // 34: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
+	12, // 35: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	25, // 36: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	32, // 37: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	33, // 38: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	15, // 39: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	35, // 40: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	42, // 41: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
+	5,  // 42: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	13, // 43: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	34, // 44: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	12, // 45: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	12, // 46: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	12, // 47: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	37, // 48: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	38, // 49: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	39, // 50: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	6,  // 51: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
+	13, // 52: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	32, // 53: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	33, // 54: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	7,  // 55: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	6,  // 56: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
+	13, // 57: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	12, // 58: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	8,  // 59: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	61, // 60: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	46, // 61: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
+	47, // 62: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
+	48, // 63: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
+	16, // 64: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
+	18, // 65: writ.record.v1.Timer.claim:type_name -> writ.record.v1.KeyClaim
+	32, // 66: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
+	33, // 67: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
+	13, // 68: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
+	12, // 69: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
+	15, // 70: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
+	9,  // 71: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
+	50, // 72: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
+	54, // 73: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
+	53, // 74: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
+	54, // 75: writ.record.v1.Saga.abandoning:type_name -> writ.record.v1.Refusal
+	49, // 76: writ.record.v1.Saga.dropped:type_name -> writ.record.v1.DroppedSteps
+	1,  // 77: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
+	47, // 78: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
+	15, // 79: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
+	15, // 80: writ.record.v1.Saga.undone_by:type_name -> writ.record.v1.Row
+	10, // 81: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
+	51, // 82: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
+	53, // 83: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
+	54, // 84: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
+	52, // 85: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
+	52, // 86: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
+	11, // 87: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
+	13, // 88: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
+	13, // 89: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
+	54, // 90: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
+	13, // 91: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
+	62, // 92: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
+	57, // 93: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	23, // 94: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
+	56, // 95: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
+	63, // 96: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	97, // [97:97] is the sub-list for method output_type
+	97, // [97:97] is the sub-list for method input_type
+	97, // [97:97] is the sub-list for extension type_name
+	97, // [97:97] is the sub-list for extension extendee
+	0,  // [0:97] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -6117,7 +6692,7 @@ func file_writ_record_v1_record_proto_init() {
 	if File_writ_record_v1_record_proto != nil {
 		return
 	}
-	file_writ_record_v1_record_proto_msgTypes[6].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[8].OneofWrappers = []any{
 		(*Record_TermStart)(nil),
 		(*Record_Commit)(nil),
 		(*Record_Lane)(nil),
@@ -6128,7 +6703,7 @@ func file_writ_record_v1_record_proto_init() {
 		(*Record_Seal)(nil),
 		(*Record_Note)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[22].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[24].OneofWrappers = []any{
 		(*LaneUpdate_Confirm)(nil),
 		(*LaneUpdate_Attempt)(nil),
 		(*LaneUpdate_Park)(nil),
@@ -6136,14 +6711,14 @@ func file_writ_record_v1_record_proto_init() {
 		(*LaneUpdate_Skip)(nil),
 		(*LaneUpdate_Pause)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[31].OneofWrappers = []any{}
+	file_writ_record_v1_record_proto_msgTypes[33].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
-			NumEnums:      10,
-			NumMessages:   49,
+			NumEnums:      12,
+			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -193,7 +193,9 @@ type Answer struct {
 	Unknown bool `protobuf:"varint,18,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// If not 0, the command was not executed, and is sent again after this many nanoseconds. No handler sees such
 	// an answer.
-	RetryAfter    int64 `protobuf:"varint,19,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	RetryAfter int64 `protobuf:"varint,19,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	// From format 8 on: a saga has withdrawn the call, and it has had no effect. No handler sees such an answer.
+	Withdrawn     bool `protobuf:"varint,30,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -359,6 +361,13 @@ func (x *Answer) GetRetryAfter() int64 {
 		return x.RetryAfter
 	}
 	return 0
+}
+
+func (x *Answer) GetWithdrawn() bool {
+	if x != nil {
+		return x.Withdrawn
+	}
+	return false
 }
 
 // Ledger is the state of an entity of a sink.
@@ -787,7 +796,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xca\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe8\x05\n" +
 	"\x06Answer\x12\x19\n" +
 	"\bevent_id\x18\x01 \x01(\tR\aeventId\x12*\n" +
 	"\x05event\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x05event\x12\x14\n" +
@@ -810,7 +819,8 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\adetails\x18\x11 \x03(\v2!.writ.sink.v1.Answer.DetailsEntryR\adetails\x12\x18\n" +
 	"\aunknown\x18\x12 \x01(\bR\aunknown\x12\x1f\n" +
 	"\vretry_after\x18\x13 \x01(\x03R\n" +
-	"retryAfter\x1a:\n" +
+	"retryAfter\x12\x1c\n" +
+	"\twithdrawn\x18\x1e \x01(\bR\twithdrawn\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +

@@ -1,0 +1,371 @@
+package actors_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"writ/actors/entity"
+	"writ/internal/base/format"
+	"writ/internal/base/util/protoref"
+	"writ/internal/kinds/saga"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+const vendorKeyWindow = 3 * time.Hour
+
+// withKeyWindow runs sagas whose vendor remembers keys.
+func withKeyWindow(t *testing.T, test func(w *sagaWorld)) {
+	t.Helper()
+	withSagas(t, func(w *sagaWorld) {
+		w.behave("vendor=remembers")
+		w.define(`{"tenants": ["t"], "vendor": {"remembers": true}}`)
+		test(w)
+	})
+}
+
+// wantNoneOpen also checks that no lane has anything left.
+func (w *sagaWorld) wantNoneOpen() {
+	w.t.Helper()
+	noError(w.t, w.stores[0].TimersAfter(entity.Ref{}, "", 1000, func(_ string, of entity.Ref, _ string, t *recordv1.Timer) {
+		if saga.IsOpen(t.GetSaga()) {
+			w.t.Errorf("%v has the open saga %v", of, t.GetSaga())
+		}
+		for _, step := range t.GetSaga().GetSteps() {
+			for _, r := range step.GetRequests() {
+				if l := w.lane(of, ref(r.GetCall().GetKind(), r.GetCall().GetId())); l.GetConfirmed() != l.GetNumbered() {
+					w.t.Errorf("the lane of %v is %v", r.GetCall(), l)
+				}
+			}
+		}
+	}))
+}
+
+func (w *sagaWorld) operateChild(action nodev1.ChangeSagaRequest_Action) error {
+	req := &nodev1.ChangeSagaRequest{Entity: protoref.Of(ref("flow", "1c")), Action: action}
+	noError(w.t, w.stores[0].TimersAfter(ref("flow", "1c"), "", 100, func(_ string, _ entity.Ref, _ string, t *recordv1.Timer) {
+		if saga.IsOpen(t.GetSaga()) {
+			req.Saga = t.GetSaga().GetId()
+		}
+	}))
+	defer w.pass(time.Second)
+	return w.rt.ChangeSaga(w.t.Context(), 0, req)
+}
+
+func TestKeyBelongsToOneSaga(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ first, behaviors, between, second, outcome, effects string }{
+		"undone":                {"$a= b", "+b=reject", "", "$a= c", entity.CallKeyUsed, "+$a -$a"},
+		"undone, and deleted":   {"$a= b", "+b=reject", "delete", "$a=! c", entity.CallKeyUsed, "+$a -$a"},
+		"open together":         {"$a= wait", "", "", "c,$a=", entity.CallKeyUsed, "+$a"},
+		"completed":             {"$a=", "", "", "$a= c", entity.CallKeyUsed, "+$a"},
+		"completed, no undo":    {"$a=", "", "", "$a=! c", "done", "+$a +c"},
+		"irreversible":          {"$a=!", "", "", "$a= c", entity.CallKeyUsed, "+$a"},
+		"recovery":              {"$a=", "", "", "$a=? c", "done", "+$a $a:CALL_KEY_USED +c"},
+		"declined":              {"$a=", "+$a=reject", "", "$a= c", "done", "+$a +c"},
+		"another key":           {"$a= b", "+b=reject", "", "$c= d", "done", "+$a -$a +$c +d"},
+		"derived":               {"$a b", "+b=reject", "window", "$a b", entity.CallKeyUsed, "+$a -$a"},
+		"derived, of completed": {"$a", "", "window", "$a", entity.CallKeyUsed, "+$a"},
+		"forgotten":             {"$a= b", "+b=reject", "key window", "$a= c", "done", "+$a -$a +$a +c"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withKeyWindow(t, func(w *sagaWorld) {
+				w.start(c.first, c.behaviors)
+				switch c.between {
+				case "delete":
+					w.control("delete", "")
+				case "window":
+					w.pass(flowWindow + 5*time.Minute)
+					w.control("complete", "") // the log's time must pass too
+				case "key window":
+					w.pass(vendorKeyWindow + time.Minute)
+					clear(w.keys)
+				}
+				w.start(c.second, strings.ReplaceAll(c.behaviors, "=", "=not-"))
+				w.want(c.second, c.outcome, c.effects)
+				w.pass(vendorKeyWindow + flowWindow)
+				if names, err := w.stores[0].TimerNames(theFlow, 1); len(names) > 0 || err != nil {
+					w.t.Errorf("the entity still has %v, %v", names, err)
+				}
+			})
+		})
+	}
+}
+
+func TestStoppedSagaWaitsOnlyForWhatItNeeds(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ script, behaviors, effects string }{
+		"harmless, failing":          {"a $b.", "+$b=fails", "+a -a"},
+		"harmless, in an undo's way": {"$b1 $b2.", "+$b2=fails", "+$b1 -$b1"},
+		"harmless, parked":           {"$b1 $b2.", "+$b2=parks", "+$b1 -$b1"},
+		"harmless entity":            {"a b.", "+b=late", "+a +b -a"},
+		"unsent":                     {"a $b!", "+$b=sleeps", "+a -a"},
+		"unsent, in a parked lane":   {"a b", "+b=panic", "+a -a"},
+		"undo without an answer":     {"a $b%", "+$b=fails", "+a -$b -a"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withKeyWindow(t, func(w *sagaWorld) {
+				w.start(c.script, c.behaviors)
+				w.pass(20 * time.Second)
+				w.control("cancel", "")
+				w.want(c.script, entity.SagaCancelled, c.effects)
+				w.wantNoneOpen()
+			})
+		})
+	}
+}
+
+func TestCallThatWaitsForASlotIsWithdrawn(t *testing.T) {
+	withKeyWindow(t, func(w *sagaWorld) {
+		w.define(`{"tenants": ["t"], "vendor": {"remembers": true}, "concurrency": 1}`)
+		w.start("$a#x", "+$a=late")
+		w.outcome("$b!")
+		w.pass(time.Second)
+		w.control("cancel", "")
+		if got := w.outcome("$b!"); got != entity.SagaCancelled {
+			w.t.Errorf("the saga is %s", got)
+		}
+	})
+}
+
+func TestCallInDoubtIsNotWithdrawn(t *testing.T) {
+	withKeyWindow(t, func(w *sagaWorld) {
+		w.start("a $b", "+$b=fails")
+		w.control("cancel", "")
+		w.want("a $b", stillOpen, "+a")
+		w.behave("+$b=")
+		w.pass(flowDeadline)
+		w.want("a $b", entity.SagaCancelled, "+a +$b -$b -a")
+	})
+}
+
+// The commit of the withdrawal is the last thing that the old leader does.
+func TestUndoIsNotStuckBehindAGivenUpCallAfterACrash(t *testing.T) {
+	withKeyWindow(t, func(w *sagaWorld) {
+		w.start("$b1 $b2.", "+$b2=parks")
+		w.leaderships[0].hold()
+		w.later(submitted{ref: theFlow, key: "cancel", command: &text{Value: "cancel"}})
+		w.held(0, 1)
+		w.leaderships[0].stop()
+		w.lead(0)
+		w.pass(3 * flowDeadline)
+		w.wantNoneOpen()
+	})
+}
+
+func TestUnansweredRequests(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ script, behaviors, outcome, effects string }{
+		"timeout alone waits":    {"$b.~? c", "+$b=fails", stillOpen, ""},
+		"given up":               {"a $b.~*", "+$b=fails", entity.RequestUnanswered, "+a -a"},
+		"given up, and recovers": {"$b.~*? c", "+$b=fails", "done", "$b:REQUEST_UNANSWERED +c"},
+		"unknown, undone anyway": {"a $b%? c", "+$b=parks", entity.RequestUnanswered, "+a -$b -a"},
+		"give up with an undo":   {"$b~*", "", "HANDLER_PANIC", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withKeyWindow(t, func(w *sagaWorld) {
+				w.start(c.script, c.behaviors)
+				w.pass(20 * time.Second)
+				w.want(c.script, c.outcome, c.effects)
+			})
+		})
+	}
+}
+
+func TestChildrenBelongToTheirParent(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ script, behaviors, control, outcome, effects string }{
+		"cancelled":               {"a &b/wait/$c!", "", "cancel", entity.SagaCancelled, "+a +b -b -a"},
+		"grandchild":              {"a &b/&c|wait", "", "cancel", entity.SagaCancelled, "+a +b +c -c -b -a"},
+		"harmless child":          {"@b/sleep/$c!", "", "cancel", entity.SagaCancelled, "+b -b"},
+		"deadline":                {"sleep &extend/b/sleep/$c!", "", "", entity.SagaDeadline, "+b -b"},
+		"sibling":                 {"&b/sleep/$c!,$d", "+$d=slowly-rejects", "", entity.RequestDeclined, "+b -b"},
+		"past an irreversible":    {"&$b!/sleep/c", "", "cancel", entity.SagaCancelled, "+$b +c -child"},
+		"own undos":               {"a :b/$c d", "+d=reject", "", "NO", "+a +b +$c -$c -b -a"},
+		"own undos, nested":       {":b/:c|$d e", "+e=reject", "", "NO", "+b +c +$d -$d -c -b"},
+		"own undos, completed":    {":b/:c d", "", "", "done", "+b +c +d"},
+		"own undos, no step":      {": d", "+d=reject", "", "NO", ""},
+		"own undos, irreversible": {"a :b! d", "+d=reject", "", stillOpen, "+a +b"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSagas(t, func(w *sagaWorld) {
+				w.start(c.script, c.behaviors)
+				if c.control != "" {
+					w.control(c.control, "")
+				}
+				w.pass(2 * flowDeadline)
+				w.want(c.script, c.outcome, c.effects)
+				if c.outcome == stillOpen {
+					w.wantStatus("stuck step1 undo_rejected")
+					noError(w.t, w.operate(nodev1.ChangeSagaRequest_SKIP, ""))
+					w.want(c.script, entity.ReplyAbandoned, c.effects+" -a")
+				}
+				w.wantNoneOpen()
+			})
+		})
+	}
+}
+
+func TestSkippedUndoOfAChildAbandonsItsParent(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.start("a :b wait", "-b=reject")
+		wantReason(w.t, w.operateChild(nodev1.ChangeSagaRequest_CANCEL), entity.Invalid)
+		w.control("cancel", "")
+		noError(w.t, w.operateChild(nodev1.ChangeSagaRequest_SKIP))
+		w.want("a :b wait", entity.ReplyAbandoned, "+a +b -a")
+	})
+}
+
+func TestRestoreIsJudgedByTree(t *testing.T) {
+	t.Parallel()
+	const (
+		undo, proceed    = nodev1.ChangeSagaRequest_UNDO, nodev1.ChangeSagaRequest_CONTINUE
+		happened, failed = nodev1.ChangeSagaRequest_SETTLE_HAPPENED, nodev1.ChangeSagaRequest_SETTLE_FAILED
+	)
+	for name, c := range map[string]struct {
+		script           string
+		action, verdict  nodev1.ChangeSagaRequest_Action
+		outcome, effects string
+	}{
+		"continued":            {"&:b|sleep/c d", proceed, 0, "done", "+b +c +d"},
+		"own undos":            {":$b/:$c|wait", undo, 0, entity.SagaCancelled, "+$b +$c -$c -$b"},
+		"own undos, finished":  {":$b wait", undo, 0, entity.SagaCancelled, "+$b -$b"},
+		"refunded by a parent": {"&a/$b/wait", undo, happened, entity.SagaCancelled, "+a +$b -a"},
+		"not refunded":         {"&a/$b/wait", undo, failed, entity.SagaCancelled, "+a +$b -$b -a"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSagas(t, func(w *sagaWorld) {
+				w.start(c.script, "")
+				w.restore()
+				w.epochs()
+				noError(w.t, w.operate(c.action, ""))
+				w.pass(40 * time.Second)
+				if c.verdict != 0 {
+					w.want(c.script, stillOpen, "+a +$b")
+					noError(w.t, w.operateChild(c.verdict))
+				}
+				w.want(c.script, c.outcome, c.effects)
+				w.wantNoneOpen()
+			})
+		})
+	}
+}
+
+// A call in doubt would park here, because this vendor knows no keys.
+func TestCallAfterTheOldClusterHasStoppedIsNotInDoubt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		script  string
+		outage  time.Duration
+		outcome string
+	}{
+		"sleep ends later":        {"extend sleep $a", 10 * time.Second, "done"},
+		"sleep had ended":         {"extend sleep $a", time.Minute, stillOpen},
+		"second sleep ends later": {"extend sleep sleep $a", time.Minute, "done"},
+		"child sleeps":            {"extend &sleep $a", 10 * time.Second, "done"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSagas(t, func(w *sagaWorld) {
+				w.start(c.script, "")
+				now := time.Now()
+				w.restoreAs(&nodev1.Restore{Epoch: 2, CutAt: now.UnixNano(), RestoredAt: now.UnixNano(), ResumedAt: now.Add(c.outage).UnixNano()})
+				w.epochs()
+				w.pass(c.outage)
+				noError(w.t, w.operate(nodev1.ChangeSagaRequest_CONTINUE, ""))
+				w.pass(2 * flowDeadline)
+				if got := w.outcome(c.script); got != c.outcome {
+					w.t.Errorf("the saga is %s: %v", got, w.sagas())
+				}
+			})
+		})
+	}
+}
+
+// epochs lets later events carry the epoch of the restore, which these stores do not take on.
+func (w *sagaWorld) epochs() {
+	w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+		for _, event := range req.GetRows() {
+			event.Epoch = 2
+		}
+		return deliver()
+	})
+}
+
+func TestRecoveryGetsAllResults(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.start("a,$b,$c?", "+$c=reject results=note")
+		w.want("a,$b,$c?", "done", `+a +$b $c:REQUEST_DECLINED2 +a for 1|$b|REQUEST_DECLINED {"text": "$c"}`)
+		w.outcome("$c")
+		w.pass(time.Second)
+		res, err := w.submit(submitted{ref: theFlow, key: "$c.", command: &told{Text: "$c"}})
+		if err != nil || res.GetRejection() == nil || strings.Contains(res.String(), "text") {
+			w.t.Errorf("the client gets %v, %v", res, err)
+		}
+	})
+}
+
+func TestApplicationLearnsOfEffectsThatRemain(t *testing.T) {
+	t.Parallel()
+	for action, want := range map[nodev1.ChangeSagaRequest_Action]string{
+		nodev1.ChangeSagaRequest_SKIP:    "+a +b -a UNDO_SKIPPED:-3",
+		nodev1.ChangeSagaRequest_ABANDON: "+a +b SAGA_ABANDONED:3",
+	} {
+		t.Run(action.String(), func(t *testing.T) {
+			withSagas(t, func(w *sagaWorld) {
+				w.start("a b c", "+c=reject -b=reject abandoned=note")
+				noError(w.t, w.operate(action, ""))
+				w.want("a b c", entity.ReplyAbandoned, want)
+			})
+		})
+	}
+}
+
+func TestBrokenHandlerCannotPreventAbandoning(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.start("a wait", "abandoned=panic")
+		noError(w.t, w.operate(nodev1.ChangeSagaRequest_ABANDON, ""))
+		w.pass(flowDeadline)
+		w.wantStatus("stuck abandoned step_failed")
+		noError(w.t, w.operate(nodev1.ChangeSagaRequest_ABANDON, ""))
+		w.want("a wait", entity.ReplyAbandoned, "+a")
+	})
+}
+
+// The vendor fails the test if a key repeats.
+func TestSagaCanPollForLong(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		const polls = 2*saga.MaxSteps + 10
+		w.polls = polls
+		w.start("$b poll c", "+c=reject")
+		w.want("$b poll c", "NO", "+$b "+strings.Repeat("+$p ", polls)+"-$b")
+		if n := len(w.sagas()[0].GetSaga().GetSteps()); n > saga.MaxSteps {
+			w.t.Errorf("the saga keeps %d steps", n)
+		}
+	})
+}
+
+func TestSagaKeepsToTheFormerRulesUntilItsFormat(t *testing.T) {
+	withKeyWindow(t, func(w *sagaWorld) {
+		w.format.Store(format.SagaTrees - 1)
+		w.want(":a", string(entity.NotExecuted), "")
+		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+			if r := req.GetRows()[0].GetRequest(); r.GetControl() != nil || r.GetDispensable() || r.GetWithdrawal() != recordv1.Request_WANTED {
+				w.t.Errorf("an older node would misread %v", r)
+				return nil, errors.New("misread")
+			}
+			return deliver()
+		})
+		w.start("$a= @b/wait", "")
+		w.control("cancel", "")
+		w.want("$a= @b/wait", stillOpen, "+$a +b")
+
+		w.transport.set(nil)
+		w.format.Store(format.SagaTrees)
+		w.pass(flowDeadline)
+		w.want("$a= @b/wait", entity.SagaCancelled, "+$a +b -b -$a")
+		w.start("$a=", "")
+		w.want("$a=", entity.CallKeyUsed, "+$a +b -b -$a")
+	})
+}

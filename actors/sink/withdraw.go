@@ -1,0 +1,42 @@
+package sink
+
+import (
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// withdraw ends a call that its saga does not want any more, and reports whether it has.
+func (c *pendingCall) withdraw() (_ Step, ends bool) {
+	row := c.Rows[0]
+	switch how := row.GetRequest().GetWithdrawal(); {
+	case how == recordv1.Request_WANTED:
+	case c.stage() == waiting:
+		c.call.Settled = false
+		step := c.answer(sinkv1.Call_REFUSED)
+		step.Marks[0].Answer.Withdrawn = true
+		return step, true
+	case how == recordv1.Request_GIVEN_UP && c.stage() != settled:
+		return drop(c.draft, c.call, Mark{Row: row}), true
+	}
+	return Step{}, false
+}
+
+// answerUnknown replaces a step that parks a call as unknown, if the call's saga can undo it without an answer. After a
+// restore, only an operator can tell whether the old cluster has completed that saga.
+func (c *Config) answerUnknown(step Step, call *sinkv1.Call, row *recordv1.Row) Step {
+	if step.Refusal.GetKind() != nodev1.Refusal_UNKNOWN_EFFECT || !row.GetRequest().GetUndoAnyway() || call.GetRestored() != 0 {
+		return step
+	}
+	answer := c.answer(row, call, nil)
+	answer.Unknown, answer.Reason, answer.Message = true, entity.RequestUnanswered, "the call may have taken effect, and cannot be repeated safely"
+	return drop(draft{step.Ledger}, call, Mark{row, answer})
+}
+
+// drop ends a call whose outcome stays unknown.
+func drop(d draft, call *sinkv1.Call, mark Mark) Step {
+	d.Counts.Discarded++
+	d.end(call, sinkv1.Call_DROPPED)
+	return Step{Ledger: d.Ledger, Marks: []Mark{mark}}
+}

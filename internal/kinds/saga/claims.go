@@ -1,0 +1,143 @@
+package saga
+
+import (
+	"fmt"
+	"time"
+
+	"writ/actors/entity"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// A receiver answers a known idempotency key with its first reply, even if that call has been undone since. So a saga
+// claims the keys of its calls, and another saga of its entity cannot use them. Two calls can share a key only if
+// neither can be undone.
+
+// Claims holds the claims of one entity.
+type Claims interface {
+	// ID returns a hash of the key that a call's receiver gets.
+	ID(at Place) []byte
+	// Window returns how long the receiver of a sink remembers keys, or 0 if it does not.
+	Window(sink string) time.Duration
+	Get(id []byte) (*recordv1.KeyClaim, error)
+	// Put stores a claim until the given time, or removes it if it is nil.
+	Put(id []byte, claim *recordv1.KeyClaim, until int64)
+}
+
+// Prepare is the last call of [Machine.Advance] before a commit, and returns its due time. It refuses the calls whose
+// keys belong to another saga, and brings the saga's own claims up to date.
+func (m *Machine) Prepare(claims Claims) (due int64, _ error) {
+	for {
+		_, due = m.Advance()
+		if m.Legacy {
+			return due, nil
+		}
+		refused, err := m.refuseClaimed(claims)
+		if err != nil {
+			return 0, err
+		}
+		if !refused {
+			return due, m.updateClaims(claims)
+		}
+	}
+}
+
+func (m *Machine) isExclusive(at Place) bool { return at.Undo || hasUndo(m.request(at)) }
+
+// needsClaim reports whether a call's key could meet that of another saga, with harm. A derived key meets only the same
+// call of a saga that repeats this one, so the claims of the requests with an undo cover the others.
+func (m *Machine) needsClaim(at Place, claims Claims) bool {
+	call := at.Call
+	return call.GetSink() && call.GetClaim() == nil && (call.GetKey() != "" || (!at.Undo && m.isExclusive(at))) && claims.Window(call.GetKind()) > 0
+}
+
+// refuseClaimed refuses the first call in Sent whose key is not free. It takes the others back, because they may not be
+// needed then.
+func (m *Machine) refuseClaimed(claims Claims) (refused bool, _ error) {
+	for _, at := range m.Sent {
+		if !m.needsClaim(at, claims) {
+			continue
+		}
+		other, err := claims.Get(claims.ID(at))
+		if err != nil {
+			return false, err
+		}
+		if other == nil || other.GetSaga() == m.Id || (!other.GetExclusive() && !m.isExclusive(at)) {
+			continue
+		}
+		for _, unsent := range m.Sent {
+			unsent.Call.State = recordv1.SagaCall_PLANNED
+		}
+		m.Sent = nil
+		m.record(at, Answer{State: recordv1.SagaCall_REFUSED, Refusal: keyUsed(at.Call, other)})
+		return true, nil
+	}
+	return false, nil
+}
+
+func keyUsed(call *recordv1.SagaCall, other *recordv1.KeyClaim) *recordv1.Refusal {
+	advice := "name a new key for each try, for example with a counter in the entity's state"
+	if call.GetKey() == "" {
+		advice = "send the command with a new idempotency key"
+	}
+	return Refuse(entity.CallKeyUsed, fmt.Sprintf(
+		"the request to %s was not sent, because saga %s has used its key, and the receiver would repeat that reply: %s", call.GetKind(), other.GetSaga(), advice))
+}
+
+// updateClaims claims the keys of new calls, frees those of calls without an effect, and lets all expire once the saga
+// has ended.
+func (m *Machine) updateClaims(claims Claims) error {
+	var changed []Place
+	held := map[string]bool{} // by id: whether the claim is exclusive
+	for request, r := range requests(m.Saga) {
+		for _, at := range []Place{request, {request.Step, request.Position, true, r.GetUndo()}} {
+			call := at.Call
+			live := call.GetSentAt() != 0 && (!isDefinite(call) || mayHaveEffect(call)) && call.GetState() != recordv1.SagaCall_PLANNED
+			isNew := live && m.needsClaim(at, claims)
+			if isNew {
+				call.Claim = claims.ID(at)
+			}
+			if live && call.GetClaim() != nil {
+				held[string(call.GetClaim())] = held[string(call.GetClaim())] || m.isExclusive(at)
+			}
+			if call.GetClaim() != nil && (isNew || !live || !IsOpen(m.Saga)) {
+				changed = append(changed, at)
+			}
+		}
+	}
+	for _, at := range changed {
+		id := at.Call.GetClaim()
+		stored, err := claims.Get(id)
+		if err != nil {
+			return err
+		}
+		exclusive, live := held[string(id)]
+		until := later(m.Now, int64(max(1, claims.Window(at.Call.GetKind()))))
+		own := stored == nil || stored.GetSaga() == m.Id
+		switch {
+		case !live:
+			if at.Call.Claim = nil; own && stored.GetExclusive() { // other sagas may rely on one that is not exclusive
+				claims.Put(id, nil, 0)
+			}
+		case !own && stored.GetExclusive(): // both sagas have used the key before keys were claimed
+		case !own:
+			claims.Put(id, stored, until)
+		case exclusive && IsOpen(m.Saga):
+			claims.Put(id, &recordv1.KeyClaim{Saga: m.Id, Exclusive: true}, Never)
+		default:
+			claims.Put(id, &recordv1.KeyClaim{Saga: m.Id, Exclusive: exclusive && m.State != recordv1.Saga_COMPLETED}, until)
+		}
+	}
+	return nil
+}
+
+// ClaimIDs returns the ids of a saga's claims.
+func ClaimIDs(s *recordv1.Saga) (ids [][]byte) {
+	for _, r := range requests(s) {
+		for _, call := range []*recordv1.SagaCall{r.GetCall(), r.GetUndo()} {
+			if call.GetClaim() != nil {
+				ids = append(ids, call.GetClaim())
+			}
+		}
+	}
+	return ids
+}

@@ -1,0 +1,87 @@
+package adminclient
+
+import (
+	"context"
+	"slices"
+
+	"writ/actors/entity"
+	"writ/internal/base/format"
+	"writ/internal/base/util/protoref"
+	"writ/internal/kinds/saga"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// sagaName identifies a saga in a cluster.
+type sagaName struct {
+	entity entity.Ref
+	id     string
+}
+
+func nameOfSaga(s *nodev1.SagaInfo) sagaName {
+	return sagaName{protoref.Entity(s.GetEntity()), s.GetSaga().GetId()}
+}
+
+// parentOf returns a name that no saga has if the saga is not a child.
+func parentOf(s *nodev1.SagaInfo) sagaName {
+	by := s.GetSaga().GetRequestedBy()
+	return sagaName{protoref.Entity(by.GetSource()), by.GetRequest().GetSaga()}
+}
+
+func sagasByName(list []*nodev1.SagaInfo) map[sagaName]*nodev1.SagaInfo {
+	byName := map[sagaName]*nodev1.SagaInfo{}
+	for _, s := range list {
+		byName[nameOfSaga(s)] = s
+	}
+	return byName
+}
+
+// groupHeldTrees moves each held child behind its held parent.
+func groupHeldTrees(list []*nodev1.SagaInfo) (grouped []*nodev1.SagaInfo) {
+	byName, children := sagasByName(list), map[sagaName][]*nodev1.SagaInfo{}
+	var roots []*nodev1.SagaInfo
+	for _, s := range list {
+		if parent := parentOf(s); s.GetState() == saga.Held && byName[parent].GetState() == saga.Held {
+			children[parent] = append(children[parent], s)
+		} else {
+			roots = append(roots, s)
+		}
+	}
+	var add func([]*nodev1.SagaInfo)
+	add = func(siblings []*nodev1.SagaInfo) {
+		for _, s := range siblings {
+			grouped = append(grouped, s)
+			add(children[nameOfSaga(s)])
+		}
+	}
+	add(roots)
+	return grouped
+}
+
+// WithoutFollowers removes from a list the children that get an action from their parents, so that it does not reach
+// them twice, or ahead of the decision on their tree. To continue a child, its parent must be continued, even if the
+// list lacks that.
+func WithoutFollowers(ctx context.Context, admin nodev1.AdminServiceClient, action nodev1.ChangeSagaRequest_Action, list []*nodev1.SagaInfo) ([]*nodev1.SagaInfo, error) {
+	passedOn := action == nodev1.ChangeSagaRequest_CONTINUE || action == nodev1.ChangeSagaRequest_UNDO || action == nodev1.ChangeSagaRequest_CANCEL
+	if !passedOn || !slices.ContainsFunc(list, func(s *nodev1.SagaInfo) bool { return parentOf(s).id != "" }) {
+		return list, nil
+	}
+	cluster, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil || cluster.GetMeta().GetActiveFormat() < format.SagaTrees {
+		return list, err
+	}
+	parents := sagasByName(list)
+	if action == nodev1.ChangeSagaRequest_CONTINUE {
+		open, err := Sagas(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates()})
+		if err != nil {
+			return nil, err
+		}
+		parents = sagasByName(open.GetSagas())
+	}
+	return slices.DeleteFunc(list, func(s *nodev1.SagaInfo) bool {
+		parent := parents[parentOf(s)]
+		if action == nodev1.ChangeSagaRequest_CANCEL {
+			return s.GetSaga().GetAwaitsParent() || (parent != nil && !parent.GetSaga().GetIrreversible())
+		}
+		return parent != nil
+	}), nil
+}
