@@ -37,6 +37,9 @@ type laneAnswer struct {
 func (r *Runtime) DeliverBatch(
 	ctx context.Context, req *nodev1.DeliverBatchRequest, answered func(lane int, answer *nodev1.DeliverResponse, err error),
 ) error {
+	if len(req.GetLanes()) > 0 && queryIn(req.GetLanes()[0]) != nil {
+		return r.answerQueries(ctx, req, answered)
+	}
 	answers := make(chan laneAnswer, len(req.GetLanes()))
 	b := &batch{calls: make([]*admission.Call, 0, cap(answers))}
 	s, err := r.routeBatch(ctx, req, b, answers)

@@ -24,6 +24,14 @@ type log struct {
 	mu    sync.Mutex
 	index uint64
 	term  uint64
+	seen  func(*recordv1.Record) // may be nil
+}
+
+// observe passes each later record to a function.
+func (l *log) observe(seen func(*recordv1.Record)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.seen = seen
 }
 
 // apply appends one entry. One of an earlier term is not taken: no log holds an
@@ -42,6 +50,11 @@ func (l *log) apply(term uint64, logTime int64, records ...*recordv1.Record) []e
 			errs[i] = entity.Errorf(entity.NotExecuted, "a later term has begun")
 		}
 		return errs
+	}
+	for _, r := range records {
+		if l.seen != nil {
+			l.seen(r)
+		}
 	}
 	l.index++
 	results, err := l.store.Apply(l.index, term, data)

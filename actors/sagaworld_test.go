@@ -44,6 +44,7 @@ type told = testingv1.Told
 var (
 	runFlow  = entity.NewCommand[*told, *told](flows)
 	useDepot = entity.NewCommand[*told, *told](depots)
+	askDepot = entity.NewQuery[*told, *told](depots)
 	theFlow  = ref("flow", "1")
 )
 
@@ -54,6 +55,7 @@ var (
 //	a! a? a~  is irreversible; skips to the next step if refused; has a timeout of 10 s
 //	a^    has a large undo
 //	$a= $a. $a% $a*  has a named key; is harmless; is undone without an answer; is given up at its timeout
+//	^a    asks depot a
 //	@a/b  runs the script "a b" as a harmless child; "|" separates the steps of a grandchild
 //	&a :a is a child that "-child" undoes; is one that has its own undos
 //
@@ -189,6 +191,13 @@ func (w *sagaWorld) depots() entity.Definer {
 		}
 		return &told{Text: what + " for " + c.Caller().Entity.ID}, nil
 	}, entity.RequestedBy("flow"))
+	askDepot.Read(k, func(c *entity.Context, _ *num, q *told) (*told, error) {
+		if err := w.misbehave(c, q.GetText()); err != nil {
+			return nil, err
+		}
+		w.note(&w.effects, q.GetText())
+		return &told{Text: "seen " + c.ID()}, nil
+	})
 	useDepot.OnDeadline(k, func(_ *entity.Context, _ *num, p *entity.Pending[*told, *told]) error {
 		if w.behavior(p.Command().GetText()) == "overdue" {
 			p.Reply(&told{})
@@ -369,6 +378,9 @@ func (f *flowSaga) request(c *entity.Context, what string) entity.Request[*told]
 			return child.OwnUndos()
 		}
 		return child.Harmless()
+	}
+	if what[0] == '^' {
+		return askDepot.Request(what[1:], &told{Text: what})
 	}
 	name := strings.TrimRight(what, "!~^=.%*")
 	has := func(option string) bool { return strings.Contains(what[len(name):], option) }

@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"bytes"
 	"encoding/binary"
 	"strings"
 
@@ -11,6 +12,17 @@ import (
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
 )
+
+// EncodedTimer returns the stored bytes of an entity's timer, from which a recordv1.Mutation's patch must be made. It
+// returns nil if there is no such timer.
+func (s *Store) EncodedTimer(ref entity.Ref, name string) (value []byte, err error) {
+	key := string(codec.AppendPart(codec.AppendRef(nil, ref), name))
+	err = s.read(func(v *shardfile.View) error {
+		value = bytes.Clone(v.Get(codec.TimersBucket, key).Value)
+		return nil
+	})
+	return value, err
+}
 
 // Timer returns an entity's timer with the given name, or nil.
 func (s *Store) Timer(ref entity.Ref, name string) (*recordv1.Timer, error) {

@@ -53,7 +53,7 @@ type UndoOf[R proto.Message] interface{ asUndo(*R) namedStep }
 type AnyRequest interface{ untyped() *entityext.Request }
 
 // Request is a saga's request to an entity or a sink, whose reply is R. It is sent only if a step returns it. Unless
-// it is an undo, it needs exactly one of [Request.Undo], [Request.UndoWith], [Request.UndoAnyway],
+// it is an undo or a query, it needs exactly one of [Request.Undo], [Request.UndoWith], [Request.UndoAnyway],
 // [Request.OwnUndos], [Request.Harmless] and [Request.Irreversible].
 type Request[R proto.Message] struct {
 	request entityext.Request
@@ -63,6 +63,12 @@ type Request[R proto.Message] struct {
 // Request returns a saga's request for the command, to the entity with the given id.
 func (d Command[S, C, R]) Request(id string, command C) Request[R] {
 	return Request[R]{request: entityext.Request{Kind: d.Kind(), ID: id, Message: command}}
+}
+
+// Request returns a saga's request for the query, to the entity with the given id. It is a linearizable read that needs
+// no undo. It can overtake the events that were sent to that entity before.
+func (d Query[S, Q, R]) Request(id string, query Q) Request[R] {
+	return Request[R]{request: entityext.Request{Kind: d.Kind(), ID: id, Message: query, Query: true}}
 }
 
 // Request returns a saga's request to the sink. The id is as in [Sink.Emit].

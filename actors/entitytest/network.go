@@ -154,9 +154,9 @@ func (n *network) DeliverBatch(ctx context.Context, req *nodev1.DeliverBatchRequ
 }
 
 func (n *network) carry(ctx context.Context, req *nodev1.DeliverRequest) (*nodev1.DeliverResponse, error) {
-	// Deliver a purge request (cleanup after a deleted entity) at once, bypassing the scheduler. No handler
-	// sees it, so reordering it would test nothing.
-	if req.GetPurge() != nil {
+	// Deliver a purge request (cleanup after a deleted entity) or a saga's query at once, bypassing the scheduler.
+	// Neither is in a lane.
+	if req.GetPurge() != nil || req.GetRows()[0].GetRequest().GetQuery() {
 		return n.deliver(ctx, req)
 	}
 	events, delay := n.world.injector.intercept(req.GetRows())

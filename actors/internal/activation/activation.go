@@ -164,6 +164,8 @@ func (a *activation) Receive(c actor.Context) {
 		}
 	case *outCall:
 		a.sink.returned(m)
+	case *queries:
+		a.sagas.queueAnswers(m)
 	case *versionWait:
 		a.reads.expire(m)
 	case *replyWait:
@@ -373,6 +375,8 @@ func (a *activation) dispatch(c *admission.Call) {
 		a.timers.fire(c, work)
 	case *nodev1.ChangeTimerRequest:
 		a.timers.change(c, work)
+	case *queries:
+		a.sagas.takeAnswers(c, work)
 	case *nodev1.ChangeSagaRequest:
 		a.sagas.change(c, work)
 	case *nodev1.SettleCallRequest:
@@ -397,7 +401,7 @@ func (a *activation) retire() {
 	case a.phase == breaking:
 		a.phase = leaving
 	case a.phase != active:
-	case !a.queue.empty() || a.usage.Queue.Len()+len(a.reads.waits)+len(a.sink.calls) > 0 || a.replies.waited():
+	case !a.queue.empty() || a.usage.Queue.Len()+len(a.reads.waits)+len(a.sink.calls)+a.sagas.asking > 0 || a.replies.waited():
 		a.supervisor.Busy()
 	case a.usage.Relaying.Load() > 0:
 		a.unload()

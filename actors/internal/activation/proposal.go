@@ -1,6 +1,9 @@
 package activation
 
 import (
+	"bytes"
+	"slices"
+
 	"writ/actors/entity"
 	"writ/internal/base/format"
 	recordv1 "writ/proto/writ/record/v1"
@@ -62,6 +65,9 @@ func (a *activation) submitToLog(p *proposal) {
 	a.purging.schedule(p.commit)
 	a.memory.charge(p)
 	a.shard.changes.count(a.half, p.commit)
+	if p.timers != nil {
+		a.timers.patchSagas(p.commit)
+	}
 	rec := &recordv1.Record{Body: &recordv1.Record_Commit{Commit: p.commit}}
 	a.leadership.Propose(rec, a.commitResult(p))
 }
@@ -107,7 +113,8 @@ func (a *activation) settle(p *proposal) {
 	}
 	if a.queue.empty() { // release empty maps, because there are many idle entities
 		a.commands.keys.Clear()
-		a.inbox.sources, a.timers.pending, a.tables.pending = nil, nil, nil
+		a.inbox.sources, a.tables.pending = nil, nil
+		a.timers.pending, a.timers.logged = nil, nil
 	}
 }
 
@@ -200,34 +207,63 @@ const sharedBytes = 256 << 10
 // events that arrive in one message into a single record. That record holds the state of the last commit. It
 // also holds the applied marks, emitted events, timers and version increments of all the commits.
 //
-// A commit is not merged if it deletes the entity, leaves its state as it is, or defers or completes a reply.
-// size is the commit's encoded size.
+// A commit is not merged if it deletes the entity, changes neither its state nor a timer, or defers or completes a
+// reply. size is the commit's encoded size.
 func (a *activation) gather(p *proposal, size int) {
 	commit := p.commit
-	storesState := len(commit.GetMutations()) > 0 && commit.GetMutations()[0].GetBucket() == recordv1.Bucket_STATE
-	if !storesState || (p.timers != nil && p.timers.replies != nil) || a.cfg.Format() < format.Batches {
+	state, others := cutState(commit.GetMutations())
+	if commit.GetTombstone() || (state == nil && p.timers == nil) || (p.timers != nil && p.timers.replies != nil) || a.cfg.Format() < format.Batches {
 		a.propose(p)
 		return
 	}
-	// Compute the commit's size without the entity's state. The state is always the first mutation (see
-	// activation.composeChanges).
-	own := size - len(commit.GetMutations()[0].GetValue().GetData())
+	own := size - len(state.GetValue().GetData())
 	shared := a.shared.proposal
-	if shared == nil || a.shared.bytes+own > sharedBytes || a.shared.bytes+size >= a.cfg.Limits.Record {
+	if shared == nil || a.shared.bytes+own > sharedBytes || a.shared.bytes+own+int(a.stateSize) >= a.cfg.Limits.Record {
 		a.proposeShared()
 		a.queue.push(p)
 		a.shared = sharedRecord{p, own}
 		return
 	}
-	shared.commit.FurtherVersions++
-	state, latest := shared.commit.GetMutations()[0], commit.GetMutations()[0]
-	state.Value.Data, state.Indexed = latest.GetValue().GetData(), latest.GetIndexed()
-	shared.commit.Mutations = append(shared.commit.Mutations, commit.GetMutations()[1:]...)
-	shared.timers = shared.timers.then(p.timers)
-	shared.commit.Rows = append(shared.commit.Rows, commit.GetRows()...)
-	shared.commit.Applied = append(shared.commit.Applied, commit.GetApplied()...)
-	shared.after, shared.then = p.after, append(shared.then, p.then...)
 	a.shared.bytes += own
+	merged := shared.commit
+	switch earlier, _ := cutState(merged.GetMutations()); {
+	case state != nil && earlier != nil:
+		merged.Mutations[0] = state
+	case state != nil:
+		merged.Mutations = slices.Insert(merged.Mutations, 0, state)
+	}
+	for _, m := range others {
+		a.shared.add(m)
+	}
+	merged.FurtherVersions++
+	merged.Rows = append(merged.Rows, commit.GetRows()...)
+	merged.Applied = append(merged.Applied, commit.GetApplied()...)
+	shared.timers = shared.timers.then(p.timers)
+	shared.after, shared.then = p.after, append(shared.then, p.then...)
+}
+
+// cutState separates the mutation of the entity's state, which is the first if there is one, from the others.
+func cutState(all []*recordv1.Mutation) (state *recordv1.Mutation, others []*recordv1.Mutation) {
+	if len(all) > 0 && all[0].GetBucket() == recordv1.Bucket_STATE {
+		return all[0], all[1:]
+	}
+	return nil, all
+}
+
+// add adds a mutation to the record. A saga replaces its earlier version, so that the answers of a join store it once.
+func (s *sharedRecord) add(m *recordv1.Mutation) {
+	merged := s.proposal.commit
+	sameSaga := func(earlier *recordv1.Mutation) bool {
+		return earlier.GetBucket() == m.GetBucket() && bytes.Equal(earlier.GetSubkey(), m.GetSubkey())
+	}
+	if isOpenSaga(m) {
+		if i := slices.IndexFunc(merged.GetMutations(), sameSaga); i >= 0 {
+			s.bytes -= len(merged.GetMutations()[i].GetValue().GetData())
+			merged.Mutations[i] = m
+			return
+		}
+	}
+	merged.Mutations = append(merged.Mutations, m)
 }
 
 // sharedRecord is a commit that is held back from the log, so that the commits of further events can be

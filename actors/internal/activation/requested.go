@@ -63,8 +63,7 @@ func (in *inbox) decideRequest(d *decision, event *recordv1.Row, caughtUp *bool)
 	case deadline != 0 && (d.guessed || (now >= deadline && a.cfg.ClockIsSuspect())):
 		return a.errGuessedTime("check the deadline of a request")
 	case deadline != 0 && now >= deadline:
-		answer = declined(saga.Refuse(entity.RequestExpired, "the request was not executed by its deadline"))
-		answer.Expired = true
+		answer = expired()
 	default:
 		inv, err := in.open(event, caughtUp)
 		if err != nil {
@@ -147,6 +146,12 @@ func (a *activation) storedRefusal(r *entity.Rejection) (*recordv1.Refusal, erro
 		why.Details[pair[0]] = pair[1]
 	}
 	return why, err
+}
+
+func expired() *sinkv1.Answer {
+	answer := declined(saga.Refuse(entity.RequestExpired, "the request was not executed by its deadline"))
+	answer.Expired = true
+	return answer
 }
 
 func declined(why *recordv1.Refusal) *sinkv1.Answer {

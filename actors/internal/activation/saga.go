@@ -32,6 +32,8 @@ type sagas struct {
 	room int
 	// signalled holds the sagas as the running handler's signals have changed them.
 	signalled []*openSaga
+	// asking counts the sets of queries whose answers have not arrived.
+	asking int
 }
 
 // openSaga is a private copy of a saga, for one decision.
@@ -260,7 +262,12 @@ func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error
 		return err
 	}
 	for _, at := range s.Sent {
-		d.rows = append(d.rows, sg.eventOf(s, at, sg.origin(s, parent, s.Steps[at.Step].GetEarliest())))
+		event := sg.eventOf(s, at, sg.origin(s, parent, s.Steps[at.Step].GetEarliest()))
+		if at.Call.GetQuery() {
+			d.own.queries = append(d.own.queries, event)
+		} else {
+			d.rows = append(d.rows, event)
+		}
 	}
 	for _, control := range s.Controls {
 		if sg.mayBeSaga(control.To.Call) {

@@ -62,6 +62,10 @@ func (sg *sagas) planCall(r *entityext.Request) (*recordv1.SagaCall, error) {
 	if r.Timeout != 0 {
 		call.Timeout = max(1, int64(r.Timeout))
 	}
+	if r.Query {
+		call.Query = true
+		return call, sg.checkQuery(call)
+	}
 	_, call.Sink = entityext.Of(a.def).SinkReplies[sinkRequest(call)]
 	if r.OwnUndos && (call.GetSink() || !sg.mayBeSaga(call)) {
 		return nil, fmt.Errorf("its request to %.64s is to be undone with its own undos, but %s is not a saga", r.Kind, message.GetType())
@@ -92,7 +96,7 @@ func (sg *sagas) replyType(call *recordv1.SagaCall) protoreflect.MessageType {
 		t, _ := entityext.Of(a.cfg.Registry).FindMessageByName(entityext.Of(a.def).SinkReplies[sinkRequest(call)])
 		return t
 	}
-	if to := a.cfg.Registry.Kind(call.GetKind()); to != nil && to.Command(call.GetMessage().GetType()) != nil {
+	if to := a.cfg.Registry.Kind(call.GetKind()); to != nil && !call.GetQuery() && to.Command(call.GetMessage().GetType()) != nil {
 		return to.Command(call.GetMessage().GetType()).Reply
 	}
 	return nil

@@ -29,25 +29,34 @@ func (sg *sagas) inFlightID(s *openSaga) string {
 	return commandInFlight(sg.a.ref, timerCommands+s.Command, timerrole.OpenSagaPrefix+s.Id)
 }
 
-// answered stores the answer to a saga's call, and runs the next handler in the same commit. If that fails, it stores
-// only the answer, and leaves the handler to the saga's timer, so that the lane moves on.
+// answered stores the answer that an event brings to a saga.
 func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer) error {
-	a, unchanged, from := sg.a, *d, d.from
-	for failed := false; ; failed = true {
-		s, err := sg.load(event.GetAnswers().GetSaga())
-		if s == nil { // an operator has abandoned it
-			return err
-		}
+	a, salvaged, chain := sg.a, d.from.salvaged, d.from.chain
+	return sg.receive(d, event.GetAnswers().GetSaga(), func(s *openSaga) (bool, error) {
 		answer, known := sg.readAnswer(s, event, raw)
 		if !known {
-			return refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not know the request that saga %s has sent to %s%s",
+			return false, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not know the request that saga %s has sent to %s%s",
 				a.ref.Kind, a.cfg.Node, s.Command, event.GetSource().GetKind(), reserveHint)
 		}
-		if !s.Answered(event.GetAnswers().GetCall(), answer) { // a forced recovery has rolled one of the two entities back
-			return nil
+		s.Salvaged = cmp.Or(s.Salvaged, salvaged)
+		s.timer.Chain = max(s.timer.GetChain(), chain)
+		return s.Answered(event.GetAnswers().GetCall(), answer), nil
+	})
+}
+
+// receive lets a function record answers in a saga, and runs the next handler in the same commit. If that fails, it
+// stores only the answers, and leaves the handler to the saga's timer, so that the lane moves on. The function reports
+// whether the saga still waited for an answer.
+func (sg *sagas) receive(d *decision, id string, record func(*openSaga) (bool, error)) error {
+	a, unchanged, from := sg.a, *d, d.from
+	for failed := false; ; failed = true {
+		s, err := sg.load(id)
+		if s == nil { // it has ended without the answer
+			return err
 		}
-		s.Salvaged = cmp.Or(s.Salvaged, from.salvaged)
-		s.timer.Chain = max(s.timer.GetChain(), from.chain)
+		if awaited, err := record(s); !awaited {
+			return err
+		}
 		task, _ := s.Advance()
 		if task != nil && (failed || a.cfg.InFlight.Crashes(sg.inFlightID(s)) > 0) {
 			s.Failed()

@@ -70,6 +70,8 @@ func (t *timers) unusedKey(command string, fired *firedTimer) (keyID, error) {
 type timers struct {
 	a       *activation
 	pending map[string]pendingTimer // the timers that commits in flight have changed
+	// logged holds the latest bytes of the sagas in commits that have gone to the log, or nil for a small one.
+	logged map[string][]byte
 }
 
 // timerChanges holds the timers that one commit sets or removes. byName maps each name to its new timer, or
@@ -81,6 +83,8 @@ type timerChanges struct {
 	sagas   []recordv1.Saga_State // RUNNING for each saga that begins, and the state of each that ends
 	// withdrawn holds the destinations of the calls that sagas have withdrawn.
 	withdrawn []entity.Ref
+	// queries holds the queries that sagas have requested.
+	queries []*recordv1.Row
 }
 
 func (t *timerChanges) put(name string, timer *recordv1.Timer) {
@@ -104,6 +108,7 @@ func (t *timerChanges) then(later *timerChanges) *timerChanges {
 	}
 	t.sagas = append(t.sagas, later.sagas...)
 	t.withdrawn = append(t.withdrawn, later.withdrawn...)
+	t.queries = append(t.queries, later.queries...)
 	return t
 }
 
@@ -366,11 +371,13 @@ func (t *timers) committed(p *proposal) {
 	for name := range p.timers.byName {
 		if t.pending[name].by <= p.after.version {
 			delete(t.pending, name)
+			delete(t.logged, name)
 		}
 	}
 	t.announce(p)
 	t.a.replies.committed(p.timers.replies)
 	t.a.sagas.committed(p.timers.sagas)
+	t.a.sagas.ask(p.timers.queries)
 	for _, to := range p.timers.withdrawn {
 		t.a.out.enqueue(relay.Withdrawn{To: to})
 	}

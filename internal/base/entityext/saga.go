@@ -71,6 +71,8 @@ type Request struct {
 	Harmless, Irreversible bool
 	// UndoAnyway qualifies Undo, and GiveUp qualifies Harmless.
 	OwnUndos, UndoAnyway, GiveUp bool
+	// Query is set if the message is a query, which is harmless without saying so.
+	Query bool
 }
 
 // Signal passes a message to a step of an open saga, or cancels the saga if Step is empty.

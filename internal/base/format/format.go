@@ -139,6 +139,10 @@ const (
 	// SagaTrees is the first format in which a saga withdraws its calls, controls the sagas that it has requested, and
 	// claims its keys.
 	SagaTrees uint32 = 8
+	// SagaQueries is the first format in which a saga can request a query.
+	SagaQueries uint32 = 8
+	// TimerPatches is the first format in which a commit can hold only what it changes in a timer.
+	TimerPatches uint32 = 8
 )
 
 const (

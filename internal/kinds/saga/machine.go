@@ -132,7 +132,7 @@ func (m *Machine) Advance() (task *Task, due int64) {
 func (m *Machine) due() int64 {
 	due := int64(Never)
 	for _, p := range Pending(m.Saga) {
-		if p.Call.GetState() == recordv1.SagaCall_POSTPONED {
+		if p.Call.GetState() == recordv1.SagaCall_POSTPONED || isOpenQuery(p.Call) {
 			due = min(due, p.Call.GetRetryAt())
 		}
 		due = min(due, m.givesUpAt(p))
@@ -357,9 +357,28 @@ func plan(c *recordv1.SagaCall) {
 
 func (m *Machine) sendIfDue(at Place) {
 	call := at.Call
-	if !isUnsent(call) || call.GetRetryAt() > m.Now {
+	if (!isUnsent(call) && !isOpenQuery(call)) || call.GetRetryAt() > m.Now {
 		return
 	}
+	if isUnsent(call) {
+		m.open(at)
+	}
+	if call.GetQuery() {
+		waited := time.Duration(m.Now - call.GetSentAt())
+		call.RetryAt = later(m.Now, int64(min(max(waited, firstRequery), lastRequery)))
+	}
+	m.Sent = append(m.Sent, at)
+}
+
+// A query is in no lane, so a change of leader loses it. The saga asks again after a time between these two.
+const firstRequery, lastRequery = time.Second, 30 * time.Second
+
+func isOpenQuery(c *recordv1.SagaCall) bool {
+	return c.GetQuery() && c.GetState() == recordv1.SagaCall_OPEN
+}
+
+func (m *Machine) open(at Place) {
+	call := at.Call
 	if call.GetState() == recordv1.SagaCall_PLANNED {
 		call.SentAt = m.Now
 	}
@@ -368,7 +387,6 @@ func (m *Machine) sendIfDue(at Place) {
 	}
 	m.Calls++
 	call.State, call.Number, call.RetryAt = recordv1.SagaCall_OPEN, m.Calls, 0
-	m.Sent = append(m.Sent, at)
 }
 
 // Answer is the outcome of a call.

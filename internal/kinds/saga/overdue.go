@@ -39,7 +39,7 @@ func StatusAt(now time.Time, def *entity.Definition, timer *recordv1.Timer, late
 		if !at.Undo && !at.Call.GetSink() { // the command may be a saga, which can take any time
 			expected = at.Call.GetDeadline()
 		}
-		if at.Call.GetState() != recordv1.SagaCall_OPEN || expected == 0 || now.UnixNano()-max(expected, at.Call.GetAnsweredAt()) < int64(answerPatience) {
+		if at.Call.GetState() != recordv1.SagaCall_OPEN || at.Call.GetQuery() || expected == 0 || now.UnixNano()-max(expected, at.Call.GetAnsweredAt()) < int64(answerPatience) {
 			continue
 		}
 		if l := lane(at.Call.GetKind(), at.Call.GetId()); l.GetConfirmed() == l.GetNumbered() {

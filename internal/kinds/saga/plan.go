@@ -84,11 +84,13 @@ func (p Planner) Name(name string, roles ...appv1.Step_Role) (string, error) {
 
 func (p Planner) request(r *entityext.Request, alone bool) (out *recordv1.SagaRequest, err error) {
 	switch {
+	case r.Query && (effects(r) != 1 || r.UndoAnyway):
+		return nil, fmt.Errorf("its request to %.64s is a query, which has no effect to undo", r.Kind)
 	case effects(r) != 1:
 		return nil, fmt.Errorf("its request to %.64s must have one undo, or be declared either harmless or irreversible", r.Kind)
 	case r.Irreversible && !alone:
 		return nil, fmt.Errorf("its request to %.64s is irreversible, so it must be the only one of its step", r.Kind)
-	case r.GiveUp && (!r.Harmless || r.Timeout == 0):
+	case r.GiveUp && ((!r.Harmless && !r.Query) || r.Timeout == 0):
 		return nil, fmt.Errorf("its request to %.64s is to be given up, so it must be harmless and have a timeout", r.Kind)
 	case r.UndoAnyway && r.Undo == nil:
 		return nil, fmt.Errorf("its request to %.64s is to be undone without an answer, so its undo must be a fixed request", r.Kind)
@@ -108,7 +110,7 @@ func (p Planner) request(r *entityext.Request, alone bool) (out *recordv1.SagaRe
 
 // effects counts the ways in which a request says what is to be undone.
 func effects(r *entityext.Request) (n int) {
-	for _, set := range []bool{r.Undo != nil, r.UndoStep != "", r.OwnUndos, r.Harmless, r.Irreversible} {
+	for _, set := range []bool{r.Undo != nil, r.UndoStep != "", r.OwnUndos, r.Harmless || r.Query, r.Irreversible} {
 		if set {
 			n++
 		}
@@ -121,6 +123,8 @@ func (p Planner) Undo(r *entityext.Request) (*recordv1.SagaCall, error) {
 	switch {
 	case r == nil:
 		return nil, nil
+	case r.Query:
+		return nil, fmt.Errorf("its request to %.64s is a query, which cannot undo anything", r.Kind)
 	case effects(r) > 0 || r.Timeout != 0 || r.GiveUp:
 		return nil, fmt.Errorf("its request to %.64s is an undo, which can have a key and no other option", r.Kind)
 	}

@@ -53,7 +53,7 @@ func (m *Machine) release(undo bool, epoch uint64, by string) {
 	}
 	for _, at := range Pending(m.Saga) {
 		at.Call.Withdrawing = false
-		if call := at.Call; !call.GetSink() && (call.GetExpired() || isUnsent(call)) {
+		if call := at.Call; !call.GetSink() && (call.GetExpired() || isUnsent(call) || isOpenQuery(call)) {
 			plan(call)
 		} else if m.givesUpAt(at) != Never {
 			call.SentAt = m.Now

@@ -123,6 +123,9 @@ func (status *Status) addCalls(s *recordv1.Saga, lane func(kind, id string) *rec
 			status.Problem = UndoRejected
 		case !isDefinite(call):
 			status.WaitsFor = "the answer of " + call.GetKind() + " to " + cmp.Or(call.GetMessage().GetType(), "the request for its own undos")
+			if call.GetQuery() { // it does not use the lane
+				continue
+			}
 			if l := lane(call.GetKind(), call.GetId()); l.GetParkCode() == recordv1.Park_UNKNOWN_EFFECT {
 				status.Problem, status.Reason = UnknownOutcome, l.GetReason()
 			} else if l.GetStatus() == recordv1.Lane_PARKED {

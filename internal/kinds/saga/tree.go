@@ -17,7 +17,7 @@ type Control struct {
 }
 
 func (m *Machine) control(to Place, action recordv1.SagaControl_Action) {
-	if !to.Call.GetSink() && !m.Legacy {
+	if !to.Call.GetSink() && !to.Call.GetQuery() && !m.Legacy {
 		m.Controls = append(m.Controls, Control{to, action})
 	}
 }
@@ -51,7 +51,7 @@ func (m *Machine) resumeChildren(action recordv1.SagaControl_Action) {
 
 // Describe returns what a destination must know of a call, apart from its message.
 func (m *Machine) Describe(at Place) *recordv1.Request {
-	r, out := m.request(at), &recordv1.Request{Saga: m.Id, Call: at.Call.GetNumber()}
+	r, out := m.request(at), &recordv1.Request{Saga: m.Id, Call: at.Call.GetNumber(), Query: at.Call.GetQuery()}
 	switch {
 	case at.Undo && r.GetOwnUndos():
 		out.Control = &recordv1.SagaControl{Action: recordv1.SagaControl_UNDO, Call: r.GetCall().GetNumber()}

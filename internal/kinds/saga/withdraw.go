@@ -54,7 +54,7 @@ func (m *Machine) withdraw(at Place) {
 }
 
 func (m *Machine) giveUp(at Place, why *recordv1.Refusal) {
-	if at.Call.GetState() == recordv1.SagaCall_OPEN {
+	if at.Call.GetState() == recordv1.SagaCall_OPEN && !at.Call.GetQuery() {
 		m.tellDestination(at)
 	}
 	at.Call.State, at.Call.AnsweredAt = recordv1.SagaCall_GIVEN_UP, m.Now

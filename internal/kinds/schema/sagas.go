@@ -106,6 +106,9 @@ func (c *check) brokenRequest(kind, request string) string {
 	if !c.concerns(to) {
 		return ""
 	}
+	if def != nil && def.Query(message) != nil && history.GetSchema().GetCommands()[message] == "" { // it is a query
+		return ""
+	}
 	if def == nil || def.Command(message) == nil {
 		return fmt.Sprintf("kind %q does not handle its request or undo %s; %s", to, message, keepForSagas)
 	}

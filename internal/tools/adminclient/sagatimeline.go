@@ -135,7 +135,7 @@ func Timeline(ctx context.Context, admin nodev1.AdminServiceClient, info *nodev1
 	describe := func(c *recordv1.SagaCall) SagaCall {
 		call := callOf(c)
 		v.heldBack = v.heldBack || saga.IsHeldBack(c)
-		if c.GetState() == recordv1.SagaCall_OPEN && v.Open {
+		if c.GetState() == recordv1.SagaCall_OPEN && v.Open && !c.GetQuery() {
 			v.openCalls = append(v.openCalls, c.GetNumber())
 			call.Lane, call.Waits = x.whyOpen(ctx, info, c)
 			if call.Lane == Unknown {

@@ -90,6 +90,7 @@ type Mutation struct {
 	Value   []byte
 	Present bool // true if Value is set, even if it is empty
 	Indexed []byte
+	Patch   []byte // see package delta
 }
 
 // Key is an idempotency key. Raw holds the whole encoded message.
@@ -346,6 +347,8 @@ func (m *Mutation) decode(b []byte) error {
 			m.Value, m.Present = s.Bytes(), true
 		case 6:
 			m.Indexed = s.Bytes()
+		case 7:
+			m.Patch = s.Bytes()
 		default:
 			s.Unknown()
 		}

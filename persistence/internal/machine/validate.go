@@ -4,6 +4,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"writ/internal/base/format"
+	"writ/internal/base/util/delta"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	"writ/persistence/internal/shardfile"
@@ -303,10 +304,35 @@ func (sm *Machine) planMark(source codec.Name) (int, error) {
 	return len(p.marks) - 1, nil
 }
 
+// maxPatched limits the size of a timer that results from a patch.
+const maxPatched = 64 << 20
+
+// applyPatch replaces a mutation's patch, if it has one, with the value that it describes.
+func (sm *Machine) applyPatch(m *logentry.Mutation) (err error) {
+	switch {
+	case len(m.Patch) == 0:
+		return nil
+	case m.Bucket != codec.TimersBucket || m.Present:
+		return refuse("mutation", "a patch must take the place of a timer's value")
+	}
+	if err := sm.checkFormat("mutation", format.TimerPatches, "patches"); err != nil {
+		return err
+	}
+	sm.key = codec.AppendPart(append(sm.key[:0], sm.plan.name...), m.Subkey)
+	if m.Value, err = delta.Apply(sm.view.Get(codec.TimersBucket, string(sm.key)).Value, m.Patch, maxPatched); err != nil {
+		return refuse("mutation", "timer %q: %v", m.Subkey, err)
+	}
+	m.Present, m.Patch = true, nil
+	return nil
+}
+
 // checkMutations checks that the commit changes only the state, timers and tables of its own entity.
 func (sm *Machine) checkMutations(c *logentry.Commit) error {
 	for i := range c.Mutations {
 		m := &c.Mutations[i]
+		if err := sm.applyPatch(m); err != nil {
+			return err
+		}
 		switch {
 		case m.Bucket != codec.StateBucket && m.Bucket != codec.TimersBucket &&
 			(m.Bucket != codec.TablesBucket || sm.Header.Format < format.Tables):

@@ -16,9 +16,9 @@ import (
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-	v12 "writ/proto/writ/app/v1"
+	v13 "writ/proto/writ/app/v1"
 	v11 "writ/proto/writ/record/v1"
-	v13 "writ/proto/writ/sink/v1"
+	v12 "writ/proto/writ/sink/v1"
 	v1 "writ/proto/writ/v1"
 )
 
@@ -874,7 +874,9 @@ type DeliverResponse struct {
 	// The sequence of the latest event that the destination skipped without running a handler, or 0.
 	Skipped uint64 `protobuf:"varint,4,opt,name=skipped,proto3" json:"skipped,omitempty"`
 	// The answer to the purge step FIND_REMOVED_LANES.
-	Purge         *v11.Purge `protobuf:"bytes,5,opt,name=purge,proto3" json:"purge,omitempty"`
+	Purge *v11.Purge `protobuf:"bytes,5,opt,name=purge,proto3" json:"purge,omitempty"`
+	// The answer to a saga's query.
+	Answer        *v12.Answer `protobuf:"bytes,6,opt,name=answer,proto3" json:"answer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -940,6 +942,13 @@ func (x *DeliverResponse) GetSkipped() uint64 {
 func (x *DeliverResponse) GetPurge() *v11.Purge {
 	if x != nil {
 		return x.Purge
+	}
+	return nil
+}
+
+func (x *DeliverResponse) GetAnswer() *v12.Answer {
+	if x != nil {
+		return x.Answer
 	}
 	return nil
 }
@@ -3374,9 +3383,9 @@ type KindOptions struct {
 	// The former messages that tables can convert, as "table/message", sorted.
 	TableUpgrades []string `protobuf:"bytes,130,rep,name=table_upgrades,json=tableUpgrades,proto3" json:"table_upgrades,omitempty"`
 	// The kind's sagas, by the name under which their command's keys are stored. It needs format 7.
-	Sagas map[string]*v12.Saga `protobuf:"bytes,9,rep,name=sagas,proto3" json:"sagas,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Sagas map[string]*v13.Saga `protobuf:"bytes,9,rep,name=sagas,proto3" json:"sagas,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// The commands whose answers the kind handles. It needs format 7.
-	Requests      []*v12.Request `protobuf:"bytes,10,rep,name=requests,proto3" json:"requests,omitempty"`
+	Requests      []*v13.Request `protobuf:"bytes,10,rep,name=requests,proto3" json:"requests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3474,14 +3483,14 @@ func (x *KindOptions) GetTableUpgrades() []string {
 	return nil
 }
 
-func (x *KindOptions) GetSagas() map[string]*v12.Saga {
+func (x *KindOptions) GetSagas() map[string]*v13.Saga {
 	if x != nil {
 		return x.Sagas
 	}
 	return nil
 }
 
-func (x *KindOptions) GetRequests() []*v12.Request {
+func (x *KindOptions) GetRequests() []*v13.Request {
 	if x != nil {
 		return x.Requests
 	}
@@ -8351,7 +8360,7 @@ type InspectResponse struct {
 	// There are more lanes to this entity than shown.
 	CutIncoming bool `protobuf:"varint,12,opt,name=cut_incoming,json=cutIncoming,proto3" json:"cut_incoming,omitempty"`
 	// Set if the entity is a sink's.
-	Ledger *v13.Ledger `protobuf:"bytes,13,opt,name=ledger,proto3" json:"ledger,omitempty"`
+	Ledger *v12.Ledger `protobuf:"bytes,13,opt,name=ledger,proto3" json:"ledger,omitempty"`
 	// While the key's reply is pending, this is set instead of key. It is the reply's timer, without
 	// payloads.
 	Pending *v11.Timer `protobuf:"bytes,40,opt,name=pending,proto3" json:"pending,omitempty"`
@@ -8487,7 +8496,7 @@ func (x *InspectResponse) GetCutIncoming() bool {
 	return false
 }
 
-func (x *InspectResponse) GetLedger() *v13.Ledger {
+func (x *InspectResponse) GetLedger() *v12.Ledger {
 	if x != nil {
 		return x.Ledger
 	}
@@ -8769,13 +8778,14 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\tterm_hint\x18\x03 \x01(\x04R\btermHint\x12'\n" +
 	"\x04rows\x18\x04 \x03(\v2\x13.writ.record.v1.RowR\x04rows\x12\x14\n" +
 	"\x05stamp\x18\x05 \x01(\fR\x05stamp\x12+\n" +
-	"\x05purge\x18\x06 \x01(\v2\x15.writ.record.v1.PurgeR\x05purge\"\xb5\x01\n" +
+	"\x05purge\x18\x06 \x01(\v2\x15.writ.record.v1.PurgeR\x05purge\"\xe3\x01\n" +
 	"\x0fDeliverResponse\x12\x18\n" +
 	"\aapplied\x18\x01 \x01(\x04R\aapplied\x12\x10\n" +
 	"\x03gap\x18\x02 \x01(\bR\x03gap\x12/\n" +
 	"\arefusal\x18\x03 \x01(\v2\x15.writ.node.v1.RefusalR\arefusal\x12\x18\n" +
 	"\askipped\x18\x04 \x01(\x04R\askipped\x12+\n" +
-	"\x05purge\x18\x05 \x01(\v2\x15.writ.record.v1.PurgeR\x05purge\"\xd6\x01\n" +
+	"\x05purge\x18\x05 \x01(\v2\x15.writ.record.v1.PurgeR\x05purge\x12,\n" +
+	"\x06answer\x18\x06 \x01(\v2\x14.writ.sink.v1.AnswerR\x06answer\"\xd6\x01\n" +
 	"\x13DeliverBatchRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -9771,55 +9781,56 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*v1.OutcomeResponse)(nil),        // 149: writ.v1.OutcomeResponse
 	(*v11.Row)(nil),                   // 150: writ.record.v1.Row
 	(*v11.Purge)(nil),                 // 151: writ.record.v1.Purge
-	(*status.Status)(nil),             // 152: google.rpc.Status
-	(*Link)(nil),                      // 153: writ.node.v1.Link
-	(*NodeApps)(nil),                  // 154: writ.node.v1.NodeApps
-	(*Restore)(nil),                   // 155: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 156: writ.node.v1.AuditLog
-	(*AutoSplit)(nil),                 // 157: writ.node.v1.AutoSplit
-	(*v12.Request)(nil),               // 158: writ.app.v1.Request
-	(*v1.Precondition)(nil),           // 159: writ.v1.Precondition
-	(*v1.Problem)(nil),                // 160: writ.v1.Problem
-	(*SplitStatus)(nil),               // 161: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 162: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 163: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 164: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 165: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 166: writ.record.v1.Timer
-	(*v11.Counters)(nil),              // 167: writ.record.v1.Counters
-	(*v1.Guarantee)(nil),              // 168: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 169: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 170: writ.record.v1.KeyRecord
-	(*v13.Ledger)(nil),                // 171: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 172: writ.node.v1.Definition
-	(*App)(nil),                       // 173: writ.node.v1.App
-	(*v12.Saga)(nil),                  // 174: writ.app.v1.Saga
-	(*SearchRequest)(nil),             // 175: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 176: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 177: writ.node.v1.ResumeRequest
-	(*ListSagasRequest)(nil),          // 178: writ.node.v1.ListSagasRequest
-	(*ChangeSagaRequest)(nil),         // 179: writ.node.v1.ChangeSagaRequest
-	(*RepairEntityRequest)(nil),       // 180: writ.node.v1.RepairEntityRequest
-	(*DeployRequest)(nil),             // 181: writ.node.v1.DeployRequest
-	(*ListAppsRequest)(nil),           // 182: writ.node.v1.ListAppsRequest
-	(*ListDefinitionsRequest)(nil),    // 183: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 184: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 185: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 186: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 187: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 188: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 189: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 190: writ.node.v1.ResumeResponse
-	(*ListSagasResponse)(nil),         // 191: writ.node.v1.ListSagasResponse
-	(*ChangeSagaResponse)(nil),        // 192: writ.node.v1.ChangeSagaResponse
-	(*RepairEntityResponse)(nil),      // 193: writ.node.v1.RepairEntityResponse
-	(*DeployResponse)(nil),            // 194: writ.node.v1.DeployResponse
-	(*ListAppsResponse)(nil),          // 195: writ.node.v1.ListAppsResponse
-	(*ListDefinitionsResponse)(nil),   // 196: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 197: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 198: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 199: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 200: writ.node.v1.EraseCallReasonsResponse
+	(*v12.Answer)(nil),                // 152: writ.sink.v1.Answer
+	(*status.Status)(nil),             // 153: google.rpc.Status
+	(*Link)(nil),                      // 154: writ.node.v1.Link
+	(*NodeApps)(nil),                  // 155: writ.node.v1.NodeApps
+	(*Restore)(nil),                   // 156: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 157: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 158: writ.node.v1.AutoSplit
+	(*v13.Request)(nil),               // 159: writ.app.v1.Request
+	(*v1.Precondition)(nil),           // 160: writ.v1.Precondition
+	(*v1.Problem)(nil),                // 161: writ.v1.Problem
+	(*SplitStatus)(nil),               // 162: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 163: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 164: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 165: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 166: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 167: writ.record.v1.Timer
+	(*v11.Counters)(nil),              // 168: writ.record.v1.Counters
+	(*v1.Guarantee)(nil),              // 169: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 170: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 171: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 172: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 173: writ.node.v1.Definition
+	(*App)(nil),                       // 174: writ.node.v1.App
+	(*v13.Saga)(nil),                  // 175: writ.app.v1.Saga
+	(*SearchRequest)(nil),             // 176: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 177: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 178: writ.node.v1.ResumeRequest
+	(*ListSagasRequest)(nil),          // 179: writ.node.v1.ListSagasRequest
+	(*ChangeSagaRequest)(nil),         // 180: writ.node.v1.ChangeSagaRequest
+	(*RepairEntityRequest)(nil),       // 181: writ.node.v1.RepairEntityRequest
+	(*DeployRequest)(nil),             // 182: writ.node.v1.DeployRequest
+	(*ListAppsRequest)(nil),           // 183: writ.node.v1.ListAppsRequest
+	(*ListDefinitionsRequest)(nil),    // 184: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 185: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 186: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 187: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 188: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 189: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 190: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 191: writ.node.v1.ResumeResponse
+	(*ListSagasResponse)(nil),         // 192: writ.node.v1.ListSagasResponse
+	(*ChangeSagaResponse)(nil),        // 193: writ.node.v1.ChangeSagaResponse
+	(*RepairEntityResponse)(nil),      // 194: writ.node.v1.RepairEntityResponse
+	(*DeployResponse)(nil),            // 195: writ.node.v1.DeployResponse
+	(*ListAppsResponse)(nil),          // 196: writ.node.v1.ListAppsResponse
+	(*ListDefinitionsResponse)(nil),   // 197: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 198: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 199: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 200: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 201: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	7,   // 0: writ.node.v1.ForwardRequest.job:type_name -> writ.node.v1.JobCall
@@ -9835,242 +9846,243 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	151, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	14,  // 11: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
 	151, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
-	9,   // 13: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
-	11,  // 14: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
-	13,  // 15: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
-	10,  // 16: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	152, // 17: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
-	0,   // 18: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
-	54,  // 19: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	153, // 20: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	154, // 21: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
-	115, // 22: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
-	29,  // 23: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
-	31,  // 24: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
-	27,  // 25: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
-	26,  // 26: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	155, // 27: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	116, // 28: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	117, // 29: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
-	25,  // 30: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	156, // 31: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
-	24,  // 32: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	157, // 33: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
-	118, // 34: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
-	119, // 35: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
-	43,  // 36: writ.node.v1.MetaState.schema_history:type_name -> writ.node.v1.SchemaHistory
-	38,  // 37: writ.node.v1.MetaState.stop_reservation:type_name -> writ.node.v1.StopReservation
-	1,   // 38: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
-	29,  // 39: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
-	2,   // 40: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
-	30,  // 41: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	120, // 42: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
-	23,  // 43: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
-	33,  // 44: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
-	34,  // 45: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
-	35,  // 46: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
-	33,  // 47: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
-	37,  // 48: writ.node.v1.ReserveStopResponse.check:type_name -> writ.node.v1.StopCheck
-	121, // 49: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
-	122, // 50: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
-	123, // 51: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
-	42,  // 52: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
-	124, // 53: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
-	125, // 54: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
-	126, // 55: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
-	127, // 56: writ.node.v1.KindOptions.sagas:type_name -> writ.node.v1.KindOptions.SagasEntry
-	158, // 57: writ.node.v1.KindOptions.requests:type_name -> writ.app.v1.Request
-	129, // 58: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
-	130, // 59: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
-	131, // 60: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
-	132, // 61: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
-	41,  // 62: writ.node.v1.KindHistory.schema:type_name -> writ.node.v1.KindSchema
-	133, // 63: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
-	134, // 64: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
-	135, // 65: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
-	43,  // 66: writ.node.v1.GetSchemaHistoryResponse.history:type_name -> writ.node.v1.SchemaHistory
-	41,  // 67: writ.node.v1.KindRecord.schema:type_name -> writ.node.v1.KindSchema
-	136, // 68: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
-	137, // 69: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
-	138, // 70: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
-	44,  // 71: writ.node.v1.RecordKindsRequest.version:type_name -> writ.node.v1.ProgramHistory
-	23,  // 72: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
-	54,  // 73: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
-	55,  // 74: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	159, // 75: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
-	37,  // 76: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
-	160, // 77: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
-	161, // 78: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
-	54,  // 79: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
-	139, // 80: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	162, // 81: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	140, // 82: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
-	59,  // 83: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
-	58,  // 84: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	141, // 85: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	142, // 86: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	163, // 87: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	163, // 88: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
-	67,  // 89: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
-	99,  // 90: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	163, // 91: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	163, // 92: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	164, // 93: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
-	99,  // 94: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	68,  // 95: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	150, // 96: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
-	99,  // 97: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
-	3,   // 98: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
-	68,  // 99: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	67,  // 100: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	150, // 101: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	165, // 102: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	163, // 103: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
-	4,   // 104: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	163, // 105: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	166, // 106: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
-	83,  // 107: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
-	163, // 108: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
-	85,  // 109: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
-	2,   // 110: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	143, // 111: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
-	31,  // 112: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
-	27,  // 113: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
-	27,  // 114: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	163, // 115: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	163, // 116: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
-	99,  // 117: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	61,  // 118: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	167, // 119: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
-	25,  // 120: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	168, // 121: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	163, // 122: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	163, // 123: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	169, // 124: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	170, // 125: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	112, // 126: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	61,  // 127: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	171, // 128: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	166, // 129: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	163, // 130: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	164, // 131: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	150, // 132: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	28,  // 133: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	172, // 134: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	172, // 135: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	173, // 136: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
-	48,  // 137: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	128, // 138: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
-	174, // 139: writ.node.v1.KindOptions.SagasEntry.value:type_name -> writ.app.v1.Saga
-	44,  // 140: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
-	45,  // 141: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
-	48,  // 142: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	41,  // 143: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 144: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	11,  // 145: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	15,  // 146: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	17,  // 147: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	19,  // 148: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	21,  // 149: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	100, // 150: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	102, // 151: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	104, // 152: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	175, // 153: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	36,  // 154: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	56,  // 155: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	60,  // 156: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	62,  // 157: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	66,  // 158: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	89,  // 159: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	91,  // 160: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	176, // 161: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	63,  // 162: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	113, // 163: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	39,  // 164: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
-	93,  // 165: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	177, // 166: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	95,  // 167: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	106, // 168: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	108, // 169: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
-	69,  // 170: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	71,  // 171: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	97,  // 172: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	75,  // 173: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	76,  // 174: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	178, // 175: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
-	179, // 176: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
-	78,  // 177: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	180, // 178: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
-	51,  // 179: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
-	49,  // 180: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
-	46,  // 181: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
-	84,  // 182: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	81,  // 183: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
-	87,  // 184: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	73,  // 185: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	110, // 186: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	181, // 187: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
-	182, // 188: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
-	183, // 189: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	184, // 190: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	185, // 191: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	186, // 192: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	187, // 193: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 194: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	12,  // 195: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	16,  // 196: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	18,  // 197: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	20,  // 198: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	22,  // 199: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	101, // 200: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	103, // 201: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	105, // 202: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	188, // 203: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	53,  // 204: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	57,  // 205: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	61,  // 206: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	65,  // 207: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	68,  // 208: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	90,  // 209: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	92,  // 210: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	189, // 211: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	64,  // 212: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	114, // 213: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	40,  // 214: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
-	94,  // 215: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	190, // 216: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	96,  // 217: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	107, // 218: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	109, // 219: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
-	70,  // 220: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	72,  // 221: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	98,  // 222: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	80,  // 223: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	77,  // 224: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	191, // 225: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
-	192, // 226: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
-	79,  // 227: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	193, // 228: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
-	52,  // 229: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
-	50,  // 230: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
-	47,  // 231: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
-	86,  // 232: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	82,  // 233: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
-	88,  // 234: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	74,  // 235: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	111, // 236: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	194, // 237: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
-	195, // 238: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
-	196, // 239: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	197, // 240: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	198, // 241: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	199, // 242: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	200, // 243: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	194, // [194:244] is the sub-list for method output_type
-	144, // [144:194] is the sub-list for method input_type
-	144, // [144:144] is the sub-list for extension type_name
-	144, // [144:144] is the sub-list for extension extendee
-	0,   // [0:144] is the sub-list for field type_name
+	152, // 13: writ.node.v1.DeliverResponse.answer:type_name -> writ.sink.v1.Answer
+	9,   // 14: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
+	11,  // 15: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
+	13,  // 16: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
+	10,  // 17: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
+	153, // 18: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	0,   // 19: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
+	54,  // 20: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
+	154, // 21: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	155, // 22: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
+	115, // 23: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	29,  // 24: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
+	31,  // 25: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
+	27,  // 26: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
+	26,  // 27: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
+	156, // 28: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	116, // 29: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	117, // 30: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	25,  // 31: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
+	157, // 32: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	24,  // 33: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
+	158, // 34: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	118, // 35: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
+	119, // 36: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
+	43,  // 37: writ.node.v1.MetaState.schema_history:type_name -> writ.node.v1.SchemaHistory
+	38,  // 38: writ.node.v1.MetaState.stop_reservation:type_name -> writ.node.v1.StopReservation
+	1,   // 39: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
+	29,  // 40: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
+	2,   // 41: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
+	30,  // 42: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
+	120, // 43: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	23,  // 44: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
+	33,  // 45: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
+	34,  // 46: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
+	35,  // 47: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
+	33,  // 48: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
+	37,  // 49: writ.node.v1.ReserveStopResponse.check:type_name -> writ.node.v1.StopCheck
+	121, // 50: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
+	122, // 51: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
+	123, // 52: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
+	42,  // 53: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
+	124, // 54: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
+	125, // 55: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
+	126, // 56: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
+	127, // 57: writ.node.v1.KindOptions.sagas:type_name -> writ.node.v1.KindOptions.SagasEntry
+	159, // 58: writ.node.v1.KindOptions.requests:type_name -> writ.app.v1.Request
+	129, // 59: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
+	130, // 60: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
+	131, // 61: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
+	132, // 62: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
+	41,  // 63: writ.node.v1.KindHistory.schema:type_name -> writ.node.v1.KindSchema
+	133, // 64: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
+	134, // 65: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
+	135, // 66: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
+	43,  // 67: writ.node.v1.GetSchemaHistoryResponse.history:type_name -> writ.node.v1.SchemaHistory
+	41,  // 68: writ.node.v1.KindRecord.schema:type_name -> writ.node.v1.KindSchema
+	136, // 69: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
+	137, // 70: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
+	138, // 71: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
+	44,  // 72: writ.node.v1.RecordKindsRequest.version:type_name -> writ.node.v1.ProgramHistory
+	23,  // 73: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
+	54,  // 74: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
+	55,  // 75: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
+	160, // 76: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
+	37,  // 77: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
+	161, // 78: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
+	162, // 79: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	54,  // 80: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
+	139, // 81: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	163, // 82: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	140, // 83: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
+	59,  // 84: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
+	58,  // 85: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
+	141, // 86: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	142, // 87: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	164, // 88: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	164, // 89: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	67,  // 90: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
+	99,  // 91: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
+	164, // 92: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	164, // 93: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	165, // 94: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	99,  // 95: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	68,  // 96: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	150, // 97: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	99,  // 98: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
+	3,   // 99: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
+	68,  // 100: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
+	67,  // 101: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
+	150, // 102: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	166, // 103: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	164, // 104: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	4,   // 105: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
+	164, // 106: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	167, // 107: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	83,  // 108: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
+	164, // 109: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
+	85,  // 110: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
+	2,   // 111: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
+	143, // 112: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	31,  // 113: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
+	27,  // 114: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
+	27,  // 115: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
+	164, // 116: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	164, // 117: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	99,  // 118: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
+	61,  // 119: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	168, // 120: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
+	25,  // 121: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	169, // 122: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	164, // 123: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	164, // 124: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	170, // 125: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	171, // 126: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	112, // 127: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	61,  // 128: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	172, // 129: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	167, // 130: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	164, // 131: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	165, // 132: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	150, // 133: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	28,  // 134: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	173, // 135: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	173, // 136: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	174, // 137: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
+	48,  // 138: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	128, // 139: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
+	175, // 140: writ.node.v1.KindOptions.SagasEntry.value:type_name -> writ.app.v1.Saga
+	44,  // 141: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
+	45,  // 142: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
+	48,  // 143: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	41,  // 144: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 145: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	11,  // 146: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	15,  // 147: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	17,  // 148: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	19,  // 149: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	21,  // 150: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	100, // 151: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	102, // 152: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	104, // 153: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	176, // 154: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	36,  // 155: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	56,  // 156: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	60,  // 157: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	62,  // 158: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	66,  // 159: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	89,  // 160: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	91,  // 161: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	177, // 162: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	63,  // 163: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	113, // 164: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	39,  // 165: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
+	93,  // 166: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	178, // 167: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	95,  // 168: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	106, // 169: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	108, // 170: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
+	69,  // 171: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	71,  // 172: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	97,  // 173: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	75,  // 174: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	76,  // 175: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	179, // 176: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
+	180, // 177: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
+	78,  // 178: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	181, // 179: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
+	51,  // 180: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
+	49,  // 181: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
+	46,  // 182: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
+	84,  // 183: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	81,  // 184: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
+	87,  // 185: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	73,  // 186: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	110, // 187: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	182, // 188: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
+	183, // 189: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
+	184, // 190: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	185, // 191: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	186, // 192: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	187, // 193: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	188, // 194: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 195: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	12,  // 196: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	16,  // 197: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	18,  // 198: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	20,  // 199: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	22,  // 200: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	101, // 201: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	103, // 202: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	105, // 203: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	189, // 204: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	53,  // 205: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	57,  // 206: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	61,  // 207: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	65,  // 208: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	68,  // 209: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	90,  // 210: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	92,  // 211: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	190, // 212: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	64,  // 213: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	114, // 214: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	40,  // 215: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
+	94,  // 216: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	191, // 217: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	96,  // 218: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	107, // 219: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	109, // 220: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
+	70,  // 221: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	72,  // 222: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	98,  // 223: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	80,  // 224: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	77,  // 225: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	192, // 226: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
+	193, // 227: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
+	79,  // 228: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	194, // 229: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
+	52,  // 230: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
+	50,  // 231: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
+	47,  // 232: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
+	86,  // 233: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	82,  // 234: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
+	88,  // 235: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	74,  // 236: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	111, // 237: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	195, // 238: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
+	196, // 239: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
+	197, // 240: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	198, // 241: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	199, // 242: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	200, // 243: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	201, // 244: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	195, // [195:245] is the sub-list for method output_type
+	145, // [145:195] is the sub-list for method input_type
+	145, // [145:145] is the sub-list for extension type_name
+	145, // [145:145] is the sub-list for extension extendee
+	0,   // [0:145] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }

@@ -1202,6 +1202,8 @@ type Request struct {
 	Withdrawal Request_Withdrawal `protobuf:"varint,14,opt,name=withdrawal,proto3,enum=writ.record.v1.Request_Withdrawal" json:"withdrawal,omitempty"`
 	// Only in an answer: the child's Saga.earliest.
 	Earliest int64 `protobuf:"varint,15,opt,name=earliest,proto3" json:"earliest,omitempty"`
+	// The event is a query. It is only delivered, and belongs to no lane.
+	Query bool `protobuf:"varint,16,opt,name=query,proto3" json:"query,omitempty"`
 	// As in SagaCall. Otherwise no field of a saga's request is required, because it may be older than the field.
 	Invalid       bool `protobuf:"varint,20,opt,name=invalid,proto3" json:"invalid,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1341,6 +1343,13 @@ func (x *Request) GetEarliest() int64 {
 		return x.Earliest
 	}
 	return 0
+}
+
+func (x *Request) GetQuery() bool {
+	if x != nil {
+		return x.Query
+	}
+	return false
 }
 
 func (x *Request) GetInvalid() bool {
@@ -1965,7 +1974,9 @@ type Mutation struct {
 	Value  *Payload `protobuf:"bytes,5,opt,name=value,proto3" json:"value,omitempty"`
 	// An encoded Indexed, which accompanies the entity's state from format 3 on. A state without it is
 	// removed from all indexes.
-	Indexed       []byte `protobuf:"bytes,6,opt,name=indexed,proto3" json:"indexed,omitempty"`
+	Indexed []byte `protobuf:"bytes,6,opt,name=indexed,proto3" json:"indexed,omitempty"`
+	// From format 8 on, in place of a timer's value: its difference from the stored one. See internal/base/util/delta.
+	Patch         []byte `protobuf:"bytes,7,opt,name=patch,proto3" json:"patch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2038,6 +2049,13 @@ func (x *Mutation) GetValue() *Payload {
 func (x *Mutation) GetIndexed() []byte {
 	if x != nil {
 		return x.Indexed
+	}
+	return nil
+}
+
+func (x *Mutation) GetPatch() []byte {
+	if x != nil {
+		return x.Patch
 	}
 	return nil
 }
@@ -4824,6 +4842,8 @@ type SagaCall struct {
 	Claim []byte `protobuf:"bytes,20,opt,name=claim,proto3" json:"claim,omitempty"`
 	// The undo has been held back for an operator's verdict. See Saga.undos_in_doubt.
 	Doubted bool `protobuf:"varint,21,opt,name=doubted,proto3" json:"doubted,omitempty"`
+	// The message is a query. While the call is OPEN, retry_at is when it is asked again.
+	Query bool `protobuf:"varint,22,opt,name=query,proto3" json:"query,omitempty"`
 	// The message did not fit its command's declaration when it was stored.
 	Invalid       bool `protobuf:"varint,40,opt,name=invalid,proto3" json:"invalid,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5003,6 +5023,13 @@ func (x *SagaCall) GetClaim() []byte {
 func (x *SagaCall) GetDoubted() bool {
 	if x != nil {
 		return x.Doubted
+	}
+	return false
+}
+
+func (x *SagaCall) GetQuery() bool {
+	if x != nil {
+		return x.Query
 	}
 	return false
 }
@@ -5980,7 +6007,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
 	"\x06ITSELF\x10\x01\x12\f\n" +
-	"\bANCESTOR\x10\x02\"\xeb\x04\n" +
+	"\bANCESTOR\x10\x02\"\x81\x05\n" +
 	"\aRequest\x12\x18\n" +
 	"\acommand\x18\x01 \x01(\bR\acommand\x12\x1a\n" +
 	"\bdeadline\x18\x02 \x01(\x03R\bdeadline\x12\x12\n" +
@@ -6001,7 +6028,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"withdrawal\x18\x0e \x01(\x0e2\".writ.record.v1.Request.WithdrawalR\n" +
 	"withdrawal\x12\x1a\n" +
-	"\bearliest\x18\x0f \x01(\x03R\bearliest\x12\x18\n" +
+	"\bearliest\x18\x0f \x01(\x03R\bearliest\x12\x14\n" +
+	"\x05query\x18\x10 \x01(\bR\x05query\x12\x18\n" +
 	"\ainvalid\x18\x14 \x01(\bR\ainvalid\"5\n" +
 	"\n" +
 	"Withdrawal\x12\n" +
@@ -6064,14 +6092,15 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"range_last\x18\x03 \x01(\x04R\trangeLast\x12$\n" +
 	"\rconfiguration\x18\x04 \x01(\fR\rconfiguration\"\x1a\n" +
 	"\x04Note\x12\x12\n" +
-	"\x04text\x18\x01 \x01(\tR\x04text\"\xe0\x01\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\"\xf6\x01\n" +
 	"\bMutation\x12.\n" +
 	"\x06bucket\x18\x01 \x01(\x0e2\x16.writ.record.v1.BucketR\x06bucket\x12+\n" +
 	"\x06entity\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x16\n" +
 	"\x06subkey\x18\x03 \x01(\fR\x06subkey\x12\x16\n" +
 	"\x06delete\x18\x04 \x01(\bR\x06delete\x12-\n" +
 	"\x05value\x18\x05 \x01(\v2\x17.writ.record.v1.PayloadR\x05value\x12\x18\n" +
-	"\aindexed\x18\x06 \x01(\fR\aindexed\"=\n" +
+	"\aindexed\x18\x06 \x01(\fR\aindexed\x12\x14\n" +
+	"\x05patch\x18\a \x01(\fR\x05patch\"=\n" +
 	"\aIndexed\x122\n" +
 	"\x06values\x18\x01 \x03(\v2\x1a.writ.record.v1.IndexValueR\x06values\"j\n" +
 	"\n" +
@@ -6370,7 +6399,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\town_undos\x18\x05 \x01(\bR\bownUndos\x12\x1f\n" +
 	"\vundo_anyway\x18\x06 \x01(\bR\n" +
 	"undoAnyway\x12\x17\n" +
-	"\agive_up\x18\a \x01(\bR\x06giveUp\"\xa8\x06\n" +
+	"\agive_up\x18\a \x01(\bR\x06giveUp\"\xbe\x06\n" +
 	"\bSagaCall\x124\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1e.writ.record.v1.SagaCall.StateR\x05state\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
@@ -6394,7 +6423,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aexpired\x18\x12 \x01(\bR\aexpired\x12 \n" +
 	"\vwithdrawing\x18\x13 \x01(\bR\vwithdrawing\x12\x14\n" +
 	"\x05claim\x18\x14 \x01(\fR\x05claim\x12\x18\n" +
-	"\adoubted\x18\x15 \x01(\bR\adoubted\x12\x18\n" +
+	"\adoubted\x18\x15 \x01(\bR\adoubted\x12\x14\n" +
+	"\x05query\x18\x16 \x01(\bR\x05query\x12\x18\n" +
 	"\ainvalid\x18( \x01(\bR\ainvalid\"\x8b\x01\n" +
 	"\x05State\x12\v\n" +
 	"\aPLANNED\x10\x00\x12\b\n" +
