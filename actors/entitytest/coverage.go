@@ -11,6 +11,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
+	"writ/internal/base/util/protoref"
+	"writ/internal/kinds/saga"
 	appv1 "writ/proto/writ/app/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -19,6 +21,12 @@ import (
 type coverage struct {
 	mu    sync.Mutex
 	sagas map[string]*sagaCoverage // by description
+	open  map[timerName]*recordv1.Saga
+}
+
+type timerName struct {
+	entity entity.Ref
+	name   string
 }
 
 type sagaCoverage struct {
@@ -26,33 +34,67 @@ type sagaCoverage struct {
 	ran map[string]bool
 	// root is set if the saga was begun by something other than a saga.
 	root, finished bool
+	// begun is unset if the saga has always finished in its first step.
+	begun bool
 }
 
-// committed records the sagas that a commit stores, and one whose first step has rejected.
+// committed records the sagas that a commit stores or ends.
 func (c *coverage) committed(def *entity.Definition, commit *recordv1.Commit) {
-	if commit.GetOutcome().GetDecision() == recordv1.Outcome_REJECTED {
-		c.note(def, &recordv1.Saga{Command: commit.GetKey().GetCommandType()})
-	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	stored := false
 	for _, m := range commit.GetMutations() {
-		timer := &recordv1.Timer{}
-		if m.GetBucket() == recordv1.Bucket_TIMERS && proto.Unmarshal(m.GetValue().GetData(), timer) == nil {
-			c.note(def, timer.GetSaga())
+		if m.GetBucket() != recordv1.Bucket_TIMERS {
+			continue
+		}
+		at, timer := timerName{protoref.Entity(commit.GetEntity()), string(m.GetSubkey())}, &recordv1.Timer{}
+		if last := c.open[at]; last != nil && m.GetDelete() && commit.GetTombstone() {
+			c.noteDeleted(def, last, commit)
+		}
+		delete(c.open, at)
+		if proto.Unmarshal(m.GetValue().GetData(), timer) == nil && timer.GetSaga() != nil {
+			stored = true
+			if c.note(def, timer.GetSaga()); saga.IsOpen(timer.GetSaga()) {
+				c.open[at] = timer.GetSaga()
+			}
 		}
 	}
+	if command := commit.GetKey().GetCommandType(); isRejected(commit.GetOutcome()) {
+		c.note(def, &recordv1.Saga{Command: command})
+	} else if !stored { // its first step has finished it
+		c.note(def, &recordv1.Saga{Command: command, State: recordv1.Saga_COMPLETED})
+	}
 }
 
-// note records what a saga has done so far. The saga may be nil.
+func isRejected(outcome *recordv1.Outcome) bool {
+	return outcome.GetDecision() == recordv1.Outcome_REJECTED
+}
+
+// noteDeleted records the end of a saga whose last handler has deleted its entity, and with it the timeline. If no
+// caller waits, the commit does not tell how the saga has ended, so both ends count.
+func (c *coverage) noteDeleted(def *entity.Definition, last *recordv1.Saga, commit *recordv1.Commit) {
+	replies := commit.GetCompleted()
+	undone := last.GetFailure() != nil || slices.ContainsFunc(replies, func(k *recordv1.KeyRecord) bool { return isRejected(k.GetOutcome()) })
+	if undone || len(replies) == 0 {
+		c.note(def, &recordv1.Saga{Command: last.GetCommand(), State: recordv1.Saga_UNDONE})
+	}
+	if !undone {
+		final := &recordv1.SagaStep{Name: last.GetSteps()[len(last.GetSteps())-1].GetThen()}
+		c.note(def, &recordv1.Saga{Command: last.GetCommand(), State: recordv1.Saga_COMPLETED, Steps: []*recordv1.SagaStep{final}})
+	}
+}
+
+// note records what a saga has done so far.
 func (c *coverage) note(def *entity.Definition, s *recordv1.Saga) {
 	if !isSaga(def.Command(s.GetCommand())) {
 		return
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	name := fmt.Sprintf("saga %s of kind %s", s.GetCommand(), def.Name())
 	if c.sagas[name] == nil {
 		c.sagas[name] = &sagaCoverage{ran: map[string]bool{}}
 	}
 	seen, declared := c.sagas[name], entityext.Of(def.Command(s.GetCommand())).Saga
+	seen.begun = seen.begun || saga.IsOpen(s)
 	seen.root = seen.root || (s.GetState() == recordv1.Saga_RUNNING && s.GetRequestedBy().GetRequest().GetSaga() == "")
 	seen.finished = seen.finished || s.GetState() == recordv1.Saga_COMPLETED
 	mark := func(part string, ran bool) { seen.ran[part] = seen.ran[part] || ran }
@@ -82,6 +124,9 @@ func (c *coverage) note(def *entity.Definition, s *recordv1.Saga) {
 func (c *coverage) gaps() (unrun, unfinished []string) {
 	for _, name := range slices.Sorted(maps.Keys(c.sagas)) {
 		seen := c.sagas[name]
+		if !seen.begun {
+			continue
+		}
 		if parts := slices.DeleteFunc(slices.Sorted(maps.Keys(seen.ran)), func(part string) bool { return seen.ran[part] }); len(parts) > 0 {
 			unrun = append(unrun, fmt.Sprintf("these parts of %s never ran: %s", name, strings.Join(parts, ", ")))
 		}

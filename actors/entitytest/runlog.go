@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -25,6 +26,7 @@ const stepsShown = 60
 type runLog struct {
 	t        *testing.T
 	epilogue string
+	warnings *warnings
 
 	mu         sync.Mutex
 	steps      []string
@@ -38,7 +40,7 @@ type runLog struct {
 
 func newRunLog(t *testing.T) *runLog {
 	t.Helper()
-	return &runLog{t: t, eventTypes: map[lanePosition]string{}, expected: map[string]bool{}, reported: map[string]bool{}}
+	return &runLog{t: t, warnings: &warnings{}, eventTypes: map[lanePosition]string{}, expected: map[string]bool{}, reported: map[string]bool{}}
 }
 
 // ExpectFault tolerates later faults whose message contains the given text. The
@@ -208,7 +210,9 @@ func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 		byHandler = byHandler || attr.Key == "handler"
 	}
 	switch line := strings.Join(words, " "); {
-	case byHandler, r.Message == actors.LogChildRepliedEarly:
+	case r.Message == actors.LogChildRepliedEarly:
+		h.runLog.warnings.print(line)
+	case byHandler:
 		h.runLog.mu.Lock()
 		defer h.runLog.mu.Unlock()
 		h.runLog.logged = append(h.runLog.logged, r.Level.String()+" "+line)
@@ -216,6 +220,16 @@ func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 		h.runLog.fault(line)
 	}
 	return nil
+}
+
+// warnings prints each warning once. It uses the standard error, because a test's log is shown only with -v. The Python
+// and TypeScript libraries read these lines too.
+type warnings struct{ printed sync.Map }
+
+func (w *warnings) print(text string) {
+	if _, printed := w.printed.LoadOrStore(text, true); !printed {
+		fmt.Fprintf(os.Stderr, "writ: warning: %s\n", text)
+	}
 }
 
 // lanePosition identifies an event by its place in its lane.

@@ -54,11 +54,13 @@ type ExploreOptions struct {
 // ExploreFailuresWith is [ExploreFailures] with options.
 func ExploreFailuresWith(t *testing.T, kinds func() []entity.Definer, begin, check func(*testing.T, *World), options ExploreOptions) {
 	t.Helper()
-	covered := &coverage{sagas: map[string]*sagaCoverage{}}
+	covered := &coverage{sagas: map[string]*sagaCoverage{}, open: map[timerName]*recordv1.Saga{}}
+	warned := &warnings{}
 	runWith := func(plan []failure, crashAt uint64) (made *injector, boundaries uint64) {
 		boundaries = run(t, crashAt, kinds, func(t *testing.T, w *World) {
 			t.Helper()
 			made, w.runLog.epilogue = w.injector, describePlan(plan, crashAt)
+			w.runLog.warnings = warned
 			if options.Setup != nil {
 				options.Setup(t, w)
 				w.Quiesce()
@@ -94,7 +96,6 @@ func ExploreFailuresWith(t *testing.T, kinds func() []entity.Definer, begin, che
 			runWith(plan, at)
 		}
 	}
-	// The test's log is shown only with -v. The Python and TypeScript libraries read these lines too.
 	unrun, unfinished := covered.gaps()
 	for _, text := range unrun {
 		fmt.Fprintf(os.Stderr, "writ: note: %s\n", text)
@@ -103,7 +104,7 @@ func ExploreFailuresWith(t *testing.T, kinds func() []entity.Definer, begin, che
 		if options.MustFinish {
 			t.Error(text)
 		} else {
-			fmt.Fprintf(os.Stderr, "writ: warning: %s\n", text)
+			warned.print(text)
 		}
 	}
 }

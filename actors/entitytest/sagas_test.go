@@ -184,3 +184,24 @@ func TestExploreFailuresSparesTheSetup(t *testing.T) {
 		entitytest.Start(t, w.Client(), order.Place, "o1", &v1.Place{})
 	}, func(*testing.T, *entitytest.World) {}, entitytest.ExploreOptions{Setup: setup, MustFinish: true})
 }
+
+func TestSagaThatDeletesItsEntityCountsAsFinished(t *testing.T) {
+	kinds := func() []entity.Definer {
+		k := order.Orders.Kind()
+		order.Shipments.ForSagas(k)
+		place := order.Place.Saga(k, 0)
+		done := entity.NewStep[*v1.Receipt](place, "done")
+		place.Start(func(*entity.Context, *v1.Order, *v1.Place) (*entity.Next, error) {
+			return order.Shipments.Request("o", &v1.Ship{}).Irreversible().Then(done), nil
+		})
+		done.Handle(func(c *entity.Context, o *v1.Order, _ *v1.Receipt) (*entity.Next, error) {
+			c.Delete()
+			return place.Finish(o), nil
+		})
+		return []entity.Definer{k}
+	}
+	entitytest.ExploreFailuresWith(t, kinds, func(t *testing.T, w *entitytest.World) {
+		w.RunFunctions(worker.Function(order.Shipments, func(context.Context, worker.SinkCall, *v1.Ship) (*v1.Receipt, error) { return &v1.Receipt{}, nil }))
+		entitytest.Start(t, w.Client(), order.Place, "o1", &v1.Place{})
+	}, func(*testing.T, *entitytest.World) {}, entitytest.ExploreOptions{MustFinish: true})
+}

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"errors"
+	"slices"
 
 	"writ/internal/base/entityext"
 	"writ/internal/base/workerproto"
@@ -9,14 +10,34 @@ import (
 )
 
 func (r *taskRun) sagaInput(s *workerproto.Step) *entityext.StepInput {
-	in := &entityext.StepInput{Step: s.Saga.Step, Command: r.bytes(s.Message.Data)}
+	in := &entityext.StepInput{Step: s.Saga.Step, Command: r.bytes(s.Message.Data), Refusal: decodeRefusal(s.Saga.Refusal)}
 	for _, m := range s.Saga.Inputs {
 		in.Messages = append(in.Messages, &recordv1.Payload{Type: m.Type, Data: r.bytes(m.Data)})
 	}
-	if no := s.Saga.Refusal; no != nil {
-		in.Refusal = &recordv1.Refusal{Code: no.Code, Reason: no.Reason, Message: no.Message, Details: no.Details}
+	for _, sent := range s.Saga.Results {
+		result := entityext.Result{Refusal: decodeRefusal(sent.Refusal), Body: r.bytes(sent.Body)}
+		if m := sent.Reply; m != nil {
+			result.Reply = &recordv1.Payload{Type: m.Type, Data: r.bytes(m.Data)}
+		}
+		in.Results = append(in.Results, result)
 	}
 	return in
+}
+
+func decodeRefusal(r *workerproto.Rejection) *recordv1.Refusal {
+	if r == nil {
+		return nil
+	}
+	return &recordv1.Refusal{Code: r.Code, Reason: r.Reason, Message: r.Message, Details: r.Details}
+}
+
+// checkOptions returns an error if the node would ignore an option of a step's request. The step may be nil.
+func (r *taskRun) checkOptions(next *workerproto.Next) error {
+	isNew := func(q workerproto.Request) bool { return q.OwnUndos || q.UndoAnyway || q.GiveUp }
+	if next != nil && !r.task.SagaTrees && slices.ContainsFunc(next.Requests, isNew) {
+		return errors.New("OwnUndos, UndoAnyway and GiveUp need nodes of version 0.7.0 or later")
+	}
+	return nil
 }
 
 // addSaga adds to a result what its handler has asked of sagas. The run may be nil.
@@ -50,5 +71,6 @@ func (e *encoder) request(r *entityext.Request) *workerproto.Request {
 	return &workerproto.Request{
 		To: workerproto.Address{Kind: r.Kind, ID: r.ID}, Message: *e.message(r.Message), Key: r.Key, Timeout: r.Timeout.Microseconds(),
 		Undo: e.request(r.Undo), UndoStep: r.UndoStep, Harmless: r.Harmless, Irreversible: r.Irreversible,
+		OwnUndos: r.OwnUndos, UndoAnyway: r.UndoAnyway, GiveUp: r.GiveUp,
 	}
 }

@@ -103,7 +103,8 @@ func (r *taskRun) step(s *workerproto.Step) (result workerproto.Result) {
 	if err != nil {
 		return refused(c, s.Handler, err)
 	}
-	if result, err = r.succeeded(c, s.Handler, state, reply); err != nil {
+	result, err = r.succeeded(c, s.Handler, state, reply)
+	if err = errors.Join(err, r.checkOptions(result.Next)); err != nil {
 		return failed(err)
 	}
 	return result

@@ -65,6 +65,7 @@ func App() worker.App {
 	remove.Handle(k, onRemove)
 	defineRequests(k)
 	defineSaga(k)
+	defineParent(k)
 	return worker.App{Name: "writ.conformance.v1", Kinds: []entity.Definer{k}, Functions: []worker.SinkFunction{vendorFunction()}}
 }
 
@@ -200,6 +201,8 @@ func vendorFunction() worker.SinkFunction {
 	release := sync.OnceFunc(func() { close(released) })
 	return worker.Function(vendor, func(ctx context.Context, call worker.SinkCall, request *v1.Charge) (*v1.Receipt, error) {
 		switch n := request.GetN(); {
+		case n == 105:
+			return nil, context.DeadlineExceeded
 		case !call.Deadline.IsZero() && call.Attempt < 3:
 			return nil, worker.NotYet(time.Millisecond, "BUSY", "")
 		case n >= 1000:

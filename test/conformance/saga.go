@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/entity"
@@ -12,11 +13,12 @@ import (
 )
 
 var (
-	take    = entity.NewCommand[*v1.Take, *v1.Total](boxes)
-	borrow  = entity.NewCommand[*v1.Borrow, *v1.Box](boxes)
-	collect = entity.NewCommand[*v1.Collect, *v1.Box](boxes)
-	decide  = entity.NewCommand[*v1.Decide, *v1.Box](boxes)
-	loans   = entity.NewRequester(boxes, take)
+	take     = entity.NewCommand[*v1.Take, *v1.Total](boxes)
+	borrow   = entity.NewCommand[*v1.Borrow, *v1.Box](boxes)
+	collect  = entity.NewCommand[*v1.Collect, *v1.Box](boxes)
+	delegate = entity.NewCommand[*v1.Delegate, *v1.Box](boxes)
+	decide   = entity.NewCommand[*v1.Decide, *v1.Box](boxes)
+	loans    = entity.NewRequester(boxes, take)
 )
 
 func defineRequests(k *entity.Kind[*v1.Box]) {
@@ -104,5 +106,43 @@ func defineSaga(k *entity.Kind[*v1.Box]) {
 			decided.Signal(c, cmd.GetLabel(), cmd)
 		}
 		return b, nil
+	})
+}
+
+func defineParent(k *entity.Kind[*v1.Box]) {
+	var (
+		saga   = delegate.Saga(k, time.Hour)
+		joined = entity.NewJoin[proto.Message](saga, "joined")
+		sorted = entity.NewRecovery(saga, "sort")
+		ended  = entity.NewStep[*v1.Receipt](saga, "ended")
+	)
+	saga.Start(func(c *entity.Context, b *v1.Box, cmd *v1.Delegate) (*entity.Next, error) {
+		if cmd.GetBox() == "" {
+			return saga.Reply(b, entity.Wait(0, ended)), nil
+		}
+		return entity.All([]entity.Request[proto.Message]{
+			collect.Request(cmd.GetBox(), &v1.Collect{WaitMs: 1, DeadlineMs: hourMs}).OwnUndos().Any(),
+			processor.Request(c.ID(), &v1.Charge{N: 2}).Key("charge-2-" + c.ID()).Harmless().Any(),
+			vendor.Request("quote", &v1.Charge{N: 105}).Harmless().Timeout(200 * time.Millisecond).GiveUp().Any(),
+		}, joined).Otherwise(sorted), nil
+	})
+	joined.Handle(func(_ *entity.Context, b *v1.Box, _ []proto.Message) (*entity.Next, error) {
+		return saga.Finish(b), nil
+	})
+	sorted.Handle(func(c *entity.Context, b *v1.Box, _ *entity.Rejection) (*entity.Next, error) {
+		for _, r := range saga.Results(c) {
+			if r.Refusal != nil {
+				b.Notes = append(b.Notes, r.Refusal.Reason+" "+string(r.Body))
+			} else {
+				b.Notes = append(b.Notes, r.Reply.(*v1.Box).GetLabel())
+			}
+		}
+		cancel := label.Request(c.ID(), &v1.Label{Label: "cancelled"})
+		return vendor.Request("order", &v1.Charge{N: 105}).UndoAnyway(cancel).Then(ended).Deadline(200 * time.Millisecond), nil
+	})
+	ended.Handle(func(_ *entity.Context, b *v1.Box, _ *v1.Receipt) (*entity.Next, error) { return saga.Finish(b), nil })
+	saga.OnAbandoned(func(_ *entity.Context, b *v1.Box, why *entity.Rejection) error {
+		b.Label = why.Reason
+		return nil
 	})
 }

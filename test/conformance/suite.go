@@ -107,6 +107,7 @@ func Run(t *testing.T, w Worker) {
 	t.Run("requests", s.requests)
 	t.Run("sagas", s.sagas)
 	t.Run("undone sagas", s.undoneSagas)
+	t.Run("parents", s.parents)
 	t.Run("sources", s.sources)
 	t.Run("hot entity", func(t *testing.T) { s.hotEntity(t, "hot") })
 	t.Run("replacing the worker", func(t *testing.T) {
@@ -145,6 +146,7 @@ func (s suite) defineProcessorAndHooks(t *testing.T) {
 		key := r.Header.Get("Idempotency-Key")
 		if strings.Contains(key, "charge-2") {
 			w.WriteHeader(http.StatusPaymentRequired)
+			_, _ = fmt.Fprint(w, "stolen")
 			return
 		}
 		_ = json.NewEncoder(w).Encode(map[string]string{"id": strings.Trim(key, `"`), "other": "dropped"})
@@ -368,6 +370,27 @@ func (s suite) undoneSagas(t *testing.T) {
 	s.await(t, "north", &v1.Box{Total: 5, Label: "for box/dropped"})
 
 	entitytest.Rejected(t, s.client, collect, "overdue", &v1.Collect{WaitMs: hourMs, DeadlineMs: 50}, entity.SagaDeadline)
+}
+
+// parents runs a saga with a child and with calls that are never answered, and abandons another.
+func (s suite) parents(t *testing.T) {
+	entitytest.Rejected(t, s.client, delegate, "parent", &v1.Delegate{Box: "child"}, entity.SagaDeadline)
+	s.await(t, "parent", &v1.Box{Label: "cancelled", Notes: []string{entity.WaitTimeout, "REQUEST_DECLINED stolen", "REQUEST_UNANSWERED "}})
+	s.await(t, "child", &v1.Box{Label: "vendor refunds fee-child default/box/child", Notes: []string{"undone SAGA_CANCELLED"}})
+
+	entitytest.Call(t, s.client, delegate, "left", &v1.Delegate{})
+	admin := adminclient.NewCluster(adminclient.Config{Addresses: []string{s.cluster.Addresses("n1").GRPC}})
+	defer admin.Close()
+	open, err := adminclient.Sagas(t.Context(), admin.Admin(), &nodev1.ListSagasRequest{Tenant: "default", Kind: "box", Id: "left"})
+	if err != nil || len(open.GetSagas()) != 1 {
+		t.Fatalf("the open sagas are %v: %v", open, err)
+	}
+	left := open.GetSagas()[0]
+	abandon := &nodev1.ChangeSagaRequest{Entity: left.GetEntity(), Saga: left.GetSaga().GetId(), Action: nodev1.ChangeSagaRequest_ABANDON}
+	if _, err := admin.Admin().ChangeSaga(t.Context(), abandon); err != nil {
+		t.Fatal(err)
+	}
+	s.await(t, "left", &v1.Box{Label: entity.SagaAbandoned})
 }
 
 func (s suite) sources(t *testing.T) {

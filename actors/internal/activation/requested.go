@@ -14,6 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/nanos"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/format"
 	"writ/internal/base/timerrole"
 	"writ/internal/base/util/protoref"
@@ -90,7 +91,7 @@ func (in *inbox) runRequest(d *decision, inv invocation, event *recordv1.Row) er
 	if a.def.Internal() {
 		return entity.Errorf(entity.Denied, "kind %s is a part of Writ", a.ref.Kind)
 	}
-	if err := cmp.Or(inv.handler.Admit(*inv.caller), a.node.checkInput(inv.message)); err != nil {
+	if err := cmp.Or(inv.handler.Admit(*inv.caller), a.checkRequest(d.from.request.GetRequest(), inv.message)); err != nil {
 		return err
 	}
 	if err := a.invoke(d, inv); err != nil {
@@ -105,6 +106,15 @@ func (in *inbox) runRequest(d *decision, inv invocation, event *recordv1.Row) er
 		}
 	}
 	return a.compose(d)
+}
+
+// checkRequest validates a requested command. That of a saga was validated when it was stored, and passes even if a
+// deploy has since added a required field. Otherwise an undo could never run.
+func (a *activation) checkRequest(request *recordv1.Request, command proto.Message) error {
+	if request.GetSaga() != "" && !request.GetInvalid() && a.cfg.Format() >= format.SagaTrees && len(fieldtype.CheckStored(command)) == 0 {
+		return nil
+	}
+	return a.node.checkInput(command)
 }
 
 // answerFor returns the answer to a request whose handler has ended with err. If the lane must deliver the request

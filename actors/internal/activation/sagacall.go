@@ -15,6 +15,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/config"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/format"
 	"writ/internal/base/util/truncate"
 	"writ/internal/kinds/remote"
@@ -74,7 +75,8 @@ func (sg *sagas) planCall(r *entityext.Request) (*recordv1.SagaCall, error) {
 		call.Key = r.Key // at an entity, it would give two executions the same keys for their own calls
 		return call, nil
 	}
-	switch to, err := a.cfg.Registry.Find(r.Kind); {
+	to, err := a.cfg.Registry.Find(r.Kind)
+	switch {
 	case mustWait(err):
 		return nil, err
 	case err != nil:
@@ -82,7 +84,18 @@ func (sg *sagas) planCall(r *entityext.Request) (*recordv1.SagaCall, error) {
 	case to.Command(message.GetType()) == nil:
 		return nil, a.node.unlessOutdated(to, fmt.Errorf("kind %q has no command %s", r.Kind, message.GetType()))
 	}
+	call.Invalid = a.cfg.Format() >= format.SagaTrees && !fits(to.Command(message.GetType()), r.Message, message.GetData())
 	return call, nil
+}
+
+// fits reports whether a message and its encoding are valid input for a command. Another app may declare it differently.
+func fits(command *entity.Handler, m proto.Message, data []byte) bool {
+	if m.ProtoReflect().Descriptor() != command.Type.Descriptor() {
+		if m = command.Type.New().Interface(); proto.Unmarshal(data, m) != nil {
+			return false
+		}
+	}
+	return len(fieldtype.CheckInput(m)) == 0
 }
 
 func sinkRequest(call *recordv1.SagaCall) entityext.SinkRequest {
@@ -120,6 +133,7 @@ func (sg *sagas) eventOf(s *openSaga, at saga.Place, from origin) *recordv1.Row 
 		event.Request.Irreversible = s.Steps[at.Step].GetRequests()[at.Position].GetIrreversible()
 	} else {
 		event.Request.Command, event.Request.Deadline = true, call.GetDeadline()
+		event.Request.Invalid = call.GetInvalid()
 	}
 	event.Key, event.Cause = call.GetKey(), sg.causeOfCall(s, at)
 	return event

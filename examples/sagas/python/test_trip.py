@@ -1,6 +1,7 @@
 import unittest
 
-from trip import Book, Extend, Open, app, book, extend, flights, open_flight, trips
+import writ
+from trip import Book, Extend, Open, Travel, app, book, extend, flights, open_flight, travel, trips
 from writ.testing import Runtime, explore_failures
 
 FLIGHTS = ["out", "back", "onward"]
@@ -24,3 +25,11 @@ class TripTest(unittest.TestCase):
 
         explore_failures(app, begin, check)
         self.assertEqual(outcomes, {0, 2, 3})
+
+    def test_group_without_enough_seats_keeps_none(self) -> None:
+        with Runtime(app, sink_functions=True) as runtime:
+            runtime.call(open_flight, "out", Open(seats=1))
+            with self.assertRaisesRegex(writ.RejectedError, "NO_SEAT"):
+                runtime.call(travel, "family", Travel(["ann", "bob"], ["out"]))
+            self.assertEqual(runtime.get(flights, "out").trips, [])
+            self.assertEqual(runtime.call(travel, "family", Travel(["ann"], ["out"])).travellers, ["ann"])

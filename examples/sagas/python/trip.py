@@ -1,4 +1,4 @@
-"""A trip gets a seat on each of its flights, or on none."""
+"""A trip gets a seat on each of its flights, or on none. A group is the parent of several trips."""
 
 from dataclasses import dataclass
 from datetime import timedelta
@@ -25,6 +25,22 @@ class Extend:
 @dataclass
 class Trip:
     flights: Annotated[list[str], 1]
+
+
+@dataclass
+class Travel:
+    travellers: Annotated[list[str], 1]
+    flights: Annotated[list[str], 2]
+
+    def __post_init__(self) -> None:
+        if not 1 <= len(self.travellers) <= 20 or "" in self.travellers:
+            raise ValueError("name 1 to 20 travellers")
+        Book(self.flights)
+
+
+@dataclass
+class Group:
+    travellers: Annotated[list[str], 1]
 
 
 @dataclass
@@ -55,6 +71,7 @@ class Seat:
 
 app = writ.App("trips.v1", strict=True)
 trips, flights = app.kind("trip", Trip, purge_deleted=True), app.kind("flight", Flight)
+groups = app.kind("group", Group)
 
 
 @flights.command
@@ -96,6 +113,20 @@ def booked(c: Context, trip: Trip, seats: list[Seat]) -> Next[Trip]:
 def forget(c: Context, trip: Trip, why: writ.Rejection) -> None:
     c.delete()
     # [END gather]
+
+
+# [START parent]
+@groups.saga(deadline=timedelta(minutes=1))
+def travel(c: Context, group: Group, cmd: Travel) -> Next[Group]:
+    children = [book.call(id, Book(cmd.flights), own_undos=True) for id in cmd.travellers]
+    return writ.gather(children, then=all_booked)
+
+
+@travel.join
+def all_booked(c: Context, group: Group, _: list[Trip]) -> Next[Group]:
+    group.travellers += travel.command(c).travellers
+    return travel.finish(group)
+    # [END parent]
 
 
 # [START request]

@@ -1,4 +1,5 @@
-// Package trip is a saga with parallel requests: a trip gets a seat on each of its flights, or on none.
+// Package trip is a saga with parallel requests: a trip gets a seat on each of its flights, or on none. A group is
+// the parent of several trips.
 package trip
 
 import (
@@ -12,6 +13,7 @@ import (
 // The kinds.
 const (
 	Trips   entity.Name[*v1.Trip]   = "trip"
+	Groups  entity.Name[*v1.Group]  = "group"
 	Flights entity.Name[*v1.Flight] = "flight"
 )
 
@@ -19,13 +21,14 @@ const (
 var (
 	Book    = entity.NewCommand[*v1.Book, *v1.Trip](Trips)
 	Extend  = entity.NewCommand[*v1.Extend, *v1.Trip](Trips)
+	Travel  = entity.NewCommand[*v1.Travel, *v1.Group](Groups)
 	Open    = entity.NewCommand[*v1.Open, *v1.Flight](Flights)
 	Reserve = entity.NewCommand[*v1.Reserve, *v1.Seat](Flights)
 	Release = entity.NewCommand[*v1.Release, *v1.Seat](Flights)
 )
 
-// Kinds defines trips and flights.
-func Kinds() []entity.Definer { return []entity.Definer{trips(), flights()} }
+// Kinds defines trips, groups and flights.
+func Kinds() []entity.Definer { return []entity.Definer{trips(), groups(), flights()} }
 
 func trips() entity.Definer {
 	k := Trips.Kind(entity.PurgeDeleted())
@@ -75,6 +78,30 @@ func trips() entity.Definer {
 		return nil
 	})
 	// [END request]
+	return k
+}
+
+func groups() entity.Definer {
+	k := Groups.Kind()
+	// [START parent]
+	travel := Travel.Saga(k, time.Minute)
+	allBooked := entity.NewJoin[*v1.Trip](travel, "all_booked")
+
+	travel.Start(func(c *entity.Context, _ *v1.Group, cmd *v1.Travel) (*entity.Next, error) {
+		if len(cmd.Travellers) == 0 || len(cmd.Travellers) > 20 || slices.Contains(cmd.Travellers, "") {
+			return nil, c.Invalid("travellers", "name 1 to 20 travellers")
+		}
+		var children []entity.Request[*v1.Trip]
+		for _, id := range cmd.Travellers {
+			children = append(children, Book.Request(id, &v1.Book{Flights: cmd.Flights}).OwnUndos())
+		}
+		return entity.All(children, allBooked), nil
+	})
+	allBooked.Handle(func(c *entity.Context, group *v1.Group, _ []*v1.Trip) (*entity.Next, error) {
+		group.Travellers = append(group.Travellers, travel.Command(c).Travellers...)
+		return travel.Finish(group), nil
+	})
+	// [END parent]
 	return k
 }
 

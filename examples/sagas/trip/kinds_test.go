@@ -39,3 +39,17 @@ func TestBookAgainAndExtend(t *testing.T) {
 		entitytest.Equal(t, entitytest.Get(t, c, Trips, "ann"), &v1.Trip{Flights: []string{"out", "back"}})
 	})
 }
+
+func TestGroupTravelsTogetherOrNotAtAll(t *testing.T) {
+	setup := func(t *testing.T, w *entitytest.World) {
+		entitytest.Call(t, w.Client(), Open, "out", &v1.Open{Seats: 2})
+	}
+	entitytest.ExploreFailuresWith(t, Kinds, func(t *testing.T, w *entitytest.World) {
+		entitytest.Start(t, w.Client(), Travel, "family", &v1.Travel{Travellers: []string{"ann", "bob"}, Flights: []string{"out"}})
+	}, func(t *testing.T, w *entitytest.World) {
+		travellers := entitytest.Get(t, w.Client(), Groups, "family").Travellers
+		if seated := entitytest.Get(t, w.Client(), Flights, "out").Trips; len(seated) != len(travellers) {
+			t.Errorf("the travellers are %v, and the seats belong to %v", travellers, seated)
+		}
+	}, entitytest.ExploreOptions{Setup: setup, MustFinish: true})
+}

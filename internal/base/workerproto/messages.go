@@ -128,6 +128,9 @@ type Task struct {
 	// Deadlines says that the node reads Emission.Deadline, which version 0.5.0 would ignore. It is set only for kinds
 	// that have sinks or requests.
 	Deadlines bool `json:"deadlines,omitempty"`
+	// SagaTrees says that the node reads the options of a [Request] that version 0.6.0 would ignore, and sends
+	// SagaInput.Results. It is set only for kinds with sagas.
+	SagaTrees bool `json:"saga_trees,omitempty"`
 }
 
 // Page lists all entries of a table with From ≤ key < To. If To is nil, it reaches to the table's end.

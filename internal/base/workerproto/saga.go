@@ -5,6 +5,15 @@ type SagaInput struct {
 	Step    string     `json:"step"`
 	Inputs  []Message  `json:"inputs,omitempty"`
 	Refusal *Rejection `json:"refusal,omitempty"`
+	// Results is set for a recovery, and has one element for each request of the step before.
+	Results []RequestResult `json:"results,omitempty"`
+}
+
+// RequestResult is the outcome of a saga's request. Body is the body of a receiver's refusal.
+type RequestResult struct {
+	Reply   *Message   `json:"reply,omitempty"`
+	Refusal *Rejection `json:"refusal,omitempty"`
+	Body    Span       `json:"body,omitzero"`
 }
 
 // Next says how a saga continues.
@@ -33,6 +42,10 @@ type Request struct {
 	UndoStep     string   `json:"undo_step,omitempty"`
 	Harmless     bool     `json:"harmless,omitempty"`
 	Irreversible bool     `json:"irreversible,omitempty"`
+	// The remaining fields need Task.SagaTrees. UndoAnyway qualifies Undo, and GiveUp qualifies Harmless.
+	OwnUndos   bool `json:"own_undos,omitempty"`
+	UndoAnyway bool `json:"undo_anyway,omitempty"`
+	GiveUp     bool `json:"give_up,omitempty"`
 }
 
 // Signal passes a message to a step of an open saga, or cancels the saga if it has no step.

@@ -16,14 +16,25 @@ func encodeSagaInput(f *workerproto.Frame, in *entityext.StepInput) *workerproto
 	if in == nil {
 		return nil
 	}
-	out := &workerproto.SagaInput{Step: in.Step}
+	out := &workerproto.SagaInput{Step: in.Step, Refusal: encodeRefusal(in.Refusal)}
 	for _, m := range in.Messages {
 		out.Inputs = append(out.Inputs, f.AddMessage(m.GetType(), m.GetData()))
 	}
-	if r := in.Refusal; r != nil {
-		out.Refusal = &workerproto.Rejection{Code: r.GetCode(), Reason: r.GetReason(), Message: r.GetMessage(), Details: r.GetDetails()}
+	for _, r := range in.Results {
+		result := workerproto.RequestResult{Refusal: encodeRefusal(r.Refusal), Body: f.Add(r.Body)}
+		if r.Reply != nil {
+			result.Reply = new(f.AddMessage(r.Reply.GetType(), r.Reply.GetData()))
+		}
+		out.Results = append(out.Results, result)
 	}
 	return out
+}
+
+func encodeRefusal(r *recordv1.Refusal) *workerproto.Rejection {
+	if r == nil {
+		return nil
+	}
+	return &workerproto.Rejection{Code: r.GetCode(), Reason: r.GetReason(), Message: r.GetMessage(), Details: r.GetDetails()}
 }
 
 // continueSaga copies the result of a saga's handler into the context.
@@ -78,6 +89,7 @@ func (h *call) request(in *workerproto.Request) (*entityext.Request, error) {
 	return &entityext.Request{
 		Kind: in.To.Kind, ID: in.To.ID, Message: message, Key: in.Key, Timeout: duration(in.Timeout),
 		Undo: undo, UndoStep: in.UndoStep, Harmless: in.Harmless, Irreversible: in.Irreversible,
+		OwnUndos: in.OwnUndos, UndoAnyway: in.UndoAnyway, GiveUp: in.GiveUp,
 	}, err
 }
 

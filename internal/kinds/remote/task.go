@@ -89,6 +89,7 @@ func (t *task) encode(f *workerproto.Frame) workerproto.Task {
 	out := workerproto.Task{
 		Tenant: t.ref.Tenant, Kind: t.ref.Kind, ID: t.ref.ID, Time: t.now.UnixMicro(), Exists: t.exists, State: f.Add(t.state),
 		Steps: make([]workerproto.Step, t.offered), Deadlines: len(t.kind.Sinks)+len(t.kind.Requests) > 0,
+		SagaTrees: len(t.kind.Sagas) > 0,
 	}
 	for _, p := range t.pages {
 		out.Pages = append(out.Pages, p.encode(f))

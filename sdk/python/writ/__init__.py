@@ -35,7 +35,7 @@ from ._json import Json, decode
 from ._kind import Command, Kind, Query, Requester, Saga, Sink, Source
 from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
 from ._sendhttp import send_http
-from ._steps import Callee, ForeignCommand, Join, Next, Recovery, Request, Step, Undo, gather, sleep, wait
+from ._steps import Callee, ForeignCommand, Join, Next, Recovery, Request, Result, Step, Undo, gather, sleep, wait
 from ._sync import Client
 from ._worker import Worker
 
@@ -80,6 +80,7 @@ __all__ = [
     "Request",
     "Requester",
     "Required",
+    "Result",
     "Saga",
     "Selection",
     "Sink",
@@ -94,8 +95,8 @@ __all__ = [
     "decode",
     "gather",
     "marshal",
-    "skip_revalidation",
     "send_http",
+    "skip_revalidation",
     "sleep",
     "unmarshal",
     "wait",

@@ -17,6 +17,7 @@ from ._functions import Function, SinkCall
 from ._mistakes import check_reply, check_returned, warn_if_frozen
 from ._schema import fields, full_name, without_none
 from ._steps import (
+    Abandoned,
     Callee,
     ForeignCommand,
     Join,
@@ -24,11 +25,13 @@ from ._steps import (
     Next,
     Recovery,
     Request,
+    Result,
     Step,
     Undo,
     duration,
     record_next,
     record_undo,
+    require_saga_trees,
 )
 from ._validation import validated
 
@@ -368,7 +371,7 @@ class Command(Callee[C, R], Generic[S, C, R]):
 class Saga(Command[S, C, R]):
     """A command that takes several steps. Declare it with Kind.saga.
 
-    After a refusal, the deadline or a cancellation, Writ waits for the answers to all open requests, undoes those
+    After a refusal, the deadline or a cancellation, Writ waits for the answers that it needs, undoes the requests
     that took effect, newest first, and then rejects the command. Other messages are handled between the steps.
     """
 
@@ -406,14 +409,42 @@ class Saga(Command[S, C, R]):
 
     def on_undone(self, handler: Callable[[Context, S, Rejection], None]) -> None:
         """Declares the handler that corrects the entity's own state when everything is undone. It gets the reason."""
+        self._declare_last(NamedHandler(self._name, "undone"), handler)
 
-        def run(c: Context, state: S, _: bytes) -> None:
-            check_returned(handler(c, state, _refusal(c)), state, self.message.__name__, self.kind._strict)
+    def on_abandoned(self, handler: Callable[[Context, S, Rejection], None]) -> None:
+        """Declares the handler that runs last if some of the saga's effects may remain.
 
-        self._declare(NamedHandler(self._name, "undone"), handler, run)
+        Its reason is UNDO_SKIPPED, in which case it follows on_undone, or SAGA_ABANDONED.
+        """
+        self._declare_last(Abandoned(self._name, "abandoned"), handler)
+
+    def results(self, c: Context, *replies: type[M]) -> list[Result[M]]:
+        """Returns the outcomes of the requests that have led to a recovery step, in their order.
+
+        Give the classes of their replies. Without any, no reply is decoded. The list is empty after a wait, and in the
+        saga's other handlers.
+        """
+        if c._step["message"]["type"] != self._name:
+            raise TypeError(f"only the handlers of the saga {self._name} can ask for its results")
+        require_saga_trees(c, "results")
+        classes = {full_name(cls, c._package).rpartition(".")[2]: cls for cls in replies}
+
+        def decode(reply: wire.Packed) -> M:
+            if not (cls := classes.get(reply["type"].rpartition(".")[2]) if reply["type"] else replies[0]):
+                raise TypeError(f"a request has the reply {reply['type']}: pass that class to results")
+            return unmarshal(cls, reply.get("data", b""))
+
+        return [
+            Result(
+                decode(raw["reply"]) if replies and "reply" in raw else None,
+                rejection_of(raw["refusal"]) if "refusal" in raw else None,
+                raw.get("body", b""),
+            )
+            for raw in c._step.get("saga", {}).get("results", [])
+        ]
 
     def finish(self, reply: R) -> Next[R]:
-        """Ends the saga with its reply. Nothing is undone afterwards."""
+        """Ends the saga with its reply. Nothing is undone afterwards, unless its parent has used own_undos."""
         return self.reply_now(reply, Next({"action": "finish"}))
 
     def reply_now(self, reply: R, then: Next[R]) -> Next[R]:
@@ -452,6 +483,12 @@ class Saga(Command[S, C, R]):
             return unmarshal(classes[message["type"]], message.get("data", b""))
 
         return lambda c: [decode(message) for message in c._step["saga"].get("inputs", [])]
+
+    def _declare_last(self, step: NamedHandler, handler: Callable[[Context, S, Rejection], None]) -> None:
+        def run(c: Context, state: S, _: bytes) -> None:
+            check_returned(handler(c, state, _refusal(c)), state, self.message.__name__, self.kind._strict)
+
+        self._declare(step, handler, run)
 
     def _declare(self, step: H, handler: object, run: Run[S]) -> H:
         self.kind._handle("saga", f"{self._name} {step._name}", handler, run)

@@ -47,9 +47,16 @@ class Rejection(TypedDict):
     details: dict[str, str]
 
 
+class RequestResult(TypedDict, total=False):
+    reply: Packed
+    refusal: Rejection
+    body: bytes
+
+
 class SagaInput(TypedDict, total=False):
     step: str
     inputs: list[Packed]
+    results: list[RequestResult]
     refusal: Rejection
 
 
@@ -90,6 +97,7 @@ class Task(TypedDict, total=False):
     pages: list[Page]
     steps: list[Step]
     deadlines: bool
+    saga_trees: bool
 
 
 class Call(TypedDict, total=False):
@@ -161,6 +169,9 @@ class Request(TypedDict, total=False):
     undo_step: str
     harmless: bool
     irreversible: bool
+    own_undos: bool
+    undo_anyway: bool
+    give_up: bool
 
 
 class Next(TypedDict, total=False):

@@ -76,7 +76,6 @@ class Runtime:
     """
 
     _exploration: Mapping[str, bool] = {}  # the options of explore_failures
-    _last_report = ""
     _idle = False  # the runtime waits for the next request
 
     def __init__(self, app: App, *, seed: int = 0, binary: str | None = None, sink_functions: bool = False) -> None:
@@ -197,9 +196,14 @@ class Runtime:
                     cls = _ERRORS[error["class"]] if request.get("type") == "call" else WritError
                     raise cls(error["reason"], error["detail"], error.get("metadata"))
                 return frame
-        report = self._last_report = self._wait()
+        report = self._wait()
         if self._process.returncode or request.get("type") != "close":
             raise AssertionError(f"the runtime reports:\n{report}")
+        for level, text in re.findall(r"^writ: (note|warning): (.*)$", report, re.MULTILINE):
+            if level == "note":
+                log.warning("writ: %s", text)
+            else:
+                warnings.warn(text, RuntimeWarning)
         return {}
 
     def _exchange(self, outgoing: bytes) -> _Frame | None:
@@ -283,11 +287,6 @@ def explore_failures(
                     hint = _USE_START if part is begin and isinstance(error, RejectedError) else ""
                     raise AssertionError(f"{type(error).__name__}: {error}{hint}\n{runtime._wait()}") from error
                 runtime.close()
-    for level, text in re.findall(r"^writ: (note|warning): (.*)$", runtime._last_report, re.MULTILINE):
-        if level == "note":
-            log.warning("writ: %s", text)
-        else:
-            warnings.warn(text, RuntimeWarning, stacklevel=2)
     return runs
 
 

@@ -6,7 +6,7 @@ from datetime import timedelta
 from typing import ClassVar, Generic, TypeVar, cast
 
 from . import _protocol as wire
-from ._context import Context, _address, _text, encode_as, pack
+from ._context import Context, Rejection, _address, _text, encode_as, pack
 from ._declarations import Empty
 from ._mistakes import Unsent, check_saga_reply
 from ._schema import full_name
@@ -44,6 +44,10 @@ def _name(handler: object, cls: type[NamedHandler]) -> str:
         name = getattr(handler, "_name", None) or getattr(handler, "__name__", repr(handler))
         raise TypeError(f"{name} does not fit here: declare it with @saga.{cls.__name__.lower()}")
     return handler._name
+
+
+class Abandoned(NamedHandler):
+    _role = "ABANDONED"
 
 
 class Step(NamedHandler, Generic[In, R]):
@@ -113,6 +117,18 @@ class Request(Generic[Out]):
         return Next({"action": "request", "requests": [self._wire], "then": _name(step, Step)}, (step, *self._handlers))
 
 
+@dataclass(frozen=True)
+class Result(Generic[Out]):
+    """The outcome of one of a step's requests. Saga.results returns it."""
+
+    reply: Out | None
+    """None if the request was refused, or if it went to a sink whose reply cannot be read."""
+    refusal: Rejection | None
+    """None if the request has taken effect."""
+    body: bytes
+    """The body of a receiver's refusal. No client gets it."""
+
+
 class Callee(Generic[C, R]):
     """A command or a sink, to which a saga can send requests C. It replies with R."""
 
@@ -126,11 +142,23 @@ class Callee(Generic[C, R]):
         irreversible: bool = False,
         key: str = "",
         timeout: timedelta | None = None,
+        undo_anyway: Request[object] | None = None,
+        own_undos: bool = False,
+        give_up: bool = False,
     ) -> Request[R]:
         """Returns a request for a saga's step or undo to return. The id names the entity, or is as in Sink.emit.
 
-        A step's request needs exactly one of undo, harmless and irreversible. key names the idempotency key for a
-        sink. A request that has certainly had no effect after the timeout is refused with REQUEST_EXPIRED.
+        A step's request needs exactly one of undo, undo_anyway, own_undos, harmless and irreversible.
+
+        - `undo`: What Writ sends if the request has taken effect and the saga is undone.
+        - `undo_anyway`: An undo that Writ sends without waiting for the request's answer. The receiver must accept it
+          whether or not it has got the request, and must refuse the request if that arrives later.
+        - `own_undos`: The request begins a saga, which is undone with its own undos even after it has finished.
+        - `harmless`: The request needs no undo, and a saga that stops does not wait for its answer.
+        - `irreversible`: Once the request has taken effect, the saga only goes forward.
+        - `key`: The idempotency key for a sink. It belongs to one saga of the entity, so number the attempts.
+        - `timeout`: A request that has certainly had no effect after this time is refused with REQUEST_EXPIRED.
+        - `give_up`: A harmless request whose outcome is unknown at its timeout is refused with REQUEST_UNANSWERED.
         """
         to = self._destination()
         request: wire.Request = {"to": _address(to.kind, id), "harmless": harmless, "irreversible": irreversible}
@@ -138,6 +166,14 @@ class Callee(Generic[C, R]):
         request["key"] = _text("the key", key)
         if timeout is not None:
             request["timeout"] = duration("the timeout", timeout)
+        if own_undos:
+            request["own_undos"] = True
+        if give_up:
+            request["give_up"] = True
+        if undo_anyway is not None:
+            if undo is not None or not isinstance(undo_anyway, Request):
+                raise TypeError("undo_anyway takes the place of undo, and needs a request: it cannot read the reply")
+            undo, request["undo_anyway"] = undo_anyway, True
         if isinstance(undo, Callee):
             raise TypeError("undo needs a request, not a command or a sink: add .call(id, message)")
         if isinstance(undo, Next):
@@ -190,12 +226,20 @@ def wait(step: Step[M, R], *, timeout: timedelta | None = None) -> Next[R]:
     return Next({"action": "wait", "duration": limit, "then": _name(step, Step)}, (step,))
 
 
+def require_saga_trees(c: Context, what: str) -> None:
+    if not c._task.get("saga_trees"):
+        raise RuntimeError(f"{what} needs nodes of version 0.7.0 or later")
+
+
 def record_next(c: Context, state: object, returned: object) -> None:
     if not isinstance(returned, Next):
         raise TypeError(f"a step returned a {type(returned).__name__}: return request.then(step) or saga.finish(reply)")
     for handler in returned._handlers:
         if handler._saga != c._step["message"]["type"]:
             raise TypeError(f"{handler._name} belongs to another saga, {handler._saga}")
+    for request in returned._wire.get("requests", []):
+        for option in request.keys() & {"own_undos", "undo_anyway", "give_up"}:
+            require_saga_trees(c, option)
     if "delete" not in c._result:
         check_saga_reply(returned._reply, state, c._stored, c._step["message"]["type"])
     c._result["next"] = returned._wire

@@ -6,7 +6,7 @@ import { NumberedCall, RunCall, SinkFunction, runnerOf } from "./functions.js";
 import { checkReply, checkReturned, checkSagaReply } from "./mistakes.js";
 import { EMPTY, Packed, RawAnswer, Rejection } from "./protocol.js";
 import type { Infer, Input, Message } from "./schema.js";
-import { AnyRequest, ForeignCommand, Join, NamedHandler, Next, Recovery, Request, RequestOptions, Step, Undo, recordNext, recordUndo, requestTo } from "./steps.js";
+import { AnyRequest, ForeignCommand, Join, NamedHandler, Next, Recovery, Request, RequestOptions, RequestResult, Step, Undo, recordNext, recordUndo, requestTo, requireSagaTrees } from "./steps.js";
 
 /** The options of App.kind. */
 export interface KindOptions {
@@ -378,7 +378,29 @@ export class Saga<S, C extends object, R extends object, K = never> extends Comm
     this.declare("undone", "UNDONE", []);
   }
 
-  /** Ends the saga with its reply. Nothing is undone afterwards. */
+  /** Declares the handler that runs last if some of the saga's effects may remain. Its reason is UNDO_SKIPPED, in which case it follows onUndone, or SAGA_ABANDONED. */
+  onAbandoned(handler: Handler<S, Rejection>): void {
+    this.definition.handle(this.key("abandoned"), handler, (_, c) => rejectionOf(c.turn.step.saga?.refusal));
+    this.declare("abandoned", "ABANDONED", []);
+  }
+
+  /**
+   * Returns the outcomes of the requests that have led to a recovery step, in their order. Give the messages of their
+   * replies. Without any, no reply is decoded. The list is empty after a wait, and in the saga's other handlers.
+   */
+  results<T extends Message<object>[]>(c: Context, ...replies: T): RequestResult<Infer<T[number]>>[] {
+    if (c.turn.step.message.type !== this.message.name) throw new TypeError(`only the handlers of the saga ${this.message.name} can ask for its results`);
+    requireSagaTrees(c, "results");
+    const decode = ({ type, data = EMPTY }: Packed) => {
+      const declared = replies.find(({ name }) => !type || name.split(".").pop() === type.split(".").pop());
+      if (!declared) throw new TypeError(`a request has the reply ${type}: pass that message to results`);
+      return unmarshal(declared, data) as Infer<T[number]>;
+    };
+    return (c.turn.step.saga?.results ?? []).map(({ reply, refusal, body = EMPTY }) =>
+      ({ reply: reply && replies.length > 0 ? decode(reply) : undefined, refusal: refusal && rejectionOf(refusal), body }));
+  }
+
+  /** Ends the saga with its reply. Nothing is undone afterwards, unless its parent has used ownUndos. */
   finish(reply: Partial<R>): Next {
     return this.replyNow(reply, new Next({ action: "finish" }));
   }

@@ -44,7 +44,13 @@ export interface Step {
   all_pending?: Waiting[];
   answer?: RawAnswer & { rejection?: Partial<Rejection>; unknown?: boolean };
   requester?: Address;
-  saga?: { step: string; inputs?: Packed[]; refusal?: Partial<Rejection> };
+  saga?: { step: string; inputs?: Packed[]; refusal?: Partial<Rejection>; results?: RawResult[] };
+}
+
+export interface RawResult {
+  reply?: Packed;
+  refusal?: Partial<Rejection>;
+  body?: Uint8Array;
 }
 
 export interface Task {
@@ -57,6 +63,7 @@ export interface Task {
   pages?: Page[];
   steps: Step[];
   deadlines?: boolean;
+  saga_trees?: boolean;
 }
 
 export interface RawCall {
@@ -97,6 +104,9 @@ export interface RawRequest {
   undo_step?: string;
   harmless?: boolean;
   irreversible?: boolean;
+  own_undos?: boolean;
+  undo_anyway?: boolean;
+  give_up?: boolean;
 }
 
 export interface RawNext {

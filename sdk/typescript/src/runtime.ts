@@ -103,9 +103,7 @@ export class Runtime {
           const hint = part === begin && error instanceof RejectedError ? USE_START : "";
           throw Object.assign(new Error(`${String(error)}${hint}\n${await runtime.ended}`), { cause: error });
         }
-        if ((await runtime.request({ type: "close" })).type === "done") continue;
-        for (const line of runtime.report.match(/^writ: (note|warning): .*$/gm) ?? []) console.warn(line);
-        return runs;
+        if ((await runtime.request({ type: "close" })).type !== "done") return runs;
       }
     }
   }
@@ -230,6 +228,8 @@ export class Runtime {
     }
     const report = await this.ended;
     if (report !== undefined || request.type !== "close") throw new Error(`the runtime reports:\n${report ?? "it is closed"}`);
+    for (const line of this.report.match(/^writ: (note|warning): .*$/gm) ?? []) console.warn(line);
+    this.report = "";
     return {};
   }
 

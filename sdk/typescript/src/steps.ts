@@ -1,7 +1,7 @@
 /** The steps of a saga, and what they return. These are only descriptions: the node runs the saga. */
 import { Context, address, pack, text } from "./context.js";
 import { forbidUnsent, noteRequest } from "./mistakes.js";
-import { RawNext, RawRequest, micros } from "./protocol.js";
+import { RawNext, RawRequest, Rejection, micros } from "./protocol.js";
 import type { Input, Message } from "./schema.js";
 
 /** A handler of a saga, by the name under which running sagas refer to it. */
@@ -37,18 +37,37 @@ export interface Undo<M> extends NamedHandler<"UNDO"> {
   readonly input?: (message: M) => M;
 }
 
-/** The options of a saga's request. A step's request needs exactly one of undo, harmless and irreversible. */
+/** The options of a saga's request. A step's request needs exactly one of undo, undoAnyway, ownUndos, harmless and irreversible. */
 export interface RequestOptions<R> {
   /** What Writ sends if the request has taken effect and the saga is undone. */
   undo?: AnyRequest | Undo<R>;
-  /** The request needs no undo. */
+  /**
+   * An undo that Writ sends without waiting for the request's answer. The receiver must accept it whether or not it has
+   * got the request, and must refuse the request if that arrives later.
+   */
+  undoAnyway?: AnyRequest;
+  /** The request begins a saga, which is undone with its own undos even after it has finished. */
+  ownUndos?: boolean;
+  /** The request needs no undo, and a saga that stops does not wait for its answer. */
   harmless?: boolean;
   /** Once the request has taken effect, the saga only goes forward. It must be the only request of its step. */
   irreversible?: boolean;
-  /** Replaces the idempotency key that Writ derives for a call to a sink. */
+  /** Replaces the idempotency key that Writ derives for a call to a sink. It belongs to one saga of the entity, so number the attempts. */
   key?: string;
   /** A request that has certainly had no effect after this time is refused with REQUEST_EXPIRED. */
   timeoutMs?: number;
+  /** A harmless request whose outcome is unknown at its timeout is refused with REQUEST_UNANSWERED. */
+  giveUp?: boolean;
+}
+
+/** The outcome of one of a step's requests. Saga.results returns it. */
+export interface RequestResult<R> {
+  /** It is undefined if the request was refused, or if it went to a sink whose reply cannot be read. */
+  readonly reply?: R;
+  /** It is undefined if the request has taken effect. */
+  readonly refusal?: Rejection;
+  /** The body of a receiver's refusal. No client gets it. */
+  readonly body: Uint8Array;
 }
 
 /** Returns at least one microsecond for a given duration, because 0 means no limit. */
@@ -100,8 +119,14 @@ export interface Request<R> extends AnyRequest<R> {
 }
 
 export function requestTo<C extends object, R>(to: string, id: string, type: Message<C>, fields: Partial<C>, options: RequestOptions<R> = {}): Request<R> {
-  const { undo, harmless, irreversible, key = "", timeoutMs } = options, handlers: NamedHandler[] = [];
+  const { undoAnyway, undo = undoAnyway, harmless, irreversible, key = "", timeoutMs } = options, handlers: NamedHandler[] = [];
   const raw: RawRequest = { to: address(to, id), message: pack(type, fields), key: text("the key", key), timeout: duration(timeoutMs), harmless, irreversible };
+  if (options.ownUndos) raw.own_undos = true;
+  if (options.giveUp) raw.give_up = true;
+  if (undoAnyway) {
+    if (options.undo || !undoAnyway.raw) throw new TypeError("undoAnyway takes the place of undo, and needs a request: it cannot read the reply");
+    raw.undo_anyway = true;
+  }
   if (typeof undo === "object" && undo && "call" in undo) throw new TypeError("undo needs a request, not a command or a sink: add .call(id, fields)");
   noteRequest(raw);
   if (undo && "raw" in undo) {
@@ -140,11 +165,16 @@ export function wait<M>(step: Step<M>, options: { timeoutMs?: number } = {}): Ne
   return new Next({ action: "wait", duration: duration(options.timeoutMs), then: nameOf(step, "STEP") }, [step]);
 }
 
-export function recordNext({ turn }: Context, returned: unknown): void {
-  const next = returned as Next | undefined;
+export function requireSagaTrees({ turn }: Context, what: string): void {
+  if (!turn.task.saga_trees) throw new TypeError(`${what} needs nodes of version 0.7.0 or later`);
+}
+
+export function recordNext(c: Context, returned: unknown): void {
+  const { turn } = c, next = returned as Next | undefined;
   if (!next?.raw?.action) throw new TypeError("a step must return what happens next, such as request.next(step) or saga.finish(reply)");
   const foreign = next.handlers.find(({ saga }) => saga !== turn.step.message.type);
   if (foreign) throw new TypeError(`${foreign.name} belongs to another saga, ${foreign.saga}`);
+  if (next.raw.requests?.some((r) => r.own_undos || r.undo_anyway || r.give_up)) requireSagaTrees(c, "ownUndos, undoAnyway or giveUp");
   turn.result.next = next.raw;
 }
 

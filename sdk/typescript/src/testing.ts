@@ -169,7 +169,7 @@ export class World {
     step.all_pending = [...entity.pending].map(([name, { command }]) => ({ name, command }));
     step.pending = step.all_pending.filter(({ name }) => name === cause);
     const pages = [...(this.app.definitions.get(to.kind)?.tables.keys() ?? [])].map((table) => ({ table, entries: entity.tables.of(table).filter((e) => e.value) }));
-    const task = { tenant: "default", ...to, time: this.now, exists: entity.state !== undefined, state: entity.state, pages, steps: [step], deadlines: true };
+    const task = { tenant: "default", ...to, time: this.now, exists: entity.state !== undefined, state: entity.state, pages, steps: [step], deadlines: true, saga_trees: true };
     const [result = {}] = this.app.runTask(task), [again] = onAnotherDay(() => this.app.runTask(task));
     if (result.error || result.need) throw new Error(`the handler of ${step.message.type} failed: ${result.error ?? "it uses a foreign table"}`);
     if (textOf(result) !== textOf(again)) {

@@ -91,6 +91,7 @@ let release, postponed = 0, cancelled = false;
 const released = new Promise((resolve) => (release = resolve));
 
 vendor.function(async (call, { n }) => {
+  if (n === 105) throw new Error("on purpose");
   if (call.deadline && call.attempt < 3) throw new NotYet(1, "BUSY");
   if (n >= 1000) return { id: `until ${call.deadline.getTime() / 1000}` };
   if (n === 100) await released;
@@ -153,5 +154,21 @@ const done = collect.step("done", Box, (c, b, reply) => collect.finish(reply));
 collect.onUndone((c, b, { reason }) => b.notes.push(`undone ${reason}`));
 
 command(Decide, (c, b, cmd) => (cmd.n ? decided.signal(c, cmd, cmd.label) : collect.cancel(c, cmd.label)));
+
+const delegate = box.saga(app.message("Delegate", { box: str(1) }), Box, { deadlineMs: 3600000 });
+
+delegate.start((c, b, cmd) => (!cmd.box ? delegate.replyNow(b, waitFor(ended)) : gather([
+  collect.call(cmd.box, { wait_ms: 1, deadline_ms: 3600000 }, { ownUndos: true }),
+  processor.call(c.id, { n: 2 }, { key: `charge-2-${c.id}`, harmless: true }),
+  vendor.call("quote", { n: 105 }, { harmless: true, timeoutMs: 200, giveUp: true }),
+], joined).otherwise(sort)));
+
+const joined = delegate.join("joined", [Box, Receipt], (c, b) => delegate.finish(b));
+const sort = delegate.recovery("sort", (c, b) => {
+  b.notes.push(...delegate.results(c, Box).map(({ reply, refusal, body }) => (refusal ? `${refusal.reason} ${Buffer.from(body)}` : reply.label)));
+  return vendor.call("order", { n: 105 }, { undoAnyway: relabel.call(c.id, { label: "cancelled" }) }).next(ended).deadline(200);
+});
+const ended = delegate.step("ended", Receipt, (c, b) => delegate.finish(b));
+delegate.onAbandoned((c, b, { reason }) => void (b.label = reason));
 
 if (process.argv[1].endsWith("conformance.mjs")) app.run();

@@ -249,6 +249,8 @@ released, postponed, cancelled = threading.Event(), threading.Event(), threading
 
 @vendor.function
 def sell(call: writ.SinkCall, request: Charge) -> Receipt | Awaitable[Receipt]:
+    if request.n == 105:
+        raise TimeoutError("on purpose")
     if call.deadline and call.attempt < 3:
         raise writ.NotYet(timedelta(milliseconds=1), "BUSY")
     if call.deadline and request.n >= 1000:
@@ -386,6 +388,49 @@ def decide(c: Context, b: Box, cmd: Decide) -> Box:
     else:
         collect.cancel(c, label=cmd.label)
     return b
+
+
+@dataclass
+class Delegate:
+    box: Annotated[str, 1]
+
+
+@box.saga(deadline=timedelta(hours=1))
+def delegate(c: Context, b: Box, cmd: Delegate) -> Next[Box]:
+    if not cmd.box:
+        return delegate.reply_now(b, writ.wait(ended))
+    requests: list[writ.Request[Box | Receipt]] = [
+        collect.call(cmd.box, Collect([], "", 1, 3600000, False), own_undos=True),
+        processor.call(c.id, Charge(2), key=f"charge-2-{c.id}", harmless=True),
+        vendor.call("quote", Charge(105), harmless=True, timeout=timedelta(milliseconds=200), give_up=True),
+    ]
+    return writ.gather(requests, joined).otherwise(sort)
+
+
+@delegate.join
+def joined(c: Context, b: Box, replies: list[Box | Receipt]) -> Next[Box]:
+    return delegate.finish(b)
+
+
+@delegate.recovery
+def sort(c: Context, b: Box, why: writ.Rejection) -> Next[Box]:
+    for result in delegate.results(c, Box):
+        if result.refusal:
+            b.notes.append(f"{result.refusal.reason} {result.body.decode()}")
+        elif result.reply:
+            b.notes.append(result.reply.label)
+    request = vendor.call("order", Charge(105), undo_anyway=label.call(c.id, Label("cancelled")))
+    return request.then(ended).deadline(timedelta(milliseconds=200))
+
+
+@delegate.step
+def ended(c: Context, b: Box, receipt: Receipt) -> Next[Box]:
+    return delegate.finish(b)
+
+
+@delegate.on_abandoned
+def abandoned(c: Context, b: Box, why: writ.Rejection) -> None:
+    b.label = why.reason
 
 
 if __name__ == "__main__":

@@ -73,6 +73,28 @@ class SagasTest(unittest.TestCase):
         self.assertIn("KeyError: 'typo'", report)
         self.assertNotIn("goroutine", report)
 
+    def test_child_that_replies_early(self):
+        nested = writ.App("nested.v1")
+
+        @nested.kind("child", Stock).saga()
+        def child(c: writ.Context, s: Stock, cmd: Cancel) -> writ.Next[Stock]:
+            return child.reply_now(s, writ.sleep(timedelta(seconds=1), woken))
+
+        @child.step
+        def woken(c: writ.Context, s: Stock, _: writ.Empty) -> writ.Next[Stock]:
+            return child.finish(s)
+
+        @nested.kind("parent", Stock).saga()
+        def parent(c: writ.Context, s: Stock, cmd: Cancel) -> writ.Next[Stock]:
+            return child.call("a", cmd, own_undos=True).then(answered)
+
+        @parent.step
+        def answered(c: writ.Context, s: Stock, _: Stock) -> writ.Next[Stock]:
+            return parent.finish(s)
+
+        with self.assertWarnsRegex(RuntimeWarning, "replied early"), Runtime(nested) as runtime:
+            runtime.call(parent, "a", Cancel())
+
     def test_sink_as_undo(self):
         with self.assertRaisesRegex(TypeError, "add .call"):
             charges.call("o1", Charge(1, "visa"), undo=charges)

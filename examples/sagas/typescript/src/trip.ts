@@ -1,10 +1,12 @@
-/** A trip gets a seat on each of its flights, or on none. */
+/** A trip gets a seat on each of its flights, or on none. A group is the parent of several trips. */
 import { App, Invalid, Reject, gather, int, str } from "./writ/index.js";
 
 export const app = new App("trips.v1", { strict: true });
 const Book = app.message("Book", { flights: str(1).repeated() });
 const Extend = app.message("Extend", { flight: str(1) });
 const Trip = app.message("Trip", { flights: str(1).repeated() });
+const Travel = app.message("Travel", { travellers: str(1).repeated(), flights: str(2).repeated() });
+const Group = app.message("Group", { travellers: str(1).repeated() });
 const Flight = app.message("Flight", { seats: int(1), trips: str(2).repeated() });
 const Open = app.message("Open", { seats: int(1) });
 const Reserve = app.message("Reserve", {});
@@ -12,6 +14,7 @@ const Release = app.message("Release", {});
 const Seat = app.message("Seat", { flight: str(1) });
 
 export const trips = app.kind("trip", Trip, { purgeDeleted: true }), flights = app.kind("flight", Flight);
+const groups = app.kind("group", Group);
 
 export const open = flights.command(Open, Flight, (c, flight, { seats }) => {
   flight.seats = seats;
@@ -45,6 +48,20 @@ const booked = book.join("booked", Seat, (c, trip, seats) => {
 
 book.onUndone((c) => c.delete());
 // [END gather]
+
+// [START parent]
+export const travel = groups.saga(Travel, Group, { deadlineMs: 60 * 1000 });
+
+travel.start((c, group, { travellers: ids, flights }) => {
+  if (ids.length < 1 || ids.length > 20 || ids.includes("")) throw new Invalid("travellers", "name 1 to 20 travellers");
+  return gather(ids.map((id) => book.call(id, { flights }, { ownUndos: true })), allBooked);
+});
+
+const allBooked = travel.join("all_booked", Trip, (c, group) => {
+  group.travellers.push(...travel.command(c).travellers);
+  return travel.finish(group);
+});
+// [END parent]
 
 // [START request]
 const reservations = trips.requester(reserve);

@@ -1064,6 +1064,52 @@ func (x *Decide) GetN() int64 {
 	return 0
 }
 
+// Delegate is a saga that requests Collect and two calls that fail, and is then undone.
+type Delegate struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The box that runs Collect. Without one, the saga only waits.
+	Box           string `protobuf:"bytes,1,opt,name=box,proto3" json:"box,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Delegate) Reset() {
+	*x = Delegate{}
+	mi := &file_writ_conformance_v1_conformance_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Delegate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Delegate) ProtoMessage() {}
+
+func (x *Delegate) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_conformance_v1_conformance_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
+func (*Delegate) Descriptor() ([]byte, []int) {
+	return file_writ_conformance_v1_conformance_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *Delegate) GetBox() string {
+	if x != nil {
+		return x.Box
+	}
+	return ""
+}
+
 var File_writ_conformance_v1_conformance_proto protoreflect.FileDescriptor
 
 const file_writ_conformance_v1_conformance_proto_rawDesc = "" +
@@ -1123,7 +1169,9 @@ const file_writ_conformance_v1_conformance_proto_rawDesc = "" +
 	"\x05early\x18\x05 \x01(\bR\x05early\",\n" +
 	"\x06Decide\x12\x14\n" +
 	"\x05label\x18\x01 \x01(\tR\x05label\x12\f\n" +
-	"\x01n\x18\x02 \x01(\x03R\x01nB.Z,writ/proto/writ/conformance/v1;conformancev1b\x06proto3"
+	"\x01n\x18\x02 \x01(\x03R\x01n\"\x1c\n" +
+	"\bDelegate\x12\x10\n" +
+	"\x03box\x18\x01 \x01(\tR\x03boxB.Z,writ/proto/writ/conformance/v1;conformancev1b\x06proto3"
 
 var (
 	file_writ_conformance_v1_conformance_proto_rawDescOnce sync.Once
@@ -1137,7 +1185,7 @@ func file_writ_conformance_v1_conformance_proto_rawDescGZIP() []byte {
 	return file_writ_conformance_v1_conformance_proto_rawDescData
 }
 
-var file_writ_conformance_v1_conformance_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_writ_conformance_v1_conformance_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_writ_conformance_v1_conformance_proto_goTypes = []any{
 	(*Box)(nil),       // 0: writ.conformance.v1.Box
 	(*Add)(nil),       // 1: writ.conformance.v1.Add
@@ -1160,6 +1208,7 @@ var file_writ_conformance_v1_conformance_proto_goTypes = []any{
 	(*Borrow)(nil),    // 18: writ.conformance.v1.Borrow
 	(*Collect)(nil),   // 19: writ.conformance.v1.Collect
 	(*Decide)(nil),    // 20: writ.conformance.v1.Decide
+	(*Delegate)(nil),  // 21: writ.conformance.v1.Delegate
 }
 var file_writ_conformance_v1_conformance_proto_depIdxs = []int32{
 	4, // 0: writ.conformance.v1.Put.items:type_name -> writ.conformance.v1.Item
@@ -1181,7 +1230,7 @@ func file_writ_conformance_v1_conformance_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_conformance_v1_conformance_proto_rawDesc), len(file_writ_conformance_v1_conformance_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

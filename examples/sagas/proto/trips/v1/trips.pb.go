@@ -158,6 +158,104 @@ func (x *Trip) GetFlights() []string {
 	return nil
 }
 
+// Travel books a trip for each of the travellers, or for none.
+type Travel struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Travellers    []string               `protobuf:"bytes,1,rep,name=travellers,proto3" json:"travellers,omitempty"`
+	Flights       []string               `protobuf:"bytes,2,rep,name=flights,proto3" json:"flights,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Travel) Reset() {
+	*x = Travel{}
+	mi := &file_trips_v1_trips_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Travel) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Travel) ProtoMessage() {}
+
+func (x *Travel) ProtoReflect() protoreflect.Message {
+	mi := &file_trips_v1_trips_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Travel.ProtoReflect.Descriptor instead.
+func (*Travel) Descriptor() ([]byte, []int) {
+	return file_trips_v1_trips_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Travel) GetTravellers() []string {
+	if x != nil {
+		return x.Travellers
+	}
+	return nil
+}
+
+func (x *Travel) GetFlights() []string {
+	if x != nil {
+		return x.Flights
+	}
+	return nil
+}
+
+// Group is the state of a group.
+type Group struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Travellers    []string               `protobuf:"bytes,1,rep,name=travellers,proto3" json:"travellers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Group) Reset() {
+	*x = Group{}
+	mi := &file_trips_v1_trips_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Group) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Group) ProtoMessage() {}
+
+func (x *Group) ProtoReflect() protoreflect.Message {
+	mi := &file_trips_v1_trips_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Group.ProtoReflect.Descriptor instead.
+func (*Group) Descriptor() ([]byte, []int) {
+	return file_trips_v1_trips_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Group) GetTravellers() []string {
+	if x != nil {
+		return x.Travellers
+	}
+	return nil
+}
+
 // Flight is the state of a flight.
 type Flight struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -170,7 +268,7 @@ type Flight struct {
 
 func (x *Flight) Reset() {
 	*x = Flight{}
-	mi := &file_trips_v1_trips_proto_msgTypes[3]
+	mi := &file_trips_v1_trips_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -182,7 +280,7 @@ func (x *Flight) String() string {
 func (*Flight) ProtoMessage() {}
 
 func (x *Flight) ProtoReflect() protoreflect.Message {
-	mi := &file_trips_v1_trips_proto_msgTypes[3]
+	mi := &file_trips_v1_trips_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -195,7 +293,7 @@ func (x *Flight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flight.ProtoReflect.Descriptor instead.
 func (*Flight) Descriptor() ([]byte, []int) {
-	return file_trips_v1_trips_proto_rawDescGZIP(), []int{3}
+	return file_trips_v1_trips_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Flight) GetSeats() int64 {
@@ -222,7 +320,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_trips_v1_trips_proto_msgTypes[4]
+	mi := &file_trips_v1_trips_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -234,7 +332,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_trips_v1_trips_proto_msgTypes[4]
+	mi := &file_trips_v1_trips_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -247,7 +345,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_trips_v1_trips_proto_rawDescGZIP(), []int{4}
+	return file_trips_v1_trips_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Open) GetSeats() int64 {
@@ -266,7 +364,7 @@ type Reserve struct {
 
 func (x *Reserve) Reset() {
 	*x = Reserve{}
-	mi := &file_trips_v1_trips_proto_msgTypes[5]
+	mi := &file_trips_v1_trips_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -278,7 +376,7 @@ func (x *Reserve) String() string {
 func (*Reserve) ProtoMessage() {}
 
 func (x *Reserve) ProtoReflect() protoreflect.Message {
-	mi := &file_trips_v1_trips_proto_msgTypes[5]
+	mi := &file_trips_v1_trips_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -291,7 +389,7 @@ func (x *Reserve) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reserve.ProtoReflect.Descriptor instead.
 func (*Reserve) Descriptor() ([]byte, []int) {
-	return file_trips_v1_trips_proto_rawDescGZIP(), []int{5}
+	return file_trips_v1_trips_proto_rawDescGZIP(), []int{7}
 }
 
 // Release undoes Reserve.
@@ -303,7 +401,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_trips_v1_trips_proto_msgTypes[6]
+	mi := &file_trips_v1_trips_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -315,7 +413,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_trips_v1_trips_proto_msgTypes[6]
+	mi := &file_trips_v1_trips_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -328,7 +426,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_trips_v1_trips_proto_rawDescGZIP(), []int{6}
+	return file_trips_v1_trips_proto_rawDescGZIP(), []int{8}
 }
 
 // Seat is the reply to Reserve and Release.
@@ -341,7 +439,7 @@ type Seat struct {
 
 func (x *Seat) Reset() {
 	*x = Seat{}
-	mi := &file_trips_v1_trips_proto_msgTypes[7]
+	mi := &file_trips_v1_trips_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -353,7 +451,7 @@ func (x *Seat) String() string {
 func (*Seat) ProtoMessage() {}
 
 func (x *Seat) ProtoReflect() protoreflect.Message {
-	mi := &file_trips_v1_trips_proto_msgTypes[7]
+	mi := &file_trips_v1_trips_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -366,7 +464,7 @@ func (x *Seat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Seat.ProtoReflect.Descriptor instead.
 func (*Seat) Descriptor() ([]byte, []int) {
-	return file_trips_v1_trips_proto_rawDescGZIP(), []int{7}
+	return file_trips_v1_trips_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Seat) GetFlight() string {
@@ -386,7 +484,16 @@ const file_trips_v1_trips_proto_rawDesc = "" +
 	"\x06Extend\x12\x16\n" +
 	"\x06flight\x18\x01 \x01(\tR\x06flight\" \n" +
 	"\x04Trip\x12\x18\n" +
-	"\aflights\x18\x01 \x03(\tR\aflights\"4\n" +
+	"\aflights\x18\x01 \x03(\tR\aflights\"B\n" +
+	"\x06Travel\x12\x1e\n" +
+	"\n" +
+	"travellers\x18\x01 \x03(\tR\n" +
+	"travellers\x12\x18\n" +
+	"\aflights\x18\x02 \x03(\tR\aflights\"'\n" +
+	"\x05Group\x12\x1e\n" +
+	"\n" +
+	"travellers\x18\x01 \x03(\tR\n" +
+	"travellers\"4\n" +
 	"\x06Flight\x12\x14\n" +
 	"\x05seats\x18\x01 \x01(\x03R\x05seats\x12\x14\n" +
 	"\x05trips\x18\x02 \x03(\tR\x05trips\"\x1c\n" +
@@ -409,16 +516,18 @@ func file_trips_v1_trips_proto_rawDescGZIP() []byte {
 	return file_trips_v1_trips_proto_rawDescData
 }
 
-var file_trips_v1_trips_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_trips_v1_trips_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_trips_v1_trips_proto_goTypes = []any{
 	(*Book)(nil),    // 0: trips.v1.Book
 	(*Extend)(nil),  // 1: trips.v1.Extend
 	(*Trip)(nil),    // 2: trips.v1.Trip
-	(*Flight)(nil),  // 3: trips.v1.Flight
-	(*Open)(nil),    // 4: trips.v1.Open
-	(*Reserve)(nil), // 5: trips.v1.Reserve
-	(*Release)(nil), // 6: trips.v1.Release
-	(*Seat)(nil),    // 7: trips.v1.Seat
+	(*Travel)(nil),  // 3: trips.v1.Travel
+	(*Group)(nil),   // 4: trips.v1.Group
+	(*Flight)(nil),  // 5: trips.v1.Flight
+	(*Open)(nil),    // 6: trips.v1.Open
+	(*Reserve)(nil), // 7: trips.v1.Reserve
+	(*Release)(nil), // 8: trips.v1.Release
+	(*Seat)(nil),    // 9: trips.v1.Seat
 }
 var file_trips_v1_trips_proto_depIdxs = []int32{
 	0, // [0:0] is the sub-list for method output_type
@@ -439,7 +548,7 @@ func file_trips_v1_trips_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_trips_v1_trips_proto_rawDesc), len(file_trips_v1_trips_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
