@@ -216,6 +216,9 @@ func (s *Sources) Forget(ctx context.Context, req *sourcev1.ForgetRequest) (*sou
 		}
 	}
 	res := &sourcev1.ForgetResponse{}
+	if req.GetDryRun() {
+		return res, nil
+	}
 	if err := s.submit(ctx, intake, "", forget, res); err != nil || !req.GetAll() {
 		return res, err
 	}

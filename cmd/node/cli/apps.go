@@ -90,10 +90,12 @@ func (c *appsRemoveCommand) Run(ctx context.Context, std streams, cluster *admin
 	if err := c.checkSagas(ctx, cluster, app); err != nil {
 		return err
 	}
+	req := &nodev1.DeployRequest{App: c.App, Change: &nodev1.DeployRequest_Remove{Remove: true}, Replaces: app.GetCurrent().GetHash()}
 	if !c.Yes {
+		previewApp(ctx, cluster, std, req)
 		return unconfirmed("without app %s, commands to its kinds are refused and events to them are parked; its entities stay stored: add --yes to remove it", c.App)
 	}
-	if err := changeApp(ctx, cluster, std, &nodev1.DeployRequest{App: c.App, Change: &nodev1.DeployRequest_Remove{Remove: true}, Replaces: app.GetCurrent().GetHash()}); err != nil {
+	if err := changeApp(ctx, cluster, std, req); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintf(std.out, "App %s is removed.\n", c.App)

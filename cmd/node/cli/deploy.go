@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"writ/actors/source"
+	"writ/internal/api/auth"
 	"writ/internal/base/util/pause"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/apps/manifest"
@@ -113,13 +114,12 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 			return errors.New("nothing was deployed: undo the breaking changes, or accept them with --force")
 		}
 	}
+	req := &nodev1.DeployRequest{App: next.Name, Change: &nodev1.DeployRequest_Version{Version: version}, MinWorkers: o.MinWorkers, Replaces: replaces}
 	if o.DryRun {
+		previewApp(ctx, cluster, std, req)
 		return nil
 	}
-	err = changeApp(ctx, cluster, std, &nodev1.DeployRequest{
-		App: next.Name, Change: &nodev1.DeployRequest_Version{Version: version}, MinWorkers: o.MinWorkers, Replaces: replaces,
-	})
-	if err != nil {
+	if err := changeApp(ctx, cluster, std, req); err != nil {
 		return err
 	}
 	return awaitSwitch(ctx, cluster, std, next, o)
@@ -137,6 +137,17 @@ func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev
 		return nil, nil, err
 	}
 	return next.Judge(*c, registry, deployed.GetCurrent())
+}
+
+// previewApp warns if the cluster would refuse a change of an app.
+func previewApp(ctx context.Context, cluster *adminclient.Cluster, std streams, req *nodev1.DeployRequest) {
+	if id, err := cluster.Identity(ctx); err == nil && !id.May(auth.Deploy) {
+		warnOfRefusal(std.err, id.AllowMethod(nodev1.AdminService_Deploy_FullMethodName, req))
+	} else if nodesPreview(ctx, cluster) {
+		req.DryRun = true
+		_, err := appsAdmin(cluster).Deploy(ctx, req)
+		warnOfRefusal(std.err, err)
+	}
 }
 
 func changeApp(ctx context.Context, cluster *adminclient.Cluster, std streams, req *nodev1.DeployRequest) error {

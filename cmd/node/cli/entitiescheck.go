@@ -98,6 +98,14 @@ func printBadValues(std streams, found *nodev1.BadValues) error {
 	for _, n := range found.GetCounts() {
 		total += int(n)
 	}
+	if examples := found.GetExamples(); len(examples) > 0 && examples[0].GetId() == "" {
+		fmt.Fprintln(table, "FIELD\tBAD VALUES")
+		for _, v := range examples {
+			_ = row(table, v.GetField(), found.GetCounts()[v.GetField()]) // Flush returns any error
+		}
+		fmt.Fprintf(table, "%s. To list them, use a token with the permission \"view\".\n", count(total, "bad value"))
+		return table.Flush()
+	}
 	if total > 0 {
 		fmt.Fprintln(table, "TENANT\tID\tPLACE\tPROBLEM")
 	}

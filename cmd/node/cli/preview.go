@@ -12,7 +12,9 @@ import (
 	"github.com/alecthomas/kong"
 
 	"writ/internal/api/auth"
+	"writ/internal/base/format"
 	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // dryRunFlag adds --dry-run to a subcommand that has a preview. It overrides the subcommand's --yes.
@@ -56,6 +58,12 @@ func warnOfRefusal(out io.Writer, err error) {
 	if err != nil {
 		fmt.Fprintln(out, "warning: the real run would be refused:", oneLine(adminclient.Readable(err).Error()))
 	}
+}
+
+// nodesPreview reports whether all nodes know dry_run in a deploy, and in the deletion of a source's problems.
+func nodesPreview(ctx context.Context, cluster *adminclient.Cluster) bool {
+	res, err := appsAdmin(cluster).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true}) // it does not need "view"
+	return err == nil && res.GetFormat() >= format.ChangePreviews
 }
 
 // runSelected runs the subcommand that the arguments select.

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"writ/actors/source"
-	"writ/internal/api/auth"
 	"writ/internal/base/storedtext"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -219,6 +218,17 @@ func (c *sourceRetryCommand) Run(ctx context.Context, std streams, cluster *admi
 			fmt.Fprintf(std.err, "left out %s: add --rejected to retry those too\n", count(left, "rejected record"))
 		}
 	}
+	if !c.All && len(c.Numbers) > problemsPerCall { // a node checks only the numbers of one call
+		status, err := sourceStatus(ctx, service, c.Name, c.Numbers[0])
+		if err != nil {
+			return err
+		}
+		for _, n := range c.Numbers {
+			if !slices.ContainsFunc(status.GetProblems(), func(p *sourcev1.Problem) bool { return p.GetNumber() == n }) {
+				return fmt.Errorf("source %s has no problem %d, so nothing was retried: it may have expired or been forgotten", c.Name, n)
+			}
+		}
+	}
 	var failure error
 	for numbers := range slices.Chunk(c.Numbers, problemsPerCall) {
 		part, err := service.Retry(ctx, &sourcev1.RetryRequest{Name: c.Name, Numbers: numbers, RepeatUnknown: c.RepeatUnknown})
@@ -255,23 +265,30 @@ type sourceForgetCommand struct {
 	dryRunFlag       `embed:""`
 }
 
-func (*sourceForgetCommand) permit(id auth.Identity) error {
-	return id.AllowMethod(sourcev1.SourceService_Forget_FullMethodName, nil)
-}
-
 // Run implements the subcommand.
 func (c *sourceForgetCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
 	if err := c.check(c.All); err != nil {
 		return err
-	}
-	if !c.Yes {
-		return unconfirmed("nothing was changed: a deleted problem cannot be retried; add --yes to delete")
 	}
 	chunks := slices.Collect(slices.Chunk(c.Numbers, problemsPerCall))
 	if c.All {
 		chunks = [][]uint64{nil}
 	}
 	service, res := sourceService(cluster), &sourcev1.ForgetResponse{}
+	var refusal error
+	if (!c.Yes || len(chunks) > 1) && nodesPreview(ctx, cluster) {
+		for _, numbers := range chunks {
+			_, err := service.Forget(ctx, &sourcev1.ForgetRequest{Name: c.Name, Numbers: numbers, All: c.All, Tenant: c.Tenant, DryRun: true})
+			refusal = cmp.Or(refusal, err)
+		}
+	}
+	if !c.Yes {
+		warnOfRefusal(std.err, refusal)
+		return unconfirmed("nothing was changed: a deleted problem cannot be retried; add --yes to delete")
+	}
+	if refusal != nil {
+		return refusal
+	}
 	for _, numbers := range chunks {
 		part, err := service.Forget(ctx, &sourcev1.ForgetRequest{Name: c.Name, Numbers: numbers, All: c.All, Tenant: c.Tenant})
 		if err != nil {

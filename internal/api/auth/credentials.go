@@ -180,6 +180,7 @@ func (t *tokenTable) add(dec *json.Decoder) error {
 	case id.Name == "":
 		id.Name = fmt.Sprintf("entry %d (%s)", len(t.byHash)+1, id.Tenant)
 	}
+	id.table = t
 	t.byHash[hash] = id
 	if len(token) < shortToken {
 		t.short = append(t.short, id.Name)
@@ -292,6 +293,10 @@ func (c *Credentials) Bearer(ctx context.Context) (Identity, error) {
 	}
 	return id, nil
 }
+
+// Current reports whether an identity is certainly still valid: it has not expired, and the token table has not been
+// replaced since the caller was authenticated.
+func (c *Credentials) Current(id Identity) bool { return id.table == c.table.Load() && !c.expired(id) }
 
 // AwaitLoss blocks until the caller's token expires, is removed or loses the given permission. It then
 // returns the UNAUTHENTICATED or DENIED error that a new call would get. It returns nil if the context ends

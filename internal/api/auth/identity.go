@@ -38,9 +38,10 @@ type Identity struct {
 	// Tenants lists the tenants that the token may act for besides its own.
 	Tenants []string `json:"tenants"`
 
-	own     string    // the token's tenant
-	admin   bool      // the token's entry says "admin"
-	expires time.Time // zero: never
+	own     string      // the token's tenant
+	admin   bool        // the token's entry says "admin"
+	expires time.Time   // zero: never
+	table   *tokenTable // where the entry was found; nil without a token table
 }
 
 // Described returns the identity that a node has described to its caller. A tool uses it to learn beforehand
@@ -77,6 +78,16 @@ func (id Identity) Allow(permission Permission, kind string) error {
 		return entity.Errorf(entity.Denied, "the token may not call the kind %q: its \"kinds\" in the token table are %s", grpcerr.Short(kind, 64), strings.Join(id.Kinds, ", "))
 	}
 	return id.require(permission)
+}
+
+// Covers reports whether the caller may do everything that another identity may.
+func (id Identity) Covers(other Identity) bool {
+	keepsKinds := id.Kinds == nil || (other.Kinds != nil && every(other.Kinds, id.MayKind))
+	return id.own == other.own && keepsKinds && every(other.Permissions, id.May) && every(other.Tenants, id.lists)
+}
+
+func every[T any](items []T, holds func(T) bool) bool {
+	return !slices.ContainsFunc(items, func(item T) bool { return !holds(item) })
 }
 
 // AllowWork returns DENIED unless the caller may connect as a worker. Use [Identity.MayKind] to check which

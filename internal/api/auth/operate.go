@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -83,6 +84,18 @@ func (id Identity) Redact(response proto.Message) proto.Message {
 		redactProblems(r.GetProblems())
 	}
 	return response
+}
+
+// RedactBadValues leaves only the counts in the result of a deploy's check, unless the caller has the permission View.
+// It keeps a blank example of each field, because the command line of 0.6.0 would otherwise see no bad values.
+func (id Identity) RedactBadValues(found *nodev1.BadValues, kind string) {
+	if found == nil || id.May(View) {
+		return
+	}
+	found.Examples = nil
+	for _, field := range slices.Sorted(maps.Keys(found.GetCounts())) {
+		found.Examples = append(found.Examples, &nodev1.BadValue{Kind: kind, Field: field, Problem: hidden})
+	}
 }
 
 func redactMeta(meta *nodev1.MetaState) {

@@ -47,13 +47,38 @@ func (s *EntityService) Authorize(ctx context.Context, id auth.Identity, call Ca
 		}
 	}
 	if s.audit != nil && s.credentials.Required() && id.IsOperator() && (call.Permission == auth.Write || id.Tenant != id.OwnTenant()) {
-		s.record(ctx, id.Name, id.Tenant, call)
+		record(ctx, s.audit, id.Name, id.Tenant, call)
 	}
 	return nil
 }
 
-func (s *EntityService) record(ctx context.Context, who, tenant string, call Call) {
-	s.audit.Allowed(who, call.Method, func() (from, request string) {
+// Reauthorize returns an error if the caller of an authorized call has lost the permission for it since. Call it
+// before answering, because a call can wait for long. The answer must then be withheld, even if it is an error. A
+// command may have been executed, so its error is OUTCOME_UNKNOWN.
+func (s *EntityService) Reauthorize(ctx context.Context, id auth.Identity, permission auth.Permission, kind string) error {
+	if s.credentials.Current(id) {
+		return nil
+	}
+	now, err := s.credentials.Bearer(ctx)
+	if err == nil {
+		now, err = now.InTenant(id.Tenant)
+	}
+	if err == nil {
+		err = s.permit(now, permission, kind)
+	}
+	if err != nil && permission == auth.Write {
+		return errAnswerWithheld(err)
+	}
+	return err
+}
+
+// errAnswerWithheld is the error of a change whose caller has lost its permission while it was in progress.
+func errAnswerWithheld(refusal error) error {
+	return entity.Errorf(entity.OutcomeUnknown, "the call may have taken effect, but its token was removed or changed meanwhile: repeat it with a valid token (%v)", refusal)
+}
+
+func record(ctx context.Context, audit AuditLog, who, tenant string, call Call) {
+	audit.Allowed(who, call.Method, func() (from, request string) {
 		request = fmt.Sprintf("entity=%q", grpcerr.Short(tenant+"/"+call.Entity.GetKind()+"/"+call.Entity.GetId(), 200))
 		if call.Command != "" {
 			request += fmt.Sprintf(" command=%q", grpcerr.Short(call.Command[strings.LastIndexByte(call.Command, '/')+1:], 120))

@@ -94,37 +94,37 @@ type subject interface {
 func find[Req proto.Message, Res any](ctx context.Context, s *CatalogService, method string, req Req, of subject,
 	answer func(context.Context, string, Req) (*Res, error),
 ) (*Res, error) {
-	tenant, err := s.check(ctx, method, req, of)
+	id, err := s.check(ctx, method, req, of)
 	if err = cmp.Or(err, knownConsistency(consistencyOf(req))); err != nil {
 		return nil, s.api.status(err)
 	}
-	leave, err := s.lists.EnterSized(tenant, answerBytes)
+	leave, err := s.lists.EnterSized(id.Tenant, answerBytes)
 	if err != nil {
 		return nil, s.api.status(err)
 	}
 	defer leave()
-	res, err := answer(ctx, tenant, req)
-	if err != nil {
+	res, err := answer(ctx, id.Tenant, req)
+	if err = cmp.Or(s.api.Reauthorize(ctx, id, auth.Read, of.GetKind()), err); err != nil {
 		return nil, s.api.status(err)
 	}
 	return res, nil
 }
 
-// check authorizes a call and validates the names in it. It returns the caller's tenant.
-func (s *CatalogService) check(ctx context.Context, method string, req proto.Message, of subject) (tenant string, err error) {
+// check authorizes a call and validates the names in it.
+func (s *CatalogService) check(ctx context.Context, method string, req proto.Message, of subject) (auth.Identity, error) {
 	ref, one := of.(*writv1.EntityRef)
 	id, err := s.api.allow(ctx, Call{Method: method, Permission: auth.Read, Entity: &writv1.EntityRef{Kind: of.GetKind(), Id: ref.GetId()}})
 	if err != nil {
-		return "", err
+		return id, err
 	}
 	_, err = s.api.validator.registry.Find(of.GetKind())
 	if one {
 		_, err = s.api.validator.entity(ref)
 	}
 	if err != nil {
-		return "", err
+		return id, err
 	}
-	return id.Tenant, rejectUnknownFields(req, of)
+	return id, rejectUnknownFields(req, of)
 }
 
 // Watch streams changes until the caller disconnects.
@@ -139,11 +139,11 @@ func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, 
 	if req.GetId() != "" {
 		of, size = &writv1.EntityRef{Kind: req.GetKind(), Id: req.GetId()}, 0
 	}
-	tenant, err := s.check(ctx, "Watch", req, of)
+	id, err := s.check(ctx, "Watch", req, of)
 	if err != nil {
 		return err
 	}
-	leave, err := s.streams.EnterSized(tenant, size)
+	leave, err := s.streams.EnterSized(id.Tenant, size)
 	if err != nil {
 		s.api.unserved.note(req.GetKind(), time.Now(), err)
 		return err
@@ -152,20 +152,18 @@ func (s *CatalogService) Changes(ctx context.Context, req *writv1.WatchRequest, 
 	var tenants []string
 	checked := func(batch *writv1.WatchResponse) error {
 		// Check the token before each batch, so that a stream ends when it loses its permission.
-		id, err := s.api.credentials.Authenticate(ctx)
-		if err = cmp.Or(err, s.api.permit(id, auth.Read, of.GetKind())); err != nil {
+		if err := s.api.Reauthorize(ctx, id, auth.Read, of.GetKind()); err != nil {
 			return err
 		}
-		if id.Tenant != tenant {
-			return entity.Errorf(entity.Denied, "the token belongs to another tenant now")
-		}
-		if req.GetAllTenants() && !slices.Equal(id.ReadableTenants(), tenants) {
-			return entity.Errorf(entity.Expired, "the token may read other tenants now: start again with the existing entities")
+		if req.GetAllTenants() {
+			if now, err := s.api.credentials.Authenticate(ctx); err != nil || !slices.Equal(now.ReadableTenants(), tenants) {
+				return cmp.Or[error](err, entity.Errorf(entity.Expired, "the token may read other tenants now: start again with the existing entities"))
+			}
 		}
 		return send(batch)
 	}
 	if !req.GetAllTenants() {
-		return s.catalog.Watch(ctx, tenant, req, checked)
+		return s.catalog.Watch(ctx, id.Tenant, req, checked)
 	}
 	tenants, err = s.readableTenants(ctx, req)
 	if err != nil {

@@ -100,7 +100,7 @@ func (s *EntityService) Submit(ctx context.Context, req *writv1.SubmitRequest) (
 	if err != nil {
 		return nil, s.status(err)
 	}
-	answer, err := s.submit(ctx, id.Tenant, id.Caller(), req)
+	answer, err := s.submitFor(ctx, id, req)
 	if err != nil {
 		return nil, s.status(err)
 	}
@@ -130,6 +130,15 @@ func (s *EntityService) sender(ctx context.Context, req *writv1.SubmitRequest) (
 		return id, err
 	}
 	return id, s.Authorize(ctx, id, Call{Method: "Submit", Permission: auth.Write, Entity: req.GetEntity(), Command: req.GetCommand().GetTypeUrl()})
+}
+
+// submitFor executes the command of an authorized client.
+func (s *EntityService) submitFor(ctx context.Context, id auth.Identity, req *writv1.SubmitRequest) (*writv1.SubmitResponse, error) {
+	answer, err := s.submit(ctx, id.Tenant, id.Caller(), req)
+	if refusal := s.Reauthorize(ctx, id, auth.Write, req.GetEntity().GetKind()); refusal != nil {
+		return nil, refusal
+	}
+	return answer, err
 }
 
 // submit executes one command, from a unary call or a stream, within a trace span.
@@ -220,6 +229,9 @@ func (s *EntityService) read(ctx context.Context, tenant *string, req *writv1.Re
 		return nil, err
 	}
 	resp, err := s.forwarder.Route(ctx, &nodev1.ForwardRequest{Tenant: id.Tenant, Call: &nodev1.ForwardRequest_Read{Read: req}})
+	if refusal := s.Reauthorize(ctx, id, auth.Read, req.GetEntity().GetKind()); refusal != nil {
+		return nil, refusal
+	}
 	if err != nil {
 		// A version may never come, so a long wait for one says nothing about the cluster.
 		if !gate.WaitsForVersion(req) || time.Since(began) < longCall {
@@ -270,6 +282,9 @@ func (s *EntityService) outcome(ctx context.Context, method string, permission a
 	}
 	defer leave()
 	resp, err := s.forwarder.Route(ctx, call)
+	if withheld := s.Reauthorize(ctx, id, permission, req.GetEntity().GetKind()); withheld != nil {
+		return nil, s.status(withheld)
+	}
 	if err != nil {
 		return nil, s.status(firstRefusal(refusal, err))
 	}

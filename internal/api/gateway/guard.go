@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"path"
 	"runtime/debug"
 	"strings"
 
@@ -23,6 +24,8 @@ import (
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/header"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+	writv1 "writ/proto/writ/v1"
 )
 
 // inProcess is what net.Addr.Network returns for a caller within this process.
@@ -108,35 +111,47 @@ func (g guard) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	defer conn.End()
 	defer g.noteRefusal(ctx, info.FullMethod, &err)
 	request, _ := req.(proto.Message)
-	end, err := g.admit(ctx, info.FullMethod, request)
+	id, end, err := g.admit(ctx, info.FullMethod, request)
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	defer g.finish(info.FullMethod, end, &err)
-	// Decide what to hide from the response before running the handler, because the caller's token may be
-	// removed during the call.
-	redact := g.redactor(ctx, info.FullMethod)
-	resp, err = handler(conn.Context(ctx), req)
-	pushBack(ctx, err)
-	if response, ok := resp.(proto.Message); ok && err == nil && redact != nil {
-		return redact(response), nil
+	func() {
+		defer g.finish(info.FullMethod, end, &err)
+		resp, err = handler(conn.Context(ctx), req)
+	}()
+	if refusal := g.readmit(ctx, id, info.FullMethod, request); refusal != nil {
+		return nil, grpcerr.ToStatus(refusal)
 	}
-	return resp, err
+	pushBack(ctx, err)
+	response, ok := resp.(proto.Message)
+	if !ok || err != nil || id == nil {
+		return resp, err
+	}
+	g.auditRead(ctx, *id, info.FullMethod, request, response)
+	if auth.Redacts(info.FullMethod) {
+		return id.Redact(response), nil
+	}
+	return response, nil
 }
 
-// redactor returns a function that removes from a method's response whatever the caller is not allowed to
-// see. It returns nil for a method whose responses are never redacted (see [auth.Redacts]).
-func (g guard) redactor(ctx context.Context, method string) func(proto.Message) proto.Message {
-	if !auth.Redacts(method) {
+// readmit returns an error if a call must not be answered, because its token is no longer what it was when admit
+// returned id, which may be nil.
+func (g guard) readmit(ctx context.Context, id *auth.Identity, method string, request proto.Message) error {
+	if id == nil || g.credentials.Current(*id) {
 		return nil
 	}
-	id, err := g.credentials.Bearer(ctx)
-	// If the token has just been removed, treat the caller as having only the permission auth.Operate, so
-	// that customers' data is hidden.
-	if err != nil {
-		id = auth.Identity{Permissions: []auth.Permission{auth.Operate}}
+	now, err := g.credentials.Bearer(ctx)
+	if err == nil {
+		err = now.AllowMethod(method, request)
 	}
-	return id.Redact
+	// A method may have chosen the parts of its answer by the caller's other permissions.
+	if err == nil && !now.Covers(*id) {
+		err = entity.Errorf(entity.NotExecuted, "the token's permissions have changed during the call: repeat it")
+	}
+	if permission, _ := auth.PermissionOf(method); err != nil && permission.Audited() {
+		return errAnswerWithheld(err)
+	}
+	return err
 }
 
 func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) (err error) {
@@ -146,18 +161,18 @@ func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	}
 	defer conn.End()
 	defer g.noteRefusal(stream.Context(), info.FullMethod, &err)
-	end, err := g.admit(stream.Context(), info.FullMethod, nil)
+	id, end, err := g.admit(stream.Context(), info.FullMethod, nil)
 	if err != nil {
 		return grpcerr.ToStatus(err)
 	}
 	defer g.finish(info.FullMethod, end, &err)
-	permission, _ := auth.PermissionOf(info.FullMethod)
 	// Most streams are ended as soon as their token loses its permission (see below). Skip that for streams
 	// that need no token, and for streams of commands or reads. Those check the token for each call
 	// instead, because ending the stream would leave the outcomes of its commands unknown.
-	if permission == auth.Anybody || permission == auth.Nodes || strings.HasPrefix(info.FullMethod, entityMethods) || !g.credentials.Required() {
+	if id == nil || !g.credentials.Required() {
 		return handler(srv, stream)
 	}
+	permission, _ := auth.PermissionOf(info.FullMethod)
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	withdrawn := make(chan error, 1)
@@ -165,35 +180,41 @@ func (g guard) stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 		withdrawn <- g.credentials.AwaitLoss(ctx, permission)
 		cancel()
 	}()
-	err = handler(srv, guardedStream{stream, ctx})
+	err = handler(srv, guardedStream{stream, ctx, func() error {
+		if g.credentials.Current(*id) {
+			return nil
+		}
+		now, err := g.credentials.Bearer(ctx)
+		return cmp.Or(err, now.AllowMethod(info.FullMethod, nil))
+	}})
 	cancel()
 	return cmp.Or(grpcerr.ToStatus(<-withdrawn), err)
 }
 
-// admit authorizes a call. For an admin operation, it returns a function that records the outcome in the
-// audit log.
-func (g guard) admit(ctx context.Context, method string, request proto.Message) (end func(string), err error) {
+// admit authorizes a call. It returns the caller's identity if it has checked a token. For an admin operation, it
+// also returns a function that records the outcome in the audit log.
+func (g guard) admit(ctx context.Context, method string, request proto.Message) (_ *auth.Identity, end func(string), err error) {
 	permission, listed := auth.PermissionOf(method)
 	switch {
 	case !listed:
-		return nil, entity.Errorf(entity.Denied, "%s cannot be called: it is not in the gateway's permission table", method)
+		return nil, nil, entity.Errorf(entity.Denied, "%s cannot be called: it is not in the gateway's permission table", method)
 	case permission == auth.Nodes:
-		return nil, g.node(ctx)
+		return nil, nil, g.node(ctx)
 	// EntityService authorizes its calls itself, because it must also check the kind of each call.
 	case permission == auth.Anybody, strings.HasPrefix(method, entityMethods):
-		return nil, nil
+		return nil, nil, nil
 	}
 	id, err := g.credentials.Bearer(ctx)
 	if err == nil {
 		err = id.AllowMethod(method, request)
 	}
-	if !permission.Audited() || g.audit == nil || len(metadata.ValueFromIncomingContext(ctx, header.Hop)) > 0 && g.node(ctx) == nil {
-		return nil, err
+	if !permission.Audited() || !g.audits(ctx) {
+		return &id, nil, err
 	}
-	method = method[strings.LastIndexByte(method, '/')+1:]
+	method = path.Base(method)
 	if err != nil {
 		g.audit.Refused(id.Name, origin(ctx), method, request, string(entity.ReasonOf(err)))
-		return nil, err
+		return nil, nil, err
 	}
 	// A backup reports with NoteBackup that it has finished. That report is audited, because an incremental
 	// backup may never call CopyShard, and would then leave no trace in the audit log.
@@ -202,9 +223,49 @@ func (g guard) admit(ctx context.Context, method string, request proto.Message) 
 	// Of a backup's calls, audit only CopyShard and the NoteBackup that reports a finished backup. The other
 	// calls come every second.
 	if permission == auth.ManageBackups && method != "CopyShard" && noted.GetTimes().GetBackup() == 0 {
-		return nil, nil
+		return &id, nil, nil
 	}
-	return g.audit.Begin(id.Name, origin(ctx), method, request), nil
+	return &id, g.audit.Begin(id.Name, origin(ctx), method, request), nil
+}
+
+// audits reports whether this node records a call. It does not if another node has passed the call on.
+func (g guard) audits(ctx context.Context) bool {
+	return g.audit != nil && (len(metadata.ValueFromIncomingContext(ctx, header.Hop)) == 0 || g.node(ctx) != nil)
+}
+
+// auditRead records an admin call that has read the contents of another tenant's entity.
+func (g guard) auditRead(ctx context.Context, id auth.Identity, method string, request, response proto.Message) {
+	if !g.credentials.Required() {
+		return
+	}
+	for _, ref := range entitiesRead(request, response) {
+		if ref.GetTenant() != "" && ref.GetTenant() != id.OwnTenant() && g.audits(ctx) {
+			record(ctx, g.audit, id.Name, ref.GetTenant(), Call{Method: path.Base(method), Entity: &writv1.EntityRef{Kind: ref.GetKind(), Id: ref.GetId()}})
+			return
+		}
+	}
+}
+
+// entitiesRead returns the entities whose sagas, events, keys or values an admin call reveals.
+func entitiesRead(request, response proto.Message) (refs []*recordv1.Ref) {
+	switch r := request.(type) {
+	case *nodev1.ListSagasRequest:
+		res, _ := response.(*nodev1.ListSagasResponse)
+		for _, s := range res.GetSagas() {
+			refs = append(refs, s.GetEntity())
+		}
+	case *nodev1.ShowLaneRequest:
+		refs = append(refs, r.GetLane().GetSource())
+	case *nodev1.InspectRequest:
+		refs = append(refs, r.GetEntity())
+	case *nodev1.FindCommandsRequest:
+		refs = append(refs, &recordv1.Ref{Tenant: r.GetTenant(), Kind: r.GetKind()})
+	case *nodev1.CountStoredRequest:
+		if len(r.GetDescriptors()) > 0 { // it tests the values of all tenants
+			refs = append(refs, &recordv1.Ref{Tenant: "*", Kind: r.GetKind()})
+		}
+	}
+	return refs
 }
 
 // noteRefusal counts and logs a call that failed authentication or authorization. It must be deferred.
@@ -257,12 +318,14 @@ func origin(ctx context.Context) string {
 type guardedStream struct {
 	grpc.ServerStream
 	ctx context.Context //nolint:containedctx // that of the stream
+	// allow checks the token before each message, because the context ends only shortly after its loss.
+	allow func() error
 }
 
 func (s guardedStream) Context() context.Context { return s.ctx }
 
 func (s guardedStream) SendMsg(m any) error {
-	if err := s.ctx.Err(); err != nil {
+	if err := cmp.Or(s.allow(), s.ctx.Err()); err != nil {
 		return grpcerr.ToStatus(err)
 	}
 	return s.ServerStream.SendMsg(m)

@@ -12,7 +12,7 @@ import (
 
 func TestUnlistedMethodIsDenied(t *testing.T) {
 	t.Parallel()
-	if _, err := (guard{credentials: auth.OpenCredentials()}).admit(t.Context(), "/writ.v1.EntityService/New", nil); entity.ReasonOf(err) != entity.Denied {
+	if _, _, err := (guard{credentials: auth.OpenCredentials()}).admit(t.Context(), "/writ.v1.EntityService/New", nil); entity.ReasonOf(err) != entity.Denied {
 		t.Error(err)
 	}
 }

@@ -203,7 +203,8 @@ type setup struct {
 	wait        time.Duration
 	grace       time.Duration // of a superseded node
 	position    func() lineage.Position
-	admin       bool // register an operators' service
+	admin       bool                                                // register an operators' service
+	register    func(grpc.ServiceRegistrar, *gateway.EntityService) // registers further services
 }
 
 type cluster struct {
@@ -270,6 +271,9 @@ func (c *cluster) node(tb testing.TB, node string, host route.Executor, s setup)
 	c.servers[node] = server
 	if s.admin {
 		nodev1.RegisterAdminServiceServer(server.Registrar(), nodev1.UnimplementedAdminServiceServer{})
+	}
+	if s.register != nil {
+		s.register(server.Registrar(), clients)
 	}
 	address := serve(tb, server)
 	c.table.move(node, address)

@@ -56,7 +56,7 @@ func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (pro
 		return nil, err
 	}
 	req.Control = nil // its timeout is already part of ctx
-	return c.service.submit(ctx, id.Tenant, id.Caller(), req)
+	return c.service.submitFor(ctx, id, req)
 }
 
 func (submitCalls) refusal(err error, tag uint64) proto.Message { return refused(err, tag) }

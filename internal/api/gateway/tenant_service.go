@@ -78,10 +78,13 @@ func (s *TenantService) NodeLoad(context.Context, *nodev1.NodeLoadRequest) (*nod
 
 // CountStored implements TenantService.
 func (s *TenantService) CountStored(ctx context.Context, req *nodev1.CountStoredRequest) (*nodev1.CountStoredResponse, error) {
+	api := s.cfg.Catalog.api
 	res, err := s.cfg.CountStored(ctx, req)
-	if err != nil {
-		return nil, s.cfg.Catalog.api.status(err)
+	id, refusal := api.credentials.Bearer(ctx)
+	if err = cmp.Or(refusal, err); err != nil {
+		return nil, api.status(err)
 	}
+	id.RedactBadValues(res.GetBadValues(), req.GetKind())
 	return res, nil
 }
 

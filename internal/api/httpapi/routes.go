@@ -228,6 +228,9 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
 	res, err := a.cfg.Service.SubmitAs(r.Context(), c.caller.Tenant, c.caller.Caller(), &writv1.SubmitRequest{
 		Entity: c.entity, IdempotencyKey: c.key, Command: command, IssuedAt: c.issuedAt, IfVersion: c.ifVersion, NoWait: c.noWait,
 	})
+	if refusal := a.cfg.Service.Reauthorize(r.Context(), c.caller, auth.Write, c.entity.GetKind()); refusal != nil {
+		return refusal
+	}
 	if err != nil {
 		return c.refused(err)
 	}

@@ -143,6 +143,8 @@ const (
 	SagaQueries uint32 = 8
 	// TimerPatches is the first format in which a commit can hold only what it changes in a timer.
 	TimerPatches uint32 = 8
+	// ChangePreviews is the first format in which every node can preview a deploy, and the deletion of a source's problems.
+	ChangePreviews uint32 = 8
 )
 
 const (

@@ -148,8 +148,11 @@ func (c *check) judgeValues(changes []Change) ([]Change, error) {
 		// A handler gets a value that is no member as a string. With unchanged code, it always has.
 		enum, example := fieldtype.Of(change.restricts).IsEnum(), found.GetExamples()[at]
 		change.Breaks, change.ofLibrary = !enum || !c.SameDeclarations, false
-		change.so("handlers cannot read it in %s, such as the %s of %s/%s in tenant %s", plural.Count(found.GetCounts()[name], "stored message"),
-			example.GetPlace(), example.GetKind(), example.GetId(), example.GetTenant())
+		where := plural.Count(found.GetCounts()[name], "stored message")
+		if example.GetId() != "" { // a token without the permission view gets no examples
+			where += fmt.Sprintf(", such as the %s of %s/%s in tenant %s", example.GetPlace(), example.GetKind(), example.GetId(), example.GetTenant())
+		}
+		change.so("handlers cannot read it in %s", where)
 		list := "writ entities check --kind " + example.GetKind()
 		if c.program != Compiled {
 			list += " -- COMMAND"

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/entity"
 	"writ/internal/api/auth"
 	"writ/internal/base/grpcerr"
@@ -46,7 +48,7 @@ func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.
 		return nil, grpcerr.ToStatus(err)
 	}
 	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Deploy, func(p *localnode.Parts) (*nodev1.DeployResponse, error) {
-		if err := p.Meta.Update(ctx, func(s *nodev1.MetaState) error {
+		change := func(s *nodev1.MetaState) error {
 			app := s.GetApps()[req.GetApp()]
 			if err := allowApp(id, app.GetCurrent(), app.GetNext(), req.GetVersion()); err != nil {
 				return err
@@ -55,7 +57,11 @@ func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.
 				return entity.Errorf(entity.Invalid, "%v", err)
 			}
 			return nil
-		}); err != nil {
+		}
+		if req.GetDryRun() {
+			return &nodev1.DeployResponse{}, change(proto.CloneOf(p.Meta.State()))
+		}
+		if err := p.Meta.Update(ctx, change); err != nil {
 			return nil, err
 		}
 		return &nodev1.DeployResponse{Behind: a.node.awaitPropagation(ctx, p.Meta.State())}, nil

@@ -181,7 +181,9 @@ type DeployRequest struct {
 	// The number of workers of the version that every live node needs before the switch.
 	MinWorkers uint32 `protobuf:"varint,4,opt,name=min_workers,json=minWorkers,proto3" json:"min_workers,omitempty"`
 	// The hash of the current version that the caller has checked this change against, or empty for a new app.
-	Replaces      string `protobuf:"bytes,5,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	Replaces string `protobuf:"bytes,5,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	// Only check the change. It needs format 8, because an older node would make the change.
+	DryRun        bool `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -260,6 +262,13 @@ func (x *DeployRequest) GetReplaces() string {
 		return x.Replaces
 	}
 	return ""
+}
+
+func (x *DeployRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
 }
 
 type isDeployRequest_Change interface {
@@ -568,14 +577,15 @@ const file_writ_node_v1_apps_proto_rawDesc = "" +
 	"\x04hash\x18\x01 \x01(\tR\x04hash\x12\x1a\n" +
 	"\bmanifest\x18\x02 \x01(\fR\bmanifest\x12\x14\n" +
 	"\x05typed\x18\x03 \x01(\bR\x05typed\x12+\n" +
-	"\x11equivalent_hashes\x18\x04 \x03(\tR\x10equivalentHashes\"\xb8\x01\n" +
+	"\x11equivalent_hashes\x18\x04 \x03(\tR\x10equivalentHashes\"\xd1\x01\n" +
 	"\rDeployRequest\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x124\n" +
 	"\aversion\x18\x02 \x01(\v2\x18.writ.node.v1.AppVersionH\x00R\aversion\x12\x18\n" +
 	"\x06remove\x18\x03 \x01(\bH\x00R\x06remove\x12\x1f\n" +
 	"\vmin_workers\x18\x04 \x01(\rR\n" +
 	"minWorkers\x12\x1a\n" +
-	"\breplaces\x18\x05 \x01(\tR\breplacesB\b\n" +
+	"\breplaces\x18\x05 \x01(\tR\breplaces\x12\x17\n" +
+	"\adry_run\x18\x06 \x01(\bR\x06dryRunB\b\n" +
 	"\x06change\"(\n" +
 	"\x0eDeployResponse\x12\x16\n" +
 	"\x06behind\x18\x01 \x03(\tR\x06behind\"/\n" +

@@ -622,7 +622,7 @@ type BadValues struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of stored messages with such a value, by the field's full name.
 	Counts map[string]uint64 `protobuf:"bytes,1,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// The first values, and at least one for each field.
+	// The first values, and at least one for each field. Without the permission "view", they name only kind and field.
 	Examples      []*BadValue `protobuf:"bytes,2,rep,name=examples,proto3" json:"examples,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -389,7 +389,9 @@ type ForgetRequest struct {
 	Numbers []uint64 `protobuf:"varint,2,rep,packed,name=numbers,proto3" json:"numbers,omitempty"`
 	All     bool     `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
 	// Empty: the tenant of the definition, or the caller's if the source is no longer defined.
-	Tenant        string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Tenant string `protobuf:"bytes,4,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	// Only check the request. It needs format 8, because an older node would delete the problems.
+	DryRun        bool `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -450,6 +452,13 @@ func (x *ForgetRequest) GetTenant() string {
 		return x.Tenant
 	}
 	return ""
+}
+
+func (x *ForgetRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
 }
 
 type ForgetResponse struct {
@@ -2002,12 +2011,13 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\anumbers\x18\x02 \x03(\x04R\anumbers\x12%\n" +
 	"\x0erepeat_unknown\x18\x03 \x01(\bR\rrepeatUnknown\"D\n" +
 	"\rRetryResponse\x123\n" +
-	"\bproblems\x18\x01 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems\"g\n" +
+	"\bproblems\x18\x01 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems\"\x80\x01\n" +
 	"\rForgetRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anumbers\x18\x02 \x03(\x04R\anumbers\x12\x10\n" +
 	"\x03all\x18\x03 \x01(\bR\x03all\x12\x16\n" +
-	"\x06tenant\x18\x04 \x01(\tR\x06tenant\".\n" +
+	"\x06tenant\x18\x04 \x01(\tR\x06tenant\x12\x17\n" +
+	"\adry_run\x18\x05 \x01(\bR\x06dryRun\".\n" +
 	"\x0eForgetResponse\x12\x1c\n" +
 	"\tforgotten\x18\x01 \x01(\x04R\tforgotten\"O\n" +
 	"\vSeekRequest\x12\x12\n" +
