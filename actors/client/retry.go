@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"writ/internal/base/dial"
 	"writ/internal/base/mux"
@@ -184,6 +186,9 @@ func (k *call) once(ctx context.Context, node *endpoint) (*answer, retryDecision
 		return nil, retryDecision{}
 	}
 	a := read(status.Convert(err))
+	if a.err.Code == codes.ResourceExhausted && !a.info && k.command != nil && strings.Contains(a.err.Message, fmt.Sprintf("received message larger than max (%d vs.", proto.Size(k.command))) {
+		a.err.Reason, a.info = ReasonTooLarge, true // the node's limit is lower than Config.MessageMax
+	}
 	if waits && sent && !a.info && a.err.Code == codes.DeadlineExceeded {
 		return &a, retryDecision{again: true, awaitsVersion: true}
 	}

@@ -24,11 +24,21 @@ OPTIONS = [
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.max_receive_message_length", 16 << 20),
+    ("grpc.per_rpc_retry_buffer_size", 16 << 20),
+    ("grpc.max_reconnect_backoff_ms", 2000),
 ]
 
 
 def connect(target: str = NODES) -> entity_pb2_grpc.EntityServiceStub:
     return entity_pb2_grpc.EntityServiceStub(grpc.insecure_channel(target, OPTIONS))
+
+
+def connect_with_tls(target: str, host: str, ca: bytes, token: str) -> entity_pb2_grpc.EntityServiceStub:
+    """host is a name that the certificates of all nodes have."""
+    tls, bearer = grpc.ssl_channel_credentials(ca), grpc.access_token_call_credentials(token)
+    options = [*OPTIONS, ("grpc.default_authority", host)]
+    channel = grpc.secure_channel(target, grpc.composite_channel_credentials(tls, bearer), options)
+    return entity_pb2_grpc.EntityServiceStub(channel)
 # [END channel]
 
 

@@ -4,35 +4,10 @@ import (
 	"fmt"
 	"os"
 	"testing"
-	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/resolver"
-	"google.golang.org/grpc/resolver/manual"
 
 	writv1 "writ/proto/writ/v1"
+	"writ/test/grpcguide"
 )
-
-// [START channel]
-
-func connect(addresses []string, serviceConfig string) (*grpc.ClientConn, error) {
-	var nodes resolver.State
-	for _, address := range addresses {
-		nodes.Addresses = append(nodes.Addresses, resolver.Address{Addr: address})
-	}
-	list := manual.NewBuilderWithScheme("writ")
-	list.InitialState(nodes)
-	return grpc.NewClient("writ:///nodes",
-		grpc.WithResolvers(list),
-		grpc.WithDefaultServiceConfig(serviceConfig),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 2 * time.Second, PermitWithoutStream: true}),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<20)),
-		grpc.WithTransportCredentials(insecure.NewCredentials()))
-}
-
-// [END channel]
 
 // The channels of the gRPC guide hide a frozen node. The Python stubs are imported beside the library.
 func TestGRPCChannelSurvivesAFrozenNode(t *testing.T) {
@@ -40,7 +15,7 @@ func TestGRPCChannelSurvivesAFrozenNode(t *testing.T) {
 	r := start(t, ProcessConfig{})
 	config, err := os.ReadFile("../../deploy/grpc/service_config.json")
 	must(t, err)
-	conn, err := connect(endpoints(r.cluster, r.cluster.Nodes()...), string(config))
+	conn, err := grpcguide.Connect(endpoints(r.cluster, r.cluster.Nodes()...), string(config), nil, "")
 	must(t, err)
 	defer func() { _ = conn.Close() }()
 	read := func(int) error {

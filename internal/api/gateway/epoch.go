@@ -5,7 +5,9 @@ import (
 	"strings"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
 	"writ/internal/base/grpcerr"
@@ -33,9 +35,8 @@ func (f epochFence) unary(ctx context.Context, req any, info *grpc.UnaryServerIn
 		return nil, err
 	}
 	resp, err := handler(ctx, req)
-	// gRPC's retry policy does not retry a call that has received a header, so send none if the call was not
-	// executed and should be retried.
-	if reason := entity.ReasonOf(grpcerr.FromStatus(ctx, err, true)); reason != entity.Overloaded && reason != entity.NotExecuted && reason != entity.NotYet {
+	// gRPC does not retry a call that has received a header, so send none with a code that clients retry.
+	if code := status.Code(err); code != codes.Unavailable && code != codes.ResourceExhausted {
 		f.announce(ctx, info.FullMethod)
 	}
 	return resp, err

@@ -48,7 +48,7 @@ func TestNoAnswerAfterTheTokenIsGone(t *testing.T) {
 				hosts:  map[string]route.Executor{"n1": watched(func(context.Context, *nodev1.ForwardRequest) { wait() })},
 				leader: "n1", credentials: creds,
 				register: func(server grpc.ServiceRegistrar, clients *gateway.EntityService) {
-					catalog = gateway.NewCatalogService(clients, waitingCatalog(wait))
+					catalog = gateway.NewCatalogService(clients, waitingCatalog{wait: wait})
 					writv1.RegisterCatalogServiceServer(server, catalog)
 					registerWaiting(server, wait)
 				},
@@ -157,7 +157,7 @@ func registerWaiting(server grpc.ServiceRegistrar, wait func()) {
 		}
 		service.Methods = append(service.Methods, grpc.MethodDesc{
 			MethodName: string(m.Name()),
-			Handler: func(_ any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) { //nolint:revive // gRPC's signature
+			Handler: func(_ any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
 				req := dynamicpb.NewMessage(m.Input())
 				if err := decode(req); err != nil {
 					return nil, status.Error(codes.Internal, err.Error())
@@ -174,8 +174,11 @@ func registerWaiting(server grpc.ServiceRegistrar, wait func()) {
 	}
 }
 
-// waitingCatalog calls itself, and then answers.
-type waitingCatalog func()
+// waitingCatalog calls wait, and then answers.
+type waitingCatalog struct {
+	gateway.Catalog
+	wait func()
+}
 
 func after[Res any](wait func()) (*Res, error) {
 	wait()
@@ -183,26 +186,28 @@ func after[Res any](wait func()) (*Res, error) {
 }
 
 func (c waitingCatalog) List(context.Context, string, *writv1.ListRequest) (*writv1.ListResponse, error) {
-	return after[writv1.ListResponse](c)
+	return after[writv1.ListResponse](c.wait)
 }
 
 func (c waitingCatalog) Count(context.Context, string, *writv1.CountRequest) (*writv1.CountResponse, error) {
-	return after[writv1.CountResponse](c)
+	return after[writv1.CountResponse](c.wait)
 }
 
 func (c waitingCatalog) Show(context.Context, string, *writv1.ShowRequest) (*writv1.ShowResponse, error) {
-	return after[writv1.ShowResponse](c)
+	return after[writv1.ShowResponse](c.wait)
 }
 
 func (c waitingCatalog) ReadJournal(context.Context, string, *writv1.ReadJournalRequest) (*writv1.ReadJournalResponse, error) {
-	return after[writv1.ReadJournalResponse](c)
+	return after[writv1.ReadJournalResponse](c.wait)
 }
 
 func (c waitingCatalog) GetProjection(context.Context, string, *writv1.GetProjectionRequest) (*writv1.Projection, error) {
-	return after[writv1.Projection](c)
+	return after[writv1.Projection](c.wait)
 }
 
 func (c waitingCatalog) Watch(_ context.Context, _ string, _ *writv1.WatchRequest, send func(*writv1.WatchResponse) error) error {
-	c()
+	c.wait()
 	return send(&writv1.WatchResponse{})
 }
+
+func (waitingCatalog) StreamBytes() int64 { return 0 }

@@ -162,6 +162,11 @@ func readBody(r *http.Request, limit string, maximum int) ([]byte, error) {
 // version, message sets c.refusal, and returns a command that can only be replayed.
 func (a *API) message(r *http.Request, c *call) (*anypb.Any, error) {
 	body, err := readBody(r, "gateway.Message", a.cfg.Limits.Message)
+	// Most clients read no response before they have sent their whole request, and would see only a broken connection.
+	// The call's read deadline limits this.
+	if entity.ReasonOf(err) == entity.TooLarge && r.Header.Get("Expect") == "" {
+		_, _ = io.Copy(io.Discard, r.Body) // the answer is the same
+	}
 	if err != nil {
 		return nil, err
 	}
