@@ -60,7 +60,7 @@ type clusterFlags struct {
 	MemoryMaxMB uint32 `name:"memory-max-mb" env:"WRIT_MEMORY_MAX_MB" help:"Memory budget of the process, in MiB, not counting the page cache. Caches shrink to fit; commands are refused only if that is not enough. At least 128. Default: GOMEMLIMIT, or half of the container's or machine's memory."`
 	HeapFloorMB uint32 `name:"heap-floor-mb" default:"128" env:"WRIT_HEAP_FLOOR_MB" help:"Size, in MiB, that the heap may reach before garbage collection runs. Capped at a quarter of the memory budget. With 0, or if GOGC is set, Go's own pacing applies."`
 
-	TraceEndpoint string  `env:"WRIT_TRACE_ENDPOINT,OTEL_EXPORTER_OTLP_TRACES_ENDPOINT,OTEL_EXPORTER_OTLP_ENDPOINT" placeholder:"URL" help:"OTLP/gRPC endpoint for traces, e.g. http://localhost:4317. Default: tracing is off."`
+	TraceEndpoint string  `env:"WRIT_TRACE_ENDPOINT,OTEL_EXPORTER_OTLP_TRACES_ENDPOINT,OTEL_EXPORTER_OTLP_ENDPOINT" placeholder:"URL" help:"OTLP endpoint for traces, e.g. http://localhost:4317. The protocol is gRPC, unless OTEL_EXPORTER_OTLP_PROTOCOL is http/protobuf. Default: tracing is off."`
 	TraceRatio    float64 `default:"1" env:"WRIT_TRACE_RATIO" help:"Fraction of commands to trace, from 0 to 1. A caller's traceparent overrides it."`
 }
 

@@ -11,15 +11,12 @@ import (
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
-	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc"
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 	oteltrace "go.opentelemetry.io/otel/trace"
-	"google.golang.org/grpc"
 
 	"writ/actors/entity"
-	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/trace"
 )
 
@@ -47,17 +44,13 @@ type TracingConfig struct {
 	Logger *slog.Logger
 }
 
-// OpenTracing starts tracing. It returns nil if no endpoint is configured.
+// OpenTracing starts tracing. It returns nil if no endpoint is configured, or if the environment turns tracing off.
 func OpenTracing(cfg TracingConfig) (*Tracing, error) {
-	if cfg.Endpoint == "" {
+	if cfg.Endpoint == "" || !tracingEnabled(cfg.Logger) {
 		return nil, nil
 	}
 	ctx := context.Background()
-	connection := []otlptracegrpc.Option{otlptracegrpc.WithEndpointURL(cfg.Endpoint)}
-	if socket.Replacement() != nil { // otherwise gRPC's own dialer is kept, which supports proxies
-		connection = append(connection, otlptracegrpc.WithDialOption(grpc.WithContextDialer(socket.Dial)))
-	}
-	exporter, err := otlptracegrpc.New(ctx, connection...)
+	exporter, err := newExporter(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("traces to %s: %w", cfg.Endpoint, err)
 	}

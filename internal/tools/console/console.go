@@ -56,7 +56,13 @@ func New(cfg Config) http.Handler {
 	c := &console{cfg, nodev1.NewAdminServiceClient(cfg.Conn), nodev1.NewSecurityServiceClient(cfg.Conn), writv1.NewCatalogServiceClient(cfg.Conn)}
 	files, _ := fs.Sub(page, "page") // the name is valid
 	mux := http.NewServeMux()
-	mux.Handle("GET /{$}", http.RedirectHandler("/console/", http.StatusFound))
+	// The location is relative, so that it keeps a proxy's path prefix. http.Redirect would make it absolute.
+	for _, path := range []string{"/{$}", "/console"} {
+		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Location", "console/")
+			w.WriteHeader(http.StatusFound)
+		})
+	}
 	mux.Handle("GET /console/", http.StripPrefix("/console/", http.FileServerFS(files)))
 	for name, view := range map[string]func(context.Context, url.Values) (any, error){
 		"caller": c.caller, "overview": c.overview, "activity": c.activity, "shards": c.shards, "orders": c.orders,

@@ -7,6 +7,7 @@ import (
 	"crypto/md5"
 	"crypto/sha256"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"net/http"
 	"sync"
@@ -42,6 +43,9 @@ func (c *Chain) load(ctx context.Context) (*aws.Config, error) {
 		loaded, err := config.LoadDefaultConfig(ctx, config.WithLogger(logging.Nop{}),
 			config.WithDefaultRegion(defaultRegion), // STS needs one
 			config.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = renewBefore }))
+		if role, ok := errors.AsType[config.SharedConfigAssumeRoleError](err); ok && role.Err == nil { // its text would end in "<nil>"
+			return nil, fmt.Errorf("read the AWS configuration: the profile %s, which is the source of the role %s, has no credentials", role.Profile, role.RoleARN)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("read the AWS configuration: %w", err)
 		}

@@ -1,10 +1,14 @@
 package awsauth
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
+	"os"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -24,6 +28,11 @@ type S3Settings struct {
 // S3Settings reads the settings without using the network. A caller that has a key needs no profile.
 func (c *Chain) S3Settings(ctx context.Context, hasKey bool) (S3Settings, error) {
 	loaded, err := c.load(ctx)
+	if err != nil && hasKey && environmentSuffices() {
+		var plain aws.Config
+		plain, err = config.LoadDefaultConfig(ctx, config.WithSharedConfigFiles([]string{}), config.WithSharedCredentialsFiles([]string{}))
+		loaded = &plain
+	}
 	if _, missing := errors.AsType[config.SharedConfigProfileNotExistError](err); missing && hasKey {
 		return S3Settings{Region: defaultRegion}, nil
 	} else if err != nil {
@@ -42,6 +51,16 @@ func (c *Chain) S3Settings(ctx context.Context, hasKey bool) (S3Settings, error)
 		}
 	}
 	return s, err
+}
+
+// environmentSuffices reports whether a profile could change neither the region nor the endpoint.
+func environmentSuffices() bool {
+	if cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")) == "" {
+		return false
+	}
+	text, err := os.ReadFile(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename()))
+	hasNoEndpoint := errors.Is(err, fs.ErrNotExist) || (err == nil && !bytes.Contains(text, []byte("endpoint_url")))
+	return hasNoEndpoint || cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL")) != ""
 }
 
 // S3Endpoint returns the address of AWS's S3 in a region. Its domain depends on the region's partition, such as
