@@ -3,9 +3,9 @@ package entity
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -44,7 +44,7 @@ func NewSink[Q, A, S proto.Message](kind Name[S], name, settings string) Sink[S,
 
 // AcceptUnknownEnums returns a copy of the declaration for a receiver that adds enum values. A name that the
 // reply's type does not declare then reads as the zero value, instead of parking the answer. [Answer.Body]
-// still has the name.
+// still has the name. An undeclared member of a string enum is passed on as it is, without a warning.
 func (d Sink[S, Q, A]) AcceptUnknownEnums() Sink[S, Q, A] {
 	d.discard.UnknownEnums = true
 	return d
@@ -131,7 +131,7 @@ func (d Sink[S, Q, A]) OnAnswer(k *Kind[S], fn func(*Context, S, Answer[Q, A]) e
 	}
 	d.use.answered.Store(true)
 	d.attach(k, func(c *Context, s proto.Message, raw *sinkv1.Answer) error {
-		answer, err := decodeAnswer[Q, A](raw, d.discard)
+		answer, err := decodeAnswer[Q, A](c, raw, d.discard)
 		if err != nil {
 			return c.Reject(FailedPrecondition, "UNREADABLE_ANSWER", "the answer of sink %s to call %s cannot be read: %v", d.name, raw.GetEventId(), err)
 		}
@@ -237,7 +237,7 @@ func (d *Definition) answer(c *Context, state, event proto.Message) (proto.Messa
 	return nil, c.Reject(NotFound, "UNKNOWN_ANSWER", "kind %q does not handle the answers of sink %s to %s", d.name, call.sink, call.request)
 }
 
-func decodeAnswer[Q, A proto.Message](raw *sinkv1.Answer, discard commandjson.Discard) (a Answer[Q, A], err error) {
+func decodeAnswer[Q, A proto.Message](c *Context, raw *sinkv1.Answer, discard commandjson.Discard) (a Answer[Q, A], err error) {
 	a = Answer[Q, A]{
 		Request: messageType(a.Request).New().Interface().(Q), Reply: messageType(a.Reply).New().Interface().(A),
 		Declined: whyDeclined(raw), Settled: raw.GetSettled(), ID: raw.GetEventId(),
@@ -255,15 +255,16 @@ func decodeAnswer[Q, A proto.Message](raw *sinkv1.Answer, discard commandjson.Di
 	if len(a.Body) == 0 || a.Reply.ProtoReflect().Descriptor().Fields().Len() == 0 {
 		return a, nil
 	}
-	err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(a.Body, a.Reply)
-	if err == nil && a.Declined == nil {
-		err = discard.Check(a.Body, a.Reply.ProtoReflect().Descriptor())
+	if a.Declined != nil {
+		commandjson.DeclinedReply(a.Body, a.Reply)
+		return a, nil
 	}
+	doubt, err := discard.Reply(a.Body, a.Reply)
 	if err != nil {
-		if a.Declined == nil {
-			return a, fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane", proto.MessageName(a.Reply), err)
-		}
-		proto.Reset(a.Reply)
+		return a, fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane", proto.MessageName(a.Reply), err)
+	}
+	if doubt != nil {
+		c.Log().Warn(entityext.DoubtfulReply, slog.String("sink", c.source.Kind), slog.String("call", a.ID), slog.String("problem", doubt.Error()))
 	}
 	return a, nil
 }
@@ -273,7 +274,7 @@ func whyDeclined(raw *sinkv1.Answer) error {
 	case raw.GetTaken():
 		return nil
 	case raw.GetExpired():
-		return errors.New("not sent: its deadline has passed")
+		return errors.New(entityext.WhyExpired(raw.GetMessage()))
 	case raw.GetSettled():
 		return errors.New("an operator gave up the call")
 	case raw.GetStatus() != 0:

@@ -27,6 +27,8 @@ type definition struct {
 	subscribe map[string][]string // names of events, by the kind that emits them
 	tenants   []string
 	discard   bool
+	// plainDecimals writes out the exponents of decimals.
+	plainDecimals bool
 	// provisional marks a definition that "writ dev" has made. Replacing it needs no more confirmation than creating
 	// the sink would have.
 	provisional bool
@@ -81,6 +83,7 @@ func (s *Set) parsePart(text string) (definition, error) {
 	take("subscribe", &d.subscribe, `{"account": ["writ.account.v1.Posted"]}`)
 	take("tenants", &d.tenants, `["default"]`)
 	take("discard", &d.discard, "true or false, without quotation marks")
+	take("plain_decimals", &d.plainDecimals, "true or false, without quotation marks")
 	take("provisional", &d.provisional, "true or false, without quotation marks")
 	if take("rate", &d.rate, "25, a number of events per second without quotation marks") && (d.rate < minRate || d.rate > maxRate) {
 		errs = append(errs, fmt.Errorf(`"rate" is in events per second, from %v to %.0f; leave it out for no limit`, minRate, maxRate))
@@ -91,7 +94,7 @@ func (s *Set) parsePart(text string) (definition, error) {
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		switch {
 		case s.cfg.Connectors[name] == nil:
-			errs = append(errs, fmt.Errorf("%.64q is not known: a sink has subscribe, tenants, rate, concurrency, discard and one connector (%s)", name, s.connectorNames()))
+			errs = append(errs, fmt.Errorf("%.64q is not known: a sink has subscribe, tenants, rate, concurrency, discard, plain_decimals and one connector (%s)", name, s.connectorNames()))
 		case d.connector != "":
 			errs = append(errs, fmt.Errorf("it has two connectors, %s and %s: define a sink for each", d.connector, name))
 		default:
@@ -171,6 +174,9 @@ func (s *Set) Describe(name, text string, state *nodev1.MetaState) (*nodev1.Defi
 	if d.provisional {
 		needed = max(needed, format.CallControl)
 	}
+	if d.plainDecimals {
+		needed = max(needed, format.PlainDecimals)
+	}
 	if d.rate > 0 || d.concurrency > 0 {
 		needed = max(needed, format.SinkSettings)
 	}
@@ -213,6 +219,9 @@ func (s *Set) Consequences(_, old, next string) []string {
 		if s.recordsCalls(old) && !s.sameReceiver(old, next) {
 			list = append(list, `A call whose outcome is in doubt is not repeated: its lane parks until "writ sinks settle".`)
 		}
+	}
+	if is.plainDecimals != was.plainDecimals {
+		list = append(list, "Waiting events are sent with the new spelling of decimals. A call whose body the sink has recorded keeps it.")
 	}
 	if !reflect.DeepEqual(is.subscribe, was.subscribe) {
 		list = append(list, "The new subscription holds for events from now on. Waiting events are still sent.")

@@ -18,6 +18,7 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/lineage"
 	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
@@ -123,6 +124,9 @@ func (k *sink) event(row *recordv1.Row, caughtUp *bool) (connectors.Event, error
 	if r, ok := message.(*sinkv1.Request); ok {
 		e.Method, e.Path, e.Headers, e.Body = r.GetMethod(), r.GetPath(), r.GetHeaders(), r.GetBody()
 		return e, nil
+	}
+	if k.plainDecimals {
+		fieldtype.PlainDecimals(message.ProtoReflect())
 	}
 	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(message)
 	if err != nil {

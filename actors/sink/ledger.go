@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -52,13 +53,13 @@ func edit(l *sinkv1.Ledger) draft {
 	for i, call := range d.Ended {
 		if hasReason(call) {
 			d.Ended[i] = proto.CloneOf(call)
-			d.Ended[i].Reason = ""
+			d.Ended[i].Reason = lastingReason(call)
 		}
 	}
 	return d
 }
 
-func hasReason(call *sinkv1.Call) bool { return call.GetReason() != "" }
+func hasReason(call *sinkv1.Call) bool { return call.GetReason() != lastingReason(call) }
 
 // HasEndedReasons reports whether any finished call in the ledger still has its Reason, which may quote the
 // receiver's error text. Versions up to 0.3.0 stored that text. The next commit of the ledger removes it.
@@ -153,9 +154,20 @@ func (d draft) keep(call *sinkv1.Call) bool {
 // expire with time.
 func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 	d.drop(call)
-	call.State, call.NotBefore, call.Revision, call.Body, call.Reason = state, 0, 0, nil, ""
+	call.State, call.NotBefore, call.Revision, call.Body = state, 0, 0, nil
+	call.Reason = lastingReason(call)
 	call.Reply = nil
 	d.Ended = append(d.Ended[max(0, len(d.Ended)+1-maxEnded):], call)
+}
+
+// lastingReason returns the part of an expired call's last error that certainly has no personal data.
+func lastingReason(call *sinkv1.Call) string {
+	for _, text := range []string{"connection refused", "no such host", "no route to host", "network is unreachable", "timeout", "certificate", "no worker"} {
+		if call.GetExpired() && strings.Contains(call.GetReason(), text) {
+			return "its last error was: " + text
+		}
+	}
+	return ""
 }
 
 // decide records that the receiver has accepted or definitively refused a call. It updates the ledger's

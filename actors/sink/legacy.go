@@ -4,6 +4,7 @@ import (
 	"writ/connectors"
 	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // keepFormerDefaults gives the connector of a sink that was defined before format 4 the default settings of that
@@ -22,3 +23,12 @@ func hashesAllSettings(state *nodev1.MetaState) bool {
 
 // formerDigest returns a hash of the request that sends the event e, and of all the connector's settings.
 func (k *sink) formerDigest(e *connectors.Event) []byte { return k.hash(k.settings, e) }
+
+// forgetRepetitions clears what a verdict has just set in Call.Repeated, if the format is before 8.
+func forgetRepetitions(l *sinkv1.Ledger, state *nodev1.MetaState) {
+	for _, call := range l.GetPending() {
+		if call.GetRepeated() && state.GetActiveFormat() < format.RepeatedCalls {
+			call.Repeated = false
+		}
+	}
+}

@@ -152,8 +152,13 @@ func (c *pendingCall) answer(outcome sinkv1.Call_State) Step {
 			reply.Status = http.StatusOK
 		}
 	}
+	lastError := c.call.GetReason()
 	c.draft.decide(c.call, outcome)
-	return Step{Ledger: c.draft.Ledger, Marks: []Mark{{c.Rows[0], c.cfg.answer(c.Rows[0], c.call, reply)}}}
+	answer := c.cfg.answer(c.Rows[0], c.call, reply)
+	if answer.GetExpired() {
+		answer.Message = lastError
+	}
+	return Step{Ledger: c.draft.Ledger, Marks: []Mark{{c.Rows[0], answer}}}
 }
 
 func (c *Config) clockUnconfirmed() bool { return c.ClockUnconfirmed != nil && c.ClockUnconfirmed() }

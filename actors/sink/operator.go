@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
@@ -38,11 +37,13 @@ func (s *Set) Decide(l *sinkv1.Ledger, req *nodev1.SettleCallRequest, running bo
 	if req.GetGiveUp() {
 		return s.giveUp(l, req.GetEvent(), running)
 	}
-	if err := s.checkReply(req); err != nil {
+	warning, err := s.checkReply(req)
+	if err != nil {
 		return nil, nil, entity.Errorf(entity.Invalid, "%v", err)
 	}
-	l, err := settle(l, req)
-	return l, &nodev1.SettleCallResponse{}, err
+	l, err = settle(l, req)
+	forgetRepetitions(l, s.cfg.State())
+	return l, &nodev1.SettleCallResponse{Warning: warning}, err
 }
 
 // giveUp stops the attempts at an event.
@@ -72,37 +73,47 @@ func (s *Set) giveUp(l *sinkv1.Ledger, row *recordv1.Row, running bool) (*sinkv1
 
 const unrecordedReason = "this sink does not record its attempts before it makes them"
 
-// checkReply returns an error if the emitter could not read the reply that an operator has supplied.
-func (s *Set) checkReply(req *nodev1.SettleCallRequest) error {
+// checkReply returns an error if the emitter would refuse the reply that an operator has supplied, and a warning if
+// only a strict app would.
+func (s *Set) checkReply(req *nodev1.SettleCallRequest) (warning string, _ error) {
 	reply, row := req.GetReply(), req.GetEvent()
 	switch {
 	case len(reply) == 0:
-		return nil
+		return "", nil
 	case req.GetVerdict() == sinkv1.Call_OPEN:
-		return errors.New("a call that is repeated gets its reply from the receiver: leave the reply out")
+		return "", errors.New("a call that is repeated gets its reply from the receiver: leave the reply out")
 	case len(reply) > maxReply:
-		return fmt.Errorf("the reply has %d bytes, and the limit is %d: keep only the fields that the entity reads", len(reply), maxReply)
+		return "", fmt.Errorf("the reply has %d bytes, and the limit is %d: keep only the fields that the entity reads", len(reply), maxReply)
 	case !json.Valid(reply):
-		return errors.New("the reply is not valid JSON")
+		return "", errors.New("the reply is not valid JSON")
 	}
 	def := s.cfg.Registry.Kind(row.GetSource().GetKind())
 	if def == nil {
-		return nil
+		return "", nil
 	}
-	declared, ok := entityext.Of(def).SinkReplies[entityext.SinkRequest{Sink: row.GetDestination().GetKind(), Type: row.GetEvent().GetType()}]
+	kind, request := entityext.Of(def), entityext.SinkRequest{Sink: row.GetDestination().GetKind(), Type: row.GetEvent().GetType()}
+	declared, ok := kind.SinkReplies[request]
 	if !ok {
-		return nil
+		return "", nil
 	}
 	t, err := entityext.Of(s.cfg.Registry).FindMessageByName(declared)
 	if err != nil || t.Descriptor().Fields().Len() == 0 {
-		return err
+		return "", err
 	}
-	// Refuse unknown fields, although a receiver may send them. Here they are probably typing errors, and the entity
-	// gets only one answer.
-	if err := protojson.Unmarshal(reply, t.New().Interface()); err != nil {
-		return fmt.Errorf("the reply is not a %s, so correct it, and leave out the fields that this type lacks: %w", declared, err)
+	doubt, err := kind.SinkDiscards[request].SuppliedReply(reply, t.New().Interface())
+	if err != nil {
+		return "", fmt.Errorf("the reply is not a %s, so correct it, and leave out the fields that this type lacks: %w", declared, err)
 	}
-	return nil
+	if doubt == nil || req.GetVerdict() != sinkv1.Call_TAKEN {
+		return "", nil
+	}
+	switch strict, known := entityext.Of(s.cfg.Registry).IsStrict(kind); {
+	case !known:
+		return "", fmt.Errorf("the reply is not a %s, and no worker is connected that could accept that, so correct it: %w", declared, doubt)
+	case strict:
+		return "", fmt.Errorf("the reply is not a %s, so correct it: %w", declared, doubt)
+	}
+	return fmt.Sprintf("the reply does not fit %s: %v", declared, doubt), nil
 }
 
 // selected returns a copy of the pending call that a verdict is about, or nil if there is none. Several calls can
@@ -149,6 +160,7 @@ func settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, er
 	call.GivenUp, call.Reply = false, req.GetReply()
 	if state == sinkv1.Call_OPEN {
 		call.InDoubt, call.FirstAt, call.LastAt, call.UnknownAttempts, call.Body = false, 0, 0, 0, nil
+		call.Repeated = true
 	}
 	d := edit(l)
 	d.keep(call)

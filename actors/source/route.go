@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
 
@@ -17,6 +18,7 @@ import (
 	"writ/connectors"
 	"writ/internal/base/commandjson"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 )
 
 // anyType is the catch-all record type. Its routes apply to every type that has no routes of its own.
@@ -41,6 +43,8 @@ type route struct {
 	def     *entity.Definition // looked up once, because a deploy may remove the kind at any time
 	message protoreflect.MessageDescriptor
 	legacy  bool
+	// misfit says why the command refuses whatever the route builds. It is nil for most routes.
+	misfit error
 }
 
 // fields is the part of a route that says where to find the command's field values in a source's record. It
@@ -201,10 +205,31 @@ func (r *route) parse(text []byte, registry *entity.Registry) (err error) {
 	// Build a trial command, so that wrong field names and constants are reported now instead of for every
 	// record.
 	r.types = entityext.Of(registry)
-	if _, err := r.build(withCommand{r.types, handler.Type}, unset); err != nil {
+	trial, err := r.build(withCommand{r.types, handler.Type}, unset)
+	if err != nil {
 		return err
 	}
+	command := handler.Type.New().Interface()
+	if err := proto.Unmarshal(trial.GetValue(), command); err != nil {
+		return err
+	}
+	r.misfit = fieldtype.Error(slices.DeleteFunc(fieldtype.CheckInput(command), r.recordMaySupply))
 	return connectors.OneOf("unknown_fields", r.Unknown, "ignore", "reject")
+}
+
+// recordMaySupply reports whether a violation in the route's constants is only the lack of a value that records have.
+func (r *route) recordMaySupply(v fieldtype.Violation) bool {
+	name, _, _ := strings.Cut(strings.ReplaceAll(v.Path, "[", "."), ".")
+	if _, fixed := r.constant(name); fixed || !v.Missing() {
+		return false
+	}
+	for given := range r.Fields.each {
+		field := commandjson.Field(r.message, given)
+		if field == v.Field || (field != nil && field.ContainingOneof() != nil && field.ContainingOneof() == v.Field.ContainingOneof()) {
+			return true
+		}
+	}
+	return r.Fields.each == nil
 }
 
 // withCommand finds a route's command even in a registry that is being built, which does not have the message

@@ -42,6 +42,7 @@ const (
 type worker struct {
 	cfg       Config
 	app, hash string
+	strict    bool
 	registry  *entity.Registry
 	functions []SinkFunction
 	seeds     []url.URL
@@ -82,7 +83,7 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 	start := func(hash string) *worker {
 		ctx, stop := context.WithCancel(ctx)
 		w := &worker{
-			cfg: cfg, app: app.Name, hash: hash, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck, stop: stop,
+			cfg: cfg, app: app.Name, hash: hash, strict: app.Strict, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck, stop: stop,
 			dialing: map[string]bool{}, listed: map[string]time.Time{}, connected: map[string]view{},
 		}
 		for _, u := range seeds {
@@ -320,6 +321,9 @@ func (l *link) connect(ctx context.Context) (*bufio.Reader, error) {
 	}
 	_ = l.conn.SetDeadline(time.Now().Add(connectTimeout))
 	query := url.Values{"app": {w.app}, "manifest": {w.hash}, "name": {w.cfg.Name}, "functions": {"1"}, "types": {"1"}}
+	if w.strict {
+		query.Set("strict", "1")
+	}
 	req := &http.Request{
 		Method: http.MethodGet, URL: &url.URL{Host: l.url.Host, Path: workerproto.Path, RawQuery: query.Encode()},
 		Header: http.Header{"Connection": {"Upgrade"}, "Upgrade": {workerproto.Upgrade}},

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -20,6 +20,7 @@ import (
 	"writ/internal/base/util/truncate"
 	"writ/internal/kinds/remote"
 	"writ/internal/kinds/saga"
+	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -150,8 +151,8 @@ func (sg *sagas) causeOfCall(s *openSaga, at saga.Place) []byte {
 		s.Steps[at.Step].GetName(), strconv.Itoa(saga.Run(s.Saga, at.Step)), strconv.Itoa(at.Position), strconv.FormatBool(at.Undo))
 }
 
-// readAnswer converts the answer in an event. It returns false if this node does not know the type of a needed reply.
-func (sg *sagas) readAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer) (_ saga.Answer, known bool) {
+// readAnswer converts the answer in an event. It returns an error if this node cannot judge a needed reply.
+func (sg *sagas) readAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer) (saga.Answer, error) {
 	answer := saga.Answer{State: recordv1.SagaCall_DONE, Expired: raw.GetExpired(), Settled: raw.GetSettled(), Pause: time.Duration(raw.GetRetryAfter())}
 	at := s.OpenCall(event.GetAnswers().GetCall())
 	var request *recordv1.SagaRequest // nil for an undo
@@ -183,15 +184,21 @@ func (sg *sagas) readAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer
 		if undo := entityext.FindStep(s.declared, request.GetUndoStep()); undo != nil && undo.GetInput() != entityext.NoInput && len(raw.GetBody()) == 0 && !remote.HasProtobufBody(raw) {
 			err = errors.New("the receiver has sent no body, and the undo needs one")
 		}
-		if err != nil && event.GetAnswers().GetNeedsReply() {
+		switch {
+		case err == nil || !event.GetAnswers().GetNeedsReply():
+		case sg.replyType(call) == nil:
+			return answer, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not know the request that saga %s has sent to %s%s",
+				sg.a.ref.Kind, sg.a.cfg.Node, s.Command, event.GetSource().GetKind(), reserveHint)
+		case errors.Is(err, errStrictUnknown):
+			return answer, entity.Errorf(entity.NotYet, "%v", err).With(entity.WaitsFor, entityext.WaitsForWorker).Retry(time.Second)
+		default:
 			answer.State, answer.Refusal = recordv1.SagaCall_UNREADABLE, saga.Refuse("UNREADABLE_ANSWER", truncate.UTF8(err.Error(), sg.a.cfg.Limits.Text))
 			if body := raw.GetBody(); len(body) <= saga.MaxMessage {
 				answer.Reply = &recordv1.Payload{Schema: 1, Data: body}
 			}
-			return answer, sg.replyType(call) != nil
 		}
 	}
-	return answer, true
+	return answer, nil
 }
 
 // refusalIn returns why an entity or a sink has not taken a request, in a form that can reject the saga's command.
@@ -200,7 +207,7 @@ func refusalIn(raw *sinkv1.Answer) *recordv1.Refusal {
 	case raw.GetReason() != "":
 		return &recordv1.Refusal{Code: raw.GetCode(), Reason: raw.GetReason(), Message: raw.GetMessage(), Details: raw.GetDetails()}
 	case raw.GetExpired():
-		return saga.Refuse(entity.RequestExpired, "the request was not sent by its deadline")
+		return saga.Refuse(entity.RequestExpired, strings.TrimSuffix("the request was not sent by its deadline: "+raw.GetMessage(), ": "))
 	case raw.GetSettled():
 		return saga.Refuse(entity.RequestSkipped, "an operator has given up the call")
 	case reason != "" && validReason(reason) && !entity.Unfinished(reason):
@@ -232,8 +239,27 @@ func (sg *sagas) sinkReply(call *recordv1.SagaCall, raw *sinkv1.Answer) (*record
 		return &recordv1.Payload{Type: string(t.Descriptor().FullName()), Schema: 1, Data: body}, nil
 	}
 	reply, discard := t.New().Interface(), entityext.Of(sg.a.def).SinkDiscards[sinkRequest(call)]
-	if err := cmp.Or(protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(body, reply), discard.Check(body, t.Descriptor())); err != nil {
+	doubt, err := discard.Reply(body, reply)
+	if err = cmp.Or(err, sg.judgeDoubt(call, doubt)); err != nil {
 		return nil, fmt.Errorf("the reply is not a %s: %w", t.Descriptor().FullName(), err)
 	}
 	return sg.encode("reply", reply)
+}
+
+// errStrictUnknown means that a reply cannot be judged yet, because only its workers know whether an app is strict.
+var errStrictUnknown = errors.New("no worker is connected that could accept that")
+
+// judgeDoubt returns what is doubtful in a reply if the app is strict, and otherwise logs it.
+func (sg *sagas) judgeDoubt(call *recordv1.SagaCall, doubt error) error {
+	if doubt == nil {
+		return nil
+	}
+	switch strict, known := entityext.Of(sg.a.cfg.Registry).IsStrict(entityext.Of(sg.a.def)); {
+	case !known:
+		return fmt.Errorf("%w, and %w", doubt, errStrictUnknown)
+	case strict:
+		return doubt
+	}
+	sg.a.cfg.Logger.Warn(entityext.DoubtfulReply, slog.String("kind", sg.a.ref.Kind), slog.String("sink", call.GetKind()), slog.String("problem", doubt.Error()))
+	return nil
 }

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protojson"
-
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/internal/base/entityext"
@@ -211,10 +209,12 @@ func (sg *sagas) suppliedReply(s *openSaga, at saga.Place, text []byte) (*record
 		return nil, fmt.Errorf("its next step or its undo reads the reply: supply a %s as JSON", t.Descriptor().FullName())
 	}
 	reply := t.New().Interface()
-	if err := protojson.Unmarshal(text, reply); err != nil {
+	discard := entityext.Of(sg.a.def).SinkDiscards[sinkRequest(at.Call)]
+	doubt, err := discard.SuppliedReply(text, reply)
+	if err = cmp.Or(err, sg.judgeDoubt(at.Call, doubt)); err != nil {
 		return nil, fmt.Errorf("the reply is not a %s: %w", t.Descriptor().FullName(), err)
 	}
-	if err := checkReadable(reply); err != nil {
+	if err := checkReadable(reply); err != nil && !discard.UnknownEnums {
 		return nil, err
 	}
 	return sg.encode("reply", reply)

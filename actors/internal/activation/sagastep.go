@@ -15,7 +15,6 @@ import (
 	"writ/internal/base/timerrole"
 	"writ/internal/kinds/saga"
 	appv1 "writ/proto/writ/app/v1"
-	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -31,12 +30,11 @@ func (sg *sagas) inFlightID(s *openSaga) string {
 
 // answered stores the answer that an event brings to a saga.
 func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer) error {
-	a, salvaged, chain := sg.a, d.from.salvaged, d.from.chain
+	salvaged, chain := d.from.salvaged, d.from.chain
 	return sg.receive(d, event.GetAnswers().GetSaga(), func(s *openSaga) (bool, error) {
-		answer, known := sg.readAnswer(s, event, raw)
-		if !known {
-			return false, refusal(nodev1.Refusal_UNKNOWN_KIND, "kind %q of node %s does not know the request that saga %s has sent to %s%s",
-				a.ref.Kind, a.cfg.Node, s.Command, event.GetSource().GetKind(), reserveHint)
+		answer, err := sg.readAnswer(s, event, raw)
+		if err != nil {
+			return false, err
 		}
 		s.Salvaged = cmp.Or(s.Salvaged, salvaged)
 		s.timer.Chain = max(s.timer.GetChain(), chain)

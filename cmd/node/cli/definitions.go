@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
@@ -79,17 +78,13 @@ type definitionsCheck[C definitionClass] struct {
 
 // Run implements the subcommand.
 func (c *definitionsSet[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	name, read := c.File, os.ReadFile
-	if name == "-" {
-		name, read = "standard input", func(string) ([]byte, error) { return io.ReadAll(os.Stdin) }
-	}
-	file, err := read(name)
+	file, err := readJSON(c.File)
 	if err != nil {
 		return err
 	}
 	texts, err := definitions.Parse(file)
 	if err != nil {
-		return fmt.Errorf("%s: %w", name, err)
+		return fmt.Errorf("%s: %w", fileName(c.File), err)
 	}
 	return c.change(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Set: texts, Confirmed: c.Yes, DryRun: c.DryRun})
 }

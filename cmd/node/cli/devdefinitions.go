@@ -24,7 +24,7 @@ func (d devDefinitions) read() ([]*nodev1.ChangeDefinitionsRequest, error) {
 		if path == "" {
 			continue
 		}
-		file, err := os.ReadFile(path)
+		file, err := readJSON(path)
 		if err == nil {
 			requests[i].Set, err = definitions.Parse(file)
 		}

@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -14,6 +12,7 @@ import (
 
 	"writ/actors/client"
 	"writ/internal/api/auth"
+	"writ/internal/base/commandjson"
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/userjson"
 	"writ/internal/services/backup"
@@ -144,7 +143,7 @@ func (c *entitiesRepairCommand) parseState(ctx context.Context, admin nodev1.Adm
 		}
 	}
 	state := deployed.New().Interface()
-	if err := (protojson.UnmarshalOptions{Resolver: resolver}).Unmarshal(text, state); err != nil {
+	if err := commandjson.Unmarshal(protojson.UnmarshalOptions{Resolver: resolver}, text, state); err != nil {
 		return nil, usage("%s is not a %s: %v", flag, name, err)
 	}
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(state)
@@ -152,12 +151,8 @@ func (c *entitiesRepairCommand) parseState(ctx context.Context, admin nodev1.Adm
 }
 
 // readObject reads a JSON object from a file, or from standard input if the path is "-".
-func readObject(path string) (text []byte, err error) {
-	if path == "-" {
-		text, err = io.ReadAll(os.Stdin)
-	} else {
-		text, err = os.ReadFile(path)
-	}
+func readObject(path string) ([]byte, error) {
+	text, err := readJSON(path)
 	if err != nil {
 		return nil, err
 	}

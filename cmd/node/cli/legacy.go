@@ -8,6 +8,7 @@ import (
 	"writ/internal/base/format"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // provisionalSinkIn returns [provisionalSink] as a cluster can store it. Formats before 7 lack the setting
@@ -37,4 +38,10 @@ func dropDuringUnstoredRemoval(ctx context.Context, cluster *adminclient.Cluster
 		drop()
 	}
 	return err
+}
+
+// mayBeRepeatedUnrecorded reports whether an operator may have had a call repeated in a format before 8, which does not
+// record that. Such a verdict resets the count of unknown attempts, but not that of all attempts.
+func mayBeRepeatedUnrecorded(call *sinkv1.Call, active uint32) bool {
+	return active < format.RepeatedCalls && call.GetAttempts() > max(1, call.GetUnknownAttempts())
 }

@@ -56,8 +56,12 @@ func warnOfToken(ctx context.Context, out io.Writer, c change) {
 // somebody else may preview a change than makes it.
 func warnOfRefusal(out io.Writer, err error) {
 	if err != nil {
-		fmt.Fprintln(out, "warning: the real run would be refused:", oneLine(adminclient.Readable(err).Error()))
+		fmt.Fprintln(out, refusalWarning(err))
 	}
+}
+
+func refusalWarning(err error) string {
+	return "warning: the real run would be refused: " + oneLine(adminclient.Readable(err).Error())
 }
 
 // nodesPreview reports whether all nodes know dry_run in a deploy, and in the deletion of a source's problems.

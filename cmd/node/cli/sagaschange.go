@@ -1,14 +1,12 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 
 	"github.com/alecthomas/kong"
@@ -17,6 +15,7 @@ import (
 	"writ/internal/api/auth"
 	"writ/internal/kinds/saga"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/bulk"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -84,32 +83,24 @@ func (c *sagaChange) selected(ctx context.Context, admin nodev1.AdminServiceClie
 }
 
 // sagasInFile returns those of the sagas that a file names.
-func sagasInFile(std streams, name string, list []*nodev1.SagaInfo) ([]*nodev1.SagaInfo, error) {
-	read := os.ReadFile
-	if name == "-" {
-		name, read = "standard input", func(string) ([]byte, error) { return io.ReadAll(os.Stdin) }
-	}
-	file, err := read(name)
-	if err != nil {
-		return nil, err
-	}
+func sagasInFile(std streams, path string, list []*nodev1.SagaInfo) ([]*nodev1.SagaInfo, error) {
 	type sagaName struct{ Tenant, Entity, Saga string }
 	named := map[sagaName]bool{}
-	for i, line := range bytes.Split(bytes.TrimPrefix(file, []byte("\ufeff")), []byte("\n")) {
-		if len(bytes.TrimSpace(line)) == 0 {
-			continue
-		}
+	if err := eachItem(path, func(item bulk.Item) error {
 		var s sagaName
-		if json.Unmarshal(line, &s) != nil || s.Tenant == "" || s.Entity == "" || s.Saga == "" {
-			return nil, usage(`%s: line %d must be a JSON object with "tenant", "entity" and "saga", as "writ sagas list --json" prints it`, name, i+1)
+		if json.Unmarshal(item.Text, &s) != nil || s.Tenant == "" || s.Entity == "" || s.Saga == "" {
+			return errors.New(`it must be a JSON object with "tenant", "entity" and "saga", as "writ sagas list --json" prints it`)
 		}
 		named[s] = true
+		return nil
+	}); err != nil {
+		return nil, err
 	}
 	list = slices.DeleteFunc(list, func(s *nodev1.SagaInfo) bool {
 		return !named[sagaName{s.GetEntity().GetTenant(), nameOf(s.GetEntity()), s.GetSaga().GetId()}]
 	})
 	if left := len(named) - len(list); left > 0 {
-		fmt.Fprintf(std.err, "warning: %s of %s left out: not found, or in another state\n", count(left, "saga"), name)
+		fmt.Fprintf(std.err, "warning: %s of %s left out: not found, or in another state\n", count(left, "saga"), fileName(path))
 	}
 	return list, nil
 }

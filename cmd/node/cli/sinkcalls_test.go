@@ -236,6 +236,13 @@ func testEndingCalls(t *testing.T) {
 }
 
 func FuzzVerdicts(f *testing.F) {
+	path := filepath.Join(f.TempDir(), "verdicts")
+	parseVerdicts := func(text string, flag sinkv1.Call_State) ([]callVerdict, error) {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			return nil, err
+		}
+		return readVerdicts(path, flag)
+	}
 	for _, wrong := range []string{"", "a\na", "a,happened", `{"event_id": "a", "verdict": "happened"}`, `{"event_id": "a", "verdikt": "failed"}`, `{"verdict": "failed"}`, "{\n}"} {
 		if _, err := parseVerdicts(wrong, sinkv1.Call_REFUSED); err == nil {
 			f.Errorf("%q is accepted with --failed", wrong)

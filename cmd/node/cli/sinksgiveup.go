@@ -24,6 +24,7 @@ type sinksGiveUpCommand struct {
 	All        bool     `help:"Give up all calls that would be listed. It needs --yes."`
 	Yes        bool     `help:"Confirm --all."`
 	Entity     *string  `placeholder:"KIND/ID" help:"Only the calls of this emitting entity."`
+	To         string   `placeholder:"ID" help:"Only the calls that were emitted to this ID."`
 	Tenant     string   `help:"Only the calls of this tenant."`
 	JSON       bool     `name:"json" help:"List one JSON object per call."`
 	dryRunFlag `embed:""`
@@ -34,7 +35,7 @@ func (c *sinksGiveUpCommand) Run(ctx context.Context, std streams, admin nodev1.
 	if c.Name == "" || c.All && len(c.Events) > 0 {
 		return usage("name a sink, and then either the ids of calls or --all")
 	}
-	filter := &nodev1.LaneFilter{DestinationKind: c.Name, Tenant: c.Tenant}
+	filter := &nodev1.LaneFilter{DestinationKind: c.Name, DestinationId: c.To, Tenant: c.Tenant}
 	if err := (entityFlag{c.Entity}).split(&filter.SourceKind, &filter.SourceId); err != nil {
 		return err
 	}
@@ -46,7 +47,16 @@ func (c *sinksGiveUpCommand) Run(ctx context.Context, std streams, admin nodev1.
 		return c.list(std, calls)
 	}
 	for _, id := range c.Events {
-		if !slices.ContainsFunc(calls, func(call *adminclient.OpenCall) bool { return isNamed(call.Call, id) }) {
+		var lanes []adminclient.Lane
+		for _, call := range calls {
+			if isNamed(call.Call, id) {
+				lanes = append(lanes, call.Lane)
+			}
+		}
+		if len(lanes) > 1 {
+			return errSeveralCalls(id, lanes, false)
+		}
+		if len(lanes) == 0 {
 			return fmt.Errorf("no call of event %q is open, so nothing was changed; \"writ sinks give-up %s\" lists the open calls, and \"writ sinks settle %[2]s\" the unknown ones", id, c.Name)
 		}
 	}
@@ -57,6 +67,13 @@ func (c *sinksGiveUpCommand) Run(ctx context.Context, std streams, admin nodev1.
 		return err
 	}
 	preview := c.DryRun || c.All && !c.Yes
+	if !preview && len(c.Events) > 1 { // with --all, it is normal that some calls end meanwhile
+		for _, call := range calls {
+			if _, err := call.GiveUp(ctx, admin, true); err != nil {
+				return fmt.Errorf("event %s: nothing was changed: %w", call.GetEventId(), adminclient.Readable(err))
+			}
+		}
+	}
 	err = eachCall(std.out, len(calls), func(i int) (string, error) {
 		res, err := calls[i].GiveUp(ctx, admin, preview)
 		if err != nil {

@@ -5,10 +5,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
+	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"writ/internal/api/auth"
+	"writ/internal/base/format"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -24,8 +28,10 @@ type sinksSettleCommand struct {
 	NotHappened bool    `xor:"verdict" help:"The call had no effect: repeat it."`
 	Failed      bool    `xor:"verdict" help:"The call had no effect: give it up. The emitting entity is notified if it handles answers."`
 	Reply       *string `placeholder:"JSON" help:"The receiver's reply, which the emitting entity gets in its answer."`
+	Entity      *string `placeholder:"KIND/ID" help:"The emitting entity, if several calls have the event's ID."`
+	To          string  `placeholder:"ID" help:"The ID to which the event was emitted, if several calls have the event's ID."`
 	File        string  `short:"f" placeholder:"FILE" help:"Settle the calls in this file, or - for standard input. Each line is an ID, or a JSON object with event_id, verdict and optionally reply."`
-	SkipMissing bool    `help:"With --file, skip the calls that are not unknown, for example because an earlier run has settled them."`
+	SkipMissing bool    `help:"With --file, skip the calls that are not unknown, or that an earlier run may have settled."`
 	JSON        bool    `name:"json" help:"List one JSON object per call."`
 	dryRunFlag  `embed:""`
 }
@@ -59,7 +65,10 @@ func (c *sinksSettleCommand) Run(ctx context.Context, std streams, admin nodev1.
 
 // verdicts returns the verdicts that the arguments give. There are none if the calls are to be listed.
 func (c *sinksSettleCommand) verdicts() ([]callVerdict, error) {
-	one := callVerdict{id: c.Event}
+	one := callVerdict{callName: callName{id: c.Event, to: c.To}}
+	if err := (entityFlag{c.Entity}).split(&one.sourceKind, &one.sourceID); err != nil {
+		return nil, err
+	}
 	switch {
 	case c.Happened:
 		one.Outcome = sinkv1.Call_TAKEN
@@ -74,6 +83,8 @@ func (c *sinksSettleCommand) verdicts() ([]callVerdict, error) {
 	switch {
 	case c.File != "" && (c.Event != "" || c.Reply != nil):
 		return nil, usage("with --file, the ids and replies belong in the file")
+	case c.Event == "" && (c.Entity != nil || c.To != ""):
+		return nil, usage("--entity and --to choose among the calls with one id: give that id too")
 	case c.File != "":
 		return readVerdicts(c.File, one.Outcome)
 	case c.SkipMissing:
@@ -88,24 +99,74 @@ func (c *sinksSettleCommand) verdicts() ([]callVerdict, error) {
 	return []callVerdict{one}, nil
 }
 
-// settle checks all verdicts, and then records them.
-func (c *sinksSettleCommand) settle(ctx context.Context, std streams, admin nodev1.AdminServiceClient, given []callVerdict, unknown []adminclient.UnknownCall) error {
-	var verdicts []callVerdict
-	var calls []adminclient.UnknownCall
+// match returns the verdicts that apply, and the call of each.
+func (c *sinksSettleCommand) match(std streams, given []callVerdict, unknown []adminclient.UnknownCall, active uint32) (verdicts []callVerdict, calls []adminclient.UnknownCall, _ error) {
+	placeOf := map[*sinkv1.Call]string{}
 	for _, v := range given {
-		switch at := slices.IndexFunc(unknown, v.concerns); {
-		case at >= 0:
-			verdicts, calls = append(verdicts, v), append(calls, unknown[at])
-			unknown[at].Call = nil // each call takes one verdict
-		case c.SkipMissing:
+		var u adminclient.UnknownCall
+		var lanes []adminclient.Lane
+		for _, candidate := range unknown {
+			if v.concerns(candidate) {
+				u, lanes = candidate, append(lanes, candidate.Lane)
+			}
+		}
+		switch {
+		case len(lanes) > 1:
+			return nil, nil, v.locate(errSeveralCalls(v.id, lanes, v.place != ""))
+		case len(lanes) == 0 && c.SkipMissing:
 			fmt.Fprintf(std.err, "%sskipped, because no call of event %q is unknown\n", v.place, v.id)
+		case len(lanes) == 0:
+			return nil, nil, fmt.Errorf("%sno call of event %q is unknown, so nothing was changed; \"writ sinks settle %s\" lists those that are, and \"writ sinks give-up %[3]s\" stops one that is still being tried", v.place, v.id, c.Name)
+		case placeOf[u.Call] != "":
+			return nil, nil, fmt.Errorf("%s%s names the same call, so nothing was changed", v.place, strings.TrimSuffix(placeOf[u.Call], ": "))
+		case v.mayBeUsedUp(u, active):
+			why := fmt.Sprintf(`the call of event %q may have been repeated since this line was written: check it again, and add "attempts": %d to its object`, v.id, u.GetAttempts())
+			if !c.SkipMissing {
+				return nil, nil, fmt.Errorf("%snothing was changed, because %s", v.place, why)
+			}
+			fmt.Fprintf(std.err, "%sskipped, because %s\n", v.place, why)
 		default:
-			return fmt.Errorf("%sno call of event %q is unknown, so nothing was changed; \"writ sinks settle %s\" lists those that are, and \"writ sinks give-up %[3]s\" stops one that is still being tried", v.place, v.id, c.Name)
+			placeOf[u.Call] = v.place
+			verdicts, calls = append(verdicts, v), append(calls, u)
 		}
 	}
-	if err := eachCall(std.err, len(calls), func(i int) (string, error) {
-		return "", verdicts[i].locate(calls[i].Check(ctx, admin, verdicts[i].Verdict))
-	}); err != nil {
+	return verdicts, calls, nil
+}
+
+// check asks the cluster whether it would take each verdict.
+func (c *sinksSettleCommand) check(ctx context.Context, std streams, admin nodev1.AdminServiceClient, verdicts []callVerdict, calls []adminclient.UnknownCall, active uint32) error {
+	return eachCall(std.err, len(calls), func(i int) (string, error) {
+		v := verdicts[i]
+		if err := format.Require(active, format.CallControl, "supplying a reply"); err != nil { // an older node would ignore dry_run
+			if len(v.Reply) > 0 {
+				return "", v.locate(err)
+			}
+			return "", nil
+		}
+		warning, err := calls[i].Check(ctx, admin, v.Verdict)
+		switch {
+		case warning != "":
+			return "warning: " + v.place + warning, nil
+		case err == nil || !c.DryRun || len(v.Reply) > 0:
+			return "", v.locate(err)
+		case status.Code(err) == codes.PermissionDenied: // there is one warning about the token
+			return "", nil
+		}
+		return refusalWarning(v.locate(err)), nil
+	})
+}
+
+// settle checks all verdicts, and then records them.
+func (c *sinksSettleCommand) settle(ctx context.Context, std streams, admin nodev1.AdminServiceClient, given []callVerdict, unknown []adminclient.UnknownCall) error {
+	s, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return err
+	}
+	verdicts, calls, err := c.match(std, given, unknown, s.GetMeta().GetActiveFormat())
+	if err != nil {
+		return err
+	}
+	if err := c.check(ctx, std, admin, verdicts, calls, s.GetMeta().GetActiveFormat()); err != nil {
 		return err
 	}
 	return eachCall(std.err, len(calls), func(i int) (string, error) {

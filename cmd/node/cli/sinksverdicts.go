@@ -5,26 +5,52 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"writ/internal/base/commandjson"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/bulk"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // callVerdict is an operator's verdict, with the name of its call.
 type callVerdict struct {
 	adminclient.Verdict
-	id string
-	// sourceKind and sourceID tell apart the calls that share an id. They may be empty.
+	callName
+	// The verdict does not apply after a further attempt, or to a later event of the lane. Both may be 0.
+	attempts     uint32
+	laneSequence uint64
+	place        string // the prefix for messages about a line of a file; empty for the command line
+}
+
+// callName names a call. The fields besides id tell apart the calls that share an id, and may be empty.
+type callName struct {
+	id                   string
 	sourceKind, sourceID string
-	attempts             uint32 // if not 0, the verdict does not apply after a further attempt
-	place                string // the prefix for messages about a line of a file
+	to                   string // the id to which the event was emitted
+}
+
+func (n callName) fits(call *sinkv1.Call, lane adminclient.Lane) bool {
+	is := func(wanted, value string) bool { return wanted == "" || wanted == value }
+	return isNamed(call, n.id) && is(n.sourceKind, call.GetSourceKind()) && is(n.sourceID, call.GetSourceId()) && is(n.to, lane.Info.GetDestination().GetId())
+}
+
+// errSeveralCalls returns the error for an id that fits the calls of several lanes.
+func errSeveralCalls(id string, lanes []adminclient.Lane, inFile bool) error {
+	var choices []string
+	for _, l := range lanes[:min(len(lanes), 10)] {
+		from, to := l.Info.GetSource(), l.Info.GetDestination().GetId()
+		if inFile {
+			choices = append(choices, fmt.Sprintf(`"source_kind": %q, "source_id": %q, "to": %q`, from.GetKind(), from.GetId(), to))
+		} else {
+			choices = append(choices, "--entity "+shellWord(adminclient.NameOf(from))+" --to "+shellWord(to))
+		}
+	}
+	return fmt.Errorf("%d calls have the id %q, so nothing was changed: to choose one, add %s", len(lanes), id, strings.Join(choices, ", or "))
 }
 
 func verdictNames() map[sinkv1.Call_State]string {
@@ -32,8 +58,13 @@ func verdictNames() map[sinkv1.Call_State]string {
 }
 
 func (v callVerdict) concerns(u adminclient.UnknownCall) bool {
-	return isNamed(u.Call, v.id) && (v.sourceKind == "" || v.sourceKind == u.GetSourceKind()) && (v.sourceID == "" || v.sourceID == u.GetSourceId()) &&
-		(v.attempts == 0 || v.attempts == u.GetAttempts())
+	return v.fits(u.Call, u.Lane) && (v.attempts == 0 || v.attempts == u.GetAttempts()) && (v.laneSequence == 0 || v.laneSequence == u.GetLaneSequence())
+}
+
+// mayBeUsedUp reports whether the verdict is a line of a file that may have had the call repeated already. The
+// repetition may have taken effect, and nobody has checked that.
+func (v callVerdict) mayBeUsedUp(u adminclient.UnknownCall, active uint32) bool {
+	return v.place != "" && v.Outcome == sinkv1.Call_OPEN && v.attempts == 0 && !u.GetSettled() && (u.Repeated || mayBeRepeatedUnrecorded(u.Call, active))
 }
 
 // locate adds the verdict's line to an error, which may be nil.
@@ -44,63 +75,55 @@ func (v callVerdict) locate(err error) error {
 	return fmt.Errorf("%s%w", v.place, adminclient.Readable(err))
 }
 
-// readVerdicts reads a file of verdicts. flag is the outcome that a flag has given for all of them, or 0.
-func readVerdicts(name string, flag sinkv1.Call_State) ([]callVerdict, error) {
-	read := os.ReadFile
-	if name == "-" {
-		name, read = "standard input", func(string) ([]byte, error) { return io.ReadAll(os.Stdin) }
-	}
-	file, err := read(name)
-	if err != nil {
-		return nil, err
-	}
-	verdicts, err := parseVerdicts(string(file), flag)
-	if err != nil {
-		return nil, usage("%s: %w", name, err)
-	}
-	return verdicts, nil
-}
+const maxVerdicts = 200_000
 
-func parseVerdicts(file string, flag sinkv1.Call_State) (verdicts []callVerdict, _ error) {
-	if !utf8.ValidString(file) {
-		return nil, errors.New("save it as UTF-8")
-	}
-	lineOf := map[[3]string]int{}
-	for i, line := range strings.Split(strings.TrimPrefix(file, "\ufeff"), "\n") {
-		v := callVerdict{id: strings.TrimSpace(line), place: fmt.Sprintf("line %d: ", i+1)}
-		if v.id == "" {
-			continue
+// readVerdicts reads a file of verdicts. flag is the outcome that a flag has given for all of them, or 0.
+func readVerdicts(path string, flag sinkv1.Call_State) (verdicts []callVerdict, _ error) {
+	placeOf := map[callName]string{}
+	err := eachItem(path, func(item bulk.Item) error {
+		v := callVerdict{callName: callName{id: string(item.Text)}, place: item.Place + ": "}
+		if !utf8.Valid(item.Text) {
+			return errors.New("save the file as UTF-8")
 		}
-		if v.id[0] == '{' {
-			if err := v.decode([]byte(v.id)); err != nil {
-				return nil, v.locate(err)
+		if item.IsObject() {
+			if err := v.decode(item.Text); err != nil {
+				return err
 			}
 		}
 		v.Outcome = cmp.Or(v.Outcome, flag)
-		name := [3]string{v.id, v.sourceKind, v.sourceID}
 		switch {
-		case v.id == "" || strings.ContainsAny(v.id, " \t,;\"["):
-			return nil, v.locate(errors.New(`write one id, or one object such as {"event_id": "charge/7", "verdict": "happened"}`))
+		case v.id == "" || strings.ContainsAny(v.id, " \t,;\"[]"):
+			return errors.New(`write one id, or one object such as {"event_id": "charge/7", "verdict": "happened"}`)
 		case v.Outcome == 0:
-			return nil, v.locate(errors.New(`it has no "verdict": add one, or give --happened, --not-happened or --failed for all lines`))
+			return errors.New(`it has no "verdict": add one, or give --happened, --not-happened or --failed for all lines`)
 		case flag != 0 && v.Outcome != flag:
-			return nil, v.locate(fmt.Errorf("its verdict contradicts --%s", verdictNames()[flag]))
-		case lineOf[name] != 0:
-			return nil, v.locate(fmt.Errorf("line %d names the same call", lineOf[name]))
+			return fmt.Errorf("its verdict contradicts --%s", verdictNames()[flag])
+		case placeOf[v.callName] != "":
+			return fmt.Errorf("%s names the same call", placeOf[v.callName])
+		case len(verdicts) == maxVerdicts:
+			return fmt.Errorf("a file may have at most %d verdicts: split it", maxVerdicts)
 		}
-		lineOf[name], verdicts = i+1, append(verdicts, v)
+		placeOf[v.callName] = item.Place
+		verdicts = append(verdicts, v)
+		return nil
+	})
+	if err == nil && len(verdicts) == 0 {
+		err = usage("%s: it lists no calls", fileName(path))
 	}
-	if len(verdicts) == 0 {
-		return nil, errors.New("it lists no calls")
-	}
-	return verdicts, nil
+	return verdicts, err
 }
 
-// decode reads a call as "writ sinks settle --json" prints it, with the further fields "verdict" and "reply".
+// decode reads a call as "writ sinks settle --json" prints it, with the further fields "verdict", "reply" and "to".
 func (v *callVerdict) decode(line []byte) error {
 	var fields map[string]json.RawMessage
+	if _, err := commandjson.Parse(line); err != nil { // it refuses a second "verdict"
+		return err
+	}
 	if err := json.Unmarshal(line, &fields); err != nil {
-		return fmt.Errorf("each object must be valid JSON on one line: %w", err)
+		return err
+	}
+	if fields["to"] != nil && json.Unmarshal(fields["to"], &v.to) != nil {
+		return errors.New(`"to" must be text`)
 	}
 	for outcome, name := range verdictNames() {
 		if string(fields["verdict"]) == strconv.Quote(name) {
@@ -115,9 +138,12 @@ func (v *callVerdict) decode(line []byte) error {
 	}
 	delete(fields, "verdict")
 	delete(fields, "reply")
+	delete(fields, "to")
 	rest, _ := json.Marshal(fields) // they were just decoded
 	call := &sinkv1.Call{}
 	err := protojson.Unmarshal(rest, call)
-	v.id, v.sourceKind, v.sourceID, v.attempts = call.GetEventId(), call.GetSourceKind(), call.GetSourceId(), call.GetAttempts()
+	v.callName = callName{call.GetEventId(), call.GetSourceKind(), call.GetSourceId(), v.to}
+	v.attempts = call.GetAttempts()
+	v.laneSequence = call.GetLaneSequence()
 	return err
 }

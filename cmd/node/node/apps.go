@@ -23,4 +23,5 @@ func (c Config) newRegistry(kinds ...entity.Definer) (*entity.Registry, error) {
 func (n *Node) openApps() {
 	n.apps = apps.NewSet(apps.Builder{Compiled: n.cfg.Kinds, NewRegistry: n.cfg.newRegistry}, n.local.Registry, apps.Runner{Pool: n.workers})
 	entityext.Of(n.local.Registry).CatchUp = n.admin.CatchUpApps
+	entityext.Of(n.local.Registry).Strict = n.workers.Strict
 }

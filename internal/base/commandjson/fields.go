@@ -14,6 +14,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"writ/internal/base/fieldtype"
 )
 
 // These patterns check numbers and durations more strictly than protojson does. For example, protojson reads
@@ -85,11 +87,11 @@ func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	read := protojson.UnmarshalOptions{Resolver: m, DiscardUnknown: ignoreUnknown}
 	packed := &anypb.Any{}
 	if url != nil {
-		err = read.Unmarshal(v.Raw, packed)
+		err = Unmarshal(read, v.Raw, packed)
 		packed.TypeUrl = "type.googleapis.com/" + string(mt.Descriptor().FullName())
 	} else {
 		command := mt.New().Interface()
-		if err = read.Unmarshal(v.Raw, command); err == nil {
+		if err = Unmarshal(read, v.Raw, command); err == nil {
 			err = packed.MarshalFrom(command)
 		}
 	}
@@ -165,6 +167,12 @@ func fieldNames(message protoreflect.MessageDescriptor) string {
 }
 
 func checkField(m Types, v *Value, field protoreflect.FieldDescriptor) error {
+	check := func(v *Value) error {
+		if v.Sort == Number && fieldtype.Of(field).IsDecimal() {
+			return nil
+		}
+		return checkValue(m, v, fieldtype.Element(field))
+	}
 	switch {
 	case v.Sort == Null:
 		return nil // null leaves the field unset
@@ -179,16 +187,15 @@ func checkField(m Types, v *Value, field protoreflect.FieldDescriptor) error {
 				}
 			}
 		}
-		field = field.MapValue()
 	case field.IsList():
 		if v.Sort != List {
 			return errors.New("it has several values: write […, …]")
 		}
 	default:
-		return checkValue(m, v, field)
+		return check(v)
 	}
 	for i := range v.Members {
-		if err := checkValue(m, &v.Members[i], field); err != nil {
+		if err := check(&v.Members[i]); err != nil {
 			return err
 		}
 	}

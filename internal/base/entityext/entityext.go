@@ -123,3 +123,15 @@ type renamedDescriptor struct {
 }
 
 func (d renamedDescriptor) FullName() protoreflect.FullName { return d.name }
+
+// DoubtfulReply is the warning about a reply that lacks a required value, or has an undeclared member of a string enum.
+const DoubtfulReply = "a sink's reply does not fit its declared type, which parks the answer only in a strict app"
+
+// WhyExpired returns the text that a handler gets for a request whose deadline has passed. lastError may be empty.
+func WhyExpired(lastError string) string {
+	const text = "not sent: its deadline has passed"
+	if lastError == "" {
+		return text
+	}
+	return text + "; the last error was: " + lastError
+}

@@ -23,7 +23,10 @@ type Violation struct {
 
 func (v Violation) String() string { return v.Path + ": " + v.Problem }
 
-// CheckInput returns the bad values and the missing required fields of a command or query, at most one for each
+// Missing reports whether the violation is the lack of a required value.
+func (v Violation) Missing() bool { return v.Problem == errRequired.Error() }
+
+// CheckInput returns the bad values and the missing required fields of a message from outside, at most one for each
 // declared field.
 func CheckInput(m proto.Message) []Violation {
 	c := checker{input: true}

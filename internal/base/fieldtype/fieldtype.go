@@ -26,6 +26,9 @@ func Of(f protoreflect.FieldDescriptor) Type {
 // IsEnum reports whether the field is a string with members.
 func (t Type) IsEnum() bool { return len(t.GetMembers()) > 0 }
 
+// IsDecimal reports whether the field is a decimal.
+func (t Type) IsDecimal() bool { return t.GetType() == schemav1.Type_DECIMAL }
+
 // IsText reports whether the field is a string that has a type or members.
 func (t Type) IsText() bool {
 	return t.IsEnum() || t.GetType() != schemav1.Type_PLAIN && t.GetType() != schemav1.Type_SAFE_INTEGER

@@ -2,6 +2,7 @@ package fieldtype
 
 import (
 	"encoding/json"
+	"math/big"
 	"os"
 	"testing"
 
@@ -33,6 +34,27 @@ func FuzzRead(f *testing.F) {
 			if again, errAgain := of.Read(got); again != got || (err == nil) != (errAgain == nil) {
 				t.Errorf("%s %q reads as %q, and that as %q (%v)", name, text, got, again, errAgain)
 			}
+		}
+	})
+}
+
+func FuzzPlainDecimal(f *testing.F) {
+	for text, want := range map[string]string{
+		"1.0E+3": "1000", "0E-8": "0.00000000", "-1.250e1": "-12.50", "12.5e-3": "0.0125", "0E+2": "0", "12.50": "12.50", "1e101": "1e101", "junk": "junk",
+	} {
+		if got := plainDecimal(text); got != want {
+			f.Errorf("%s is written as %s, want %s", text, got, want)
+		}
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		plain := plainDecimal(text)
+		if plain == text {
+			return
+		}
+		want, _ := new(big.Rat).SetString(readDecimal(text))
+		if got, ok := new(big.Rat).SetString(plain); !ok || got.Cmp(want) != 0 {
+			t.Errorf("%s is written as %s", text, plain)
 		}
 	})
 }

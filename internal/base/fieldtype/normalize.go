@@ -50,22 +50,30 @@ func (f field) normalize(m protoreflect.Message, skip func(protoreflect.FieldDes
 		return v
 	}
 	switch d, set := f.desc, m.Has(f.desc); {
-	case !set && (d.Cardinality() == protoreflect.Repeated || d.HasPresence() && !f.GetDefaultIfUnset()):
+	case !set && (d.Cardinality() == protoreflect.Repeated || (d.HasPresence() && !f.GetDefaultIfUnset())):
+	case !set && f.IsText():
+		m.Set(d, protoreflect.ValueOfString(f.GetDefault()))
+	default:
+		f.replace(m, read)
+	}
+}
+
+// replace passes each value of the field through a function, which must change a message in place.
+func (f field) replace(m protoreflect.Message, with func(protoreflect.Value) protoreflect.Value) {
+	switch d := f.desc; {
 	case d.IsList():
 		list := m.Mutable(d).List()
 		for i := range list.Len() {
-			list.Set(i, read(list.Get(i)))
+			list.Set(i, with(list.Get(i)))
 		}
 	case d.IsMap():
 		entries := m.Mutable(d).Map()
 		for key, v := range entries.Range {
-			entries.Set(key, read(v))
+			entries.Set(key, with(v))
 		}
 	case d.Message() != nil:
-		read(m.Mutable(d))
-	case !set && f.IsText():
-		m.Set(d, protoreflect.ValueOfString(f.GetDefault()))
+		with(m.Mutable(d))
 	default:
-		m.Set(d, read(m.Get(d)))
+		m.Set(d, with(m.Get(d)))
 	}
 }

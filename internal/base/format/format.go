@@ -145,6 +145,10 @@ const (
 	TimerPatches uint32 = 8
 	// ChangePreviews is the first format in which every node can preview a deploy, and the deletion of a source's problems.
 	ChangePreviews uint32 = 8
+	// PlainDecimals is the first format in which a sink can send decimals without exponents.
+	PlainDecimals uint32 = 8
+	// RepeatedCalls is the first format in which a sink's call records that an operator has had it repeated.
+	RepeatedCalls uint32 = 8
 )
 
 const (

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -110,6 +111,9 @@ func (v *Version) CheckFormat(active uint32) (err error) {
 			if slices.ContainsFunc(c.GetSaga().GetSteps(), func(s *appv1.Step) bool { return s.GetRole() == appv1.Step_ABANDONED }) {
 				require(format.SagaTrees, "a handler for an abandoned saga")
 			}
+		}
+		if slices.ContainsFunc(k.GetSinks(), func(s *appv1.Sink) bool { return strings.Contains(s.GetSettings(), `"plain_decimals"`) }) {
+			require(format.PlainDecimals, "a sink with plain_decimals")
 		}
 		if slices.ContainsFunc(k.GetSinks(), (*appv1.Sink).GetAcceptUnknownEnums) {
 			require(format.UnknownEnums, "a sink that accepts unknown enum names")

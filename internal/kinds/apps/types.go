@@ -1,9 +1,14 @@
 package apps
 
 import (
+	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	"writ/actors/entity"
+	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/format"
 	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
@@ -42,6 +47,7 @@ func (v *Version) Judge(c schema.Cluster, registry *entity.Registry, current *no
 	if err != nil {
 		return nil, nil, err
 	}
+	report.Add(changedIndexes(current, stored)...)
 	if v.HasTypes() && !stored.GetTyped() {
 		report.Add(schema.Change{Subject: "app " + v.Name, Text: `the nodes do not use the types of its fields yet; after "writ cluster upgrade", deploy it again`})
 	}
@@ -50,6 +56,41 @@ func (v *Version) Judge(c schema.Cluster, registry *entity.Registry, current *no
 		stored.EquivalentHashes = all[:min(len(all), maxEquivalent)]
 	}
 	return report, stored, nil
+}
+
+// changedIndexes returns a warning for each index whose contents differ between two versions, as the nodes run them.
+func changedIndexes(from, to *nodev1.AppVersion) (changes []schema.Change) {
+	was, unreadable := Load(from, nil)
+	is, err := Load(to, nil)
+	if unreadable != nil || err != nil {
+		return nil
+	}
+	before := map[string]*entity.Definition{}
+	for _, kind := range was.Definitions {
+		before[kind.Definition().Name()] = kind.Definition()
+	}
+	for _, kind := range is.Definitions {
+		def := kind.Definition()
+		if before[def.Name()] == nil {
+			continue
+		}
+		for _, name := range def.Indexes() {
+			old, isNew := before[def.Name()].IndexRevision(name)
+			if revision, _ := def.IndexRevision(name); isNew == nil && revision != old {
+				changes = append(changes, schema.Change{Subject: "kind " + def.Name(), Text: indexChange(name, entityext.Of(def).KeyedIndexes[name])})
+			}
+		}
+	}
+	return changes
+}
+
+// indexChange describes an index that is rebuilt. The field is nil for a plain string.
+func indexChange(name string, field protoreflect.FieldDescriptor) string {
+	text := fmt.Sprintf("the contents of the index %q change, so queries on it wait until it is rebuilt, and may then find other entities", name)
+	if field != nil && !fieldtype.TellsUnset(field) && fieldtype.Of(field).GetDefault() != "" {
+		text += fmt.Sprintf("; an entity whose %s is not set is listed under %q, unless you make the field optional", field.Name(), fieldtype.Of(field).GetDefault())
+	}
+	return text
 }
 
 // storedIn returns the version in a form that all nodes of a cluster read alike.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"writ/actors/entity"
+	"writ/internal/base/commandjson"
 	"writ/internal/base/entityext"
 	"writ/internal/base/util/truncate"
 	"writ/internal/base/workerproto"
@@ -106,35 +108,45 @@ func (h *call) answerStep(s step, raw *sinkv1.Answer) (step, error) {
 		return s, unreadable(err)
 	}
 	raw = converted
-	reply, err := sink.decodeReply(raw)
+	reply, doubt, err := sink.decodeReply(raw)
 	if err != nil {
 		return s, unreadable(err)
+	}
+	if doubt != nil {
+		switch strict, known := h.pool.Strict(h.kind.App, h.kind.Manifest); {
+		case !known:
+			return s, h.abort(h.unavailable(&task{}, errNoWorker))
+		case strict:
+			return s, unreadable(sink.misfit(doubt))
+		}
+		h.pool.cfg.Logger.Warn(entityext.DoubtfulReply, slog.String("kind", h.kind.Name), slog.String("sink", sink.Name), slog.String("call", raw.GetEventId()), slog.String("problem", doubt.Error()))
 	}
 	s.name, s.data = string(request), raw.GetEvent().GetValue()
 	s.answer = &sinkAnswer{raw, string(sink.Reply.Descriptor().FullName()), reply}
 	return s, nil
 }
 
-func (s *Sink) decodeReply(raw *sinkv1.Answer) ([]byte, error) {
+// decodeReply converts a receiver's body to protobuf. See [commandjson.Discard.Reply] for doubt.
+func (s *Sink) decodeReply(raw *sinkv1.Answer) (data []byte, doubt, err error) {
 	of, body := s.Reply.Descriptor(), raw.GetBody()
 	if raw.GetCut() && len(body)+len(raw.GetEvent().GetValue()) == 0 {
-		return nil, errors.New("its request and its reply did not fit into a record")
+		return nil, nil, errors.New("its request and its reply did not fit into a record")
 	}
 	if len(body) == 0 || of.Fields().Len() == 0 {
-		return nil, nil
+		return nil, nil, nil
 	}
 	reply := dynamicpb.NewMessage(of)
-	err := protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(body, reply)
-	if err == nil && raw.GetTaken() {
-		err = s.Discard.Check(body, of)
+	if !raw.GetTaken() {
+		commandjson.DeclinedReply(body, reply)
+	} else if doubt, err = s.Discard.Reply(body, reply); err != nil {
+		return nil, nil, s.misfit(err)
 	}
-	switch {
-	case err == nil:
-		return proto.Marshal(reply)
-	case raw.GetTaken():
-		return nil, fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane", of.FullName(), err)
-	}
-	return nil, nil
+	data, err = proto.Marshal(reply)
+	return data, doubt, err
+}
+
+func (s *Sink) misfit(problem error) error {
+	return fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane", s.Reply.Descriptor().FullName(), problem)
 }
 
 func (a *sinkAnswer) encode(f *workerproto.Frame) *workerproto.SinkAnswer {
@@ -152,7 +164,7 @@ func (a *sinkAnswer) encode(f *workerproto.Frame) *workerproto.SinkAnswer {
 		out.Declined, out.Expired, out.Unknown = raw.GetReason(), raw.GetExpired(), raw.GetUnknown()
 		out.Rejection = &workerproto.Rejection{Code: raw.GetCode(), Reason: raw.GetReason(), Message: raw.GetMessage(), Details: raw.GetDetails()}
 	case raw.GetExpired():
-		out.Declined, out.Expired = "not sent: its deadline has passed", true
+		out.Declined, out.Expired = entityext.WhyExpired(raw.GetMessage()), true
 	case raw.GetSettled():
 		out.Declined = "an operator gave up the call"
 	case raw.GetHeaders()[reasonHeader] != "":

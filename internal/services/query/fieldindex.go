@@ -7,6 +7,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
 	"writ/internal/base/indexkey"
+	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -32,4 +33,17 @@ func (s *Service) withIndexKeys(sel *writv1.Selection) (*writv1.Selection, proto
 		return nil, nil, entity.Errorf(entity.Invalid, "from is greater than to")
 	}
 	return sel, field, nil
+}
+
+// indexText returns the value for which a stored key stands. The kind may be nil. A key of another revision is
+// returned as it is, until the index is rebuilt.
+func indexText(def *entity.Definition, stored *recordv1.IndexValue) string {
+	if def == nil || stored.GetValue() == "" {
+		return stored.GetValue()
+	}
+	field := entityext.Of(def).KeyedIndexes[stored.GetName()]
+	if revision, _ := def.IndexRevision(stored.GetName()); field == nil || revision != stored.GetRevision() {
+		return stored.GetValue()
+	}
+	return indexkey.Text(field, stored.GetValue())
 }

@@ -76,7 +76,7 @@ func (s *Service) searchShow(ctx context.Context, store *persistence.Store, tena
 	if journal.Newest(s.cfg.Registry.Kind(h.ref.Kind)) != nil {
 		h.visible = journal.ShownTables(h.visible)
 	}
-	if err := errors.Join(h.record(), h.commands(), h.pending(), h.outgoing(), h.incoming(), h.timers(), h.tables(), h.entries(req.GetTable(), req.GetTableFrom())); err != nil {
+	if err := errors.Join(h.record(s.cfg.Registry.Kind(h.ref.Kind)), h.commands(), h.pending(), h.outgoing(), h.incoming(), h.timers(), h.tables(), h.entries(req.GetTable(), req.GetTableFrom())); err != nil {
 		return nil, err
 	}
 	if size := uint64(proto.Size(h.ShowResponse)); room > 0 && size > room {
@@ -96,7 +96,7 @@ func limited[T any](h *history, name string, list []T) []T {
 	return list[:h.limit]
 }
 
-func (h *history) record() error {
+func (h *history) record(def *entity.Definition) error {
 	rec, err := h.store.Entity(h.ref)
 	if err != nil {
 		return err
@@ -110,7 +110,7 @@ func (h *history) record() error {
 	h.Indexes = map[string]string{}
 	for _, v := range indexed.GetValues() {
 		if !v.GetFailed() && !strings.HasPrefix(v.GetName(), journal.Hidden) {
-			h.Indexes[v.GetName()] = v.GetValue()
+			h.Indexes[v.GetName()] = indexText(def, v)
 		}
 	}
 	return err

@@ -79,6 +79,8 @@ func CountsText(c *sinkv1.Counts) string {
 type UnknownCall struct {
 	*sinkv1.Call
 	Lane Lane
+	// Repeated is set if an operator has had this call repeated, or a recent one of its lane with the same id.
+	Repeated bool
 }
 
 // UnknownCalls lists a sink's calls whose outcome is unknown. It includes a call that has been settled if its
@@ -93,9 +95,10 @@ func UnknownCalls(ctx context.Context, admin nodev1.AdminServiceClient, name str
 		if !storedtext.ParkedAsUnknown(l.Info.GetLane()) {
 			return nil
 		}
-		call, _, err := Calls(ctx, admin, l)
+		call, ended, err := Calls(ctx, admin, l)
 		if call.GetState() == sinkv1.Call_UNKNOWN || call.GetSettled() {
-			calls = append(calls, UnknownCall{call, l})
+			repeated := slices.ContainsFunc(append(ended, call), func(c *sinkv1.Call) bool { return c.GetRepeated() && c.GetEventId() == call.GetEventId() })
+			calls = append(calls, UnknownCall{call, l, repeated})
 		} else {
 			unrecorded = append(unrecorded, l)
 		}
@@ -113,15 +116,11 @@ type Verdict struct {
 	Reply   []byte // the receiver's reply as JSON, or nil
 }
 
-// Check returns an error if the cluster would refuse the reply of a verdict. It changes nothing.
-func (u UnknownCall) Check(ctx context.Context, admin nodev1.AdminServiceClient, v Verdict) error {
-	if len(v.Reply) == 0 {
-		return nil
-	}
-	if err := RequireCallControl(ctx, admin, "supplying a reply"); err != nil {
-		return err
-	}
-	return u.record(ctx, admin, v, true)
+// Check returns an error if the cluster would refuse a verdict, or a warning about its reply. It changes nothing. The
+// cluster must have passed [RequireCallControl].
+func (u UnknownCall) Check(ctx context.Context, admin nodev1.AdminServiceClient, v Verdict) (warning string, _ error) {
+	res, err := u.record(ctx, admin, v, true)
+	return res.GetWarning(), err
 }
 
 // RequireCallControl returns an error unless all nodes know the fields that format 7 adds to SettleCallRequest. An
@@ -134,21 +133,21 @@ func RequireCallControl(ctx context.Context, admin nodev1.AdminServiceClient, wh
 	return format.Require(status.GetMeta().GetActiveFormat(), format.CallControl, what)
 }
 
-func (u UnknownCall) record(ctx context.Context, admin nodev1.AdminServiceClient, v Verdict, dryRun bool) error {
+func (u UnknownCall) record(ctx context.Context, admin nodev1.AdminServiceClient, v Verdict, dryRun bool) (*nodev1.SettleCallResponse, error) {
 	event, err := firstEvent(ctx, admin, u.Lane)
-	if err == nil {
-		_, err = admin.SettleCall(ctx, &nodev1.SettleCallRequest{
-			Entity: u.Lane.Info.GetDestination(), EventId: u.GetEventId(), Attempts: u.GetAttempts(), Event: event,
-			Verdict: v.Outcome, Reply: v.Reply, DryRun: dryRun,
-		})
+	if err != nil {
+		return nil, err
 	}
-	return err
+	return admin.SettleCall(ctx, &nodev1.SettleCallRequest{
+		Entity: u.Lane.Info.GetDestination(), EventId: u.GetEventId(), Attempts: u.GetAttempts(), Event: event,
+		Verdict: v.Outcome, Reply: v.Reply, DryRun: dryRun,
+	})
 }
 
 // Settle records the outcome of the call, and replays its lane. It fails if the call was attempted again
 // since it was listed. A verdict with a reply must have passed [UnknownCall.Check].
 func (u UnknownCall) Settle(ctx context.Context, admin nodev1.AdminServiceClient, v Verdict) error {
-	if err := u.record(ctx, admin, v, false); err != nil {
+	if _, err := u.record(ctx, admin, v, false); err != nil {
 		return err
 	}
 	if _, err := (Change{Action: nodev1.ChangeLaneRequest_REPLAY}).Apply(ctx, admin, &u.Lane); err != nil {

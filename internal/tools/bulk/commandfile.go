@@ -20,6 +20,8 @@ const (
 	maxObject = 8 << 20
 	// maxValues limits the commas and brackets of one object or row, because each value costs memory.
 	maxValues = 400_000
+	// maxLine limits a line that is no object, in bytes.
+	maxLine = 1024
 	// maxCompressed is how many times a file may have been compressed.
 	maxCompressed = 3
 )
@@ -120,6 +122,8 @@ type objectReader struct {
 	// afterCR is set if the last byte was a carriage return. A CR ends a line by itself, so an LF that
 	// follows it must not count as another line.
 	afterCR bool
+	// lines is set if a line that is no object is yielded as it is, instead of as an error.
+	lines bool
 }
 
 // decode returns a file's text as UTF-8. The file may be UTF-8 or UTF-16, optionally compressed with gzip.
@@ -178,7 +182,7 @@ func (r *objectReader) next() (fileObject, error) {
 			r.list = 0
 		default:
 			o, err := r.other(b)
-			if err != nil || o.err != nil {
+			if err != nil || o.text != nil {
 				return o, err
 			}
 		}
@@ -218,7 +222,7 @@ func (r *objectReader) object() (fileObject, error) {
 		case err != nil:
 			return o, err
 		case len(o.text) == maxObject:
-			o.text, o.err = nil, fmt.Errorf("a command may be at most %d MiB", maxObject>>20)
+			o.text, o.err = nil, fmt.Errorf("an object may be at most %d MiB", maxObject>>20)
 			return o, r.skipLine(b)
 		}
 		o.text = append(o.text, b)
@@ -267,7 +271,7 @@ func (r *objectReader) continues(last, open byte) bool {
 }
 
 // other reads the rest of a line that does not start with a JSON object, given its first byte. The returned
-// fileObject holds a syntax error, unless the line is a comment or a Markdown code fence.
+// fileObject has no text if the line is a comment or a Markdown code fence.
 func (r *objectReader) other(first byte) (fileObject, error) {
 	o := fileObject{position: position{line: r.line}, text: []byte{first}}
 	afterObject := r.afterObject
@@ -279,7 +283,7 @@ func (r *objectReader) other(first byte) (fileObject, error) {
 		if err != nil || b == '\n' || b == '\r' {
 			break
 		}
-		if len(o.text) < 80 {
+		if len(o.text) < 80 || (r.lines && len(o.text) <= maxLine) {
 			o.text = append(o.text, b)
 		}
 	}
@@ -288,6 +292,10 @@ func (r *objectReader) other(first byte) (fileObject, error) {
 	case afterObject:
 		o.err = fmt.Errorf("unexpected %s after the object: write one object per line", shown)
 	case first == '#', bytes.HasPrefix(o.text, []byte("//")), bytes.HasPrefix(o.text, []byte("```")):
+		o.text = nil
+	case r.lines && len(o.text) > maxLine:
+		o.err = fmt.Errorf("it is no JSON object, and has more than %d bytes", maxLine)
+	case r.lines:
 	default:
 		o.err = errors.New("no JSON object begins here; " + lineForm)
 	}

@@ -36,10 +36,14 @@ class App:
 
     emits_to names the destinations of events other than the app's own kinds and declared sinks.
     strict makes a likely mistake fail its handler. Otherwise it causes a RuntimeWarning.
+    plain_decimals gives that setting to all declared sinks, so that they send "1000" instead of "1.0E+3".
     """
 
-    def __init__(self, name: str, *, emits_to: Sequence[str] = (), strict: bool = False) -> None:
+    def __init__(
+        self, name: str, *, emits_to: Sequence[str] = (), strict: bool = False, plain_decimals: bool = False
+    ) -> None:
         self.name, self._strict = name, strict
+        self._plain_decimals = plain_decimals
         self._emits_to = sorted([emits_to] if isinstance(emits_to, str) else emits_to)
         self._kinds: dict[str, Kind[object]] = {}
         self._messages: set[type] = set()
@@ -66,6 +70,7 @@ class App:
             raise ValueError(f"the app already has a kind {name}")
         times = {k: seconds(v) for k, v in (("window", window), ("expire_idle", expire_idle)) if v is not None}
         kind = Kind(self.name, name, state, {"purge_deleted": purge_deleted, "schema": schema, **times}, self._strict)
+        kind._sink_defaults = {"plain_decimals": True} if self._plain_decimals else {}
         self._kinds[name] = cast(Kind[object], kind)
         return kind
 
@@ -134,7 +139,7 @@ class App:
             tls = ssl.create_default_context(cafile=os.environ["WRIT_CA"])
         nodes = nodes or os.environ.get("WRIT_URL") or ["http://localhost:7401"]
         cluster = Cluster(nodes, token or os.environ.get("WRIT_TOKEN"), None, tls)
-        return Worker(cluster, self.name, self._manifests(), self._run_task, self._run_call)
+        return Worker(cluster, self.name, self._manifests(), self._run_task, self._run_call, self._strict)
 
     def _check_functions(self) -> None:
         in_worker = {name for kind in self._kinds.values() for name in kind._worker_sinks}

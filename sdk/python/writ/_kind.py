@@ -93,6 +93,7 @@ class Kind(Generic[S]):
         self._requests: set[tuple[str, str]] = set()  # the name and the request of each sink
         self._functions: dict[tuple[str, str], Function] = {}  # by the same
         self._worker_sinks: set[str] = set()  # those whose settings name the connector "worker"
+        self._sink_defaults: dict[str, object] = {}  # settings that all sinks get
         warn_if_frozen(state)
 
     def command(self, handler: Callable[[Context, S, C], R | None]) -> "Command[S, C, R]":
@@ -226,10 +227,11 @@ class Kind(Generic[S]):
         """Declares an external system. settings is the part of its definition that all clusters share.
 
         For a sink function, give settings such as `{"worker": {"key_window": "24h"}}`. With `accept_unknown_enums`, a
-        name that the reply's enum does not declare reads as zero, instead of parking the answer.
+        name that the reply's enum does not declare reads as zero, instead of parking the answer. An undeclared member
+        of a string enum reaches the handler as a str.
         """
         entry: dict[str, object] = {"request": self._use(request), "reply": self._use(reply)}
-        entry.update(name=name, settings=_settings(settings))
+        entry.update(name=name, settings=_settings({**self._sink_defaults, **(settings or {})}))
         if accept_unknown_enums:
             entry["accept_unknown_enums"] = True
         self._add("sinks", entry)

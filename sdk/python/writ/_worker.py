@@ -45,10 +45,12 @@ class Worker:
         manifests: list[str],
         run_task: Callable[[wire.Task, Callable[[], None]], list[wire.Result]],
         run_call: Callable[[wire.Call], wire.Result],
+        strict: bool = False,
     ) -> None:
         """Only the library calls this."""
         self._cluster, self._app, self._run_task, self._run_call = cluster, app, run_task, run_call
         self._manifests = manifests  # its own, and then those of earlier libraries
+        self._options = "&functions=1&types=1" + ("&strict=1" if strict else "")
         self._connections: list[Connections] = []
         self._supervisor: threading.Thread | None = None
         self._stopping = False
@@ -76,8 +78,7 @@ class Worker:
             self._supervisor.join()
 
     def _run(self) -> None:
-        for number in (signal.SIGTERM, signal.SIGINT):
-            signal.signal(number, lambda *_: setattr(self, "_stopping", True))
+        _on_stop_signals(lambda *_: setattr(self, "_stopping", True))
         supervisor = self._start()
         while supervisor.is_alive():
             # The supervisor cannot act while a handler holds the interpreter lock. faulthandler's timer can.
@@ -98,7 +99,7 @@ class Worker:
     def _connect(self, manifest: str) -> Connections:
         name = quote(f"{socket.gethostname()}-{os.getpid()}")[-255:]
         query = urlencode({"app": self._app, "manifest": hashlib.sha256(manifest.encode()).hexdigest(), "name": name})
-        return Connections(self._cluster, query + "&functions=1&types=1", self._work, self._call)
+        return Connections(self._cluster, query + self._options, self._work, self._call)
 
     def _supervise(self, probe: ThreadingHTTPServer | None) -> None:
         seen, ticks = -1, 0
@@ -165,6 +166,28 @@ class Worker:
     def _begin_step(self) -> None:
         self._steps += 1
         self._handler_thread = threading.get_ident()
+
+
+def _on_stop_signals(handler: Callable[..., None]) -> None:
+    """Handles SIGTERM and SIGINT in this process, but not in its forks, which multiprocessing must be able to end."""
+    former = {number: signal.signal(number, handler) for number in (signal.SIGTERM, signal.SIGINT)}
+    forking = threading.local()
+
+    # A signal that reached a new process before it has restored the handlers would be lost.
+    def block() -> None:
+        forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, former)
+
+    def unblock() -> None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, forking.mask)
+
+    def restore() -> None:
+        for number, earlier in former.items():
+            if signal.getsignal(number) is handler:
+                signal.signal(number, signal.SIG_DFL if earlier is None else earlier)
+        unblock()
+
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=restore)
 
 
 def _debugger_attached() -> bool:

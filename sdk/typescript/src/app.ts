@@ -28,9 +28,10 @@ export class App {
 
   /**
    * emitsTo names the destinations of events other than the app's own kinds and declared sinks. strict makes a likely
-   * mistake fail its handler. Otherwise it causes a warning.
+   * mistake fail its handler. Otherwise it causes a warning. plainDecimals gives the setting plain_decimals to all declared
+   * sinks, so that they send "1000" instead of "1.0E+3".
    */
-  constructor(readonly name: string, private readonly options: { emitsTo?: readonly string[]; strict?: boolean } = {}) {}
+  constructor(readonly name: string, private readonly options: { emitsTo?: readonly string[]; strict?: boolean; plainDecimals?: boolean } = {}) {}
 
   get strict(): boolean {
     return this.options.strict ?? false;
@@ -52,6 +53,7 @@ export class App {
   kind<S extends object>(name: string, state: Message<S>, options: KindOptions = {}): Kind<S> {
     if (this.definitions.has(name)) throw new TypeError(`the app already has a kind ${name}`);
     const definition = new Definition(name, state, options, this.strict);
+    if (this.options.plainDecimals) definition.sinkDefaults = { plain_decimals: true };
     this.definitions.set(name, definition);
     return new Kind(name, state, definition);
   }
@@ -78,7 +80,7 @@ export class App {
     const protos = formerProtoFiles(this.types());
     const former = protos ? [this.describe(sorted, protos), this.describe((entries) => [...entries], protos)] : [];
     const manifests = { current: this.manifest(), former: [...new Set(former)] };
-    return Worker.start(this.name, manifests, (task, host) => this.runTask(task, host), (call) => this.runCall(call), options);
+    return Worker.start(this.name, manifests, (task, host) => this.runTask(task, host), (call) => this.runCall(call), options, this.strict);
   }
 
   /** Only the library uses this. */

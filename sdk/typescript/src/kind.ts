@@ -138,6 +138,8 @@ export class Definition {
   readonly functions = new Map<string, RunCall>();
   /** The sinks whose settings name the connector "worker". */
   readonly workerSinks = new Set<string>();
+  /** The settings that all sinks get. */
+  sinkDefaults?: object;
   /** The commands of the sagas. */
   readonly sagas: string[] = [];
   private readonly lists: Record<string, unknown[]> = {};
@@ -274,7 +276,8 @@ export class Kind<S extends object> {
   sink<Q extends object, R extends object>(
     name: string, request: Message<Q>, reply: Message<R>, settings?: object, options: { acceptUnknownEnums?: boolean } = {},
   ): Sink<S, Q, R> {
-    const d = this.definition, entry = { name, settings: settingsText(settings), request: d.use(request), reply: d.use(reply) };
+    const d = this.definition, all = d.sinkDefaults ? { ...d.sinkDefaults, ...settings } : settings;
+    const entry = { name, settings: settingsText(all), request: d.use(request), reply: d.use(reply) };
     d.requests.add(`${name} ${request.name}`);
     if (settings && (settings as { worker?: object }).worker) d.workerSinks.add(name);
     return new Sink(d, name, request, reply, d.add("sinks", { ...entry, accept_unknown_enums: options.acceptUnknownEnums || undefined }));

@@ -59,7 +59,7 @@ export class Worker {
   private constructor(private readonly runTask: RunTask) {}
 
   /** Only the library uses this. */
-  static async start(app: string, manifests: Manifests, runTask: RunTask, runCall: RunCall, options: WorkerOptions): Promise<Worker> {
+  static async start(app: string, manifests: Manifests, runTask: RunTask, runCall: RunCall, options: WorkerOptions, strict = false): Promise<Worker> {
     const { WRIT_PRINT_MANIFEST, WRIT_URL, WRIT_TOKEN, WRIT_CA, WRIT_READY_ADDR } = process.env, worker = new Worker(runTask);
     if (WRIT_PRINT_MANIFEST) {
       await writeManifest(manifests.current);
@@ -71,6 +71,7 @@ export class Worker {
     const name = encodeURIComponent(`${(await load("os")).hostname()}-${process.pid}`).slice(-255), { createHash } = await load("crypto");
     const connect = (manifest: string) => {
       const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1", types: "1" });
+      if (strict) query.set("strict", "1");
       return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), runCall);
     };
     await loadPromiseHooks();

@@ -2,6 +2,11 @@
 
 import hashlib
 import importlib.util
+import json
+import multiprocessing
+import os
+import signal
+import time
 import unittest
 from dataclasses import dataclass, make_dataclass, replace
 from typing import Annotated
@@ -202,6 +207,27 @@ class Strict(unittest.TestCase):
         self.assertWarnsRegex(RuntimeWarning, "own output", call, pay, strict=False)
         for pay.card, pay.n in ((pay.card, -1), ("junk", 1)):
             self.assertRaisesRegex(writ.NotExecutedError, "INVALID", call, pay, strict=False)
+
+
+class Options(unittest.TestCase):
+    def test_plain_decimals(self):
+        app = writ.App("plain.v1", plain_decimals=True)
+        app.kind("user", User).sink("vendor", User, User)
+        self.assertEqual(
+            json.loads(json.loads(app.manifest())["kinds"][0]["sinks"][0]["settings"]), {"plain_decimals": True}
+        )
+
+    @unittest.skipUnless(hasattr(os, "fork"), "there is no fork")
+    def test_forks_of_a_worker_can_be_terminated(self):
+        former = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)}
+        for number, handler in former.items():
+            self.addCleanup(signal.signal, number, handler)
+        writ._worker._on_stop_signals(lambda *_: None)
+        child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[30])
+        child.start()
+        child.terminate()
+        child.join()
+        self.assertEqual(child.exitcode, -signal.SIGTERM)
 
 
 unittest.main()

@@ -184,7 +184,7 @@ type Answer struct {
 	// The remaining fields are set only if an entity answers a request, which needs format 7.
 	// The message that body holds in the protobuf encoding.
 	ReplyType string `protobuf:"bytes,13,opt,name=reply_type,json=replyType,proto3" json:"reply_type,omitempty"`
-	// The rejection, if taken is false.
+	// The rejection, if taken is false. The answer to an expired request has its last error in message.
 	Code    uint32            `protobuf:"varint,14,opt,name=code,proto3" json:"code,omitempty"`
 	Reason  string            `protobuf:"bytes,15,opt,name=reason,proto3" json:"reason,omitempty"`
 	Message string            `protobuf:"bytes,16,opt,name=message,proto3" json:"message,omitempty"`
@@ -553,7 +553,9 @@ type Call struct {
 	NeedsReply bool `protobuf:"varint,27,opt,name=needs_reply,json=needsReply,proto3" json:"needs_reply,omitempty"`
 	// From format 4 on, while the call is pending: the JSON body of its first attempt, which
 	// later attempts repeat even if the event's fields are renamed or removed.
-	Body          []byte `protobuf:"bytes,30,opt,name=body,proto3" json:"body,omitempty"`
+	Body []byte `protobuf:"bytes,30,opt,name=body,proto3" json:"body,omitempty"`
+	// From format 8 on: an operator has stated that the call had no effect, and so had it repeated.
+	Repeated      bool `protobuf:"varint,40,opt,name=repeated,proto3" json:"repeated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -784,6 +786,13 @@ func (x *Call) GetBody() []byte {
 	return nil
 }
 
+func (x *Call) GetRepeated() bool {
+	if x != nil {
+		return x.Repeated
+	}
+	return false
+}
+
 var File_writ_sink_v1_sink_proto protoreflect.FileDescriptor
 
 const file_writ_sink_v1_sink_proto_rawDesc = "" +
@@ -835,7 +844,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x05taken\x18\x01 \x01(\x04R\x05taken\x12\x1a\n" +
 	"\bdeclined\x18\x02 \x01(\x04R\bdeclined\x12\x1c\n" +
 	"\tdiscarded\x18\x03 \x01(\x04R\tdiscarded\x12\x18\n" +
-	"\askipped\x18\x04 \x01(\x04R\askipped\"\xb0\a\n" +
+	"\askipped\x18\x04 \x01(\x04R\askipped\"\xcc\a\n" +
 	"\x04Call\x12.\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\x05state\x12\x1f\n" +
 	"\vsource_kind\x18\x02 \x01(\tR\n" +
@@ -868,7 +877,8 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x04saga\x18\x1a \x01(\bR\x04saga\x12\x1f\n" +
 	"\vneeds_reply\x18\x1b \x01(\bR\n" +
 	"needsReply\x12\x12\n" +
-	"\x04body\x18\x1e \x01(\fR\x04body\"Z\n" +
+	"\x04body\x18\x1e \x01(\fR\x04body\x12\x1a\n" +
+	"\brepeated\x18( \x01(\bR\brepeated\"Z\n" +
 	"\x05State\x12\x15\n" +
 	"\x11STATE_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04OPEN\x10\x01\x12\t\n" +

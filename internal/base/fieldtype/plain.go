@@ -1,0 +1,44 @@
+package fieldtype
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
+
+// maxExponent is the largest exponent that is written out. It limits the length of the result.
+const maxExponent = 100
+
+// PlainDecimals writes out the exponents of a message's decimals, so that "1.0E+3" becomes "1000".
+func PlainDecimals(m protoreflect.Message) {
+	for _, f := range fieldsOf(m.Descriptor()) {
+		if !m.Has(f.desc) {
+			continue
+		}
+		f.replace(m, func(v protoreflect.Value) protoreflect.Value {
+			if inner, ok := v.Interface().(protoreflect.Message); ok {
+				PlainDecimals(inner)
+			} else if f.IsDecimal() {
+				return protoreflect.ValueOfString(plainDecimal(v.String()))
+			}
+			return v
+		})
+	}
+}
+
+// plainDecimal keeps the digits after the point, because they are part of the precision.
+func plainDecimal(text string) string {
+	number, power, _ := strings.Cut(strings.ToLower(readDecimal(text)), "e")
+	exponent, err := strconv.Atoi(power)
+	if err != nil || exponent > maxExponent || exponent < -maxExponent {
+		return text
+	}
+	unsigned := strings.TrimPrefix(number, "-")
+	sign := strings.TrimSuffix(number, unsigned)
+	whole, fraction, _ := strings.Cut(unsigned, ".")
+	digits := strings.Repeat("0", max(-exponent, 0)) + whole + fraction + strings.Repeat("0", max(exponent-len(fraction), 0))
+	point := len(whole) + max(exponent, 0)
+	return sign + cmp.Or(strings.TrimLeft(digits[:point], "0"), "0") + strings.TrimSuffix("."+digits[point:], ".")
+}
