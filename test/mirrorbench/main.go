@@ -53,7 +53,7 @@ func main() {
 	var o options
 	flag.IntVar(&o.entities, "entities", 1_000_000, "entities, in all tenants together")
 	flag.IntVar(&o.tenants, "tenants", 100, "tenants")
-	flag.DurationVar(&o.fill, "fill", 140*time.Second, "time after which it goes on with fewer entities")
+	flag.DurationVar(&o.fill, "fill", 130*time.Second, "time after which it goes on with fewer entities")
 	flag.DurationVar(&o.duration, "duration", 20*time.Second, "time for which the lag is measured")
 	flag.Parse()
 	b := &bench{options: o}

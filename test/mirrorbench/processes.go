@@ -116,6 +116,6 @@ func cpu(pid int) (total time.Duration) {
 // peakMemory returns the peak resident memory of a process, which includes its binary.
 func peakMemory(pid int) string {
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // as in cpu
-	kib, _ := strconv.Atoi(strings.Trim(regexp.MustCompile(`VmHWM:\s*\d+`).FindString(string(status)), "VmHW: \t"))
+	kib, _ := strconv.Atoi(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindStringSubmatch(string(status))[1])
 	return fmt.Sprint(kib>>10, " MiB")
 }
