@@ -327,11 +327,12 @@ func testStreamsLeaveRoomForCalls(t *testing.T) {
 func TestManyStreamsOfAKind(t *testing.T) { virtual.Test(t, testManyStreamsOfAKind) }
 
 func testManyStreamsOfAKind(t *testing.T) {
-	const budget, streams = 16 << 20, (16 << 20) / (4 * 10 << 10) // the cluster has four shards
+	const inFlightBytes = 16 << 20                 // as with a budget of 256 MiB
+	const streams = inFlightBytes / (4 * 10 << 10) // 10 KiB for each shard
 	c := newCluster(t, 1, func(cfg *node.Config) {
 		withMemos(nil)(cfg)
 		cfg.Shards, cfg.Limits = 4, node.DefaultLimits()
-		cfg.Limits.Gateway.InFlightBytes = budget
+		cfg.Limits.Gateway.InFlightBytes = inFlightBytes
 	})
 	ids := memoIDs(100)
 	writeMemos(t, c.client(), "0", ids...)
@@ -348,5 +349,15 @@ func testManyStreamsOfAKind(t *testing.T) {
 		if refused := strings.Contains(fmt.Sprint(err), "gateway.InFlightBytes"); refused != (i == streams) || (err != nil && !refused) {
 			t.Fatalf("stream %d: %v", i, err)
 		}
+	}
+	for range 5 {
+		stream, err := writv1.NewCatalogServiceClient(conn).Watch(t.Context(), &writv1.WatchRequest{Kind: "memo"})
+		noError(t, err)
+		_, _ = stream.Recv() // it is refused
+		<-time.After(time.Second)
+	}
+	status, err := writv1.NewGuaranteeServiceClient(conn).Get(t.Context(), &writv1.GetGuaranteeRequest{})
+	if !strings.Contains(fmt.Sprint(status.GetProblems()), "streams of changes") {
+		t.Errorf("the refusals are not listed: %v, %v", status.GetProblems(), err)
 	}
 }

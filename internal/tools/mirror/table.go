@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +12,10 @@ import (
 
 	writv1 "writ/proto/writ/v1"
 )
+
+// maxValues bounds the values that are decoded at a time. The size of a batch does not, because defaults take no
+// space in it.
+const maxValues = 50_000
 
 var (
 	errConflict = errors.New("another process has moved the cursor")
@@ -183,12 +188,14 @@ func (t *table) commit(ctx context.Context, b batch, states converter) error {
 		if next.copying {
 			w.table = t.staging()
 		}
-		rows := states.rows(b.entities)
-		if err := w.write(ctx, rows); err != nil {
-			return err
-		}
-		if next.problems, err = t.report(ctx, tx, rows, next.problems); err != nil {
-			return err
+		for entities := range slices.Chunk(b.entities, max(1, maxValues/(1+len(w.columns)))) {
+			rows := states.rows(entities)
+			if err := w.write(ctx, rows); err != nil {
+				return err
+			}
+			if next.problems, err = t.report(ctx, tx, rows, next.problems); err != nil {
+				return err
+			}
 		}
 		if merges {
 			if err := t.merge(ctx, tx); err != nil {
