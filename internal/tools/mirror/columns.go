@@ -79,7 +79,7 @@ func typeOf(f protoreflect.FieldDescriptor) sqlType {
 	if f.Cardinality() == protoreflect.Repeated {
 		return typeJSON
 	}
-	switch f.Kind() { //nolint:exhaustive // the remaining kinds are integers that fit
+	switch f.Kind() {
 	case protoreflect.StringKind:
 		declared := map[schemav1.Type]sqlType{schemav1.Type_DECIMAL: typeNumeric, schemav1.Type_DATE: typeDate, schemav1.Type_UUID: typeUUID}
 		return cmp.Or(declared[fieldtype.Of(f).GetType()], typeText)

@@ -133,7 +133,7 @@ func (f *follower) committed(before, after progress, b batch) {
 		f.log.Info("the copy is complete")
 	}
 	if before.problems == 0 && after.problems > 0 {
-		f.log.Warn("some values cannot be stored: see the table " + f.db.name("_problems")) //nolint:sloglint // the table is the advice
+		f.log.Warn("some values cannot be stored: see the table " + f.db.name("_problems"))
 	}
 }
 

@@ -86,6 +86,6 @@ func (s *stream) next() (batch, error) {
 
 // wait returns when the stream has ended, which it does once its context has.
 func (s *stream) wait() {
-	for range s.batches { //nolint:revive // it discards the batches
+	for range s.batches {
 	}
 }
