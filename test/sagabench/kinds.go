@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"time"
 
 	"writ/actors/entity"
@@ -11,13 +12,17 @@ const (
 	declaredKind    entity.Name[*v1.Order] = "declared"
 	handWrittenKind entity.Name[*v1.Order] = "handwritten"
 	waitingKind     entity.Name[*v1.Order] = "waiting"
+	chainKind       entity.Name[*v1.Order] = "chain"
+	plainKind       entity.Name[*v1.Order] = "plain"
 	stockKind       entity.Name[*v1.Sum]   = "stock"
 
 	deadline = 15 * time.Minute
 )
 
-// kinds returns the same order twice: it reserves stock, charges and ships. The field Currency names its stock.
-func kinds() []entity.Definer { return []entity.Definer{stock(), declared(), handWritten(), waiting()} }
+// kinds returns the kinds that are measured. They all take an order, whose field Currency names its stock.
+func kinds() []entity.Definer {
+	return []entity.Definer{stock(), declared(), handWritten(), waiting(), chain(), plain()}
+}
 
 func stock() entity.Definer {
 	k := stockKind.Kind()
@@ -30,6 +35,10 @@ func stock() entity.Definer {
 		c.Emit(handWrittenKind.To(c.Source().ID), event)
 		return nil
 	})
+	entity.On(k, func(_ *entity.Context, s *v1.Sum, _ *v1.Touch) error {
+		s.AmountMinor++
+		return nil
+	})
 	return k
 }
 
@@ -38,6 +47,7 @@ func reservation(order *v1.Order) entity.Request[*v1.Sum] {
 	return reserve.Request(order.GetCurrency(), &v1.Sum{AmountMinor: 1}).Undo(reserve.Request(order.GetCurrency(), &v1.Sum{AmountMinor: -1}))
 }
 
+// declared reserves stock, charges and ships.
 func declared() entity.Definer {
 	k := declaredKind.Kind()
 	charges, parcels := entity.NewSink[*v1.Sum, *v1.Told](declaredKind, "payments", ""), entity.NewSink[*v1.Address, *v1.Told](declaredKind, "carrier", "")
@@ -68,7 +78,7 @@ func declared() entity.Definer {
 	return k
 }
 
-// handWritten has only the path on which nothing fails, which is all that is measured.
+// handWritten is the same order without a saga. It has only the path on which nothing fails, which is all that is measured.
 func handWritten() entity.Definer {
 	k, place := handWrittenKind.Kind(), entity.NewCommand[*v1.Order, *v1.Order](handWrittenKind)
 	charges, parcels := entity.NewSink[*v1.Sum, *v1.Told](handWrittenKind, "payments", ""), entity.NewSink[*v1.Address, *v1.Told](handWrittenKind, "carrier", "")
@@ -109,6 +119,35 @@ func waiting() entity.Definer {
 	approved.Handle(func(_ *entity.Context, s *v1.Order, _ *v1.Touch) (*entity.Next, error) { return saga.Finish(s), nil })
 	entity.Handle(k, func(c *entity.Context, _ *v1.Order, cmd *v1.Touch) (*v1.Touch, error) {
 		approved.Signal(c, "", cmd)
+		return cmd, nil
+	})
+	return k
+}
+
+// chain makes four requests, one after the other.
+func chain() entity.Definer {
+	k := chainKind.Kind()
+	saga := entity.NewCommand[*v1.Order, *v1.Order](chainKind).Saga(k, deadline)
+	next := entity.NewStep[*v1.Sum](saga, "next")
+	saga.Start(func(_ *entity.Context, s, cmd *v1.Order) (*entity.Next, error) {
+		s.Currency = cmd.GetCurrency()
+		return reservation(cmd).Then(next), nil
+	})
+	next.Handle(func(_ *entity.Context, s *v1.Order, _ *v1.Sum) (*entity.Next, error) {
+		s.AmountMinor++
+		if s.GetAmountMinor() == 4 {
+			return saga.Finish(s), nil
+		}
+		return reservation(&v1.Order{Currency: fmt.Sprint(s.GetCurrency(), "-", s.GetAmountMinor())}).Then(next), nil
+	})
+	return k
+}
+
+// plain emits one event, and does not wait for it.
+func plain() entity.Definer {
+	k := plainKind.Kind()
+	entity.Handle(k, func(c *entity.Context, _, cmd *v1.Order) (*v1.Order, error) {
+		c.Emit(stockKind.To(cmd.GetCurrency()), &v1.Touch{})
 		return cmd, nil
 	})
 	return k

@@ -1,6 +1,8 @@
-// Command sagabench measures sagas on a node that it starts as a process of its own. It needs Linux.
+// Command sagabench measures sagas on nodes that it starts as processes of their own. It needs Linux.
 //
 //	sagabench compiled|worker   compares a declared saga with the same order written by hand
+//	sagabench -kind K compiled|worker
+//	                            reports the throughput, latency and cost of one kind: declared, chain or plain
 //	sagabench waiting           reports the memory of waiting sagas, and what is left after their window
 package main
 
@@ -29,12 +31,14 @@ import (
 const (
 	// roleVariable tells a child process what it is.
 	roleVariable  = "SAGABENCH_ROLE"
-	callers       = 128
 	stocks        = 16
 	waitingWindow = 20 * time.Second
 )
 
-type options struct{ rounds, orders, waiting int }
+type options struct {
+	rounds, orders, waiting, nodes, callers int
+	kind                                    string
+}
 
 func main() {
 	switch os.Getenv(roleVariable) {
@@ -49,6 +53,9 @@ func main() {
 		flag.IntVar(&o.rounds, "rounds", 24, "rounds of the comparison")
 		flag.IntVar(&o.orders, "orders", 1000, "orders of each kind in a round")
 		flag.IntVar(&o.waiting, "waiting", 100_000, "waiting sagas")
+		flag.IntVar(&o.nodes, "nodes", 1, "nodes of the cluster")
+		flag.IntVar(&o.callers, "callers", 128, "concurrent callers")
+		flag.StringVar(&o.kind, "kind", "", "measure only this kind, in one round")
 		flag.Parse()
 		if err := run(context.Background(), flag.Arg(0), o, os.Stdout); err != nil {
 			log.Fatal(err)
@@ -59,11 +66,14 @@ func main() {
 func app() worker.App { return worker.App{Name: "sagabench", Kinds: kinds()} }
 
 func run(ctx context.Context, mode string, o options, out io.Writer) error {
-	n, measure, flags := &node{}, compare, []string(nil)
+	n, measure, flags := &cluster{size: o.nodes, callers: o.callers}, compare, []string(nil)
 	switch mode {
 	case "waiting": // the budget of a container with 512 MiB
 		measure, flags = wait, []string{"--memory-max-mb", "256", "--window", waitingWindow.String()}
 	case "compiled", "worker":
+		if o.kind != "" {
+			measure = measureKind
+		}
 	default:
 		return fmt.Errorf("the mode is %q: give compiled, worker or waiting", mode)
 	}
@@ -79,13 +89,16 @@ func order(i int) proto.Message {
 }
 
 // send sends a command to each of count entities, beginning with the number "first".
-func send(ctx context.Context, n *node, kind string, first, count int, command func(int) proto.Message) error {
+func send(ctx context.Context, n *cluster, kind string, first, count int, command func(int) proto.Message) error {
 	var next atomic.Int64
 	var all errgroup.Group
-	for range callers {
+	n.latencies = make([]time.Duration, count)
+	for range n.callers {
 		all.Go(func() (err error) {
 			for i := int(next.Add(1)); i <= count && err == nil; i = int(next.Add(1)) {
+				began := time.Now()
 				_, err = n.client.Submit(ctx, kind, fmt.Sprint("order-", first+i), client.NewKey(), command(i), client.SubmitOptions{})
+				n.latencies[i-1] = time.Since(began)
 			}
 			return err
 		})
@@ -93,8 +106,29 @@ func send(ctx context.Context, n *node, kind string, first, count int, command f
 	return all.Wait()
 }
 
+// measureKind sends a quarter of the orders to warm the nodes up, and then measures. The CPU time includes a pause
+// for the last acknowledgements and flushes.
+func measureKind(ctx context.Context, n *cluster, o options, report *log.Logger) error {
+	const pause = 1500 * time.Millisecond
+	if err := send(ctx, n, o.kind, o.orders, o.orders/4, order); err != nil {
+		return err
+	}
+	<-time.After(pause)
+	began, before := time.Now(), n.cpu()
+	if err := send(ctx, n, o.kind, 0, o.orders, order); err != nil {
+		return err
+	}
+	took := time.Since(began)
+	<-time.After(pause)
+	slices.Sort(n.latencies)
+	report.Printf("%s: %.0f per second, p50 %v, p99 %v, %v of CPU each", o.kind, float64(o.orders)/took.Seconds(),
+		n.latencies[o.orders/2].Round(10*time.Microsecond), n.latencies[o.orders*99/100].Round(10*time.Microsecond),
+		((n.cpu() - before) / time.Duration(o.orders)).Round(time.Microsecond))
+	return nil
+}
+
 // compare lets the two kinds take turns on one node. Round 0 warms it up.
-func compare(ctx context.Context, n *node, o options, report *log.Logger) error {
+func compare(ctx context.Context, n *cluster, o options, report *log.Logger) error {
 	var took, cpu [2]time.Duration
 	var ratios []float64
 	for round := range o.rounds + 1 {
@@ -122,7 +156,7 @@ func compare(ctx context.Context, n *node, o options, report *log.Logger) error 
 	return nil
 }
 
-func wait(ctx context.Context, n *node, o options, report *log.Logger) error {
+func wait(ctx context.Context, n *cluster, o options, report *log.Logger) error {
 	if err := send(ctx, n, string(waitingKind), 0, o.waiting, order); err != nil {
 		return err
 	}
