@@ -10,8 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors"
 	"writ/actors/entity"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // bigKind has a text as state that grows with every command.
@@ -230,4 +233,49 @@ func TestCallerLeaves(t *testing.T) {
 	if answer := w.must(e, "k", &num{Value: 1}); !answer.GetReplayed() {
 		t.Error("executed again")
 	}
+}
+
+func TestCommandsAreAnsweredWhileTheDiskIsOverloaded(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		const capacity, size = 20, 60_000
+		large := entity.NewKind[*text]("large")
+		entity.Handle(large, func(_ *entity.Context, s, _ *text) (*text, error) {
+			s.Value = strings.Repeat("x", size)
+			return &text{}, nil
+		})
+		w := newWorld(t, worldConfig{kinds: []entity.Definer{large, kind("counter", hooks{})}, change: func(c *actors.Config) {
+			c.WorkBytes = func() int64 { return 256 << 20 }
+		}})
+		w.leaderships[0].fail(func(rec *recordv1.Record) (error, bool) {
+			<-time.After(time.Duration(proto.Size(rec)) * time.Second / (capacity * size))
+			return nil, true
+		})
+		var calls sync.WaitGroup
+		var heavy, light atomic.Int64
+		send := func(s submitted, answered *atomic.Int64) {
+			calls.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+				defer cancel()
+				if _, err := w.rt.Forward(ctx, w.request(s)); err == nil {
+					answered.Add(1)
+				}
+			})
+		}
+		const seconds = 10
+		for range 2 { // only the second period counts
+			heavy.Store(0)
+			light.Store(0)
+			for i := range 3 * capacity * seconds {
+				send(submitted{ref: ref("large", fmt.Sprint(i)), key: time.Now().String(), command: &text{}}, &heavy)
+				if i%(3*capacity) == 0 {
+					send(submitted{ref: ref("counter", "a"), key: time.Now().String(), command: &num{Value: 1}}, &light)
+				}
+				<-time.After(time.Second / (3 * capacity))
+			}
+		}
+		if problems := fmt.Sprint(w.rt.Problems()); heavy.Load() < capacity*seconds*9/10 || light.Load() < seconds-1 || !strings.Contains(problems, "commits.Delay") {
+			t.Errorf("%d large and %d small commands are answered, with the problems %s", heavy.Load(), light.Load(), problems)
+		}
+		calls.Wait()
+	})
 }

@@ -136,7 +136,7 @@ func TestEventsShareARecord(t *testing.T) {
 	}
 }
 
-// Rows of many sources make one batch, and a lane that flows is confirmed now and then.
+// The events of a commit share a batch, and a lane that flows is confirmed now and then.
 func TestRowsShareBatchesAndConfirmations(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		var w *world
@@ -163,21 +163,21 @@ func TestRowsShareBatchesAndConfirmations(t *testing.T) {
 		}
 		w.metrics.until(t, func() bool { return w.metrics.get("confirms") == 2*sources*rounds })
 		// One by the first relay, which ends at once, and two by the second.
-		if batches.Load() != rounds || confirmations.Load() != 3*2*sources {
-			t.Errorf("%d batches, %d confirmations; want one a round, and three a lane", batches.Load(), confirmations.Load())
+		if batches.Load() > sources*rounds || confirmations.Load() != 3*2*sources {
+			t.Errorf("%d batches, %d confirmations; want at most one a commit, and three a lane", batches.Load(), confirmations.Load())
 		}
 	})
 }
 
-func TestOnlyEventOfANodeIsSentAtOnce(t *testing.T) {
+func TestEventsAreSentWithoutAPause(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
 		began := time.Now()
 		for i := range 3 {
-			w.must(ref("a", fmt.Sprint(i)), "k", &text{Value: "b/1"})
+			w.must(ref("a", fmt.Sprint(i)), "k", &text{Value: "b/1 b/2"})
 			synctest.Wait()
-			if applied := w.metrics.get("events_applied"); applied != i+1 || time.Since(began) > 0 {
-				t.Errorf("%d of %d events are applied after %v", applied, i+1, time.Since(began))
+			if applied := w.metrics.get("events_applied"); applied != 2*(i+1) || time.Since(began) > 0 {
+				t.Errorf("%d of %d events are applied after %v", applied, 2*(i+1), time.Since(began))
 			}
 		}
 	})

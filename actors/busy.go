@@ -64,7 +64,7 @@ func (s *shardActor) watchQueues() {
 	s.shard.busy.Store(new(busiest(list, maxBusyListed)))
 }
 
-// Problems lists the entities that are too busy, and the kinds whose handlers keep failing or hang.
+// Problems lists what is overloaded, and the kinds whose handlers keep failing or hang.
 func (r *Runtime) Problems() []*writv1.Problem {
 	var busy []EntityLoad
 	for _, s := range r.openShards() {
@@ -72,7 +72,11 @@ func (r *Runtime) Problems() []*writv1.Problem {
 			busy = append(busy, *list...)
 		}
 	}
-	list := slices.Concat(r.node.FailingHandlers(), r.node.HungHandlers())
+	pools := r.node.Memory().Problems(r.cfg.Node)
+	if len(pools) > 0 { // entities that only wait for a pool are not the bottleneck
+		busy = slices.DeleteFunc(busy, func(e EntityLoad) bool { return e.Busy < 0.5 })
+	}
+	list := slices.Concat(r.node.FailingHandlers(), r.node.HungHandlers(), pools, r.node.Sagas().Problems(r.cfg.Node))
 	for _, e := range busiest(busy, maxBusyListed) {
 		cause := fmt.Sprintf("works %.0f %% of the time, on %.0f messages per second", 100*e.Busy, e.Handled)
 		if e.Running >= busyFor {

@@ -204,8 +204,9 @@ func (r *Runtime) keepTime() {
 			return
 		case now := <-ticker.C:
 			r.node.WatchHandlers(now)
-			r.sender.Tidy(now)
+			r.sender.Tidy()
 			r.node.Memory().Tidy()
+			r.node.Sagas().Tidy(now)
 			r.mu.RLock()
 			for _, s := range r.shards {
 				r.system.Send(s.shardActor, tick{now: now})

@@ -176,6 +176,9 @@ type Result struct {
 	// Running is set if the attempt continues although Send has returned. The connector closes it when the attempt
 	// has ended. Until then, the attempt counts against the sink's "concurrency".
 	Running <-chan struct{}
+	// Late may be set together with Running. The connector sends the attempt's result on it when the attempt has
+	// ended, so it needs a buffer. The sink holds back repetitions for a while, and lets that result end the call.
+	Late <-chan Result
 }
 
 // AnswerMax is the size to which a response body is truncated. A call that has

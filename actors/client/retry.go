@@ -141,8 +141,8 @@ func (k *call) run(ctx context.Context) error {
 			}
 			return k.failed(*a.err, context.Cause(ctx))
 		}
-		if leader, ok := k.client.leader(ctx, k.entity); ok && v.overloaded {
-			at = leader // another node would only forward the call, which adds to the load
+		if leader, ok := k.client.leader(ctx, k.entity); ok && (v.overloaded || a.deferred()) {
+			at = leader // another node would only forward the call, and does not know of its earlier attempts
 		}
 	}
 }

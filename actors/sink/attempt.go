@@ -19,8 +19,11 @@ import (
 // defaultTimeout limits the duration of an attempt if the connector sets no Promise.Timeout.
 const defaultTimeout = 30 * time.Second
 
+func (k *sink) timeout() time.Duration { return cmp.Or(k.promise.Timeout, defaultTimeout) }
+
 // Attempt is one try to send the next events of a lane. Call Send and then End, and in any case Release.
 type Attempt struct {
+	set    *Set
 	sink   *sink
 	rows   []*recordv1.Row
 	events []connectors.Event
@@ -71,6 +74,9 @@ func (a *Attempt) Send(ctx context.Context) {
 		return
 	}
 	a.results = a.send(ctx)
+	if late := a.results[0].Late; late != nil {
+		a.set.watch(a, late)
+	}
 	for i := range a.results {
 		r := &a.results[i]
 		r.Reason = k.printable(r.Reason)
@@ -111,7 +117,7 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	if err := cmp.Or(fault.Point(fault.BeforeCall), ctx.Err()); err != nil {
 		return one(connectors.Trouble, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(k.promise.Timeout, defaultTimeout))
+	ctx, cancel := context.WithTimeout(ctx, k.timeout())
 	defer cancel()
 	// Recover from a panic in the connector, which would otherwise crash each leader of the shard in turn.
 	defer func() {
@@ -133,9 +139,17 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 // applied, and any refusal or transient error. Pass the sink's ledger as it is now, not the one that was
 // passed to Next, because calls for other lanes may have changed it since.
 func (a *Attempt) End(l *sinkv1.Ledger) Step {
-	return a.sink.cfg.answerUnknown(a.end(l), a.call, a.rows[0])
+	if late := a.set.overdue.reply(a.rows[0], a.call); late != nil && late.Outcome.Done() && !a.results[0].Outcome.Done() {
+		a.results = []connectors.Result{*late}
+	}
+	step := a.sink.cfg.answerUnknown(a.end(l), a.call, a.rows[0])
+	if len(step.Marks) > 0 {
+		a.set.overdue.ended(a.rows[0], a.call.GetState())
+	}
+	return step
 }
 
+// end returns the step that follows from the attempt's results.
 func (a *Attempt) end(l *sinkv1.Ledger) Step {
 	k, d := a.sink, edit(l)
 	step := Step{Ledger: d.Ledger}

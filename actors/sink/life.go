@@ -67,8 +67,11 @@ func (s *Set) Next(lane Lane) (step Step) {
 		return Step{Trouble: s.errUnsure()}
 	}
 	k := v.sinks[row.GetDestination().GetKind()]
-	c := &pendingCall{Lane: lane, cfg: &s.cfg, state: v.state, sink: k, draft: edit(lane.Ledger), call: pendingOf(lane.Ledger, v.state, k, row)}
+	c := &pendingCall{Lane: lane, set: s, cfg: &s.cfg, state: v.state, sink: k, draft: edit(lane.Ledger), call: pendingOf(lane.Ledger, v.state, k, row)}
 	step = c.cfg.answerUnknown(c.next(), c.call, row)
+	if len(step.Marks) > 0 {
+		s.overdue.ended(row, c.call.GetState())
+	}
 	if k != nil && (len(step.Marks) > 0 || c.call.GetGivenUp()) {
 		k.health.ended(laneOf(row))
 	}
@@ -78,6 +81,7 @@ func (s *Set) Next(lane Lane) (step Step) {
 // pendingCall is the call for a lane's first event, while its next step is chosen.
 type pendingCall struct {
 	Lane
+	set   *Set
 	cfg   *Config
 	state *nodev1.MetaState
 	sink  *sink // nil if it is not defined
@@ -93,6 +97,9 @@ func (c *pendingCall) next() (step Step) {
 		c.draft.end(c.call, sinkv1.Call_DROPPED)
 		return Step{Ledger: c.draft.Ledger, Marks: []Mark{{Row: row}}}
 	}
+	if late := c.set.overdue.reply(c.Rows[0], c.call); late != nil && c.stage() != settled && c.sink != nil {
+		return c.takeLate(*late)
+	}
 	if step, ends := c.withdraw(); ends {
 		return step
 	}
@@ -103,6 +110,18 @@ func (c *pendingCall) next() (step Step) {
 		step = c.fromDoubt()
 	case settled:
 		step = c.answer(c.call.GetState())
+	}
+	return step
+}
+
+// takeLate returns the step that ends a call with the reply to an overdue attempt.
+func (c *pendingCall) takeLate(r connectors.Result) Step {
+	// Either the reply is a success, or no other attempt may have taken effect.
+	c.call.InDoubt, c.call.Settled = false, false
+	a := &Attempt{sink: c.sink, rows: c.Rows[:1], call: c.call, results: []connectors.Result{r}}
+	step := a.end(c.Ledger)
+	if len(step.Marks) == 0 { // the emitter takes no rejections, so its lane treats this one like any other
+		c.set.overdue.with(c.Rows[0], func(_ callName, o *overdueCall) { c.set.overdue.dropReply(o) })
 	}
 	return step
 }

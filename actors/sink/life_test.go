@@ -34,6 +34,8 @@ type life struct {
 	effect bool
 	at     stage
 	seen   map[string]bool // transitions
+	// overdue holds the ends of the attempts that still run.
+	overdue []func()
 }
 
 func (l *life) reach(next stage) {
@@ -65,7 +67,18 @@ func (l *life) commit(step Step) bool {
 	return len(step.Marks) > 0
 }
 
+// receive answers an attempt, sometimes only after its timeout.
 func (l *life) receive(*connectors.Event) connectors.Result {
+	result := l.respond()
+	if l.IntN(3) > 0 {
+		return result
+	}
+	late := make(chan connectors.Result, 1)
+	l.overdue = append(l.overdue, func() { late <- result })
+	return connectors.Result{Outcome: connectors.Unknown, Late: late}
+}
+
+func (l *life) respond() connectors.Result {
 	switch n := l.IntN(12); {
 	case n == 0:
 		l.effect = true
@@ -124,11 +137,17 @@ func (l *life) deliver() (ended bool) {
 
 func (l *life) run() {
 	for ended := false; !ended; <-time.After(time.Second) {
+		if len(l.overdue) > 0 && l.IntN(3) == 0 {
+			l.overdue[0]()
+			l.overdue = l.overdue[1:]
+			synctest.Wait()
+		}
 		switch n := l.IntN(20); {
 		case n == 0 && l.at != settled:
 			l.decide(&nodev1.SettleCallRequest{GiveUp: true})
 		case n == 1 && l.at != settled:
 			l.effect = l.effect || l.IntN(2) == 0 // in the old cluster
+			l.set.overdue.with(l.row, func(name callName, _ *overdueCall) { delete(l.set.overdue.calls, name) }) // it has other processes
 			_ = l.update(func(s *nodev1.MetaState) error {
 				s.Restores = append(s.Restores, &nodev1.Restore{Epoch: 100 + s.GetVersion(), CutAt: 1, RepeatCalls: l.IntN(2) == 0})
 				return nil

@@ -14,10 +14,11 @@ import (
 	"writ/internal/base/entityext"
 	"writ/internal/base/util/longlock"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Config holds the dependencies of a node's sinks. ClockUnconfirmed, SigningTime, CountExpired and
-// CountPostponed are optional.
+// Config holds the dependencies of a node's sinks. ClockUnconfirmed, SigningTime, CountExpired,
+// CountPostponed and Redeliver are optional.
 type Config struct {
 	Node       string
 	Registry   *entity.Registry
@@ -38,6 +39,9 @@ type Config struct {
 	CountExpired func(sink string)
 	// CountPostponed reports an attempt that was answered with NotYet, in place of Count.
 	CountPostponed func(sink string)
+	// Redeliver asks the emitter of an event to send it again now, even if its lane is parked. It does nothing if the
+	// lane has moved on. A failure needs no report, because the request is repeated.
+	Redeliver func(ctx context.Context, event *recordv1.Row)
 }
 
 // Set holds the sinks of one node. It follows the definitions in the meta group, and is safe for concurrent
@@ -47,6 +51,7 @@ type Set struct {
 	latest  atomic.Pointer[view]
 	mu      sync.Mutex // held while latest is replaced
 	closing sync.WaitGroup
+	overdue overdueCalls
 	life    context.Context //nolint:containedctx // ends background checks at Close
 	cancel  context.CancelFunc
 }

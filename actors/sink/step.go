@@ -155,7 +155,7 @@ func (c *pendingCall) prepare() Step {
 		return k.full()
 	}
 	first.InDoubt, first.Attempt = call.GetInDoubt(), int(call.GetAttempts())+1
-	a := &Attempt{sink: k, rows: rows, events: []connectors.Event{first}, call: call}
+	a := &Attempt{set: c.set, sink: k, rows: rows, events: []connectors.Event{first}, call: call}
 	if guarded(call) {
 		left, why := k.repeatable(call, &first, now)
 		if why != "" {
@@ -179,6 +179,10 @@ func (c *pendingCall) prepare() Step {
 	wrongClock := time.Duration(call.GetNotBefore()-now) > maxRetryAfter || time.Duration(call.GetLastAt()-now) > time.Minute
 	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && !wrongClock && call.GetRevision() == k.stored.GetRevision() {
 		return Step{Trouble: k.retry(wait, call)}
+	}
+	if left := c.set.overdue.hold(k, rows[0]); left > 0 {
+		wait := min(left, holdPoll)
+		return Step{Trouble: dueIn(c.delay(wait, `its function still runs after its timeout: if calls queue in the worker, lower the sink's "concurrency"`), wait)}
 	}
 	if k.records(call) {
 		if !d.hasRoom(call) {
@@ -211,6 +215,7 @@ func (c *pendingCall) start(a *Attempt, now int64) Step {
 		d.keepBody(call, &a.events[0])
 	}
 	call.Attempts++
+	c.set.overdue.repeated(a.rows[0])
 	call.State, call.LastAt, call.Revision, call.Settled, call.RequestSha256 = sinkv1.Call_OPEN, now, k.stored.GetRevision(), false, nil
 	call.Postponed = false
 	if k.promise.OpenMark {

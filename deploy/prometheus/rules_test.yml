@@ -855,6 +855,8 @@ tests:
     input_series:
       - {series: 'writ_problem{code="entity_busy",subject="node n1, kind a"}', values: 1x10}
       - {series: 'writ_problem{code="workers_busy",subject="node n1, app a"}', values: 1x10}
+      - {series: 'writ_problem{code="sagas_refused",subject="node n1, kind a"}', values: 1x10}
+      - {series: 'writ_problem{code="reply_contradicts",subject="node n1, sink a"}', values: 1x10}
       - {series: 'writ_problem{code="handlers_failing",subject="node n1, kind a"}', values: 1x10}
       - {series: 'writ_problem{code="handlers_hung",subject="node n1, kind a"}', values: 1x10}
       - {series: 'writ_problem{code="entity_busy",subject="brief"}', values: _x8 1x2}
@@ -866,6 +868,20 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writentitybusy
               summary: An entity cannot keep up (node n1, kind a)
+      - eval_time: 10m
+        alertname: WritSinkReplyContradicts
+        exp_alerts:
+          - exp_labels: {severity: ticket, subject: "node n1, sink a"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsinkreplycontradicts
+              summary: A late reply contradicts the verdict on its call (node n1, sink a)
+      - eval_time: 10m
+        alertname: WritSagasRefused
+        exp_alerts:
+          - exp_labels: {severity: ticket, subject: "node n1, kind a"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsagasrefused
+              summary: New sagas are refused, so that the open ones can finish (node n1, kind a)
       - eval_time: 10m
         alertname: WritWorkersBusy
         exp_alerts:

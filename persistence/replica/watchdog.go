@@ -9,6 +9,9 @@ import (
 	"writ/internal/base/util/pause"
 )
 
+// busyFlushStalls is how many times Timing.FlushStall a flush may take on a disk that is saturated, but works.
+const busyFlushStalls = 6
+
 // watchLog fails all replicas when the shared log fails, and suspends replicas while a write hangs.
 func (h *Host) watchLog() {
 	ticker := time.NewTicker(h.config.Timing.Stall / 8)
@@ -20,7 +23,7 @@ func (h *Host) watchLog() {
 			h.failAll(h.log.Err())
 			return
 		case <-ticker.C:
-			h.watchGroups(time.Since(asleep), h.log.AppendingFor)
+			h.watchGroups(time.Since(asleep), h.log.StalledFor)
 		case <-h.ctx.Done():
 			return
 		}
@@ -38,13 +41,17 @@ func (h *Host) watchGroups(slept time.Duration, appendingFor func() time.Duratio
 		}
 	}
 	groups, flushes, log := h.groups(), 0, appendingFor()
+	flushStall := h.config.Timing.FlushStall
+	if h.log != nil && h.log.SaturatedWithin(flushStall) {
+		flushStall *= busyFlushStalls
+	}
 	for _, r := range h.Replicas() { // include failed replicas, because their hung flushes still hold up others
-		if writing, _ := r.flushes.age(); writing > h.config.Timing.FlushStall {
+		if writing, _ := r.flushes.age(); writing > flushStall {
 			flushes++
 		}
 	}
 	for _, g := range groups {
-		g.watch(log, flushes >= cap(h.flushSlot))
+		g.watch(log, flushStall, flushes >= cap(h.flushSlot))
 	}
 }
 
@@ -81,14 +88,15 @@ func (h *Host) failAll(err error) {
 // flush suspends only a leader. A follower keeps running, because the entries that it acknowledges are safe in
 // its log, and the majority may depend on that follower.
 //
-// logWriteTime is how long the current log write has taken. flushSlotsHung is true if hung flushes occupy all
+// logWriteTime is how long the current log write has stalled, and flushStall how long a flush may take.
+// flushSlotsHung is true if hung flushes occupy all
 // of the node's flush slots. A flush that is waiting for a slot then counts as hung too.
-func (g *group) watch(logWriteTime time.Duration, flushSlotsHung bool) {
+func (g *group) watch(logWriteTime, flushStall time.Duration, flushSlotsHung bool) {
 	why, leave, suspended := "", false, g.suspended.Load()
 	if logWriteTime > g.timing.Stall {
 		why, leave = fmt.Sprintf("a write to the log has been hanging for %v", logWriteTime.Round(time.Second)), true
 		g.ledFlush = g.ledFlush && suspended
-	} else if d := g.flushHangsFor(flushSlotsHung); d > g.timing.FlushStall {
+	} else if d := g.flushHangsFor(flushSlotsHung); d > flushStall {
 		why = fmt.Sprintf("a flush of the shard file has been hanging for %v", d.Round(time.Second))
 		g.ledFlush = g.ledFlush && suspended || g.view().Leads
 		leave = g.ledFlush

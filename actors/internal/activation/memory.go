@@ -3,6 +3,7 @@ package activation
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -80,7 +81,21 @@ func (m *memory) cost(c *admission.Call) int64 {
 	if timer, ok := c.Work.(*timerqueue.Firing); ok {
 		size = timer.Bytes
 	}
-	return WorkBytes(max(m.a.stateSize+size, m.expected))
+	size = max(m.a.stateSize+size, m.expected)
+	if m.a.node.memory.CommitsAreSlow() && !IsRead(c) { // a small command can create a large commit
+		size = max(size, m.usualCommit().Load())
+	}
+	return WorkBytes(size)
+}
+
+// usualCommit returns the average size of the recent commits of the entity's kind.
+func (m *memory) usualCommit() *atomic.Int64 {
+	sizes := &m.a.node.commitSizes
+	size, known := sizes.Load(m.a.ref.Kind)
+	if !known {
+		size, _ = sizes.LoadOrStore(m.a.ref.Kind, new(atomic.Int64))
+	}
+	return size.(*atomic.Int64)
 }
 
 // reserve makes sure that the activation holds the memory for a call, in addition to that of its commits in
@@ -114,12 +129,14 @@ func (m *memory) release() {
 	}
 }
 
-// request asks for the memory of a call. No proposal may be in flight.
-func (m *memory) request(c *admission.Call) {
+// request asks for the memory of a call. No proposal may be in flight. It returns an error if the call would wait too
+// long.
+func (m *memory) request(c *admission.Call) (err error) {
 	m.release()
 	a, cost := m.a, m.cost(c)
 	system, self := a.node.system, a.self
-	m.requests[c.Class].loan = a.node.memory.Pool(c.Class, cost).RequestWakeup(a.ref, cost, func(l *admission.Loan) { system.Send(self, l) })
+	m.requests[c.Class].loan, err = a.node.memory.Pool(c.Class, cost).RequestWakeup(c, cost, func(l *admission.Loan) { system.Send(self, l) })
+	return err
 }
 
 // onGrant lets the call start for which a loan was requested.
@@ -127,6 +144,9 @@ func (m *memory) onGrant(l *admission.Loan) {
 	for class := range m.requests {
 		if r := &m.requests[class]; r.loan == l {
 			r.granted = true
+			if l.Refusal != nil && m.a.usage.Queue.Remove(l.Call()) {
+				l.Call().Refuse(l.Refusal)
+			}
 			m.a.scheduler.runSlice()
 		}
 	}
@@ -188,6 +208,11 @@ func (m *memory) checkResult(commit *recordv1.Commit, reply *recordv1.Payload) e
 func (m *memory) charge(p *proposal) {
 	p.size, m.expected = payloadBytes(p.commit), 0
 	m.proposed += WorkBytes(p.size)
+	p.proposed = time.Now()
+	if m.a.node.memory.CommitsAreSlow() {
+		usual := m.usualCommit()
+		usual.Add((p.size - usual.Load()) / 8)
+	}
 	if held := &m.a.usage.Memory; held.Bytes() < m.proposed {
 		held.Set(m.pool, m.proposed)
 	}
@@ -198,6 +223,10 @@ func (m *memory) charge(p *proposal) {
 func (m *memory) discharge(p *proposal) {
 	a := m.a
 	m.proposed -= WorkBytes(p.size)
+	if p.err == nil {
+		now := time.Now()
+		a.node.memory.Committed(now, now.Sub(p.proposed))
+	}
 	if p.size >= 2*tinyState && p.err == nil && a.shard.Store.Backlogged() {
 		a.shard.unflushed.keep(a, m.pool.Lend(a.ref, WorkBytes(p.size)))
 	}

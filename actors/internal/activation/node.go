@@ -27,6 +27,9 @@ type Node struct {
 	running  runningHandlers[*Shard]
 	failures handlerFailures
 	memory   *admission.Memory
+	sagas    admission.Sagas
+	// commitSizes holds an *atomic.Int64 for each kind; see memory.usualCommit.
+	commitSizes sync.Map
 	// states is the total encoded size of the states in memory that can be unloaded.
 	states atomic.Int64
 	// replyWaits counts the calls that wait for a deferred reply. Their number is limited per node, because
@@ -50,6 +53,9 @@ func NewNode(
 
 // Memory returns the budget from which the activations reserve the memory for their work.
 func (n *Node) Memory() *admission.Memory { return n.memory }
+
+// Sagas returns what admits the node's new sagas.
+func (n *Node) Sagas() *admission.Sagas { return &n.sagas }
 
 // ReplyWaitCount returns the number of calls that wait for a deferred reply.
 func (n *Node) ReplyWaitCount() int64 { return n.replyWaits.Load() }

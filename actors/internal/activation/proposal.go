@@ -3,6 +3,7 @@ package activation
 import (
 	"bytes"
 	"slices"
+	"time"
 
 	"writ/actors/entity"
 	"writ/internal/base/format"
@@ -16,10 +17,11 @@ type proposal struct {
 	after  snapshot         // the state after the commit
 	timers *timerChanges    // nil if the commit changes no timer
 	// then is the list of callbacks to run, in order, when the proposal's result has arrived.
-	then []func(error)
-	next *proposal
-	key  keyID // the idempotency key that the commit stores, if any
-	size int64 // the approximate encoded size of the commit
+	then     []func(error)
+	next     *proposal
+	key      keyID // the idempotency key that the commit stores, if any
+	size     int64 // the approximate encoded size of the commit
+	proposed time.Time
 
 	err     error // the commit result, set before the proposal is sent back to the activation
 	settled bool

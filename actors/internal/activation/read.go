@@ -17,6 +17,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
+	"writ/internal/base/delay"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
 	"writ/internal/base/util/truncate"
@@ -45,16 +46,17 @@ type read struct {
 // Query is a validated and decoded read request. It computes the response from a snapshot of the entity's
 // state.
 type Query struct {
-	node     *Node
-	shard    uint32
-	ref      entity.Ref
-	def      *entity.Definition
-	handler  *entity.Handler // nil if the read returns the state itself
-	message  proto.Message
-	model    bool      // set if the kind is a read model
-	deadline time.Time // zero if it is not known
-	read     read
-	turn     admission.Turn
+	node      *Node
+	shard     uint32
+	ref       entity.Ref
+	def       *entity.Definition
+	handler   *entity.Handler // nil if the read returns the state itself
+	message   proto.Message
+	model     bool      // set if the kind is a read model
+	deadline  time.Time // zero if it is not known
+	seniority delay.Seniority
+	read      read
+	turn      admission.Turn
 }
 
 // OpenRead validates and decodes a read request, and sets up the call c to fetch the entity's state from its
@@ -65,6 +67,7 @@ func (n *Node) OpenRead(c *admission.Call, shard uint32, tenant string, body *wr
 		return nil, err
 	}
 	q.read.minVersion, q.deadline = body.GetMinVersion(), c.Deadline
+	q.seniority = c.Seniority
 	q.read.activates = q.read.minVersion > 0
 	c.Ref, c.Work = q.ref, &q.read
 	return q, nil
@@ -72,6 +75,9 @@ func (n *Node) OpenRead(c *admission.Call, shard uint32, tenant string, body *wr
 
 // Deadline implements entityext.Urgency.
 func (q *Query) Deadline() time.Time { return q.deadline }
+
+// Seniority implements entityext.Urgency.
+func (q *Query) Seniority() delay.Seniority { return q.seniority }
 
 // Background implements entityext.Urgency.
 func (*Query) Background() <-chan struct{} { return nil }

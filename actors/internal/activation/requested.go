@@ -190,6 +190,7 @@ func (a *activation) answerRequest(d *decision, request *recordv1.Row, answer *s
 		}
 		answer.Event = &anypb.Any{TypeUrl: "type.googleapis.com/" + command.GetType(), Value: command.GetData()}
 	}
+	noteQueued(d, request, answer)
 	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(answer)
 	from := derived(request)
 	event := a.newRow(request.GetSource(), &recordv1.Payload{Type: string(proto.MessageName(answer)), Schema: 1, Data: data}, from)

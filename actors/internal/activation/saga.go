@@ -256,7 +256,7 @@ func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error
 	}
 	due, err := s.Prepare(keyClaims{sg, s, d.own})
 	if err == nil {
-		err = sg.answerCaller(d, s)
+		err = sg.answerCaller(d, s, sg.noteStored(s))
 	}
 	if err != nil {
 		return err
@@ -296,8 +296,9 @@ func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error
 	return nil
 }
 
-// answerCaller gives the saga's command its outcome, if the saga has replied or ended.
-func (sg *sagas) answerCaller(d *decision, s *openSaga) error {
+// answerCaller gives the saga's command its outcome, if the saga has replied or ended. A parent also learns how long the
+// saga has been queued.
+func (sg *sagas) answerCaller(d *decision, s *openSaga, queued time.Duration) error {
 	var why *recordv1.Refusal
 	switch {
 	case s.State == recordv1.Saga_UNDONE:
@@ -308,7 +309,7 @@ func (sg *sagas) answerCaller(d *decision, s *openSaga) error {
 		return nil
 	}
 	if s.RequestedBy != nil {
-		return sg.answerRequester(d, s, why)
+		return sg.answerRequester(d, s, why, queued)
 	}
 	pending, err := sg.a.replies.awaited(s.Awaited)
 	s.Awaited = nil

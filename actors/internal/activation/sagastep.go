@@ -38,6 +38,7 @@ func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer) 
 		}
 		s.Salvaged = cmp.Or(s.Salvaged, salvaged)
 		s.timer.Chain = max(s.timer.GetChain(), chain)
+		sg.noteAnswer(s, event, raw)
 		return s.Answered(event.GetAnswers().GetCall(), answer), nil
 	})
 }

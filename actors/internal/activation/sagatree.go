@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -97,7 +98,7 @@ func (sg *sagas) childOf(control *recordv1.Row) (*openSaga, error) {
 }
 
 // answerRequester answers the entity that has requested a saga, or its undos. why is nil if the saga has finished.
-func (sg *sagas) answerRequester(d *decision, s *openSaga, why *recordv1.Refusal) error {
+func (sg *sagas) answerRequester(d *decision, s *openSaga, why *recordv1.Refusal, queued time.Duration) error {
 	switch {
 	case s.UndoneBy != nil && s.State == recordv1.Saga_UNDONE:
 		return sg.a.answerRequest(d, s.UndoneBy, answerOf(nil, nil))
@@ -111,5 +112,9 @@ func (sg *sagas) answerRequester(d *decision, s *openSaga, why *recordv1.Refusal
 		request = proto.CloneOf(request)
 		request.Request.Earliest = s.Earliest
 	}
-	return sg.a.answerRequest(d, request, answerOf(s.reply, why))
+	answer := answerOf(s.reply, why)
+	if request.GetRequest().GetSaga() != "" {
+		answer.Queued = int64(queued)
+	}
+	return sg.a.answerRequest(d, request, answer)
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"writ/actors/internal/admission"
+	"writ/internal/base/delay"
 )
 
 const (
@@ -137,12 +138,16 @@ func (s *scheduler) sliceOver(now time.Time) bool {
 
 // awaitMemory ends a slice whose next call has found no memory.
 func (s *scheduler) awaitMemory(c *admission.Call, first bool) {
+	var err error
 	if s.a.queue.empty() {
-		s.a.memory.request(c)
+		err = s.a.memory.request(c)
 	} else {
 		s.stalled = first
 	}
 	s.a.usage.Queue.PutBack(c)
+	if err != nil && s.a.usage.Queue.Remove(c) {
+		c.Refuse(err)
+	}
 	if !s.stalled {
 		s.wake()
 	}
@@ -168,6 +173,14 @@ func (s *scheduler) Deadline() time.Time {
 		return time.Time{}
 	}
 	return s.running.Deadline
+}
+
+// Seniority implements entityext.Urgency.
+func (s *scheduler) Seniority() delay.Seniority {
+	if s.running == nil {
+		return 0
+	}
+	return min(s.running.Seniority, delay.Seniority(delay.MaxWait)) // a command whose handler runs has not begun
 }
 
 // Background implements entityext.Urgency.

@@ -7,6 +7,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
+	"writ/internal/base/delay"
 )
 
 // Call is one request to an entity, such as a command, a read or a delivery of events. It passes from the
@@ -22,10 +23,11 @@ type Call struct {
 	Retried bool
 	// Caller is the caller's context, or nil. Together with Deadline, it tells whether the caller is still
 	// waiting. Work that has begun is completed even if the caller has left.
-	Caller   context.Context //nolint:containedctx // a call is one request
-	Deadline time.Time
-	Size     int64         // in bytes, as counted by the gauges
-	Metrics  ports.Metrics // counts the refusal, if there is one
+	Caller    context.Context //nolint:containedctx // a call is one request
+	Deadline  time.Time
+	Seniority delay.Seniority
+	Size      int64         // in bytes, as counted by the gauges
+	Metrics   ports.Metrics // counts the refusal, if there is one
 	// If Done is set, it is called with the answer. Otherwise the answer is sent on Reply, which must be a
 	// buffered channel.
 	Reply chan Answer
@@ -88,6 +90,10 @@ func (c *Call) leaveEntity() {
 // sheddable reports whether the call is refused if it would wait too long. Background work has been accepted
 // already, and its senders limit it.
 func (c *Call) sheddable() bool { return c.Retried && c.Class == Client }
+
+func (c *Call) work() delay.Work {
+	return delay.Work{Owner: kindOf(c.Ref), Deadline: c.Deadline, Seniority: c.Seniority}
+}
 
 // Waited returns how long ago the call has joined its entity's queue.
 func (c *Call) Waited() time.Duration { return time.Since(c.queued) }
@@ -159,5 +165,5 @@ func ErrCrowded(full Bound) *entity.Error {
 // because gRPC transmits the remaining time, which does not depend on the two clocks agreeing.
 func NewCall(ctx context.Context) *Call {
 	deadline, _ := ctx.Deadline()
-	return &Call{Caller: ctx, Deadline: deadline}
+	return &Call{Caller: ctx, Deadline: deadline, Seniority: delay.SeniorityOf(ctx)}
 }

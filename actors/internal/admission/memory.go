@@ -8,7 +8,10 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/delay"
+	"writ/internal/base/problem"
 	"writ/internal/base/util/fair"
+	writv1 "writ/proto/writ/v1"
 )
 
 // Class says on whose behalf work is done.
@@ -42,6 +45,7 @@ type Memory struct {
 	patience time.Duration
 	pools    [poolCount]Pool
 	searches Pool
+	window   commitWindow
 
 	mu        sync.Mutex
 	sinks     map[sinkPool]*Pool
@@ -59,6 +63,7 @@ type sinkPool struct {
 func NewMemory(limit func() int64, heapFull func() bool, patience time.Duration) *Memory {
 	m := &Memory{limit: limit, heapFull: heapFull, patience: patience, sinks: map[sinkPool]*Pool{}}
 	m.searches.memory = m
+	m.window.size.Store(open)
 	for i := range m.pools {
 		p := &m.pools[i]
 		p.memory, p.index = m, int64(i)
@@ -142,19 +147,31 @@ type Pool struct {
 	index   int64
 	sink    bool
 	used    atomic.Int64
+	lent    atomic.Int64 // the part of used that Lend has reserved
 	waiters atomic.Int64 // the length of the queue, for readers that do not take the lock
 	turns   turns
 	shares  fair.Shares
 
-	mu    sync.Mutex
-	queue fair.Queue[*Loan]
-	woken int // the granted loans of RequestWakeup that have not been returned
+	mu      sync.Mutex
+	queue   fair.Queue[*Loan]
+	woken   int // the granted loans of RequestWakeup that have not been returned
+	bound   delay.Bound
+	granted time.Time // when a waiting request was last granted
 }
 
 // Large reports whether the pool is for large work.
 func (p *Pool) Large() bool { return p.index&1 == 1 }
 
+// limit returns the bytes from which the pool makes work wait. While commits are slow, that is less than its memory.
 func (p *Pool) limit() int64 {
+	if p.turns.pool == nil { // its work commits nothing
+		return p.budget()
+	}
+	return min(p.budget(), p.memory.window.size.Load()+p.lent.Load())
+}
+
+// budget returns the pool's part of the memory.
+func (p *Pool) budget() int64 {
 	if p.sink { // the sinks' pools share twice the size of another pool
 		return max(1, p.memory.limit()/(poolCount/2)/max(1, p.memory.sinkPools.Load()))
 	}
@@ -166,7 +183,7 @@ const overdraft = 3
 
 // Overdrawn reports whether others than the caller, who holds the given bytes, have taken the pool far beyond its
 // limit.
-func (p *Pool) Overdrawn(own int64) bool { return (p.used.Load()-own)/overdraft >= p.limit() }
+func (p *Pool) Overdrawn(own int64) bool { return (p.used.Load()-own)/overdraft >= p.budget() }
 
 // Saturated reports whether the work that p has started since it granted a request leaves no room for that request.
 // The request's own loan does not count, or it could be granted and withdrawn forever.
@@ -193,12 +210,66 @@ func (p *Pool) grant() {
 		if !ok {
 			return
 		}
+		p.measure(l)
 		if !l.returned {
 			l.begin()
 			l.granted(l)
 		}
 		p.waiters.Add(-1)
 	}
+}
+
+// measure tells the pool's bound of a request that leaves the queue, and marks one that has become late. The caller
+// holds mu.
+func (p *Pool) measure(l *Loan) {
+	if l.call == nil {
+		return
+	}
+	now := time.Now()
+	if p.bound.Late(now, l.requested, l.work.Deadline) {
+		l.Refusal = p.refuse(now, l.work)
+	} else if !l.returned {
+		p.bound.Served(1, min(now.Sub(l.requested), now.Sub(p.granted)), time.Duration(p.memory.window.latency.Load()))
+		p.granted = now
+	}
+}
+
+// refuse counts a refusal, and returns its error. The caller holds mu.
+func (p *Pool) refuse(now time.Time, w delay.Work) error {
+	limit, cause := p.memory.bottleneck()
+	return entity.Errorf(entity.Overloaded, "the node is overloaded, because %s: retry later with the same key", cause).
+		With("limit", limit).Retry(p.bound.Refuse(now, w))
+}
+
+// These are the names under which errors report that a call would wait too long for a pool.
+const (
+	MemoryLimit  = "memory.Delay"
+	CommitsLimit = "commits.Delay"
+)
+
+// bottleneck says why the pools are full.
+func (m *Memory) bottleneck() (limit, cause string) {
+	if m.CommitsAreSlow() {
+		return CommitsLimit, "it gets more data than the cluster can commit"
+	}
+	return MemoryLimit, "its memory for work in progress is full"
+}
+
+// Problems lists a node whose pools keep refusing calls.
+func (m *Memory) Problems(node string) []*writv1.Problem {
+	for i := range m.pools {
+		p := &m.pools[i]
+		p.mu.Lock()
+		o, _ := p.bound.Overload(time.Now())
+		p.mu.Unlock()
+		if o.For >= delay.Calm {
+			limit, cause := m.bottleneck()
+			return []*writv1.Problem{problem.New(problem.NodeOverloaded, &writv1.Subject{Node: node},
+				"the node has refused %d calls in the last %v under the limit %s, because %s. Its commits take %v",
+				o.Refused, o.For.Round(time.Second), limit, cause, time.Duration(m.window.latency.Load()).Round(time.Millisecond))}
+		}
+	}
+	return nil
 }
 
 // Loan is a fixed number of bytes that is reserved in a pool, or that waits to be.
@@ -209,6 +280,12 @@ type Loan struct {
 	requested time.Time
 	granted   func(*Loan)
 	wakeup    bool // made by RequestWakeup
+	lent      bool // made by Lend
+	// call is the client's call for which RequestWakeup has made the request, or nil. work describes it.
+	call *Call
+	work delay.Work
+	// Refusal is set before the request is granted if that call has waited too long, and must be refused with it.
+	Refusal error
 
 	// The pool's mutex guards these fields.
 	expiry   *time.Timer // nil until the bytes are reserved
@@ -225,10 +302,30 @@ func (p *Pool) Request(owner entity.Ref, bytes int64, granted func(*Loan)) *Loan
 // small calls, but most of them would find no turn, and would lose their place in the queue.
 const maxWoken = 64
 
-// RequestWakeup is like Request, for a caller that returns the loan as soon as it has seen it granted.
-func (p *Pool) RequestWakeup(owner entity.Ref, bytes int64, granted func(*Loan)) *Loan {
-	return p.enqueue(&Loan{owner: kindOf(owner), bytes: bytes, granted: granted, wakeup: true})
+// RequestWakeup is like Request, for a caller that returns the loan as soon as it has seen it granted. It returns an
+// error instead if a client's call would wait too long.
+func (p *Pool) RequestWakeup(c *Call, bytes int64, granted func(*Loan)) (*Loan, error) {
+	l := &Loan{owner: kindOf(c.Ref), bytes: bytes, granted: granted, wakeup: true}
+	if c.sheddable() {
+		l.call, l.work = c, c.work()
+		if err := p.admit(l); err != nil {
+			return nil, err
+		}
+	}
+	return p.enqueue(l), nil
 }
+
+func (p *Pool) admit(l *Loan) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if now := time.Now(); !p.bound.Admits(now, l.work, p.queue.Ahead(l.owner.Kind, l.owner.Tenant)) {
+		return p.refuse(now, l.work)
+	}
+	return nil
+}
+
+// Call returns the client's call for which RequestWakeup has made the request, or nil.
+func (l *Loan) Call() *Call { return l.call }
 
 func (p *Pool) enqueue(l *Loan) *Loan {
 	l.pool, l.requested = p, time.Now()
@@ -255,7 +352,8 @@ func (p *Pool) Await(ctx context.Context, owner entity.Ref, bytes int64) *Loan {
 
 // Lend reserves memory at once, even if the pool is full. It is for work that the pool has admitted already.
 func (p *Pool) Lend(owner entity.Ref, bytes int64) *Loan {
-	l := &Loan{pool: p, owner: kindOf(owner), bytes: bytes}
+	l := &Loan{pool: p, owner: kindOf(owner), bytes: bytes, lent: true}
+	p.lent.Add(bytes)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l.begin()
@@ -298,6 +396,9 @@ func (l *Loan) Return() {
 	}
 	l.pool.mu.Unlock()
 	if held {
+		if l.lent {
+			l.pool.lent.Add(-l.bytes)
+		}
 		l.pool.shares.Add(l.owner, -l.bytes)
 		l.pool.add(-l.bytes)
 	}

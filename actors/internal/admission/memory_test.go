@@ -21,7 +21,8 @@ func TestWaitersAreWokenInOrderAndFewAtATime(t *testing.T) {
 	full := p.Lend(owner, poolBytes)
 	var asked, woken []*Loan
 	for range 3 * maxWoken {
-		asked = append(asked, p.RequestWakeup(owner, 1, func(l *Loan) { woken = append(woken, l) }))
+		l, _ := p.RequestWakeup(&Call{Ref: owner}, 1, func(l *Loan) { woken = append(woken, l) }) // only clients are refused
+		asked = append(asked, l)
 	}
 	full.Return()
 	for i, l := range asked {

@@ -44,7 +44,7 @@ func (q *Queue) Push(now time.Time, calls ...*Call) (notify, contended bool) {
 			q.startBound()
 		}
 		if !q.admits(now, c) {
-			refused = append(refused, refusal{c, q.refuse(now)})
+			refused = append(refused, refusal{c, q.refuse(now, c)})
 			continue
 		}
 		c.queued = now
@@ -109,14 +109,14 @@ func (q *Queue) admits(now time.Time, c *Call) bool {
 	if _, overloaded := q.bound.Overload(now); overloaded && q.running && !c.Deadline.IsZero() && now.Sub(q.started) > c.Deadline.Sub(now) {
 		return false
 	}
-	return q.bound.Admits(now, c.Deadline, q.clientsAhead())
+	return q.bound.Admits(now, c.work(), q.clientsAhead())
 }
 
 // refuse counts a refusal, and returns its error.
-func (q *Queue) refuse(now time.Time) error {
+func (q *Queue) refuse(now time.Time, c *Call) error {
 	q.recent.at(now).refused++
 	return entity.Errorf(entity.Overloaded, "the entity is too busy to answer in time: retry later with the same key").
-		With("limit", "entities.Delay").Retry(q.bound.Refuse(now))
+		With("limit", "entities.Delay").Retry(q.bound.Refuse(now, c.work()))
 }
 
 // tooLate returns the error for a waiting call that must not start any more, or nil.
@@ -126,12 +126,12 @@ func (q *Queue) tooLate(now time.Time, c *Call) error {
 	case c.Abandoned(now):
 		// A caller that cancels early has not left because of the delay.
 		if shed && (now.Sub(c.queued) >= delay.Target || q.bound.Late(now, c.queued, c.Deadline)) {
-			q.bound.Missed(now)
+			q.bound.Missed(now, c.work())
 			q.recent.at(now).refused++
 		}
 		return ErrAbandoned()
 	case shed && q.bound.Late(now, c.queued, c.Deadline):
-		return q.refuse(now)
+		return q.refuse(now, c)
 	}
 	return nil
 }
@@ -223,6 +223,18 @@ func (q *Queue) PutBack(c *Call) {
 	q.startBound()
 	q.running, c.started = false, time.Time{}
 	q.lines[c.Class].PushFront(c)
+}
+
+// Remove takes a call out of the front of its line, and reports whether it was there.
+func (q *Queue) Remove(c *Call) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	first := q.lines[c.Class].Peek(1)
+	if len(first) == 0 || first[0] != c {
+		return false
+	}
+	q.lines[c.Class].Pop()
+	return true
 }
 
 // Requeue adds a call that has more work to do to the end of its line.

@@ -44,7 +44,7 @@ type Turn struct {
 // crowded reports whether no further handler may start.
 func (t *turns) crowded() bool {
 	running := t.count.Load()
-	return running > 0 && running >= t.pool.limit()/handlerBytes*overdraft && running >= int64(runtime.GOMAXPROCS(0))
+	return running > 0 && running >= t.pool.budget()/handlerBytes*overdraft && running >= int64(runtime.GOMAXPROCS(0))
 }
 
 // Begin ends the previous turn, and waits for a new one in p. Few callers have to wait here, because a crowded

@@ -156,9 +156,8 @@ func (r *relay) send(l *Lane, fresh []*recordv1.Row) {
 		j.events = fresh // the common case needs no read of the store
 	}
 	j.probe = j.attempt > 1 || l.resumed && r.Backlog.backsOff(l)
-	j.single = r.single && len(fresh) == 1
 	l.sending = j
-	r.sender.queue(j)
+	r.ready = append(r.ready, j)
 }
 
 // sent handles the result of a delivery.

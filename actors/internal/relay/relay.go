@@ -80,8 +80,8 @@ type relay struct {
 	// reports is set if the relay must send MaybeIdle to its activation when it runs out of work. It is
 	// cleared when that message is sent.
 	reports bool
-	// single is set if the entity's last commit emitted only one event.
-	single bool
+	// ready holds the deliveries that the current message has caused. They are queued together, to share a batch.
+	ready []*job
 }
 
 // New returns the actor that drains an entity's outbox. If report is set, the relay sends MaybeIdle to the
@@ -126,6 +126,10 @@ func (r *relay) Receive(c actor.Context) {
 		if !r.stopped() {
 			r.work(m)
 		}
+	}
+	if len(r.ready) > 0 {
+		r.sender.queue(r.ready)
+		r.ready = slices.Delete(r.ready, 0, len(r.ready))
 	}
 	if r.reports && r.Counts.Relaying.Load() == 0 {
 		r.reports = false
@@ -263,7 +267,6 @@ func (r *relay) reload(l *Lane) {
 
 // grow adds the events of a commit to their lanes.
 func (r *relay) grow(events []*recordv1.Row) {
-	r.single = len(events) == 1
 	for _, event := range events {
 		switch l, n := r.lanes.Get(protoref.Entity(event.GetDestination())), event.GetLaneSequence(); {
 		case l == nil: // the lane is not in memory, and is read from the store below

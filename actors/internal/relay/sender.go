@@ -55,7 +55,6 @@ type job struct {
 	attempt int             // 1 plus the number of failures and refusals since the lane's last success
 	events  []*recordv1.Row // if nil, the events are read when the batch is packed
 	probe   bool            // set if the delivery is likely to fail, so that it takes only one event
-	single  bool            // set if the job carries the only event of a commit that has just succeeded
 	// outdated is set by the relay when an operator has changed the lane after this delivery was created. An
 	// outdated delivery is not put into a batch. If it was already sent, its answer still advances
 	// Lane.applied, but a refusal does not count as a failed attempt.
@@ -87,7 +86,6 @@ type Sender struct {
 	wg      sync.WaitGroup
 
 	mu     sync.Mutex
-	jobs   int // queued or in flight, on all routes
 	routes map[routeKey]*route
 	shared map[slotKey]*sendSlot
 }
@@ -149,12 +147,19 @@ func NewSender(cfg *config.Config, system *actorsystem.System) *Sender {
 	}
 }
 
-// queue adds a delivery to the queue (the route) of its destination's shard.
-func (s *Sender) queue(j *job) {
-	key := routeKey{retry: j.attempt > 1, outside: s.cfg.Registry.Kind(j.to.Kind) == nil}
-	key.shard = s.cfg.ShardOf(j.to)
+// queue adds deliveries to the queues (the routes) of their destinations' shards.
+func (s *Sender) queue(jobs []*job) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for _, j := range jobs {
+		s.add(j)
+	}
+}
+
+// add queues one delivery. The caller holds mu.
+func (s *Sender) add(j *job) {
+	key := routeKey{retry: j.attempt > 1, outside: s.cfg.Registry.Kind(j.to.Kind) == nil}
+	key.shard = s.cfg.ShardOf(j.to)
 	r := s.routes[key]
 	if r == nil {
 		r = &route{key: key, recipients: map[entity.Ref]*recipient{}, timeout: s.cfg.SendTimeout}
@@ -169,11 +174,7 @@ func (s *Sender) queue(j *job) {
 		r.recipients[j.to] = j.recipient
 	}
 	j.recipient.jobs = append(j.recipient.jobs, j)
-	s.jobs++
 	s.offer(r, j.recipient)
-	if s.jobs == 1 && j.single {
-		s.hurry(s.slotOf(r))
-	}
 }
 
 // offer makes the destination entity t eligible for a batch, by adding it to the ready list of its shard's
@@ -218,10 +219,9 @@ func (s *Sender) shardBytes(r *route) int64 {
 
 // batch holds the jobs of one route that are sent together.
 type batch struct {
-	route  *route
-	jobs   []*job // a job is set to nil when it has its answer
-	events int
-	bytes  int64
+	route *route
+	jobs  []*job // a job is set to nil when it has its answer
+	bytes int64
 }
 
 // pack builds one batch from the deliveries that are queued in the route r, and reads their events from the
@@ -246,7 +246,6 @@ func (s *Sender) pack(r *route) *batch {
 		s.mu.Lock()
 		if err == nil {
 			r.bytes, t.bytes, p.bytes = r.bytes+j.bytes, t.bytes+j.bytes, p.bytes+j.bytes
-			p.events += len(j.events)
 			if lanes, bytes := s.limitsOf(r); fair.Contended(int64(r.lanes), lanes) || fair.Contended(r.bytes, bytes) {
 				j.inShares = true
 				r.laneShares.Add(t.owner, 1)
@@ -411,7 +410,6 @@ func (s *Sender) finish(r *route, j *job, answer *nodev1.DeliverResponse, err er
 	endSends(j.spans, j.events, answer, err)
 	t := j.recipient
 	s.mu.Lock()
-	s.jobs--
 	r.lanes, r.bytes, t.lanes, t.bytes = r.lanes-1, r.bytes-j.bytes, t.lanes-1, t.bytes-j.bytes
 	if j.inShares {
 		r.laneShares.Add(t.owner, -1)

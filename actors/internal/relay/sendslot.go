@@ -2,28 +2,16 @@ package relay
 
 import (
 	"maps"
+	"runtime"
 	"time"
 
 	"writ/internal/base/format"
 )
 
-// These constants pace the batches.
+// A batch is open until its slowest lane is answered. For each open batch beyond maxOpenBatches, a route (the queue
+// of deliveries to one shard) delays its next batch by batchSlowdown. Slowing down is a compromise. With a hard limit,
+// lanes that hang would block all others. With no limit, they would use up the streams of a connection.
 const (
-	// batchDelay is the minimum time that an event waits before it is sent, unless Sender.hurry skips the
-	// wait. The delay leaves the CPUs free to answer the clients whose commands have just been committed.
-	batchDelay = time.Millisecond
-	// These three constants set the pause between two rounds of batches to one node. The pause is eventInterval
-	// for each event in the largest batch just sent, but at least minInterval and at most maxInterval. Pausing
-	// lets more events share a call, a record and a sync, which leaves more capacity for commands. The pause is
-	// short if there are few events, because waiting then gains little. With a backlog it is minInterval,
-	// because the batches are large already.
-	minInterval   = 4 * time.Millisecond
-	maxInterval   = 12 * time.Millisecond
-	eventInterval = time.Millisecond
-	// A batch is open until its slowest lane is answered. For each open batch beyond maxOpenBatches, a route
-	// (the queue of deliveries to one shard) delays its next batch by batchSlowdown. Slowing down is a
-	// compromise. With a hard limit, lanes that hang would block all others. With no limit, they would use up
-	// the streams of a connection.
 	maxOpenBatches = 32
 	batchSlowdown  = 500 * time.Microsecond
 )
@@ -33,9 +21,7 @@ const (
 type sendSlot struct {
 	node   string // the node that leads the destination shards, or "" if the slot serves a single route
 	routes []*route
-	next   time.Time   // the earliest time for the next call
 	timer  *time.Timer // set from when the call is scheduled until its batches are packed
-	shared bool        // set if the last call carried several events, which suggests that more will follow
 }
 
 // slotKey identifies a shared sendSlot by the node that leads the destination shards. The fields "retry" and
@@ -74,25 +60,18 @@ func (s *Sender) slotOf(r *route) *sendSlot {
 	return s.shared[key]
 }
 
+// schedule starts a slot's next call once the goroutines that are ready have run. An idle node thus sends at once,
+// and on a busy one the events of those goroutines share the call, a record and a sync.
 func (s *Sender) schedule(d *sendSlot, slowdown time.Duration) {
 	if d.timer != nil || len(d.routes) == 0 || s.life.Err() != nil {
 		return
 	}
 	s.wg.Add(1)
-	d.timer = time.AfterFunc(max(batchDelay, time.Until(d.next)+slowdown), func() {
+	d.timer = time.AfterFunc(slowdown, func() {
 		defer s.wg.Done()
+		runtime.Gosched()
 		s.dispatch(d.node, s.fill(d))
 	})
-}
-
-// hurry starts the network call that d has scheduled, without waiting for batchDelay or the pause between
-// batches. It is used when this node has only one delivery to send, so that there is nothing to batch it
-// with. It does nothing if d's previous call carried several events, because more are then likely to follow.
-// The caller holds mu.
-func (s *Sender) hurry(d *sendSlot) {
-	if !d.shared && d.timer != nil && d.timer.Stop() {
-		d.timer.Reset(0)
-	}
 }
 
 func (s *Sender) cancelSlot(d *sendSlot) {
@@ -106,23 +85,17 @@ func (s *Sender) cancelSlot(d *sendSlot) {
 func (s *Sender) fill(d *sendSlot) (batches []*batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	routes, events, total, backlog := d.routes, 0, 0, false
+	routes := d.routes
 	d.routes = nil // s.pack releases the lock; routes that are added meanwhile are sent in the next call
 	for _, r := range routes {
 		p := s.pack(r)
-		events, backlog = max(events, p.events), backlog || p.events >= MaxBatchLanes || p.bytes >= maxBatchBytes/2
-		total += p.events
 		if len(p.jobs) == 0 {
 			r.open--
 			continue
 		}
 		batches = append(batches, p)
 	}
-	interval := minInterval
-	if !backlog {
-		interval = min(max(interval, time.Duration(events)*eventInterval), maxInterval)
-	}
-	d.timer, d.next, d.shared = nil, time.Now().Add(interval), total > 1
+	d.timer = nil
 	for _, r := range routes {
 		r.planned = false
 		s.plan(r)
@@ -150,11 +123,11 @@ func (s *Sender) dispatch(node string, batches []*batch) {
 
 // Tidy removes idle routes (per-shard queues) and send slots (per-node schedules). Otherwise those of shards
 // that have split, and of nodes that have left, would stay forever.
-func (s *Sender) Tidy(now time.Time) {
+func (s *Sender) Tidy() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.shared, func(_ slotKey, d *sendSlot) bool { return d.timer == nil && now.After(d.next) })
+	maps.DeleteFunc(s.shared, func(_ slotKey, d *sendSlot) bool { return d.timer == nil })
 	maps.DeleteFunc(s.routes, func(_ routeKey, r *route) bool {
-		return len(r.recipients) == 0 && r.open == 0 && !r.planned && now.After(r.alone.next)
+		return len(r.recipients) == 0 && r.open == 0 && !r.planned
 	})
 }

@@ -19,10 +19,12 @@ const (
 // problems collects the problems of the components that background.Watcher does not observe itself.
 func (n *Node) problems() []*writv1.Problem {
 	list := slices.Concat(n.entities.Problems(n.cfg.ID), n.sources.Problems(n.cfg.ID, n.ledState), n.jobs.Problems(), n.appProblems())
-	list = append(list, n.server.Problems(n.cfg.ID)...)
 	if p := n.local.Parts(); p != nil {
-		list = slices.Concat(list, p.Runtime.Problems(), n.workers.Problems())
+		workers := n.workers.Problems()
+		list = slices.Concat(list, n.withoutWaitsFor(workers, p.Runtime.Problems()), workers, n.sinks.Problems())
 	}
+	// The gate fills up behind any other bottleneck, and the first report of an overloaded node counts.
+	list = slices.Concat(list, n.lists.Problems(n.cfg.ID), n.server.Problems(n.cfg.ID))
 	if waited := n.metrics.OldestCommit(); waited > slowCommit {
 		list = append(list, problem.New(problem.CommitsSlow, &writv1.Subject{Node: n.cfg.ID}, "a command has waited %v for a majority to store it", waited.Round(time.Second)))
 	}
@@ -43,6 +45,18 @@ func (n *Node) problems() []*writv1.Problem {
 		if stuck, incomplete := g.Tenants[writv1.Projection_STUCK], g.Tenants[writv1.Projection_INCOMPLETE]; stuck+incomplete > 0 {
 			list = append(list, problem.New(problem.ReadModelFailing, &writv1.Subject{Kind: kind},
 				`tenants for which %s is stuck: %d, incomplete: %d. See "writ projections status"`, kind, stuck, incomplete))
+		}
+	}
+	return list
+}
+
+// withoutWaitsFor removes the busy entities of apps whose workers are busy. Such entities only wait for them.
+func (n *Node) withoutWaitsFor(workers, list []*writv1.Problem) []*writv1.Problem {
+	for _, v := range n.apps.Versions() {
+		if slices.ContainsFunc(workers, func(p *writv1.Problem) bool { return p.GetSubject().GetApp() == v.Name }) {
+			list = slices.DeleteFunc(list, func(p *writv1.Problem) bool {
+				return p.GetCode() == problem.EntityBusy && slices.Contains(v.KindNames(), p.GetSubject().GetKind())
+			})
 		}
 	}
 	return list

@@ -369,6 +369,12 @@ groups:
           runbook: docs/operate/alerts.md#writsinkcallunknown
           summary: Sink {{ $labels.sink }} has calls that may or may not have taken effect
           description: Their lanes wait until somebody has asked the receiver. Run "writ sinks settle {{ $labels.sink }}".
+      - alert: WritSinkReplyContradicts
+        expr: max by (job, namespace, cluster, subject) (writ_problem{code="reply_contradicts"}) > 0
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writsinkreplycontradicts
+          summary: A late reply contradicts the verdict on its call ({{ $labels.subject }})
       - alert: WritSinkRefuses
         expr: sum by (job, namespace, cluster, sink) (writ_sink_parked_lanes{cause="refused"}) > 0
         for: 1m
@@ -558,6 +564,13 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writentitybusy
           summary: An entity cannot keep up ({{ $labels.subject }})
+      - alert: WritSagasRefused
+        expr: max by (job, namespace, cluster, subject) (writ_problem{code="sagas_refused"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writsagasrefused
+          summary: New sagas are refused, so that the open ones can finish ({{ $labels.subject }})
       - alert: WritWorkersBusy
         expr: max by (job, namespace, cluster, subject) (writ_problem{code="workers_busy"}) > 0
         for: 5m

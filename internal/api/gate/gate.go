@@ -13,6 +13,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/api/auth"
 	"writ/internal/base/apilimits"
+	"writ/internal/base/delay"
 	"writ/internal/base/util/fair"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -39,8 +40,9 @@ type Gate struct {
 	// forwarded is set if the gate admits calls from other nodes. It then does not apply the tenants' own
 	// limits, because those nodes have already done so.
 	forwarded bool
-	// queue is nil unless the gate admits calls to entities. Its lock may be taken while mu is held.
-	queue *queue
+	// queue is nil unless the gate admits calls to entities, or lists. Its lock may be taken while mu is held.
+	queue   *queue
+	retries *retries // nil unless the gate admits calls to entities
 
 	mu      sync.Mutex
 	total   inProgress
@@ -105,7 +107,8 @@ func ForClients(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 
 func forEntities(what string, limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 	a := newGate(what, limits, credentials)
-	a.queue = newQueue(a.errFull())
+	a.queue = newQueue(a.errFull(), 1)
+	a.retries = newRetries()
 	// A tenant's requests in progress may take up byteShare times the bytes that are still free in the gate.
 	// Choose byteShare so that this works out to maxTenantBytes on an otherwise idle node. But never let the
 	// factor exceed its default, fair.TenantFactor.
@@ -123,7 +126,9 @@ func ForNodes(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
 // ForLists returns a gate for calls that search the stored entities, such as lists and counts. These calls
 // activate no entity. The size of their responses counts toward the gate's memory limit.
 func ForLists(limits apilimits.Limits, credentials *auth.Credentials) *Gate {
-	return newGate("lists", limits, credentials)
+	a := newGate("lists", limits, credentials)
+	a.queue = newQueue(a.errFull(), listWeight)
+	return a
 }
 
 // ForStreams returns a gate for change streams, which may stay open indefinitely. The gate keeps them from
@@ -173,47 +178,123 @@ func chargeOf(ctx context.Context, tenant, kind string, request proto.Message) c
 	return c
 }
 
-// Await is like [Gate.Enter] for a call to an entity, and also waits for the call's turn.
-func (a *Gate) Await(ctx context.Context, ref entity.Ref, request proto.Message) (leave func(), noWait string, err error) {
-	deadline, _ := ctx.Deadline()
-	if err := a.Shed(ref, deadline); err != nil {
-		return nil, "", err
-	}
-	c := chargeOf(ctx, ref.Tenant, ref.Kind, request)
-	release, noWait, err := a.admit(c)
-	if err != nil {
-		return nil, "", err
-	}
-	if c.waits > 0 {
-		a.mu.Lock()
-		a.queue.allowFor(a.total.waits)
-		a.mu.Unlock()
-	}
-	place, err := a.queue.enter(ctx, ref)
-	if err != nil {
-		release()
-		return nil, "", err
-	}
-	return func() {
-		release()
-		a.queue.leave(place)
-	}, noWait, nil
+// ShareRetries makes the gate recognize the retries of calls that another gate has seen, and the other way round. Call
+// it before the gates are used.
+func (a *Gate) ShareRetries(other *Gate) { a.retries = other.retries }
+
+// Pass is the admission of a call to an entity.
+type Pass struct {
+	// NoWait is as in [Gate.Enter].
+	NoWait string
+
+	gate      *Gate
+	call      Call
+	seniority delay.Seniority
+	release   func()
+	place     place
 }
 
-// Shed returns OVERLOADED if the node has too much work for a call to the entity. It reserves nothing, and
-// costs little.
-func (a *Gate) Shed(ref entity.Ref, deadline time.Time) error {
+// Context returns the context in which to execute the call. It tells the later queues of the call's seniority.
+func (p *Pass) Context(ctx context.Context) context.Context {
+	return delay.WithSeniority(ctx, p.seniority)
+}
+
+// Leave ends the call, whose result is err.
+func (p *Pass) Leave(err error) {
+	p.release()
+	p.gate.queue.leave(p.place)
+	p.gate.retries.ended(p.call, p.seniority != 0, err)
+}
+
+// Await is like [Gate.Enter] for a call to an entity, and also waits for the call's turn.
+func (a *Gate) Await(ctx context.Context, ref entity.Ref, request proto.Message) (p Pass, err error) {
+	p = Pass{gate: a, call: Call{ref, KeyOf(request)}}
+	p.seniority = a.retries.seniority(p.call)
+	work := workOf(ctx, ref, p.seniority)
+	if forward, _ := request.(*nodev1.ForwardRequest); forward.GetOutcome() != nil {
+		p.seniority, work.Seniority = delay.Begun, delay.Begun
+	}
+	c := chargeOf(ctx, ref.Tenant, ref.Kind, request)
+	if err = a.shed(ref, work); err == nil {
+		p.release, p.NoWait, err = a.admit(c)
+	}
+	if err == nil {
+		a.mu.Lock()
+		if c.waits > 0 {
+			a.queue.allowFor(a.total.waits)
+		}
+		light := a.tenants[ref.Tenant].kinds[ref.Kind].calls <= lightCalls
+		a.mu.Unlock()
+		if p.place, err = a.queue.enter(ctx, ref, work, light); err != nil {
+			p.release()
+		}
+	}
+	if err != nil {
+		a.retries.refused(p.call)
+	}
+	return p, err
+}
+
+func workOf(ctx context.Context, ref entity.Ref, s delay.Seniority) delay.Work {
+	deadline, _ := ctx.Deadline()
+	return delay.Work{Owner: fair.Owner{Tenant: ref.Tenant, Kind: ref.Kind}, Deadline: deadline, Seniority: s}
+}
+
+// KeyOf returns the idempotency key of a command, and "" for any other request.
+func KeyOf(request proto.Message) string {
+	switch r := request.(type) {
+	case *writv1.SubmitRequest:
+		return r.GetIdempotencyKey()
+	case *nodev1.ForwardRequest:
+		return r.GetSubmit().GetIdempotencyKey()
+	}
+	return ""
+}
+
+// Shed returns OVERLOADED if the node has too much work for a call. It reserves nothing, and costs little.
+func (a *Gate) Shed(c Call, deadline time.Time) error {
+	owner := fair.Owner{Tenant: c.Tenant, Kind: c.Kind}
+	err := a.shed(c.Ref, delay.Work{Owner: owner, Deadline: deadline, Seniority: a.retries.seniority(c)})
+	if err != nil {
+		a.retries.refused(c)
+	}
+	return err
+}
+
+func (a *Gate) shed(ref entity.Ref, work delay.Work) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	full := a.total.calls >= a.maxCalls
 	if full {
 		a.noteFull(a.tenant(ref.Tenant).kind(ref.Kind))
 	}
-	err := a.queue.shed(ref, deadline, full)
+	err := a.queue.shed(ref, work, full)
 	if err != nil {
 		a.tenant(ref.Tenant).refused++
 	}
 	return err
+}
+
+// AwaitList is like [Gate.EnterSized] for a list of a kind's entities, and also waits for its turn.
+func (a *Gate) AwaitList(ctx context.Context, ref entity.Ref, bytes int64) (leave func(), err error) {
+	work := workOf(ctx, ref, 0)
+	if err := a.shed(ref, work); err != nil {
+		return nil, err
+	}
+	// A list that waits holds no memory, so it counts only once its turn has come.
+	place, err := a.queue.enter(ctx, ref, work, false)
+	if err != nil {
+		return nil, err
+	}
+	release, err := a.EnterSized(ref.Tenant, bytes)
+	if err != nil {
+		a.queue.leave(place)
+		return nil, err
+	}
+	return func() {
+		release()
+		a.queue.leave(place)
+	}, nil
 }
 
 // Pace delays a request briefly while the node is saturated. Call it before any other work on the request.

@@ -53,33 +53,38 @@ type queue struct {
 
 // waiter is a call in the queue. Its fields are guarded by queue.mu until done is closed.
 type waiter struct {
-	tenant           string
-	queued, deadline time.Time
-	settled          bool
-	done             chan struct{}
-	place            place
-	err              error
+	work    delay.Work
+	queued  time.Time
+	settled bool
+	done    chan struct{}
+	place   place
+	err     error
 }
 
 // place is a call's place in the window.
 type place struct {
-	lease int
-	taken time.Time
+	lease    int
+	taken    time.Time
+	reserved bool // set if the place is outside of the window
 }
 
-// newQueue returns an empty queue. full is the refusal of a gate that has reached its limit on calls.
-func newQueue(full *entity.Error) *queue {
+// newQueue returns an empty queue. full is the refusal of a gate that has reached its limit on calls. weight is
+// as in window.
+func newQueue(full *entity.Error, weight int) *queue {
 	late := entity.Errorf(entity.Overloaded, "the node is overloaded: retry later with the same key").
 		With("limit", DelayLimit).With("max", strconv.FormatInt(delay.Target.Milliseconds(), 10))
 	return &queue{
-		yield: runtime.Gosched, window: window{size: idleWindow}, timeout: delay.MaxWait, hangUps: map[string]int{},
+		yield: runtime.Gosched, window: window{size: idleWindow / weight, weight: weight}, timeout: delay.MaxWait, hangUps: map[string]int{},
 		tooLate: refusals{model: late}, tooMany: refusals{model: full},
 	}
 }
 
 // ownerOf returns the path by which calls take turns. The entities of a kind are hashed into a few groups,
-// because an owner without a backlog is never refused.
-func ownerOf(ref entity.Ref) [3]string {
+// because an owner without a backlog is never refused. Calls that need only an outcome take turns with the kinds.
+func ownerOf(ref entity.Ref, work delay.Work) [3]string {
+	if work.Seniority == delay.Begun {
+		ref.Kind = "outcomes of " + ref.Kind
+	}
 	const groups = "0123456789abcdef"
 	i := xxhash.Sum64String(ref.ID) % uint64(len(groups))
 	return [...]string{ref.Tenant, ref.Kind, groups[i : i+1]}
@@ -87,30 +92,31 @@ func ownerOf(ref entity.Ref) [3]string {
 
 // shed returns the refusal for a call that would wait too long, or nil. full says that the gate has reached its
 // limit on calls.
-func (q *queue) shed(ref entity.Ref, deadline time.Time, full bool) error {
+func (q *queue) shed(ref entity.Ref, work delay.Work, full bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if full {
-		return q.refuse(time.Now(), &q.tooMany)
+		return q.refuse(time.Now(), work, &q.tooMany)
 	}
 	if !q.window.full() {
 		return nil
 	}
-	now, owner := time.Now(), ownerOf(ref)
-	if q.bound.Admits(now, deadline, q.waiting.Ahead(owner[:]...)) {
+	now, owner := time.Now(), ownerOf(ref, work)
+	if q.bound.Admits(now, work, q.waiting.Ahead(owner[:]...)) {
 		return nil
 	}
-	return q.refuse(now, &q.tooLate)
+	return q.refuse(now, work, &q.tooLate)
 }
 
-func (q *queue) refuse(now time.Time, with *refusals) error {
+func (q *queue) refuse(now time.Time, work delay.Work, with *refusals) error {
 	q.refused++
 	q.startProbing(now)
-	return with.after(q.bound.Refuse(now))
+	return with.after(q.bound.Refuse(now, work))
 }
 
 // enter waits for a place, which the caller must pass to leave. After an error, the call has not been executed.
-func (q *queue) enter(ctx context.Context, ref entity.Ref) (place, error) {
+// light says that its owner has few calls in progress.
+func (q *queue) enter(ctx context.Context, ref entity.Ref, work delay.Work, light bool) (place, error) {
 	now, timeout := time.Now(), delay.MaxWait
 	deadline, bounded := ctx.Deadline()
 	if bounded {
@@ -118,14 +124,19 @@ func (q *queue) enter(ctx context.Context, ref entity.Ref) (place, error) {
 	}
 	q.mu.Lock()
 	q.timeout += (timeout - q.timeout) / 16
-	if q.window.held >= probeFrom {
+	if q.window.needsProbes() {
 		q.startProbing(now)
 	}
 	if !q.window.full() {
 		defer q.mu.Unlock()
-		return place{q.window.take(), now}, nil
+		return place{lease: q.window.take(), taken: now}, nil
 	}
-	w, owner := &waiter{tenant: ref.Tenant, queued: now, deadline: deadline, done: make(chan struct{})}, ownerOf(ref)
+	if light && q.window.reserved < reservedPlaces {
+		defer q.mu.Unlock()
+		q.window.reserved++
+		return place{reserved: true}, nil
+	}
+	w, owner := &waiter{work: work, queued: now, done: make(chan struct{})}, ownerOf(ref, work)
 	q.waiting.Push(w, owner[:]...)
 	q.mu.Unlock()
 	select {
@@ -134,9 +145,9 @@ func (q *queue) enter(ctx context.Context, ref entity.Ref) (place, error) {
 		q.mu.Lock()
 		if !w.settled {
 			if time.Since(now) > 2*delay.Target && (!bounded || time.Until(deadline) > tick) {
-				q.hangUps[w.tenant]++
+				q.hangUps[w.work.Owner.Tenant]++
 			}
-			w.settle(place{}, q.refuse(time.Now(), &q.tooLate))
+			w.settle(place{}, q.refuse(time.Now(), work, &q.tooLate))
 		}
 		q.mu.Unlock()
 	}
@@ -165,7 +176,9 @@ func (w *waiter) settle(p place, err error) {
 func (q *queue) leave(p place) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.window.release(p.lease) && q.waiting.Len() > 0 {
+	if p.reserved {
+		q.window.reserved--
+	} else if q.window.release(p.lease) && q.waiting.Len() > 0 {
 		now := time.Now()
 		q.latency += (now.Sub(p.taken) - q.latency) / 16
 		q.start(now)
@@ -180,7 +193,7 @@ func (q *queue) start(now time.Time) {
 			return
 		}
 		if !q.dropped(now, w) {
-			w.settle(place{q.window.take(), now}, nil)
+			w.settle(place{lease: q.window.take(), taken: now}, nil)
 		}
 	}
 }
@@ -189,9 +202,9 @@ func (q *queue) start(now time.Time) {
 func (q *queue) dropped(now time.Time, w *waiter) bool {
 	// Refuse the backlog before its callers hang up too. They would not learn that their calls were not
 	// executed, and over HTTP/1 each would need a new connection.
-	doomed := q.hangUps[w.tenant] >= manyHangUps && now.Sub(w.queued) > 2*delay.Target
-	if !w.settled && (doomed || q.bound.Late(now, w.queued, w.deadline)) {
-		w.settle(place{}, q.refuse(now, &q.tooLate))
+	doomed := q.hangUps[w.work.Owner.Tenant] >= manyHangUps && now.Sub(w.queued) > 2*delay.Target
+	if !w.settled && (doomed || q.bound.Late(now, w.queued, w.work.Deadline)) {
+		w.settle(place{}, q.refuse(now, w.work, &q.tooLate))
 	}
 	return w.settled
 }
@@ -246,9 +259,9 @@ func (q *queue) endTick(now time.Time, took, lag time.Duration) bool {
 	}
 	q.waiting.DeleteFunc(func(w *waiter) bool { return q.dropped(now, w) })
 	q.start(now)
-	q.probing = q.window.held >= probeFrom || q.window.size < idleWindow || q.saturated.Load() > 0
+	q.probing = q.window.needsProbes() || q.window.size < idleWindow/q.window.weight || q.saturated.Load() > 0
 	if !q.probing {
-		q.window.size, q.window.lag = idleWindow, 0
+		q.window.size, q.window.lag = idleWindow/q.window.weight, 0
 		clear(q.hangUps)
 	}
 	return q.probing

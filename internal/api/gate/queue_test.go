@@ -83,10 +83,10 @@ func (m *machine) call(c *callers, ref entity.Ref) {
 	if c.hangUp {
 		ctx = hiddenDeadline{ctx}
 	}
-	leave, _, err := m.gate.Await(ctx, ref, &writv1.SubmitRequest{})
+	pass, err := m.gate.Await(ctx, ref, &writv1.SubmitRequest{IdempotencyKey: began.String()})
 	if err == nil {
 		m.compute(time.Second / capacity)
-		leave()
+		pass.Leave(nil)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -178,12 +178,12 @@ func TestCallsThatNeedNoCPUKeepNobodyOut(t *testing.T) {
 	onMachine(t, func(m *machine) {
 		began := time.Now()
 		for range 4000 {
-			leave, _, err := m.gate.Await(context.Background(), entity.Ref{}, &writv1.SubmitRequest{})
+			pass, err := m.gate.Await(context.Background(), entity.Ref{}, &writv1.SubmitRequest{})
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			defer leave()
+			defer pass.Leave(nil)
 		}
 		if took := time.Since(began); took > time.Second/2 || m.gate.Saturated() {
 			t.Errorf("admitted after %v; saturated: %t", took, m.gate.Saturated())
@@ -199,12 +199,12 @@ func TestWaitingReadsDelayNoCommand(t *testing.T) {
 			if i >= 4*idleWindow {
 				request = &writv1.SubmitRequest{}
 			}
-			leave, _, err := m.gate.Await(context.Background(), entity.Ref{}, request)
+			pass, err := m.gate.Await(context.Background(), entity.Ref{}, request)
 			if err != nil {
 				t.Error(err)
 				return
 			}
-			defer leave()
+			defer pass.Leave(nil)
 		}
 		if took := time.Since(began); took > 0 {
 			t.Errorf("the commands were admitted after %v", took)
@@ -217,7 +217,7 @@ func TestRefusalAllocatesNothing(t *testing.T) {
 		ref := entity.Ref{Kind: "order", ID: "a"}
 		m.offer(&callers{ref: ref, timeout: 2 * time.Second}, 3*capacity*10, 10*time.Second)
 		if n := testing.AllocsPerRun(20_000, func() {
-			if grpcerr.ToStatus(m.gate.Shed(ref, time.Now())) == nil {
+			if grpcerr.ToStatus(m.gate.Shed(Call{Ref: ref}, time.Now())) == nil {
 				t.Error("admitted")
 			}
 		}); n > 0 {
@@ -247,11 +247,11 @@ func TestOneKindCannotKeepTheGateFull(t *testing.T) {
 		m.gate.maxCalls = 100
 		fill := func(kind string) (leaves []func()) {
 			for {
-				leave, _, err := m.gate.Await(context.Background(), entity.Ref{Tenant: auth.DefaultTenant, Kind: kind}, &writv1.SubmitRequest{})
+				pass, err := m.gate.Await(context.Background(), entity.Ref{Tenant: auth.DefaultTenant, Kind: kind}, &writv1.SubmitRequest{})
 				if err != nil {
 					return leaves
 				}
-				leaves = append(leaves, leave)
+				leaves = append(leaves, func() { pass.Leave(nil) })
 			}
 		}
 		for _, want := range [][2]int{{100, 0}, {75, 19}} {
@@ -263,5 +263,46 @@ func TestOneKindCannotKeepTheGateFull(t *testing.T) {
 				leave()
 			}
 		}
+	})
+}
+
+func TestAFullWindowAdmitsLightOwnersAndOutcomes(t *testing.T) {
+	onMachine(t, func(m *machine) {
+		heavy, command := entity.Ref{Tenant: auth.DefaultTenant, Kind: "heavy", ID: "a"}, &writv1.SubmitRequest{IdempotencyKey: "k"}
+		pass, _ := m.gate.Await(context.Background(), heavy, command) // the gate is empty
+		pass.Leave(context.DeadlineExceeded)
+		m.running.Go(func() { m.offer(&callers{ref: heavy, timeout: 2 * time.Second}, 3*capacity*20, 20*time.Second) })
+		<-time.After(15 * time.Second)
+		for name, within := range map[string]time.Duration{"light": 0, "heavy": tick} {
+			began := time.Now()
+			pass, err := m.gate.Await(context.Background(), entity.Ref{Tenant: heavy.Tenant, Kind: name, ID: heavy.ID}, command)
+			if err != nil || time.Since(began) > within {
+				t.Fatalf("the call to the %s kind has waited %v: %v", name, time.Since(began), err)
+			}
+			pass.Leave(nil)
+		}
+	})
+}
+
+func TestListsWaitWhileTheCPUsAreBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &machine{gate: ForLists(apilimits.DefaultLimits(), auth.OpenCredentials())}
+		m.gate.queue.yield = func() { m.compute(0) }
+		for range 3 * 20 * 20 {
+			m.running.Go(func() {
+				ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+				defer cancel()
+				if leave, err := m.gate.AwaitList(ctx, entity.Ref{Tenant: auth.DefaultTenant}, 1); err == nil {
+					m.compute(time.Second / 20)
+					leave()
+				}
+			})
+			<-time.After(time.Second / 60)
+		}
+		if lag, q := m.compute(0), m.gate.Queue(); lag > harmfulLag || q.Overload.Refused == 0 {
+			t.Errorf("a command waits %v for the CPU: %+v", lag, q)
+		}
+		m.running.Wait()
+		<-time.After(time.Minute)
 	})
 }

@@ -98,7 +98,7 @@ func find[Req proto.Message, Res any](ctx context.Context, s *CatalogService, me
 	if err = cmp.Or(err, knownConsistency(consistencyOf(req))); err != nil {
 		return nil, s.api.status(err)
 	}
-	leave, err := s.lists.EnterSized(id.Tenant, answerBytes)
+	leave, err := s.lists.AwaitList(ctx, entity.Ref{Tenant: id.Tenant, Kind: of.GetKind()}, answerBytes)
 	if err != nil {
 		return nil, s.api.status(err)
 	}

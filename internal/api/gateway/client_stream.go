@@ -16,11 +16,11 @@ type clientStream struct {
 }
 
 // shedFor returns an error if the node is too busy for a call, which may name a tenant.
-func (c clientStream) shedFor(named *string, ref *writv1.EntityRef, deadline time.Time) error {
+func (c clientStream) shedFor(named *string, ref *writv1.EntityRef, key string, deadline time.Time) error {
 	if named != nil && *named != c.tenant { // it has to be authorized first
 		return nil
 	}
-	return c.service.Shed(refOf(c.tenant, ref), deadline)
+	return c.service.Shed(refOf(c.tenant, ref), key, deadline)
 }
 
 func (c clientStream) routesStale() <-chan struct{} {

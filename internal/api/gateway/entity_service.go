@@ -170,11 +170,11 @@ func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequ
 // forward admits and validates a command, and sends it to its leader.
 func (s *EntityService) forward(ctx context.Context, tenant, traceparent string, from entity.Caller, req *writv1.SubmitRequest) (_ *writv1.SubmitResponse, err error) {
 	defer func(kind string, began time.Time) { s.unserved.note(kind, began, err) }(req.GetEntity().GetKind(), time.Now())
-	leave, noWait, err := s.gate.Await(ctx, s.owner(refOf(tenant, req.GetEntity())), req)
+	pass, err := s.gate.Await(ctx, s.owner(refOf(tenant, req.GetEntity())), req)
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer func() { pass.Leave(err) }()
 	checked, refusal := current(s.validator, req.GetEntity(), func() (*writv1.SubmitRequest, error) { return s.validator.submit(ctx, from, req) })
 	if refusal != nil {
 		checked = s.validator.retry(ctx, req, refusal)
@@ -185,7 +185,7 @@ func (s *EntityService) forward(ctx context.Context, tenant, traceparent string,
 	call := &nodev1.ForwardRequest{Tenant: tenant}
 	call.Trace, call.Client, call.Source = traceparent, from.Client, from.Source
 	call.Call = &nodev1.ForwardRequest_Submit{Submit: checked}
-	resp, err := execute(ctx, call, noWait, s.forwarder.Route)
+	resp, err := execute(pass.Context(ctx), call, pass.NoWait, s.forwarder.Route)
 	if err != nil {
 		return nil, firstRefusal(refusal, err)
 	}
@@ -207,7 +207,7 @@ func (s *EntityService) Read(ctx context.Context, req *writv1.ReadRequest) (*wri
 
 // read authorizes, admits, validates and routes one read, from a unary call or a stream. If tenant is not nil,
 // the caller acts for that tenant.
-func (s *EntityService) read(ctx context.Context, tenant *string, req *writv1.ReadRequest) (*writv1.ReadResponse, error) {
+func (s *EntityService) read(ctx context.Context, tenant *string, req *writv1.ReadRequest) (_ *writv1.ReadResponse, err error) {
 	id, err := s.credentials.Authenticate(ctx)
 	if err == nil && tenant != nil {
 		id, err = id.InTenant(*tenant)
@@ -219,16 +219,16 @@ func (s *EntityService) read(ctx context.Context, tenant *string, req *writv1.Re
 		return nil, err
 	}
 	began := time.Now()
-	leave, _, err := s.gate.Await(ctx, s.owner(refOf(id.Tenant, req.GetEntity())), req)
+	pass, err := s.gate.Await(ctx, s.owner(refOf(id.Tenant, req.GetEntity())), req)
 	if err != nil {
 		s.unserved.note(req.GetEntity().GetKind(), began, err)
 		return nil, err
 	}
-	defer leave()
+	defer func() { pass.Leave(err) }()
 	if _, err := current(s.validator, req.GetEntity(), func() (*writv1.ReadRequest, error) { return req, s.validator.read(req) }); err != nil {
 		return nil, err
 	}
-	resp, err := s.forwarder.Route(ctx, &nodev1.ForwardRequest{Tenant: id.Tenant, Call: &nodev1.ForwardRequest_Read{Read: req}})
+	resp, err := s.forwarder.Route(pass.Context(ctx), &nodev1.ForwardRequest{Tenant: id.Tenant, Call: &nodev1.ForwardRequest_Read{Read: req}})
 	if refusal := s.Reauthorize(ctx, id, auth.Read, req.GetEntity().GetKind()); refusal != nil {
 		return nil, refusal
 	}
@@ -276,12 +276,12 @@ func (s *EntityService) outcome(ctx context.Context, method string, permission a
 	}
 	call := &nodev1.ForwardRequest{Tenant: id.Tenant}
 	set(call, checked)
-	leave, _, err := s.gate.Await(ctx, s.owner(refOf(id.Tenant, req.GetEntity())), call)
+	pass, err := s.gate.Await(ctx, s.owner(refOf(id.Tenant, req.GetEntity())), call)
 	if err != nil {
 		return nil, s.status(err)
 	}
-	defer leave()
-	resp, err := s.forwarder.Route(ctx, call)
+	resp, err := s.forwarder.Route(pass.Context(ctx), call)
+	pass.Leave(err)
 	if withheld := s.Reauthorize(ctx, id, permission, req.GetEntity().GetKind()); withheld != nil {
 		return nil, s.status(withheld)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/api/auth"
+	"writ/internal/api/gate"
 	"writ/internal/api/route"
 	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
@@ -37,7 +38,7 @@ func (s forwardService) shed(req *nodev1.ForwardStreamRequest, deadline time.Tim
 	if err != nil {
 		return err
 	}
-	return s.node.gate.Shed(ref, deadline)
+	return s.node.gate.Shed(gate.Call{Ref: ref, Key: gate.KeyOf(req.GetCall())}, deadline)
 }
 
 func (s forwardService) answer(ctx context.Context, req *nodev1.ForwardStreamRequest) (proto.Message, error) {

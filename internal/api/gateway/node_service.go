@@ -74,12 +74,12 @@ func (s *NodeService) Forward(ctx context.Context, req *nodev1.ForwardRequest) (
 	if err != nil {
 		return nil, s.status(err)
 	}
-	leave, noWait, err := s.gate.Await(ctx, ref, req)
+	pass, err := s.gate.Await(ctx, ref, req)
 	if err != nil {
 		return nil, s.status(err)
 	}
-	defer leave()
-	resp, err := execute(ctx, req, noWait, s.cfg.Executor.Execute)
+	defer func() { pass.Leave(err) }()
+	resp, err := execute(pass.Context(ctx), req, pass.NoWait, s.cfg.Executor.Execute)
 	return resp, s.status(err)
 }
 

@@ -39,9 +39,9 @@ func refOf(tenant string, e *writv1.EntityRef) entity.Ref {
 func (s *EntityService) Pace() { s.gate.Pace() }
 
 // Shed returns OVERLOADED if the gate would refuse a call to the entity now. It lets a caller avoid the cost of
-// decoding that call.
-func (s *EntityService) Shed(ref entity.Ref, deadline time.Time) error {
-	return s.gate.Shed(s.owner(ref), deadline)
+// decoding that call. key is its idempotency key, if it has one.
+func (s *EntityService) Shed(ref entity.Ref, key string, deadline time.Time) error {
+	return s.gate.Shed(gate.Call{Ref: s.owner(ref), Key: key}, deadline)
 }
 
 // owner returns the name under which a call waits at the gate. Unknown kinds share one, because callers can
@@ -98,4 +98,15 @@ func (s *Server) Problems(node string) []*writv1.Problem {
 	return []*writv1.Problem{problem.New(problem.NodeOverloaded, &writv1.Subject{Node: node},
 		"the node gets more calls than it can answer: %d are waiting, the oldest for %v, and %d were refused in the last %v",
 		a.Waiting+b.Waiting, waited.Round(10*time.Millisecond), a.Overload.Refused+b.Overload.Refused, max(lasted, waited).Round(time.Second))}
+}
+
+// Problems lists the node if it keeps refusing or delaying lists.
+func (s *CatalogService) Problems(node string) []*writv1.Problem {
+	q := s.lists.Queue()
+	if max(q.Overload.For, q.Delay) < overloadedFor {
+		return nil
+	}
+	return []*writv1.Problem{problem.New(problem.NodeOverloaded, &writv1.Subject{Node: node},
+		"the node gets more lists and counts than it can answer: %d are waiting, the oldest for %v, and %d were refused",
+		q.Waiting, q.Delay.Round(10*time.Millisecond), q.Overload.Refused)}
 }

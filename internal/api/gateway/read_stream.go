@@ -32,7 +32,7 @@ func (readCalls) request() *writv1.ReadStreamRequest { return new(writv1.ReadStr
 func (readCalls) minStreams() int { return 4 * minStreamsToShare }
 
 func (c readCalls) shed(req *writv1.ReadStreamRequest, deadline time.Time) error {
-	return c.shedFor(req.Tenant, req.GetRead().GetEntity(), deadline)
+	return c.shedFor(req.Tenant, req.GetRead().GetEntity(), "", deadline)
 }
 
 func (c readCalls) answer(ctx context.Context, req *writv1.ReadStreamRequest) (proto.Message, error) {

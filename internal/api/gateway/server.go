@@ -83,6 +83,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	}
 	stopping := make(chan struct{})
 	cfg.Entity.stopping, cfg.Entity.observe = stopping, cfg.Observe
+	cfg.Node.gate.ShareRetries(cfg.Entity.gate)
 	s := &Server{
 		grpc:         grpc.NewServer(slices.Concat(cfg.Observe.options(), options(cfg), epochFence(cfg.Position).options())...),
 		health:       health.NewServer(),

@@ -42,7 +42,7 @@ func (submitCalls) minStreams() int { return minStreamsToShare }
 func (submitCalls) request() *writv1.SubmitRequest { return new(writv1.SubmitRequest) }
 
 func (c submitCalls) shed(req *writv1.SubmitRequest, deadline time.Time) error {
-	return c.shedFor(req.Tenant, req.GetEntity(), deadline)
+	return c.shedFor(req.Tenant, req.GetEntity(), req.GetIdempotencyKey(), deadline)
 }
 
 func (c submitCalls) answer(ctx context.Context, req *writv1.SubmitRequest) (proto.Message, error) {

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
 	"writ/actors/entity"
-	"writ/internal/api/gate"
 	"writ/internal/base/problem"
 	"writ/internal/kinds/remote"
 	writv1 "writ/proto/writ/v1"
@@ -80,7 +80,7 @@ func clusterAtFault(err error, took time.Duration) bool {
 	switch {
 	case !typed:
 		return took >= longCall && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled))
-	case e.Details["limit"] == gate.DelayLimit: // the overloaded node lists itself
+	case strings.HasSuffix(e.Details["limit"], ".Delay"): // whatever is overloaded lists itself
 		return false
 	case e.Reason == entity.NotYet:
 		return e.Details["waits_for"] == remote.WaitsForWorker

@@ -118,7 +118,7 @@ func (a *API) client(w http.ResponseWriter, r *http.Request, path string) error 
 	}
 	deadline, _ := ctx.Deadline()
 	ref := entity.Ref{Tenant: id.Tenant, Kind: parts[0], ID: parts[1]}
-	if err := a.cfg.Service.Shed(ref, deadline); err != nil {
+	if err := a.cfg.Service.Shed(ref, c.key, deadline); err != nil {
 		return err
 	}
 	return rt.serve(a, w, r.WithContext(ctx), c)

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"writ/internal/base/util/fair"
 )
 
 // server handles one item at a time, in the order of arrival.
@@ -19,10 +21,10 @@ type server struct {
 // offer lets n items arrive at the given interval.
 func (s *server) offer(n int, interval time.Duration) {
 	for range n {
-		if s.Admits(s.now, s.now.Add(s.timeout), len(s.queue)) {
+		if s.Admits(s.now, Work{Deadline: s.now.Add(s.timeout)}, len(s.queue)) {
 			s.queue = append(s.queue, s.now)
 		} else {
-			s.refused, s.lastHint = s.refused+1, s.Refuse(s.now)
+			s.refused, s.lastHint = s.refused+1, s.Refuse(s.now, Work{})
 		}
 		s.pass(interval)
 	}
@@ -35,7 +37,7 @@ func (s *server) pass(d time.Duration) {
 			s.free = queued
 		}
 		if s.Late(s.free, queued, queued.Add(s.timeout)) {
-			s.refused, s.lastHint = s.refused+1, s.Refuse(s.free)
+			s.refused, s.lastHint = s.refused+1, s.Refuse(s.free, Work{})
 			continue
 		}
 		s.lastWait, s.free = s.free.Sub(queued), s.free.Add(s.cost)
@@ -80,7 +82,7 @@ func TestOverloadKeepsThroughputAndEnds(t *testing.T) {
 			t.Errorf("seed %d: work waits %v, and is told to retry after %v", seed, s.lastWait, s.lastHint)
 		}
 		s.offer(int(Calm/s.cost), 2*s.cost)
-		if _, overloaded := s.Overload(s.now); overloaded || s.Refuse(s.now) > 2*MinRetry {
+		if _, overloaded := s.Overload(s.now); overloaded || s.Refuse(s.now, Work{}) > 2*MinRetry {
 			t.Errorf("seed %d: the overload has not ended at half of the capacity", seed)
 		}
 	}
@@ -90,10 +92,48 @@ func TestFewImpatientCallersAreNoOverload(t *testing.T) {
 	var b Bound
 	now := time.Unix(1, 0)
 	for range 1000 {
-		b.Missed(now)
+		b.Missed(now, Work{})
 		b.Served(50, time.Second, time.Millisecond)
 	}
 	if _, overloaded := b.Overload(now); overloaded {
 		t.Error("one miss in fifty counts as overload")
+	}
+}
+
+// overloadedBy returns a queue that serves ten items per second, and that one owner has overloaded for a minute.
+func overloadedBy(heavy Work, now time.Time) *Bound {
+	b := &Bound{}
+	b.Served(20, 2*time.Second, 100*time.Millisecond)
+	for before := time.Minute; before >= 0; before -= 10 * time.Millisecond {
+		b.Refuse(now.Add(-before), heavy)
+	}
+	return b
+}
+
+func TestOverloadConcernsOnlyItsOwner(t *testing.T) {
+	now := time.Unix(100, 0)
+	heavy := Work{Owner: fair.Owner{Tenant: "heavy"}, Deadline: now.Add(3 * time.Second)}
+	light := Work{Owner: fair.Owner{Tenant: "light"}, Deadline: heavy.Deadline}
+	b := overloadedBy(heavy, now)
+	if b.Admits(now, heavy, 10) || !b.Admits(now, light, 10) {
+		t.Error("a wait of a second must refuse the heavy owner, and only that")
+	}
+	if long, short := b.Refuse(now, heavy), b.Refuse(now, light); long < MaxRetry/2 || short > 2*MinRetry {
+		t.Errorf("the heavy owner retries after %v, and the light one after %v", long, short)
+	}
+}
+
+func TestOlderCallsAreAdmittedToALongerQueue(t *testing.T) {
+	now := time.Unix(100, 0)
+	b, shorter := overloadedBy(Work{}, now), 0
+	for _, s := range []Seniority{0, Seniority(10 * time.Second), Seniority(MaxRetry), Begun} {
+		ahead := 1
+		for b.Admits(now, Work{Deadline: now.Add(3 * time.Second), Seniority: s}, ahead) {
+			ahead++
+		}
+		if ahead <= shorter {
+			t.Errorf("the seniority %v is refused behind %d items, and a lower one behind %d", time.Duration(s), ahead, shorter)
+		}
+		shorter = ahead
 	}
 }

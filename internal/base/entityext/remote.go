@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/proto"
+
+	"writ/internal/base/delay"
 )
 
 // Internals takes an *entity.Context, and returns a value with the extra methods that package remote needs to
@@ -48,6 +50,8 @@ type Results interface {
 type Urgency interface {
 	// Deadline returns when the sender of the message gives up, or zero.
 	Deadline() time.Time
+	// Seniority returns for how long the sender has tried to get the message handled.
+	Seniority() delay.Seniority
 	// Background returns nil for a client's message. For other work, it returns a channel that is closed once a
 	// client waits for the same entity.
 	Background() <-chan struct{}

@@ -37,6 +37,7 @@ const (
 	LanesParked       = "lanes_parked"
 	LanesPaused       = "lanes_paused"
 	CallsUnknown      = "calls_unknown"
+	ReplyContradicts  = "reply_contradicts"
 	DestinationPaused = "destination_paused"
 	RestorePaused     = "restore_paused"
 	TimersParked      = "timers_parked"
@@ -46,6 +47,7 @@ const (
 	TimersHeld        = "timers_held"
 	SagasStuck        = "sagas_stuck"
 	SagasOverdue      = "sagas_overdue"
+	SagasRefused      = "sagas_refused"
 	SagasHeld         = "sagas_held"
 	SinkNotReady      = "sink_not_ready"
 	SinkFailing       = "sink_failing"
@@ -125,6 +127,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	LanesParked:       {critical, "events", "writlaneparked", private, "{n lane} to {lane} parked"},
 	LanesPaused:       {warning, "events", "lanes_paused", private, "{n lane} to {lane} paused"},
 	CallsUnknown:      {critical, "events", "writsinkcallunknown", private, "{n call} to {lane} of unknown outcome"},
+	ReplyContradicts:  {warning, "sinks", "writsinkreplycontradicts", private, "Late replies of sink {sink} contradict a verdict"},
 	DestinationPaused: {warning, "events", "lanes_paused", private, "Events to {lane} are paused"},
 	RestorePaused:     {critical, "events", "writtimersheld", public, "All events are paused after a restore"},
 	TimersParked:      {critical, "timers", "writtimersparked", private, "{n timer} parked"},
@@ -134,6 +137,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	TimersHeld:        {warning, "timers", "writtimersheld", public, "Timers are held after a restore"},
 	SagasStuck:        {critical, "sagas", "writsagastuck", private, "{n saga} of kind {kind} stuck"},
 	SagasOverdue:      {warning, "sagas", "writsagaoverdue", private, "{n saga} of kind {kind} past the deadline"},
+	SagasRefused:      {warning, "sagas", "writsagasrefused", public, "New sagas of kind {kind} are refused"},
 	SagasHeld:         {critical, "sagas", "writsagasheld", private, "{n saga} of kind {kind} held after a restore"},
 	SinkNotReady:      {critical, "sinks", "writsinknotready", private, "The sink {sink} is not ready"},
 	SinkFailing:       {critical, "sinks", "writsinkfailing", private, "The sink {sink} is failing"},

@@ -26,6 +26,13 @@ type RunningError struct {
 	// Ended is closed when the function has returned, or its worker is lost.
 	Ended <-chan struct{}
 	cause error
+	call  *functionCall
+}
+
+// Result waits until Ended is closed, and returns what [Pool.Call] would have returned without a timeout.
+func (e *RunningError) Result() (*workerproto.Result, []byte, error) {
+	<-e.Ended
+	return e.call.result()
 }
 
 func (e *RunningError) Error() string { return "the function has not returned: " + e.cause.Error() }
@@ -66,7 +73,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 			err = errLost
 		}
 	case <-ctx.Done():
-		err = &RunningError{Ended: f.done, cause: ctx.Err()}
+		err = &RunningError{Ended: f.done, cause: ctx.Err(), call: f}
 	}
 	switch sent := c.abandon(t, f); {
 	case !sent:
@@ -79,16 +86,25 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	case t.suspect:
 		p.suspects.clear(t)
 	}
+	result, reply, err := f.result()
+	if err == nil && result.Reply != nil && boundary.WorkerKilled(boundary.Function, boundary.Call{
+		App: kind.App, Sink: call.Sink, Request: call.Message.Type, Tenant: call.Tenant, Key: call.Key, Reply: reply,
+	}) {
+		return nil, nil, errLost
+	}
+	return result, reply, err
+}
+
+// result returns the result and the encoded reply of a call that is done.
+func (f *functionCall) result() (*workerproto.Result, []byte, error) {
+	if f.returned == nil {
+		return nil, nil, errLost
+	}
 	result := &f.returned.Return.Result
 	if result.Reply == nil {
 		return result, nil, nil
 	}
 	reply, err := f.returned.Bytes(*result.Reply)
-	if err == nil && boundary.WorkerKilled(boundary.Function, boundary.Call{
-		App: kind.App, Sink: call.Sink, Request: call.Message.Type, Tenant: call.Tenant, Key: call.Key, Reply: reply,
-	}) {
-		return nil, nil, errLost
-	}
 	return result, reply, err
 }
 

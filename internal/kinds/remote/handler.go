@@ -184,6 +184,7 @@ func (h *call) newTask(first step, ahead entityext.Lookahead, chainLimit int) (*
 	}
 	if urgency := entityext.Of(h.c).Urgency; urgency != nil {
 		t.deadline, t.awaited = urgency.Deadline(), urgency.Background()
+		t.seniority = urgency.Seniority()
 	}
 	t.addSmallTables(h.inner.Tables())
 	if h.role != Query {

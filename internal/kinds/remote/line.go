@@ -32,11 +32,32 @@ type line struct {
 	answered time.Time // when the worker has last answered a frame of this line
 }
 
-func (l *line) push(t *task) { l.tasks.Push(t, t.ref.Kind, t.ref.Tenant) }
+func (l *line) push(t *task) { l.tasks.Insert(t, l.younger(t), t.ref.Kind, t.ref.Tenant) }
+
+// younger returns the number of tasks that a retry passes, because their calls are newer. All nodes share a worker, so
+// a line may hold only one or two tasks, and a longer allowance alone would not get an old call in.
+func (l *line) younger(t *task) int {
+	if t.seniority == 0 {
+		return 0
+	}
+	return l.tasks.Trailing(func(other *task) bool {
+		return other.awaited == nil && other.results == nil && other.firstAttempt().After(t.firstAttempt())
+	}, t.ref.Kind, t.ref.Tenant)
+}
+
+func (t *task) firstAttempt() time.Time { return t.queued.Add(-time.Duration(t.seniority)) }
+
+func (t *task) work() delay.Work {
+	return delay.Work{Owner: fair.Owner{Tenant: t.ref.Tenant, Kind: t.ref.Kind}, Deadline: t.deadline, Seniority: t.seniority}
+}
 
 // admits reports whether a new task can expect its results in time.
 func (l *line) admits(t *task) bool {
-	return l.bound.Admits(t.queued, t.deadline, l.tasks.Ahead(t.ref.Kind, t.ref.Tenant))
+	ahead := l.tasks.Ahead(t.ref.Kind, t.ref.Tenant)
+	if passed := l.younger(t); passed > 0 {
+		ahead -= ahead * passed / l.tasks.Len(t.ref.Kind, t.ref.Tenant)
+	}
+	return l.bound.Admits(t.queued, t.work(), ahead)
 }
 
 // served records that the worker has answered the given numbers of a frame's tasks and steps. It then adjusts the
@@ -60,7 +81,7 @@ func (c *conn) refuse(now time.Time, t *task) error {
 	c.pool.noteBusy(now, t).refused++
 	if t.awaited == nil {
 		// The caller may have far more time than maxQueued, and its burst must not wait while the worker is idle.
-		t.retryAfter = min(c.clients.bound.Refuse(now), maxQueued/2)
+		t.retryAfter = min(c.clients.bound.Refuse(now, t.work()), maxQueued/2)
 	}
 	return errOverloaded
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"writ/internal/base/delay"
 	"writ/internal/base/entityext"
 	"writ/internal/base/problem"
 	"writ/internal/base/workerproto"
@@ -31,6 +32,8 @@ type urgency struct {
 
 func (u urgency) Deadline() time.Time         { return u.deadline }
 func (u urgency) Background() <-chan struct{} { return u.awaited }
+
+func (urgency) Seniority() delay.Seniority { return 0 }
 
 func background() urgency { return urgency{awaited: make(chan struct{})} }
 

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/delay"
 	"writ/internal/base/entityext"
 	"writ/internal/base/util/fair"
 	"writ/internal/base/workerproto"
@@ -32,8 +33,9 @@ type task struct {
 	// function is set if the task only stands for the call of a sink function, in the choice of a worker.
 	function bool
 	// awaited is nil for a client's message. See entityext.Urgency.
-	awaited  <-chan struct{}
-	deadline time.Time
+	awaited   <-chan struct{}
+	deadline  time.Time
+	seniority delay.Seniority
 
 	// The worker's connection owns the following fields from the time that Pool.run queues the task until the
 	// connection sends on the channel "done".

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"time"
 
 	"writ/actors/entity"
 	"writ/internal/base/grpcerr"
@@ -13,6 +14,9 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
+
+// redeliverTimeout limits one call of [Server.Redeliver].
+const redeliverTimeout = 10 * time.Second
 
 // laneName converts a lane name from its protobuf form. For nil, it returns the zero name, which sorts before
 // all lanes.
@@ -94,6 +98,20 @@ func (a *admin) changeLane(ctx context.Context, shard uint32, at persistence.Lan
 		}
 	}
 	return &nodev1.ChangeLaneResponse{Lane: a.lanes(shard, store).Info(at, lane)}, nil
+}
+
+// Redeliver wakes the lane of an event, or replays it if it is parked because of that event's unknown outcome.
+// It implements sink.Config.Redeliver.
+func (s *Server) Redeliver(ctx context.Context, event *recordv1.Row) {
+	ctx, cancel := context.WithTimeout(ctx, redeliverTimeout)
+	defer cancel()
+	a, lane := &admin{node: s}, &nodev1.LaneName{Source: event.GetSource(), Destination: event.GetDestination()}
+	shown, err := a.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: lane, Limit: 1})
+	stored := shown.GetLane().GetLane()
+	if err == nil && stored.GetConfirmed() < event.GetLaneSequence() && (stored.GetStatus() == recordv1.Lane_ACTIVE ||
+		(stored.GetParkCode() == recordv1.Park_UNKNOWN_EFFECT && stored.GetConfirmed()+1 == event.GetLaneSequence())) {
+		_, _ = a.ChangeLane(ctx, &nodev1.ChangeLaneRequest{Lane: lane, Verb: nodev1.ChangeLaneRequest_REPLAY}) // the sink asks again
+	}
 }
 
 // appliedAtDestination asks a lane's destination for the last sequence number that it has applied.

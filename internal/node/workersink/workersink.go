@@ -12,6 +12,7 @@ import (
 	"writ/connectors"
 	"writ/connectors/all"
 	"writ/internal/base/format"
+	"writ/internal/base/workerproto"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/remote"
@@ -122,10 +123,17 @@ func (c *connector) send(ctx context.Context, e *connectors.Event) connectors.Re
 			return connectors.Unfit(fmt.Errorf("kind %s has no function for %s: deploy an app with one, and replay the lane", e.SourceKind, e.Type))
 		}
 	}
-	result, reply, err := c.node.Workers.Call(ctx, kinds[0], funccall.Of(e), e.Data)
+	return outcome(c.node.Workers.Call(ctx, kinds[0], funccall.Of(e), e.Data))
+}
+
+// outcome returns what the end of a function's call means to its sink.
+func outcome(result *workerproto.Result, reply []byte, err error) connectors.Result {
 	switch running, ok := errors.AsType[*remote.RunningError](err); {
 	case ok:
-		return connectors.Result{Outcome: connectors.Unknown, Reason: err.Error(), Running: running.Ended}
+		late := make(chan connectors.Result, 1)
+		go func() { late <- outcome(running.Result()) }()
+		reason := err.Error() + `: if calls queue in the worker, lower the sink's "concurrency"`
+		return connectors.Result{Outcome: connectors.Unknown, Reason: reason, Running: running.Ended, Late: late}
 	case errors.Is(err, remote.ErrNotCalled):
 		return connectors.Trouble.Because("%v", err)
 	case err != nil:

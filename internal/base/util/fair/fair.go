@@ -46,7 +46,24 @@ func (q *Queue[T]) Ahead(owner ...string) int {
 }
 
 // Push adds an item behind the other items of its owner.
-func (q *Queue[T]) Push(item T, owner ...string) {
+func (q *Queue[T]) Push(item T, owner ...string) { q.Insert(item, 0, owner...) }
+
+// Trailing returns how many of an owner's last items satisfy a condition.
+func (q *Queue[T]) Trailing(condition func(T) bool, owner ...string) (n int) {
+	for _, name := range owner {
+		q = q.owners[name]
+		if q == nil {
+			return 0
+		}
+	}
+	for n < len(q.items) && condition(q.items[len(q.items)-1-n]) {
+		n++
+	}
+	return n
+}
+
+// Insert is like Push, but passes the given number of the owner's items.
+func (q *Queue[T]) Insert(item T, passed int, owner ...string) {
 	q.size++
 	for _, name := range owner {
 		next := q.owners[name]
@@ -65,7 +82,7 @@ func (q *Queue[T]) Push(item T, owner ...string) {
 		q = next
 		q.size++
 	}
-	q.items = append(q.items, item)
+	q.items = slices.Insert(q.items, len(q.items)-passed, item)
 }
 
 // Pop removes and returns the next item. It returns false if the queue is empty.

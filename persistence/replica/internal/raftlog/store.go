@@ -57,10 +57,13 @@ type Store struct {
 	timer   io.Closer // stops the monitor of slow disk operations
 	logger  *slog.Logger
 	started time.Time // the time from which l.appending is measured
-	failure atomic.Pointer[error]
-	failing sync.Once
-	failed  chan struct{} // closed by the first failure
-	close   func() error  // runs closeNow once
+	// commitBytes is the size of the commit in progress. saturated is the end of the latest commit that was large
+	// and slow, counted from started, or 0.
+	commitBytes, saturated atomic.Int64
+	failure                atomic.Pointer[error]
+	failing                sync.Once
+	failed                 chan struct{} // closed by the first failure
+	close                  func() error  // runs closeNow once
 
 	scrubbing scrubbing
 	abandoned atomic.Bool // closing drops the writes that are not synced
@@ -174,6 +177,8 @@ func HasFiles(dir string) bool {
 func (l *Store) commit(b *pebble.Batch) {
 	l.commitMu.Lock()
 	defer l.commitMu.Unlock()
+	size := int64(b.Len())
+	l.commitBytes.Store(size)
 	l.commitStart.Store(max(1, int64(time.Since(l.started)))) // 0 means that there is no commit
 	defer l.commitStart.Store(0)
 	_ = fault.Point(fault.BeforeAppend)
@@ -183,6 +188,29 @@ func (l *Store) commit(b *pebble.Batch) {
 		}
 		return b.Close()
 	})
+	if size >= largeCommit && l.AppendingFor() >= slowCommit {
+		l.saturated.Store(int64(time.Since(l.started)))
+	}
+}
+
+const (
+	// A commit of at least largeCommit bytes that takes slowCommit shows that the disk works, but is saturated.
+	largeCommit = 64 << 10
+	slowCommit  = 100 * time.Millisecond
+	// A saturated disk may take byteTime for each byte of a commit, and up to maxTransfer for all of them.
+	byteTime    = time.Microsecond
+	maxTransfer = 25 * time.Second
+)
+
+// StalledFor is like AppendingFor, but leaves out the time that a slow disk needs for the commit's size.
+func (l *Store) StalledFor() time.Duration {
+	return max(0, l.AppendingFor()-min(time.Duration(l.commitBytes.Load())*byteTime, maxTransfer))
+}
+
+// SaturatedWithin reports whether the disk has completed a large commit slowly in the given time.
+func (l *Store) SaturatedWithin(d time.Duration) bool {
+	at := l.saturated.Load()
+	return at != 0 && time.Since(l.started)-time.Duration(at) < d
 }
 
 // Sync syncs the store without changing its content.

@@ -334,3 +334,23 @@ func noError(tb testing.TB, err error) {
 		tb.Fatal(err)
 	}
 }
+
+func TestALargeCommitOnASlowDiskHasNotStalled(t *testing.T) {
+	var slow atomic.Pointer[Store] // its next sync is slow
+	stalled := make(chan time.Duration, 1)
+	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if l := slow.Load(); l != nil && op.Kind == errorfs.OpFileSyncData && l.AppendingFor() > 0 && slow.CompareAndSwap(l, nil) {
+			<-time.After(slowCommit)
+			stalled <- l.AppendingFor() - l.StalledFor()
+		}
+		return nil
+	}))
+	l, err := Open("log", fs, slog.New(slog.DiscardHandler))
+	noError(t, err)
+	defer func() { noError(t, l.close()) }()
+	slow.Store(l)
+	store(t, testGroup(l, 0), []consensus.Entry{{Index: 1, Term: 1, Data: make([]byte, 1<<20)}})
+	if excused := <-stalled; excused < slowCommit/2 || !l.SaturatedWithin(time.Hour) {
+		t.Errorf("%v of the commit are put down to its size; the disk is saturated: %t", excused, l.SaturatedWithin(time.Hour))
+	}
+}
