@@ -38,8 +38,14 @@ func (g cpuGroup) write(file, value string) error {
 
 func (g cpuGroup) add(pid int) error { return g.write("cgroup.procs", strconv.Itoa(pid)) }
 
+// limit sets the group's CPU limit. 0 removes it.
 func (g cpuGroup) limit(cores float64) error {
-	if g.v2 {
+	switch {
+	case cores == 0 && g.v2:
+		return g.write("cpu.max", "max")
+	case cores == 0:
+		return g.write("cpu.cfs_quota_us", "-1")
+	case g.v2:
 		return g.write("cpu.max", fmt.Sprint(int(cores*cpuPeriod), " ", cpuPeriod))
 	}
 	return g.write("cpu.cfs_quota_us", strconv.Itoa(int(cores*cpuPeriod)))

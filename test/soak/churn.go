@@ -38,7 +38,7 @@ func serveChurn() {
 		total.Value += n.GetValue()
 		return nil
 	})
-	cli.Main(order, ledger, docKind(), documentKind(), boxKind(), purchaseKind(), tillKind(), sleeperKind())
+	cli.Main(order, ledger, docKind(), documentKind(), boxKind(), purchaseKind(), tillKind(), sleeperKind(), errandKind())
 }
 
 // churn checks that deleted entities leave nothing behind.

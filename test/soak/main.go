@@ -71,7 +71,7 @@ func rows() []row {
 		{"refusal", "CPU time of a refusal and of a command, for each of -clients", refusalCost},
 		{"overload", "three nodes with -cpu cores each, at three times their capacity for -brief, for each of -clients", overload},
 		{"goodput", "the same at five loads up to three times the capacity, each for a third of -brief", goodput},
-		{"trouble", "-seeds clusters that must recover from a random trigger, with a random client, deadline and skew", trouble},
+		{"trouble", "-seeds clusters that must recover from a fault or an overloaded bottleneck, with a random client, deadline and skew", trouble},
 		{"hot-entity", "one entity with a handler of 40 ms, at three times its capacity for -brief, for each of -clients", hotEntity},
 		{"behind-events", "reads and commands behind 14,000 events for their entity, and behind 6,000 for their Python worker", behindEvents},
 		{"idle", "CPU time of three nodes with 256 shards and no clients, over a third of -brief", idle},
@@ -94,7 +94,7 @@ func main() {
 	flag.StringVar(&o.generator, "load", "dist/load", "the binary of test/load; that of the last release has the suffix -release")
 	flag.StringVar(&o.clients, "clients", "writ,release,grpc,http,http-close", "the clients of test/load to use; release is Writ's client of the last release")
 	flag.StringVar(&o.trigger, "trigger", "", "the only trigger that the row trouble uses (default all)")
-	flag.Float64Var(&o.cpu, "cpu", 0.12, "cores of each node in the rows from refusal to trouble")
+	flag.Float64Var(&o.cpu, "cpu", 0.12, "cores of each node in the rows from refusal to trouble; 0 for no limit")
 	flag.StringVar(&o.dir, "dir", "/var/tmp", "a directory on the disk to measure")
 	flag.StringVar(&o.out, "out", "dist/soak-results", "directory for the plots and the samples behind them")
 	flag.IntVar(&o.port, "port", 22200, "the first of 36 free ports on loopback")

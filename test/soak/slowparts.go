@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"time"
 
 	"writ/internal/base/platform/socket"
@@ -18,7 +19,8 @@ import (
 )
 
 const (
-	// syncDelayEnv names a file that holds either the delay of each sync, or the time until which syncs hang.
+	// syncDelayEnv names a file that holds the delay of each sync, the time until which syncs hang, or the bytes that
+	// the disk writes per second.
 	syncDelayEnv = "SOAK_SYNC_DELAY_FILE"
 	// distanceEnv is the delay of a node's TCP connections in each direction, except those of gossip.
 	distanceEnv = "SOAK_DISTANCE"
@@ -33,14 +35,39 @@ func slowDownThisNode() error {
 	if file == "" {
 		return nil
 	}
+	var disk throttledDisk
 	return delaySyncs(func() time.Duration {
 		text, _ := os.ReadFile(file) // without the file, there is no delay
 		if until, err := time.Parse(time.RFC3339Nano, string(text)); err == nil {
 			return time.Until(until)
 		}
+		if speed, err := strconv.ParseFloat(string(text), 64); err == nil {
+			return disk.sync(speed)
+		}
 		delay, _ := time.ParseDuration(string(text))
 		return delay
 	})
+}
+
+// throttledDisk makes each sync wait for all that the process has written since the last one. That includes what it
+// has sent to its peers, which is of the same order as its log.
+type throttledDisk struct {
+	written float64
+	free    time.Time
+}
+
+func (d *throttledDisk) sync(bytesPerSecond float64) time.Duration {
+	written, _ := (&node{pid: os.Getpid()}).proc("io", "wchar") // a process can read its own counters
+	busy := max(0, time.Until(d.free))
+	if d.written > 0 {
+		busy += time.Duration((written - d.written) / bytesPerSecond * float64(time.Second))
+	}
+	d.written, d.free = written, time.Now().Add(busy)
+	return busy
+}
+
+func (n *node) throttleWrites(bytesPerSecond int) error {
+	return os.WriteFile(n.syncDelayFile(), []byte(strconv.Itoa(bytesPerSecond)), 0o600)
 }
 
 func (n *node) syncDelayFile() string { return filepath.Join(n.root, "sync-delay") }

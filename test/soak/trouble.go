@@ -24,6 +24,8 @@ type trigger struct {
 	// run causes the trouble for about the given time, and ends it. Meanwhile the load c.plan goes on, unless
 	// run offers another.
 	run func(ctx context.Context, c *loadedCluster, random *rand.Rand, duration time.Duration) error
+	// work takes the place of run if it is not nil.
+	work *workload
 	// onlyLoad is set if no node is at fault. The trouble must then cost no leader, status call or readiness.
 	onlyLoad bool
 	// prepare may change the nodes before they start. It may be nil.
@@ -31,19 +33,20 @@ type trigger struct {
 }
 
 func triggers() []trigger {
-	return append([]trigger{
+	return slices.Concat([]trigger{
 		{name: "spike", run: spikeLoad, onlyLoad: true},
 		{name: "cpu-shortage", run: shortenCPU},
 		{name: "pause", run: pauseNodes},
 		{name: "cold-restart", run: restartNodes},
 		{name: "broadcast", run: broadcastEvents, onlyLoad: true},
 		{name: "slow-handler", run: slowHandlers, onlyLoad: true},
-	}, slowTriggers()...)
+	}, slowTriggers(), bottleneckTriggers())
 }
 
 func oneOf[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
 
-// trouble checks that a cluster at half of its capacity recovers by itself from generated trouble.
+// trouble checks that a cluster at half of its capacity recovers by itself from generated trouble. If the
+// trouble is a workload that exceeds some bottleneck, it also judges how much of that work completes.
 func trouble(ctx context.Context, o options) (all []result, failed error) {
 	chosen := slices.DeleteFunc(triggers(), func(t trigger) bool { return o.trigger != "" && t.name != o.trigger })
 	if len(chosen) == 0 {
@@ -60,8 +63,14 @@ func trouble(ctx context.Context, o options) (all []result, failed error) {
 			c.measureCapacity(ctx, skew)
 			half, recovery := plan.Plan{Rate: c.capacity / 2, Skew: skew}, 0.0
 			c.run(ctx, half, o.brief/30)
+			var completed []result
 			h := c.observe(ctx, func() {
-				if err = t.run(ctx, c, random, duration); err == nil {
+				if t.work != nil {
+					completed, err = t.work.overload(ctx, c, random)
+				} else {
+					err = t.run(ctx, c, random, duration)
+				}
+				if err == nil {
 					recovery = c.recovery(ctx, half)
 				}
 			})
@@ -69,7 +78,7 @@ func trouble(ctx context.Context, o options) (all []result, failed error) {
 			if t.onlyLoad {
 				results = append(results, result{"elections, failed status calls and failed readiness checks", h.newTerms + h.failedStatus + h.unready, "≤", 0, true})
 			}
-			return results, err
+			return append(results, completed...), err
 		})
 		log.Print(results)
 		all = append(all, results...)
