@@ -93,6 +93,20 @@ func (r *Runtime) UpdateLane(ctx context.Context, number uint32, update *recordv
 	return err
 }
 
+// DeliverInstead delivers another payload as the first waiting event of a lane, on behalf of an operator. This node must
+// lead the emitter's shard. Restart the lane afterwards, so that it acknowledges the event.
+func (r *Runtime) DeliverInstead(ctx context.Context, number uint32, source, destination entity.Ref, sequence uint64, event *recordv1.Payload) error {
+	s := r.shard(number)
+	if s == nil {
+		return activation.ErrNoReplica(r.cfg.Node, number)
+	}
+	leadership := s.latestLeadership.Load()
+	if leadership == nil {
+		return entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d: repeat the command", r.cfg.Node, number)
+	}
+	return r.sender.DeliverInstead(ctx, *leadership, s.Store, source, destination, sequence, event)
+}
+
 // WakeLane makes an active lane deliver now, instead of after its backoff. This node must lead the emitter's shard.
 func (r *Runtime) WakeLane(ctx context.Context, number uint32, source, destination entity.Ref) error {
 	c := admission.NewCall(ctx)

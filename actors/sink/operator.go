@@ -116,6 +116,30 @@ func (s *Set) checkReply(req *nodev1.SettleCallRequest) (warning string, _ error
 	return fmt.Sprintf("the reply does not fit %s: %v", declared, doubt), nil
 }
 
+// Correct returns a sink's answer with the reply that an operator has supplied in place of its own, and a warning
+// about that reply.
+func (s *Set) Correct(row *recordv1.Row, reply []byte) (_ *recordv1.Payload, warning string, _ error) {
+	answer := &sinkv1.Answer{}
+	switch {
+	case s.view().sinks[row.GetSource().GetKind()] == nil || row.GetEvent().GetType() != string(proto.MessageName(answer)):
+		return nil, "", entity.Errorf(entity.Invalid, "the lane's first event is not the answer of a sink that is defined")
+	case row.GetAnswers().GetSaga() != "":
+		return nil, "", entity.Errorf(entity.Invalid, `the answer belongs to a saga: use "writ sagas settle"`)
+	case proto.Unmarshal(row.GetEvent().GetData(), answer) != nil || !answer.GetTaken():
+		return nil, "", entity.Errorf(entity.Invalid, "only the reply to a call that took effect can be corrected")
+	}
+	request := &recordv1.Row{Source: row.GetDestination(), Destination: row.GetSource(), Event: &recordv1.Payload{Type: string(answer.GetEvent().MessageName())}}
+	warning, err := s.checkReply(&nodev1.SettleCallRequest{Event: request, Verdict: sinkv1.Call_TAKEN, Reply: reply})
+	if err != nil {
+		return nil, "", entity.Errorf(entity.Invalid, "%v", err)
+	}
+	answer.Body, answer.Headers = reply, nil
+	answer.Settled, answer.Cut = true, false
+	event := proto.CloneOf(row.GetEvent())
+	event.Data, err = proto.Marshal(answer)
+	return event, warning, err
+}
+
 // selected returns a copy of the pending call that a verdict is about, or nil if there is none. Several calls can
 // have the same id if handlers gave their events the same idempotency key. Unless the request names the emitter,
 // selected prefers the first one whose state is UNKNOWN.

@@ -66,6 +66,35 @@ func (s *Sender) SkipAtDestination(
 	return true, nil
 }
 
+// DeliverInstead delivers another payload as a lane's first unacknowledged event, which has the given sequence number.
+// The destination applies each number once, so the stored event then counts as a duplicate.
+func (s *Sender) DeliverInstead(
+	ctx context.Context, leadership ports.Leadership, store ports.Store, source, destination entity.Ref, sequence uint64, event *recordv1.Payload,
+) error {
+	stamp := stampOf(leadership, s.ticks.Load()) // before the lane is read, as in SkipAtDestination
+	lane, err := store.Lane(source, destination)
+	if err != nil {
+		return err
+	}
+	events, err := store.Rows(source, destination, sequence, 1, 0)
+	if err != nil {
+		return err
+	}
+	if lane.GetConfirmed()+1 != sequence || len(events) == 0 || events[0].GetLaneSequence() != sequence || events[0].GetEvent() == nil {
+		return entity.Errorf(entity.Invalid, "event %d is no longer the first waiting event of the lane", sequence)
+	}
+	events[0].Event = event
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.SendTimeout)
+	defer cancel()
+	switch answer, err := DeliverOne(ctx, s.cfg.Transport, &nodev1.DeliverRequest{Rows: withOpening(events, lane), Stamp: stamp}); {
+	case err != nil:
+		return entity.Errorf(entity.OutcomeUnknown, "whether %v has applied the event is not known (%v): repeat the command", destination, err)
+	case answer.GetApplied() < sequence:
+		return entity.Errorf(entity.Invalid, "%v has not applied the event: %s", destination, cmp.Or(answer.GetRefusal().GetReason(), "run writ audit --deep for details"))
+	}
+	return nil
+}
+
 // checkSkip refuses a skip that would leave a saga without its answer. An entity answers a skipped request itself.
 func checkSkip(store ports.Store, source entity.Ref, event *recordv1.Row) error {
 	if id := event.GetAnswers().GetSaga(); id != "" {

@@ -114,9 +114,14 @@ func testRepliesAreChecked(t *testing.T, strict bool) {
 		r.send(id)
 		if tt.parks {
 			r.shows("lanes list --parked --destination delivery/"+id, "UNREADABLE_ANSWER")
-		} else {
-			r.shows("read --kind delivery --id "+id, tt.state)
+			correct := "sinks settle vendor " + id + " --happened --reply "
+			r.writ(correct+`{"fee":"4,20"}`, "exit 1", "must be a decimal")
+			r.writ(correct+`{"fee":"9.99"} --dry-run`, "exit 0", "would be delivered")
+			r.writ(correct+`{"fee":"4.20"}`, "exit 0", "was delivered")
+			r.writ(correct+`{"fee":"9.99"}`, "exit 1", "nothing was changed")
+			tt.state = "4.20"
 		}
+		r.shows("read --kind delivery --id "+id, tt.state)
 	}
 	if body, _ := r.requests.Load("number"); body != `{"fee":"1000","status":"open"}` {
 		t.Errorf("the vendor got %s", body)
@@ -142,6 +147,10 @@ func testRepliesAreChecked(t *testing.T, strict bool) {
 	r.writ(settle+`{"status":"open"} --dry-run`, map[bool]string{false: "exit 0", true: "exit 1"}[strict], "fee: is required")
 	r.writ(settle+`{"fee":0.35}`, "exit 0")
 	r.shows("read --kind delivery --id lost", "0.35")
+	r.shows("audit --deep", "exit 0")
+	if log := r.writ("security log", "ChangeLane"); strings.Contains(log, "4.20") {
+		t.Errorf("the audit log has a reply: %s", log)
+	}
 }
 
 func TestDeployNamesIndexesAndRoutesTheirConstants(t *testing.T) {

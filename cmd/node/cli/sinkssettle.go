@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,7 +28,7 @@ type sinksSettleCommand struct {
 	Happened    bool    `xor:"verdict" help:"The call took effect: continue without repeating it."`
 	NotHappened bool    `xor:"verdict" help:"The call had no effect: repeat it."`
 	Failed      bool    `xor:"verdict" help:"The call had no effect: give it up. The emitting entity is notified if it handles answers."`
-	Reply       *string `placeholder:"JSON" help:"The receiver's reply, which the emitting entity gets in its answer."`
+	Reply       *string `placeholder:"JSON" help:"The receiver's reply, which the emitting entity gets in its answer. With --happened, it also replaces the reply in an answer that is parked."`
 	Entity      *string `placeholder:"KIND/ID" help:"The emitting entity, if several calls have the event's ID."`
 	To          string  `placeholder:"ID" help:"The ID to which the event was emitted, if several calls have the event's ID."`
 	File        string  `short:"f" placeholder:"FILE" help:"Settle the calls in this file, or - for standard input. Each line is an ID, or a JSON object with event_id, verdict and optionally reply."`
@@ -156,11 +157,48 @@ func (c *sinksSettleCommand) check(ctx context.Context, std streams, admin nodev
 	})
 }
 
+// correct replaces the reply in the answer to the verdict's call, if that answer is parked.
+func (c *sinksSettleCommand) correct(ctx context.Context, std streams, admin nodev1.AdminServiceClient, v callVerdict, active uint32) (found bool, _ error) {
+	answers, err := adminclient.ParkedAnswers(ctx, admin, c.Name)
+	answers = slices.DeleteFunc(answers, func(a adminclient.ParkedAnswer) bool { return !v.fits(a.Call, a.CallLane()) })
+	if err != nil || len(answers) == 0 {
+		return false, err
+	}
+	if len(answers) > 1 {
+		var lanes []adminclient.Lane
+		for _, a := range answers {
+			lanes = append(lanes, a.CallLane())
+		}
+		return true, errSeveralCalls(v.id, lanes, false)
+	}
+	if err := format.Require(active, format.CorrectedReplies, "correcting the reply in a parked answer"); err != nil {
+		return true, err
+	}
+	warning, err := answers[0].Correct(ctx, admin, v.Reply, true)
+	if warning != "" {
+		fmt.Fprintln(std.err, "warning:", oneLine(warning))
+	}
+	verb := "would be"
+	if err == nil && !c.DryRun {
+		verb = "was"
+		_, err = answers[0].Correct(ctx, admin, v.Reply, false)
+	}
+	if err == nil {
+		fmt.Fprintf(std.err, "the parked answer to event %s %s delivered to %s with this reply\n", oneLine(answers[0].GetEventId()), verb, oneLine(adminclient.EmitterOf(answers[0].Call)))
+	}
+	return true, err
+}
+
 // settle checks all verdicts, and then records them.
 func (c *sinksSettleCommand) settle(ctx context.Context, std streams, admin nodev1.AdminServiceClient, given []callVerdict, unknown []adminclient.UnknownCall) error {
 	s, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
 		return err
+	}
+	if v := given[0]; c.Happened && c.Reply != nil && !slices.ContainsFunc(unknown, v.concerns) {
+		if found, err := c.correct(ctx, std, admin, v, s.GetMeta().GetActiveFormat()); found || err != nil {
+			return err
+		}
 	}
 	verdicts, calls, err := c.match(std, given, unknown, s.GetMeta().GetActiveFormat())
 	if err != nil {

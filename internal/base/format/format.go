@@ -147,6 +147,8 @@ const (
 	ChangePreviews uint32 = 8
 	// PlainDecimals is the first format in which a sink can send decimals without exponents.
 	PlainDecimals uint32 = 8
+	// CorrectedReplies is the first format in which every node can replace the reply in a parked answer.
+	CorrectedReplies uint32 = 8
 	// RepeatedCalls is the first format in which a sink's call records that an operator has had it repeated.
 	RepeatedCalls uint32 = 8
 )

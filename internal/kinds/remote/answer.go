@@ -146,7 +146,7 @@ func (s *Sink) decodeReply(raw *sinkv1.Answer) (data []byte, doubt, err error) {
 }
 
 func (s *Sink) misfit(problem error) error {
-	return fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane", s.Reply.Descriptor().FullName(), problem)
+	return fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane; or correct the reply with \"writ sinks settle --happened --reply\"", s.Reply.Descriptor().FullName(), problem)
 }
 
 func (a *sinkAnswer) encode(f *workerproto.Frame) *workerproto.SinkAnswer {

@@ -37,7 +37,8 @@ const Retries = `{"methodConfig": [{
 // changes reports whether a request makes a change whose outcome an operator must know.
 func changes(req any) bool {
 	switch req := req.(type) {
-	case *nodev1.ChangeDefinitionsRequest, *nodev1.SettleCallRequest, *nodev1.ChangeSagaRequest, *nodev1.DeployRequest, *sourcev1.ForgetRequest:
+	case *nodev1.ChangeDefinitionsRequest, *nodev1.SettleCallRequest, *nodev1.ChangeSagaRequest, *nodev1.ChangeLaneRequest, *nodev1.DeployRequest,
+		*sourcev1.ForgetRequest:
 		preview, ok := req.(interface{ GetDryRun() bool })
 		return !ok || !preview.GetDryRun()
 	case *nodev1.AcceptKindsRequest:
@@ -45,7 +46,7 @@ func changes(req any) bool {
 	case *nodev1.RepairEntityRequest:
 		return req.IfVersion != nil
 	case *nodev1.SetNodeStateRequest, *nodev1.MoveShardRequest, *nodev1.SplitRequest, *nodev1.UpgradeRequest,
-		*nodev1.ResumeRequest, *nodev1.SetContractRequest, *nodev1.ChangeLaneRequest, *nodev1.PauseDestinationRequest,
+		*nodev1.ResumeRequest, *nodev1.SetContractRequest, *nodev1.PauseDestinationRequest,
 		*nodev1.ChangeTimerRequest, *nodev1.DeleteEntitiesRequest, *sourcev1.RetryRequest, *sourcev1.SeekRequest:
 		return true
 	}

@@ -5935,7 +5935,12 @@ type ChangeLaneRequest struct {
 	// For SKIP, the sequence of the event to drop. It must be the lane's first waiting event.
 	Sequence uint64 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	// For PAUSE.
-	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	// With REPLAY, from format 8 on: the first event is a sink's answer, and is delivered with this JSON as its reply.
+	// sequence must name that event.
+	Reply []byte `protobuf:"bytes,10,opt,name=reply,proto3" json:"reply,omitempty"`
+	// Only check the reply.
+	DryRun        bool `protobuf:"varint,11,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5998,10 +6003,26 @@ func (x *ChangeLaneRequest) GetReason() string {
 	return ""
 }
 
+func (x *ChangeLaneRequest) GetReply() []byte {
+	if x != nil {
+		return x.Reply
+	}
+	return nil
+}
+
+func (x *ChangeLaneRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
 // ChangeLaneResponse shows the lane after the change.
 type ChangeLaneResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lane          *LaneInfo              `protobuf:"bytes,1,opt,name=lane,proto3" json:"lane,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Lane  *LaneInfo              `protobuf:"bytes,1,opt,name=lane,proto3" json:"lane,omitempty"`
+	// As in SettleCallResponse.
+	Warning       string `protobuf:"bytes,2,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6041,6 +6062,13 @@ func (x *ChangeLaneResponse) GetLane() *LaneInfo {
 		return x.Lane
 	}
 	return nil
+}
+
+func (x *ChangeLaneResponse) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
 }
 
 type ListOutboxRequest struct {
@@ -9338,12 +9366,15 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04rows\x18\x02 \x03(\v2\x13.writ.record.v1.RowR\x04rows\x12\x1d\n" +
 	"\aapplied\x18\x03 \x01(\x04H\x00R\aapplied\x88\x01\x01B\n" +
 	"\n" +
-	"\b_applied\"\xf8\x01\n" +
+	"\b_applied\"\xa7\x02\n" +
 	"\x11ChangeLaneRequest\x12*\n" +
 	"\x04lane\x18\x01 \x01(\v2\x16.writ.node.v1.LaneNameR\x04lane\x128\n" +
 	"\x04verb\x18\x02 \x01(\x0e2$.writ.node.v1.ChangeLaneRequest.VerbR\x04verb\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"I\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x14\n" +
+	"\x05reply\x18\n" +
+	" \x01(\fR\x05reply\x12\x17\n" +
+	"\adry_run\x18\v \x01(\bR\x06dryRun\"I\n" +
 	"\x04Verb\x12\x14\n" +
 	"\x10VERB_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -9351,9 +9382,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04SKIP\x10\x02\x12\t\n" +
 	"\x05PAUSE\x10\x03\x12\n" +
 	"\n" +
-	"\x06RESUME\x10\x04\"@\n" +
+	"\x06RESUME\x10\x04\"Z\n" +
 	"\x12ChangeLaneResponse\x12*\n" +
-	"\x04lane\x18\x01 \x01(\v2\x16.writ.node.v1.LaneInfoR\x04lane\"\xa8\x01\n" +
+	"\x04lane\x18\x01 \x01(\v2\x16.writ.node.v1.LaneInfoR\x04lane\x12\x18\n" +
+	"\awarning\x18\x02 \x01(\tR\awarning\"\xa8\x01\n" +
 	"\x11ListOutboxRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x120\n" +
 	"\x06filter\x18\x02 \x01(\v2\x18.writ.node.v1.LaneFilterR\x06filter\x12\x14\n" +
