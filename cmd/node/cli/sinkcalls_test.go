@@ -259,3 +259,20 @@ func FuzzVerdicts(f *testing.F) {
 		}
 	})
 }
+
+func TestExpiredRequestNamesItsLastError(t *testing.T) {
+	virtual.Test(t, testExpiredRequestNamesItsLastError)
+}
+
+func testExpiredRequestNamesItsLastError(t *testing.T) {
+	r := newCallRig(t, 1, func(string) int { return http.StatusOK })
+	down := virtual.NewServer(http.NotFoundHandler())
+	down.Close()
+	r.url = down.URL
+	r.define("", `"key_window": "24h"`)
+	r.buy("b", 1, 1)
+	if a := r.answer("b0"); !a.Expired || !strings.Contains(a.Declined.Error(), "connection refused") {
+		t.Errorf("%+v", a)
+	}
+	r.writ("explain --entity buyer/b0 --key k", "connection refused")
+}

@@ -3,6 +3,7 @@ package gateway_test
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"net"
 	"os"
 	"os/exec"
@@ -14,9 +15,11 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/internal/api/auth"
 	"writ/internal/api/route"
+	"writ/internal/base/apilimits"
 	"writ/internal/base/lineage"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -127,5 +130,18 @@ func TestChannelsOfTheGuide(t *testing.T) {
 				t.Errorf("%d attempts", n)
 			}
 		})
+	}
+}
+
+func TestGoClientLearnsOfANodesLowerLimit(t *testing.T) {
+	t.Parallel()
+	c := start(t, setup{hosts: map[string]route.Executor{"n1": echoes(1)}, leader: "n1", limits: func(l *apilimits.Limits) { l.Command, l.Message = 1<<10, 1<<20 }})
+	address, _ := c.table.Address("n1")
+	cl, err := client.New(client.Config{Addresses: []string{address}})
+	must(t, err)
+	defer func() { _ = cl.Close() }()
+	_, err = cl.Submit(ctx(t), "account", "a", "k", &accountv1.Deposit{Reference: strings.Repeat("x", 2<<20)}, client.SubmitOptions{})
+	if e, ok := errors.AsType[*client.Error](err); !ok || e.Reason != client.ReasonTooLarge || e.Unknown {
+		t.Error(err)
 	}
 }
