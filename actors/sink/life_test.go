@@ -146,7 +146,7 @@ func (l *life) run() {
 		case n == 0 && l.at != settled:
 			l.decide(&nodev1.SettleCallRequest{GiveUp: true})
 		case n == 1 && l.at != settled:
-			l.effect = l.effect || l.IntN(2) == 0 // in the old cluster
+			l.effect = l.effect || l.IntN(2) == 0                                                                // in the old cluster
 			l.set.overdue.with(l.row, func(name callName, _ *overdueCall) { delete(l.set.overdue.calls, name) }) // it has other processes
 			_ = l.update(func(s *nodev1.MetaState) error {
 				s.Restores = append(s.Restores, &nodev1.Restore{Epoch: 100 + s.GetVersion(), CutAt: 1, RepeatCalls: l.IntN(2) == 0})

@@ -25,19 +25,20 @@ import (
 )
 
 const (
-	errands    entity.Name[*count] = "errand"
-	vendorSink                     = "vendor"
+	errands     entity.Name[*count] = "errand"
+	vendorSink                      = "vendor"
+	errandLimit                     = 10 * time.Second
 	// lightRate is the rate of the deposits that go on beside a workload.
 	lightRate = 20
 )
 
-// errandKind returns a kind whose saga makes two requests within ten seconds. Its command is the id of the till that
+// errandKind returns a kind whose saga makes two requests within errandLimit. Its command is the id of the till that
 // gets them, or the name of the sink.
 func errandKind() entity.Definer {
 	k, deposit := errands.Kind(), entity.NewCommand[*accountv1.Deposit, *accountv1.Balance](entity.Name[*accountv1.Balance](plan.Kind))
 	vendor := entity.NewSink[*accountv1.Deposit, *accountv1.Balance](errands, vendorSink, "")
 	vendor.ForSagas(k)
-	run := entity.NewCommand[*wrapperspb.StringValue, *count](errands).Saga(k, 10*time.Second)
+	run := entity.NewCommand[*wrapperspb.StringValue, *count](errands).Saga(k, errandLimit)
 	next := entity.NewStep[*accountv1.Balance](run, "next")
 	request := func(c *entity.Context, to string) *entity.Next {
 		if nothing := (&accountv1.Deposit{}); to != vendorSink {
@@ -184,7 +185,6 @@ func (w *workload) overload(ctx context.Context, c *loadedCluster, random *rand.
 	}
 	r, light := &workRun{workload: w, cluster: c}, plan.Plan{Rate: lightRate}
 	calls, cancel := context.WithCancel(ctx)
-	defer r.callers.Wait()
 	defer cancel()
 	c.offer(light)
 	capacity, factor := r.measureCapacity(calls, c.brief/8), oneOf(random, 2.0, 3)
@@ -195,6 +195,9 @@ func (w *workload) overload(ctx context.Context, c *loadedCluster, random *rand.
 	after := c.offer(light)
 	r.offer(calls, capacity/2, 15*time.Second)
 	recovered, _ := r.offer(calls, capacity/2, 5*time.Second)
+	cancel()
+	r.callers.Wait()
+	pause.For(ctx, errandLimit) // the open sagas still need their worker or vendor
 	return []result{
 		{"completed and answered ÷ capacity", answered / capacity, "≥", w.share, false},
 		{"undone ÷ ended", rejected / max(1, answered+rejected), "≤", 0.05, false},

@@ -58,6 +58,9 @@ func trouble(ctx context.Context, o options) (all []result, failed error) {
 		setup := loadSetup{oneOf(random, strings.Split(o.clients, ",")...), oneOf(random, 2*time.Second, 5*time.Second, 20*time.Second, time.Minute), t.prepare}
 		skew, duration := oneOf(random, 0, 0.1, 0.5), oneOf(random, o.brief/6, o.brief/4, o.brief/3)
 		name := fmt.Sprintf("seed %d (%s for %v, client %s, deadline %v, skew %g)", seed, t.name, duration, setup.client, setup.deadline, skew)
+		if t.work != nil {
+			name = fmt.Sprintf("seed %d (%s)", seed, t.name)
+		}
 		log.Print(name)
 		results, err := withLoad(ctx, o, setup, func(c *loadedCluster) (_ []result, err error) {
 			c.measureCapacity(ctx, skew)

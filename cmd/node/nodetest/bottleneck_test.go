@@ -47,6 +47,7 @@ type shop struct {
 }
 
 func newShop(t *testing.T) *shop {
+	t.Helper()
 	return &shop{t: t, items: 1000, reserve: func() {}, call: func() bool { return true }}
 }
 

@@ -44,7 +44,9 @@ func startApp(t *testing.T, size int, app worker.App) *nodetest.Cluster {
 	}()
 	t.Cleanup(func() {
 		stop()
-		<-stopped
+		if err := <-stopped; err != nil {
+			t.Error(err)
+		}
 	})
 	file := filepath.Join(t.TempDir(), "manifest.json")
 	manifest, err := app.Manifest()
