@@ -79,9 +79,14 @@ func setNodeState(s *nodev1.MetaState, name string, state nodev1.NodeEntry_State
 	return nil
 }
 
-// CheckRemoval returns the error with which the removal of a node would be refused, or nil.
-func CheckRemoval(s *nodev1.MetaState, name string) error {
-	return setNodeState(proto.CloneOf(s), name, nodev1.NodeEntry_REMOVED)
+// CheckNodeState returns the error with which [Controller.SetNodeState] would refuse a request, or nil.
+func CheckNodeState(s *nodev1.MetaState, req *nodev1.SetNodeStateRequest) error {
+	return setNodeState(proto.CloneOf(s), req.GetNode(), req.GetState())
+}
+
+// CheckMove returns the error with which a meta state would refuse a move, or nil.
+func CheckMove(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
+	return moveShard(proto.CloneOf(s), req)
 }
 
 func noSuchNode(s *nodev1.MetaState, name string) error {

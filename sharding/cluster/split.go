@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"google.golang.org/protobuf/proto"
 	"context"
 	"slices"
 	"time"
@@ -33,6 +34,14 @@ func (c *Controller) Split(ctx context.Context, req *nodev1.SplitRequest) (res *
 	}
 	res.Version = c.config.Meta.State().GetVersion()
 	return res, nil
+}
+
+// PreviewSplit returns what [Controller.Split] would return for a meta state, which it does not change, and the number of
+// shards once all requested splits have finished.
+func PreviewSplit(s *nodev1.MetaState, req *nodev1.SplitRequest) (res *nodev1.SplitResponse, shards int, err error) {
+	next := proto.CloneOf(s)
+	res, err = applySplitRequest(next, req, time.Time{})
+	return res, max(plannedShards(next), int(next.GetSplitTarget())), err
 }
 
 func applySplitRequest(s *nodev1.MetaState, req *nodev1.SplitRequest, now time.Time) (res *nodev1.SplitResponse, err error) {

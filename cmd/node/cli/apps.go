@@ -78,28 +78,27 @@ type appsRemoveCommand struct {
 	App        string `arg:"" help:"The app's name."`
 	Yes        bool   `help:"Remove it. Without this flag, only say what would happen."`
 	Force      bool   `help:"Remove it even if open sagas need its kinds."`
-	dryRunFlag `embed:""`
+	changeFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *appsRemoveCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	app, err := findApp(ctx, cluster, c.App)
+func (c *appsRemoveCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	app, err := findApp(ctx, c.cluster, c.App)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := c.checkSagas(ctx, cluster, app); err != nil {
-		return err
+	if err := c.checkSagas(ctx, c.cluster, app); err != nil {
+		return nil, err
 	}
 	req := &nodev1.DeployRequest{App: c.App, Change: &nodev1.DeployRequest_Remove{Remove: true}, Replaces: app.GetCurrent().GetHash()}
 	if !c.Yes {
-		previewApp(ctx, cluster, std, req)
-		return unconfirmed("without app %s, commands to its kinds are refused and events to them are parked; its entities stay stored: add --yes to remove it", c.App)
+		previewApp(ctx, c.cluster, std, req)
+		return appResult{App: c.App, State: "preview"}, unconfirmed("without app %s, commands to its kinds are refused and events to them are parked; its entities stay stored: add --yes to remove it", c.App)
 	}
-	if err := changeApp(ctx, cluster, std, req); err != nil {
-		return err
+	if err := changeApp(ctx, c.cluster, std, req); err != nil {
+		return nil, err
 	}
 	_, err = fmt.Fprintf(std.out, "App %s is removed.\n", c.App)
-	return err
+	return appResult{App: c.App, State: "removed"}, err
 }
 
 // checkSagas returns an error if open sagas need the app.

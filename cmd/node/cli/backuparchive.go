@@ -1,6 +1,7 @@
 package cli
 
 import (
+	nodev1 "writ/proto/writ/node/v1"
 	"cmp"
 	"context"
 	"errors"
@@ -152,35 +153,28 @@ func (f *retentionFlags) retention() (backup.Retention, error) {
 type backupPruneCommand struct {
 	backupPlace    `embed:""`
 	retentionFlags `embed:""`
-	DryRun         bool `help:"List the backups that would be removed, and remove nothing."`
-	JSON           bool `name:"json" help:"Print one JSON object."`
+	changeFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *backupPruneCommand) Run(ctx context.Context, std streams) error {
+func (c *backupPruneCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	rules, err := c.retention()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	archive, l, err := c.list(ctx)
 	switch {
 	case err != nil:
-		return err
-	case c.DryRun && c.JSON:
-		return printJSON(std.out, map[string]any{"would_remove": rules.Expired(l)})
+		return nil, err
 	case c.DryRun:
 		_, err = fmt.Fprintln(std.out, "would remove", cmp.Or(strings.Join(rules.Expired(l), ", "), "no backup"))
-		return err
+		return map[string][]string{"would_remove": rules.Expired(l)}, err
 	}
 	pruned, err := archive.Prune(ctx, rules)
 	if err != nil {
-		return err
-	}
-	if c.JSON {
-		return printJSON(std.out, pruned)
+		return nil, err
 	}
 	printPruned(std.out, pruned)
-	return nil
+	return pruned, nil
 }
 
 func printPruned(out io.Writer, p *backup.Pruned) {

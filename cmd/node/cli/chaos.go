@@ -168,7 +168,7 @@ func (c *chaosCommand) readApps(ctx context.Context, std streams, config *chaos.
 	config.Deploy = func(ctx context.Context, cluster *adminclient.Cluster) error {
 		for _, line := range manifests {
 			var findings strings.Builder
-			if err := deployApp(ctx, cluster, streams{out: &findings, err: std.err}, line, deployOptions{}); err != nil {
+			if _, err := deployApp(ctx, cluster, streams{out: &findings, err: std.err}, line, deployOptions{}); err != nil {
 				return fmt.Errorf("deploy: %w\n%s", adminclient.Readable(err), &findings)
 			}
 		}

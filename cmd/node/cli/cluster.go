@@ -23,14 +23,14 @@ type clusterCommand struct {
 	CanStop clusterCanStopCommand `cmd:"" help:"Check whether a node can stop now without costing a shard or the meta group its majority. Exits with 0 if it can, and with 3 if it cannot."`
 	Rollout clusterRolloutCommand `cmd:"" help:"Replace the outdated pods of a StatefulSet, one at a time. The Helm chart runs this in a pod."`
 	Accept  clusterAcceptCommand  `cmd:"" help:"List the changes because of which a node refuses to serve, or accept that it will misread stored data."`
-	Drain   clusterDrainCommand   `cmd:"" help:"Move all leaderships off a node and place nothing new on it. It keeps its replicas. Not required before stopping a node."`
-	Remove  clusterRemoveCommand  `cmd:"" help:"Permanently remove a node from the cluster."`
-	Move    clusterMoveCommand    `cmd:"" help:"Move a shard's replica, or its leadership, to another node."`
-	Split   clusterSplitCommand   `cmd:"" help:"Split shards while the cluster serves, cancel splits, or set when shards split automatically."`
-	Compact clusterCompactCommand `cmd:"" help:"Rewrite the shard files while the cluster serves, to return free space to the file system."`
+	Drain   clusterDrainCommand   `cmd:"" calls:"node.v1.AdminService/SetNodeState" help:"Move all leaderships off a node and place nothing new on it. It keeps its replicas. Not required before stopping a node."`
+	Remove  clusterRemoveCommand  `cmd:"" calls:"node.v1.AdminService/SetNodeState" help:"Permanently remove a node from the cluster."`
+	Move    clusterMoveCommand    `cmd:"" calls:"node.v1.AdminService/MoveShard" help:"Move a shard's replica, or its leadership, to another node."`
+	Split   clusterSplitCommand   `cmd:"" calls:"node.v1.AdminService/Split" help:"Split shards while the cluster serves, cancel splits, or set when shards split automatically."`
+	Compact clusterCompactCommand `cmd:"" calls:"node.v1.AdminService/CompactReplica" help:"Rewrite the shard files while the cluster serves, to return free space to the file system."`
 	Recover clusterRecoverCommand `cmd:"" help:"Build a new cluster from the surviving data directories after a majority of nodes is permanently lost."`
-	Resume  clusterResumeCommand  `cmd:"" help:"Resume events, sinks and sources after a restore or a recovery."`
-	Upgrade clusterUpgradeCommand `cmd:"" help:"Activate the newest data format that all nodes support. After this, no node can be rolled back to the previous version."`
+	Resume  clusterResumeCommand  `cmd:"" calls:"node.v1.AdminService/Resume" help:"Resume events, sinks and sources after a restore or a recovery."`
+	Upgrade clusterUpgradeCommand `cmd:"" calls:"node.v1.AdminService/Upgrade" help:"Activate the newest data format that all nodes support. After this, no node can be rolled back to the previous version."`
 }
 
 // statusFlags are the flags of subcommands that print a status.

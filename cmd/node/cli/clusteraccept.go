@@ -9,23 +9,19 @@ import (
 
 // clusterAcceptCommand lets a node serve although its binary would misread stored data.
 type clusterAcceptCommand struct {
-	statusFlags `embed:""`
+	target `embed:""`
+	changeFlags `embed:""`
 	Node        string `arg:"" help:"Name of the node that refuses to serve."`
 	Yes         bool   `help:"Accept the changes. Without it, they are only listed."`
-	dryRunFlag  `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *clusterAcceptCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *clusterAcceptCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	res, err := admin.AcceptKinds(ctx, &nodev1.AcceptKindsRequest{Node: c.Node})
 	if err == nil && c.Yes && len(res.GetChanges()) > 0 {
 		res, err = admin.AcceptKinds(ctx, &nodev1.AcceptKindsRequest{Node: c.Node, Changes: res.GetChanges()})
 	}
 	if err != nil {
-		return err
-	}
-	if c.JSON {
-		return printMessage(std.out, res)
+		return nil, err
 	}
 	for _, change := range res.GetChanges() {
 		fmt.Fprintf(std.out, "BREAKS  %s\n", oneLine(change))
@@ -38,5 +34,5 @@ func (c *clusterAcceptCommand) Run(ctx context.Context, std streams, admin nodev
 	default:
 		_, err = fmt.Fprintf(std.out, "nothing was changed: roll %s back, or add --yes if no stored data is affected or you can afford to lose it\n", c.Node)
 	}
-	return err
+	return res, err
 }

@@ -10,14 +10,14 @@ import (
 	"writ/internal/base/shardmap"
 	"writ/internal/base/shardwalk"
 	"writ/internal/base/util/pause"
-	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
 
 // clusterCompactCommand rewrites shard files, one replica after the other.
 type clusterCompactCommand struct {
-	statusFlags `embed:""`
+	target `embed:""`
+	changeFlags `embed:""`
 	Shard       []uint32 `help:"Compact only these shards."`
 	Node        []string `help:"Compact only the replicas on these nodes."`
 	PurgeLog    bool     `help:"Then remove all applied entries from the Raft logs of these nodes, so that no deleted data remains. The next backup copies all shards that have changed."`
@@ -30,19 +30,15 @@ type compactedReplica struct {
 	BytesAfter  int64  `json:"bytes_after"`
 }
 
-// Run implements the subcommand.
-func (c *clusterCompactCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, admin nodev1.AdminServiceClient) error {
-	replicas, err := c.compact(ctx, std, admin, cluster.Status)
+func (c *clusterCompactCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+	replicas, err := c.compact(ctx, std, admin, c.cluster.Status)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := c.purgeLogs(ctx, std, admin, replicas); err != nil {
-		return err
+		return nil, err
 	}
-	if c.JSON {
-		return printJSON(std.out, map[string][]compactedReplica{"replicas": replicas})
-	}
-	return nil
+	return map[string][]compactedReplica{"replicas": replicas}, nil
 }
 
 // eraseCallReasons removes the error texts of external systems from the sinks' ledgers, if --purge-log is
@@ -87,6 +83,12 @@ func (c *clusterCompactCommand) compact(
 	if len(planned) == 0 {
 		return nil, fmt.Errorf("no replica matches --shard %v and --node %q: see \"writ cluster shards\"", c.Shard, c.Node)
 	}
+	if c.DryRun {
+		for _, r := range planned {
+			fmt.Fprintf(std.out, "would compact shard %d on %s\n", r.Shard, r.Node)
+		}
+		return planned, nil
+	}
 	if err := c.eraseCallReasons(ctx, std, admin, shardmap.Tree(s.GetMeta()), planned); err != nil {
 		return nil, err
 	}
@@ -96,9 +98,7 @@ func (c *clusterCompactCommand) compact(
 		if failed == nil {
 			r.BytesBefore, r.BytesAfter = res.GetBytesBefore(), res.GetBytesAfter()
 			done, progressed = append(done, r), time.Now()
-			if !c.JSON {
 				fmt.Fprintf(std.out, "shard %d on %s: %.1f MiB, was %.1f MiB\n", r.Shard, r.Node, float64(r.BytesAfter)/(1<<20), float64(r.BytesBefore)/(1<<20))
-			}
 		}
 		if s, err = readStatus(ctx); err != nil {
 			return nil, fmt.Errorf("compacted %d of %s: %w", len(done), total, cmp.Or(failed, err))
@@ -123,13 +123,13 @@ func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admi
 		if !c.PurgeLog || purged[r.Node] {
 			continue
 		}
-		if _, err := admin.PurgeLog(ctx, &nodev1.PurgeLogRequest{Node: r.Node}); err != nil {
-			return fmt.Errorf("the shard files are compacted, but the logs are not purged: %w", err)
+		if !c.DryRun {
+			if _, err := admin.PurgeLog(ctx, &nodev1.PurgeLogRequest{Node: r.Node}); err != nil {
+				return fmt.Errorf("the shard files are compacted, but the logs are not purged: %w", err)
+			}
 		}
 		purged[r.Node] = true
-		if !c.JSON {
-			fmt.Fprintf(std.out, "log of %s: purged\n", r.Node)
-		}
+		fmt.Fprintf(std.out, "log of %s: %s\n", r.Node, c.tense("purged", "would be purged"))
 	}
 	return nil
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"writ/internal/api/auth"
 	"writ/internal/base/shardmap"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -18,7 +17,7 @@ import (
 type waitFlags struct {
 	target `embed:""`
 	Wait   time.Duration `default:"10m" help:"How long to wait for the operation to complete. With 0, return as soon as the cluster has accepted it."`
-	JSON   bool          `name:"json" help:"Print one JSON object at the end. Progress goes to standard error."`
+	changeFlags `embed:"" set:"json=one JSON object at the end. Progress goes to standard error"`
 }
 
 // nodeResult is the JSON output of drain and remove.
@@ -46,84 +45,87 @@ type clusterDrainCommand struct {
 	Undo      bool   `help:"End the drain, so that the node accepts replicas and leaderships again."`
 }
 
-// Run implements the subcommand.
-func (c *clusterDrainCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *clusterDrainCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	if c.Undo { // do not wait for the node to get its leaderships back, which happens gradually
-		return c.setState(ctx, std, cluster.Observe(""), c.Node, nodev1.NodeEntry_ACTIVE, nil)
+		return c.setState(ctx, std, c.Node, nodev1.NodeEntry_ACTIVE, nil)
 	}
-	return c.setState(ctx, std, cluster.Observe(""), c.Node, nodev1.NodeEntry_DRAINING, adminclient.DrainLeft)
+	return c.setState(ctx, std, c.Node, nodev1.NodeEntry_DRAINING, adminclient.DrainLeft)
 }
 
 // clusterRemoveCommand removes a node from the cluster.
 type clusterRemoveCommand struct {
-	dryRunFlag `embed:""`
 	waitFlags  `embed:""`
 	Node       string `arg:"" help:"Name of the node."`
 }
 
-func (*clusterRemoveCommand) permit(id auth.Identity) error {
-	return id.AllowMethod(nodev1.AdminService_SetNodeState_FullMethodName, nil)
-}
-
-// Run implements the subcommand.
-func (c *clusterRemoveCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	if c.DryRun {
-		return c.preview(ctx, std, cluster)
-	}
-	return c.setState(ctx, std, cluster.Observe(c.Node), c.Node, nodev1.NodeEntry_REMOVED, func(s *nodev1.StatusResponse, node string) (int, error) {
+func (c *clusterRemoveCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	return c.setState(ctx, std, c.Node, nodev1.NodeEntry_REMOVED, func(s *nodev1.StatusResponse, node string) (int, error) {
 		return adminclient.HoldsOf(s, node), nil
 	})
 }
 
-func (c *clusterRemoveCommand) preview(ctx context.Context, std streams, nodes *adminclient.Cluster) error {
-	s, err := nodes.Status(ctx)
-	if err = cmp.Or(err, adminclient.KnowsShards(s), cluster.CheckRemoval(s.GetMeta(), c.Node)); err != nil {
-		return err
+// previewState prints what a change of a node's state would move. Its result has the node's present state.
+func (f *waitFlags) previewState(ctx context.Context, std streams, req *nodev1.SetNodeStateRequest) (any, error) {
+	s, err := statusToPreview(ctx, f.cluster)
+	if err != nil {
+		return nil, err
 	}
-	left, others := adminclient.HoldsOf(s, c.Node), 0
-	if c.JSON {
-		state := strings.ToLower(s.GetMeta().GetNodes()[c.Node].GetState().String())
-		return printJSON(std.out, nodeResult{Node: c.Node, State: state, Progress: adminclient.Progress{Left: &left}})
+	if err := cluster.CheckNodeState(s.GetMeta(), req); err != nil {
+		return nil, err
 	}
+	node, left, others := req.GetNode(), 0, 0
 	for name, entry := range s.GetMeta().GetNodes() {
-		if name != c.Node && entry.GetState() != nodev1.NodeEntry_REMOVED {
+		if name != node && entry.GetState() != nodev1.NodeEntry_REMOVED {
 			others++
 		}
 	}
-	_, err = fmt.Fprintf(std.out, "would remove %s from %s, counting the meta group; %s would remain, and each shard would have %s\n",
-		c.Node, count(left, "Raft group"), count(others, "node"), count(min(others, int(s.GetMeta().GetReplication())), "replica"))
-	return err
+	switch req.GetState() {
+	case nodev1.NodeEntry_REMOVED:
+		left = adminclient.HoldsOf(s, node)
+		fmt.Fprintf(std.out, "would remove %s from %s, counting the meta group; %s would remain, and each shard would have %s\n",
+			node, count(left, "Raft group"), count(others, "node"), count(min(others, int(s.GetMeta().GetReplication())), "replica"))
+	case nodev1.NodeEntry_DRAINING:
+		left = adminclient.LeadsOf(s, node)
+		fmt.Fprintf(std.out, "would drain %s, and move %s\n", node, count(left, "leadership"))
+	default:
+		fmt.Fprintf(std.out, "%s would accept replicas and leaderships again\n", node)
+	}
+	state := strings.ToLower(s.GetMeta().GetNodes()[node].GetState().String())
+	return nodeResult{Node: node, State: state, Progress: adminclient.Progress{Left: &left}}, nil
 }
 
 // setState asks the cluster to set a node's state. It then polls the cluster's status until the function
 // "left", which counts the shards that still have to move, returns 0. If that function is nil, setState does
 // not wait.
-func (f waitFlags) setState(ctx context.Context, std streams, w *adminclient.Observer, node string, state nodev1.NodeEntry_State, left func(s *nodev1.StatusResponse, node string) (int, error)) error {
+func (f *waitFlags) setState(ctx context.Context, std streams, node string, state nodev1.NodeEntry_State, left func(s *nodev1.StatusResponse, node string) (int, error)) (any, error) {
+	req, leaving := &nodev1.SetNodeStateRequest{Node: node, State: state}, ""
+	if f.DryRun {
+		return f.previewState(ctx, std, req)
+	}
+	if state == nodev1.NodeEntry_REMOVED {
+		leaving = node
+	}
+	w := f.cluster.Observe(leaving)
 	admin, err := w.Connect(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer w.Close()
-	requested, err := admin.SetNodeState(ctx, &nodev1.SetNodeStateRequest{Node: node, State: state})
+	requested, err := admin.SetNodeState(ctx, req)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	done := adminclient.Progress{Done: true, Left: new(0)}
 	if left != nil {
 		w.Require(requested.GetVersion())
 		done, err = f.await(ctx, std, "shards", w, func(s *nodev1.StatusResponse) (int, error) { return left(s, node) })
 	}
-	return f.report(std, done, nodeResult{Node: node, State: strings.ToLower(state.String()), Progress: done}, err)
+	return nodeResult{Node: node, State: strings.ToLower(state.String()), Progress: done}, printProgress(std, done, err)
 }
 
-// report prints the result of an operation, and returns err.
-func (f waitFlags) report(std streams, done adminclient.Progress, result any, err error) error {
+// printProgress says how far an operation has come, unless it has failed. It returns err.
+func printProgress(std streams, done adminclient.Progress, err error) error {
 	switch {
-	case f.JSON:
-		if failed := printJSON(std.out, result); failed != nil {
-			return failed
-		}
-		return err
 	case err != nil:
 		return err
 	case done.Done:
@@ -142,28 +144,40 @@ type clusterMoveCommand struct {
 	To        string `required:"" help:"Node to move the replica or the leadership to."`
 }
 
-// Run implements the subcommand.
-func (c *clusterMoveCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	w := cluster.Observe("")
+func (c *clusterMoveCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	req := &nodev1.MoveShardRequest{Shard: c.Shard, From: c.From, To: c.To}
+	result := moveResult{Shard: c.Shard, From: c.From, To: c.To, Voters: []string{}}
+	if c.DryRun {
+		s, err := statusToPreview(ctx, c.cluster)
+		if err = cmp.Or(err, cluster.CheckMove(s.GetMeta(), req)); err != nil {
+			return nil, err
+		}
+		what := "the leadership"
+		if c.From != "" {
+			what = "the replica on " + c.From
+		}
+		fmt.Fprintf(std.out, "shard %d: would move %s to %s\n", c.Shard, what, c.To)
+		return result, nil
+	}
+	w := c.cluster.Observe("")
 	admin, err := w.Connect(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer w.Close()
-	requested, err := admin.MoveShard(ctx, &nodev1.MoveShardRequest{Shard: c.Shard, From: c.From, To: c.To})
+	requested, err := admin.MoveShard(ctx, req)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	w.Require(requested.GetVersion())
 	move := adminclient.Move{Shard: c.Shard, From: c.From, To: c.To}
-	result := moveResult{Shard: c.Shard, From: c.From, To: c.To, Voters: []string{}}
 	done, err := c.await(ctx, std, "steps", w, func(s *nodev1.StatusResponse) (int, error) {
 		now := adminclient.ShardOf(s, c.Shard)
 		result.Leader, result.Voters = now.GetLeader(), append([]string{}, now.GetVoters()...)
 		return stepsLeft(move, s)
 	})
 	result.Progress = done
-	return c.report(std, done, result, err)
+	return result, printProgress(std, done, err)
 }
 
 // stepsLeft counts the remaining steps of a move. It returns an error if the move can no longer finish.
@@ -180,7 +194,7 @@ func stepsLeft(move adminclient.Move, s *nodev1.StatusResponse) (int, error) {
 
 // await polls the cluster's status until the function "left", which counts the remaining work, returns 0, or
 // until --wait has passed. On a terminal, it shows a progress bar.
-func (f waitFlags) await(ctx context.Context, std streams, what string, w *adminclient.Observer, left func(*nodev1.StatusResponse) (int, error)) (adminclient.Progress, error) {
+func (f *waitFlags) await(ctx context.Context, std streams, what string, w *adminclient.Observer, left func(*nodev1.StatusResponse) (int, error)) (adminclient.Progress, error) {
 	total, bar := 0, progress(std.err, 1, what)
 	defer func() { _ = bar.Finish() }()
 	return adminclient.Await(ctx, f.Wait, w.Status, func(s *nodev1.StatusResponse) (int, error) {

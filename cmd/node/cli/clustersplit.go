@@ -37,33 +37,53 @@ type splitResult struct {
 	adminclient.Progress
 }
 
-// Run implements the subcommand.
-func (c *clusterSplitCommand) Run(ctx context.Context, std streams, nodes *adminclient.Cluster) error {
+func (c *clusterSplitCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	req, err := c.request()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	w := nodes.Observe("")
+	if c.DryRun {
+		return c.preview(ctx, std, req)
+	}
+	w := c.cluster.Observe("")
 	admin, err := w.Connect(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer w.Close()
 	res, err := admin.Split(ctx, req)
 	switch {
 	case err != nil:
-		return err
+		return nil, err
 	case c.Shard != nil || c.To != nil:
 		w.Require(res.GetVersion())
 		return c.follow(ctx, std, w)
-	case c.JSON:
-		return printMessage(std.out, res)
 	case c.Cancel:
 		printCancelled(std.out, res)
 	default:
 		fmt.Fprintln(std.out, autoSplitLine(res.GetAuto()))
 	}
-	return nil
+	return res, nil
+}
+
+func (c *clusterSplitCommand) preview(ctx context.Context, std streams, req *nodev1.SplitRequest) (any, error) {
+	s, err := statusToPreview(ctx, c.cluster)
+	if err != nil {
+		return nil, err
+	}
+	res, shards, err := cluster.PreviewSplit(s.GetMeta(), req)
+	switch {
+	case err != nil:
+		return nil, err
+	case c.Cancel:
+		fmt.Fprintf(std.out, "would cancel %s\n", count(len(res.GetCancelled()), "split"))
+	case c.Auto != "":
+		fmt.Fprintln(std.out, "afterwards,", autoSplitLine(res.GetAuto()))
+	default:
+		fmt.Fprintf(std.out, "the cluster would go from %d to %s\n", len(s.GetMeta().GetShards()), count(shards, "shard"))
+		return splitResult{Shards: shards}, nil
+	}
+	return res, nil
 }
 
 func (c *clusterSplitCommand) request() (*nodev1.SplitRequest, error) {
@@ -100,7 +120,7 @@ const splitReportEvery = 5 * time.Second
 
 // follow waits until the requested splits have finished, and prints the result. Meanwhile it periodically
 // prints what each split is waiting for.
-func (c *clusterSplitCommand) follow(ctx context.Context, std streams, w *adminclient.Observer) error {
+func (c *clusterSplitCommand) follow(ctx context.Context, std streams, w *adminclient.Observer) (any, error) {
 	var last *nodev1.MetaState
 	reported := time.Now()
 	done, err := adminclient.Await(ctx, c.Wait, w.Status, func(s *nodev1.StatusResponse) (int, error) {
@@ -111,15 +131,16 @@ func (c *clusterSplitCommand) follow(ctx context.Context, std streams, w *adminc
 		}
 		return c.left(last)
 	})
-	if done.Done && !c.JSON {
+	result := splitResult{Shards: len(last.GetShards()), Progress: done}
+	if done.Done {
 		if c.Shard != nil {
 			low, high := shardmap.Tree(last).Children(*c.Shard)
 			fmt.Fprintf(std.out, "shard %d has split into %d and %d\n", *c.Shard, low, high)
 		}
 		fmt.Fprintf(std.out, "the cluster has %s\n", count(len(last.GetShards()), "shard"))
-		return nil
+		return result, err
 	}
-	return c.report(std, done, splitResult{Shards: len(last.GetShards()), Progress: done}, err)
+	return result, printProgress(std, done, err)
 }
 
 // left counts the requested splits that have not finished.

@@ -1,35 +1,25 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
-	"writ/internal/api/auth"
 	"writ/internal/base/format"
-	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
 )
 
 // clusterUpgradeCommand raises the active format.
 type clusterUpgradeCommand struct {
-	statusFlags `embed:""`
-	dryRunFlag  `embed:""`
+	target `embed:""`
+	changeFlags `embed:""`
 }
 
-func (*clusterUpgradeCommand) permit(id auth.Identity) error {
-	return id.AllowMethod(nodev1.AdminService_Upgrade_FullMethodName, nil)
-}
-
-// Run implements the subcommand.
-func (c *clusterUpgradeCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *clusterUpgradeCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	res, err := c.upgrade(ctx, admin)
 	switch {
 	case err != nil:
-		return err
-	case c.JSON:
-		return printMessage(std.out, res)
+		return nil, err
 	case res.GetTo() == res.GetFrom():
 		_, err = fmt.Fprintf(std.out, "the active format is %d, the newest that the nodes read: nothing to do\n", res.GetTo())
 	case c.DryRun:
@@ -37,15 +27,15 @@ func (c *clusterUpgradeCommand) Run(ctx context.Context, std streams, admin node
 	default:
 		_, err = fmt.Fprintf(std.out, "the active format is %d now, it was %d\n", res.GetTo(), res.GetFrom())
 	}
-	return err
+	return res, err
 }
 
 func (c *clusterUpgradeCommand) upgrade(ctx context.Context, admin nodev1.AdminServiceClient) (*nodev1.UpgradeResponse, error) {
 	if !c.DryRun {
 		return admin.Upgrade(ctx, &nodev1.UpgradeRequest{})
 	}
-	s, err := admin.Status(ctx, &nodev1.StatusRequest{})
-	if err = cmp.Or(err, adminclient.KnowsShards(s)); err != nil {
+	s, err := statusToPreview(ctx, c.cluster)
+	if err != nil {
 		return nil, err
 	}
 	from, to, err := cluster.PreviewUpgrade(s.GetMeta())

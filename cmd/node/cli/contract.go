@@ -1,6 +1,9 @@
 package cli
 
 import (
+	"writ/internal/services/guarantee"
+	"writ/actors/entity"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -18,7 +21,7 @@ import (
 // deduplication settings (the contract).
 type contractCommand struct {
 	Show contractShowCommand `cmd:"" default:"withargs" help:"Show the five clauses of the guarantee and whether each holds. Exits with 1 unless all do."`
-	Set  contractSetCommand  `cmd:"" help:"Change the key retention window or the retry horizon."`
+	Set  contractSetCommand  `cmd:"" calls:"node.v1.AdminService/SetContract" help:"Change the key retention window or the retry horizon."`
 }
 
 // contractShowCommand prints the guarantee.
@@ -85,13 +88,13 @@ func printGuarantee(w io.Writer, g *writv1.Guarantee) {
 // contractSetCommand changes the contract.
 type contractSetCommand struct {
 	target       `embed:""`
+	changeFlags `embed:"" set:"dryRun=Show the resulting contract, and change nothing. Only the real run checks the windows of single kinds."`
 	Window       *time.Duration    `help:"Minimum time for which idempotency keys are remembered."`
 	Kind         map[string]string `placeholder:"KIND=DURATION" help:"The window for one kind, e.g. --kind account=48h. 0 removes that kind's override."`
 	RetryHorizon *time.Duration    `help:"How long clients may retry one key."`
 }
 
-// Run implements the subcommand.
-func (c *contractSetCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *contractSetCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	req := &nodev1.SetContractRequest{WindowByKind: map[string]int64{}}
 	if c.Window != nil {
 		req.Window = new(int64(*c.Window))
@@ -102,21 +105,39 @@ func (c *contractSetCommand) Run(ctx context.Context, std streams, admin nodev1.
 	for kind, text := range c.Kind {
 		window, err := time.ParseDuration(text)
 		if err != nil || window < 0 {
-			return usage("--kind %s=%s: give a duration with its unit, e.g. %s=48h, 30m or 90s", kind, text, kind)
+			return nil, usage("--kind %s=%s: give a duration with its unit, e.g. %s=48h, 30m or 90s", kind, text, kind)
 		}
 		req.WindowByKind[kind] = int64(window)
 	}
 	if req.Window == nil && req.RetryHorizon == nil && len(req.GetWindowByKind()) == 0 {
-		return usage("nothing to change: give --window, --kind or --retry-horizon")
+		return nil, usage("nothing to change: give --window, --kind or --retry-horizon")
 	}
-	res, err := admin.SetContract(ctx, req)
+	res, err := c.set(ctx, admin, req)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	fmt.Fprintf(std.out, "window %v, retry horizon %v\n", time.Duration(res.GetContract().GetWindow()), time.Duration(res.GetContract().GetRetryHorizon()))
 	for _, kind := range slices.Sorted(maps.Keys(res.GetContract().GetWindowByKind())) {
 		fmt.Fprintf(std.out, "  kind %s: %v\n", kind, time.Duration(res.GetContract().GetWindowByKind()[kind]))
 	}
 	fmt.Fprintln(std.out, "Keys that are already stored keep their expiry time. A node that was started with a different --window reports window_agreed as not met; give it the new value at its next start.")
-	return nil
+	return res, nil
+}
+
+func (c *contractSetCommand) set(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.SetContractRequest) (*nodev1.SetContractResponse, error) {
+	if !c.DryRun {
+		return admin.SetContract(ctx, req)
+	}
+	s, err := statusToPreview(ctx, c.cluster)
+	if err != nil {
+		return nil, err
+	}
+	next := cmp.Or(s.GetMeta().GetContract(), &nodev1.Contract{})
+	guarantee.Amend(next, req)
+	general := &nodev1.Contract{Window: next.GetWindow(), RetryHorizon: next.GetRetryHorizon()} // only the nodes know the kinds
+	noKinds, err := entity.NewRegistry()
+	if err != nil {
+		return nil, err
+	}
+	return &nodev1.SetContractResponse{Contract: next}, guarantee.CheckAmended(general, noKinds)
 }

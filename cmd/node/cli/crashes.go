@@ -18,7 +18,7 @@ import (
 // crashed.
 type crashesCommand struct {
 	List   crashesListCommand   `cmd:"" default:"withargs" help:"List the work that was in progress when a node crashed, and the commands and queries that are blocked as a result."`
-	Forget crashesForgetCommand `cmd:"" help:"Clear crash records on all nodes, so that blocked work can run again."`
+	Forget crashesForgetCommand `cmd:"" calls:"node.v1.AdminService/ForgetCrashes" help:"Clear crash records on all nodes, so that blocked work can run again."`
 }
 
 // crashesListCommand lists crashes of all nodes.
@@ -71,31 +71,39 @@ type crashesForgetCommand struct {
 	target `embed:""`
 	What   string `arg:"" optional:"" help:"The record to clear, exactly as \"writ crashes list\" shows it."`
 	All    bool   `help:"Clear all records."`
-	JSON   bool   `name:"json" help:"Print one JSON object per node."`
+	changeFlags `embed:"" set:"json=one JSON object per node"`
 }
 
-// Run implements the subcommand. It asks every node, because each keeps its own crash counts.
-func (c *crashesForgetCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+// change asks every node, because each keeps its own crash counts.
+func (c *crashesForgetCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	if (c.What == "") == !c.All {
-		return usage("say what to forget, as writ crashes list shows it, or --all")
+		return nil, usage("say what to forget, as writ crashes list shows it, or --all")
 	}
-	forgotten := uint32(0)
+	var forgotten uint32
+	var result jsonLines
 	err := eachNode(ctx, admin, std, func(node string) error {
-		res, err := admin.ForgetCrashes(ctx, &nodev1.ForgetCrashesRequest{Node: node, What: c.What})
+		res, err := c.forget(ctx, admin, node)
 		if err != nil {
 			return err
 		}
-		forgotten = max(forgotten, res.GetForgotten())
-		if c.JSON {
-			return printLine(std.out, res)
-		}
-		_, err = fmt.Fprintf(std.out, "%s: %d forgotten\n", res.GetNode(), res.GetForgotten())
+		forgotten += res.GetForgotten()
+		result = append(result, res)
+		_, err = fmt.Fprintf(std.out, "%s: %d %s\n", res.GetNode(), res.GetForgotten(), c.tense("forgotten", "would be forgotten"))
 		return err
 	})
 	if err == nil && forgotten == 0 && c.What != "" {
-		return errors.New("no node has such a crash record: nothing was changed")
+		err = errors.New("no node has such a crash record: nothing was changed")
 	}
-	return err
+	return result, err
+}
+
+func (c *crashesForgetCommand) forget(ctx context.Context, admin nodev1.AdminServiceClient, node string) (*nodev1.ForgetCrashesResponse, error) {
+	if !c.DryRun {
+		return admin.ForgetCrashes(ctx, &nodev1.ForgetCrashesRequest{Node: node, What: c.What})
+	}
+	res, err := admin.ListCrashes(ctx, &nodev1.ListCrashesRequest{Node: node})
+	list := slices.DeleteFunc(res.GetCrashes(), func(crash *nodev1.Crash) bool { return !c.All && crash.GetWhat() != c.What })
+	return &nodev1.ForgetCrashesResponse{Node: node, Forgotten: uint32(len(list))}, err
 }
 
 // eachNode calls visit for every node that has not been removed. If a call fails, it reports the node and

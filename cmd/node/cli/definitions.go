@@ -32,29 +32,34 @@ type definitionCommands[C definitionClass] struct {
 	Show   definitionsShow[C]   `cmd:"" help:"Show one definition and its state."`
 	Check  definitionsCheck[C]  `cmd:"" help:"Check that every node can read the secrets and reach the external system, without side effects. Exits with 1 if one cannot."`
 	Pause  definitionsPause[C]  `cmd:"" help:"Pause one definition until it is resumed. For a sink, wait up to 35 seconds for its running calls."`
-	Resume definitionsResume[C] `cmd:"" help:"Resume a paused definition."`
+	Resume definitionsPause[C] `cmd:"" help:"Resume a paused definition."`
 	Remove definitionsRemove[C] `cmd:"" help:"Remove a definition."`
 }
 
-// definitionAction holds the flags that the subcommands of "writ sinks" and "writ sources" share.
+// definitionAction holds the flags of the subcommands that inspect sinks or sources.
 type definitionAction[C definitionClass] struct {
 	target `embed:""`
 	JSON   bool `name:"json" help:"Print one JSON object."`
 	of     C
 }
 
+// definitionChange holds the flags of the subcommands that change sinks or sources.
+type definitionChange[C definitionClass] struct {
+	target `embed:""`
+	changeFlags `embed:""`
+	of C
+}
+
 type definitionsSet[C definitionClass] struct {
-	definitionAction[C] `embed:""`
+	definitionChange[C] `embed:""`
 	File                string `short:"f" required:"" placeholder:"FILE" help:"JSON file of definitions, {\"NAME\": {…}}. Use - for standard input."`
 	Yes                 bool   `help:"Also apply changes that have side effects. Without this flag, they are only described."`
-	dryRunFlag          `embed:""`
 }
 
 type definitionsRemove[C definitionClass] struct {
-	definitionAction[C] `embed:""`
+	definitionChange[C] `embed:""`
 	Name                string `arg:"" help:"Name of the sink or source."`
 	Yes                 bool   `help:"Confirm the removal. Without this flag, its consequences are only described."`
-	dryRunFlag          `embed:""`
 }
 
 type definitionsShow[C definitionClass] struct {
@@ -62,10 +67,11 @@ type definitionsShow[C definitionClass] struct {
 	Name                string `arg:"" help:"Name of the sink or source."`
 }
 
-type (
-	definitionsPause[C definitionClass]  definitionsShow[C]
-	definitionsResume[C definitionClass] definitionsShow[C]
-)
+// definitionsPause pauses or resumes a definition.
+type definitionsPause[C definitionClass] struct {
+	definitionChange[C] `embed:""`
+	Name string `arg:"" help:"Name of the sink or source."`
+}
 
 type definitionsList[C definitionClass] struct {
 	definitionAction[C] `embed:""`
@@ -76,60 +82,56 @@ type definitionsCheck[C definitionClass] struct {
 	Name                string `arg:"" optional:"" help:"Name of the sink or source. Default: all."`
 }
 
-// Run implements the subcommand.
-func (c *definitionsSet[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *definitionsSet[C]) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	file, err := readJSON(c.File)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	texts, err := definitions.Parse(file)
 	if err != nil {
-		return fmt.Errorf("%s: %w", fileName(c.File), err)
+		return nil, fmt.Errorf("%s: %w", fileName(c.File), err)
 	}
-	return c.change(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Set: texts, Confirmed: c.Yes, DryRun: c.DryRun})
+	return c.apply(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Set: texts, Confirmed: c.Yes})
 }
 
-// Run implements the subcommand.
-func (c *definitionsRemove[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	return c.change(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Remove: []string{c.Name}, Confirmed: c.Yes, DryRun: c.DryRun})
+func (c *definitionsRemove[C]) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+	return c.apply(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Remove: []string{c.Name}, Confirmed: c.Yes})
 }
 
-// Run implements the subcommand.
-func (c *definitionsPause[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	err := c.change(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Pause: []string{c.Name}})
-	if err == nil && c.of.class() == nodev1.Definition_SINK {
+func (c *definitionsPause[C]) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+	if c.action == "resume" {
+		return c.apply(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Resume: []string{c.Name}})
+	}
+	res, err := c.apply(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Pause: []string{c.Name}})
+	if err == nil && !c.DryRun && c.of.class() == nodev1.Definition_SINK {
 		awaitCalls(ctx, admin, std.err, c.Name)
 	}
-	return err
+	return res, err
 }
 
-// Run implements the subcommand.
-func (c *definitionsResume[C]) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	return c.change(ctx, std, admin, &nodev1.ChangeDefinitionsRequest{Resume: []string{c.Name}})
-}
-
-func (c *definitionAction[C]) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.ChangeDefinitionsRequest) error {
-	req.Class = c.of.class()
-	if req.GetDryRun() {
+func (c *definitionChange[C]) apply(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.ChangeDefinitionsRequest) (any, error) {
+	req.Class, req.DryRun = c.of.class(), c.DryRun
+	if c.DryRun {
 		s, err := admin.Status(ctx, &nodev1.StatusRequest{})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if err := format.Require(s.GetMeta().GetActiveFormat(), format.DefinitionPreviews, "--dry-run"); err != nil { // an older node would make the change
-			return err
+			return nil, err
 		}
 	}
 	res, err := admin.ChangeDefinitions(ctx, req)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if c.JSON {
-		err = printMessage(std.out, res)
-	} else {
+	if !c.JSON { // the text needs further calls
 		err = c.printChanges(ctx, admin, std.out, res)
 	}
+	if c.DryRun {
+		return res, err
+	}
 	if !res.GetDone() {
-		return cmp.Or(err, unconfirmed("nothing was changed: add --yes to do it"))
+		return res, cmp.Or(err, unconfirmed("nothing was changed: add --yes to do it"))
 	}
 	if lagging := res.GetBehind(); len(lagging) > 0 {
 		fmt.Fprintf(std.err, "warning: %s may use the old definitions until the change is replicated to them\n", strings.Join(lagging, ", "))
@@ -138,10 +140,10 @@ func (c *definitionAction[C]) change(ctx context.Context, std streams, admin nod
 		list, _ := adminclient.Definitions(ctx, admin, c.of.class(), "", false)
 		printProblems(std.err, list)
 	}
-	return err
+	return res, err
 }
 
-func (c *definitionAction[C]) printChanges(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writer, res *nodev1.ChangeDefinitionsResponse) error {
+func (c *definitionChange[C]) printChanges(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writer, res *nodev1.ChangeDefinitionsResponse) error {
 	action := "is"
 	if !res.GetDone() {
 		action = "would be"

@@ -26,6 +26,7 @@ import (
 // deployCommand stores the manifest of an app in a cluster.
 type deployCommand struct {
 	target  `embed:""`
+	changeFlags `embed:"" set:"dryRun=Only run the check."`
 	Options deployOptions `embed:""`
 	File    string        `placeholder:"FILE" help:"Read the manifest from this file instead of running a command."`
 	Back    string        `placeholder:"APP" help:"Return to the previous version of this app. If a deploy of it is waiting for workers, cancel that instead."`
@@ -36,25 +37,35 @@ type deployCommand struct {
 // listsAsWritten, which reads only one argument at a time.
 type commandLine []string
 
+// appResult is the JSON output of a deploy, and of the removal of an app.
+type appResult struct {
+	App string `json:"app"`
+	Version string `json:"version,omitempty"`
+	// State is "preview", "refused", "accepted" (the switch has not been seen), "current" or "removed".
+	State string `json:"state"`
+	Check *schema.Report `json:"check,omitempty"`
+}
+
 // deployOptions holds the flags of a deploy.
 type deployOptions struct {
 	MinWorkers uint32        `default:"1" help:"Switch when every live node has this many workers of the new version. With 0, switch at once."`
 	Wait       time.Duration `placeholder:"DURATION" help:"Wait this long for the switch, and exit with 1 if it has not happened."`
 	Force      bool          `help:"Deploy even if the check finds breaking changes."`
-	DryRun     bool          `help:"Only run the check."`
 	SkipCount  bool          `help:"Do not count the stored states, tables and journals, which takes a scan of all entities. Their types are then not checked."`
 
+	dryRun bool
 	quiet bool // if set, do not report that the version has become current
 }
 
-// Run implements the subcommand.
-func (c *deployCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) (err error) {
+func (c *deployCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	c.Options.dryRun = c.DryRun
 	var line []byte
+	var err error
 	switch {
 	case len(slices.DeleteFunc([]bool{c.File != "", c.Back != "", len(c.Command) > 0}, func(given bool) bool { return !given })) != 1:
-		return &exitcode.UsageError{Err: errors.New(`give one of "-- COMMAND", --file and --back, as in: writ deploy -- python3 bank.py`)}
+		return nil, &exitcode.UsageError{Err: errors.New(`give one of "-- COMMAND", --file and --back, as in: writ deploy -- python3 bank.py`)}
 	case c.Back != "":
-		return c.back(ctx, std, cluster)
+		return c.back(ctx, std, c.cluster)
 	case c.File != "":
 		if line, err = os.ReadFile(c.File); err == nil {
 			line, err = manifestLine(line, c.File)
@@ -63,66 +74,68 @@ func (c *deployCommand) Run(ctx context.Context, std streams, cluster *adminclie
 		line, err = manifestOf(ctx, std, c.Command)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return deployApp(ctx, cluster, std, line, c.Options)
+	return deployApp(ctx, c.cluster, std, line, c.Options)
 }
 
-func (c *deployCommand) back(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *deployCommand) back(ctx context.Context, std streams, cluster *adminclient.Cluster) (any, error) {
 	app, err := findApp(ctx, cluster, c.Back)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	to := app.GetPrevious()
 	if app.GetNext() != nil {
 		to = app.GetCurrent()
 	} else if to == nil {
-		return fmt.Errorf("app %s has no previous version", c.Back)
+		return nil, fmt.Errorf("app %s has no previous version", c.Back)
 	}
 	return deployVersion(ctx, cluster, std, app, to, c.Options)
 }
 
 // deployApp checks a manifest against the cluster, and stores it.
-func deployApp(ctx context.Context, cluster *adminclient.Cluster, std streams, line []byte, o deployOptions) error {
+func deployApp(ctx context.Context, cluster *adminclient.Cluster, std streams, line []byte, o deployOptions) (any, error) {
 	app, err := manifest.Parse(line)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	version, err := apps.Stored(app)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	all, err := listApps(ctx, cluster, true)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	return deployVersion(ctx, cluster, std, all[app.Name].GetApp(), version, o)
 }
 
-func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std streams, deployed *nodev1.App, version *nodev1.AppVersion, o deployOptions) error {
+func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std streams, deployed *nodev1.App, version *nodev1.AppVersion, o deployOptions) (any, error) {
 	next, err := apps.LoadDeclared(version)
 	if err != nil {
-		return err
+		return nil, err
 	}
+	result := &appResult{App: next.Name, Version: next.Hash, State: "refused"}
 	replaces := deployed.GetCurrent().GetHash()
 	if next.Replaces(deployed.GetCurrent()) {
-		var report *schema.Report
-		if report, version, err = checkApp(ctx, cluster, deployed, next, o.SkipCount); err != nil {
-			return err
+		if result.Check, version, err = checkApp(ctx, cluster, deployed, next, o.SkipCount); err != nil {
+			return nil, err
 		}
-		if printChanges(std, report) > 0 && !o.Force {
-			return errors.New("nothing was deployed: undo the breaking changes, or accept them with --force")
+		if printChanges(std, result.Check) > 0 && !o.Force {
+			return result, errors.New("nothing was deployed: undo the breaking changes, or accept them with --force")
 		}
 	}
 	req := &nodev1.DeployRequest{App: next.Name, Change: &nodev1.DeployRequest_Version{Version: version}, MinWorkers: o.MinWorkers, Replaces: replaces}
-	if o.DryRun {
+	if o.dryRun {
 		previewApp(ctx, cluster, std, req)
-		return nil
+		result.State = "preview"
+		return result, nil
 	}
 	if err := changeApp(ctx, cluster, std, req); err != nil {
-		return err
+		return nil, err
 	}
-	return awaitSwitch(ctx, cluster, std, next, o)
+	result.State = "accepted"
+	return result, awaitSwitch(ctx, cluster, std, next, o, result)
 }
 
 // checkApp judges the next version of an app, which may not be deployed yet, against the cluster's history. It
@@ -171,7 +184,7 @@ func changeApp(ctx context.Context, cluster *adminclient.Cluster, std streams, r
 // awaitSwitch waits until the cluster has made v the app's current version, and prints the result. It waits
 // for at most the duration of the flag --wait. If v is still not current by then, that is an error only if
 // the flag was given. It is always an error if another deploy has replaced v.
-func awaitSwitch(ctx context.Context, cluster *adminclient.Cluster, std streams, v *apps.Version, o deployOptions) error {
+func awaitSwitch(ctx context.Context, cluster *adminclient.Cluster, std streams, v *apps.Version, o deployOptions, result *appResult) error {
 	const poll = 250 * time.Millisecond
 	for end := time.Now().Add(o.Wait); ; {
 		all, err := listApps(ctx, cluster, false)
@@ -180,6 +193,7 @@ func awaitSwitch(ctx context.Context, cluster *adminclient.Cluster, std streams,
 		}
 		switch info := all[v.Name]; {
 		case info.GetApp().GetCurrent().GetHash() == v.Hash:
+			result.State = "current"
 			if !o.quiet {
 				fmt.Fprintf(std.out, "App %s is at version %.12s. Workers: %s.\n", v.Name, v.Hash, workersText(info.GetCurrentWorkers()))
 			}

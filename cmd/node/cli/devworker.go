@@ -126,7 +126,7 @@ func (w *devWorker) reload(ctx context.Context) error {
 	hash := manifest.Hash(line)
 	// The deploy is quiet, because its report would count the workers before this one has started.
 	options := deployOptions{Force: slices.Contains(w.deployed, hash), quiet: true}
-	if err := deployApp(ctx, cluster, w.std, line, options); err != nil {
+	if _, err := deployApp(ctx, cluster, w.std, line, options); err != nil {
 		return fmt.Errorf("%w (--force is a flag of \"writ deploy\"; to start without the old data, give another --dir)", adminclient.Readable(err))
 	}
 	w.deployed = append(w.deployed[max(0, len(w.deployed)-maxUndo):], hash)

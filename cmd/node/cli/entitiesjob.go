@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"strings"
 
-	"writ/actors/client"
-	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -24,9 +22,8 @@ type jobFlags struct {
 	Value      *string `and:"index" help:"The value in --index."`
 	Name       *string `help:"Name of the job. Repeating the command with the same name follows the existing job instead of starting another. Default: a random name."`
 	Rate       uint32  `help:"Maximum number of entities per second. Retries count too. Default: the job yields to clients while the cluster is busy, and has no limit otherwise."`
-	DryRun     bool    `help:"Run the handlers or conversions and report their outcomes, but store nothing."`
+	changeFlags `embed:"" set:"json=the job as one JSON object" set:"dryRun=Run the handlers or conversions and report their outcomes, but store nothing."`
 	Detach     bool    `help:"Return at once instead of following the job."`
-	JSON       bool    `name:"json" help:"Print the job as one JSON object."`
 }
 
 // Validate refuses empty values, so that an unset shell variable does not select all entities.
@@ -41,7 +38,8 @@ func (f *jobFlags) Validate() error {
 
 // start fills in spec from the flags and starts the job. Unless --detach is given, it then shows the job's
 // progress and result.
-func (f *jobFlags) start(ctx context.Context, std streams, cluster *adminclient.Cluster, spec *nodev1.JobSpec) error {
+func (f *jobFlags) start(ctx context.Context, std streams, spec *nodev1.JobSpec) (any, error) {
+	cluster := f.cluster
 	text := func(flag *string) string {
 		if flag == nil {
 			return ""
@@ -50,7 +48,7 @@ func (f *jobFlags) start(ctx context.Context, std streams, cluster *adminclient.
 	}
 	if !f.AllTenants {
 		if err := f.checkTenant(ctx, std, cluster, f.Kind); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	spec.Tenant, spec.AllTenants, spec.Kind, spec.DryRun = cluster.Tenant, f.AllTenants, f.Kind, f.DryRun
@@ -60,12 +58,12 @@ func (f *jobFlags) start(ctx context.Context, std streams, cluster *adminclient.
 	jobs := cluster.Jobs()
 	job, err := jobs.Start(ctx, &nodev1.StartJobRequest{Spec: spec, Rate: f.Rate, GeneratedName: text(f.Name) == ""})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if f.Detach {
-		return printJob(std, job, f.JSON)
+		return printJob(std, job)
 	}
-	return followJob(ctx, std, jobs, job, f.JSON)
+	return followJob(ctx, std, jobs, job)
 }
 
 // entitiesSendCommand starts a job that sends one command to many entities.
@@ -76,17 +74,20 @@ type entitiesSendCommand struct {
 	Data    string `default:"{}" placeholder:"{...}" help:"The command's fields as JSON."`
 }
 
-// Run implements the subcommand.
-func (c *entitiesSendCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, cl *client.Client, types *adminclient.Types) error {
+func (c *entitiesSendCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	if strings.TrimSpace(c.Data) == "" {
-		return usage("--data is empty: give the command's fields, or '{}' for none")
+		return nil, usage("--data is empty: give the command's fields, or '{}' for none")
+	}
+	cl, err := c.cluster.Client()
+	if err != nil {
+		return nil, err
 	}
 	one := submitCommand{Kind: c.Kind, ID: "any", Key: "any", Command: c.Command, Data: &c.Data, JSON: jsonFlag{body: c.Data}}
-	command, err := one.resolve(ctx, std, cl, types)
+	command, err := one.resolve(ctx, std, cl, c.cluster.Types(ctx))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return c.start(ctx, std, cluster, &nodev1.JobSpec{Command: command})
+	return c.start(ctx, std, &nodev1.JobSpec{Command: command})
 }
 
 // entitiesRewriteCommand starts a job that converts stored states and table entries from a former message
@@ -95,7 +96,6 @@ type entitiesRewriteCommand struct {
 	jobFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *entitiesRewriteCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	return c.start(ctx, std, cluster, &nodev1.JobSpec{Rewrite: true})
+func (c *entitiesRewriteCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	return c.start(ctx, std, &nodev1.JobSpec{Rewrite: true})
 }

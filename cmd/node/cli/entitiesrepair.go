@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"writ/actors/client"
 	"writ/internal/api/auth"
 	"writ/internal/base/commandjson"
 	"writ/internal/base/util/protoref"
@@ -41,8 +40,7 @@ type entitiesRepairCommand struct {
 	KeyFile    string  `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"With --from: file with the secret key, if the backup is encrypted."`
 	Scratch    string  `placeholder:"DIR" help:"With --from: directory in which the shards are temporarily unpacked, unencrypted. Default: the system's temporary directory."`
 	IfVersion  *uint64 `placeholder:"N" help:"Commit the repair if the entity is at this version. Without it, the difference is shown and nothing is changed."`
-	dryRunFlag `embed:""`
-	JSON       bool `name:"json" help:"Print one JSON object."`
+	changeFlags `embed:""`
 }
 
 // Validate refuses flags that would be ignored.
@@ -65,9 +63,12 @@ func (c *entitiesRepairCommand) permit(id auth.Identity) error {
 	return id.AllowMethod(nodev1.AdminService_RepairEntity_FullMethodName, &nodev1.RepairEntityRequest{Entity: ref, IfVersion: new(uint64)})
 }
 
-// Run implements the subcommand.
-func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cl *client.Client, admin nodev1.AdminServiceClient, types *adminclient.Types) (err error) {
-	cluster := c.cluster
+func (c *entitiesRepairCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+	cluster, types := c.cluster, c.cluster.Types(ctx)
+	cl, err := cluster.Client()
+	if err != nil {
+		return nil, err
+	}
 	if c.DryRun {
 		c.IfVersion = nil
 	}
@@ -75,7 +76,7 @@ func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cl *client
 	if cluster.Tenant == "" {
 		id, err := askSecurity(ctx, cluster, &nodev1.WhoAmIRequest{}, nodev1.SecurityServiceClient.WhoAmI)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		req.Entity.Tenant = id.GetTenant()
 	}
@@ -85,7 +86,7 @@ func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cl *client
 		req.State, err = c.parseState(ctx, admin, types)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if c.Table != nil {
 		req.Entry = &nodev1.TableEntry{Table: *c.Table, Key: []byte(*c.Entry), Value: req.GetState()}
@@ -95,11 +96,8 @@ func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cl *client
 	}
 	c.doubtTenant(ctx, std, cl, c.Kind, c.IfVersion == nil || *c.IfVersion == 0)
 	res, err := admin.RepairEntity(ctx, req)
-	switch {
-	case err != nil:
-		return err
-	case c.JSON:
-		return printMessage(std.out, res)
+	if err != nil {
+		return nil, err
 	}
 	printDifference(std.out, types, res)
 	if req.GetDelete() {
@@ -110,7 +108,7 @@ func (c *entitiesRepairCommand) Run(ctx context.Context, std streams, cl *client
 	} else {
 		_, err = fmt.Fprintf(std.out, "nothing was changed: to repair the entity, add --if-version %d\n", res.GetVersion())
 	}
-	return err
+	return res, err
 }
 
 // parseState encodes the given state or table entry as the message that the deployed kind stores.

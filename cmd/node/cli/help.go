@@ -7,7 +7,24 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// printHelp prints one line for each group of subcommands, or the full help of a selected subcommand.
+// mostNeeded lists the subcommands that most users need, in the order in which they meet them.
+const mostNeeded = `Most used:
+  new             Create a project with example kinds
+  dev             Run a local cluster for development
+  submit          Send a command to an entity
+  read            Read an entity's state, or ask it a query
+  entities list   List the entities of a kind
+  explain         Show what a command has caused, and what it waits for
+  deploy          Deploy an app whose handlers run in workers
+  serve           Run one node of a cluster
+  cluster status  Show the problems, nodes and shards of a cluster
+  lanes list      List the events that are waiting, and why
+  sagas list      List the open sagas
+  backup create   Back up a cluster
+
+`
+
+// printHelp prints the most needed subcommands and one line for each group, or the full help of a selected subcommand.
 func printHelp(options kong.HelpOptions, parsed *kong.Context) error {
 	if parsed.Selected() != nil {
 		return kong.DefaultHelpPrinter(options, parsed)
@@ -21,7 +38,7 @@ func printHelp(options kong.HelpOptions, parsed *kong.Context) error {
 		}
 		names[title] = append(names[title], command.Name)
 	}
-	fmt.Fprintf(parsed.Stdout, "Usage: writ <command> [flags]\n\n%s\n\n", parsed.Model.Help)
+	fmt.Fprintf(parsed.Stdout, "Usage: writ <command> [flags]\n\n%s\n\n%s", parsed.Model.Help, mostNeeded)
 	for _, title := range titles {
 		fmt.Fprintf(parsed.Stdout, "%-21s %s\n", title+":", strings.Join(names[title], ", "))
 	}

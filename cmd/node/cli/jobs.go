@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"cmp"
 	"context"
 	"fmt"
@@ -21,11 +22,11 @@ type jobsCommand struct {
 	List     jobsListCommand     `cmd:"" help:"List the batch jobs of all tenants, newest first."`
 	Show     jobsShowCommand     `cmd:"" help:"Show a job's progress, and the entities that need attention."`
 	Failures jobsFailuresCommand `cmd:"" help:"List all entities whose outcome in a job is failed or unknown."`
-	Retry    jobsRetryCommand    `cmd:"" help:"Send a job's command again, under its original key, to the entities that failed, are unknown, or were not reached."`
-	Pause    jobsPauseCommand    `cmd:"" help:"Stop a job after the entities that it has in progress."`
-	Resume   jobsResumeCommand   `cmd:"" help:"Continue a paused job, or change a job's rate."`
-	Cancel   jobsCancelCommand   `cmd:"" help:"End a job. What it has done stays."`
-	Forget   jobsForgetCommand   `cmd:"" help:"Remove the record of a finished job, with its command and its list of entities. Its name then starts a new job."`
+	Retry    jobsRetryCommand    `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Send a job's command again, under its original key, to the entities that failed, are unknown, or were not reached."`
+	Pause    jobChange    `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Stop a job after the entities that it has in progress."`
+	Resume   jobsResumeCommand   `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Continue a paused job, or change a job's rate."`
+	Cancel   jobChange   `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"End a job. What it has done stays."`
+	Forget   jobChange   `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Remove the record of a finished job, with its command and its list of entities. Its name then starts a new job."`
 }
 
 type jobsListCommand struct {
@@ -55,23 +56,10 @@ func (c *jobsListCommand) Run(ctx context.Context, std streams, cluster *admincl
 	return table.Flush()
 }
 
-// namedJob holds the arguments of the subcommands that act on one job.
-type namedJob struct {
+type jobsShowCommand struct {
 	tenantTarget `embed:""`
 	Name         string `arg:"" help:"The job's name."`
 	JSON         bool   `name:"json" help:"Print the job as one JSON object."`
-}
-
-func (c *namedJob) change(ctx context.Context, std streams, cluster *adminclient.Cluster, action nodev1.ChangeJobRequest_Action, rate *uint32) error {
-	job, err := cluster.Jobs().Change(ctx, &nodev1.ChangeJobRequest{Tenant: cluster.Tenant, Name: c.Name, Action: action, Rate: rate})
-	if err != nil {
-		return err
-	}
-	return printJob(std, job, c.JSON)
-}
-
-type jobsShowCommand struct {
-	namedJob `embed:""`
 	Follow   bool `help:"Wait until the job has ended or is paused. The exit status is then 0 only if the job is done, without problems."`
 }
 
@@ -82,10 +70,12 @@ func (c *jobsShowCommand) Run(ctx context.Context, std streams, cluster *admincl
 	if err != nil {
 		return err
 	}
-	if c.Follow {
-		return followJob(ctx, std, client, job, c.JSON)
-	}
-	return printJob(std, job, c.JSON)
+	return printResult(std, c.JSON, func(std streams) (any, error) {
+		if c.Follow {
+			return followJob(ctx, std, client, job)
+		}
+		return printJob(std, job)
+	})
 }
 
 type jobsFailuresCommand struct {
@@ -123,60 +113,57 @@ func (c *jobsFailuresCommand) Run(ctx context.Context, std streams, cluster *adm
 	return cmp.Or(err, table.Flush())
 }
 
-type jobsRetryCommand struct {
-	namedJob `embed:""`
-	Rate     *uint32 `help:"New maximum number of entities per second. With 0, the job adapts to the cluster's load."`
-	Detach   bool    `help:"Return at once instead of following the job."`
-}
-
-// Run implements the subcommand.
-func (c *jobsRetryCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	if c.Detach {
-		return c.change(ctx, std, cluster, nodev1.ChangeJobRequest_RETRY, c.Rate)
-	}
-	client := cluster.Jobs()
-	job, err := client.Change(ctx, &nodev1.ChangeJobRequest{Tenant: cluster.Tenant, Name: c.Name, Action: nodev1.ChangeJobRequest_RETRY, Rate: c.Rate})
-	if err != nil {
-		return err
-	}
-	return followJob(ctx, std, client, job, c.JSON)
-}
-
-type jobsPauseCommand struct {
-	namedJob `embed:""`
-}
-
-// Run implements the subcommand.
-func (c *jobsPauseCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	return c.change(ctx, std, cluster, nodev1.ChangeJobRequest_PAUSE, nil)
+// jobChange applies the action that its subcommand names to one job.
+type jobChange struct {
+	tenantTarget `embed:""`
+	Name         string `arg:"" help:"The job's name."`
+	changeFlags `embed:"" set:"json=the job as one JSON object"`
 }
 
 type jobsResumeCommand struct {
-	namedJob `embed:""`
+	jobChange `embed:""`
 	Rate     *uint32 `help:"New maximum number of entities per second. With 0, the job adapts to the cluster's load."`
 }
 
-// Run implements the subcommand.
-func (c *jobsResumeCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	return c.change(ctx, std, cluster, nodev1.ChangeJobRequest_RESUME, c.Rate)
+type jobsRetryCommand struct {
+	jobsResumeCommand `embed:""`
+	Detach   bool    `help:"Return at once instead of following the job."`
 }
 
-type jobsCancelCommand struct {
-	namedJob `embed:""`
+func (c *jobChange) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	return c.apply(ctx, std, nil, false)
 }
 
-// Run implements the subcommand.
-func (c *jobsCancelCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	return c.change(ctx, std, cluster, nodev1.ChangeJobRequest_CANCEL, nil)
+func (c *jobsResumeCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	return c.apply(ctx, std, c.Rate, false)
 }
 
-type jobsForgetCommand struct {
-	namedJob `embed:""`
+func (c *jobsRetryCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	return c.apply(ctx, std, c.Rate, !c.Detach)
 }
 
-// Run implements the subcommand.
-func (c *jobsForgetCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	return c.change(ctx, std, cluster, nodev1.ChangeJobRequest_FORGET, nil)
+func (c *jobChange) apply(ctx context.Context, std streams, rate *uint32, follow bool) (any, error) {
+	client, tenant := c.cluster.Jobs(), c.cluster.Tenant
+	action := nodev1.ChangeJobRequest_Action(nodev1.ChangeJobRequest_Action_value[strings.ToUpper(c.action)])
+	if c.DryRun {
+		job, err := client.Get(ctx, tenant, c.Name)
+		if err != nil {
+			return nil, err
+		}
+		if reason, message := jobs.Refusal(job, action); reason != "" {
+			return nil, errors.New(message)
+		}
+		fmt.Fprintf(std.out, "would %s this job:\n", c.action)
+		return printJob(std, job)
+	}
+	job, err := client.Change(ctx, &nodev1.ChangeJobRequest{Tenant: tenant, Name: c.Name, Action: action, Rate: rate})
+	switch {
+	case err != nil:
+		return nil, err
+	case follow:
+		return followJob(ctx, std, client, job)
+	}
+	return printJob(std, job)
 }
 
 func jobState(job *nodev1.Job) string { return strings.ToLower(job.GetState().String()) }
@@ -221,14 +208,16 @@ func showProgress(ctx context.Context, std streams, client adminclient.Jobs, job
 }
 
 // followJob shows a job's progress, prints its result, and returns an error unless every entity succeeded.
-func followJob(ctx context.Context, std streams, client adminclient.Jobs, job *nodev1.Job, asJSON bool) error {
+func followJob(ctx context.Context, std streams, client adminclient.Jobs, job *nodev1.Job) (any, error) {
 	job, err := showProgress(ctx, std, client, job)
-	if err == nil {
-		err = printJob(std, job, asJSON)
-	}
 	if err != nil {
-		return err
+		return nil, err
 	}
+	result, err := printJob(std, job)
+	return result, cmp.Or(err, errOfJob(job))
+}
+
+func errOfJob(job *nodev1.Job) error {
 	name := job.GetSpec().GetName()
 	switch n := job.GetCounts(); {
 	case job.GetState() == nodev1.Job_INTERRUPTED:
@@ -256,10 +245,8 @@ func printable(job *nodev1.Job) *nodev1.Job {
 	return job
 }
 
-func printJob(std streams, job *nodev1.Job, asJSON bool) error {
-	if asJSON {
-		return printMessage(std.out, printable(job))
-	}
+// printJob prints a job as text, and returns its JSON.
+func printJob(std streams, job *nodev1.Job) (any, error) {
 	spec, n, table := job.GetSpec(), job.GetCounts(), newTable(std.out)
 	line := func(label, format string, args ...any) { _ = row(table, label, fmt.Sprintf(format, args...)) } // Flush returns any error
 	line("job", "%s of tenant %s, started by %s at %s", spec.GetName(), spec.GetTenant(), job.GetStartedBy(), job.GetStartedAt().AsTime().Format(time.RFC3339))
@@ -287,7 +274,7 @@ func printJob(std streams, job *nodev1.Job, asJSON bool) error {
 		line("waiting for", "%s", job.GetWaitingFor())
 	}
 	if err := table.Flush(); err != nil || len(job.GetProblems()) == 0 {
-		return err
+		return printable(job), err
 	}
 	fmt.Fprintln(table, "\n"+problemHeader(job))
 	for _, p := range job.GetProblems() {
@@ -296,7 +283,7 @@ func printJob(std streams, job *nodev1.Job, asJSON bool) error {
 	if more := n.GetRejected() + n.GetFailed() + n.GetUnknown() - uint64(len(job.GetProblems())); more > 0 {
 		fmt.Fprintf(table, "and %d more; \"writ jobs failures\" lists all that are failed or unknown\n", more)
 	}
-	return table.Flush()
+	return printable(job), table.Flush()
 }
 
 func problemHeader(job *nodev1.Job) string {

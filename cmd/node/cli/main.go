@@ -32,7 +32,7 @@ type commands struct {
 	Submit   submitCommand   `cmd:"" group:"Commands and queries" help:"Send one command, or a file of commands."`
 	Read     readCommand     `cmd:"" group:"Commands and queries" help:"Read an entity's state, or ask it a query."`
 	Outcome  outcomeCommand  `cmd:"" group:"Commands and queries" help:"Look up the outcome of an idempotency key."`
-	Cancel   cancelCommand   `cmd:"" group:"Commands and queries" help:"Ensure that a command that has not been executed yet never will be."`
+	Cancel   cancelCommand   `cmd:"" calls:"v1.EntityService/Cancel" group:"Commands and queries" help:"Ensure that a command that has not been executed yet never will be."`
 	Entities entitiesCommand `cmd:"" group:"Commands and queries" help:"List, count, show and watch entities."`
 	Journal  journalCommand  `cmd:"" group:"Commands and queries" help:"Read the events that an entity has kept."`
 	Export   exportCommand   `cmd:"" group:"Commands and queries" help:"Write states, tables and journals as JSON lines, from a cluster or a backup."`
@@ -158,7 +158,7 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 	if err != nil {
 		return fmt.Errorf("command line: %w", err)
 	}
-	err = parse(ctx, parser, args)
+	err = parse(parser, args)
 	if err == nil || len(args) == 0 || !single(args[0]) {
 		return err
 	}
@@ -176,7 +176,7 @@ func (e embedder) run(ctx context.Context, args []string, std streams) error {
 var noDuration = regexp.MustCompile(`expected duration but got ("[^"]*"): time: .*?duration "[^"]*"`)
 
 // parse parses the arguments and runs the subcommand that they select.
-func parse(ctx context.Context, parser *kong.Kong, args []string) error {
+func parse(parser *kong.Kong, args []string) error {
 	if err := readSettings(); err != nil {
 		return err
 	}
@@ -192,7 +192,12 @@ func parse(ctx context.Context, parser *kong.Kong, args []string) error {
 	if err := givenOnce(parsed); err != nil {
 		return err
 	}
-	return adminclient.Readable(runSelected(ctx, parsed))
+	if named, ok := reflect.TypeAssert[interface{ resolveEntity() error }](parsed.Selected().Target.Addr()); ok {
+		if err := named.resolveEntity(); err != nil {
+			return err
+		}
+	}
+	return adminclient.Readable(parsed.Run())
 }
 
 // negative matches the parser's error for a flag value that is a negative number, which the parser mistakes

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	nodev1 "writ/proto/writ/node/v1"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -18,7 +19,6 @@ type keyFlags struct {
 	IssuedAt    issuedAt      `placeholder:"RFC3339" help:"When the command was first sent. If the key may have been forgotten since then, the result is EXPIRED."`
 	Command     string        `required:"" placeholder:"TYPE" help:"Name of the command's message, such as Deposit or writ.account.v1.Deposit."`
 	Timeout     time.Duration `help:"How long to retry. Default: 60s, or 5s if no node is reachable."`
-	JSON        bool          `name:"json" help:"Print one JSON object: {\"state\",\"outcome\",\"rejection\",\"executed\",\"replayed\"}."`
 }
 
 // ask looks up or cancels the idempotency key that the flags name, by calling the given function:
@@ -86,22 +86,20 @@ func keyJSON(types *adminclient.Types, res *client.KeyOutcome) keyResult {
 	return out
 }
 
-func (k keyFlags) print(std streams, types *adminclient.Types, res *client.KeyOutcome) error {
+// printKey prints an outcome as text, and returns its JSON.
+func printKey(std streams, types *adminclient.Types, res *client.KeyOutcome) (any, error) {
 	out := keyJSON(types, res)
-	if k.JSON {
-		return printJSON(std.out, out)
-	}
 	fmt.Fprintln(std.out, out.State)
 	switch {
 	case out.Outcome != nil:
-		return printJSON(std.out, out.Outcome)
+		return out, printJSON(std.out, out.Outcome)
 	case out.Rejection != nil:
 		if out.Unfinished {
 			fmt.Fprintln(std.err, "the command may have taken effect:", exitcode.UnfinishedAdvice)
 		}
-		return printJSON(std.out, out.Rejection)
+		return out, printJSON(std.out, out.Rejection)
 	}
-	return nil
+	return out, nil
 }
 
 // outcomeCommand looks up the outcome of an idempotency key.
@@ -109,6 +107,7 @@ type outcomeCommand struct {
 	tenantTarget   `embed:""`
 	keyFlags       `embed:""`
 	helpOfStatuses `embed:""`
+	JSON        bool          `name:"json" help:"Print one JSON object: {\"state\",\"outcome\",\"rejection\",\"executed\",\"replayed\"}."`
 }
 
 // Run implements the subcommand.
@@ -120,7 +119,7 @@ func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client
 		return err
 	}
 	c.doubtTenant(ctx, std, cl, c.Kind, res.Outcome == nil && res.Rejected == nil)
-	return c.print(std, types, res)
+	return printResult(std, c.JSON, func(std streams) (any, error) { return printKey(std, types, res) })
 }
 
 // cancelCommand is the subcommand that cancels an idempotency key, so that no command with that key can be
@@ -128,17 +127,25 @@ func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client
 type cancelCommand struct {
 	tenantTarget   `embed:""`
 	keyFlags       `embed:""`
+	changeFlags `embed:"" set:"json=one JSON object, as writ outcome does" set:"dryRun=Only look up the outcome of the key."`
 	helpOfStatuses `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *cancelCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+func (c *cancelCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	cl, err := c.cluster.Client()
+	if err != nil {
+		return nil, err
+	}
+	types, call := c.cluster.Types(ctx), cl.Cancel
+	if c.DryRun {
+		call = cl.Outcome
+	}
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	c.doubtTenant(ctx, std, cl, c.Kind, true) // first, because a cancellation is stored in the entity
-	res, err := c.ask(ctx, cl.Cancel)
+	res, err := c.ask(ctx, call)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return c.print(std, types, res)
+	return printKey(std, types, res)
 }

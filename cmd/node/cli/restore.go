@@ -24,24 +24,21 @@ import (
 type firstNodeFlags struct {
 	ID   string `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of the first node of the new cluster. The other nodes start with empty directories and replicate from it."`
 	Dir  string `required:"" env:"WRIT_DIR" type:"path" help:"Empty data directory for that node, with enough free space for all shards."`
-	JSON bool   `name:"json" help:"Print one JSON object."`
+	changeFlags `embed:""`
 }
 
-func (f firstNodeFlags) restore(ctx context.Context, std streams, c restore.Config, source restore.Source) error {
+func (f *firstNodeFlags) restore(ctx context.Context, std streams, c restore.Config, source restore.Source) (any, error) {
 	if err := node.CheckID(f.ID); err != nil {
-		return usage("--%v", err)
+		return nil, usage("--%v", err)
 	}
 	c.Node, c.Dir = f.ID, f.Dir
 	ctx, stop := cleanUpOnSignals(ctx)
 	report, err := restore.Run(ctx, c, source)
 	stop()
-	switch {
-	case err != nil:
-		return err
-	case f.JSON:
-		return printJSON(std.out, report)
+	if err != nil {
+		return nil, err
 	}
-	return printRestore(std.out, report, f.Dir)
+	return report, printRestore(std.out, report, f.Dir)
 }
 
 // backupRestoreCommand restores a backup, or a point in time.
@@ -50,23 +47,21 @@ type backupRestoreCommand struct {
 	firstNodeFlags `embed:""`
 	Force          bool `help:"Restore what can be restored of a damaged backup: take damaged shards from older backups, and repair lanes whose ends disagree. Only a preview unless --yes is given."`
 	Yes            bool `help:"With --force: perform the restore."`
-	dryRunFlag     `embed:""`
 	EmptyShards    bool `help:"With --force: start a shard empty if no backup has an intact copy. Its entities are lost."`
 }
 
-// Run implements the subcommand.
-func (c *backupRestoreCommand) Run(ctx context.Context, std streams) error {
+func (c *backupRestoreCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	switch {
 	case c.Force:
 		return c.restore(ctx, std, restore.Config{Force: true, Preview: !c.Yes, EmptyShards: c.EmptyShards}, c.salvage(std))
 	case c.Yes || c.EmptyShards:
-		return usage("--yes and --empty-shards need --force")
+		return nil, usage("--yes and --empty-shards need --force")
 	}
-	err := c.restore(ctx, std, restore.Config{Preview: c.DryRun}, c.source(std))
+	report, err := c.restore(ctx, std, restore.Config{Preview: c.DryRun}, c.source(std))
 	if backup.IsDamage(err) {
-		return fmt.Errorf("%w; add --force to preview what can be restored all the same", err)
+		return nil, fmt.Errorf("%w; add --force to preview what can be restored all the same", err)
 	}
-	return err
+	return report, err
 }
 
 func (p *backupPoint) salvage(std streams) restore.Source {
@@ -110,31 +105,31 @@ type clusterRecoverCommand struct {
 	Dirs           []string `arg:"" name:"directory" type:"path" help:"Data directories of all surviving nodes. The nodes must be stopped. The directories are not modified."`
 	firstNodeFlags `embed:""`
 	Yes            bool `help:"Perform the recovery. Without this flag, only report what may be lost."`
-	dryRunFlag     `embed:""`
 	FillFrom       string `placeholder:"PLACE" help:"Location of backups. A shard is taken from the latest backup if the directories have no replica of it, or only an older one."`
 	KeyFile        string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"File with the secret key of that backup."`
 	EmptyShards    bool   `help:"Start a shard empty if no directory has a replica of it. Its entities are lost."`
 }
 
-// Run implements the subcommand.
-func (c *clusterRecoverCommand) Run(ctx context.Context, std streams) error {
+func (c *clusterRecoverCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	if slices.Contains(c.Dirs, c.Dir) {
-		return usage("--dir %s is one of the directories to recover from, which are never modified: give an empty directory", c.Dir)
+		return nil, usage("--dir %s is one of the directories to recover from, which are never modified: give an empty directory", c.Dir)
 	}
 	survivors, err := restore.OpenSurvivors(c.Dirs...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	source := restore.Source(survivors.Source)
 	if c.FillFrom != "" {
 		source = source.Or((&backupPoint{backupPlace: backupPlace{c.FillFrom}, KeyFile: c.KeyFile}).source(std))
 	}
-	return errors.Join(c.restore(ctx, std, restore.Config{Preview: !c.Yes, EmptyShards: c.EmptyShards}, source), survivors.Close())
+	report, err := c.restore(ctx, std, restore.Config{Preview: !c.Yes, EmptyShards: c.EmptyShards}, source)
+	return report, errors.Join(err, survivors.Close())
 }
 
 // clusterResumeCommand resumes events, sinks, sources and timers, which are paused after a restore.
 type clusterResumeCommand struct {
-	statusFlags `embed:""`
+	target `embed:""`
+	changeFlags `embed:""`
 	RepeatCalls bool          `help:"Make the calls that the old cluster may already have made, instead of parking them as unknown. They may take effect twice."`
 	Timers      bool          `help:"Release the timers now, even if lanes and sources have not caught up."`
 	Wait        time.Duration `default:"1m" help:"How long to wait for the shards to be replicated to all initial nodes, and for the timers to be released."`
@@ -142,16 +137,18 @@ type clusterResumeCommand struct {
 
 const resumePoll = 200 * time.Millisecond
 
-// Run implements the subcommand.
-func (c *clusterResumeCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *clusterResumeCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	end, req := time.Now().Add(c.Wait), &nodev1.ResumeRequest{RepeatCalls: c.RepeatCalls, Timers: c.Timers}
+	if c.DryRun {
+		return c.preview(ctx, std, req)
+	}
 	res, err := admin.Resume(ctx, req)
 	for err != nil && adminclient.ReasonOf(status.Convert(err)) == client.ReasonNotExecuted && time.Now().Before(end) {
 		<-time.After(resumePoll)
 		res, err = admin.Resume(ctx, req)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for res.GetTimersHeld() && time.Now().Before(end) && ctx.Err() == nil {
 		<-time.After(resumePoll)
@@ -163,9 +160,6 @@ func (c *clusterResumeCommand) Run(ctx context.Context, std streams, admin nodev
 		}
 	}
 	defer warnOfHeldSagas(ctx, std, admin)
-	if c.JSON {
-		return printMessage(std.out, res)
-	}
 	events, timers := "the cluster has already been resumed", "timers are running"
 	if res.GetResumed() {
 		events = fmt.Sprintf("event delivery has resumed; sinks resumed: %s; sources resumed: %s",
@@ -175,7 +169,27 @@ func (c *clusterResumeCommand) Run(ctx context.Context, std streams, admin nodev
 		timers = heldTimers(res.GetWaitingFor())
 	}
 	_, err = fmt.Fprintf(std.out, "%s\n%s\n", events, timers)
-	return err
+	return res, err
+}
+
+func (c *clusterResumeCommand) preview(ctx context.Context, std streams, req *nodev1.ResumeRequest) (any, error) {
+	s, err := statusToPreview(ctx, c.cluster)
+	if err != nil {
+		return nil, err
+	}
+	res, err := restore.Resume(s.GetMeta(), req, time.Now())
+	switch {
+	case err != nil:
+		return nil, err
+	case res.GetResumed():
+		fmt.Fprintf(std.out, "would resume event delivery; sinks: %s; sources: %s\n", or(strings.Join(res.GetSinks(), ", "), "none"), or(strings.Join(res.GetSources(), ", "), "none"))
+	default:
+		fmt.Fprintln(std.out, "the cluster has already been resumed")
+	}
+	if res.GetTimersHeld() {
+		fmt.Fprintln(std.out, "timers would wait for", oneLine(res.GetWaitingFor()))
+	}
+	return res, nil
 }
 
 func warnOfHeldSagas(ctx context.Context, std streams, admin nodev1.AdminServiceClient) {

@@ -21,13 +21,13 @@ type sagasCommand struct {
 	List     sagasListCommand   `cmd:"" default:"withargs" help:"List sagas with their state, their step and what they wait for. By default, only the open ones."`
 	Count    sagasCountCommand  `cmd:"" help:"Count sagas by their state and step. By default, only the open ones."`
 	Show     sagasShowCommand   `cmd:"" help:"Show the steps of an entity's sagas, with their times, answers and undos."`
-	Cancel   sagasChangeCommand `cmd:"" help:"Make sagas start nothing new, and undo what has taken effect."`
-	Retry    sagasChangeCommand `cmd:"" help:"Try a failing step or a rejected undo again, after its cause is fixed."`
-	Skip     sagasChangeCommand `cmd:"" help:"Leave out an undo that fails, and go on with the others. Its request stays in effect."`
-	Settle   sagasSettleCommand `cmd:"" help:"State whether a saga's request or undo took effect, or supply a reply that cannot be read."`
-	Continue sagasChangeCommand `cmd:"" help:"Let sagas go on that are held after a restore."`
-	Undo     sagasChangeCommand `cmd:"" help:"Undo sagas that are held after a restore."`
-	Abandon  sagasChangeCommand `cmd:"" help:"End sagas at once, without undoing anything more."`
+	Cancel   sagasChangeCommand `cmd:"" calls:"node.v1.AdminService/ChangeSaga" help:"Make sagas start nothing new, and undo what has taken effect."`
+	Retry    sagasChangeCommand `cmd:"" calls:"node.v1.AdminService/ChangeSaga" help:"Try a failing step or a rejected undo again, after its cause is fixed."`
+	Skip     sagasChangeCommand `cmd:"" calls:"node.v1.AdminService/ChangeSaga" help:"Leave out an undo that fails, and go on with the others. Its request stays in effect."`
+	Settle   sagasSettleCommand `cmd:"" calls:"node.v1.AdminService/ChangeSaga" help:"State whether a saga's request or undo took effect, or supply a reply that cannot be read."`
+	Continue sagasChangeCommand `cmd:"" calls:"node.v1.AdminService/ChangeSaga" help:"Let sagas go on that are held after a restore."`
+	Undo     sagasChangeCommand `cmd:"" calls:"node.v1.AdminService/ChangeSaga" help:"Undo sagas that are held after a restore."`
+	Abandon  sagasChangeCommand `cmd:"" calls:"node.v1.AdminService/ChangeSaga" help:"End sagas at once, without undoing anything more."`
 }
 
 // sagaFilter holds the flags that select sagas.

@@ -9,10 +9,8 @@ import (
 	"io"
 	"slices"
 
-	"github.com/alecthomas/kong"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/api/auth"
 	"writ/internal/kinds/saga"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/bulk"
@@ -34,17 +32,14 @@ type sagasChangeCommand struct {
 type sagaChange struct {
 	sagaFilter `embed:""`
 	Yes        bool `help:"Apply the change. Without this flag, the matching sagas are only listed."`
-	JSON       bool `name:"json" help:"Print one JSON object for each saga, as it was before the change."`
-	dryRunFlag `embed:""`
+	changeFlags `embed:"" set:"json=one JSON object for each saga, as it was before the change"`
 }
 
-// Run implements the subcommand.
-func (c *sagasChangeCommand) Run(ctx context.Context, parsed *kong.Context, std streams, admin nodev1.AdminServiceClient) error {
-	name := parsed.Selected().Name
+func (c *sagasChangeCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	if !c.All && c.File == "" && c.Tenant+c.Kind+c.Entity+c.Saga+c.Key+c.Command+c.State+c.Step == "" {
-		return usage("say which sagas to %s: --entity KIND/ID, another filter, --file or --all", name)
+		return nil, usage("say which sagas to %s: --entity KIND/ID, another filter, --file or --all", c.action)
 	}
-	action := adminclient.SagaActions()[name]
+	action := adminclient.SagaActions()[c.action]
 	list, err := c.selected(ctx, admin, action)
 	if err == nil && c.File != "" {
 		list, err = sagasInFile(std, c.File, list)
@@ -55,13 +50,9 @@ func (c *sagasChangeCommand) Run(ctx context.Context, parsed *kong.Context, std 
 		}
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	return c.apply(ctx, std, admin, action, &nodev1.ChangeSagaRequest{Action: action.Action}, list)
-}
-
-func (*sagaChange) permit(id auth.Identity) error {
-	return id.AllowMethod(nodev1.AdminService_ChangeSaga_FullMethodName, nil)
 }
 
 // selected returns the sagas that the flags select, and for which the action is meant. If the flags name an entity or
@@ -107,7 +98,7 @@ func sagasInFile(std streams, path string, list []*nodev1.SagaInfo) ([]*nodev1.S
 
 // apply sends a change for each saga, or previews it. It prints the sagas that take it. One that fails does not stop
 // the others.
-func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminServiceClient, action adminclient.SagaAction, change *nodev1.ChangeSagaRequest, list []*nodev1.SagaInfo) error {
+func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminServiceClient, action adminclient.SagaAction, change *nodev1.ChangeSagaRequest, list []*nodev1.SagaInfo) (any, error) {
 	errs := make([]error, len(list))
 	change.DryRun = !c.Yes
 	if c.Yes || len(list) <= sagasChecked {
@@ -115,11 +106,13 @@ func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminS
 		errs = changeSagas(ctx, admin, change, list, change.GetAction() != nodev1.ChangeSagaRequest_CANCEL || c.Step+c.State != "")
 	}
 	var taken []*nodev1.SagaInfo
+	var result jsonLines
 	var failed []error
 	for i, err := range errs {
 		switch {
 		case err == nil:
 			taken = append(taken, list[i])
+			result = append(result, adminclient.SagaOf(list[i]))
 		case errors.Is(err, adminclient.ErrUnknown): // it must decide the exit status
 			failed = slices.Insert(failed, 0, err)
 		default:
@@ -129,7 +122,7 @@ func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminS
 	if more := len(failed) - sagasChecked; more > 0 {
 		failed = append(failed[:sagasChecked], fmt.Errorf("%d more have failed", more))
 	}
-	err := errors.Join(append(failed, printSagas(std.out, taken, c.JSON))...)
+	err := errors.Join(append(failed, printSagas(std.out, taken, false))...)
 	switch {
 	case len(list) == 0:
 		fmt.Fprintln(std.err, "no saga matches")
@@ -138,9 +131,9 @@ func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminS
 		fmt.Fprintln(std.err, action.Done, count(len(taken), "saga"))
 	default:
 		fmt.Fprintln(std.err, action.Follows)
-		return cmp.Or(err, unconfirmed("nothing was changed: add --yes to change %s", count(len(taken), "saga")))
+		return result, cmp.Or(err, unconfirmed("nothing was changed: add --yes to change %s", count(len(taken), "saga")))
 	}
-	return err
+	return result, err
 }
 
 // changeSagas returns the result of a change for each saga. With asListed, a saga that has changed since refuses it.
@@ -168,15 +161,14 @@ type sagasSettleCommand struct {
 	Reply      *string `placeholder:"JSON" help:"With --happened: the reply, which the saga's next step and the undo get."`
 }
 
-// Run implements the subcommand.
-func (c *sagasSettleCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *sagasSettleCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	action := adminclient.SagaActions()["settle"]
 	change := &nodev1.ChangeSagaRequest{Action: action.Action, Call: c.Call}
 	switch {
 	case c.Entity == "" || c.Happened == c.Failed:
-		return usage("give --entity KIND/ID, and --happened or --failed")
+		return nil, usage("give --entity KIND/ID, and --happened or --failed")
 	case c.Reply != nil && (c.Failed || !json.Valid([]byte(*c.Reply))):
-		return usage(`--reply needs --happened, and must be JSON, such as '{"id": "ch_1"}'`)
+		return nil, usage(`--reply needs --happened, and must be JSON, such as '{"id": "ch_1"}'`)
 	case c.Reply != nil:
 		change.Reply = []byte(*c.Reply)
 	case c.Failed:
@@ -184,10 +176,10 @@ func (c *sagasSettleCommand) Run(ctx context.Context, std streams, admin nodev1.
 	}
 	list, err := c.selected(ctx, admin, action)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if len(list) > 1 {
-		return usage(`%d sagas match, and each needs its own verdict: add --saga ID from "writ sagas list"`, len(list))
+		return nil, usage(`%d sagas match, and each needs its own verdict: add --saga ID from "writ sagas list"`, len(list))
 	}
 	return c.apply(ctx, std, admin, action, change, list)
 }

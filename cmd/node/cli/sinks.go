@@ -21,7 +21,7 @@ import (
 // sinksCommand groups the subcommands for sinks.
 type sinksCommand struct {
 	Shared definitionCommands[ofSinks] `embed:""`
-	Settle sinksSettleCommand          `cmd:"" help:"List a sink's calls whose outcome is unknown, or resolve them."`
+	Settle sinksSettleCommand          `cmd:"" calls:"node.v1.AdminService/SettleCall" help:"List a sink's calls whose outcome is unknown, or resolve them."`
 	GiveUp sinksGiveUpCommand          `cmd:"" help:"List a sink's open calls, or stop their attempts."`
 }
 

@@ -26,22 +26,20 @@ type sinksGiveUpCommand struct {
 	Entity     *string  `placeholder:"KIND/ID" help:"Only the calls of this emitting entity."`
 	To         string   `placeholder:"ID" help:"Only the calls that were emitted to this ID."`
 	Tenant     string   `help:"Only the calls of this tenant."`
-	JSON       bool     `name:"json" help:"List one JSON object per call."`
-	dryRunFlag `embed:""`
+	changeFlags `embed:"" set:"json=one JSON object per call, as it was before the change"`
 }
 
-// Run implements the subcommand.
-func (c *sinksGiveUpCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *sinksGiveUpCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	if c.Name == "" || c.All && len(c.Events) > 0 {
-		return usage("name a sink, and then either the ids of calls or --all")
+		return nil, usage("name a sink, and then either the ids of calls or --all")
 	}
 	filter := &nodev1.LaneFilter{DestinationKind: c.Name, DestinationId: c.To, Tenant: c.Tenant}
 	if err := (entityFlag{c.Entity}).split(&filter.SourceKind, &filter.SourceId); err != nil {
-		return err
+		return nil, err
 	}
 	calls, err := adminclient.OpenCalls(ctx, admin, filter)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if len(c.Events) == 0 && (!c.All || len(calls) == 0) {
 		return c.list(std, calls)
@@ -54,37 +52,39 @@ func (c *sinksGiveUpCommand) Run(ctx context.Context, std streams, admin nodev1.
 			}
 		}
 		if len(lanes) > 1 {
-			return errSeveralCalls(id, lanes, false)
+			return nil, errSeveralCalls(id, lanes, false)
 		}
 		if len(lanes) == 0 {
-			return fmt.Errorf("no call of event %q is open, so nothing was changed; \"writ sinks give-up %s\" lists the open calls, and \"writ sinks settle %[2]s\" the unknown ones", id, c.Name)
+			return nil, fmt.Errorf("no call of event %q is open, so nothing was changed; \"writ sinks give-up %s\" lists the open calls, and \"writ sinks settle %[2]s\" the unknown ones", id, c.Name)
 		}
 	}
 	calls = slices.DeleteFunc(calls, func(call *adminclient.OpenCall) bool {
 		return !c.All && !slices.ContainsFunc(c.Events, func(id string) bool { return isNamed(call.Call, id) })
 	})
 	if err := adminclient.RequireCallControl(ctx, admin, "giving up a call"); err != nil {
-		return err
+		return nil, err
 	}
 	preview := c.DryRun || c.All && !c.Yes
 	if !preview && len(c.Events) > 1 { // with --all, it is normal that some calls end meanwhile
 		for _, call := range calls {
 			if _, err := call.GiveUp(ctx, admin, true); err != nil {
-				return fmt.Errorf("event %s: nothing was changed: %w", call.GetEventId(), adminclient.Readable(err))
+				return nil, fmt.Errorf("event %s: nothing was changed: %w", call.GetEventId(), adminclient.Readable(err))
 			}
 		}
 	}
+	given := make(jsonLines, len(calls))
 	err = eachCall(std.out, len(calls), func(i int) (string, error) {
 		res, err := calls[i].GiveUp(ctx, admin, preview)
 		if err != nil {
 			return "", fmt.Errorf("event %s: %w", calls[i].GetEventId(), adminclient.Readable(err))
 		}
+		given[i] = calls[i].Call
 		return c.describe(calls[i], res, preview), nil
 	})
 	if err == nil && preview {
-		return unconfirmed("nothing was changed: add --yes to do it")
+		return given, unconfirmed("nothing was changed: add --yes to do it")
 	}
-	return err
+	return given, err
 }
 
 func (c *sinksGiveUpCommand) describe(call *adminclient.OpenCall, res *nodev1.SettleCallResponse, preview bool) string {
@@ -104,20 +104,15 @@ func (c *sinksGiveUpCommand) describe(call *adminclient.OpenCall, res *nodev1.Se
 	return fmt.Sprintf("the call of event %s from %s %s given up: %s", call.GetEventId(), adminclient.EmitterOf(call.Call), verb, result)
 }
 
-func (c *sinksGiveUpCommand) list(std streams, calls []*adminclient.OpenCall) (err error) {
-	if c.JSON {
-		for _, call := range calls {
-			err = errors.Join(err, printLine(std.out, call.Call))
-		}
-		return err
-	}
+func (c *sinksGiveUpCommand) list(std streams, calls []*adminclient.OpenCall) (listed jsonLines, err error) {
 	if len(calls) == 0 {
 		fmt.Fprintf(std.err, "sink %s has no such open calls\n", c.Name)
-		return nil
+		return nil, nil
 	}
 	table := newTable(std.out)
 	fmt.Fprintln(table, "EVENT\tTENANT\tEMITTER\tATTEMPTS\tDEADLINE\tREASON")
 	for _, call := range calls {
+		listed = append(listed, call.Call)
 		deadline := "-"
 		if call.GetDeadline() != 0 {
 			deadline = time.Unix(0, call.GetDeadline()).UTC().Format(time.RFC3339)
@@ -127,5 +122,5 @@ func (c *sinksGiveUpCommand) list(std streams, calls []*adminclient.OpenCall) (e
 	}
 	err = errors.Join(err, table.Flush())
 	fmt.Fprintf(std.err, "to stop the attempts of a call: writ sinks give-up %s EVENT\n", c.Name)
-	return err
+	return listed, err
 }

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"writ/internal/api/auth"
 	"writ/internal/base/format"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -33,23 +32,17 @@ type sinksSettleCommand struct {
 	To          string  `placeholder:"ID" help:"The ID to which the event was emitted, if several calls have the event's ID."`
 	File        string  `short:"f" placeholder:"FILE" help:"Settle the calls in this file, or - for standard input. Each line is an ID, or a JSON object with event_id, verdict and optionally reply."`
 	SkipMissing bool    `help:"With --file, skip the calls that are not unknown, or that an earlier run may have settled."`
-	JSON        bool    `name:"json" help:"List one JSON object per call."`
-	dryRunFlag  `embed:""`
+	changeFlags `embed:"" set:"json=one JSON object per call, as it was before the change"`
 }
 
-func (*sinksSettleCommand) permit(id auth.Identity) error {
-	return id.AllowMethod(nodev1.AdminService_SettleCall_FullMethodName, nil)
-}
-
-// Run implements the subcommand.
-func (c *sinksSettleCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *sinksSettleCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	verdicts, err := c.verdicts()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	calls, unrecorded, err := adminclient.UnknownCalls(ctx, admin, c.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, l := range unrecorded {
 		fmt.Fprintf(std.err, "warning: the lane from %s to %s of tenant %s is parked at an unknown call whose record is lost: see docs/operate/recover.md#calls-without-a-record\n",
@@ -59,7 +52,7 @@ func (c *sinksSettleCommand) Run(ctx context.Context, std streams, admin nodev1.
 	case len(verdicts) > 0:
 		return c.settle(ctx, std, admin, verdicts, calls)
 	case len(calls) == 0 && len(unrecorded) > 0:
-		return nil
+		return nil, nil
 	}
 	return c.list(std, calls)
 }
@@ -190,49 +183,47 @@ func (c *sinksSettleCommand) correct(ctx context.Context, std streams, admin nod
 }
 
 // settle checks all verdicts, and then records them.
-func (c *sinksSettleCommand) settle(ctx context.Context, std streams, admin nodev1.AdminServiceClient, given []callVerdict, unknown []adminclient.UnknownCall) error {
+func (c *sinksSettleCommand) settle(ctx context.Context, std streams, admin nodev1.AdminServiceClient, given []callVerdict, unknown []adminclient.UnknownCall) (any, error) {
 	s, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if v := given[0]; c.Happened && c.Reply != nil && !slices.ContainsFunc(unknown, v.concerns) {
 		if found, err := c.correct(ctx, std, admin, v, s.GetMeta().GetActiveFormat()); found || err != nil {
-			return err
+			return nil, err
 		}
 	}
 	verdicts, calls, err := c.match(std, given, unknown, s.GetMeta().GetActiveFormat())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := c.check(ctx, std, admin, verdicts, calls, s.GetMeta().GetActiveFormat()); err != nil {
-		return err
+		return nil, err
 	}
-	return eachCall(std.err, len(calls), func(i int) (string, error) {
+	settled := make(jsonLines, len(calls))
+	return settled, eachCall(std.err, len(calls), func(i int) (string, error) {
 		u, v := calls[i], verdicts[i]
-		if c.DryRun {
-			return fmt.Sprintf("the call of event %s from %s would be settled as %s", u.GetEventId(), adminclient.EmitterOf(u.Call), verdictNames()[v.Outcome]), nil
+		line := fmt.Sprintf("the call of event %s from %s would be settled as %s", u.GetEventId(), adminclient.EmitterOf(u.Call), verdictNames()[v.Outcome])
+		if !c.DryRun {
+			if err := u.Settle(ctx, admin, v.Verdict); err != nil {
+				return "", v.locate(err)
+			}
+			line = fmt.Sprintf("the verdict on the call of event %s is recorded, and its lane is replayed", u.GetEventId())
 		}
-		if err := u.Settle(ctx, admin, v.Verdict); err != nil {
-			return "", v.locate(err)
-		}
-		return fmt.Sprintf("the verdict on the call of event %s is recorded, and its lane is replayed", u.GetEventId()), nil
+		settled[i] = u.Call
+		return line, nil
 	})
 }
 
-func (c *sinksSettleCommand) list(std streams, calls []adminclient.UnknownCall) (err error) {
-	if c.JSON {
-		for _, u := range calls {
-			err = errors.Join(err, printLine(std.out, u.Call))
-		}
-		return err
-	}
+func (c *sinksSettleCommand) list(std streams, calls []adminclient.UnknownCall) (listed jsonLines, err error) {
 	if len(calls) == 0 {
 		fmt.Fprintf(std.err, "no call of sink %s is unknown\n", c.Name)
-		return nil
+		return nil, nil
 	}
 	table := newTable(std.out)
 	fmt.Fprintln(table, "EVENT\tTENANT\tEMITTER\tFIRST ATTEMPT\tATTEMPTS\tREASON")
 	for _, u := range calls {
+		listed = append(listed, u.Call)
 		first := "unknown"
 		if u.GetFirstAt() != 0 {
 			first = time.Unix(0, u.GetFirstAt()).UTC().Format(time.RFC3339)
@@ -241,5 +232,5 @@ func (c *sinksSettleCommand) list(std streams, calls []adminclient.UnknownCall) 
 	}
 	err = errors.Join(err, table.Flush())
 	fmt.Fprintf(std.err, "ask the receiver about each, then: writ sinks settle %s EVENT --happened, --not-happened or --failed\n", c.Name)
-	return err
+	return listed, err
 }

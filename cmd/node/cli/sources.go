@@ -25,7 +25,7 @@ func (ofSources) class() nodev1.Definition_Class { return nodev1.Definition_SOUR
 type sourcesCommand struct {
 	Shared definitionCommands[ofSources] `embed:""`
 	Status sourceStatusCommand           `cmd:"" help:"Show a source's progress, and its problems: records that were unreadable or rejected, or whose outcome is unknown."`
-	Retry  sourceRetryCommand            `cmd:"" help:"Pass the records of open problems through the current routes again. Exits with 1 if any is still unresolved."`
+	Retry  sourceRetryCommand            `cmd:"" calls:"source.v1.SourceService/Retry" help:"Pass the records of open problems through the current routes again. Exits with 1 if any is still unresolved."`
 	Forget sourceForgetCommand           `cmd:"" help:"Delete problems and their stored records. Also works after the source was removed."`
 	Send   sourceSendCommand             `cmd:"" help:"Sign a webhook with the source's secret and post it, as its sender would. Exits with 1 unless the status is 200."`
 	Seek   sourceSeekCommand             `cmd:"" help:"Choose where a stopped or paused source continues in its topic or table."`
@@ -164,7 +164,7 @@ func warnOfUnknown(out io.Writer, problems []*sourcev1.Problem) {
 type problemSelection struct {
 	Name    string   `arg:"" help:"Name of the source."`
 	Numbers []uint64 `arg:"" optional:"" name:"problem" help:"Numbers of problems, from \"writ sources status\"."`
-	JSON    bool     `name:"json" help:"Print one JSON object."`
+	changeFlags `embed:""`
 }
 
 // problemsPerCall is the maximum number of problems that a node accepts in one request.
@@ -187,53 +187,25 @@ type sourceRetryCommand struct {
 	RepeatUnknown    bool `help:"Retry the numbered problems even if their outcome is unknown. Their commands may then take effect twice."`
 }
 
-// Run implements the subcommand.
-func (c *sourceRetryCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *sourceRetryCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	if err := c.check(c.All); err != nil {
-		return err
+		return nil, err
 	}
 	if c.All && c.RepeatUnknown {
-		return usage("--repeat-unknown cannot be used with --all: check each problem, and give its number")
+		return nil, usage("--repeat-unknown cannot be used with --all: check each problem, and give its number")
 	}
-	service, res := sourceService(cluster), &sourcev1.RetryResponse{}
-	var skipped []*sourcev1.Problem
-	if c.All {
-		status, err := sourceStatus(ctx, service, c.Name, 1)
-		if err != nil {
-			return err
-		}
-		left := 0
-		for _, p := range status.GetProblems() {
-			switch {
-			case p.GetState() != sourcev1.Problem_OPEN:
-			case source.OutcomeUnknown(p):
-				skipped = append(skipped, p)
-			case p.GetRejected() && !c.Rejected:
-				left++
-			default:
-				c.Numbers = append(c.Numbers, p.GetNumber())
-			}
-		}
-		if left > 0 {
-			fmt.Fprintf(std.err, "left out %s: add --rejected to retry those too\n", count(left, "rejected record"))
-		}
+	service, res := sourceService(c.cluster), &sourcev1.RetryResponse{}
+	selected, skipped, failure := c.selectProblems(ctx, std, service)
+	if failure != nil {
+		return nil, failure
 	}
-	if !c.All && len(c.Numbers) > problemsPerCall { // a node checks only the numbers of one call
-		status, err := sourceStatus(ctx, service, c.Name, c.Numbers[0])
-		if err != nil {
-			return err
-		}
-		for _, n := range c.Numbers {
-			if !slices.ContainsFunc(status.GetProblems(), func(p *sourcev1.Problem) bool { return p.GetNumber() == n }) {
-				return fmt.Errorf("source %s has no problem %d, so nothing was retried: it may have expired or been forgotten", c.Name, n)
-			}
-		}
+	if c.DryRun {
+		res.Problems, c.Numbers = selected, nil
+		fmt.Fprintln(std.err, "would retry", count(len(selected), "problem"))
 	}
-	var failure error
 	for numbers := range slices.Chunk(c.Numbers, problemsPerCall) {
 		part, err := service.Retry(ctx, &sourcev1.RetryRequest{Name: c.Name, Numbers: numbers, RepeatUnknown: c.RepeatUnknown})
-		failure = err
-		if err != nil {
+		if failure = err; err != nil {
 			break
 		}
 		res.Problems = append(res.Problems, part.GetProblems()...)
@@ -241,19 +213,54 @@ func (c *sourceRetryCommand) Run(ctx context.Context, std streams, cluster *admi
 	warnOfUnknown(std.err, append(skipped, res.GetProblems()...))
 	switch {
 	case len(res.GetProblems()) == 0 && failure != nil:
-	case c.JSON:
-		failure = errors.Join(failure, printMessage(std.out, res))
+		return nil, failure
 	case len(res.GetProblems()) == 0:
 		fmt.Fprintln(std.out, "there is nothing to retry")
 	default:
 		failure = errors.Join(failure, printSourceProblems(std.out, res.GetProblems()))
 	}
-	if failure == nil && slices.ContainsFunc(res.GetProblems(), func(p *sourcev1.Problem) bool {
+	if failure == nil && !c.DryRun && slices.ContainsFunc(res.GetProblems(), func(p *sourcev1.Problem) bool {
 		return p.GetState() == sourcev1.Problem_OPEN || p.GetState() == sourcev1.Problem_RETRYING
 	}) {
-		return errSilent
+		return res, errSilent
 	}
-	return failure
+	return res, failure
+}
+
+// selectProblems completes or checks c.Numbers. It returns those problems, and the ones that --all skips because their
+// outcome is unknown. It leaves the check to the node if one call takes all the numbers.
+func (c *sourceRetryCommand) selectProblems(ctx context.Context, std streams, service sourcev1.SourceServiceClient) (selected, skipped []*sourcev1.Problem, _ error) {
+	if !c.All && !c.DryRun && len(c.Numbers) <= problemsPerCall {
+		return nil, nil, nil
+	}
+	status, err := sourceStatus(ctx, service, c.Name, 1)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, n := range c.Numbers {
+		i := slices.IndexFunc(status.GetProblems(), func(p *sourcev1.Problem) bool { return p.GetNumber() == n })
+		if i < 0 {
+			return nil, nil, fmt.Errorf("source %s has no problem %d, so nothing was retried: it may have expired or been forgotten", c.Name, n)
+		}
+		selected = append(selected, status.GetProblems()[i])
+	}
+	left := 0
+	for _, p := range status.GetProblems() {
+		switch {
+		case !c.All || p.GetState() != sourcev1.Problem_OPEN:
+		case source.OutcomeUnknown(p):
+			skipped = append(skipped, p)
+		case p.GetRejected() && !c.Rejected:
+			left++
+		default:
+			selected = append(selected, p)
+			c.Numbers = append(c.Numbers, p.GetNumber())
+		}
+	}
+	if left > 0 {
+		fmt.Fprintf(std.err, "left out %s: add --rejected to retry those too\n", count(left, "rejected record"))
+	}
+	return selected, skipped, nil
 }
 
 type sourceForgetCommand struct {
@@ -262,21 +269,19 @@ type sourceForgetCommand struct {
 	All              bool   `help:"Delete all problems of the source."`
 	Tenant           string `placeholder:"TENANT" help:"The tenant that the source had. Default: the one in its definition, or the token's own if it was removed."`
 	Yes              bool   `help:"Confirm the deletion. A deleted problem cannot be retried."`
-	dryRunFlag       `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *sourceForgetCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *sourceForgetCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	if err := c.check(c.All); err != nil {
-		return err
+		return nil, err
 	}
 	chunks := slices.Collect(slices.Chunk(c.Numbers, problemsPerCall))
 	if c.All {
 		chunks = [][]uint64{nil}
 	}
-	service, res := sourceService(cluster), &sourcev1.ForgetResponse{}
+	service, res := sourceService(c.cluster), &sourcev1.ForgetResponse{}
 	var refusal error
-	if (!c.Yes || len(chunks) > 1) && nodesPreview(ctx, cluster) {
+	if (!c.Yes || len(chunks) > 1) && nodesPreview(ctx, c.cluster) {
 		for _, numbers := range chunks {
 			_, err := service.Forget(ctx, &sourcev1.ForgetRequest{Name: c.Name, Numbers: numbers, All: c.All, Tenant: c.Tenant, DryRun: true})
 			refusal = cmp.Or(refusal, err)
@@ -284,23 +289,20 @@ func (c *sourceForgetCommand) Run(ctx context.Context, std streams, cluster *adm
 	}
 	if !c.Yes {
 		warnOfRefusal(std.err, refusal)
-		return unconfirmed("nothing was changed: a deleted problem cannot be retried; add --yes to delete")
+		return nil, unconfirmed("nothing was changed: a deleted problem cannot be retried; add --yes to delete")
 	}
 	if refusal != nil {
-		return refusal
+		return nil, refusal
 	}
 	for _, numbers := range chunks {
 		part, err := service.Forget(ctx, &sourcev1.ForgetRequest{Name: c.Name, Numbers: numbers, All: c.All, Tenant: c.Tenant})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		res.Forgotten += part.GetForgotten()
 	}
-	if c.JSON {
-		return printMessage(std.out, res)
-	}
 	fmt.Fprintln(std.out, "deleted", count(int(res.GetForgotten()), "problem"))
-	return nil
+	return res, nil
 }
 
 type sourceSeekCommand struct {
@@ -308,25 +310,19 @@ type sourceSeekCommand struct {
 	Name       string `arg:"" help:"Name of the source."`
 	To         string `required:"" placeholder:"PLACE" help:"current (keep the position), earliest or latest. For a table also the id of the first row to read. For a topic also a time, group:NAME, or offsets such as 0:120,1:88."`
 	Yes        bool   `help:"Confirm the change. Without this flag, it is only described."`
-	dryRunFlag `embed:""`
-	JSON       bool `name:"json" help:"Print one JSON object."`
+	changeFlags `embed:""`
 }
 
-// Run implements the subcommand.
-func (c *sourceSeekCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	res, err := sourceService(cluster).Seek(ctx, &sourcev1.SeekRequest{Name: c.Name, To: c.To, Confirmed: c.Yes})
+func (c *sourceSeekCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
+	res, err := sourceService(c.cluster).Seek(ctx, &sourcev1.SeekRequest{Name: c.Name, To: c.To, Confirmed: c.Yes})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if c.JSON {
-		err = printMessage(std.out, res)
-	} else {
-		printSeek(std.out, res)
-	}
+	printSeek(std.out, res)
 	if !res.GetDone() {
-		return cmp.Or(err, unconfirmed("nothing was changed: add --yes to do it"))
+		return res, unconfirmed("nothing was changed: add --yes to do it")
 	}
-	return err
+	return res, nil
 }
 
 func printSeek(out io.Writer, res *sourcev1.SeekResponse) {

@@ -22,6 +22,7 @@ import (
 // sourceSendCommand signs and posts a webhook, as its real sender would.
 type sourceSendCommand struct {
 	target  `embed:""`
+	changeFlags `embed:"" set:"json=one JSON object with the id, the status and the answer" set:"dryRun=Sign the webhook, but do not post it."`
 	Name    string   `arg:"" help:"Name of the source."`
 	Data    string   `required:"" placeholder:"{...}" help:"The webhook's body. Use @FILE to read it from a file."`
 	Secrets string   `required:"" env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Directory that holds the source's signing secret."`
@@ -30,23 +31,29 @@ type sourceSendCommand struct {
 	HTTP    string   `name:"http" default:"127.0.0.1:7401" placeholder:"ADDR" help:"Where a node takes webhooks, as host:port or https://host:port."`
 }
 
+// sendResult is the JSON output of a webhook. A preview has only its id.
+type sendResult struct {
+	ID string `json:"id"`
+	Status int `json:"status,omitempty"`
+	Body string `json:"body,omitempty"`
+}
+
 const sendTimeout = time.Minute
 
-// Run implements the subcommand.
-func (c *sourceSendCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *sourceSendCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	if c.Name == "" {
-		return usage("the name is empty")
+		return nil, usage("the name is empty")
 	}
 	if path, ok := strings.CutPrefix(c.Data, "@"); ok {
 		body, err := os.ReadFile(path)
 		if err != nil {
-			return usage("--data: %w", err)
+			return nil, usage("--data: %w", err)
 		}
 		c.Data = string(body)
 	}
 	list, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: nodev1.Definition_SOURCE, Name: c.Name})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if !strings.Contains(c.HTTP, "://") {
 		c.HTTP = "http://" + c.HTTP
@@ -57,27 +64,32 @@ func (c *sourceSendCommand) Run(ctx context.Context, std streams, admin nodev1.A
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(c.HTTP, "/")+"/in/"+c.Name, strings.NewReader(c.Data))
 	if err != nil {
-		return usage("--http: %w", err)
+		return nil, usage("--http: %w", err)
 	}
 	id := or(c.ID, "msg_"+rand.Text())
 	if req.Header, err = source.Sign(adminclient.EffectiveJSON(list.GetDefinitions()[0]), definitions.Secrets(c.Secrets), id, []byte(c.Data), c.Header); err != nil {
-		return fmt.Errorf("source %s: %w", c.Name, err)
+		return nil, fmt.Errorf("source %s: %w", c.Name, err)
+	}
+	if c.DryRun {
+		fmt.Fprintf(std.out, "would post webhook %s to %s\n", id, req.URL.Redacted())
+		return sendResult{ID: id}, nil
 	}
 	secure, err := c.config()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	res, err := (&http.Client{Transport: &http.Transport{DialContext: socket.DialHTTP, TLSClientConfig: secure, DisableKeepAlives: true}}).Do(req)
 	if err != nil && !connected.Load() {
-		return fmt.Errorf("the webhook was not sent; check that --http names a node's HTTP or webhook address: %w", err)
+		return nil, fmt.Errorf("the webhook was not sent; check that --http names a node's HTTP or webhook address: %w", err)
 	}
 	if err != nil {
-		return fmt.Errorf("it is not known whether the webhook was executed; to retry, add --id %s: %w", id, err)
+		return nil, fmt.Errorf("it is not known whether the webhook was executed; to retry, add --id %s: %w", id, err)
 	}
 	defer res.Body.Close()
 	fmt.Fprintf(std.err, "webhook %s: %s\n", id, res.Status)
-	if _, err := io.Copy(std.out, res.Body); err != nil || res.StatusCode == http.StatusOK {
-		return err
+	var body strings.Builder
+	if _, err = io.Copy(io.MultiWriter(std.out, &body), res.Body); err == nil && res.StatusCode != http.StatusOK {
+		err = errSilent
 	}
-	return errSilent
+	return sendResult{id, res.StatusCode, body.String()}, err
 }

@@ -61,7 +61,11 @@ func (c *submitCommand) Run(ctx context.Context, std streams, cluster *adminclie
 		c.JSON.body = *c.Data
 	}
 	if c.File != "" {
-		return c.runFile(ctx, std, cluster, cl, types)
+		err := c.runFile(ctx, std, cluster, cl, types)
+		if err == nil && c.DryRun {
+			warnOfToken(ctx, std.err, cluster, c.permit)
+		}
+		return err
 	}
 	return c.runOne(ctx, std, cl, types)
 }

@@ -48,8 +48,10 @@ func (t *target) ProvideCluster(std streams) (*adminclient.Cluster, error) {
 	return t.cluster, nil
 }
 
-// connection returns the result of ProvideCluster, or nil if the subcommand has not asked for it.
-func (t *target) connection() *adminclient.Cluster { return t.cluster }
+// connected is a subcommand that embeds [target].
+type connected interface {
+	ProvideCluster(std streams) (*adminclient.Cluster, error)
+}
 
 // ProvideAdmin returns the client for admin operations.
 func (*target) ProvideAdmin(c *adminclient.Cluster) nodev1.AdminServiceClient { return c.Admin() }

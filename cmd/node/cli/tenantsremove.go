@@ -24,7 +24,7 @@ type tenantsRemoveCommand struct {
 	Yes        bool   `help:"Delete the entities. Without it, the command only counts them."`
 	DropEvents bool   `help:"Skip the tenant's undelivered events and calls to sinks, instead of waiting for them."`
 	Strict     bool   `help:"Fail instead of warning if entities remain because their kind is no longer defined."`
-	dryRunFlag `embed:""`
+	changeFlags `embed:"" set:"json=the job of the removal as one JSON object"`
 }
 
 func (c *tenantsRemoveCommand) permit(id auth.Identity) error {
@@ -35,25 +35,24 @@ func (c *tenantsRemoveCommand) permit(id auth.Identity) error {
 	return err
 }
 
-// Run implements the subcommand.
-func (c *tenantsRemoveCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
+func (c *tenantsRemoveCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
 	if c.Name == "" {
-		return usage("the tenant's name is empty")
+		return nil, usage("the tenant's name is empty")
 	}
-	job, dropped, err := c.remove(ctx, std, cluster)
+	job, dropped, err := c.remove(ctx, std, c.cluster)
 	// A removal waits only a minute for events, and dropping many takes longer.
 	for err == nil && dropped > 0 && slices.ContainsFunc(job.GetProblems(), func(p *nodev1.JobProblem) bool { return p.GetReason() == jobs.EventsWaiting }) {
-		job, dropped, err = c.remove(ctx, std, cluster)
+		job, dropped, err = c.remove(ctx, std, c.cluster)
 	}
 	switch {
 	case err != nil:
-		return err
+		return nil, err
 	case job.GetState() != nodev1.Job_DONE:
-		return fmt.Errorf("the removal is %s after %d deletions", jobState(job), job.GetCounts().GetExecuted())
+		return job, fmt.Errorf("the removal is %s after %d deletions", jobState(job), job.GetCounts().GetExecuted())
 	case len(job.GetProblems()) > 0:
-		return fmt.Errorf("the removal has stopped after %d deletions: %s", job.GetCounts().GetExecuted(), job.GetProblems()[0].GetMessage())
+		return job, fmt.Errorf("the removal has stopped after %d deletions: %s", job.GetCounts().GetExecuted(), job.GetProblems()[0].GetMessage())
 	}
-	return c.report(std, job, job.GetRemaining())
+	return job, c.report(std, job, job.GetRemaining())
 }
 
 // remove starts the removal and follows it. Events are dropped only once it has started.

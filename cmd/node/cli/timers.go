@@ -15,10 +15,10 @@ import (
 // timersCommand lists and changes timers.
 type timersCommand struct {
 	List   timersListCommand   `cmd:"" default:"withargs" help:"List timers with their due time, action and delay."`
-	Retry  timersRetryCommand  `cmd:"" help:"Try parked timers again, after their cause is fixed."`
-	Fire   timersFireCommand   `cmd:"" help:"Fire a timer now instead of at its due time. A repeating timer then continues with its following occurrence."`
-	Reset  timersResetCommand  `cmd:"" help:"Move timers that a wrong clock has put far ahead back to their next occurrence, or start their delay again. Occurrences that fired early will fire again at their true time."`
-	Cancel timersCancelCommand `cmd:"" help:"Remove a timer without firing it. Its entity is not told."`
+	Retry  timersRetryCommand  `cmd:"" calls:"node.v1.AdminService/ChangeTimer" help:"Try parked timers again, after their cause is fixed."`
+	Fire   oneTimerCommand   `cmd:"" calls:"node.v1.AdminService/ChangeTimer" help:"Fire a timer now instead of at its due time. A repeating timer then continues with its following occurrence."`
+	Reset  timersResetCommand  `cmd:"" calls:"node.v1.AdminService/ChangeTimer" help:"Move timers that a wrong clock has put far ahead back to their next occurrence, or start their delay again. Occurrences that fired early will fire again at their true time."`
+	Cancel oneTimerCommand `cmd:"" calls:"node.v1.AdminService/ChangeTimer" help:"Remove a timer without firing it. Its entity is not told."`
 }
 
 // timersListCommand lists timers.
@@ -35,24 +35,23 @@ type timersListCommand struct {
 	JSON     bool    `name:"json" help:"Print one JSON object per line."`
 }
 
-func (c *timersListCommand) request() (*nodev1.ListTimersRequest, error) {
+func (c *timersListCommand) request(ctx context.Context, cluster *adminclient.Cluster) (*nodev1.ListTimersRequest, error) {
 	req := &nodev1.ListTimersRequest{Tenant: c.Tenant, Kind: c.Kind, LateOnly: c.Late, ParkedOnly: c.Parked || c.Problems, AllProblems: c.Problems && !c.Parked, Limit: c.Limit, WithoutSagas: true}
-	if c.Entity != "" {
-		ref, err := parseEntity(c.Tenant, c.Kind, c.Entity)
-		if err != nil {
-			return nil, err
-		}
-		req.Tenant, req.Kind, req.Id = ref.GetTenant(), ref.GetKind(), ref.GetId()
+	if c.Entity == "" {
+		return req, nil
 	}
-	return req, nil
+	ref, err := parseEntity(c.Tenant, c.Kind, c.Entity)
+	if err != nil {
+		return nil, err
+	}
+	req.Kind, req.Id = ref.GetKind(), ref.GetId()
+	req.Tenant, err = cluster.TenantOr(ctx, ref.GetTenant())
+	return req, err
 }
 
 // Run implements the subcommand. It lists the timers of each shard in the order of their due times.
 func (c *timersListCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	req, err := c.request()
-	if err == nil && c.Entity != "" {
-		req.Tenant, err = c.cluster.TenantOr(ctx, req.GetTenant())
-	}
+	req, err := c.request(ctx, c.cluster)
 	if err != nil {
 		return err
 	}

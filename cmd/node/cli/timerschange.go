@@ -1,67 +1,38 @@
 package cli
 
 import (
+	"strings"
 	"context"
 	"fmt"
 
-	"writ/internal/base/util/plural"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// oneTimer holds the flags that identify a single timer: its tenant, entity and name.
-type oneTimer struct {
+// timerChange holds the flags that all changes of timers share.
+type timerChange struct {
 	target `embed:""`
+	changeFlags `embed:"" set:"json=one JSON object per timer, as it was before the change"`
+}
+
+// oneTimerCommand fires or cancels a timer.
+type oneTimerCommand struct {
+	timerChange `embed:""`
 	Tenant string `help:"Tenant of the entity. Default: the token's own."`
 	Entity string `required:"" placeholder:"KIND/ID" help:"The timer's entity."`
 	Name   string `required:"" help:"The timer's name, as \"writ timers list\" prints it."`
 }
 
-type timersFireCommand struct {
-	oneTimer `embed:""`
-}
-
-// Run implements the subcommand.
-func (c *timersFireCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	return c.change(ctx, std, admin, nodev1.ChangeTimerRequest_FIRE, "fires now")
-}
-
-type timersCancelCommand struct {
-	oneTimer `embed:""`
-}
-
-// Run implements the subcommand.
-func (c *timersCancelCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	return c.change(ctx, std, admin, nodev1.ChangeTimerRequest_CANCEL, "is cancelled")
-}
-
-func (c *oneTimer) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient, action nodev1.ChangeTimerRequest_Action, done string) error {
-	ref, err := parseEntity(c.Tenant, "", c.Entity)
-	if err != nil {
-		return err
+func (c *oneTimerCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+	if c.Entity == "" || c.Name == "" { // an empty value probably comes from an unset shell variable
+		return nil, usage("--entity and --name must not be empty")
 	}
-	if ref.Tenant, err = c.cluster.TenantOr(ctx, ref.GetTenant()); err != nil {
-		return err
-	}
-	req := &nodev1.ListTimersRequest{Tenant: ref.GetTenant(), Kind: ref.GetKind(), Id: ref.GetId()}
-	n, err := changeTimers(ctx, admin, req, c.Name, action)
-	if err != nil {
-		return err
-	}
-	if n == 0 {
-		return errNoTimer(c.Entity, c.Name)
-	}
-	_, err = fmt.Fprintf(std.out, "Timer %q of %s %s.\n", c.Name, oneLine(c.Entity), done)
-	return err
-}
-
-func errNoTimer(entity, name string) error {
-	return fmt.Errorf(`%s has no timer %q: see "writ timers list --entity"`, oneLine(entity), name)
+	return c.apply(ctx, std, admin, timersListCommand{Tenant: c.Tenant, Entity: c.Entity}, c.Name)
 }
 
 // timersRetryCommand retries one timer, or many parked ones.
 type timersRetryCommand struct {
-	target `embed:""`
+	timerChange `embed:""`
 	Tenant string `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
 	Entity string `placeholder:"KIND/ID" help:"Retry the parked timers of this entity."`
 	Name   string `help:"Only timers with this name. With --entity, the timer can also be one that is waiting for its next attempt."`
@@ -69,36 +40,17 @@ type timersRetryCommand struct {
 	All    bool   `help:"Retry all parked timers."`
 }
 
-// Run implements the subcommand.
-func (c *timersRetryCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *timersRetryCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	if c.All == (c.Entity != "" || c.Kind != "") {
-		return usage("say which timers to retry: --entity KIND/ID, --kind KIND or --all")
+		return nil, usage("say which timers to retry: --entity KIND/ID, --kind KIND or --all")
 	}
-	list := timersListCommand{Tenant: c.Tenant, Entity: c.Entity, Kind: c.Kind, Parked: c.Entity == "" || c.Name == ""}
-	req, err := list.request()
-	if err == nil && c.Entity != "" {
-		req.Tenant, err = c.cluster.TenantOr(ctx, req.GetTenant())
-	}
-	if err != nil {
-		return err
-	}
-	n, err := changeTimers(ctx, admin, req, c.Name, nodev1.ChangeTimerRequest_RETRY)
-	if err == nil && n == 0 {
-		if !list.Parked {
-			return errNoTimer(c.Entity, c.Name)
-		}
-		err = adminclient.CheckKinds(ctx, admin, req.GetKind())
-	}
-	if err == nil || n > 0 {
-		fmt.Fprintf(std.out, "Retrying %s.\n", plural.Count(n, "timer"))
-	}
-	return err
+	return c.apply(ctx, std, admin, timersListCommand{Tenant: c.Tenant, Entity: c.Entity, Kind: c.Kind, Parked: c.Entity == "" || c.Name == ""}, c.Name)
 }
 
 // timersResetCommand moves timers back to their next occurrence, after a wrong clock has scheduled
 // them too far in the future.
 type timersResetCommand struct {
-	target `embed:""`
+	timerChange `embed:""`
 	Tenant string `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
 	Entity string `placeholder:"KIND/ID" help:"Reset the timers of this entity that are listed as AHEAD."`
 	Name   string `help:"Only timers with this name. With --entity, the timer can be any repeating timer that is not due."`
@@ -106,37 +58,61 @@ type timersResetCommand struct {
 	All    bool   `help:"Reset all timers that are listed as AHEAD."`
 }
 
-// Run implements the subcommand.
-func (c *timersResetCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+func (c *timersResetCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	if c.All == (c.Entity != "" || c.Kind != "") {
-		return usage("say which timers to reset: --entity KIND/ID, --kind KIND or --all")
+		return nil, usage("say which timers to reset: --entity KIND/ID, --kind KIND or --all")
 	}
-	if c.Entity != "" && c.Name != "" {
-		one := oneTimer{target: c.target, Tenant: c.Tenant, Entity: c.Entity, Name: c.Name}
-		return one.change(ctx, std, admin, nodev1.ChangeTimerRequest_RESET, "is reset to its next occurrence")
-	}
-	list := timersListCommand{Tenant: c.Tenant, Entity: c.Entity, Kind: c.Kind, Problems: true}
-	req, err := list.request()
-	if err == nil && c.Entity != "" {
-		req.Tenant, err = c.cluster.TenantOr(ctx, req.GetTenant())
-	}
-	if err != nil {
-		return err
-	}
-	n, err := changeTimers(ctx, admin, req, c.Name, nodev1.ChangeTimerRequest_RESET)
-	if err == nil && n == 0 {
-		err = adminclient.CheckKinds(ctx, admin, req.GetKind())
-	}
-	if err == nil || n > 0 {
-		fmt.Fprintf(std.out, "Reset %s.\n", plural.Count(n, "timer"))
-	}
-	return err
+	return c.apply(ctx, std, admin, timersListCommand{Tenant: c.Tenant, Entity: c.Entity, Kind: c.Kind, Problems: c.Entity == "" || c.Name == ""}, c.Name)
 }
 
-// changeTimers applies an action to the timers that req lists, and returns their number. If name is not
-// empty, it changes only the timers with that name.
-func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.ListTimersRequest, name string, action nodev1.ChangeTimerRequest_Action) (n int, err error) {
-	err = adminclient.EachShard(ctx, admin, func(shard uint32) error {
+// apply changes the timers that list selects, or previews that. If name is not empty, it takes only the timers with
+// that name.
+func (c *timerChange) apply(ctx context.Context, std streams, admin nodev1.AdminServiceClient, list timersListCommand, name string) (any, error) {
+	req, err := list.request(ctx, c.cluster)
+	if err != nil {
+		return nil, err
+	}
+	single := list.Entity != "" && name != "" && c.action != "retry"
+	req.WithoutSagas = !single // a node says what to do instead of changing a saga's timer
+	var changed jsonLines
+	action := nodev1.ChangeTimerRequest_Action(nodev1.ChangeTimerRequest_Action_value[strings.ToUpper(c.action)])
+	err = eachTimer(ctx, admin, req, name, func(t *nodev1.TimerInfo) (err error) {
+		if c.DryRun {
+			_, err = fmt.Fprintf(std.out, "would %s timer %q of %s in tenant %s, due %s\n", c.action, t.GetName(), oneLine(nameOf(t.GetEntity())), oneLine(t.GetEntity().GetTenant()), timerColumns(t)[0])
+		} else {
+			_, err = admin.ChangeTimer(ctx, &nodev1.ChangeTimerRequest{Entity: t.GetEntity(), Name: t.GetName(), Action: action, Set: t.GetTimer().GetSet()})
+		}
+		if err == nil {
+			changed = append(changed, t)
+		}
+		return err
+	})
+	if len(changed) == 0 {
+		if err == nil && !req.GetParkedOnly() {
+			err = fmt.Errorf(`%s has no timer %q: see "writ timers list --entity"`, oneLine(list.Entity), name)
+		}
+		if err == nil {
+			err = adminclient.CheckKinds(ctx, admin, req.GetKind())
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case c.DryRun:
+		fmt.Fprintf(std.out, "would %s %s\n", c.action, count(len(changed), "timer"))
+	case single:
+		done := map[string]string{"fire": "fires now", "cancel": "is cancelled", "reset": "is reset to its next occurrence"}
+		fmt.Fprintf(std.out, "Timer %q of %s %s.\n", name, oneLine(list.Entity), done[c.action])
+	default:
+		fmt.Fprintf(std.out, "%s %s.\n", map[string]string{"retry": "Retrying", "reset": "Reset"}[c.action], count(len(changed), "timer"))
+	}
+	return changed, err
+}
+
+// eachTimer visits the timers that req lists. If name is not empty, it visits only those with that name.
+func eachTimer(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.ListTimersRequest, name string, visit func(*nodev1.TimerInfo) error) error {
+	return adminclient.EachShard(ctx, admin, func(shard uint32) error {
 		req.Shard, req.Limit = shard, adminclient.MaxListed
 		list, err := adminclient.Timers(ctx, admin, req)
 		if err != nil {
@@ -149,15 +125,13 @@ func changeTimers(ctx context.Context, admin nodev1.AdminServiceClient, req *nod
 			if name != "" && t.GetName() != name || req.GetAllProblems() && t.GetProblem() != "ahead" {
 				continue
 			}
-			if _, err := admin.ChangeTimer(ctx, &nodev1.ChangeTimerRequest{Entity: t.GetEntity(), Name: t.GetName(), Action: action, Set: t.GetTimer().GetSet()}); err != nil {
+			if err := visit(t); err != nil {
 				return err
 			}
-			n++
 		}
 		if len(list) == adminclient.MaxListed && req.GetParkedOnly() {
 			return fmt.Errorf("only its first %d timers with problems were listed: run the command again", adminclient.MaxListed)
 		}
 		return nil
 	})
-	return n, err
 }

@@ -121,7 +121,7 @@ func (id Identity) allowDeletion(tenant string) error {
 // onlyPauses reports whether a request does nothing but pause or resume sinks or sources.
 func onlyPauses(request proto.Message) bool {
 	r, ok := request.(*nodev1.ChangeDefinitionsRequest)
-	return ok && proto.Equal(r, &nodev1.ChangeDefinitionsRequest{Class: r.GetClass(), Pause: r.GetPause(), Resume: r.GetResume(), Confirmed: r.GetConfirmed()})
+	return ok && proto.Equal(r, &nodev1.ChangeDefinitionsRequest{Class: r.GetClass(), Pause: r.GetPause(), Resume: r.GetResume(), Confirmed: r.GetConfirmed(), DryRun: r.GetDryRun()})
 }
 
 var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant table

@@ -8,6 +8,7 @@
 package jobs
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -206,6 +207,20 @@ func checkRoom(c *entity.Context, all *nodev1.JobList) error {
 	return c.Reject(entity.FailedPrecondition, "TOO_MANY_JOBS", `%d jobs are unfinished: wait for one, or cancel it with "writ jobs cancel"`, maxUnfinished)
 }
 
+// Refusal returns why a job's state does not allow an action. The reason is empty if it does.
+func Refusal(job *nodev1.Job, action nodev1.ChangeJobRequest_Action) (reason, message string) {
+	switch name, state := job.GetSpec().GetName(), job.GetState(); {
+	case action == nodev1.ChangeJobRequest_FORGET && !Finished(job):
+		return "JOB_UNFINISHED", fmt.Sprintf("job %s has not ended: cancel it first", name)
+	case action == nodev1.ChangeJobRequest_FORGET, state == nodev1.Job_RUNNING, state == nodev1.Job_PAUSED,
+		action == nodev1.ChangeJobRequest_CANCEL && (state == nodev1.Job_CANCELLING || state == nodev1.Job_CANCELLED),
+		action == nodev1.ChangeJobRequest_RETRY && (state == nodev1.Job_DONE || state == nodev1.Job_CANCELLED):
+		return "", ""
+	default:
+		return "JOB_ENDED", fmt.Sprintf("job %s is %v and cannot be changed", name, state)
+	}
+}
+
 func change(c *entity.Context, all *nodev1.JobList, req *nodev1.ChangeJobRequest) (*nodev1.StoredJob, error) {
 	r, ok := open(c, all, keyOf(req.GetTenant(), req.GetName()))
 	if !ok {
@@ -213,20 +228,19 @@ func change(c *entity.Context, all *nodev1.JobList, req *nodev1.ChangeJobRequest
 	}
 	job, action := r.GetJob(), req.GetAction()
 	before := job.GetState()
+	if reason, message := Refusal(job, action); reason != "" {
+		return nil, c.Reject(entity.FailedPrecondition, reason, "%s", message)
+	}
 	switch {
-	case action == nodev1.ChangeJobRequest_FORGET && Finished(job):
+	case action == nodev1.ChangeJobRequest_FORGET:
 		r.forget(maxForgottenPages)
 		return r.StoredJob, nil
-	case action == nodev1.ChangeJobRequest_FORGET:
-		return nil, c.Reject(entity.FailedPrecondition, "JOB_UNFINISHED", "job %s has not ended: cancel it first", req.GetName())
 	case action == nodev1.ChangeJobRequest_CANCEL && (before == nodev1.Job_CANCELLING || before == nodev1.Job_CANCELLED):
 		return r.StoredJob, nil
 	case action == nodev1.ChangeJobRequest_RETRY && (before == nodev1.Job_DONE || before == nodev1.Job_CANCELLED):
 		if err := checkRoom(c, all); err != nil {
 			return nil, err
 		}
-	case before != nodev1.Job_RUNNING && before != nodev1.Job_PAUSED:
-		return nil, c.Reject(entity.FailedPrecondition, "JOB_ENDED", "job %s is %v and cannot be changed", req.GetName(), before)
 	}
 	switch action {
 	case nodev1.ChangeJobRequest_PAUSE:
