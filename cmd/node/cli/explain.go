@@ -3,7 +3,7 @@ package cli
 import (
 	"context"
 
-	"writ/internal/tools/adminclient"
+	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -28,7 +28,10 @@ func (c *explainCommand) Run(ctx context.Context, std streams, admin nodev1.Admi
 	if asked.Source.Tenant, err = c.cluster.TenantOr(ctx, string(c.Tenant)); err != nil {
 		return err
 	}
-	_, err = adminclient.Explain(ctx, admin, adminclient.Question{About: asked, Key: c.Key, Command: c.Command}, std.out)
+	found, err := explain.Gather(ctx, admin, explain.Question{About: asked, Key: c.Key, Command: c.Command})
+	if err == nil {
+		found.Print(std.out)
+	}
 	return err
 }
 
@@ -41,7 +44,7 @@ func (c *explainCommand) subject() (asked *recordv1.EventId, err error) {
 		if c.Key != "" || c.Entity != "" {
 			return nil, usage("give --event alone: it names its source")
 		}
-		if name, asked, err = adminclient.ParseEvent(c.Event); err != nil {
+		if name, asked, err = explain.ParseEvent(c.Event); err != nil {
 			return nil, usage("--event %q: %v", c.Event, err)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"writ/internal/kinds/saga"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -113,7 +114,7 @@ func printSagas(out io.Writer, list []*nodev1.SagaInfo, asJSON bool) (err error)
 		fmt.Fprintln(table, "TENANT\tENTITY\tSAGA\tCOMMAND\tBEGAN\tSTATE\tSTEP\tPROBLEM\tWAITS FOR")
 	}
 	for i := 0; i < len(list) && err == nil; i++ {
-		if s := adminclient.SagaOf(list[i]); asJSON {
+		if s := explain.SagaOf(list[i]); asJSON {
 			err = json.NewEncoder(out).Encode(s)
 		} else {
 			err = row(table, s.Tenant, s.Entity, s.ID, s.Command, s.BeganAt.Format(time.RFC3339), s.State, s.Step, cmp.Or(s.Problem, "-"), cmp.Or(s.WaitsFor, "-"))
@@ -164,7 +165,7 @@ func (c *sagasShowCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 		return errors.New("no saga matches; one that has ended is kept for one idempotency window, or until its entity is deleted")
 	}
 	for i := 0; i < len(list) && err == nil; i++ {
-		s := adminclient.Timeline(ctx, admin, list[i])
+		s := explain.Timeline(ctx, admin, list[i])
 		if c.JSON {
 			err = json.NewEncoder(std.out).Encode(s)
 			continue

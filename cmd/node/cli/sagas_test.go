@@ -19,7 +19,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/worker"
 	"writ/cmd/node/node"
-	"writ/internal/tools/adminclient"
+	"writ/internal/tools/explain"
 	"writ/internal/tools/exitcode"
 	accountv1 "writ/proto/writ/account/v1"
 	testingv1 "writ/proto/writ/testing/v1"
@@ -433,7 +433,7 @@ func TestNoOperatorActionStrandsASaga(t *testing.T) {
 		},
 		"change its timers and its key": func(r *sagaRig) {
 			r.place("o", "patient", forApproval)
-			var s adminclient.Saga
+			var s explain.Saga
 			noError(r.t, json.Unmarshal([]byte(r.writ(0, "sagas list --json")), &s))
 			for _, action := range []string{"cancel", "fire"} {
 				r.writ(1, "timers "+action+" --entity order/o --name writ.saga/"+s.ID, "writ sagas")

@@ -13,6 +13,7 @@ import (
 
 	"writ/internal/kinds/saga"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/explain"
 	"writ/internal/tools/bulk"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -112,7 +113,7 @@ func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminS
 		switch {
 		case err == nil:
 			taken = append(taken, list[i])
-			result = append(result, adminclient.SagaOf(list[i]))
+			result = append(result, explain.SagaOf(list[i]))
 		case errors.Is(err, adminclient.ErrUnknown): // it must decide the exit status
 			failed = slices.Insert(failed, 0, err)
 		default:

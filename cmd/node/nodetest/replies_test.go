@@ -19,6 +19,7 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
@@ -132,7 +133,10 @@ func testPendingKeyAcrossAFailover(t *testing.T) {
 		about := &recordv1.EventId{Source: &recordv1.Ref{Tenant: "default", Kind: "gate", Id: "g"}}
 		text := wait.For(t, func(ctx context.Context) (string, error) {
 			var out strings.Builder
-			_, err := adminclient.Explain(ctx, nodev1.NewAdminServiceClient(cluster.Conn(adminclient.HasShards)), adminclient.Question{About: about, Key: key}, &out)
+			found, err := explain.Gather(ctx, nodev1.NewAdminServiceClient(cluster.Conn(adminclient.HasShards)), explain.Question{About: about, Key: key})
+			if err == nil {
+				found.Print(&out)
+			}
 			return out.String(), err
 		})
 		if !strings.Contains(text, want) {

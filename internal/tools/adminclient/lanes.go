@@ -33,7 +33,7 @@ func (l Lane) Waiting() uint64 {
 }
 
 // State returns the lane's state.
-func (l Lane) State() State { return stateOf(l.Info.GetLane(), l.Info.GetTrouble()) }
+func (l Lane) State() State { return StateOf(l.Info.GetLane(), l.Info.GetTrouble()) }
 
 // Reason returns why the lane's events are waiting, if that is known.
 func (l Lane) Reason() string { return cmp.Or(l.Info.GetTrouble(), l.Info.GetLane().GetReason()) }
@@ -55,7 +55,8 @@ func (s State) rank() int {
 	return slices.Index([]State{Unknown, Parked, Paused, Delayed, Waiting, Confirmed}, s)
 }
 
-func stateOf(lane *recordv1.Lane, delay string) State {
+// StateOf returns the state of a lane. delay is the transient error that holds it up, if any.
+func StateOf(lane *recordv1.Lane, delay string) State {
 	switch {
 	case storedtext.ParkedAsUnknown(lane):
 		return Unknown
@@ -238,11 +239,11 @@ func SkippedFirst(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) 
 }
 
 func skippedNote(lane *recordv1.Lane, position uint64) string {
-	return fmt.Sprintf("position %d skipped, %s to continue", position, restartCommand(lane))
+	return fmt.Sprintf("position %d skipped, %s to continue", position, RestartCommand(lane))
 }
 
-// restartCommand returns the subcommand that restarts a stopped lane.
-func restartCommand(lane *recordv1.Lane) string {
+// RestartCommand returns the subcommand that restarts a stopped lane.
+func RestartCommand(lane *recordv1.Lane) string {
 	if lane.GetStatus() == recordv1.Lane_PAUSED {
 		return "resume"
 	}

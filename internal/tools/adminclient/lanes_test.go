@@ -89,3 +89,5 @@ func TestCallOfAnAcknowledgedEventIsNotPending(t *testing.T) {
 		}
 	}
 }
+
+func ref(id string) *recordv1.Ref { return &recordv1.Ref{Tenant: "default", Kind: "account", Id: id} }

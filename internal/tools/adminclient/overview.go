@@ -77,7 +77,7 @@ func Warnings(problems []*writv1.Problem) (list []Warning) {
 			texts = append(texts, problem.Text(p))
 		}
 		p, s := group[0], group[0].GetSubject()
-		w := Warning{p.GetCode(), problem.Severity(p), p.GetSeverity() == writv1.Problem_CRITICAL, group.Title(), firstFew(texts), p.GetRunbook(), s, nil}
+		w := Warning{p.GetCode(), problem.Severity(p), p.GetSeverity() == writv1.Problem_CRITICAL, group.Title(), FirstFew(texts), p.GetRunbook(), s, nil}
 		if problem.Has(group, problem.DestinationPaused, problem.SinkPaused, problem.SourcePaused) {
 			w.Paused = &Pause{s.GetSink(), s.GetSource(), s.GetTenant(), problem.Destination(s)}
 		}

@@ -58,7 +58,7 @@ func SurveySagas(ctx context.Context, admin nodev1.AdminServiceClient, cluster *
 	if cluster.GetMeta().GetActiveFormat() < format.Sagas {
 		return &nodev1.ListSagasResponse{}, nil
 	}
-	parts, missed := gather(ctx, cluster, func(ctx context.Context, shard uint32) ([]*nodev1.ListSagasResponse, error) {
+	parts, missed := Gather(ctx, cluster, func(ctx context.Context, shard uint32) ([]*nodev1.ListSagasResponse, error) {
 		part, err := shardSagas(ctx, admin, shard, filter)
 		return []*nodev1.ListSagasResponse{part}, err
 	})
@@ -93,7 +93,7 @@ type SagaGroup struct {
 func SagaGroups(counts []*nodev1.SagaCount) []SagaGroup {
 	groups, states := []SagaGroup{}, saga.States()
 	for _, c := range counts {
-		g := SagaGroup{c.GetKind(), c.GetCommand(), c.GetState(), c.GetStep(), c.GetProblem(), 0, timeOf(c.GetOldest())}
+		g := SagaGroup{c.GetKind(), c.GetCommand(), c.GetState(), c.GetStep(), c.GetProblem(), 0, TimeOf(c.GetOldest())}
 		at, found := slices.BinarySearchFunc(groups, g, func(a, b SagaGroup) int {
 			return cmp.Or(slices.Index(states, a.State)-slices.Index(states, b.State),
 				slices.Compare([]string{a.Kind, a.Command, a.Step, a.Problem}, []string{b.Kind, b.Command, b.Step, b.Problem}))

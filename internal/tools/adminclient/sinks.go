@@ -1,6 +1,7 @@
 package adminclient
 
 import (
+	recordv1 "writ/proto/writ/record/v1"
 	"cmp"
 	"context"
 	"fmt"
@@ -12,7 +13,6 @@ import (
 	"writ/internal/base/lineage"
 	"writ/internal/base/storedtext"
 	nodev1 "writ/proto/writ/node/v1"
-	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
@@ -23,7 +23,7 @@ type Backlog struct {
 }
 
 func (b Backlog) String() string {
-	return fmt.Sprintf("%s in %s, %d of them parked", events(b.events), count(b.lanes, "lane"), b.parked)
+	return fmt.Sprintf("%s in %s, %d of them parked", count(b.events, "event"), count(b.lanes, "lane"), b.parked)
 }
 
 // BacklogOf counts the events that are waiting for the named sink, and the lanes that hold them.
@@ -161,9 +161,19 @@ func (u UnknownCall) Settle(ctx context.Context, admin nodev1.AdminServiceClient
 func Calls(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (pending *sinkv1.Call, ended []*sinkv1.Call, err error) {
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: l.Info.GetDestination()})
 	ended = slices.DeleteFunc(seen.GetLedger().GetEnded(), func(c *sinkv1.Call) bool { return EmitterOf(c) != NameOf(l.Info.GetSource()) })
-	pending = pendingCall(seen.GetLedger(), &recordv1.Row{Source: l.Info.GetSource()})
+	pending = PendingCall(seen.GetLedger(), &recordv1.Row{Source: l.Info.GetSource()})
 	if pending.GetLaneSequence() <= l.Info.GetLane().GetConfirmed() { // a recovered ledger can be older than the lane
 		return nil, ended, err
 	}
 	return pending, ended, err
+}
+
+// PendingCall returns the sink's pending call for the lane of an event, or nil.
+func PendingCall(l *sinkv1.Ledger, event *recordv1.Row) *sinkv1.Call {
+	for _, call := range l.GetPending() {
+		if EmitterOf(call) == NameOf(event.GetSource()) {
+			return call
+		}
+	}
+	return nil
 }

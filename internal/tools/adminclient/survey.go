@@ -42,7 +42,7 @@ var errEnough = errors.New("enough lanes")
 // concurrently.
 func SurveyLanes(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse, filter *nodev1.LaneFilter) (s Survey) {
 	var cut atomic.Bool
-	s.Lanes, s.Missed = gather(ctx, cluster, func(ctx context.Context, shard uint32) (lanes []Lane, err error) {
+	s.Lanes, s.Missed = Gather(ctx, cluster, func(ctx context.Context, shard uint32) (lanes []Lane, err error) {
 		for _, stopped := range []bool{true, false} { // stopped lanes first, so that many active ones cannot hide them
 			left := maxSurveyed
 			stream, err := admin.ListLanes(ctx, &nodev1.ListLanesRequest{Shard: shard, Filter: filter, ParkedOnly: stopped})
@@ -72,9 +72,9 @@ func SurveyLanes(ctx context.Context, admin nodev1.AdminServiceClient, cluster *
 	return s
 }
 
-// gather runs the callback ask for all shards concurrently, and joins the results. It also returns the error
+// Gather runs the callback ask for all shards concurrently, and joins the results. It also returns the error
 // of each shard that failed or did not answer in time.
-func gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func(context.Context, uint32) ([]T, error)) (all []T, missed []string) {
+func Gather[T any](ctx context.Context, cluster *nodev1.StatusResponse, ask func(context.Context, uint32) ([]T, error)) (all []T, missed []string) {
 	ctx, cancel := context.WithTimeout(ctx, shardWait)
 	defer cancel()
 	shards := cluster.GetMeta().GetShards()

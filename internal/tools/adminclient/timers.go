@@ -9,7 +9,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -28,7 +27,7 @@ func Timers(ctx context.Context, admin nodev1.AdminServiceClient, req *nodev1.Li
 // by due time. The filter's limit applies to each shard. missed names the shards that did not answer.
 func SurveyTimers(ctx context.Context, admin nodev1.AdminServiceClient, cluster *nodev1.StatusResponse, filter *nodev1.ListTimersRequest) (all []*nodev1.TimerInfo, missed []string) {
 	parked := func(t *nodev1.TimerInfo) bool { return t.GetProblem() == "parked" }
-	all, missed = gather(ctx, cluster, func(ctx context.Context, shard uint32) ([]*nodev1.TimerInfo, error) {
+	all, missed = Gather(ctx, cluster, func(ctx context.Context, shard uint32) ([]*nodev1.TimerInfo, error) {
 		req := proto.CloneOf(filter)
 		req.Shard = shard
 		list, err := Timers(ctx, admin, req)
@@ -78,43 +77,3 @@ func TimerRepeats(timer *recordv1.Timer) string {
 	return ""
 }
 
-// timersShown limits how many timers are fetched when an entity is explained.
-const timersShown = 100
-
-// timers explains an entity's timers.
-func (x *explainer) timers(ctx context.Context, ref *recordv1.Ref, shard uint32) {
-	list, err := Timers(ctx, x.admin, &nodev1.ListTimersRequest{Shard: shard, Tenant: ref.GetTenant(), Kind: ref.GetKind(), Id: ref.GetId(), Limit: timersShown, WithoutSagas: true})
-	if err != nil {
-		x.say(0, "Its timers could not be listed: %s", Plain(err.Error()))
-	}
-	for _, t := range list {
-		timer := t.GetTimer()
-		if timerrole.Of(t.GetName(), timer) == timerrole.OpenSaga && t.GetProblem() == "parked" { // its timeline says so
-			continue
-		}
-		due := time.Unix(0, timer.GetDue()).UTC().Format(time.RFC3339)
-		if reply := timer.GetReply(); reply != nil {
-			x.say(0, "The reply to %s with key %q is pending since %s; timer %q ends it at %s.", timer.GetMessage().GetType(), reply.GetKey().GetKey(), x.ago(reply.GetSince()), t.GetName(), due)
-		} else {
-			x.say(0, "Timer %q sends %s, due %s.", t.GetName(), timer.GetMessage().GetType(), due)
-		}
-		x.timerProblem(t)
-	}
-	if len(list) == timersShown {
-		x.say(0, `It may have more timers: see "writ timers list --entity".`)
-	}
-}
-
-// timerProblem says why a timer has not fired, if it should have.
-func (x *explainer) timerProblem(t *nodev1.TimerInfo) {
-	switch problem, reason := t.GetProblem(), TimerReason(t); {
-	case problem == "parked":
-		x.say(1, `It is parked: %s. Fix the cause, then run "writ timers retry".`, reason)
-	case problem == "rejected":
-		x.say(1, "Its last firing was %s. The series continues.", reason)
-	case problem == "ahead":
-		x.say(1, "It is too far ahead: %s.", reason)
-	case reason != "":
-		x.say(1, "It is %v late: %s.", time.Duration(t.GetLate()).Round(time.Second), reason)
-	}
-}

@@ -12,7 +12,7 @@ import (
 	"writ/internal/api/auth"
 	"writ/internal/base/catalogjson"
 	"writ/internal/base/header"
-	"writ/internal/tools/adminclient"
+	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -96,14 +96,16 @@ func (c *console) explain(ctx context.Context, q url.Values) (_ any, err error) 
 		if q.Has("key") {
 			return nil, invalid("give a key or an event's number, not both")
 		}
-		if name, about, err = adminclient.ParseEvent(name + "#" + q.Get("event")); err != nil {
+		if name, about, err = explain.ParseEvent(name + "#" + q.Get("event")); err != nil {
 			return nil, invalid("event %q: %v", q.Get("event"), err)
 		}
 	}
 	if about.Source, err = refOf(q, name); err != nil {
 		return nil, err
 	}
-	var text strings.Builder
-	way, err := adminclient.Explain(ctx, c.admin, adminclient.Question{About: about, Key: q.Get("key"), Command: q.Get("command"), WithoutTimelines: true}, &text)
-	return object{"way": way, "text": text.String()}, err
+	found, err := explain.Gather(ctx, c.admin, explain.Question{About: about, Key: q.Get("key"), Command: q.Get("command")})
+	if err != nil {
+		return nil, err
+	}
+	return object{"way": found.Trace, "text": found.Summary()}, nil
 }

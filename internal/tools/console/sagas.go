@@ -9,6 +9,7 @@ import (
 
 	"writ/internal/kinds/saga"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -27,7 +28,7 @@ func (c *console) sagas(ctx context.Context, q url.Values) (any, error) {
 		filter.States = saga.OpenStates()
 	}
 	counted, missed := adminclient.SurveySagas(ctx, c.admin, cluster, filter)
-	groups, list := adminclient.SagaGroups(counted.GetCounts()), []*adminclient.Saga{}
+	groups, list := adminclient.SagaGroups(counted.GetCounts()), []*explain.Saga{}
 	// List only the states that come first, so that many waiting sagas do not crowd out a stuck one.
 	filter.Count, filter.Limit = false, sagasShown
 	for _, states := range [][]string{{saga.Stuck}, {saga.Held}, saga.States()[2:]} {
@@ -38,7 +39,7 @@ func (c *console) sagas(ctx context.Context, q url.Values) (any, error) {
 			found, failed := adminclient.SurveySagas(ctx, c.admin, cluster, filter)
 			missed = append(missed, failed...)
 			for _, info := range found.GetSagas() {
-				list = append(list, adminclient.SagaOf(info))
+				list = append(list, explain.SagaOf(info))
 			}
 		}
 	}
@@ -71,7 +72,7 @@ func (c *console) saga(ctx context.Context, q url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return adminclient.Timeline(ctx, c.admin, info), nil
+	return explain.Timeline(ctx, c.admin, info), nil
 }
 
 // seenSaga is a saga as a preview has shown it.
@@ -99,7 +100,7 @@ func (c *console) previewSaga(ctx context.Context, q url.Values, name string) (*
 	if err != nil {
 		return nil, err
 	}
-	s, p := adminclient.SagaOf(info), &preview{Title: label, Confirm: label, Permission: "lanes"}
+	s, p := explain.SagaOf(info), &preview{Title: label, Confirm: label, Permission: "lanes"}
 	p.note("The saga %s of %s is %s at step %s.", s.Command, s.Entity, s.State, s.Step)
 	if slices.Contains(action.States, s.State) {
 		p.Choices = []choice{{

@@ -1,6 +1,7 @@
-package adminclient
+package explain
 
 import (
+	"writ/internal/tools/adminclient"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -102,30 +103,30 @@ type SagaCall struct {
 	Retries    uint32          `json:"retries,omitempty"`
 	// Waits says why an open call has no answer yet. Lane is the state of its lane, while the call is in it.
 	Waits string `json:"waits,omitempty"`
-	Lane  State  `json:"lane,omitempty"`
+	Lane adminclient.State  `json:"lane,omitempty"`
 }
 
 // SagaOf describes a saga without its steps.
 func SagaOf(info *nodev1.SagaInfo) *Saga {
 	s := info.GetSaga()
 	v := &Saga{
-		Tenant: info.GetEntity().GetTenant(), Entity: NameOf(info.GetEntity()), ID: s.GetId(), Command: s.GetCommand(), Key: string(s.GetKey()), Label: s.GetLabel(),
+		Tenant: info.GetEntity().GetTenant(), Entity: adminclient.NameOf(info.GetEntity()), ID: s.GetId(), Command: s.GetCommand(), Key: string(s.GetKey()), Label: s.GetLabel(),
 		Open: saga.IsOpen(s), State: info.GetState(), Step: info.GetStep(), WaitsFor: info.GetWaitsFor(),
 		Problem: info.GetProblem(), Why: saga.ProblemText(info.GetProblem()), Reason: info.GetReason(), Failure: refusalText(s.GetFailure()),
-		Irreversible: s.GetIrreversible(), BeganAt: timeOf(info.GetBeganAt()), UpdatedAt: timeOf(s.GetUpdatedAt()), Revision: info.GetRevision(),
+		Irreversible: s.GetIrreversible(), BeganAt: adminclient.TimeOf(info.GetBeganAt()), UpdatedAt: adminclient.TimeOf(s.GetUpdatedAt()), Revision: info.GetRevision(),
 	}
 	if v.Open && v.Failure == "" && v.State != saga.Held && s.GetFailingSince() == 0 { // otherwise it does not apply
-		v.Deadline = timeOf(s.GetDeadline())
+		v.Deadline = adminclient.TimeOf(s.GetDeadline())
 	}
 	if by := s.GetRequestedBy(); by != nil {
-		v.RequestedBy, v.Parent = NameOf(by.GetSource()), by.GetRequest().GetSaga()
+		v.RequestedBy, v.Parent = adminclient.NameOf(by.GetSource()), by.GetRequest().GetSaga()
 	}
 	return v
 }
 
 // Flags returns the command-line flags that select the saga.
 func (s *Saga) Flags() string {
-	return fmt.Sprintf("--tenant %s --entity %s --saga %s", ShellWord(s.Tenant), ShellWord(s.Entity), ShellWord(s.ID))
+	return fmt.Sprintf("--tenant %s --entity %s --saga %s", adminclient.ShellWord(s.Tenant), adminclient.ShellWord(s.Entity), adminclient.ShellWord(s.ID))
 }
 
 // Timeline describes a saga that was listed with its timeline, and finds out what its open calls wait for.
@@ -138,7 +139,7 @@ func Timeline(ctx context.Context, admin nodev1.AdminServiceClient, info *nodev1
 		if c.GetState() == recordv1.SagaCall_OPEN && v.Open && !c.GetQuery() {
 			v.openCalls = append(v.openCalls, c.GetNumber())
 			call.Lane, call.Waits = x.whyOpen(ctx, info, c)
-			if call.Lane == Unknown {
+			if call.Lane == adminclient.Unknown {
 				unknownSink = c.GetKind()
 			}
 		}
@@ -147,8 +148,8 @@ func Timeline(ctx context.Context, admin nodev1.AdminServiceClient, info *nodev1
 	for i, step := range s.GetSteps() {
 		shown := SagaStep{
 			Number: i + int(step.GetDroppedSteps()) + 1,
-			Name:   step.GetName(), At: timeOf(step.GetAt()), Action: strings.ToLower(step.GetAction().String()), Then: step.GetThen(),
-			Until: timeOf(step.GetUntil()), Signal: signalOf(step.GetSignal()), Refusal: refusalText(step.GetRefusal()),
+			Name:   step.GetName(), At: adminclient.TimeOf(step.GetAt()), Action: strings.ToLower(step.GetAction().String()), Then: step.GetThen(),
+			Until: adminclient.TimeOf(step.GetUntil()), Signal: signalOf(step.GetSignal()), Refusal: refusalText(step.GetRefusal()),
 		}
 		for _, r := range step.GetRequests() {
 			request := SagaRequest{SagaCall: describe(r.GetCall()), Irreversible: r.GetIrreversible()}
@@ -183,14 +184,14 @@ func unusedUndo(s *recordv1.Saga, r *recordv1.SagaRequest) string {
 func callOf(c *recordv1.SagaCall) SagaCall {
 	call := SagaCall{
 		Number: c.GetNumber(), Type: c.GetMessage().GetType(), Sink: c.GetSink(), Key: c.GetKey(), State: strings.ToLower(c.GetState().String()),
-		SentAt: timeOf(c.GetSentAt()), AnsweredAt: timeOf(c.GetAnsweredAt()), Deadline: timeOf(c.GetDeadline()),
+		SentAt: adminclient.TimeOf(c.GetSentAt()), AnsweredAt: adminclient.TimeOf(c.GetAnsweredAt()), Deadline: adminclient.TimeOf(c.GetDeadline()),
 		Request: c.GetMessage().GetData(), Reply: c.GetReply().GetData(), Refusal: refusalText(c.GetRefusal()), Settled: c.GetSettled(), Retries: c.GetRetries(),
 	}
 	if c.GetKind() != "" {
 		call.To = c.GetKind() + "/" + c.GetId()
 	}
 	if c.GetState() == recordv1.SagaCall_POSTPONED {
-		call.RetryAt = timeOf(c.GetRetryAt())
+		call.RetryAt = adminclient.TimeOf(c.GetRetryAt())
 	}
 	return call
 }
@@ -199,7 +200,7 @@ func signalOf(s *recordv1.SagaSignal) *SagaSignal {
 	if s == nil {
 		return nil
 	}
-	return &SagaSignal{s.GetStep(), s.GetMessage().GetType(), timeOf(s.GetAt()), s.GetMessage().GetData()}
+	return &SagaSignal{s.GetStep(), s.GetMessage().GetType(), adminclient.TimeOf(s.GetAt()), s.GetMessage().GetData()}
 }
 
 func refusalText(r *recordv1.Refusal) string {
@@ -209,16 +210,8 @@ func refusalText(r *recordv1.Refusal) string {
 	return r.GetReason() + ": " + r.GetMessage()
 }
 
-// timeOf converts Unix nanoseconds. It returns the zero time for 0.
-func timeOf(unixNano int64) time.Time {
-	if unixNano == 0 {
-		return time.Time{}
-	}
-	return time.Unix(0, unixNano).UTC()
-}
-
 // whyOpen says why a call has no answer yet. It also returns the state of the call's lane if the call is still in it.
-func (x *explainer) whyOpen(ctx context.Context, info *nodev1.SagaInfo, c *recordv1.SagaCall) (State, string) {
+func (x *explainer) whyOpen(ctx context.Context, info *nodev1.SagaInfo, c *recordv1.SagaCall) (adminclient.State, string) {
 	from := info.GetEntity()
 	to := &recordv1.Ref{Tenant: from.GetTenant(), Kind: c.GetKind(), Id: c.GetId()}
 	find := func(l *nodev1.InspectedLane, mark func(*recordv1.Row) *recordv1.Request) int {
@@ -229,7 +222,7 @@ func (x *explainer) whyOpen(ctx context.Context, info *nodev1.SagaInfo, c *recor
 	out := x.showLane(ctx, from, to)
 	if i := find(out, (*recordv1.Row).GetRequest); i >= 0 {
 		there := x.destination(ctx, out)
-		return stateOf(out.GetLane(), there.delay), x.why(out, out.GetRows()[i], there)
+		return adminclient.StateOf(out.GetLane(), there.delay), x.why(out, out.GetRows()[i], there)
 	}
 	back := x.showLane(ctx, to, from)
 	if i := find(back, (*recordv1.Row).GetAnswers); i >= 0 {
@@ -241,7 +234,7 @@ func (x *explainer) whyOpen(ctx context.Context, info *nodev1.SagaInfo, c *recor
 		}
 	}
 	return "", fmt.Sprintf(`Neither it nor its answer was found in a lane. Its destination may still be working on it: run "writ explain --tenant %s --entity %s".`,
-		ShellWord(to.GetTenant()), ShellWord(NameOf(to)))
+		adminclient.ShellWord(to.GetTenant()), adminclient.ShellWord(adminclient.NameOf(to)))
 }
 
 // advice says what an operator must do. The argument names the sink that has an unknown call of the saga, if any.
@@ -257,7 +250,7 @@ func (s *Saga) advice(unknownSink string) string {
 	case s.State == saga.Abandoned:
 		return "Writ does nothing more for it. Check the requests that are not undone, and correct them by hand."
 	case unknownSink != "":
-		return fmt.Sprintf(`Ask the receiver whether the call took effect, and then settle it. "writ sinks settle %s" lists its id.`, ShellWord(unknownSink))
+		return fmt.Sprintf(`Ask the receiver whether the call took effect, and then settle it. "writ sinks settle %s" lists its id.`, adminclient.ShellWord(unknownSink))
 	}
 	switch s.Problem {
 	case saga.StepFailed:
@@ -281,3 +274,31 @@ func (s *Saga) advice(unknownSink string) string {
 	}
 	return ""
 }
+
+// findSagas adds those sagas of an entity to the explanation that a filter selects.
+func (x *explainer) findSagas(ctx context.Context, of *recordv1.Ref, filter *nodev1.ListSagasRequest) {
+	filter.Tenant, filter.Kind, filter.Id, filter.Timeline, filter.Limit = of.GetTenant(), of.GetKind(), of.GetId(), true, sagasShown
+	found, err := adminclient.Sagas(ctx, x.admin, filter)
+	if err != nil {
+		x.found.add("The sagas of %s could not be listed: %s", adminclient.NameOf(of), adminclient.Plain(err.Error()))
+	}
+	for _, info := range found.GetSagas() {
+		if len(x.sagas) < sagasShown {
+			x.sagas = append(x.sagas, Timeline(ctx, x.admin, info))
+		}
+	}
+}
+
+func (x *explainer) hasSaga(of *recordv1.Ref, id string) bool {
+	return slices.ContainsFunc(x.sagas, func(s *Saga) bool { return s.ID == id && s.Entity == adminclient.NameOf(of) })
+}
+
+// showsOpen reports whether a timeline says what a request of an entity waits for.
+func (x *explainer) showsOpen(of *recordv1.Ref, request *recordv1.Request) bool {
+	return slices.ContainsFunc(x.sagas, func(s *Saga) bool {
+		return s.ID == request.GetSaga() && s.Entity == adminclient.NameOf(of) && slices.Contains(s.openCalls, request.GetCall())
+	})
+}
+
+// addTimelines puts the sagas that were found so far at this place of the explanation.
+func (x *explainer) addTimelines() { x.found.add("").sagas = x.sagas }

@@ -1,6 +1,7 @@
-package adminclient
+package explain
 
 import (
+	"writ/internal/tools/adminclient"
 	"context"
 	"errors"
 	"fmt"
@@ -124,8 +125,7 @@ func TestExplainFollowsTheChain(t *testing.T) {
 		Entity: &recordv1.EntityRecord{Version: 7, SourceSequence: 12}, Outgoing: []*nodev1.InspectedLane{laneOf(nil)},
 		Key: &recordv1.KeyRecord{Key: &recordv1.Key{CommandType: "t.Do", AcceptedAt: 5}, Outcome: &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Version: 7, Rows: 3}},
 	}
-	var out strings.Builder
-	x := &explainer{out: &out, admin: inspected{by: map[string]*nodev1.InspectResponse{
+	x := &explainer{admin: inspected{by: map[string]*nodev1.InspectResponse{
 		"a": from, "b": {Applied: 1, Outgoing: []*nodev1.InspectedLane{next}}, "c": {},
 	}}}
 	x.key(t.Context(), ref("a"), "k", from)
@@ -133,15 +133,15 @@ func TestExplainFollowsTheChain(t *testing.T) {
 		"t.Do was executed once", "produced version 7", "Step 1: event 10 of account/a, t.Event, waits at position 1 in its lane to account/b",
 		"account/b has applied it", "Step 2: event 1 of account/b, t.Next, waits at position 1 in its lane to account/c. It names no command", "It is the next event for account/c",
 	} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("nothing says %q in:\n%s", want, out.String())
+		if !strings.Contains(textOf(x), want) {
+			t.Errorf("nothing says %q in:\n%s", want, textOf(x))
 		}
 	}
-	out.Reset()
+	x.found = finding{}
 	x.event(t.Context(), &recordv1.EventId{Source: ref("a"), Sequence: 13}, from)
 	x.event(t.Context(), &recordv1.EventId{Source: ref("a"), Sequence: 9}, from)
 	x.event(t.Context(), &recordv1.EventId{Source: ref("a"), Epoch: 2, Sequence: 11}, from)
-	if got := out.String(); !strings.Contains(got, "Event 11 is waiting, but is of epoch 1, not 2: ask for account/a#1.11.") || !strings.Contains(got, "Event 13 does not exist: account/a has emitted 12") || !strings.Contains(got, "Event 9 is acknowledged") {
+	if got := textOf(x); !strings.Contains(got, "Event 11 is waiting, but is of epoch 1, not 2: ask for account/a#1.11.") || !strings.Contains(got, "Event 13 does not exist: account/a has emitted 12") || !strings.Contains(got, "Event 9 is acknowledged") {
 		t.Errorf("got:\n%s", got)
 	}
 }
@@ -174,10 +174,9 @@ func TestExplainSkipped(t *testing.T) {
 		Outgoing: []*nodev1.InspectedLane{skipped(recordv1.Lane_PARKED)},
 		Key:      &recordv1.KeyRecord{Key: &recordv1.Key{CommandType: "t.Do", AcceptedAt: 5}, Outcome: outcome},
 	}
-	var out strings.Builder
-	x := &explainer{out: &out, admin: inspected{by: map[string]*nodev1.InspectResponse{"a": from, "b": {Applied: 1}}}}
+	x := &explainer{admin: inspected{by: map[string]*nodev1.InspectResponse{"a": from, "b": {Applied: 1}}}}
 	x.key(t.Context(), ref("a"), "k", from)
-	got := out.String()
+	got := textOf(x)
 	for _, want := range []string{
 		"event 10 of account/a, skipped by an operator, waits at position 1 in its lane to account/b",
 		"event 10 was skipped by an operator, and the lane is stopped until you run \"writ lanes replay --tenant default --entity account/a --destination account/b\".",
@@ -212,9 +211,9 @@ func TestExplainClaimsOnlyWhatItKnows(t *testing.T) {
 		if tt.down {
 			delete(by, "b")
 		}
-		var out strings.Builder
-		(&explainer{out: &out, admin: inspected{by: by}}).consequences(t.Context(), ref("a"), &recordv1.Key{}, outcome)
-		if got := out.String(); !strings.Contains(got, want) || !strings.Contains(got, "trace ID is 0af7;") || strings.Contains(got, "everything that it caused") {
+		x := &explainer{admin: inspected{by: by}}
+		x.consequences(t.Context(), ref("a"), &recordv1.Key{}, outcome)
+		if got := textOf(x); !strings.Contains(got, want) || !strings.Contains(got, "trace ID is 0af7;") || strings.Contains(got, "everything that it caused") {
 			t.Errorf("want %q, and no claim that everything is applied:\n%s", want, got)
 		}
 	}
@@ -232,12 +231,15 @@ func TestAPendingCallIsToldOnce(t *testing.T) {
 		"a": {Outgoing: []*nodev1.InspectedLane{laneOf(nil)}, Key: &recordv1.KeyRecord{Key: &recordv1.Key{}, Outcome: outcome}},
 		"b": {Ledger: &sinkv1.Ledger{Pending: []*sinkv1.Call{call}}},
 	}}
-	var out strings.Builder
-	causalTrace, err := Explain(t.Context(), admin, Question{About: &recordv1.EventId{Source: ref("a")}, Key: "k"}, &out)
-	if err != nil || strings.Count(out.String(), "the-id") != 1 {
-		t.Fatalf("%v:\n%s", err, &out)
+	found, err := Gather(t.Context(), admin, Question{About: &recordv1.EventId{Source: ref("a")}, Key: "k"})
+	if err != nil {
+		t.Fatal(err)
 	}
-	if lanes := causalTrace.Next[0].Next; causalTrace.State != "executed" || len(lanes) != 1 || lanes[0].State != Waiting || lanes[0].Maybe {
+	if text := found.Summary(); strings.Count(text, "the-id") != 1 || !strings.Contains(text, "\n  Step 1: event 11") || !strings.Contains(text, "\n    It waits for the call") {
+		t.Fatal(text)
+	}
+	causalTrace := found.Trace
+	if lanes := causalTrace.Next[0].Next; causalTrace.State != "executed" || len(lanes) != 1 || lanes[0].State != adminclient.Waiting || lanes[0].Maybe {
 		t.Errorf("the way is %+v, then %+v", causalTrace, lanes)
 	}
 }
@@ -263,7 +265,7 @@ func TestLaterCallsAreNotDrawnAsACommandsOwn(t *testing.T) {
 		"a": {Outgoing: []*nodev1.InspectedLane{to("b"), to("sink")}}, "b": {Outgoing: []*nodev1.InspectedLane{to("a")}},
 		"sink": {Ledger: &sinkv1.Ledger{Ended: []*sinkv1.Call{call(1), call(2)}}},
 	}
-	x := &explainer{out: &strings.Builder{}, admin: inspected{by: by}}
+	x := &explainer{admin: inspected{by: by}}
 	x.consequences(t.Context(), ref("a"), &recordv1.Key{}, &recordv1.Outcome{Emitted: []*recordv1.Emitted{
 		{Kind: "account", Id: "b", LaneSequence: 1, Rows: 1}, {Kind: "account", Id: "sink", LaneSequence: 1, Rows: 1},
 	}})
@@ -271,3 +273,5 @@ func TestLaterCallsAreNotDrawnAsACommandsOwn(t *testing.T) {
 		t.Errorf("%d calls, first %+v", len(calls), calls[0])
 	}
 }
+
+func textOf(x *explainer) string { return (&Explanation{findings: x.found.details}).Summary() }

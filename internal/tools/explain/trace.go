@@ -1,6 +1,8 @@
-package adminclient
+package explain
 
 import (
+	"writ/internal/base/util/plural"
+	"writ/internal/tools/adminclient"
 	"cmp"
 	"context"
 	"fmt"
@@ -17,7 +19,7 @@ type Hop struct {
 	// Role is "command", "event", "entity", "sink" or "receiver".
 	Role  string `json:"role"`
 	Name  string `json:"name"`
-	State State  `json:"state,omitempty"`
+	State adminclient.State  `json:"state,omitempty"`
 	Text  string `json:"text,omitempty"`
 	// Via labels the lane that leads to this hop, with an event type or a number of events. The field From is
 	// that lane's emitter, and the field Entity is its destination.
@@ -41,7 +43,7 @@ type Hop struct {
 type causalTrace struct{ first map[string]*Hop }
 
 func (w *causalTrace) entity(ref *recordv1.Ref) *Hop {
-	return w.reach(&Hop{Role: "entity", Name: NameOf(ref), Entity: ref})
+	return w.reach(&Hop{Role: "entity", Name: adminclient.NameOf(ref), Entity: ref})
 }
 
 func (w *causalTrace) reach(hop *Hop) *Hop {
@@ -53,14 +55,14 @@ func (w *causalTrace) reach(hop *Hop) *Hop {
 }
 
 func (w *causalTrace) lane(from, to *recordv1.Ref) *Hop {
-	hop := w.entity(from).next(&Hop{Role: "entity", Name: NameOf(to), From: from, Entity: to})
+	hop := w.entity(from).next(&Hop{Role: "entity", Name: adminclient.NameOf(to), From: from, Entity: to})
 	w.reach(hop)
 	return hop
 }
 
 // join attaches an entity to the root if no known lane leads to it.
 func (w *causalTrace) join(root, ref *recordv1.Ref) {
-	if top := w.entity(root); w.first[NameOf(ref)] == nil {
+	if top := w.entity(root); w.first[adminclient.NameOf(ref)] == nil {
 		top.next(w.entity(ref)).Via = "Earlier steps, of which no record is left"
 	}
 }
@@ -82,7 +84,7 @@ func commandHop(key string, seen *nodev1.InspectResponse, text string, target *H
 		hop.State, hop.Next, target.Via = "pending", []*Hop{target}, pending.GetMessage().GetType()
 	}
 	if stored := seen.GetKey(); stored != nil {
-		hop.State = State(strings.ToLower(stored.GetOutcome().GetDecision().String()))
+		hop.State = adminclient.State(strings.ToLower(stored.GetOutcome().GetDecision().String()))
 		if entity.Unfinished(stored.GetOutcome().GetReason()) {
 			hop.State = "unknown"
 		}
@@ -98,12 +100,12 @@ func (x *explainer) draw(ctx context.Context, from, to *recordv1.Ref, l *nodev1.
 	switch {
 	case l == nil:
 	case lane.GetConfirmed() >= last:
-		hop.State, hop.Via, hop.Text, hop.event = Confirmed, events(last-lane.GetBase()), "", ""
+		hop.State, hop.Via, hop.Text, hop.event = adminclient.Confirmed, events(last-lane.GetBase()), "", ""
 		if lane.GetSkipped() > 0 {
 			hop.Text = fmt.Sprintf("An operator has skipped %s in this lane.", events(lane.GetSkipped()))
 		}
 	case len(l.GetRows()) == 0:
-		hop.State = stateOf(lane, "")
+		hop.State = adminclient.StateOf(lane, "")
 	case hop.State == "":
 		x.drawEvent(l, l.GetRows()[0], x.destination(ctx, l))
 	}
@@ -113,16 +115,16 @@ func (x *explainer) draw(ctx context.Context, from, to *recordv1.Ref, l *nodev1.
 // drawEvent records an undelivered event in the trace tree, unless the tree already has one for its lane.
 func (x *explainer) drawEvent(l *nodev1.InspectedLane, row *recordv1.Row, there *destinationView) {
 	hop := x.causalTrace.lane(row.GetSource(), l.GetDestination())
-	if hop.State != "" && hop.State != Confirmed {
+	if hop.State != "" && hop.State != adminclient.Confirmed {
 		return
 	}
 	hop.event = row.GetEvent().GetType()
-	hop.State, hop.Via, hop.why = stateOf(l.GetLane(), there.delay), hop.event, x.why(l, row, there)
+	hop.State, hop.Via, hop.why = adminclient.StateOf(l.GetLane(), there.delay), hop.event, x.why(l, row, there)
 	hop.Text = hop.why
 	if !stoppedAtSkipped(l) && there.seen.GetHungOn() == "" {
 		hop.Text = cmp.Or(there.delay, l.GetLane().GetReason(), hop.why)
 	}
-	if call := pendingCall(there.seen.GetLedger(), row); call != nil && call.GetLaneSequence() == row.GetLaneSequence() {
+	if call := adminclient.PendingCall(there.seen.GetLedger(), row); call != nil && call.GetLaneSequence() == row.GetLaneSequence() {
 		hop.call(call)
 	}
 }
@@ -131,7 +133,7 @@ func (x *explainer) drawEvent(l *nodev1.InspectedLane, row *recordv1.Row, there 
 func (s *Hop) call(c *sinkv1.Call) {
 	s.Role = "sink"
 	s.next(&Hop{
-		Role: "receiver", Name: c.GetEventId(), State: State(strings.ToLower(c.GetState().String())),
-		Via: fmt.Sprintf("Position %d, %s", c.GetLaneSequence(), count(c.GetAttempts(), "attempt")), Text: strings.Join(callDetails(c), "; "),
+		Role: "receiver", Name: c.GetEventId(), State: adminclient.State(strings.ToLower(c.GetState().String())),
+		Via: fmt.Sprintf("Position %d, %s", c.GetLaneSequence(), plural.Count(c.GetAttempts(), "attempt")), Text: strings.Join(callDetails(c), "; "),
 	})
 }

@@ -1,6 +1,7 @@
-package adminclient
+package explain
 
 import (
+	"writ/internal/tools/adminclient"
 	"cmp"
 	"context"
 	"fmt"
@@ -17,8 +18,6 @@ const (
 	// from one shard.
 	entitiesWalked = 100
 	eventsWalked   = 1000
-	// few is the number of items that firstFew names.
-	few = 3
 )
 
 // effect stands for consecutive events in one lane that result from a command.
@@ -32,7 +31,7 @@ type effect struct {
 }
 
 func (e effect) sameLane(other effect) bool {
-	return NameOf(e.from) == NameOf(other.from) && NameOf(e.to) == NameOf(other.to)
+	return adminclient.NameOf(e.from) == adminclient.NameOf(other.from) && adminclient.NameOf(e.to) == adminclient.NameOf(other.to)
 }
 
 // uncertain reports whether only its time of acceptance ties an event to the command.
@@ -78,7 +77,7 @@ func walkFrom(ctx context.Context, admin nodev1.AdminServiceClient, root *record
 		}
 	}
 	slices.SortStableFunc(w.effects, func(a, b effect) int {
-		return cmp.Or(a.step-b.step, strings.Compare(NameOf(a.from), NameOf(b.from)), strings.Compare(NameOf(a.to), NameOf(b.to)), cmp.Compare(a.first, b.first))
+		return cmp.Or(a.step-b.step, strings.Compare(adminclient.NameOf(a.from), adminclient.NameOf(b.from)), strings.Compare(adminclient.NameOf(a.to), adminclient.NameOf(b.to)), cmp.Compare(a.first, b.first))
 	})
 	return w
 }
@@ -89,7 +88,7 @@ func (w *walk) owns(row *recordv1.Row) bool {
 	switch {
 	case row.GetChain() != 0:
 		return chain.Same(row.GetChain(), w.mark)
-	case NameOf(row.GetSource()) == NameOf(w.root) && emittedBy(w.key, w.outcome, row):
+	case adminclient.NameOf(row.GetSource()) == adminclient.NameOf(w.root) && emittedBy(w.key, w.outcome, row):
 		return true
 	}
 	return row.GetParent() != nil && row.GetAcceptedAt() == w.key.GetAcceptedAt() && w.outcome.GetRows() > 0
@@ -99,9 +98,9 @@ func (w *walk) owns(row *recordv1.Row) bool {
 func fromAllShards[T any](ctx context.Context, w *walk, ask func(context.Context, uint32) ([]T, error)) []T {
 	cluster, err := w.admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
-		w.miss("the shards could not be listed: %s", Plain(err.Error()))
+		w.miss("the shards could not be listed: %s", adminclient.Plain(err.Error()))
 	}
-	all, missed := gather(ctx, cluster, ask)
+	all, missed := adminclient.Gather(ctx, cluster, ask)
 	for _, text := range missed {
 		w.miss("%s", text)
 	}
@@ -117,7 +116,7 @@ func (w *walk) waitingTimers(ctx context.Context) []*nodev1.TimerInfo {
 
 // timersOf returns the command's timers at an entity, or in the whole shard if that is nil.
 func (w *walk) timersOf(ctx context.Context, shard uint32, at *recordv1.Ref) ([]*nodev1.TimerInfo, error) {
-	timers, err := Timers(ctx, w.admin, &nodev1.ListTimersRequest{
+	timers, err := adminclient.Timers(ctx, w.admin, &nodev1.ListTimersRequest{
 		Shard: shard, Tenant: w.root.GetTenant(), Kind: at.GetKind(), Id: at.GetId(), Chain: w.mark, Limit: timersShown,
 	})
 	return slices.DeleteFunc(timers, func(t *nodev1.TimerInfo) bool { return !chain.Same(t.GetTimer().GetChain(), w.mark) }), err
@@ -126,7 +125,7 @@ func (w *walk) timersOf(ctx context.Context, shard uint32, at *recordv1.Ref) ([]
 // waitingRows asks all shards for the command's events.
 func (w *walk) waitingRows(ctx context.Context) []*recordv1.Row {
 	return fromAllShards(ctx, w, func(ctx context.Context, shard uint32) (own []*recordv1.Row, _ error) {
-		list, err := Outbox(ctx, w.admin, &nodev1.ListOutboxRequest{
+		list, err := adminclient.Outbox(ctx, w.admin, &nodev1.ListOutboxRequest{
 			Shard: shard, Filter: &nodev1.LaneFilter{Tenant: w.root.GetTenant()}, Limit: eventsWalked, Chain: w.mark, AcceptedAt: w.key.GetAcceptedAt(),
 		})
 		for _, r := range list {
@@ -161,7 +160,7 @@ func (w *walk) add(e effect) {
 // visit adds the lanes and timers of an entity that carry the command's mark. The entity has got an event from
 // source, which may be nil.
 func (w *walk) visit(ctx context.Context, at, source *recordv1.Ref) {
-	if _, visited := w.entities[NameOf(at)]; visited {
+	if _, visited := w.entities[adminclient.NameOf(at)]; visited {
 		return
 	}
 	if len(w.entities) == entitiesWalked {
@@ -173,7 +172,7 @@ func (w *walk) visit(ctx context.Context, at, source *recordv1.Ref) {
 		req.CommandType, req.Key = w.key.GetCommandType(), w.key.GetKey()
 	}
 	seen, err := w.admin.Inspect(ctx, req)
-	w.entities[NameOf(at)] = seen
+	w.entities[adminclient.NameOf(at)] = seen
 	for _, l := range seen.GetOutgoing() {
 		for _, row := range l.GetRows() {
 			if w.owns(row) {
@@ -201,7 +200,7 @@ func (w *walk) visit(ctx context.Context, at, source *recordv1.Ref) {
 		}
 	}
 	if err != nil {
-		w.miss("%s could not be inspected: %s", NameOf(at), Plain(err.Error()))
+		w.miss("%s could not be inspected: %s", adminclient.NameOf(at), adminclient.Plain(err.Error()))
 	}
 }
 
@@ -219,7 +218,7 @@ func (w *walk) visitRequested(ctx context.Context, at *recordv1.Ref, s *recordv1
 }
 
 // lane returns the lane of an effect, or nil if it has been removed or was not inspected.
-func (w *walk) lane(e effect) *nodev1.InspectedLane { return laneTo(w.entities[NameOf(e.from)], e.to) }
+func (w *walk) lane(e effect) *nodev1.InspectedLane { return laneTo(w.entities[adminclient.NameOf(e.from)], e.to) }
 
 // waiting returns how many events of an effect are not acknowledged.
 func (w *walk) waiting(e effect) uint64 {
@@ -240,10 +239,3 @@ func (w *walk) miss(format string, args ...any) {
 	}
 }
 
-// firstFew joins the first few items of a list with semicolons, and adds "and N more" for the rest.
-func firstFew(list []string) string {
-	if more := len(list) - few; more > 0 {
-		return fmt.Sprintf("%s; and %d more", strings.Join(list[:few], "; "), more)
-	}
-	return strings.Join(list, "; ")
-}

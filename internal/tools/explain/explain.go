@@ -1,17 +1,19 @@
-package adminclient
+package explain
 
 import (
+	"writ/internal/base/util/plural"
+	"writ/internal/tools/adminclient"
+	"strconv"
+	"errors"
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
 
 	"writ/actors/entity"
 	"writ/internal/base/storedtext"
-	"writ/internal/base/util/userjson"
 	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -25,17 +27,34 @@ type Question struct {
 	// Key is the idempotency key of a command that was sent to the entity in About.Source. Command is that
 	// command's type, if known.
 	Key, Command string
-	// WithoutTimelines leaves the steps of sagas out of the text. They are still in [Hop.Sagas].
-	WithoutTimelines bool
 }
 
-// Explain traces a key, an event or an entity across nodes, including the events that followed from it. It
-// writes its findings to out as text, and returns them as a tree.
-func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, out io.Writer) (*Hop, error) {
-	ref, x := q.About.GetSource(), &explainer{admin: admin, out: out, withoutTimelines: q.WithoutTimelines}
+// ParseEvent parses an event id of the form KIND/ID#N, or KIND/ID#EPOCH.N as listings print it. It returns
+// the emitter (KIND/ID) as text instead of as a reference, because only the caller knows the tenant.
+func ParseEvent(text string) (source string, id *recordv1.EventId, err error) {
+	at := strings.LastIndex(text, "#")
+	if at < 0 {
+		return "", nil, errors.New("give KIND/ID#N, e.g. account/alice#3")
+	}
+	id, number := &recordv1.EventId{}, text[at+1:]
+	if epoch, rest, both := strings.Cut(number, "."); both {
+		number = rest
+		if id.Epoch, err = strconv.ParseUint(epoch, 10, 64); err != nil || id.GetEpoch() == 0 {
+			return "", nil, errors.New("epochs are numbered from 1, e.g. account/alice#1.3")
+		}
+	}
+	if id.Sequence, err = strconv.ParseUint(number, 10, 64); err != nil || id.GetSequence() == 0 {
+		return "", nil, errors.New("events of a source are numbered from 1")
+	}
+	return text[:at], id, nil
+}
+
+// Gather traces a key, an event or an entity across nodes, including the events that followed from it.
+func Gather(ctx context.Context, admin nodev1.AdminServiceClient, q Question) (*Explanation, error) {
+	ref, x := q.About.GetSource(), &explainer{admin: admin}
 	seen, err := admin.Inspect(ctx, &nodev1.InspectRequest{Entity: ref, CommandType: q.Command, Key: []byte(q.Key)})
 	if err != nil {
-		return nil, fmt.Errorf("inspect %s: %w", NameOf(ref), err)
+		return nil, fmt.Errorf("inspect %s: %w", adminclient.NameOf(ref), err)
 	}
 	first := x.causalTrace.entity(ref)
 	first.Text = fmt.Sprintf("Shard %d, led by %s.", seen.GetShard(), seen.GetLeader())
@@ -53,18 +72,18 @@ func Explain(ctx context.Context, admin nodev1.AdminServiceClient, q Question, o
 		x.entity(ctx, ref, seen)
 	}
 	first.Sagas = x.sagas
-	return first, nil
+	return &Explanation{Trace: first, findings: x.found.details}, nil
 }
 
-// explainDepth limits the length of a chain of events that Explain follows.
+// explainDepth limits the length of a chain of events that Gather follows.
 const explainDepth = 8
 
-// explainer writes an explanation line by line.
+// explainer gathers an explanation.
 type explainer struct {
 	admin       nodev1.AdminServiceClient
-	out         io.Writer
+	found finding
 	causalTrace causalTrace
-	// decision is the line of output that answers the question: the outcome of the command with the requested
+	// decision is the finding that answers the question: the outcome of the command with the requested
 	// idempotency key, or what happened to the requested event if it is not in the outbox.
 	decision string
 	// explained holds the ids of the sink calls that were already described, because an explanation can reach
@@ -73,42 +92,23 @@ type explainer struct {
 	// hung holds the entities whose hanging handler was already described.
 	hung             []string
 	sagas            []*Saga
-	withoutTimelines bool
-	// muted is set while events are only drawn.
-	muted bool
 }
 
 func (x *explainer) decide(format string, args ...any) {
 	x.decision = fmt.Sprintf(format, args...)
-	x.say(0, "%s", x.decision)
+	x.found.add("%s", x.decision)
 }
 
-// say writes a line.
-func (x *explainer) say(depth int, format string, args ...any) {
-	if x.muted {
-		return
-	}
-	_, _ = fmt.Fprintln(x.out, strings.Repeat("  ", depth)+userjson.OneLine(fmt.Sprintf(format, args...)))
-}
-
-// ago formats a time, and how long ago it was.
-func (x *explainer) ago(unixNano int64) string {
-	at := time.Unix(0, unixNano)
-	return fmt.Sprintf("%s (%v ago)", stamp(at), time.Since(at).Round(time.Millisecond))
-}
-
-func stamp(at time.Time) string { return at.UTC().Format("2006-01-02T15:04:05.000Z") }
-
-// where prints which shard an entity is in, and which node leads that shard.
+// where adds which shard an entity is in, and which node leads that shard.
 func (x *explainer) where(ref *recordv1.Ref, seen *nodev1.InspectResponse) {
-	x.say(0, "%s of tenant %s is in shard %d, led by %s in term %d.", NameOf(ref), ref.GetTenant(), seen.GetShard(), seen.GetLeader(), seen.GetTerm())
-	x.sayHung(NameOf(ref), seen)
+	x.found.add("%s of tenant %s is in shard %d, led by %s in term %d.", adminclient.NameOf(ref), ref.GetTenant(), seen.GetShard(), seen.GetLeader(), seen.GetTerm())
+	x.addHung(adminclient.NameOf(ref), seen)
 }
 
-// sayHung says once that an entity's handler hangs, if it does.
-func (x *explainer) sayHung(name string, seen *nodev1.InspectResponse) {
+// addHung says once that an entity's handler hangs, if it does.
+func (x *explainer) addHung(name string, seen *nodev1.InspectResponse) {
 	if seen.GetHungOn() != "" && !slices.Contains(x.hung, name) {
-		x.say(0, "%s", x.hangs(name, seen))
+		x.found.add("%s", x.hangs(name, seen))
 	}
 }
 
@@ -118,7 +118,7 @@ func (x *explainer) hangs(name string, seen *nodev1.InspectResponse) string {
 		name, seen.GetHungOn(), time.Duration(seen.GetHungFor()).Round(time.Second), seen.GetLeader())
 }
 
-// key writes what happened to the command that was sent to the entity ref with the given idempotency key, and
+// key adds what happened to the command that was sent to the entity ref with the given idempotency key, and
 // to the events that the command emitted.
 func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen *nodev1.InspectResponse) {
 	x.where(ref, seen)
@@ -126,55 +126,55 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	if timer := seen.GetPending(); timer != nil {
 		k, outcome = timer.GetReply().GetKey(), timer.GetReply().GetOutcome()
 		x.decide("Key %q: %s was accepted %s, produced version %d, and deferred its reply. The reply is pending until %s at the latest, and retries wait for it.",
-			key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), timer.GetSet(), time.Unix(0, max(timer.GetDue(), timer.GetNext())).UTC().Format(time.RFC3339))
+			key, k.GetCommandType(), ago(k.GetAcceptedAt()), timer.GetSet(), time.Unix(0, max(timer.GetDue(), timer.GetNext())).UTC().Format(time.RFC3339))
 		x.consequences(ctx, ref, k, outcome)
 		return
 	}
 	if k == nil && len(x.sagas) > 0 {
 		x.decide("Key %q is no longer stored, but the saga that its command began is.", key)
-		x.saySagas()
+		x.addTimelines()
 		return
 	}
 	if k == nil {
 		x.decide("Nothing is stored under key %q: no command with it has been committed, or it has been forgotten.", key)
 		if through, restored := seen.GetExpiredThrough(), seen.GetRestoredAt(); restored > through {
-			x.decide("Key %q is not stored, but the cluster was restored %s: it is not known whether the old cluster executed it.", key, x.ago(restored))
+			x.decide("Key %q is not stored, but the cluster was restored %s: it is not known whether the old cluster executed it.", key, ago(restored))
 		} else if through != 0 {
-			x.say(0, "Keys accepted up to %s have been forgotten.", x.ago(through))
+			x.found.add("Keys accepted up to %s have been forgotten.", ago(through))
 		} else {
-			x.say(0, "This shard has not forgotten any key of this kind yet, so no command with this key was committed. It may still be in flight: run \"writ outcome\".")
+			x.found.add("This shard has not forgotten any key of this kind yet, so no command with this key was committed. It may still be in flight: run \"writ outcome\".")
 		}
 		return
 	}
 	switch outcome.GetDecision() {
 	case recordv1.Outcome_EXECUTED:
-		x.decide("Key %q: %s was executed once, accepted %s, and produced version %d.", key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion())
+		x.decide("Key %q: %s was executed once, accepted %s, and produced version %d.", key, k.GetCommandType(), ago(k.GetAcceptedAt()), outcome.GetVersion())
 	case recordv1.Outcome_REJECTED:
 		why := refusalText(&recordv1.Refusal{Reason: outcome.GetReason(), Message: outcome.GetMessage()})
 		if entity.Unfinished(outcome.GetReason()) {
 			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended without a result: %s. "+
 				"It may have taken effect, so do not send it with a new key. Every retry gets this answer.",
-				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), why)
+				key, k.GetCommandType(), ago(k.GetAcceptedAt()), why)
 			break
 		}
 		if len(x.sagas) > 0 && outcome.GetDeferred() {
 			x.decide("Key %q: %s was accepted %s and began a saga, which was undone: %s. Every retry gets this answer.",
-				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), why)
+				key, k.GetCommandType(), ago(k.GetAcceptedAt()), why)
 			break
 		}
 		if outcome.GetDeferred() {
 			x.decide("Key %q: %s was accepted %s and deferred its reply, which ended in a rejection at version %d: %s. The rejection itself has undone nothing, and every retry gets this answer.",
-				key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), outcome.GetVersion(), why)
+				key, k.GetCommandType(), ago(k.GetAcceptedAt()), outcome.GetVersion(), why)
 			break
 		}
 		x.decide("Key %q: %s was rejected by its handler, decided %s: %s. The state did not change, and every retry gets this answer.",
-			key, k.GetCommandType(), x.ago(k.GetAcceptedAt()), why)
+			key, k.GetCommandType(), ago(k.GetAcceptedAt()), why)
 	case recordv1.Outcome_CANCELLED:
-		x.decide("Key %q was cancelled %s: its command will never execute within the key's window.", key, x.ago(k.GetAcceptedAt()))
+		x.decide("Key %q was cancelled %s: its command will never execute within the key's window.", key, ago(k.GetAcceptedAt()))
 	case recordv1.Outcome_DECISION_UNSPECIFIED:
 		x.decide("Key %q holds an outcome that this version of writ does not recognize.", key)
 	}
-	x.say(0, "The key is remembered for at least another %v by the shard's clock.", time.Duration(max(0, k.GetExpiresAt()-seen.GetLogTime())).Round(time.Second))
+	x.found.add("The key is remembered for at least another %v by the shard's clock.", time.Duration(max(0, k.GetExpiresAt()-seen.GetLogTime())).Round(time.Second))
 	if outcome.GetDecision() == recordv1.Outcome_EXECUTED || outcome.GetDeferred() {
 		x.consequences(ctx, ref, k, outcome)
 	}
@@ -208,7 +208,7 @@ func stoppedAtSkipped(l *nodev1.InspectedLane) bool {
 // skippedHere explains how to restart a lane that is stopped at a skipped event.
 func skippedHere(l *nodev1.InspectedLane) string {
 	return fmt.Sprintf("event %d was skipped by an operator, and the lane is stopped until you run \"writ lanes %s %s\"",
-		l.GetRows()[0].GetSequence(), restartCommand(l.GetLane()), laneFlags(l))
+		l.GetRows()[0].GetSequence(), adminclient.RestartCommand(l.GetLane()), laneFlags(l))
 }
 
 // lanesRemoved reports whether an entity has emitted events in lanes that are no longer stored.
@@ -222,7 +222,7 @@ func lanesRemoved(seen *nodev1.InspectResponse) bool {
 
 func laneTo(seen *nodev1.InspectResponse, to *recordv1.Ref) *nodev1.InspectedLane {
 	for _, l := range seen.GetOutgoing() {
-		if NameOf(l.GetDestination()) == NameOf(to) {
+		if adminclient.NameOf(l.GetDestination()) == adminclient.NameOf(to) {
 			return l
 		}
 	}
@@ -238,26 +238,26 @@ func traceID(traceparent string) string {
 	return parts[1]
 }
 
-// event prints whether the requested event is still in its emitter's outbox, and if so, why. The parameter
+// event adds whether the requested event is still in its emitter's outbox, and if so, why. The parameter
 // "seen" must be the result of inspecting that emitter.
 func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *nodev1.InspectResponse) {
 	source, number := asked.GetSource(), asked.GetSequence()
 	x.where(source, seen)
 	if last := seen.GetEntity().GetSourceSequence(); number > last {
 		if seen.GetEntity() == nil {
-			x.decide("Nothing is stored about %s. It has never emitted event %d, or it was purged after the event was acknowledged.", NameOf(source), number)
+			x.decide("Nothing is stored about %s. It has never emitted event %d, or it was purged after the event was acknowledged.", adminclient.NameOf(source), number)
 		} else {
-			x.decide("Event %d does not exist: %s has emitted %d.", number, NameOf(source), last)
+			x.decide("Event %d does not exist: %s has emitted %d.", number, adminclient.NameOf(source), last)
 		}
 		if at := seen.GetRestoredAt(); at != 0 {
-			x.say(0, "The cluster was restored %s: it is not known whether the old cluster emitted it.", x.ago(at))
+			x.found.add("The cluster was restored %s: it is not known whether the old cluster emitted it.", ago(at))
 		}
 		return
 	}
 	// The outbox may hold an event with the requested sequence number but from a different epoch. This
 	// variable records that epoch.
 	var other uint64
-	if x.waitingEvents(ctx, 0, source, seen, func(event *recordv1.Row) bool {
+	if x.waitingEvents(ctx, &x.found, 0, source, seen, func(event *recordv1.Row) bool {
 		if event.GetSequence() != number {
 			return false
 		}
@@ -270,7 +270,7 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 		return
 	}
 	if other != 0 {
-		x.decide("Event %d is waiting, but is of epoch %d, not %d: ask for %s#%d.%d.", number, other, asked.GetEpoch(), NameOf(source), other, number)
+		x.decide("Event %d is waiting, but is of epoch %d, not %d: ask for %s#%d.%d.", number, other, asked.GetEpoch(), adminclient.NameOf(source), other, number)
 		return
 	}
 	if beyond(seen, number) {
@@ -279,7 +279,7 @@ func (x *explainer) event(ctx context.Context, asked *recordv1.EventId, seen *no
 	}
 	x.decide("Event %d is acknowledged: its destination has applied it once, or an operator has skipped it. It is no longer in the outbox.", number)
 	if asked.GetEpoch() != 0 {
-		x.say(0, "Whether it was of epoch %d cannot be checked, because only waiting events record their epoch.", asked.GetEpoch())
+		x.found.add("Whether it was of epoch %d cannot be checked, because only waiting events record their epoch.", asked.GetEpoch())
 	}
 }
 
@@ -306,46 +306,46 @@ func eventsShown(seen *nodev1.InspectResponse) int {
 	return longest
 }
 
-// entity prints a description of an entity's state, timers and lanes.
+// entity adds a description of an entity's state, timers and lanes.
 func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.InspectResponse) {
 	x.where(ref, seen)
 	e := seen.GetEntity()
 	if e == nil {
-		x.say(0, "Nothing is stored about it. It has never handled a command or an event, or it was deleted and purged, or it is a sink whose idle lanes were removed.")
+		x.found.add("Nothing is stored about it. It has never handled a command or an event, or it was deleted and purged, or it is a sink whose idle lanes were removed.")
 		return
 	}
-	x.say(0, "Version %d; %s executed or rejected with an idempotency key; %s emitted.", e.GetVersion(), count(e.GetDecided(), "command"), events(e.GetSourceSequence()))
+	x.found.add("Version %d; %s executed or rejected with an idempotency key; %s emitted.", e.GetVersion(), plural.Count(e.GetDecided(), "command"), events(e.GetSourceSequence()))
 	if e.GetDeleted() {
-		x.say(0, "It is deleted; its version and counters are kept.")
+		x.found.add("It is deleted; its version and counters are kept.")
 	}
 	x.ledger(seen.GetLedger())
 	x.findSagas(ctx, ref, &nodev1.ListSagasRequest{States: saga.OpenStates()})
-	x.saySagas()
+	x.addTimelines()
 	x.timers(ctx, ref, seen.GetShard())
 	for _, l := range seen.GetIncoming() {
-		x.say(0, "Incoming from %s: %s applied.", NameOf(l.GetSource()), events(l.GetApplied()-l.GetBase()))
+		x.found.add("Incoming from %s: %s applied.", adminclient.NameOf(l.GetSource()), events(l.GetApplied()-l.GetBase()))
 	}
 	for _, l := range seen.GetOutgoing() {
 		lane := l.GetLane()
-		x.say(0, "Outgoing to %s: %s emitted, %d acknowledged, %d skipped.", NameOf(l.GetDestination()), events(lane.GetNumbered()-lane.GetBase()), lane.GetConfirmed()-lane.GetBase(), lane.GetSkipped())
+		outgoing := x.found.add("Outgoing to %s: %s emitted, %d acknowledged, %d skipped.", adminclient.NameOf(l.GetDestination()), events(lane.GetNumbered()-lane.GetBase()), lane.GetConfirmed()-lane.GetBase(), lane.GetSkipped())
 		if hop := x.draw(ctx, ref, l.GetDestination(), l, lane.GetNumbered()); len(l.GetRows()) > 0 {
-			x.say(1, "%s", hop.why)
+			outgoing.add("%s", hop.why)
 		}
 	}
 	if lanesRemoved(seen) {
-		x.say(0, "Lanes that were idle or purged have been removed, and are not shown.")
+		x.found.add("Lanes that were idle or purged have been removed, and are not shown.")
 	}
 	if seen.GetCutIncoming() {
-		x.say(0, "It has more incoming lanes than are shown here.")
+		x.found.add("It has more incoming lanes than are shown here.")
 	}
 	if seen.GetCut() {
-		x.say(0, "It has more outgoing lanes than are shown here.")
+		x.found.add("It has more outgoing lanes than are shown here.")
 	}
 }
 
-// waitingEvents writes why each undelivered event of an emitter is waiting. It considers only the events for
+// waitingEvents adds why each undelivered event of an emitter is waiting. It considers only the events for
 // which wanted() returns true, and returns their number.
-func (x *explainer) waitingEvents(ctx context.Context, depth int, source *recordv1.Ref, seen *nodev1.InspectResponse, wanted func(*recordv1.Row) bool) int {
+func (x *explainer) waitingEvents(ctx context.Context, under *finding, depth int, source *recordv1.Ref, seen *nodev1.InspectResponse, wanted func(*recordv1.Row) bool) int {
 	n := 0
 	for _, l := range seen.GetOutgoing() {
 		var there *destinationView
@@ -357,25 +357,25 @@ func (x *explainer) waitingEvents(ctx context.Context, depth int, source *record
 			if there == nil {
 				there = x.destination(ctx, l)
 			}
-			x.say(depth, "Event %d of %s, %s, is at position %d in its lane to %s, accepted %s.", event.GetSequence(), NameOf(source),
-				cmp.Or(event.GetEvent().GetType(), "skipped by an operator"), event.GetLaneSequence(), NameOf(l.GetDestination()), x.ago(event.GetAcceptedAt()))
-			x.sayWhy(depth+1, l, event, there)
+			found := under.add("Event %d of %s, %s, is at position %d in its lane to %s, accepted %s.", event.GetSequence(), adminclient.NameOf(source),
+				cmp.Or(event.GetEvent().GetType(), "skipped by an operator"), event.GetLaneSequence(), adminclient.NameOf(l.GetDestination()), ago(event.GetAcceptedAt()))
+			x.addWhy(found, l, event, there)
 			x.drawEvent(l, event, there)
 			if there.seen != nil && depth < explainDepth {
-				x.downstream(ctx, depth+1, l.GetDestination(), there.seen, event)
+				x.downstream(ctx, found, depth+1, l.GetDestination(), there.seen, event)
 			}
 		}
 	}
 	return n
 }
 
-// downstream prints why the events that followed from the given event are still undelivered, if any are.
+// downstream adds why the events that followed from the given event are still undelivered, if any are.
 // Those are the events that its destination, the entity "at", emitted while handling it.
-func (x *explainer) downstream(ctx context.Context, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, event *recordv1.Row) {
-	x.waitingEvents(ctx, depth, at, seen, func(next *recordv1.Row) bool {
+func (x *explainer) downstream(ctx context.Context, under *finding, depth int, at *recordv1.Ref, seen *nodev1.InspectResponse, event *recordv1.Row) {
+	x.waitingEvents(ctx, under, depth, at, seen, func(next *recordv1.Row) bool {
 		parent := next.GetParent()
 		return parent != nil && parent.GetSequence() == event.GetSequence() && parent.GetEpoch() == event.GetEpoch() &&
-			NameOf(parent.GetSource()) == NameOf(event.GetSource())
+			adminclient.NameOf(parent.GetSource()) == adminclient.NameOf(event.GetSource())
 	})
 }
 
@@ -401,7 +401,7 @@ func (x *explainer) destination(ctx context.Context, l *nodev1.InspectedLane) *d
 // why returns a sentence that says why an event is still in the lane l, given the state of the lane's
 // destination.
 func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *destinationView) string {
-	lane, to := l.GetLane(), NameOf(l.GetDestination())
+	lane, to := l.GetLane(), adminclient.NameOf(l.GetDestination())
 	reason := strings.TrimRight(lane.GetReason(), ": ") // a rejection may have no message
 	switch {
 	case stoppedAtSkipped(l):
@@ -414,19 +414,19 @@ func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *des
 		return fmt.Sprintf("The lane is parked at position %d: %s.", lane.GetConfirmed()+1, lane.GetReason())
 	case lane.GetStatus() == recordv1.Lane_PARKED:
 		return fmt.Sprintf("The lane is parked at position %d after %s: %s. It is stopped until you run \"writ lanes replay %[4]s\" or \"writ lanes skip %[4]s\".",
-			lane.GetConfirmed()+1, number(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), reason, laneFlags(l))
+			lane.GetConfirmed()+1, plural.Of(uint64(lane.GetAttempts()), "refused delivery", "refused deliveries"), reason, laneFlags(l))
 	case lane.GetStatus() == recordv1.Lane_PAUSED:
 		return fmt.Sprintf("An operator has paused the lane: %s.", lane.GetReason())
 	case there.err != nil:
-		return fmt.Sprintf("The leader of %s does not answer (%v): the event is resent until it does, and this does not count as an attempt.", to, Plain(there.err.Error()))
+		return fmt.Sprintf("The leader of %s does not answer (%v): the event is resent until it does, and this does not count as an attempt.", to, adminclient.Plain(there.err.Error()))
 	case there.seen.GetHungOn() != "":
 		return x.hangs(to, there.seen)
-	case pendingCall(there.seen.GetLedger(), event) != nil:
-		return x.call(pendingCall(there.seen.GetLedger(), event))
+	case adminclient.PendingCall(there.seen.GetLedger(), event) != nil:
+		return callText(adminclient.PendingCall(there.seen.GetLedger(), event))
 	case there.delay != "":
 		return fmt.Sprintf("The lane waits: %s.", strings.TrimRight(there.delay, ": "))
 	case lane.GetAttempts() > 0:
-		return fmt.Sprintf("The event at position %d was refused (%s): %s. It will be retried; later events wait for it.", lane.GetConfirmed()+1, count(lane.GetAttempts(), "attempt"), reason)
+		return fmt.Sprintf("The event at position %d was refused (%s): %s. It will be retried; later events wait for it.", lane.GetConfirmed()+1, plural.Count(lane.GetAttempts(), "attempt"), reason)
 	case event.GetLaneSequence() > there.seen.GetApplied()+1:
 		return fmt.Sprintf("%s has applied the lane up to position %d; the earlier events must be applied first.", to, there.seen.GetApplied())
 	}
@@ -434,5 +434,5 @@ func (x *explainer) why(l *nodev1.InspectedLane, event *recordv1.Row, there *des
 }
 
 func laneFlags(l *nodev1.InspectedLane) string {
-	return Flags(Only(l.GetRows()[0].GetSource(), l.GetDestination()))
+	return adminclient.Flags(adminclient.Only(l.GetRows()[0].GetSource(), l.GetDestination()))
 }

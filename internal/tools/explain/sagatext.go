@@ -1,17 +1,13 @@
-package adminclient
+package explain
 
 import (
-	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
 	"writ/internal/base/util/truncate"
 	"writ/internal/kinds/saga"
-	nodev1 "writ/proto/writ/node/v1"
-	recordv1 "writ/proto/writ/record/v1"
 )
 
 const (
@@ -21,46 +17,18 @@ const (
 	messageBytes = 400
 )
 
-// findSagas adds those sagas of an entity to the explanation that a filter selects.
-func (x *explainer) findSagas(ctx context.Context, of *recordv1.Ref, filter *nodev1.ListSagasRequest) {
-	filter.Tenant, filter.Kind, filter.Id, filter.Timeline, filter.Limit = of.GetTenant(), of.GetKind(), of.GetId(), true, sagasShown
-	found, err := Sagas(ctx, x.admin, filter)
-	if err != nil {
-		x.say(0, "The sagas of %s could not be listed: %s", NameOf(of), Plain(err.Error()))
+func (p printer) sagas(list []*Saga) {
+	for _, s := range list {
+		s.Print(p.out)
 	}
-	for _, info := range found.GetSagas() {
-		if len(x.sagas) < sagasShown {
-			x.sagas = append(x.sagas, Timeline(ctx, x.admin, info))
-		}
-	}
-}
-
-func (x *explainer) hasSaga(of *recordv1.Ref, id string) bool {
-	return slices.ContainsFunc(x.sagas, func(s *Saga) bool { return s.ID == id && s.Entity == NameOf(of) })
-}
-
-// showsOpen reports whether a timeline says what a request of an entity waits for.
-func (x *explainer) showsOpen(of *recordv1.Ref, request *recordv1.Request) bool {
-	return slices.ContainsFunc(x.sagas, func(s *Saga) bool {
-		return s.ID == request.GetSaga() && s.Entity == NameOf(of) && slices.Contains(s.openCalls, request.GetCall())
-	})
-}
-
-func (x *explainer) saySagas() {
-	if x.withoutTimelines {
-		return
-	}
-	for _, s := range x.sagas {
-		s.Print(x.out)
-	}
-	if len(x.sagas) == sagasShown {
-		x.say(0, `There may be more sagas: see "writ sagas list".`)
+	if len(list) == sagasShown {
+		p.line(0, `There may be more sagas: see "writ sagas list".`)
 	}
 }
 
 // Print writes a saga's timeline as text.
 func (s *Saga) Print(out io.Writer) {
-	x, about := &explainer{out: out}, s.Command
+	p, about := printer{out: out}, s.Command
 	if s.Key != "" {
 		about += fmt.Sprintf(", key %q", s.Key)
 	}
@@ -71,42 +39,42 @@ func (s *Saga) Print(out io.Writer) {
 		about += ", requested by " + s.RequestedBy
 	}
 	if s.Open {
-		x.say(0, "Saga %s of %s (%s) is %s at step %s.", s.ID, s.Entity, about, s.State, s.Step)
+		p.line(0, "Saga %s of %s (%s) is %s at step %s.", s.ID, s.Entity, about, s.State, s.Step)
 	} else {
-		x.say(0, "Saga %s of %s (%s) was %s after %v.", s.ID, s.Entity, about, s.State, s.UpdatedAt.Sub(s.BeganAt).Round(time.Millisecond))
+		p.line(0, "Saga %s of %s (%s) was %s after %v.", s.ID, s.Entity, about, s.State, s.UpdatedAt.Sub(s.BeganAt).Round(time.Millisecond))
 	}
 	for _, step := range s.Steps {
-		x.say(1, "%d. %s, at %s%s", step.Number, step.Name, stamp(step.At), step.text())
+		p.line(1, "%d. %s, at %s%s", step.Number, step.Name, stamp(step.At), step.text())
 		for _, r := range step.Requests {
 			if r.Irreversible {
-				x.sagaCall("Irreversible: ", r.SagaCall)
+				p.sagaCall("Irreversible: ", r.SagaCall)
 			} else {
-				x.sagaCall("", r.SagaCall)
+				p.sagaCall("", r.SagaCall)
 			}
 			if r.Undo != nil {
-				x.sagaCall("Undo: ", *r.Undo)
+				p.sagaCall("Undo: ", *r.Undo)
 			}
 		}
 	}
 	for _, signal := range s.Signals {
-		x.say(1, "A signal that step %s has not received: %s.", signal.Step, signal.text())
+		p.line(1, "A signal that step %s has not received: %s.", signal.Step, signal.text())
 	}
 	if s.Failure != "" {
-		x.say(0, "The reason to undo it is %s.", s.Failure)
+		p.line(0, "The reason to undo it is %s.", s.Failure)
 	}
 	if s.State == saga.Stuck {
-		x.say(0, "It waits for an operator, because %s.", s.Why)
+		p.line(0, "It waits for an operator, because %s.", s.Why)
 	} else if s.Open {
-		x.say(0, "It waits for %s.", s.WaitsFor)
+		p.line(0, "It waits for %s.", s.WaitsFor)
 	}
 	if s.Reason != "" && s.Problem != saga.LaneParked && s.Problem != saga.UnknownOutcome { // the call shows those
-		x.say(0, "The latest error is: %s", s.Reason)
+		p.line(0, "The latest error is: %s", s.Reason)
 	}
 	if !s.Deadline.IsZero() {
-		x.say(0, "Its deadline is %s.", stamp(s.Deadline))
+		p.line(0, "Its deadline is %s.", stamp(s.Deadline))
 	}
 	if s.Advice != "" {
-		x.say(0, "%s", s.Advice)
+		p.line(0, "%s", s.Advice)
 	}
 }
 
@@ -135,7 +103,7 @@ func brief(json []byte) string {
 	return string(json)
 }
 
-func (x *explainer) sagaCall(role string, c SagaCall) {
+func (p printer) sagaCall(role string, c SagaCall) {
 	const depth = 3
 	what, state := c.Type+" to "+c.To, strings.ReplaceAll(c.State, "_", " ")
 	if c.Type == "" {
@@ -145,7 +113,7 @@ func (x *explainer) sagaCall(role string, c SagaCall) {
 	case c.To == "":
 		what = "handler " + c.Handler
 	case c.State == "open":
-		state += " since " + x.ago(c.SentAt.UnixNano())
+		state += " since " + ago(c.SentAt.UnixNano())
 	case !c.RetryAt.IsZero():
 		state += " until " + stamp(c.RetryAt)
 	case !c.SentAt.IsZero() && !c.AnsweredAt.IsZero():
@@ -157,10 +125,10 @@ func (x *explainer) sagaCall(role string, c SagaCall) {
 	if c.Settled {
 		state += ", as settled by an operator"
 	}
-	x.say(depth, "%s%s: %s", role, what, state)
+	p.line(depth, "%s%s: %s", role, what, state)
 	for _, detail := range [][2]string{{"Key: ", c.Key}, {"Request: ", brief(c.Request)}, {"Reply: ", brief(c.Reply)}, {"", c.Refusal}, {"", c.Waits}} {
 		if detail[1] != "" && detail[1] != "{}" {
-			x.say(depth+1, "%s%s", detail[0], detail[1])
+			p.line(depth+1, "%s%s", detail[0], detail[1])
 		}
 	}
 }

@@ -1,6 +1,8 @@
-package adminclient
+package explain
 
 import (
+	"writ/internal/base/util/plural"
+	"writ/internal/tools/adminclient"
 	"cmp"
 	"context"
 	"fmt"
@@ -16,7 +18,7 @@ import (
 // effectsShown limits the acknowledged events in an explanation, and also the waiting ones.
 const effectsShown = 50
 
-// consequences writes what has resulted from a command, in order: its sagas, its events and its timers.
+// consequences adds what has resulted from a command, in order: its sagas, its events and its timers.
 func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, k *recordv1.Key, outcome *recordv1.Outcome) {
 	w, isSaga := walkFrom(ctx, x.admin, ref, k, outcome), len(x.sagas) > 0
 	for _, t := range w.timers {
@@ -24,7 +26,7 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, k *reco
 			x.findSagas(ctx, t.GetEntity(), &nodev1.ListSagasRequest{Saga: s.GetId()})
 		}
 	}
-	x.saySagas()
+	x.addTimelines()
 	x.effects(ctx, w, isSaga)
 	timers := 0
 	for _, t := range w.timers {
@@ -33,31 +35,33 @@ func (x *explainer) consequences(ctx context.Context, ref *recordv1.Ref, k *reco
 		case timerrole.KeyClaim:
 		case timerrole.Ordinary, timerrole.Schedule, timerrole.PostponedRequest:
 			timers++
-			x.say(0, "It has led to timer %q of %s, which sends %s at %s.", t.GetName(), NameOf(t.GetEntity()), t.GetTimer().GetMessage().GetType(), stamp(time.Unix(0, t.GetTimer().GetDue())))
-			x.timerProblem(t)
+			timer := x.found.add("It has led to timer %q of %s, which sends %s at %s.", t.GetName(), adminclient.NameOf(t.GetEntity()), t.GetTimer().GetMessage().GetType(), stamp(time.Unix(0, t.GetTimer().GetDue())))
+			addTimerProblem(timer, t)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(w.entities)) {
-		x.sayHung(name, w.entities[name])
+		x.addHung(name, w.entities[name])
 	}
 	x.conclude(ctx, w, timers)
 	if id := traceID(outcome.GetTrace()); id != "" {
-		x.say(0, "Its trace ID is %s; the trace shows the time and attempt of each delivery.", id)
+		x.found.add("Its trace ID is %s; the trace shows the time and attempt of each delivery.", id)
 	} else if outcome.GetRows() > 0 && len(x.sagas) == 0 {
-		x.say(0, "It was not traced, so the times of its deliveries are not known.")
+		x.found.add("It was not traced, so the times of its deliveries are not known.")
 	}
 }
 
-// effects writes and draws the events that a walk has found. It does not write those that a saga's timeline covers.
-// isSaga says whether the command itself is a saga.
+// effects lists and draws the events that a walk has found. It only draws those that a saga's timeline covers. isSaga
+// says whether the command itself is a saga.
 func (x *explainer) effects(ctx context.Context, w *walk, isSaga bool) {
+	steps := x.found.add("")
 	if len(w.effects) > 0 && !isSaga {
-		x.say(0, "It emitted %s. These are its steps, except for acknowledged ones of which no record is left:", events(uint64(w.outcome.GetRows())))
+		steps.text = fmt.Sprintf("It emitted %s. These are its steps, except for acknowledged ones of which no record is left:", events(uint64(w.outcome.GetRows())))
 	}
 	shown, omitted, next := map[bool]int{}, 0, 1
 	for _, e := range w.effects {
-		x.muted = isSaga || omitted > 0
-		x.sayUnrecorded(next, e.step-1)
+		if !isSaga && omitted == 0 {
+			addUnrecorded(steps, next, e.step-1)
+		}
 		next = e.step + 1
 		shown[e.row != nil]++
 		if shown[e.row != nil] > effectsShown {
@@ -65,49 +69,51 @@ func (x *explainer) effects(ctx context.Context, w *walk, isSaga bool) {
 			continue
 		}
 		x.causalTrace.join(w.root, e.from)
-		x.muted = isSaga && w.waiting(e) == 0 || x.showsOpen(e.from, e.row.GetRequest())
+		describe := x.pastEffect
 		if e.row != nil {
-			x.waitingEffect(ctx, w, e)
-		} else {
-			x.pastEffect(ctx, w, e)
+			describe = x.waitingEffect
+		}
+		covered := (isSaga && w.waiting(e) == 0) || x.showsOpen(e.from, e.row.GetRequest())
+		if step := describe(ctx, w, e); !covered {
+			steps.details = append(steps.details, step)
 		}
 	}
-	x.muted = false
 	if omitted > 0 {
-		x.say(1, "%d more are not shown.", omitted)
+		steps.add("%d more are not shown.", omitted)
 	}
 }
 
-// sayUnrecorded accounts for the steps from first to last, if any, which are known only because a later one exists.
-func (x *explainer) sayUnrecorded(first, last int) {
+// addUnrecorded accounts for the steps from first to last, if any, which are known only because a later one exists.
+func addUnrecorded(steps *finding, first, last int) {
 	const why = "applied, but no record was found, because a lane remembers only its latest event"
 	if first == last {
-		x.say(1, "Step %d: %s.", first, why)
+		steps.add("Step %d: %s.", first, why)
 	} else if first < last {
-		x.say(1, "Steps %d to %d: %s.", first, last, why)
+		steps.add("Steps %d to %d: %s.", first, last, why)
 	}
 }
 
-func (x *explainer) waitingEffect(ctx context.Context, w *walk, e effect) {
+func (x *explainer) waitingEffect(ctx context.Context, w *walk, e effect) *finding {
 	doubt := ""
 	if e.uncertain() {
 		doubt = " It names no command, but was accepted at the same time."
 	}
-	x.say(1, "Step %d: event %d of %s, %s, waits at position %d in its lane to %s.%s", e.step, e.row.GetSequence(), NameOf(e.from),
-		cmp.Or(e.row.GetEvent().GetType(), "skipped by an operator"), e.first, NameOf(e.to), doubt)
+	step := newFinding("Step %d: event %d of %s, %s, waits at position %d in its lane to %s.%s", e.step, e.row.GetSequence(), adminclient.NameOf(e.from),
+		cmp.Or(e.row.GetEvent().GetType(), "skipped by an operator"), e.first, adminclient.NameOf(e.to), doubt)
 	l := w.lane(e)
 	if len(l.GetRows()) == 0 {
 		l = x.showLane(ctx, e.from, e.to)
 	}
 	if len(l.GetRows()) > 0 {
 		there := x.destination(ctx, l)
-		x.sayWhy(2, l, e.row, there)
-		if call := pendingCall(there.seen.GetLedger(), e.row); call.GetLaneSequence() == e.first && x.firstMention(call) {
-			x.say(2, "%s", x.call(call))
+		x.addWhy(step, l, e.row, there)
+		if call := adminclient.PendingCall(there.seen.GetLedger(), e.row); call.GetLaneSequence() == e.first && x.firstMention(call) {
+			step.add("%s", callText(call))
 		}
 		x.drawEvent(l, e.row, there)
 		x.causalTrace.lane(e.from, e.to).Maybe = e.uncertain()
 	}
+	return step
 }
 
 // showLane returns a lane with its first waiting events. It has none if the lane cannot be read.
@@ -116,9 +122,9 @@ func (x *explainer) showLane(ctx context.Context, from, to *recordv1.Ref) *nodev
 	return &nodev1.InspectedLane{Destination: to, Lane: shown.GetLane().GetLane(), Rows: shown.GetRows()}
 }
 
-func (x *explainer) pastEffect(ctx context.Context, w *walk, e effect) {
-	hop, l, source := x.causalTrace.lane(e.from, e.to), w.lane(e), w.entities[NameOf(e.from)]
-	what, progress, state := fmt.Sprintf("position %d in the lane", e.first), "applied once and acknowledged", Confirmed
+func (x *explainer) pastEffect(ctx context.Context, w *walk, e effect) *finding {
+	hop, l, source := x.causalTrace.lane(e.from, e.to), w.lane(e), w.entities[adminclient.NameOf(e.from)]
+	what, progress, state := fmt.Sprintf("position %d in the lane", e.first), "applied once and acknowledged", adminclient.Confirmed
 	if e.last > e.first {
 		what = fmt.Sprintf("positions %d to %d in the lane", e.first, e.last)
 	}
@@ -135,11 +141,12 @@ func (x *explainer) pastEffect(ctx context.Context, w *walk, e effect) {
 		progress = fmt.Sprintf("acknowledged; an operator has skipped %s in this lane", events(lane.GetSkipped()))
 		hop.Text = cmp.Or(hop.Text, fmt.Sprintf("An operator has skipped %s in this lane.", events(lane.GetSkipped())))
 	}
-	x.say(1, "Step %d: %s from %s to %s: %s.", e.step, what, NameOf(e.from), NameOf(e.to), progress)
+	step := newFinding("Step %d: %s from %s to %s: %s.", e.step, what, adminclient.NameOf(e.from), adminclient.NameOf(e.to), progress)
 	hop.State, hop.Via = cmp.Or(hop.State, state), cmp.Or(hop.Via, fmt.Sprint("Step ", e.step))
 	if e.first != 0 {
-		x.calls(2, hop, w.entities[NameOf(e.to)].GetLedger(), e.from, e.first, e.last)
+		x.calls(step, hop, w.entities[adminclient.NameOf(e.to)].GetLedger(), e.from, e.first, e.last)
 	}
+	return step
 }
 
 // conclude says whether anything of the command is left to do.
@@ -152,23 +159,23 @@ func (x *explainer) conclude(ctx context.Context, w *walk, timers int) {
 	moved := waiting == 0 && len(w.missed) == 0 && len(w.waitingRows(ctx)) > 0
 	switch {
 	case waiting > 0:
-		x.say(0, "%s downstream.", events(waiting)+wait(waiting))
+		x.found.add("%s downstream.", plural.Of(waiting, "event waits", "events wait"))
 		if len(w.missed) > 0 {
-			x.say(0, "There may be more, because not everything could be checked: %s.", firstFew(w.missed))
+			x.found.add("There may be more, because not everything could be checked: %s.", adminclient.FirstFew(w.missed))
 		}
 	case len(w.missed) > 0:
-		x.say(0, "Nothing that was checked is waiting, but not everything could be checked: %s.", firstFew(w.missed))
+		x.found.add("Nothing that was checked is waiting, but not everything could be checked: %s.", adminclient.FirstFew(w.missed))
 	case moved:
-		x.say(0, "Its events moved during the check: run it again.")
+		x.found.add("Its events moved during the check: run it again.")
 	case slices.ContainsFunc(x.sagas, func(s *Saga) bool { return s.Open }):
 	case timers > 0:
-		x.say(0, "None of its events waits, but %s still set.", number(uint64(timers), "timer is", "timers are"))
+		x.found.add("None of its events waits, but %s still set.", plural.Of(uint64(timers), "timer is", "timers are"))
 	case len(w.effects) == 0 && w.outcome.GetRows() == 0:
-		x.say(0, "None of its events is waiting: it emitted none, or their destinations have acknowledged them all.")
+		x.found.add("None of its events is waiting: it emitted none, or their destinations have acknowledged them all.")
 	case x.noneSkipped(ctx):
-		x.say(0, "Nothing waits downstream: everything that it caused has been applied.")
+		x.found.add("Nothing waits downstream: everything that it caused has been applied.")
 	default:
-		x.say(0, "Nothing waits downstream: each event that it caused has been applied, unless an operator has skipped it.")
+		x.found.add("Nothing waits downstream: each event that it caused has been applied, unless an operator has skipped it.")
 	}
 }
 

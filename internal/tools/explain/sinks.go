@@ -1,6 +1,8 @@
-package adminclient
+package explain
 
 import (
+	"writ/internal/base/util/plural"
+	"writ/internal/tools/adminclient"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,51 +12,41 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// ledger describes the calls in a sink's ledger. It writes nothing if l is nil, as it is for an entity that
+// ledger describes the calls in a sink's ledger. It adds nothing if l is nil, as it is for an entity that
 // does not belong to a sink.
 func (x *explainer) ledger(l *sinkv1.Ledger) {
 	if l == nil {
 		return
 	}
-	x.say(0, "It belongs to a sink. Its events: %s.", CountsText(l.GetCounts()))
+	sink := x.found.add("It belongs to a sink. Its events: %s.", adminclient.CountsText(l.GetCounts()))
 	for _, call := range slices.Concat(l.GetEnded(), l.GetPending()) {
-		x.say(1, "%s", x.call(call))
+		sink.add("%s", callText(call))
 	}
 }
 
-// calls writes how a sink's receiver answered the events at positions [first, last] of the lane from the
+// calls adds how a sink's receiver answered the events at positions [first, last] of the lane from the
 // given emitter. It takes the answers from l, the sink's ledger. If the lane's destination is not a sink, l
-// is nil and nothing is written.
-func (x *explainer) calls(depth int, hop *Hop, l *sinkv1.Ledger, source *recordv1.Ref, first, last uint64) {
+// is nil and nothing is added.
+func (x *explainer) calls(under *finding, hop *Hop, l *sinkv1.Ledger, source *recordv1.Ref, first, last uint64) {
 	found := false
 	for _, call := range slices.Concat(l.GetEnded(), l.GetPending()) {
-		if n := call.GetLaneSequence(); EmitterOf(call) == NameOf(source) && first <= n && n <= last {
+		if n := call.GetLaneSequence(); adminclient.EmitterOf(call) == adminclient.NameOf(source) && first <= n && n <= last {
 			found = true
 			hop.call(call)
 			if x.firstMention(call) {
-				x.say(depth, "%s", x.call(call))
+				under.add("%s", callText(call))
 			}
 		}
 	}
 	if l != nil && !found {
-		x.say(depth, "The destination is a sink. Its ledger keeps only recent calls, and has none for these events.")
+		under.add("The destination is a sink. Its ledger keeps only recent calls, and has none for these events.")
 	}
 }
 
-// pendingCall returns the sink's pending call for the lane of an event, or nil.
-func pendingCall(l *sinkv1.Ledger, event *recordv1.Row) *sinkv1.Call {
-	for _, call := range l.GetPending() {
-		if EmitterOf(call) == NameOf(event.GetSource()) {
-			return call
-		}
-	}
-	return nil
-}
-
-func (x *explainer) call(c *sinkv1.Call) string {
-	text := fmt.Sprintf("The event at position %d from %s has the external id %s: %s", c.GetLaneSequence(), EmitterOf(c), c.GetEventId(), c.GetState())
+func callText(c *sinkv1.Call) string {
+	text := fmt.Sprintf("The event at position %d from %s has the external id %s: %s", c.GetLaneSequence(), adminclient.EmitterOf(c), c.GetEventId(), c.GetState())
 	if c.GetLastAt() != 0 {
-		text += fmt.Sprintf(" after %s, the latest at %s", count(c.GetAttempts(), "attempt"), x.ago(c.GetLastAt()))
+		text += fmt.Sprintf(" after %s, the latest at %s", plural.Count(c.GetAttempts(), "attempt"), ago(c.GetLastAt()))
 	}
 	return strings.Join(append([]string{text}, callDetails(c)...), "; ") + "."
 }
@@ -95,12 +87,12 @@ func (x *explainer) firstMention(c *sinkv1.Call) bool {
 	return true
 }
 
-// sayWhy writes what an event is waiting for. All events of a lane to a sink wait for the same call, which is
+// addWhy adds what an event is waiting for. All events of a lane to a sink wait for the same call, which is
 // described only once.
-func (x *explainer) sayWhy(depth int, l *nodev1.InspectedLane, event *recordv1.Row, there *destinationView) {
+func (x *explainer) addWhy(under *finding, l *nodev1.InspectedLane, event *recordv1.Row, there *destinationView) {
 	text := x.why(l, event, there)
-	if call := pendingCall(there.seen.GetLedger(), event); call != nil && text == x.call(call) && !x.firstMention(call) {
+	if call := adminclient.PendingCall(there.seen.GetLedger(), event); call != nil && text == callText(call) && !x.firstMention(call) {
 		text = fmt.Sprintf("It waits for the call of position %d.", call.GetLaneSequence())
 	}
-	x.say(depth, "%s", text)
+	under.add("%s", text)
 }
