@@ -1,10 +1,11 @@
 package cluster
 
 import (
-	"google.golang.org/protobuf/proto"
 	"context"
 	"slices"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/internal/base/format"

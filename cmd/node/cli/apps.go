@@ -74,10 +74,10 @@ func (c *appsListCommand) Run(ctx context.Context, std streams, cluster *admincl
 }
 
 type appsRemoveCommand struct {
-	target     `embed:""`
-	App        string `arg:"" help:"The app's name."`
-	Yes        bool   `help:"Remove it. Without this flag, only say what would happen."`
-	Force      bool   `help:"Remove it even if open sagas need its kinds."`
+	target      `embed:""`
+	App         string `arg:"" help:"The app's name."`
+	Yes         bool   `help:"Remove it. Without this flag, only say what would happen."`
+	Force       bool   `help:"Remove it even if open sagas need its kinds."`
 	changeFlags `embed:""`
 }
 

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	nodev1 "writ/proto/writ/node/v1"
 	"cmp"
 	"context"
 	"errors"
@@ -9,6 +8,8 @@ import (
 	"io"
 	"strings"
 	"time"
+
+	nodev1 "writ/proto/writ/node/v1"
 
 	"writ/internal/services/backup"
 )
@@ -153,7 +154,7 @@ func (f *retentionFlags) retention() (backup.Retention, error) {
 type backupPruneCommand struct {
 	backupPlace    `embed:""`
 	retentionFlags `embed:""`
-	changeFlags `embed:""`
+	changeFlags    `embed:""`
 }
 
 func (c *backupPruneCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {

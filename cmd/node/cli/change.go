@@ -1,15 +1,16 @@
 package cli
 
 import (
-	"google.golang.org/protobuf/proto"
-	"encoding/json"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"reflect"
 	"time"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/alecthomas/kong"
 

@@ -9,7 +9,7 @@ import (
 
 // clusterAcceptCommand lets a node serve although its binary would misread stored data.
 type clusterAcceptCommand struct {
-	target `embed:""`
+	target      `embed:""`
 	changeFlags `embed:""`
 	Node        string `arg:"" help:"Name of the node that refuses to serve."`
 	Yes         bool   `help:"Accept the changes. Without it, they are only listed."`

@@ -16,7 +16,7 @@ import (
 
 // clusterCompactCommand rewrites shard files, one replica after the other.
 type clusterCompactCommand struct {
-	target `embed:""`
+	target      `embed:""`
 	changeFlags `embed:""`
 	Shard       []uint32 `help:"Compact only these shards."`
 	Node        []string `help:"Compact only the replicas on these nodes."`
@@ -98,7 +98,7 @@ func (c *clusterCompactCommand) compact(
 		if failed == nil {
 			r.BytesBefore, r.BytesAfter = res.GetBytesBefore(), res.GetBytesAfter()
 			done, progressed = append(done, r), time.Now()
-				fmt.Fprintf(std.out, "shard %d on %s: %.1f MiB, was %.1f MiB\n", r.Shard, r.Node, float64(r.BytesAfter)/(1<<20), float64(r.BytesBefore)/(1<<20))
+			fmt.Fprintf(std.out, "shard %d on %s: %.1f MiB, was %.1f MiB\n", r.Shard, r.Node, float64(r.BytesAfter)/(1<<20), float64(r.BytesBefore)/(1<<20))
 		}
 		if s, err = readStatus(ctx); err != nil {
 			return nil, fmt.Errorf("compacted %d of %s: %w", len(done), total, cmp.Or(failed, err))

@@ -15,8 +15,8 @@ import (
 
 // waitFlags set how long a subcommand waits for its operation, and how it prints the result.
 type waitFlags struct {
-	target `embed:""`
-	Wait   time.Duration `default:"10m" help:"How long to wait for the operation to complete. With 0, return as soon as the cluster has accepted it."`
+	target      `embed:""`
+	Wait        time.Duration `default:"10m" help:"How long to wait for the operation to complete. With 0, return as soon as the cluster has accepted it."`
 	changeFlags `embed:"" set:"json=one JSON object at the end. Progress goes to standard error"`
 }
 
@@ -54,8 +54,8 @@ func (c *clusterDrainCommand) change(ctx context.Context, std streams, _ nodev1.
 
 // clusterRemoveCommand removes a node from the cluster.
 type clusterRemoveCommand struct {
-	waitFlags  `embed:""`
-	Node       string `arg:"" help:"Name of the node."`
+	waitFlags `embed:""`
+	Node      string `arg:"" help:"Name of the node."`
 }
 
 func (c *clusterRemoveCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {

@@ -11,7 +11,7 @@ import (
 
 // clusterUpgradeCommand raises the active format.
 type clusterUpgradeCommand struct {
-	target `embed:""`
+	target      `embed:""`
 	changeFlags `embed:""`
 }
 

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"writ/internal/services/guarantee"
-	"writ/actors/entity"
 	"cmp"
 	"context"
 	"fmt"
@@ -11,6 +9,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"writ/actors/entity"
+	"writ/internal/services/guarantee"
 
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -88,7 +89,7 @@ func printGuarantee(w io.Writer, g *writv1.Guarantee) {
 // contractSetCommand changes the contract.
 type contractSetCommand struct {
 	target       `embed:""`
-	changeFlags `embed:"" set:"dryRun=Show the resulting contract, and change nothing. Only the real run checks the windows of single kinds."`
+	changeFlags  `embed:"" set:"dryRun=Show the resulting contract, and change nothing. Only the real run checks the windows of single kinds."`
 	Window       *time.Duration    `help:"Minimum time for which idempotency keys are remembered."`
 	Kind         map[string]string `placeholder:"KIND=DURATION" help:"The window for one kind, e.g. --kind account=48h. 0 removes that kind's override."`
 	RetryHorizon *time.Duration    `help:"How long clients may retry one key."`

@@ -68,9 +68,9 @@ func (c *crashesListCommand) Run(ctx context.Context, std streams, admin nodev1.
 
 // crashesForgetCommand clears crash records.
 type crashesForgetCommand struct {
-	target `embed:""`
-	What   string `arg:"" optional:"" help:"The record to clear, exactly as \"writ crashes list\" shows it."`
-	All    bool   `help:"Clear all records."`
+	target      `embed:""`
+	What        string `arg:"" optional:"" help:"The record to clear, exactly as \"writ crashes list\" shows it."`
+	All         bool   `help:"Clear all records."`
 	changeFlags `embed:"" set:"json=one JSON object per node"`
 }
 

@@ -32,7 +32,7 @@ type definitionCommands[C definitionClass] struct {
 	Show   definitionsShow[C]   `cmd:"" help:"Show one definition and its state."`
 	Check  definitionsCheck[C]  `cmd:"" help:"Check that every node can read the secrets and reach the external system, without side effects. Exits with 1 if one cannot."`
 	Pause  definitionsPause[C]  `cmd:"" help:"Pause one definition until it is resumed. For a sink, wait up to 35 seconds for its running calls."`
-	Resume definitionsPause[C] `cmd:"" help:"Resume a paused definition."`
+	Resume definitionsPause[C]  `cmd:"" help:"Resume a paused definition."`
 	Remove definitionsRemove[C] `cmd:"" help:"Remove a definition."`
 }
 
@@ -45,9 +45,9 @@ type definitionAction[C definitionClass] struct {
 
 // definitionChange holds the flags of the subcommands that change sinks or sources.
 type definitionChange[C definitionClass] struct {
-	target `embed:""`
+	target      `embed:""`
 	changeFlags `embed:""`
-	of C
+	of          C
 }
 
 type definitionsSet[C definitionClass] struct {
@@ -70,7 +70,7 @@ type definitionsShow[C definitionClass] struct {
 // definitionsPause pauses or resumes a definition.
 type definitionsPause[C definitionClass] struct {
 	definitionChange[C] `embed:""`
-	Name string `arg:"" help:"Name of the sink or source."`
+	Name                string `arg:"" help:"Name of the sink or source."`
 }
 
 type definitionsList[C definitionClass] struct {

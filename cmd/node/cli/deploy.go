@@ -25,12 +25,12 @@ import (
 
 // deployCommand stores the manifest of an app in a cluster.
 type deployCommand struct {
-	target  `embed:""`
+	target      `embed:""`
 	changeFlags `embed:"" set:"dryRun=Only run the check."`
-	Options deployOptions `embed:""`
-	File    string        `placeholder:"FILE" help:"Read the manifest from this file instead of running a command."`
-	Back    string        `placeholder:"APP" help:"Return to the previous version of this app. If a deploy of it is waiting for workers, cancel that instead."`
-	Command commandLine   `arg:"" optional:"" help:"The command that starts the app's worker, after \"--\". It is run to print the manifest."`
+	Options     deployOptions `embed:""`
+	File        string        `placeholder:"FILE" help:"Read the manifest from this file instead of running a command."`
+	Back        string        `placeholder:"APP" help:"Return to the previous version of this app. If a deploy of it is waiting for workers, cancel that instead."`
+	Command     commandLine   `arg:"" optional:"" help:"The command that starts the app's worker, after \"--\". It is run to print the manifest."`
 }
 
 // commandLine is a program with its arguments. It is a named type because a plain []string would be parsed by
@@ -39,10 +39,10 @@ type commandLine []string
 
 // appResult is the JSON output of a deploy, and of the removal of an app.
 type appResult struct {
-	App string `json:"app"`
+	App     string `json:"app"`
 	Version string `json:"version,omitempty"`
 	// State is "preview", "refused", "accepted" (the switch has not been seen), "current" or "removed".
-	State string `json:"state"`
+	State string         `json:"state"`
 	Check *schema.Report `json:"check,omitempty"`
 }
 
@@ -54,7 +54,7 @@ type deployOptions struct {
 	SkipCount  bool          `help:"Do not count the stored states, tables and journals, which takes a scan of all entities. Their types are then not checked."`
 
 	dryRun bool
-	quiet bool // if set, do not report that the version has become current
+	quiet  bool // if set, do not report that the version has become current
 }
 
 func (c *deployCommand) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {

@@ -15,15 +15,15 @@ type jobFlags struct {
 	tenantTarget `embed:""`
 	strictTenant `embed:""`
 
-	Kind       string  `required:"" help:"Kind of the entities, e.g. account."`
-	AllTenants bool    `help:"Cover the entities of every tenant. The job itself belongs to --tenant."`
-	Prefix     *string `help:"Only entities whose ID starts with this prefix."`
-	Index      *string `and:"index" help:"With --value: only entities that have that value in this index."`
-	Value      *string `and:"index" help:"The value in --index."`
-	Name       *string `help:"Name of the job. Repeating the command with the same name follows the existing job instead of starting another. Default: a random name."`
-	Rate       uint32  `help:"Maximum number of entities per second. Retries count too. Default: the job yields to clients while the cluster is busy, and has no limit otherwise."`
+	Kind        string  `required:"" help:"Kind of the entities, e.g. account."`
+	AllTenants  bool    `help:"Cover the entities of every tenant. The job itself belongs to --tenant."`
+	Prefix      *string `help:"Only entities whose ID starts with this prefix."`
+	Index       *string `and:"index" help:"With --value: only entities that have that value in this index."`
+	Value       *string `and:"index" help:"The value in --index."`
+	Name        *string `help:"Name of the job. Repeating the command with the same name follows the existing job instead of starting another. Default: a random name."`
+	Rate        uint32  `help:"Maximum number of entities per second. Retries count too. Default: the job yields to clients while the cluster is busy, and has no limit otherwise."`
 	changeFlags `embed:"" set:"json=the job as one JSON object" set:"dryRun=Run the handlers or conversions and report their outcomes, but store nothing."`
-	Detach     bool    `help:"Return at once instead of following the job."`
+	Detach      bool `help:"Return at once instead of following the job."`
 }
 
 // Validate refuses empty values, so that an unset shell variable does not select all entities.

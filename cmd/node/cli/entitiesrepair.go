@@ -29,17 +29,17 @@ type entitiesRepairCommand struct {
 	tenantTarget `embed:""`
 	entityFlags  `embed:""`
 
-	State      string  `xor:"source" placeholder:"JSON" help:"The whole new state. Fields that it leaves out are cleared. The tables are kept."`
-	StateFile  string  `xor:"source" placeholder:"FILE" help:"Like --state, but read the state from a file. Use - for standard input."`
-	From       string  `xor:"source" placeholder:"PLACE" help:"Take the state and the tables from a backup: a directory, or s3://BUCKET/PREFIX."`
-	Delete     bool    `xor:"source" help:"Delete the entity with its tables and timers, without running a handler."`
-	Table      *string `and:"entry" placeholder:"NAME" help:"With --entry: apply --state, --state-file or --delete to one entry of this table instead of to the entity."`
-	Entry      *string `and:"entry" placeholder:"KEY" help:"The key of the entry in --table."`
-	Backup     *string `xor:"point" placeholder:"ID" help:"With --from: ID of a backup, from \"writ backup list\". Default: the latest state, including the archived log."`
-	At         *string `xor:"point" placeholder:"TIME" help:"With --from: use the latest restore point that contains nothing after this time, e.g. 2026-03-01T14:30:00Z."`
-	KeyFile    string  `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"With --from: file with the secret key, if the backup is encrypted."`
-	Scratch    string  `placeholder:"DIR" help:"With --from: directory in which the shards are temporarily unpacked, unencrypted. Default: the system's temporary directory."`
-	IfVersion  *uint64 `placeholder:"N" help:"Commit the repair if the entity is at this version. Without it, the difference is shown and nothing is changed."`
+	State       string  `xor:"source" placeholder:"JSON" help:"The whole new state. Fields that it leaves out are cleared. The tables are kept."`
+	StateFile   string  `xor:"source" placeholder:"FILE" help:"Like --state, but read the state from a file. Use - for standard input."`
+	From        string  `xor:"source" placeholder:"PLACE" help:"Take the state and the tables from a backup: a directory, or s3://BUCKET/PREFIX."`
+	Delete      bool    `xor:"source" help:"Delete the entity with its tables and timers, without running a handler."`
+	Table       *string `and:"entry" placeholder:"NAME" help:"With --entry: apply --state, --state-file or --delete to one entry of this table instead of to the entity."`
+	Entry       *string `and:"entry" placeholder:"KEY" help:"The key of the entry in --table."`
+	Backup      *string `xor:"point" placeholder:"ID" help:"With --from: ID of a backup, from \"writ backup list\". Default: the latest state, including the archived log."`
+	At          *string `xor:"point" placeholder:"TIME" help:"With --from: use the latest restore point that contains nothing after this time, e.g. 2026-03-01T14:30:00Z."`
+	KeyFile     string  `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"With --from: file with the secret key, if the backup is encrypted."`
+	Scratch     string  `placeholder:"DIR" help:"With --from: directory in which the shards are temporarily unpacked, unencrypted. Default: the system's temporary directory."`
+	IfVersion   *uint64 `placeholder:"N" help:"Commit the repair if the entity is at this version. Without it, the difference is shown and nothing is changed."`
 	changeFlags `embed:""`
 }
 

@@ -1,16 +1,17 @@
 package cli
 
 import (
-	"writ/internal/api/auth"
-	"reflect"
-	"io"
-	"encoding/json"
 	"context"
+	"encoding/json"
+	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
+
+	"writ/internal/api/auth"
 
 	"github.com/alecthomas/kong"
 
@@ -111,7 +112,7 @@ func TestDryRunAndEntity(t *testing.T) {
 			"cluster compact --purge-log": "would be purged", "cluster drain n1 --undo": "would accept", "jobs retry gift": "would retry",
 			"tenants remove default --yes": "would delete",
 		} {
-			c.writ(strings.Fields(args + " --dry-run")...).says(t, 0, text, "othing was changed")
+			c.writ(strings.Fields(args+" --dry-run")...).says(t, 0, text, "othing was changed")
 			if out := c.writ(strings.Fields(args + " --dry-run --json")...).out; !json.Valid([]byte(out)) {
 				t.Errorf("writ %s --json prints %q", args, out)
 			}

@@ -1,9 +1,9 @@
 package cli
 
 import (
-	"errors"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -23,10 +23,10 @@ type jobsCommand struct {
 	Show     jobsShowCommand     `cmd:"" help:"Show a job's progress, and the entities that need attention."`
 	Failures jobsFailuresCommand `cmd:"" help:"List all entities whose outcome in a job is failed or unknown."`
 	Retry    jobsRetryCommand    `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Send a job's command again, under its original key, to the entities that failed, are unknown, or were not reached."`
-	Pause    jobChange    `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Stop a job after the entities that it has in progress."`
+	Pause    jobChange           `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Stop a job after the entities that it has in progress."`
 	Resume   jobsResumeCommand   `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Continue a paused job, or change a job's rate."`
-	Cancel   jobChange   `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"End a job. What it has done stays."`
-	Forget   jobChange   `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Remove the record of a finished job, with its command and its list of entities. Its name then starts a new job."`
+	Cancel   jobChange           `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"End a job. What it has done stays."`
+	Forget   jobChange           `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Remove the record of a finished job, with its command and its list of entities. Its name then starts a new job."`
 }
 
 type jobsListCommand struct {
@@ -60,7 +60,7 @@ type jobsShowCommand struct {
 	tenantTarget `embed:""`
 	Name         string `arg:"" help:"The job's name."`
 	JSON         bool   `name:"json" help:"Print the job as one JSON object."`
-	Follow   bool `help:"Wait until the job has ended or is paused. The exit status is then 0 only if the job is done, without problems."`
+	Follow       bool   `help:"Wait until the job has ended or is paused. The exit status is then 0 only if the job is done, without problems."`
 }
 
 // Run implements the subcommand.
@@ -117,17 +117,17 @@ func (c *jobsFailuresCommand) Run(ctx context.Context, std streams, cluster *adm
 type jobChange struct {
 	tenantTarget `embed:""`
 	Name         string `arg:"" help:"The job's name."`
-	changeFlags `embed:"" set:"json=the job as one JSON object"`
+	changeFlags  `embed:"" set:"json=the job as one JSON object"`
 }
 
 type jobsResumeCommand struct {
 	jobChange `embed:""`
-	Rate     *uint32 `help:"New maximum number of entities per second. With 0, the job adapts to the cluster's load."`
+	Rate      *uint32 `help:"New maximum number of entities per second. With 0, the job adapts to the cluster's load."`
 }
 
 type jobsRetryCommand struct {
 	jobsResumeCommand `embed:""`
-	Detach   bool    `help:"Return at once instead of following the job."`
+	Detach            bool `help:"Return at once instead of following the job."`
 }
 
 func (c *jobChange) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {

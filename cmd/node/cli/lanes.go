@@ -15,12 +15,12 @@ import (
 
 // lanesCommand groups the subcommands that inspect and repair lanes.
 type lanesCommand struct {
-	List   lanesListCommand   `cmd:"" default:"withargs" help:"List the lanes that have undelivered events, and why any are blocked."`
-	Show   lanesShowCommand   `cmd:"" help:"Show one lane and its oldest undelivered events."`
-	Replay laneAction `cmd:"" calls:"node.v1.AdminService/ChangeLane" help:"Retry parked lanes, in order, starting with the event that failed. Event IDs do not change."`
-	Skip   lanesSkipCommand   `cmd:"" calls:"node.v1.AdminService/ChangeLane" help:"Permanently drop the first event of parked or paused lanes."`
-	Pause  lanesPauseCommand  `cmd:"" calls:"node.v1.AdminService/ChangeLane" help:"Pause active lanes. If --destination is the only filter, future lanes to it are paused too."`
-	Resume laneAction `cmd:"" calls:"node.v1.AdminService/ChangeLane" help:"Resume paused lanes."`
+	List   lanesListCommand  `cmd:"" default:"withargs" help:"List the lanes that have undelivered events, and why any are blocked."`
+	Show   lanesShowCommand  `cmd:"" help:"Show one lane and its oldest undelivered events."`
+	Replay laneAction        `cmd:"" calls:"node.v1.AdminService/ChangeLane" help:"Retry parked lanes, in order, starting with the event that failed. Event IDs do not change."`
+	Skip   lanesSkipCommand  `cmd:"" calls:"node.v1.AdminService/ChangeLane" help:"Permanently drop the first event of parked or paused lanes."`
+	Pause  lanesPauseCommand `cmd:"" calls:"node.v1.AdminService/ChangeLane" help:"Pause active lanes. If --destination is the only filter, future lanes to it are paused too."`
+	Resume laneAction        `cmd:"" calls:"node.v1.AdminService/ChangeLane" help:"Resume paused lanes."`
 }
 
 // laneFilter holds the flags that select lanes.

@@ -16,10 +16,10 @@ import (
 // laneAction holds the flags of the subcommands that change lanes. Without --yes, these subcommands only list
 // the lanes that they would change.
 type laneAction struct {
-	target     `embed:""`
-	laneFilter `embed:""`
-	All        bool `help:"Change all lanes. Required if no filter is given."`
-	Yes        bool `help:"Apply the change. Without this flag, the matching lanes are only listed."`
+	target      `embed:""`
+	laneFilter  `embed:""`
+	All         bool `help:"Change all lanes. Required if no filter is given."`
+	Yes         bool `help:"Apply the change. Without this flag, the matching lanes are only listed."`
 	changeFlags `embed:"" set:"json=one JSON object per lane, as it is after the change"`
 }
 

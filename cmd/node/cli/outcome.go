@@ -1,11 +1,12 @@
 package cli
 
 import (
-	nodev1 "writ/proto/writ/node/v1"
 	"context"
 	"encoding/json"
 	"fmt"
 	"time"
+
+	nodev1 "writ/proto/writ/node/v1"
 
 	"writ/actors/client"
 	"writ/internal/tools/adminclient"
@@ -107,7 +108,7 @@ type outcomeCommand struct {
 	tenantTarget   `embed:""`
 	keyFlags       `embed:""`
 	helpOfStatuses `embed:""`
-	JSON        bool          `name:"json" help:"Print one JSON object: {\"state\",\"outcome\",\"rejection\",\"executed\",\"replayed\"}."`
+	JSON           bool `name:"json" help:"Print one JSON object: {\"state\",\"outcome\",\"rejection\",\"executed\",\"replayed\"}."`
 }
 
 // Run implements the subcommand.
@@ -127,7 +128,7 @@ func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client
 type cancelCommand struct {
 	tenantTarget   `embed:""`
 	keyFlags       `embed:""`
-	changeFlags `embed:"" set:"json=one JSON object, as writ outcome does" set:"dryRun=Only look up the outcome of the key."`
+	changeFlags    `embed:"" set:"json=one JSON object, as writ outcome does" set:"dryRun=Only look up the outcome of the key."`
 	helpOfStatuses `embed:""`
 }
 

@@ -22,8 +22,8 @@ import (
 
 // firstNodeFlags name the first node of a new cluster.
 type firstNodeFlags struct {
-	ID   string `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of the first node of the new cluster. The other nodes start with empty directories and replicate from it."`
-	Dir  string `required:"" env:"WRIT_DIR" type:"path" help:"Empty data directory for that node, with enough free space for all shards."`
+	ID          string `required:"" name:"id" type:"word" env:"WRIT_ID" help:"Name of the first node of the new cluster. The other nodes start with empty directories and replicate from it."`
+	Dir         string `required:"" env:"WRIT_DIR" type:"path" help:"Empty data directory for that node, with enough free space for all shards."`
 	changeFlags `embed:""`
 }
 
@@ -104,7 +104,7 @@ func (p *backupPoint) source(std streams) restore.Source {
 type clusterRecoverCommand struct {
 	Dirs           []string `arg:"" name:"directory" type:"path" help:"Data directories of all surviving nodes. The nodes must be stopped. The directories are not modified."`
 	firstNodeFlags `embed:""`
-	Yes            bool `help:"Perform the recovery. Without this flag, only report what may be lost."`
+	Yes            bool   `help:"Perform the recovery. Without this flag, only report what may be lost."`
 	FillFrom       string `placeholder:"PLACE" help:"Location of backups. A shard is taken from the latest backup if the directories have no replica of it, or only an older one."`
 	KeyFile        string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"File with the secret key of that backup."`
 	EmptyShards    bool   `help:"Start a shard empty if no directory has a replica of it. Its entities are lost."`
@@ -128,7 +128,7 @@ func (c *clusterRecoverCommand) change(ctx context.Context, std streams, _ nodev
 
 // clusterResumeCommand resumes events, sinks, sources and timers, which are paused after a restore.
 type clusterResumeCommand struct {
-	target `embed:""`
+	target      `embed:""`
 	changeFlags `embed:""`
 	RepeatCalls bool          `help:"Make the calls that the old cluster may already have made, instead of parking them as unknown. They may take effect twice."`
 	Timers      bool          `help:"Release the timers now, even if lanes and sources have not caught up."`

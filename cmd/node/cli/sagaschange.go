@@ -13,8 +13,8 @@ import (
 
 	"writ/internal/kinds/saga"
 	"writ/internal/tools/adminclient"
-	"writ/internal/tools/explain"
 	"writ/internal/tools/bulk"
+	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -31,8 +31,8 @@ type sagasChangeCommand struct {
 
 // sagaChange holds the flags that all changes of sagas share.
 type sagaChange struct {
-	sagaFilter `embed:""`
-	Yes        bool `help:"Apply the change. Without this flag, the matching sagas are only listed."`
+	sagaFilter  `embed:""`
+	Yes         bool `help:"Apply the change. Without this flag, the matching sagas are only listed."`
 	changeFlags `embed:"" set:"json=one JSON object for each saga, as it was before the change"`
 }
 

@@ -18,14 +18,14 @@ type eventIDs []string
 
 // sinksGiveUpCommand lists a sink's open calls, or stops their attempts.
 type sinksGiveUpCommand struct {
-	target     `embed:""`
-	Name       string   `arg:"" help:"Name of the sink."`
-	Events     eventIDs `arg:"" optional:"" help:"IDs or idempotency keys of the calls. A call that has had no effect is declined, and one in doubt is parked as unknown."`
-	All        bool     `help:"Give up all calls that would be listed. It needs --yes."`
-	Yes        bool     `help:"Confirm --all."`
-	Entity     *string  `placeholder:"KIND/ID" help:"Only the calls of this emitting entity."`
-	To         string   `placeholder:"ID" help:"Only the calls that were emitted to this ID."`
-	Tenant     string   `help:"Only the calls of this tenant."`
+	target      `embed:""`
+	Name        string   `arg:"" help:"Name of the sink."`
+	Events      eventIDs `arg:"" optional:"" help:"IDs or idempotency keys of the calls. A call that has had no effect is declined, and one in doubt is parked as unknown."`
+	All         bool     `help:"Give up all calls that would be listed. It needs --yes."`
+	Yes         bool     `help:"Confirm --all."`
+	Entity      *string  `placeholder:"KIND/ID" help:"Only the calls of this emitting entity."`
+	To          string   `placeholder:"ID" help:"Only the calls that were emitted to this ID."`
+	Tenant      string   `help:"Only the calls of this tenant."`
 	changeFlags `embed:"" set:"json=one JSON object per call, as it was before the change"`
 }
 

@@ -162,8 +162,8 @@ func warnOfUnknown(out io.Writer, problems []*sourcev1.Problem) {
 // problemSelection holds the arguments that select some of a source's problems (records that it could not
 // process): the source's name and the problems' numbers.
 type problemSelection struct {
-	Name    string   `arg:"" help:"Name of the source."`
-	Numbers []uint64 `arg:"" optional:"" name:"problem" help:"Numbers of problems, from \"writ sources status\"."`
+	Name        string   `arg:"" help:"Name of the source."`
+	Numbers     []uint64 `arg:"" optional:"" name:"problem" help:"Numbers of problems, from \"writ sources status\"."`
 	changeFlags `embed:""`
 }
 
@@ -306,10 +306,10 @@ func (c *sourceForgetCommand) change(ctx context.Context, std streams, _ nodev1.
 }
 
 type sourceSeekCommand struct {
-	target     `embed:""`
-	Name       string `arg:"" help:"Name of the source."`
-	To         string `required:"" placeholder:"PLACE" help:"current (keep the position), earliest or latest. For a table also the id of the first row to read. For a topic also a time, group:NAME, or offsets such as 0:120,1:88."`
-	Yes        bool   `help:"Confirm the change. Without this flag, it is only described."`
+	target      `embed:""`
+	Name        string `arg:"" help:"Name of the source."`
+	To          string `required:"" placeholder:"PLACE" help:"current (keep the position), earliest or latest. For a table also the id of the first row to read. For a topic also a time, group:NAME, or offsets such as 0:120,1:88."`
+	Yes         bool   `help:"Confirm the change. Without this flag, it is only described."`
 	changeFlags `embed:""`
 }
 

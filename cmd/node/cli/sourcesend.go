@@ -21,21 +21,21 @@ import (
 
 // sourceSendCommand signs and posts a webhook, as its real sender would.
 type sourceSendCommand struct {
-	target  `embed:""`
+	target      `embed:""`
 	changeFlags `embed:"" set:"json=one JSON object with the id, the status and the answer" set:"dryRun=Sign the webhook, but do not post it."`
-	Name    string   `arg:"" help:"Name of the source."`
-	Data    string   `required:"" placeholder:"{...}" help:"The webhook's body. Use @FILE to read it from a file."`
-	Secrets string   `required:"" env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Directory that holds the source's signing secret."`
-	ID      string   `name:"id" help:"The webhook's id. Repeat one to send a retry. Default: a new one."`
-	Header  []string `sep:"none" placeholder:"NAME:VALUE" help:"A further header, such as the one that names the webhook's type."`
-	HTTP    string   `name:"http" default:"127.0.0.1:7401" placeholder:"ADDR" help:"Where a node takes webhooks, as host:port or https://host:port."`
+	Name        string   `arg:"" help:"Name of the source."`
+	Data        string   `required:"" placeholder:"{...}" help:"The webhook's body. Use @FILE to read it from a file."`
+	Secrets     string   `required:"" env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Directory that holds the source's signing secret."`
+	ID          string   `name:"id" help:"The webhook's id. Repeat one to send a retry. Default: a new one."`
+	Header      []string `sep:"none" placeholder:"NAME:VALUE" help:"A further header, such as the one that names the webhook's type."`
+	HTTP        string   `name:"http" default:"127.0.0.1:7401" placeholder:"ADDR" help:"Where a node takes webhooks, as host:port or https://host:port."`
 }
 
 // sendResult is the JSON output of a webhook. A preview has only its id.
 type sendResult struct {
-	ID string `json:"id"`
-	Status int `json:"status,omitempty"`
-	Body string `json:"body,omitempty"`
+	ID     string `json:"id"`
+	Status int    `json:"status,omitempty"`
+	Body   string `json:"body,omitempty"`
 }
 
 const sendTimeout = time.Minute

@@ -19,11 +19,11 @@ import (
 )
 
 type tenantsRemoveCommand struct {
-	target     `embed:""`
-	Name       string `arg:"" help:"The tenant."`
-	Yes        bool   `help:"Delete the entities. Without it, the command only counts them."`
-	DropEvents bool   `help:"Skip the tenant's undelivered events and calls to sinks, instead of waiting for them."`
-	Strict     bool   `help:"Fail instead of warning if entities remain because their kind is no longer defined."`
+	target      `embed:""`
+	Name        string `arg:"" help:"The tenant."`
+	Yes         bool   `help:"Delete the entities. Without it, the command only counts them."`
+	DropEvents  bool   `help:"Skip the tenant's undelivered events and calls to sinks, instead of waiting for them."`
+	Strict      bool   `help:"Fail instead of warning if entities remain because their kind is no longer defined."`
 	changeFlags `embed:"" set:"json=the job of the removal as one JSON object"`
 }
 

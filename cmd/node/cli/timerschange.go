@@ -1,9 +1,9 @@
 package cli
 
 import (
-	"strings"
 	"context"
 	"fmt"
+	"strings"
 
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -11,16 +11,16 @@ import (
 
 // timerChange holds the flags that all changes of timers share.
 type timerChange struct {
-	target `embed:""`
+	target      `embed:""`
 	changeFlags `embed:"" set:"json=one JSON object per timer, as it was before the change"`
 }
 
 // oneTimerCommand fires or cancels a timer.
 type oneTimerCommand struct {
 	timerChange `embed:""`
-	Tenant string `help:"Tenant of the entity. Default: the token's own."`
-	Entity string `required:"" placeholder:"KIND/ID" help:"The timer's entity."`
-	Name   string `required:"" help:"The timer's name, as \"writ timers list\" prints it."`
+	Tenant      string `help:"Tenant of the entity. Default: the token's own."`
+	Entity      string `required:"" placeholder:"KIND/ID" help:"The timer's entity."`
+	Name        string `required:"" help:"The timer's name, as \"writ timers list\" prints it."`
 }
 
 func (c *oneTimerCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
@@ -33,11 +33,11 @@ func (c *oneTimerCommand) change(ctx context.Context, std streams, admin nodev1.
 // timersRetryCommand retries one timer, or many parked ones.
 type timersRetryCommand struct {
 	timerChange `embed:""`
-	Tenant string `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
-	Entity string `placeholder:"KIND/ID" help:"Retry the parked timers of this entity."`
-	Name   string `help:"Only timers with this name. With --entity, the timer can also be one that is waiting for its next attempt."`
-	Kind   string `help:"Retry the parked timers of this kind."`
-	All    bool   `help:"Retry all parked timers."`
+	Tenant      string `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
+	Entity      string `placeholder:"KIND/ID" help:"Retry the parked timers of this entity."`
+	Name        string `help:"Only timers with this name. With --entity, the timer can also be one that is waiting for its next attempt."`
+	Kind        string `help:"Retry the parked timers of this kind."`
+	All         bool   `help:"Retry all parked timers."`
 }
 
 func (c *timersRetryCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
@@ -51,11 +51,11 @@ func (c *timersRetryCommand) change(ctx context.Context, std streams, admin node
 // them too far in the future.
 type timersResetCommand struct {
 	timerChange `embed:""`
-	Tenant string `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
-	Entity string `placeholder:"KIND/ID" help:"Reset the timers of this entity that are listed as AHEAD."`
-	Name   string `help:"Only timers with this name. With --entity, the timer can be any repeating timer that is not due."`
-	Kind   string `help:"Reset the timers of this kind that are listed as AHEAD."`
-	All    bool   `help:"Reset all timers that are listed as AHEAD."`
+	Tenant      string `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
+	Entity      string `placeholder:"KIND/ID" help:"Reset the timers of this entity that are listed as AHEAD."`
+	Name        string `help:"Only timers with this name. With --entity, the timer can be any repeating timer that is not due."`
+	Kind        string `help:"Reset the timers of this kind that are listed as AHEAD."`
+	All         bool   `help:"Reset all timers that are listed as AHEAD."`
 }
 
 func (c *timersResetCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {

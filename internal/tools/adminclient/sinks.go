@@ -1,12 +1,13 @@
 package adminclient
 
 import (
-	recordv1 "writ/proto/writ/record/v1"
 	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
+
+	recordv1 "writ/proto/writ/record/v1"
 
 	"writ/actors/sink"
 	"writ/internal/base/format"

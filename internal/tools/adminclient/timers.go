@@ -76,4 +76,3 @@ func TimerRepeats(timer *recordv1.Timer) string {
 	}
 	return ""
 }
-

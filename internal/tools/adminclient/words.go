@@ -1,11 +1,11 @@
 package adminclient
 
 import (
-	"time"
 	"fmt"
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"writ/internal/base/util/plural"
 	"writ/internal/base/util/userjson"
@@ -56,4 +56,3 @@ func TimeOf(unixNano int64) time.Time {
 	}
 	return time.Unix(0, unixNano).UTC()
 }
-

@@ -1,14 +1,15 @@
 package explain
 
 import (
-	"writ/internal/base/util/plural"
-	"writ/internal/tools/adminclient"
 	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"time"
+
+	"writ/internal/base/util/plural"
+	"writ/internal/tools/adminclient"
 
 	"writ/internal/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"

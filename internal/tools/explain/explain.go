@@ -1,16 +1,17 @@
 package explain
 
 import (
-	"writ/internal/base/util/plural"
-	"writ/internal/tools/adminclient"
-	"strconv"
-	"errors"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
+
+	"writ/internal/base/util/plural"
+	"writ/internal/tools/adminclient"
 
 	"writ/actors/entity"
 	"writ/internal/base/storedtext"
@@ -81,7 +82,7 @@ const explainDepth = 8
 // explainer gathers an explanation.
 type explainer struct {
 	admin       nodev1.AdminServiceClient
-	found finding
+	found       finding
 	causalTrace causalTrace
 	// decision is the finding that answers the question: the outcome of the command with the requested
 	// idempotency key, or what happened to the requested event if it is not in the outbox.
@@ -90,8 +91,8 @@ type explainer struct {
 	// the same call more than once.
 	explained []string
 	// hung holds the entities whose hanging handler was already described.
-	hung             []string
-	sagas            []*Saga
+	hung  []string
+	sagas []*Saga
 }
 
 func (x *explainer) decide(format string, args ...any) {

@@ -1,13 +1,14 @@
 package explain
 
 import (
-	"writ/internal/tools/adminclient"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
 	"testing"
+
+	"writ/internal/tools/adminclient"
 
 	"google.golang.org/grpc"
 

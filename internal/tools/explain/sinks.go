@@ -1,11 +1,12 @@
 package explain
 
 import (
-	"writ/internal/base/util/plural"
-	"writ/internal/tools/adminclient"
 	"fmt"
 	"slices"
 	"strings"
+
+	"writ/internal/base/util/plural"
+	"writ/internal/tools/adminclient"
 
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"

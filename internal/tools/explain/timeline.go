@@ -1,7 +1,6 @@
 package explain
 
 import (
-	"writ/internal/tools/adminclient"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -9,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"writ/internal/tools/adminclient"
 
 	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
@@ -102,8 +103,8 @@ type SagaCall struct {
 	Settled    bool            `json:"settled,omitempty"`
 	Retries    uint32          `json:"retries,omitempty"`
 	// Waits says why an open call has no answer yet. Lane is the state of its lane, while the call is in it.
-	Waits string `json:"waits,omitempty"`
-	Lane adminclient.State  `json:"lane,omitempty"`
+	Waits string            `json:"waits,omitempty"`
+	Lane  adminclient.State `json:"lane,omitempty"`
 }
 
 // SagaOf describes a saga without its steps.

@@ -1,9 +1,10 @@
 package explain
 
 import (
-	"writ/internal/tools/adminclient"
 	"context"
 	"time"
+
+	"writ/internal/tools/adminclient"
 
 	"writ/internal/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"

@@ -1,12 +1,13 @@
 package explain
 
 import (
-	"writ/internal/base/util/plural"
-	"writ/internal/tools/adminclient"
 	"cmp"
 	"context"
 	"fmt"
 	"strings"
+
+	"writ/internal/base/util/plural"
+	"writ/internal/tools/adminclient"
 
 	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
@@ -17,10 +18,10 @@ import (
 // Hop is one element of a trace, the tree that shows what a command or an event has led to.
 type Hop struct {
 	// Role is "command", "event", "entity", "sink" or "receiver".
-	Role  string `json:"role"`
-	Name  string `json:"name"`
-	State adminclient.State  `json:"state,omitempty"`
-	Text  string `json:"text,omitempty"`
+	Role  string            `json:"role"`
+	Name  string            `json:"name"`
+	State adminclient.State `json:"state,omitempty"`
+	Text  string            `json:"text,omitempty"`
 	// Via labels the lane that leads to this hop, with an event type or a number of events. The field From is
 	// that lane's emitter, and the field Entity is its destination.
 	Via    string        `json:"via,omitempty"`

@@ -1,12 +1,13 @@
 package explain
 
 import (
-	"writ/internal/tools/adminclient"
 	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
+
+	"writ/internal/tools/adminclient"
 
 	"writ/internal/base/chain"
 	nodev1 "writ/proto/writ/node/v1"
@@ -218,7 +219,9 @@ func (w *walk) visitRequested(ctx context.Context, at *recordv1.Ref, s *recordv1
 }
 
 // lane returns the lane of an effect, or nil if it has been removed or was not inspected.
-func (w *walk) lane(e effect) *nodev1.InspectedLane { return laneTo(w.entities[adminclient.NameOf(e.from)], e.to) }
+func (w *walk) lane(e effect) *nodev1.InspectedLane {
+	return laneTo(w.entities[adminclient.NameOf(e.from)], e.to)
+}
 
 // waiting returns how many events of an effect are not acknowledged.
 func (w *walk) waiting(e effect) uint64 {
@@ -238,4 +241,3 @@ func (w *walk) miss(format string, args ...any) {
 		w.missed = append(w.missed, text)
 	}
 }
-
