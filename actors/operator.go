@@ -201,6 +201,16 @@ func (r *Runtime) LanePostponed(number uint32, source, destination entity.Ref) b
 	return reason == entity.NotYet && !r.cfg.Sinks.MayBe(destination.Kind)
 }
 
+// CallPostponed reports whether a lane to a sink waits because the receiver has answered NotYet.
+func (r *Runtime) CallPostponed(number uint32, source, destination entity.Ref) bool {
+	s := r.shard(number)
+	if s == nil {
+		return false
+	}
+	b := s.backlog.Load()
+	return s.TransientErrors.IsPostponed(source, destination) || (b != nil && b.IsPostponed(relay.LaneName{Source: source, Destination: destination}))
+}
+
 // UnpurgedLanes yields the emitter and the destination of each lane that this node has failed to purge from a
 // shard. LaneTrouble returns the reasons.
 func (r *Runtime) UnpurgedLanes(number uint32) iter.Seq2[entity.Ref, entity.Ref] {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -163,21 +164,36 @@ func (c *contents) walk(
 	}, also...)
 }
 
-// OldestEvent returns the time at which the oldest event in the shard's outboxes was accepted, in Unix
-// nanoseconds, or 0 if there is none. It ignores parked and paused lanes. It reads the first event of every
-// other lane, in short steps that do not block Apply.
-func (s *Store) OldestEvent(ctx context.Context) (acceptedAt int64, err error) {
+// WaitingEvent is the first event of a lane.
+type WaitingEvent struct {
+	LaneName
+	AcceptedAt int64 // Unix nanoseconds
+}
+
+// OldestEvent returns the oldest event in the shard's outboxes, or the zero value if there is none. It ignores parked
+// and paused lanes. It reads the first event of every other lane, in short steps that do not block Apply.
+//
+// The function "ignore" may leave out further lanes. It may be nil, and must not use the store.
+func (s *Store) OldestEvent(ctx context.Context, ignore func(WaitingEvent) bool) (oldest WaitingEvent, err error) {
 	err = s.inSteps(codec.OutboxBucket, "", "", func(v *shardfile.View, c *shardfile.Cursor) (string, error) {
 		lane := c.Key()[:len(c.Key())-codec.NumberSize]
 		active := activeLane(v, lane)
 		for event := (wire.Scanner{Rest: c.Value()}); active && event.Next(); {
-			if at := int64(event.Varint); event.Number == codec.EventAcceptedAtField && (acceptedAt == 0 || at < acceptedAt) {
-				acceptedAt = at
+			at := int64(event.Varint)
+			if event.Number != codec.EventAcceptedAtField || (oldest.AcceptedAt != 0 && at >= oldest.AcceptedAt) {
+				continue
+			}
+			source, destination, _, err := codec.CutLane(strings.Clone(lane))
+			if err != nil {
+				return "", err
+			}
+			if first := (WaitingEvent{LaneName{source, destination}, at}); ignore == nil || !ignore(first) {
+				oldest = first
 			}
 		}
 		return codec.PrefixEnd(lane), ctx.Err()
 	}, codec.ParkedBucket)
-	return acceptedAt, err
+	return oldest, err
 }
 
 // Lane returns one lane, or nil if it does not exist.

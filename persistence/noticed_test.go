@@ -45,7 +45,7 @@ func TestReadThatMeetsDamageGivesTheStoreUp(t *testing.T) {
 		"all lanes":     func(s *persistence.Store) error { return s.ScanLanes(yes) },
 		"a recount":     func(s *persistence.Store) error { _, err := s.Audit(t.Context()); return err },
 		"the file":      func(s *persistence.Store) error { _, _, err := s.CopyFile(t.TempDir()); return err },
-		"oldest row":    func(s *persistence.Store) error { _, err := s.OldestEvent(t.Context()); return err },
+		"oldest row":    func(s *persistence.Store) error { _, err := s.OldestEvent(t.Context(), nil); return err },
 		"timers due":    func(s *persistence.Store) error { _, err := s.DueTimers("", 1, 9, nil); return err },
 		"one lane":      func(s *persistence.Store) error { _, err := s.Lane(ref("from1"), ref("x")); return err },
 		"a lane's rows": func(s *persistence.Store) error { _, err := s.Rows(ref("from1"), ref("x"), 1, 9, 0); return err },

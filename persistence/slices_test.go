@@ -141,9 +141,9 @@ func TestOldestRow(t *testing.T) {
 	s := newShard(t, create(t, config(t)))
 	oldest := func() int64 {
 		t.Helper()
-		at, err := s.OldestEvent(t.Context())
+		event, err := s.OldestEvent(t.Context(), nil)
 		noError(t, err)
-		return at
+		return event.AcceptedAt
 	}
 	if at := oldest(); at != 0 {
 		t.Errorf("empty outbox: %d", at)

@@ -242,7 +242,7 @@ func TestSealedStoreRefuses(t *testing.T) {
 		note(s.Entity(ref("a")))
 		note(s.Key(ref("a"), "test.Do", []byte("k")))
 		note(s.LanesOf(persistence.EveryLane, persistence.LaneName{}, 1))
-		note(s.OldestEvent(t.Context()))
+		note(s.OldestEvent(t.Context(), nil))
 		note(s.Changes(ref("a"), new(place), func(persistence.Selected) bool { return true }))
 		note(s.Select(persistence.Selection{}, persistence.Place{}, func(persistence.Selected) bool { return true }))
 		_, _, pinned := s.PinEntity(t.Context(), ref("a"))

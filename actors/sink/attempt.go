@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"writ/connectors"
+	"writ/internal/base/appmetrics"
 	"writ/internal/base/fault"
 	"writ/internal/base/format"
 	"writ/internal/base/util/signtime"
@@ -125,7 +126,9 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 			results = []connectors.Result{connectors.Unknown.Because("the connector panicked: %v", p)}
 		}
 	}()
+	began := time.Now()
 	results = k.out.Send(signtime.With(ctx, k.cfg.SigningTime), a.events)
+	k.cfg.AppMetrics.Series(appmetrics.Key{Metric: nodev1.Series_SINK_TIMES, Kind: k.name}).Observe(time.Since(began))
 	if err := fault.Point(fault.AfterCall); err != nil {
 		return one(connectors.Unknown, err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/base/appmetrics"
 	"writ/internal/base/entityext"
 	"writ/internal/base/util/longlock"
 	nodev1 "writ/proto/writ/node/v1"
@@ -42,6 +43,8 @@ type Config struct {
 	// Redeliver asks the emitter of an event to send it again now, even if its lane is parked. It does nothing if the
 	// lane has moved on. A failure needs no report, because the request is repeated.
 	Redeliver func(ctx context.Context, event *recordv1.Row)
+	// AppMetrics gets the duration of each attempt. It may be nil.
+	AppMetrics *appmetrics.Table
 }
 
 // Set holds the sinks of one node. It follows the definitions in the meta group, and is safe for concurrent

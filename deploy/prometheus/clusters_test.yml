@@ -15,8 +15,8 @@ tests:
       - {series: 'writ_guarantee_precondition_met{job="pods",namespace="staging",instance="n1",precondition="meta_group"}', values: 1x90}
       - {series: 'writ_guarantee_precondition_met{job="pods",namespace="prod",instance="n1",precondition="clocks_agree"}', values: 0x90}
       - {series: 'writ_guarantee_precondition_met{job="pods",namespace="staging",instance="n1",precondition="clocks_agree"}', values: 1x90}
-      - {series: 'writ_idempotency_oldest_pending_age_seconds{job="pods",namespace="prod",instance="n1"}', values: 200x90}
-      - {series: 'writ_idempotency_oldest_pending_age_seconds{job="pods",namespace="staging",instance="n1"}', values: 0x90}
+      - {series: 'writ_commit_oldest_age_seconds{job="pods",namespace="prod",instance="n1"}', values: 200x90}
+      - {series: 'writ_commit_oldest_age_seconds{job="pods",namespace="staging",instance="n1"}', values: 0x90}
       - {series: 'writ_idempotency_configured_ttl_seconds{job="pods",namespace="prod",instance="n1",kind="account"}', values: 60x90}
       - {series: 'writ_idempotency_configured_ttl_seconds{job="pods",namespace="staging",instance="n1",kind="account"}', values: 3600x90}
       - {series: 'writ_idempotency_retry_horizon_seconds{job="pods",namespace="prod",instance="n1"}', values: 120x90}

@@ -206,7 +206,7 @@ tests:
   - name: a key in flight for more than two minutes
     interval: 5s
     input_series:
-      - {series: 'writ_idempotency_oldest_pending_age_seconds{instance="n1"}', values: '0 120 121'}
+      - {series: 'writ_commit_oldest_age_seconds{instance="n1"}', values: '0 120 121'}
     alert_rule_test:
       - {eval_time: 5s, alertname: WritKeyPendingTooLong}
       - eval_time: 10s
@@ -215,8 +215,15 @@ tests:
           - exp_labels: {severity: page, instance: n1}
             exp_annotations:
               runbook: docs/operate/alerts.md#writkeypendingtoolong
-              summary: A command on n1 has had no outcome for 121 s
-              description: Its caller waits. Look for a pending reply in "writ timers list", a shard without a majority, or a disk that hangs.
+              summary: A command on n1 has waited for its commit for 121 s
+              description: Its caller waits. Look for a shard without a majority, or a disk that hangs.
+  - name: a reply that is pending for a long time
+    interval: 1m
+    input_series:
+      - {series: 'writ_idempotency_oldest_pending_age_seconds{instance="n1"}', values: '0+60x30'}
+      - {series: 'writ_commit_oldest_age_seconds{instance="n1"}', values: '0x30'}
+    alert_rule_test:
+      - {eval_time: 30m, alertname: WritKeyPendingTooLong}
   - name: replies that reach their deadlines
     interval: 1m
     input_series:

@@ -363,6 +363,7 @@ func (cmds *commands) accepted(now, issued int64) int64 {
 func (cmds *commands) decide(c *admission.Call, s *submit) {
 	a := cmds.a
 	d := a.newDecision()
+	d.arrived -= int64(c.Waited())
 	d.span = cmds.commitSpan(s)
 	d.from.command, d.from.trace = s, traceAfter(d.span, s.trace)
 	if !s.handler.AtLeastOnce && !s.issuedAt().IsZero() {
@@ -394,6 +395,7 @@ func (cmds *commands) decide(c *admission.Call, s *submit) {
 	boundary.Reach(boundary.BeforeCommit)
 	if s.handler.AtLeastOnce && d.rejected() { // there is nothing to store, so answer without a record
 		result.Version--
+		a.record(d.message)
 		endSpan(d.span, nil)
 		a.barrier(func(err error) { cmds.finish(c, s, key, result, asNotExecuted(err)) })
 		return

@@ -23,7 +23,8 @@ import (
 // Closures must not capture a decision, because that would move it from the stack to the heap.
 type decision struct {
 	now     time.Time
-	guessed bool // set if now is only a guess
+	guessed bool  // set if now is only a guess
+	arrived int64 // when the message reached the entity, as Unix nanoseconds
 	from    origin
 	span    trace.Span  // nil if the message is not traced
 	fired   *firedTimer // the timer that sent the message, if any
@@ -56,6 +57,9 @@ type decision struct {
 	// bookkeeping marks a decision that only moves or ends stored work. Limits.Record does not apply, because the work
 	// would be stuck.
 	bookkeeping bool
+	// message measures the handler's message, and measurements everything else.
+	message      measurement
+	measurements []measurement
 
 	// These fields are set by activation.compose.
 	record  *recordv1.Commit
@@ -67,7 +71,7 @@ type decision struct {
 func (a *activation) newDecision() decision {
 	now, guessed := a.now()
 	return decision{
-		now: now.UTC(), guessed: guessed, from: origin{acceptedAt: now.UnixNano(), hops: 1},
+		now: now.UTC(), guessed: guessed, arrived: now.UnixNano(), from: origin{acceptedAt: now.UnixNano(), hops: 1},
 		state: a.current.state, keepsState: true,
 	}
 }
@@ -100,7 +104,10 @@ func (a *activation) commit(d *decision, done func(error)) error {
 	if err := a.compose(d); err != nil {
 		return err
 	}
-	p := &proposal{commit: d.record, after: snapshot{a.current.version + 1, d.state}, timers: d.changes}
+	p := &proposal{commit: d.record, after: snapshot{a.current.version + 1, d.state}, timers: d.changes, measurements: d.measurements}
+	if !d.isAnsweredLater() {
+		p.message = d.message
+	}
 	a.logOnCommit(p, d)
 	if d.span != nil {
 		p.then = append(p.then, d.span.End)

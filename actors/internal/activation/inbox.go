@@ -336,7 +336,10 @@ func (in *inbox) handle(d *decision, event *recordv1.Row, caughtUp *bool) error 
 		return err
 	}
 	inv.emitter = protoref.Entity(event.GetSource())
-	return in.a.invoke(d, inv)
+	if err = in.a.invoke(d, inv); err != nil {
+		in.a.record(d.message) // a rejected event has no commit
+	}
+	return err
 }
 
 // handlerOf returns the kind's handler of an event or a requested command, or nil.

@@ -28,12 +28,13 @@ type invocation struct {
 	caller     *entity.Caller       // set for the command of a client or an entity
 	emitter    entity.Ref           // set for an event, and for a step that gets one answer
 	step       *entityext.StepInput // set for a saga's step other than the first
+	own        bool                 // set for the runtime's own handlers
 }
 
 // ownInvocation returns the invocation of one of the runtime's own handlers. The key tells its work from other work
 // with the same message when crashes are counted.
 func (a *activation) ownInvocation(h *entity.Handler, work proto.Message, key string) invocation {
-	return invocation{handler: h, message: work, inFlightID: commandInFlight(a.ref, string(proto.MessageName(work)), key)}
+	return invocation{handler: h, message: work, inFlightID: commandInFlight(a.ref, string(proto.MessageName(work)), key), own: true}
 }
 
 // handlerError reports that a handler panicked or produced an invalid result. Its "how" field may be shown to
@@ -58,6 +59,12 @@ func (f *handlerError) Error() string { return f.text }
 // A *entity.Rejection leaves d without changes, so that the caller can commit the rejection instead. Any other error is
 // a *handlerError, a *crashError, or an *entity.Error to pass on.
 func (a *activation) invoke(d *decision, inv invocation) error {
+	err := a.runHandler(d, inv)
+	a.measureHandler(d, inv, err)
+	return err
+}
+
+func (a *activation) runHandler(d *decision, inv invocation) error {
 	if err := a.checkCrashes(inv.inFlightID); err != nil {
 		return err
 	}

@@ -22,6 +22,9 @@ type proposal struct {
 	key      keyID // the idempotency key that the commit stores, if any
 	size     int64 // the approximate encoded size of the commit
 	proposed time.Time
+	// These are counted if the commit succeeds. See the fields of decision.
+	message      measurement
+	measurements []measurement
 
 	err     error // the commit result, set before the proposal is sent back to the activation
 	settled bool
@@ -140,6 +143,7 @@ func (a *activation) conclude(p *proposal) {
 		a.timers.committed(p)
 		a.tables.committed(p)
 		a.journals.committed()
+		a.recordCommit(p)
 		a.reads.serveWaits()
 	default:
 		err = a.failed(err)
@@ -240,6 +244,7 @@ func (a *activation) gather(p *proposal, size int) {
 	merged.FurtherVersions++
 	merged.Rows = append(merged.Rows, commit.GetRows()...)
 	merged.Applied = append(merged.Applied, commit.GetApplied()...)
+	shared.measurements = append(append(shared.measurements, p.message), p.measurements...)
 	shared.timers = shared.timers.then(p.timers)
 	shared.after, shared.then = p.after, append(shared.then, p.then...)
 }

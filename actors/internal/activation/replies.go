@@ -17,6 +17,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/ports"
+	"writ/internal/base/appmetrics"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fault"
 	"writ/internal/base/format"
@@ -372,6 +373,11 @@ func (rs *replies) complete(
 		}
 		rs.report(d, carrier, protoref.Entity(deferred.GetCarriedFrom()), rejection)
 	}
+	messageType := appmetrics.Command
+	if strings.HasPrefix(key.GetCommandType(), timerCommands) {
+		messageType = appmetrics.Timer
+	}
+	a.measureOutcome(d, messageType, r.timer.GetMessage().GetType(), result.GetReason(), deferred.GetSince())
 	changes := d.replyChanges()
 	changes.completed = append(changes.completed, completion{r, &recordv1.KeyRecord{Key: key, Outcome: result}, by})
 	if deferred.GetRequestedBy() == nil {

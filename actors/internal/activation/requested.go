@@ -71,7 +71,11 @@ func (in *inbox) decideRequest(d *decision, event *recordv1.Row, caughtUp *bool)
 			return err
 		}
 		unchanged := *d
-		if answer, err = a.answerFor(in.runRequest(d, inv, event)); answer == nil {
+		err = in.runRequest(d, inv, event)
+		if _, rejected := errors.AsType[*entity.Rejection](err); rejected {
+			unchanged.message = d.message
+		}
+		if answer, err = a.answerFor(err); answer == nil {
 			return err
 		}
 		*d = unchanged

@@ -46,6 +46,8 @@ type openSaga struct {
 	handler  *entity.Handler
 	// reply is set if the decision's step has replied.
 	reply *recordv1.Payload
+	// position is how far the saga's progress has been measured.
+	position saga.Position
 }
 
 func (d *decision) beginsSaga() bool {
@@ -118,6 +120,7 @@ func (sg *sagas) open(timer *recordv1.Timer, now time.Time) *openSaga {
 		Saga: timer.GetSaga(), Now: now.UnixNano(), TimeHeld: a.cfg.TimersHeld() != "", Held: saga.IsHeld(timer.GetSaga(), a.cfg.Restore()),
 	}}
 	s.UpdatedAt = s.Now
+	s.position = saga.PositionOf(s.Saga)
 	s.Legacy = a.sagasAreLegacy()
 	if a.causedBeforeRestore(s.CausedAt, s.Epoch) != 0 {
 		s.Restore = a.cfg.Restore()
@@ -261,6 +264,7 @@ func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error
 	if err != nil {
 		return err
 	}
+	sg.measureProgress(d, s)
 	for _, at := range s.Sent {
 		event := sg.eventOf(s, at, sg.origin(s, parent, s.Steps[at.Step].GetEarliest()))
 		if at.Call.GetQuery() {

@@ -11,10 +11,12 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
+	"writ/internal/base/appmetrics"
 	"writ/internal/base/entityext"
 	"writ/internal/base/timerrole"
 	"writ/internal/kinds/saga"
 	appv1 "writ/proto/writ/app/v1"
+	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -121,6 +123,7 @@ func (sg *sagas) decide(d *decision, s *openSaga, task *saga.Task, parent *recor
 	if task != nil {
 		occurrence := s.Occurrence(task)
 		if err := sg.run(d, s, task); err != nil {
+			sg.a.countFailure(nodev1.Series_STEPS, appmetrics.Key{Name: s.Command, Part: task.Step}, err)
 			return err
 		}
 		d.from = sg.origin(s, parent, s.Earliest) // the step may have ended a sleep

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/appmetrics"
 	"writ/internal/base/entityext"
 	"writ/internal/kinds/saga"
 	recordv1 "writ/proto/writ/record/v1"
@@ -107,6 +108,7 @@ func (sg *sagas) answerRequester(d *decision, s *openSaga, why *recordv1.Refusal
 	case !s.Finished && saga.HasFinished(s.Saga): // it was answered then
 		return nil
 	}
+	sg.a.measureOutcome(d, appmetrics.Command, s.Command, why.GetReason(), s.Steps[0].GetAt())
 	request := s.RequestedBy
 	if s.Earliest != 0 {
 		request = proto.CloneOf(request)

@@ -307,6 +307,10 @@ func (sc *sinkCaller) commitStep(s *inboundLane, step sink.Step) error {
 			return err
 		}
 		answer.Answers = m.Row.GetRequest()
+		if answer.GetAnswers().GetSaga() != "" { // it must not look as if it had waited in its lane
+			answer.CausedAt = a.causedBeforeRestore(cmp.Or(m.Row.GetCausedAt(), m.Row.GetAcceptedAt()), m.Row.GetEpoch())
+			answer.AcceptedAt = d.now.UnixNano()
+		}
 		d.rows = append(d.rows, answer)
 	}
 	return a.commit(&d, nil)

@@ -595,6 +595,7 @@ func (t *timers) fireCommand(c *admission.Call, fired *firedTimer) {
 			// timer to make the rejection visible. The rejection is not stored as an outcome, so the handler
 			// runs again if an operator retries the timer.
 			endSpan(d.span, nil)
+			a.record(d.message)
 			t.fail(c, fired, fired.rejection, 0)
 			return
 		}

@@ -96,7 +96,12 @@ func (c *Call) work() delay.Work {
 }
 
 // Waited returns how long ago the call has joined its entity's queue.
-func (c *Call) Waited() time.Duration { return time.Since(c.queued) }
+func (c *Call) Waited() time.Duration {
+	if c.queued.IsZero() {
+		return 0
+	}
+	return time.Since(c.queued)
+}
 
 // Abandoned reports whether the caller has cancelled the call or its deadline has passed.
 func (c *Call) Abandoned(now time.Time) bool {

@@ -12,6 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
 	"writ/actors/sink"
+	"writ/internal/base/appmetrics"
 	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/shardmap"
@@ -118,6 +119,8 @@ type Config struct {
 	InFlight ports.InFlightJournal
 	// Metrics receives the runtime's counters. If it is nil, they are discarded.
 	Metrics ports.Metrics
+	// AppMetrics measures the application's messages, sagas and commits. If it is nil, they are not measured.
+	AppMetrics *appmetrics.Table
 	// Tracer records spans. If it is nil, nothing is traced.
 	Tracer trace.Tracer
 	// Logger receives the runtime's log. If it is nil, nothing is logged.

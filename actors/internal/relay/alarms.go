@@ -126,3 +126,11 @@ func (b *Backlog) withoutPostponed(d *destination, lanes []LaneName) []LaneName 
 		return a != nil && a.postponed && time.Until(a.at) < maxSkipped
 	})
 }
+
+// IsPostponed is like [TransientErrors.IsPostponed], for a lane that is set aside.
+func (b *Backlog) IsPostponed(lane LaneName) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	d := b.destinations[lane.Destination.Kind]
+	return d != nil && d.alarms.byLane[lane] != nil && d.alarms.byLane[lane].postponed
+}

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"writ/actors/entity"
+	"writ/actors/sink"
 	"writ/internal/base/util/truncate"
 )
 
@@ -22,6 +23,8 @@ type transientError struct {
 	relay  *relay
 	text   string
 	reason entity.Reason
+	// postponed is set while a sink's receiver makes the lane wait.
+	postponed bool
 }
 
 func (t *TransientErrors) note(r *relay, l *Lane, err error) {
@@ -30,7 +33,9 @@ func (t *TransientErrors) note(r *relay, l *Lane, err error) {
 	if t.by == nil {
 		t.by = map[laneKey]transientError{}
 	}
-	t.by[laneKey{r.Ref, l.to}] = transientError{r, truncate.UTF8(err.Error(), r.cfg.Limits.Text), entity.ReasonOf(err)}
+	at, reason, due := laneKey{r.Ref, l.to}, entity.ReasonOf(err), sink.DueOf(err)
+	inProgress := due.In == 0 && (reason == "" || reason == entity.OutcomeUnknown) // the next attempt outlasts its delivery
+	t.by[at] = transientError{r, truncate.UTF8(err.Error(), r.cfg.Limits.Text), reason, due.Postponed || (inProgress && t.by[at].postponed)}
 }
 
 func (t *TransientErrors) forget(r *relay, l *Lane) {
@@ -47,4 +52,11 @@ func (t *TransientErrors) Of(source, destination entity.Ref) (string, entity.Rea
 	defer t.mu.Unlock()
 	latest := t.by[laneKey{source, destination}]
 	return latest.text, latest.reason
+}
+
+// IsPostponed reports whether a lane to a sink waits because the receiver has answered NotYet.
+func (t *TransientErrors) IsPostponed(source, destination entity.Ref) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.by[laneKey{source, destination}].postponed
 }

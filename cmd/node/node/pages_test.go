@@ -13,7 +13,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"writ/internal/base/appmetrics"
+	"writ/internal/node/telemetry"
 	"writ/internal/tools/mirror"
+	nodev1 "writ/proto/writ/node/v1"
 	"writ/test/pages"
 )
 
@@ -57,6 +60,11 @@ func allMetrics(t *testing.T) map[string]metric {
 	}
 	maps.DeleteFunc(metrics, func(name string, _ metric) bool { return !strings.HasPrefix(name, "writ_") })
 	addGathered(t, registry, metrics)
+	used := telemetry.NewMetrics() // the application's histograms have no series until they are used
+	for metric := range nodev1.Series_Metric_name {
+		used.Application.Series(appmetrics.Key{Metric: nodev1.Series_Metric(metric)})
+	}
+	addGathered(t, used.Registry, metrics)
 	return metrics
 }
 

@@ -55,7 +55,8 @@ func (n *Node) openSinks() {
 		Node: n.cfg.ID, Registry: n.local.Registry, Connectors: n.cfg.connectors(workers), Secrets: n.secrets,
 		State: n.local.CurrentMeta, Clock: n.local.Clocks.ClusterTime, ClockUnconfirmed: n.local.Clocks.Unconfirmed, Count: n.metrics.CountSinkCall,
 		SigningTime: n.local.Clocks.SigningTime, CountExpired: n.metrics.CountExpiredCall, CountPostponed: n.metrics.CountPostponedCall,
-		Redeliver: n.admin.Redeliver,
+		Redeliver:  n.admin.Redeliver,
+		AppMetrics: n.metrics.Application,
 	})
 }
 
@@ -84,6 +85,7 @@ func (n *Node) openAdmin() {
 		Apps: n.apps, CountWorkers: n.workers.Count,
 		Pool: n.pool, Peers: n.peers, Keys: n.keys, KeyWatch: n.keyWatch, AuditLog: n.auditLog,
 		Journal: n.crashLog, Auditor: n.auditor, Sinks: n.sinks, Sources: n.sources, Secrets: n.secrets, Samples: n.metrics.History().Samples,
+		Application: n.metrics.History().Application,
 	})
 	n.metrics.Collect(telemetry.Sources{
 		Node: n.local, Version: Version, Auditor: n.auditor, Journal: n.crashLog, Sinks: n.sinks,
@@ -94,7 +96,10 @@ func (n *Node) openAdmin() {
 // gauges reads the values that the console plots.
 func (n *Node) gauges() telemetry.Gauges {
 	speed := n.local.Slowness.Status()
-	return telemetry.Gauges{Backlog: n.local.Backlog(), EventDelay: n.watcher.Survey().EventDelay, SyncTime: speed.Sync, ReplicaLag: speed.Lag}
+	return telemetry.Gauges{
+		Backlog: n.local.Backlog(), EventDelay: n.watcher.Survey().EventDelay, SyncTime: speed.Sync, ReplicaLag: speed.Lag,
+		Pending: n.entities.EndedWhilePending(),
+	}
 }
 
 // openTenants starts the service and the metrics that report usage by tenant.

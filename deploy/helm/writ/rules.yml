@@ -45,12 +45,12 @@ groups:
           summary: Precondition {{ $labels.precondition }} has not been met for a quarter of an hour
           description: The cluster has not fixed it by itself. Run "writ contract show"; it names the node and the reason.
       - alert: WritKeyPendingTooLong
-        expr: max by (job, namespace, cluster, instance) (writ_idempotency_oldest_pending_age_seconds) > 120
+        expr: max by (job, namespace, cluster, instance) (writ_commit_oldest_age_seconds) > 120
         labels: {severity: page}
         annotations:
           runbook: docs/operate/alerts.md#writkeypendingtoolong
-          summary: A command on {{ $labels.instance }} has had no outcome for {{ $value }} s
-          description: Its caller waits. Look for a pending reply in "writ timers list", a shard without a majority, or a disk that hangs.
+          summary: A command on {{ $labels.instance }} has waited for its commit for {{ $value }} s
+          description: Its caller waits. Look for a shard without a majority, or a disk that hangs.
       - alert: WritRepliesTimeOut
         expr: >-
           sum by (job, namespace, cluster, instance) (increase(writ_replies_completed_total{by="deadline"}[10m])) * 20

@@ -236,6 +236,8 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 
 	nodev1.MeshService_Tunnel_FullMethodName: Nodes,
 
-	nodev1.MonitorService_Activity_FullMethodName:    View,
-	nodev1.MonitorService_OwnActivity_FullMethodName: Nodes,
+	nodev1.MonitorService_Activity_FullMethodName:       View,
+	nodev1.MonitorService_OwnActivity_FullMethodName:    Nodes,
+	nodev1.MonitorService_Application_FullMethodName:    View,
+	nodev1.MonitorService_OwnApplication_FullMethodName: Nodes,
 }

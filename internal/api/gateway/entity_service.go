@@ -169,7 +169,8 @@ func (s *EntityService) begin(traceparent, tenant string, req *writv1.SubmitRequ
 
 // forward admits and validates a command, and sends it to its leader.
 func (s *EntityService) forward(ctx context.Context, tenant, traceparent string, from entity.Caller, req *writv1.SubmitRequest) (_ *writv1.SubmitResponse, err error) {
-	defer func(kind string, began time.Time) { s.unserved.note(kind, began, err) }(req.GetEntity().GetKind(), time.Now())
+	kind, command, began := req.GetEntity().GetKind(), string(req.GetCommand().MessageName()), time.Now()
+	defer func() { s.unserved.noteCommand(ctx, kind, command, began, err) }()
 	pass, err := s.gate.Await(ctx, s.owner(refOf(tenant, req.GetEntity())), req)
 	if err != nil {
 		return nil, err

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/entityext"
 	"writ/internal/base/problem"
 	"writ/internal/kinds/remote"
 	writv1 "writ/proto/writ/v1"
@@ -29,6 +31,7 @@ type unserved struct {
 	registry *entity.Registry
 	mu       sync.Mutex
 	byKind   map[string]*unservedRun
+	pending  atomic.Uint64 // the calls that have ended while their reply was pending
 }
 
 // unservedRun is a series of failed calls without a gap.
@@ -38,6 +41,30 @@ type unservedRun struct {
 	unanswered  uint64        // the calls that timed out, or whose outcome is unknown
 	refusal     *entity.Error // the error of the last other call, or nil
 }
+
+// noteCommand is like note, but leaves out a normal wait for a deferred reply.
+func (u *unserved) noteCommand(ctx context.Context, kind, command string, began time.Time, err error) {
+	if err == nil {
+		return
+	}
+	e, typed := errors.AsType[*entity.Error](err)
+	switch {
+	case typed && e.Reason == entity.OutcomeUnknown && e.Details[entity.PendingUntil] != "" && e.Details["limit"] == "":
+		u.pending.Add(1)
+	case errors.Is(ctx.Err(), context.Canceled) && u.isSaga(kind, command):
+		// A caller that hangs up does not learn that the reply is pending, and a saga may well outlast its patience.
+	default:
+		u.note(kind, began, err)
+	}
+}
+
+func (u *unserved) isSaga(kind, command string) bool {
+	def := u.registry.Kind(kind)
+	return def != nil && def.Command(command) != nil && entityext.Of(def.Command(command)).Saga != nil
+}
+
+// EndedWhilePending counts the calls that have ended without an outcome because their reply was still pending.
+func (s *EntityService) EndedWhilePending() uint64 { return s.unserved.pending.Load() }
 
 // note records the result of a call that began at the given time.
 func (u *unserved) note(kind string, began time.Time, err error) {

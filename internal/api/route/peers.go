@@ -69,6 +69,11 @@ func (p *Peers) OwnActivity(ctx context.Context, node string, req *nodev1.OwnAct
 	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewMonitorServiceClient, nodev1.MonitorServiceClient.OwnActivity)
 }
 
+// OwnApplication asks a node for its recent metrics of the application.
+func (p *Peers) OwnApplication(ctx context.Context, node string, req *nodev1.OwnApplicationRequest) (*nodev1.NodeApplication, error) {
+	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewMonitorServiceClient, nodev1.MonitorServiceClient.OwnApplication)
+}
+
 // NoteOrders asks the leader of the meta group to append admin operations to the audit log.
 func (p *Peers) NoteOrders(ctx context.Context, node string, req *nodev1.NoteOrdersRequest) (*nodev1.NoteOrdersResponse, error) {
 	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.NoteOrders)

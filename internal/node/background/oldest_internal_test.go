@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -20,10 +21,10 @@ func (o *slowOutbox) Meta() *recordv1.ShardMeta {
 	return &recordv1.ShardMeta{Counters: &recordv1.Counters{RowsPending: o.pending}}
 }
 
-func (o *slowOutbox) OldestEvent(context.Context) (int64, error) {
+func (o *slowOutbox) OldestEvent(context.Context, func(persistence.WaitingEvent) bool) (persistence.WaitingEvent, error) {
 	o.searches++
 	<-time.After(o.cost)
-	return 7, nil
+	return persistence.WaitingEvent{AcceptedAt: 7}, nil
 }
 
 func TestSearchForTheOldestEventIsPacedByItsCost(t *testing.T) {
@@ -34,7 +35,7 @@ func TestSearchForTheOldestEventIsPacedByItsCost(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			search, store := &oldestSearch{}, &slowOutbox{pending: 1, cost: cost}
 			for end := time.Now().Add(10 * period); time.Now().Before(end); <-time.After(watchEvery) {
-				if at := search.run(t.Context(), map[uint32]outbox{1: store})[1]; at.UnixNano() != 7 {
+				if at := search.run(t.Context(), map[uint32]outbox{1: store}, nil)[1]; at.AcceptedAt != 7 {
 					t.Fatalf("the oldest event is from %v", at)
 				}
 			}
@@ -49,10 +50,10 @@ func TestPausedSearchNoticesDrainedAndNewShards(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		search, drained := &oldestSearch{}, &slowOutbox{pending: 1, cost: time.Second}
-		search.run(t.Context(), map[uint32]outbox{1: drained, 2: drained})
+		search.run(t.Context(), map[uint32]outbox{1: drained, 2: drained}, nil)
 		drained.pending = 0
-		got := search.run(t.Context(), map[uint32]outbox{1: drained, 3: &slowOutbox{pending: 1}})
-		if len(got) != 2 || !got[1].IsZero() || got[3].UnixNano() != 7 {
+		got := search.run(t.Context(), map[uint32]outbox{1: drained, 3: &slowOutbox{pending: 1}}, nil)
+		if len(got) != 2 || got[1].AcceptedAt != 0 || got[3].AcceptedAt != 7 {
 			t.Errorf("the oldest events are %v", got)
 		}
 	})

@@ -18,13 +18,17 @@ import (
 const (
 	// lateAfter is how long an event, a timer or a sealing split may wait before that is a problem.
 	lateAfter = 10 * time.Second
+	// postponedTooLong replaces lateAfter for an event that a sink's receiver postpones. Such a wait is normal, but may
+	// also hide a receiver that is never ready.
+	postponedTooLong = time.Hour
 	// maxSurveyedLanes limits the stopped lanes, and the waiting lanes, that a survey reads from one shard.
 	maxSurveyedLanes = 10_000
 )
 
 // Survey holds what a node has read from the stores of the shards that it leads.
 type Survey struct {
-	// OldestEvents holds, for each shard, when its oldest undelivered event was accepted.
+	// OldestEvents holds, for each shard, when its oldest undelivered event was accepted, or the zero time. Events
+	// that a sink's receiver has postponed count only after an hour.
 	OldestEvents map[uint32]time.Time
 	// EventDelay is the age of the oldest of those events at the time of the survey.
 	EventDelay time.Duration
@@ -61,12 +65,18 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 				stores[r.Shard()], outboxes[r.Shard()] = store, store
 			}
 		}
-		s := &Survey{OldestEvents: oldest.run(ctx, outboxes), Timers: map[uint32]TimerCounts{}}
+		s := &Survey{OldestEvents: map[uint32]time.Time{}, Timers: map[uint32]TimerCounts{}}
+		events := oldest.run(ctx, outboxes, func(shard uint32, e persistence.WaitingEvent) bool {
+			return p.Runtime.CallPostponed(shard, e.Source, e.Destination) && w.node.Clocks.ClusterTime().Sub(time.Unix(0, e.AcceptedAt)) < postponedTooLong
+		})
 		began, now, next := time.Now(), w.node.Clocks.ClusterTime(), map[uint32]*timerScan{}
 		for shard, store := range stores {
-			s.problems = append(s.problems, laneProblems(p, shard, store, s.OldestEvents[shard], now)...)
-			if at := s.OldestEvents[shard]; !at.IsZero() {
-				s.EventDelay = max(s.EventDelay, now.Sub(at))
+			s.problems = append(s.problems, laneProblems(p, shard, store, events[shard], now)...)
+			if event, known := events[shard]; event.AcceptedAt != 0 {
+				s.OldestEvents[shard] = time.Unix(0, event.AcceptedAt)
+				s.EventDelay = max(s.EventDelay, now.Sub(s.OldestEvents[shard]))
+			} else if known {
+				s.OldestEvents[shard] = time.Time{}
 			}
 			scan := cmp.Or(scans[shard], &timerScan{shard: shard})
 			if scan.advance(store, w.node.Registry, p.Restore(), now, timerScanBudget/time.Duration(len(stores))) == nil { // the store reports its own errors
@@ -81,7 +91,7 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 }
 
 // laneProblems lists a shard's lanes that are parked, paused or delayed, by the kind that they lead to.
-func laneProblems(p *localnode.Parts, shard uint32, store *persistence.Store, oldest, now time.Time) (list []*writv1.Problem) {
+func laneProblems(p *localnode.Parts, shard uint32, store *persistence.Store, oldest persistence.WaitingEvent, now time.Time) (list []*writv1.Problem) {
 	found := map[[2]string]*writv1.Problem{}
 	note := func(code string, l persistence.LaneState, reason string) {
 		key := [2]string{code, l.Destination.Kind}
@@ -103,22 +113,23 @@ func laneProblems(p *localnode.Parts, shard uint32, store *persistence.Store, ol
 			note(problem.LanesPaused, l, cmp.Or(l.Lane.GetReason(), "an operator has paused the lane"))
 		}
 	}
-	if oldest.IsZero() || now.Sub(oldest) < lateAfter {
+	age := now.Sub(time.Unix(0, oldest.AcceptedAt))
+	if oldest.AcceptedAt == 0 || age < lateAfter {
 		return list
 	}
-	before := len(list)
 	open, _ := store.LanesOf(persistence.OpenLanes, persistence.LaneName{}, maxSurveyedLanes)
 	for _, l := range open {
-		if l.Lane.GetStatus() != recordv1.Lane_ACTIVE {
+		if l.Lane.GetStatus() != recordv1.Lane_ACTIVE || (l.LaneName != oldest.LaneName && p.Runtime.CallPostponed(shard, l.Source, l.Destination)) {
 			continue
 		}
 		if reason := cmp.Or(p.Runtime.LaneTrouble(shard, l.Source, l.Destination), l.Lane.GetReason()); reason != "" {
 			note(problem.EventsDelayed, l, reason)
 		}
 	}
-	if len(list) == before {
-		list = append(list, problem.New(problem.EventsDelayed, &writv1.Subject{Shard: new(shard)},
-			`an event of shard %d has waited for %v: see "writ lanes list"`, shard, now.Sub(oldest).Round(time.Second)))
+	if to := oldest.Destination; found[[2]string{problem.EventsDelayed, to.Kind}] == nil {
+		list = append(list, problem.New(problem.EventsDelayed, &writv1.Subject{Shard: new(shard), Lane: to.Kind},
+			`the oldest event of shard %d has waited for %v, without an error: it goes from %s/%s to %s/%s, so check whether %s is slow or busy`,
+			shard, age.Round(time.Second), oldest.Source.Kind, oldest.Source.ID, to.Kind, to.ID, to.Kind))
 	}
 	return list
 }

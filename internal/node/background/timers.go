@@ -35,7 +35,12 @@ type TimerCounts struct {
 	OldestReply time.Duration
 	// Sagas counts the open sagas, which are stored as timers too.
 	Sagas map[SagaGroup]SagaCount
+	// Steps counts the same sagas by their step.
+	Steps map[SagaStep]int
 }
+
+// SagaStep names a step of a saga.
+type SagaStep struct{ Kind, Command, Step string }
 
 // SagaGroup names the sagas of one kind that have the same state.
 type SagaGroup struct{ Kind, State string }
@@ -72,7 +77,7 @@ func (s *timerScan) advance(store *persistence.Store, kinds *entity.Registry, re
 		return nil
 	}
 	if s.partial.problems == nil {
-		s.partial = timerTally{TimerCounts{ByProblem: map[string]int{}, Sagas: map[SagaGroup]SagaCount{}}, map[string]*writv1.Problem{}}
+		s.partial = timerTally{TimerCounts{ByProblem: map[string]int{}, Sagas: map[SagaGroup]SagaCount{}, Steps: map[SagaStep]int{}}, map[string]*writv1.Problem{}}
 	}
 	hasWork := func(name string) bool { return !timerrole.Of(name, nil).Rules().Record }
 	for {
@@ -143,6 +148,7 @@ func (s *timerScan) countSaga(store *persistence.Store, def *entity.Definition, 
 		return lane
 	})
 	group, age := SagaGroup{ref.Kind, status.State}, now.Sub(time.Unix(0, open.timer.GetSaga().GetSteps()[0].GetAt()))
+	tally.Steps[SagaStep{ref.Kind, open.timer.GetSaga().GetCommand(), status.Step}]++
 	n := tally.Sagas[group]
 	n.Count++
 	n.Oldest = max(n.Oldest, age)
@@ -169,16 +175,25 @@ func (s *timerScan) countSaga(store *persistence.Store, def *entity.Definition, 
 
 // counts returns the larger of each count in the last complete scan and in the running one.
 func (s *timerScan) counts() TimerCounts {
-	c := TimerCounts{map[string]int{}, max(s.complete.Replies, s.partial.Replies), max(s.complete.OldestReply, s.partial.OldestReply), map[SagaGroup]SagaCount{}}
+	c := TimerCounts{
+		Replies: max(s.complete.Replies, s.partial.Replies), OldestReply: max(s.complete.OldestReply, s.partial.OldestReply),
+		ByProblem: largerCounts(s.complete.ByProblem, s.partial.ByProblem), Steps: largerCounts(s.complete.Steps, s.partial.Steps),
+		Sagas: map[SagaGroup]SagaCount{},
+	}
 	maps.Copy(c.Sagas, s.complete.Sagas)
 	for group, n := range s.partial.Sagas {
 		c.Sagas[group] = SagaCount{max(c.Sagas[group].Count, n.Count), max(c.Sagas[group].Overdue, n.Overdue), max(c.Sagas[group].Oldest, n.Oldest)}
 	}
-	maps.Copy(c.ByProblem, s.complete.ByProblem)
-	for state, n := range s.partial.ByProblem {
-		c.ByProblem[state] = max(c.ByProblem[state], n)
-	}
 	return c
+}
+
+func largerCounts[K comparable](a, b map[K]int) map[K]int {
+	larger := map[K]int{}
+	maps.Copy(larger, a)
+	for key, n := range b {
+		larger[key] = max(larger[key], n)
+	}
+	return larger
 }
 
 // problems returns a problem for each code that the last complete scan or the running one has found. Its

@@ -11,6 +11,7 @@ import (
 	"writ/internal/api/gateway"
 	"writ/internal/api/keys"
 	"writ/internal/api/route"
+	"writ/internal/base/appmetrics"
 	"writ/internal/kinds/apps"
 	"writ/internal/node/localnode"
 	"writ/internal/services/auditlog"
@@ -54,6 +55,8 @@ type Deps struct {
 	// Samples returns periodic measurements of this node, such as its throughput and latency, for the last
 	// hour.
 	Samples func() []*nodev1.Sample
+	// Application holds the last hour of the application's metrics on this node.
+	Application *appmetrics.History
 }
 
 // New returns a server that cannot answer calls until Register is called. Construction takes two steps

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/internal/base/appmetrics"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -25,6 +26,9 @@ const (
 // History keeps one hour of samples in memory, so that the console can plot them without
 // Prometheus. It is safe for concurrent use.
 type History struct {
+	// Application is sampled at the same times.
+	Application *appmetrics.History
+
 	// These fields count the commands since the last sample: those that were refused because of overload, all
 	// others by latency bucket, and the failed ones among the latter. Refusals are quick, so they would make an
 	// overloaded node look fast.
@@ -32,9 +36,10 @@ type History struct {
 	latencies [latencyBuckets]atomic.Uint64
 	failed    atomic.Uint64
 
-	mu    sync.Mutex
-	ring  [keptSamples]sample
-	taken int
+	mu      sync.Mutex
+	ring    [keptSamples]sample
+	taken   int
+	pending uint64 // Gauges.Pending at the latest sample
 }
 
 type sample struct {
@@ -49,6 +54,8 @@ type sample struct {
 type Gauges struct {
 	Backlog                          uint64
 	EventDelay, SyncTime, ReplicaLag time.Duration
+	// Pending counts the calls since the node's start that have ended while their reply was pending. They have not failed.
+	Pending uint64
 }
 
 // command counts one answer to a client's command.
@@ -76,6 +83,7 @@ func (h *History) Run(ctx context.Context, read func() Gauges) {
 		}
 		now := time.Now()
 		h.take(now, now.Sub(last), read())
+		h.Application.Sample(now)
 		last = now
 	}
 }
@@ -89,8 +97,11 @@ func (h *History) take(now time.Time, interval time.Duration, gauges Gauges) {
 	}
 	perSecond := func(n uint64) float32 { return float32(float64(n) / interval.Seconds()) }
 	refused := h.refused.Swap(0)
+	failed := h.failed.Swap(0)
+	failed -= min(failed, gauges.Pending-h.pending)
+	h.pending = gauges.Pending
 	s := sample{
-		at: now, commands: perSecond(total + refused), failed: perSecond(h.failed.Swap(0) + refused), refused: perSecond(refused),
+		at: now, commands: perSecond(total + refused), failed: perSecond(failed + refused), refused: perSecond(refused),
 		Gauges: gauges, memory: memoryInUse(),
 		p50: percentile(counts[:], total, 50), p99: percentile(counts[:], total, 99),
 	}

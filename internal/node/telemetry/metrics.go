@@ -10,6 +10,7 @@ import (
 	"writ/actors"
 	"writ/actors/sink"
 	"writ/connectors"
+	"writ/internal/base/appmetrics"
 	"writ/internal/base/lineage"
 	"writ/internal/base/platform/caps"
 	"writ/internal/node/background"
@@ -24,6 +25,8 @@ import (
 type Metrics struct {
 	// Registry is what /metrics serves. Components with collectors of their own register them here.
 	Registry *prometheus.Registry
+	// Application holds the metrics whose labels come from the application.
+	Application *appmetrics.Table
 
 	runtime  *runtimeMetrics
 	meter    *meter
@@ -38,6 +41,9 @@ func NewMetrics() *Metrics {
 	meter := newMeter(r)
 	m := &Metrics{Registry: r, runtime: newRuntimeMetrics(r, meter.pending), meter: meter, requests: newRequests(), sinks: newSinkMetrics()}
 	r.MustRegister(m.requests.total, m.requests.seconds, m.sinks.replays, m.sinks.duplicates)
+	m.Application = appmetrics.NewTable()
+	m.History().Application = appmetrics.NewHistory(m.Application, time.Now())
+	r.MustRegister(newApplicationCollector(m.Application))
 	return m
 }
 

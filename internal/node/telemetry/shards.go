@@ -86,7 +86,7 @@ func shardMetrics() []shardMetric {
 		metric("writ_idempotency_keys_live", "Idempotency keys currently remembered in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetKeysLive()) })),
 		metric("writ_effect_per_key_ratio", "Effects per idempotency key in each shard that this node leads; must be 1. Taken from the auditor's last full check, or before that from the store's running totals. Also 1 for a shard without keys.", gauge, true, stored(ratio)),
 		metric("writ_outbox_rows", "Unacknowledged outbox events, including parked ones, in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetRowsPending()) })),
-		metric("writ_outbox_oldest_age_seconds", "Age of the oldest event at the head of a lane that is not parked or paused, counted from the acceptance of its command; 0 if there is none.", gauge, true, stored(func(s *shardScrape) float64 {
+		metric("writ_outbox_oldest_age_seconds", "Age of the oldest event at the head of a lane that is not parked or paused, counted from the acceptance of its command; 0 if there is none. An event that a sink function postpones counts only after an hour.", gauge, true, stored(func(s *shardScrape) float64 {
 			if s.oldest.IsZero() {
 				return 0
 			}

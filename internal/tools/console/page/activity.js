@@ -1,9 +1,7 @@
 // Plots of the last hour, and the links between nodes.
 import {get} from "./api.js";
-import {badge, h, heading, href, section, table} from "./parts.js";
-import {allPlots, missing, ranges, sampleSeconds} from "./plots.js";
-
-const rangeOf = (params) => Object.hasOwn(ranges, params.minutes) ? params.minutes : "60";
+import {badge, h, heading, section, table} from "./parts.js";
+import {allPlots, missing, rangeLinks, rangeOf, sampleSeconds} from "./plots.js";
 
 export const activity = {
   title: "Activity",
@@ -11,12 +9,11 @@ export const activity = {
   live: true,
   top: (params) => [
     heading("Activity", `Each node takes a sample every ${sampleSeconds} seconds and keeps the last hour in memory. A restart clears its samples.`),
-    h("nav.tools", Object.entries(ranges).map(([minutes, text]) =>
-      h("a", {href: href("activity", {minutes}), ariaCurrent: minutes === rangeOf(params) ? "page" : null}, text))),
+    rangeLinks("activity", {}, rangeOf(params, "60")),
   ],
   async body(params) {
     const {nodes} = await get("activity");
-    return allPlots(nodes, rangeOf(params));
+    return allPlots(nodes, rangeOf(params, "60"));
   },
 };
 

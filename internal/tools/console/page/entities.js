@@ -49,7 +49,7 @@ export const entity = {
     const forOperators = (view, params, text) => may("view") && link(view, {tenant, ...params}, text);
     const list = (title, name, columns, row) => history[name].length > 0 &&
       section(title, table(columns, history[name].map(row)), history.more.includes(name) && note("There are more than are shown."));
-    const timers = history.timers.filter((t) => !/^writ\.(saga|ended)\//.test(t.name));
+    const timers = history.timers.filter((t) => !/^writ\.(saga|ended|claim)\//.test(t.name));
     const sagas = may("view") && timers.length < history.timers.length &&
       await get("sagas", {tenant, entity}).then((found) => section("Sagas", sagaTable(found.sagas)), (error) => failure(error.message));
     history.timers = timers;

@@ -12,6 +12,7 @@ import {entities, entity} from "./entities.js";
 import {explain} from "./explain.js";
 import {job, jobs} from "./jobs.js";
 import {journal} from "./journals.js";
+import {kind, kinds} from "./kinds.js";
 import {badge, entityView, failure, field, fill, form, go, h, heading, href, notify, when} from "./parts.js";
 import {projections} from "./projections.js";
 import {saga, sagas} from "./sagas.js";
@@ -21,7 +22,7 @@ import {timers} from "./timers.js";
 
 const groups = {
   "": {overview},
-  "Application": {entities, entity, commands, journal, projections, tenants, apps},
+  "Application": {kinds, kind, entities, entity, commands, journal, projections, tenants, apps},
   "Work": {effects, lane, explain, sagas, saga, timers, sources, source, jobs, job},
   "Cluster": {activity, shards, network, storage, orders},
 };

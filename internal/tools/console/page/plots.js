@@ -1,12 +1,15 @@
 // Plots of the samples that the nodes keep in memory.
-import {empty, h, note} from "./parts.js";
+import {age, empty, h, href, note} from "./parts.js";
 
 export const sampleSeconds = 10;
 export const ranges = {"5": "5 minutes", "15": "15 minutes", "60": "1 hour"};
+export const rangeOf = (params, usual) => Object.hasOwn(ranges, params.minutes) ? params.minutes : usual;
+export const rangeLinks = (view, params, current) => h("nav.tools", Object.entries(ranges).map(([minutes, text]) =>
+  h("a", {href: href(view, {...params, minutes}), ariaCurrent: minutes === current ? "page" : null}, text)));
 
 const digits = (n) => n.toLocaleString("en", {maximumSignificantDigits: 3});
-const rate = (n) => digits(n) + "/s";
-const duration = (seconds) => seconds < 1 ? digits(seconds * 1000) + " ms" : digits(seconds) + " s";
+export const rate = (n) => digits(n) + "/s";
+export const duration = (seconds) => seconds < 1 ? digits(seconds * 1000) + " ms" : seconds < 120 ? digits(seconds) + " s" : age(seconds);
 const megabytes = (bytes) => digits(bytes / 1e6) + " MB";
 
 // The top of a plot is at least its floor, so that an idle cluster does not look dramatic.
@@ -24,7 +27,7 @@ const plots = [
   {title: "Memory", about: "Held by the Go runtime", value: (s) => s.memory, format: megabytes, floor: 1e6},
 ];
 
-function svg(name, attributes, ...children) {
+export function svg(name, attributes, ...children) {
   const element = document.createElementNS("http://www.w3.org/2000/svg", name);
   for (const [key, value] of Object.entries(attributes)) element.setAttribute(key, value);
   element.append(...children);
@@ -37,39 +40,38 @@ function roundUp(n) {
 }
 
 // line draws in a box of 100 by 100. A point without neighbours becomes a dot.
-function line(points, seconds, top) {
+function line(points, seconds, top, spacing) {
   return points.map(({age, value}, i) => {
-    const joined = i > 0 && points[i - 1].age - age < 1.5 * sampleSeconds;
+    const joined = i > 0 && points[i - 1].age - age < 1.5 * spacing;
     const at = `${(100 - 100 * age / seconds).toFixed(2)} ${(100 - 100 * value / top).toFixed(1)}`;
     return joined ? "L" + at : `M${at}h0`;
   }).join("");
 }
 
-function plot({title, about, value, format, floor}, nodes, minutes) {
+// plot draws named lines. Their points are the oldest first, and "spacing" seconds apart.
+export function plot({title, about, format, floor}, lines, minutes, spacing) {
   const seconds = 60 * minutes;
-  const series = nodes.map((n, i) => ({
-    node: n.node,
-    color: "series" + i % 6,
-    points: n.samples.map((s) => ({age: s.age, value: Number(value(s))})).filter((p) => p.age <= seconds && !Number.isNaN(p.value)),
-  }));
+  const series = lines.map(({name, points}, i) => ({name, color: "series" + i % 6, points: points.filter((p) => p.age <= seconds && !Number.isNaN(p.value))}));
   const peak = series.flatMap((s) => s.points).reduce((most, p) => Math.max(most, p.value), 0);
   const top = roundUp(Math.max(peak, floor));
-  const latest = ({points}) => points.at(-1)?.age < 2 * sampleSeconds ? format(points.at(-1).value) : "–";
+  const latest = ({points}) => points.at(-1)?.age < 2 * spacing ? format(points.at(-1).value) : "–";
   return h("figure.card.plot",
     h("figcaption", h("strong", title), h("small", about)),
     h("div.scale", [top, top / 2, 0].map((n) => h("small", n ? format(n) : "0"))),
     svg("svg", {viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img", "aria-label": `${title}: the peak is ${format(peak)}`},
       svg("path", {class: "grid", d: "M0 0H100M0 50H100M0 100H100"}),
-      ...series.map((s) => svg("path", {class: s.color, d: line(s.points, seconds, top)}))),
+      ...series.map((s) => svg("path", {class: s.color, d: line(s.points, seconds, top, spacing)}))),
     h("div.line.times", h("small", ranges[minutes] + " ago"), h("small", "now")),
-    h("ul.legend", series.map((s) => h("li." + s.color, `${s.node} `, h("strong", latest(s))))));
+    h("ul.legend", series.map((s) => h("li." + s.color, `${s.name} `, h("strong", latest(s))))));
 }
 
 export const missing = (nodes, what) => nodes.filter((n) => n.error).map((n) => note(`Node ${n.node} ${n.error}, so its ${what} are not shown.`));
 
+const byNode = (value, nodes) => nodes.map((n) => ({name: n.node, points: n.samples.map((s) => ({age: s.age, value: Number(value(s))}))}));
+
 const grid = (name, shown, nodes, minutes) => [
   missing(nodes, "samples"),
-  nodes.some((n) => n.samples.length) ? h(name, shown.map((p) => plot(p, nodes, minutes))) : empty("The nodes have just started, and have no samples yet."),
+  nodes.some((n) => n.samples.length) ? h(name, shown.map((p) => plot(p, byNode(p.value, nodes), minutes, sampleSeconds))) : empty("The nodes have just started, and have no samples yet."),
 ];
 
 export const allPlots = (nodes, minutes) => grid("div.plots", plots, nodes, minutes);

@@ -4,7 +4,7 @@ import {age, badge, capital, choose, entityLink, facts, field, filters, h, headi
 import {repairButton} from "./repair.js";
 
 const states = {stuck: "bad", held: "bad", running: "plain", waiting: "plain", undoing: "warn", abandoned: "bad", undone: "plain", completed: "good"};
-const callStates = {done: "good", open: "warn", postponed: "warn", refused: "bad", unknown: "bad", unreadable: "bad", skipped: "bad", abandoned: "bad"};
+const callStates = {done: "good", open: "warn", postponed: "warn", refused: "bad", unknown: "bad", unreadable: "bad", skipped: "bad", given_up: "warn", abandoned: "bad"};
 const stateOf = ({state}) => badge(state, states[state]);
 const address = ({tenant, entity, saga}) => ({tenant, entity, saga});
 const json = (value) => value && Object.keys(value).length > 0 && h("code", JSON.stringify(value));
@@ -22,7 +22,7 @@ function call(s, c, role) {
   return h("div.call" + (idle ? ".quiet" : ""),
     h("div.line",
       h("p", h("small", role), c.to ? [h("strong", shortType(c.type)), c.sink ? " to sink " : " to ", entityLink(s.tenant, c.to)] : ["Handler ", h("strong", c.handler)]),
-      h("p", c.sent_at && c.answered_at && c.state !== "open" && h("span.quiet", between(c.sent_at, c.answered_at), " "), badge(stopped(c) ? c.lane : c.state, shade(c)))),
+      h("p", c.sent_at && c.answered_at && c.state !== "open" && h("span.quiet", between(c.sent_at, c.answered_at), " "), badge(stopped(c) ? c.lane : c.state.replace("_", " "), shade(c)))),
     !idle && facts({
       "Sent": c.sent_at && [when(c.sent_at), `, as call ${c.call}`], "Key": c.key, "Message": json(c.request), "Reply": json(c.reply), "Reason": c.refusal,
       "Next attempt": when(c.retry_at), "Settled": c.settled && "By an operator",

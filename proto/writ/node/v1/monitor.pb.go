@@ -23,6 +23,89 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Each value lists its labels other than the kind.
+type Series_Metric int32
+
+const (
+	Series_METRIC_UNSPECIFIED Series_Metric = 0
+	// name: the message; part: command, event or timer; outcome; reason.
+	Series_MESSAGES Series_Metric = 1
+	// name: the saga's command; part: the step; outcome; reason.
+	Series_STEPS Series_Metric = 2
+	// name: the saga's command; part: the step; outcome: the step that has followed it.
+	Series_TRANSITIONS Series_Metric = 3
+	// name: the saga's command; part: the step; outcome: a kind or a sink that it has sent requests to.
+	Series_DESTINATIONS Series_Metric = 4
+	Series_COMMITS      Series_Metric = 5
+	Series_COMMIT_BYTES Series_Metric = 6
+	// The values from here on are histograms.
+	// name: the command.
+	Series_COMMAND_TIMES Series_Metric = 100
+	// name: the saga's command; outcome: its state.
+	Series_SAGA_TIMES Series_Metric = 101
+	// name: the saga's command; part: the step; outcome: its action.
+	Series_STEP_TIMES Series_Metric = 102
+	// The kind is the sink.
+	Series_SINK_TIMES Series_Metric = 103
+)
+
+// Enum value maps for Series_Metric.
+var (
+	Series_Metric_name = map[int32]string{
+		0:   "METRIC_UNSPECIFIED",
+		1:   "MESSAGES",
+		2:   "STEPS",
+		3:   "TRANSITIONS",
+		4:   "DESTINATIONS",
+		5:   "COMMITS",
+		6:   "COMMIT_BYTES",
+		100: "COMMAND_TIMES",
+		101: "SAGA_TIMES",
+		102: "STEP_TIMES",
+		103: "SINK_TIMES",
+	}
+	Series_Metric_value = map[string]int32{
+		"METRIC_UNSPECIFIED": 0,
+		"MESSAGES":           1,
+		"STEPS":              2,
+		"TRANSITIONS":        3,
+		"DESTINATIONS":       4,
+		"COMMITS":            5,
+		"COMMIT_BYTES":       6,
+		"COMMAND_TIMES":      100,
+		"SAGA_TIMES":         101,
+		"STEP_TIMES":         102,
+		"SINK_TIMES":         103,
+	}
+)
+
+func (x Series_Metric) Enum() *Series_Metric {
+	p := new(Series_Metric)
+	*p = x
+	return p
+}
+
+func (x Series_Metric) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Series_Metric) Descriptor() protoreflect.EnumDescriptor {
+	return file_writ_node_v1_monitor_proto_enumTypes[0].Descriptor()
+}
+
+func (Series_Metric) Type() protoreflect.EnumType {
+	return &file_writ_node_v1_monitor_proto_enumTypes[0]
+}
+
+func (x Series_Metric) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Series_Metric.Descriptor instead.
+func (Series_Metric) EnumDescriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{9, 0}
+}
+
 type ActivityRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Leave the samples out.
@@ -391,6 +474,340 @@ func (x *Sample) GetReplicaLag() float32 {
 	return 0
 }
 
+type ApplicationRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The period that ends now, from 1 to 60.
+	Minutes uint32 `protobuf:"varint,1,opt,name=minutes,proto3" json:"minutes,omitempty"`
+	// Only this kind, and with intervals for plots. If it is empty, the totals of all kinds and sinks.
+	Kind          string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ApplicationRequest) Reset() {
+	*x = ApplicationRequest{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ApplicationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ApplicationRequest) ProtoMessage() {}
+
+func (x *ApplicationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ApplicationRequest.ProtoReflect.Descriptor instead.
+func (*ApplicationRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ApplicationRequest) GetMinutes() uint32 {
+	if x != nil {
+		return x.Minutes
+	}
+	return 0
+}
+
+func (x *ApplicationRequest) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+type ApplicationResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// All nodes of the registry that are not removed, by name.
+	Nodes         []*NodeApplication `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ApplicationResponse) Reset() {
+	*x = ApplicationResponse{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ApplicationResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ApplicationResponse) ProtoMessage() {}
+
+func (x *ApplicationResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ApplicationResponse.ProtoReflect.Descriptor instead.
+func (*ApplicationResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ApplicationResponse) GetNodes() []*NodeApplication {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+type OwnApplicationRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Request       *ApplicationRequest    `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnApplicationRequest) Reset() {
+	*x = OwnApplicationRequest{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnApplicationRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnApplicationRequest) ProtoMessage() {}
+
+func (x *OwnApplicationRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnApplicationRequest.ProtoReflect.Descriptor instead.
+func (*OwnApplicationRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *OwnApplicationRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *OwnApplicationRequest) GetRequest() *ApplicationRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+// NodeApplication is what the application has done in the shards that one node led.
+type NodeApplication struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// Why the node's answer is missing; empty if it has answered.
+	Error string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	// How much of each interval the node has measured. The first is still in progress. The others divide the period
+	// into equal parts, the latest first.
+	Seconds       []float32 `protobuf:"fixed32,3,rep,packed,name=seconds,proto3" json:"seconds,omitempty"`
+	Series        []*Series `protobuf:"bytes,4,rep,name=series,proto3" json:"series,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeApplication) Reset() {
+	*x = NodeApplication{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeApplication) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeApplication) ProtoMessage() {}
+
+func (x *NodeApplication) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeApplication.ProtoReflect.Descriptor instead.
+func (*NodeApplication) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *NodeApplication) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *NodeApplication) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *NodeApplication) GetSeconds() []float32 {
+	if x != nil {
+		return x.Seconds
+	}
+	return nil
+}
+
+func (x *NodeApplication) GetSeries() []*Series {
+	if x != nil {
+		return x.Series
+	}
+	return nil
+}
+
+// Series holds the increases of a counter or a histogram.
+type Series struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Metric  Series_Metric          `protobuf:"varint,1,opt,name=metric,proto3,enum=writ.node.v1.Series_Metric" json:"metric,omitempty"`
+	Kind    string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Name    string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Part    string                 `protobuf:"bytes,4,opt,name=part,proto3" json:"part,omitempty"`
+	Outcome string                 `protobuf:"bytes,5,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	Reason  string                 `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	// These three have the same length. The interval is 0 in totals, and the bucket is 0 in counters. Bucket n ends at
+	// 2 ^ ((n + 1) / 4 - 14) seconds.
+	Intervals     []uint32  `protobuf:"varint,7,rep,packed,name=intervals,proto3" json:"intervals,omitempty"`
+	Buckets       []uint32  `protobuf:"varint,8,rep,packed,name=buckets,proto3" json:"buckets,omitempty"`
+	Counts        []float64 `protobuf:"fixed64,9,rep,packed,name=counts,proto3" json:"counts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Series) Reset() {
+	*x = Series{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Series) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Series) ProtoMessage() {}
+
+func (x *Series) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Series.ProtoReflect.Descriptor instead.
+func (*Series) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Series) GetMetric() Series_Metric {
+	if x != nil {
+		return x.Metric
+	}
+	return Series_METRIC_UNSPECIFIED
+}
+
+func (x *Series) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Series) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Series) GetPart() string {
+	if x != nil {
+		return x.Part
+	}
+	return ""
+}
+
+func (x *Series) GetOutcome() string {
+	if x != nil {
+		return x.Outcome
+	}
+	return ""
+}
+
+func (x *Series) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Series) GetIntervals() []uint32 {
+	if x != nil {
+		return x.Intervals
+	}
+	return nil
+}
+
+func (x *Series) GetBuckets() []uint32 {
+	if x != nil {
+		return x.Buckets
+	}
+	return nil
+}
+
+func (x *Series) GetCounts() []float64 {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
 var File_writ_node_v1_monitor_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_monitor_proto_rawDesc = "" +
@@ -436,10 +853,51 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\f_event_delayB\f\n" +
 	"\n" +
 	"_sync_timeB\x0e\n" +
-	"\f_replica_lag2\xa8\x01\n" +
+	"\f_replica_lag\"B\n" +
+	"\x12ApplicationRequest\x12\x18\n" +
+	"\aminutes\x18\x01 \x01(\rR\aminutes\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\"J\n" +
+	"\x13ApplicationResponse\x123\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x1d.writ.node.v1.NodeApplicationR\x05nodes\"r\n" +
+	"\x15OwnApplicationRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12:\n" +
+	"\arequest\x18\x02 \x01(\v2 .writ.node.v1.ApplicationRequestR\arequest\"\x83\x01\n" +
+	"\x0fNodeApplication\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x18\n" +
+	"\aseconds\x18\x03 \x03(\x02R\aseconds\x12,\n" +
+	"\x06series\x18\x04 \x03(\v2\x14.writ.node.v1.SeriesR\x06series\"\xbc\x03\n" +
+	"\x06Series\x123\n" +
+	"\x06metric\x18\x01 \x01(\x0e2\x1b.writ.node.v1.Series.MetricR\x06metric\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x12\n" +
+	"\x04part\x18\x04 \x01(\tR\x04part\x12\x18\n" +
+	"\aoutcome\x18\x05 \x01(\tR\aoutcome\x12\x16\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x1c\n" +
+	"\tintervals\x18\a \x03(\rR\tintervals\x12\x18\n" +
+	"\abuckets\x18\b \x03(\rR\abuckets\x12\x16\n" +
+	"\x06counts\x18\t \x03(\x01R\x06counts\"\xbe\x01\n" +
+	"\x06Metric\x12\x16\n" +
+	"\x12METRIC_UNSPECIFIED\x10\x00\x12\f\n" +
+	"\bMESSAGES\x10\x01\x12\t\n" +
+	"\x05STEPS\x10\x02\x12\x0f\n" +
+	"\vTRANSITIONS\x10\x03\x12\x10\n" +
+	"\fDESTINATIONS\x10\x04\x12\v\n" +
+	"\aCOMMITS\x10\x05\x12\x10\n" +
+	"\fCOMMIT_BYTES\x10\x06\x12\x11\n" +
+	"\rCOMMAND_TIMES\x10d\x12\x0e\n" +
+	"\n" +
+	"SAGA_TIMES\x10e\x12\x0e\n" +
+	"\n" +
+	"STEP_TIMES\x10f\x12\x0e\n" +
+	"\n" +
+	"SINK_TIMES\x10g2\xd2\x02\n" +
 	"\x0eMonitorService\x12I\n" +
 	"\bActivity\x12\x1d.writ.node.v1.ActivityRequest\x1a\x1e.writ.node.v1.ActivityResponse\x12K\n" +
-	"\vOwnActivity\x12 .writ.node.v1.OwnActivityRequest\x1a\x1a.writ.node.v1.NodeActivityB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
+	"\vOwnActivity\x12 .writ.node.v1.OwnActivityRequest\x1a\x1a.writ.node.v1.NodeActivity\x12R\n" +
+	"\vApplication\x12 .writ.node.v1.ApplicationRequest\x1a!.writ.node.v1.ApplicationResponse\x12T\n" +
+	"\x0eOwnApplication\x12#.writ.node.v1.OwnApplicationRequest\x1a\x1d.writ.node.v1.NodeApplicationB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
 
 var (
 	file_writ_node_v1_monitor_proto_rawDescOnce sync.Once
@@ -453,28 +911,43 @@ func file_writ_node_v1_monitor_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_monitor_proto_rawDescData
 }
 
-var file_writ_node_v1_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_writ_node_v1_monitor_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_writ_node_v1_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_writ_node_v1_monitor_proto_goTypes = []any{
-	(*ActivityRequest)(nil),    // 0: writ.node.v1.ActivityRequest
-	(*ActivityResponse)(nil),   // 1: writ.node.v1.ActivityResponse
-	(*OwnActivityRequest)(nil), // 2: writ.node.v1.OwnActivityRequest
-	(*NodeActivity)(nil),       // 3: writ.node.v1.NodeActivity
-	(*Sample)(nil),             // 4: writ.node.v1.Sample
-	(*Link)(nil),               // 5: writ.node.v1.Link
+	(Series_Metric)(0),            // 0: writ.node.v1.Series.Metric
+	(*ActivityRequest)(nil),       // 1: writ.node.v1.ActivityRequest
+	(*ActivityResponse)(nil),      // 2: writ.node.v1.ActivityResponse
+	(*OwnActivityRequest)(nil),    // 3: writ.node.v1.OwnActivityRequest
+	(*NodeActivity)(nil),          // 4: writ.node.v1.NodeActivity
+	(*Sample)(nil),                // 5: writ.node.v1.Sample
+	(*ApplicationRequest)(nil),    // 6: writ.node.v1.ApplicationRequest
+	(*ApplicationResponse)(nil),   // 7: writ.node.v1.ApplicationResponse
+	(*OwnApplicationRequest)(nil), // 8: writ.node.v1.OwnApplicationRequest
+	(*NodeApplication)(nil),       // 9: writ.node.v1.NodeApplication
+	(*Series)(nil),                // 10: writ.node.v1.Series
+	(*Link)(nil),                  // 11: writ.node.v1.Link
 }
 var file_writ_node_v1_monitor_proto_depIdxs = []int32{
-	3, // 0: writ.node.v1.ActivityResponse.nodes:type_name -> writ.node.v1.NodeActivity
-	4, // 1: writ.node.v1.NodeActivity.samples:type_name -> writ.node.v1.Sample
-	5, // 2: writ.node.v1.NodeActivity.links:type_name -> writ.node.v1.Link
-	0, // 3: writ.node.v1.MonitorService.Activity:input_type -> writ.node.v1.ActivityRequest
-	2, // 4: writ.node.v1.MonitorService.OwnActivity:input_type -> writ.node.v1.OwnActivityRequest
-	1, // 5: writ.node.v1.MonitorService.Activity:output_type -> writ.node.v1.ActivityResponse
-	3, // 6: writ.node.v1.MonitorService.OwnActivity:output_type -> writ.node.v1.NodeActivity
-	5, // [5:7] is the sub-list for method output_type
-	3, // [3:5] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	4,  // 0: writ.node.v1.ActivityResponse.nodes:type_name -> writ.node.v1.NodeActivity
+	5,  // 1: writ.node.v1.NodeActivity.samples:type_name -> writ.node.v1.Sample
+	11, // 2: writ.node.v1.NodeActivity.links:type_name -> writ.node.v1.Link
+	9,  // 3: writ.node.v1.ApplicationResponse.nodes:type_name -> writ.node.v1.NodeApplication
+	6,  // 4: writ.node.v1.OwnApplicationRequest.request:type_name -> writ.node.v1.ApplicationRequest
+	10, // 5: writ.node.v1.NodeApplication.series:type_name -> writ.node.v1.Series
+	0,  // 6: writ.node.v1.Series.metric:type_name -> writ.node.v1.Series.Metric
+	1,  // 7: writ.node.v1.MonitorService.Activity:input_type -> writ.node.v1.ActivityRequest
+	3,  // 8: writ.node.v1.MonitorService.OwnActivity:input_type -> writ.node.v1.OwnActivityRequest
+	6,  // 9: writ.node.v1.MonitorService.Application:input_type -> writ.node.v1.ApplicationRequest
+	8,  // 10: writ.node.v1.MonitorService.OwnApplication:input_type -> writ.node.v1.OwnApplicationRequest
+	2,  // 11: writ.node.v1.MonitorService.Activity:output_type -> writ.node.v1.ActivityResponse
+	4,  // 12: writ.node.v1.MonitorService.OwnActivity:output_type -> writ.node.v1.NodeActivity
+	7,  // 13: writ.node.v1.MonitorService.Application:output_type -> writ.node.v1.ApplicationResponse
+	9,  // 14: writ.node.v1.MonitorService.OwnApplication:output_type -> writ.node.v1.NodeApplication
+	11, // [11:15] is the sub-list for method output_type
+	7,  // [7:11] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_monitor_proto_init() }
@@ -489,13 +962,14 @@ func file_writ_node_v1_monitor_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_monitor_proto_rawDesc), len(file_writ_node_v1_monitor_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   5,
+			NumEnums:      1,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_writ_node_v1_monitor_proto_goTypes,
 		DependencyIndexes: file_writ_node_v1_monitor_proto_depIdxs,
+		EnumInfos:         file_writ_node_v1_monitor_proto_enumTypes,
 		MessageInfos:      file_writ_node_v1_monitor_proto_msgTypes,
 	}.Build()
 	File_writ_node_v1_monitor_proto = out.File

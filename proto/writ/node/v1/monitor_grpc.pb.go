@@ -21,8 +21,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	MonitorService_Activity_FullMethodName    = "/writ.node.v1.MonitorService/Activity"
-	MonitorService_OwnActivity_FullMethodName = "/writ.node.v1.MonitorService/OwnActivity"
+	MonitorService_Activity_FullMethodName       = "/writ.node.v1.MonitorService/Activity"
+	MonitorService_OwnActivity_FullMethodName    = "/writ.node.v1.MonitorService/OwnActivity"
+	MonitorService_Application_FullMethodName    = "/writ.node.v1.MonitorService/Application"
+	MonitorService_OwnApplication_FullMethodName = "/writ.node.v1.MonitorService/OwnApplication"
 )
 
 // MonitorServiceClient is the client API for MonitorService service.
@@ -35,6 +37,10 @@ type MonitorServiceClient interface {
 	Activity(ctx context.Context, in *ActivityRequest, opts ...grpc.CallOption) (*ActivityResponse, error)
 	// OwnActivity describes the node that is called. It is for nodes only.
 	OwnActivity(ctx context.Context, in *OwnActivityRequest, opts ...grpc.CallOption) (*NodeActivity, error)
+	// Application collects OwnApplication from all nodes. It is for operators.
+	Application(ctx context.Context, in *ApplicationRequest, opts ...grpc.CallOption) (*ApplicationResponse, error)
+	// OwnApplication reports what the application has done on the node that is called. It is for nodes only.
+	OwnApplication(ctx context.Context, in *OwnApplicationRequest, opts ...grpc.CallOption) (*NodeApplication, error)
 }
 
 type monitorServiceClient struct {
@@ -65,6 +71,26 @@ func (c *monitorServiceClient) OwnActivity(ctx context.Context, in *OwnActivityR
 	return out, nil
 }
 
+func (c *monitorServiceClient) Application(ctx context.Context, in *ApplicationRequest, opts ...grpc.CallOption) (*ApplicationResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ApplicationResponse)
+	err := c.cc.Invoke(ctx, MonitorService_Application_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *monitorServiceClient) OwnApplication(ctx context.Context, in *OwnApplicationRequest, opts ...grpc.CallOption) (*NodeApplication, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(NodeApplication)
+	err := c.cc.Invoke(ctx, MonitorService_OwnApplication_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MonitorServiceServer is the server API for MonitorService service.
 // All implementations must embed UnimplementedMonitorServiceServer
 // for forward compatibility.
@@ -75,6 +101,10 @@ type MonitorServiceServer interface {
 	Activity(context.Context, *ActivityRequest) (*ActivityResponse, error)
 	// OwnActivity describes the node that is called. It is for nodes only.
 	OwnActivity(context.Context, *OwnActivityRequest) (*NodeActivity, error)
+	// Application collects OwnApplication from all nodes. It is for operators.
+	Application(context.Context, *ApplicationRequest) (*ApplicationResponse, error)
+	// OwnApplication reports what the application has done on the node that is called. It is for nodes only.
+	OwnApplication(context.Context, *OwnApplicationRequest) (*NodeApplication, error)
 	mustEmbedUnimplementedMonitorServiceServer()
 }
 
@@ -90,6 +120,12 @@ func (UnimplementedMonitorServiceServer) Activity(context.Context, *ActivityRequ
 }
 func (UnimplementedMonitorServiceServer) OwnActivity(context.Context, *OwnActivityRequest) (*NodeActivity, error) {
 	return nil, status.Error(codes.Unimplemented, "method OwnActivity not implemented")
+}
+func (UnimplementedMonitorServiceServer) Application(context.Context, *ApplicationRequest) (*ApplicationResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Application not implemented")
+}
+func (UnimplementedMonitorServiceServer) OwnApplication(context.Context, *OwnApplicationRequest) (*NodeApplication, error) {
+	return nil, status.Error(codes.Unimplemented, "method OwnApplication not implemented")
 }
 func (UnimplementedMonitorServiceServer) mustEmbedUnimplementedMonitorServiceServer() {}
 func (UnimplementedMonitorServiceServer) testEmbeddedByValue()                        {}
@@ -148,6 +184,42 @@ func _MonitorService_OwnActivity_Handler(srv interface{}, ctx context.Context, d
 	return interceptor(ctx, in, info, handler)
 }
 
+func _MonitorService_Application_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ApplicationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MonitorServiceServer).Application(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MonitorService_Application_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MonitorServiceServer).Application(ctx, req.(*ApplicationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MonitorService_OwnApplication_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OwnApplicationRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MonitorServiceServer).OwnApplication(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MonitorService_OwnApplication_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MonitorServiceServer).OwnApplication(ctx, req.(*OwnApplicationRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // MonitorService_ServiceDesc is the grpc.ServiceDesc for MonitorService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -162,6 +234,14 @@ var MonitorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "OwnActivity",
 			Handler:    _MonitorService_OwnActivity_Handler,
+		},
+		{
+			MethodName: "Application",
+			Handler:    _MonitorService_Application_Handler,
+		},
+		{
+			MethodName: "OwnApplication",
+			Handler:    _MonitorService_OwnApplication_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

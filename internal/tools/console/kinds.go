@@ -1,0 +1,32 @@
+package console
+
+import (
+	"context"
+	"net/url"
+	"strconv"
+
+	"writ/internal/kinds/saga"
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// application returns the nodes' metrics of the application. For one kind, it also counts the open sagas.
+func (c *console) application(ctx context.Context, q url.Values) (any, error) {
+	minutes, err := strconv.ParseUint(q.Get("minutes"), 10, 32)
+	if err != nil {
+		return nil, invalid("minutes must be a number from 1 to 60")
+	}
+	kind := q.Get("kind")
+	res, err := nodev1.NewMonitorServiceClient(c.Conn).Application(ctx, &nodev1.ApplicationRequest{Minutes: uint32(minutes), Kind: kind})
+	answer := object{"metrics": message{res}}
+	if err != nil || kind == "" {
+		return answer, err
+	}
+	cluster, err := c.status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	counted, missed := adminclient.SurveySagas(ctx, c.admin, cluster, &nodev1.ListSagasRequest{Kind: kind, States: saga.OpenStates(), Count: true})
+	answer["open"], answer["missed"] = adminclient.SagaGroups(counted.GetCounts()), missed
+	return answer, nil
+}
