@@ -45,7 +45,9 @@
 //     refuses it, that attempt is committed before the event is sent again.
 //   - No actor blocks while it receives: sends and scans run in goroutines of
 //     the runtime, which waits for them on Close. Handlers are the exception:
-//     they run inside their entity's actor, and block only that entity.
+//     they run inside their entity's actor, and block only that entity. So does
+//     a message with an unknown field, for which the entity asks the meta group's
+//     leader whether a deploy has removed that field.
 //
 // # Memory
 //

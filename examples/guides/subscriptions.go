@@ -17,8 +17,7 @@ const (
 // The messages of plans and subscriptions.
 var (
 	SetPrice    = entity.NewCommand[*v1.Plan, *v1.Plan](Plans)
-	QuoteWanted = entity.NewEvent[*v1.QuoteWanted](Plans)
-	Quote       = entity.NewEvent[*v1.Quote](Subscriptions)
+	QuoteWanted = entity.NewCommand[*v1.QuoteWanted, *v1.Quote](Plans)
 	Subscribe   = entity.NewCommand[*v1.Subscribe, *v1.Subscription](Subscriptions)
 	BillMonthly = entity.NewCommand[*v1.BillMonthly, *v1.Subscription](Subscriptions)
 	BillAt      = entity.NewCommand[*v1.BillAt, *v1.Subscription](Subscriptions)
@@ -46,21 +45,23 @@ func subscriptions() entity.Definer {
 
 func subscribing(k *entity.Kind[*v1.Subscription]) {
 	// [START ask]
+	quotes := entity.NewRequester(Subscriptions, QuoteWanted)
+
 	Subscribe.Handle(k, func(c *entity.Context, _ *v1.Subscription, cmd *v1.Subscribe) (*v1.Subscription, error) {
-		QuoteWanted.Emit(c, cmd.Plan, &v1.QuoteWanted{})
+		quotes.Emit(c, cmd.Plan, &v1.QuoteWanted{})
 		return nil, c.ReplyLater(10 * time.Second)
 	})
 
-	Quote.On(k, func(c *entity.Context, s *v1.Subscription, quote *v1.Quote) error {
+	quotes.OnAnswer(k, func(c *entity.Context, s *v1.Subscription, answer entity.Answer[*v1.QuoteWanted, *v1.Quote]) error {
 		switch pending := Subscribe.Pending(c); {
 		case pending == nil: // The deadline has passed.
 			return c.Ignore()
-		case quote.PriceMinor == 0:
+		case answer.Declined != nil:
 			pending.Reject(entity.FailedPrecondition, "NO_PRICE", "%s has no price", pending.Command().Plan)
 		case s.PriceMinor != 0:
 			pending.Reject(entity.AlreadyExists, "SUBSCRIBED", "there is a subscription already")
 		default:
-			s.PriceMinor = quote.PriceMinor
+			s.PriceMinor = answer.Reply.PriceMinor
 			pending.Reply(s)
 		}
 		return nil
@@ -83,9 +84,11 @@ func plans() entity.Definer {
 	})
 	// [START ask]
 	// In the definition of Plans:
-	QuoteWanted.On(k, func(c *entity.Context, s *v1.Plan, _ *v1.QuoteWanted) error {
-		Quote.Emit(c, c.Source().ID, &v1.Quote{PriceMinor: s.PriceMinor})
-		return nil
+	QuoteWanted.Handle(k, func(c *entity.Context, s *v1.Plan, _ *v1.QuoteWanted) (*v1.Quote, error) {
+		if s.PriceMinor == 0 {
+			return nil, c.Reject(entity.NotFound, "NO_PLAN", "there is no such plan")
+		}
+		return &v1.Quote{PriceMinor: s.PriceMinor}, nil
 	})
 	// [END ask]
 	return k

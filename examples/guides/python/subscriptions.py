@@ -70,29 +70,34 @@ def set_price(c: writ.Context, s: Plan, cmd: Plan) -> Plan:
 
 
 # [START ask]
+@plans.command
+def quote_wanted(c: writ.Context, s: Plan, cmd: QuoteWanted) -> Quote:
+    if not s.price_minor:
+        raise writ.Reject("NO_PLAN", "there is no such plan")
+    return Quote(s.price_minor)
+
+
+quotes = subscriptions.requester(quote_wanted)
+
+
 @subscriptions.command
 def subscribe(c: writ.Context, s: Subscription, cmd: Subscribe) -> Subscription | None:
-    c.emit(plans, cmd.plan, QuoteWanted())
+    quotes.emit(c, cmd.plan, QuoteWanted())
     c.reply_later(timedelta(seconds=10))
     return None
 
 
-@plans.event
-def quote_wanted(c: writ.Context, s: Plan, event: QuoteWanted) -> None:
-    c.emit(subscriptions, c.source.id, Quote(s.price_minor))
-
-
-@subscriptions.event
-def quoted(c: writ.Context, s: Subscription, quote: Quote) -> None:
+@quotes.on_answer
+def quoted(c: writ.Context, s: Subscription, answer: writ.Answer[QuoteWanted, Quote]) -> None:
     pending = subscribe.pending(c)
     if pending is None:  # the deadline has passed
         raise writ.Ignore()
-    if not quote.price_minor:
+    if answer.declined:
         pending.reject(writ.Reject("NO_PRICE", f"{pending.command.plan} has no price"))
     elif s.price_minor:
         pending.reject(writ.Reject("SUBSCRIBED", "there is a subscription already"))
     else:
-        s.price_minor = quote.price_minor
+        s.price_minor = answer.reply.price_minor
         pending.reply(s)
 
 

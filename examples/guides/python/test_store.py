@@ -22,11 +22,11 @@ from tills import Sale, sell, tills
 # [START unit]
 class StoreTest(unittest.TestCase):
     def test_unpaid_order_expires(self) -> None:
-        world = World(app)
-        world.call(place, "o1", Place(500))
-        world.advance(timedelta(minutes=15))
-        with self.assertRaisesRegex(writ.RejectedError, "NOT_OPEN"):
-            world.call(pay, "o1", Pay("visa"))
+        with Runtime(app) as runtime:
+            runtime.call(place, "o1", Place(500))
+            runtime.advance(timedelta(minutes=15))
+            with self.assertRaisesRegex(writ.RejectedError, "NOT_OPEN"):
+                runtime.call(pay, "o1", Pay("visa"))
         # [END unit]
 
     def test_declined_card(self) -> None:

@@ -10,11 +10,15 @@ import assert from "node:assert/strict";
 import test from "node:test";
 import { Reject, Runtime, World } from "./writ/index.js";
 
-test("an unpaid order expires", () => {
-  const world = new World(app);
-  world.call(place, "o1", { amount_minor: 500 });
-  world.advance(15 * 60 * 1000);
-  assert.throws(() => world.call(pay, "o1", { card: "visa" }), { reason: "NOT_OPEN" });
+test("an unpaid order expires", async () => {
+  const runtime = await Runtime.start(app);
+  try {
+    await runtime.call(place, "o1", { amount_minor: 500 });
+    await runtime.advance(15 * 60 * 1000);
+    await assert.rejects(runtime.call(pay, "o1", { card: "visa" }), { reason: "NOT_OPEN" });
+  } finally {
+    await runtime.close();
+  }
 });
 // [END unit]
 

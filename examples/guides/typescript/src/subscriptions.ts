@@ -20,24 +20,27 @@ export const subscriptions = app.kind("subscription", Subscription, { windowMs: 
 export const setPrice = plans.command(Plan, Plan, (c, s, { price_minor }) => Object.assign(s, { price_minor }));
 
 // [START ask]
+const quoteWanted = plans.command(QuoteWanted, Quote, (c, s) => {
+  if (!s.price_minor) throw new Reject("NO_PLAN", "there is no such plan");
+  return { price_minor: s.price_minor };
+});
+
+const quotes = subscriptions.requester(quoteWanted);
+
 export const subscribe = subscriptions.command(Subscribe, Subscription, (c, s, cmd) => {
-  c.emit(plans, cmd.plan, QuoteWanted, {});
+  quotes.emit(c, cmd.plan, {});
   return c.replyLater(10 * 1000);
 });
 
-plans.event(QuoteWanted, (c, s) => {
-  c.emit(subscriptions, c.source.id, Quote, { price_minor: s.price_minor });
-});
-
-subscriptions.event(Quote, (c, s, quote) => {
+quotes.onAnswer((c, s, answer) => {
   const pending = subscribe.pending(c);
   if (!pending) throw new Ignore(); // the deadline has passed
-  if (!quote.price_minor) {
+  if (answer.declined) {
     pending.reject(new Reject("NO_PRICE", `${pending.command.plan} has no price`));
   } else if (s.price_minor) {
     pending.reject(new Reject("SUBSCRIBED", "there is a subscription already"));
   } else {
-    s.price_minor = quote.price_minor;
+    s.price_minor = answer.reply.price_minor;
     pending.reply(s);
   }
 });
