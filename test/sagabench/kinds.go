@@ -21,7 +21,7 @@ const (
 
 // kinds returns the kinds that are measured. They all take an order, whose field Currency names its stock.
 func kinds() []entity.Definer {
-	return []entity.Definer{stock(), declared(), handWritten(), waiting(), chain(), plain()}
+	return []entity.Definer{stock(), declared(), handWritten(), waiting(), chain(), join(4), join(48), plain()}
 }
 
 func stock() entity.Definer {
@@ -140,6 +140,23 @@ func chain() entity.Definer {
 		}
 		return reservation(&v1.Order{Currency: fmt.Sprint(s.GetCurrency(), "-", s.GetAmountMinor())}).Then(next), nil
 	})
+	return k
+}
+
+// join makes several requests at once. Its kind is named after their number, such as join4.
+func join(width int) entity.Definer {
+	name := entity.Name[*v1.Order](fmt.Sprint("join", width))
+	k := name.Kind()
+	saga := entity.NewCommand[*v1.Order, *v1.Order](name).Saga(k, deadline)
+	reserved := entity.NewJoin[*v1.Sum](saga, "reserved")
+	saga.Start(func(_ *entity.Context, _, cmd *v1.Order) (*entity.Next, error) {
+		var requests []entity.Request[*v1.Sum]
+		for i := range width {
+			requests = append(requests, reservation(&v1.Order{Currency: fmt.Sprint(cmd.GetCurrency(), "-", i)}))
+		}
+		return entity.All(requests, reserved), nil
+	})
+	reserved.Handle(func(_ *entity.Context, s *v1.Order, _ []*v1.Sum) (*entity.Next, error) { return saga.Finish(s), nil })
 	return k
 }
 

@@ -2,7 +2,7 @@
 //
 //	sagabench compiled|worker   compares a declared saga with the same order written by hand
 //	sagabench -kind K compiled|worker
-//	                            reports the throughput, latency and cost of one kind: declared, chain or plain
+//	                            reports the throughput, latency and cost of one kind: declared, chain, join4, join48 or plain
 //	sagabench waiting           reports the memory of waiting sagas, and what is left after their window
 package main
 
