@@ -7,12 +7,11 @@ import (
 	"strings"
 	"sync"
 
-	"google.golang.org/protobuf/proto"
-
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
 	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/saga"
+	"writ/persistence"
 	appv1 "writ/proto/writ/app/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -38,8 +37,8 @@ type sagaCoverage struct {
 	begun bool
 }
 
-// committed records the sagas that a commit stores or ends.
-func (c *coverage) committed(def *entity.Definition, commit *recordv1.Commit) {
+// committed records the sagas that a commit has just stored or ended.
+func (c *coverage) committed(def *entity.Definition, commit *recordv1.Commit, store *persistence.Store) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	stored := false
@@ -47,12 +46,13 @@ func (c *coverage) committed(def *entity.Definition, commit *recordv1.Commit) {
 		if m.GetBucket() != recordv1.Bucket_TIMERS {
 			continue
 		}
-		at, timer := timerName{protoref.Entity(commit.GetEntity()), string(m.GetSubkey())}, &recordv1.Timer{}
+		at := timerName{protoref.Entity(commit.GetEntity()), string(m.GetSubkey())}
 		if last := c.open[at]; last != nil && m.GetDelete() && commit.GetTombstone() {
 			c.noteDeleted(def, last, commit)
 		}
 		delete(c.open, at)
-		if proto.Unmarshal(m.GetValue().GetData(), timer) == nil && timer.GetSaga() != nil {
+		// The mutation may be a patch. The final audit reports a store that cannot be read.
+		if timer, _ := store.Timer(at.entity, at.name); timer.GetSaga() != nil {
 			stored = true
 			if c.note(def, timer.GetSaga()); saga.IsOpen(timer.GetSaga()) {
 				c.open[at] = timer.GetSaga()

@@ -212,7 +212,7 @@ func (w *World) noteRequests(commit *recordv1.Commit) {
 	}
 	registry := w.node.Load().registry
 	if def := registry.Kind(commit.GetEntity().GetKind()); def != nil {
-		w.injector.covered.committed(def, commit)
+		w.injector.covered.committed(def, commit, w.store)
 		w.injector.noteWork(len(commit.GetRows()) > 0, isSaga(def.Command(commit.GetKey().GetCommandType())))
 	}
 	for _, row := range commit.GetRows() {

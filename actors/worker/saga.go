@@ -33,9 +33,9 @@ func decodeRefusal(r *workerproto.Rejection) *recordv1.Refusal {
 
 // checkOptions returns an error if the node would ignore an option of a step's request. The step may be nil.
 func (r *taskRun) checkOptions(next *workerproto.Next) error {
-	isNew := func(q workerproto.Request) bool { return q.OwnUndos || q.UndoAnyway || q.GiveUp }
+	isNew := func(q workerproto.Request) bool { return q.OwnUndos || q.UndoAnyway || q.GiveUp || q.Query }
 	if next != nil && !r.task.SagaTrees && slices.ContainsFunc(next.Requests, isNew) {
-		return errors.New("OwnUndos, UndoAnyway and GiveUp need nodes of version 0.7.0 or later")
+		return errors.New("OwnUndos, UndoAnyway, GiveUp and a step's queries need nodes of version 0.7.0 or later")
 	}
 	return nil
 }
@@ -71,6 +71,6 @@ func (e *encoder) request(r *entityext.Request) *workerproto.Request {
 	return &workerproto.Request{
 		To: workerproto.Address{Kind: r.Kind, ID: r.ID}, Message: *e.message(r.Message), Key: r.Key, Timeout: r.Timeout.Microseconds(),
 		Undo: e.request(r.Undo), UndoStep: r.UndoStep, Harmless: r.Harmless, Irreversible: r.Irreversible,
-		OwnUndos: r.OwnUndos, UndoAnyway: r.UndoAnyway, GiveUp: r.GiveUp,
+		OwnUndos: r.OwnUndos, UndoAnyway: r.UndoAnyway, GiveUp: r.GiveUp, Query: r.Query,
 	}
 }

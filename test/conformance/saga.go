@@ -124,6 +124,7 @@ func defineParent(k *entity.Kind[*v1.Box]) {
 			collect.Request(cmd.GetBox(), &v1.Collect{WaitMs: 1, DeadlineMs: hourMs}).OwnUndos().Any(),
 			processor.Request(c.ID(), &v1.Charge{N: 2}).Key("charge-2-" + c.ID()).Harmless().Any(),
 			vendor.Request("quote", &v1.Charge{N: 105}).Harmless().Timeout(200 * time.Millisecond).GiveUp().Any(),
+			sum.Request("priced", &v1.Sum{}).Any(),
 		}, joined).Otherwise(sorted), nil
 	})
 	joined.Handle(func(_ *entity.Context, b *v1.Box, _ []proto.Message) (*entity.Next, error) {
@@ -131,10 +132,13 @@ func defineParent(k *entity.Kind[*v1.Box]) {
 	})
 	sorted.Handle(func(c *entity.Context, b *v1.Box, _ *entity.Rejection) (*entity.Next, error) {
 		for _, r := range saga.Results(c) {
-			if r.Refusal != nil {
+			switch reply := r.Reply.(type) {
+			case *v1.Box:
+				b.Notes = append(b.Notes, reply.GetLabel())
+			case *v1.Total:
+				b.Notes = append(b.Notes, fmt.Sprint("sum ", reply.GetSum()))
+			default:
 				b.Notes = append(b.Notes, r.Refusal.Reason+" "+string(r.Body))
-			} else {
-				b.Notes = append(b.Notes, r.Reply.(*v1.Box).GetLabel())
 			}
 		}
 		cancel := label.Request(c.ID(), &v1.Label{Label: "cancelled"})

@@ -372,10 +372,11 @@ func (s suite) undoneSagas(t *testing.T) {
 	entitytest.Rejected(t, s.client, collect, "overdue", &v1.Collect{WaitMs: hourMs, DeadlineMs: 50}, entity.SagaDeadline)
 }
 
-// parents runs a saga with a child and with calls that are never answered, and abandons another.
+// parents runs a saga with a child, a query and calls that are never answered, and abandons another.
 func (s suite) parents(t *testing.T) {
+	entitytest.Call(t, s.client, put, "priced", &v1.Put{Items: []*v1.Item{{Key: "tea", N: 4}}})
 	entitytest.Rejected(t, s.client, delegate, "parent", &v1.Delegate{Box: "child"}, entity.SagaDeadline)
-	s.await(t, "parent", &v1.Box{Label: "cancelled", Notes: []string{entity.WaitTimeout, "REQUEST_DECLINED stolen", "REQUEST_UNANSWERED "}})
+	s.await(t, "parent", &v1.Box{Label: "cancelled", Notes: []string{entity.WaitTimeout, "REQUEST_DECLINED stolen", "REQUEST_UNANSWERED ", "sum 4"}})
 	s.await(t, "child", &v1.Box{Label: "vendor refunds fee-child default/box/child", Notes: []string{"undone SAGA_CANCELLED"}})
 
 	entitytest.Call(t, s.client, delegate, "left", &v1.Delegate{})

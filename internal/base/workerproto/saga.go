@@ -46,6 +46,7 @@ type Request struct {
 	OwnUndos   bool `json:"own_undos,omitempty"`
 	UndoAnyway bool `json:"undo_anyway,omitempty"`
 	GiveUp     bool `json:"give_up,omitempty"`
+	Query      bool `json:"query,omitempty"`
 }
 
 // Signal passes a message to a step of an open saga, or cancels the saga if it has no step.

@@ -89,7 +89,7 @@ func (h *call) request(in *workerproto.Request) (*entityext.Request, error) {
 	return &entityext.Request{
 		Kind: in.To.Kind, ID: in.To.ID, Message: message, Key: in.Key, Timeout: duration(in.Timeout),
 		Undo: undo, UndoStep: in.UndoStep, Harmless: in.Harmless, Irreversible: in.Irreversible,
-		OwnUndos: in.OwnUndos, UndoAnyway: in.UndoAnyway, GiveUp: in.GiveUp,
+		OwnUndos: in.OwnUndos, UndoAnyway: in.UndoAnyway, GiveUp: in.GiveUp, Query: in.Query,
 	}, err
 }
 

@@ -35,7 +35,21 @@ from ._json import Json, decode
 from ._kind import Command, Kind, Query, Requester, Saga, Sink, Source
 from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
 from ._sendhttp import send_http
-from ._steps import Callee, ForeignCommand, Join, Next, Recovery, Request, Result, Step, Undo, gather, sleep, wait
+from ._steps import (
+    Callee,
+    ForeignCommand,
+    ForeignQuery,
+    Join,
+    Next,
+    Recovery,
+    Request,
+    Result,
+    Step,
+    Undo,
+    gather,
+    sleep,
+    wait,
+)
 from ._sync import Client
 from ._worker import Worker
 
@@ -57,6 +71,7 @@ __all__ = [
     "Empty",
     "Entity",
     "ForeignCommand",
+    "ForeignQuery",
     "FormerNames",
     "Ignore",
     "Invalid",

@@ -20,7 +20,7 @@ from ._mistakes import Unawaited, Unsent
 from ._protos import former_proto_files, proto_files
 from ._retry import Cluster, log
 from ._schema import declared_types
-from ._steps import ForeignCommand
+from ._steps import ForeignCommand, ForeignQuery
 from ._worker import Worker
 
 S = TypeVar("S")
@@ -82,6 +82,10 @@ class App:
     def foreign_command(self, kind: str, message: type[S], reply: type[R]) -> ForeignCommand[S, R]:
         """Declares a command of a kind outside this app, for sagas and requesters. Name the kind in emits_to."""
         return ForeignCommand(kind, self.message(message), self.message(reply), self.name)
+
+    def foreign_query(self, kind: str, message: type[S], reply: type[R]) -> ForeignQuery[S, R]:
+        """Declares a query of a kind outside this app, for sagas. Name the kind in emits_to."""
+        return ForeignQuery(kind, self.message(message), self.message(reply), self.name)
 
     def manifest(self) -> str:
         """Returns the line of JSON that "writ deploy" stores. Its hash identifies this version of the app."""

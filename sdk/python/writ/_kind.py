@@ -20,6 +20,7 @@ from ._steps import (
     Abandoned,
     Callee,
     ForeignCommand,
+    ForeignQuery,
     Join,
     NamedHandler,
     Next,
@@ -332,6 +333,14 @@ class Query(Generic[S, C, R]):
     kind: Kind[S]
     message: type[C]
     reply: type[R]
+
+    def call(self, id: str, message: C, *, timeout: timedelta | None = None, give_up: bool = False) -> Request[R]:
+        """Returns a request for a saga's step to return. It is a linearizable read, and needs no undo.
+
+        It can overtake the events that were sent to that entity before. The options are those of Callee.call.
+        """
+        to = ForeignQuery(self.kind.name, self.message, self.reply, self.kind._package)
+        return to.call(id, message, timeout=timeout, give_up=give_up)
 
 
 @dataclass(frozen=True)

@@ -172,6 +172,7 @@ class Request(TypedDict, total=False):
     own_undos: bool
     undo_anyway: bool
     give_up: bool
+    query: bool
 
 
 class Next(TypedDict, total=False):

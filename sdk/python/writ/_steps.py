@@ -203,6 +203,23 @@ class ForeignCommand(Callee[C, R]):
         return self
 
 
+@dataclass(frozen=True)
+class ForeignQuery(Generic[C, R]):
+    """A query that is known only by its kind and messages. Declare it with App.foreign_query."""
+
+    kind: str
+    message: type[C]
+    reply: type[R]
+    _package: str
+
+    def call(self, id: str, message: C, *, timeout: timedelta | None = None, give_up: bool = False) -> Request[R]:
+        """Returns a request for a saga's step to return, as Query.call does."""
+        to = ForeignCommand(self.kind, self.message, self.reply, self._package)
+        request = to.call(id, message, timeout=timeout, give_up=give_up)
+        request._wire["query"] = True
+        return request
+
+
 def gather(requests: Iterable[Request[M]], then: Join[M, R]) -> Next[R]:
     """Sends up to 64 requests at once, and passes their replies to a step, in the same order.
 
@@ -238,7 +255,7 @@ def record_next(c: Context, state: object, returned: object) -> None:
         if handler._saga != c._step["message"]["type"]:
             raise TypeError(f"{handler._name} belongs to another saga, {handler._saga}")
     for request in returned._wire.get("requests", []):
-        for option in request.keys() & {"own_undos", "undo_anyway", "give_up"}:
+        for option in request.keys() & {"own_undos", "undo_anyway", "give_up", "query"}:
             require_saga_trees(c, option)
     if "delete" not in c._result:
         check_saga_reply(returned._reply, state, c._stored, c._step["message"]["type"])

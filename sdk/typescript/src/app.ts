@@ -9,7 +9,7 @@ import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises, watchRequests }
 import { EMPTY, Host, RawCall, Result, Task, compare, succeeded } from "./protocol.js";
 import { formerProtoFiles, protoFiles } from "./protos.js";
 import { Enum, Fields, Message, RequiredNames, Types, declaredTypes } from "./schema.js";
-import { ForeignCommand } from "./steps.js";
+import { ForeignCommand, StepQuery, stepQuery } from "./steps.js";
 import { Worker, WorkerOptions } from "./worker.js";
 
 // A task's remaining steps are left to the node once its states add up to this, or after this time.
@@ -62,6 +62,12 @@ export class App {
   foreignCommand<C extends object, R extends object, K = never>(kind: string, message: Message<C, K>, reply: Message<R>): ForeignCommand<C, R, K> {
     this.messages.push(message, reply);
     return new ForeignCommand(kind, message, reply);
+  }
+
+  /** Declares a query of a kind outside this app, for sagas. Name the kind in emitsTo. */
+  foreignQuery<Q extends object, R extends object, K = never>(kind: string, query: Message<Q, K>, reply: Message<R>): StepQuery<Q, R, K> {
+    this.messages.push(query, reply);
+    return stepQuery(kind, query);
   }
 
   /** Returns the line of JSON that "writ deploy" stores. Its hash identifies this version of the app. */

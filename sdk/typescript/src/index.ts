@@ -20,6 +20,6 @@ export { Runtime, exploreFailures } from "./runtime.js";
 export type { ExploreOptions, RuntimeOptions, Started } from "./runtime.js";
 export { sendHttp } from "./sendhttp.js";
 export { gather, sleep, wait } from "./steps.js";
-export type { AnyRequest, ForeignCommand, Join, Next, Recovery, Request, RequestOptions, RequestResult, Step, Undo } from "./steps.js";
+export type { AnyRequest, ForeignCommand, Join, Next, Recovery, Request, RequestOptions, RequestResult, Step, StepQuery, Undo } from "./steps.js";
 export { World } from "./testing.js";
 export type { Worker, WorkerOptions } from "./worker.js";

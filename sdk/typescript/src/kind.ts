@@ -6,7 +6,7 @@ import { NumberedCall, RunCall, SinkFunction, runnerOf } from "./functions.js";
 import { checkReply, checkReturned, checkSagaReply } from "./mistakes.js";
 import { EMPTY, Packed, RawAnswer, Rejection } from "./protocol.js";
 import type { Infer, Input, Message } from "./schema.js";
-import { AnyRequest, ForeignCommand, Join, NamedHandler, Next, Recovery, Request, RequestOptions, RequestResult, Step, Undo, recordNext, recordUndo, requestTo, requireSagaTrees } from "./steps.js";
+import { AnyRequest, ForeignCommand, Join, NamedHandler, Next, Recovery, Request, RequestOptions, RequestResult, Step, StepQuery, Undo, recordNext, recordUndo, requestTo, requireSagaTrees, stepQuery } from "./steps.js";
 
 /** The options of App.kind. */
 export interface KindOptions {
@@ -237,11 +237,11 @@ export class Kind<S extends object> {
   }
 
   /** Declares a query. The handler must change nothing. */
-  query<Q extends object, R extends object, K = never>(query: Message<Q, K>, reply: Message<R>, handler: Handler<S, Q, Partial<R>>): Query<Q, R, K> {
+  query<Q extends object, R extends object, K = never>(query: Message<Q, K>, reply: Message<R>, handler: Handler<S, Q, Partial<R>>): Query<Q, R, K> & StepQuery<Q, R, K> {
     const d = this.definition;
     d.handle(`query ${query.name}`, handler, validating(query), reply);
     d.add("queries", { message: d.use(query), reply: d.use(reply) });
-    return { kind: this.name, query, reply };
+    return { kind: this.name, query, reply, ...stepQuery<Q, R, K>(this.name, query) };
   }
 
   /** Declares a table, for data that is too large for the state. Its name is stored, so never change it. */

@@ -107,6 +107,7 @@ export interface RawRequest {
   own_undos?: boolean;
   undo_anyway?: boolean;
   give_up?: boolean;
+  query?: boolean;
 }
 
 export interface RawNext {

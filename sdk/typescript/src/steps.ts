@@ -149,6 +149,25 @@ export class ForeignCommand<C extends object, R extends object, K = never> {
   }
 }
 
+/** A query that a saga's step can ask. Kind.query and App.foreignQuery return it. */
+export interface StepQuery<Q extends object, R extends object, K = never> {
+  /**
+   * Returns a request to the entity with the given id, for a saga's step to return. It is a linearizable read, and needs
+   * no undo. It can overtake the events that were sent to that entity before.
+   */
+  call(id: string, fields: Input<Q, K>, options?: Pick<RequestOptions<R>, "timeoutMs" | "giveUp">): Request<R>;
+}
+
+export function stepQuery<Q extends object, R extends object, K>(kind: string, query: Message<Q, K>): StepQuery<Q, R, K> {
+  return {
+    call(id, fields, options) {
+      const request = requestTo<Q, R>(kind, id, query, fields, options);
+      request.raw.query = true;
+      return request;
+    },
+  };
+}
+
 /** Sends up to 64 requests at once, and passes their replies to a step, in the same order. */
 export function gather<Q extends AnyRequest>(requests: readonly Q[], next: Join<NonNullable<Q["reply"]>>): Next {
   if (!requests.every((r) => r?.raw?.to)) throw new TypeError("gather needs requests without next, as in reserve.call(id, fields, { undo })");
@@ -174,7 +193,7 @@ export function recordNext(c: Context, returned: unknown): void {
   if (!next?.raw?.action) throw new TypeError("a step must return what happens next, such as request.next(step) or saga.finish(reply)");
   const foreign = next.handlers.find(({ saga }) => saga !== turn.step.message.type);
   if (foreign) throw new TypeError(`${foreign.name} belongs to another saga, ${foreign.saga}`);
-  if (next.raw.requests?.some((r) => r.own_undos || r.undo_anyway || r.give_up)) requireSagaTrees(c, "ownUndos, undoAnyway or giveUp");
+  if (next.raw.requests?.some((r) => r.own_undos || r.undo_anyway || r.give_up || r.query)) requireSagaTrees(c, "a query, ownUndos, undoAnyway or giveUp");
   turn.result.next = next.raw;
 }
 

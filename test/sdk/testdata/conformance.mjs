@@ -161,11 +161,13 @@ delegate.start((c, b, cmd) => (!cmd.box ? delegate.replyNow(b, waitFor(ended)) :
   collect.call(cmd.box, { wait_ms: 1, deadline_ms: 3600000 }, { ownUndos: true }),
   processor.call(c.id, { n: 2 }, { key: `charge-2-${c.id}`, harmless: true }),
   vendor.call("quote", { n: 105 }, { harmless: true, timeoutMs: 200, giveUp: true }),
+  sum.call("priced", {}),
 ], joined).otherwise(sort)));
 
-const joined = delegate.join("joined", [Box, Receipt], (c, b) => delegate.finish(b));
+const joined = delegate.join("joined", [Box, Receipt, Total], (c, b) => delegate.finish(b));
 const sort = delegate.recovery("sort", (c, b) => {
-  b.notes.push(...delegate.results(c, Box).map(({ reply, refusal, body }) => (refusal ? `${refusal.reason} ${Buffer.from(body)}` : reply.label)));
+  b.notes.push(...delegate.results(c, Box, Total).map(({ reply, refusal, body }) =>
+    (refusal ? `${refusal.reason} ${Buffer.from(body)}` : reply.label ?? `sum ${reply.sum}`)));
   return vendor.call("order", { n: 105 }, { undoAnyway: relabel.call(c.id, { label: "cancelled" }) }).next(ended).deadline(200);
 });
 const ended = delegate.step("ended", Receipt, (c, b) => delegate.finish(b));

@@ -399,26 +399,29 @@ class Delegate:
 def delegate(c: Context, b: Box, cmd: Delegate) -> Next[Box]:
     if not cmd.box:
         return delegate.reply_now(b, writ.wait(ended))
-    requests: list[writ.Request[Box | Receipt]] = [
+    requests: list[writ.Request[Box | Receipt | Total]] = [
         collect.call(cmd.box, Collect([], "", 1, 3600000, False), own_undos=True),
         processor.call(c.id, Charge(2), key=f"charge-2-{c.id}", harmless=True),
         vendor.call("quote", Charge(105), harmless=True, timeout=timedelta(milliseconds=200), give_up=True),
+        summed.call("priced", Sum("", "")),
     ]
     return writ.gather(requests, joined).otherwise(sort)
 
 
 @delegate.join
-def joined(c: Context, b: Box, replies: list[Box | Receipt]) -> Next[Box]:
+def joined(c: Context, b: Box, replies: list[Box | Receipt | Total]) -> Next[Box]:
     return delegate.finish(b)
 
 
 @delegate.recovery
 def sort(c: Context, b: Box, why: writ.Rejection) -> Next[Box]:
-    for result in delegate.results(c, Box):
+    for result in delegate.results(c, Box, Total):
         if result.refusal:
             b.notes.append(f"{result.refusal.reason} {result.body.decode()}")
-        elif result.reply:
+        elif isinstance(result.reply, Box):
             b.notes.append(result.reply.label)
+        elif isinstance(result.reply, Total):
+            b.notes.append(f"sum {result.reply.sum}")
     request = vendor.call("order", Charge(105), undo_anyway=label.call(c.id, Label("cancelled")))
     return request.then(ended).deadline(timedelta(milliseconds=200))
 
