@@ -171,13 +171,15 @@ func (w *world) parkedByRecovery(l *nodev1.LaneInfo) bool {
 
 // restore replaces the cluster by one from a backup or from the archived log.
 func restore(w *world, r *rand.Rand) {
-	args := []string{"backup", "restore", "--from", w.backups(pick(r, "manual", "log", "log"))}
-	w.replaceCluster(w.nodes[0], args, rolledBack, func(report *restoreReport, _ uint32) time.Time { return w.intactUntil(report.Cut) })
-	for _, f := range w.features {
-		if s, ok := f.(*sagas); ok { // release the held ones now, so that they meet the later faults
-			s.repair(w, nil)
-		}
+	s := w.features[slices.IndexFunc(w.features, func(f feature) bool { _, ok := f.(*sagas); return ok })].(*sagas)
+	from := pick(r, "manual", "log", "log")
+	if r.IntN(2) == 0 {
+		from = "manual"
+		s.backUpOpenTrees(r)
 	}
+	args := []string{"backup", "restore", "--from", w.backups(from)}
+	w.replaceCluster(w.nodes[0], args, rolledBack, func(report *restoreReport, _ uint32) time.Time { return w.intactUntil(report.Cut) })
+	s.repair(w, nil) // release the held sagas now, so that they meet the later faults
 }
 
 // forceRecovery replaces the cluster by one from a single node's directory and a backup. Each shard must have

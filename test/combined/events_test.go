@@ -28,6 +28,8 @@ const (
 	requestExpired     = "a request has expired"
 	sagaCompleted      = "a saga is complete"
 	sagaUndone         = "a saga has undone a call"
+	childUndone        = "a finished child is undone"
+	sagaKeyRefused     = "the key of another saga is refused"
 	sagaContinued      = "a held saga is continued"
 	sagaRetried        = "a rejected undo is retried"
 	journalTrimmed     = "retention has removed entries"
@@ -45,7 +47,7 @@ func rareEvents() []string {
 	events := []string{
 		keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
-		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried,
+		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried, childUndone, sagaKeyRefused,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}
 	for _, point := range faults.LeftToCombined() {

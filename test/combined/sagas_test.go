@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -20,19 +20,18 @@ import (
 )
 
 const (
-	// A tour counts its begun sagas in Requested, and has 1 in Approved for a complete one and -1 for an undone one.
+	// A tour counts its begun sagas in Requested, and the finished ones in Approved. It counts the undone ones there
+	// too, with undoneMark.
 	tourKind entity.Name[*v1.Desk] = "tour"
 	// A hotel counts its bookings in Requested, and their undos in Approved.
 	hotelKind entity.Name[*v1.Desk] = "hotel"
 
-	airlineSink    = "airline"
-	airlineAddress = "127.77.1.10:80"
-	tourDeadline   = 15 * time.Second
-	maxTourSteps   = 4
+	undoneMark   = " undone"
+	tourDeadline = 15 * time.Second
 )
 
-// sagas runs generated sagas that book at entities and at an external airline. By the books of those, each must end
-// either complete or fully undone.
+// sagas runs generated trees of sagas that book at entities and at an external airline. By the books of those, each
+// tree must end either complete or fully undone.
 type sagas struct {
 	defaults
 	w *world
@@ -41,37 +40,6 @@ type sagas struct {
 	tours    []*tour
 	bookings map[string]*booking     // by name
 	calls    map[string]*airlineCall // by idempotency key
-}
-
-// tour is one saga.
-type tour struct {
-	*request
-	steps []tourStep
-	// restores is the number of restores before it began, and released that before an operator last released it.
-	restores, released int
-	touchedAt          time.Time
-}
-
-type tourStep struct {
-	action   string // "book", "sleep", "wait" or "reject"
-	bookings []*booking
-}
-
-// booking is one request of a tour.
-type booking struct {
-	tour         *tour
-	name, hotel  string // hotel is empty for a flight
-	irreversible bool
-	fate         string // "", "refused", "slow", "lost" or "sticky", whose undo is rejected until an operator retries it
-	// These are the airline's books. It has last been asked for the booking at askedAt.
-	booked, undone int64
-	askedAt        time.Time
-}
-
-type airlineCall struct {
-	booking *booking
-	undo    bool
-	status  int
 }
 
 func newSagas(w *world) *sagas {
@@ -90,51 +58,26 @@ func (w *world) restores() int {
 	return len(w.timeline.recoveries)
 }
 
-// draw generates a tour. It uses new entities after a restore, because a forced recovery can leave lanes parked.
-func (s *sagas) draw(u *user) *tour {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	cause, t := s.w.newCause("tour"), &tour{restores: s.w.restores(), released: s.w.restores()}
-	id := func() string { return fmt.Sprint(t.restores, "-", u.IntN(2)) }
-	t.request = newRequest(entity.Ref{Tenant: tenants()[0], Kind: string(tourKind), ID: id()}, cause, &v1.Request{Cause: cause})
-	for left := 1 + u.IntN(maxTourSteps); left > 0; left-- {
-		step, irreversible := tourStep{action: "book"}, left == 1 && u.IntN(2) == 0
-		if len(t.steps) > 0 && !irreversible {
-			step.action = pick(u.Rand, "book", "book", "book", "sleep", "wait", "wait", "reject")
-		}
-		for more := step.action == "book"; more; more = !irreversible && u.IntN(3) == 0 {
-			b := &booking{
-				tour: t, name: fmt.Sprint(cause, "-", len(s.bookings)), hotel: pick(u.Rand, "", id()), irreversible: irreversible,
-				fate: pick(u.Rand, "", "", "", "", "", "refused", "slow", "lost", "sticky"),
-			}
-			s.bookings[b.name], step.bookings = b, append(step.bookings, b)
-		}
-		t.steps = append(t.steps, step)
-	}
-	s.tours = append(s.tours, t)
-	return t
-}
-
-func (t *tour) bookings() (all []*booking) {
-	for _, step := range t.steps {
-		all = append(all, step.bookings...)
-	}
-	return all
-}
-
-func (s *sagas) tour(cause string) *tour {
-	return s.tours[slices.IndexFunc(s.tours, func(t *tour) bool { return t.cause == cause })]
-}
-
 // running notes that a handler of a tour runs, and returns the tour.
 func (s *sagas) running(cause string) *tour {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := s.tour(cause)
-	if t.touchedAt = time.Now(); t.released < s.w.restores() {
+	if t.root.touchedAt = time.Now(); t.root.released < s.w.restores() {
 		s.w.report(violated("a restored saga is held", "a handler of %v has run", t))
 	}
 	return t
+}
+
+// checkReplies checks that a step has got the replies to its own calls and queries.
+func (s *sagas) checkReplies(cause string, step int, replies []*v1.Mark) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i, b := range s.tour(cause).steps[step].bookings {
+		if (b.key != "" || b.style == query) && replies[i].GetCause() != b.name && !s.forgot(b) {
+			s.w.report(violated("an external effect belongs to one saga", "%s has got the reply to %q", b.name, replies[i].GetCause()))
+		}
+	}
 }
 
 func tally(counts *map[string]int64, name string, by int64) {
@@ -145,8 +88,10 @@ func tally(counts *map[string]int64, name string, by int64) {
 }
 
 var (
-	bookRoom = entity.NewCommand[*v1.Request, *v1.Mark](hotelKind)
-	freeRoom = entity.NewCommand[*v1.Credit, *v1.Mark](hotelKind)
+	bookTour   = entity.NewCommand[*v1.Request, *v1.Mark](tourKind)
+	bookRoom   = entity.NewCommand[*v1.Request, *v1.Mark](hotelKind)
+	countRooms = entity.NewQuery[*v1.Request, *v1.Mark](hotelKind)
+	freeRoom   = entity.NewCommand[*v1.Credit, *v1.Mark](hotelKind)
 )
 
 func (s *sagas) kinds(r release) []entity.Definer {
@@ -161,7 +106,7 @@ func (s *sagas) hotelKind() entity.Definer {
 		switch b := s.bookings[name]; {
 		case b.refuses(undo):
 			return nil, c.Reject(entity.FailedPrecondition, "REFUSED", "%s", name)
-		case b.fate == "slow" && time.Since(b.tour.issuedAt) < tourDeadline:
+		case b.fate == "slow" && time.Since(b.holders[0].root.issuedAt) < tourDeadline:
 			return nil, c.NotYet(4*time.Second, "BUSY", "%s", name)
 		}
 		tally(counts, name, 1)
@@ -170,57 +115,81 @@ func (s *sagas) hotelKind() entity.Definer {
 	bookRoom.Handle(k, func(c *entity.Context, d *v1.Desk, cmd *v1.Request) (*v1.Mark, error) {
 		return handle(c, &d.Requested, cmd.GetCause(), false)
 	}, entity.RequestedBy(string(tourKind)))
+	countRooms.Read(k, func(_ *entity.Context, d *v1.Desk, q *v1.Request) (*v1.Mark, error) {
+		return &v1.Mark{Cause: q.GetCause(), Value: int64(len(d.GetRequested()))}, nil
+	})
 	freeRoom.Handle(k, func(c *entity.Context, d *v1.Desk, cmd *v1.Credit) (*v1.Mark, error) {
 		return handle(c, &d.Approved, cmd.GetCause(), true)
 	})
 	return k
 }
 
-func (b *booking) refuses(undo bool) bool { return b.fate == "refused" || undo && b.fate == "sticky" }
-
 func (s *sagas) tourKind(r release) entity.Definer {
 	k := tourKind.Kind(entity.Window(deskWindow))
 	airline := entity.NewSink[*v1.Mark, *v1.Mark](tourKind, airlineSink, "")
 	airline.ForSagas(k)
-	saga := entity.NewCommand[*v1.Request, *v1.Request](tourKind).Saga(k, tourDeadline)
+	saga := bookTour.Saga(k, 0)
 	refund := entity.NewUndo[*v1.Mark](saga, "refund")
 	refund.Handle(func(c *entity.Context, _ *v1.Desk, ticket *v1.Mark) (entity.AnyRequest, error) {
 		s.running(saga.Command(c).GetCause())
 		return airline.Request(c.Source().ID, &v1.Mark{Cause: ticket.GetCause(), Value: -1}), nil
 	})
+	requestOf := func(b *booking) entity.Request[*v1.Mark] {
+		request := airline.Request(b.name, &v1.Mark{Cause: b.name}).Key(b.key)
+		if b.child != nil {
+			request = bookTour.Request(b.child.ID, b.child.command.(*v1.Request))
+		} else if b.style == query {
+			return countRooms.Request(b.hotel, &v1.Request{Cause: b.name})
+		} else if b.hotel != "" {
+			request = bookRoom.Request(b.hotel, &v1.Request{Cause: b.name})
+		}
+		switch {
+		case b.style == irreversible:
+			return request.Irreversible()
+		case b.style == harmless:
+			return request.Harmless()
+		case b.style == byReference:
+			return request.UndoAnyway(airline.Request(b.name, &v1.Mark{Cause: b.name, Value: -1}))
+		case b.style == byParent:
+			flight := b.child.bookings()[0].name
+			return request.Undo(airline.Request(flight, &v1.Mark{Cause: flight, Value: -1}))
+		case b.child != nil:
+			return request.OwnUndos()
+		case b.hotel != "":
+			return request.Undo(freeRoom.Request(b.hotel, &v1.Credit{Cause: b.name}))
+		}
+		return request.UndoWith(refund)
+	}
 	var booked []entity.Step[*v1.Desk, []*v1.Mark]
 	var woken []entity.Step[*v1.Desk, *emptypb.Empty]
 	run := func(c *entity.Context, d *v1.Desk, cmd *v1.Request, i int) (*entity.Next, error) {
 		t := s.running(cmd.GetCause())
 		if i == len(t.steps) {
 			tally(&d.Approved, t.cause, 1)
-			return saga.Finish(cmd), nil
+			return saga.Finish(&v1.Mark{Cause: t.cause}), nil
 		}
 		switch t.steps[i].action {
 		case "sleep":
 			return entity.Sleep(tourDeadline/2, woken[i]), nil
 		case "wait":
 			return entity.Wait(tourDeadline/2, woken[i]), nil
+		case "hang":
+			return entity.Wait(0, woken[i]), nil
 		case "reject":
 			return nil, c.Reject(entity.FailedPrecondition, "REFUSED", "%s", t.cause)
 		}
 		var requests []entity.Request[*v1.Mark]
 		for _, b := range t.steps[i].bookings {
-			request := airline.Request(b.name, &v1.Mark{Cause: b.name})
-			undoable := request.UndoWith(refund)
-			if b.hotel != "" {
-				request = bookRoom.Request(b.hotel, &v1.Request{Cause: b.name})
-				undoable = request.Undo(freeRoom.Request(b.hotel, &v1.Credit{Cause: b.name}))
-			}
-			if requests = append(requests, undoable); b.irreversible {
-				requests[0] = request.Irreversible()
-			}
+			requests = append(requests, requestOf(b))
 		}
 		return entity.All(requests, booked[i]), nil
 	}
 	saga.Start(func(c *entity.Context, d *v1.Desk, cmd *v1.Request) (*entity.Next, error) {
 		tally(&d.Requested, cmd.GetCause(), 1)
 		next, err := run(c, d, cmd, 0)
+		if c.Caller().Entity.Kind == "" { // a child relies on its parent's deadline
+			next = next.Deadline(tourDeadline)
+		}
 		return next.Label(cmd.GetCause()), err
 	})
 	for i := range maxTourSteps {
@@ -229,15 +198,19 @@ func (s *sagas) tourKind(r release) entity.Definer {
 			names = []string{fmt.Sprint("reserved", i), names[0]}
 		}
 		booked, woken = append(booked, entity.NewJoin[*v1.Mark](saga, names[0], names[1:]...)), append(woken, entity.NewStep[*emptypb.Empty](saga, fmt.Sprint("woken", i)))
-		booked[i].Handle(func(c *entity.Context, d *v1.Desk, _ []*v1.Mark) (*entity.Next, error) {
+		booked[i].Handle(func(c *entity.Context, d *v1.Desk, replies []*v1.Mark) (*entity.Next, error) {
+			s.checkReplies(saga.Command(c).GetCause(), i, replies)
 			return run(c, d, saga.Command(c), i+1)
 		})
 		woken[i].Handle(func(c *entity.Context, d *v1.Desk, _ *emptypb.Empty) (*entity.Next, error) {
 			return run(c, d, saga.Command(c), i+1)
 		})
 	}
-	saga.OnUndone(func(c *entity.Context, d *v1.Desk, _ *entity.Rejection) error {
-		tally(&d.Approved, s.running(saga.Command(c).GetCause()).cause, -1)
+	saga.OnUndone(func(c *entity.Context, d *v1.Desk, why *entity.Rejection) error {
+		if why.Reason == entity.CallKeyUsed {
+			s.w.count(sagaKeyRefused)
+		}
+		tally(&d.Approved, s.running(saga.Command(c).GetCause()).cause+undoneMark, 1)
 		return nil
 	})
 	entity.Handle(k, func(c *entity.Context, _ *v1.Desk, cmd *v1.Post) (*v1.Post, error) {
@@ -253,75 +226,40 @@ func (s *sagas) tourKind(r release) entity.Definer {
 	return k
 }
 
-func (s *sagas) setUp(w *world) {
-	l, err := w.network.Listen(airlineAddress)
-	w.must(err)
-	go func() { _ = http.Serve(l, s) }() // it serves until the process exits
-	sinks := fmt.Sprintf(`{%q: {"tenants": ["*"], "http": {"url": "http://%s/", "key_window": "24h", "declined": [402]}}}`, airlineSink, airlineAddress)
-	w.insist("sinks", "set", "-f", w.writeFile("airline.json", sinks))
-}
-
-// ServeHTTP is the airline, which remembers every key.
-func (s *sagas) ServeHTTP(res http.ResponseWriter, req *http.Request) {
-	var body struct{ Cause, Value string }
-	if json.NewDecoder(req.Body).Decode(&body) != nil {
-		return // a node checks the connection
-	}
-	status, fate := s.book(req.Header.Get("Idempotency-Key"), body.Cause, body.Value != "")
-	switch fate {
-	case "replayed":
-		res.Header().Set("Idempotent-Replayed", "true")
-	case "slow":
-		<-time.After(tourDeadline)
-	case "lost":
-		panic(http.ErrAbortHandler)
-	}
-	res.WriteHeader(status)
-	_, _ = fmt.Fprintf(res, `{"cause": %q}`, body.Cause) // the node may be gone
-}
-
-func (s *sagas) book(key, name string, undo bool) (status int, fate string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	b, call := s.bookings[name], s.calls[key]
-	if !undo {
-		b.askedAt = time.Now()
-	}
-	if call != nil {
-		if call.booking != nil && (call.booking != b || call.undo != undo) {
-			s.w.report(violated("each cause has its own idempotency key", "%s and %s have the key %s", name, call.booking.name, key))
-		}
-		return call.status, "replayed"
-	}
-	s.calls[key] = &airlineCall{b, undo, http.StatusOK}
-	switch {
-	case b.refuses(undo):
-		s.calls[key].status = http.StatusPaymentRequired
-	case undo:
-		b.undone++
-	default:
-		b.booked++
-	}
-	if b.booked > 1 || b.undone > b.booked {
-		s.w.report(violated("a saga books once, and undoes only what it has booked", "%+v", b))
-	}
-	return s.calls[key].status, b.fate
-}
-
 func (s *sagas) clients(w *world) []func(*user) {
 	return []func(*user){func(u *user) {
 		t := s.draw(u)
-		w.submit(t.request, between(u.Rand, 100*time.Millisecond, 4*time.Second))
-		if t.verdict == check.Unknown && u.IntN(4) > 0 {
-			w.submit(newRequest(t.Ref, w.newCause("signal"), &v1.Post{Cause: t.cause, Refuse: u.IntN(3) == 0}), 3*time.Second)
-			w.submit(t.request, 3*time.Second)
+		s.order(u, t)
+		if slices.ContainsFunc(t.allBookings(), func(b *booking) bool { return b.key != "" }) { // the customer tries again
+			s.order(u, s.repeat(t))
 		}
 		u.wait(5 * time.Second)
 	}}
 }
 
+// order begins a tour, and may signal or cancel one saga of its tree.
+func (s *sagas) order(u *user, t *tour) {
+	s.w.submit(t.request, between(u.Rand, 100*time.Millisecond, 4*time.Second))
+	if t.verdict == check.Unknown && u.IntN(4) > 0 {
+		to := pick(u.Rand, t, pick(u.Rand, t.tree()...))
+		s.w.submit(newRequest(to.Ref, s.w.newCause("signal"), &v1.Post{Cause: to.cause, Refuse: u.IntN(3) == 0}), 3*time.Second)
+		s.w.submit(t.request, 3*time.Second)
+	}
+}
+
+// backUpOpenTrees makes a manual backup while trees are open, and lets the cluster end them.
+func (s *sagas) backUpOpenTrees(r *rand.Rand) {
+	var ordering sync.WaitGroup
+	for _, t := range s.drawForRestore(&user{Rand: r}) {
+		ordering.Go(func() { s.w.submit(t.request, time.Second) })
+	}
+	ordering.Wait()
+	backUp(s.w, r)
+	s.w.pass(tourDeadline)
+}
+
 // listedSaga is a line of "writ sagas list".
-type listedSaga struct{ Saga, Key, State, Problem string }
+type listedSaga struct{ Saga, Label, State, Problem string }
 
 func (s *sagas) open() (all []listedSaga, err error) {
 	out := s.w.writ("sagas", "list", "--json")
@@ -346,39 +284,34 @@ func (s *sagas) repair(w *world, lanes []*nodev1.LaneInfo) {
 	open, _ := s.open() // as above
 	for _, listed := range open {
 		if t, action := s.decide(listed); action != "" {
-			w.writ("sagas", action, "--tenant", t.Tenant, "--entity", t.Kind+"/"+t.ID, "--saga", listed.Saga, "--yes")
+			w.writ(append(strings.Fields("sagas "+action), "--tenant", t.Tenant, "--entity", t.Kind+"/"+t.ID, "--saga", listed.Saga, "--yes")...)
 		}
 	}
 }
 
-func (s *sagas) verdict(key string) []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if call := s.calls[key]; call != nil && call.status == http.StatusOK {
-		return []string{"--happened", "--reply", fmt.Sprintf(`{"cause": %q}`, call.booking.name)}
-	} else if call == nil { // it is never sent, but a restored cluster may ask again
-		s.calls[key] = &airlineCall{status: http.StatusPaymentRequired}
-	}
-	return []string{"--failed"}
-}
-
-// decide returns the subcommand that a saga needs, or "".
+// decide returns the subcommand and the flags that a saga needs, or "".
 func (s *sagas) decide(listed listedSaga) (t *tour, action string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch t = s.tour(listed.Key); {
-	case listed.State == "held" && s.w.was(unrelatedCuts, t.issuedAt, time.Now()): // its answers may be lost
-		t.touchedAt = time.Now()
+	switch t = s.tour(listed.Label); {
+	case listed.State == "held" && s.w.was(unrelatedCuts, t.root.issuedAt, time.Now()): // its answers may be lost
+		t.root.touchedAt = time.Now()
 		return t, "abandon"
+	case listed.State == "held" && t != t.root: // it is released with its tree
 	case listed.State == "held":
 		t.released = s.w.restores()
-		if slices.ContainsFunc(t.bookings(), func(b *booking) bool { return b.hotel == "" && b.undone > 0 }) {
+		if slices.ContainsFunc(t.allBookings(), func(b *booking) bool { return b.hotel == "" && (b.undone > 0 || b.cancelled) }) {
 			return t, "undo"
 		}
 		s.w.count(sagaContinued)
 		return t, "continue"
+	case listed.Problem == "unknown_outcome" && t.refundedByParent(): // it may hold an undo back
+		if t.bookings()[0].undone > 0 {
+			return t, "settle --happened"
+		}
+		return t, "settle --failed"
 	case listed.Problem == "undo_rejected":
-		for _, b := range t.bookings() {
+		for _, b := range t.allBookings() {
 			b.fate = strings.TrimPrefix(b.fate, "sticky")
 		}
 		s.w.count(sagaRetried)
@@ -405,38 +338,54 @@ func (s *sagas) check(w *world) (err error) {
 	}
 	for _, t := range s.tours {
 		desk := read(tourKind, t.ID)
+		t.begun, t.finished, t.undone = desk.GetRequested()[t.cause], desk.GetApproved()[t.cause], desk.GetApproved()[t.cause+undoneMark]
 		for _, b := range t.bookings() {
 			if b.hotel != "" {
 				b.booked, b.undone = read(hotelKind, b.hotel).GetRequested()[b.name], read(hotelKind, b.hotel).GetApproved()[b.name]
 			}
 		}
-		if err == nil && !w.was(unrelatedCuts, t.issuedAt, later(t.touchedAt, t.answeredAt)) {
-			s.checkTour(t, desk.GetRequested()[t.cause], desk.GetApproved()[t.cause])
+	}
+	for _, t := range s.tours {
+		if err == nil && !w.was(unrelatedCuts, t.root.issuedAt, later(t.root.touchedAt, t.root.answeredAt)) {
+			s.checkTour(t)
 		}
 	}
 	return err
 }
 
-// checkTour compares the books with how often a tour has begun, and with its end.
-func (s *sagas) checkTour(t *tour, begun, end int64) {
-	w := s.w
-	if begun != end*end || begun > 1 {
-		w.report(violated("every saga ends", "%v has begun %d times, and its end is %d", t, begun, end))
+// checkTour compares the books with how often a tour has begun, and with the end of its tree.
+func (s *sagas) checkTour(t *tour) {
+	w, root := s.w, t.root
+	// A child that has finished can still be undone.
+	if max(t.finished, t.undone) != t.begun || t.begun > 1 || (t == root && t.finished+t.undone > 1) {
+		w.report(violated("every saga ends", "%v has begun %d times, finished %d times, and was undone %d times", t, t.begun, t.finished, t.undone))
 	}
-	if t.released == t.restores { // otherwise the old cluster may have answered the caller
-		w.checkEffects(t.request, max(end, 0))
+	if t == root && t.released == t.restores { // otherwise the old cluster may have answered the caller
+		w.checkEffects(t.request, t.finished)
+	}
+	if t != root && t.finished > 0 && root.finished == 0 {
+		w.count(childUndone)
 	}
 	for _, b := range t.bookings() {
+		paidFor := slices.ContainsFunc(b.holders, func(other *tour) bool { return other.root.finished > 0 })
 		switch {
-		case end == 1 && b.booked == 1 && b.undone == 0:
+		case b.child != nil || b.style == harmless || b.style == query || s.forgot(b):
+		case paidFor && b.booked == 1 && b.undone == 0:
 			w.count(sagaCompleted)
-		case end <= 0 && b.booked == 1 && b.undone == 1:
+		case !paidFor && b.booked == 1 && b.undone == 1:
 			w.count(sagaUndone)
-		case end <= 0 && b.booked+b.undone == 0:
-		case end <= 0 && b.hotel == "" && (begun == 0 || t.released > t.restores) && w.was(rolledBack, b.askedAt, b.askedAt):
+		case !paidFor && b.booked+b.undone == 0:
+		case !paidFor && b.hotel == "" && (root.begun == 0 || root.released > root.restores) && w.was(rolledBack, b.askedAt, b.askedAt):
 			// Only the old cluster knew of this flight, so it is the operator's to refund.
 		default:
-			w.report(violated("a saga is complete or fully undone", "%v has the end %d, and %+v", t, end, b))
+			w.report(violated("a saga is complete or fully undone", "%v of %v, which has finished %d times, has %+v with %+v", t, root, root.finished, *b, *b.entry))
 		}
 	}
+}
+
+// forgot reports whether several tours share a booking's key, and a restore may have lost what one of them did with it.
+func (s *sagas) forgot(b *booking) bool {
+	return len(b.holders) > 1 && slices.ContainsFunc(b.holders, func(t *tour) bool {
+		return s.w.was(rolledBack, t.root.issuedAt, later(t.root.touchedAt, t.root.answeredAt))
+	})
 }
