@@ -218,6 +218,8 @@ func (w *World) noteRequests(commit *recordv1.Commit) {
 	for _, row := range commit.GetRows() {
 		lane, r := laneOf(row), &request{row: row, answered: true, refusable: true}
 		switch from := registry.Kind(lane.Source.Kind); {
+		case row.GetRequest().GetControl() != nil && row.GetRequest().GetCall() == 0: // a notice to a child is no request
+			continue
 		case row.GetRequest().GetSaga() != "":
 			r.refusable = w.survivesRefusal(lane.Source, row.GetRequest().GetSaga())
 		case row.GetRequest() != nil:

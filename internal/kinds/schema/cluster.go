@@ -83,7 +83,7 @@ func (c *Cluster) AddWaiting(timers []*nodev1.TimerInfo, events []*nodev1.Outbox
 	}
 	for _, e := range events {
 		row := e.GetRow()
-		if event := row.GetEvent(); event != nil && row.GetAnswers().GetSaga() == "" { // a skipped event has no payload
+		if event := row.GetEvent(); event != nil && row.GetAnswers().GetSaga() == "" && row.GetRequest().GetControl() == nil { // a skipped event has no payload
 			of := waitingType{event.GetType(), row.GetDestination().GetKind(), row.GetSource().GetKind(), row.GetRequest().GetCommand()}
 			c.count(of, Amount{Events: 1})
 		}

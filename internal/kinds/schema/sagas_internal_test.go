@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 	v1 "writ/proto/writ/testing/v1"
 )
 
@@ -89,5 +90,15 @@ func TestChangesThatOpenSagasCannotTake(t *testing.T) {
 	}
 	if got := breaking(Cluster{SagasUnread: true}, "role"); !strings.Contains(got, `the permission "view"`) {
 		t.Errorf("sagas that cannot be counted are taken for none: %q", got)
+	}
+}
+
+func TestParentsMessageToItsChildNeedsNoHandler(t *testing.T) {
+	var c Cluster
+	c.AddWaiting(nil, []*nodev1.OutboxRow{{Row: &recordv1.Row{
+		Event: &recordv1.Payload{Type: "writ.record.v1.SagaControl"}, Request: &recordv1.Request{Command: true, Control: &recordv1.SagaControl{}},
+	}}})
+	if len(c.waiting) > 0 {
+		t.Errorf("a deploy would have to handle %v", c.waiting)
 	}
 }
