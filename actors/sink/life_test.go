@@ -190,7 +190,8 @@ func TestLifeOfACallFollowsTheManual(t *testing.T) {
 			l.run()
 		})
 	}
-	drawn := regexp.MustCompile(`\w+ --> \w+`).FindAllString(string(page), -1)
+	_, diagram, _ := strings.Cut(string(page), "stateDiagram") // a picture of the ordinary path comes before it
+	drawn := regexp.MustCompile(`\w+ --> \w+`).FindAllString(diagram, -1)
 	slices.Sort(drawn)
 	if made := slices.Sorted(maps.Keys(seen)); !slices.Equal(made, drawn) {
 		t.Errorf("the code makes the transitions\n%q\nand the manual draws\n%q", made, drawn)
