@@ -73,7 +73,7 @@ func TestLifeOfAnApp(t *testing.T) {
 	c.expect(200, `"total":""`)(c.call("order/a/Order", `{"status":"cancelled"}`))
 	stop()
 	stop = c.start(with(dir))
-	c.expect(0, "0 breaking changes, 1 warning", "is at version")(c.deploy("--wait 1m", shop()))
+	c.expect(0, "0 breaking changes, 2 warnings", `the index "total" change`, "is at version")(c.deploy("--wait 1m", shop()))
 	c.expect(200, `"total":"0"`)(c.call("order/b/Order", `{"tip":"9,90"}`))
 
 	t.Log("the cluster uses the types")
