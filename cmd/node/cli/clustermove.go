@@ -87,7 +87,7 @@ func (f *waitFlags) previewState(ctx context.Context, std streams, req *nodev1.S
 	case nodev1.NodeEntry_DRAINING:
 		left = adminclient.LeadsOf(s, node)
 		fmt.Fprintf(std.out, "would drain %s, and move %s\n", node, count(left, "leadership"))
-	default:
+	case nodev1.NodeEntry_ACTIVE, nodev1.NodeEntry_STATE_UNSPECIFIED:
 		fmt.Fprintf(std.out, "%s would accept replicas and leaderships again\n", node)
 	}
 	state := strings.ToLower(s.GetMeta().GetNodes()[node].GetState().String())

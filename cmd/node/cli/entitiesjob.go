@@ -22,7 +22,7 @@ type jobFlags struct {
 	Value       *string `and:"index" help:"The value in --index."`
 	Name        *string `help:"Name of the job. Repeating the command with the same name follows the existing job instead of starting another. Default: a random name."`
 	Rate        uint32  `help:"Maximum number of entities per second. Retries count too. Default: the job yields to clients while the cluster is busy, and has no limit otherwise."`
-	changeFlags `embed:"" set:"json=the job as one JSON object" set:"dryRun=Run the handlers or conversions and report their outcomes, but store nothing."`
+	changeFlags `embed:"" set:"dryRun=Run the handlers or conversions and report their outcomes, but store nothing."`
 	Detach      bool `help:"Return at once instead of following the job."`
 }
 

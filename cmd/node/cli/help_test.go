@@ -101,6 +101,7 @@ func TestDryRunAndEntity(t *testing.T) {
 			{"jobs pause gift --dry-run", 1, "cannot be changed"},
 			{"jobs forget gift --dry-run", 0, "would forget this job"},
 			{"jobs show gift", 0, "done"},
+			{"lanes pause --destination account", 0, "would also pause future lanes to account"},
 			{"sinks set -f " + file, 0, "created"},
 		} {
 			call(t, append(strings.Fields(step.args), "--addr", c.Addresses("n1").GRPC)...).says(t, step.status, step.says)

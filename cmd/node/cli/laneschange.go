@@ -58,8 +58,8 @@ func (c *lanesPauseCommand) change(ctx context.Context, std streams, admin nodev
 }
 
 // destination pauses or resumes a whole destination, including lanes to it that are created later. It does
-// nothing unless --yes is given and the filter names only a destination. The exception is "resume --all
-// --yes", which needs no filter and resumes all destinations. Call it before changing the existing lanes, so
+// nothing unless the filter names only a destination. The exception is "resume --all",
+// which needs no filter and resumes all destinations. Call it before changing the existing lanes, so
 // that a lane that appears meanwhile is not missed.
 func (c *laneAction) destination(ctx context.Context, std streams, admin nodev1.AdminServiceClient, req *nodev1.PauseDestinationRequest) error {
 	filter, err := c.resolve(ctx, c.cluster)
@@ -67,7 +67,11 @@ func (c *laneAction) destination(ctx context.Context, std streams, admin nodev1.
 		return err
 	}
 	everything := c.All && c.empty() && req.GetResume()
-	if !c.Yes || !everything && (filter.GetDestinationKind() == "" || filter.GetSourceKind() != "" || filter.GetReason() != "") {
+	if !everything && (filter.GetDestinationKind() == "" || filter.GetSourceKind() != "" || filter.GetReason() != "") {
+		return nil
+	}
+	if !c.Yes {
+		fmt.Fprintf(std.err, "with --yes, this would also %s future lanes to %s\n", c.action, or(oneLine(string(c.Destination)), "all destinations"))
 		return nil
 	}
 	to := req.GetDestination()

@@ -128,7 +128,7 @@ func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client
 type cancelCommand struct {
 	tenantTarget   `embed:""`
 	keyFlags       `embed:""`
-	changeFlags    `embed:"" set:"json=one JSON object, as writ outcome does" set:"dryRun=Only look up the outcome of the key."`
+	changeFlags    `embed:"" set:"dryRun=Only look up the outcome of the key."`
 	helpOfStatuses `embed:""`
 }
 

@@ -22,7 +22,7 @@ import (
 // sourceSendCommand signs and posts a webhook, as its real sender would.
 type sourceSendCommand struct {
 	target      `embed:""`
-	changeFlags `embed:"" set:"json=one JSON object with the id, the status and the answer" set:"dryRun=Sign the webhook, but do not post it."`
+	changeFlags `embed:"" set:"dryRun=Sign the webhook, but do not post it."`
 	Name        string   `arg:"" help:"Name of the source."`
 	Data        string   `required:"" placeholder:"{...}" help:"The webhook's body. Use @FILE to read it from a file."`
 	Secrets     string   `required:"" env:"WRIT_SECRETS" type:"path" placeholder:"DIR" help:"Directory that holds the source's signing secret."`

@@ -144,6 +144,7 @@ func testNothingChangesBeforeItIsAllowed(t *testing.T) {
 	noError(t, os.WriteFile(file, []byte(`{"kind": "account", "id": "a", "key": "2", "command": {"@type": "writ.account.v1.Deposit"}}`), 0o600))
 	for line, token := range map[string]string{
 		"lanes replay --all":              "viewer",
+		"timers retry --all --dry-run":    "viewer",
 		"lanes pause --all --dry-run":     "viewer",
 		"sagas cancel --all":              "viewer",
 		"cluster upgrade --dry-run":       "viewer",

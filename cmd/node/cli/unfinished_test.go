@@ -70,11 +70,14 @@ func TestUnfinishedReply(t *testing.T) {
 	c.DefineSources(`{"shop": {"webhook": {"secret": "secret:shop", "retry_horizon": "1h"},
 		"routes": {"*": {"kind": "stubborn", "command": "Act", "id": "/customer"}}}}`)
 	send := []string{"sources", "send", "shop", "--secrets", dir, "--data", `{"customer": "c", "what": "pay"}`, "--http"}
+	writ(append(send, c.Addresses("n1").HTTP, "--dry-run")...).says(t, 0, "would post")
 	writ(append(send, c.Addresses("n1").HTTP)...).says(t, 0, `"executed":"unknown"`)
 	writ("sources", "status", "shop").says(t, 0, "unknown", "open, may have taken effect")
 	writ("sources", "retry", "shop", "--all", "--rejected").says(t, 0, "1 record may have taken effect")
 	writ("sources", "retry", "shop", "1").says(t, 1, "--repeat-unknown")
 	writ("sources", "retry", "shop", "--all", "--repeat-unknown").says(t, exitcode.Usage)
+	writ("sources", "retry", "shop", "1", "--repeat-unknown", "--dry-run").says(t, 0, "would retry 1 problem")
+	writ("sources", "retry", "shop", "2", "--dry-run").says(t, 1, "has no problem 2")
 	expectBegun(1)
 	writ("sources", "retry", "shop", "1", "--repeat-unknown").says(t, 1, "may have taken effect")
 	expectBegun(1)
