@@ -272,12 +272,20 @@ func TestAFixedPoolOfCallersStarvesNoCall(t *testing.T) {
 		s := newShop(t)
 		s.reserve = inTurn(work)
 		s.Cluster = startApp(t, 3, worker.App{Name: "shop", Kinds: s.kinds()})
+		// The worker serves the nodes in turns. If one node got more of the calls, all callers would end up waiting there.
+		<-time.After(10 * time.Second) // the leaderships are balanced
+		var ids []string
+		for i := 0; len(ids) < calls; i++ {
+			if id := fmt.Sprint(i); s.Leader(stock.To(id)) == fmt.Sprint("n", 1+len(ids)%3) {
+				ids = append(ids, id)
+			}
+		}
 		for range callers {
 			s.callers.Go(func() {
 				for n := s.next.Add(1); n <= calls; n = s.next.Add(1) {
 					began := time.Now()
-					_, err := s.Client().Submit(t.Context(), string(stock), fmt.Sprint(n), "k", &v1.Sum{}, client.SubmitOptions{})
-					if took := time.Since(began); err != nil || took > 3*callers*work {
+					_, err := s.Client().Submit(t.Context(), string(stock), ids[n-1], "k", &v1.Sum{}, client.SubmitOptions{})
+					if took := time.Since(began); err != nil || took > 2*callers*work { // twice the wait in order of arrival
 						t.Errorf("call %d has taken %v: %v", n, took, err)
 					}
 				}
