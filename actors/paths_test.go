@@ -16,10 +16,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-const (
-	probes      entity.Name[*told] = "probe"
-	traceparent                    = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
-)
+const probes entity.Name[*told] = "probe"
+
+const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 // probe is one handler that a kind runs for every sort of message. A command's text names the path to it.
 type probe struct {

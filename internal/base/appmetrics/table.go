@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// MaxCounters and MaxHistograms limit a table's series. Further ones are added up under the kind [Other].
-	MaxCounters   = 2000
+	// MaxCounters limits a table's counters. Further ones are added up under the kind [Other].
+	MaxCounters = 2000
+	// MaxHistograms does the same for histograms.
 	MaxHistograms = 400
 	// MaxReasons limits the reasons of one message or step. Further ones are added up under the reason [Other].
 	MaxReasons = 20
