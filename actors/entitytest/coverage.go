@@ -54,7 +54,8 @@ func (c *coverage) committed(def *entity.Definition, commit *recordv1.Commit, st
 		// The mutation may be a patch. The final audit reports a store that cannot be read.
 		if timer, _ := store.Timer(at.entity, at.name); timer.GetSaga() != nil {
 			stored = true
-			if c.note(def, timer.GetSaga()); saga.IsOpen(timer.GetSaga()) {
+			c.note(def, timer.GetSaga())
+			if saga.IsOpen(timer.GetSaga()) {
 				c.open[at] = timer.GetSaga()
 			}
 		}

@@ -92,7 +92,8 @@ func (sg *sagas) planCall(r *entityext.Request) (*recordv1.SagaCall, error) {
 // fits reports whether a message and its encoding are valid input for a command. Another app may declare it differently.
 func fits(command *entity.Handler, m proto.Message, data []byte) bool {
 	if m.ProtoReflect().Descriptor() != command.Type.Descriptor() {
-		if m = command.Type.New().Interface(); proto.Unmarshal(data, m) != nil {
+		m = command.Type.New().Interface()
+		if proto.Unmarshal(data, m) != nil {
 			return false
 		}
 	}

@@ -72,7 +72,8 @@ func (sg *sagas) obey(d *decision, event *recordv1.Row) error {
 	}
 	why := saga.Refuse(entity.SagaNotRunning, "the child has ended, probably because an operator has abandoned it")
 	if s != nil {
-		if why = s.Obey(keptRequest(event), sg.a.cfg.Restore().GetEpoch()); why == nil {
+		why = s.Obey(keptRequest(event), sg.a.cfg.Restore().GetEpoch())
+		if why == nil {
 			return sg.decide(d, s, nil, d.from.parent)
 		}
 	}

@@ -205,7 +205,8 @@ func (c *sourceRetryCommand) change(ctx context.Context, std streams, _ nodev1.A
 	}
 	for numbers := range slices.Chunk(c.Numbers, problemsPerCall) {
 		part, err := service.Retry(ctx, &sourcev1.RetryRequest{Name: c.Name, Numbers: numbers, RepeatUnknown: c.RepeatUnknown})
-		if failure = err; err != nil {
+		failure = err
+		if err != nil {
 			break
 		}
 		res.Problems = append(res.Problems, part.GetProblems()...)

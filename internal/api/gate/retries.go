@@ -35,7 +35,7 @@ type retries struct {
 
 // attempts sums up the earlier attempts of a call.
 type attempts struct {
-	first int64 // Unix nanoseconds
+	first time.Time
 	begun bool
 }
 
@@ -70,7 +70,7 @@ func (r *retries) seniority(c Call) delay.Seniority {
 	case a.begun:
 		return delay.Begun
 	default:
-		return delay.Seniority(max(1, now.UnixNano()-a.first))
+		return delay.Seniority(max(1, now.Sub(a.first)))
 	}
 }
 
@@ -81,7 +81,7 @@ func (r *retries) note(c Call, change func(begun bool) bool) {
 	defer r.mu.Unlock()
 	a, found := r.find(hash, now)
 	if !found {
-		a.first = now.UnixNano()
+		a.first = now
 	}
 	a.begun = change(a.begun)
 	if r.recent == nil {

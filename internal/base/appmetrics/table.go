@@ -165,7 +165,8 @@ func (t *Table) account(k Key, n int) {
 		t.counters += n
 	}
 	if parent := k.withoutReason(); k.Reason != "" {
-		if t.reasons[parent] += n; t.reasons[parent] == 0 {
+		t.reasons[parent] += n
+		if t.reasons[parent] == 0 {
 			delete(t.reasons, parent)
 		}
 	}

@@ -115,7 +115,8 @@ func (m *Machine) updateClaims(claims Claims) error {
 		own := stored == nil || stored.GetSaga() == m.Id
 		switch {
 		case !live:
-			if at.Call.Claim = nil; own && stored.GetExclusive() { // other sagas may rely on one that is not exclusive
+			at.Call.Claim = nil
+			if own && stored.GetExclusive() { // other sagas may rely on one that is not exclusive
 				claims.Put(id, nil, 0)
 			}
 		case !own && stored.GetExclusive(): // both sagas have used the key before keys were claimed

@@ -277,7 +277,8 @@ func (m *Machine) backward() *Task {
 	case m.Abandoning == nil && r == nil && m.Undone != "":
 		return &Task{Step: m.Undone, Role: appv1.Step_UNDONE, Refusal: m.Failure}
 	case r == nil:
-		if m.End(); IsOpen(m.Saga) {
+		m.End()
+		if IsOpen(m.Saga) {
 			return m.backward()
 		}
 	case r.GetUndo() == nil:

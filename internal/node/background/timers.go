@@ -162,7 +162,8 @@ func (s *timerScan) countSaga(store *persistence.Store, def *entity.Definition, 
 		code, why = problem.SagasOverdue, "and waits past its deadline for "+status.WaitsFor
 		n.Overdue++
 	}
-	if tally.Sagas[group] = n; code == "" {
+	tally.Sagas[group] = n
+	if code == "" {
 		return
 	}
 	key := code + " " + ref.Kind
