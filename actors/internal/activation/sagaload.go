@@ -46,7 +46,7 @@ func (sg *sagas) noteAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer
 	if at.Call == nil || at.Undo || queued == 0 {
 		return
 	}
-	if !at.Call.GetSink() { // a sink's answer has the time of its request
+	if !at.Call.GetSink() { // for a sink, only the wait for a slot counts
 		queued += s.Now - event.GetAcceptedAt()
 	}
 	name := admission.SagaName{Entity: sg.a.ref.ID, ID: s.Id}
