@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 // world is a cluster and a database. The subcommands and workers use the node n1.
 type world struct {
 	*testing.T
-	db      *servers.Database
+	db      *servers.RestartableDatabase
 	cluster *nodetest.Cluster
 	at      node.Addresses
 	// token is given to all subcommands, unless it is empty.
@@ -54,7 +54,7 @@ func newWorld(t *testing.T, size int, kinds func() []entity.Definer, changes ...
 		t.Skip("it starts PostgreSQL")
 	}
 	t.Parallel()
-	w := &world{T: t, db: servers.Postgres(t)}
+	w := &world{T: t, db: servers.RestartablePostgres(t)}
 	w.cluster = nodetest.Start(t, size, kinds, changes...)
 	w.at = w.cluster.Addresses("n1")
 	return w

@@ -29,7 +29,7 @@ const patience = 5 * time.Minute
 // bench owns the processes of one run. It implements servers.T.
 type bench struct {
 	options
-	db      *servers.Database
+	db      *servers.RestartableDatabase
 	node    int // its process id
 	address string
 	client  *client.Client
@@ -71,7 +71,7 @@ func (b *bench) await(what string, done func() bool) {
 }
 
 func (b *bench) start() {
-	b.db = servers.Postgres(b, "--fsync=on", "--shared_buffers=128MB") // PostgreSQL's defaults
+	b.db = servers.RestartablePostgres(b, "--fsync=on", "--shared_buffers=128MB") // PostgreSQL's defaults
 	dir, err := os.MkdirTemp("", "mirrorbench")
 	b.must(err)
 	b.Cleanup(func() { _ = os.RemoveAll(dir) })

@@ -17,18 +17,21 @@ import (
 )
 
 // Database is a PostgreSQL server, and the URL of its superuser.
-type Database struct {
-	Addr, URL string
+type Database struct{ Addr, URL string }
+
+// RestartableDatabase is a PostgreSQL server that a test can crash and restart.
+type RestartableDatabase struct {
+	*Database
 	// kill ends the server's processes, and relaunch starts them on the same port.
 	kill     func()
 	relaunch func(said *strings.Builder) (kill func())
 }
 
 // Crash ends the server without a checkpoint, so that it must recover when it restarts.
-func (d *Database) Crash() { d.kill() }
+func (d *RestartableDatabase) Crash() { d.kill() }
 
 // Restart starts a server that has crashed.
-func (d *Database) Restart(t T) {
+func (d *RestartableDatabase) Restart(t T) {
 	t.Helper()
 	var said strings.Builder
 	d.kill = d.relaunch(&said)
@@ -37,9 +40,14 @@ func (d *Database) Restart(t T) {
 	}
 }
 
-// Postgres starts PostgreSQL. That takes a processor second: let subtests share it. The flags, such as
-// "--fsync=on", override the defaults.
-func Postgres(t T, flags ...string) *Database {
+// Postgres starts PostgreSQL. That takes a processor second: let subtests share it.
+func Postgres(t T) *Database {
+	t.Helper()
+	return RestartablePostgres(t).Database
+}
+
+// RestartablePostgres is like [Postgres]. The flags, such as "--fsync=on", override the defaults.
+func RestartablePostgres(t T, flags ...string) *RestartableDatabase {
 	t.Helper()
 	bin := filepath.Dir(program(t, "initdb", "install the package postgresql", "/usr/lib/postgresql/*/bin"))
 	dir := directory(t)
@@ -61,8 +69,9 @@ func Postgres(t T, flags ...string) *Database {
 	const ready = "ready to accept connections"
 	addr, kill := startKillable(t, ready, syscall.SIGQUIT, server)
 	_, port, _ := net.SplitHostPort(addr)
-	return &Database{
-		Addr: addr, URL: "postgres://" + User + ":" + password + "@" + addr + "/postgres?sslmode=disable", kill: kill,
+	return &RestartableDatabase{
+		Database: &Database{addr, "postgres://" + User + ":" + password + "@" + addr + "/postgres?sslmode=disable"},
+		kill:     kill,
 		relaunch: func(said *strings.Builder) func() { return launch(t, ready, syscall.SIGQUIT, server(port), said) },
 	}
 }
