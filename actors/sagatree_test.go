@@ -2,6 +2,7 @@ package actors_test
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -295,8 +296,12 @@ func (w *sagaWorld) epochs() {
 
 func TestRecoveryGetsAllResults(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
-		w.start("a,$b,$c?", "+$c=reject results=note")
-		w.want("a,$b,$c?", "done", `+a +$b $c:REQUEST_DECLINED2 +a for 1|$b|REQUEST_DECLINED {"text": "$c"}`)
+		w.start("a,$b,$c?", "+$c=slowly-rejects results=note")
+		w.pass(5 * time.Second)
+		w.mu.Lock()
+		slices.Sort(w.effects[:2]) // the requests of a join take effect in any order
+		w.mu.Unlock()
+		w.want("a,$b,$c?", "done", `+$b +a $c:REQUEST_DECLINED2 +a for 1|$b|REQUEST_DECLINED {"text": "$c"}`)
 		w.outcome("$c")
 		w.pass(time.Second)
 		res, err := w.submit(submitted{ref: theFlow, key: "$c.", command: &told{Text: "$c"}})
