@@ -40,6 +40,7 @@ type Runtime struct {
 type shard struct {
 	activation.Shard
 	store       Store // all of it, of which activation.Shard has a part
+	endLife     context.CancelFunc
 	shardActor  *actor.PID
 	calls       admission.SharedGauge // client calls in progress
 	events      admission.SharedGauge // deliveries to entities in progress
@@ -79,7 +80,7 @@ func New(cfg Config) (*Runtime, error) {
 		shards: map[uint32]*shard{},
 	}
 	r.sender = relay.NewSender(&r.cfg, r.system)
-	r.node = activation.NewNode(&r.cfg, r.system, r.sender, r.storeOf)
+	r.node = activation.NewNode(&r.cfg, r.system, r.sender, activation.Host{StoreOf: r.storeOf, Leads: r.leads, Submit: r.submit})
 	r.system.Go(r.keepTime)
 	return r, nil
 }
@@ -95,6 +96,7 @@ func (r *Runtime) Open(number uint32, store Store) error {
 		return fmt.Errorf("shard %d is open already", number)
 	}
 	s := &shard{Shard: activation.Shard{Number: number, Store: store}, store: store, ended: make(chan struct{}), left: make(chan struct{})}
+	s.Life, s.endLife = context.WithCancel(context.Background())
 	pid, err := r.system.SpawnRoot(newShardActor(r, s))
 	if err != nil {
 		return fmt.Errorf("start the actor of shard %d: %w", number, err)
@@ -153,6 +155,7 @@ func (r *Runtime) shutdown(number uint32) *shard {
 	delete(r.shards, number)
 	r.hosted.Add(-1)
 	r.mu.Unlock()
+	s.endLife()
 	r.system.Send(s.shardActor, shutdown{})
 	return s
 }
@@ -269,6 +272,23 @@ func (r *Runtime) storeOf(number uint32) ports.Store {
 		return s.Store
 	}
 	return nil
+}
+
+// leads reports whether this node leads a shard.
+func (r *Runtime) leads(number uint32) bool {
+	s := r.shard(number)
+	if s == nil {
+		return false
+	}
+	leadership := s.latestLeadership.Load()
+	return leadership != nil && (*leadership).Context().Err() == nil
+}
+
+// submit passes work that has been admitted already to a shard's actor.
+func (r *Runtime) submit(number uint32, c *admission.Call) {
+	if !r.tell(number, c) {
+		c.Refuse(activation.ErrNoReplica(r.cfg.Node, number))
+	}
 }
 
 func errClosed() *entity.Error {

@@ -75,7 +75,15 @@ type sagaWorld struct {
 	behaviors map[string]string
 }
 
+// withSagas runs a test with direct calls, and again with all calls in lanes.
 func withSagas(t *testing.T, test func(w *sagaWorld)) {
+	t.Helper()
+	t.Parallel()
+	t.Run("direct", func(t *testing.T) { inSagaWorld(t, true, test) })
+	t.Run("lanes", func(t *testing.T) { inSagaWorld(t, false, test) })
+}
+
+func inSagaWorld(t *testing.T, direct bool, test func(w *sagaWorld)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -91,7 +99,7 @@ func withSagas(t *testing.T, test func(w *sagaWorld)) {
 			t.Cleanup(w.sinks.Close)
 			c.Sinks, c.SendTimeout, c.ClockLag, c.Retry.Most = w.sinks, time.Hour, w.lag, time.Second
 			entityext.Of(c.Registry).History, entityext.Of(c.Registry).CatchUp = removals{}, func() error { return nil }
-			c.UpgradePatience = flowDeadline
+			c.UpgradePatience, c.DirectCalls = flowDeadline, direct
 			c.Restore = func() *nodev1.Restore { return lineage.Latest(w.meta.Load()) }
 		}})
 		w.define(`{"tenants": ["t"], "vendor": {}}`)
@@ -290,8 +298,8 @@ func describeResults(results []entity.Result) string {
 	return strings.Join(parts, "|")
 }
 
-// addControls defines the commands "signal", "cancel", "delete" and "complete", which take a label after "#". Any other
-// text is sent to depot a as a plain request.
+// addControls defines the commands "signal", "cancel", "delete", "panic", "emit" and "complete", which take a label after
+// "#". Any other text is sent to depot a as a plain request.
 func (w *sagaWorld) addControls(k *entity.Kind[*num], f *flowSaga) {
 	plain := entity.NewRequester(flows, useDepot)
 	entity.Handle(k, func(c *entity.Context, s *num, cmd *text) (*num, error) {
@@ -302,6 +310,10 @@ func (w *sagaWorld) addControls(k *entity.Kind[*num], f *flowSaga) {
 			f.Cancel(c, label)
 		case "delete":
 			c.Delete()
+		case "panic":
+			panic("a bug")
+		case "emit":
+			c.Emit(entity.To("out", label), &told{Text: "+event"})
 		case "complete":
 			for _, p := range runFlow.AllPending(c) {
 				p.Reject(entity.NotFound, "FORGED", "")

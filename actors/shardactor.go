@@ -308,7 +308,7 @@ func (s *shardActor) admit(c actor.Context, now time.Time, call *admission.Call)
 		}
 	}
 	count, limits := &e.calls, &s.rt.cfg.Limits
-	if isEvent {
+	if isEvent || activation.IsDirectResult(call) {
 		count = &e.events
 	}
 	if full := call.EnterEntity(count, limits); full != nil {

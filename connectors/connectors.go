@@ -88,6 +88,8 @@ type Promise struct {
 	// Tuning names the settings that change neither the request nor its receiver, such as "timeout". A call whose
 	// outcome is unknown is still repeated after one of them has changed.
 	Tuning []string
+	// RepliesLate must be set by a connector that uses Result.Late.
+	RepliesLate bool
 }
 
 // Event is one event of a lane. Every field but TraceParent, InDoubt, Attempt and SenderEpoch is the same

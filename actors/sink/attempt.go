@@ -152,6 +152,8 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 	return step
 }
 
+const sameReply = "a repetition would get the same reply"
+
 // end returns the step that follows from the attempt's results.
 func (a *Attempt) end(l *sinkv1.Ledger) Step {
 	k, d := a.sink, edit(l)
@@ -173,7 +175,7 @@ func (a *Attempt) end(l *sinkv1.Ledger) Step {
 		case r.Outcome.Done():
 			d.decide(call, sinkv1.Call_TAKEN)
 		case r.Outcome == connectors.Unknown && r.Park && k.promise.OpenMark:
-			return k.unknown(d, call, "a repetition would get the same reply")
+			return k.unknown(d, call, sameReply)
 		case r.Outcome != connectors.Refused, a.canExpire && r.Answer == nil: // a parked lane would not notice its deadline
 			step.Trouble = k.postpone(d, call, r)
 			switch {

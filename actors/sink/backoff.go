@@ -58,12 +58,23 @@ type breaker struct {
 	nextFirst [untried + 1]time.Time // by class
 }
 
+// down reports whether the receiver counts as down. The caller holds mu.
+func (b *breaker) down() bool {
+	return b.unreached >= maxFailures || (b.failures >= maxFailures && time.Since(b.answered) >= aliveFor)
+}
+
+// isOpen reports whether only probes are admitted.
+func (b *breaker) isOpen() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.down()
+}
+
 // admit returns how long a call must wait, and why. A wait of 0 admits the call.
 func (b *breaker) admit(t *Turn) (time.Duration, string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	down := b.unreached >= maxFailures || b.failures >= maxFailures && time.Since(b.answered) >= aliveFor
-	if !down || t.probe || t.class == postponed {
+	if !b.down() || t.probe || t.class == postponed {
 		return 0, ""
 	}
 	wait := max(0, time.Until(b.nextProbe))

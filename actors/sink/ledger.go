@@ -65,9 +65,19 @@ func hasReason(call *sinkv1.Call) bool { return call.GetReason() != lastingReaso
 // receiver's error text. Versions up to 0.3.0 stored that text. The next commit of the ledger removes it.
 func HasEndedReasons(l *sinkv1.Ledger) bool { return slices.ContainsFunc(l.GetEnded(), hasReason) }
 
-// pendingOf returns a copy of the ledger's pending call for an event, or a new call if there is none. The
-// sink k may be nil.
+// pendingOf returns a copy of the pending call for an event, or a new call if there is none. The sink k may be nil.
 func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
+	if call := adopt(storedCall(l, s, k, row), row); call != nil {
+		return call
+	}
+	return newCall(s, k, row)
+}
+
+// storedCall returns a copy of the ledger's pending call for an event, or nil.
+func storedCall(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
+	if len(l.GetPending()) == 0 {
+		return nil
+	}
 	fresh := newCall(s, k, row)
 	for _, call := range l.GetPending() {
 		// A stored call's id is either the event's id or the event's idempotency key, depending on the connector
@@ -81,7 +91,7 @@ func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row
 			return call
 		}
 	}
-	return fresh
+	return nil
 }
 
 // newCall returns the ledger entry for a new call that delivers an event. Its EventId is the id by which the

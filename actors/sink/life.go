@@ -103,6 +103,9 @@ func (c *pendingCall) next() (step Step) {
 	if step, ends := c.withdraw(); ends {
 		return step
 	}
+	if step, decided := c.continueDirect(); decided {
+		return step
+	}
 	switch c.stage() {
 	case waiting:
 		step = c.fromWaiting()

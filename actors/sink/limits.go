@@ -230,6 +230,13 @@ func (l *limiter) end(t *Turn, running <-chan struct{}) {
 	}
 }
 
+// hasFreeSlot reports whether a first attempt would probably get its turn at once.
+func (l *limiter) hasFreeSlot() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.used < l.slots && l.firsts.Len() == 0
+}
+
 // running returns the number of slots in use.
 func (l *limiter) running() int {
 	l.mu.Lock()

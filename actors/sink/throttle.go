@@ -59,6 +59,14 @@ func (t *throttle) admit(turn *Turn) (wait time.Duration, reason string) {
 	return 0, ""
 }
 
+// isActive reports whether a tenant's calls are paused or slowed down.
+func (t *throttle) isActive(name string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	tenant, now := t.tenants[name], time.Now()
+	return tenant != nil && (now.Before(tenant.pausedUntil) || now.Before(tenant.slowUntil))
+}
+
 // overtaken reports whether an admitted attempt must not be sent after all, because the receiver has asked
 // for a pause or a lower rate since the attempt was admitted.
 func (t *throttle) overtaken(turn *Turn) (reason string, overtaken bool) {

@@ -11,7 +11,7 @@ import (
 func (c *pendingCall) withdraw() (_ Step, ends bool) {
 	row := c.Rows[0]
 	switch how := row.GetRequest().GetWithdrawal(); {
-	case how == recordv1.Request_WANTED:
+	case how == recordv1.Request_WANTED || row.GetDirect().GetAnswer() != nil:
 	case c.stage() == waiting:
 		c.call.Settled = false
 		step := c.answer(sinkv1.Call_REFUSED)

@@ -64,6 +64,7 @@ type activation struct {
 	tables    tables
 	journals  journals
 	sink      sinkCaller
+	direct    directCalls
 	purging   purging
 	ahead     lookahead
 
@@ -114,7 +115,7 @@ func New(
 	}
 	a.memory.a, a.commands.a, a.reads.a, a.inbox.a, a.out.a, a.timers.a = a, a, a, a, a, a
 	a.replies.a, a.tables.a, a.journals.a, a.sink.a, a.purging.a, a.scheduler.a = a, a, a, a, a, a
-	a.sagas.a = a
+	a.sagas.a, a.direct.a = a, a
 	return a
 }
 
@@ -377,6 +378,8 @@ func (a *activation) dispatch(c *admission.Call) {
 		a.timers.change(c, work)
 	case *queries:
 		a.sagas.takeAnswers(c, work)
+	case *directCall:
+		a.direct.finish(c, work)
 	case *nodev1.ChangeSagaRequest:
 		a.sagas.change(c, work)
 	case *nodev1.SettleCallRequest:
@@ -403,7 +406,7 @@ func (a *activation) retire() {
 	case a.phase != active:
 	case !a.queue.empty() || a.usage.Queue.Len()+len(a.reads.waits)+len(a.sink.calls)+a.sagas.asking > 0 || a.replies.waited():
 		a.supervisor.Busy()
-	case a.usage.Relaying.Load() > 0:
+	case a.usage.Relaying.Load() > 0 || a.direct.open > 0:
 		a.unload()
 		a.supervisor.Busy()
 	default:

@@ -48,6 +48,7 @@ type decision struct {
 	own     *timerChanges
 	planned *replyChanges // nil if no reply changes
 	marks   []*recordv1.AppliedMark
+	direct  *recordv1.DirectResult
 	outcome *recordv1.Outcome
 	// key is stored with the outcome, unless the reply is deferred. keyID identifies it.
 	key   *recordv1.Key
@@ -118,6 +119,7 @@ func (a *activation) commit(d *decision, done func(error)) error {
 	if d.record.GetKey() != nil {
 		a.commands.track(d.keyID, p)
 	}
+	a.direct.begin(d, p)
 	a.applySpeculatively(p)
 	if d.mergeable {
 		a.gather(p, d.size)
@@ -137,7 +139,7 @@ func (a *activation) compose(d *decision) error {
 	if err != nil {
 		return err
 	}
-	commit.Applied = d.marks
+	commit.Applied, commit.Direct = d.marks, d.direct
 	if d.outcome != nil {
 		d.outcome.Rows, d.outcome.Emitted = emitted(commit.GetRows())
 	}

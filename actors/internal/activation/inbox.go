@@ -15,6 +15,7 @@ import (
 	"writ/actors/internal/ports"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/spanattr"
+	"writ/actors/sink"
 	"writ/internal/base/chain"
 	"writ/internal/base/fault"
 	"writ/internal/base/fault/boundary"
@@ -73,6 +74,9 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 	}
 	if source.Tenant != destination.Tenant {
 		return entity.Errorf(entity.Invalid, "the delivery goes to another tenant")
+	}
+	if err := sink.CheckDirect(events[0], req.GetStamp()); err != nil {
+		return err
 	}
 	c.Ref = destination
 	if step := req.GetPurge(); step != nil {

@@ -201,7 +201,7 @@ func (q *Query) shownSnapshot(s snapshot) (snapshot, error) {
 	if !q.model || proto.Size(s.state) > 0 {
 		return s, nil
 	}
-	store := q.node.storeOf(q.shard)
+	store := q.node.host.StoreOf(q.shard)
 	if store == nil {
 		return s, ErrNoReplica(q.node.cfg.Node, q.shard)
 	}

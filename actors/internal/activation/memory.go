@@ -65,7 +65,7 @@ type memoryRequest struct {
 // ClassOf returns the class of a call's work.
 func ClassOf(c *admission.Call) admission.Class {
 	switch work := c.Work.(type) {
-	case *Delivery, *timerqueue.Firing, *purge.IdleExpiry, *purge.LedgerRemoval, *journalv1.Maintenance, *nodev1.JobCall, ForcedDeletion:
+	case *Delivery, *directCall, *timerqueue.Firing, *purge.IdleExpiry, *purge.LedgerRemoval, *journalv1.Maintenance, *nodev1.JobCall, ForcedDeletion:
 		return admission.Background
 	case *submit:
 		if work.caller.Job != "" {

@@ -2,6 +2,7 @@ package activation
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -22,8 +23,7 @@ type Node struct {
 	cfg    *config.Config
 	system *actorsystem.System
 	sender *relay.Sender
-	// storeOf returns the store of a hosted shard, or nil.
-	storeOf  func(shard uint32) ports.Store
+	host   Host
 	running  runningHandlers[*Shard]
 	failures handlerFailures
 	memory   *admission.Memory
@@ -41,14 +41,23 @@ type Node struct {
 	unsetSchedules sync.Map
 	// earlyReplies holds the sagaName of each saga for which LogChildRepliedEarly has been logged.
 	earlyReplies sync.Map
+	// directCalls counts the direct attempts.
+	directCalls atomic.Uint64
 }
 
-// NewNode returns the shared state of a runtime's activations. storeOf must return the store of a
-// hosted shard, and nil for any other shard.
-func NewNode(
-	cfg *config.Config, system *actorsystem.System, sender *relay.Sender, storeOf func(shard uint32) ports.Store,
-) *Node {
-	return &Node{cfg: cfg, system: system, sender: sender, storeOf: storeOf, memory: admission.NewMemory(cfg.WorkLimit, cfg.Shedding, cfg.Patience)}
+// Host gives activations access to the shards of their node.
+type Host struct {
+	// StoreOf returns the store of a hosted shard, or nil.
+	StoreOf func(shard uint32) ports.Store
+	// Leads reports whether this node leads a shard.
+	Leads func(shard uint32) bool
+	// Submit passes a call to the actor of a shard, or refuses it.
+	Submit func(shard uint32, c *admission.Call)
+}
+
+// NewNode returns the shared state of a runtime's activations.
+func NewNode(cfg *config.Config, system *actorsystem.System, sender *relay.Sender, host Host) *Node {
+	return &Node{cfg: cfg, system: system, sender: sender, host: host, memory: admission.NewMemory(cfg.WorkLimit, cfg.Shedding, cfg.Patience)}
 }
 
 // Memory returns the budget from which the activations reserve the memory for their work.
@@ -69,6 +78,8 @@ func ErrNoReplica(node string, shard uint32) error {
 type Shard struct {
 	Number uint32
 	Store  ports.Store
+	// Life ends when the node stops hosting the shard.
+	Life context.Context //nolint:containedctx // it bounds background work
 	// States is the total encoded size, in bytes, of the shard's entity states that are in memory.
 	States atomic.Int64
 	// TransientErrors holds the latest transient delivery error of each lane. Relays write it, and it is

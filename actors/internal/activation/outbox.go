@@ -27,7 +27,7 @@ type outbox struct {
 	numbers small.Map[entity.Ref, uint64]
 
 	relay *actor.PID  // nil if no relay is running
-	work  []any       // messages to send to the relay once the current message has been handled
+	work  []relay.Work // messages to send to the relay once the current message has been handled
 	check *time.Timer // triggers checkRelay; nil for an activation's first relay, which reports when it is idle
 	// changes holds the operators' calls that the relay has not answered yet.
 	changes map[*relay.Change]*admission.Call
@@ -160,12 +160,24 @@ func (o *outbox) committed(commit *recordv1.Commit) {
 			o.numbers.Delete(to)
 		}
 	}
-	if len(commit.GetRows()) > 0 {
-		o.enqueue(commit)
+	events := commit.GetRows()
+	if slices.ContainsFunc(events, isRunning) {
+		events = slices.DeleteFunc(slices.Clone(events), isRunning)
+	}
+	if replaced := commit.GetDirect().GetRow(); replaced != nil {
+		events = append([]*recordv1.Row{replaced}, events...)
+	}
+	if len(events) > 0 {
+		o.enqueue(relay.Committed(events))
 	}
 }
 
-func (o *outbox) enqueue(work any) {
+func (o *outbox) enqueue(work relay.Work) {
+	if o.a.direct.unshared.Len() > 0 {
+		for to := range work.Lanes() {
+			o.a.direct.share(to)
+		}
+	}
 	o.a.usage.Relaying.Add(1)
 	o.used = true
 	o.work = append(o.work, work)

@@ -150,7 +150,7 @@ func (a *activation) conclude(p *proposal) {
 		a.commands.settled(p)
 		if entity.ReasonOf(err) == entity.OutcomeUnknown { // the commit may have taken effect
 			a.timers.announce(p)
-			a.out.failed = a.out.failed || len(p.commit.GetRows()) > 0
+			a.out.failed = a.out.failed || len(p.commit.GetRows()) > 0 || p.commit.GetDirect() != nil
 		}
 	}
 	for _, then := range p.then {

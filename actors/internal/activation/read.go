@@ -214,7 +214,7 @@ func (n *Node) ReadStale(number uint32, tenant string, body *writv1.ReadRequest)
 	if err != nil {
 		return nil, err
 	}
-	store := n.storeOf(number)
+	store := n.host.StoreOf(number)
 	if store == nil {
 		return nil, ErrNoReplica(n.cfg.Node, number)
 	}

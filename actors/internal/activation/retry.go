@@ -70,7 +70,7 @@ func (n *Node) RecallRemoved(req *nodev1.ForwardRequest, refusal error) (*nodev1
 	if keyName == "" || key == "" || n.checkName("entity's id", ref.ID) != nil {
 		return nil, refusal
 	}
-	store := n.storeOf(req.GetShard())
+	store := n.host.StoreOf(req.GetShard())
 	if store == nil {
 		return nil, ErrNoReplica(n.cfg.Node, req.GetShard())
 	}

@@ -155,6 +155,7 @@ func (sg *sagas) causeOfCall(s *openSaga, at saga.Place) []byte {
 // readAnswer converts the answer in an event. It returns an error if this node cannot judge a needed reply.
 func (sg *sagas) readAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer) (saga.Answer, error) {
 	answer := saga.Answer{State: recordv1.SagaCall_DONE, Expired: raw.GetExpired(), Settled: raw.GetSettled(), Pause: time.Duration(raw.GetRetryAfter())}
+	answer.ExternalID = raw.GetEventId()
 	at := s.OpenCall(event.GetAnswers().GetCall())
 	var request *recordv1.SagaRequest // nil for an undo
 	if at.Call != nil && !at.Undo {

@@ -169,7 +169,7 @@ const maxPin = 2 * time.Second
 // the entity's version in that snapshot is below the given minimum. The read remains linearizable, because
 // the store already holds every commit that the activation has seen succeed.
 func (q *Query) runPinned(minimum uint64) (result proto.Message, version uint64, err error) {
-	store := q.node.storeOf(q.shard)
+	store := q.node.host.StoreOf(q.shard)
 	if store == nil {
 		return nil, 0, ErrNoReplica(q.node.cfg.Node, q.shard)
 	}

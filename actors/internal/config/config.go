@@ -34,6 +34,9 @@ type Config struct {
 	Map func() sharding.Map
 	// Sinks holds the sinks. If it is nil, no event leaves the cluster.
 	Sinks *sink.Set
+	// DirectCalls lets a saga's entity make the first attempt at a call to a sink itself. Leave it unset if Transport must
+	// see every call.
+	DirectCalls bool
 	// Journals maintains journals and read models. Code that calls Runtime.Maintain must use this same
 	// Keeper. If it is nil, the runtime creates one.
 	Journals *journal.Keeper

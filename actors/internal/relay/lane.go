@@ -151,7 +151,7 @@ func (r *relay) send(l *Lane, fresh []*recordv1.Row) {
 	if l.retry != nil {
 		j.attempt += l.retry.failures
 	}
-	if len(fresh) == 1 && fresh[0].GetLaneSequence() == j.from && j.from == l.state.numbered &&
+	if len(fresh) == 1 && fresh[0].GetLaneSequence() == j.from && j.from == l.state.numbered && fresh[0].GetDirect() == nil &&
 		len(fresh[0].GetEvent().GetData()) <= smallLaneBytes {
 		j.events = fresh // the common case needs no read of the store
 	}
@@ -191,7 +191,7 @@ func (r *relay) sent(j *job) {
 		// The event is missing from the outbox, possibly because a newer leader has acknowledged it. Reload
 		// the lane to find out, and park it if the event is still unacknowledged.
 		r.reload(l)
-		if l.state.acked < j.from {
+		if l.state.acked < j.from && l.state.numbered > 0 {
 			r.decide(l, &verdict{sequence: j.from, park: true, reason: errEventGone.Error()})
 		}
 	case j.err != nil:

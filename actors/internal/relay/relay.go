@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"iter"
 	"log/slog"
 	"runtime/debug"
 	"slices"
@@ -43,10 +44,37 @@ type Counts struct {
 	Relaying atomic.Int64
 }
 
-// These are messages that a relay accepts. It accepts two more: a *recordv1.Commit with newly committed
-// events, and a *Change, which is an operator's request to change a lane. The relay commits each Change, and
-// sends it back to the activation with the result.
+// Work is a message from an activation that concerns some of its lanes: [Committed], [WaitingLanes], [Withdrawn] or
+// [Change]. The relay commits each Change, and sends it back to the activation with the result.
+type Work interface {
+	// Lanes yields the destinations of those lanes.
+	Lanes() iter.Seq[entity.Ref]
+}
+
+// Lanes implements Work.
+func (m Committed) Lanes() iter.Seq[entity.Ref] {
+	return func(yield func(entity.Ref) bool) {
+		for _, event := range m {
+			if !yield(protoref.Entity(event.GetDestination())) {
+				return
+			}
+		}
+	}
+}
+
+// Lanes implements Work.
+func (m WaitingLanes) Lanes() iter.Seq[entity.Ref] { return slices.Values(m) }
+
+// Lanes implements Work.
+func (m Withdrawn) Lanes() iter.Seq[entity.Ref] { return slices.Values([]entity.Ref{m.To}) }
+
+// Lanes implements Work.
+func (m *Change) Lanes() iter.Seq[entity.Ref] { return slices.Values([]entity.Ref{m.To}) }
+
+// These are messages that a relay accepts.
 type (
+	// Committed holds the events of a commit.
+	Committed []*recordv1.Row
 	// WaitingLanes lists the destinations of undelivered events that were found in the store.
 	WaitingLanes []entity.Ref
 	// RoutesChanged reports that shards may have new leaders, so lanes that are backing off after a transient
@@ -147,8 +175,8 @@ func (r *relay) work(message any) {
 			r.step(l)
 		}
 		r.taken()
-	case *recordv1.Commit:
-		r.grow(m.GetRows())
+	case Committed:
+		r.grow(m)
 		r.taken()
 	case *Change:
 		l := r.lane(m.To)
@@ -270,6 +298,9 @@ func (r *relay) grow(events []*recordv1.Row) {
 	for _, event := range events {
 		switch l, n := r.lanes.Get(protoref.Entity(event.GetDestination())), event.GetLaneSequence(); {
 		case l == nil: // the lane is not in memory, and is read from the store below
+		case event.GetDirect() != nil && l.busy: // the lane has waited for the result of this event's direct attempt
+			l.state.numbered = max(l.state.numbered, n)
+			r.release(l)
 		case n == l.state.numbered+1 && l.state.numbered > 0:
 			l.state.numbered = n
 		case l.quiescent(): // the lane is idle: the event is already delivered, or it restarts a removed lane

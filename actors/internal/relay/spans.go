@@ -19,12 +19,7 @@ func (s *Sender) sendSpans(j *job, events []*recordv1.Row) []trace.Span {
 	}
 	var spans []trace.Span
 	for i, event := range events {
-		if event.GetTrace() == "" {
-			continue
-		}
-		span := s.cfg.Tracer.Follow(event.GetTrace(), trace.Send, append(append(spanattr.Entity("writ.destination",
-			protoref.Entity(event.GetDestination())), spanattr.Event(event)...),
-			slog.Int("writ.attempt", j.attempt), slog.Int("writ.rows", len(events)))...)
+		span := s.SendSpan(event, j.attempt, len(events))
 		if span == nil {
 			continue
 		}
@@ -34,6 +29,16 @@ func (s *Sender) sendSpans(j *job, events []*recordv1.Row) []trace.Span {
 		spans[i] = span
 	}
 	return spans
+}
+
+// SendSpan starts the span for sending an event, as one of so many. It returns nil if the event is not traced.
+func (s *Sender) SendSpan(event *recordv1.Row, attempt, events int) trace.Span {
+	if s.cfg.Tracer == nil || event.GetTrace() == "" {
+		return nil
+	}
+	return s.cfg.Tracer.Follow(event.GetTrace(), trace.Send, append(append(spanattr.Entity("writ.destination",
+		protoref.Entity(event.GetDestination())), spanattr.Event(event)...),
+		slog.Int("writ.attempt", attempt), slog.Int("writ.rows", events))...)
 }
 
 // endSends ends the spans of one delivery.

@@ -28,8 +28,17 @@ import (
 // stampOf returns a stamp, the logical timestamp by which deliveries are ordered. It consists of the
 // leadership's epoch and term and the given counter value, encoded so that bytes.Compare orders stamps.
 func stampOf(leadership ports.Leadership, tick uint64) []byte {
+	return encodeStamp(leadership.Epoch(), leadership.Term(), tick)
+}
+
+// StampAfter returns the lowest stamp that a later leadership can have.
+func StampAfter(leadership ports.Leadership) []byte {
+	return encodeStamp(leadership.Epoch(), leadership.Term()+1, 0)
+}
+
+func encodeStamp(epoch, term, tick uint64) []byte {
 	stamp := make([]byte, 0, 16)
-	for _, n := range [...]uint64{leadership.Epoch(), leadership.Term(), tick} {
+	for _, n := range [...]uint64{epoch, term, tick} {
 		var b [8]byte
 		binary.BigEndian.PutUint64(b[:], n)
 		size := (bits.Len64(n) + 7) / 8

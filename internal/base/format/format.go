@@ -151,6 +151,8 @@ const (
 	CorrectedReplies uint32 = 8
 	// RepeatedCalls is the first format in which a sink's call records that an operator has had it repeated.
 	RepeatedCalls uint32 = 8
+	// DirectCalls is the first format in which a saga's entity can make the first attempt at a call to a sink.
+	DirectCalls uint32 = 8
 )
 
 const (

@@ -23,6 +23,9 @@ const Domain = "writ"
 // without its protobuf package, the value is the full name, with the package.
 const FullNameDetail = "full_name"
 
+// NoLaneDetail is a key in the Details of an error that says that a lane does not exist.
+const NoLaneDetail = "no_lane"
+
 // outcome holds the gRPC status code and the default retry delay for one error reason.
 type outcome struct {
 	reason entity.Reason

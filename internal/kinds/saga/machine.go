@@ -400,6 +400,8 @@ type Answer struct {
 	Expired, Settled bool
 	// Earliest is the Saga.Earliest of a child that has finished.
 	Earliest int64
+	// ExternalID is the id under which a sink's receiver knows the call.
+	ExternalID string
 }
 
 // OpenCall returns the open call with the given number, or the zero Place.
@@ -433,6 +435,9 @@ func (m *Machine) record(at Place, a Answer) {
 	call.State, call.AnsweredAt = a.State, m.Now
 	call.Reply, call.Refusal = a.Reply, a.Refusal
 	call.Expired, call.Settled = a.Expired, a.Settled
+	if a.ExternalID != "" && a.ExternalID != call.GetKey() && !m.Legacy {
+		call.ExternalId = a.ExternalID
+	}
 	m.Earliest = max(m.Earliest, a.Earliest)
 	if a.State == recordv1.SagaCall_POSTPONED {
 		call.RetryAt = RetryAt(m.Now, a.Pause, call.GetPostponed(), call.GetDeadline())

@@ -25,7 +25,7 @@ func CountCalls(ctx context.Context, store *persistence.Store, sinks *sink.Set) 
 	for name, t := range totals {
 		res.BySink[name] = &sinkv1.Counts{Taken: t.Taken, Declined: t.Declined, Discarded: t.Discarded, Skipped: t.Skipped}
 		res.ClosedBySink[name], res.SkippedBySink[name] = t.Marked, t.LaneSkips
-		res.Purged += t.Marked
+		res.Purged += t.Marked - t.Direct
 	}
 	return res, err
 }

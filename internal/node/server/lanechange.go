@@ -52,7 +52,7 @@ func (a *admin) laneOf(ctx context.Context, shard uint32, at persistence.LaneNam
 	}
 	if lane, err = store.Lane(at.Source, at.Destination); err == nil && lane == nil {
 		if err = a.findKinds(at.Source.Kind, at.Destination.Kind); err == nil {
-			err = entity.Errorf(entity.Invalid, "there is no lane from %v to %v", at.Source, at.Destination)
+			err = entity.Errorf(entity.Invalid, "there is no lane from %v to %v", at.Source, at.Destination).With(grpcerr.NoLaneDetail, "true")
 		}
 	}
 	return p, lane, err

@@ -12,6 +12,7 @@ import (
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 const (
@@ -174,6 +175,12 @@ func withoutPayload(event *recordv1.Row) (out *recordv1.Row, bytes uint64) {
 	if event.GetEvent() != nil {
 		bytes = uint64(len(event.GetEvent().GetData()))
 		event.Event.Data = nil
+	}
+	if direct := event.GetDirect(); direct != nil {
+		direct.Call.Body = nil
+		if direct.GetAnswer() != nil {
+			direct.Answer = &sinkv1.Answer{}
+		}
 	}
 	return event, bytes
 }

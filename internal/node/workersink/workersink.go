@@ -63,7 +63,7 @@ func (c *connector) Promise() connectors.Promise {
 	p := connectors.Promise{
 		OpenMark: true, KeyWindow: time.Duration(c.KeyWindow), SendsKey: true, Timeout: c.Timeout.Or(connectors.DefaultTimeout),
 		Target: "a function in the app's workers", Duplicates: "at most once: an unknown outcome parks its lane", Format: format.SinkFunctions,
-		Tuning: []string{"timeout", "key_window", "unknown"},
+		Tuning: []string{"timeout", "key_window", "unknown"}, RepliesLate: true,
 	}
 	if p.KeyWindow > 0 {
 		p.Duplicates = fmt.Sprintf("the function stops duplicates by its key for %v; after that an unknown outcome parks its lane", p.KeyWindow)

@@ -125,6 +125,9 @@ func (c *causes) add(shard int, e *nodev1.LogEntry) error {
 		for _, row := range commit.GetRows() {
 			c.done[step{self, ref(row.GetDestination()), row.GetLaneSequence(), false}] = at
 		}
+		if r := commit.GetDirect(); r != nil && r.GetRow() == nil { // the lane begins again, as if it had been removed
+			c.done[idleRemoval(&recordv1.IdleLane{Source: commit.GetEntity(), Destination: r.GetDestination(), Position: r.GetLaneSequence() - 1})] = at
+		}
 		for _, mark := range commit.GetApplied() {
 			need(step{ref(mark.GetSource()), self, mark.GetLaneSequence(), false})
 			c.done[step{ref(mark.GetSource()), self, mark.GetLaneSequence(), true}] = at

@@ -56,7 +56,10 @@ func (c Change) Apply(ctx context.Context, admin nodev1.AdminServiceClient, l *L
 		req.Sequence = l.Info.GetLane().GetConfirmed() + 1
 	}
 	res, err := admin.ChangeLane(ctx, req)
-	if err != nil {
+	if isNoLane(err) && l.Info.GetLane() != nil && l.Info.GetLane().GetStatus() == recordv1.Lane_ACTIVE {
+		l.Info = drained(l.Info)
+		return "its events were delivered meanwhile, and it was removed", nil
+	} else if err != nil {
 		return "", err
 	}
 	l.Info = res.GetLane()

@@ -85,11 +85,10 @@ func dropFirst(ctx context.Context, admin nodev1.AdminServiceClient, l *Lane) er
 	if err == nil || status.Code(err) == codes.InvalidArgument && l.State() != Unknown {
 		err = cmp.Or(apply(nodev1.ChangeLaneRequest_RESUME), apply(nodev1.ChangeLaneRequest_REPLAY), err)
 	}
-	show := &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}, Limit: 1}
 	for wait := time.Millisecond; err == nil && l.Info.GetLane().GetConfirmed() < first && l.Info.GetLane().GetStatus() == recordv1.Lane_ACTIVE; wait *= 2 {
 		pause.For(ctx, wait)
 		var res *nodev1.ShowLaneResponse
-		if res, err = admin.ShowLane(ctx, show); err == nil {
+		if res, err = showLane(ctx, admin, *l); err == nil {
 			l.Info = res.GetLane()
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -82,6 +83,14 @@ func ReasonOf(st *status.Status) string {
 		}
 	}
 	return ""
+}
+
+// isNoLane reports whether err says that a lane does not exist. One that was just listed may have been removed.
+func isNoLane(err error) bool {
+	return slices.ContainsFunc(status.Convert(err).Details(), func(d any) bool {
+		info, _ := d.(*errdetails.ErrorInfo)
+		return info.GetMetadata()[grpcerr.NoLaneDetail] != ""
+	})
 }
 
 // Unreachable reports whether err means that no node has answered.

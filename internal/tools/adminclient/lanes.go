@@ -225,8 +225,7 @@ func SkippedFirst(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) 
 	if lane.GetStatus() == recordv1.Lane_ACTIVE || lane.GetSkipped() == 0 {
 		return "", nil
 	}
-	name := &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}
-	res, err := admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: name, Limit: 1})
+	res, err := showLane(ctx, admin, l)
 	if err != nil {
 		return "", err
 	}

@@ -2,6 +2,7 @@ package adminclient
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -32,7 +33,7 @@ func OpenCalls(ctx context.Context, admin nodev1.AdminServiceClient, filter *nod
 	if _, err := admin.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: nodev1.Definition_SINK, Name: filter.GetDestinationKind()}); err != nil {
 		return nil, err
 	}
-	status, err := admin.Status(ctx, &nodev1.StatusRequest{})
+	cluster, err := admin.Status(ctx, &nodev1.StatusRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +48,7 @@ func OpenCalls(ctx context.Context, admin nodev1.AdminServiceClient, filter *nod
 	reading, ctx := errgroup.WithContext(ctx)
 	reading.SetLimit(CallsAtOnce)
 	for _, c := range calls {
-		reading.Go(func() error { return c.read(ctx, admin, status.GetMeta()) })
+		reading.Go(func() error { return c.read(ctx, admin, cluster.GetMeta()) })
 	}
 	err = reading.Wait()
 	return slices.DeleteFunc(calls, func(c *OpenCall) bool { return c.Call == nil }), err
@@ -63,8 +64,21 @@ func (c *OpenCall) read(ctx context.Context, admin nodev1.AdminServiceClient, me
 	return err
 }
 
+// showLane reads a listed lane again, with its first event. One that has been removed since is shown as drained.
 func showLane(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (*nodev1.ShowLaneResponse, error) {
-	return admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}, Limit: 1})
+	res, err := admin.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: &nodev1.LaneName{Source: l.Info.GetSource(), Destination: l.Info.GetDestination()}, Limit: 1})
+	if isNoLane(err) {
+		return &nodev1.ShowLaneResponse{Lane: drained(l.Info)}, nil
+	}
+	return res, err
+}
+
+// drained describes a lane that has been removed, which happens only once all its events are acknowledged.
+func drained(was *nodev1.LaneInfo) *nodev1.LaneInfo {
+	lane := was.GetLane()
+	return &nodev1.LaneInfo{Source: was.GetSource(), Destination: was.GetDestination(), Lane: &recordv1.Lane{
+		Base: lane.GetBase(), Numbered: lane.GetNumbered(), Confirmed: lane.GetNumbered(), Skipped: lane.GetSkipped(),
+	}}
 }
 
 // firstEvent returns a lane's first waiting event as it is delivered, but without its data. It is nil if none waits.
@@ -81,6 +95,11 @@ func firstEvent(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (*
 // GiveUp stops the call's attempts, and waits briefly until its lane has acted on that. The cluster must have passed
 // [RequireCallControl].
 func (c *OpenCall) GiveUp(ctx context.Context, admin nodev1.AdminServiceClient, dryRun bool) (*nodev1.SettleCallResponse, error) {
+	if len(c.event.GetDirect().GetRunningUntil()) > 0 && !dryRun {
+		if err := c.keepInLane(ctx, admin); err != nil {
+			return nil, err
+		}
+	}
 	res, err := admin.SettleCall(ctx, &nodev1.SettleCallRequest{
 		Entity: c.event.GetDestination(), EventId: c.GetEventId(), Event: c.event, GiveUp: true, DryRun: dryRun,
 	})
@@ -99,4 +118,23 @@ func (c *OpenCall) GiveUp(ctx context.Context, admin nodev1.AdminServiceClient, 
 		}
 	}
 	return res, nil
+}
+
+// keepInLane makes a call whose direct attempt is running end through its ledger, which would otherwise keep the operator's
+// decision for ever. Any change of its lane has that effect.
+func (c *OpenCall) keepInLane(ctx context.Context, admin nodev1.AdminServiceClient) error {
+	if c.Lane.Info.GetLane().GetStatus() == recordv1.Lane_ACTIVE {
+		if _, err := (Change{Action: nodev1.ChangeLaneRequest_REPLAY}).Apply(ctx, admin, &c.Lane); err != nil {
+			return err
+		}
+	}
+	switch now, err := firstEvent(ctx, admin, c.Lane); {
+	case err != nil:
+		return err
+	case now.GetSequence() != c.event.GetSequence():
+		return errors.New("the call has already ended")
+	default:
+		c.event = now
+		return nil
+	}
 }

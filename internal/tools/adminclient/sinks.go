@@ -176,5 +176,5 @@ func PendingCall(l *sinkv1.Ledger, event *recordv1.Row) *sinkv1.Call {
 			return call
 		}
 	}
-	return nil
+	return event.GetDirect().GetCall()
 }

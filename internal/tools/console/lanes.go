@@ -109,6 +109,9 @@ func (c *console) show(ctx context.Context, q url.Values, rows uint32) (l shownL
 		})
 	}
 	l.call, l.ended, _ = adminclient.Calls(ctx, c.admin, l.Lane) // ignore errors, so that the lane is shown even if its destination is down
+	if rows := res.GetRows(); l.call == nil && len(rows) > 0 {
+		l.call = rows[0].GetDirect().GetCall()
+	}
 	return l, nil
 }
 

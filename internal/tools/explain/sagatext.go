@@ -126,7 +126,7 @@ func (p printer) sagaCall(role string, c SagaCall) {
 		state += ", as settled by an operator"
 	}
 	p.line(depth, "%s%s: %s", role, what, state)
-	for _, detail := range [][2]string{{"Key: ", c.Key}, {"Request: ", brief(c.Request)}, {"Reply: ", brief(c.Reply)}, {"", c.Refusal}, {"", c.Waits}} {
+	for _, detail := range [][2]string{{"Key: ", c.Key}, {"External id: ", c.ExternalID}, {"Request: ", brief(c.Request)}, {"Reply: ", brief(c.Reply)}, {"", c.Refusal}, {"", c.Waits}} {
 		if detail[1] != "" && detail[1] != "{}" {
 			p.line(depth+1, "%s%s", detail[0], detail[1])
 		}

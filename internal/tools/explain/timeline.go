@@ -91,6 +91,8 @@ type SagaCall struct {
 	Type    string `json:"type,omitempty"`
 	Sink    bool   `json:"sink,omitempty"`
 	Key     string `json:"key,omitempty"`
+	// ExternalID is the id under which a sink's receiver knows the call, unless that is Key.
+	ExternalID string `json:"external_id,omitempty"`
 	// State is a state of recordv1.SagaCall in lower case. An undo can also be "unneeded" or "abandoned".
 	State      string          `json:"state"`
 	SentAt     time.Time       `json:"sent_at,omitzero"`
@@ -187,6 +189,7 @@ func callOf(c *recordv1.SagaCall) SagaCall {
 		Number: c.GetNumber(), Type: c.GetMessage().GetType(), Sink: c.GetSink(), Key: c.GetKey(), State: strings.ToLower(c.GetState().String()),
 		SentAt: adminclient.TimeOf(c.GetSentAt()), AnsweredAt: adminclient.TimeOf(c.GetAnsweredAt()), Deadline: adminclient.TimeOf(c.GetDeadline()),
 		Request: c.GetMessage().GetData(), Reply: c.GetReply().GetData(), Refusal: refusalText(c.GetRefusal()), Settled: c.GetSettled(), Retries: c.GetRetries(),
+		ExternalID: c.GetExternalId(),
 	}
 	if c.GetKind() != "" {
 		call.To = c.GetKind() + "/" + c.GetId()

@@ -2,6 +2,7 @@ package codec
 
 import (
 	"encoding/binary"
+	"fmt"
 
 	"writ/persistence/internal/wire"
 )
@@ -85,19 +86,37 @@ type DestinationTotals struct {
 	Marked, LaneSkips uint64
 	// These are the counts of ledgers, as in sinkv1.Counts.
 	Taken, Declined, Discarded, Skipped uint64
+	// Direct counts those events of Marked that have never had a mark, because their emitter has made the call. It is
+	// stored only if it is not 0, as before format 8.
+	Direct uint64
 }
 
 // ParseDestinationTotals decodes stored totals. A nil value counts nothing.
 func ParseDestinationTotals(value []byte) (t DestinationTotals, err error) {
-	if value != nil {
-		_, err = binary.Decode(value, binary.BigEndian, &t)
+	fields := fieldsOf(&t)
+	if n := len(value); value != nil && n != len(fields)*NumberSize && n != (len(fields)-1)*NumberSize {
+		return t, fmt.Errorf("the totals of a destination have %d bytes", n)
 	}
-	return t, err
+	for i := range len(value) / NumberSize {
+		*fields[i] = binary.BigEndian.Uint64(value[i*NumberSize:])
+	}
+	return t, nil
+}
+
+func fieldsOf(t *DestinationTotals) [7]*uint64 {
+	return [...]*uint64{&t.Marked, &t.LaneSkips, &t.Taken, &t.Declined, &t.Discarded, &t.Skipped, &t.Direct}
 }
 
 // Encode returns the totals as they are stored.
 func (t DestinationTotals) Encode() []byte {
-	value, _ := binary.Append(nil, binary.BigEndian, t) // cannot fail for a fixed-size value
+	fields := fieldsOf(&t)
+	value := make([]byte, 0, len(fields)*NumberSize)
+	for _, n := range fields {
+		value = AppendNumber(value, *n)
+	}
+	if t.Direct == 0 {
+		return value[:len(value)-NumberSize]
+	}
 	return value
 }
 
@@ -105,7 +124,7 @@ func (t DestinationTotals) Encode() []byte {
 func (t DestinationTotals) Plus(u DestinationTotals) DestinationTotals {
 	return DestinationTotals{
 		t.Marked + u.Marked, t.LaneSkips + u.LaneSkips,
-		t.Taken + u.Taken, t.Declined + u.Declined, t.Discarded + u.Discarded, t.Skipped + u.Skipped,
+		t.Taken + u.Taken, t.Declined + u.Declined, t.Discarded + u.Discarded, t.Skipped + u.Skipped, t.Direct + u.Direct,
 	}
 }
 

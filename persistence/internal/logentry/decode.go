@@ -12,6 +12,7 @@ import (
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/wire"
 	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
 	"writ/sharding"
 )
 
@@ -79,6 +80,15 @@ type Commit struct {
 	PurgeAt, ExpireAt int64
 	SequenceFloor     uint64
 	Undated           bool
+	Direct            DirectResult
+}
+
+// DirectResult is the result of an attempt that an emitter has made itself. LaneSequence is 0 if there is none.
+type DirectResult struct {
+	Destination  codec.Name
+	LaneSequence uint64
+	Event        Event // replaces the stored event, unless its Raw is nil
+	Ended        sinkv1.Call_State
 }
 
 // Mutation writes or deletes an entity's state, one of its timers, or one of its table entries.
@@ -314,9 +324,34 @@ func (c *Commit) decode(b []byte) error {
 			c.SequenceFloor = s.Uint()
 		case 15:
 			c.Undated = s.Flag()
+		case 16:
+			err = c.Direct.decode(s.Bytes())
 		case 40:
 			c.Completed = append(c.Completed, Completion{})
 			err = c.Completed[len(c.Completed)-1].decode(s.Item())
+		default:
+			s.Unknown()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.Err
+}
+
+func (r *DirectResult) decode(b []byte) error {
+	s := wire.Scanner{Rest: b}
+	var err error
+	for s.Next() && err == nil {
+		switch s.Number {
+		case 1:
+			r.Destination, err = decodeName(s.Bytes())
+		case 2:
+			r.LaneSequence = s.Uint()
+		case 3:
+			err = r.Event.decode(s.Bytes())
+		case 4:
+			r.Ended = sinkv1.Call_State(s.Uint())
 		default:
 			s.Unknown()
 		}

@@ -55,6 +55,9 @@ func (sm *Machine) commit(c *logentry.Commit) {
 	} else if v.State != nil {
 		sm.hooks.VersionChanged(codec.ChangeNumber(sm.Header)+1+c.FurtherVersions, p.key)
 	}
+	if c.Direct.LaneSequence != 0 {
+		sm.applyDirect(&c.Direct, &v)
+	}
 	v.Due, v.UsedAt = sm.dueAfter(c, v), 0
 	sm.recordUse(&v)
 	sm.putEntity(v)
@@ -65,7 +68,11 @@ func (sm *Machine) commit(c *logentry.Commit) {
 		sm.put(codec.OutboxBucket, sm.eventKey(p.lanes[p.laneOf[i]].key, event.LaneSequence), codec.Clone(event.Raw), shardfile.Found{})
 	}
 	for i := range p.lanes {
-		sm.put(codec.LanesBucket, p.lanes[i].key, p.lanes[i].value.Encode(sm.value[:]), p.lanes[i].old)
+		if lane := &p.lanes[i]; lane.removed {
+			sm.delete(codec.LanesBucket, lane.key, lane.old)
+		} else {
+			sm.put(codec.LanesBucket, lane.key, lane.value.Encode(sm.value[:]), lane.old)
+		}
 	}
 	for i := range p.marks {
 		sm.put(codec.AppliedBucket, p.marks[i].key, p.marks[i].value.Encode(sm.value[:]), p.marks[i].old)

@@ -55,7 +55,7 @@ func (sm *Machine) removeIdleLanes(lanes []logentry.IdleLane) {
 			retired = 0
 		}
 	}
-	if events > 0 {
+	if events > 0 || horizon > 0 { // after a direct call, a lane has no events
 		sm.countPurged(func(t *codec.PurgeTotals) { t.Numbered, t.Skipped = t.Numbered+events, t.Skipped+skipped })
 		sm.raiseNumber(codec.PurgeOwnHorizonKey, uint64(horizon))
 	}

@@ -36,6 +36,8 @@ type lanePlan struct {
 	key   string
 	old   shardfile.Found
 	value codec.Lane
+	// removed is set if the commit removes the lane.
+	removed bool
 }
 
 type markPlan struct {
@@ -152,10 +154,13 @@ func (sm *Machine) checkEvents(c *logentry.Commit) error {
 	p := &sm.plan
 	clear(p.lanes) // unused elements must not keep earlier data in memory
 	p.lanes, p.laneOf = p.lanes[:0], p.laneOf[:0]
-	if len(c.Events) == 0 {
+	if len(c.Events) == 0 && c.Direct.LaneSequence == 0 {
 		return nil
 	}
 	p.reset()
+	if err := sm.checkDirect(c); err != nil {
+		return err
+	}
 	for i := range c.Events {
 		event := &c.Events[i]
 		switch {

@@ -15,6 +15,7 @@ import (
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+	v1 "writ/proto/writ/sink/v1"
 )
 
 const (
@@ -202,7 +203,7 @@ func (x Request_Withdrawal) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Request_Withdrawal.Descriptor instead.
 func (Request_Withdrawal) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{4, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{6, 0}
 }
 
 type SagaControl_Action int32
@@ -264,7 +265,7 @@ func (x SagaControl_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SagaControl_Action.Descriptor instead.
 func (SagaControl_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{5, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{7, 0}
 }
 
 type Purge_Step int32
@@ -357,7 +358,7 @@ func (x Purge_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Purge_Step.Descriptor instead.
 func (Purge_Step) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19, 0}
 }
 
 type Outcome_Decision int32
@@ -409,7 +410,7 @@ func (x Outcome_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Decision.Descriptor instead.
 func (Outcome_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23, 0}
 }
 
 // Code classifies a reason, so that no decision depends on its wording.
@@ -466,7 +467,7 @@ func (x Park_Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Park_Code.Descriptor instead.
 func (Park_Code) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28, 0}
 }
 
 type Lane_Status int32
@@ -515,7 +516,7 @@ func (x Lane_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Lane_Status.Descriptor instead.
 func (Lane_Status) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34, 0}
 }
 
 // CatchUp says how a repeating timer handles the occurrences that it has missed.
@@ -566,7 +567,7 @@ func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Timer_CatchUp.Descriptor instead.
 func (Timer_CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35, 0}
 }
 
 type Saga_State int32
@@ -622,7 +623,7 @@ func (x Saga_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Saga_State.Descriptor instead.
 func (Saga_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38, 0}
 }
 
 type SagaStep_Action int32
@@ -677,7 +678,7 @@ func (x SagaStep_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SagaStep_Action.Descriptor instead.
 func (SagaStep_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40, 0}
 }
 
 type SagaCall_State int32
@@ -755,7 +756,7 @@ func (x SagaCall_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SagaCall_State.Descriptor instead.
 func (SagaCall_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42, 0}
 }
 
 // Ref names an entity. The tenant is part of the identity everywhere.
@@ -983,6 +984,8 @@ type Row struct {
 	Request *Request `protobuf:"bytes,18,opt,name=request,proto3" json:"request,omitempty"`
 	// From format 7 on: the request that this event answers.
 	Answers *Request `protobuf:"bytes,19,opt,name=answers,proto3" json:"answers,omitempty"`
+	// From format 8 on: set if the emitter has made the first attempt at this call to a sink itself.
+	Direct *DirectAttempt `protobuf:"bytes,20,opt,name=direct,proto3" json:"direct,omitempty"`
 	// From format 7 on: the command that has led to this event, and the number of steps since. It is only for
 	// diagnosis. See the package internal/base/chain.
 	Chain uint64 `protobuf:"varint,30,opt,name=chain,proto3" json:"chain,omitempty"`
@@ -1155,6 +1158,13 @@ func (x *Row) GetAnswers() *Request {
 	return nil
 }
 
+func (x *Row) GetDirect() *DirectAttempt {
+	if x != nil {
+		return x.Direct
+	}
+	return nil
+}
+
 func (x *Row) GetChain() uint64 {
 	if x != nil {
 		return x.Chain
@@ -1167,6 +1177,151 @@ func (x *Row) GetAwaited() *Awaited {
 		return x.Awaited
 	}
 	return nil
+}
+
+// DirectAttempt is the first attempt at a saga's call, if the saga's entity makes it. A sink's ledger continues from it.
+type DirectAttempt struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The entry that a ledger would have for the call.
+	Call *v1.Call `protobuf:"bytes,1,opt,name=call,proto3" json:"call,omitempty"`
+	// Until the attempt's result is committed: the lowest stamp of a later leadership, and a number that is unique in this
+	// one. A delivery with a lower stamp is refused.
+	RunningUntil []byte `protobuf:"bytes,2,opt,name=running_until,json=runningUntil,proto3" json:"running_until,omitempty"`
+	Number       uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	// Set if the call has ended, but its saga has not taken the answer.
+	Answer        *v1.Answer `protobuf:"bytes,4,opt,name=answer,proto3" json:"answer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DirectAttempt) Reset() {
+	*x = DirectAttempt{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DirectAttempt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DirectAttempt) ProtoMessage() {}
+
+func (x *DirectAttempt) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DirectAttempt.ProtoReflect.Descriptor instead.
+func (*DirectAttempt) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *DirectAttempt) GetCall() *v1.Call {
+	if x != nil {
+		return x.Call
+	}
+	return nil
+}
+
+func (x *DirectAttempt) GetRunningUntil() []byte {
+	if x != nil {
+		return x.RunningUntil
+	}
+	return nil
+}
+
+func (x *DirectAttempt) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *DirectAttempt) GetAnswer() *v1.Answer {
+	if x != nil {
+		return x.Answer
+	}
+	return nil
+}
+
+// DirectResult commits the result of a DirectAttempt, whose event must be the first that waits in its lane.
+type DirectResult struct {
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Destination  *Ref                   `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"`
+	LaneSequence uint64                 `protobuf:"varint,2,opt,name=lane_sequence,json=laneSequence,proto3" json:"lane_sequence,omitempty"`
+	// If set, it replaces the event, which is then delivered.
+	Row *Row `protobuf:"bytes,3,opt,name=row,proto3" json:"row,omitempty"`
+	// Otherwise the call has ended as TAKEN, REFUSED or DROPPED. Its event counts as applied and acknowledged, and the lane
+	// begins again after it.
+	Ended         v1.Call_State `protobuf:"varint,4,opt,name=ended,proto3,enum=writ.sink.v1.Call_State" json:"ended,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DirectResult) Reset() {
+	*x = DirectResult{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DirectResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DirectResult) ProtoMessage() {}
+
+func (x *DirectResult) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DirectResult.ProtoReflect.Descriptor instead.
+func (*DirectResult) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *DirectResult) GetDestination() *Ref {
+	if x != nil {
+		return x.Destination
+	}
+	return nil
+}
+
+func (x *DirectResult) GetLaneSequence() uint64 {
+	if x != nil {
+		return x.LaneSequence
+	}
+	return 0
+}
+
+func (x *DirectResult) GetRow() *Row {
+	if x != nil {
+		return x.Row
+	}
+	return nil
+}
+
+func (x *DirectResult) GetEnded() v1.Call_State {
+	if x != nil {
+		return x.Ended
+	}
+	return v1.Call_State(0)
 }
 
 // Request marks an event that must be answered. The answer carries a copy of it.
@@ -1212,7 +1367,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	mi := &file_writ_record_v1_record_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1224,7 +1379,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[4]
+	mi := &file_writ_record_v1_record_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1237,7 +1392,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{4}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Request) GetCommand() bool {
@@ -1371,7 +1526,7 @@ type SagaControl struct {
 
 func (x *SagaControl) Reset() {
 	*x = SagaControl{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	mi := &file_writ_record_v1_record_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1383,7 +1538,7 @@ func (x *SagaControl) String() string {
 func (*SagaControl) ProtoMessage() {}
 
 func (x *SagaControl) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[5]
+	mi := &file_writ_record_v1_record_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1396,7 +1551,7 @@ func (x *SagaControl) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaControl.ProtoReflect.Descriptor instead.
 func (*SagaControl) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{5}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SagaControl) GetAction() SagaControl_Action {
@@ -1425,7 +1580,7 @@ type KeyClaim struct {
 
 func (x *KeyClaim) Reset() {
 	*x = KeyClaim{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[6]
+	mi := &file_writ_record_v1_record_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1437,7 +1592,7 @@ func (x *KeyClaim) String() string {
 func (*KeyClaim) ProtoMessage() {}
 
 func (x *KeyClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[6]
+	mi := &file_writ_record_v1_record_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1450,7 +1605,7 @@ func (x *KeyClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyClaim.ProtoReflect.Descriptor instead.
 func (*KeyClaim) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{6}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *KeyClaim) GetSaga() string {
@@ -1481,7 +1636,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[7]
+	mi := &file_writ_record_v1_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1648,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[7]
+	mi := &file_writ_record_v1_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1661,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{7}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Entry) GetFormat() uint32 {
@@ -1554,7 +1709,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1566,7 +1721,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[8]
+	mi := &file_writ_record_v1_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1579,7 +1734,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{8}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Record) GetEpoch() uint64 {
@@ -1757,7 +1912,7 @@ type TermStart struct {
 
 func (x *TermStart) Reset() {
 	*x = TermStart{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[9]
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1769,7 +1924,7 @@ func (x *TermStart) String() string {
 func (*TermStart) ProtoMessage() {}
 
 func (x *TermStart) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[9]
+	mi := &file_writ_record_v1_record_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1782,7 +1937,7 @@ func (x *TermStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TermStart.ProtoReflect.Descriptor instead.
 func (*TermStart) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{9}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TermStart) GetNode() string {
@@ -1817,7 +1972,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1829,7 +1984,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[10]
+	mi := &file_writ_record_v1_record_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1842,7 +1997,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Checkpoint) GetAudit() string {
@@ -1867,7 +2022,7 @@ type Seal struct {
 
 func (x *Seal) Reset() {
 	*x = Seal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1879,7 +2034,7 @@ func (x *Seal) String() string {
 func (*Seal) ProtoMessage() {}
 
 func (x *Seal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[11]
+	mi := &file_writ_record_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1892,7 +2047,7 @@ func (x *Seal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Seal.ProtoReflect.Descriptor instead.
 func (*Seal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Seal) GetChildren() []*Seal_Child {
@@ -1927,7 +2082,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1939,7 +2094,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[12]
+	mi := &file_writ_record_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1952,7 +2107,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Note) GetText() string {
@@ -1983,7 +2138,7 @@ type Mutation struct {
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1995,7 +2150,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[13]
+	mi := &file_writ_record_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2008,7 +2163,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Mutation) GetBucket() Bucket {
@@ -2070,7 +2225,7 @@ type Indexed struct {
 
 func (x *Indexed) Reset() {
 	*x = Indexed{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2082,7 +2237,7 @@ func (x *Indexed) String() string {
 func (*Indexed) ProtoMessage() {}
 
 func (x *Indexed) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[14]
+	mi := &file_writ_record_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2095,7 +2250,7 @@ func (x *Indexed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Indexed.ProtoReflect.Descriptor instead.
 func (*Indexed) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Indexed) GetValues() []*IndexValue {
@@ -2120,7 +2275,7 @@ type IndexValue struct {
 
 func (x *IndexValue) Reset() {
 	*x = IndexValue{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2132,7 +2287,7 @@ func (x *IndexValue) String() string {
 func (*IndexValue) ProtoMessage() {}
 
 func (x *IndexValue) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[15]
+	mi := &file_writ_record_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2145,7 +2300,7 @@ func (x *IndexValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexValue.ProtoReflect.Descriptor instead.
 func (*IndexValue) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *IndexValue) GetName() string {
@@ -2191,7 +2346,7 @@ type Reindex struct {
 
 func (x *Reindex) Reset() {
 	*x = Reindex{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2203,7 +2358,7 @@ func (x *Reindex) String() string {
 func (*Reindex) ProtoMessage() {}
 
 func (x *Reindex) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[16]
+	mi := &file_writ_record_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2216,7 +2371,7 @@ func (x *Reindex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reindex.ProtoReflect.Descriptor instead.
 func (*Reindex) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Reindex) GetEntity() *Ref {
@@ -2264,7 +2419,7 @@ type Purge struct {
 
 func (x *Purge) Reset() {
 	*x = Purge{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2276,7 +2431,7 @@ func (x *Purge) String() string {
 func (*Purge) ProtoMessage() {}
 
 func (x *Purge) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[17]
+	mi := &file_writ_record_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2289,7 +2444,7 @@ func (x *Purge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Purge.ProtoReflect.Descriptor instead.
 func (*Purge) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Purge) GetStep() Purge_Step {
@@ -2374,7 +2529,7 @@ type IdleLane struct {
 
 func (x *IdleLane) Reset() {
 	*x = IdleLane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2386,7 +2541,7 @@ func (x *IdleLane) String() string {
 func (*IdleLane) ProtoMessage() {}
 
 func (x *IdleLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[18]
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2399,7 +2554,7 @@ func (x *IdleLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdleLane.ProtoReflect.Descriptor instead.
 func (*IdleLane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *IdleLane) GetSource() *Ref {
@@ -2450,6 +2605,8 @@ type Commit struct {
 	SequenceFloor uint64 `protobuf:"varint,14,opt,name=sequence_floor,json=sequenceFloor,proto3" json:"sequence_floor,omitempty"`
 	// From format 5 on: the command under key had no issued_at.
 	Undated bool `protobuf:"varint,15,opt,name=undated,proto3" json:"undated,omitempty"`
+	// It needs format 8, and takes effect before rows.
+	Direct *DirectResult `protobuf:"bytes,16,opt,name=direct,proto3" json:"direct,omitempty"`
 	// From format 4 on: the keys of earlier commands whose deferred replies the commit completes. It
 	// also removes their timers.
 	Completed     []*KeyRecord `protobuf:"bytes,40,rep,name=completed,proto3" json:"completed,omitempty"`
@@ -2459,7 +2616,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2471,7 +2628,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[19]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2484,7 +2641,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Commit) GetEntity() *Ref {
@@ -2578,6 +2735,13 @@ func (x *Commit) GetUndated() bool {
 	return false
 }
 
+func (x *Commit) GetDirect() *DirectResult {
+	if x != nil {
+		return x.Direct
+	}
+	return nil
+}
+
 func (x *Commit) GetCompleted() []*KeyRecord {
 	if x != nil {
 		return x.Completed
@@ -2603,7 +2767,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2615,7 +2779,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2628,7 +2792,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Key) GetCommandType() string {
@@ -2700,7 +2864,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2712,7 +2876,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2725,7 +2889,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Outcome) GetDecision() Outcome_Decision {
@@ -2819,7 +2983,7 @@ type Emitted struct {
 
 func (x *Emitted) Reset() {
 	*x = Emitted{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2831,7 +2995,7 @@ func (x *Emitted) String() string {
 func (*Emitted) ProtoMessage() {}
 
 func (x *Emitted) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2844,7 +3008,7 @@ func (x *Emitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Emitted.ProtoReflect.Descriptor instead.
 func (*Emitted) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Emitted) GetKind() string {
@@ -2893,7 +3057,7 @@ type AppliedMark struct {
 
 func (x *AppliedMark) Reset() {
 	*x = AppliedMark{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2905,7 +3069,7 @@ func (x *AppliedMark) String() string {
 func (*AppliedMark) ProtoMessage() {}
 
 func (x *AppliedMark) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2918,7 +3082,7 @@ func (x *AppliedMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedMark.ProtoReflect.Descriptor instead.
 func (*AppliedMark) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AppliedMark) GetSource() *Ref {
@@ -2984,7 +3148,7 @@ type LaneUpdate struct {
 
 func (x *LaneUpdate) Reset() {
 	*x = LaneUpdate{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2996,7 +3160,7 @@ func (x *LaneUpdate) String() string {
 func (*LaneUpdate) ProtoMessage() {}
 
 func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3009,7 +3173,7 @@ func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneUpdate.ProtoReflect.Descriptor instead.
 func (*LaneUpdate) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *LaneUpdate) GetSource() *Ref {
@@ -3144,7 +3308,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3156,7 +3320,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3169,7 +3333,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Attempt) GetLaneSequence() uint64 {
@@ -3206,7 +3370,7 @@ type Park struct {
 
 func (x *Park) Reset() {
 	*x = Park{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3218,7 +3382,7 @@ func (x *Park) String() string {
 func (*Park) ProtoMessage() {}
 
 func (x *Park) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3231,7 +3395,7 @@ func (x *Park) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Park.ProtoReflect.Descriptor instead.
 func (*Park) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Park) GetLaneSequence() uint64 {
@@ -3265,7 +3429,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3277,7 +3441,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3290,7 +3454,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Pause) GetReason() string {
@@ -3311,7 +3475,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3323,7 +3487,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3336,7 +3500,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Expire) GetThroughGeneration() uint64 {
@@ -3378,7 +3542,7 @@ type EntityRecord struct {
 
 func (x *EntityRecord) Reset() {
 	*x = EntityRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3390,7 +3554,7 @@ func (x *EntityRecord) String() string {
 func (*EntityRecord) ProtoMessage() {}
 
 func (x *EntityRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3403,7 +3567,7 @@ func (x *EntityRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EntityRecord.ProtoReflect.Descriptor instead.
 func (*EntityRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *EntityRecord) GetVersion() uint64 {
@@ -3501,7 +3665,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3513,7 +3677,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3526,7 +3690,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *KeyRecord) GetKey() *Key {
@@ -3564,7 +3728,7 @@ type Applied struct {
 
 func (x *Applied) Reset() {
 	*x = Applied{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3576,7 +3740,7 @@ func (x *Applied) String() string {
 func (*Applied) ProtoMessage() {}
 
 func (x *Applied) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3589,7 +3753,7 @@ func (x *Applied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Applied.ProtoReflect.Descriptor instead.
 func (*Applied) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Applied) GetEpoch() uint64 {
@@ -3664,7 +3828,7 @@ type Lane struct {
 
 func (x *Lane) Reset() {
 	*x = Lane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +3840,7 @@ func (x *Lane) String() string {
 func (*Lane) ProtoMessage() {}
 
 func (x *Lane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +3853,7 @@ func (x *Lane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lane.ProtoReflect.Descriptor instead.
 func (*Lane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Lane) GetNumbered() uint64 {
@@ -3833,7 +3997,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3845,7 +4009,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3858,7 +4022,7 @@ func (x *Timer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer.ProtoReflect.Descriptor instead.
 func (*Timer) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Timer) GetSet() uint64 {
@@ -4058,7 +4222,7 @@ type DeferredReply struct {
 
 func (x *DeferredReply) Reset() {
 	*x = DeferredReply{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4070,7 +4234,7 @@ func (x *DeferredReply) String() string {
 func (*DeferredReply) ProtoMessage() {}
 
 func (x *DeferredReply) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4083,7 +4247,7 @@ func (x *DeferredReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeferredReply.ProtoReflect.Descriptor instead.
 func (*DeferredReply) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *DeferredReply) GetKey() *Key {
@@ -4149,7 +4313,7 @@ type Awaited struct {
 
 func (x *Awaited) Reset() {
 	*x = Awaited{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4161,7 +4325,7 @@ func (x *Awaited) String() string {
 func (*Awaited) ProtoMessage() {}
 
 func (x *Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4174,7 +4338,7 @@ func (x *Awaited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Awaited.ProtoReflect.Descriptor instead.
 func (*Awaited) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Awaited) GetKind() string {
@@ -4269,7 +4433,7 @@ type Saga struct {
 
 func (x *Saga) Reset() {
 	*x = Saga{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4281,7 +4445,7 @@ func (x *Saga) String() string {
 func (*Saga) ProtoMessage() {}
 
 func (x *Saga) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4294,7 +4458,7 @@ func (x *Saga) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Saga.ProtoReflect.Descriptor instead.
 func (*Saga) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Saga) GetId() string {
@@ -4518,7 +4682,7 @@ type DroppedSteps struct {
 
 func (x *DroppedSteps) Reset() {
 	*x = DroppedSteps{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4530,7 +4694,7 @@ func (x *DroppedSteps) String() string {
 func (*DroppedSteps) ProtoMessage() {}
 
 func (x *DroppedSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4543,7 +4707,7 @@ func (x *DroppedSteps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DroppedSteps.ProtoReflect.Descriptor instead.
 func (*DroppedSteps) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DroppedSteps) GetName() string {
@@ -4588,7 +4752,7 @@ type SagaStep struct {
 
 func (x *SagaStep) Reset() {
 	*x = SagaStep{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4600,7 +4764,7 @@ func (x *SagaStep) String() string {
 func (*SagaStep) ProtoMessage() {}
 
 func (x *SagaStep) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4613,7 +4777,7 @@ func (x *SagaStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaStep.ProtoReflect.Descriptor instead.
 func (*SagaStep) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SagaStep) GetName() string {
@@ -4728,7 +4892,7 @@ type SagaRequest struct {
 
 func (x *SagaRequest) Reset() {
 	*x = SagaRequest{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4740,7 +4904,7 @@ func (x *SagaRequest) String() string {
 func (*SagaRequest) ProtoMessage() {}
 
 func (x *SagaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4753,7 +4917,7 @@ func (x *SagaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaRequest.ProtoReflect.Descriptor instead.
 func (*SagaRequest) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SagaRequest) GetCall() *SagaCall {
@@ -4844,6 +5008,8 @@ type SagaCall struct {
 	Doubted bool `protobuf:"varint,21,opt,name=doubted,proto3" json:"doubted,omitempty"`
 	// The message is a query. While the call is OPEN, retry_at is when it is asked again.
 	Query bool `protobuf:"varint,22,opt,name=query,proto3" json:"query,omitempty"`
+	// Once a sink has answered: the id under which its receiver knows the call, unless that is key.
+	ExternalId string `protobuf:"bytes,23,opt,name=external_id,json=externalId,proto3" json:"external_id,omitempty"`
 	// The message did not fit its command's declaration when it was stored.
 	Invalid       bool `protobuf:"varint,40,opt,name=invalid,proto3" json:"invalid,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4852,7 +5018,7 @@ type SagaCall struct {
 
 func (x *SagaCall) Reset() {
 	*x = SagaCall{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[40]
+	mi := &file_writ_record_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4864,7 +5030,7 @@ func (x *SagaCall) String() string {
 func (*SagaCall) ProtoMessage() {}
 
 func (x *SagaCall) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[40]
+	mi := &file_writ_record_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4877,7 +5043,7 @@ func (x *SagaCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaCall.ProtoReflect.Descriptor instead.
 func (*SagaCall) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SagaCall) GetState() SagaCall_State {
@@ -5034,6 +5200,13 @@ func (x *SagaCall) GetQuery() bool {
 	return false
 }
 
+func (x *SagaCall) GetExternalId() string {
+	if x != nil {
+		return x.ExternalId
+	}
+	return ""
+}
+
 func (x *SagaCall) GetInvalid() bool {
 	if x != nil {
 		return x.Invalid
@@ -5053,7 +5226,7 @@ type SagaSignal struct {
 
 func (x *SagaSignal) Reset() {
 	*x = SagaSignal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[41]
+	mi := &file_writ_record_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5065,7 +5238,7 @@ func (x *SagaSignal) String() string {
 func (*SagaSignal) ProtoMessage() {}
 
 func (x *SagaSignal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[41]
+	mi := &file_writ_record_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5078,7 +5251,7 @@ func (x *SagaSignal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaSignal.ProtoReflect.Descriptor instead.
 func (*SagaSignal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SagaSignal) GetStep() string {
@@ -5115,7 +5288,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[42]
+	mi := &file_writ_record_v1_record_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5127,7 +5300,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[42]
+	mi := &file_writ_record_v1_record_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5140,7 +5313,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -5215,7 +5388,7 @@ type ShardMeta struct {
 
 func (x *ShardMeta) Reset() {
 	*x = ShardMeta{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[43]
+	mi := &file_writ_record_v1_record_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5227,7 +5400,7 @@ func (x *ShardMeta) String() string {
 func (*ShardMeta) ProtoMessage() {}
 
 func (x *ShardMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[43]
+	mi := &file_writ_record_v1_record_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5240,7 +5413,7 @@ func (x *ShardMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMeta.ProtoReflect.Descriptor instead.
 func (*ShardMeta) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{43}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ShardMeta) GetFormat() uint32 {
@@ -5409,7 +5582,7 @@ type KeyHorizon struct {
 
 func (x *KeyHorizon) Reset() {
 	*x = KeyHorizon{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[44]
+	mi := &file_writ_record_v1_record_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5421,7 +5594,7 @@ func (x *KeyHorizon) String() string {
 func (*KeyHorizon) ProtoMessage() {}
 
 func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[44]
+	mi := &file_writ_record_v1_record_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5434,7 +5607,7 @@ func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyHorizon.ProtoReflect.Descriptor instead.
 func (*KeyHorizon) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *KeyHorizon) GetKind() string {
@@ -5495,7 +5668,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[45]
+	mi := &file_writ_record_v1_record_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5507,7 +5680,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[45]
+	mi := &file_writ_record_v1_record_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5520,7 +5693,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{45}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Counters) GetChanges() uint64 {
@@ -5614,7 +5787,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[46]
+	mi := &file_writ_record_v1_record_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5626,7 +5799,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[46]
+	mi := &file_writ_record_v1_record_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5639,7 +5812,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{46}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Generation) GetKeys() uint64 {
@@ -5703,7 +5876,7 @@ type KindStats struct {
 
 func (x *KindStats) Reset() {
 	*x = KindStats{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[47]
+	mi := &file_writ_record_v1_record_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5715,7 +5888,7 @@ func (x *KindStats) String() string {
 func (*KindStats) ProtoMessage() {}
 
 func (x *KindStats) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[47]
+	mi := &file_writ_record_v1_record_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5728,7 +5901,7 @@ func (x *KindStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats.ProtoReflect.Descriptor instead.
 func (*KindStats) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{47}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *KindStats) GetLive() int64 {
@@ -5766,7 +5939,7 @@ type Seal_Child struct {
 
 func (x *Seal_Child) Reset() {
 	*x = Seal_Child{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[48]
+	mi := &file_writ_record_v1_record_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5778,7 +5951,7 @@ func (x *Seal_Child) String() string {
 func (*Seal_Child) ProtoMessage() {}
 
 func (x *Seal_Child) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[48]
+	mi := &file_writ_record_v1_record_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5791,7 +5964,7 @@ func (x *Seal_Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Seal_Child.ProtoReflect.Descriptor instead.
 func (*Seal_Child) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{11, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{13, 0}
 }
 
 func (x *Seal_Child) GetShard() uint32 {
@@ -5837,7 +6010,7 @@ type Timer_Calendar struct {
 
 func (x *Timer_Calendar) Reset() {
 	*x = Timer_Calendar{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[49]
+	mi := &file_writ_record_v1_record_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5849,7 +6022,7 @@ func (x *Timer_Calendar) String() string {
 func (*Timer_Calendar) ProtoMessage() {}
 
 func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[49]
+	mi := &file_writ_record_v1_record_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5862,7 +6035,7 @@ func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer_Calendar.ProtoReflect.Descriptor instead.
 func (*Timer_Calendar) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35, 0}
 }
 
 func (x *Timer_Calendar) GetCron() string {
@@ -5906,7 +6079,7 @@ type KindStats_Index struct {
 
 func (x *KindStats_Index) Reset() {
 	*x = KindStats_Index{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[51]
+	mi := &file_writ_record_v1_record_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5918,7 +6091,7 @@ func (x *KindStats_Index) String() string {
 func (*KindStats_Index) ProtoMessage() {}
 
 func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[51]
+	mi := &file_writ_record_v1_record_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5931,7 +6104,7 @@ func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats_Index.ProtoReflect.Descriptor instead.
 func (*KindStats_Index) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{47, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{49, 0}
 }
 
 func (x *KindStats_Index) GetName() string {
@@ -5966,7 +6139,7 @@ var File_writ_record_v1_record_proto protoreflect.FileDescriptor
 
 const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
-	"\x1bwrit/record/v1/record.proto\x12\x0ewrit.record.v1\"A\n" +
+	"\x1bwrit/record/v1/record.proto\x12\x0ewrit.record.v1\x1a\x17writ/sink/v1/sink.proto\"A\n" +
 	"\x03Ref\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
@@ -5978,7 +6151,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aEventId\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\x9f\x06\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xd6\x06\n" +
 	"\x03Row\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
@@ -6000,14 +6173,25 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05opens\x18\x10 \x01(\bR\x05opens\x12\x1a\n" +
 	"\bdeadline\x18\x11 \x01(\x03R\bdeadline\x121\n" +
 	"\arequest\x18\x12 \x01(\v2\x17.writ.record.v1.RequestR\arequest\x121\n" +
-	"\aanswers\x18\x13 \x01(\v2\x17.writ.record.v1.RequestR\aanswers\x12\x14\n" +
+	"\aanswers\x18\x13 \x01(\v2\x17.writ.record.v1.RequestR\aanswers\x125\n" +
+	"\x06direct\x18\x14 \x01(\v2\x1d.writ.record.v1.DirectAttemptR\x06direct\x12\x14\n" +
 	"\x05chain\x18\x1e \x01(\x04R\x05chain\x121\n" +
 	"\aawaited\x18( \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\">\n" +
 	"\bSalvaged\x12\x18\n" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
 	"\x06ITSELF\x10\x01\x12\f\n" +
-	"\bANCESTOR\x10\x02\"\x81\x05\n" +
+	"\bANCESTOR\x10\x02\"\xa2\x01\n" +
+	"\rDirectAttempt\x12&\n" +
+	"\x04call\x18\x01 \x01(\v2\x12.writ.sink.v1.CallR\x04call\x12#\n" +
+	"\rrunning_until\x18\x02 \x01(\fR\frunningUntil\x12\x16\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\x12,\n" +
+	"\x06answer\x18\x04 \x01(\v2\x14.writ.sink.v1.AnswerR\x06answer\"\xc1\x01\n" +
+	"\fDirectResult\x125\n" +
+	"\vdestination\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12#\n" +
+	"\rlane_sequence\x18\x02 \x01(\x04R\flaneSequence\x12%\n" +
+	"\x03row\x18\x03 \x01(\v2\x13.writ.record.v1.RowR\x03row\x12.\n" +
+	"\x05ended\x18\x04 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\x05ended\"\x81\x05\n" +
 	"\aRequest\x12\x18\n" +
 	"\acommand\x18\x01 \x01(\bR\acommand\x12\x1a\n" +
 	"\bdeadline\x18\x02 \x01(\x03R\bdeadline\x12\x12\n" +
@@ -6144,7 +6328,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\bIdleLane\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
 	"\vdestination\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12\x1a\n" +
-	"\bposition\x18\x03 \x01(\x04R\bposition\"\xc5\x04\n" +
+	"\bposition\x18\x03 \x01(\x04R\bposition\"\xfb\x04\n" +
 	"\x06Commit\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x126\n" +
@@ -6158,7 +6342,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\bpurge_at\x18\f \x01(\x03R\apurgeAt\x12\x1b\n" +
 	"\texpire_at\x18\r \x01(\x03R\bexpireAt\x12%\n" +
 	"\x0esequence_floor\x18\x0e \x01(\x04R\rsequenceFloor\x12\x18\n" +
-	"\aundated\x18\x0f \x01(\bR\aundated\x127\n" +
+	"\aundated\x18\x0f \x01(\bR\aundated\x124\n" +
+	"\x06direct\x18\x10 \x01(\v2\x1c.writ.record.v1.DirectResultR\x06direct\x127\n" +
 	"\tcompleted\x18( \x03(\v2\x19.writ.record.v1.KeyRecordR\tcompleted\"\xd1\x01\n" +
 	"\x03Key\x12!\n" +
 	"\fcommand_type\x18\x01 \x01(\tR\vcommandType\x12\x10\n" +
@@ -6399,7 +6584,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\town_undos\x18\x05 \x01(\bR\bownUndos\x12\x1f\n" +
 	"\vundo_anyway\x18\x06 \x01(\bR\n" +
 	"undoAnyway\x12\x17\n" +
-	"\agive_up\x18\a \x01(\bR\x06giveUp\"\xbe\x06\n" +
+	"\agive_up\x18\a \x01(\bR\x06giveUp\"\xdf\x06\n" +
 	"\bSagaCall\x124\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1e.writ.record.v1.SagaCall.StateR\x05state\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
@@ -6424,7 +6609,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vwithdrawing\x18\x13 \x01(\bR\vwithdrawing\x12\x14\n" +
 	"\x05claim\x18\x14 \x01(\fR\x05claim\x12\x18\n" +
 	"\adoubted\x18\x15 \x01(\bR\adoubted\x12\x14\n" +
-	"\x05query\x18\x16 \x01(\bR\x05query\x12\x18\n" +
+	"\x05query\x18\x16 \x01(\bR\x05query\x12\x1f\n" +
+	"\vexternal_id\x18\x17 \x01(\tR\n" +
+	"externalId\x12\x18\n" +
 	"\ainvalid\x18( \x01(\bR\ainvalid\"\x8b\x01\n" +
 	"\x05State\x12\v\n" +
 	"\aPLANNED\x10\x00\x12\b\n" +
@@ -6545,7 +6732,7 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
@@ -6563,158 +6750,170 @@ var file_writ_record_v1_record_proto_goTypes = []any{
 	(*Payload)(nil),         // 13: writ.record.v1.Payload
 	(*EventId)(nil),         // 14: writ.record.v1.EventId
 	(*Row)(nil),             // 15: writ.record.v1.Row
-	(*Request)(nil),         // 16: writ.record.v1.Request
-	(*SagaControl)(nil),     // 17: writ.record.v1.SagaControl
-	(*KeyClaim)(nil),        // 18: writ.record.v1.KeyClaim
-	(*Entry)(nil),           // 19: writ.record.v1.Entry
-	(*Record)(nil),          // 20: writ.record.v1.Record
-	(*TermStart)(nil),       // 21: writ.record.v1.TermStart
-	(*Checkpoint)(nil),      // 22: writ.record.v1.Checkpoint
-	(*Seal)(nil),            // 23: writ.record.v1.Seal
-	(*Note)(nil),            // 24: writ.record.v1.Note
-	(*Mutation)(nil),        // 25: writ.record.v1.Mutation
-	(*Indexed)(nil),         // 26: writ.record.v1.Indexed
-	(*IndexValue)(nil),      // 27: writ.record.v1.IndexValue
-	(*Reindex)(nil),         // 28: writ.record.v1.Reindex
-	(*Purge)(nil),           // 29: writ.record.v1.Purge
-	(*IdleLane)(nil),        // 30: writ.record.v1.IdleLane
-	(*Commit)(nil),          // 31: writ.record.v1.Commit
-	(*Key)(nil),             // 32: writ.record.v1.Key
-	(*Outcome)(nil),         // 33: writ.record.v1.Outcome
-	(*Emitted)(nil),         // 34: writ.record.v1.Emitted
-	(*AppliedMark)(nil),     // 35: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),      // 36: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),         // 37: writ.record.v1.Attempt
-	(*Park)(nil),            // 38: writ.record.v1.Park
-	(*Pause)(nil),           // 39: writ.record.v1.Pause
-	(*Expire)(nil),          // 40: writ.record.v1.Expire
-	(*EntityRecord)(nil),    // 41: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),       // 42: writ.record.v1.KeyRecord
-	(*Applied)(nil),         // 43: writ.record.v1.Applied
-	(*Lane)(nil),            // 44: writ.record.v1.Lane
-	(*Timer)(nil),           // 45: writ.record.v1.Timer
-	(*DeferredReply)(nil),   // 46: writ.record.v1.DeferredReply
-	(*Awaited)(nil),         // 47: writ.record.v1.Awaited
-	(*Saga)(nil),            // 48: writ.record.v1.Saga
-	(*DroppedSteps)(nil),    // 49: writ.record.v1.DroppedSteps
-	(*SagaStep)(nil),        // 50: writ.record.v1.SagaStep
-	(*SagaRequest)(nil),     // 51: writ.record.v1.SagaRequest
-	(*SagaCall)(nil),        // 52: writ.record.v1.SagaCall
-	(*SagaSignal)(nil),      // 53: writ.record.v1.SagaSignal
-	(*Refusal)(nil),         // 54: writ.record.v1.Refusal
-	(*ShardMeta)(nil),       // 55: writ.record.v1.ShardMeta
-	(*KeyHorizon)(nil),      // 56: writ.record.v1.KeyHorizon
-	(*Counters)(nil),        // 57: writ.record.v1.Counters
-	(*Generation)(nil),      // 58: writ.record.v1.Generation
-	(*KindStats)(nil),       // 59: writ.record.v1.KindStats
-	(*Seal_Child)(nil),      // 60: writ.record.v1.Seal.Child
-	(*Timer_Calendar)(nil),  // 61: writ.record.v1.Timer.Calendar
-	nil,                     // 62: writ.record.v1.Refusal.DetailsEntry
-	(*KindStats_Index)(nil), // 63: writ.record.v1.KindStats.Index
+	(*DirectAttempt)(nil),   // 16: writ.record.v1.DirectAttempt
+	(*DirectResult)(nil),    // 17: writ.record.v1.DirectResult
+	(*Request)(nil),         // 18: writ.record.v1.Request
+	(*SagaControl)(nil),     // 19: writ.record.v1.SagaControl
+	(*KeyClaim)(nil),        // 20: writ.record.v1.KeyClaim
+	(*Entry)(nil),           // 21: writ.record.v1.Entry
+	(*Record)(nil),          // 22: writ.record.v1.Record
+	(*TermStart)(nil),       // 23: writ.record.v1.TermStart
+	(*Checkpoint)(nil),      // 24: writ.record.v1.Checkpoint
+	(*Seal)(nil),            // 25: writ.record.v1.Seal
+	(*Note)(nil),            // 26: writ.record.v1.Note
+	(*Mutation)(nil),        // 27: writ.record.v1.Mutation
+	(*Indexed)(nil),         // 28: writ.record.v1.Indexed
+	(*IndexValue)(nil),      // 29: writ.record.v1.IndexValue
+	(*Reindex)(nil),         // 30: writ.record.v1.Reindex
+	(*Purge)(nil),           // 31: writ.record.v1.Purge
+	(*IdleLane)(nil),        // 32: writ.record.v1.IdleLane
+	(*Commit)(nil),          // 33: writ.record.v1.Commit
+	(*Key)(nil),             // 34: writ.record.v1.Key
+	(*Outcome)(nil),         // 35: writ.record.v1.Outcome
+	(*Emitted)(nil),         // 36: writ.record.v1.Emitted
+	(*AppliedMark)(nil),     // 37: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),      // 38: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),         // 39: writ.record.v1.Attempt
+	(*Park)(nil),            // 40: writ.record.v1.Park
+	(*Pause)(nil),           // 41: writ.record.v1.Pause
+	(*Expire)(nil),          // 42: writ.record.v1.Expire
+	(*EntityRecord)(nil),    // 43: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),       // 44: writ.record.v1.KeyRecord
+	(*Applied)(nil),         // 45: writ.record.v1.Applied
+	(*Lane)(nil),            // 46: writ.record.v1.Lane
+	(*Timer)(nil),           // 47: writ.record.v1.Timer
+	(*DeferredReply)(nil),   // 48: writ.record.v1.DeferredReply
+	(*Awaited)(nil),         // 49: writ.record.v1.Awaited
+	(*Saga)(nil),            // 50: writ.record.v1.Saga
+	(*DroppedSteps)(nil),    // 51: writ.record.v1.DroppedSteps
+	(*SagaStep)(nil),        // 52: writ.record.v1.SagaStep
+	(*SagaRequest)(nil),     // 53: writ.record.v1.SagaRequest
+	(*SagaCall)(nil),        // 54: writ.record.v1.SagaCall
+	(*SagaSignal)(nil),      // 55: writ.record.v1.SagaSignal
+	(*Refusal)(nil),         // 56: writ.record.v1.Refusal
+	(*ShardMeta)(nil),       // 57: writ.record.v1.ShardMeta
+	(*KeyHorizon)(nil),      // 58: writ.record.v1.KeyHorizon
+	(*Counters)(nil),        // 59: writ.record.v1.Counters
+	(*Generation)(nil),      // 60: writ.record.v1.Generation
+	(*KindStats)(nil),       // 61: writ.record.v1.KindStats
+	(*Seal_Child)(nil),      // 62: writ.record.v1.Seal.Child
+	(*Timer_Calendar)(nil),  // 63: writ.record.v1.Timer.Calendar
+	nil,                     // 64: writ.record.v1.Refusal.DetailsEntry
+	(*KindStats_Index)(nil), // 65: writ.record.v1.KindStats.Index
+	(*v1.Call)(nil),         // 66: writ.sink.v1.Call
+	(*v1.Answer)(nil),       // 67: writ.sink.v1.Answer
+	(v1.Call_State)(0),      // 68: writ.sink.v1.Call.State
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
-	12, // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
-	12, // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
-	12, // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
-	13, // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
-	14, // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
-	1,  // 5: writ.record.v1.Row.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	16, // 6: writ.record.v1.Row.request:type_name -> writ.record.v1.Request
-	16, // 7: writ.record.v1.Row.answers:type_name -> writ.record.v1.Request
-	47, // 8: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
-	13, // 9: writ.record.v1.Request.skipped:type_name -> writ.record.v1.Payload
-	17, // 10: writ.record.v1.Request.control:type_name -> writ.record.v1.SagaControl
-	2,  // 11: writ.record.v1.Request.withdrawal:type_name -> writ.record.v1.Request.Withdrawal
-	3,  // 12: writ.record.v1.SagaControl.action:type_name -> writ.record.v1.SagaControl.Action
-	20, // 13: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
-	21, // 14: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	31, // 15: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	36, // 16: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	40, // 17: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
-	22, // 18: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	28, // 19: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
-	29, // 20: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
-	23, // 21: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
-	24, // 22: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	60, // 23: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
-	0,  // 24: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	12, // 25: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	13, // 26: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	27, // 27: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
-	12, // 28: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
-	4,  // 29: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
-	12, // 30: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
-	12, // 31: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
-	30, // 32: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
-	12, // 33: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
-	12, // 34: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
-	12, // 35: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	25, // 36: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	32, // 37: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	33, // 38: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	15, // 39: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	35, // 40: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	42, // 41: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
-	5,  // 42: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	13, // 43: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	34, // 44: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	12, // 45: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	12, // 46: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	12, // 47: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	37, // 48: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	38, // 49: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	39, // 50: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	6,  // 51: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
-	13, // 52: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	32, // 53: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	33, // 54: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	7,  // 55: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	6,  // 56: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
-	13, // 57: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	12, // 58: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	8,  // 59: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	61, // 60: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
-	46, // 61: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
-	47, // 62: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
-	48, // 63: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
-	16, // 64: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
-	18, // 65: writ.record.v1.Timer.claim:type_name -> writ.record.v1.KeyClaim
-	32, // 66: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
-	33, // 67: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
-	13, // 68: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
-	12, // 69: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
-	15, // 70: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
-	9,  // 71: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
-	50, // 72: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
-	54, // 73: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
-	53, // 74: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
-	54, // 75: writ.record.v1.Saga.abandoning:type_name -> writ.record.v1.Refusal
-	49, // 76: writ.record.v1.Saga.dropped:type_name -> writ.record.v1.DroppedSteps
-	1,  // 77: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	47, // 78: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
-	15, // 79: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
-	15, // 80: writ.record.v1.Saga.undone_by:type_name -> writ.record.v1.Row
-	10, // 81: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
-	51, // 82: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
-	53, // 83: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
-	54, // 84: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
-	52, // 85: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
-	52, // 86: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
-	11, // 87: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
-	13, // 88: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
-	13, // 89: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
-	54, // 90: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
-	13, // 91: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
-	62, // 92: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
-	57, // 93: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	23, // 94: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
-	56, // 95: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
-	63, // 96: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	97, // [97:97] is the sub-list for method output_type
-	97, // [97:97] is the sub-list for method input_type
-	97, // [97:97] is the sub-list for extension type_name
-	97, // [97:97] is the sub-list for extension extendee
-	0,  // [0:97] is the sub-list for field type_name
+	12,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
+	12,  // 1: writ.record.v1.Row.source:type_name -> writ.record.v1.Ref
+	12,  // 2: writ.record.v1.Row.destination:type_name -> writ.record.v1.Ref
+	13,  // 3: writ.record.v1.Row.event:type_name -> writ.record.v1.Payload
+	14,  // 4: writ.record.v1.Row.parent:type_name -> writ.record.v1.EventId
+	1,   // 5: writ.record.v1.Row.salvaged:type_name -> writ.record.v1.Row.Salvaged
+	18,  // 6: writ.record.v1.Row.request:type_name -> writ.record.v1.Request
+	18,  // 7: writ.record.v1.Row.answers:type_name -> writ.record.v1.Request
+	16,  // 8: writ.record.v1.Row.direct:type_name -> writ.record.v1.DirectAttempt
+	49,  // 9: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
+	66,  // 10: writ.record.v1.DirectAttempt.call:type_name -> writ.sink.v1.Call
+	67,  // 11: writ.record.v1.DirectAttempt.answer:type_name -> writ.sink.v1.Answer
+	12,  // 12: writ.record.v1.DirectResult.destination:type_name -> writ.record.v1.Ref
+	15,  // 13: writ.record.v1.DirectResult.row:type_name -> writ.record.v1.Row
+	68,  // 14: writ.record.v1.DirectResult.ended:type_name -> writ.sink.v1.Call.State
+	13,  // 15: writ.record.v1.Request.skipped:type_name -> writ.record.v1.Payload
+	19,  // 16: writ.record.v1.Request.control:type_name -> writ.record.v1.SagaControl
+	2,   // 17: writ.record.v1.Request.withdrawal:type_name -> writ.record.v1.Request.Withdrawal
+	3,   // 18: writ.record.v1.SagaControl.action:type_name -> writ.record.v1.SagaControl.Action
+	22,  // 19: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
+	23,  // 20: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
+	33,  // 21: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	38,  // 22: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	42,  // 23: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	24,  // 24: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
+	30,  // 25: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	31,  // 26: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
+	25,  // 27: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
+	26,  // 28: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	62,  // 29: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	0,   // 30: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
+	12,  // 31: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	13,  // 32: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	29,  // 33: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	12,  // 34: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	4,   // 35: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
+	12,  // 36: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
+	12,  // 37: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
+	32,  // 38: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
+	12,  // 39: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
+	12,  // 40: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
+	12,  // 41: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	27,  // 42: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	34,  // 43: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	35,  // 44: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	15,  // 45: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	37,  // 46: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	17,  // 47: writ.record.v1.Commit.direct:type_name -> writ.record.v1.DirectResult
+	44,  // 48: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
+	5,   // 49: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	13,  // 50: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	36,  // 51: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	12,  // 52: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	12,  // 53: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	12,  // 54: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	39,  // 55: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	40,  // 56: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	41,  // 57: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	6,   // 58: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
+	13,  // 59: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	34,  // 60: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	35,  // 61: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	7,   // 62: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	6,   // 63: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
+	13,  // 64: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	12,  // 65: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	8,   // 66: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	63,  // 67: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	48,  // 68: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
+	49,  // 69: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
+	50,  // 70: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
+	18,  // 71: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
+	20,  // 72: writ.record.v1.Timer.claim:type_name -> writ.record.v1.KeyClaim
+	34,  // 73: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
+	35,  // 74: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
+	13,  // 75: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
+	12,  // 76: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
+	15,  // 77: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
+	9,   // 78: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
+	52,  // 79: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
+	56,  // 80: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
+	55,  // 81: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
+	56,  // 82: writ.record.v1.Saga.abandoning:type_name -> writ.record.v1.Refusal
+	51,  // 83: writ.record.v1.Saga.dropped:type_name -> writ.record.v1.DroppedSteps
+	1,   // 84: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
+	49,  // 85: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
+	15,  // 86: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
+	15,  // 87: writ.record.v1.Saga.undone_by:type_name -> writ.record.v1.Row
+	10,  // 88: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
+	53,  // 89: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
+	55,  // 90: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
+	56,  // 91: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
+	54,  // 92: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
+	54,  // 93: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
+	11,  // 94: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
+	13,  // 95: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
+	13,  // 96: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
+	56,  // 97: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
+	13,  // 98: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
+	64,  // 99: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
+	59,  // 100: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	25,  // 101: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
+	58,  // 102: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
+	65,  // 103: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	104, // [104:104] is the sub-list for method output_type
+	104, // [104:104] is the sub-list for method input_type
+	104, // [104:104] is the sub-list for extension type_name
+	104, // [104:104] is the sub-list for extension extendee
+	0,   // [0:104] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -6722,7 +6921,7 @@ func file_writ_record_v1_record_proto_init() {
 	if File_writ_record_v1_record_proto != nil {
 		return
 	}
-	file_writ_record_v1_record_proto_msgTypes[8].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[10].OneofWrappers = []any{
 		(*Record_TermStart)(nil),
 		(*Record_Commit)(nil),
 		(*Record_Lane)(nil),
@@ -6733,7 +6932,7 @@ func file_writ_record_v1_record_proto_init() {
 		(*Record_Seal)(nil),
 		(*Record_Note)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[24].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[26].OneofWrappers = []any{
 		(*LaneUpdate_Confirm)(nil),
 		(*LaneUpdate_Attempt)(nil),
 		(*LaneUpdate_Park)(nil),
@@ -6741,14 +6940,14 @@ func file_writ_record_v1_record_proto_init() {
 		(*LaneUpdate_Skip)(nil),
 		(*LaneUpdate_Pause)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[33].OneofWrappers = []any{}
+	file_writ_record_v1_record_proto_msgTypes[35].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   52,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

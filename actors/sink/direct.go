@@ -1,0 +1,94 @@
+package sink
+
+import (
+	"bytes"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/internal/base/format"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// A saga's entity makes the first attempt at a call itself, if that can start at once. The attempt is recorded in the
+// call's event instead of a ledger. If it does not end the call, the event is delivered as usual, and the ledger continues
+// from that record (decision 0092).
+
+// maxDirect is the size of the largest request that is sent directly. Only a delivery reserves memory for its call.
+const maxDirect = 16 << 10
+
+// Direct returns the first attempt at a saga's call, and the record that must be committed before it is sent. It returns
+// nil if the call must go through its lane. isLocal reports whether this node has the call's ledger.
+func (s *Set) Direct(row *recordv1.Row, isLocal func() bool) (*Attempt, *sinkv1.Call) {
+	v := s.view()
+	k := v.sinks[row.GetDestination().GetKind()]
+	switch {
+	case k == nil || k.discard || v.state.GetActiveFormat() < format.DirectCalls || len(row.GetEvent().GetData()) > maxDirect:
+		return nil, nil
+	case !k.limiter.hasFreeSlot() || k.breaker.isOpen() || k.throttle.isActive(row.GetDestination().GetTenant()):
+		return nil, nil
+	case k.promise.RepliesLate && !isLocal(): // a late reply stays on this node
+		return nil, nil
+	}
+	c := &pendingCall{Lane: Lane{Rows: []*recordv1.Row{row}}, set: s, cfg: &s.cfg, state: v.state, sink: k, draft: edit(nil), call: newCall(v.state, k, row)}
+	if c.stage() != waiting || (row.GetDeadline() != 0 && s.cfg.timeLeft(c.call) <= 0) {
+		return nil, nil
+	}
+	step := c.fromWaiting()
+	step.Turn.Release()
+	if step.Attempt == nil {
+		return nil, nil
+	}
+	return step.Attempt, step.Ledger.GetPending()[0]
+}
+
+// EndDirect is the counterpart of [Attempt.End] for an attempt from [Set.Direct]. It returns the new record.
+func (a *Attempt) EndDirect() *recordv1.DirectAttempt {
+	result := &recordv1.DirectAttempt{Call: a.call}
+	if step := a.End(nil); len(step.Marks) > 0 {
+		result.Answer = step.Marks[0].Answer
+	}
+	return result
+}
+
+// CheckDirect returns a transient error if an event must not be delivered with the given stamp, because its emitter may
+// still be making the call, or may have ended it.
+func CheckDirect(row *recordv1.Row, stamp []byte) error {
+	if bytes.Compare(stamp, row.GetDirect().GetRunningUntil()) >= 0 {
+		return nil
+	}
+	err := entity.Errorf(entity.NotYet, "the first attempt at the call is in progress").Retry(time.Second)
+	return dueIn(err, time.Second).With(postponedDetail, "true")
+}
+
+// adopt returns a copy of the record of an event's direct attempt, if that is newer than the ledger's entry, which may be
+// nil. Otherwise it returns that entry.
+func adopt(stored *sinkv1.Call, row *recordv1.Row) *sinkv1.Call {
+	direct := row.GetDirect()
+	// An operator who gives up a running attempt puts it into the ledger before it has a result.
+	outdated := stored.GetGivenUp() && stored.GetAttempts() == 1 && stored.GetState() == sinkv1.Call_OPEN && stored.GetRestored() == 0 && !stored.GetSettled()
+	if direct == nil || (stored != nil && !outdated && direct.GetAnswer() == nil) {
+		return stored
+	}
+	call := proto.CloneOf(direct.GetCall())
+	call.GivenUp = stored.GetGivenUp() && direct.GetAnswer() == nil
+	return call
+}
+
+// continueDirect returns the step that a direct attempt has decided, if it has ended or parked its call.
+func (c *pendingCall) continueDirect() (_ Step, decided bool) {
+	row := c.Rows[0]
+	mark := Mark{row, proto.CloneOf(row.GetDirect().GetAnswer())}
+	switch state := c.call.GetState(); {
+	case mark.Answer != nil && state == sinkv1.Call_DROPPED:
+		return drop(c.draft, c.call, mark), true
+	case mark.Answer != nil:
+		c.draft.decide(c.call, state)
+		return Step{Ledger: c.draft.Ledger, Marks: []Mark{mark}}, true
+	case state == sinkv1.Call_UNKNOWN && c.sink != nil && storedCall(c.Ledger, c.state, c.sink, row) == nil:
+		return c.sink.unknown(c.draft, c.call, sameReply), true
+	}
+	return Step{}, false
+}
