@@ -184,8 +184,9 @@ func TestSagasCompleteUnderOverload(t *testing.T) {
 		virtual.Run(t, name, func(t *testing.T) {
 			s := newShop(t)
 			test.start(s)
-			s.offer(test.kind, 3*shopCapacity, 40)
-			answered, undone := s.offer(test.kind, 3*shopCapacity, 15)
+			s.offer(test.kind, 3*shopCapacity, 25)
+			// The open orders end in waves, and are two seconds of work. So count for much longer than that.
+			answered, undone := s.offer(test.kind, 3*shopCapacity, 45)
 			t.Logf("per second, %.1f orders are answered and %.1f undone", answered, undone)
 			if answered < 0.8*shopCapacity || undone > 0.05*answered {
 				t.Error("too few orders complete")
