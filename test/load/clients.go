@@ -41,10 +41,10 @@ const (
 // sender makes one deposit, with all of its retries.
 type sender func(ctx context.Context, id string) result
 
-func newSender(name string, addresses []string, retried func()) (sender, error) {
+func newSender(name string, addresses []string, retried, paced func()) (sender, error) {
 	switch name {
 	case "writ":
-		return writSender(addresses)
+		return writSender(addresses, paced)
 	case "grpc":
 		return grpcSender(addresses, retried)
 	case "http", "http-close":
@@ -55,8 +55,8 @@ func newSender(name string, addresses []string, retried func()) (sender, error) 
 	return nil, fmt.Errorf("there is no client %q", name)
 }
 
-func writSender(addresses []string) (sender, error) {
-	c, err := client.New(client.Config{Addresses: addresses})
+func writSender(addresses []string, retried func()) (sender, error) {
+	c, err := client.New(client.Config{Addresses: addresses, Troubled: func(*client.Error) { retried() }})
 	return func(ctx context.Context, id string) result {
 		_, err := c.Submit(ctx, plan.Kind, id, client.NewKey(), &accountv1.Deposit{AmountMinor: 1}, client.SubmitOptions{})
 		if err == nil {

@@ -31,6 +31,8 @@ type generator struct {
 	// These fields need no lock, at which a hundred thousand calls would queue.
 	plan                                               atomic.Pointer[plan.Plan]
 	started, retries, answered, prompt, unknown, ended atomic.Int64
+	// paced counts the retries of Writ's client, which has a budget for them. They are not offered load.
+	paced atomic.Int64
 }
 
 func main() {
@@ -40,7 +42,7 @@ func main() {
 	flag.DurationVar(&g.deadline, "deadline", time.Minute, "the deadline of a call, with all of its attempts")
 	flag.Parse()
 	var err error
-	if g.send, err = newSender(*name, strings.Split(*addresses, ","), func() { g.retries.Add(1) }); err != nil {
+	if g.send, err = newSender(*name, strings.Split(*addresses, ","), func() { g.retries.Add(1) }, func() { g.paced.Add(1) }); err != nil {
 		log.Fatal(err)
 	}
 	debug.SetGCPercent(300) // each collection scans the stacks of all open calls
@@ -69,6 +71,7 @@ func (g *generator) follow(next plan.Plan) plan.Counts {
 	return plan.Counts{
 		Answered: float64(g.answered.Load()), Prompt: float64(g.prompt.Load()), Unknown: float64(g.unknown.Load()),
 		Offered: float64(g.started.Load() + g.retries.Load()), Open: float64(g.started.Load() - ended),
+		Repeated: float64(g.retries.Load() + g.paced.Load()),
 	}
 }
 

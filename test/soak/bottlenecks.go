@@ -201,7 +201,8 @@ func (w *workload) overload(ctx context.Context, c *loadedCluster, random *rand.
 	return []result{
 		{"completed and answered ÷ capacity", answered / capacity, "≥", w.share, false},
 		{"undone ÷ ended", rejected / max(1, answered+rejected), "≤", 0.05, false},
-		{name: "the light kind: answered within 2 s ÷ answered", value: (after.Prompt - before.Prompt) / max(1, after.Answered-before.Answered)},
+		{"the light kind: refused ÷ offered", (after.Repeated - before.Repeated) / max(1, after.Offered-before.Offered), "≤", 0.005, false},
+		{"the light kind: answered within 2 s ÷ answered", (after.Prompt - before.Prompt) / max(1, after.Answered-before.Answered), "≥", 0.99, false},
 		{"15 s after the overload: answered ÷ offered", recovered / (capacity / 2), "≥", 0.9, false},
 	}, nil
 }

@@ -31,7 +31,7 @@ func TestLanesKept(t *testing.T) {
 		to := protoref.Of(entity.Ref{Tenant: "t", Kind: "b", ID: fmt.Sprint(i)})
 		for n := range uint64(2) {
 			r.Counts.Relaying.Add(1)
-			r.work(&recordv1.Commit{Rows: []*recordv1.Row{{Destination: to, LaneSequence: n + 1}}})
+			r.work(Committed{{Destination: to, LaneSequence: n + 1}})
 		}
 	}
 	if busy := r.Counts.Relaying.Load(); r.lanes.Len() != MaxIdleLanes || busy != 0 {

@@ -21,5 +21,6 @@ type Plan struct {
 	Handler string
 }
 
-// Counts are the totals since the load began, except for Open, which counts the calls in progress.
-type Counts struct{ Offered, Answered, Prompt, Unknown, Open float64 }
+// Counts are the totals since the load began, except for Open, which counts the calls in progress. Repeated
+// counts the attempts that any client has repeated.
+type Counts struct{ Offered, Answered, Prompt, Repeated, Unknown, Open float64 }
