@@ -24,6 +24,7 @@ const (
 	laneReopened       = "a lane is used after two windows"
 	sinkLaneChecked    = "a lane to a sink has been idle for its window"
 	ledgerChecked      = "a ledger has been idle for its window"
+	callLeftNoLane     = "a saga's call has left no lane"
 	callSettled        = "a call is settled"
 	requestExpired     = "a request has expired"
 	sagaCompleted      = "a saga is complete"
@@ -47,7 +48,7 @@ func rareEvents() []string {
 	events := []string{
 		keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
-		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried, childUndone, sagaKeyRefused,
+		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried, childUndone, sagaKeyRefused, callLeftNoLane,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}
 	for _, point := range faults.LeftToCombined() {

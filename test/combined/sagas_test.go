@@ -1,6 +1,7 @@
 package combined
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/entity"
+	"writ/internal/tools/adminclient"
 	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -349,6 +351,30 @@ func (s *sagas) check(w *world) (err error) {
 		if err == nil && !w.was(unrelatedCuts, t.root.issuedAt, later(t.root.touchedAt, t.root.answeredAt)) {
 			s.checkTour(t)
 		}
+	}
+	return cmp.Or(err, s.checkDirectCalls())
+}
+
+// checkDirectCalls requires that a tour has a lane to the airline only if a call has been delivered through it.
+func (s *sagas) checkDirectCalls() error {
+	w := s.w
+	cluster := adminclient.NewCluster(adminclient.Config{Addresses: w.addresses(grpcPort), Token: operatorToken})
+	defer cluster.Close()
+	counts, err := adminclient.CountCalls(w.ctx, cluster.Admin())
+	if err != nil || w.was(unrelatedCuts, time.Time{}, time.Now()) {
+		return err
+	}
+	delivered, filter := uint64(0), &nodev1.LaneFilter{DestinationKind: airlineSink}
+	err = adminclient.EachLane(w.ctx, cluster.Admin(), &nodev1.ListLanesRequest{Filter: filter, Drained: true}, func(l adminclient.Lane) error {
+		there, err := cluster.Admin().Inspect(w.ctx, &nodev1.InspectRequest{Entity: l.Info.GetDestination(), Source: l.Info.GetSource()})
+		if err == nil && l.Waiting() == 0 && there.GetApplied() == 0 && there.GetLedger() == nil && l.Info.GetLane().GetUsedAt() == 0 {
+			return violated("a direct call leaves no lane behind", "%v", l.Info)
+		}
+		delivered += there.GetApplied()
+		return err
+	})
+	if counts[airlineSink].GetTaken() > delivered {
+		w.count(callLeftNoLane)
 	}
 	return err
 }
