@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -212,22 +212,11 @@ func Alive(ctx context.Context, view View, node string) bool {
 func get(ctx context.Context, addr, path string) (bool, string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, nil)
-	if err != nil {
+	body, err := process.Get(ctx, process.DirectClient(), "http://"+addr+path)
+	if err != nil && body == "" {
 		return false, err.Error()
 	}
-	// A connection of its own for each question: the process behind the address changes.
-	req.Close = true
-	res, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return false, err.Error()
-	}
-	defer res.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(res.Body, 64<<10))
-	if err != nil {
-		return false, err.Error()
-	}
-	return res.StatusCode == http.StatusOK, strings.TrimSpace(string(body))
+	return err == nil, strings.TrimSpace(body)
 }
 
 // AwaitReady waits until all given nodes say that they are ready; it fails at

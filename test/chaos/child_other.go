@@ -12,6 +12,3 @@ func childAttributes() *syscall.SysProcAttr {
 
 // namespaceAttributes: only Linux has network namespaces; [LANTools] says so.
 func namespaceAttributes() *syscall.SysProcAttr { return childAttributes() }
-
-// awaitStopped cannot be told here; the signal arrives soon.
-func awaitStopped(int, <-chan struct{}) error { return nil }

@@ -5,11 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -50,16 +48,8 @@ type Process struct {
 
 // child is one node; its fields are guarded by Process.mu.
 type child struct {
-	name, dir, log string
-	addrs          Addrs
-	seat           *Seat // nil on loopback
-	args           []string
-	// binary is the program; empty: the cluster's.
-	binary string
-	// env names the variables that differ from the test's own.
-	env []string
-
-	process *process.Process // the latest one, or nil
+	process.Node
+	seat *Seat // nil on loopback
 }
 
 // NewProcess prepares the nodes' addresses and directories; nothing runs yet.
@@ -77,8 +67,7 @@ func NewProcess(config ProcessConfig) (*Process, error) {
 		}
 	}
 	for _, name := range config.Nodes {
-		p.nodes[name].args = append(p.nodes[name].args,
-			"--initial-nodes", strings.Join(config.Nodes, ","), "--join", strings.Join(p.gossip(config.Nodes), ","))
+		p.nodes[name].InitialNodes, p.nodes[name].Join = config.Nodes, p.gossip(config.Nodes)
 	}
 	return p, nil
 }
@@ -93,10 +82,7 @@ func (p *Process) Add(name string, args ...string) error {
 		return err
 	}
 	n := p.nodes[name]
-	if len(seeds) > 0 {
-		n.args = append(n.args, "--join", strings.Join(seeds, ","))
-	}
-	n.args = append(n.args, args...)
+	n.Join, n.Flags = seeds, slices.Concat(n.Flags, args)
 	return nil
 }
 
@@ -113,45 +99,39 @@ func (p *Process) SetArgs(name string, args ...string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := p.nodes[name]
-	n.args = append(n.base(p.config), args...)
+	n.InitialNodes, n.Join, n.Flags = nil, nil, args
 }
 
 // SetBinary gives a node another program, from its next start on.
 func (p *Process) SetBinary(name, binary string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.nodes[name].binary = binary
+	p.nodes[name].Binary = cmp.Or(binary, p.config.Binary)
 }
 
 // SetEnv gives a node other variables than the test's own, from its next start on.
 func (p *Process) SetEnv(name string, env ...string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.nodes[name].env = env
+	p.nodes[name].Env = env
 }
 
 // SetDir gives a node another data directory.
 func (p *Process) SetDir(name, dir string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	n := p.nodes[name]
-	for i, arg := range n.args {
-		if arg == n.dir {
-			n.args[i] = dir
-		}
-	}
-	n.dir = dir
+	p.nodes[name].Dir = dir
 }
 
 func (p *Process) add(name string) error {
 	if p.nodes[name] != nil {
 		return fmt.Errorf("node %s exists", name)
 	}
-	n := &child{name: name, dir: filepath.Join(p.config.Dir, name), log: filepath.Join(p.config.Dir, name+".log")}
+	n := &child{Node: process.Node{Binary: p.config.Binary, Flags: p.config.Args, Log: filepath.Join(p.config.Dir, name+".log")}}
+	n.ID, n.Dir, n.Cluster = name, filepath.Join(p.config.Dir, name), p.config.Cluster
 	if err := p.place(n); err != nil {
 		return err
 	}
-	n.args = append(n.base(p.config), p.config.Args...)
 	p.nodes[name] = n
 	p.order = append(p.order, name)
 	return nil
@@ -159,32 +139,25 @@ func (p *Process) add(name string) error {
 
 // place gives a node its addresses, in a LAN with a seat.
 func (p *Process) place(n *child) (err error) {
-	ip, ports := "127.0.0.1", []int{7400, 7401, 7402, 7403}
-	if p.config.LAN != nil {
-		if n.seat, err = p.config.LAN.Seat(); err != nil {
-			return err
+	if p.config.LAN == nil {
+		addrs, err := p.ports.TakeAddrs(process.AddrsPerNode)
+		if err == nil {
+			n.Addrs = process.AddrsOf(addrs)
 		}
-		ip = n.seat.IP
-	} else if ports, err = p.ports.Take(len(ports)); err != nil {
 		return err
 	}
-	at := func(i int) string { return net.JoinHostPort(ip, strconv.Itoa(ports[i])) }
-	n.addrs = Addrs{GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3)}
-	return nil
-}
-
-// base is the part of the command line that names the node and its addresses.
-func (n *child) base(config ProcessConfig) []string {
-	return []string{
-		"serve", "--id", n.name, "--dir", n.dir, "--cluster", config.Cluster,
-		"--grpc", n.addrs.GRPC, "--http", n.addrs.HTTP, "--gossip", n.addrs.Gossip, "--raft", n.addrs.Raft,
+	if n.seat, err = p.config.LAN.Seat(); err != nil {
+		return err
 	}
+	ip := n.seat.IP
+	n.Wrapper, n.Addrs = n.seat.Enter(), process.Addrs{GRPC: ip + ":7400", HTTP: ip + ":7401", Gossip: ip + ":7402", Raft: ip + ":7403"}
+	return nil
 }
 
 func (p *Process) gossip(names []string) []string {
 	var addrs []string
 	for _, name := range names {
-		addrs = append(addrs, p.nodes[name].addrs.Gossip)
+		addrs = append(addrs, p.nodes[name].Gossip)
 	}
 	return addrs
 }
@@ -200,7 +173,7 @@ func (p *Process) Nodes() []string {
 func (p *Process) Addrs(node string) Addrs {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.nodes[node].addrs
+	return Addrs(p.nodes[node].Addrs)
 }
 
 // SwapAddrs gives two nodes each other's addresses; both must be down.
@@ -208,21 +181,16 @@ func (p *Process) SwapAddrs(a, b string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	x, y := p.nodes[a], p.nodes[b]
-	for _, n := range []*child{x, y} {
-		n.args = n.args[len(n.base(p.config)):]
-	}
-	x.addrs, y.addrs = y.addrs, x.addrs
+	x.Addrs, y.Addrs = y.Addrs, x.Addrs
 	x.seat, y.seat = y.seat, x.seat
-	for _, n := range []*child{x, y} {
-		n.args = append(n.base(p.config), n.args...)
-	}
+	x.Wrapper, y.Wrapper = y.Wrapper, x.Wrapper
 }
 
 // Dir is a node's data directory.
 func (p *Process) Dir(node string) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.nodes[node].dir
+	return p.nodes[node].Dir
 }
 
 // MakeSmall gives a node that does not run yet a disk of its own, in memory, of the
@@ -248,7 +216,7 @@ func (p *Process) Empty() error { return emptyDisk(p.Dir(p.small)) }
 func (p *Process) Running(node string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.nodes[node].process.Running()
+	return p.nodes[node].Running()
 }
 
 // Start implements [Lifecycle].
@@ -259,19 +227,11 @@ func (p *Process) Start(node string) error {
 	if n == nil {
 		return fmt.Errorf("start %s: no such node", node)
 	}
-	if n.process.Running() {
+	if n.Running() {
 		return fmt.Errorf("start %s: it runs already", node)
 	}
-	return n.start(cmp.Or(n.binary, p.config.Binary))
-}
-
-func (n *child) start(binary string) (err error) {
-	line := append([]string{binary}, n.args...)
-	if n.seat != nil {
-		line = append(inNetwork(n.seat.space.pid()), line...)
-	}
-	if n.process, err = process.Start(process.Command{Args: line, Env: n.env, Log: n.log}); err != nil {
-		return fmt.Errorf("start %s: %w", n.name, err)
+	if err := n.Start(); err != nil {
+		return fmt.Errorf("start %s: %w", node, err)
 	}
 	return nil
 }
@@ -280,7 +240,7 @@ func (n *child) start(binary string) (err error) {
 func (p *Process) latest(node string) *process.Process {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.nodes[node].process
+	return p.nodes[node].Process
 }
 
 // signal sends a signal to a node and returns its process, or nil if it does not run.
@@ -318,6 +278,9 @@ func (p *Process) Kill(node string) error {
 	return nil
 }
 
+// stopWait bounds how long a process may take to obey SIGSTOP.
+const stopWait = 10 * time.Second
+
 // Pause implements [Faults].
 func (p *Process) Pause(node string) error {
 	running, err := p.signal(node, syscall.SIGSTOP)
@@ -325,7 +288,9 @@ func (p *Process) Pause(node string) error {
 		return err
 	}
 	// The signal is only on its way: a thread on another processor may still answer.
-	return awaitStopped(running.PID(), running.Ended())
+	ctx, cancel := context.WithTimeout(context.Background(), stopWait)
+	defer cancel()
+	return p.AwaitFrozen(ctx, node)
 }
 
 // Resume implements [Faults].
@@ -337,13 +302,18 @@ func (p *Process) Resume(node string) error {
 // AwaitFrozen waits until a node that freezes itself has done so. It says so a moment
 // earlier, and a Resume in that moment would be lost.
 func (p *Process) AwaitFrozen(ctx context.Context, node string) error {
-	path := fmt.Sprintf("/proc/%d/stat", p.latest(node).PID())
-	return eventually(ctx, "the freeze of "+node, func(context.Context) error {
+	latest := p.latest(node)
+	path := fmt.Sprintf("/proc/%d/stat", latest.PID())
+	err := latest.Await(ctx, time.Millisecond, func(context.Context) error {
 		if stat, err := os.ReadFile(path); err == nil && !strings.Contains(string(stat), ") T ") {
-			return errors.New("it runs")
+			return fmt.Errorf("%s is not frozen", node)
 		}
 		return nil // without /proc nobody can tell
 	})
+	if !latest.Running() {
+		return nil // it cannot answer either
+	}
+	return err
 }
 
 // Wipe implements [Faults].
@@ -357,7 +327,7 @@ func (p *Process) Wipe(node string) error {
 // Logs implements [View].
 func (p *Process) Logs(node string, lines int) string {
 	p.mu.Lock()
-	path := p.nodes[node].log
+	path := p.nodes[node].Log
 	p.mu.Unlock()
 	return process.Tail(path, lines)
 }

@@ -38,7 +38,7 @@ func TestProcessStarved(t *testing.T) {
 	r.deposits(ctx, "fed-", 256)
 	before := highestTerm()
 	for _, node := range nodes {
-		set("cgroup.procs", r.process.nodes[node].process.PID())
+		set("cgroup.procs", r.process.nodes[node].PID())
 	}
 	set(quota, 10_000)
 	r.deposits(within(t, time.Minute), "starved-", 500)

@@ -6,8 +6,6 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -33,7 +31,7 @@ const (
 type member struct {
 	name    string
 	command process.Command
-	node    *NodeConfig // nil for a worker
+	node    *process.NodeConfig // nil for a worker
 }
 
 // cluster owns the processes of the nodes and workers.
@@ -57,21 +55,16 @@ type cluster struct {
 // newCluster chooses the addresses. It starts no process.
 func newCluster(config Config, observe func(*member, message) bool, fail func(error)) (*cluster, error) {
 	c := &cluster{workers: map[string]*member{}, running: map[*member]*process.Process{}, observe: observe, fail: fail}
-	ports, err := c.ports.Take(4 * clusterSize)
+	addrs, err := c.ports.TakeAddrs(clusterSize * process.AddrsPerNode)
 	if err != nil {
 		return nil, errors.Join(err, c.ports.Release())
 	}
 	name := "chaos-" + strings.ToLower(rand.Text()) // nodes of different names refuse each other
-	var ids, gossip, addresses, urls []string
-	for i := range clusterSize {
-		id, at := fmt.Sprint("n", i+1), func(port int) string { return fmt.Sprint("127.0.0.1:", ports[4*i+port]) }
-		n := &NodeConfig{ID: id, Dir: filepath.Join(config.Dir, id), Cluster: name, GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3)}
-		ids, gossip, addresses, urls = append(ids, id), append(gossip, n.Gossip), append(addresses, n.GRPC), append(urls, "http://"+n.HTTP)
-		command := process.Command{Args: config.Node, Env: []string{nodeVariable + "=" + id}, Log: n.Dir + ".log"}
-		c.nodes = append(c.nodes, &member{name: "node " + id, command: command, node: n})
-	}
-	for _, m := range c.nodes {
-		m.node.InitialNodes, m.node.Join = ids, gossip
+	var addresses, urls []string
+	for _, n := range process.Layout(name, config.Dir, addrs) {
+		addresses, urls = append(addresses, n.GRPC), append(urls, "http://"+n.HTTP)
+		command := process.Command{Args: config.Node, Env: []string{nodeVariable + "=" + n.ID}, Log: n.Dir + ".log"}
+		c.nodes = append(c.nodes, &member{name: "node " + n.ID, command: command, node: &n})
 	}
 	c.env = []string{
 		"WRIT_ADDR=" + strings.Join(addresses, ","), "WRIT_URL=" + strings.Join(urls, ","),
@@ -174,20 +167,9 @@ func (c *cluster) close() {
 }
 
 func (c *cluster) nodesReady(ctx context.Context) error {
-	direct := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // it ignores HTTP_PROXY
 	for _, m := range c.nodes {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.node.HTTP+"/readyz", nil)
-		if err != nil {
+		if err := m.node.Ready(ctx); err != nil {
 			return err
-		}
-		res, err := direct.Do(req)
-		if err != nil {
-			return fmt.Errorf("%s does not answer: %w", m.name, err)
-		}
-		reason, _ := io.ReadAll(res.Body) // the status is enough
-		res.Body.Close()
-		if res.StatusCode != http.StatusOK {
-			return fmt.Errorf("%s is not ready: %s", m.name, reason)
 		}
 	}
 	return nil

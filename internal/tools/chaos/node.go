@@ -9,20 +9,14 @@ import (
 	"sync"
 
 	"writ/internal/base/fault/boundary"
+	"writ/internal/tools/process"
 )
 
 // nodeVariable is the environment variable that tells "writ chaos" that it was started as a node.
 const nodeVariable = "WRIT_CHAOS_NODE"
 
-// NodeConfig is the first message from the parent to a node. Each later one answers a boundary with a bool, which
-// says whether the worker was killed.
-type NodeConfig struct {
-	ID, Dir, Cluster         string
-	GRPC, HTTP, Gossip, Raft string
-	InitialNodes, Join       []string
-}
-
-// message goes from a node to the parent. It either adds N to a counter, or reports a boundary.
+// message goes from a node to the parent. It either adds N to a counter, or reports a boundary. The parent first sends
+// the node's [process.NodeConfig], and then answers each boundary with a bool, which says whether the worker was killed.
 type message struct {
 	Counter boundary.Counter
 	N       int
@@ -37,7 +31,7 @@ func IsNode() bool { return os.Getenv(nodeVariable) != "" }
 
 // Attach makes the parent the observer of this process's boundaries, and returns the settings of the node to run.
 // From then on, the process exits when the parent does.
-func Attach() (config NodeConfig, _ error) {
+func Attach() (config process.NodeConfig, _ error) {
 	in, out := os.NewFile(3, "answers"), os.NewFile(4, "messages")
 	if info, err := in.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
 		return config, errors.New(nodeVariable + " is only for the nodes that writ chaos starts: unset it")

@@ -51,6 +51,15 @@ func (p *Ports) Take(n int) ([]int, error) {
 	return nil, fmt.Errorf("no %d free ports between %d and %d", n, portFirst, portLast)
 }
 
+// TakeAddrs is like Take, but returns loopback addresses.
+func (p *Ports) TakeAddrs(n int) (addrs []string, _ error) {
+	ports, err := p.Take(n)
+	for _, port := range ports {
+		addrs = append(addrs, fmt.Sprint("127.0.0.1:", port))
+	}
+	return addrs, err
+}
+
 // TakeRow picks n free ports in a row, holds them until Release, and returns the first.
 func (p *Ports) TakeRow(n int) (int, error) {
 	for range 100 {

@@ -1,14 +1,17 @@
-// Package process runs the child processes of a cluster under test, and reserves their ports. No child outlives
-// its parent, even if the parent is killed. "writ chaos" and Writ's own fault tests share this package.
+// Package process starts nodes and other child processes for "writ chaos", the tests and the benchmarks. It reserves
+// their ports, builds a node's flags, and waits for its readiness. No child outlives its parent, even if the parent is
+// killed.
 package process
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"time"
 )
@@ -18,6 +21,8 @@ type Command struct {
 	Args []string
 	// Env is added to this process's environment.
 	Env []string
+	// Dir is the working directory. The default is that of this process.
+	Dir string
 	// Log is the file to which the output is appended.
 	Log string
 	// Files become the file descriptors from 3 on.
@@ -27,6 +32,7 @@ type Command struct {
 // Process is a started command. When it exits, the processes that it has started are killed.
 type Process struct {
 	cmd   *exec.Cmd
+	log   string
 	group *group
 	ended chan struct{}
 }
@@ -38,7 +44,8 @@ func Start(c Command) (*Process, error) {
 		return nil, err
 	}
 	note(log, "start", fmt.Sprintf("%q", c.Args))
-	p := &Process{cmd: exec.Command(c.Args[0], c.Args[1:]...), ended: make(chan struct{})}
+	p := &Process{cmd: exec.Command(c.Args[0], c.Args[1:]...), log: c.Log, ended: make(chan struct{})}
+	p.cmd.Dir = c.Dir
 	p.cmd.Stdout, p.cmd.Stderr, p.cmd.Env, p.cmd.ExtraFiles = log, log, append(os.Environ(), c.Env...), c.Files
 	if p.group, err = startGroup(p.cmd); err != nil {
 		return nil, errors.Join(err, log.Close())
@@ -83,6 +90,28 @@ func (p *Process) Running() bool {
 	}
 }
 
+// Err returns nil while the process runs. After that, it describes the exit and quotes the last output.
+func (p *Process) Err() error {
+	if p.Running() {
+		return nil
+	}
+	return fmt.Errorf("the process has exited (%v); %s ends with:\n%s", p.Wait(), filepath.Base(p.log), Output(p.log, 20))
+}
+
+// Await calls check at an interval until it succeeds. It fails if the process exits or ctx ends first.
+func (p *Process) Await(ctx context.Context, interval time.Duration, check func(context.Context) error) error {
+	for err := check(ctx); err != nil; err = check(ctx) {
+		select {
+		case <-ctx.Done():
+			return errors.Join(ctx.Err(), err)
+		case <-p.ended:
+			return p.Err()
+		case <-time.After(interval):
+		}
+	}
+	return nil
+}
+
 // Signal sends a signal to the process, but not to its children. It does nothing after the exit.
 func (p *Process) Signal(signal os.Signal) error {
 	if err := p.cmd.Process.Signal(signal); !errors.Is(err, os.ErrProcessDone) {
@@ -98,6 +127,13 @@ func (p *Process) Kill() {
 		_ = p.cmd.Process.Kill() // it may have left the group
 		<-p.ended
 	}
+}
+
+// Stop sends a signal, and returns how the process has exited. It kills the process after the grace period.
+func (p *Process) Stop(signal os.Signal, grace time.Duration) *os.ProcessState {
+	_ = p.Signal(signal) // if that fails, the process is killed
+	defer time.AfterFunc(grace, p.Kill).Stop()
+	return p.Wait()
 }
 
 // Suspend stops the process and its children until resume is called.
