@@ -29,6 +29,7 @@ import (
 const (
 	// childVariable makes this binary run a subcommand.
 	childVariable = "MIRRORBENCH_CHILD"
+	self          = "/proc/self/exe"
 	callers       = 256
 	// sampleEvery is the number of commands of which one is looked up in PostgreSQL, every pollEvery.
 	sampleEvery = 50
@@ -105,7 +106,9 @@ func (b *bench) run(ctx context.Context) {
 	conn, err := pgx.Connect(ctx, b.db.URL)
 	b.must(err)
 	began := time.Now()
-	mirror := b.spawn("mirror", "--addr", b.address, "--url", b.db.URL)
+	node := b.cluster.Nodes[0]
+	mirror, err := b.cluster.StartClient("mirror", node.Env, self, "mirror", "--addr", node.GRPC, "--url", b.db.URL)
+	b.must(err)
 	b.await("the copy", func() bool {
 		var done bool
 		return conn.QueryRow(ctx, "SELECT NOT copying FROM mirror._status").Scan(&done) == nil && done
@@ -113,7 +116,7 @@ func (b *bench) run(ctx context.Context) {
 	log.Printf("copy: %.1f s, with %.1f s of the mirror's CPU; its peak memory: %s", time.Since(began).Seconds(), cpu(mirror).Seconds(), peakMemory(mirror))
 
 	samples := make(chan sample, callers)
-	mirrorBefore, nodeBefore := cpu(mirror), cpu(b.node)
+	mirrorBefore, nodeBefore := cpu(mirror), cpu(node.Process)
 	go func() {
 		defer close(samples)
 		began := time.Now()
@@ -128,7 +131,7 @@ func (b *bench) run(ctx context.Context) {
 	lags := b.lags(ctx, conn, samples)
 	log.Printf("following %.0f commands/s (%.2f of the capacity): lag p50 %v, p99 %v, max %v, from %d samples", rate, rate/capacity,
 		lags[len(lags)/2], lags[len(lags)*99/100], lags[len(lags)-1], len(lags))
-	log.Printf("the mirror used %.2f of the node's CPU time; its peak memory: %s", (cpu(mirror)-mirrorBefore).Seconds()/(cpu(b.node)-nodeBefore).Seconds(), peakMemory(mirror))
+	log.Printf("the mirror used %.2f of the node's CPU time; its peak memory: %s", (cpu(mirror)-mirrorBefore).Seconds()/(cpu(node.Process)-nodeBefore).Seconds(), peakMemory(mirror))
 	b.await("every command to be in the table", func() bool {
 		var rows, sum int64
 		b.must(conn.QueryRow(ctx, "SELECT count(*), sum(amount_minor) FROM mirror.order").Scan(&rows, &sum))

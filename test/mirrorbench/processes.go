@@ -5,21 +5,14 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"log"
-	"os"
-	"os/exec"
-	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"writ/actors/client"
-	"writ/cmd/node/cli"
+	"writ/internal/tools/process"
 	"writ/test/servers"
 )
 
@@ -30,8 +23,7 @@ const patience = 5 * time.Minute
 type bench struct {
 	options
 	db      *servers.RestartableDatabase
-	node    int // its process id
-	address string
+	cluster *process.Cluster // of one node
 	client  *client.Client
 	sent    atomic.Int64
 
@@ -72,50 +64,25 @@ func (b *bench) await(what string, done func() bool) {
 
 func (b *bench) start() {
 	b.db = servers.RestartablePostgres(b, "--fsync=on", "--shared_buffers=128MB") // PostgreSQL's defaults
-	dir, err := os.MkdirTemp("", "mirrorbench")
+	var err error
+	b.cluster, err = process.StartCluster(context.Background(), "mirrorbench", 1, process.Node{Binary: self, Env: []string{childVariable + "=1"}})
 	b.must(err)
-	b.Cleanup(func() { _ = os.RemoveAll(dir) })
-	free := servers.Listen(b)
-	b.address = free.Addr().String()
-	b.must(free.Close())
-	const anyPort = "127.0.0.1:0"
-	b.node = b.spawn("serve", "--id", "n1", "--cluster", "mirrorbench", "--initial-nodes", "n1", "--dir", dir,
-		"--grpc", b.address, "--http", anyPort, "--gossip", anyPort, "--raft", anyPort)
-	b.await("the node", func() bool {
-		return cli.Run(context.Background(), []string{"entities", "count", "--kind", "order", "--addr", b.address}, io.Discard, io.Discard) == 0
-	})
-	b.client, err = client.New(client.Config{Addresses: []string{b.address}})
-	b.must(err)
-}
-
-// spawn runs a subcommand in a process, and returns its id.
-func (b *bench) spawn(args ...string) int {
-	var output strings.Builder
-	child := exec.Command("/proc/self/exe", args...)
-	child.Env, child.Stderr = append(os.Environ(), childVariable+"=1"), &output
-	child.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	b.must(child.Start())
 	b.Cleanup(func() {
-		_, _ = child.Process.Kill(), child.Wait()
-		if child.ProcessState.Exited() {
-			log.Printf("writ %s has exited:\n%s", args[0], &output)
+		if err := b.cluster.Close(); err != nil {
+			log.Print(err)
 		}
 	})
-	return child.Process.Pid
+	b.client, err = client.New(client.Config{Addresses: []string{b.cluster.Nodes[0].GRPC}})
+	b.must(err)
 }
 
-func cpu(pid int) (total time.Duration) {
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // a child has this file until it is waited for
-	for _, field := range strings.Fields(string(stat))[13:15] {
-		ticks, _ := strconv.Atoi(field)
-		total += time.Duration(ticks) * 10 * time.Millisecond
-	}
-	return total
+func cpu(p *process.Process) time.Duration {
+	used, _ := process.CPUTime(p.PID()) // closing the cluster reports a process that has exited
+	return used
 }
 
 // peakMemory returns the peak resident memory of a process, which includes its binary.
-func peakMemory(pid int) string {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // as in cpu
-	kib, _ := strconv.Atoi(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindStringSubmatch(string(status))[1])
-	return fmt.Sprint(kib>>10, " MiB")
+func peakMemory(p *process.Process) string {
+	kib, _ := process.Stat(p.PID(), "status", "VmHWM") // as in cpu
+	return fmt.Sprint(int(kib)>>10, " MiB")
 }

@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -114,21 +114,22 @@ func bench(ctx context.Context, r *run, prefix, addresses, flags []string) (figu
 }
 
 func startWrit(ctx context.Context, r *run, nodes int) (addresses []string, err error) {
-	var names, gossip []string
-	for i := range nodes {
-		names, addresses = append(names, fmt.Sprint("n", i+1)), append(addresses, r.addressOn(i))
-		gossip, r.http = append(gossip, r.addressOn(i)), append(r.http, r.addressOn(i))
+	var addrs []string
+	for i := range nodes * process.AddrsPerNode {
+		addrs = append(addrs, r.addressOn(i/process.AddrsPerNode))
 	}
-	for i, name := range names {
-		if err := r.start(r.on(i)(r.server, "serve", "--cluster", "peers", "--id", name, "--dir", filepath.Join(r.dir, name),
-			"--grpc", addresses[i], "--http", r.http[i], "--http-api", "on", "--gossip", gossip[i], "--raft", r.addressOn(i),
-			"--initial-nodes", strings.Join(names, ","), "--join", strings.Join(gossip, ","))); err != nil {
+	layout := process.Layout("peers", r.dir, addrs)
+	for i, n := range layout {
+		addresses, r.http = append(addresses, n.GRPC), append(r.http, n.HTTP)
+		if err := r.start(r.on(i)(append([]string{r.server}, n.Args("--http-api", "on")...)...)); err != nil {
 			return nil, err
 		}
 	}
-	for _, address := range r.http {
-		if out, err := exec.CommandContext(ctx, r.writ, "health", "--http", address, "--wait", "30s").CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("writ health: %w: %s", err, out)
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for _, n := range layout {
+		if err := eventually(ctx, func() error { return n.Ready(ctx) }); err != nil {
+			return nil, err
 		}
 	}
 	return addresses, nil

@@ -170,7 +170,9 @@ func wait(ctx context.Context, n *cluster, o options, report *log.Logger) error 
 	}
 	approved := time.Now()
 	<-time.After(waitingWindow)
-	err = retry(func() error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	err = n.Nodes[0].Await(ctx, 250*time.Millisecond, func(ctx context.Context) error {
 		left, err := n.writ(ctx, "sagas", "count", "--state", "all", "--json")
 		if len(bytes.TrimSpace(left)) > 0 {
 			return fmt.Errorf("these sagas are left: %s", left)

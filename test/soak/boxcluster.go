@@ -19,6 +19,7 @@ import (
 
 	"writ/actors/client"
 	"writ/internal/base/util/pause"
+	"writ/internal/tools/process"
 )
 
 const (
@@ -120,7 +121,7 @@ func (c *boxCluster) watch(ctx context.Context, kills int, work func(context.Con
 			if err := n.alive(); err != nil {
 				return fmt.Errorf("%s: %w", n.id, err)
 			}
-			kB, _ := n.proc("status", "RssAnon") // the next round reports a node that has exited
+			kB, _ := process.Stat(n.pid, "status", "RssAnon") // the next round reports a node that has exited
 			c.peak = max(c.peak, kB*1024)
 		}
 		if kills > 0 && time.Since(started) > killInterval {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"writ/internal/base/util/pause"
+	"writ/internal/tools/process"
 )
 
 // burstKills is how often a node is killed while it works off a burst.
@@ -109,7 +110,7 @@ func outage(ctx context.Context, o options) (results []result, _ error) {
 func (c *boxCluster) throughput(ctx context.Context, duration time.Duration) (rate, cpu float64, _ error) {
 	used := func() (sum time.Duration) {
 		for _, n := range c.nodes {
-			own, _ := cpuTime(n.pid) // watch reports a node that has exited
+			own, _ := process.CPUTime(n.pid) // watch reports a node that has exited
 			sum += own
 		}
 		return sum

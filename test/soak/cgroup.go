@@ -38,6 +38,11 @@ func (g cpuGroup) write(file, value string) error {
 
 func (g cpuGroup) add(pid int) error { return g.write("cgroup.procs", strconv.Itoa(pid)) }
 
+// enter returns a command that runs the rest of its arguments in the group.
+func (g cpuGroup) enter() []string {
+	return []string{"/bin/sh", "-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, g.dir}
+}
+
 // limit sets the group's CPU limit. 0 removes it.
 func (g cpuGroup) limit(cores float64) error {
 	switch {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
@@ -15,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -117,7 +116,7 @@ func idle(ctx context.Context, o options) ([]result, error) {
 			case <-time.After(wait):
 			}
 			for _, n := range nodes {
-				cpu, err := cpuTime(n.pid)
+				cpu, err := process.CPUTime(n.pid)
 				if err = errors.Join(err, n.alive()); err != nil {
 					return nil, err
 				}
@@ -126,16 +125,4 @@ func idle(ctx context.Context, o options) ([]result, error) {
 		}
 		return []result{{name: "percent of one core, all nodes together", value: 100 * float64(used[1]-used[0]) / float64(o.brief/3)}}, nil
 	})
-}
-
-// cpuTime adds up a process's threads, whose times are more precise than that of the process.
-func cpuTime(pid int) (sum time.Duration, _ error) {
-	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-	for _, file := range files {
-		text, readErr := os.ReadFile(file)
-		var nanos int64
-		_, scanErr := fmt.Sscan(string(text), &nanos)
-		sum, err = sum+time.Duration(nanos), errors.Join(err, readErr, scanErr)
-	}
-	return sum, err
 }

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"writ/actors/client"
+	"writ/internal/tools/process"
 	accountv1 "writ/proto/writ/account/v1"
 )
 
@@ -59,7 +60,7 @@ func batchJob(ctx context.Context, o options) ([]result, error) {
 		if err != nil {
 			return nil, err
 		}
-		anonymousKB, err := n.proc("status", "RssAnon")
+		anonymousKB, err := process.Stat(n.pid, "status", "RssAnon")
 		return append(append(ofJob, ofExport...), result{name: "anonymous memory at the end, MB", value: anonymousKB * 1024 / 1e6}), errors.Join(err, n.alive())
 	})
 }

@@ -11,6 +11,8 @@ import (
 	"os/exec"
 	"strconv"
 	"time"
+
+	"writ/internal/tools/process"
 )
 
 // trace is what happened during a load. It is saved as JSON.
@@ -73,13 +75,13 @@ func (n *node) sample(ctx context.Context, t *trace, client *os.Process, duratio
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-n.exited:
+		case <-n.process.Ended():
 			return n.alive()
 		case <-tick.C:
 		}
 		metrics, err := n.metrics(ctx)
-		anonymousKB, statusErr := n.proc("status", "RssAnon")
-		written, ioErr := n.proc("io", "write_bytes")
+		anonymousKB, statusErr := process.Stat(n.pid, "status", "RssAnon")
+		written, ioErr := process.Stat(n.pid, "io", "write_bytes")
 		if err := errors.Join(err, statusErr, ioErr); err != nil {
 			return err
 		}
@@ -87,7 +89,7 @@ func (n *node) sample(ctx context.Context, t *trace, client *os.Process, duratio
 			Seconds: time.Since(began).Seconds(), Commands: metrics["writ_executed_total"], Pressure: metrics["writ_memory_pressure"],
 			Anonymous: anonymousKB * 1024, Disk: n.diskBytes(), Written: written, Stored: metrics["writ_shard_file_live_bytes"],
 		}
-		u.ClientCPU, _ = cpuTime(client.Pid) // a client that has ended reports its own error
+		u.ClientCPU, _ = process.CPUTime(client.Pid) // a client that has ended reports its own error
 		t.Usage = append(t.Usage, u)
 		if i%10 == 0 {
 			log.Printf("%4.0f s: %.0f commands, memory %.0f MB, pressure %.2f, disk %.0f MB, written %.0f MB",

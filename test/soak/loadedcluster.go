@@ -95,7 +95,7 @@ func withLoad(ctx context.Context, o options, setup loadSetup, experiment func(*
 
 func (c *loadedCluster) startNodes(ctx context.Context, setup loadSetup) error {
 	for i, n := range c.nodes {
-		n.env, n.flags, n.started = []string{churnNodeEnv + "=1"}, []string{"--memory-max-mb", "256", "--http-api", "on"}, c.groups[i].add
+		n.env, n.flags, n.cgroup = []string{churnNodeEnv + "=1"}, []string{"--memory-max-mb", "256", "--http-api", "on"}, &c.groups[i]
 	}
 	if setup.prepare != nil {
 		if err := setup.prepare(c.nodes); err != nil {

@@ -19,6 +19,7 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/internal/base/util/pause"
+	"writ/internal/tools/process"
 )
 
 const (
@@ -119,7 +120,7 @@ func (n *node) killRepeatedly(ctx context.Context, load *mixedLoad) (peak float6
 	for kills := 0; ; kills++ {
 		before, end := load.commands.Load(), time.Now().Add(n.mixed/(mixedKills+1))
 		if err := n.await(ctx, 100*time.Millisecond, func() bool {
-			kB, _ := n.proc("status", "RssAnon") // await reports a node that has exited
+			kB, _ := process.Stat(n.pid, "status", "RssAnon") // await reports a node that has exited
 			peak = max(peak, kB*1024)
 			return time.Now().After(end) && load.commands.Load() > before
 		}); err != nil {

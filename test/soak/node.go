@@ -18,6 +18,7 @@ import (
 	"syscall"
 	"time"
 
+	"writ/internal/tools/process"
 	"writ/test/chaos"
 )
 
@@ -31,15 +32,14 @@ type node struct {
 	cluster []*node // all of its nodes
 	// auditWait, if set, shortens the time for which an audit waits for events in flight.
 	auditWait time.Duration
-	// started, if set, is called with each new process.
-	started func(pid int) error
+	// cgroup, if set, limits the node's CPU time.
+	cgroup *cpuGroup
 	// seat, if set, is the node's network namespace.
 	seat *chaos.Seat
 	lan  *chaos.LAN // closed after the experiment, if set
 
-	cmd    *exec.Cmd
-	exited chan struct{}
-	pid    int // of the node itself, as the host sees it
+	process *process.Process // nil after stop
+	pid     int              // of the node itself, as the host sees it
 }
 
 // withNode runs an experiment on a new data directory, and cleans up after it.
@@ -68,8 +68,7 @@ func withNode(ctx context.Context, o options, experiment func(*node) ([]result, 
 	}
 	results, err := experiment(n)
 	if err != nil {
-		said, _ := os.ReadFile(n.logPath())
-		err = fmt.Errorf("%w\n%s", errors.Join(err, n.alive()), said[max(0, len(said)-3000):])
+		err = fmt.Errorf("%w\n%s", errors.Join(err, n.alive()), process.Tail(n.logPath(), 20))
 	}
 	n.stop(ctx, syscall.SIGKILL)
 	if n.lan != nil {
@@ -111,15 +110,31 @@ func (n *node) address(port int) string {
 }
 
 func addresses(nodes []*node, port int) string {
-	return list(nodes, func(n *node) string { return n.address(port) })
-}
-
-func list(nodes []*node, of func(*node) string) string {
 	var all []string
 	for _, n := range nodes {
-		all = append(all, of(n))
+		all = append(all, n.address(port))
 	}
 	return strings.Join(all, ",")
+}
+
+// wrapper returns the command that puts the node into its cgroup, namespace and container.
+func (n *node) wrapper() (args []string) {
+	if n.cgroup != nil {
+		args = n.cgroup.enter()
+	}
+	if n.seat != nil {
+		args = append(args, n.seat.Enter()...)
+	}
+	if !n.contained() {
+		return args
+	}
+	limit := strconv.Itoa(n.memoryMB) + "m"
+	args = append(args, "docker", "run", "--name", n.name(), "--memory", limit, "--memory-swap", limit, "--network", "host",
+		"--user", fmt.Sprint(os.Getuid(), ":", os.Getgid()), "-v", n.root+":"+n.root, "-v", n.writ+":"+n.writ+":ro")
+	for _, variable := range n.env {
+		args = append(args, "--env", variable)
+	}
+	return append(args, n.name())
 }
 
 // start returns when the node is ready, and says how long that took.
@@ -130,45 +145,18 @@ func (n *node) start(ctx context.Context) (time.Duration, error) {
 		return 0, fmt.Errorf("%w: choose other ports with -port", err)
 	}
 	_ = free.Close()
-	args := append([]string{
-		n.writ, "serve", "--cluster", "soak", "--id", n.id, "--initial-nodes", list(n.cluster, func(n *node) string { return n.id }), "--dir", n.dataDir(),
-		"--grpc", n.address(grpcPort), "--http", n.address(httpPort), "--gossip", n.address(gossipPort), "--raft", n.address(raftPort),
-	}, n.flags...)
-	if n.seat != nil {
-		args = append(n.seat.Enter(), args...)
+	p := process.Node{Binary: n.writ, Flags: n.flags, Env: n.env, Log: n.logPath(), Wrapper: n.wrapper()}
+	p.ID, p.Dir, p.Cluster = n.id, n.dataDir(), "soak"
+	p.Addrs = process.Addrs{GRPC: n.address(grpcPort), HTTP: n.address(httpPort), Gossip: n.address(gossipPort), Raft: n.address(raftPort)}
+	for _, member := range n.cluster {
+		p.InitialNodes = append(p.InitialNodes, member.id)
 	}
-	if n.contained() {
-		limit := strconv.Itoa(n.memoryMB) + "m"
-		run := []string{
-			"docker", "run", "--name", n.name(), "--memory", limit, "--memory-swap", limit, "--network", "host",
-			"--user", fmt.Sprint(os.Getuid(), ":", os.Getgid()), "-v", n.root + ":" + n.root, "-v", n.writ + ":" + n.writ + ":ro",
-		}
-		for _, variable := range n.env {
-			run = append(run, "--env", variable)
-		}
-		args = append(append(run, n.name()), args...)
-	}
-	output, err := os.OpenFile(n.logPath(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
+	began := time.Now()
+	if err := p.Start(); err != nil {
 		return 0, err
 	}
-	defer func() { _ = output.Close() }()
-	cmd, exited, began := exec.CommandContext(context.WithoutCancel(ctx), args[0], args[1:]...), make(chan struct{}), time.Now()
-	cmd.Stdout, cmd.Stderr, cmd.Env = output, output, append(os.Environ(), n.env...)
-	if err := cmd.Start(); err != nil {
-		return 0, err
-	}
-	n.cmd, n.exited, n.pid = cmd, exited, cmd.Process.Pid
-	go func() { // ends with the process, which stop waits for
-		_ = cmd.Wait()
-		close(exited)
-	}()
-	if n.started != nil {
-		if err := n.started(n.pid); err != nil {
-			return 0, err
-		}
-	}
-	if err := n.await(ctx, 50*time.Millisecond, func() bool { _, err := n.get(ctx, "/readyz"); return err == nil }); err != nil {
+	n.process, n.pid = p.Process, p.PID()
+	if err := n.await(ctx, 50*time.Millisecond, func() bool { return p.Ready(ctx) == nil }); err != nil {
 		return 0, fmt.Errorf("wait until the node is ready: %w", err)
 	}
 	took := time.Since(began)
@@ -186,42 +174,36 @@ func (n *node) start(ctx context.Context) (time.Duration, error) {
 func (n *node) await(ctx context.Context, every time.Duration, done func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
-	for !done() {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-n.exited:
-			return n.alive()
-		case <-time.After(every):
+	return n.process.Await(ctx, every, func(context.Context) error {
+		if !done() {
+			return errors.New("the condition does not hold")
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // alive is an error if the node has exited by itself.
 func (n *node) alive() error {
-	select {
-	case <-n.exited:
-		return fmt.Errorf("the node has exited: %v (status 137 is a kill for lack of memory)", n.cmd.ProcessState)
-	default:
+	if n.process == nil || n.process.Running() {
 		return nil
 	}
+	return fmt.Errorf("the node has exited: %v (status 137 is a kill for lack of memory)", n.process.Wait())
 }
 
 // stop sends a signal and waits for the node to exit. The node may have exited already.
 func (n *node) stop(ctx context.Context, signal syscall.Signal) {
-	if n.cmd == nil {
+	if n.process == nil {
 		return
 	}
 	if ctx := context.WithoutCancel(ctx); n.contained() {
 		_, _ = docker(ctx, nil, "kill", "--signal", strconv.Itoa(int(signal)), n.name())
-		<-n.exited
+		n.process.Wait()
 		_, _ = docker(ctx, nil, "rm", "--force", n.name())
 	} else {
-		_ = n.cmd.Process.Signal(signal)
-		<-n.exited
+		_ = n.process.Signal(signal)
+		n.process.Wait()
 	}
-	n.cmd, n.exited = nil, nil
+	n.process = nil
 }
 
 // audit fails unless "writ audit" finds the node's data consistent.
@@ -231,20 +213,7 @@ func (n *node) audit(ctx context.Context) error {
 }
 
 func (n *node) get(ctx context.Context, path string) (string, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.address(httpPort)+path, nil)
-	if err != nil {
-		return "", err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err == nil && resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("GET %s: %s", path, resp.Status)
-	}
-	return string(body), err
+	return process.Get(ctx, http.DefaultClient, "http://"+n.address(httpPort)+path)
 }
 
 // metrics sums each of the node's metrics over its labels.
@@ -258,18 +227,6 @@ func (n *node) metrics(ctx context.Context) (map[string]float64, error) {
 		}
 	}
 	return sums, err
-}
-
-// proc reads a number from one of the node's files in /proc.
-func (n *node) proc(file, field string) (float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", n.pid, file))
-	if err != nil {
-		return 0, err
-	}
-	var value float64
-	_, rest, _ := strings.Cut(string(text), "\n"+field+":")
-	_, err = fmt.Sscan(rest, &value)
-	return value, err
 }
 
 // diskBytes is the space that the data directory takes.

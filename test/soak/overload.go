@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"writ/internal/tools/process"
 	"writ/test/load/plan"
 )
 
@@ -131,7 +132,7 @@ func (c *loadedCluster) requestCost(ctx context.Context, load plan.Plan) (_ floa
 	totals := func() (cpu, requests float64) {
 		for _, n := range c.nodes {
 			m, metricsErr := n.metrics(ctx)
-			used, cpuErr := cpuTime(n.pid)
+			used, cpuErr := process.CPUTime(n.pid)
 			cpu, requests, err = cpu+float64(used.Microseconds()), requests+m["writ_requests_total"], errors.Join(err, metricsErr, cpuErr)
 		}
 		return cpu, requests

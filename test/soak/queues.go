@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"os/exec"
 	"slices"
 	"time"
 
@@ -16,6 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/problem"
 	"writ/internal/base/util/pause"
+	"writ/internal/tools/process"
 	"writ/test/load/plan"
 )
 
@@ -133,20 +132,8 @@ func (c *loadedCluster) startSleeper(ctx context.Context) (stop func(), _ error)
 	if _, err := n.command(ctx, append([]string{"deploy", "--addr", n.address(grpcPort), "--"}, app...)...); err != nil {
 		return nil, err
 	}
-	worker := exec.CommandContext(ctx, app[0], app[1:]...)
-	worker.Stderr = os.Stderr
-	if err := worker.Start(); err != nil {
-		return nil, err
-	}
-	stop = func() {
-		_ = worker.Process.Kill()
-		_ = worker.Wait() // reports the signal
-	}
-	if err := c.groups[clusterNodes].add(worker.Process.Pid); err != nil {
-		stop()
-		return nil, err
-	}
-	return stop, nil
+	worker, err := process.Start(process.Command{Args: append(c.groups[clusterNodes].enter(), app...), Log: n.logPath()})
+	return worker.Kill, err
 }
 
 func (b backlog) submit(ctx context.Context, c *loadedCluster, id string, events int64) error {

@@ -85,7 +85,7 @@ func withSlowCluster(ctx context.Context, o options, size int, prepare func([]*n
 	_, err = withManyNodes(ctx, o, size, func(nodes []*node) (_ []result, err error) {
 		c := &slowCluster{options: o, nodes: nodes, victim: nodes[2], cpuGroup: groups[2]}
 		for i, n := range nodes {
-			n.env, n.started = []string{churnNodeEnv + "=1"}, groups[i].add
+			n.env, n.cgroup = []string{churnNodeEnv + "=1"}, &groups[i]
 			n.flags = []string{"--memory-max-mb", "256", fmt.Sprint("--keep-leading-when-slow=", keepLeading)}
 			err = errors.Join(err, groups[i].limit(slowNodeCores))
 		}

@@ -15,6 +15,7 @@ import (
 
 	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/pause"
+	"writ/internal/tools/process"
 	"writ/test/chaos"
 )
 
@@ -57,7 +58,7 @@ type throttledDisk struct {
 }
 
 func (d *throttledDisk) sync(bytesPerSecond float64) time.Duration {
-	written, _ := (&node{pid: os.Getpid()}).proc("io", "wchar") // a process can read its own counters
+	written, _ := process.Stat(os.Getpid(), "io", "wchar") // a process can read its own counters
 	busy := max(0, time.Until(d.free))
 	if d.written > 0 {
 		busy += time.Duration((written - d.written) / bytesPerSecond * float64(time.Second))
