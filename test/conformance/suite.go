@@ -27,6 +27,8 @@ import (
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/deploycheck"
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 	v1 "writ/proto/writ/conformance/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -41,16 +43,12 @@ type Worker struct {
 
 // Command returns the implementation that a command line runs.
 func Command(name string, args ...string) Worker {
-	command := func(t *testing.T, env string) *exec.Cmd {
-		t.Helper()
-		cmd := exec.CommandContext(context.WithoutCancel(t.Context()), name, args...)
-		cmd.Env, cmd.Stderr = append(os.Environ(), env), os.Stderr
-		return cmd
-	}
 	return Worker{
 		Manifest: func(t *testing.T) []byte {
 			t.Helper()
-			out, err := command(t, manifest.PrintEnv+"=1").Output()
+			cmd := exec.CommandContext(t.Context(), name, args...)
+			cmd.Env, cmd.Stderr = append(os.Environ(), manifest.PrintEnv+"=1"), os.Stderr
+			out, err := cmd.Output()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -58,15 +56,10 @@ func Command(name string, args ...string) Worker {
 		},
 		Start: func(t *testing.T, url string) func() {
 			t.Helper()
-			cmd := command(t, "WRIT_URL="+url)
-			if err := cmd.Start(); err != nil {
-				t.Fatal(err)
-			}
+			worker := processtest.Start(t, process.Command{Args: append([]string{name}, args...), Env: []string{"WRIT_URL=" + url}})
 			return func() {
-				_ = cmd.Process.Signal(syscall.SIGTERM) // Wait reports a process that has already ended
-				defer time.AfterFunc(20*time.Second, func() { _ = cmd.Process.Kill() }).Stop()
-				if err := cmd.Wait(); err != nil {
-					t.Errorf("the worker did not leave in order: %v", err)
+				if state := worker.Stop(syscall.SIGTERM, 20*time.Second); !state.Success() {
+					t.Errorf("the worker did not leave in order: %v", state)
 				}
 			}
 		},

@@ -7,7 +7,7 @@ import (
 
 func TestActivityAndNetwork(t *testing.T) {
 	t.Parallel()
-	nodes := start(t, "n1,n2,n3", "--tokens", file(t, tokens))
+	nodes := start(t, 3, "--tokens", file(t, tokens))
 	n, b := nodes[0], newTab(t, nodes[0])
 	n.writ(t, "lanes", "pause", "--destination", "statement/all", "--yes") // so that events wait
 	b.enter("Token", "viewer-token")
@@ -46,7 +46,7 @@ func TestActivityAndNetwork(t *testing.T) {
 	b.look("network-tunneled", "gRPC through n3", "Raft direct")
 	b.page.MustEval(`() => { window.fetch = realFetch }`)
 
-	_ = nodes[2].process.Process.Kill()
+	nodes[2].Kill()
 	b.look("network-down", "Node n3 does not answer", "down", "unknown")
 	b.press("Activity")
 	b.see("Node n3 does not answer, so its samples are not shown", "1 hour ago")

@@ -9,11 +9,14 @@ import (
 	"testing"
 
 	"github.com/go-rod/rod/lib/input"
+
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 )
 
 func TestTheApplication(t *testing.T) {
 	t.Parallel()
-	n := start(t, "n1", "--tokens", file(t, tokens))[0]
+	n := start(t, 1, "--tokens", file(t, tokens))[0]
 	hostile := markup + strings.Repeat("W", 60)
 	line := func(kind, id, key string, amount int, reference string) string {
 		return fmt.Sprintf(`{"kind": %q, "id": %q, "key": %q, "command": {"@type": "writ.account.v1.Deposit", "amount_minor": %d, "currency": "EUR", "reference": %q}}`+"\n", kind, id, key, amount, reference)
@@ -81,7 +84,7 @@ func TestTheApplication(t *testing.T) {
 	n.writ(t, "deploy", "--min-workers", "0", "--file", file(t, string(must(manifest.Output()))))
 	b.press("Apps and workers")
 	b.see("jars", "no worker")
-	spawn(t, []string{"worker"}, "WRIT_URL=http://"+n.http, "WRIT_TOKEN=worker-token")
+	processtest.Start(t, process.Command{Args: []string{n.Binary, "worker"}, Env: []string{"WRIT_URL=http://" + n.HTTP, "WRIT_TOKEN=worker-token"}})
 	b.look("apps", "jar", "ready")
 
 	t.Log("tenants")
@@ -117,13 +120,13 @@ func TestTheApplication(t *testing.T) {
 func TestProblemsOfASource(t *testing.T) {
 	t.Parallel()
 	secrets := filepath.Dir(file(t, "MDEyMzQ1Njc4OWFiY2RlZg=="))
-	n := start(t, "n1", "--tokens", file(t, tokens), "--secrets", secrets)[0]
+	n := start(t, 1, "--tokens", file(t, tokens), "--secrets", secrets)[0]
 	define := func(id string) {
 		n.writ(t, "sources", "set", "--yes", "-f", file(t, `{"shop": {"webhook": {"secret": "secret:file", "retry_horizon": "1h"},
 			"routes": {"*": {"kind": "diary", "command": "Deposit", "id": "`+id+`"}}}}`))
 	}
 	send := func(id, data string) {
-		n.mayFail(t, "sources", "send", "shop", "--secrets", secrets, "--http", n.http, "--id", id, "--data", data)
+		n.mayFail(t, "sources", "send", "shop", "--secrets", secrets, "--http", n.HTTP, "--id", id, "--data", data)
 	}
 	define("/currency")
 	send("evt_slow", `{"currency": "slow", "amount_minor": 13}`)
@@ -174,32 +177,23 @@ func TestProblemsOfASource(t *testing.T) {
 
 func TestANodeThatRefusesAKind(t *testing.T) {
 	t.Parallel()
-	n := start(t, "n1", "--http-api", "on")[0]
+	n := start(t, 1, "--http-api", "on")[0]
 	n.writ(t, "submit", "--kind", "diary", "--id", "ann", "--key", "k", "--command", "Deposit", "--data", `{"amount_minor": 1}`)
 	b := newTab(t, n)
 	b.see("4 of 4")
-	_ = n.process.Process.Signal(os.Interrupt)
-	_ = n.process.Wait()
-	spawn(t, n.process.Args[1:], "CONSOLENODE_MISREAD=1")
-	b.look("refused-kind", "refuses to serve", "kind diary", "writ.account.v1.Balance")
-}
-
-// spawn runs the program until the test ends.
-func spawn(t *testing.T, args []string, env ...string) {
-	t.Helper()
-	cmd := exec.CommandContext(t.Context(), os.Getenv("WRIT_NODE"), args...)
-	cmd.Env = append(os.Environ(), env...)
-	if err := cmd.Start(); err != nil {
+	n.Stop(os.Interrupt, waitLimit)
+	n.Env = []string{"CONSOLENODE_MISREAD=1"}
+	if err := n.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Wait() })
+	b.look("refused-kind", "refuses to serve", "kind diary", "writ.account.v1.Balance")
 }
 
 // mayFail runs a subcommand whose exit status says that a command was not executed.
 func (n node) mayFail(t *testing.T, args ...string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Getenv("WRIT_NODE"), args...)
-	cmd.Env = append(os.Environ(), "WRIT_ADDR="+n.grpc, "WRIT_TOKEN=operator-token")
+	cmd.Env = append(os.Environ(), "WRIT_ADDR="+n.GRPC, "WRIT_TOKEN=operator-token")
 	out, _ := cmd.CombinedOutput()
 	t.Logf("writ %s: %s", args[0], out)
 }

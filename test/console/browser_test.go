@@ -23,7 +23,7 @@ type tab struct {
 
 func newTab(t *testing.T, n node) *tab {
 	t.Helper()
-	return openTab(t, "http://"+n.http)
+	return openTab(t, "http://"+n.HTTP)
 }
 
 func openTab(t *testing.T, url string) *tab {

@@ -2,20 +2,16 @@ package console
 
 import (
 	"encoding/json"
-	"errors"
-	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync"
-	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
+
+	"writ/internal/tools/process"
 )
 
 const (
@@ -28,10 +24,7 @@ const (
 	"client-token": {"name": "shop", "tenant": "acme"}}`
 )
 
-type node struct {
-	grpc, http string
-	process    *exec.Cmd
-}
+type node struct{ *process.Node }
 
 func must[T any](v T, err error) T {
 	if err != nil {
@@ -49,60 +42,43 @@ func file(t *testing.T, text string) string {
 	return path
 }
 
-// firstPort is below the ports that the system hands out, so that a browser or another test's
-// server cannot take one before its node listens.
-const firstPort = 9400
-
-var portsTried atomic.Int32
-
-// addresses are free, and each is returned only once.
-func addresses(n int) (list []string) {
-	for len(list) < n {
-		address := fmt.Sprint("127.0.0.1:", firstPort+portsTried.Add(1))
-		if l, err := net.Listen("tcp", address); !errors.Is(err, syscall.EADDRINUSE) {
-			_ = must(l, err).Close()
-			list = append(list, address)
-		}
-	}
-	return list
+func start(t *testing.T, size int, flags ...string) []node {
+	t.Helper()
+	return startNamed(t, "test", size, flags...)
 }
 
-func start(t *testing.T, names string, flags ...string) (nodes []node) {
+// startNamed starts a cluster whose name selects the kinds of test/consolenode.
+func startNamed(t *testing.T, name string, size int, flags ...string) (nodes []node) {
 	t.Helper()
 	if os.Getenv("WRIT_NODE") == "" {
 		t.Fatal(`WRIT_NODE must name the program: run "make console"`)
 	}
-	ids := strings.Split(names, ",")
-	all := addresses(4 * len(ids))
-	for i, id := range ids {
-		at := all[4*i:]
-		cmd := exec.CommandContext(t.Context(), os.Getenv("WRIT_NODE"), append([]string{
-			"serve", "--id", id, "--dir", t.TempDir(), "--cluster", "test", "--shards", "4", "--initial-nodes", names, "--join", all[2],
-			"--grpc", at[0], "--http", at[1], "--gossip", at[2], "--raft", at[3], "--gossip-key", "MDEyMzQ1Njc4OWFiY2RlZg==",
-		}, flags...)...)
-		var log strings.Builder
-		cmd.Stderr = &log
-		if err := cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			_ = cmd.Wait()
+	cluster, err := process.StartCluster(t.Context(), name, size, process.Node{
+		Binary: os.Getenv("WRIT_NODE"), Flags: append([]string{"--shards", "4", "--gossip-key", "MDEyMzQ1Njc4OWFiY2RlZg=="}, flags...),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range cluster.Nodes {
+		nodes = append(nodes, node{n})
+	}
+	t.Cleanup(func() {
+		for _, n := range nodes {
 			if t.Failed() {
-				t.Logf("the end of the log of %s: %s", id, log.String()[max(0, log.Len()-1000):])
+				t.Logf("the end of the log of %s: %s", n.ID, process.Tail(n.Log, 10))
 			}
-		})
-		nodes = append(nodes, node{at[0], at[1], cmd})
-	}
-	for _, n := range nodes {
-		n.writ(t, "health", "--http", n.http, "--wait", waitLimit.String())
-	}
+		}
+		if err := cluster.Close(); err != nil {
+			t.Error(err)
+		}
+	})
 	return nodes
 }
 
 func (n node) writ(t *testing.T, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Getenv("WRIT_NODE"), args...)
-	cmd.Env = append(os.Environ(), "WRIT_ADDR="+n.grpc, "WRIT_TOKEN=operator-token")
+	cmd.Env = append(os.Environ(), "WRIT_ADDR="+n.GRPC, "WRIT_TOKEN=operator-token")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("writ %q: %v\n%s", args, err, out)

@@ -17,7 +17,7 @@ const markup = `<img src=x onerror=alert(1)><b>&amp;"'#?%2F/..`
 // One cluster goes through a bad day: each step needs what the ones before have left.
 func TestABadDay(t *testing.T) {
 	t.Parallel()
-	nodes := start(t, "n1,n2,n3", "--tokens", file(t, tokens))
+	nodes := start(t, 3, "--tokens", file(t, tokens))
 	n, b := nodes[0], newTab(t, nodes[0])
 	b.look("sign-in", "This cluster requires a token")
 	b.enter("Token", "wrong")
@@ -157,13 +157,13 @@ func TestABadDay(t *testing.T) {
 	t.Log("nodes die")
 	b.press("Sign out")
 	b.enter("Token", "viewer-token")
-	_ = nodes[2].process.Process.Kill()
+	nodes[2].Kill()
 	b.press("Shards")
 	b.look("shards", "degraded", "Node n3, which has a replica, does not answer")
-	_ = nodes[1].process.Process.Kill()
+	nodes[1].Kill()
 	b.press("Overview")
 	b.look("overview-down", "4 shards down", "Node n2 does not answer", "Critical: node_down")
-	_ = n.process.Process.Kill()
+	n.Kill()
 	b.see("This node does not respond")
 }
 
@@ -171,7 +171,7 @@ func TestWithoutTokens(t *testing.T) {
 	t.Parallel()
 	foreign := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "<!doctype html>") }))
 	defer foreign.Close()
-	n := start(t, "n1", "--http-api", "on", "--http-origins", foreign.URL)[0]
+	n := start(t, 1, "--http-api", "on", "--http-origins", foreign.URL)[0]
 	var lines string
 	for i := range 51 {
 		lines += fmt.Sprintf(`{"kind": "account", "id": "a%02d", "key": "k%[1]d", "command": {"@type": "writ.account.v1.Deposit", "amount_minor": 1, "currency": "EUR"}}`+"\n", i)

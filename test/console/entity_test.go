@@ -8,12 +8,12 @@ import (
 func TestTablesAndQueries(t *testing.T) {
 	t.Parallel()
 	secrets := filepath.Dir(file(t, "MDEyMzQ1Njc4OWFiY2RlZg=="))
-	n := start(t, "n1", "--http-api", "on", "--secrets", secrets)[0]
+	n := start(t, 1, "--http-api", "on", "--secrets", secrets)[0]
 	n.deposit(t, "alice", "k")
 	// Of the built-in kinds, only a source's intake has tables. This webhook is rejected, and so is stored in them.
 	n.writ(t, "sources", "set", "-f", file(t, `{"shop": {"webhook": {"secret": "secret:file", "retry_horizon": "1h"},
 		"routes": {"*": {"kind": "account", "command": "Deposit", "id": "/reference"}}}}`))
-	n.writ(t, "sources", "send", "shop", "--secrets", secrets, "--http", n.http, "--id", "evt_7", "--data", `{"reference": "alice", "amount_minor": 1, "currency": "USD"}`)
+	n.writ(t, "sources", "send", "shop", "--secrets", secrets, "--http", n.HTTP, "--id", "evt_7", "--data", `{"reference": "alice", "amount_minor": 1, "currency": "USD"}`)
 
 	b := newTab(t, n)
 	b.open("entity?entity=writ.intake/shop")

@@ -2,7 +2,10 @@ module writ/test/console
 
 go 1.26.0
 
-require github.com/go-rod/rod v0.116.2
+require (
+	github.com/go-rod/rod v0.116.2
+	writ v0.0.0
+)
 
 require (
 	github.com/ysmood/fetchup v0.2.3 // indirect
@@ -10,4 +13,7 @@ require (
 	github.com/ysmood/got v0.40.0 // indirect
 	github.com/ysmood/gson v0.7.3 // indirect
 	github.com/ysmood/leakless v0.9.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 )
+
+replace writ => ../..

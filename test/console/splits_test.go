@@ -4,7 +4,7 @@ import "testing"
 
 func TestRangesAndSplits(t *testing.T) {
 	t.Parallel()
-	nodes := start(t, "n1,n2,n3", "--http-api", "on")
+	nodes := start(t, 3, "--http-api", "on")
 	n, b := nodes[0], newTab(t, nodes[0])
 	n.writ(t, "cluster", "split", "--auto", "on")
 	b.open("shards")
@@ -19,7 +19,7 @@ func TestRangesAndSplits(t *testing.T) {
 	}`)
 
 	t.Log("a split waits while a replica is down")
-	_ = nodes[2].process.Process.Kill()
+	nodes[2].Kill()
 	b.see("Node n3, which has a replica, does not answer")
 	n.writ(t, "cluster", "split", "0", "--wait", "0s")
 	b.look("splits", "Running splits", "An operator asked for it")

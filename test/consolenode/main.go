@@ -1,5 +1,5 @@
 // Command consolenode is the node that test/console runs. It adds a kind with a journal, timers and a
-// deferred reply to the built-in ones. With the argument "worker", it is the worker of an app. A node named
+// deferred reply to the built-in ones. With the argument "worker", it is the worker of an app. A cluster named
 // "shop" has the kinds of test/sagashop instead.
 package main
 
@@ -51,7 +51,7 @@ func main() {
 		worker.Main(worker.App{Name: "jars", Kinds: []entity.Definer{idle[*accountv1.Balance]("jar")}})
 	case os.Getenv("CONSOLENODE_MISREAD") != "": // a release that has changed the type of a state
 		cli.Main(append(account.Kinds(), idle[*accountv1.Posted]("diary"))...)
-	case slices.Contains(os.Args, "shop"): // the name of the node
+	case slices.Contains(os.Args, "shop"): // the name of the cluster
 		cli.Main(sagashop.Kinds()...)
 	default:
 		cli.Main(append(account.Kinds(), diary())...)

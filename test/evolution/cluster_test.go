@@ -7,11 +7,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"writ/actors/account"
@@ -19,6 +16,8 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/wait"
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 )
 
 // cluster is one node, as its users reach it.
@@ -46,14 +45,7 @@ func (c cluster) deploy(flags string, worker []string) (status int, output strin
 
 // start runs a worker until stop is called or the test ends.
 func (c cluster) start(worker []string) (stop func()) {
-	cmd := exec.CommandContext(c.Context(), worker[0], worker[1:]...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), "WRIT_URL="+c.url), c.Output()
-	if err := cmd.Start(); err != nil {
-		c.Fatal(err)
-	}
-	stop = sync.OnceFunc(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
-	c.Cleanup(stop)
-	return stop
+	return processtest.Start(c.T, process.Command{Args: worker, Env: []string{"WRIT_URL=" + c.url}}).Kill
 }
 
 // call sends a request, which is a POST if it has a body. Like a client, it retries while the cluster asks for that.

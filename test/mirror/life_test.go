@@ -5,7 +5,6 @@ package mirror
 import (
 	"context"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net/http"
 	"strconv"
@@ -24,6 +23,7 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/wait"
+	"writ/internal/tools/process"
 	"writ/test/servers"
 )
 
@@ -173,10 +173,9 @@ func TestTablesEqualTheExportThroughAClustersLife(t *testing.T) {
 		FROM revenue WHERE seller = 'ann'`)
 
 	w.writ("health", "--http", web, "--wait", "2m")
-	res, err := http.Get("http://" + web + "/metrics")
+	metrics, err := process.Get(w.Context(), http.DefaultClient, "http://"+web+"/metrics")
 	w.must(err)
-	defer res.Body.Close()
-	if metrics, _ := io.ReadAll(res.Body); !strings.Contains(string(metrics), `writ_mirror_lag_seconds{kind="order"}`) {
+	if !strings.Contains(metrics, `writ_mirror_lag_seconds{kind="order"}`) {
 		t.Errorf("the metrics lack the lag:\n%s", metrics)
 	}
 }

@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -25,6 +24,8 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/base/util/wait"
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 	"writ/test/servers"
 )
 
@@ -94,24 +95,13 @@ func (w *world) writ(args ...string) string {
 	return out
 }
 
-// spawn starts a process that runs until it is killed.
-func (w *world) spawn(env []string, args ...string) (kill func()) {
-	w.Helper()
-	cmd := exec.Command(args[0], args[1:]...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), env...), w.Output()
-	w.must(cmd.Start())
-	kill = sync.OnceFunc(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
-	w.Cleanup(kill)
-	return kill
-}
-
 // startMirror starts a mirror that reads the database's URL from a file.
 func (w *world) startMirror(flags ...string) (kill func()) {
 	w.Helper()
 	file := filepath.Join(w.TempDir(), "url")
 	w.must(os.WriteFile(file, []byte(w.db.URL+"\n"), 0o600))
-	return w.spawn([]string{childVariable + "=1", "WRIT_MIRROR_URL_FILE=" + file, "WRIT_ADDR=" + w.at.GRPC, "WRIT_TOKEN=" + w.token},
-		append([]string{os.Args[0], "mirror"}, flags...)...)
+	env := []string{childVariable + "=1", "WRIT_MIRROR_URL_FILE=" + file, "WRIT_ADDR=" + w.at.GRPC, "WRIT_TOKEN=" + w.token}
+	return processtest.Start(w.T, process.Command{Args: append([]string{os.Args[0], "mirror"}, flags...), Env: env}).Kill
 }
 
 // app returns the command that runs a version of the Python app.
@@ -125,7 +115,7 @@ func (w *world) app(version string) []string {
 // deploy starts a worker of a version, and makes that the deployed one.
 func (w *world) deploy(version string) (kill func()) {
 	w.Helper()
-	kill = w.spawn(nil, w.app(version)...)
+	kill = processtest.Start(w.T, process.Command{Args: w.app(version)}).Kill
 	w.writ(append([]string{"deploy", "--wait", "2m", "--"}, w.app(version)...)...)
 	return kill
 }

@@ -2,15 +2,14 @@ package sdk
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"sync"
-	"syscall"
 	"testing"
 
 	"writ/actors/entity"
@@ -19,6 +18,8 @@ import (
 	"writ/cmd/node/testruntime"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 	"writ/test/conformance"
 	"writ/test/releases"
 )
@@ -64,7 +65,7 @@ func webServers(t *testing.T, dir string) {
 		"gunicorn": {"--preload", "--workers", "3", "--bind", "fd://3", "--config", "python:web", "web:wsgi"},
 		"uvicorn":  {"--fd", "3", "--lifespan", "on", "--log-level", "warning", "web:asgi"},
 	} {
-		url := startServer(t, current, balancer, python, append([]string{"-m", name}, args...)...)
+		url := startServer(t, current, balancer, append([]string{python, "-m", name}, args...)...)
 		wait.For(t, func(ctx context.Context) (string, error) { return "", expectBody(ctx, url+"/ready", "True") })
 		var calls sync.WaitGroup
 		for caller := range 8 {
@@ -81,7 +82,7 @@ func webServers(t *testing.T, dir string) {
 }
 
 // startServer runs a program that gets a listening socket as descriptor 3, and returns its URL.
-func startServer(t *testing.T, dir, writURL, program string, args ...string) string {
+func startServer(t *testing.T, dir, writURL string, args ...string) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -93,27 +94,14 @@ func startServer(t *testing.T, dir, writURL, program string, args ...string) str
 		t.Fatal(err)
 	}
 	defer func() { _ = socket.Close() }()
-	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), program, args...)
-	cmd.Dir, cmd.ExtraFiles, cmd.Stderr, cmd.Env = dir, []*os.File{socket}, t.Output(), append(os.Environ(), "WRIT_URL="+writURL)
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _, _ = cmd.Process.Signal(syscall.SIGTERM), cmd.Wait() })
+	processtest.Start(t, process.Command{Args: args, Dir: dir, Env: []string{"WRIT_URL=" + writURL}, Files: []*os.File{socket}})
 	return "http://" + listener.Addr().String()
 }
 
 func expectBody(ctx context.Context, url, want string) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return err
-	}
-	res, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer res.Body.Close()
-	if body, _ := io.ReadAll(res.Body); string(body) != want {
-		return fmt.Errorf("%s: got %q, want %q", url, body, want)
+	body, err := process.Get(ctx, http.DefaultClient, url)
+	if body != want {
+		return errors.Join(fmt.Errorf("%s: got %q, want %q", url, body, want), err)
 	}
 	return nil
 }

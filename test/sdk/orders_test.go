@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"writ/internal/base/util/wait"
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 	"writ/test/chaos"
 )
 
@@ -243,7 +245,7 @@ func (s *shop) start(charged func(order string) bool) {
 	server := httptest.NewServer(s.vendor)
 	s.t.Cleanup(server.Close)
 	s.addrs = s.nodes.Addrs("n1").GRPC
-	s.env = append(os.Environ(), "WRIT_URL=http://"+s.nodes.Addrs("n1").HTTP, "VENDOR_URL="+server.URL)
+	s.env = []string{"WRIT_URL=http://" + s.nodes.Addrs("n1").HTTP, "VENDOR_URL=" + server.URL}
 	s.startWorker()
 	s.deploy()
 	s.writ(`{"payments": {}, "carrier": {}}`, "sinks", "set", "-f", "-")
@@ -263,17 +265,7 @@ func (s *shop) script() string {
 }
 
 func (s *shop) startWorker() {
-	cmd := exec.CommandContext(s.t.Context(), s.program, s.script())
-	var log strings.Builder
-	cmd.Env, cmd.Stderr = s.env, &log
-	s.must(cmd.Start())
-	s.killWorker = sync.OnceFunc(func() {
-		_, _ = cmd.Process.Kill(), cmd.Wait()
-		if s.t.Failed() {
-			s.t.Log("the worker's log ends with:", log.String()[max(0, log.Len()-4000):])
-		}
-	})
-	s.t.Cleanup(s.killWorker)
+	s.killWorker = processtest.Start(s.t, process.Command{Args: []string{s.program, s.script()}, Env: s.env}).Kill
 }
 
 func (s *shop) deploy() { s.writ("", "deploy", "--", s.program, s.script()) }

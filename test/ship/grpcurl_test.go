@@ -1,8 +1,9 @@
 package ship_test
 
 import (
-	"os/exec"
 	"testing"
+
+	"writ/internal/tools/process"
 )
 
 // The grpcurl commands of the gRPC guide do what it says. They are not part of "make pages", because grpcurl takes
@@ -11,8 +12,8 @@ func TestGrpcurlGuide(t *testing.T) {
 	need(t, root+"/bin/grpcurl")
 	t.Parallel()
 	sh, at := newShell(t), ownAddress()
-	serve(t, exec.Command(program, "serve", "--id=n1", "--cluster=c", "--initial-nodes=n1", "--dir", sh.dir+"/data",
-		"--grpc", at+":7400", "--http", at+":7401", "--gossip", at+":7402", "--raft", at+":7403"))
+	node := process.Layout("c", sh.dir, []string{at + ":7400", at + ":7401", at + ":7402", at + ":7403"})[0]
+	serve(t, append([]string{program}, node.Args()...)...)
 	sh.run(t, `at=`+at+` PATH=$TREE/bin:$PATH; "$PROGRAM" health --wait 60s --http $at:7401
 		awk '/^grpcurl/,/localhost/' "$TREE/docs/guides/grpc.md" | sed s/localhost/$at/ >guide
 		for _ in 1 2; do bash -e guide || true; done # its last command is rejected

@@ -6,12 +6,14 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
-	"os/exec"
 	"regexp"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
+
+	"writ/internal/tools/process"
 )
 
 func TestPackage(t *testing.T) {
@@ -91,22 +93,20 @@ func TestPackage(t *testing.T) {
 func runUnits(t *testing.T, sh *shell, addr string) {
 	t.Helper()
 	unit := func(key string) string { return sh.run(t, "sed -n s/^"+key+"=//p writ.service") }
-	start := strings.Fields(unit("ExecStart"))
+	start := func(settings, command string) *process.Process { // like systemd, with no other variables
+		variables := regexp.MustCompile(`(?m)^\w+=.*`).FindAllString(settings, -1)
+		return serve(t, slices.Concat([]string{"env", "-i"}, variables, strings.Fields(command))...)
+	}
 	settings := unit("Environment") + "\n" + sh.run(t, "sed s/127.0.0.1/"+addr+"/ "+unit("EnvironmentFile"))
 	sh.run(t, `"$PROGRAM" serve --help`, regexp.MustCompile(`WRIT_\w+`).FindAllString(settings, -1)...)
-	node := exec.Command(start[0], start[1:]...)
-	node.Env = regexp.MustCompile(`(?m)^\w+=.*`).FindAllString(settings, -1)
-	serve(t, node)
+	node := start(settings, unit("ExecStart"))
 	sh.run(t, `"$PROGRAM" health --wait 60s --http `+addr+":7401")
-	check(t, node.Process.Signal(syscall.SIGHUP)) // a reload
+	check(t, node.Signal(syscall.SIGHUP)) // a reload
 	sh.run(t, deposit+" --addr "+addr+":7400", "executed")
 
 	settings = sh.run(t, `sed "s/127.0.0.1/`+addr+`/; s,=/var/lib,=$HERE," root/etc/writ/backup.env`)
 	sh.run(t, `"$PROGRAM" backup run --help`, regexp.MustCompile(`WRIT_\w+`).FindAllString(strings.ReplaceAll(settings, "TOKEN_FILE", "TOKEN"), -1)...)
 	options := regexp.MustCompile(`(?m)^BACKUP_OPTIONS=(.*)`).FindStringSubmatch(settings)[1]
-	start = strings.Fields(strings.Replace(sh.run(t, "sed -n s/^ExecStart=//p writ-backup.service"), "$BACKUP_OPTIONS", options, 1))
-	backups := exec.Command(start[0], start[1:]...)
-	backups.Env = regexp.MustCompile(`(?m)^\w+=.*`).FindAllString(settings, -1)
-	serve(t, backups)
+	start(settings, strings.Replace(sh.run(t, "sed -n s/^ExecStart=//p writ-backup.service"), "$BACKUP_OPTIONS", options, 1))
 	sh.run(t, awaitFile("writ-backup/*/backup.json")+`; "$PROGRAM" backup verify --from writ-backup`, "intact")
 }

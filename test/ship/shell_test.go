@@ -8,10 +8,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 )
 
 var (
@@ -69,21 +71,16 @@ func ownAddress() string {
 	return fmt.Sprintf("127.%d.%d.%d", 100+rand.N(100), rand.N(256), 1+rand.N(254))
 }
 
-// serve starts a node. Stop ends it as a supervisor would; so does the end of the test.
-func serve(t *testing.T, cmd *exec.Cmd) (stop func()) {
+// serve runs a service until the test ends, and then stops it as a supervisor would.
+func serve(t *testing.T, args ...string) *process.Process {
 	t.Helper()
-	var log strings.Builder
-	cmd.Stderr = &log
-	check(t, cmd.Start())
-	stop = sync.OnceFunc(func() {
-		_ = cmd.Process.Signal(syscall.SIGTERM) // Wait tells if it has ended before
-		defer time.AfterFunc(15*time.Second, func() { _ = cmd.Process.Kill() }).Stop()
-		if err := cmd.Wait(); err != nil || t.Failed() {
-			t.Errorf("%v: %v\n%s", cmd, err, &log)
+	p := processtest.Start(t, process.Command{Args: args})
+	t.Cleanup(func() {
+		if state := p.Stop(syscall.SIGTERM, 15*time.Second); !state.Success() {
+			t.Errorf("%q: %v", args, state)
 		}
 	})
-	t.Cleanup(stop)
-	return stop
+	return p
 }
 
 const deposit = `"$PROGRAM" submit --kind account --id alice --key k --command writ.account.v1.Deposit --json '{"amount_minor": 5, "currency": "EUR"}'`

@@ -17,20 +17,14 @@ import (
 	"writ/actors/account"
 	"writ/actors/entity"
 	"writ/cmd/node/node"
-	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 	testingv1 "writ/proto/writ/testing/v1"
 )
 
 // freePorts is the first of four ports that nobody uses, TCP or UDP.
 func freePorts(t *testing.T) string {
 	t.Helper()
-	var held process.Ports
-	t.Cleanup(func() {
-		if err := held.Release(); err != nil {
-			t.Error(err)
-		}
-	})
-	first, err := held.TakeRow(4)
+	first, err := processtest.Ports(t).TakeRow(4)
 	noError(t, err)
 	return strconv.Itoa(first)
 }

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"writ/internal/tools/process"
 )
 
 // program is the built program.
@@ -33,12 +35,13 @@ func TestDevOnANarrowHost(t *testing.T) {
 	const files = 256
 	port, _ := strconv.Atoi(freePorts(t))
 	at := func(offset int) string { return "127.0.0.2:" + strconv.Itoa(port+offset) }
-	var log locked
-	dev := exec.CommandContext(t.Context(), "sh", "-c", `ulimit -n $0 && exec "$@"`, strconv.Itoa(files),
-		program(t), "dev", "--public", "--verbose", "--nodes", "1", "--dir", t.TempDir(), "--base-port", strconv.Itoa(port))
-	dev.Stderr = &log
-	noError(t, dev.Start())
-	t.Cleanup(func() { _ = dev.Wait() })
+	log := filepath.Join(t.TempDir(), "log")
+	dev, err := process.Start(process.Command{Log: log, Args: []string{
+		"sh", "-c", `ulimit -n $0 && exec "$@"`, strconv.Itoa(files),
+		program(t), "dev", "--public", "--verbose", "--nodes", "1", "--dir", t.TempDir(), "--base-port", strconv.Itoa(port),
+	}})
+	noError(t, err)
+	t.Cleanup(dev.Kill)
 	call(t, "health", "--http", at(1), "--wait", "60s").says(t, 0)
 	// Silent connections time out, so the open files are counted after each new one.
 	peak := 0
@@ -49,7 +52,7 @@ func TestDevOnANarrowHost(t *testing.T) {
 			t.Cleanup(func() { _ = conn.Close() })
 			_, _ = conn.Write([]byte(greeting))
 			_, _ = conn.Read(make([]byte, 1)) // it is answered or turned away
-			open, err := os.ReadDir("/proc/" + strconv.Itoa(dev.Process.Pid) + "/fd")
+			open, err := os.ReadDir("/proc/" + strconv.Itoa(dev.PID()) + "/fd")
 			noError(t, err)
 			peak = max(peak, len(open))
 		}
@@ -57,7 +60,8 @@ func TestDevOnANarrowHost(t *testing.T) {
 	flood(at(1), "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n")
 	call(t, "read", "--addr", at(0), "--kind", "account", "--id", "a").says(t, 0)
 	flood(at(0), "PRI * HTTP/2.0\r\n")
-	if peak > files*7/8 || !strings.Contains(log.String(), "ulimit -n") || strings.Contains(log.String(), "too many open files") {
-		t.Errorf("up to %d files were open, and it logs:\n%s", peak, log.String())
+	text := process.Output(log, 10_000)
+	if peak > files*7/8 || !strings.Contains(text, "ulimit -n") || strings.Contains(text, "too many open files") {
+		t.Errorf("up to %d files were open, and it logs:\n%s", peak, text)
 	}
 }

@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"net"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"strconv"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -28,6 +25,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -95,18 +93,13 @@ func deadly() entity.Definer {
 }
 
 func serve(dir string, addr []string) error {
-	cfg := node.Config{
-		ID: filepath.Base(dir), Dir: dir, Cluster: "crash", Shards: 2, Kinds: append(account.Kinds(), deadly()),
-		Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)),
-	}
-	for i := range len(addr) / 4 {
-		name, own := fmt.Sprint("n", i+1), addr[4*i:4*i+4]
-		cfg.InitialNodes, cfg.Join = append(cfg.InitialNodes, name), append(cfg.Join, own[2])
-		if name == cfg.ID {
-			cfg.GRPC, cfg.HTTP, cfg.Gossip, cfg.Raft = own[0], own[1], own[2], own[3]
-		}
-	}
-	n, err := node.Start(context.Background(), cfg)
+	layout := process.Layout("crash", filepath.Dir(dir), addr)
+	own := layout[slices.IndexFunc(layout, func(n process.NodeConfig) bool { return n.Dir == dir })]
+	n, err := node.Start(context.Background(), node.Config{
+		ID: own.ID, Dir: dir, Cluster: own.Cluster, InitialNodes: own.InitialNodes, Join: own.Join,
+		GRPC: own.GRPC, HTTP: own.HTTP, Gossip: own.Gossip, Raft: own.Raft,
+		Shards: 2, Kinds: append(account.Kinds(), deadly()), Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)),
+	})
 	if err != nil {
 		return err
 	}
@@ -138,53 +131,50 @@ func supervise(t *testing.T, nodes int) *supervised {
 func (s *supervised) start(name string) {
 	t := s.t
 	t.Helper()
-	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	noError(t, err)
-	ctx, cancel := context.WithCancel(context.Background())
+	command := process.Command{
+		Args: os.Args[:1], Log: filepath.Join(t.TempDir(), "log"),
+		Env: []string{dirVariable + "=" + filepath.Join(s.dir, name), addrVariable + "=" + strings.Join(s.addr, ",")},
+	}
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		for ctx.Err() == nil {
-			cmd := exec.CommandContext(ctx, os.Args[0])
-			cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-			cmd.WaitDelay = 15 * time.Second
-			cmd.Env = append(os.Environ(), dirVariable+"="+filepath.Join(s.dir, name), addrVariable+"="+strings.Join(s.addr, ","))
-			cmd.Stderr = log
-			err := cmd.Run()
-			if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == exitCode {
-				s.deaths.Add(1)
-			} else if ctx.Err() == nil {
-				t.Errorf("the node ended: %v", err)
-				return
-			}
+		for s.runOnce(command) {
+			s.deaths.Add(1)
 		}
 	})
 	t.Cleanup(func() {
-		cancel()
 		wg.Wait()
 		if t.Failed() {
-			_, _ = log.Seek(0, io.SeekStart)
-			text, _ := io.ReadAll(log)
-			t.Logf("log of %s:\n%s", name, text[max(0, len(text)-8000):])
+			t.Logf("log of %s:\n%s", name, process.Tail(command.Log, 50))
 		}
-		_ = log.Close()
 	})
+}
+
+// runOnce runs a node until it exits or the test ends. It reports whether a handler has ended the process.
+func (s *supervised) runOnce(command process.Command) bool {
+	p, err := process.Start(command)
+	if err != nil {
+		s.t.Error(err)
+		return false
+	}
+	select {
+	case <-s.t.Context().Done():
+		p.Stop(syscall.SIGTERM, 15*time.Second)
+		return false
+	case <-p.Ended():
+	}
+	if p.Wait().ExitCode() != exitCode {
+		s.t.Errorf("the node ended: %v", p.Wait())
+		return false
+	}
+	return true
 }
 
 // ports are addresses that stay free while nobody listens there: below those that the
 // system gives to others, and held against other tests.
-func ports(t *testing.T, n int) (list []string) {
+func ports(t *testing.T, n int) []string {
 	t.Helper()
-	var held process.Ports
-	t.Cleanup(func() {
-		if err := held.Release(); err != nil {
-			t.Error(err)
-		}
-	})
-	numbers, err := held.Take(n)
+	list, err := processtest.Ports(t).TakeAddrs(n)
 	noError(t, err)
-	for _, number := range numbers {
-		list = append(list, net.JoinHostPort("127.0.0.1", strconv.Itoa(number)))
-	}
 	return list
 }
 

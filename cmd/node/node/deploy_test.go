@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"os"
@@ -16,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 	"writ/test/virtual"
 )
 
@@ -215,11 +216,7 @@ func (c *testCluster) watchAlerts(program string) *alerts {
 		rules, strings.Join(targets, ", "))
 	noError(t, os.WriteFile(config, []byte(text), 0o600))
 	addr := ports(t, 1)[0]
-	ctx, cancel := context.WithCancel(context.Background())
-	cmd := exec.CommandContext(ctx, program, "--config.file="+config, "--storage.tsdb.path="+t.TempDir(), "--web.listen-address="+addr, "--log.level=warn")
-	cmd.Stdout, cmd.Stderr = io.Discard, io.Discard
-	noError(t, cmd.Start())
-	t.Cleanup(func() { cancel(); _ = cmd.Wait() })
+	processtest.Start(t, process.Command{Args: []string{program, "--config.file=" + config, "--storage.tsdb.path=" + t.TempDir(), "--web.listen-address=" + addr, "--log.level=warn"}})
 	a := &alerts{t: t, url: "http://" + addr}
 	eventually(t, func(ctx context.Context) (string, error) { // it begins some seconds after its start
 		text, err := get(ctx, a.url+"/api/v1/query?query="+url.QueryEscape("count(up == 1)"))
@@ -232,15 +229,5 @@ func (c *testCluster) watchAlerts(program string) *alerts {
 }
 
 func get(ctx context.Context, url string) (string, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return "", err
-	}
-	res, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = res.Body.Close() }()
-	text, err := io.ReadAll(res.Body)
-	return string(text), err
+	return process.Get(ctx, http.DefaultClient, url)
 }
