@@ -333,7 +333,8 @@ bench-compare: ## Go benchmarks against REF=, fails if allocations grow by more 
 	@scripts/bench-compare '$(REF)' '$(BENCH)' '$(COUNT)' '$(GROWTH)'
 
 .PHONY: peers
-peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd and JetStream, on a quiet machine; PEERS=-long for the steady state, PEERS=-h lists options
+peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd, JetStream and DBOS, on a quiet machine; PEERS=-long for the steady state, PEERS=-h lists options
+	go build -o dist/ordernode ./test/ordernode
 	go build -C test/peers -mod=mod -o ../../dist/peers .
 	@dist/peers $(PEERS)
 

@@ -65,7 +65,7 @@ type httpCaller struct {
 }
 
 func viaHTTP(ctx context.Context, r *run) (caller, error) {
-	web := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: clients}}
+	web := pooledClient()
 	context.AfterFunc(ctx, web.CloseIdleConnections)
 	return httpCaller{web, r.http}, nil
 }

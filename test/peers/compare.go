@@ -127,9 +127,12 @@ func compare(ctx context.Context, o options, rows []row, w io.Writer) error {
 	if missed && o.strict {
 		errs = append(errs, errors.New("a target is missed"))
 	}
-	text := fmt.Sprintf("Medians of %d rounds of %s after %s of warm-up, with %d entities, on %d cores.\n\n",
-		o.rounds, o.duration, o.warmup, o.entities, runtime.NumCPU()) + all.table(rows, slices.Sorted(maps.Keys(suffixes))) + verdicts
-	_, err := io.WriteString(w, text)
+	caption := fmt.Sprintf("Medians of %d rounds of %s after %s of warm-up, with %d entities, on %d cores.",
+		o.rounds, o.duration, o.warmup, o.entities, runtime.NumCPU())
+	_, err := io.WriteString(w, caption+"\n\n"+all.table(rows, slices.Sorted(maps.Keys(suffixes)))+verdicts)
+	if o.plot != "" && ctx.Err() == nil {
+		errs = append(errs, all.plot(o.plot, caption))
+	}
 	return errors.Join(append(errs, err, ctx.Err())...)
 }
 
@@ -169,8 +172,8 @@ func (r results) table(rows []row, suffixes []string) string {
 			if r.median(name, p50) > 0 {
 				latency = fmt.Sprintf("%.2f / %.1f / %.0f", r.median(name, p50), r.median(name, p99), r.median(name, longest))
 			}
-			fmt.Fprintf(&b, "| %s | %.1fk (%.1f–%.1f) | %s | %.0f | %s |\n",
-				name, median/1e3, least/1e3, most/1e3, latency, 1e3*r.median(name, processor), r.shareOfLimit(row.name, suffix))
+			fmt.Fprintf(&b, "| %s | %.0f (%.0f–%.0f) | %s | %.0f | %s |\n",
+				name, median, least, most, latency, 1e3*r.median(name, processor), r.shareOfLimit(row.name, suffix))
 		}
 	}
 	return b.String()

@@ -33,7 +33,7 @@ const (
 // load drives one running system, in the same way whatever it is.
 type load struct {
 	*run
-	payload int
+	clients, payload int
 	// settle, if set, waits for the events of a measurement, so that their CPU time counts.
 	settle func(ctx context.Context, commandsPerSecond float64) error
 
@@ -42,7 +42,7 @@ type load struct {
 }
 
 func newLoad(r *run, payload int) *load {
-	return &load{run: r, payload: payload, versions: make([]atomic.Int64, r.entities)}
+	return &load{run: r, clients: clients, payload: payload, versions: make([]atomic.Int64, r.entities)}
 }
 
 // all measures commands, reads and their mix. It calls audit after commands, which also lets a relay catch up.
@@ -77,7 +77,7 @@ func (l *load) measure(ctx context.Context, via caller, reads float64) (figures,
 		}
 	}
 	before, from, next := l.processorSeconds(), time.Now().Add(l.warmup), pacer(l.rate)
-	var all [clients]loadClient
+	all := make([]loadClient, l.clients)
 	running, calls := errgroup.WithContext(ctx)
 	for i := range all {
 		all[i] = loadClient{load: l, via: via, reads: reads, existing: existing}
@@ -87,12 +87,13 @@ func (l *load) measure(ctx context.Context, via caller, reads float64) (figures,
 	var total loadClient
 	for _, u := range all {
 		l.done, total.calls, total.ms = l.done.plus(u.done), total.calls+u.calls, append(total.ms, u.ms...)
+		total.late += u.late
 	}
 	n := len(total.ms)
 	if err != nil || n == 0 {
 		return figures{}, cmp.Or(err, errors.New("no call was answered while measuring"))
 	}
-	rate := float64(n) / l.duration.Seconds()
+	rate := float64(n-total.late) / l.duration.Seconds()
 	if l.settle != nil {
 		err = l.settle(ctx, rate*(1-reads))
 	}
@@ -128,6 +129,7 @@ type loadClient struct {
 
 	done  tally
 	calls int
+	late  int       // calls that were answered after the end, which count only for the latency
 	ms    []float64 // of the calls that were measured
 }
 
@@ -146,8 +148,12 @@ func (u *loadClient) call(ctx context.Context, next func() time.Time, from, to t
 			return err
 		}
 		u.calls++
-		if now := time.Now(); now.After(from) { // also after the end, so that no stall is left out
+		now := time.Now()
+		if now.After(from) { // also after the end, so that no stall is left out
 			u.ms = append(u.ms, 1e3*now.Sub(began).Seconds())
+		}
+		if now.After(to) {
+			u.late++
 		}
 		if !reads && mrand.Float64() < duplicates {
 			if again, err := u.via.execute(ctx, cmd); again != answer {

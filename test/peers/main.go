@@ -1,6 +1,6 @@
 // Command peers measures Writ in turns with what one would build instead: a gRPC service
-// on PostgreSQL, Redis, etcd, NATS JetStream or a bare log. It prints the tables of
-// docs/reference/performance.md. Run it with "make peers", on Linux and on a quiet machine.
+// on PostgreSQL, Redis, etcd, NATS JetStream or a bare log, and a saga on DBOS. It prints the
+// tables of docs/reference/performance.md. Run it with "make peers", on Linux and on a quiet machine.
 //
 // It is a module of its own, so that Writ does not depend on the servers linked in here.
 package main
@@ -48,6 +48,8 @@ type options struct {
 	clients          bool
 	transfers        bool
 	wallet           string
+	orderNode        string
+	plot             string
 	rate             int
 	warmup, duration time.Duration
 	delay            time.Duration
@@ -83,8 +85,13 @@ func main() {
 	flag.BoolVar(&o.transfers, "transfers", false, "measure transfers between random entities, in turns with the last release")
 	flag.BoolVar(&o.clients, "clients", false, "measure the Go client, a generated gRPC client and HTTP, in turns with the last release; changes the defaults to -entities 100000 -duration 15s")
 	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/wallet; that of the last release has the suffix -release")
+	flag.StringVar(&o.orderNode, "ordernode", "dist/ordernode", "the binary of test/ordernode")
+	flag.StringVar(&o.plot, "plot", "", "draw the medians of the keyed update and of the order in this SVG `file`")
 	flag.Parse()
 	rows := comparison()
+	if o.rate == 0 && o.delay == 0 { // orders have a fixed number of clients, and their vendor is on loopback
+		rows = append(rows, orderRows()...)
+	}
 	if o.long {
 		o.entities, o.warmup, o.duration, o.rounds = 1_000_000, 45*time.Second, 45*time.Second, 1
 		flag.Parse() // flags that were given still count
@@ -135,6 +142,8 @@ func child(role string, args []string) error {
 	switch role {
 	case "service":
 		return serve(args[0], args[1], args[2:])
+	case "dbos":
+		return serveDBOS(args[0], args[1], args[2])
 	case "follower":
 		return follow(args[0], args[1])
 	case "etcd":

@@ -80,9 +80,14 @@ type postgresStore struct {
 	wake             chan struct{}
 }
 
+// postgresURL returns the connection string for a pool. It rules out sequential scans, because the tables outgrow
+// their statistics at once.
+func postgresURL(address string) string {
+	return "postgres://postgres@" + address + "/postgres?sslmode=disable&enable_seqscan=off&jit=off&pool_max_conns=32"
+}
+
 func openPostgres(ctx context.Context, endpoints []string) (_ store, err error) {
-	// The tables outgrow their statistics at once: never read a table to find a key.
-	url := "postgres://postgres@" + endpoints[0] + "/postgres?sslmode=disable&enable_seqscan=off&jit=off&pool_max_conns=32"
+	url := postgresURL(endpoints[0])
 	s := &postgresStore{wake: make(chan struct{}, 1)}
 	if s.commands, err = pgxpool.New(ctx, url); err != nil {
 		return nil, err
