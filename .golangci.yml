@@ -110,13 +110,14 @@ linters:
             - {pkg: os, desc: the core is deterministic}
             - {pkg: sync, desc: the core is deterministic}
             - {pkg: time, desc: the core is deterministic}
-        examples: # Examples use public packages only, and none from test/.
+        examples: # Examples use public packages only. Those in test/ start the processes of a demo.
           list-mode: lax
           files:
             - "**/examples/**"
           allow: [
             writ/actors/account$, writ/actors/client$, writ/actors/entity$, writ/actors/entitytest$, writ/cmd/node/cli$,
             writ/actors/worker$, writ/cmd/node/node$, writ/cmd/node/nodetest$, writ/connectors$, writ/examples/, writ/proto/,
+            writ/test/chaos$, writ/test/servers$,
           ]
           deny: *other-layers
         black-box-tests: # These see a node only from outside its process.

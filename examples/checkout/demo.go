@@ -12,11 +12,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
+
+	"github.com/jackc/pgx/v5"
 
 	"writ/actors/client"
 	checkoutv1 "writ/proto/writ/checkout/v1"
+	"writ/test/servers"
 )
 
 //go:embed sinks.json
@@ -36,11 +38,14 @@ func demo(ctx context.Context, t audience) {
 	defer cancel()
 	t.Logf("Starting PostgreSQL, a Kafka broker, a mail server, a card processor and three nodes.")
 	s := newStage(t)
-	url, db := s.startPostgres(ctx)
-	// The table has no primary key, so a duplicate would be visible.
-	_, err := db.Exec(ctx, "create table orders (id text, status text, cents bigint)")
+	url := servers.Postgres(s).URL
+	db, err := pgx.Connect(ctx, url)
 	s.must(err)
-	broker, smtp, web := s.startKafka(), s.listen(), s.listen()
+	s.Cleanup(func() { _ = db.Close(ctx) })
+	// The table has no primary key, so a duplicate would be visible.
+	_, err = db.Exec(ctx, "create table orders (id text, status text, cents bigint)")
+	s.must(err)
+	broker, smtp, web := s.startKafka(), servers.Listen(s), servers.Listen(s)
 	s.startCluster(ctx, url)
 	killed := make(chan error, 1)
 	kill := sync.OnceFunc(func() { killed <- s.killCaller(ctx) })
@@ -124,7 +129,7 @@ func (s *stage) order(ctx context.Context) {
 func (s *stage) post(ctx context.Context, id string) {
 	path := "/v1/order/" + id + "/Place"
 	body := fmt.Sprintf(`{"item": "teapot", "amount_minor": %d, "card": "valid", "email": "customer1@example.com"}`, price)
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+s.nodes["n1"].http+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+s.nodes.Addrs("n1").HTTP+path, strings.NewReader(body))
 	s.must(err)
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Idempotency-Key", "place")
@@ -147,8 +152,7 @@ func (s *stage) killCaller(ctx context.Context) error {
 		return err
 	}
 	s.Logf("The card of %s is charged, and %s waits for the answer: kill -9 %[2]s.", unlucky, victim)
-	stop(s.nodes[victim].process, syscall.SIGKILL)
-	if err := s.start(ctx, victim); err != nil {
+	if err := errors.Join(s.nodes.Kill(victim), s.nodes.Start(victim)); err != nil {
 		return err
 	}
 	return s.awaitReady(ctx)
