@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/entity"
 	"writ/internal/base/format"
 	recordv1 "writ/proto/writ/record/v1"
@@ -227,7 +229,7 @@ func (a *activation) gather(p *proposal, size int) {
 	if shared == nil || a.shared.bytes+own > sharedBytes || a.shared.bytes+own+int(a.stateSize) >= a.cfg.Limits.Record {
 		a.proposeShared()
 		a.queue.push(p)
-		a.shared = sharedRecord{p, own}
+		a.shared = sharedRecord{proposal: p, bytes: own}
 		return
 	}
 	a.shared.bytes += own
@@ -279,12 +281,44 @@ func (s *sharedRecord) add(m *recordv1.Mutation) {
 type sharedRecord struct {
 	proposal *proposal // nil if there is no such commit
 	bytes    int       // an upper bound of its size without the state
+	// changed names the sagas that have changed since their mutations were encoded.
+	changed []string
+}
+
+// sharedSaga returns the timer of an open saga if the shared record stores it, and has room for a reply of the given size.
+// The caller may change it in place, and must then call changedInPlace.
+func (a *activation) sharedSaga(name string, replyBytes int) *recordv1.Timer {
+	p, size := a.shared.proposal, a.shared.bytes+replyBytes+itemBytes
+	if p == nil || p.timers == nil || size > sharedBytes || size+int(a.stateSize) >= a.cfg.Limits.Record {
+		return nil
+	}
+	return p.timers.byName[name]
+}
+
+func (s *sharedRecord) changedInPlace(name string, replyBytes int) {
+	s.bytes += replyBytes + itemBytes
+	if !slices.Contains(s.changed, name) {
+		s.changed = append(s.changed, name)
+	}
+}
+
+// encodeChanged brings the mutations of the sagas that have changed in place up to date.
+func (s *sharedRecord) encodeChanged() {
+	for _, m := range s.proposal.commit.GetMutations() {
+		if isOpenSaga(m) && !m.GetDelete() && slices.Contains(s.changed, string(m.GetSubkey())) {
+			// It has been encoded before, and its new texts have come from a message.
+			m.Value.Data, _ = proto.MarshalOptions{Deterministic: true}.Marshal(s.proposal.timers.byName[string(m.GetSubkey())])
+		}
+	}
 }
 
 // proposeShared sends the record in which the commits of events are being merged (a.shared) to the log. It
 // does nothing if there is no such record.
 func (a *activation) proposeShared() {
 	if p := a.shared.proposal; p != nil {
+		if len(a.shared.changed) > 0 {
+			a.shared.encodeChanged()
+		}
 		a.shared = sharedRecord{}
 		a.submitToLog(p)
 	}

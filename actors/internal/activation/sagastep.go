@@ -33,15 +33,26 @@ func (sg *sagas) inFlightID(s *openSaga) string {
 // answered stores the answer that an event brings to a saga.
 func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer) error {
 	salvaged, chain := d.from.salvaged, d.from.chain
-	return sg.receive(d, event.GetAnswers().GetSaga(), func(s *openSaga) (bool, error) {
-		answer, err := sg.readAnswer(s, event, raw)
-		if err != nil {
-			return false, err
-		}
+	id, call := event.GetAnswers().GetSaga(), event.GetAnswers().GetCall()
+	record := func(s *openSaga, answer saga.Answer) bool {
 		s.Salvaged = cmp.Or(s.Salvaged, salvaged)
 		s.timer.Chain = max(s.timer.GetChain(), chain)
 		sg.noteAnswer(s, event, raw)
-		return s.Answered(event.GetAnswers().GetCall(), answer), nil
+		return s.Answered(call, answer)
+	}
+	// Copying and encoding a saga for each answer of a wide join would take time in proportion to the square of its width.
+	if timer := sg.a.sharedSaga(timerrole.OpenSagaPrefix+id, len(raw.GetBody())); timer != nil && d.mergeable {
+		s := sg.open(timer, d.now)
+		if answer, err := sg.readAnswer(s, event, raw); err == nil && s.IsPartial(call, answer) {
+			record(s, answer)
+			sg.a.shared.changedInPlace(timerrole.OpenSagaPrefix+id, len(raw.GetBody()))
+			d.own = &timerChanges{} // so that the answer's mark joins that record
+			return nil
+		}
+	}
+	return sg.receive(d, id, func(s *openSaga) (bool, error) {
+		answer, err := sg.readAnswer(s, event, raw)
+		return err == nil && record(s, answer), err
 	})
 }
 

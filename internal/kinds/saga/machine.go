@@ -322,6 +322,7 @@ func hasUndoLeft(r *recordv1.SagaRequest) bool {
 // Pending returns the calls that an open saga is at: those of its latest step, or its current undo.
 func Pending(s *recordv1.Saga) (calls []Place) {
 	if s.GetState() == recordv1.Saga_RUNNING {
+		calls = make([]Place, 0, len(lastStep(s).GetRequests()))
 		for i, r := range lastStep(s).GetRequests() {
 			calls = append(calls, Place{len(s.GetSteps()) - 1, i, false, r.GetCall()})
 		}
@@ -406,12 +407,30 @@ type Answer struct {
 
 // OpenCall returns the open call with the given number, or the zero Place.
 func (m *Machine) OpenCall(number uint32) Place {
-	for _, at := range Pending(m.Saga) {
-		if at.Call.GetNumber() == number && at.Call.GetState() == recordv1.SagaCall_OPEN {
-			return at
+	return m.findOpen(func(c *recordv1.SagaCall) bool { return c.GetNumber() == number })
+}
+
+// findOpen returns the first of the pending calls that is open and matches, or the zero Place.
+func (m *Machine) findOpen(matches func(*recordv1.SagaCall) bool) Place {
+	found := func(c *recordv1.SagaCall) bool { return c.GetState() == recordv1.SagaCall_OPEN && matches(c) }
+	if m.State == recordv1.Saga_RUNNING {
+		for i, r := range lastStep(m.Saga).GetRequests() {
+			if found(r.GetCall()) {
+				return Place{len(m.Steps) - 1, i, false, r.GetCall()}
+			}
 		}
+	} else if _, at := nextUndo(m.Saga); IsOpen(m.Saga) && found(at.Call) {
+		return at
 	}
 	return Place{}
+}
+
+// IsPartial reports whether an answer changes nothing but its call, so that [Machine.Advance] need not follow. That is so
+// for a success in a join that still waits for another answer.
+func (m *Machine) IsPartial(number uint32, a Answer) bool {
+	at := m.OpenCall(number)
+	return at.Call != nil && !at.Undo && a.State == recordv1.SagaCall_DONE && !m.request(at).GetIrreversible() &&
+		m.findOpen(func(c *recordv1.SagaCall) bool { return c != at.Call }).Call != nil
 }
 
 // Answered records the answer to the call with the given number. It reports whether that call was open.
