@@ -169,17 +169,21 @@ func TestRowsShareBatchesAndConfirmations(t *testing.T) {
 	})
 }
 
-func TestEventsAreSentWithoutAPause(t *testing.T) {
+func TestEventsPauseOnlyAfterACallWithSeveral(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
 		began := time.Now()
-		for i := range 3 {
-			w.must(ref("a", fmt.Sprint(i)), "k", &text{Value: "b/1 b/2"})
+		for i, step := range []struct {
+			to      string
+			applied int
+		}{{"b/1", 1}, {"b/1", 2}, {"b/1 b/2", 4}, {"b/1", 4}} {
+			w.must(ref("a", fmt.Sprint(i)), "k", &text{Value: step.to})
 			synctest.Wait()
-			if applied := w.metrics.get("events_applied"); applied != 2*(i+1) || time.Since(began) > 0 {
-				t.Errorf("%d of %d events are applied after %v", applied, 2*(i+1), time.Since(began))
+			if applied := w.metrics.get("events_applied"); applied != step.applied || time.Since(began) > 0 {
+				t.Errorf("command %d: %d events are applied after %v, want %d", i, applied, time.Since(began), step.applied)
 			}
 		}
+		w.metrics.until(t, func() bool { return w.metrics.get("events_applied") == 5 })
 	})
 }
 

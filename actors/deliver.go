@@ -118,7 +118,7 @@ func (r *Runtime) admitDelivery(s *shard, c *admission.Call, lane *nodev1.Delive
 		return err
 	}
 	if r.cfg.HoldBack != nil {
-		if err := r.cfg.HoldBack(lane); err != nil && !activation.KeepSkipped(c) {
+		if err := r.cfg.HoldBack(lane); err != nil && !activation.KeepInert(c) {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package actors_test
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -125,16 +126,26 @@ func TestWhatHappensDuringADirectCallDoesNotPutItInDoubt(t *testing.T) {
 }
 
 func TestInterruptedDirectCallIsInDoubt(t *testing.T) {
-	for vendor, want := range map[string]string{"forgets": stillOpen, "remembers": "done"} {
-		t.Run(vendor, func(t *testing.T) {
+	for name, c := range map[string]struct {
+		vendor, outcome string
+		sameTerm        bool
+	}{
+		"it cannot be repeated":    {"forgets", stillOpen, false},
+		"it is repeated":           {"remembers", "done", false},
+		"the leader was suspended": {"remembers", "done", true},
+	} {
+		t.Run(name, func(t *testing.T) {
 			inSagaWorld(t, true, func(w *sagaWorld) {
-				w.behave("vendor=" + vendor)
+				w.behave("vendor=" + c.vendor)
 				w.define(`{"tenants": ["t"], "vendor": {"again": true}}`)
 				w.start("$a", "+$a=late")
 				w.behave("+$a=")
 				w.leaderships[0].stop()
+				if c.sameTerm {
+					w.logs[0].term--
+				}
 				w.lead(0)
-				w.want("$a", want, "+$a")
+				w.want("$a", c.outcome, "+$a")
 			})
 		})
 	}
@@ -157,5 +168,46 @@ func TestLedgerContinuesFromADirectAttempt(t *testing.T) {
 		w.want("$b", stillOpen, "")
 		w.pass(time.Minute)
 		w.want("$b", entity.SagaDeadline, "")
+	})
+}
+
+func TestPausedEntityTakesNoAnswerOfADirectCall(t *testing.T) {
+	inSagaWorld(t, true, func(w *sagaWorld) {
+		w.start("extend $a $b", "+$a=late paused=flow")
+		w.pass(2 * flowDeadline)
+		w.want("extend $a $b", stillOpen, "+$a")
+		w.behave("paused=")
+		w.want("extend $a $b", "done", "+$a +$b")
+	})
+}
+
+func TestEndedDirectCallCannotBeSkipped(t *testing.T) {
+	inSagaWorld(t, true, func(w *sagaWorld) {
+		out := ref("out", "$a")
+		w.start("$a", "+$a=late")
+		noError(w.t, w.changeLane(theFlow, out, &recordv1.LaneUpdate{Change: &recordv1.LaneUpdate_Pause{Pause: &recordv1.Pause{}}}))
+		noError(w.t, w.operate(nodev1.ChangeSagaRequest_ABANDON, ""))
+		w.pass(time.Second)
+		wantReason(w.t, w.skipFirst(theFlow, out), entity.NotYet)
+		w.pass(2 * flowDeadline)
+		wantReason(w.t, w.skipFirst(theFlow, out), entity.Invalid)
+		w.behave("paused=out")
+		w.replay(theFlow, out)
+		w.pass(time.Second)
+		w.wantCalls("1 taken, 0 declined, 0 discarded, 0 direct")
+	})
+}
+
+func TestHungEntityHoldsUpNoHandover(t *testing.T) {
+	inSagaWorld(t, true, func(w *sagaWorld) {
+		w.start("$a code", "code=hangs")
+		ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
+		defer cancel()
+		open, release := w.rt.HoldSinkCalls(ctx, 0)
+		release()
+		if open > 0 || w.sinks.Statuses()[0].Calls > 0 {
+			w.t.Errorf("%d calls are open, and the sink has %+v", open, w.sinks.Statuses())
+		}
+		w.pass(flowDeadline)
 	})
 }

@@ -36,7 +36,7 @@ func TestSagaEndsByItself(t *testing.T) {
 		"private":                  {"a private", "", "DENIED", "+a -a"},
 		"large reply":              {"a b", "+b=large", "TOO_LARGE", "+a -a"},
 		"one of several":           {"a1,a2,a3", "+a2=reject", "NO", "+a1 +a3 -a3 -a1"},
-		"late sibling":             {"a $b,c", "+$b=late +c=reject", "NO", "+a +$b -$b -a"},
+		"late sibling":             {"a $b,$c", "+$b=late +$c=slowly-rejects", entity.RequestDeclined, "+a +$b -$b -a"},
 		"late entity":              {"a b c", "+b=late", entity.SagaDeadline, "+a +b -b -a"},
 		"late sink":                {"a $b", "+$b=late", entity.SagaDeadline, "+a +$b -$b -a"},
 		"entity waits too long":    {"a b", "+b=wait", entity.SagaDeadline, "+a -a"},

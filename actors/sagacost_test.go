@@ -125,3 +125,12 @@ func TestAnswersThatArriveTogetherShareARecord(t *testing.T) {
 		}
 	})
 }
+
+func TestRequestsAndAnswersDoNotPause(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.start("a,b,c d,e,$f g", "")
+		if steps := w.sagas()[0].GetSaga().GetSteps(); steps[len(steps)-1].GetAt() != steps[0].GetAt() {
+			w.t.Errorf("the saga has taken %v of virtual time", time.Duration(steps[len(steps)-1].GetAt()-steps[0].GetAt()))
+		}
+	})
+}

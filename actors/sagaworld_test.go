@@ -100,6 +100,12 @@ func inSagaWorld(t *testing.T, direct bool, test func(w *sagaWorld)) {
 			c.Sinks, c.SendTimeout, c.ClockLag, c.Retry.Most = w.sinks, time.Hour, w.lag, time.Second
 			entityext.Of(c.Registry).History, entityext.Of(c.Registry).CatchUp = removals{}, func() error { return nil }
 			c.UpgradePatience, c.DirectCalls = flowDeadline, direct
+			c.HoldBack = func(lane *nodev1.DeliverRequest) error {
+				if lane.GetRows()[0].GetDestination().GetKind() == w.behavior("paused") {
+					return entity.Errorf(entity.NotExecuted, "paused")
+				}
+				return nil
+			}
 			c.Restore = func() *nodev1.Restore { return lineage.Latest(w.meta.Load()) }
 		}})
 		w.define(`{"tenants": ["t"], "vendor": {}}`)
@@ -167,6 +173,8 @@ func (w *sagaWorld) misbehave(c *entity.Context, what string) error {
 		return c.NotYet(time.Second, "BUSY", "later")
 	case "panic":
 		panic("a bug")
+	case "hangs":
+		<-time.After(flowDeadline / 2)
 	}
 	return nil
 }

@@ -193,6 +193,7 @@ func (s *shardActor) begin(leadership Leadership) {
 		return
 	}
 	s.leadership, s.epoch, s.term = leadership, epoch, term
+	s.rt.sender.Lead(leadership)
 	s.shard.latestLeadership.Store(&leadership)
 	// Tell the shard actor when this Leadership ends. Every Leadership does end, so the callback never needs
 	// to be unregistered. The message is ignored if a later term has begun or the shard actor has stopped.

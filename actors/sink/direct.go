@@ -1,7 +1,7 @@
 package sink
 
 import (
-	"bytes"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -53,28 +53,26 @@ func (a *Attempt) EndDirect() *recordv1.DirectAttempt {
 	return result
 }
 
-// CheckDirect returns a transient error if an event must not be delivered with the given stamp, because its emitter may
-// still be making the call, or may have ended it.
-func CheckDirect(row *recordv1.Row, stamp []byte) error {
-	if bytes.Compare(stamp, row.GetDirect().GetRunningUntil()) >= 0 {
-		return nil
-	}
+// ErrDirectAttempt returns the transient error of a lane that waits for the result of a direct attempt, which is normal.
+func ErrDirectAttempt() error {
 	err := entity.Errorf(entity.NotYet, "the first attempt at the call is in progress").Retry(time.Second)
 	return dueIn(err, time.Second).With(postponedDetail, "true")
 }
 
-// adopt returns a copy of the record of an event's direct attempt, if that is newer than the ledger's entry, which may be
-// nil. Otherwise it returns that entry.
-func adopt(stored *sinkv1.Call, row *recordv1.Row) *sinkv1.Call {
-	direct := row.GetDirect()
-	// An operator who gives up a running attempt puts it into the ledger before it has a result.
-	outdated := stored.GetGivenUp() && stored.GetAttempts() == 1 && stored.GetState() == sinkv1.Call_OPEN && stored.GetRestored() == 0 && !stored.GetSettled()
-	if direct == nil || (stored != nil && !outdated && direct.GetAnswer() == nil) {
-		return stored
+// isNewer reports whether an event's record of its direct attempt replaces the ledger's pending call, which may be nil.
+func isNewer(direct *recordv1.DirectAttempt, stored *sinkv1.Call, l *sinkv1.Ledger) bool {
+	switch first := direct.GetCall(); {
+	case direct == nil:
+		return false
+	case direct.GetAnswer() != nil:
+		return true
+	case stored == nil: // a call that was tried for too long has ended, and a replay begins a new one
+		return !slices.ContainsFunc(l.GetEnded(), func(ended *sinkv1.Call) bool {
+			return sameEmitter(ended, first) && ended.GetLaneSequence() == first.GetLaneSequence() && ended.GetLastAt() >= first.GetLastAt()
+		})
 	}
-	call := proto.CloneOf(direct.GetCall())
-	call.GivenUp = stored.GetGivenUp() && direct.GetAnswer() == nil
-	return call
+	// An operator who gives up a running attempt puts it into the ledger before it has a result.
+	return stored.GetGivenUp() && stored.GetAttempts() == 1 && stored.GetState() == sinkv1.Call_OPEN && stored.GetRestored() == 0 && !stored.GetSettled()
 }
 
 // continueDirect returns the step that a direct attempt has decided, if it has ended or parked its call.

@@ -67,8 +67,17 @@ func HasEndedReasons(l *sinkv1.Ledger) bool { return slices.ContainsFunc(l.GetEn
 
 // pendingOf returns a copy of the pending call for an event, or a new call if there is none. The sink k may be nil.
 func pendingOf(l *sinkv1.Ledger, s *nodev1.MetaState, k *sink, row *recordv1.Row) *sinkv1.Call {
-	if call := adopt(storedCall(l, s, k, row), row); call != nil {
+	stored, direct := storedCall(l, s, k, row), row.GetDirect()
+	switch {
+	case isNewer(direct, stored, l):
+		call := proto.CloneOf(direct.GetCall())
+		call.GivenUp = stored.GetGivenUp() && direct.GetAnswer() == nil
+		if row.GetSalvaged() == recordv1.Row_ITSELF && call.GetEventId() != call.GetIdempotencyKey() {
+			call.EventId = idOf(s, row) // a forced recovery has changed it
+		}
 		return call
+	case stored != nil:
+		return stored
 	}
 	return newCall(s, k, row)
 }

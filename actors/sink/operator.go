@@ -58,7 +58,7 @@ func (s *Set) giveUp(l *sinkv1.Ledger, row *recordv1.Row, running bool) (*sinkv1
 		call.InDoubt, call.Reason = true, cmp.Or(call.GetReason(), unrecordedReason)
 	}
 	at := stageOf(call, row, v.state.GetRestores())
-	if running || len(row.GetDirect().GetRunningUntil()) > 0 {
+	if running || (row.GetDirect().GetStarted() != nil && storedCall(l, v.state, k, row) == nil) {
 		at = sending
 	}
 	call.GivenUp, call.State = true, cmp.Or(call.GetState(), sinkv1.Call_OPEN)
@@ -157,7 +157,9 @@ func selected(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (found *sinkv1.Ca
 }
 
 // Unattempted describes the call for an event that no ledger has recorded. It includes a direct attempt.
-func Unattempted(s *nodev1.MetaState, row *recordv1.Row) *sinkv1.Call { return pendingOf(nil, s, nil, row) }
+func Unattempted(s *nodev1.MetaState, row *recordv1.Row) *sinkv1.Call {
+	return pendingOf(nil, s, nil, row)
+}
 
 // settle returns a copy of the ledger that records an operator's verdict on a call whose outcome is unknown.
 // The verdict says that the receiver has accepted or refused the call, or that it should be sent again.

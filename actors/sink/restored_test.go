@@ -262,3 +262,36 @@ func TestSalvagedRowsParkWithEveryConnector(t *testing.T) {
 		}
 	}
 }
+
+// The record of a direct attempt has the id that its event had before the recovery.
+func TestSalvagedDirectAttemptCanBeSettled(t *testing.T) {
+	t.Parallel()
+	s, r := restoredSet(t, `"webhook": {"url": "http://a.invalid"}`, time.Now())
+	r.CutAt = 0
+	rows := rowsOf(1, time.Now())
+	first := newCall(s.cfg.State(), nil, rows[0])
+	first.State, first.InDoubt = sinkv1.Call_OPEN, true
+	rows[0].Direct, rows[0].Salvaged = &recordv1.DirectAttempt{Call: first}, recordv1.Row_ITSELF
+	parked := s.begin(nil, rows).Ledger
+	settled, err := settle(parked, &nodev1.SettleCallRequest{EventId: parked.GetPending()[0].GetEventId(), Verdict: sinkv1.Call_TAKEN})
+	if step := s.begin(settled, rows); err != nil || len(step.Marks) != 1 {
+		t.Errorf("after the verdict: %+v, %v", step, err)
+	}
+}
+
+func TestReplayAfterTheRetryPeriodOfADirectAttemptBeginsANewCall(t *testing.T) {
+	t.Parallel()
+	s, err := define(t, `{"a": {"webhook": {"url": "http://a.invalid"}}}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rows := rowsOf(1, time.Now())
+	first := newCall(s.cfg.State(), nil, rows[0])
+	first.State, first.Attempts = sinkv1.Call_OPEN, 1
+	first.FirstAt, first.LastAt = time.Now().AddDate(0, -1, 0).UnixNano(), time.Now().UnixNano()
+	rows[0].Direct = &recordv1.DirectAttempt{Call: first}
+	parked := s.begin(nil, rows)
+	if step := s.begin(parked.Ledger, rows); parked.Refusal == nil || step.Attempt == nil || step.Attempt.call.GetAttempts() != 1 {
+		t.Errorf("the step is %+v, and after a replay %+v", parked, step)
+	}
+}

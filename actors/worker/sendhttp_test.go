@@ -14,16 +14,20 @@ import (
 	"writ/connectors"
 	"writ/internal/base/workerproto"
 	"writ/internal/node/workersink/funccall"
+	"writ/internal/tools/process/processtest"
 )
 
 func TestSendHTTPTellsNoConnectionFromALostReply(t *testing.T) {
-	down := httptest.NewServer(nil)
-	down.Close()
+	unused, err := processtest.Ports(t).TakeAddrs(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	down := "http://" + unused[0]
 	var vendor *httptest.Server
 	vendor = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/redirect":
-			http.Redirect(w, r, down.URL, http.StatusSeeOther)
+			http.Redirect(w, r, down, http.StatusSeeOther)
 		case "/crash":
 			_ = vendor.Listener.Close()
 			panic(http.ErrAbortHandler)
@@ -40,7 +44,7 @@ func TestSendHTTPTellsNoConnectionFromALostReply(t *testing.T) {
 		timeout   time.Duration
 		want      connectors.Outcome
 	}{
-		{"refused", down.URL + "/secret", vendor.Client(), time.Minute, connectors.Trouble},
+		{"refused", down + "/secret", vendor.Client(), time.Minute, connectors.Trouble},
 		{"silent host", vendor.URL, silent, time.Second, connectors.Trouble},
 		{"refused after a redirect", vendor.URL + "/redirect", vendor.Client(), time.Minute, connectors.Unknown},
 		{"answered", vendor.URL, vendor.Client(), time.Minute, connectors.Taken},

@@ -123,7 +123,7 @@ func defineParent(k *entity.Kind[*v1.Box]) {
 		return entity.All([]entity.Request[proto.Message]{
 			collect.Request(cmd.GetBox(), &v1.Collect{WaitMs: 1, DeadlineMs: hourMs}).OwnUndos().Any(),
 			processor.Request(c.ID(), &v1.Charge{N: 2}).Key("charge-2-" + c.ID()).Harmless().Any(),
-			vendor.Request("quote", &v1.Charge{N: 105}).Harmless().Timeout(200 * time.Millisecond).GiveUp().Any(),
+			vendor.Request("quote", &v1.Charge{N: 105}).Harmless().Timeout(time.Second).GiveUp().Any(),
 			sum.Request("priced", &v1.Sum{}).Any(),
 		}, joined).Otherwise(sorted), nil
 	})
@@ -142,7 +142,7 @@ func defineParent(k *entity.Kind[*v1.Box]) {
 			}
 		}
 		cancel := label.Request(c.ID(), &v1.Label{Label: "cancelled"})
-		return vendor.Request("order", &v1.Charge{N: 105}).UndoAnyway(cancel).Then(ended).Deadline(200 * time.Millisecond), nil
+		return vendor.Request("order", &v1.Charge{N: 105}).UndoAnyway(cancel).Then(ended).Deadline(time.Second), nil
 	})
 	ended.Handle(func(_ *entity.Context, b *v1.Box, _ *v1.Receipt) (*entity.Next, error) { return saga.Finish(b), nil })
 	saga.OnAbandoned(func(_ *entity.Context, b *v1.Box, why *entity.Rejection) error {

@@ -24,7 +24,7 @@ import (
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/process"
-	"writ/test/servers"
+	"writ/internal/tools/process/processtest"
 )
 
 const stable = 20 // orders that the load never touches
@@ -105,9 +105,9 @@ func TestTablesEqualTheExportThroughAClustersLife(t *testing.T) {
 
 	t.Log("two mirrors run under load, and are killed")
 	more, stopLoad := w.load("default", "acme")
-	free := servers.Listen(t)
-	web := free.Addr().String()
-	w.must(free.Close())
+	free, err := processtest.Ports(t).TakeAddrs(1)
+	w.must(err)
+	web := free[0]
 	killFirst := w.startMirror()
 	w.awaitFresh()
 	w.expect("kept|1\nreused|1", "SELECT id, version FROM mirror.draft ORDER BY 1")

@@ -1,19 +1,22 @@
 package activation
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"slices"
+	"sync"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/actors/internal/ports"
-	"writ/actors/internal/relay"
 	"writ/actors/internal/small"
 	"writ/actors/sink"
+	"writ/internal/base/fault/boundary"
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
@@ -23,8 +26,8 @@ import (
 
 // directCalls is the part of an activation that makes the first attempt at its sagas' calls to sinks (decision 0092).
 //
-// The step's commit puts the call's event into the outbox, with the record of the attempt. No delivery of this leadership
-// can apply that event. One more commit holds the result:
+// The step's commit puts the call's event into the outbox, with the record of the attempt. This leadership does not
+// deliver that event. One more commit holds the result:
 //
 //   - If the call has ended, the commit removes the event, and runs the saga's next step.
 //   - Otherwise it replaces the record, and the relay delivers the event. So it does if the lane is in use meanwhile.
@@ -70,7 +73,7 @@ func (ds *directCalls) begin(d *decision, p *proposal) {
 			continue
 		}
 		d.size += size
-		row.Direct = &recordv1.DirectAttempt{Call: call, RunningUntil: relay.StampAfter(a.leadership), Number: a.node.directCalls.Add(1)}
+		row.Direct = &recordv1.DirectAttempt{Call: call, Started: a.node.sender.NewFence(a.leadership)}
 		ds.unshared.Set(dc.to(), dc)
 		ds.open++
 		p.then = append(p.then, func(err error) { a.node.system.Go(func() { dc.run(err) }) })
@@ -84,7 +87,7 @@ func (ds *directCalls) hasLaneAlone(d *decision, row *recordv1.Row) bool {
 	if len(a.out.changes) > 0 || slices.ContainsFunc(d.record.GetRows(), sameLane) {
 		return false
 	}
-	if a.cfg.HoldBack != nil && a.cfg.HoldBack(&nodev1.DeliverRequest{Rows: []*recordv1.Row{row}}) != nil {
+	if ds.heldBack(row) != nil {
 		return false
 	}
 	if r := d.direct; r != nil && protoref.Entity(r.GetDestination()) == to { // this commit ends the previous call
@@ -102,32 +105,48 @@ func (ds *directCalls) hasLaneAlone(d *decision, row *recordv1.Row) bool {
 	return true
 }
 
+// heldBack returns the error with which an event would be refused on this node, for example because an operator has paused
+// its destination.
+func (ds *directCalls) heldBack(event *recordv1.Row) error {
+	if ds.a.cfg.HoldBack == nil {
+		return nil
+	}
+	return ds.a.cfg.HoldBack(&nodev1.DeliverRequest{Rows: []*recordv1.Row{event}})
+}
+
 // share notes that the relay is about to learn of a lane. A direct call in it must then end through a delivery.
 func (ds *directCalls) share(to entity.Ref) { ds.unshared.Delete(to) }
 
 // isRunning reports whether an event waits for the result of its direct attempt.
-func isRunning(event *recordv1.Row) bool { return len(event.GetDirect().GetRunningUntil()) > 0 }
+func isRunning(event *recordv1.Row) bool { return event.GetDirect().GetStarted() != nil }
 
 func (dc *directCall) release() {
 	dc.attempt.Release()
 	dc.owner.shard.sinkCalls.leave()
 }
 
+// maxResultWait is how long a result that waits for its entity keeps its slot, and holds up a handover.
+const maxResultWait = 5 * time.Second
+
 // run makes the attempt, unless its commit has failed. It then offers the result to the entity until that is committed, or
 // the leadership ends. It runs in its own goroutine, and reads only those fields of the activation that never change.
 func (dc *directCall) run(commitErr error) {
-	defer dc.release()
-	a := dc.owner
+	a, release := dc.owner, sync.OnceFunc(dc.release)
+	defer release()
 	ctx, cancel := context.WithCancel(a.leadership.Context())
 	defer cancel()
 	defer context.AfterFunc(a.shard.Life, cancel)()
 	err := commitErr
 	if err == nil {
 		span := a.node.sender.SendSpan(dc.row, 1, 1)
+		boundary.Reach(boundary.BeforeSend)
+		boundary.Count(boundary.Sent, 1)
 		dc.attempt.Send(ctx)
+		boundary.Reach(boundary.BeforeAck)
 		dc.result = dc.attempt.EndDirect()
 		endSpan(span, dc.failure())
 	}
+	defer time.AfterFunc(maxResultWait, release).Stop() // the entity's handler may hang
 	for try := 0; try == 0 || pause.For(ctx, pause.Nth(try, a.cfg.Retry.First, a.cfg.Retry.Most)); try++ {
 		// After an error, a barrier makes the store show whether the commit has taken effect.
 		if err != nil && await(ctx, a.leadership.Barrier) != nil {
@@ -195,15 +214,18 @@ func (ds *directCalls) answer(dc *directCall, done func(error)) error {
 	if n, err := a.out.lastNumber(dc.to()); err != nil || n != row.GetLaneSequence() {
 		return cmp.Or(err, errLaneInUse)
 	}
-	if err := a.checkCapacity(); err != nil {
+	event := &recordv1.Row{
+		Source: row.GetDestination(), Destination: a.name, Event: &recordv1.Payload{}, Answers: row.GetRequest(), AcceptedAt: d.now.UnixNano(),
+	}
+	if err := cmp.Or(a.checkCapacity(), ds.heldBack(event)); err != nil {
 		return err
 	}
 	d.direct = &recordv1.DirectResult{Destination: row.GetDestination(), LaneSequence: row.GetLaneSequence(), Ended: dc.result.GetCall().GetState()}
 	d.span, d.from = a.inbox.applySpan(row), derived(row)
 	d.from.parent = nil // no other entity has had a part in it
-	event := &recordv1.Row{Source: row.GetDestination(), Answers: row.GetRequest(), AcceptedAt: d.now.UnixNano()}
 	err := a.sagas.answered(&d, event, dc.result.GetAnswer())
 	if err == nil {
+		boundary.Reach(boundary.DuringApply)
 		err = a.commit(&d, func(err error) {
 			if err == nil {
 				a.usage.Pending.Add(-1)
@@ -228,7 +250,7 @@ func (ds *directCalls) passToLane(dc *directCall, done func(error)) error {
 	if err != nil {
 		return a.errRead("lane", err)
 	}
-	if len(stored) == 0 || !isRunning(stored[0]) || stored[0].GetDirect().GetNumber() != dc.row.GetDirect().GetNumber() {
+	if len(stored) == 0 || !bytes.Equal(stored[0].GetDirect().GetStarted(), dc.row.GetDirect().GetStarted()) {
 		done(nil) // the attempt was never committed, or an earlier try has committed its result
 		return nil
 	}

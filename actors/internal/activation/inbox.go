@@ -15,7 +15,6 @@ import (
 	"writ/actors/internal/ports"
 	"writ/actors/internal/purge"
 	"writ/actors/internal/spanattr"
-	"writ/actors/sink"
 	"writ/internal/base/chain"
 	"writ/internal/base/fault"
 	"writ/internal/base/fault/boundary"
@@ -75,9 +74,6 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 	if source.Tenant != destination.Tenant {
 		return entity.Errorf(entity.Invalid, "the delivery goes to another tenant")
 	}
-	if err := sink.CheckDirect(events[0], req.GetStamp()); err != nil {
-		return err
-	}
 	c.Ref = destination
 	if step := req.GetPurge(); step != nil {
 		// This request is a step in purging the lane. The event that it carries is empty, and serves only to
@@ -89,11 +85,11 @@ func (n *Node) OpenDelivery(c *admission.Call, req *nodev1.DeliverRequest) error
 	return nil
 }
 
-// KeepSkipped shortens a delivery to its first event if an operator has skipped that, and reports whether it has.
-// A skipped event can then leave its lane while those behind it are held back.
-func KeepSkipped(c *admission.Call) bool {
+// KeepInert shortens a delivery to its first event if that can have no effect, and reports whether it has. Such an event was
+// skipped, or is a call that has ended. It can then leave its lane while those behind it are held back.
+func KeepInert(c *admission.Call) bool {
 	d, ok := c.Work.(*Delivery)
-	if !ok || d.events[0].GetEvent() != nil {
+	if !ok || (d.events[0].GetEvent() != nil && d.events[0].GetDirect().GetAnswer() == nil) {
 		return false
 	}
 	d.events = d.events[:1]

@@ -20,10 +20,10 @@ import (
 // Node holds what all activations of one runtime share. Its methods validate and decode requests
 // before they reach an activation, and are safe for concurrent use.
 type Node struct {
-	cfg    *config.Config
-	system *actorsystem.System
-	sender *relay.Sender
-	host   Host
+	cfg      *config.Config
+	system   *actorsystem.System
+	sender   *relay.Sender
+	host     Host
 	running  runningHandlers[*Shard]
 	failures handlerFailures
 	memory   *admission.Memory
@@ -41,8 +41,6 @@ type Node struct {
 	unsetSchedules sync.Map
 	// earlyReplies holds the sagaName of each saga for which LogChildRepliedEarly has been logged.
 	earlyReplies sync.Map
-	// directCalls counts the direct attempts.
-	directCalls atomic.Uint64
 }
 
 // Host gives activations access to the shards of their node.

@@ -26,9 +26,9 @@ type outbox struct {
 	// current number.
 	numbers small.Map[entity.Ref, uint64]
 
-	relay *actor.PID  // nil if no relay is running
+	relay *actor.PID   // nil if no relay is running
 	work  []relay.Work // messages to send to the relay once the current message has been handled
-	check *time.Timer // triggers checkRelay; nil for an activation's first relay, which reports when it is idle
+	check *time.Timer  // triggers checkRelay; nil for an activation's first relay, which reports when it is idle
 	// changes holds the operators' calls that the relay has not answered yet.
 	changes map[*relay.Change]*admission.Call
 

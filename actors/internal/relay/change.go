@@ -41,7 +41,7 @@ func (s *Sender) SkipAtDestination(
 	if err != nil || len(events) == 0 || events[0].GetLaneSequence() != sequence || events[0].GetEvent() == nil {
 		return false, err
 	}
-	if err := checkSkip(store, source, events[0]); err != nil {
+	if err := cmp.Or(checkSkip(store, source, events[0]), s.checkDirect(leadership, events[0])); err != nil {
 		return false, err
 	}
 	if r := events[0].GetRequest(); r.GetCommand() {
@@ -100,6 +100,9 @@ func checkSkip(store ports.Store, source entity.Ref, event *recordv1.Row) error 
 	if id := event.GetAnswers().GetSaga(); id != "" {
 		return entity.Errorf(entity.Invalid,
 			`the event is an answer that saga %s needs: fix the cause, or end the saga with "writ sagas abandon", and then replay the lane`, id)
+	}
+	if event.GetDirect().GetAnswer() != nil {
+		return entity.Errorf(entity.Invalid, "the call has ended: replay or resume the lane, and it will be acknowledged")
 	}
 	if r := event.GetRequest(); r.GetSaga() != "" && !r.GetCommand() {
 		if open, err := store.Timer(source, timerrole.OpenSagaPrefix+r.GetSaga()); open == nil { // it is abandoned

@@ -47,6 +47,8 @@ type Lane struct {
 	sending *job // the delivery that is queued or in flight, or nil
 	// withdrawn is set if a saga has withdrawn the first event since that delivery was queued.
 	withdrawn bool
+	// urgent is set if a caller or a saga waits for an event that has been committed since then.
+	urgent bool
 
 	writing     bool        // set while a record is in flight
 	writeFailed bool        // set after a failed proposal; holds back acknowledgements while the lane backs off
@@ -156,6 +158,7 @@ func (r *relay) send(l *Lane, fresh []*recordv1.Row) {
 		j.events = fresh // the common case needs no read of the store
 	}
 	j.probe = j.attempt > 1 || l.resumed && r.Backlog.backsOff(l)
+	j.awaited, l.urgent = l.urgent, false
 	l.sending = j
 	r.ready = append(r.ready, j)
 }

@@ -312,6 +312,11 @@ func (r *relay) grow(events []*recordv1.Row) {
 			r.reload(l)
 		}
 	}
+	for _, event := range events {
+		if event.GetAwaited() != nil || event.GetRequest() != nil || event.GetAnswers() != nil {
+			r.lane(protoref.Entity(event.GetDestination())).urgent = true
+		}
+	}
 	for _, event := range slices.Backward(events) {
 		r.step(r.lane(protoref.Entity(event.GetDestination())), event)
 	}

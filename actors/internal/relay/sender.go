@@ -55,6 +55,7 @@ type job struct {
 	attempt int             // 1 plus the number of failures and refusals since the lane's last success
 	events  []*recordv1.Row // if nil, the events are read when the batch is packed
 	probe   bool            // set if the delivery is likely to fail, so that it takes only one event
+	awaited bool            // set if a caller or a saga waits for one of the events
 	// outdated is set by the relay when an operator has changed the lane after this delivery was created. An
 	// outdated delivery is not put into a batch. If it was already sent, its answer still advances
 	// Lane.applied, but a refusal does not count as a failed attempt.
@@ -84,6 +85,9 @@ type Sender struct {
 	life    context.Context //nolint:containedctx // ends the batches in flight at close
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
+
+	// began holds the stamp at which each current leadership has begun.
+	began sync.Map
 
 	mu     sync.Mutex
 	routes map[routeKey]*route
@@ -122,7 +126,8 @@ type route struct {
 	recipients             map[entity.Ref]*recipient // the recipients that have jobs queued or in flight
 	ready                  fair.Queue[*recipient]    // the recipients that can send a queued job, in round-robin order
 	open                   int                       // number of batches in flight
-	planned                bool                      // set while the route is scheduled for a network call (see sendSlot)
+	awaited                int                       // number of queued jobs that somebody waits for
+	slot                   *sendSlot                 // set while the route is scheduled for a network call
 	alone                  sendSlot                  // schedules the route's batches when they are not bundled with those of other routes
 }
 
@@ -174,6 +179,9 @@ func (s *Sender) add(j *job) {
 		r.recipients[j.to] = j.recipient
 	}
 	j.recipient.jobs = append(j.recipient.jobs, j)
+	if j.awaited {
+		r.awaited++
+	}
 	s.offer(r, j.recipient)
 }
 
@@ -219,9 +227,10 @@ func (s *Sender) shardBytes(r *route) int64 {
 
 // batch holds the jobs of one route that are sent together.
 type batch struct {
-	route *route
-	jobs  []*job // a job is set to nil when it has its answer
-	bytes int64
+	route  *route
+	jobs   []*job // a job is set to nil when it has its answer
+	bytes  int64
+	events int
 }
 
 // pack builds one batch from the deliveries that are queued in the route r, and reads their events from the
@@ -234,6 +243,9 @@ func (s *Sender) pack(r *route) *batch {
 			break
 		}
 		j, limit := small.Shift(&t.jobs), maxBatchBytes
+		if j.awaited {
+			r.awaited--
+		}
 		if 4*r.bytes >= s.shardBytes(r) {
 			limit = smallLaneBytes
 		}
@@ -246,6 +258,7 @@ func (s *Sender) pack(r *route) *batch {
 		s.mu.Lock()
 		if err == nil {
 			r.bytes, t.bytes, p.bytes = r.bytes+j.bytes, t.bytes+j.bytes, p.bytes+j.bytes
+			p.events += len(j.events)
 			if lanes, bytes := s.limitsOf(r); fair.Contended(int64(r.lanes), lanes) || fair.Contended(r.bytes, bytes) {
 				j.inShares = true
 				r.laneShares.Add(t.owner, 1)
@@ -308,6 +321,9 @@ func (j *job) read(bytes int) error {
 	// that was emitted after the operator paused the lane could be sent.
 	if j.outdated.Load() {
 		return context.Canceled
+	}
+	if err := j.relay.sender.checkDirect(j.relay.Leadership, j.events[0]); err != nil {
+		return err
 	}
 	j.events = withOpening(j.events, stored)
 	for i, event := range j.events {

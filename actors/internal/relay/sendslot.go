@@ -3,6 +3,7 @@ package relay
 import (
 	"maps"
 	"runtime"
+	"slices"
 	"time"
 
 	"writ/internal/base/format"
@@ -16,12 +17,22 @@ const (
 	batchSlowdown  = 500 * time.Microsecond
 )
 
+// After a call with several events, those that nobody waits for pause, so that more of them share a call, a record and a
+// sync. The pause is pausePerEvent for each further event of that call, and at most maxPause.
+const (
+	pausePerEvent = time.Millisecond
+	maxPause      = 10 * time.Millisecond
+)
+
 // sendSlot schedules the next network call to one node. The call carries one batch from each route that is
 // waiting in the slot. A route is the queue of deliveries to one shard. A sendSlot is guarded by Sender.mu.
 type sendSlot struct {
 	node   string // the node that leads the destination shards, or "" if the slot serves a single route
 	routes []*route
 	timer  *time.Timer // set from when the call is scheduled until its batches are packed
+	// pausedUntil is the end of the pause after the latest call. pausing is set while the timer waits for it.
+	pausedUntil time.Time
+	pausing     bool
 }
 
 // slotKey identifies a shared sendSlot by the node that leads the destination shards. The fields "retry" and
@@ -34,12 +45,17 @@ type slotKey struct {
 // plan schedules the next batch of a route (a queue of deliveries to one shard), if the route has something to
 // send and is not scheduled yet. The caller holds mu.
 func (s *Sender) plan(r *route) {
-	if r.planned || !s.sendable(r) {
-		return
+	if r.slot == nil && s.sendable(r) {
+		r.slot = s.slotOf(r)
+		r.slot.routes = append(r.slot.routes, r)
+		s.schedule(r.slot, time.Duration(max(0, r.open-maxOpenBatches))*batchSlowdown)
 	}
-	d := s.slotOf(r)
-	r.planned, d.routes = true, append(d.routes, r)
-	s.schedule(d, time.Duration(max(0, r.open-maxOpenBatches))*batchSlowdown)
+	if d := r.slot; d != nil && d.pausing && r.awaited > 0 {
+		d.pausing = false
+		if d.timer.Stop() {
+			d.timer.Reset(0)
+		}
+	}
 }
 
 // slotOf returns the sendSlot that schedules the next batch of a route (a queue of deliveries to one shard).
@@ -60,14 +76,19 @@ func (s *Sender) slotOf(r *route) *sendSlot {
 	return s.shared[key]
 }
 
-// schedule starts a slot's next call once the goroutines that are ready have run. An idle node thus sends at once,
-// and on a busy one the events of those goroutines share the call, a record and a sync.
+// schedule starts a slot's next call after its pause, once the goroutines that are ready have run. On a busy node, the
+// events of those goroutines share the call.
 func (s *Sender) schedule(d *sendSlot, slowdown time.Duration) {
 	if d.timer != nil || len(d.routes) == 0 || s.life.Err() != nil {
 		return
 	}
 	s.wg.Add(1)
-	d.timer = time.AfterFunc(slowdown, func() {
+	pause := time.Until(d.pausedUntil)
+	if slices.ContainsFunc(d.routes, func(r *route) bool { return r.awaited > 0 }) {
+		pause = 0
+	}
+	d.pausing = pause > slowdown
+	d.timer = time.AfterFunc(max(pause, slowdown), func() {
 		defer s.wg.Done()
 		runtime.Gosched()
 		s.dispatch(d.node, s.fill(d))
@@ -85,19 +106,25 @@ func (s *Sender) cancelSlot(d *sendSlot) {
 func (s *Sender) fill(d *sendSlot) (batches []*batch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	routes := d.routes
+	routes, events, backlog := d.routes, 0, false
+	d.pausing = false
 	d.routes = nil // s.pack releases the lock; routes that are added meanwhile are sent in the next call
 	for _, r := range routes {
 		p := s.pack(r)
+		events += p.events
+		backlog = backlog || p.events >= MaxBatchLanes || p.bytes >= maxBatchBytes/2
 		if len(p.jobs) == 0 {
 			r.open--
 			continue
 		}
 		batches = append(batches, p)
 	}
-	d.timer = nil
+	d.timer, d.pausedUntil = nil, time.Time{}
+	if !backlog { // its batches are large already
+		d.pausedUntil = time.Now().Add(min(time.Duration(events-1)*pausePerEvent, maxPause))
+	}
 	for _, r := range routes {
-		r.planned = false
+		r.slot = nil
 		s.plan(r)
 	}
 	s.schedule(d, 0)
@@ -128,6 +155,6 @@ func (s *Sender) Tidy() {
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.shared, func(_ slotKey, d *sendSlot) bool { return d.timer == nil })
 	maps.DeleteFunc(s.routes, func(_ routeKey, r *route) bool {
-		return len(r.recipients) == 0 && r.open == 0 && !r.planned
+		return len(r.recipients) == 0 && r.open == 0 && r.slot == nil
 	})
 }

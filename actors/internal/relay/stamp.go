@@ -28,17 +28,8 @@ import (
 // stampOf returns a stamp, the logical timestamp by which deliveries are ordered. It consists of the
 // leadership's epoch and term and the given counter value, encoded so that bytes.Compare orders stamps.
 func stampOf(leadership ports.Leadership, tick uint64) []byte {
-	return encodeStamp(leadership.Epoch(), leadership.Term(), tick)
-}
-
-// StampAfter returns the lowest stamp that a later leadership can have.
-func StampAfter(leadership ports.Leadership) []byte {
-	return encodeStamp(leadership.Epoch(), leadership.Term()+1, 0)
-}
-
-func encodeStamp(epoch, term, tick uint64) []byte {
 	stamp := make([]byte, 0, 16)
-	for _, n := range [...]uint64{epoch, term, tick} {
+	for _, n := range [...]uint64{leadership.Epoch(), leadership.Term(), tick} {
 		var b [8]byte
 		binary.BigEndian.PutUint64(b[:], n)
 		size := (bits.Len64(n) + 7) / 8
@@ -49,7 +40,7 @@ func encodeStamp(epoch, term, tick uint64) []byte {
 
 // NewFence returns a stamp that is higher than the stamps of all deliveries sent so far under the given
 // leadership. A destination stores it as a fence, so that a late copy of one of those deliveries cannot start
-// a purged lane again.
+// a purged lane again. No two calls return the same stamp.
 func (s *Sender) NewFence(leadership ports.Leadership) []byte {
 	return stampOf(leadership, s.ticks.Add(1))
 }

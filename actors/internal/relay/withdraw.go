@@ -75,6 +75,9 @@ func (r *relay) overtake(l *Lane, events []*recordv1.Row, stamp []byte) {
 	if err != nil || events[0].GetRequest().GetCommand() || stored.GetConfirmed() >= events[0].GetLaneSequence() || stored.GetStatus() != recordv1.Lane_ACTIVE {
 		return
 	}
+	if r.sender.checkDirect(r.Leadership, events[0]) != nil {
+		return
+	}
 	req := &nodev1.DeliverRequest{Rows: withOpening(events, stored), Stamp: stamp}
 	r.sender.system.Go(func() {
 		ctx, cancel := context.WithTimeout(r.Leadership.Context(), r.cfg.SendTimeout)

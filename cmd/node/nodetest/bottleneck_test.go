@@ -195,8 +195,8 @@ func TestSagasCompleteUnderOverload(t *testing.T) {
 			if !strings.Contains(status, problem.SagasRefused) || !strings.Contains(status, `longest for \"`+test.bottleneck) {
 				t.Errorf("the problems do not name %s: %s", test.bottleneck, status)
 			}
-			s.offer(test.kind, shopCapacity/2, 10)
-			if answered, _ := s.offer(test.kind, shopCapacity/2, 5); answered < 0.9*shopCapacity/2 {
+			s.offer(test.kind, shopCapacity/2, 15)
+			if answered, _ := s.offer(test.kind, shopCapacity/2, 20); answered < 0.9*shopCapacity/2 {
 				t.Errorf("at half of the capacity, %.1f orders per second are answered", answered)
 			}
 		})

@@ -9,7 +9,7 @@
  *
  * -D switches a safeguard off; spin must then find a violation:
  *   NO_RECORD  the event does not record the attempt before it is made
- *   NO_GUARD   a delivery of the attempt's own term is applied
+ *   NO_GUARD   the attempt's own leadership delivers the event
  *   NOT_ALONE  a call is direct although earlier events wait in its lane
  *   NO_REBASE  the lane does not begin again after a call that has ended
  *   NO_TERM    the result of an earlier term is committed
@@ -24,7 +24,7 @@
 #define IN_DOUBT 3
 #define ANSWERED 4
 
-/* The source's shard. until is the first term whose deliveries of a running event count. */
+/* The source's shard. term counts leaderships, and until is the first that may deliver a running event. */
 byte term = 1, emitted, acked, base;
 byte record[EVENTS + 1], until[EVENTS + 1];
 
@@ -33,7 +33,7 @@ byte calling, callTerm, result;
 
 /* The network holds one delivery of each event, and an adversary chooses when to replace it with a newer one. */
 bool sent[EVENTS + 1], sentOpens[EVENTS + 1];
-byte sentRecord[EVENTS + 1], sentTerm[EVENTS + 1];
+byte sentRecord[EVENTS + 1];
 
 /* The sink's applied mark, the receiver, and the answers that the saga has got. */
 byte applied, effects[EVENTS + 1], latest, answers[EVENTS + 1];
@@ -50,9 +50,9 @@ inline effect(n) {
 #define alone (acked == emitted)
 #endif
 #ifdef NO_GUARD
-#define admitted(n) true
+#define sendable(n) true
 #else
-#define admitted(n) (sentRecord[n] != RUNNING || sentTerm[n] >= until[n])
+#define sendable(n) (record[n] != RUNNING || term >= until[n])
 #endif
 #ifdef NO_TERM
 #define current true
@@ -63,7 +63,7 @@ inline effect(n) {
 /* The ledger continues from the event's record. An operator settles a call in doubt, without a repetition. */
 #define deliver(n) \
 	d_step { \
-		sent[n] && admitted(n) && n > applied && (n == applied + 1 || sentOpens[n]) -> \
+		sent[n] && n > applied && (n == applied + 1 || sentOpens[n]) -> \
 		if \
 		:: sentRecord[n] == NONE || sentRecord[n] == NO_EFFECT -> effect(n) \
 		:: else \
@@ -104,8 +104,8 @@ active proctype cluster() {
 
 	/* The relay. */
 	:: d_step {
-		acked < emitted && (!sent[acked + 1] || sentRecord[acked + 1] != record[acked + 1] || sentTerm[acked + 1] != term) ->
-		n = acked + 1; sent[n] = true; sentRecord[n] = record[n]; sentTerm[n] = term; sentOpens[n] = (base > 0 && n == base + 1); n = 0
+		acked < emitted && sendable(acked + 1) && (!sent[acked + 1] || sentRecord[acked + 1] != record[acked + 1]) ->
+		n = acked + 1; sent[n] = true; sentRecord[n] = record[n]; sentOpens[n] = (base > 0 && n == base + 1); n = 0
 	}
 	:: deliver(1)
 	:: deliver(2)

@@ -95,7 +95,7 @@ func firstEvent(ctx context.Context, admin nodev1.AdminServiceClient, l Lane) (*
 // GiveUp stops the call's attempts, and waits briefly until its lane has acted on that. The cluster must have passed
 // [RequireCallControl].
 func (c *OpenCall) GiveUp(ctx context.Context, admin nodev1.AdminServiceClient, dryRun bool) (*nodev1.SettleCallResponse, error) {
-	if len(c.event.GetDirect().GetRunningUntil()) > 0 && !dryRun {
+	if c.event.GetDirect().GetStarted() != nil && !dryRun {
 		if err := c.keepInLane(ctx, admin); err != nil {
 			return nil, err
 		}

@@ -252,13 +252,13 @@ func EncodeParked(sequence uint64, reason []byte) []byte {
 	return b
 }
 
-// WithoutPayload returns an encoded Row without its payload, the field Row.event. When an event is skipped,
-// the result takes its place in the outbox.
+// WithoutPayload returns an encoded Row without the fields that hold its payload, Row.event and Row.direct. When an
+// event is skipped, the result takes its place in the outbox.
 func WithoutPayload(event []byte) ([]byte, error) {
 	kept := make([]byte, 0, len(event))
 	s := wire.Scanner{Rest: event}
 	for s.Next() {
-		if s.Number != eventPayloadField {
+		if s.Number != eventPayloadField && s.Number != eventDirectField {
 			kept = append(kept, s.Raw...)
 		}
 	}
@@ -279,6 +279,7 @@ func Must(err error) {
 // These are the field numbers of Row.event and Row.accepted_at.
 const (
 	eventPayloadField    protowire.Number = 6
+	eventDirectField     protowire.Number = 20
 	EventAcceptedAtField protowire.Number = 7
 )
 

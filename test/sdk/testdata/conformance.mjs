@@ -160,7 +160,7 @@ const delegate = box.saga(app.message("Delegate", { box: str(1) }), Box, { deadl
 delegate.start((c, b, cmd) => (!cmd.box ? delegate.replyNow(b, waitFor(ended)) : gather([
   collect.call(cmd.box, { wait_ms: 1, deadline_ms: 3600000 }, { ownUndos: true }),
   processor.call(c.id, { n: 2 }, { key: `charge-2-${c.id}`, harmless: true }),
-  vendor.call("quote", { n: 105 }, { harmless: true, timeoutMs: 200, giveUp: true }),
+  vendor.call("quote", { n: 105 }, { harmless: true, timeoutMs: 1000, giveUp: true }),
   sum.call("priced", {}),
 ], joined).otherwise(sort)));
 
@@ -168,7 +168,7 @@ const joined = delegate.join("joined", [Box, Receipt, Total], (c, b) => delegate
 const sort = delegate.recovery("sort", (c, b) => {
   b.notes.push(...delegate.results(c, Box, Total).map(({ reply, refusal, body }) =>
     (refusal ? `${refusal.reason} ${Buffer.from(body)}` : reply.label ?? `sum ${reply.sum}`)));
-  return vendor.call("order", { n: 105 }, { undoAnyway: relabel.call(c.id, { label: "cancelled" }) }).next(ended).deadline(200);
+  return vendor.call("order", { n: 105 }, { undoAnyway: relabel.call(c.id, { label: "cancelled" }) }).next(ended).deadline(1000);
 });
 const ended = delegate.step("ended", Receipt, (c, b) => delegate.finish(b));
 delegate.onAbandoned((c, b, { reason }) => void (b.label = reason));

@@ -402,7 +402,7 @@ def delegate(c: Context, b: Box, cmd: Delegate) -> Next[Box]:
     requests: list[writ.Request[Box | Receipt | Total]] = [
         collect.call(cmd.box, Collect([], "", 1, 3600000, False), own_undos=True),
         processor.call(c.id, Charge(2), key=f"charge-2-{c.id}", harmless=True),
-        vendor.call("quote", Charge(105), harmless=True, timeout=timedelta(milliseconds=200), give_up=True),
+        vendor.call("quote", Charge(105), harmless=True, timeout=timedelta(seconds=1), give_up=True),
         summed.call("priced", Sum("", "")),
     ]
     return writ.gather(requests, joined).otherwise(sort)
@@ -423,7 +423,7 @@ def sort(c: Context, b: Box, why: writ.Rejection) -> Next[Box]:
         elif isinstance(result.reply, Total):
             b.notes.append(f"sum {result.reply.sum}")
     request = vendor.call("order", Charge(105), undo_anyway=label.call(c.id, Label("cancelled")))
-    return request.then(ended).deadline(timedelta(milliseconds=200))
+    return request.then(ended).deadline(timedelta(seconds=1))
 
 
 @delegate.step

@@ -1184,12 +1184,11 @@ type DirectAttempt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The entry that a ledger would have for the call.
 	Call *v1.Call `protobuf:"bytes,1,opt,name=call,proto3" json:"call,omitempty"`
-	// Until the attempt's result is committed: the lowest stamp of a later leadership, and a number that is unique in this
-	// one. A delivery with a lower stamp is refused.
-	RunningUntil []byte `protobuf:"bytes,2,opt,name=running_until,json=runningUntil,proto3" json:"running_until,omitempty"`
-	Number       uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	// Until the attempt's result is committed: a stamp that no other attempt has. Only a leadership that has begun after
+	// it delivers the event.
+	Started []byte `protobuf:"bytes,2,opt,name=started,proto3" json:"started,omitempty"`
 	// Set if the call has ended, but its saga has not taken the answer.
-	Answer        *v1.Answer `protobuf:"bytes,4,opt,name=answer,proto3" json:"answer,omitempty"`
+	Answer        *v1.Answer `protobuf:"bytes,3,opt,name=answer,proto3" json:"answer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1231,18 +1230,11 @@ func (x *DirectAttempt) GetCall() *v1.Call {
 	return nil
 }
 
-func (x *DirectAttempt) GetRunningUntil() []byte {
+func (x *DirectAttempt) GetStarted() []byte {
 	if x != nil {
-		return x.RunningUntil
+		return x.Started
 	}
 	return nil
-}
-
-func (x *DirectAttempt) GetNumber() uint64 {
-	if x != nil {
-		return x.Number
-	}
-	return 0
 }
 
 func (x *DirectAttempt) GetAnswer() *v1.Answer {
@@ -6181,12 +6173,11 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
 	"\x06ITSELF\x10\x01\x12\f\n" +
-	"\bANCESTOR\x10\x02\"\xa2\x01\n" +
+	"\bANCESTOR\x10\x02\"\x7f\n" +
 	"\rDirectAttempt\x12&\n" +
-	"\x04call\x18\x01 \x01(\v2\x12.writ.sink.v1.CallR\x04call\x12#\n" +
-	"\rrunning_until\x18\x02 \x01(\fR\frunningUntil\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\x12,\n" +
-	"\x06answer\x18\x04 \x01(\v2\x14.writ.sink.v1.AnswerR\x06answer\"\xc1\x01\n" +
+	"\x04call\x18\x01 \x01(\v2\x12.writ.sink.v1.CallR\x04call\x12\x18\n" +
+	"\astarted\x18\x02 \x01(\fR\astarted\x12,\n" +
+	"\x06answer\x18\x03 \x01(\v2\x14.writ.sink.v1.AnswerR\x06answer\"\xc1\x01\n" +
 	"\fDirectResult\x125\n" +
 	"\vdestination\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12#\n" +
 	"\rlane_sequence\x18\x02 \x01(\x04R\flaneSequence\x12%\n" +
