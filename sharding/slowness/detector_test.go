@@ -76,6 +76,8 @@ func TestWhoIsSlow(t *testing.T) {
 		"busy neighbor":  {first(1, func(v *Vitals) { v.CPUDelay, v.Sync = 60*ms, 60*ms }), []Cause{CPU, "", ""}},
 		"small but idle": {first(1, func(v *Vitals) { v.CPUUsed, v.CPULimit = 0.01, 0.1 }), make([]Cause, 3)},
 		"hot CPU":        {first(1, func(v *Vitals) { v.CPUDelay, v.Sync, v.Network, v.CPUUsed = 60*ms, 60*ms, 400*ms, 1 }), make([]Cause, 3)},
+		"large writes":   {first(1, func(v *Vitals) { v.CPUDelay, v.Sync, v.CPUUsed = 10*ms, 300*ms, 1 }), make([]Cause, 3)},
+		"busy, and disk": {first(1, func(v *Vitals) { v.CPUDelay, v.Sync, v.CPUUsed = 10*ms, time.Second, 1 }), []Cause{Disk, "", ""}},
 		"short stalls":   {slowDiskIf(func(node, s int) bool { return node == 0 && s%10 < 3 }), []Cause{Disk, "", ""}},
 		"rare stalls":    {slowDiskIf(func(node, s int) bool { return node == 0 && s%30 < 3 }), make([]Cause, 3)},
 		"stalls in turn": {slowDiskIf(func(node, s int) bool { return s%12/3 == node }), make([]Cause, 3)},
@@ -106,6 +108,10 @@ func TestDisksThatAreSlowEverywhereAreReported(t *testing.T) {
 	statuses := observe(make([]Detector, 3), 45, first(3, slowDisk))[0]
 	if early, late := statuses[33], statuses[44]; early.LongSyncs || !late.LongSyncs {
 		t.Errorf("after 4 s: %+v; after 15 s: %+v", early, late)
+	}
+	starved := func(v *Vitals) { v.CPUDelay, v.Sync, v.CPUUsed = 10*ms, 300*ms, 1 }
+	if s := observe(make([]Detector, 3), 45, first(3, starved))[0][44]; s.LongSyncs {
+		t.Errorf("the disk is blamed for a lack of CPU time: %+v", s)
 	}
 }
 

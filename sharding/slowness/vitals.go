@@ -55,17 +55,29 @@ const (
 	busyDelay      = 30 * time.Millisecond
 	saturatedDelay = 3 * time.Millisecond
 	saturatedShare = 0.8
+	// A large write to the log takes CPU time, so a node that is at its limit waits for a CPU several times during one.
+	writeDelay = 150 * time.Millisecond
 )
 
 func farAbove(own, peer, margin time.Duration) bool { return own >= max(factor*peer, peer+margin) }
 
 // busy reports whether the node has no CPU time to spare.
-func (v Vitals) busy() bool {
-	return v.CPUDelay >= busyDelay || v.CPUDelay >= saturatedDelay && v.CPUUsed >= saturatedShare*v.CPULimit
+func (v Vitals) busy() bool { return v.CPUDelay >= busyDelay || v.atCPULimit() }
+
+func (v Vitals) atCPULimit() bool {
+	return v.CPUDelay >= saturatedDelay && v.CPUUsed >= saturatedShare*v.CPULimit
+}
+
+// syncWait returns how much of a sync's time may be due to the CPUs, if one wait for them takes the given time.
+func (v Vitals) syncWait(one time.Duration) time.Duration {
+	if v.atCPULimit() {
+		return max(one, writeDelay)
+	}
+	return one
 }
 
 // longSync reports whether the disk alone delays every command noticeably.
-func (v Vitals) longSync() bool { return farAbove(v.Sync, v.CPUDelay, noticeableSync) }
+func (v Vitals) longSync() bool { return farAbove(v.Sync, v.syncWait(v.CPUDelay), noticeableSync) }
 
 // slowerThan reports whether a peer would serve far better, as far as one cause is concerned. The argument
 // "busiest" holds the most work that any peer does.
@@ -80,7 +92,7 @@ func (v Vitals) slowerThan(peer, busiest Vitals, cause Cause) bool {
 		crowdedOut := farAbove(v.CPUDelay, peer.CPUDelay, cpuMargin) && spareCPU*v.CPUUsed <= peer.CPULimit
 		return limited || crowdedOut && v.CPUUsed <= hotFactor*busiest.CPUUsed
 	case Disk:
-		return peer.Sync > 0 && farAbove(v.Sync, max(peer.Sync, waits), syncMargin)
+		return peer.Sync > 0 && farAbove(v.Sync, max(peer.Sync, v.syncWait(waits)), syncMargin)
 	case Network:
 		return !v.busy() && v.Sent <= hotFactor*busiest.Sent && farAbove(v.Network, max(peer.Network, waits, v.Sync), networkMargin)
 	}

@@ -243,6 +243,9 @@ func (c *loadedCluster) check(ctx context.Context, round int, h *health) (terms 
 	var codes []string
 	for _, p := range status.GetProblems() {
 		codes = append(codes, p.GetCode())
+		if !slices.Contains(h.problems, p.GetCode()) {
+			log.Print(p.GetCode(), ": ", p.GetMessage())
+		}
 	}
 	h.problems = append(h.problems, codes...)
 	ctx, cancel := context.WithTimeout(ctx, checkInterval)
