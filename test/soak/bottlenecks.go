@@ -154,7 +154,8 @@ func (r *workRun) offer(ctx context.Context, rate float64, duration time.Duratio
 	return float64(r.answered.Load()) / seconds, float64(r.rejected.Load()) / seconds
 }
 
-// measureCapacity returns the answers per second of a closed loop.
+// measureCapacity returns the answers per second of a closed loop. It warms up for as long as it measures, because a new
+// cluster is faster until its flushes and compactions begin.
 func (r *workRun) measureCapacity(ctx context.Context, duration time.Duration) (capacity float64) {
 	const callers = 32
 	var done atomic.Bool
@@ -165,7 +166,7 @@ func (r *workRun) measureCapacity(ctx context.Context, duration time.Duration) (
 			}
 		})
 	}
-	pause.For(ctx, duration/3)
+	pause.For(ctx, duration)
 	capacity, _ = r.offer(ctx, 0, duration)
 	done.Store(true)
 	r.callers.Wait()
@@ -187,7 +188,7 @@ func (w *workload) overload(ctx context.Context, c *loadedCluster, random *rand.
 	calls, cancel := context.WithCancel(ctx)
 	defer cancel()
 	c.offer(light)
-	capacity, factor := r.measureCapacity(calls, c.brief/8), oneOf(random, 2.0, 3)
+	capacity, factor := r.measureCapacity(calls, c.brief/4), oneOf(random, 2.0, 3)
 	log.Printf("%s: the capacity is %.0f per second, and %g times that is offered", w.name, capacity, factor)
 	r.offer(calls, factor*capacity, c.brief)
 	before := c.offer(light)
