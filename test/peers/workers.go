@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 )
 
@@ -42,25 +41,21 @@ func withWorker(size string, worker []string, flags ...string) func(context.Cont
 		if worker == nil {
 			role = "compiled"
 		}
-		grpc, http, gossip := r.address(), r.address(), r.address()
-		if err := r.start(exec.Command(r.writ, role, size, "serve", "--cluster", "peers", "--id", "n1", "--dir", filepath.Join(r.dir, "n1"),
-			"--grpc", grpc, "--http", http, "--http-api", "on", "--gossip", gossip, "--raft", r.address(), "--initial-nodes", "n1", "--join", gossip)); err != nil {
+		addresses, err := startWrit(ctx, r, 1, role, size)
+		if err != nil {
 			return figures{}, err
 		}
-		steps := [][]string{{"health", "--http", http, "--wait", "30s"}}
 		if worker != nil {
-			steps = append(steps, slices.Concat([]string{"deploy", "--addr", grpc, "--"}, worker))
 			cmd := exec.Command(worker[0], worker[1:]...)
-			cmd.Env = append(os.Environ(), "WRIT_URL=http://"+http)
+			cmd.Env = append(os.Environ(), "WRIT_URL=http://"+r.http[0])
 			if err := r.start(cmd); err != nil {
 				return figures{}, err
 			}
-		}
-		for _, step := range steps {
-			if out, err := exec.CommandContext(ctx, r.writ, slices.Concat([]string{role, size}, step)...).CombinedOutput(); err != nil {
-				return figures{}, fmt.Errorf("writ %s: %w: %s", step[0], err, out)
+			deploy := slices.Concat([]string{role, size, "deploy", "--addr", addresses[0], "--"}, worker)
+			if out, err := exec.CommandContext(ctx, r.writ, deploy...).CombinedOutput(); err != nil {
+				return figures{}, fmt.Errorf("writ deploy: %w: %s", err, out)
 			}
 		}
-		return bench(ctx, r, []string{"compiled", size}, []string{grpc}, flags)
+		return bench(ctx, r, []string{"compiled", size}, addresses, flags)
 	}
 }

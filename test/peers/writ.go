@@ -113,7 +113,8 @@ func bench(ctx context.Context, r *run, prefix, addresses, flags []string) (figu
 	}, err
 }
 
-func startWrit(ctx context.Context, r *run, nodes int) (addresses []string, err error) {
+// startWrit starts a cluster. prefix holds the arguments that come before the subcommand.
+func startWrit(ctx context.Context, r *run, nodes int, prefix ...string) (addresses []string, err error) {
 	var addrs []string
 	for i := range nodes * process.AddrsPerNode {
 		addrs = append(addrs, r.addressOn(i/process.AddrsPerNode))
@@ -121,7 +122,7 @@ func startWrit(ctx context.Context, r *run, nodes int) (addresses []string, err 
 	layout := process.Layout("peers", r.dir, addrs)
 	for i, n := range layout {
 		addresses, r.http = append(addresses, n.GRPC), append(r.http, n.HTTP)
-		if err := r.start(r.on(i)(append([]string{r.server}, n.Args("--http-api", "on")...)...)); err != nil {
+		if err := r.start(r.on(i)(slices.Concat([]string{r.server}, prefix, n.Args("--http-api", "on"))...)); err != nil {
 			return nil, err
 		}
 	}
