@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -92,4 +93,24 @@ func TestAnEmptyBudgetDelaysNeitherFailoversNorWaits(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRefusedCallsKeepNoCommandFromItsOutcome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var attempts atomic.Int32
+		c, _ := refusingCluster(t, func(key string, _ time.Duration) entity.Reason {
+			if key == "hot" {
+				return entity.Overloaded
+			}
+			return [...]entity.Reason{entity.OutcomeUnknown, entity.Overloaded, entity.Overloaded, entity.Overloaded, ""}[attempts.Add(1)-1]
+		})
+		refused := make(chan []error, 1)
+		go func() { refused <- submitCrowd(t, c, "hot") }()
+		<-time.After(5 * time.Second) // the crowd has emptied its budget
+		began := time.Now()
+		if _, err := submit(t, c, "begun"); err != nil || time.Since(began) > 8*time.Second {
+			t.Errorf("the command ended with %v after %s", err, time.Since(began))
+		}
+		<-refused
+	})
 }

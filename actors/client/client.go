@@ -28,11 +28,12 @@ const replayedHeader = "idempotency-replayed"
 
 // Client calls a cluster. It is safe for concurrent use.
 type Client struct {
-	cfg     Config
-	nodes   nodes
-	next    atomic.Uint64
-	retries retrybudget.Budget
-	large   mux.LargeReads
+	cfg   Config
+	nodes nodes
+	next  atomic.Uint64
+	// retries limits the retries of calls that have not been executed, and outcomes those of commands that may have been.
+	retries, outcomes retrybudget.Budget
+	large             mux.LargeReads
 }
 
 // New makes a client. It connects on first use.

@@ -115,6 +115,10 @@ func (k *call) run(ctx context.Context) error {
 			return a.rejected
 		}
 		k.unknown = k.unknown || v.unknown
+		if k.effect && k.unknown {
+			// The retry may need only the outcome, so it must not compete with a crowd of refused calls for tokens.
+			k.budget.shared = &k.client.outcomes
+		}
 		a.err.Address = node.address
 		if v.nodeFailing {
 			v.wasReachable = v.unknown || node.connected.Load()

@@ -69,7 +69,7 @@ class Cluster:
             tls = ssl.create_default_context()
         self.nodes = [_parse_node(url, tls) for url in urls]
         self.preferred = random.randrange(len(self.nodes))
-        self.budget = RetryBudget()
+        self.budget, self.outcome_budget = RetryBudget(), RetryBudget()
         self.headers = {"Content-Type": "application/json"}
         if token:
             self.headers["Authorization"] = "Bearer " + printable("the token", token.strip())
@@ -262,7 +262,7 @@ class Call(Generic[T]):
             self._pause = min(2 * self._pause, MAX_PAUSE)
             log.debug("writ: retrying %s in %.2f s: %s %s", self.request.path, wait, *problem[:2])
             yield wait
-            if not self._needs_token or self._cluster.budget.take():
+            if not self._needs_token or self._budget().take():
                 return
             wait = random.uniform(0, self._pause)
         if self.request.key is None:
@@ -270,8 +270,12 @@ class Call(Generic[T]):
         # A later refusal says nothing about an attempt whose answer was lost.
         raise self._describe((OutcomeUnknownError if self._in_doubt else NotExecutedError)(*problem))
 
+    def _budget(self) -> RetryBudget:
+        """A command that may need only its outcome does not compete with a crowd of refused calls for tokens."""
+        return self._cluster.outcome_budget if self._in_doubt and self.request.key is not None else self._cluster.budget
+
     def _answered(self) -> None:
-        self._cluster.budget.answered(self._needs_token)
+        self._budget().answered(self._needs_token)
         self._needs_token = False
         self._failing_since = None
 

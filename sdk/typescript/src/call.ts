@@ -1,3 +1,4 @@
+import type { RetryBudget } from "./budget.js";
 import { Cluster, printable } from "./cluster.js";
 import { NotExecutedError, OutcomeUnknownError, Problem, RejectedError, WritError } from "./errors.js";
 import { JsonObject, isObject, parseObject } from "./json.js";
@@ -190,8 +191,13 @@ export class Call {
     if (this.cluster.preferred === this.index) this.cluster.preferred = (this.index + 1) % this.cluster.nodes.length;
   }
 
+  /** A command that may need only its outcome does not compete with a crowd of refused calls for tokens. */
+  private budget(): RetryBudget {
+    return this.inDoubt && this.request.key !== undefined ? this.cluster.outcomeBudget : this.cluster.budget;
+  }
+
   private answered(): void {
-    this.cluster.budget.answered(this.needsToken);
+    this.budget().answered(this.needsToken);
     this.needsToken = false;
     this.failingSince = undefined;
   }
@@ -213,7 +219,7 @@ export class Call {
       this.pauseMs = Math.min(2 * this.pauseMs, MAX_PAUSE_MS);
       await sleep(waitMs, this.options.signal);
       waitMs = 0;
-    } while (this.needsToken && !this.options.signal?.aborted && !this.cluster.budget.take());
+    } while (this.needsToken && !this.options.signal?.aborted && !this.budget().take());
   }
 
   private finalError(problem: Problem): WritError {

@@ -6,6 +6,7 @@ export class Cluster {
   readonly nodes: string[];
   readonly headers: Record<string, string> = { "Content-Type": "application/json" };
   readonly budget = new RetryBudget();
+  readonly outcomeBudget = new RetryBudget();
   readonly timeoutMs: number;
   readonly fetch: typeof fetch;
   /** The index of the node that answered last. */

@@ -15,12 +15,13 @@ globalThis.setTimeout = (fire, ms) => {
 };
 
 // crowd makes many calls that are refused for some seconds, and checks their attempts and that they end soon after.
-async function crowd(call, reason, seconds, least, most) {
+async function crowd(call, reason, seconds, least, most, unknown = () => false) {
   const end = now + 1000 * seconds;
   let attempts = 0, open = calls;
-  globalThis.fetch = async () => {
+  globalThis.fetch = async (url) => {
     attempts++;
-    const [status, body] = now < end ? [reason === "OVERLOADED" ? 429 : 503, { reason, executed: "no" }] : [200, { executed: "yes", version: 1 }];
+    const refusal = unknown(String(url)) ? [504, { reason: "OUTCOME_UNKNOWN", executed: "unknown" }] : [reason === "OVERLOADED" ? 429 : 503, { reason, executed: "no" }];
+    const [status, body] = now < end ? refusal : [200, { executed: "yes", version: 1 }];
     return { status, headers: new Map(), json: async () => body, text: async () => JSON.stringify(body) };
   };
   for (let i = 0; i < calls; i++) call().then(() => open--);
@@ -43,6 +44,13 @@ async function main() {
   await crowd(call, "NOT_EXECUTED", 30, 8 * calls, 15 * calls);
   await crowd(call, "NOT_YET", 30, 25 * calls, Infinity);
   await crowd(() => submit(nodes, "k", "i", "C", {}, { key: "k", issuedAt: "t" }), "OVERLOADED", 30, 2 * calls, budgeted);
+
+  // Commands that may have been executed have a second budget, and so twice the retries fit.
+  const answers = new Map();
+  let made = 0;
+  const mixed = () => client.submit("k", made++ % 2 ? "begun" + made : "new", "C", {});
+  const unknownOnce = (url) => url.includes("begun") && !answers.has(url) && answers.set(url, true);
+  await crowd(mixed, "OVERLOADED", 30, budgeted + 300, 2 * budgeted, unknownOnce);
 }
 
 main();

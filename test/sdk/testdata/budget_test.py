@@ -46,6 +46,16 @@ try:
 except writ.NotExecutedError as error:
     assert error.reason == "OVERLOADED", error
 
+# A command that may have been executed retries although the refused calls have spent their budget.
+cluster = Cluster(["http://localhost:1"], None, None, None)
+while cluster.budget.take():
+    pass
+call = Call(cluster, Request("POST", "/", lambda *_: None, key="k"), 60)
+for body in {"reason": "OUTCOME_UNKNOWN", "executed": "unknown"}, {"reason": "OVERLOADED", "executed": "no"}:
+    call.begin()
+    pauses = call.refused(Response(503, None, json.dumps(body).encode()))
+    assert next(pauses) is not None and next(pauses, None) is None, body
+
 
 def sleep(seconds):
     global now
