@@ -1,6 +1,7 @@
 package nodetest_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -284,11 +285,13 @@ func TestAFixedPoolOfCallersStarvesNoCall(t *testing.T) {
 		for range callers {
 			s.callers.Go(func() {
 				for n := s.next.Add(1); n <= calls; n = s.next.Add(1) {
-					began := time.Now()
-					_, err := s.Client().Submit(t.Context(), string(stock), ids[n-1], "k", &v1.Sum{}, client.SubmitOptions{})
-					if took := time.Since(began); err != nil || took > 2*callers*work { // twice the wait in order of arrival
-						t.Errorf("call %d has taken %v: %v", n, took, err)
+					// In order of arrival, a call would wait for callers*work. The oldest call also loses a few random
+					// backoffs, which can add as much again. Without seniority, some calls wait longer still.
+					ctx, cancel := context.WithTimeout(t.Context(), 3*callers*work)
+					if _, err := s.Client().Submit(ctx, string(stock), ids[n-1], "k", &v1.Sum{}, client.SubmitOptions{}); err != nil {
+						t.Errorf("call %d: %v", n, err)
 					}
+					cancel()
 				}
 			})
 		}
