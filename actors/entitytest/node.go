@@ -58,7 +58,7 @@ func (w *World) start() error {
 		// Minimize the runtime's own delays, so that only this package's scheduler decides when things
 		// happen. Use a long tick interval, so that advancing the clock by a day is fast.
 		Retry:       actors.Retry{First: 20 * time.Millisecond, Most: time.Minute, Steady: true},
-		SendTimeout: never, ConfirmInterval: time.Nanosecond, TimerSkew: -1, Tick: 10 * time.Minute,
+		SendTimeout: never, ConfirmInterval: time.Nanosecond, TimerSkew: -1, Tick: 10 * time.Minute, Unpaced: true,
 	})
 	if err != nil {
 		return err

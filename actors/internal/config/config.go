@@ -71,6 +71,9 @@ type Config struct {
 	// ConfirmInterval is how often a busy lane commits an acknowledgement, which removes its delivered events
 	// from the outbox. Default 500 ms.
 	ConfirmInterval time.Duration
+	// Unpaced sends every batch of events at once. The pauses between batches depend on how the events happen to be
+	// grouped, so a run with them cannot be repeated exactly.
+	Unpaced bool
 	// SendTimeout bounds the delivery of one batch. Default 10 s.
 	SendTimeout time.Duration
 	// Retry is the backoff between attempts to deliver a lane's events or to fire a timer. By default the

@@ -87,6 +87,9 @@ func (s *Sender) schedule(d *sendSlot, slowdown time.Duration) {
 	if slices.ContainsFunc(d.routes, func(r *route) bool { return r.awaited > 0 }) {
 		pause = 0
 	}
+	if s.cfg.Unpaced {
+		pause, slowdown = 0, 0
+	}
 	d.pausing = pause > slowdown
 	d.timer = time.AfterFunc(max(pause, slowdown), func() {
 		defer s.wg.Done()
