@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -483,4 +484,27 @@ func TestPanicWhileLoading(t *testing.T) {
 			t.Errorf("%d failed loads were counted, want 1", n)
 		}
 	})
+}
+
+func TestRefusedProposalsRestartNoEntityInATightLoop(t *testing.T) {
+	t.Parallel()
+	const backoff, restarts = 20 * time.Millisecond, 5
+	w := newWorld(t, worldConfig{
+		kinds:  []entity.Definer{emitter("a")},
+		change: func(c *actors.Config) { c.Retry = actors.Retry{First: backoff, Most: time.Second} },
+	})
+	w.leaderships[0].fail(func(rec *recordv1.Record) (error, bool) {
+		if len(rec.GetCommit().GetApplied()) > 0 {
+			return entity.Errorf(entity.NotExecuted, "the leadership is changing"), false
+		}
+		return nil, true
+	})
+	began := time.Now()
+	w.must(ref("a", "1"), "k", &text{Value: "a/1"}) // each activation sends the event to itself, and fails to apply it
+	w.awaitCount("activations", 1+restarts)
+	if took := time.Since(began); took < restarts*backoff {
+		t.Errorf("%d restarts have taken only %v", restarts, took)
+	}
+	w.leaderships[0].fail(nil)
+	w.awaitCount("events_applied", 1)
 }

@@ -303,6 +303,7 @@ func TestCallOfAnAbandonedSagaCanBeSkipped(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
 		w.start("$a", "+$a=lost")
 		noError(w.t, w.operate(nodev1.ChangeSagaRequest_ABANDON, ""))
+		w.pass(time.Second) // the saga ends in a later commit
 		noError(w.t, w.skipFirst(theFlow, ref("out", "$a")))
 	})
 }

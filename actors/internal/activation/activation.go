@@ -74,6 +74,8 @@ type activation struct {
 	loadErr error // reason why the state could not be read
 	phase   phase
 	idle    bool // set if the activation stops because it is not used
+	// backingOff is set while an activation whose proposal was refused delays its end.
+	backingOff bool
 	// half says which half of the shard's hash range contains the entity: 0 or 1.
 	half uint8
 }
@@ -171,6 +173,8 @@ func (a *activation) Receive(c actor.Context) {
 		a.reads.expire(m)
 	case *replyWait:
 		a.replies.endWait(m)
+	case backoffOver:
+		a.backingOff = false
 	case Retire:
 		a.retire()
 	case Revoke:
@@ -443,7 +447,7 @@ func (a *activation) leave(c actor.Context) {
 		a.sink.abortCall(out)
 	}
 	a.out.endRelay(false)
-	if !a.queue.empty() || a.out.relay != nil {
+	if !a.queue.empty() || a.out.relay != nil || a.backingOff && a.phase == leaving {
 		return
 	}
 	// Return the waiting reads to the shard actor, which passes them to the entity's next activation.

@@ -160,12 +160,22 @@ func (a *activation) conclude(p *proposal) {
 	}
 }
 
+// backoffOver lets an activation stop whose proposal was refused.
+type backoffOver struct{}
+
 // failed stops the activation after a commit has failed. It returns the error to give to the callers that
 // wait for that commit or for a later one.
 func (a *activation) failed(err error) error {
 	if a.failure == nil {
 		a.failure = err
 		a.stopAccepting()
+		if entity.ReasonOf(err) == entity.NotExecuted {
+			// A replica refuses proposals at once while it hands over. The next activation would resend the entity's
+			// events without their backoff, so entities that send to each other would restart in a tight loop.
+			a.backingOff = true
+			system, self := a.node.system, a.self
+			time.AfterFunc(a.cfg.Retry.First, func() { system.Send(self, backoffOver{}) })
+		}
 	}
 	if entity.ReasonOf(err) == "" {
 		// Either the commit's result is unknown, or it succeeded although an earlier commit failed. Report
