@@ -18,6 +18,7 @@ import (
 
 	"writ/actors/client"
 	checkoutv1 "writ/proto/writ/checkout/v1"
+	"writ/test/chaos"
 	"writ/test/servers"
 )
 
@@ -152,8 +153,5 @@ func (s *stage) killCaller(ctx context.Context) error {
 		return err
 	}
 	s.Logf("The card of %s is charged, and %s waits for the answer: kill -9 %[2]s.", unlucky, victim)
-	if err := errors.Join(s.nodes.Kill(victim), s.nodes.Start(victim)); err != nil {
-		return err
-	}
-	return s.awaitReady(ctx)
+	return errors.Join(s.nodes.Kill(victim), s.nodes.Start(victim), chaos.AwaitReady(ctx, s.nodes, s.nodes.Nodes()...))
 }

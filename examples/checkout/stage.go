@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cenkalti/backoff/v5"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
@@ -68,17 +69,8 @@ func (s *stage) startCluster(ctx context.Context, database string) {
 	s.nodes, err = chaos.NewProcess(chaos.ProcessConfig{Binary: s.self, Dir: s.dir, Cluster: "shop", Args: []string{"--secrets", secrets, "--http-api", "on"}})
 	s.must(err)
 	s.Cleanup(func() { _ = s.nodes.Close() })
-	for _, name := range s.nodes.Nodes() {
-		s.must(s.nodes.Start(name))
-		s.addrs = append(s.addrs, s.nodes.Addrs(name).GRPC)
-	}
-	s.must(s.awaitReady(ctx))
-}
-
-func (s *stage) awaitReady(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancel()
-	return chaos.AwaitReady(ctx, s.nodes, s.nodes.Nodes()...)
+	s.addrs = chaos.Endpoints(s.nodes, s.nodes.Nodes()...)
+	s.must(chaos.Up(ctx, s.nodes, s.nodes.Nodes()...))
 }
 
 // leader returns the node that runs an entity.
@@ -88,27 +80,8 @@ func (s *stage) leader(ctx context.Context, kind, id string) (string, error) {
 		return "", err
 	}
 	defer func() { _ = conn.Close() }()
-	var res *nodev1.InspectResponse
-	err = poll(ctx, func() (err error) { // its shard may be electing a leader
-		res, err = nodev1.NewAdminServiceClient(conn).Inspect(ctx, &nodev1.InspectRequest{Entity: &recordv1.Ref{Tenant: "default", Kind: kind, Id: id}})
-		return err
-	})
+	res, err := backoff.Retry(ctx, func() (*nodev1.InspectResponse, error) { // its shard may be electing a leader
+		return nodev1.NewAdminServiceClient(conn).Inspect(ctx, &nodev1.InspectRequest{Entity: &recordv1.Ref{Tenant: "default", Kind: kind, Id: id}})
+	}, backoff.WithBackOff(backoff.NewConstantBackOff(50*time.Millisecond)))
 	return res.GetLeader(), err
-}
-
-// poll calls try until it succeeds, for at most a minute, and returns its last error.
-func poll(ctx context.Context, try func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	for {
-		err := try()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
 }

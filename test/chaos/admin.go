@@ -219,6 +219,16 @@ func get(ctx context.Context, addr, path string) (bool, string) {
 	return err == nil, strings.TrimSpace(body)
 }
 
+// Up starts nodes, and waits until they are ready.
+func Up(ctx context.Context, c Cluster, nodes ...string) error {
+	for _, node := range nodes {
+		if err := c.Start(node); err != nil {
+			return err
+		}
+	}
+	return AwaitReady(ctx, c, nodes...)
+}
+
 // AwaitReady waits until all given nodes say that they are ready; it fails at
 // once when one of them has ended.
 func AwaitReady(ctx context.Context, view View, nodes ...string) error {

@@ -1,12 +1,14 @@
 package chaos
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"syscall"
+
+	"writ/internal/tools/process"
 )
 
 // Build builds a program of the module, named by its directory, with a build tag, and
@@ -31,10 +33,6 @@ func Build(directory, tag string) (path string, err error) {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("build: %w", err)
 	}
-	cmd := exec.Command("go", "build", "-tags", tag, "-o", path, "./"+directory)
-	cmd.Dir, cmd.Env = root, append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("go build %s: %w: %s", directory, err, out)
-	}
-	return path, nil
+	_, err = process.Run(context.Background(), process.Command{Args: []string{"go", "build", "-tags", tag, "-o", path, "./" + directory}, Dir: root, Env: []string{"CGO_ENABLED=0"}})
+	return path, err
 }

@@ -82,8 +82,8 @@ type finalError struct{ err error }
 func (e *finalError) Error() string { return e.err.Error() }
 func (e *finalError) Unwrap() error { return &wait.FinalError{Err: e.err} }
 
-// endpoints are the gRPC addresses of nodes.
-func endpoints(v View, nodes ...string) []string {
+// Endpoints returns the gRPC addresses of nodes.
+func Endpoints(v View, nodes ...string) []string {
 	addrs := make([]string, 0, len(nodes))
 	for _, n := range nodes {
 		addrs = append(addrs, v.Addrs(n).GRPC)

@@ -15,7 +15,7 @@ func TestGRPCChannelSurvivesAFrozenNode(t *testing.T) {
 	r := start(t, ProcessConfig{})
 	config, err := os.ReadFile("../../deploy/grpc/service_config.json")
 	must(t, err)
-	conn, err := grpcguide.Connect(endpoints(r.cluster, r.cluster.Nodes()...), string(config), nil, "")
+	conn, err := grpcguide.Connect(Endpoints(r.cluster, r.cluster.Nodes()...), string(config), nil, "")
 	must(t, err)
 	defer func() { _ = conn.Close() }()
 	read := func(int) error {

@@ -185,30 +185,20 @@ func (r *rig) connect() {
 	var err error
 	r.links, err = Dial(r.cluster)
 	must(r.t, err)
-	r.client, err = client.New(client.Config{Addresses: endpoints(r.cluster, r.cluster.Nodes()...)})
+	r.client, err = client.New(client.Config{Addresses: Endpoints(r.cluster, r.cluster.Nodes()...)})
 	must(r.t, err)
 }
 
 func (r *rig) close() {
-	if r.t.Failed() {
-		for _, node := range r.cluster.Nodes() {
-			r.t.Logf("the last lines of %s:\n%s", node, r.cluster.Logs(node, 40))
-		}
-	}
 	_ = r.links.Close()
 	_ = r.client.Close()
-	if err := r.cluster.Close(); err != nil {
-		r.t.Errorf("end of the cluster: %v", err)
-	}
+	closeAfter(r.t, r.cluster)
 }
 
 // up starts nodes and waits until they are ready.
 func (r *rig) up(nodes ...string) {
 	r.t.Helper()
-	for _, node := range nodes {
-		must(r.t, r.cluster.Start(node))
-	}
-	must(r.t, AwaitReady(within(r.t, time.Minute), r.cluster, nodes...))
+	must(r.t, Up(within(r.t, time.Minute), r.cluster, nodes...))
 }
 
 // wantAlive wants a node to say that it is alive; on a machine that is held up it is
@@ -267,7 +257,7 @@ func (r *rig) awaitLog(node, text string) {
 
 // addr is --addr for all nodes.
 func (r *rig) addr() string {
-	return strings.Join(endpoints(r.cluster, r.cluster.Nodes()...), ",")
+	return strings.Join(Endpoints(r.cluster, r.cluster.Nodes()...), ",")
 }
 
 // audit recounts the cluster and fails the test unless everything is right.

@@ -113,7 +113,7 @@ func (r *rig) disturb(d disturbance, node string, accounts map[uint32]string) (o
 // has been answered after it. It returns the probes by account, and when the disturbance began. No command may fail.
 func (r *rig) probe(nodes, accounts []string, every time.Duration, disturb func()) (probes map[string]*Probe, began time.Time) {
 	r.t.Helper()
-	cl, err := client.New(client.Config{Addresses: endpoints(r.cluster, nodes...)})
+	cl, err := client.New(client.Config{Addresses: Endpoints(r.cluster, nodes...)})
 	must(r.t, err)
 	defer func() { _ = cl.Close() }()
 	ctx, stop := context.WithTimeout(r.t.Context(), 3*time.Minute)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"testing"
 	"time"
 
 	"writ/internal/tools/process"
@@ -70,6 +71,28 @@ func NewProcess(config ProcessConfig) (*Process, error) {
 		p.nodes[name].InitialNodes, p.nodes[name].Join = config.Nodes, p.gossip(config.Nodes)
 	}
 	return p, nil
+}
+
+// Prepare is [NewProcess] for the length of a test. If the test fails, it logs the end of each node's output.
+func Prepare(tb testing.TB, config ProcessConfig) *Process {
+	tb.Helper()
+	p, err := NewProcess(config)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() { closeAfter(tb, p) })
+	return p
+}
+
+func closeAfter(tb testing.TB, c Cluster) {
+	for _, node := range c.Nodes() {
+		if tb.Failed() {
+			tb.Logf("the last lines of %s:\n%s", node, c.Logs(node, 40))
+		}
+	}
+	if err := c.Close(); err != nil {
+		tb.Errorf("end of the cluster: %v", err)
+	}
 }
 
 // Add prepares one more node, which knows the others by their gossip addresses

@@ -141,7 +141,7 @@ func (r *rotation) moveClients(token string, authorities ...certs.Pair) {
 		must(r.t, os.WriteFile(filepath.Join(r.dir, "ca.crt"), []byte(authorities[0].Cert+authorities[len(authorities)-1].Cert), 0o600))
 	}
 	var err error
-	r.caller, err = client.New(client.Config{Addresses: endpoints(r.cluster, "n1", "n2"), Token: token, TLS: r.trust, Troubled: func(*client.Error) { r.retried.Add(1) }})
+	r.caller, err = client.New(client.Config{Addresses: Endpoints(r.cluster, "n1", "n2"), Token: token, TLS: r.trust, Troubled: func(*client.Error) { r.retried.Add(1) }})
 	must(r.t, err)
 }
 

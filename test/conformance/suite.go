@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -46,13 +44,7 @@ func Command(name string, args ...string) Worker {
 	return Worker{
 		Manifest: func(t *testing.T) []byte {
 			t.Helper()
-			cmd := exec.CommandContext(t.Context(), name, args...)
-			cmd.Env, cmd.Stderr = append(os.Environ(), manifest.PrintEnv+"=1"), os.Stderr
-			out, err := cmd.Output()
-			if err != nil {
-				t.Fatal(err)
-			}
-			return bytes.TrimSpace(out)
+			return bytes.TrimSpace([]byte(processtest.Run(t, process.Command{Args: append([]string{name}, args...), Env: []string{manifest.PrintEnv + "=1"}})))
 		},
 		Start: func(t *testing.T, url string) func() {
 			t.Helper()

@@ -30,26 +30,13 @@ func newCluster(tb testing.TB, tag string) *cluster {
 	binary, err := chaos.Build("cmd/node", tag)
 	must(tb, err)
 	c := &cluster{tb: tb, cli: chaos.CLI{Binary: binary}, secrets: tb.TempDir()}
-	c.Process, err = chaos.NewProcess(chaos.ProcessConfig{Binary: binary, Dir: tb.TempDir(), Args: []string{"--secrets", c.secrets}})
-	must(tb, err)
-	tb.Cleanup(func() {
-		for _, node := range c.Nodes() {
-			if tb.Failed() {
-				tb.Logf("%s:\n%s", node, c.Logs(node, 10))
-			}
-		}
-		must(tb, c.Close())
-	})
-	var addrs []string
-	for _, node := range c.Nodes() {
-		must(tb, c.Start(node))
-		addrs = append(addrs, c.Addrs(node).GRPC)
-	}
+	c.Process = chaos.Prepare(tb, chaos.ProcessConfig{Binary: binary, Dir: tb.TempDir(), Args: []string{"--secrets", c.secrets}})
+	must(tb, chaos.Up(within(tb), c, c.Nodes()...))
+	addrs := chaos.Endpoints(c, c.Nodes()...)
 	c.addrs = strings.Join(addrs, ",")
 	c.client, err = client.New(client.Config{Addresses: addrs, CallTimeout: timeout})
 	must(tb, err)
 	tb.Cleanup(func() { _ = c.client.Close() })
-	must(tb, chaos.AwaitReady(within(tb), c, c.Nodes()...))
 	return c
 }
 

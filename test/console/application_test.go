@@ -3,7 +3,6 @@ package console
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -79,9 +78,8 @@ func TestTheApplication(t *testing.T) {
 	b.look("job", hostile, "May have taken effect", `"reference": "<img`)
 
 	t.Log("apps and workers")
-	manifest := exec.CommandContext(t.Context(), os.Getenv("WRIT_NODE"), "worker")
-	manifest.Env = []string{"WRIT_PRINT_MANIFEST=1"}
-	n.writ(t, "deploy", "--min-workers", "0", "--file", file(t, string(must(manifest.Output()))))
+	manifest := processtest.Run(t, process.Command{Args: []string{n.Binary, "worker"}, Env: []string{"WRIT_PRINT_MANIFEST=1"}})
+	n.writ(t, "deploy", "--min-workers", "0", "--file", file(t, manifest))
 	b.press("Apps and workers")
 	b.see("jars", "no worker")
 	processtest.Start(t, process.Command{Args: []string{n.Binary, "worker"}, Env: []string{"WRIT_URL=http://" + n.HTTP, "WRIT_TOKEN=worker-token"}})
@@ -192,8 +190,5 @@ func TestANodeThatRefusesAKind(t *testing.T) {
 // mayFail runs a subcommand whose exit status says that a command was not executed.
 func (n node) mayFail(t *testing.T, args ...string) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), os.Getenv("WRIT_NODE"), args...)
-	cmd.Env = append(os.Environ(), "WRIT_ADDR="+n.GRPC, "WRIT_TOKEN=operator-token")
-	out, _ := cmd.CombinedOutput()
-	t.Logf("writ %s: %s", args[0], out)
+	t.Log(process.Run(t.Context(), n.subcommand(args...)))
 }

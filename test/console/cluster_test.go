@@ -5,13 +5,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"testing"
 	"time"
 
 	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 )
 
 const (
@@ -75,15 +75,13 @@ func startNamed(t *testing.T, name string, size int, flags ...string) (nodes []n
 	return nodes
 }
 
+func (n node) subcommand(args ...string) process.Command {
+	return process.Command{Args: append([]string{os.Getenv("WRIT_NODE")}, args...), Env: []string{"WRIT_ADDR=" + n.GRPC, "WRIT_TOKEN=operator-token"}}
+}
+
 func (n node) writ(t *testing.T, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), os.Getenv("WRIT_NODE"), args...)
-	cmd.Env = append(os.Environ(), "WRIT_ADDR="+n.GRPC, "WRIT_TOKEN=operator-token")
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		t.Fatalf("writ %q: %v\n%s", args, err, out)
-	}
-	return string(out)
+	return processtest.Run(t, n.subcommand(args...))
 }
 
 func (n node) deposit(t *testing.T, id, key string, flags ...string) {

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 )
 
 // library writes the source code of an app. Each group of fields becomes a kind kN with the state SN, and with the
@@ -247,9 +250,7 @@ func tool(t *testing.T, name string) string {
 
 func run(t *testing.T, argv ...string) {
 	t.Helper()
-	if out, err := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v\n%s", argv, err, out)
-	}
+	processtest.Run(t, process.Command{Args: argv})
 }
 
 func testdata(t *testing.T, name string) string {

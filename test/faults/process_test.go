@@ -3,6 +3,7 @@
 package faults_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -51,31 +52,13 @@ func newTownOf(t *testing.T, names []string, args ...string) *town {
 	if err != nil {
 		t.Fatal(err)
 	}
-	nodes, err := chaos.NewProcess(chaos.ProcessConfig{Binary: binary, Dir: t.TempDir(), Nodes: names, Cluster: "faults", Args: args})
-	if err != nil {
-		t.Fatal(err)
-	}
+	nodes := chaos.Prepare(t, chaos.ProcessConfig{Binary: binary, Dir: t.TempDir(), Nodes: names, Cluster: "faults", Args: args})
 	w := &town{t: t, nodes: nodes, cli: chaos.CLI{Binary: binary}}
-	t.Cleanup(func() {
-		if t.Failed() {
-			for _, n := range nodes.Nodes() {
-				t.Logf("%s:\n%s", n, nodes.Logs(n, 25))
-			}
-		}
-		if err := nodes.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	for _, n := range nodes.Nodes() {
-		if err := nodes.Start(n); err != nil {
-			t.Fatal(err)
-		}
-	}
+	w.up(nodes.Nodes()...)
 	if w.links, err = chaos.Dial(nodes); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = w.links.Close() })
-	w.ready()
 	return w
 }
 
@@ -87,22 +70,17 @@ func (w *town) within() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(w.t.Context(), timeout)
 }
 
-func (w *town) ready() {
+// up starts nodes, and waits until all nodes are ready.
+func (w *town) up(nodes ...string) {
 	w.t.Helper()
 	ctx, cancel := w.within()
 	defer cancel()
-	if err := chaos.AwaitReady(ctx, w.nodes, w.nodes.Nodes()...); err != nil {
+	if err := cmp.Or(chaos.Up(ctx, w.nodes, nodes...), chaos.AwaitReady(ctx, w.nodes, w.nodes.Nodes()...)); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *town) addrs() string {
-	var all []string
-	for _, n := range w.nodes.Nodes() {
-		all = append(all, w.nodes.Addrs(n).GRPC)
-	}
-	return strings.Join(all, ",")
-}
+func (w *town) addrs() string { return strings.Join(chaos.Endpoints(w.nodes, w.nodes.Nodes()...), ",") }
 
 func shardOf(account string) uint32 {
 	return sharding.Locate(shards, entity.Ref{Tenant: "default", Kind: "account", ID: account})
@@ -255,10 +233,7 @@ func (w *town) awaitExit(node string) {
 // restart starts a node that has died, and waits until the cluster is ready.
 func (w *town) restart(node string) {
 	w.t.Helper()
-	if err := w.nodes.Start(node); err != nil {
-		w.t.Fatal(err)
-	}
-	w.ready()
+	w.up(node)
 }
 
 func (w *town) audit() chaos.AuditReport {

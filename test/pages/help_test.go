@@ -1,13 +1,12 @@
 package pages_test
 
 import (
-	"cmp"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"writ/internal/tools/process/processtest"
 )
 
 var (
@@ -20,7 +19,7 @@ var (
 // A subcommand or a flag that the text names is one of the program's: `writ verb` and
 // `--flag`. Those in blocks are typed by TestPages.
 func TestPagesNameCommandsThatExist(t *testing.T) {
-	program := build(t)
+	program := processtest.Binary(t)
 	help := func(args ...string) string {
 		out, err := exec.Command(program, append(args, "--help")...).Output()
 		if err != nil {
@@ -80,19 +79,4 @@ func TestPagesNameCommandsThatExist(t *testing.T) {
 	if named < 20 {
 		t.Errorf("only %d names of commands and flags were found on the pages: the pattern fits no more", named)
 	}
-}
-
-// build is the program; WRIT_NODE names one that exists.
-func build(t *testing.T) string {
-	t.Helper()
-	path, err := filepath.Abs(cmp.Or(os.Getenv("WRIT_NODE"), filepath.Join(t.TempDir(), "writ")))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if os.Getenv("WRIT_NODE") == "" {
-		if out, err := exec.Command("go", "build", "-o", path, "writ/cmd/node").CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-	}
-	return path
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"writ/internal/tools/process/processtest"
 	"writ/test/chaos"
 	"writ/test/pages"
 )
@@ -20,7 +21,7 @@ func TestPages(t *testing.T) {
 	if err := chaos.LANTools(); err != nil {
 		t.Skipf("the readers need machines of their own: %v", err)
 	}
-	program := build(t)
+	program := processtest.Binary(t)
 	walkPages(t, func(path, text string) {
 		blocks, err := pages.Blocks(text)
 		if err != nil {

@@ -75,7 +75,7 @@ func withNewClient(ctx context.Context, l *load, via connect, reads float64, kil
 	}
 	if kill {
 		l.settle, l.duration = nil, time.Second
-		defer time.AfterFunc(l.warmup, func() { _ = l.processes[1].Process.Kill() }).Stop()
+		defer time.AfterFunc(l.warmup, l.processes[1].Kill).Stop()
 	}
 	return l.measure(ctx, c, reads)
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/dbos-inc/dbos-transact-golang/dbos"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"writ/internal/base/util/wait"
 )
 
 func shopOnDBOS(ctx context.Context, r *run, vendorURL string) (*load, []string, error) {
@@ -19,7 +21,7 @@ func shopOnDBOS(ctx context.Context, r *run, vendorURL string) (*load, []string,
 		return nil, nil, err
 	}
 	address := r.address()
-	if err := r.startChild(besideClients, "dbos", address, database[0], vendorURL); err != nil {
+	if err := r.startChild(nil, "dbos", address, database[0], vendorURL); err != nil {
 		return nil, nil, err
 	}
 	return newLoad(r, 0), []string{address}, awaitPort(ctx, address)
@@ -50,7 +52,7 @@ func serveDBOS(address, database, vendorURL string) error {
 	if err != nil {
 		return err
 	}
-	if err := eventually(ctx, func() error {
+	if err := wait.Poll(ctx, "create the table of the stock", func(ctx context.Context) error {
 		_, err := pool.Exec(ctx, `CREATE TABLE stock(sku text PRIMARY KEY, count bigint NOT NULL, price bigint NOT NULL)`)
 		return err
 	}); err != nil {

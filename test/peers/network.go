@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"writ/internal/tools/process"
 )
 
 // With -delay, the three members of a cluster run on emulated hosts, each a network namespace. Packets
@@ -100,11 +102,9 @@ func (n *network) enter(host int) []string {
 
 // configure runs commands of ip(8), after a prefix.
 func configure(prefix []string, commands ...string) error {
-	args := slices.Concat(prefix, []string{"ip", "-batch", "-"})
-	cmd := exec.Command(args[0], args[1:]...)
-	cmd.Stdin = strings.NewReader(strings.Join(commands, "\n") + "\n")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("set up the emulated network, which needs iproute2 and nsenter: %w: %s", err, out)
+	c := process.Command{Args: slices.Concat(prefix, []string{"ip", "-batch", "-"}), Input: strings.NewReader(strings.Join(commands, "\n") + "\n")}
+	if _, err := process.Run(context.Background(), c); err != nil {
+		return fmt.Errorf("set up the emulated network, which needs iproute2 and nsenter: %w", err)
 	}
 	return nil
 }
@@ -164,13 +164,10 @@ func (r *run) addressOn(member int) string {
 	return strings.Replace(address, "127.0.0.1", hostAddress(member), 1)
 }
 
-// on returns a function that creates commands for the host of a cluster's member.
-func (r *run) on(member int) func(args ...string) *exec.Cmd {
+// on returns the wrapper that runs a command on the host of a cluster's member.
+func (r *run) on(member int) []string {
 	if r.network == nil {
-		return besideClients
+		return nil
 	}
-	return func(args ...string) *exec.Cmd { return besideClients(append(r.network.enter(member), args...)...) }
+	return r.network.enter(member)
 }
-
-// besideClients creates a command that runs where the clients do.
-func besideClients(args ...string) *exec.Cmd { return exec.Command(args[0], args[1:]...) }

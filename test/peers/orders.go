@@ -9,10 +9,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
+
+	"writ/internal/tools/process"
 )
 
 // These name the rows that run the order of examples/sagas, and their loads.
@@ -83,12 +84,9 @@ func shopOnWrit(nodes int) startShop {
 		const eventsPerOrder = 6 // three requests and their answers
 		settle := l.settle
 		l.settle = func(ctx context.Context, rate float64) error { return settle(ctx, eventsPerOrder*rate) }
-		cmd := exec.CommandContext(ctx, r.server, "sinks", "set", "--addr", r.grpc[0], "-f", "-")
-		cmd.Stdin = strings.NewReader(fmt.Sprintf(`{"payments": %s, "carrier": %[1]s}`, fmt.Sprintf(`{"http": {"url": %q, "key_window": "24h"}}`, vendorURL)))
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return nil, nil, fmt.Errorf("writ sinks set: %w: %s", err, out)
-		}
-		return l, r.http, nil
+		sinks := fmt.Sprintf(`{"payments": %s, "carrier": %[1]s}`, fmt.Sprintf(`{"http": {"url": %q, "key_window": "24h"}}`, vendorURL))
+		_, err = process.Run(ctx, process.Command{Args: []string{r.server, "sinks", "set", "--addr", r.grpc[0], "-f", "-"}, Input: strings.NewReader(sinks)})
+		return l, r.http, err
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"writ/internal/base/util/wait"
 )
 
 // peer measures the service on a store, whose servers start starts. Its CPU time leaves out the events that
@@ -21,7 +23,7 @@ func peer(name string, start func(*run) (endpoints []string, err error)) func(co
 			return figures{}, err
 		}
 		address := r.address()
-		if err := r.startChild(besideClients, append([]string{"service", name, address}, endpoints...)...); err != nil {
+		if err := r.startChild(nil, append([]string{"service", name, address}, endpoints...)...); err != nil {
 			return figures{}, err
 		}
 		if err := awaitPort(ctx, address); err != nil {
@@ -33,7 +35,7 @@ func peer(name string, start func(*run) (endpoints []string, err error)) func(co
 		}
 		l := newLoad(r, payload)
 		return l.all(ctx, serviceCaller{conn}, func() error {
-			return eventually(ctx, func() error { return check(ctx, conn, l.done) })
+			return wait.Poll(ctx, "wait for the relay", func(ctx context.Context) error { return check(ctx, conn, l.done) })
 		})
 	}
 }
@@ -48,7 +50,7 @@ func dial(ctx context.Context, address string) (*grpc.ClientConn, error) {
 }
 
 func awaitPort(ctx context.Context, address string) error {
-	return eventually(ctx, func() error {
+	return wait.Poll(ctx, "connect", func(context.Context) error {
 		conn, err := net.Dial("tcp", address)
 		if err != nil {
 			return err

@@ -5,17 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
-	"os/exec"
-	"os/user"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"writ/internal/base/util/wait"
+	"writ/internal/tools/process"
 )
 
 func startPostgres(r *run) ([]string, error) {
@@ -23,31 +21,18 @@ func startPostgres(r *run) ([]string, error) {
 	if found, _ := filepath.Glob("/usr/lib/postgresql/*/bin"); len(found) > 0 {
 		bin = slices.Max(found)
 	}
-	attr := &syscall.SysProcAttr{Pdeathsig: syscall.SIGQUIT} // ends its children, too
-	if os.Getuid() == 0 {                                    // as whom PostgreSQL does not run
-		u, err := user.Lookup("postgres")
-		if err != nil {
-			return nil, fmt.Errorf("install PostgreSQL: %w", err)
-		}
-		uid, _ := strconv.Atoi(u.Uid)
-		gid, _ := strconv.Atoi(u.Gid)
-		attr.Credential = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
-		if err := os.Chown(r.dir, uid, gid); err != nil {
-			return nil, err
-		}
-	}
-	tool := func(name string, args ...string) *exec.Cmd {
-		cmd := exec.Command(filepath.Join(bin, name), append(args, "-D", "data")...)
-		cmd.SysProcAttr, cmd.Dir = attr, r.dir
-		return cmd
+	tool := func(name string, args ...string) process.Command {
+		return process.Command{Args: append([]string{filepath.Join(bin, name), "-D", "data"}, args...), Dir: r.dir, Unprivileged: true}
 	}
 	// One large segment, written ahead, stands for the recycled ones of a server that has run for a while.
-	if out, err := tool("initdb", "--locale=C", "-A", "trust", "-U", "postgres", "--wal-segsize=256").CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("initdb of PostgreSQL: %w: %s", err, out)
+	_, err := process.Run(context.Background(), tool("initdb", "--locale=C", "-A", "trust", "-U", "postgres", "--wal-segsize=256"))
+	if err != nil {
+		return nil, fmt.Errorf("set up PostgreSQL: %w", err)
 	}
 	address := r.address()
 	host, port, _ := net.SplitHostPort(address)
-	return []string{address}, r.start(tool("postgres", "-h", host, "-p", port, "-k", "", "--shared_buffers=2GB", "--wal_buffers=64MB"))
+	r.postgres, err = r.start(tool("postgres", "-h", host, "-p", port, "-k", "", "--shared_buffers=2GB", "--wal_buffers=64MB"))
+	return []string{address}, err
 }
 
 const postgresSchema = `
@@ -95,7 +80,7 @@ func openPostgres(ctx context.Context, endpoints []string) (_ store, err error) 
 	if s.events, err = pgxpool.New(ctx, url); err != nil {
 		return nil, err
 	}
-	return s, eventually(ctx, func() error {
+	return s, wait.Poll(ctx, "create the tables", func(ctx context.Context) error {
 		_, err := s.commands.Exec(ctx, fmt.Sprintf(postgresSchema, entities-1))
 		return err
 	})

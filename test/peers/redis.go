@@ -4,18 +4,21 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os/exec"
 	"slices"
 	"strconv"
 
 	"github.com/redis/rueidis"
+
+	"writ/internal/tools/process"
 )
 
 func startRedis(r *run) ([]string, error) {
 	address := r.address()
 	host, port, _ := net.SplitHostPort(address)
-	return []string{address}, r.start(exec.Command("redis-server", "--bind", host, "--port", port, "--dir", r.dir,
-		"--appendonly", "yes", "--appendfsync", "always", "--save", "", "--auto-aof-rewrite-percentage", "0"))
+	_, err := r.start(process.Command{Args: []string{
+		"redis-server", "--bind", host, "--port", port, "--dir", r.dir, "--appendonly", "yes", "--appendfsync", "always", "--save", "", "--auto-aof-rewrite-percentage", "0",
+	}})
+	return []string{address}, err
 }
 
 const (

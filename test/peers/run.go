@@ -5,21 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"writ/internal/tools/process"
 )
 
 // run is one measurement, with new processes and an empty directory.
 type run struct {
 	options
-	server     string   // the binary of Writ's nodes
-	output     *os.File // of all servers
-	processes  []*exec.Cmd
+	server     string // the binary of Writ's nodes
+	log        string // the file with the output of all servers
+	processes  []*process.Process
+	postgres   *process.Process
 	grpc, http []string           // the addresses of Writ's nodes
 	further    map[string]figures // of the loads after the first, by the suffix of their names
 }
@@ -31,16 +33,13 @@ func runOnce(ctx context.Context, o options, row row) (f map[string]figures, err
 		return f, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(r.dir)) }()
-	if r.output, err = os.Create(filepath.Join(r.dir, "output")); err != nil {
-		return f, err
-	}
+	r.log = filepath.Join(r.dir, "log")
 	defer r.stop()
 	ctx, cancel := context.WithTimeout(ctx, 16*(o.warmup+o.duration)+5*time.Minute)
 	defer cancel()
 	first, err := row.measure(ctx, r)
 	if err != nil {
-		said, _ := os.ReadFile(r.output.Name())
-		return f, fmt.Errorf("%w\n%s", err, said[max(0, len(said)-2000):])
+		return f, fmt.Errorf("%w\n%s", err, process.Tail(r.log, 20))
 	}
 	if first != (figures{}) {
 		r.further[""] = first
@@ -54,24 +53,21 @@ func (r *run) address() string {
 	return fmt.Sprint("127.0.0.1:", r.port-1)
 }
 
-// start runs a server until the run, or this process, ends. Pdeathsig says how to end it.
-func (r *run) start(cmd *exec.Cmd) error {
-	if cmd.SysProcAttr == nil {
-		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+// start runs a server until the run ends.
+func (r *run) start(c process.Command) (*process.Process, error) {
+	c.Log = r.log
+	p, err := process.Start(c)
+	if err == nil {
+		r.processes = append(r.processes, p)
 	}
-	cmd.Stdout, cmd.Stderr = r.output, r.output
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	r.processes = append(r.processes, cmd)
-	return nil
+	return p, err
 }
 
-// startChild runs one of this program's own servers, with a command that newCommand creates.
-func (r *run) startChild(newCommand func(args ...string) *exec.Cmd, args ...string) error {
-	cmd := newCommand(append([]string{fmt.Sprintf("/proc/%d/exe", os.Getpid()), "child"}, args...)...)
-	cmd.Env = append(os.Environ(), entitiesEnv+"="+strconv.Itoa(r.entities))
-	return r.start(cmd)
+// startChild runs one of this program's own servers. The wrapper is nil for one that runs where the clients do.
+func (r *run) startChild(wrapper []string, args ...string) error {
+	self := fmt.Sprintf("/proc/%d/exe", os.Getpid())
+	_, err := r.start(process.Command{Args: slices.Concat(wrapper, []string{self, "child"}, args), Env: []string{entitiesEnv + "=" + strconv.Itoa(r.entities)}})
+	return err
 }
 
 // startThree starts a cluster of a server that is linked in.
@@ -87,18 +83,19 @@ func startThree(role string) func(*run) ([]string, error) {
 }
 
 func (r *run) stop() {
-	for _, cmd := range slices.Backward(r.processes) {
-		_ = cmd.Process.Signal(cmd.SysProcAttr.Pdeathsig)
-		_ = cmd.Wait() // reports the signal
+	if r.postgres != nil {
+		r.postgres.Stop(syscall.SIGQUIT, time.Minute) // it frees its shared memory
 	}
-	_ = r.output.Close()
+	for _, p := range r.processes {
+		p.Kill()
+	}
 }
 
 // processorSeconds is what the servers and their children have used so far.
 func (r *run) processorSeconds() (seconds float64) {
 	own := map[string]bool{}
-	for _, cmd := range r.processes {
-		own[strconv.Itoa(cmd.Process.Pid)] = true
+	for _, p := range r.processes {
+		own[strconv.Itoa(p.PID())] = true
 	}
 	paths, _ := filepath.Glob("/proc/[0-9]*/stat")
 	for _, path := range paths {
@@ -115,19 +112,4 @@ func (r *run) processorSeconds() (seconds float64) {
 		}
 	}
 	return seconds
-}
-
-// eventually tries until it works or ctx ends.
-func eventually(ctx context.Context, try func() error) error {
-	for {
-		err := try()
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(50 * time.Millisecond):
-		}
-	}
 }

@@ -1,11 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"fmt"
-	"os"
-	"os/exec"
 	"slices"
+
+	"writ/internal/tools/process"
 )
 
 // These name the rows of "make peers-workers", whose program is test/workerbench.
@@ -46,14 +46,10 @@ func withWorker(size string, worker []string, flags ...string) func(context.Cont
 			return figures{}, err
 		}
 		if worker != nil {
-			cmd := exec.Command(worker[0], worker[1:]...)
-			cmd.Env = append(os.Environ(), "WRIT_URL=http://"+r.http[0])
-			if err := r.start(cmd); err != nil {
+			_, startErr := r.start(process.Command{Args: worker, Env: []string{"WRIT_URL=http://" + r.http[0]}})
+			_, err := process.Run(ctx, process.Command{Args: slices.Concat([]string{r.writ, role, size, "deploy", "--addr", addresses[0], "--"}, worker)})
+			if err := cmp.Or(startErr, err); err != nil {
 				return figures{}, err
-			}
-			deploy := slices.Concat([]string{role, size, "deploy", "--addr", addresses[0], "--"}, worker)
-			if out, err := exec.CommandContext(ctx, r.writ, deploy...).CombinedOutput(); err != nil {
-				return figures{}, fmt.Errorf("writ deploy: %w: %s", err, out)
 			}
 		}
 		return bench(ctx, r, []string{"compiled", size}, addresses, flags)

@@ -6,12 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
@@ -68,7 +68,7 @@ func loadOnWrit(ctx context.Context, r *run, nodes, payload int) (l *load, audit
 		}
 		return err
 	}
-	return l, audit, eventually(ctx, func() error {
+	return l, audit, wait.Poll(ctx, "wait for the leaders", func(ctx context.Context) error {
 		status, err := admin.Status(ctx, &nodev1.StatusRequest{})
 		if err == nil && !adminclient.LeadersSettled(status) {
 			return errors.New("the leaders are not balanced")
@@ -86,13 +86,11 @@ func bench(ctx context.Context, r *run, prefix, addresses, flags []string) (figu
 	if r.rate > 0 {
 		flags = append(flags, "--open", "--rate", strconv.Itoa(r.rate))
 	}
-	cmd := exec.CommandContext(ctx, r.writ, slices.Concat(prefix, []string{
+	out, err := process.Run(ctx, process.Command{Args: slices.Concat([]string{r.writ}, prefix, []string{
 		"bench", "--json", "--addr", strings.Join(addresses, ","), "--warmup", r.warmup.String(), "--duration", r.duration.String(),
-	}, flags)...)
-	cmd.Stderr = r.output
-	out, err := cmd.Output() // fails unless its audit passes
-	if err != nil {
-		return figures{}, fmt.Errorf("writ bench: %w: %s", err, out)
+	}, flags)})
+	if err != nil { // also if its audit fails
+		return figures{}, err
 	}
 	var report struct {
 		PerSecond float64                         `json:"acked_per_s"`
@@ -103,7 +101,7 @@ func bench(ctx context.Context, r *run, prefix, addresses, flags []string) (figu
 			Grew          bool
 		}
 	}
-	err = json.Unmarshal(out, &report)
+	err = json.Unmarshal([]byte(out), &report)
 	if b := report.Backlog; b.Grew {
 		return figures{}, fmt.Errorf("the run does not count, because its backlog grew from %d to %d events", b.Before, b.After)
 	}
@@ -122,14 +120,14 @@ func startWrit(ctx context.Context, r *run, nodes int, prefix ...string) (addres
 	layout := process.Layout("peers", r.dir, addrs)
 	for i, n := range layout {
 		addresses, r.http = append(addresses, n.GRPC), append(r.http, n.HTTP)
-		if err := r.start(r.on(i)(slices.Concat([]string{r.server}, prefix, n.Args("--http-api", "on"))...)); err != nil {
+		if _, err := r.start(process.Command{Args: slices.Concat(r.on(i), []string{r.server}, prefix, n.Args("--http-api", "on"))}); err != nil {
 			return nil, err
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for _, n := range layout {
-		if err := eventually(ctx, func() error { return n.Ready(ctx) }); err != nil {
+	for i, p := range r.processes[len(r.processes)-nodes:] {
+		if err := p.Await(ctx, 50*time.Millisecond, layout[i].Ready); err != nil {
 			return nil, err
 		}
 	}

@@ -54,17 +54,10 @@ func newNode(t *testing.T, release string) *testNode {
 	must(t, os.WriteFile(filepath.Join(secrets, "url"), []byte(receiver.URL), 0o600))
 	must(t, os.WriteFile(filepath.Join(secrets, "signing"), bytes.Repeat([]byte("test"), 10), 0o600))
 
-	n.process, err = chaos.NewProcess(chaos.ProcessConfig{
+	n.process = chaos.Prepare(t, chaos.ProcessConfig{
 		Binary: binary, Dir: n.dir, Nodes: []string{"n1"}, Cluster: "sample", Args: []string{"--shards", "2", "--window", "87600h"},
 	})
-	must(t, err)
 	n.process.SetEnv("n1", "WRIT_SECRETS="+secrets)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Log(n.process.Logs("n1", 20))
-		}
-		must(t, n.process.Close())
-	})
 	return n
 }
 

@@ -6,6 +6,7 @@
 package releases
 
 import (
+	"context"
 	_ "embed"
 	"errors"
 	"fmt"
@@ -13,6 +14,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+
+	"writ/internal/tools/process"
 )
 
 //go:embed releases.txt
@@ -91,10 +94,6 @@ func (r Release) Binary() (path string, err error) {
 }
 
 func build(source, program, binary string) error {
-	cmd := exec.Command("go", "build", "-C", source, "-trimpath", "-ldflags=-w", "-o", binary, program)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("go build %s: %w: %s", program, err, out)
-	}
-	return nil
+	_, err := process.Run(context.Background(), process.Command{Args: []string{"go", "build", "-C", source, "-trimpath", "-ldflags=-w", "-o", binary, program}, Env: []string{"CGO_ENABLED=0"}})
+	return err
 }

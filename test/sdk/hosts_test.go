@@ -45,13 +45,11 @@ func webServers(t *testing.T, dir string) {
 	}
 	cluster := nodetest.Start(t, 2, func() []entity.Definer { return nil }, func(c *node.Config) { c.Web.API = "on" })
 	old, current := t.TempDir(), t.TempDir()
-	if out, err := exec.CommandContext(t.Context(), "bash", "-euc", `
+	processtest.Run(t, process.Command{Args: []string{"bash", "-euc", `
 		git -C ../.. archive "$1:sdk/python" writ | tar -x -C "$0"
 		git show "$1:test/sdk/testdata/conformance.py" | tee "$0/conformance.py" >"$2/conformance.py"
 		tee "$0/web.py" <testdata/web.py >"$2/web.py"
-		ln -s "$3/writ" "$2"`, old, releases.Last().Commit, current, dir).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+		ln -s "$3/writ" "$2"`, old, releases.Last().Commit, current, dir}})
 	deploy(t, adminclient.Config{Addresses: []string{cluster.Addresses("n1").GRPC}}, conformance.Command(python, filepath.Join(old, "conformance.py")).Manifest(t))
 	config := fmt.Sprintf("listen writ\n mode tcp\n timeout connect 5s\n timeout client 1m\n timeout server 1m\n bind fd@3\n server n1 %s\n server n2 %s\n",
 		cluster.Addresses("n1").HTTP, cluster.Addresses("n2").HTTP)

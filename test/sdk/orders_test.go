@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -232,14 +231,8 @@ func (s *shop) renameSteps() {
 }
 
 func (s *shop) start(charged func(order string) bool) {
-	var err error
-	if s.binary = os.Getenv("WRIT_NODE"); s.binary == "" {
-		s.binary, err = chaos.Build("cmd/node", "")
-		s.must(err)
-	}
-	s.nodes, err = chaos.NewProcess(chaos.ProcessConfig{Binary: s.binary, Dir: s.t.TempDir(), Args: []string{"--shards", "4", "--http-api", "on"}})
-	s.must(err)
-	s.t.Cleanup(func() { s.must(s.nodes.Close()) })
+	s.binary = processtest.Binary(s.t)
+	s.nodes = chaos.Prepare(s.t, chaos.ProcessConfig{Binary: s.binary, Dir: s.t.TempDir(), Args: []string{"--shards", "4", "--http-api", "on"}})
 	s.startNodes(s.nodes.Nodes())
 	s.vendor = &vendor{charged: charged, keys: map[string]string{}, books: map[string][]string{}}
 	server := httptest.NewServer(s.vendor)
@@ -252,12 +245,9 @@ func (s *shop) start(charged func(order string) bool) {
 }
 
 func (s *shop) startNodes(nodes []string) {
-	for _, node := range nodes {
-		s.must(s.nodes.Start(node))
-	}
 	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Minute)
 	defer cancel()
-	s.must(chaos.AwaitReady(ctx, s.nodes, nodes...))
+	s.must(chaos.Up(ctx, s.nodes, nodes...))
 }
 
 func (s *shop) script() string {
@@ -271,13 +261,7 @@ func (s *shop) startWorker() {
 func (s *shop) deploy() { s.writ("", "deploy", "--", s.program, s.script()) }
 
 func (s *shop) writ(input string, args ...string) string {
-	cmd := exec.CommandContext(s.t.Context(), s.binary, args...)
-	cmd.Env, cmd.Stdin = append(os.Environ(), "WRIT_ADDR="+s.addrs), strings.NewReader(input)
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		s.t.Fatalf("writ %v: %v\n%s", args, err, out)
-	}
-	return string(out)
+	return processtest.Run(s.t, process.Command{Args: append([]string{s.binary}, args...), Env: []string{"WRIT_ADDR=" + s.addrs}, Input: strings.NewReader(input)})
 }
 
 func (s *shop) must(err error) {

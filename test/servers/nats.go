@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 )
 
 // NATSWith starts the installed NATS with JetStream and a configuration file, and returns its address.
@@ -24,12 +23,7 @@ func NATSCluster(t T, config string) (addrs []string) {
 	if version, _ := exec.Command(path, "-v").Output(); !strings.Contains(string(version), "v2.10.") {
 		t.Skipf("NATS 2.10 is not installed: %s", install)
 	}
-	var routes []string
-	for range 3 {
-		free := Listen(t)
-		routes = append(routes, free.Addr().String())
-		must(t, free.Close())
-	}
+	routes := []string{"127.0.0.1:" + freePort(t), "127.0.0.1:" + freePort(t), "127.0.0.1:" + freePort(t)}
 	for i, route := range routes {
 		addrs = append(addrs, startNATS(t, path, fmt.Sprintf("%s\nserver_name: n%d\ncluster {name: test, listen: %q, routes: [\"nats://%s\"]}",
 			config, i, route, strings.Join(routes, `", "nats://`))))
@@ -42,7 +36,5 @@ func startNATS(t T, path, config string) string {
 	dir := directory(t)
 	file := filepath.Join(dir, "nats.conf")
 	must(t, os.WriteFile(file, []byte(config), 0o600))
-	return start(t, "Server is ready", syscall.SIGKILL, func(port string) *exec.Cmd {
-		return exec.Command(path, "-a", "127.0.0.1", "-p", port, "-js", "-sd", dir, "-c", file)
-	})
+	return serve(t, "Server is ready", path, "-a", "127.0.0.1", "-js", "-sd", dir, "-c", file, "-p")
 }

@@ -4,16 +4,13 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"net"
 	"os"
-	"os/exec"
-	"os/user"
 	"path/filepath"
-	"strconv"
-	"strings"
 	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"writ/internal/tools/process"
 )
 
 // Database is a PostgreSQL server, and the URL of its superuser.
@@ -22,22 +19,17 @@ type Database struct{ Addr, URL string }
 // RestartableDatabase is a PostgreSQL server that a test can crash and restart.
 type RestartableDatabase struct {
 	*Database
-	// kill ends the server's processes, and relaunch starts them on the same port.
-	kill     func()
-	relaunch func(said *strings.Builder) (kill func())
+	server process.Command
+	stop   func()
 }
 
 // Crash ends the server without a checkpoint, so that it must recover when it restarts.
-func (d *RestartableDatabase) Crash() { d.kill() }
+func (d *RestartableDatabase) Crash() { d.stop() }
 
 // Restart starts a server that has crashed.
 func (d *RestartableDatabase) Restart(t T) {
 	t.Helper()
-	var said strings.Builder
-	d.kill = d.relaunch(&said)
-	if d.kill == nil {
-		t.Fatalf("the server did not restart:\n%s", &said)
-	}
+	d.stop = start(t, "ready to accept connections", syscall.SIGQUIT, d.server)
 }
 
 // Postgres starts PostgreSQL. That takes a processor second: let subtests share it.
@@ -49,45 +41,31 @@ func Postgres(t T) *Database {
 // RestartablePostgres is like [Postgres]. The flags, such as "--fsync=on", override the defaults.
 func RestartablePostgres(t T, flags ...string) *RestartableDatabase {
 	t.Helper()
-	bin := filepath.Dir(program(t, "initdb", "install the package postgresql", "/usr/lib/postgresql/*/bin"))
-	dir := directory(t)
-	owner := unprivileged(t, dir)
-	command := func(name string, args ...string) *exec.Cmd {
-		cmd := exec.Command(filepath.Join(bin, name), append(args, "-D", "data")...)
-		cmd.Dir, cmd.SysProcAttr = dir, &syscall.SysProcAttr{Credential: owner}
-		return cmd
-	}
+	dir, port := directory(t), freePort(t)
 	// A superuser can run programs, so other users of the machine must not know the password.
 	password := rand.Text()
 	must(t, os.WriteFile(filepath.Join(dir, "password"), []byte(password), 0o644))
-	if out, err := command("initdb", "--no-sync", "--no-locale", "-E", "UTF8", "-U", User, "-A", "md5", "--pwfile", "password").CombinedOutput(); err != nil {
-		t.Fatalf("initdb: %v: %s", err, out)
-	}
-	server := func(port string) *exec.Cmd {
-		return command("postgres", append([]string{"-h", "127.0.0.1", "-p", port, "-k", "", "-F", "-c", "shared_buffers=32MB"}, flags...)...)
-	}
-	const ready = "ready to accept connections"
-	addr, kill := startKillable(t, ready, syscall.SIGQUIT, server)
-	_, port, _ := net.SplitHostPort(addr)
-	return &RestartableDatabase{
+	_, err := process.Run(context.Background(), postgresTool(t, dir, "initdb", "--no-sync", "--no-locale", "-E", "UTF8", "-U", User, "-A", "md5", "--pwfile", "password"))
+	must(t, err)
+	addr := "127.0.0.1:" + port
+	d := &RestartableDatabase{
 		Database: &Database{addr, "postgres://" + User + ":" + password + "@" + addr + "/postgres?sslmode=disable"},
-		kill:     kill,
-		relaunch: func(said *strings.Builder) func() { return launch(t, ready, syscall.SIGQUIT, server(port), said) },
+		server:   postgresServer(t, dir, port, flags...),
 	}
+	d.Restart(t)
+	return d
 }
 
-// unprivileged gives a directory to the user nobody, if this is root: PostgreSQL refuses root.
-func unprivileged(t T, dir string) *syscall.Credential {
+// postgresTool returns a command of PostgreSQL for the data in dir.
+func postgresTool(t T, dir, name string, args ...string) process.Command {
 	t.Helper()
-	if os.Getuid() != 0 {
-		return nil
-	}
-	nobody, err := user.Lookup("nobody")
-	must(t, err)
-	uid, _ := strconv.Atoi(nobody.Uid)
-	gid, _ := strconv.Atoi(nobody.Gid)
-	must(t, os.Chown(dir, uid, gid))
-	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
+	bin := filepath.Dir(program(t, "initdb", "install the package postgresql", "/usr/lib/postgresql/*/bin"))
+	return process.Command{Args: append([]string{filepath.Join(bin, name), "-D", "data"}, args...), Dir: dir, Unprivileged: true}
+}
+
+func postgresServer(t T, dir, port string, flags ...string) process.Command {
+	t.Helper()
+	return postgresTool(t, dir, "postgres", append([]string{"-h", "127.0.0.1", "-p", port, "-k", "", "-F", "-c", "shared_buffers=32MB"}, flags...)...)
 }
 
 // Query runs statements, and gives their rows with "|" between the columns.

@@ -3,16 +3,18 @@
 package servers
 
 import (
-	"bufio"
-	"io"
+	"context"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
+
+	"writ/internal/tools/process"
 )
 
 // T is the part of [testing.TB] that is needed here. An example can provide it, too.
@@ -72,49 +74,39 @@ func Listen(t T) net.Listener {
 	return listener
 }
 
-// start runs a server on a free port, waits until it prints ready, and gives its address.
-func start(t T, ready string, stop syscall.Signal, command func(port string) *exec.Cmd) string {
+// freePort reserves a port until the test ends.
+func freePort(t T) string {
 	t.Helper()
-	addr, _ := startKillable(t, ready, stop, command)
-	return addr
-}
-
-// startKillable is like start, and also returns a function that ends the server and waits for that.
-func startKillable(t T, ready string, stop syscall.Signal, command func(port string) *exec.Cmd) (addr string, kill func()) {
-	t.Helper()
-	var said strings.Builder
-	for range 3 { // another process may take the port first
-		free := Listen(t)
-		addr := free.Addr().String()
-		must(t, free.Close())
-		_, port, _ := net.SplitHostPort(addr)
-		if kill := launch(t, ready, stop, command(port), &said); kill != nil {
-			return addr, kill
-		}
-	}
-	t.Fatalf("the server did not start:\n%s", &said)
-	return "", nil
-}
-
-// launch runs a server until it prints ready. It returns nil if the server exits first.
-func launch(t T, ready string, stop syscall.Signal, cmd *exec.Cmd, said *strings.Builder) (kill func()) {
-	t.Helper()
-	endWithParent(cmd, stop)
-	output, err := cmd.StdoutPipe()
+	var ports process.Ports
+	t.Cleanup(func() { _ = ports.Release() })
+	taken, err := ports.Take(1)
 	must(t, err)
-	cmd.Stderr = cmd.Stdout
-	must(t, cmd.Start())
-	end := func() { _ = cmd.Process.Signal(stop) }
-	kill = sync.OnceFunc(func() { end(); _ = cmd.Wait() })
-	t.Cleanup(kill)
-	hung := time.AfterFunc(startMax, end)
-	for lines := bufio.NewScanner(output); lines.Scan(); {
-		if strings.Contains(lines.Text(), ready) {
-			hung.Stop()
-			go func() { _, _ = io.Copy(io.Discard, output) }()
-			return kill
+	return strconv.Itoa(taken[0])
+}
+
+// start runs a server until the test ends, and waits until it prints ready. It returns a function that ends it earlier.
+func start(t T, ready string, signal syscall.Signal, c process.Command) (stop func()) {
+	t.Helper()
+	c.Log = filepath.Join(directory(t), "log")
+	p, err := process.Start(c)
+	must(t, err)
+	stop = func() { p.Stop(signal, startMax) }
+	t.Cleanup(stop)
+	ctx, cancel := context.WithTimeout(context.Background(), startMax)
+	defer cancel()
+	must(t, p.Await(ctx, 10*time.Millisecond, func(context.Context) error {
+		if said := process.Output(c.Log, 1000); !strings.Contains(said, ready) {
+			return fmt.Errorf("the server did not start:\n%s", said)
 		}
-		said.WriteString(lines.Text() + "\n")
-	}
-	return nil
+		return nil
+	}))
+	return stop
+}
+
+// serve starts a server whose last argument is a free port, and returns its address.
+func serve(t T, ready string, args ...string) string {
+	t.Helper()
+	port := freePort(t)
+	start(t, ready, syscall.SIGKILL, process.Command{Args: append(args, port)})
+	return "127.0.0.1:" + port
 }

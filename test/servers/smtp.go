@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"syscall"
 )
 
 //go:embed smtp.py
@@ -49,9 +48,7 @@ func startSMTP(t T, certificate, mechanisms string) *Mailbox {
 	}
 	file := filepath.Join(directory(t), "mails")
 	must(t, os.WriteFile(file, nil, 0o600))
-	return &Mailbox{start(t, "mailbox is open", syscall.SIGKILL, func(port string) *exec.Cmd {
-		return exec.Command(python, "-c", smtpScript, port, file, User, Password, certificate, mechanisms)
-	}), file}
+	return &Mailbox{serve(t, "mailbox is open", python, "-c", smtpScript, file, User, Password, certificate, mechanisms), file}
 }
 
 // Mails are those that the server has taken, in order.

@@ -10,7 +10,7 @@ import sys
 
 from aiosmtpd.smtp import SMTP, AuthResult
 
-port, file, user, password, certificate, mechanisms = sys.argv[1:]
+file, user, password, certificate, mechanisms, port = sys.argv[1:]
 
 
 class Mailbox:

@@ -111,15 +111,9 @@ func (r *jobRun) throughput(ctx context.Context, begin func() error) (float64, e
 	return rate, errors.Join(err, load.Wait())
 }
 
-func (r *jobRun) subcommand(ctx context.Context, args ...string) *exec.Cmd {
-	return exec.CommandContext(ctx, r.writ, append(args, "--addr", r.address(grpcPort))...)
-}
-
 func (r *jobRun) operate(ctx context.Context, args ...string) error {
-	if out, err := r.subcommand(ctx, args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("writ %v: %w: %s", args, err, out)
-	}
-	return nil
+	_, err := r.command(ctx, append(args, "--addr", r.address(grpcPort))...)
+	return err
 }
 
 func undisturbed() error { return nil }
@@ -193,7 +187,7 @@ func (r *jobRun) export(ctx context.Context) ([]result, error) {
 // balances exports all accounts, and returns the sum of their balances. It counts them in lines.
 func (r *jobRun) balances(ctx context.Context, lines *atomic.Int64) (sum int64, _ error) {
 	var said bytes.Buffer
-	export := r.subcommand(ctx, "export", "--kind", "account", "--states")
+	export := exec.CommandContext(ctx, r.writ, "export", "--kind", "account", "--states", "--addr", r.address(grpcPort))
 	export.Stderr = &said
 	out, err := export.StdoutPipe()
 	if err == nil {

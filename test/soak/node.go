@@ -78,13 +78,8 @@ func withNode(ctx context.Context, o options, experiment func(*node) ([]result, 
 }
 
 func docker(ctx context.Context, in io.Reader, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, "docker", args...)
-	cmd.Stdin = in
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("docker %s: %w: %s", args[0], err, out)
-	}
-	return strings.TrimSpace(string(out)), nil
+	out, err := process.Run(ctx, process.Command{Args: append([]string{"docker"}, args...), Input: in})
+	return strings.TrimSpace(out), err
 }
 
 func (n *node) contained() bool { return n.memoryMB > 0 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,7 +9,6 @@ import (
 	"io/fs"
 	"log"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"time"
@@ -21,6 +19,7 @@ import (
 
 	"writ/internal/services/backup/restore"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -206,12 +205,6 @@ func (n *node) awaitReplicas(ctx context.Context) error {
 
 // command runs a subcommand of the node's binary, and returns its output.
 func (n *node) command(ctx context.Context, args ...string) ([]byte, error) {
-	var said bytes.Buffer
-	cmd := exec.CommandContext(ctx, n.writ, args...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), n.env...), &said
-	out, err := cmd.Output()
-	if err != nil {
-		return nil, fmt.Errorf("writ %q: %w: %.2000s%s", args, err, out, said.Bytes()[max(0, said.Len()-2000):])
-	}
-	return out, nil
+	out, err := process.Run(ctx, process.Command{Args: append([]string{n.writ}, args...), Env: n.env})
+	return []byte(out), err
 }

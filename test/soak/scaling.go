@@ -4,12 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"os/exec"
 	"slices"
 	"strconv"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
+
+	"writ/internal/tools/process"
 )
 
 // Every node of the row scaling has the same CPU limit, shards, clients and entities. The limit lets nine nodes and the
@@ -125,15 +126,15 @@ func latency(ctx context.Context, o options) (results []result, _ error) {
 
 // sustained runs "writ bench", and fails if the audit does or if the backlog of events grows.
 func sustained(ctx context.Context, writ string, flags ...string) (*trace, error) {
-	out, err := exec.CommandContext(ctx, writ, append([]string{"bench", "--json"}, flags...)...).CombinedOutput()
+	out, err := process.Run(ctx, process.Command{Args: append([]string{writ, "bench", "--json"}, flags...)})
 	if err != nil {
-		return nil, fmt.Errorf("%w: %.2000s", err, out)
+		return nil, err
 	}
 	var report struct {
 		trace
 		Backlog struct{ Grew bool } `json:"backlog"`
 	}
-	if err := json.Unmarshal(out, &report); err != nil || report.Backlog.Grew {
+	if err := json.Unmarshal([]byte(out), &report); err != nil || report.Backlog.Grew {
 		return nil, fmt.Errorf("the report cannot be read, or the backlog of events grew: %.2000s", out)
 	}
 	return &report.trace, nil

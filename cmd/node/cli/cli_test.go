@@ -29,6 +29,7 @@ import (
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
+	"writ/internal/tools/process/processtest"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
@@ -175,7 +176,7 @@ func TestMessagesThatTheProgramLacks(t *testing.T) {
 		t.Skip("slow")
 	}
 	dir := t.TempDir()
-	binary := program(t)
+	binary := processtest.Binary(t)
 	addr := startNode(t, withTokens(t, `{"op":{"tenant":"default","admin":true}}`)).Addresses().GRPC
 	call := func(args ...string) result {
 		t.Helper()

@@ -3,7 +3,6 @@ package cli
 import (
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strconv"
@@ -11,20 +10,8 @@ import (
 	"testing"
 
 	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 )
-
-// program is the built program.
-func program(t *testing.T) string {
-	t.Helper()
-	binary := os.Getenv("WRIT_NODE")
-	if binary == "" {
-		binary = filepath.Join(t.TempDir(), "node")
-		if text, err := exec.CommandContext(t.Context(), "go", "build", "-o", binary, "writ/cmd/node").CombinedOutput(); err != nil {
-			t.Fatalf("build: %v\n%s", err, text)
-		}
-	}
-	return binary
-}
 
 // As in a container: calls come to another address than 127.0.0.1, and open files are few.
 func TestDevOnANarrowHost(t *testing.T) {
@@ -38,7 +25,7 @@ func TestDevOnANarrowHost(t *testing.T) {
 	log := filepath.Join(t.TempDir(), "log")
 	dev, err := process.Start(process.Command{Log: log, Args: []string{
 		"sh", "-c", `ulimit -n $0 && exec "$@"`, strconv.Itoa(files),
-		program(t), "dev", "--public", "--verbose", "--nodes", "1", "--dir", t.TempDir(), "--base-port", strconv.Itoa(port),
+		processtest.Binary(t), "dev", "--public", "--verbose", "--nodes", "1", "--dir", t.TempDir(), "--base-port", strconv.Itoa(port),
 	}})
 	noError(t, err)
 	t.Cleanup(dev.Kill)

@@ -30,39 +30,25 @@ func (c *oneTimerCommand) change(ctx context.Context, std streams, admin nodev1.
 	return c.apply(ctx, std, admin, timersListCommand{Tenant: c.Tenant, Entity: c.Entity}, c.Name)
 }
 
-// timersRetryCommand retries one timer, or many parked ones.
-type timersRetryCommand struct {
+// manyTimersCommand retries parked timers, or resets those that a wrong clock has scheduled too far in the future.
+type manyTimersCommand struct {
 	timerChange `embed:""`
 	Tenant      string `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
-	Entity      string `placeholder:"KIND/ID" help:"Retry the parked timers of this entity."`
-	Name        string `help:"Only timers with this name. With --entity, the timer can also be one that is waiting for its next attempt."`
-	Kind        string `help:"Retry the parked timers of this kind."`
-	All         bool   `help:"Retry all parked timers."`
+	Entity      string `placeholder:"KIND/ID" help:"The timers of this entity that are ${which}."`
+	Name        string `help:"Only timers with this name. With --entity, the timer can also be ${named}."`
+	Kind        string `help:"The timers of this kind that are ${which}."`
+	All         bool   `help:"All timers that are ${which}."`
 }
 
-func (c *timersRetryCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
+func (c *manyTimersCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
 	if c.All == (c.Entity != "" || c.Kind != "") {
-		return nil, usage("say which timers to retry: --entity KIND/ID, --kind KIND or --all")
+		return nil, usage("say which timers to %s: --entity KIND/ID, --kind KIND or --all", c.action)
 	}
-	return c.apply(ctx, std, admin, timersListCommand{Tenant: c.Tenant, Entity: c.Entity, Kind: c.Kind, Parked: c.Entity == "" || c.Name == ""}, c.Name)
-}
-
-// timersResetCommand moves timers back to their next occurrence, after a wrong clock has scheduled
-// them too far in the future.
-type timersResetCommand struct {
-	timerChange `embed:""`
-	Tenant      string `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
-	Entity      string `placeholder:"KIND/ID" help:"Reset the timers of this entity that are listed as AHEAD."`
-	Name        string `help:"Only timers with this name. With --entity, the timer can be any repeating timer that is not due."`
-	Kind        string `help:"Reset the timers of this kind that are listed as AHEAD."`
-	All         bool   `help:"Reset all timers that are listed as AHEAD."`
-}
-
-func (c *timersResetCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	if c.All == (c.Entity != "" || c.Kind != "") {
-		return nil, usage("say which timers to reset: --entity KIND/ID, --kind KIND or --all")
+	list := timersListCommand{Tenant: c.Tenant, Entity: c.Entity, Kind: c.Kind}
+	if c.Entity == "" || c.Name == "" {
+		list.Parked, list.Problems = c.action == "retry", c.action == "reset"
 	}
-	return c.apply(ctx, std, admin, timersListCommand{Tenant: c.Tenant, Entity: c.Entity, Kind: c.Kind, Problems: c.Entity == "" || c.Name == ""}, c.Name)
+	return c.apply(ctx, std, admin, list, c.Name)
 }
 
 // apply changes the timers that list selects, or previews that. If name is not empty, it takes only the timers with

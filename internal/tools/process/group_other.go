@@ -13,3 +13,4 @@ type group struct{}
 func startGroup(*exec.Cmd) (*group, error) { return nil, errors.ErrUnsupported }
 func (*group) kill()                       {}
 func (*group) suspend() (resume func())    { return func() {} }
+func dropPrivileges(*exec.Cmd) error       { return errors.ErrUnsupported }

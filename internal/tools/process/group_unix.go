@@ -5,6 +5,7 @@ package process
 import (
 	"errors"
 	"io/fs"
+	"os"
 	"os/exec"
 	"sync"
 	"syscall"
@@ -32,7 +33,7 @@ func startGroup(cmd *exec.Cmd) (*group, error) {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: g.id}
+	cmd.SysProcAttr.Setpgid, cmd.SysProcAttr.Pgid = true, g.id
 	if err := cmd.Start(); err != nil {
 		g.kill()
 		return nil, err
@@ -70,4 +71,10 @@ func (g *group) signal(signal syscall.Signal) {
 	if g.id != 0 {
 		_ = syscall.Kill(-g.id, signal)
 	}
+}
+
+func dropPrivileges(cmd *exec.Cmd) error {
+	const nobody = 65534 // the id of that user and its group on Linux
+	cmd.SysProcAttr.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
+	return os.Chown(cmd.Dir, nobody, nobody)
 }

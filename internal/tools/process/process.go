@@ -1,6 +1,6 @@
 // Package process starts nodes and other child processes for "writ chaos", the tests and the benchmarks. It reserves
-// their ports, builds a node's flags, and waits for its readiness. No child outlives its parent, even if the parent is
-// killed.
+// their ports, builds a node's flags, and waits for its readiness. No child of [Start] outlives its parent, even if the
+// parent is killed.
 package process
 
 import (
@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -23,10 +24,37 @@ type Command struct {
 	Env []string
 	// Dir is the working directory. The default is that of this process.
 	Dir string
-	// Log is the file to which the output is appended.
+	// Input is the standard input.
+	Input io.Reader
+	// Log is the file to which [Start] appends the output.
 	Log string
 	// Files become the file descriptors from 3 on.
 	Files []*os.File
+	// Unprivileged is for servers that refuse to run as root. It lets root run them as "nobody", who then owns Dir.
+	Unprivileged bool
+}
+
+func (c Command) prepare(ctx context.Context) (*exec.Cmd, error) {
+	cmd := exec.CommandContext(ctx, c.Args[0], c.Args[1:]...)
+	cmd.Dir, cmd.Env, cmd.Stdin, cmd.ExtraFiles = c.Dir, append(os.Environ(), c.Env...), c.Input, c.Files
+	cmd.SysProcAttr = &syscall.SysProcAttr{}
+	if c.Unprivileged && os.Getuid() == 0 {
+		return cmd, dropPrivileges(cmd)
+	}
+	return cmd, nil
+}
+
+// Run runs a short command to its end, and returns its standard output. An error quotes the command and its output.
+func Run(ctx context.Context, c Command) (string, error) {
+	cmd, err := c.prepare(ctx)
+	if err != nil {
+		return "", err
+	}
+	out, err := cmd.Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		err = fmt.Errorf("%q: %w: %.10000s%s", c.Args, err, out, bytes.TrimSpace(exit.Stderr))
+	}
+	return string(out), err
 }
 
 // Process is a started command. When it exits, the processes that it has started are killed.
@@ -39,14 +67,17 @@ type Process struct {
 
 // Start starts a command in a process group of its own, so that the terminal's signals do not reach it.
 func Start(c Command) (*Process, error) {
+	cmd, err := c.prepare(context.Background())
+	if err != nil {
+		return nil, err
+	}
 	log, err := os.OpenFile(c.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, err
 	}
 	note(log, "start", fmt.Sprintf("%q", c.Args))
-	p := &Process{cmd: exec.Command(c.Args[0], c.Args[1:]...), log: c.Log, ended: make(chan struct{})}
-	p.cmd.Dir = c.Dir
-	p.cmd.Stdout, p.cmd.Stderr, p.cmd.Env, p.cmd.ExtraFiles = log, log, append(os.Environ(), c.Env...), c.Files
+	cmd.Stdout, cmd.Stderr = log, log
+	p := &Process{cmd: cmd, log: c.Log, ended: make(chan struct{})}
 	if p.group, err = startGroup(p.cmd); err != nil {
 		return nil, errors.Join(err, log.Close())
 	}

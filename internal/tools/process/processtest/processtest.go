@@ -2,6 +2,8 @@
 package processtest
 
 import (
+	"cmp"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -23,6 +25,29 @@ func Start(tb testing.TB, c process.Command) *process.Process {
 		}
 	})
 	return p
+}
+
+// Run runs a command, which must succeed, and returns its standard output.
+func Run(tb testing.TB, c process.Command) string {
+	tb.Helper()
+	out, err := process.Run(tb.Context(), c)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return out
+}
+
+// Binary returns the binary that WRIT_NODE names, or else builds one.
+func Binary(tb testing.TB) string {
+	tb.Helper()
+	path, err := filepath.Abs(cmp.Or(os.Getenv("WRIT_NODE"), filepath.Join(tb.TempDir(), "writ")))
+	if err != nil {
+		tb.Fatal(err)
+	}
+	if os.Getenv("WRIT_NODE") == "" {
+		Run(tb, process.Command{Args: []string{"go", "build", "-o", path, "writ/cmd/node"}})
+	}
+	return path
 }
 
 // Ports returns a set of ports that is released when the test ends.
