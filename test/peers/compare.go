@@ -57,6 +57,7 @@ func comparison() []row {
 		{onLog, peer("log", startLog)},
 		{writThree, called(3, viaGRPC)},
 		{writThree + goClient, called(3, viaGo)},
+		{writThree + httpClient, called(3, viaHTTP)},
 		{onReplicatedLog, peer("log", startReplicatedLog)},
 		{onEtcd, peer("etcd", startThree("etcd"))},
 		{onJetStream, peer("nats", startThree("nats"))},

@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/signal"
 	"regexp"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -86,7 +87,7 @@ func main() {
 	flag.BoolVar(&o.clients, "clients", false, "measure the Go client, a generated gRPC client and HTTP, in turns with the last release; changes the defaults to -entities 100000 -duration 15s")
 	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/wallet; that of the last release has the suffix -release")
 	flag.StringVar(&o.orderNode, "ordernode", "dist/ordernode", "the binary of test/ordernode")
-	flag.StringVar(&o.plot, "plot", "", "draw the medians of the keyed update and of the order in this SVG `file`")
+	flag.StringVar(&o.plot, "plot", "", "measure only Writ and its alternatives, and draw the medians in this SVG `file`")
 	flag.Parse()
 	rows := comparison()
 	if o.rate == 0 && o.delay == 0 { // orders have a fixed number of clients, and their vendor is on loopback
@@ -96,8 +97,11 @@ func main() {
 		o.entities, o.warmup, o.duration, o.rounds = 1_000_000, 45*time.Second, 45*time.Second, 1
 		flag.Parse() // flags that were given still count
 		rows = append(rows, sizes()...)
-	} else {
+	} else if o.plot == "" {
 		rows = append(rows, extremes()...)
+	}
+	if o.plot != "" { // a bare log is nothing that one could choose instead
+		rows = slices.DeleteFunc(rows, func(r row) bool { return r.name == onLog || r.name == onReplicatedLog })
 	}
 	if *loads {
 		rows = otherLoads()

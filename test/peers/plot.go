@@ -34,7 +34,7 @@ func (r results) plot(path, caption string) error {
 	var b strings.Builder
 	y := margin
 	for _, s := range []section{
-		{"Keyed update, 64 clients", comparison(), ""},
+		{"Commands, 64 clients", comparison(), ""},
 		{"Order saga, 64 clients", orderRows(), ofClients},
 		{"Order saga, one client", orderRows(), ofOneClient},
 	} {
@@ -45,7 +45,7 @@ func (r results) plot(path, caption string) error {
 		}
 	}
 	if b.Len() == 0 {
-		return errors.New("nothing to plot: neither the keyed update nor the order was measured")
+		return errors.New("nothing to plot: neither commands nor orders were measured")
 	}
 	image := fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12" fill="#333">
 <rect width="100%%" height="100%%" fill="white"/>

@@ -1,6 +1,6 @@
 // Command soak measures Writ in the steady state: under minutes of load, with a million entities,
 // tens of millions of remembered keys and a memory limit. It prints each figure beside its target,
-// exits with status 1 if one is missed, and draws the plots of docs/reference/performance.md.
+// exits with status 1 if one is missed, and draws plots.
 //
 // Run it with "make soak" on a quiet Linux machine with Docker. SOAK=-h lists the options.
 package main
