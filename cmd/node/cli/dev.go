@@ -396,7 +396,7 @@ func (c *devCommand) announce(out io.Writer, ready readyFile, kinds definers) er
 	if len(c.Worker) > 0 {
 		fmt.Fprintf(&guide, "  %s apps list --addr %s\n\nThe worker is reloaded when a source file changes.\n", program, all)
 	} else if kinds.handle("account", "writ.account.v1.Deposit") {
-		fmt.Fprintf(&guide, `  %s submit --addr %s --kind account --id alice --key order-1 --command writ.account.v1.Deposit --json '{"amount_minor":500,"currency":"EUR"}'
+		fmt.Fprintf(&guide, `  %s submit --addr %s --kind account --id alice --key order-1 --command writ.account.v1.Deposit --data '{"amount_minor":500,"currency":"EUR"}'
   %s read   --addr %s --kind account --id alice
   %s audit  --addr %s
 

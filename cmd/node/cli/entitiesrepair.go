@@ -106,6 +106,9 @@ func (c *entitiesRepairCommand) change(ctx context.Context, std streams, admin n
 	if res.GetRepaired() {
 		_, err = fmt.Fprintf(std.out, "repaired: the entity is at version %d\n", res.GetVersion())
 	} else {
+		if res.GetVersion() == 0 {
+			fmt.Fprintf(std.err, "warning: %s has not received any command or event yet; check the ID\n", oneLine(nameOf(req.GetEntity())))
+		}
 		_, err = fmt.Fprintf(std.out, "nothing was changed: to repair the entity, add --if-version %d\n", res.GetVersion())
 	}
 	return res, err

@@ -82,6 +82,7 @@ func TestDryRunAndEntity(t *testing.T) {
 			{`submit --entity account/a/b --key k --command Deposit --data {"amount_minor":5,"currency":"EUR"} --dry-run`, 2, "requires --file"},
 			{`submit --entity account/a/b --key k --command Deposit --data {"amount_minor":5,"currency":"EUR"}`, 0, "executed"},
 			{"entities repair --entity account/a/b --state {} --if-version 1 --dry-run", 0, "nothing was changed"},
+			{"entities repair --entity account/typo --state {}", 0, "account/typo has not received any command"},
 			{"tenants remove default --yes --dry-run", 0, "would delete"},
 			{"read --kind account --id a/b", 0, `"5"`},
 			{"entities watch --entity account/a/b --existing --once", 0, "a/b"},
