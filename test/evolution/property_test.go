@@ -63,26 +63,15 @@ func (t *trial) run() {
 			before[entity] = t.look(c, entity)
 		}
 	}
-	_, report := t.deploy("--dry-run", t.version(second))
-	verdicts := map[string]string{}
-	for _, found := range regexp.MustCompile(`(?im)^(BREAKS|warning) .*?(c[0-9]+x)`).FindAllStringSubmatch(report, -1) {
-		id := strings.ToLower(found[2])
-		verdicts[id] = cmp.Or(verdicts[id], found[1])
+	// A breaking change can make a message undecodable, which hides the bad values of its other fields.
+	var worker []string
+	var verdicts map[string]string
+	for broke := true; broke; {
+		worker = t.version(second)
+		verdicts, broke = t.revertBreaking(worker)
 	}
-	counts := map[string]int{}
-	for i, c := range t.changes {
-		verdict := verdicts[c.before.id()]
-		counts[cmp.Or(verdict, "silent")]++
-		if (verdict == "BREAKS" && c.safe()) || (verdict != "" && c.edit == "none") {
-			t.Errorf("%v: the verdict is %s", c, verdict)
-		}
-		if verdict == "BREAKS" {
-			t.changes[i] = change{"none", c.before, c.before}
-		}
-	}
-	t.Log("verdicts", counts)
 	stop()
-	t.release(t.version(second))
+	t.release(worker)
 	for _, c := range t.changes {
 		for entity, command := range t.commands(c.before) {
 			seen := t.look(c, entity)
@@ -94,6 +83,29 @@ func (t *trial) run() {
 			}
 		}
 	}
+}
+
+// revertBreaking previews a deploy, and takes back the edits that break. It returns the verdicts by field.
+func (t *trial) revertBreaking(worker []string) (verdicts map[string]string, reverted bool) {
+	_, report := t.deploy("--dry-run", worker)
+	verdicts = map[string]string{}
+	for _, found := range regexp.MustCompile(`(?im)^(BREAKS|warning) .*?(c[0-9]+x)`).FindAllStringSubmatch(report, -1) {
+		id := strings.ToLower(found[2])
+		verdicts[id] = cmp.Or(verdicts[id], found[1])
+	}
+	counts := map[string]int{}
+	for i, c := range t.changes {
+		verdict := verdicts[c.before.id()]
+		counts[cmp.Or(verdict, "silent")]++
+		if (verdict == "BREAKS" && c.safe()) || (verdict != "" && c.edit == "none") {
+			t.Errorf("%v: the verdict is %s", c, verdict)
+		}
+		if verdict == "BREAKS" && c.edit != "none" {
+			t.changes[i], reverted = change{"none", c.before, c.before}, true
+		}
+	}
+	t.Log("verdicts", counts)
+	return verdicts, reverted
 }
 
 func (c change) sameMeaning(was, is leaf) bool {

@@ -50,7 +50,7 @@ func TestTypeScriptLibrariesServeEachOthersManifests(t *testing.T) {
 	c.expect(200)(c.call("order/a/Order", `{"total":1}`))
 	stop()
 	c.start(old)
-	c.expect(0, "0 breaking changes, 1 warning", "is at version")(c.deploy("--wait 1m", next))
+	c.expect(0, "0 breaking changes, 2 warnings", `the index "total" change`, "is at version")(c.deploy("--wait 1m", next))
 	c.expect(200)(c.call("order/a/Order", `{"total":0}`))
 	c.expect(400, "total: must be between")(c.call("order/a/Order", `{"total":"9007199254740993"}`))
 }
