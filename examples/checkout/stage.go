@@ -82,6 +82,6 @@ func (s *stage) leader(ctx context.Context, kind, id string) (string, error) {
 	defer func() { _ = conn.Close() }()
 	res, err := backoff.Retry(ctx, func() (*nodev1.InspectResponse, error) { // its shard may be electing a leader
 		return nodev1.NewAdminServiceClient(conn).Inspect(ctx, &nodev1.InspectRequest{Entity: &recordv1.Ref{Tenant: "default", Kind: kind, Id: id}})
-	}, backoff.WithBackOff(backoff.NewConstantBackOff(50*time.Millisecond)))
+	}, backoff.WithBackOff(backoff.NewConstantBackOff(50*time.Millisecond)), backoff.WithMaxElapsedTime(time.Minute))
 	return res.GetLeader(), err
 }

@@ -33,6 +33,9 @@ func Build(directory, tag string) (path string, err error) {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("build: %w", err)
 	}
-	_, err = process.Run(context.Background(), process.Command{Args: []string{"go", "build", "-tags", tag, "-o", path, "./" + directory}, Dir: root, Env: []string{"CGO_ENABLED=0"}})
-	return path, err
+	build := process.Command{Args: []string{"go", "build", "-tags", tag, "-o", path, "./" + directory}, Dir: root, Env: []string{"CGO_ENABLED=0"}}
+	if _, err := process.Run(context.Background(), build); err != nil {
+		return "", err
+	}
+	return path, nil
 }

@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"os/user"
+	"strconv"
 	"sync"
 	"syscall"
 )
@@ -74,7 +76,12 @@ func (g *group) signal(signal syscall.Signal) {
 }
 
 func dropPrivileges(cmd *exec.Cmd) error {
-	const nobody = 65534 // the id of that user and its group on Linux
-	cmd.SysProcAttr.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
-	return os.Chown(cmd.Dir, nobody, nobody)
+	nobody, err := user.Lookup("nobody")
+	if err != nil {
+		return err
+	}
+	uid, _ := strconv.Atoi(nobody.Uid) // both are numbers on Unix
+	gid, _ := strconv.Atoi(nobody.Gid)
+	cmd.SysProcAttr.Credential = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
+	return os.Chown(cmd.Dir, uid, gid)
 }
