@@ -7,7 +7,7 @@ import unittest
 from datetime import timedelta
 
 import writ
-from writ.testing import Runtime, World
+from writ.testing import Runtime
 
 # [END unit]
 from carts import Add, CheckOut, Join, add, check_out, join, members
@@ -36,10 +36,11 @@ class StoreTest(unittest.TestCase):
                 raise writ.Reject("CARD_DECLINED")
             return Receipt("r1")
 
-        world = World(app)
-        world.answer(payments, processor)
-        world.call(place, "o1", Place(500))
-        self.assertEqual(world.call(pay, "o1", Pay("expired")).status, "declined")
+        with Runtime(app) as runtime:
+            runtime.answer(payments, processor)
+            runtime.call(place, "o1", Place(500))
+            order = runtime.call(pay, "o1", Pay("expired"))
+            self.assertEqual(order.status, "declined")
         # [END sink]
 
     def test_points_survive_crashes(self) -> None:
@@ -88,4 +89,5 @@ class StoreTest(unittest.TestCase):
 
     def test_delivery(self) -> None:
         fee = Decimal("4.90")
-        self.assertEqual(World(app).call(arrange, "d1", Delivery(fee)), Delivery(fee, None, Status.OPEN))
+        with Runtime(app) as runtime:
+            self.assertEqual(runtime.call(arrange, "d1", Delivery(fee)), Delivery(fee, None, Status.OPEN))

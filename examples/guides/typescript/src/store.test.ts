@@ -8,7 +8,7 @@ import { sell, tills } from "./tills.js";
 // [START unit]
 import assert from "node:assert/strict";
 import test from "node:test";
-import { Reject, Runtime, World } from "./writ/index.js";
+import { Reject, Runtime } from "./writ/index.js";
 
 test("an unpaid order expires", async () => {
   const runtime = await Runtime.start(app);
@@ -24,15 +24,19 @@ test("an unpaid order expires", async () => {
 
 const DAY_MS = 86400 * 1000;
 
-test("a card is declined", () => {
+test("a card is declined", async () => {
   // [START sink]
-  const world = new World(app);
-  world.answer(payments, (payment) => {
-    if (payment.card === "expired") throw new Reject("CARD_DECLINED");
-    return { id: "r1" };
-  });
-  world.call(place, "o1", { amount_minor: 500 });
-  assert.equal(world.call(pay, "o1", { card: "expired" }).status, "declined");
+  const runtime = await Runtime.start(app);
+  try {
+    await runtime.answer(payments, (payment) => {
+      if (payment.card === "expired") throw new Reject("CARD_DECLINED");
+      return { id: "r1" };
+    });
+    await runtime.call(place, "o1", { amount_minor: 500 });
+    assert.equal((await runtime.call(pay, "o1", { card: "expired" })).status, "declined");
+  } finally {
+    await runtime.close();
+  }
   // [END sink]
 });
 
@@ -90,7 +94,12 @@ test("a subscription is billed, and the till closes", async () => {
   }
 });
 
-test("a delivery has defaults", () => {
-  const { fee, status } = new World(app).call(arrange, "d1", { fee: "4.90" });
-  assert.deepEqual([fee, status], ["4.90", "open"]);
+test("a delivery has defaults", async () => {
+  const runtime = await Runtime.start(app);
+  try {
+    const { fee, status } = await runtime.call(arrange, "d1", { fee: "4.90" });
+    assert.deepEqual([fee, status], ["4.90", "open"]);
+  } finally {
+    await runtime.close();
+  }
 });
