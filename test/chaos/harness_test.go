@@ -198,7 +198,10 @@ func (r *rig) close() {
 // up starts nodes and waits until they are ready.
 func (r *rig) up(nodes ...string) {
 	r.t.Helper()
-	must(r.t, Up(within(r.t, time.Minute), r.cluster, nodes...))
+	for _, node := range nodes {
+		must(r.t, r.cluster.Start(node)) // before the deadline is set, because Compose can be slow
+	}
+	must(r.t, AwaitReady(within(r.t, time.Minute), r.cluster, nodes...))
 }
 
 // wantAlive wants a node to say that it is alive; on a machine that is held up it is
