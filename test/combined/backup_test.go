@@ -41,7 +41,7 @@ func (a *archive) Write(p []byte) (int, error) {
 func (a *archive) gapShard() (shard string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, found := range regexp.MustCompile(`no longer has entry \d+ of shard (\d+)`).FindAllStringSubmatch(strings.Join(a.remarks, "\n"), -1) {
+	for _, found := range regexp.MustCompile(`has entry \d+ of shard (\d+)`).FindAllStringSubmatch(strings.Join(a.remarks, "\n"), -1) {
 		shard = found[1]
 	}
 	return shard

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -129,6 +130,8 @@ func (w *world) checkFailure(q *request, failure *client.Error, began time.Time,
 	case failure.Reason == client.ReasonInvalid && w.was(clockBelieved|clockHeld, began, now): // issued_at seems to be in the future
 	case failure.Reason == client.ReasonInvalid && w.lacksField(q.command, began):
 	case failure.Unknown && q.refusal != "" && w.was(linksSlow, began, now): // a refusal is not stored for the next attempt
+	case strings.Contains(failure.Error(), "the entity is too busy") && w.harmed(w.timeline.commitDelayed, began, owns(q.Ref)):
+		w.checkFinal(q.String(), failure) // slow commits cannot keep up with a burst
 	default:
 		w.checkFinal(q.String(), failure)
 		if timeout >= callTimeout && w.serves(q.Ref, began) && failure.Details[entity.PendingUntil] == "" {

@@ -299,6 +299,7 @@ func loseNode(w *world, r *rand.Rand) {
 	w.describe("%s is lost", m.name)
 	defer w.beginOn(faulty, m)()
 	w.killNode(m)
+	w.noteLoss(m)
 	w.pass(faultDuration(r))
 	if len(w.nodes) == 3 {
 		w.addNode()

@@ -284,6 +284,17 @@ func (w *world) keptReplica(node string, shard uint32, diskSince, from time.Time
 	return kept
 }
 
+// noteLoss records that the replicas of a node that stays dead are gone.
+func (w *world) noteLoss(m *machine) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, e := range w.timeline.logged {
+		if e.node == m.name && !e.dropped {
+			w.timeline.logged = append(w.timeline.logged, replicaEvent{e.node, e.shard, true, time.Now()})
+		}
+	}
+}
+
 // replacedAll reports whether all replicas of a shard were dropped since a time, and their logs with them.
 func (w *world) replacedAll(shard string, since time.Time) bool {
 	const replicas = 3
