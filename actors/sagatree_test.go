@@ -233,6 +233,7 @@ func TestRestoreIsJudgedByTree(t *testing.T) {
 		"continued":            {"&:b|sleep/c d", proceed, 0, "done", "+b +c +d"},
 		"own undos":            {":$b/:$c|wait", undo, 0, entity.SagaCancelled, "+$b +$c -$c -$b"},
 		"own undos, finished":  {":$b wait", undo, 0, entity.SagaCancelled, "+$b -$b"},
+		"no undo":              {"@$b/wait", undo, 0, entity.SagaCancelled, "+$b -$b"},
 		"refunded by a parent": {"&a/$b/wait", undo, happened, entity.SagaCancelled, "+a +$b -a"},
 		"not refunded":         {"&a/$b/wait", undo, failed, entity.SagaCancelled, "+a +$b -$b -a"},
 	} {

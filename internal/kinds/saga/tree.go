@@ -57,7 +57,8 @@ func (m *Machine) Describe(at Place) *recordv1.Request {
 		out.Control = &recordv1.SagaControl{Action: recordv1.SagaControl_UNDO, Call: r.GetCall().GetNumber()}
 	case !at.Undo && !m.Legacy:
 		out.Dispensable, out.UndoAnyway = IsDispensable(r), r.GetUndoAnyway()
-		out.OwnUndos, out.OnlyOwnUndos = r.GetOwnUndos(), r.GetOwnUndos() && m.hasOnlyOwnUndos()
+		namesUndo := !r.GetOwnUndos() && (r.GetUndo() != nil || r.GetUndoStep() != "")
+		out.OwnUndos, out.OnlyOwnUndos = r.GetOwnUndos(), !at.Call.GetSink() && !namesUndo && m.hasOnlyOwnUndos()
 	}
 	return out
 }

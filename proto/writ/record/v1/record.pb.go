@@ -1339,7 +1339,7 @@ type Request struct {
 	Control *SagaControl `protobuf:"bytes,9,opt,name=control,proto3" json:"control,omitempty"`
 	// The child must keep its undos after it has finished, until its parent undoes or releases it.
 	OwnUndos bool `protobuf:"varint,10,opt,name=own_undos,json=ownUndos,proto3" json:"own_undos,omitempty"`
-	// Nothing but the child's own undos can reverse its requests, because every ancestor has declared own_undos.
+	// Nothing but the child's own undos can reverse its requests, because no ancestor names an undo for it.
 	OnlyOwnUndos bool `protobuf:"varint,11,opt,name=only_own_undos,json=onlyOwnUndos,proto3" json:"only_own_undos,omitempty"`
 	// The saga may end without this call's answer.
 	Dispensable bool `protobuf:"varint,12,opt,name=dispensable,proto3" json:"dispensable,omitempty"`
