@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -187,6 +188,23 @@ func TestAppliedBeyondBatch(t *testing.T) {
 	w.drained(a, b, 50)
 	if value, _ := w.read(b); value != 50 || w.metrics.get("parks") != 0 {
 		t.Errorf("value %d", value)
+	}
+}
+
+func TestSlowDestinationIsNotSentItsBacklogAgain(t *testing.T) {
+	t.Parallel()
+	const events = 100
+	w := newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}})
+	var sent atomic.Int64
+	w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+		sent.Add(int64(len(req.GetRows())))
+		req.Rows = req.GetRows()[:1] // it has time for only one event
+		return deliver()
+	})
+	w.must(ref("a", "1"), "k", &text{Value: strings.Repeat("b/1 ", events)})
+	w.drained(ref("a", "1"), ref("b", "1"), events)
+	if n := sent.Load(); n > 3*events {
+		t.Errorf("%d events were sent for a backlog of %d", n, events)
 	}
 }
 

@@ -27,6 +27,8 @@ const (
 	outageTime  = 10 * time.Minute
 	outageLoad  = outageAfter + outageTime + 30*time.Second // of commands
 	sideSources = 100                                       // more than a node sends to at once
+	// batchPause is the longest pause between two batches. Which events meet one differs from run to run.
+	batchPause = 10 * time.Millisecond
 
 	near, far = uint32(0), uint32(1) // shards: of sources and good consumers; of the one that is away
 )
@@ -157,10 +159,10 @@ func TestOutage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got := runOutage(t, w)
 			t.Logf("%+v", got)
-			if got.p99 > calm.p99*5/4 || got.worst > 2*calm.worst {
+			if got.p99 > calm.p99+batchPause || got.worst > 2*calm.worst+batchPause {
 				t.Errorf("good lanes: p99 %v, longest %v; without the outage %v, %v", got.p99, got.worst, calm.p99, calm.worst)
 			}
-			if !w.shard && got.beside > calm.beside*5/4 {
+			if !w.shard && got.beside > calm.beside+batchPause {
 				t.Errorf("lanes to the same shard: p99 %v; without the outage %v", got.beside, calm.beside)
 			}
 			if got.sends >= 1.5 {

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -49,6 +50,8 @@ type Lane struct {
 	withdrawn bool
 	// urgent is set if a caller or a saga waits for an event that has been committed since then.
 	urgent bool
+	// limit is the number of events in the next delivery, or 0 until the destination has applied only a part of one.
+	limit int
 
 	writing     bool        // set while a record is in flight
 	writeFailed bool        // set after a failed proposal; holds back acknowledgements while the lane backs off
@@ -157,7 +160,10 @@ func (r *relay) send(l *Lane, fresh []*recordv1.Row) {
 		len(fresh[0].GetEvent().GetData()) <= smallLaneBytes {
 		j.events = fresh // the common case needs no read of the store
 	}
-	j.probe = j.attempt > 1 || l.resumed && r.Backlog.backsOff(l)
+	j.limit = cmp.Or(l.limit, maxLaneEvents)
+	if j.attempt > 1 || (l.resumed && r.Backlog.backsOff(l)) { // the delivery is likely to fail
+		j.limit = 1
+	}
 	j.awaited, l.urgent = l.urgent, false
 	l.sending = j
 	r.ready = append(r.ready, j)
@@ -211,7 +217,17 @@ func (r *relay) sent(j *job) {
 	default: // the destination has applied some or all of the events
 		r.resetRetries(l)
 		r.Backlog.delivered(l)
+		l.adaptLimit(j)
 	}
+}
+
+// adaptLimit sizes the next delivery by the progress of the latest one. A slow destination answers after a few events,
+// and would otherwise get the same backlog again and again.
+func (l *Lane) adaptLimit(j *job) {
+	if l.applied < j.last {
+		l.limit = int(l.applied + 1 - j.from)
+	}
+	l.limit = min(2*l.limit, maxLaneEvents)
 }
 
 // unrecordedSkip takes the sequence number of an event that the destination has skipped. It returns that

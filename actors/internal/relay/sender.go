@@ -54,7 +54,7 @@ type job struct {
 	from    uint64
 	attempt int             // 1 plus the number of failures and refusals since the lane's last success
 	events  []*recordv1.Row // if nil, the events are read when the batch is packed
-	probe   bool            // set if the delivery is likely to fail, so that it takes only one event
+	limit   int             // the most events to read
 	awaited bool            // set if a caller or a saga waits for one of the events
 	// outdated is set by the relay when an operator has changed the lane after this delivery was created. An
 	// outdated delivery is not put into a batch. If it was already sent, its answer still advances
@@ -301,11 +301,7 @@ func (j *job) read(bytes int) error {
 	}
 	j.base = stored.GetBase()
 	if j.events == nil {
-		limit := maxLaneEvents
-		if j.probe {
-			limit = 1
-		}
-		events, err := j.relay.Store.Rows(j.relay.Ref, j.to, j.from, limit, bytes)
+		events, err := j.relay.Store.Rows(j.relay.Ref, j.to, j.from, j.limit, bytes)
 		if err != nil {
 			return fmt.Errorf("read events: %w", err)
 		}
