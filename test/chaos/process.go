@@ -85,6 +85,7 @@ func Prepare(tb testing.TB, config ProcessConfig) *Process {
 }
 
 func closeAfter(tb testing.TB, c Cluster) {
+	tb.Helper()
 	for _, node := range c.Nodes() {
 		if tb.Failed() {
 			tb.Logf("the last lines of %s:\n%s", node, c.Logs(node, 40))

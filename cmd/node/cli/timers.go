@@ -15,9 +15,9 @@ import (
 // timersCommand lists and changes timers.
 type timersCommand struct {
 	List   timersListCommand `cmd:"" default:"withargs" help:"List timers with their due time, action and delay."`
-	Retry  manyTimersCommand `cmd:"" set:"which=parked" set:"named=one that is waiting for its next attempt" calls:"node.v1.AdminService/ChangeTimer" help:"Try parked timers again, after their cause is fixed."`
+	Retry  manyTimersCommand `cmd:"" set:"which=parked" calls:"node.v1.AdminService/ChangeTimer" help:"Try parked timers again, after their cause is fixed."`
 	Fire   oneTimerCommand   `cmd:"" calls:"node.v1.AdminService/ChangeTimer" help:"Fire a timer now instead of at its due time. A repeating timer then continues with its following occurrence."`
-	Reset  manyTimersCommand `cmd:"" set:"which=listed as AHEAD" set:"named=any repeating timer that is not due" calls:"node.v1.AdminService/ChangeTimer" help:"Move timers that a wrong clock has put far ahead back to their next occurrence, or start their delay again. Occurrences that fired early will fire again at their true time."`
+	Reset  manyTimersCommand `cmd:"" set:"which=listed as AHEAD" calls:"node.v1.AdminService/ChangeTimer" help:"Move timers that a wrong clock has put far ahead back to their next occurrence, or start their delay again. Occurrences that fired early will fire again at their true time."`
 	Cancel oneTimerCommand   `cmd:"" calls:"node.v1.AdminService/ChangeTimer" help:"Remove a timer without firing it. Its entity is not told."`
 }
 

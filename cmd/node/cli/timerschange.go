@@ -35,7 +35,7 @@ type manyTimersCommand struct {
 	timerChange `embed:""`
 	Tenant      string `help:"Only timers of this tenant. Default: all tenants, but with --entity the token's own."`
 	Entity      string `placeholder:"KIND/ID" help:"The timers of this entity that are ${which}."`
-	Name        string `help:"Only timers with this name. With --entity, the timer can also be ${named}."`
+	Name        string `help:"Only timers with this name. With --entity, retry also takes a timer that waits for its next attempt, and reset any repeating timer that is not due."`
 	Kind        string `help:"The timers of this kind that are ${which}."`
 	All         bool   `help:"All timers that are ${which}."`
 }
