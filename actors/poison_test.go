@@ -74,6 +74,7 @@ func newPoisoned(tb testing.TB) *poisoned {
 		},
 		change: func(c *actors.Config) {
 			c.Retry = actors.Retry{First: 5 * time.Millisecond, Most: 50 * time.Millisecond}
+			c.Unpaced = true // whether events meet a pause between batches depends on the scheduler
 		},
 	})
 	p.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
