@@ -49,7 +49,7 @@ func (c *Cluster) start(ctx context.Context, name string, size int, template Nod
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for _, n := range c.Nodes {
-		if err := n.AwaitReady(ctx); err != nil {
+		if err := n.Await(ctx, 50*time.Millisecond, n.Ready); err != nil {
 			return err
 		}
 	}

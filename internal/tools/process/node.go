@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 )
 
 // AddrsPerNode is the number of addresses on which a node listens.
@@ -106,9 +105,4 @@ type Node struct {
 func (n *Node) Start() (err error) {
 	n.Process, err = Start(Command{Args: slices.Concat(n.Wrapper, []string{n.Binary}, n.Args(n.Flags...)), Env: n.Env, Log: n.Log})
 	return err
-}
-
-// AwaitReady waits until the node is ready. It fails at once if the node exits.
-func (n *Node) AwaitReady(ctx context.Context) error {
-	return n.Await(ctx, 50*time.Millisecond, n.Ready)
 }
