@@ -21,7 +21,7 @@ func TestReferenceIsComplete(t *testing.T) {
 		defined, found := read(t, "docs/reference/"+page), 0
 		for _, dir := range []string{"actors", "cmd", "connectors", "internal", "persistence", "sharding"} {
 			walk(t, filepath.Join(root, dir), ".go", func(path, text string) {
-				if strings.HasSuffix(path, "_test.go") || strings.Contains(path, "/fault/") || strings.Contains(path, "/wait/") {
+				if strings.HasSuffix(path, "_test.go") || strings.Contains(path, "/fault/") || strings.Contains(path, "/wait/") || strings.Contains(path, "/processtest/") {
 					return // only Writ's own tests use these
 				}
 				for _, m := range pattern.FindAllStringSubmatch(goComment.ReplaceAllString(text, ""), -1) {
