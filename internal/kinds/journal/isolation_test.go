@@ -193,17 +193,21 @@ func TestModelThatIsBeingBuiltSaysSo(t *testing.T) {
 	})
 }
 
+// Deploy rarely meets the node's own rebuild at a bad moment, so each run deploys many revisions.
 func TestDeployWaitsForTheRebuild(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	t.Parallel()
-	entitytest.Explore(t, first.kinds, func(t *testing.T, w *entitytest.World) {
+	entitytest.Shuffle(t, first.kinds, func(t *testing.T, w *entitytest.World) {
 		sale(t, w, "a", "EUR", 1)
-		sale(t, w, "b", "EUR", 1)
-		w.Deploy(second.kinds)
-		if got := entitytest.Get(t, w.Client(), totals, "EUR").GetAmountMinor(); got != 20 {
-			t.Errorf("the total is %d, want 20", got)
+		for revision := uint32(2); revision < 20; revision++ {
+			sale(t, w, "b", "EUR", 1)
+			w.Deploy(program{}.with(revision, times(10*int64(revision))).kinds)
+			want := 10 * int64(revision*revision)
+			if got := entitytest.Get(t, w.Client(), totals, "EUR").GetAmountMinor(); got != want {
+				t.Errorf("the total is %d, want %d", got, want)
+			}
 		}
 	})
 }
