@@ -201,7 +201,9 @@ func build(t *testing.T, overlay, dir string) string {
 
 func run(t *testing.T, binary, dir, mutant string, args ...string) (string, error) {
 	t.Helper()
-	output, err := command(t.Context(), binary, dir, mutant, append(args, "-test.timeout", timeout.String())...).CombinedOutput()
+	cmd := command(t.Context(), binary, dir, mutant, append(args, "-test.timeout", timeout.String())...)
+	cmd.Env = append(cmd.Env, "WRIT_LONG=") // the long forms of some tests take more than the timeout
+	output, err := cmd.CombinedOutput()
 	return string(output), err
 }
 
