@@ -14,6 +14,9 @@ import (
 // noticeTime is how long the list of problems may take to follow a change.
 const noticeTime = 30 * time.Second
 
+// callFailureTTL is how long a node may list a sink as failing after its last call to it.
+const callFailureTTL = 6*time.Minute + noticeTime
+
 // problems returns the cluster's list of problems.
 func (w *world) problems() ([]*writv1.Problem, error) {
 	out, status := w.writ("cluster", "status", "--json"), &nodev1.StatusResponse{}
@@ -92,9 +95,11 @@ func (w *world) checkNoProblems(lanes []*nodev1.LaneInfo) error {
 		list = slices.DeleteFunc(list, func(p *writv1.Problem) bool {
 			return slices.Contains(caused, p.GetCode()) || p.GetCode() == problem.HandlersFailing && w.hasFoldBug(p.GetSubject().GetKind())
 		})
+		onlySinks := !slices.ContainsFunc(list, func(p *writv1.Problem) bool { return p.GetCode() != problem.SinkFailing })
 		switch {
 		case len(list) == 0:
 			return err
+		case onlySinks && len(w.nodes) > 1 && time.Since(began) < callFailureTTL: // another node may have taken over the calls
 		case time.Since(began) > noticeTime && !w.was(anyFault, time.Now().Add(-noticeTime), time.Now()):
 			return violated("a settled cluster has no problems", "%v", list)
 		}

@@ -93,12 +93,11 @@ func (p *processor) firstAttempt(key string) time.Time {
 	return append(p.attempts[key], p.w.start)[0]
 }
 
-// wasFailing reports whether a node may still remember that calls have failed in a row. It does so for six minutes,
-// unless it makes another call.
+// wasFailing reports whether a node may still remember that calls have failed in a row.
 func (p *processor) wasFailing() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	recent := func(t time.Time) bool { return time.Since(t) < 6*time.Minute+noticeTime }
+	recent := func(t time.Time) bool { return time.Since(t) < callFailureTTL }
 	for _, attempts := range p.attempts {
 		if len(attempts) > 2 && recent(attempts[len(attempts)-1]) {
 			return true
