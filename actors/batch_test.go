@@ -268,10 +268,12 @@ func (s sendSpan) End(err error) {
 func TestBatchBreaksOff(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 		var w *world
+		var unanswered atomic.Int64 // the two retries may or may not share a batch
 		spans := &sendTracer{}
 		w = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("a"), kind("b", hooks{})}, change: func(c *actors.Config) {
 			c.Tracer, c.Retry.Steady = spans, true
 			c.Transport = batchTransport(func(ctx context.Context, req *nodev1.DeliverBatchRequest, answered answerFunc) error {
+				unanswered.Add(int64(len(req.GetLanes()) - 1))
 				return errors.Join(w.rt.DeliverBatch(ctx, &nodev1.DeliverBatchRequest{Lanes: req.GetLanes()[:1]}, answered), errors.New("the link broke"))
 			})
 		}})
@@ -281,8 +283,11 @@ func TestBatchBreaksOff(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.metrics.until(t, func() bool { return w.metrics.get("confirms") == 3 })
-		if applied := w.metrics.get("events_applied"); applied != 3 || spans.good.Load() != 3 || spans.bad.Load() != 2+1 || spans.open.Load() != 0 {
-			t.Errorf("%d applied; sends: %d good, %d bad, %d open", applied, spans.good.Load(), spans.bad.Load(), spans.open.Load())
+		if applied := w.metrics.get("events_applied"); applied != 3 || spans.good.Load() != 3 || spans.open.Load() != 0 {
+			t.Errorf("%d applied; sends: %d good, %d open", applied, spans.good.Load(), spans.open.Load())
+		}
+		if bad := spans.bad.Load(); bad < 2 || bad != unanswered.Load() {
+			t.Errorf("%d sends have failed, and %d got no answer", bad, unanswered.Load())
 		}
 	})
 }
