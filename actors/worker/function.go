@@ -153,10 +153,14 @@ func (body functionBody) run(ctx context.Context, c workerproto.FunctionCall, re
 	if c.Deadline != nil {
 		call.Deadline = time.UnixMicro(*c.Deadline).UTC()
 	}
+	ctx, redirected := watchRedirects(ctx)
 	reply, err := body(ctx, call, request)
-	if decision, ok := errors.AsType[*decisionError](err); ok {
+	switch decision, decided := errors.AsType[*decisionError](err); {
+	case decided && decision.result.NotYet != nil && redirected():
+		return workerproto.Result{Error: new(decision.reason + " after a redirect, so the first request may have taken effect")}, nil
+	case decided:
 		return decision.result, nil
-	} else if err != nil {
+	case err != nil:
 		return workerproto.Result{Error: new(err.Error())}, nil
 	}
 	return workerproto.Result{Reply: &workerproto.Span{0, uint32(len(reply))}}, reply

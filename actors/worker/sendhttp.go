@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/internal/base/util/httponce"
 	"writ/internal/base/workerproto"
 )
 
@@ -18,8 +19,12 @@ const httpConnectTimeout = 10 * time.Second
 // SendHTTP is client.Do for a sink function. If no connection was made, the request has certainly had no effect, and
 // the error is like that of [NotYet]: return it, and the call can still expire at its deadline. Any other error leaves
 // the outcome unknown. Use SendHTTP only for a function's first request that has an effect.
+//
+// Unlike client.Do, it never repeats a request whose reply was lost, fails instead of turning a request into a GET after
+// a 301, and passes no credentials on to an unrelated host. Once it has followed a 302 or 303, [NotYet] leaves the
+// outcome unknown. Give the request the function's context, or that applies to all calls that are running.
 func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error) {
-	// The error alone does not tell: after a redirect or a lost reply, the client connects again, and that can fail.
+	// The error alone does not tell: after a redirect, the client connects again, and that can fail.
 	var sought, connected atomic.Bool
 	ctx, cancel := context.WithCancelCause(request.Context()) // the response's body needs it until the function ends
 	patience := httpConnectTimeout
@@ -32,7 +37,9 @@ func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error
 		}
 	})
 	defer giveUp.Stop()
-	response, err := client.Do(request.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+	careful := *client
+	careful.CheckRedirect = checkRedirect(client.CheckRedirect)
+	response, err := careful.Do(request.WithContext(httptrace.WithClientTrace(httponce.Context(ctx), &httptrace.ClientTrace{
 		GetConn: func(string) { sought.Store(true) }, // a custom transport may report nothing
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	})))

@@ -48,7 +48,6 @@ func TestSendHTTPTellsNoConnectionFromALostReply(t *testing.T) {
 		{"silent host", vendor.URL, silent, time.Second, connectors.Trouble},
 		{"refused after a redirect", vendor.URL + "/redirect", vendor.Client(), time.Minute, connectors.Unknown},
 		{"answered", vendor.URL, vendor.Client(), time.Minute, connectors.Taken},
-		// The client repeats this request by itself, because it has a key and has used an idle connection.
 		{"refused after a lost reply", vendor.URL + "/crash", vendor.Client(), time.Minute, connectors.Unknown},
 	} {
 		returned, reply := functionBody(func(ctx context.Context, _ SinkCall, _ []byte) ([]byte, error) {

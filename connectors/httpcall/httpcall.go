@@ -16,6 +16,7 @@ import (
 
 	"writ/connectors"
 	"writ/connectors/internal/web"
+	"writ/internal/base/util/httponce"
 )
 
 type settings struct {
@@ -105,10 +106,10 @@ func (c *caller) Send(ctx context.Context, events []connectors.Event) []connecto
 		if c.KeyQuoted {
 			key = `"` + key + `"`
 		}
-		// Set the header's name in lower case, so that net/http does not recognize it as an idempotency key.
-		// Otherwise net/http would retry the request by itself. The sink would not count that attempt, or
-		// check that the receiver still remembers the key (KeyWindow).
-		r.Header[strings.ToLower(c.KeyHeader)] = []string{key}
+		r.Header.Set(c.KeyHeader, key)
+		// If net/http repeated the request by itself, the sink would not count that attempt, or check that the
+		// receiver still remembers the key (KeyWindow).
+		r.Request = r.WithContext(httponce.Context(r.Context()))
 		reply, failure := c.Do(r)
 		if reply == nil {
 			return failure

@@ -14,6 +14,7 @@ from . import _protocol as wire
 from ._codec import unmarshal
 from ._context import Address, NotYet, Reject, encode_as
 from ._retry import log
+from ._sendhttp import watch_redirects
 
 # A node keeps far less of a reply, and a frame could not hold one of any size.
 _MAX_REPLY = 1 << 20
@@ -55,13 +56,17 @@ class Function:
         deadline = wire.moment(raw["deadline"]) if "deadline" in raw else None
         call = SinkCall(raw["key"], raw["tenant"], source, raw["id"], in_doubt, timeout, trace, attempt, deadline)
         try:
-            reply = self.function(call, unmarshal(self.request, raw["message"].get("data", b"")))
-            if inspect.isawaitable(reply):
-                reply = _loop.run(reply, timeout)
+            with watch_redirects() as redirected:
+                reply = self.function(call, unmarshal(self.request, raw["message"].get("data", b"")))
+                if inspect.isawaitable(reply):
+                    reply = _loop.run(reply, timeout)
             if reply is None and not dataclasses.fields(self.reply):
                 return {"reply": b""}
             return {"reply": encode_as(self.reply, reply)[:_MAX_REPLY]}
         except (Reject, NotYet) as decision:
+            if isinstance(decision, NotYet) and redirected.is_set():
+                reason = decision.result["not_yet"]["reason"]
+                return {"error": f"{reason} after a redirect, so the first request may have taken effect"}
             return decision.result
         except BaseException as error:
             if not quiet:

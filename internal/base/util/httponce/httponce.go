@@ -1,0 +1,37 @@
+// Package httponce keeps net/http from repeating a request whose reply was lost.
+//
+// A transport does that by itself if the connection was reused, and the request is a GET or has an idempotency key. The
+// caller then sees only the second answer, which says nothing about the effect of the first request.
+package httponce
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net/http/httptrace"
+	"sync/atomic"
+)
+
+// ErrLost is the error of a request that the transport was about to repeat.
+var ErrLost = errors.New("the connection broke after the request was sent")
+
+// Context returns a context for one request and its redirects. It ends with [ErrLost] before the transport sends a
+// request after one that has got no answer.
+func Context(parent context.Context) context.Context {
+	ctx, cancel := context.WithCancelCause(parent)
+	var unanswered atomic.Int32 // a count, because HTTP/2 can report an answer before its request
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		WroteHeaders:         func() { unanswered.Add(1) },
+		GotFirstResponseByte: func() { unanswered.Add(-1) },
+		GotConn: func(info httptrace.GotConnInfo) {
+			if unanswered.Load() <= 0 {
+				return
+			}
+			cancel(ErrLost)
+			// HTTP/1 writes before it looks at the context. HTTP/2 does not, and other requests share its connection.
+			if secure, ok := info.Conn.(*tls.Conn); !ok || secure.ConnectionState().NegotiatedProtocol != "h2" {
+				_ = info.Conn.Close()
+			}
+		},
+	})
+}
