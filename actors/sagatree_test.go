@@ -65,6 +65,7 @@ func TestKeyBelongsToOneSaga(t *testing.T) {
 		"completed, no undo":    {"$a=", "", "", "$a=! c", "done", "+$a +c"},
 		"irreversible":          {"$a=!", "", "", "$a= c", entity.CallKeyUsed, "+$a"},
 		"recovery":              {"$a=", "", "", "$a=? c", "done", "+$a $a:CALL_KEY_USED +c"},
+		"recovery, and a query": {"$a=", "", "", "$a=,^b? c", "done", "+$a ^b $a:CALL_KEY_USED0 +c"},
 		"declined":              {"$a=", "+$a=reject", "", "$a= c", "done", "+$a +c"},
 		"another key":           {"$a= b", "+b=reject", "", "$c= d", "done", "+$a -$a +$c +d"},
 		"derived":               {"$a b", "+b=reject", "window", "$a b", entity.CallKeyUsed, "+$a -$a"},
@@ -93,6 +94,16 @@ func TestKeyBelongsToOneSaga(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSagaThatIsRefusedAtOnceAnswersItsCaller(t *testing.T) {
+	inSagaWorld(t, true, func(w *sagaWorld) {
+		w.define(`{"tenants": ["t"], "vendor": {"remembers": true}}`)
+		w.start("$a= b", "+b=reject")
+		w.start("$a=", "")
+		w.want("$a=", entity.CallKeyUsed, "+$a -$a")
+		w.wantNoneOpen()
+	}, "handlers=none vendor=remembers")
 }
 
 func TestStoppedSagaWaitsOnlyForWhatItNeeds(t *testing.T) {

@@ -83,12 +83,14 @@ func withSagas(t *testing.T, test func(w *sagaWorld)) {
 	t.Run("lanes", func(t *testing.T) { inSagaWorld(t, false, test) })
 }
 
-func inSagaWorld(t *testing.T, direct bool, test func(w *sagaWorld)) {
+// inSagaWorld runs a test. The settings are those of sagaWorld.behave, and also apply to the declarations.
+func inSagaWorld(t *testing.T, direct bool, test func(w *sagaWorld), settings ...string) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { <-time.After(time.Minute) }) // the actor system's log of dead letters leaves a goroutine for a while
 		w := &sagaWorld{behaviors: map[string]string{}, keys: map[string]bool{}}
+		w.behave(strings.Join(settings, " "))
 		w.meta.Store(&nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Max})
 		w.world = newWorld(t, worldConfig{kinds: []entity.Definer{w.flows(), w.depots()}, generation: time.Minute, change: func(c *actors.Config) {
 			c.Clock = func() time.Time { return time.Now().Add(w.lag(time.Time{})) }
@@ -280,6 +282,10 @@ func (w *sagaWorld) flows() entity.Definer {
 	f.refund.Handle(func(c *entity.Context, _ *num, receipt *told) (entity.AnyRequest, error) {
 		return f.vendor.Request(c.Source().ID, &told{Text: "-" + receipt.GetText()}), w.misbehave(c, "refund")
 	})
+	w.addControls(k, f)
+	if w.behavior("handlers") == "none" {
+		return k
+	}
 	f.OnUndone(func(_ *entity.Context, s *num, _ *entity.Rejection) error {
 		s.Value = -s.GetValue()
 		return nil
@@ -290,7 +296,6 @@ func (w *sagaWorld) flows() entity.Definer {
 		}
 		return w.misbehave(c, "abandoned")
 	})
-	w.addControls(k, f)
 	return k
 }
 

@@ -192,6 +192,7 @@ func (sg *sagas) begin(d *decision, from origin) error {
 		stored.Awaited, r.timer.Reply.Saga = from.awaited, stored.GetId()
 	}
 	s := sg.open(&recordv1.Timer{Saga: stored, Message: command, Trace: from.trace, Chain: from.chain}, d.now)
+	s.Begins = true
 	// The cluster before a restore may have run this saga too, and undone it. The parent of a requested saga has been
 	// held for that already.
 	if r := a.cfg.Restore(); a.causedBeforeRestore(s.CausedAt, s.Epoch) != 0 && from.request.GetRequest().GetSaga() == "" {

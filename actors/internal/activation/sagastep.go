@@ -69,7 +69,7 @@ func (sg *sagas) receive(d *decision, id string, record func(*openSaga) (bool, e
 		if awaited, err := record(s); !awaited {
 			return err
 		}
-		task, _ := s.Advance()
+		task := s.Advance()
 		if task != nil && (failed || a.cfg.InFlight.Crashes(sg.inFlightID(s)) > 0) {
 			s.Failed()
 			task = nil
@@ -88,7 +88,7 @@ func (sg *sagas) fire(c *admission.Call, fired *firedTimer) {
 		c.Refuse(err)
 		return
 	}
-	task, _ := s.Advance()
+	task := s.Advance()
 	if len(s.Withdrawn) > 0 { // commit that first, because a handler that fails would lose it
 		task = nil
 	}
@@ -115,7 +115,7 @@ func (sg *sagas) fail(c *admission.Call, fired *firedTimer, why error) {
 		return
 	}
 	s.Now = fired.now.UnixNano()
-	if task, _ := s.Advance(); task == nil {
+	if s.Advance() == nil {
 		c.Refuse(entity.Errorf(entity.NotExecuted, "%v", why))
 		return
 	}

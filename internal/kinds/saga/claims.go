@@ -23,37 +23,19 @@ type Claims interface {
 	Put(id []byte, claim *recordv1.KeyClaim, until int64)
 }
 
-// Prepare is the last call of [Machine.Advance] before a commit, and returns its due time. It refuses the calls whose
-// keys belong to another saga, and brings the saga's own claims up to date.
-func (m *Machine) Prepare(claims Claims) (due int64, _ error) {
-	for {
-		_, due = m.Advance()
-		if m.Legacy {
-			return due, nil
-		}
-		refused, err := m.refuseClaimed(claims)
-		if err != nil {
-			return 0, err
-		}
-		if !refused {
-			return due, m.updateClaims(claims)
-		}
-	}
-}
-
 func (m *Machine) isExclusive(at Place) bool { return at.Undo || hasUndo(m.request(at)) }
 
 // needsClaim reports whether a call's key could meet that of another saga, with harm. A derived key meets only the same
 // call of a saga that repeats this one, so the claims of the requests with an undo cover the others.
 func (m *Machine) needsClaim(at Place, claims Claims) bool {
 	call := at.Call
-	return call.GetSink() && call.GetClaim() == nil && (call.GetKey() != "" || (!at.Undo && m.isExclusive(at))) && claims.Window(call.GetKind()) > 0
+	return !m.Legacy && call.GetSink() && call.GetClaim() == nil &&
+		(call.GetKey() != "" || (!at.Undo && m.isExclusive(at))) && claims.Window(call.GetKind()) > 0
 }
 
-// refuseClaimed refuses the first call in Sent whose key is not free. It takes the others back, because they may not be
-// needed then.
-func (m *Machine) refuseClaimed(claims Claims) (refused bool, _ error) {
-	for _, at := range m.Sent {
+// refuseClaimed refuses the first of the calls whose key is not free.
+func (m *Machine) refuseClaimed(claims Claims, calls []Place) (refused bool, _ error) {
+	for _, at := range calls {
 		if !m.needsClaim(at, claims) {
 			continue
 		}
@@ -64,10 +46,7 @@ func (m *Machine) refuseClaimed(claims Claims) (refused bool, _ error) {
 		if other == nil || other.GetSaga() == m.Id || (!other.GetExclusive() && !m.isExclusive(at)) {
 			continue
 		}
-		for _, unsent := range m.Sent {
-			unsent.Call.State = recordv1.SagaCall_PLANNED
-		}
-		m.Sent = nil
+		m.open(at) // operators name a call by its number
 		m.record(at, Answer{State: recordv1.SagaCall_REFUSED, Refusal: keyUsed(at.Call, other)})
 		return true, nil
 	}

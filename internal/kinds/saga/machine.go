@@ -24,7 +24,8 @@ import (
 // Never is the due time of a saga that waits only for answers, signals or an operator.
 const Never = math.MaxInt64
 
-// Machine changes one saga at one moment. After any other method, call [Machine.Advance].
+// Machine changes one saga at one moment. After any other method, call [Machine.Advance] to get the next handler, or
+// [Machine.Prepare] to commit the saga.
 type Machine struct {
 	*recordv1.Saga
 	// Now is in Unix nanoseconds. While TimeHeld is set, it ends no sleep, wait or deadline.
@@ -36,6 +37,9 @@ type Machine struct {
 	Restore *nodev1.Restore
 	// Undone and Abandoned name the handlers of those two ends. Each may be empty.
 	Undone, Abandoned string
+	// Begins is set in the saga's first commit. That commit stores the caller's pending reply and cannot also complete
+	// it, so the saga is not undone before its second.
+	Begins bool
 	// Legacy is set while the cluster's format is older than format.SagaTrees. The saga then waits for all its calls,
 	// controls no child, claims no key and drops no step.
 	Legacy bool
@@ -108,25 +112,51 @@ func later(at, by int64) int64 {
 	return at + min(by, Never-at)
 }
 
-// Advance makes all transitions that need no handler. It returns the handler that can run now, or nil, and when
-// Advance must be called again.
-func (m *Machine) Advance() (task *Task, due int64) {
-	if m.Held {
-		return nil, Never
+// Advance makes all transitions that need no handler, and sends nothing. It returns the handler that can run now, or nil.
+func (m *Machine) Advance() *Task {
+	if task := m.next(); m.NotBefore <= m.Now {
+		return task
 	}
-	if m.State == recordv1.Saga_RUNNING {
+	return nil
+}
+
+// next is like Advance, but also returns a handler that has asked to wait.
+func (m *Machine) next() (task *Task) {
+	if m.State == recordv1.Saga_RUNNING && !m.Held {
 		task = m.forward()
 	}
-	if m.State == recordv1.Saga_UNDOING {
+	if m.State == recordv1.Saga_UNDOING && !m.Held {
 		task = m.backward()
 	}
-	switch {
-	case task == nil:
-		return nil, m.due()
-	case m.NotBefore > m.Now:
-		return nil, min(m.NotBefore, m.due())
+	return task
+}
+
+// Prepare is the last call before a commit. It refuses the calls whose keys belong to another saga, sends the others,
+// and brings the saga's own claims up to date. It returns when the saga is due.
+func (m *Machine) Prepare(claims Claims) (due int64, err error) {
+	var task *Task
+	var calls []Place
+	for refused := true; refused; { // after a refusal, the other calls may not be needed
+		task = m.next()
+		calls = m.dueCalls()
+		if refused, err = m.refuseClaimed(claims, calls); err != nil {
+			return 0, err
+		}
 	}
-	return task, m.Now
+	for _, at := range calls {
+		m.send(at)
+	}
+	switch {
+	case m.Held:
+		due = Never
+	case task != nil && m.NotBefore > m.Now:
+		due = min(m.NotBefore, m.due())
+	case task != nil, m.State == recordv1.Saga_UNDOING && m.Begins:
+		due = m.Now
+	default:
+		due = m.due()
+	}
+	return due, m.updateClaims(claims)
 }
 
 func (m *Machine) due() int64 {
@@ -164,7 +194,6 @@ func (m *Machine) forward() *Task {
 		} else if at.Call.GetState() == recordv1.SagaCall_WITHDRAWN { // the saga was continued after a restore
 			plan(at.Call)
 		}
-		m.sendIfDue(at)
 		definite = definite && isDefinite(at.Call)
 	}
 	switch {
@@ -276,6 +305,7 @@ func (m *Machine) backward() *Task {
 		return &Task{Step: m.Abandoned, Role: appv1.Step_ABANDONED, Refusal: m.Abandoning}
 	case m.Abandoning == nil && r == nil && m.Undone != "":
 		return &Task{Step: m.Undone, Role: appv1.Step_UNDONE, Refusal: m.Failure}
+	case r == nil && m.Begins:
 	case r == nil:
 		m.End()
 		if IsOpen(m.Saga) {
@@ -285,7 +315,6 @@ func (m *Machine) backward() *Task {
 		return &Task{Step: r.GetUndoStep(), Role: appv1.Step_UNDO, Messages: []*recordv1.Payload{r.GetCall().GetReply()}, From: r.GetCall()}
 	default:
 		m.doubtUndo(at)
-		m.sendIfDue(at)
 	}
 	return nil
 }
@@ -357,11 +386,15 @@ func plan(c *recordv1.SagaCall) {
 	c.AnsweredAt, c.RetryAt, c.Postponed = 0, 0, 0
 }
 
-func (m *Machine) sendIfDue(at Place) {
+// dueCalls returns the calls that are to be sent now.
+func (m *Machine) dueCalls() []Place {
+	return slices.DeleteFunc(Pending(m.Saga), func(at Place) bool {
+		return m.Held || (!isUnsent(at.Call) && !isOpenQuery(at.Call)) || at.Call.GetRetryAt() > m.Now
+	})
+}
+
+func (m *Machine) send(at Place) {
 	call := at.Call
-	if (!isUnsent(call) && !isOpenQuery(call)) || call.GetRetryAt() > m.Now {
-		return
-	}
 	if isUnsent(call) {
 		m.open(at)
 	}

@@ -2,9 +2,12 @@ package saga
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -20,10 +23,11 @@ func TestModel(t *testing.T) {
 	if os.Getenv("WRIT_LONG") != "" {
 		bounds = []truth{{steps: 2, troubles: 3}, {steps: 3, troubles: 2}, {steps: 1, troubles: 5}}
 	}
+	shapes := []string{"U,H", "N,U?", "I", "S", "W", "W?"}
 	x := &explorer{t: t, seen: map[node]bool{}, reached: map[string]int{}}
+	x.design = design{shapes: [][]string{shapes, shapes, shapes}, undone: "undone", timeLimit: timeLimit}
 	for _, start := range bounds {
-		start.now = 1
-		x.runStep(&model{Machine: Machine{Saga: &recordv1.Saga{ReachesSink: true, Deadline: 1 + timeLimit, TimeLimit: timeLimit}}, truth: start})
+		x.begin(start)
 	}
 	t.Logf("%d states: %v", len(x.seen), x.reached)
 	for _, want := range []string{Completed, Undone, Abandoned, Held, Waiting, UndoRejected, RefusedLate, UnknownOutcome, UnreadableReply} {
@@ -33,7 +37,59 @@ func TestModel(t *testing.T) {
 	}
 }
 
+// TestModelWithOptions explores sagas whose optional handlers and options are drawn independently of each other.
+func TestModelWithOptions(t *testing.T) {
+	seeds := uint64(300)
+	if os.Getenv("WRIT_LONG") != "" {
+		seeds = 20_000
+	}
+	for seed := range seeds {
+		x := &explorer{t: t, seen: map[node]bool{}, reached: map[string]int{}, design: drawDesign(rand.New(rand.NewPCG(seed, 0)))}
+		x.path = []string{fmt.Sprintf("seed %d: %+v", seed, x.design)}
+		x.begin(truth{steps: len(x.shapes), troubles: 3 - len(x.shapes)})
+	}
+}
+
 const timeLimit = 1e12
+
+// design is what an application has declared.
+type design struct {
+	// shapes holds the choices for each step. See explorer.runStep.
+	shapes            [][]string
+	undone, abandoned string
+	timeLimit         int64
+}
+
+func drawDesign(r *rand.Rand) design {
+	maybe := func(text string) string { return []string{"", text}[r.IntN(2)] }
+	d := design{undone: maybe("undone"), abandoned: maybe("abandoned"), timeLimit: timeLimit * r.Int64N(2)}
+	request := func(kinds string) string {
+		kind := string(kinds[r.IntN(len(kinds))])
+		timeout := maybe("t")
+		if timeout != "" && strings.Contains("NQ", kind) {
+			timeout += maybe("g")
+		}
+		return kind + timeout + maybe("k")
+	}
+	for range 1 + r.IntN(2) {
+		shapes := []string{request("UHANQI"), request("UHANQ") + "," + request("UHANQ"), request("UHA") + ",Q", "S", "W"}
+		d.shapes = append(d.shapes, []string{shapes[r.IntN(len(shapes))] + maybe("?")})
+	}
+	return d
+}
+
+// usedKeys stands for an entity in which an earlier saga has used every named key.
+type usedKeys struct{}
+
+func (usedKeys) ID(at Place) []byte                    { return []byte("/" + at.Call.GetKey()) }
+func (usedKeys) Window(string) time.Duration           { return time.Hour }
+func (usedKeys) Put([]byte, *recordv1.KeyClaim, int64) {}
+func (usedKeys) Get(id []byte) (*recordv1.KeyClaim, error) {
+	if len(id) == 1 {
+		return nil, nil
+	}
+	return &recordv1.KeyClaim{Saga: "earlier", Exclusive: true}, nil
+}
 
 // fact is what has really become of one request. The model keeps it apart from what the saga believes.
 type fact struct {
@@ -49,6 +105,8 @@ type truth struct {
 	now             int64
 	// stopped is set once the saga is cancelled, and troubled once anything could justify undoing it.
 	stopped, troubled, irreversible, restored bool
+	// replyPending is set by the first commit. Only a later one can answer the caller.
+	replyPending bool
 }
 
 type model struct {
@@ -71,6 +129,7 @@ type node struct {
 }
 
 type explorer struct {
+	design
 	t       *testing.T
 	seen    map[node]bool
 	path    []string
@@ -83,19 +142,29 @@ func (x *explorer) require(ok bool, m *model, rule string) {
 	}
 }
 
+func (x *explorer) begin(start truth) {
+	start.now = 1
+	x.runStep(&model{Machine{Saga: &recordv1.Saga{ReachesSink: true, Deadline: later(1, x.timeLimit), TimeLimit: x.timeLimit}}, start})
+}
+
 // try applies an action to a copy of the model, and explores on unless the action reports that it is not possible.
 func (x *explorer) try(from *model, name string, troubles int, action func(*model) bool) bool {
 	if troubles > from.troubles {
 		return false
 	}
-	m := &model{Machine{Saga: proto.CloneOf(from.Saga), Now: from.now, Held: from.Held, Undone: "undone"}, from.truth}
+	m := &model{Machine{Saga: proto.CloneOf(from.Saga), Now: from.now, Held: from.Held, Undone: x.undone, Abandoned: x.abandoned}, from.truth}
+	m.Begins = !from.replyPending
 	m.troubles -= troubles
 	if !action(m) {
 		return false
 	}
 	x.path = append(x.path, name)
 	m.now, m.Held = m.Now, IsHeld(m.Saga, m.restore())
-	task, due := m.Advance()
+	due, err := m.Prepare(usedKeys{})
+	x.require(err == nil, m, "claims can be read")
+	x.require(IsOpen(m.Saga) || m.replyPending, m, "a saga that ends can answer its caller")
+	m.replyPending = true
+	task := m.Advance()
 	x.check(m, task)
 	data, _ := proto.Marshal(m.Saga) // it has no invalid text
 	if at := (node{string(data), m.truth}); !x.seen[at] {
@@ -113,8 +182,13 @@ func (x *explorer) do(from *model, name string, troubles int, action func(*model
 func (x *explorer) check(m *model, task *Task) {
 	for at, r := range requests(m.Saga) {
 		if at.Call.GetState() == recordv1.SagaCall_GIVEN_UP {
-			x.require(!m.fact(at).undoable && !r.GetIrreversible(), m, "only a harmless request is given up")
-			m.fact(at).doubtful = false
+			x.require(r.GetUndoAnyway() || !m.fact(at).undoable && !r.GetIrreversible(), m, "only a dispensable request is given up")
+			m.fact(at).doubtful, m.fact(at).happened = false, true
+		}
+		// These refusals are Writ's own.
+		m.troubled = m.troubled || isRefused(at.Call) && (at.Call.GetKey() != "" || at.Call.GetTimeout() != 0)
+		if at.Call.GetQuery() || r.GetGiveUp() && isDefinite(at.Call) {
+			m.fact(at).doubtful = !isDefinite(at.Call) && !isUnsent(at.Call)
 		}
 	}
 	left := func(f fact) bool { return f.undoable && f.happened && !f.undone && !f.skipped }
@@ -128,9 +202,10 @@ func (x *explorer) check(m *model, task *Task) {
 			x.require(!slices.ContainsFunc(m.facts[2*at.Step+at.Position+1:], left), m, "the newest request is undone first")
 			x.require(at.Call.GetDeadline() == 0, m, "an undo has no deadline")
 		} else {
-			x.require(!f.happened && !f.doubtful, m, "a request takes effect once")
-			x.require(m.irreversible || !m.stopped && m.Now < at.Call.GetDeadline(), m, "a stopped saga starts nothing new")
-			x.require(!m.irreversible || at.Call.GetDeadline() == 0, m, "an irreversible saga has no deadline")
+			x.require(!f.happened && !f.doubtful || at.Call.GetQuery() || at.Call.GetRetries() > 0 && !f.undoable, m, "a request takes effect once")
+			x.require(at.Call.GetKey() == "", m, "a used key is not sent")
+			x.require(m.irreversible || !m.stopped && !m.reached(m.Deadline), m, "a stopped saga starts nothing new")
+			x.require(!m.irreversible || at.Call.GetDeadline() == 0 || at.Call.GetTimeout() != 0, m, "an irreversible saga has no deadline")
 		}
 		m.fact(at).doubtful = true
 	}
@@ -144,7 +219,7 @@ func (x *explorer) check(m *model, task *Task) {
 	case recordv1.Saga_UNDONE, recordv1.Saga_ABANDONED:
 		x.require(!slices.ContainsFunc(m.facts[:], left) && skipped == (m.State == recordv1.Saga_ABANDONED), m, "a rejection means that nothing is left to undo")
 	}
-	if steps, _ := Needs(m.Saga); task != nil && task.Role != appv1.Step_UNDONE {
+	if steps, _ := Needs(m.Saga); task != nil && task.Role < appv1.Step_UNDONE {
 		x.require(slices.Contains(steps, task.Step), m, "a deploy must keep every handler that can run")
 	}
 }
@@ -157,10 +232,13 @@ func (x *explorer) expand(m *model, task *Task, due int64) {
 		return
 	}
 	moves := due != Never
-	x.require(task != nil || due > m.Now, m, "a saga that has nothing to do is not due")
+	x.require(task != nil || due > m.Now || m.Begins, m, "a saga that has nothing to do is not due")
+	x.require(task == nil || due == m.Now, m, "a saga that has a handler to run is due")
+	// A query is asked again for ever.
+	asksAgain := slices.ContainsFunc(Pending(m.Saga), func(at Place) bool { return isOpenQuery(at.Call) && due > at.Call.GetSentAt()+int64(firstRequery) })
 	if task != nil {
 		x.runHandler(m, task)
-	} else if moves && due != m.Deadline {
+	} else if moves && due != m.Deadline && !asksAgain {
 		x.do(m, "it is due", 0, func(m *model) { m.troubled, m.Now = m.troubled || Awaits(m.Saga, "next"), due })
 	}
 	for _, at := range Pending(m.Saga) {
@@ -168,9 +246,10 @@ func (x *explorer) expand(m *model, task *Task, due int64) {
 			moves = true
 			x.answer(m, at)
 		}
+		x.require(m.Held || at.Call.GetState() != recordv1.SagaCall_PLANNED, m, "no call stays planned")
 	}
 	listed := status.State == Stuck || status.State == Held
-	x.require(moves || listed, m, "a saga moves or is listed")
+	x.require(moves || listed || status.State == Waiting && m.Failure == nil, m, "a saga moves, waits or is listed")
 	x.require(x.operate(m) || !listed, m, "an operator can resolve a listed saga without abandoning it")
 	x.disturb(m)
 }
@@ -194,7 +273,7 @@ func (x *explorer) disturb(m *model) {
 func (x *explorer) runHandler(m *model, task *Task) {
 	x.do(m, "bug", 1, func(m *model) { m.Failed() })
 	x.do(m, "not yet", 1, func(m *model) { m.Postpone(1) })
-	if task.Role == appv1.Step_UNDONE {
+	if task.Role >= appv1.Step_UNDONE {
 		x.do(m, "undone", 0, func(m *model) { m.End() })
 		return
 	}
@@ -206,36 +285,55 @@ func (x *explorer) runHandler(m *model, task *Task) {
 	}
 }
 
-// runStep tries each shape of a step. The letters are requests with a fixed Undo, with a Handler for it, with None and
-// Irreversible ones, and Sleep and Wait. "?" adds a recovery.
+// runStep tries each shape of a step, which is Sleep, Wait, or a list of requests. "?" adds a recovery.
 func (x *explorer) runStep(m *model) {
 	if m.steps == 0 {
 		x.do(m, "finish", 0, func(m *model) { m.Stepped(&recordv1.SagaStep{Action: recordv1.SagaStep_FINISH}, 0) })
 		return
 	}
-	for _, shape := range []string{"UH", "NU?", "I", "S", "W", "W?"} {
+	for _, shape := range x.shapes[m.steps-1] {
 		x.do(m, shape, 0, func(m *model) {
 			step := &recordv1.SagaStep{Then: "next"}
-			for i, letter := range shape {
-				r := &recordv1.SagaRequest{Call: &recordv1.SagaCall{Kind: "k"}, Irreversible: letter == 'I'}
-				switch letter {
-				case '?':
-					step.Otherwise = "recover"
-					continue
-				case 'S', 'W':
-					step.Action, step.Duration = map[rune]recordv1.SagaStep_Action{'S': recordv1.SagaStep_SLEEP, 'W': recordv1.SagaStep_WAIT}[letter], 1
-					continue
-				case 'U':
-					r.Undo = &recordv1.SagaCall{Kind: "k"}
-				case 'H':
-					r.UndoStep = "undo"
+			shape, recovers := strings.CutSuffix(shape, "?")
+			if recovers {
+				step.Otherwise = "recover"
+			}
+			switch shape {
+			case "S":
+				step.Action, step.Duration = recordv1.SagaStep_SLEEP, 1
+			case "W":
+				step.Action, step.Duration = recordv1.SagaStep_WAIT, 1
+			default:
+				for i, letters := range strings.Split(shape, ",") {
+					step.Requests = append(step.Requests, requestOf(letters))
+					m.facts[2*len(m.Steps)+i].undoable = hasUndo(step.Requests[i])
 				}
-				m.facts[2*len(m.Steps)+i].undoable, step.Requests = letter == 'U' || letter == 'H', append(step.Requests, r)
 			}
 			m.steps--
 			m.Stepped(step, 0)
 		})
 	}
+}
+
+// requestOf returns a request with a fixed Undo, with a Handler for it, with one that is sent Anyway, with None, or one
+// that is Irreversible or a Query. It can have a timeout, be given up then, and name a key that has been used.
+func requestOf(letters string) *recordv1.SagaRequest {
+	has := func(options string) bool { return strings.ContainsAny(letters, options) }
+	call := &recordv1.SagaCall{Kind: "k", Query: has("Q")}
+	r := &recordv1.SagaRequest{Call: call, Irreversible: has("I"), UndoAnyway: has("A"), GiveUp: has("g")}
+	if has("UA") {
+		r.Undo = &recordv1.SagaCall{Kind: "k"}
+	}
+	if has("H") {
+		r.UndoStep = "undo"
+	}
+	if has("t") {
+		call.Timeout = int64(firstRequery) / 2
+	}
+	if has("k") && !has("Q") {
+		call.Sink, call.Key = true, "used"
+	}
+	return r
 }
 
 // tell records that the saga learns the true outcome of a call.
@@ -252,7 +350,9 @@ func (x *explorer) answer(m *model, at Place) {
 		{State: recordv1.SagaCall_UNKNOWN},
 		{State: recordv1.SagaCall_REFUSED, Refusal: Refuse("NO", "")},
 	}
-	if !at.Undo {
+	if at.Call.GetQuery() {
+		answers = slices.Delete(answers, 2, 3)
+	} else if !at.Undo {
 		answers = append(answers, Answer{State: recordv1.SagaCall_UNREADABLE})
 	}
 	if at.Call.GetWithdrawing() {
@@ -266,7 +366,7 @@ func (x *explorer) answer(m *model, at Place) {
 			x.require(m.Answered(at.Call.GetNumber(), a) && !m.Answered(at.Call.GetNumber(), a), m, "a call takes one answer")
 			m.tell(at, a.State == recordv1.SagaCall_DONE || a.State == recordv1.SagaCall_UNREADABLE)
 			m.fact(at).doubtful = a.State == recordv1.SagaCall_UNKNOWN || a.State == recordv1.SagaCall_UNREADABLE
-			m.troubled = m.troubled || a.State == recordv1.SagaCall_REFUSED && !a.Expired
+			m.troubled = m.troubled || a.State == recordv1.SagaCall_REFUSED && !a.Expired || a.State == recordv1.SagaCall_UNKNOWN && m.request(at).GetUndoAnyway()
 		})
 	}
 }

@@ -258,6 +258,7 @@ func (x *treeExplorer) begin(f *forest, i int, by *recordv1.Request) {
 		f.sagas[i].RequestedBy = &recordv1.Row{Request: proto.CloneOf(by)}
 	}
 	m := f.machine(i)
+	m.Begins = true
 	x.step(m, i)
 	x.commit(f, m, i)
 }
@@ -364,9 +365,12 @@ func (x *treeExplorer) advance(f *forest, i int, do func(string, func(*forest)))
 		return false
 	}
 	m := f.clone().machine(i)
-	if task, _ := m.Advance(); task != nil && task.Role == appv1.Step_STEP {
+	if task := m.Advance(); task != nil && task.Role == appv1.Step_STEP {
 		moves = true
 		change("steps", func(_ *forest, m *Machine) { x.step(m, i) })
+	} else if !IsOpen(m.Saga) {
+		change("ends", func(*forest, *Machine) {})
+		return true
 	}
 	if i < x.roots && f.cancels > 0 && m.Failure == nil && !m.Irreversible {
 		change("is cancelled", func(f *forest, m *Machine) { f.cancels--; m.Cancel("a handler") })
