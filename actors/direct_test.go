@@ -107,7 +107,7 @@ func TestWhatHappensDuringADirectCallDoesNotPutItInDoubt(t *testing.T) {
 			w.leaderships[0].stop()
 			w.lead(0)
 			release()
-		}, "+$a", "1 taken, 0 declined, 0 discarded, 1 direct"},
+		}, "+$a", "1 taken, 0 declined, 0 discarded, 0 direct"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inSagaWorld(t, true, func(w *sagaWorld) {
@@ -198,14 +198,14 @@ func TestEndedDirectCallCannotBeSkipped(t *testing.T) {
 	})
 }
 
-func TestHungEntityHoldsUpNoHandover(t *testing.T) {
+func TestResultThatWaitsForItsEntityFreesOnlyItsSlot(t *testing.T) {
 	inSagaWorld(t, true, func(w *sagaWorld) {
 		w.start("$a code", "code=hangs")
 		ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
 		defer cancel()
 		open, release := w.rt.HoldSinkCalls(ctx, 0)
 		release()
-		if open > 0 || w.sinks.Statuses()[0].Calls > 0 {
+		if open != 1 || w.sinks.Statuses()[0].Calls > 0 {
 			w.t.Errorf("%d calls are open, and the sink has %+v", open, w.sinks.Statuses())
 		}
 		w.pass(flowDeadline)

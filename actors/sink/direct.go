@@ -29,7 +29,7 @@ func (s *Set) Direct(row *recordv1.Row, isLocal func() bool) (*Attempt, *sinkv1.
 		return nil, nil
 	case !k.limiter.hasFreeSlot() || k.breaker.isOpen() || k.throttle.isActive(row.GetDestination().GetTenant()):
 		return nil, nil
-	case k.promise.RepliesLate && !isLocal(): // a late reply stays on this node
+	case k.needsOneNode() && !isLocal():
 		return nil, nil
 	}
 	c := &pendingCall{Lane: Lane{Rows: []*recordv1.Row{row}}, set: s, cfg: &s.cfg, state: v.state, sink: k, draft: edit(nil), call: newCall(v.state, k, row)}
@@ -43,6 +43,10 @@ func (s *Set) Direct(row *recordv1.Row, isLocal func() bool) (*Attempt, *sinkv1.
 	}
 	return step.Attempt, step.Ledger.GetPending()[0]
 }
+
+// needsOneNode reports whether only the node that has an id's ledger may make its calls. A late reply stays on the node
+// that has made the call, and each node enforces the sink's limits by itself.
+func (k *sink) needsOneNode() bool { return k.promise.RepliesLate || k.concurrency > 0 || k.rate > 0 }
 
 // EndDirect is the counterpart of [Attempt.End] for an attempt from [Set.Direct]. It returns the new record.
 func (a *Attempt) EndDirect() *recordv1.DirectAttempt {

@@ -30,7 +30,8 @@ import (
 // deliver that event. One more commit holds the result:
 //
 //   - If the call has ended, the commit removes the event, and runs the saga's next step.
-//   - Otherwise it replaces the record, and the relay delivers the event. So it does if the lane is in use meanwhile.
+//   - Otherwise it replaces the record, and the relay delivers the event. So it does if the lane is in use meanwhile, or
+//     the shard is being handed over.
 //
 // After a crash, the next leader delivers the event with the first record, by which the call is in doubt.
 type directCalls struct {
@@ -125,8 +126,13 @@ func (dc *directCall) release() {
 	dc.owner.shard.sinkCalls.leave()
 }
 
-// maxResultWait is how long a result that waits for its entity keeps its slot, and holds up a handover.
-const maxResultWait = 5 * time.Second
+// A result may have to wait for its entity, whose handler can be slow or hang.
+const (
+	// maxSlotWait is how long such a result keeps its slot from other calls.
+	maxSlotWait = 5 * time.Second
+	// maxHandoverWait is how long it holds up a handover that has no time limit of its own.
+	maxHandoverWait = 10 * time.Minute
+)
 
 // run makes the attempt, unless its commit has failed. It then offers the result to the entity until that is committed, or
 // the leadership ends. It runs in its own goroutine, and reads only those fields of the activation that never change.
@@ -146,7 +152,8 @@ func (dc *directCall) run(commitErr error) {
 		dc.result = dc.attempt.EndDirect()
 		endSpan(span, dc.failure())
 	}
-	defer time.AfterFunc(maxResultWait, release).Stop() // the entity's handler may hang
+	defer time.AfterFunc(maxSlotWait, dc.attempt.Release).Stop()
+	defer time.AfterFunc(maxHandoverWait, release).Stop()
 	for try := 0; try == 0 || pause.For(ctx, pause.Nth(try, a.cfg.Retry.First, a.cfg.Retry.Most)); try++ {
 		// After an error, a barrier makes the store show whether the commit has taken effect.
 		if err != nil && await(ctx, a.leadership.Barrier) != nil {
@@ -199,7 +206,8 @@ func (ds *directCalls) finish(c *admission.Call, dc *directCall) {
 	if unshared {
 		ds.unshared.Delete(to)
 	}
-	if unshared && dc.result.GetAnswer() != nil && ds.answer(dc, done) == nil {
+	// A handover waits for all results, so they must not wait for each other's steps.
+	if unshared && dc.result.GetAnswer() != nil && !a.shard.sinkCalls.isHeld() && ds.answer(dc, done) == nil {
 		return
 	}
 	if err := ds.passToLane(dc, done); err != nil {

@@ -57,6 +57,9 @@ func (s *scheduler) runSlice() {
 		return
 	}
 	s.stalled = false
+	if a.shard.sinkCalls.isHeld() { // a handover waits for these results
+		queue.MoveToFront(s.class, IsDirectResult)
+	}
 	for first := true; a.phase == active && (first || !s.sliceOver(now)); first = false {
 		c, started := queue.Start(now, s.class), now
 		if c == nil {

@@ -20,7 +20,7 @@ type sinkGate struct{ holds, open atomic.Int64 }
 // call or prevents it.
 func (g *sinkGate) enter() bool {
 	g.open.Add(1)
-	if g.holds.Load() > 0 {
+	if g.isHeld() {
 		g.leave()
 		return false
 	}
@@ -28,6 +28,8 @@ func (g *sinkGate) enter() bool {
 }
 
 func (g *sinkGate) leave() { g.open.Add(-1) }
+
+func (g *sinkGate) isHeld() bool { return g.holds.Load() > 0 }
 
 const sinkGatePoll = 2 * time.Millisecond
 

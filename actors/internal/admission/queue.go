@@ -244,6 +244,24 @@ func (q *Queue) Requeue(c *Call) {
 	q.lines[c.Class].Push(c)
 }
 
+// MoveToFront lets the chosen calls of a class pass the others. Both keep their order.
+func (q *Queue) MoveToFront(class Class, chosen func(*Call) bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	line := &q.lines[class]
+	var others []*Call
+	for range line.Len() {
+		if c := line.Pop(); chosen(c) {
+			line.Push(c)
+		} else {
+			others = append(others, c)
+		}
+	}
+	for _, c := range others {
+		line.Push(c)
+	}
+}
+
 // Drain removes and returns all calls.
 func (q *Queue) Drain() (calls []*Call) {
 	q.mu.Lock()

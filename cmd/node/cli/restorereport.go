@@ -96,6 +96,10 @@ func printMissing(w io.Writer, r *restore.Report) {
 	if r.LanesMayBeIncomplete {
 		fmt.Fprintln(w, "- Events that cannot be listed, because their lanes were removed. Compare the entities of the older shards with your own records.")
 	}
+	if r.Forced && len(r.Sinks) > 0 {
+		fmt.Fprintln(w, "- Direct calls of sagas to sinks. This report cannot list them, because only their sagas recorded them.")
+		fmt.Fprintln(w, "  Compare each receiver's records with your entities, from the oldest last command shown above.")
+	}
 	if len(r.ReadModels) > 0 {
 		fmt.Fprintf(w, "- Correct results of %s, which commands cannot fix. To rebuild a read model from its journals, raise its revision.\n",
 			count(len(r.ReadModels), "read model"))

@@ -27,6 +27,8 @@ type callRig struct {
 	*nodetest.Cluster
 	t   *testing.T
 	url string
+	// inSagas makes the buyers entities of the kind "shopper", which make their calls in sagas.
+	inSagas bool
 
 	mu       sync.Mutex
 	attempts map[string][]time.Time // by buyer
@@ -63,9 +65,25 @@ func newCallRig(t *testing.T, nodes int, respond func(buyer string) int) *callRi
 			r.locked(func() { r.answers[c.ID()] = a })
 			return nil
 		})
-		return []entity.Definer{k}
+		return []entity.Definer{k, r.shoppers()}
 	})
 	return r
+}
+
+func (r *callRig) shoppers() entity.Definer {
+	const shoppers entity.Name[*accountv1.Deposit] = "shopper"
+	k, vendor := shoppers.Kind(), entity.NewSink[*accountv1.Deposit, *accountv1.Posted](shoppers, "vendor", "")
+	vendor.ForSagas(k)
+	buy := entity.NewCommand[*accountv1.Deposit, *accountv1.Deposit](shoppers).Saga(k, time.Hour)
+	bought := entity.NewStep[*accountv1.Posted](buy, "bought")
+	buy.Start(func(c *entity.Context, _, cmd *accountv1.Deposit) (*entity.Next, error) {
+		return buy.Reply(cmd, vendor.Request(c.ID(), cmd).Key(c.ID()).Irreversible().Then(bought)), nil
+	})
+	bought.Handle(func(c *entity.Context, state *accountv1.Deposit, reply *accountv1.Posted) (*entity.Next, error) {
+		r.locked(func() { r.answers[c.ID()] = callAnswer{ID: c.ID(), Reply: reply} })
+		return buy.Finish(state), nil
+	})
+	return k
 }
 
 func (r *callRig) locked(do func()) {
@@ -99,8 +117,12 @@ func (r *callRig) file(text string) string {
 func (r *callRig) buy(prefix string, n, deadline int) {
 	r.t.Helper()
 	var lines strings.Builder
+	kind := "buyer"
+	if r.inSagas {
+		kind = "shopper"
+	}
 	for i := range n {
-		fmt.Fprintf(&lines, `{"kind": "buyer", "id": "%s%d", "key": "k", "command": {"@type": "writ.account.v1.Deposit", "amount_minor": %d}}`+"\n", prefix, i, deadline)
+		fmt.Fprintf(&lines, `{"kind": %q, "id": "%s%d", "key": "k", "command": {"@type": "writ.account.v1.Deposit", "amount_minor": %d}}`+"\n", kind, prefix, i, deadline)
 	}
 	r.writ("submit --file "+r.file(lines.String()), "exit 0")
 }
@@ -123,13 +145,18 @@ func (r *callRig) answer(buyer string) (a callAnswer) {
 	return a
 }
 
-func TestPlannedHandoversParkNoCall(t *testing.T) { virtual.Test(t, testPlannedHandoversParkNoCall) }
+func TestPlannedHandoversParkNoCall(t *testing.T) {
+	t.Parallel()
+	virtual.Run(t, "events", func(t *testing.T) { testPlannedHandoversParkNoCall(t, false) })
+	virtual.Run(t, "sagas", func(t *testing.T) { testPlannedHandoversParkNoCall(t, true) })
+}
 
-func testPlannedHandoversParkNoCall(t *testing.T) {
+func testPlannedHandoversParkNoCall(t *testing.T, inSagas bool) {
 	const calls, slots = 150, 3
 	var duration atomic.Int64
 	duration.Store(int64(7 * time.Second))
 	r := newCallRig(t, 3, func(string) int { <-time.After(time.Duration(duration.Load())); return http.StatusOK })
+	r.inSagas = inSagas
 	r.define(fmt.Sprintf(`"concurrency": %d,`, 3*slots), `"unknown": "park"`)
 	r.buy("b", calls, 0)
 	for _, operate := range []func(){

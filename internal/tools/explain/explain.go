@@ -179,6 +179,10 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 	if outcome.GetDecision() == recordv1.Outcome_EXECUTED || outcome.GetDeferred() {
 		x.consequences(ctx, ref, k, outcome)
 	}
+	if mayLackTimeline := outcome.GetDeferred() || seen.GetEntity().GetDeleted(); mayLackTimeline && len(x.sagas) == 0 && lanesRemoved(seen) {
+		x.found.add("If it began a saga, its timeline is gone, for example because the entity was deleted. " +
+			"That was the only record of the saga's direct calls to sinks, so ask their receivers.")
+	}
 }
 
 // emittedBy reports whether the command with the stored key k emitted the given event. Normally the command's
@@ -313,6 +317,7 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 	e := seen.GetEntity()
 	if e == nil {
 		x.found.add("Nothing is stored about it. It has never handled a command or an event, or it was deleted and purged, or it is a sink whose idle lanes were removed.")
+		x.found.add("If it is a sink, it may have been called all the same. %s", directCallsNote)
 		return
 	}
 	x.found.add("Version %d; %s executed or rejected with an idempotency key; %s emitted.", e.GetVersion(), plural.Count(e.GetDecided(), "command"), events(e.GetSourceSequence()))
@@ -334,7 +339,7 @@ func (x *explainer) entity(ctx context.Context, ref *recordv1.Ref, seen *nodev1.
 		}
 	}
 	if lanesRemoved(seen) {
-		x.found.add("Lanes that were idle or purged have been removed, and are not shown.")
+		x.found.add("Lanes that were idle or purged have been removed, and are not shown. Neither are the direct calls of ended sagas.")
 	}
 	if seen.GetCutIncoming() {
 		x.found.add("It has more incoming lanes than are shown here.")

@@ -13,6 +13,9 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
+// directCallsNote says what a sink's records lack.
+const directCallsNote = "A saga's direct calls leave no record at the sink. They are only in the saga's timeline, until that expires or its entity is deleted."
+
 // ledger describes the calls in a sink's ledger. It adds nothing if l is nil, as it is for an entity that
 // does not belong to a sink.
 func (x *explainer) ledger(l *sinkv1.Ledger) {
@@ -23,6 +26,7 @@ func (x *explainer) ledger(l *sinkv1.Ledger) {
 	for _, call := range slices.Concat(l.GetEnded(), l.GetPending()) {
 		sink.add("%s", callText(call))
 	}
+	sink.add("%s", directCallsNote)
 }
 
 // calls adds how a sink's receiver answered the events at positions [first, last] of the lane from the
