@@ -62,7 +62,10 @@ func TestKeyBelongsToOneSaga(t *testing.T) {
 		"undone, and deleted":   {"$a= b", "+b=reject", "delete", "$a=! c", entity.CallKeyUsed, "+$a -$a"},
 		"open together":         {"$a= wait", "", "", "c,$a=", entity.CallKeyUsed, "+$a"},
 		"completed":             {"$a=", "", "", "$a= c", entity.CallKeyUsed, "+$a"},
-		"completed, no undo":    {"$a=", "", "", "$a=! c", "done", "+$a +c"},
+		"completed, no undo":    {"$a=", "", "", "$a=! c", entity.CallKeyUsed, "+$a"},
+		"neither has an undo":   {"$a=!", "", "", "$a=! c", "done", "+$a +c"},
+		"undone by a parent":    {"&$a=! b", "+b=reject", "", "&$a=! c", entity.CallKeyUsed, "+$a -child"},
+		"harmless, in a child":  {"&$a=. b", "+b=reject", "", "&$a=. c", "done", "+$a -child +c"},
 		"irreversible":          {"$a=!", "", "", "$a= c", entity.CallKeyUsed, "+$a"},
 		"recovery":              {"$a=", "", "", "$a=? c", "done", "+$a $a:CALL_KEY_USED +c"},
 		"recovery, and a query": {"$a=", "", "", "$a=,^b? c", "done", "+$a ^b $a:CALL_KEY_USED0 +c"},
@@ -189,17 +192,16 @@ func TestUnansweredRequests(t *testing.T) {
 func TestChildrenBelongToTheirParent(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct{ script, behaviors, control, outcome, effects string }{
-		"cancelled":               {"a &b/wait/$c!", "", "cancel", entity.SagaCancelled, "+a +b -b -a"},
-		"grandchild":              {"a &b/&c|wait", "", "cancel", entity.SagaCancelled, "+a +b +c -c -b -a"},
-		"harmless child":          {"@b/sleep/$c!", "", "cancel", entity.SagaCancelled, "+b -b"},
-		"deadline":                {"sleep &extend/b/sleep/$c!", "", "", entity.SagaDeadline, "+b -b"},
-		"sibling":                 {"&b/sleep/$c!,$d", "+$d=slowly-rejects", "", entity.RequestDeclined, "+b -b"},
-		"past an irreversible":    {"&$b!/sleep/c", "", "cancel", entity.SagaCancelled, "+$b +c -child"},
-		"own undos":               {"a :b/$c d", "+d=reject", "", "NO", "+a +b +$c -$c -b -a"},
-		"own undos, nested":       {":b/:c|$d e", "+e=reject", "", "NO", "+b +c +$d -$d -c -b"},
-		"own undos, completed":    {":b/:c d", "", "", "done", "+b +c +d"},
-		"own undos, no step":      {": d", "+d=reject", "", "NO", ""},
-		"own undos, irreversible": {"a :b! d", "+d=reject", "", stillOpen, "+a +b"},
+		"cancelled":            {"a &b/wait/$c!", "", "cancel", entity.SagaCancelled, "+a +b -b -a"},
+		"grandchild":           {"a &b/&c|wait", "", "cancel", entity.SagaCancelled, "+a +b +c -c -b -a"},
+		"harmless child":       {"@b/sleep/$c!", "", "cancel", entity.SagaCancelled, "+b -b"},
+		"deadline":             {"sleep &extend/b/sleep/$c!", "", "", entity.SagaDeadline, "+b -b"},
+		"sibling":              {"&b/sleep/$c!,$d", "+$d=slowly-rejects", "", entity.RequestDeclined, "+b -b"},
+		"past an irreversible": {"&$b!/sleep/c", "", "cancel", entity.SagaCancelled, "+$b +c -child"},
+		"own undos":            {"a :b/$c d", "+d=reject", "", "NO", "+a +b +$c -$c -b -a"},
+		"own undos, nested":    {":b/:c|$d e", "+e=reject", "", "NO", "+b +c +$d -$d -c -b"},
+		"own undos, completed": {":b/:c d", "", "", "done", "+b +c +d"},
+		"own undos, no step":   {": d", "+d=reject", "", "NO", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSagas(t, func(w *sagaWorld) {
@@ -209,13 +211,108 @@ func TestChildrenBelongToTheirParent(t *testing.T) {
 				}
 				w.pass(2 * flowDeadline)
 				w.want(c.script, c.outcome, c.effects)
-				if c.outcome == stillOpen {
-					w.wantStatus("stuck step1 undo_rejected")
-					noError(w.t, w.operate(nodev1.ChangeSagaRequest_SKIP, ""))
-					w.want(c.script, entity.ReplyAbandoned, c.effects+" -a")
-				}
 				w.wantNoneOpen()
 			})
+		})
+	}
+}
+
+func TestParentOfAChildThatHasShippedGoesForward(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ script, behaviors, outcome, effects, status string }{
+		"later refusal":        {"a :b! d", "+d=reject", stillOpen, "+a +b", "stuck step2 refused_after_irreversible"},
+		"grandchild":           {"a ::b! d", "+d=reject", stillOpen, "+a +b", "stuck step2 refused_after_irreversible"},
+		"deadline":             {"a :$b! d", "+$b=late", "done", "+a +$b +d", ""},
+		"refused sibling":      {"a :b!,$c", "+$c=slowly-rejects", stillOpen, "+a +b", "stuck step1 refused_after_irreversible"},
+		"cancelled sibling":    {":$b!,:extend/sleep/sleep? d", "+$b=late", "done", "+$b 1c:SAGA_CANCELLED1 +d", ""},
+		"withdrawn sibling":    {":$b!,c", "+$b=late +c=wait", stillOpen, "+$b", "running start"},
+		"given-up sibling":     {":$b!,$c.? d", "+$b=late +$c=fails", "done", "+$b $c:REQUEST_UNANSWERED1 +d", ""},
+		"sibling with an undo": {":$b!,$c%? d", "+$b=late +$c=fails", stillOpen, "+$b", "stuck start unknown_outcome"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withKeyWindow(t, func(w *sagaWorld) {
+				w.start(c.script, c.behaviors)
+				w.pass(2 * flowDeadline)
+				w.want(c.script, c.outcome, c.effects)
+				if c.outcome != stillOpen {
+					w.wantNoneOpen()
+					return
+				}
+				w.wantStatus(c.status)
+				w.control("cancel", entity.SagaIrreversible)
+			})
+		})
+	}
+}
+
+// These children have answered as in format 8, which says nothing of irreversible requests.
+func TestParentAsksTheChildrenThatHaveNotReported(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ script, outcome, effects string }{
+		"reversible":    {"a ::b wait?", entity.SagaCancelled, "+a +b -b -a"},
+		"child":         {"a :b! wait?", "done", "+a +b :WAIT_TIMEOUT"},
+		"grandchild":    {"a ::b! wait?", "done", "+a +b :WAIT_TIMEOUT"},
+		"earlier child": {":b! :c wait?", "done", "+b +c :WAIT_TIMEOUT"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSagas(t, func(w *sagaWorld) {
+				w.format.Store(format.ChildReports - 1)
+				w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+					for _, event := range req.GetRows() {
+						if event.GetAnswers() != nil {
+							event.Answers.Irreversible = false
+						}
+					}
+					return deliver()
+				})
+				w.start(c.script, "")
+				w.transport.set(nil)
+				w.format.Store(format.ChildReports)
+				w.control("cancel", "")
+				w.pass(flowDeadline)
+				w.want(c.script, c.outcome, c.effects)
+				w.wantNoneOpen()
+			})
+		})
+	}
+}
+
+func TestRefusalAdvisesANewKeyOnlyAfterAnUndo(t *testing.T) {
+	t.Parallel()
+	for first, want := range map[string][2]string{
+		"$a= b":    {"was undone", "name a new key"},
+		"$a=. b":   {"was undone", "reject a repeated command"},
+		"$a=":      {"has completed", "reject a repeated command"},
+		"$a= wait": {"is open", "reject a repeated command"},
+	} {
+		t.Run(first, func(t *testing.T) {
+			withKeyWindow(t, func(w *sagaWorld) {
+				w.start(first, "+b=reject")
+				res, err := w.submit(submitted{ref: theFlow, key: "second", command: &told{Text: "$a= c"}})
+				if got := res.GetRejection().GetMessage(); !strings.Contains(got, want[0]) || !strings.Contains(got, want[1]) {
+					w.t.Errorf("got %v, %v; want %q", res, err, want)
+				}
+			})
+		})
+	}
+}
+
+func TestClaimDoesNotDelayExpiry(t *testing.T) {
+	t.Parallel()
+	for _, idle := range []time.Duration{vendorKeyWindow / 3, vendorKeyWindow * 2} {
+		t.Run(idle.String(), func(t *testing.T) {
+			inSagaWorld(t, true, func(w *sagaWorld) {
+				w.define(`{"tenants": ["t"], "vendor": {"remembers": true}}`)
+				w.start("$a=", "")
+				w.pass(flowWindow + idle*5/4)
+				if _, rec := w.stored(theFlow); !rec.GetDeleted() {
+					w.t.Fatalf("the entity has not expired: %v", rec)
+				}
+				if idle < vendorKeyWindow {
+					w.start("$a= c", "")
+					w.want("$a= c", entity.CallKeyUsed, "+$a")
+				}
+			}, "vendor=remembers idle="+idle.String())
 		})
 	}
 }
@@ -261,6 +358,38 @@ func TestRestoreIsJudgedByTree(t *testing.T) {
 				}
 				w.want(c.script, c.outcome, c.effects)
 				w.wantNoneOpen()
+			})
+		})
+	}
+}
+
+// The child's undo goes to a depot, which calls the vendor.
+func TestDoubtTravelsWithAnUndo(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		script, how string
+		doubted     bool
+	}{
+		"at once":           {"a &b/wait", "calls", true},
+		"from a timer":      {"a &b/wait", "calls-later", true},
+		"no parent's undo":  {"a :b/wait", "calls", false},
+		"the parent's undo": {"b &a/wait", "calls", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withKeyWindow(t, func(w *sagaWorld) {
+				w.start(c.script, "-b="+c.how)
+				now := time.Now().UnixNano()
+				w.restoreAs(&nodev1.Restore{Epoch: 2, CutAt: now, RestoredAt: now, ResumedAt: now + int64(time.Second), RepeatCalls: true})
+				w.epochs()
+				noError(w.t, w.operate(nodev1.ChangeSagaRequest_UNDO, ""))
+				w.pass(20 * time.Second)
+				w.mu.Lock()
+				called := slices.Contains(w.effects, "-$b")
+				w.mu.Unlock()
+				parked := w.lane(ref("depot", "b"), ref("out", "b")).GetParkCode() == recordv1.Park_UNKNOWN_EFFECT
+				if called == c.doubted || parked != c.doubted || w.outcome(c.script) != entity.SagaCancelled {
+					w.t.Errorf("called: %v, parked: %v, sagas: %v", called, parked, w.sagas())
+				}
 			})
 		})
 	}

@@ -202,6 +202,10 @@ func (w *sagaWorld) depots() entity.Definer {
 			for range saga.MaxSignals + 1 {
 				c.Emit(c.Caller().Entity, &text{})
 			}
+		case "calls":
+			c.Emit(entity.To("out", c.ID()), &told{Text: "-$" + c.ID()})
+		case "calls-later":
+			c.SetTimer("call", entity.Timer{After: time.Millisecond, To: entity.To("out", c.ID()), Event: &told{Text: "-$" + c.ID()}})
 		case "deletes":
 			c.Emit(c.Caller().Entity, &flag{})
 		case "fallback", "overdue":
@@ -245,7 +249,11 @@ type flowSaga struct {
 }
 
 func (w *sagaWorld) flows() entity.Definer {
-	k := flows.Kind(entity.Window(flowWindow))
+	options := []entity.KindOption{entity.Window(flowWindow)}
+	if idle, err := time.ParseDuration(w.behavior("idle")); err == nil {
+		options = append(options, entity.ExpireIdle(idle))
+	}
+	k := flows.Kind(options...)
 	f := &flowSaga{Saga: runFlow.Saga(k, flowDeadline), vendor: entity.NewSink[*told, *told](flows, "out", "")}
 	f.vendor.ForSagas(k)
 	f.Start(func(c *entity.Context, s *num, cmd *told) (*entity.Next, error) {

@@ -100,7 +100,7 @@ func (r Request[R]) UndoAnyway(undo AnyRequest) Request[R] {
 }
 
 // OwnUndos declares that the request begins a saga, which is undone with its own undos even after it has finished.
-// That saga stays open until this one has ended.
+// That saga stays open until this one has ended. If it makes an irreversible request, this one becomes irreversible too.
 func (r Request[R]) OwnUndos() Request[R] {
 	r.request.OwnUndos = true
 	return r

@@ -85,6 +85,10 @@ func earliestCall(row *recordv1.Row, r *nodev1.Restore) int64 {
 // be parked.
 func (k *sink) markInDoubt(restores []*nodev1.Restore, call *sinkv1.Call, row *recordv1.Row) (park string) {
 	for _, r := range restores {
+		if call.GetRestored() < r.GetEpoch() && row.GetSalvaged() == recordv1.Row_DOUBTED_UNDO && repeated(row, r) {
+			call.InDoubt, call.Restored, call.Reason = true, r.GetEpoch(), restoredReason+" under another id, so look for it by its contents"
+			park = "it results from a child saga's undo, while the old cluster may have used the undo of that saga's parent"
+		}
 		waited := row.GetEpoch() < r.GetEpoch()
 		if call.GetRestored() >= r.GetEpoch() || r.GetRepeatCalls() && (!waited || !row.GetRequest().GetIrreversible()) {
 			continue

@@ -93,6 +93,9 @@ func fill(n *testNode, r Release) {
 	if r.Format >= format.Sagas {
 		commands = append(commands, say("errand", "waiting", "wait"))
 	}
+	if r.Format >= format.ChildReports {
+		commands = append(commands, say("outing", "parent", "wait"))
+	}
 	n.submit("flushed.jsonl", commands...)
 	n.awaitLines("outbox list", 1)
 	n.awaitLines("lanes list --parked", 1)

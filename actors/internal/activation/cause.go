@@ -99,6 +99,9 @@ func (t *timers) firingOrigin(fired *firedTimer, span trace.Span) origin {
 		fired.name) //nolint:gosec // only hashed
 	if due := max(1, timer.GetDue()-timer.GetSetLate()); due <= lineage.FenceTime(t.a.cfg.Restore()) {
 		from.causedAt = due
+		if timer.GetDoubtedUndo() {
+			from.salvaged = recordv1.Row_DOUBTED_UNDO
+		}
 	}
 	return from
 }
@@ -135,6 +138,7 @@ func (t *timers) setCause(timer *recordv1.Timer, fixedTimes bool, now time.Time,
 	}
 	if r, at := t.a.cfg.Restore(), cmp.Or(t.a.causedAt(from), from.acceptedAt); at <= lineage.FenceTime(r) {
 		timer.SetLate = max(0, now.UnixNano()-max(at, r.GetCutAt()))
+		timer.DoubtedUndo = from.salvaged == recordv1.Row_DOUBTED_UNDO
 	}
 }
 

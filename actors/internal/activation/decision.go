@@ -58,6 +58,8 @@ type decision struct {
 	// bookkeeping marks a decision that only moves or ends stored work. Limits.Record does not apply, because the work
 	// would be stuck.
 	bookkeeping bool
+	// keepsDue is set if the commit does not postpone the entity's expiry or purge.
+	keepsDue bool
 	// message measures the handler's message, and measurements everything else.
 	message      measurement
 	measurements []measurement
@@ -168,7 +170,7 @@ func (a *activation) composeChanges(d *decision) (*recordv1.Commit, error) {
 		mutation  recordv1.Mutation
 		state     recordv1.Payload
 	}
-	m.commit = recordv1.Commit{Entity: a.name, BaseVersion: a.current.version, Tombstone: d.deleted}
+	m.commit = recordv1.Commit{Entity: a.name, BaseVersion: a.current.version, Tombstone: d.deleted, KeepsDue: d.keepsDue}
 	commit, from := &m.commit, d.from
 	if !d.keepsState && !d.deleted {
 		if err := a.encodeInto(&m.state, d.state); err != nil {

@@ -364,8 +364,9 @@ func derived(event *recordv1.Row) origin {
 		cause:      event.GetCause(),
 		causedAt:   event.GetCausedAt(),
 		awaited:    event.GetAwaited(),
+		salvaged:   event.GetSalvaged(),
 	}
-	if event.GetSalvaged() != recordv1.Row_SALVAGED_UNSPECIFIED {
+	if from.salvaged == recordv1.Row_ITSELF {
 		from.salvaged = recordv1.Row_ANCESTOR
 	}
 	return from

@@ -146,6 +146,7 @@ func (a *activation) newContext(d *decision, inv invocation) *entity.Context {
 	part.Registry = entityext.Of(a.cfg.Registry)
 	part.Urgency = &a.scheduler
 	part.Sagas = &a.sagas
+	part.Undo = d.from.request.GetRequest().GetUndo()
 	part.Existence = entityext.Present
 	if a.purging.stateless {
 		part.Existence = entityext.Absent

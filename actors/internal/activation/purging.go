@@ -1,6 +1,7 @@
 package activation
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"writ/actors/internal/ports"
 	"writ/actors/internal/purge"
 	"writ/internal/base/format"
+	"writ/internal/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -44,8 +46,10 @@ func (p *purging) removed() bool {
 // expireIdle deletes an idle entity, unless it has been used since the purger read it.
 func (p *purging) expireIdle(c *admission.Call, x *purge.IdleExpiry) {
 	a := p.a
-	timers, err := a.shard.Store.TimerNames(a.ref, 1)
-	if err != nil || len(timers) > 0 || a.current.version != x.Version { // an entity with a timer does not count as idle
+	// An entity with a timer does not count as idle. Claims are no work, and outlive the deletion.
+	claims, unlisted := a.shard.Store.TimersNamed(a.ref, timerrole.ClaimPrefix, len(timerrole.ClaimPrefix)+timerrole.SagaIDLength)
+	timers, err := a.shard.Store.TimerNames(a.ref, len(claims)+1)
+	if err = cmp.Or(unlisted, err); err != nil || len(timers) > len(claims) || a.current.version != x.Version {
 		c.Answer(nil, err)
 		return
 	}

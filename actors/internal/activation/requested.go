@@ -245,6 +245,7 @@ func (in *inbox) takeAnswer(d *decision, event *recordv1.Row, caughtUp *bool) er
 		Due: due, Next: due, Destination: event.GetSource(), Request: request, Trace: from.trace, Chain: from.chain, Awaited: from.awaited,
 		Message: &recordv1.Payload{Type: string(answer.GetEvent().MessageName()), Schema: 1, Data: answer.GetEvent().GetValue()},
 		Cause:   from.cause, SetLate: max(0, due-cmp.Or(from.causedAt, from.acceptedAt)),
+		DoubtedUndo: from.salvaged == recordv1.Row_DOUBTED_UNDO,
 	}
 	a.timers.setReason(timer, answer.GetReason()+": "+answer.GetMessage(), false)
 	a.timers.putOwn(d, fmt.Sprint(timerrole.RequestPrefix, a.current.version), timer)

@@ -122,6 +122,7 @@ func (sg *sagas) open(timer *recordv1.Timer, now time.Time) *openSaga {
 	s.UpdatedAt = s.Now
 	s.position = saga.PositionOf(s.Saga)
 	s.Legacy = a.sagasAreLegacy()
+	s.Format = a.cfg.Format()
 	if a.causedBeforeRestore(s.CausedAt, s.Epoch) != 0 {
 		s.Restore = a.cfg.Restore()
 	}
@@ -261,6 +262,9 @@ func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error
 	due, err := s.Prepare(keyClaims{sg, s, d.own})
 	if err == nil {
 		err = sg.answerCaller(d, s, sg.noteStored(s))
+	}
+	if question := s.TakeQuestion(); question != nil && err == nil {
+		err = a.answerRequest(d, withReport(question, s), answerOf(nil, nil))
 	}
 	if err != nil {
 		return err

@@ -137,6 +137,9 @@ func (sg *sagas) eventOf(s *openSaga, at saga.Place, from origin) *recordv1.Row 
 		event.Request.Command, event.Request.Deadline = true, call.GetDeadline()
 		event.Request.Invalid = call.GetInvalid()
 	}
+	if s.UndosInDoubt && event.GetRequest().GetUndo() { // the saga itself holds back its undos to sinks
+		event.Salvaged = cmp.Or(event.GetSalvaged(), recordv1.Row_DOUBTED_UNDO)
+	}
 	event.Key, event.Cause = call.GetKey(), sg.causeOfCall(s, at)
 	return event
 }
@@ -156,6 +159,7 @@ func (sg *sagas) causeOfCall(s *openSaga, at saga.Place) []byte {
 func (sg *sagas) readAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer) (saga.Answer, error) {
 	answer := saga.Answer{State: recordv1.SagaCall_DONE, Expired: raw.GetExpired(), Settled: raw.GetSettled(), Pause: time.Duration(raw.GetRetryAfter())}
 	answer.ExternalID = raw.GetEventId()
+	answer.Irreversible = event.GetAnswers().GetCommand() && event.GetAnswers().GetIrreversible()
 	at := s.OpenCall(event.GetAnswers().GetCall())
 	var request *recordv1.SagaRequest // nil for an undo
 	if at.Call != nil && !at.Undo {

@@ -6,6 +6,7 @@ import (
 
 	"writ/actors/internal/admission"
 	"writ/actors/internal/nanos"
+	"writ/internal/base/format"
 	"writ/internal/base/timerrole"
 	"writ/internal/kinds/saga"
 	recordv1 "writ/proto/writ/record/v1"
@@ -78,6 +79,7 @@ func (sg *sagas) forget(c *admission.Call, fired *firedTimer) {
 		}
 	}
 	d.bookkeeping = true
+	d.keepsDue = fired.timer.GetClaim() != nil && sg.a.cfg.Format() >= format.QuietClaims
 	if err := sg.a.commit(&d, func(err error) { c.Answer(nil, err) }); err != nil {
 		c.Refuse(err)
 	}

@@ -35,7 +35,9 @@ func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer) 
 	salvaged, chain := d.from.salvaged, d.from.chain
 	id, call := event.GetAnswers().GetSaga(), event.GetAnswers().GetCall()
 	record := func(s *openSaga, answer saga.Answer) bool {
-		s.Salvaged = cmp.Or(s.Salvaged, salvaged)
+		if salvaged != recordv1.Row_DOUBTED_UNDO { // that doubt ends with the undo's answer
+			s.Salvaged = cmp.Or(s.Salvaged, salvaged)
+		}
 		s.timer.Chain = max(s.timer.GetChain(), chain)
 		sg.noteAnswer(s, event, raw)
 		return s.Answered(call, answer)

@@ -111,13 +111,20 @@ func (sg *sagas) answerRequester(d *decision, s *openSaga, why *recordv1.Refusal
 	}
 	sg.a.measureOutcome(d, appmetrics.Command, s.Command, why.GetReason(), s.Steps[0].GetAt())
 	request := s.RequestedBy
-	if s.Earliest != 0 {
-		request = proto.CloneOf(request)
-		request.Request.Earliest = s.Earliest
+	if s.Earliest != 0 || s.Irreversible {
+		request = withReport(request, s)
 	}
 	answer := answerOf(s.reply, why)
 	if request.GetRequest().GetSaga() != "" {
 		answer.Queued = int64(queued)
 	}
 	return sg.a.answerRequest(d, request, answer)
+}
+
+// withReport returns a copy of a request to a saga, with what its answer must tell the parent.
+func withReport(request *recordv1.Row, s *openSaga) *recordv1.Row {
+	request = proto.CloneOf(request)
+	request.Request.Earliest = s.Earliest
+	request.Request.Irreversible = s.Irreversible && s.RequestedBy.GetRequest().GetOwnUndos()
+	return request
 }

@@ -73,7 +73,9 @@ type Context[D any] struct {
 	// Urgency may be nil.
 	Urgency Urgency
 	// Sagas is nil outside a node.
-	Sagas    SagaGuard
+	Sagas SagaGuard
+	// Undo is set if the message is a saga's undo.
+	Undo     bool
 	caughtUp bool
 }
 

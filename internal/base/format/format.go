@@ -153,6 +153,15 @@ const (
 	RepeatedCalls uint32 = 8
 	// DirectCalls is the first format in which a saga's entity can make the first attempt at a call to a sink.
 	DirectCalls uint32 = 8
+
+	// ChildReports is the first format in which a saga can ask its child whether that is irreversible.
+	ChildReports uint32 = 9
+	// MarkedUndos is the first format in which an undo to an entity says that it is one, and whether the cluster before a
+	// restore may have made it under another key.
+	MarkedUndos uint32 = 9
+	// QuietClaims is the first format in which the end of a claim to a key does not count as its entity's activity, and
+	// a claim records the state of its saga.
+	QuietClaims uint32 = 9
 )
 
 const (

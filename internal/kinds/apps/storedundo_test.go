@@ -17,11 +17,12 @@ import (
 )
 
 // orderApp returns a saga that reserves, and is then undone with an empty Release. Like every library, its worker
-// refuses a command without a required field unless that is due. It appends the commands that it runs to ran.
-func orderApp(t *testing.T, required bool, ran *[]string) func() []entity.Definer {
+// refuses a Release that breaks the rule, which is "", "required" or "validator", unless that is due. It appends the
+// commands that it runs to ran.
+func orderApp(t *testing.T, rule string, ran *[]string) func() []entity.Definer {
 	t.Helper()
 	source := fmt.Sprintf(`syntax = "proto3"; package a; import "writ/schema/v1/options.proto"; import "google/protobuf/empty.proto";
-		message S {} message Reserve {} message Release { optional string why = 1 [(writ.schema.v1.field).required = %v]; }`, required)
+		message S {} message Reserve {} message Release { optional string why = 1 [(writ.schema.v1.field).required = %v]; }`, rule == "required")
 	app, err := manifest.Parse(fmt.Appendf(nil, `{"app": "a", "protos": {"a.proto": %q}, "kinds": [
 		{"name": "order", "state": "a.S", "commands": [{"message": %[2]q, "reply": %[2]q, "saga": {"steps": [{"name": "done"}]}}]},
 		{"name": "stock", "state": "a.S", "commands": [{"message": "a.Reserve", "reply": "a.S"}, {"message": "a.Release", "reply": "a.S"}]}]}`,
@@ -40,7 +41,7 @@ func orderApp(t *testing.T, required bool, ran *[]string) func() []entity.Define
 			reserve := request("a.Reserve")
 			reserve.Undo = new(request("a.Release"))
 			return workerproto.Result{Next: &workerproto.Next{Action: "request", Requests: []workerproto.Request{reserve}, Then: "done"}}
-		case required && step.Message.Type == "a.Release" && step.Due == 0:
+		case rule != "" && step.Message.Type == "a.Release" && step.Due == 0:
 			return workerproto.Result{Invalid: []workerproto.FieldError{{Field: "why", Problem: "is required"}}}
 		}
 		*ran = append(*ran, step.Message.Type)
@@ -60,18 +61,25 @@ func orderApp(t *testing.T, required bool, ran *[]string) func() []entity.Define
 	}
 }
 
-func TestStoredUndoNeedsOnlyTheFieldsOfItsTime(t *testing.T) {
+func TestStoredUndoPassesTheRulesOfALaterDeploy(t *testing.T) {
 	place := entity.NewCommand[*emptypb.Empty, *emptypb.Empty](entity.Name[*emptypb.Empty]("order"))
-	for required, want := range map[bool][]string{false: {"a.Reserve", "a.Release"}, true: {"a.Reserve"}} {
+	for _, c := range []struct {
+		stored, deployed string
+		want             []string
+	}{
+		{"", "required", []string{"a.Reserve", "a.Release"}},
+		{"", "validator", []string{"a.Reserve", "a.Release"}},
+		{"required", "required", []string{"a.Reserve"}},
+	} {
 		var ran []string
-		entitytest.Run(t, orderApp(t, required, &ran), func(t *testing.T, w *entitytest.World) {
+		entitytest.Run(t, orderApp(t, c.stored, &ran), func(t *testing.T, w *entitytest.World) {
 			release := w.Hold("stock")
 			entitytest.Start(t, w.Client(), place, "o", &emptypb.Empty{})
-			w.Deploy(orderApp(t, true, &ran))
+			w.Deploy(orderApp(t, c.deployed, &ran))
 			release()
 			w.Quiesce()
-			if !slices.Equal(ran, want) {
-				t.Errorf("with required = %v when the undo was stored, the stock has run %v, want %v", required, ran, want)
+			if !slices.Equal(ran, c.want) {
+				t.Errorf("%+v: the stock has run %v", c, ran)
 			}
 		})
 	}

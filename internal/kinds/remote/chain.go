@@ -106,7 +106,7 @@ func (h *call) takePrepared(ahead entityext.Lookahead) (result *workerproto.Resu
 // being handled. Both must have the same content, the same sender and the same role (command or event).
 func (h *call) is(u entityext.Upcoming) bool {
 	s := upcomingStep(h.c.Tenant(), u)
-	return s.role == h.role && s.caller == h.c.Caller() && s.source == h.c.Source() && h.c.Due().IsZero() && !h.predatesAField() &&
+	return s.role == h.role && s.caller == h.c.Caller() && s.source == h.c.Source() && h.c.Due().IsZero() && !h.skipsValidation() &&
 		(u.Message == h.message || proto.Equal(u.Message, h.message))
 }
 

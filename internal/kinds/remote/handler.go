@@ -108,6 +108,8 @@ type call struct {
 	role    Role
 	frame   *received            // holds the payloads of the result
 	found   []entity.StoredReply // the pending replies that have been looked up
+	// lenient is set when an undo runs again, because the worker has found it invalid.
+	lenient bool
 }
 
 func (h *call) run() (proto.Message, error) {
@@ -129,6 +131,10 @@ func (h *call) run() (proto.Message, error) {
 		if len(upcoming) > 0 {
 			*ahead.Prepared() = newChain(t, upcoming, h.state.stamp, stamp)
 		}
+	}
+	if len(result.Invalid) > 0 && entityext.Of(h.c).Undo && !h.lenient { // a deploy may have tightened a validator
+		h.lenient = true
+		return h.run()
 	}
 	if !result.Succeeded() {
 		return nil, h.refusal(result)
@@ -156,7 +162,7 @@ func (h *call) step() (s step, err error) {
 	if raw, ok := h.message.(*sinkv1.Answer); ok && h.role == Answer {
 		return h.answerStep(s, raw)
 	}
-	if h.predatesAField() { // workers of every version require all fields unless the command looks like a timer's
+	if h.skipsValidation() { // workers of every version validate a command unless it looks like a timer's
 		s.due = h.c.Time()
 	}
 	if h.role == Saga {
@@ -168,9 +174,9 @@ func (h *call) step() (s step, err error) {
 	return s, err
 }
 
-// predatesAField reports whether the message is a saga's request that the node has let pass without a required field.
-func (h *call) predatesAField() bool {
-	return h.role == Command && h.c.Caller().Entity.Kind != "" && len(fieldtype.CheckInput(h.message)) > 0
+// skipsValidation reports whether the message is a saga's request that may be older than a validator or a required field.
+func (h *call) skipsValidation() bool {
+	return h.lenient || (h.role == Command && h.c.Caller().Entity.Kind != "" && len(fieldtype.CheckInput(h.message)) > 0)
 }
 
 func (h *call) newTask(first step, ahead entityext.Lookahead, chainLimit int) (*task, []entityext.Upcoming, error) {

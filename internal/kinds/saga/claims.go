@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -23,7 +24,11 @@ type Claims interface {
 	Put(id []byte, claim *recordv1.KeyClaim, until int64)
 }
 
-func (m *Machine) isExclusive(at Place) bool { return at.Undo || hasUndo(m.request(at)) }
+// isExclusive reports whether a call is an undo or has one. An ancestor's undo can reverse what a child cannot.
+func (m *Machine) isExclusive(at Place) bool {
+	r := m.request(at)
+	return at.Undo || hasUndo(r) || (r.GetIrreversible() && !m.hasOnlyOwnUndos())
+}
 
 // needsClaim reports whether a call's key could meet that of another saga, with harm. A derived key meets only the same
 // call of a saga that repeats this one, so the claims of the requests with an undo cover the others.
@@ -47,19 +52,47 @@ func (m *Machine) refuseClaimed(claims Claims, calls []Place) (refused bool, _ e
 			continue
 		}
 		m.open(at) // operators name a call by its number
-		m.record(at, Answer{State: recordv1.SagaCall_REFUSED, Refusal: keyUsed(at.Call, other)})
+		m.record(at, Answer{State: recordv1.SagaCall_REFUSED, Refusal: keyUsed(at, other)})
 		return true, nil
 	}
 	return false, nil
 }
 
-func keyUsed(call *recordv1.SagaCall, other *recordv1.KeyClaim) *recordv1.Refusal {
-	advice := "name a new key for each try, for example with a counter in the entity's state"
-	if call.GetKey() == "" {
-		advice = "send the command with a new idempotency key"
+// keyUsed returns the refusal of a call whose key another saga has claimed. A new key makes the call take effect again,
+// so it is advised only if the first call is known to be undone.
+func keyUsed(at Place, other *recordv1.KeyClaim) *recordv1.Refusal {
+	remedy := "name a new key for each try, for example with a counter in the entity's state"
+	if at.Call.GetKey() == "" {
+		remedy = "send the command with a new idempotency key"
+	}
+	owner := "saga " + other.GetSaga()
+	if other.State != nil {
+		owner += ", which " + map[recordv1.Saga_State]string{
+			recordv1.Saga_RUNNING: "is open", recordv1.Saga_COMPLETED: "has completed",
+			recordv1.Saga_UNDONE: "was undone", recordv1.Saga_ABANDONED: "was abandoned",
+		}[other.GetState()] + ","
+	}
+	advice := "that call may still be in effect, and another key would repeat the effect, so reject a repeated command in the saga's first step"
+	if at.Undo {
+		advice = "check at the receiver whether this undo is still needed, and give each undo a key of its own"
+	} else if other.GetExclusive() && other.GetState() == recordv1.Saga_UNDONE {
+		advice = remedy
 	}
 	return Refuse(entity.CallKeyUsed, fmt.Sprintf(
-		"the request to %s was not sent, because saga %s has used its key, and the receiver would repeat that reply: %s", call.GetKind(), other.GetSaga(), advice))
+		"the request to %s was not sent, because %s has used its key, and the receiver would repeat that reply: %s", at.Call.GetKind(), owner, advice))
+}
+
+// newClaim returns a claim of the saga as it is now.
+func (m *Machine) newClaim(exclusive bool) *recordv1.KeyClaim {
+	claim := &recordv1.KeyClaim{Saga: m.Id, Exclusive: exclusive}
+	switch {
+	case m.Format < format.QuietClaims:
+	case IsOpen(m.Saga):
+		claim.State = recordv1.Saga_RUNNING.Enum()
+	default:
+		claim.State = m.State.Enum()
+	}
+	return claim
 }
 
 // updateClaims claims the keys of new calls, frees those of calls without an effect, and lets all expire once the saga
@@ -102,9 +135,9 @@ func (m *Machine) updateClaims(claims Claims) error {
 		case !own:
 			claims.Put(id, stored, until)
 		case exclusive && IsOpen(m.Saga):
-			claims.Put(id, &recordv1.KeyClaim{Saga: m.Id, Exclusive: true}, Never)
+			claims.Put(id, m.newClaim(true), Never)
 		default:
-			claims.Put(id, &recordv1.KeyClaim{Saga: m.Id, Exclusive: exclusive && m.State != recordv1.Saga_COMPLETED}, until)
+			claims.Put(id, m.newClaim(exclusive), until)
 		}
 	}
 	return nil

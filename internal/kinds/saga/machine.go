@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -43,6 +44,8 @@ type Machine struct {
 	// Legacy is set while the cluster's format is older than format.SagaTrees. The saga then waits for all its calls,
 	// controls no child, claims no key and drops no step.
 	Legacy bool
+	// Format is the cluster's active format.
+	Format uint32
 
 	// Sent lists the calls that must be committed to the outbox together with the saga, and Controls the messages to
 	// children that must follow them.
@@ -189,7 +192,7 @@ func (m *Machine) forward() *Task {
 	}
 	definite := true
 	for _, at := range Pending(m.Saga) {
-		if m.Failure != nil {
+		if m.Failure != nil && !at.Undo {
 			m.withdraw(at)
 		} else if at.Call.GetState() == recordv1.SagaCall_WITHDRAWN { // the saga was continued after a restore
 			plan(at.Call)
@@ -198,6 +201,8 @@ func (m *Machine) forward() *Task {
 	}
 	switch {
 	case !definite:
+		return nil
+	case m.Failure != nil && m.awaitsReport():
 		return nil
 	case m.Failure != nil:
 		m.beginUndoing()
@@ -211,6 +216,11 @@ func (m *Machine) forward() *Task {
 }
 
 func (m *Machine) beginUndoing() {
+	if m.State == recordv1.Saga_RUNNING {
+		for _, at := range openQuestions(m.Saga) {
+			m.closeQuestion(at)
+		}
+	}
 	m.State, m.AwaitsParent = recordv1.Saga_UNDOING, false
 	m.FailingSince, m.NotBefore = 0, 0
 }
@@ -348,13 +358,15 @@ func hasUndoLeft(r *recordv1.SagaRequest) bool {
 	return !isDefinite(r.GetUndo()) || r.GetUndo().GetState() == recordv1.SagaCall_REFUSED
 }
 
-// Pending returns the calls that an open saga is at: those of its latest step, or its current undo.
+// Pending returns the calls that an open saga is at: those of its latest step and its questions to children, or
+// its current undo.
 func Pending(s *recordv1.Saga) (calls []Place) {
 	if s.GetState() == recordv1.Saga_RUNNING {
 		calls = make([]Place, 0, len(lastStep(s).GetRequests()))
 		for i, r := range lastStep(s).GetRequests() {
 			calls = append(calls, Place{len(s.GetSteps()) - 1, i, false, r.GetCall()})
 		}
+		calls = append(calls, openQuestions(s)...)
 	} else if _, at := nextUndo(s); IsOpen(s) && at.Call != nil {
 		calls = append(calls, at)
 	}
@@ -388,7 +400,7 @@ func plan(c *recordv1.SagaCall) {
 
 // dueCalls returns the calls that are to be sent now.
 func (m *Machine) dueCalls() []Place {
-	return slices.DeleteFunc(Pending(m.Saga), func(at Place) bool {
+	return slices.DeleteFunc(append(Pending(m.Saga), m.unreported()...), func(at Place) bool {
 		return m.Held || (!isUnsent(at.Call) && !isOpenQuery(at.Call)) || at.Call.GetRetryAt() > m.Now
 	})
 }
@@ -419,6 +431,7 @@ func (m *Machine) open(at Place) {
 	}
 	if own := later(call.GetSentAt(), call.GetTimeout()); !at.Undo {
 		call.Deadline = min(cmp.Or(own, m.Deadline), cmp.Or(m.Deadline, own))
+		m.request(at).ChildReports = m.request(at).GetOwnUndos() && m.Format >= format.ChildReports
 	}
 	m.Calls++
 	call.State, call.Number, call.RetryAt = recordv1.SagaCall_OPEN, m.Calls, 0
@@ -434,6 +447,8 @@ type Answer struct {
 	Expired, Settled bool
 	// Earliest is the Saga.Earliest of a child that has finished.
 	Earliest int64
+	// Irreversible is the report of a child with its own undos.
+	Irreversible bool
 	// ExternalID is the id under which a sink's receiver knows the call.
 	ExternalID string
 }
@@ -452,6 +467,11 @@ func (m *Machine) findOpen(matches func(*recordv1.SagaCall) bool) Place {
 				return Place{len(m.Steps) - 1, i, false, r.GetCall()}
 			}
 		}
+		for _, at := range openQuestions(m.Saga) {
+			if found(at.Call) {
+				return at
+			}
+		}
 	} else if _, at := nextUndo(m.Saga); IsOpen(m.Saga) && found(at.Call) {
 		return at
 	}
@@ -462,7 +482,7 @@ func (m *Machine) findOpen(matches func(*recordv1.SagaCall) bool) Place {
 // for a success in a join that still waits for another answer.
 func (m *Machine) IsPartial(number uint32, a Answer) bool {
 	at := m.OpenCall(number)
-	return at.Call != nil && !at.Undo && a.State == recordv1.SagaCall_DONE && !m.request(at).GetIrreversible() &&
+	return at.Call != nil && !at.Undo && a.State == recordv1.SagaCall_DONE && !m.request(at).GetIrreversible() && !a.Irreversible &&
 		m.findOpen(func(c *recordv1.SagaCall) bool { return c != at.Call }).Call != nil
 }
 
@@ -476,7 +496,23 @@ func (m *Machine) Answered(number uint32, a Answer) bool {
 }
 
 func (m *Machine) record(at Place, a Answer) {
+	if at.Undo && m.State == recordv1.Saga_RUNNING {
+		m.closeQuestion(at)
+		m.request(at).ChildReports = true
+	} else {
+		m.recordOutcome(at, a)
+	}
+	happened := a.State == recordv1.SagaCall_DONE || a.State == recordv1.SagaCall_UNREADABLE
+	if (happened && m.request(at).GetIrreversible()) || a.Irreversible {
+		m.becomeIrreversible()
+	}
+}
+
+func (m *Machine) recordOutcome(at Place, a Answer) {
 	call := at.Call
+	if !at.Undo && a.Settled {
+		m.request(at).ChildReports = false
+	}
 	if at.Undo && a.State == recordv1.SagaCall_DONE {
 		drop(call.GetMessage(), keptReply)
 		drop(a.Reply, keptReply)
@@ -494,11 +530,6 @@ func (m *Machine) record(at Place, a Answer) {
 	if a.State == recordv1.SagaCall_POSTPONED {
 		call.RetryAt = RetryAt(m.Now, a.Pause, call.GetPostponed(), call.GetDeadline())
 		call.Postponed++
-	}
-	happened := a.State == recordv1.SagaCall_DONE || a.State == recordv1.SagaCall_UNREADABLE
-	if happened && m.request(at).GetIrreversible() {
-		m.Irreversible, m.Failure = true, nil
-		m.Deadline, m.TimeLimit = 0, 0
 	}
 }
 
@@ -607,8 +638,11 @@ func (m *Machine) end(state recordv1.Saga_State) {
 
 // MayGoOn reports whether the saga may still run another step.
 func (m *Machine) MayGoOn() bool {
-	return m.State == recordv1.Saga_RUNNING && !m.AwaitsParent &&
-		(m.Failure == nil || slices.ContainsFunc(lastStep(m.Saga).GetRequests(), (*recordv1.SagaRequest).GetIrreversible))
+	return m.State == recordv1.Saga_RUNNING && !m.AwaitsParent && (m.Failure == nil || m.isAtIrreversible() || m.awaitsReport())
+}
+
+func (m *Machine) isAtIrreversible() bool {
+	return slices.ContainsFunc(lastStep(m.Saga).GetRequests(), (*recordv1.SagaRequest).GetIrreversible)
 }
 
 // Signal keeps a message until the saga waits for the given step.

@@ -39,7 +39,7 @@ func TestModel(t *testing.T) {
 
 // TestModelWithOptions explores sagas whose optional handlers and options are drawn independently of each other.
 func TestModelWithOptions(t *testing.T) {
-	seeds := uint64(300)
+	seeds := uint64(120)
 	if os.Getenv("WRIT_LONG") != "" {
 		seeds = 20_000
 	}

@@ -40,7 +40,7 @@ func (m *Machine) release(undo bool, epoch uint64, by string) {
 		return
 	}
 	m.resumeChildren(recordv1.SagaControl_CONTINUE_HELD)
-	if !m.MayGoOn() {
+	if !m.MayGoOn() || (m.Failure != nil && !m.isAtIrreversible()) { // a child's report decides by itself
 		return
 	}
 	m.Failure = nil // an irreversible request may have overridden it in the old cluster

@@ -123,6 +123,9 @@ func (status *Status) addCalls(s *recordv1.Saga, lane func(kind, id string) *rec
 			status.Problem = UndoRejected
 		case !isDefinite(call):
 			status.WaitsFor = "the answer of " + call.GetKind() + " to " + cmp.Or(call.GetMessage().GetType(), "the request for its own undos")
+			if at.Undo && s.GetState() == recordv1.Saga_RUNNING {
+				status.WaitsFor = "its child at " + call.GetKind() + " to say whether it can be undone"
+			}
 			if call.GetQuery() { // it does not use the lane
 				continue
 			}
@@ -165,7 +168,7 @@ func Needs(s *recordv1.Saga) (steps, requests []string) {
 			steps = append(steps, signal.GetStep())
 		}
 		for _, at := range Pending(s) {
-			if !isDefinite(at.Call) || blocks(s, at) {
+			if !at.Undo && (!isDefinite(at.Call) || blocks(s, at)) {
 				request(at.Call)
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -53,9 +54,13 @@ func (m *Machine) resumeChildren(action recordv1.SagaControl_Action) {
 func (m *Machine) Describe(at Place) *recordv1.Request {
 	r, out := m.request(at), &recordv1.Request{Saga: m.Id, Call: at.Call.GetNumber(), Query: at.Call.GetQuery()}
 	switch {
+	case at.Undo && m.State == recordv1.Saga_RUNNING:
+		out.Control = &recordv1.SagaControl{Action: recordv1.SagaControl_REPORT, Call: r.GetCall().GetNumber()}
 	case at.Undo && r.GetOwnUndos():
 		out.Control = &recordv1.SagaControl{Action: recordv1.SagaControl_UNDO, Call: r.GetCall().GetNumber()}
-	case !at.Undo && !m.Legacy:
+	case at.Undo:
+		out.Undo = !at.Call.GetSink() && m.Format >= format.MarkedUndos
+	case !m.Legacy:
 		out.Dispensable, out.UndoAnyway = IsDispensable(r), r.GetUndoAnyway()
 		namesUndo := !r.GetOwnUndos() && (r.GetUndo() != nil || r.GetUndoStep() != "")
 		out.OwnUndos, out.OnlyOwnUndos = r.GetOwnUndos(), !at.Call.GetSink() && !namesUndo && m.hasOnlyOwnUndos()
@@ -100,6 +105,8 @@ func (m *Machine) Obey(control *recordv1.Row, epoch uint64) *recordv1.Refusal {
 			m.beginUndoing()
 		}
 		m.UndoneBy = control
+	case recordv1.SagaControl_REPORT:
+		m.AskedBy = control
 	case recordv1.SagaControl_RELEASE:
 		m.RequestedBy.Request.OwnUndos = false
 		if m.AwaitsParent {

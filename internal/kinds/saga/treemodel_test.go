@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/internal/base/format"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -36,6 +37,11 @@ func TestTreeModel(t *testing.T) {
 		"siblings":              {scripts: []string{"@1,&2 !", "$a w", "$b"}, roots: 1},
 		"grandchild":            {scripts: []string{"$a @1 !", "@2 $b", "$c w"}, roots: 1},
 		"child that ships":      {scripts: []string{"$a &1", "$b w !"}, roots: 1},
+		"own child that ships":  {scripts: []string{"$a @1 w", "$b !"}, roots: 1},
+		"sibling that ships":    {scripts: []string{"$a @1,@2", "!", "$b"}, roots: 1},
+		"given-up sibling":      {scripts: []string{"@1,=a,%b", "!"}, roots: 1},
+		"grandchild that ships": {scripts: []string{"$a @1 w", "@2 $b", "!"}, roots: 1},
+		"former format":         {scripts: []string{"$a @1 $c", "@2 $b", "!"}, roots: 1, unreported: true},
 		"restore, own undos":    {scripts: []string{"@1 $a", "@2", "$b w"}, roots: 1, restore: true},
 		"restore, written undo": {scripts: []string{"&1 $a", "@2 w", "$b"}, roots: 1, restore: true},
 	} {
@@ -56,6 +62,8 @@ type scenario struct {
 	scripts []string
 	roots   int
 	restore bool
+	// unreported means that children answer as they did before format.ChildReports.
+	unreported bool
 }
 
 const modelSagas = 3
@@ -85,6 +93,7 @@ type message struct {
 	key      string // of a charge, or of the one to refund
 	undoKey  string
 	answer   recordv1.SagaCall_State
+	shipped  bool // the report in a child's answer
 	epoch    uint64
 }
 
@@ -119,14 +128,14 @@ func (f *forest) identity() string {
 		add(f.claims[id])
 	}
 	for _, m := range f.messages {
-		b = fmt.Append(b, m.from, m.to, m.answer, m.epoch)
+		b = fmt.Append(b, m.from, m.to, m.answer, m.shipped, m.epoch)
 		add(m.request)
 	}
 	return fmt.Sprint(string(b), f.books, f.cancels, f.declines, f.epoch)
 }
 
 func (f *forest) machine(i int) *Machine {
-	return &Machine{Saga: f.sagas[i], Now: 1, Held: IsHeld(f.sagas[i], &nodev1.Restore{Epoch: f.epoch, CutAt: 1})}
+	return &Machine{Saga: f.sagas[i], Now: 1, Format: format.Max, Held: IsHeld(f.sagas[i], &nodev1.Restore{Epoch: f.epoch, CutAt: 1})}
 }
 
 // modelClaims gives a saga the claims of its entity.
@@ -219,6 +228,7 @@ func (x *treeExplorer) commit(f *forest, m *Machine, i int) {
 	x.require(err == nil, f, "claims can be read")
 	for _, at := range m.Sent {
 		r := m.request(at)
+		r.ChildReports = r.GetChildReports() && !x.unreported
 		x.require(at.Undo || m.Failure == nil, f, "a saga that has stopped begins nothing")
 		switch out := (message{from: i, to: -1, request: m.Describe(at), epoch: f.epoch}); {
 		case !at.Call.GetSink():
@@ -237,10 +247,15 @@ func (x *treeExplorer) commit(f *forest, m *Machine, i int) {
 		control := &recordv1.Request{Saga: m.Id, Control: &recordv1.SagaControl{Action: c.Action, Call: c.To.Call.GetNumber()}}
 		f.messages = append(f.messages, message{from: i, to: childOf(c.To.Call), request: control, epoch: f.epoch})
 	}
+	if question := m.TakeQuestion(); question != nil {
+		f.answer(question.GetRequest(), recordv1.SagaCall_DONE)
+		f.messages[len(f.messages)-1].shipped = m.Irreversible
+	}
 	switch by := m.RequestedBy.GetRequest(); {
 	case by == nil:
 	case m.Finished:
 		f.answer(by, recordv1.SagaCall_DONE)
+		f.messages[len(f.messages)-1].shipped = m.Irreversible && by.GetOwnUndos() && !x.unreported
 	case m.State == recordv1.Saga_UNDONE && m.UndoneBy != nil:
 		f.answer(m.UndoneBy.GetRequest(), recordv1.SagaCall_DONE)
 	case m.State == recordv1.Saga_UNDONE:
@@ -270,7 +285,7 @@ func (x *treeExplorer) deliver(f *forest, msg message, declines bool) {
 	}
 	switch isOld := msg.epoch < f.epoch; {
 	case msg.from < 0:
-		if m := f.machine(msg.to); IsOpen(m.Saga) && m.Answered(msg.request.GetCall(), Answer{State: msg.answer, Refusal: Refuse("NO", "")}) {
+		if m := f.machine(msg.to); IsOpen(m.Saga) && m.Answered(msg.request.GetCall(), Answer{State: msg.answer, Refusal: Refuse("NO", ""), Irreversible: msg.shipped}) {
 			x.commit(f, m, msg.to)
 		}
 	case msg.request.GetControl() != nil:
@@ -367,6 +382,9 @@ func (x *treeExplorer) advance(f *forest, i int, do func(string, func(*forest)))
 	m := f.clone().machine(i)
 	if task := m.Advance(); task != nil && task.Role == appv1.Step_STEP {
 		moves = true
+		for _, r := range lastStep(m.Saga).GetRequests() {
+			x.require(r.GetCall().GetState() == recordv1.SagaCall_DONE, f, "a step follows only successes")
+		}
 		change("steps", func(_ *forest, m *Machine) { x.step(m, i) })
 	} else if !IsOpen(m.Saga) {
 		change("ends", func(*forest, *Machine) {})
@@ -418,6 +436,16 @@ func (x *treeExplorer) restoreAgainst(backup *forest, old books) {
 	x.path = x.path[:len(x.path)-1]
 }
 
+// hasShipped reports whether a saga, or a descendant with its own undos, has made an irreversible request.
+func (x *treeExplorer) hasShipped(f *forest, i int) bool {
+	for at, r := range requests(f.sagas[i]) {
+		if r.GetIrreversible() && at.Call.GetState() == recordv1.SagaCall_DONE || r.GetOwnUndos() && x.hasShipped(f, childOf(at.Call)) {
+			return true
+		}
+	}
+	return false
+}
+
 func (x *treeExplorer) judge(f *forest, moves bool) {
 	kept, needed := map[string]bool{}, map[string]bool{}
 	for i, s := range f.sagas[:x.roots] {
@@ -431,7 +459,14 @@ func (x *treeExplorer) judge(f *forest, moves bool) {
 	}
 	settled := !moves && !slices.ContainsFunc(f.sagas[:], IsOpen)
 	x.ended[f.sagas[0].GetState()] = true
-	x.require(moves || settled || f.sagas[0].GetFailure() == nil && IsOpen(f.sagas[0]), f, "a tree that has stopped or ended waits for nothing")
+	for _, s := range f.sagas {
+		for at, r := range requests(s) {
+			shipped := r.GetOwnUndos() && x.hasShipped(f, childOf(at.Call))
+			x.require(!shipped || s.GetState() == recordv1.Saga_RUNNING || s.GetState() == recordv1.Saga_COMPLETED, f, "a parent does not undo what its child has shipped")
+		}
+	}
+	stuck := slices.ContainsFunc(f.sagas[:], func(s *recordv1.Saga) bool { return s != nil && isRefusedForGood(s) })
+	x.require(moves || settled || stuck || f.sagas[0].GetFailure() == nil && IsOpen(f.sagas[0]), f, "a tree that has stopped or ended waits for nothing")
 	for _, e := range f.books {
 		shipped := e.key != "" && slices.ContainsFunc(f.sagas[x.roots:], (*recordv1.Saga).GetIrreversible) && strings.HasPrefix(e.key, "e")
 		x.require(strings.Count(e.refunds, "/") <= 1, f, "a charge is refunded once")

@@ -22,10 +22,10 @@ func IsDispensable(r *recordv1.SagaRequest) bool {
 
 // Withdrawal says whether a saga still wants a call that is in its lane. The saga is nil if it has ended.
 func Withdrawal(s *recordv1.Saga, sent *recordv1.Request) recordv1.Request_Withdrawal {
-	for at := range requests(s) {
+	for at, r := range requests(s) {
 		switch call := at.Call; {
 		case call.GetNumber() != sent.GetCall() || sent.GetCall() == 0:
-		case call.GetState() == recordv1.SagaCall_GIVEN_UP:
+		case call.GetState() == recordv1.SagaCall_GIVEN_UP, call.GetWithdrawing() && r.GetUndoAnyway(): // see becomeIrreversible
 			return recordv1.Request_GIVEN_UP
 		case call.GetWithdrawing():
 			return recordv1.Request_IF_UNSENT

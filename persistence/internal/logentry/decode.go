@@ -78,6 +78,7 @@ type Commit struct {
 	FurtherVersions uint64
 
 	PurgeAt, ExpireAt int64
+	KeepsDue          bool
 	SequenceFloor     uint64
 	Undated           bool
 	Direct            DirectResult
@@ -326,6 +327,8 @@ func (c *Commit) decode(b []byte) error {
 			c.Undated = s.Flag()
 		case 16:
 			err = c.Direct.decode(s.Bytes())
+		case 17:
+			c.KeepsDue = s.Flag()
 		case 40:
 			c.Completed = append(c.Completed, Completion{})
 			err = c.Completed[len(c.Completed)-1].decode(s.Item())

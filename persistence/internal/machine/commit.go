@@ -58,7 +58,9 @@ func (sm *Machine) commit(c *logentry.Commit) {
 	if c.Direct.LaneSequence != 0 {
 		sm.applyDirect(&c.Direct, &v)
 	}
-	v.Due, v.UsedAt = sm.dueAfter(c, v), 0
+	if !c.KeepsDue || v.Due == 0 {
+		v.Due, v.UsedAt = sm.dueAfter(c, v), 0
+	}
 	sm.recordUse(&v)
 	sm.putEntity(v)
 	for i := range c.Events {

@@ -82,6 +82,9 @@ func (sm *Machine) checkEntity(c *logentry.Commit) error {
 		(sm.Header.Format < format.Purge || len(sm.plan.key)+2*codec.NumberSize > codec.MaxKeySize) {
 		return refuse("record", "the entity cannot be queued for a purge")
 	}
+	if c.KeepsDue && sm.Header.Format < format.QuietClaims {
+		return refuse("record", "the commit cannot keep the entity's due time in this format")
+	}
 	if p := &sm.plan; c.SequenceFloor > 0 {
 		if p.old.Exists() || c.SequenceFloor > sm.view.SequenceFloor(p.key) {
 			return refuse("lane", "the entity cannot begin at sequence %d", c.SequenceFloor)

@@ -101,8 +101,8 @@ func (Bucket) EnumDescriptor() ([]byte, []int) {
 	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{0}
 }
 
-// Salvaged marks events that a forced recovery took from log entries that may never have been
-// committed.
+// Salvaged marks events whose calls need a verdict after a recovery or a restore. A forced recovery takes events
+// from log entries that may never have been committed.
 type Row_Salvaged int32
 
 const (
@@ -111,6 +111,8 @@ const (
 	Row_ITSELF Row_Salvaged = 1
 	// The event was caused by an event that was in such an entry.
 	Row_ANCESTOR Row_Salvaged = 2
+	// From format 9 on: the event is, or was caused by, an undo that the old cluster may have made under another key.
+	Row_DOUBTED_UNDO Row_Salvaged = 3
 )
 
 // Enum value maps for Row_Salvaged.
@@ -119,11 +121,13 @@ var (
 		0: "SALVAGED_UNSPECIFIED",
 		1: "ITSELF",
 		2: "ANCESTOR",
+		3: "DOUBTED_UNDO",
 	}
 	Row_Salvaged_value = map[string]int32{
 		"SALVAGED_UNSPECIFIED": 0,
 		"ITSELF":               1,
 		"ANCESTOR":             2,
+		"DOUBTED_UNDO":         3,
 	}
 )
 
@@ -219,6 +223,8 @@ const (
 	// An operator has continued or undone the parent, which was held after a restore.
 	SagaControl_CONTINUE_HELD SagaControl_Action = 4
 	SagaControl_UNDO_HELD     SagaControl_Action = 5
+	// From format 9 on: the child has finished, and must say whether it is irreversible.
+	SagaControl_REPORT SagaControl_Action = 6
 )
 
 // Enum value maps for SagaControl_Action.
@@ -230,6 +236,7 @@ var (
 		3: "RELEASE",
 		4: "CONTINUE_HELD",
 		5: "UNDO_HELD",
+		6: "REPORT",
 	}
 	SagaControl_Action_value = map[string]int32{
 		"ACTION_UNSPECIFIED": 0,
@@ -238,6 +245,7 @@ var (
 		"RELEASE":            3,
 		"CONTINUE_HELD":      4,
 		"UNDO_HELD":          5,
+		"REPORT":             6,
 	}
 )
 
@@ -1330,7 +1338,7 @@ type Request struct {
 	NeedsReply bool `protobuf:"varint,5,opt,name=needs_reply,json=needsReply,proto3" json:"needs_reply,omitempty"`
 	// How often the destination has answered NotYet. A saga counts that in its call instead.
 	Postponed uint32 `protobuf:"varint,6,opt,name=postponed,proto3" json:"postponed,omitempty"`
-	// The saga cannot undo this call to a sink.
+	// The saga cannot undo this call to a sink. In the answer of a child with its own undos: the child is irreversible.
 	Irreversible bool `protobuf:"varint,7,opt,name=irreversible,proto3" json:"irreversible,omitempty"`
 	// The command that an operator is skipping, which its answer must repeat. It is never stored.
 	Skipped *Payload `protobuf:"bytes,8,opt,name=skipped,proto3" json:"skipped,omitempty"`
@@ -1352,7 +1360,9 @@ type Request struct {
 	// The event is a query. It is only delivered, and belongs to no lane.
 	Query bool `protobuf:"varint,16,opt,name=query,proto3" json:"query,omitempty"`
 	// As in SagaCall. Otherwise no field of a saga's request is required, because it may be older than the field.
-	Invalid       bool `protobuf:"varint,20,opt,name=invalid,proto3" json:"invalid,omitempty"`
+	Invalid bool `protobuf:"varint,20,opt,name=invalid,proto3" json:"invalid,omitempty"`
+	// From format 9 on: the command is a saga's undo.
+	Undo          bool `protobuf:"varint,21,opt,name=undo,proto3" json:"undo,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1506,6 +1516,13 @@ func (x *Request) GetInvalid() bool {
 	return false
 }
 
+func (x *Request) GetUndo() bool {
+	if x != nil {
+		return x.Undo
+	}
+	return false
+}
+
 // SagaControl is a parent's message to a saga that it has requested. It follows the request in the same lane.
 type SagaControl struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1564,8 +1581,10 @@ func (x *SagaControl) GetCall() uint32 {
 type KeyClaim struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Saga  string                 `protobuf:"bytes,1,opt,name=saga,proto3" json:"saga,omitempty"`
-	// The call is an undo, or was undone, or may still be. No other saga can use the key then.
-	Exclusive     bool `protobuf:"varint,2,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	// The call is an undo, or has one. No other saga can use the key then.
+	Exclusive bool `protobuf:"varint,2,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	// From format 9 on: the state of that saga.
+	State         *Saga_State `protobuf:"varint,3,opt,name=state,proto3,enum=writ.record.v1.Saga_State,oneof" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1612,6 +1631,13 @@ func (x *KeyClaim) GetExclusive() bool {
 		return x.Exclusive
 	}
 	return false
+}
+
+func (x *KeyClaim) GetState() Saga_State {
+	if x != nil && x.State != nil {
+		return *x.State
+	}
+	return Saga_RUNNING
 }
 
 // Entry is the content of one Raft log entry.
@@ -2592,6 +2618,8 @@ type Commit struct {
 	// time at which it expires if it has one. 0 means never. Both need format 4.
 	PurgeAt  int64 `protobuf:"varint,12,opt,name=purge_at,json=purgeAt,proto3" json:"purge_at,omitempty"`
 	ExpireAt int64 `protobuf:"varint,13,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	// From format 9 on: the commit is no activity, so an entity that is due to expire or be purged keeps that time.
+	KeepsDue bool `protobuf:"varint,17,opt,name=keeps_due,json=keepsDue,proto3" json:"keeps_due,omitempty"`
 	// The source sequence from which the entity's event numbers continue. It is set only in the entity's
 	// first commit.
 	SequenceFloor uint64 `protobuf:"varint,14,opt,name=sequence_floor,json=sequenceFloor,proto3" json:"sequence_floor,omitempty"`
@@ -2711,6 +2739,13 @@ func (x *Commit) GetExpireAt() int64 {
 		return x.ExpireAt
 	}
 	return 0
+}
+
+func (x *Commit) GetKeepsDue() bool {
+	if x != nil {
+		return x.KeepsDue
+	}
+	return false
 }
 
 func (x *Commit) GetSequenceFloor() uint64 {
@@ -3981,6 +4016,8 @@ type Timer struct {
 	Request *Request `protobuf:"bytes,47,opt,name=request,proto3" json:"request,omitempty"`
 	// From format 8 on: the timer is named after a call's key, and is due when the receiver has forgotten that.
 	Claim *KeyClaim `protobuf:"bytes,48,opt,name=claim,proto3" json:"claim,omitempty"`
+	// From format 9 on: the timer was set because of an event with Row.DOUBTED_UNDO.
+	DoubtedUndo bool `protobuf:"varint,49,opt,name=doubted_undo,json=doubtedUndo,proto3" json:"doubted_undo,omitempty"`
 	// From format 7 on, in a timer that does not repeat: as in Row.
 	Chain         uint64 `protobuf:"varint,60,opt,name=chain,proto3" json:"chain,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4183,6 +4220,13 @@ func (x *Timer) GetClaim() *KeyClaim {
 		return x.Claim
 	}
 	return nil
+}
+
+func (x *Timer) GetDoubtedUndo() bool {
+	if x != nil {
+		return x.DoubtedUndo
+	}
+	return false
 }
 
 func (x *Timer) GetChain() uint64 {
@@ -4418,7 +4462,9 @@ type Saga struct {
 	// The event in which an entity has requested the command.
 	RequestedBy *Row `protobuf:"bytes,24,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
 	// From format 8 on: the event in which the parent has asked for the saga's own undos.
-	UndoneBy      *Row `protobuf:"bytes,30,opt,name=undone_by,json=undoneBy,proto3" json:"undone_by,omitempty"`
+	UndoneBy *Row `protobuf:"bytes,30,opt,name=undone_by,json=undoneBy,proto3" json:"undone_by,omitempty"`
+	// From format 9 on: the event in which the parent has asked whether the saga is irreversible, until that is answered.
+	AskedBy       *Row `protobuf:"bytes,31,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4663,6 +4709,13 @@ func (x *Saga) GetUndoneBy() *Row {
 	return nil
 }
 
+func (x *Saga) GetAskedBy() *Row {
+	if x != nil {
+		return x.AskedBy
+	}
+	return nil
+}
+
 // DroppedSteps counts the removed steps that had one name.
 type DroppedSteps struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4877,7 +4930,9 @@ type SagaRequest struct {
 	// The undo is safe without an answer.
 	UndoAnyway bool `protobuf:"varint,6,opt,name=undo_anyway,json=undoAnyway,proto3" json:"undo_anyway,omitempty"`
 	// The request is harmless, and is given up at its timeout.
-	GiveUp        bool `protobuf:"varint,7,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
+	GiveUp bool `protobuf:"varint,7,opt,name=give_up,json=giveUp,proto3" json:"give_up,omitempty"`
+	// From format 9 on, with own_undos: the child's answer says, or has said, whether the child is irreversible.
+	ChildReports  bool `protobuf:"varint,8,opt,name=child_reports,json=childReports,proto3" json:"child_reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4957,6 +5012,13 @@ func (x *SagaRequest) GetUndoAnyway() bool {
 func (x *SagaRequest) GetGiveUp() bool {
 	if x != nil {
 		return x.GiveUp
+	}
+	return false
+}
+
+func (x *SagaRequest) GetChildReports() bool {
+	if x != nil {
+		return x.ChildReports
 	}
 	return false
 }
@@ -6143,7 +6205,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aEventId\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xd6\x06\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\"\xe8\x06\n" +
 	"\x03Row\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
@@ -6168,12 +6230,13 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aanswers\x18\x13 \x01(\v2\x17.writ.record.v1.RequestR\aanswers\x125\n" +
 	"\x06direct\x18\x14 \x01(\v2\x1d.writ.record.v1.DirectAttemptR\x06direct\x12\x14\n" +
 	"\x05chain\x18\x1e \x01(\x04R\x05chain\x121\n" +
-	"\aawaited\x18( \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\">\n" +
+	"\aawaited\x18( \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\"P\n" +
 	"\bSalvaged\x12\x18\n" +
 	"\x14SALVAGED_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
 	"\x06ITSELF\x10\x01\x12\f\n" +
-	"\bANCESTOR\x10\x02\"\x7f\n" +
+	"\bANCESTOR\x10\x02\x12\x10\n" +
+	"\fDOUBTED_UNDO\x10\x03\"\x7f\n" +
 	"\rDirectAttempt\x12&\n" +
 	"\x04call\x18\x01 \x01(\v2\x12.writ.sink.v1.CallR\x04call\x12\x18\n" +
 	"\astarted\x18\x02 \x01(\fR\astarted\x12,\n" +
@@ -6182,7 +6245,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vdestination\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12#\n" +
 	"\rlane_sequence\x18\x02 \x01(\x04R\flaneSequence\x12%\n" +
 	"\x03row\x18\x03 \x01(\v2\x13.writ.record.v1.RowR\x03row\x12.\n" +
-	"\x05ended\x18\x04 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\x05ended\"\x81\x05\n" +
+	"\x05ended\x18\x04 \x01(\x0e2\x18.writ.sink.v1.Call.StateR\x05ended\"\x95\x05\n" +
 	"\aRequest\x12\x18\n" +
 	"\acommand\x18\x01 \x01(\bR\acommand\x12\x1a\n" +
 	"\bdeadline\x18\x02 \x01(\x03R\bdeadline\x12\x12\n" +
@@ -6205,16 +6268,17 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"withdrawal\x12\x1a\n" +
 	"\bearliest\x18\x0f \x01(\x03R\bearliest\x12\x14\n" +
 	"\x05query\x18\x10 \x01(\bR\x05query\x12\x18\n" +
-	"\ainvalid\x18\x14 \x01(\bR\ainvalid\"5\n" +
+	"\ainvalid\x18\x14 \x01(\bR\ainvalid\x12\x12\n" +
+	"\x04undo\x18\x15 \x01(\bR\x04undo\"5\n" +
 	"\n" +
 	"Withdrawal\x12\n" +
 	"\n" +
 	"\x06WANTED\x10\x00\x12\r\n" +
 	"\tIF_UNSENT\x10\x01\x12\f\n" +
-	"\bGIVEN_UP\x10\x02\"\xc4\x01\n" +
+	"\bGIVEN_UP\x10\x02\"\xd0\x01\n" +
 	"\vSagaControl\x12:\n" +
 	"\x06action\x18\x01 \x01(\x0e2\".writ.record.v1.SagaControl.ActionR\x06action\x12\x12\n" +
-	"\x04call\x18\x02 \x01(\rR\x04call\"e\n" +
+	"\x04call\x18\x02 \x01(\rR\x04call\"q\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\n" +
 	"\n" +
@@ -6222,10 +6286,14 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04UNDO\x10\x02\x12\v\n" +
 	"\aRELEASE\x10\x03\x12\x11\n" +
 	"\rCONTINUE_HELD\x10\x04\x12\r\n" +
-	"\tUNDO_HELD\x10\x05\"<\n" +
+	"\tUNDO_HELD\x10\x05\x12\n" +
+	"\n" +
+	"\x06REPORT\x10\x06\"}\n" +
 	"\bKeyClaim\x12\x12\n" +
 	"\x04saga\x18\x01 \x01(\tR\x04saga\x12\x1c\n" +
-	"\texclusive\x18\x02 \x01(\bR\texclusive\"l\n" +
+	"\texclusive\x18\x02 \x01(\bR\texclusive\x125\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x1a.writ.record.v1.Saga.StateH\x00R\x05state\x88\x01\x01B\b\n" +
+	"\x06_state\"l\n" +
 	"\x05Entry\x12\x16\n" +
 	"\x06format\x18\x01 \x01(\rR\x06format\x12\x19\n" +
 	"\blog_time\x18\x02 \x01(\x03R\alogTime\x120\n" +
@@ -6319,7 +6387,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\bIdleLane\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
 	"\vdestination\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12\x1a\n" +
-	"\bposition\x18\x03 \x01(\x04R\bposition\"\xfb\x04\n" +
+	"\bposition\x18\x03 \x01(\x04R\bposition\"\x98\x05\n" +
 	"\x06Commit\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x126\n" +
@@ -6331,7 +6399,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\ttombstone\x18\b \x01(\bR\ttombstone\x12)\n" +
 	"\x10further_versions\x18\t \x01(\x04R\x0ffurtherVersions\x12\x19\n" +
 	"\bpurge_at\x18\f \x01(\x03R\apurgeAt\x12\x1b\n" +
-	"\texpire_at\x18\r \x01(\x03R\bexpireAt\x12%\n" +
+	"\texpire_at\x18\r \x01(\x03R\bexpireAt\x12\x1b\n" +
+	"\tkeeps_due\x18\x11 \x01(\bR\bkeepsDue\x12%\n" +
 	"\x0esequence_floor\x18\x0e \x01(\x04R\rsequenceFloor\x12\x18\n" +
 	"\aundated\x18\x0f \x01(\bR\aundated\x124\n" +
 	"\x06direct\x18\x10 \x01(\v2\x1c.writ.record.v1.DirectResultR\x06direct\x127\n" +
@@ -6446,7 +6515,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06PARKED\x10\x01\x12\n" +
 	"\n" +
-	"\x06PAUSED\x10\x02\"\x81\b\n" +
+	"\x06PAUSED\x10\x02\"\xa4\b\n" +
 	"\x05Timer\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\x04R\x03set\x12\x10\n" +
 	"\x03due\x18\x02 \x01(\x03R\x03due\x12\x12\n" +
@@ -6472,7 +6541,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x12starts_after_delay\x18- \x01(\bR\x10startsAfterDelay\x12(\n" +
 	"\x04saga\x18. \x01(\v2\x14.writ.record.v1.SagaR\x04saga\x121\n" +
 	"\arequest\x18/ \x01(\v2\x17.writ.record.v1.RequestR\arequest\x12.\n" +
-	"\x05claim\x180 \x01(\v2\x18.writ.record.v1.KeyClaimR\x05claim\x12\x14\n" +
+	"\x05claim\x180 \x01(\v2\x18.writ.record.v1.KeyClaimR\x05claim\x12!\n" +
+	"\fdoubted_undo\x181 \x01(\bR\vdoubtedUndo\x12\x14\n" +
 	"\x05chain\x18< \x01(\x04R\x05chain\x1a`\n" +
 	"\bCalendar\x12\x12\n" +
 	"\x04cron\x18\x01 \x01(\tR\x04cron\x12\x16\n" +
@@ -6496,7 +6566,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
 	"\x05timer\x18\x03 \x01(\tR\x05timer\x12\x1a\n" +
-	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\"\x9e\t\n" +
+	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\"\xce\t\n" +
 	"\x04Saga\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acommand\x18\x02 \x01(\tR\acommand\x12\x10\n" +
@@ -6533,7 +6603,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\bsalvaged\x18\x16 \x01(\x0e2\x1c.writ.record.v1.Row.SalvagedR\bsalvaged\x121\n" +
 	"\aawaited\x18\x17 \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\x126\n" +
 	"\frequested_by\x18\x18 \x01(\v2\x13.writ.record.v1.RowR\vrequestedBy\x120\n" +
-	"\tundone_by\x18\x1e \x01(\v2\x13.writ.record.v1.RowR\bundoneBy\"K\n" +
+	"\tundone_by\x18\x1e \x01(\v2\x13.writ.record.v1.RowR\bundoneBy\x12.\n" +
+	"\basked_by\x18\x1f \x01(\v2\x13.writ.record.v1.RowR\aaskedBy\"K\n" +
 	"\x05State\x12\v\n" +
 	"\aRUNNING\x10\x00\x12\v\n" +
 	"\aUNDOING\x10\x01\x12\r\n" +
@@ -6566,7 +6637,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"\x06FINISH\x10\x03\x12\n" +
 	"\n" +
-	"\x06REJECT\x10\x04\"\x81\x02\n" +
+	"\x06REJECT\x10\x04\"\xa6\x02\n" +
 	"\vSagaRequest\x12,\n" +
 	"\x04call\x18\x01 \x01(\v2\x18.writ.record.v1.SagaCallR\x04call\x12,\n" +
 	"\x04undo\x18\x02 \x01(\v2\x18.writ.record.v1.SagaCallR\x04undo\x12\x1b\n" +
@@ -6575,7 +6646,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\town_undos\x18\x05 \x01(\bR\bownUndos\x12\x1f\n" +
 	"\vundo_anyway\x18\x06 \x01(\bR\n" +
 	"undoAnyway\x12\x17\n" +
-	"\agive_up\x18\a \x01(\bR\x06giveUp\"\xdf\x06\n" +
+	"\agive_up\x18\a \x01(\bR\x06giveUp\x12#\n" +
+	"\rchild_reports\x18\b \x01(\bR\fchildReports\"\xdf\x06\n" +
 	"\bSagaCall\x124\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1e.writ.record.v1.SagaCall.StateR\x05state\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
@@ -6815,96 +6887,98 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	19,  // 16: writ.record.v1.Request.control:type_name -> writ.record.v1.SagaControl
 	2,   // 17: writ.record.v1.Request.withdrawal:type_name -> writ.record.v1.Request.Withdrawal
 	3,   // 18: writ.record.v1.SagaControl.action:type_name -> writ.record.v1.SagaControl.Action
-	22,  // 19: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
-	23,  // 20: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	33,  // 21: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	38,  // 22: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	42,  // 23: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
-	24,  // 24: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
-	30,  // 25: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
-	31,  // 26: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
-	25,  // 27: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
-	26,  // 28: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	62,  // 29: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
-	0,   // 30: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
-	12,  // 31: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
-	13,  // 32: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
-	29,  // 33: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
-	12,  // 34: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
-	4,   // 35: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
-	12,  // 36: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
-	12,  // 37: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
-	32,  // 38: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
-	12,  // 39: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
-	12,  // 40: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
-	12,  // 41: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	27,  // 42: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	34,  // 43: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	35,  // 44: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	15,  // 45: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	37,  // 46: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	17,  // 47: writ.record.v1.Commit.direct:type_name -> writ.record.v1.DirectResult
-	44,  // 48: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
-	5,   // 49: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	13,  // 50: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	36,  // 51: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	12,  // 52: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	12,  // 53: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	12,  // 54: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	39,  // 55: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	40,  // 56: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	41,  // 57: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	6,   // 58: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
-	13,  // 59: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	34,  // 60: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	35,  // 61: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	7,   // 62: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	6,   // 63: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
-	13,  // 64: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	12,  // 65: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	8,   // 66: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	63,  // 67: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
-	48,  // 68: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
-	49,  // 69: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
-	50,  // 70: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
-	18,  // 71: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
-	20,  // 72: writ.record.v1.Timer.claim:type_name -> writ.record.v1.KeyClaim
-	34,  // 73: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
-	35,  // 74: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
-	13,  // 75: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
-	12,  // 76: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
-	15,  // 77: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
-	9,   // 78: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
-	52,  // 79: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
-	56,  // 80: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
-	55,  // 81: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
-	56,  // 82: writ.record.v1.Saga.abandoning:type_name -> writ.record.v1.Refusal
-	51,  // 83: writ.record.v1.Saga.dropped:type_name -> writ.record.v1.DroppedSteps
-	1,   // 84: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	49,  // 85: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
-	15,  // 86: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
-	15,  // 87: writ.record.v1.Saga.undone_by:type_name -> writ.record.v1.Row
-	10,  // 88: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
-	53,  // 89: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
-	55,  // 90: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
-	56,  // 91: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
-	54,  // 92: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
-	54,  // 93: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
-	11,  // 94: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
-	13,  // 95: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
-	13,  // 96: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
-	56,  // 97: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
-	13,  // 98: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
-	64,  // 99: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
-	59,  // 100: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	25,  // 101: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
-	58,  // 102: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
-	65,  // 103: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	104, // [104:104] is the sub-list for method output_type
-	104, // [104:104] is the sub-list for method input_type
-	104, // [104:104] is the sub-list for extension type_name
-	104, // [104:104] is the sub-list for extension extendee
-	0,   // [0:104] is the sub-list for field type_name
+	9,   // 19: writ.record.v1.KeyClaim.state:type_name -> writ.record.v1.Saga.State
+	22,  // 20: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
+	23,  // 21: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
+	33,  // 22: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	38,  // 23: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	42,  // 24: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	24,  // 25: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
+	30,  // 26: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
+	31,  // 27: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
+	25,  // 28: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
+	26,  // 29: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
+	62,  // 30: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	0,   // 31: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
+	12,  // 32: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
+	13,  // 33: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
+	29,  // 34: writ.record.v1.Indexed.values:type_name -> writ.record.v1.IndexValue
+	12,  // 35: writ.record.v1.Reindex.entity:type_name -> writ.record.v1.Ref
+	4,   // 36: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
+	12,  // 37: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
+	12,  // 38: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
+	32,  // 39: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
+	12,  // 40: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
+	12,  // 41: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
+	12,  // 42: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	27,  // 43: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	34,  // 44: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	35,  // 45: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	15,  // 46: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	37,  // 47: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	17,  // 48: writ.record.v1.Commit.direct:type_name -> writ.record.v1.DirectResult
+	44,  // 49: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
+	5,   // 50: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	13,  // 51: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	36,  // 52: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	12,  // 53: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	12,  // 54: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	12,  // 55: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	39,  // 56: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	40,  // 57: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	41,  // 58: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	6,   // 59: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
+	13,  // 60: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	34,  // 61: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	35,  // 62: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	7,   // 63: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	6,   // 64: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
+	13,  // 65: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	12,  // 66: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	8,   // 67: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	63,  // 68: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	48,  // 69: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
+	49,  // 70: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
+	50,  // 71: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
+	18,  // 72: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
+	20,  // 73: writ.record.v1.Timer.claim:type_name -> writ.record.v1.KeyClaim
+	34,  // 74: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
+	35,  // 75: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
+	13,  // 76: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
+	12,  // 77: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
+	15,  // 78: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
+	9,   // 79: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
+	52,  // 80: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
+	56,  // 81: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
+	55,  // 82: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
+	56,  // 83: writ.record.v1.Saga.abandoning:type_name -> writ.record.v1.Refusal
+	51,  // 84: writ.record.v1.Saga.dropped:type_name -> writ.record.v1.DroppedSteps
+	1,   // 85: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
+	49,  // 86: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
+	15,  // 87: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
+	15,  // 88: writ.record.v1.Saga.undone_by:type_name -> writ.record.v1.Row
+	15,  // 89: writ.record.v1.Saga.asked_by:type_name -> writ.record.v1.Row
+	10,  // 90: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
+	53,  // 91: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
+	55,  // 92: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
+	56,  // 93: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
+	54,  // 94: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
+	54,  // 95: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
+	11,  // 96: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
+	13,  // 97: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
+	13,  // 98: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
+	56,  // 99: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
+	13,  // 100: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
+	64,  // 101: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
+	59,  // 102: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	25,  // 103: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
+	58,  // 104: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
+	65,  // 105: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	106, // [106:106] is the sub-list for method output_type
+	106, // [106:106] is the sub-list for method input_type
+	106, // [106:106] is the sub-list for extension type_name
+	106, // [106:106] is the sub-list for extension extendee
+	0,   // [0:106] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -6912,6 +6986,7 @@ func file_writ_record_v1_record_proto_init() {
 	if File_writ_record_v1_record_proto != nil {
 		return
 	}
+	file_writ_record_v1_record_proto_msgTypes[8].OneofWrappers = []any{}
 	file_writ_record_v1_record_proto_msgTypes[10].OneofWrappers = []any{
 		(*Record_TermStart)(nil),
 		(*Record_Commit)(nil),
