@@ -333,8 +333,8 @@ bench-compare: ## Go benchmarks against REF=, fails if allocations grow by more 
 	@scripts/bench-compare '$(REF)' '$(BENCH)' '$(COUNT)' '$(GROWTH)'
 
 .PHONY: peers
-peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd, JetStream and DBOS, on a quiet machine; PEERS=-long for the steady state, PEERS=-h lists options
-	go build -o dist/ordernode ./test/ordernode
+peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd, JetStream and DBOS, on a quiet machine; PEERS=-long for the steady state, PEERS=aged for old data, PEERS=-h lists options
+	go build -o dist/ ./test/ordernode ./test/agednode
 	go build -C test/peers -mod=mod -o ../../dist/peers .
 	@dist/peers $(PEERS)
 
@@ -346,13 +346,14 @@ peers-workers: ## Kinds in Go, Python and Node.js workers in turns with compiled
 	@PYTHONPATH=sdk/python PYTHONDONTWRITEBYTECODE=1 dist/peers -workers -writ dist/workerbench $(PEERS)
 
 # The binaries of the last release, which the benchmarks compare with.
-dist/writ-$(RELEASE) dist/wallet-$(RELEASE) dist/load-$(RELEASE) &: test/wallet/main.go $(wildcard test/load/*.go test/load/*/*.go)
+dist/writ-$(RELEASE) dist/wallet-$(RELEASE) dist/load-$(RELEASE) dist/agednode-$(RELEASE) &: test/wallet/main.go test/agednode/main.go $(wildcard test/load/*.go test/load/*/*.go)
 	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the last release: run "git fetch --unshallow"'; exit 1; }
 	@release=$$(mktemp -d); trap 'rm -rf "$$release"' EXIT; \
 	git archive $(RELEASE) | tar -x -C "$$release"; \
-	cp -r test/wallet test/load "$$release/test/"; \
+	cp -r test/wallet test/load test/agednode "$$release/test/"; \
 	go build -C "$$release" -o '$(CURDIR)/dist/writ-$(RELEASE)' ./cmd/node; \
 	go build -C "$$release" -o '$(CURDIR)/dist/load-$(RELEASE)' ./test/load; \
+	go build -C "$$release" -o '$(CURDIR)/dist/agednode-$(RELEASE)' ./test/agednode; \
 	go build -C "$$release" -o '$(CURDIR)/dist/wallet-$(RELEASE)' ./test/wallet
 
 .PHONY: wallets
@@ -360,6 +361,7 @@ wallets: dist/wallet-$(RELEASE)
 	go build -o dist/wallet ./test/wallet
 	@ln -f dist/wallet-$(RELEASE) dist/wallet-release
 	@ln -f dist/writ-$(RELEASE) dist/writ-release
+	@ln -f dist/agednode-$(RELEASE) dist/agednode-release
 
 .PHONY: soak
 soak: build wallets ## The steady state against its targets, over an hour on a quiet machine with Docker; SOAK='-rows steady', SOAK=-h lists options

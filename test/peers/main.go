@@ -1,6 +1,7 @@
 // Command peers measures Writ in turns with what one would build instead: a gRPC service
 // on PostgreSQL, Redis, etcd, NATS JetStream or a bare log, and a saga on DBOS. It prints the
 // tables of docs/reference/performance.md. Run it with "make peers", on Linux and on a quiet machine.
+// "peers aged" measures old data instead, and has options of its own.
 //
 // It is a module of its own, so that Writ does not depend on the servers linked in here.
 package main
@@ -67,6 +68,12 @@ func main() {
 		system.AllowForSyncs()
 		entities, _ = strconv.Atoi(os.Getenv(entitiesEnv))
 		log.Fatalf("%s: %v", os.Args[2], child(os.Args[2], os.Args[3:]))
+	}
+	if len(os.Args) > 1 && os.Args[1] == "aged" {
+		if err := onOldData(os.Args[2:]); err != nil {
+			log.Fatal(err)
+		}
+		return
 	}
 	o := options{only: regexp.MustCompile("")}
 	flag.StringVar(&o.writ, "writ", "dist/writ", "the program to measure")

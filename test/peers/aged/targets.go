@@ -1,0 +1,77 @@
+package aged
+
+import "fmt"
+
+// bytesPerOrder is the space that an order of 1,000 bytes takes in format 8. The time of an operation is judged by
+// how long the volume needs to read that much, so that the targets do not move when the files get smaller.
+const bytesPerOrder = 2620
+
+// Target is a figure with its bound. The value is NaN if something that it needs was not measured.
+type Target struct {
+	Name  string
+	Value float64
+	Sign  string // "≥" or "≤"
+	Bound float64
+}
+
+// targets returns the targets of this version. On the local disk, it must only keep up with the last release.
+func (r results) targets(o options) (all []Target) {
+	for _, s := range o.setups {
+		var own []Target
+		switch {
+		case s.system != thisVersion:
+		case o.limits.Local():
+			for _, name := range []string{caseNew, caseUpdate, caseRead, caseSaga} {
+				own = append(own, Target{name + " ÷ last release", r.ratio(s, s.on(lastRelease), name, perSecond), "≥", 0.95})
+			}
+		case s.orders > 0:
+			own = append(r.loadTargets(o, s), r.operationTargets(o, s)...)
+		}
+		for _, t := range own {
+			t.Name = fmt.Sprintf("%s: %s", s, t.Name)
+			all = append(all, t)
+		}
+	}
+	return all
+}
+
+func (r results) ratio(a, b setup, name string, f figure) float64 {
+	return r.median(a, name, f) / r.median(b, name, f)
+}
+
+func (r results) loadTargets(o options, s setup) []Target {
+	empty := s.with(0)
+	peer := s.with(s.orders).on(postgreSQL)
+	targets := []Target{
+		{"new orders ÷ PostgreSQL", r.ratio(s, peer, caseNew, perSecond), "≥", 1.2},
+		{"disk operations per new order", r.median(s, caseNew, diskOperations), "≤", 0.5},
+		{"updates ÷ PostgreSQL", r.ratio(s, peer, caseUpdate, perSecond), "≥", 2},
+		{"reads ÷ PostgreSQL", r.ratio(s, peer, caseRead, perSecond), "≥", 0.95},
+		{fmt.Sprintf("p99 at %d new orders per second ÷ with none stored", o.rate), r.ratio(s, empty, caseRate, p99), "≤", 3},
+		{"data directory ÷ PostgreSQL", r.ratio(s, peer, caseStart, dataSize), "≤", 1.1},
+		{"new orders ÷ with a fifth as many stored", r.ratio(s, s.with(s.orders/5), caseNew, perSecond), "≥", 0.7},
+	}
+	if s.nodes > 1 {
+		targets = append(targets, Target{"new orders ÷ with none stored", r.ratio(s, empty, caseNew, perSecond), "≥", 0.7})
+	}
+	return targets
+}
+
+func (r results) operationTargets(o options, s setup) (targets []Target) {
+	pass := float64(s.orders) * float64(bytesPerOrder+o.size-1000) / float64(o.limits.MiBPerSecond<<20)
+	for _, c := range o.cases {
+		took := r.median(s, c.name, seconds)
+		switch {
+		case c.operation == nil:
+		case c.withLoad:
+			targets = append(targets,
+				Target{c.name + ": p99 ÷ that of the light load alone", r.median(s, c.name, p99) / r.median(s, caseLight, p99), "≤", 3},
+				Target{c.name + ": calls that failed or were refused", r.median(s, c.name, failed) + r.median(s, c.name, refused), "≤", 0})
+		case c.operation.seconds > 0:
+			targets = append(targets, Target{c.name + ", s", took, "≤", c.operation.seconds})
+		default:
+			targets = append(targets, Target{fmt.Sprintf("%s ÷ a sequential read of %.3g s", c.name, pass), took / pass, "≤", c.operation.passes})
+		}
+	}
+	return targets
+}
