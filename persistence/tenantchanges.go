@@ -79,18 +79,36 @@ func (st *Step) scanTenants(v *shardfile.View, of TenantKind, at *ChangePlace, v
 				return err
 			}
 		}
-		if !all.SeekPast(string(codec.AppendPart(nil, at.Tenant))) {
-			st.endScan(at)
-			return nil
-		}
-		next, _, err := codec.CutPart(all.Key())
+		next, err := of.tenantAfter(all, at.Tenant)
 		if err != nil {
 			return err
 		}
-		at.Tenant, at.ID = strings.Clone(next), ""
+		if next == "" {
+			st.endScan(at)
+			return nil
+		}
+		at.Tenant, at.ID = next, ""
 	}
 	st.More = true
 	return nil
+}
+
+// tenantAfter returns the next selected tenant in the order of the keys, or "" if there is none. It never returns
+// another tenant, because the result becomes part of a client's cursor.
+func (k TenantKind) tenantAfter(all *shardfile.Cursor, tenant string) (next string, err error) {
+	after := string(codec.AppendPart(nil, tenant))
+	if len(k.Tenants) == 0 && all.SeekPast(after) {
+		next, _, err = codec.CutPart(all.Key())
+		return strings.Clone(next), err
+	}
+	var lowest string
+	for _, listed := range k.Tenants {
+		if key := string(codec.AppendPart(nil, listed)); key > after && (next == "" || key < lowest) {
+			next = listed
+			lowest = key
+		}
+	}
+	return next, nil
 }
 
 func (st *Step) recentInTenants(v *shardfile.View, r *recent, of TenantKind, at *ChangePlace, visit TenantVisitor) error {

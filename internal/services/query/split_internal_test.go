@@ -324,6 +324,13 @@ func TestStreamOfTenants(t *testing.T) {
 							seen[entity.Ref{Tenant: e.GetTenant(), Kind: "memo", ID: e.GetId()}] = e.GetVersion()
 						}
 						cursor, complete = b.GetCursor(), b.GetCompleteUntil() != nil
+						var decoded nodev1.ChangeCursor
+						scopeOf("watch", "", "memo", "").read(cursor, &decoded)
+						for _, place := range decoded.GetShards() {
+							if named := place.GetTenant(); tenants != nil && named != "" && !slices.Contains(tenants, named) {
+								t.Errorf("a cursor for %q names the tenant %s", tenants, named)
+							}
+						}
 						if complete || len(b.GetEntities()) > 0 {
 							return errCaughtUp
 						}
@@ -340,6 +347,9 @@ func TestStreamOfTenants(t *testing.T) {
 					t.Fatalf("tenants %q: got %v, want %v", tenants, seen, want)
 				}
 			}
+			// This fills a batch at the end of a tenant, where the cursor moves on to the next one.
+			commit(entity.Ref{Tenant: "b", Kind: "memo", ID: "the last"},
+				&recordv1.Mutation{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Told", Data: make([]byte, 4*narrowAnswer)}})
 			writeAll(60)
 			catchUp()
 			commit(entity.Ref{Tenant: "b", Kind: "memo", ID: "0"}) // only the version changes
