@@ -256,7 +256,7 @@ func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, 
 		configs = append(configs, node.Config{
 			ID: id, Dir: filepath.Join(c.Dir, id), GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3), Web: c.web(webFlags{API: "on"}),
 			Cluster: c.Cluster, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
-			Caps: caps, Kinds: kinds, AcceptChanges: true, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
+			Caps: caps, Kinds: kinds, AcceptChanges: true, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: float64(c.TraceRatio),
 			Logger: c.logger(logs, id, level),
 		})
 	}

@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"strconv"
 	"time"
 
 	"github.com/alecthomas/kong"
@@ -60,8 +61,25 @@ type clusterFlags struct {
 	MemoryMaxMB uint32 `name:"memory-max-mb" env:"WRIT_MEMORY_MAX_MB" help:"Memory budget of the process, in MiB, not counting the page cache. Caches shrink to fit; commands are refused only if that is not enough. At least 128. Default: GOMEMLIMIT, or half of the container's or machine's memory."`
 	HeapFloorMB uint32 `name:"heap-floor-mb" default:"128" env:"WRIT_HEAP_FLOOR_MB" help:"Size, in MiB, that the heap may reach before garbage collection runs. Capped at a quarter of the memory budget. With 0, or if GOGC is set, Go's own pacing applies."`
 
-	TraceEndpoint string  `env:"WRIT_TRACE_ENDPOINT,OTEL_EXPORTER_OTLP_TRACES_ENDPOINT,OTEL_EXPORTER_OTLP_ENDPOINT" placeholder:"URL" help:"OTLP endpoint for traces, e.g. http://localhost:4317. The protocol is gRPC, unless OTEL_EXPORTER_OTLP_PROTOCOL is http/protobuf. Default: tracing is off."`
-	TraceRatio    float64 `default:"1" env:"WRIT_TRACE_RATIO" help:"Fraction of commands to trace, from 0 to 1. A caller's traceparent overrides it."`
+	TraceEndpoint string     `env:"WRIT_TRACE_ENDPOINT,OTEL_EXPORTER_OTLP_TRACES_ENDPOINT,OTEL_EXPORTER_OTLP_ENDPOINT" placeholder:"URL" help:"OTLP endpoint for traces, e.g. http://localhost:4317. The protocol is gRPC, unless OTEL_EXPORTER_OTLP_PROTOCOL is http/protobuf. Default: tracing is off."`
+	TraceRatio    traceRatio `default:"1" env:"WRIT_TRACE_RATIO" help:"Fraction of commands to trace, from 0 to 1. A caller's traceparent overrides it."`
+}
+
+// traceRatio is NaN if its text is not a number, so that the node warns of it instead of refusing to start.
+type traceRatio float64
+
+// Decode implements kong.MapperValue.
+func (r *traceRatio) Decode(ctx *kong.DecodeContext) error {
+	token, err := ctx.Scan.PopValue("ratio")
+	if err != nil {
+		return err
+	}
+	ratio, err := strconv.ParseFloat(token.String(), 64)
+	if err != nil {
+		ratio = math.NaN()
+	}
+	*r = traceRatio(ratio)
+	return nil
 }
 
 // limitMemory sets the memory budget of the process and returns it.
@@ -112,7 +130,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 		Cluster: c.Cluster, TLS: node.TLSConfig(c.certFlags), GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 		FreeMin: min(c.FreeMinMB, math.MaxUint64>>20) << 20, DeadNodeGrace: c.DeadGrace, LogRetention: c.LogRetention, Limits: limits,
 		KeepLeadingWhenSlow: c.KeepLeading,
-		Kinds:               kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: c.TraceRatio,
+		Kinds:               kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: float64(c.TraceRatio),
 		Logger: log,
 	}
 	config.Caps = node.Caps{Memory: c.limitMemory(log), Disk: uint64(c.DiskMaxMB) << 20}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/url"
 	"regexp"
 	"time"
 
@@ -197,9 +196,6 @@ func (c Config) Validate() error {
 		errs = append(errs, err)
 	}
 	errs = append(errs, c.checkWeb(), c.Caps.check())
-	if err := c.checkTraces(); err != nil {
-		errs = append(errs, err)
-	}
 	return errors.Join(append(errs, c.keys().Validate())...)
 }
 
@@ -226,19 +222,4 @@ func (c Config) keys() keys.Config {
 		listeners = append(listeners, cmp.Or(own, c.HTTP))
 	}
 	return keys.Config{TLS: c.TLS, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Listeners: listeners}
-}
-
-// checkTraces validates the tracing settings.
-func (c Config) checkTraces() error {
-	if c.TraceRatio < 0 || c.TraceRatio > 1 {
-		return fmt.Errorf("trace ratio is %v: give 0 to 1", c.TraceRatio)
-	}
-	if c.TraceEndpoint == "" {
-		return nil
-	}
-	u, err := url.Parse(c.TraceEndpoint)
-	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
-		return fmt.Errorf("trace endpoint %q: give http://host:port, or https:// for TLS, of a collector that takes OTLP over gRPC", c.TraceEndpoint)
-	}
-	return nil
 }

@@ -177,11 +177,9 @@ func (n *Node) open() (err error) {
 	if n.crashLog, err = crashloop.Open(n.cfg.Dir, n.cfg.ID, n.local.Clocks.ClusterTime(), n.admin.CrashMeta(), n.log); err != nil {
 		return err
 	}
-	if n.tracing, err = telemetry.OpenTracing(telemetry.TracingConfig{
+	n.tracing = telemetry.OpenTracing(telemetry.TracingConfig{
 		Node: n.cfg.ID, Version: Version, Endpoint: n.cfg.TraceEndpoint, Ratio: n.cfg.TraceRatio, Logger: n.log,
-	}); err != nil {
-		return err
-	}
+	})
 	n.local.Disk = disk.NewGuard(n.cfg.Dir, n.cfg.FreeMin, n.log, n.local.ShedLeaderships)
 	cannotFound := n.checkNewCluster()
 	if cannotFound != nil && len(n.cfg.InitialNodes) == 1 && len(n.cfg.Join) == 0 {

@@ -166,6 +166,13 @@ func testNormalWaits(t *testing.T) {
 			t.Errorf("%s is %v, want %v", pattern, got, want)
 		}
 	}
+	for _, zero := range []string{
+		`writ_messages_total{` + place + `,outcome="failed"`, `writ_saga_steps_total{.*outcome="undone".*step="pay"`, `writ_saga_seconds_count{.*state="abandoned"`,
+	} {
+		if !regexp.MustCompile(zero + `\S* 0\n`).MatchString(metrics) {
+			t.Errorf("%s is not exported as 0", zero)
+		}
+	}
 }
 
 func TestSlowSinkIsNamed(t *testing.T) { virtual.Test(t, testSlowSinkIsNamed) }

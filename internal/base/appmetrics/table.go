@@ -50,12 +50,39 @@ type Key struct {
 
 func (k Key) isHistogram() bool { return k.Metric >= nodev1.Series_COMMAND_TIMES }
 
+// OtherOutcomes returns the keys under which the same message, step or saga can be counted without a reason.
+func (k Key) OtherOutcomes() (keys []Key) {
+	add := func(of Key, outcomes ...string) {
+		for _, of.Outcome = range outcomes {
+			keys = append(keys, of.withoutReason())
+		}
+	}
+	if k.Metric == nodev1.Series_MESSAGES {
+		add(k, Executed, Failed)
+	}
+	if k.Metric == nodev1.Series_STEPS {
+		add(k, Executed, Failed, Undone)
+	}
+	if k.Metric == nodev1.Series_STEPS || k.Metric == nodev1.Series_SAGA_TIMES {
+		add(Key{Metric: nodev1.Series_SAGA_TIMES, Kind: k.Kind, Name: k.Name}, "completed", Undone, "abandoned")
+	}
+	return keys
+}
+
 // Series is a counter or a histogram of durations. A nil series ignores what it is given.
 type Series struct {
 	Key
 	// counts has one element for a counter, and one for each bucket of a histogram.
 	counts []atomic.Uint64
 	sum    atomic.Uint64 // microseconds
+}
+
+// NewSeries returns an empty series that belongs to no table.
+func NewSeries(k Key) *Series {
+	if k.isHistogram() {
+		return &Series{Key: k, counts: make([]atomic.Uint64, buckets)}
+	}
+	return &Series{Key: k, counts: make([]atomic.Uint64, 1)}
 }
 
 // Add increases a counter.
@@ -139,10 +166,7 @@ func (t *Table) Series(k Key) *Series {
 		k = k.overflow()
 	}
 	if all[k] == nil {
-		s := &Series{Key: k.detached(), counts: make([]atomic.Uint64, 1)}
-		if k.isHistogram() {
-			s.counts = make([]atomic.Uint64, buckets)
-		}
+		s := NewSeries(k.detached())
 		t.account(s.Key, 1)
 		all = maps.Clone(all)
 		all[s.Key] = s

@@ -64,17 +64,30 @@ func (c *applicationCollector) Describe(out chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect implements prometheus.Collector.
+// Collect implements prometheus.Collector. It exports zeros for outcomes that have not occurred yet, because
+// Prometheus sees no increase in a series that begins at 1.
 func (c *applicationCollector) Collect(out chan<- prometheus.Metric) {
-	for key, s := range c.table.All() {
-		switch f, counts := c.families[key.Metric], s.Counts(); {
-		case f.desc == nil: // only the console uses it
-		case len(counts) == 1:
-			out <- prometheus.MustNewConstMetric(f.desc, prometheus.CounterValue, float64(counts[0]), f.labels(key)...)
-		default:
-			total, buckets := exportedBuckets(counts)
-			out <- prometheus.MustNewConstHistogram(f.desc, total, s.Sum(), buckets, f.labels(key)...)
+	all := c.table.All()
+	zeros := map[appmetrics.Key]bool{}
+	for key, s := range all {
+		c.export(out, s)
+		for _, other := range key.OtherOutcomes() {
+			if all[other] == nil && !zeros[other] {
+				zeros[other] = true
+				c.export(out, appmetrics.NewSeries(other))
+			}
 		}
+	}
+}
+
+func (c *applicationCollector) export(out chan<- prometheus.Metric, s *appmetrics.Series) {
+	switch f, counts := c.families[s.Metric], s.Counts(); {
+	case f.desc == nil: // only the console uses it
+	case len(counts) == 1:
+		out <- prometheus.MustNewConstMetric(f.desc, prometheus.CounterValue, float64(counts[0]), f.labels(s.Key)...)
+	default:
+		total, buckets := exportedBuckets(counts)
+		out <- prometheus.MustNewConstHistogram(f.desc, total, s.Sum(), buckets, f.labels(s.Key)...)
 	}
 }
 

@@ -3,6 +3,7 @@ package telemetry
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"net/url"
 	"os"
@@ -33,6 +34,10 @@ func tracingEnabled(log *slog.Logger) bool {
 }
 
 func newExporter(ctx context.Context, cfg TracingConfig) (sdktrace.SpanExporter, error) {
+	collector, err := url.Parse(cfg.Endpoint)
+	if err != nil || collector.Host == "" || (collector.Scheme != "http" && collector.Scheme != "https") {
+		return nil, errors.New("the endpoint must be http://HOST:PORT, or https://HOST:PORT for TLS")
+	}
 	protocol := cmp.Or(standardValue("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), standardValue("OTEL_EXPORTER_OTLP_PROTOCOL"), "grpc")
 	if protocol != "grpc" && protocol != "http/protobuf" {
 		cfg.Logger.Warn("traces are exported only with the protocols grpc and http/protobuf: set OTEL_EXPORTER_OTLP_PROTOCOL to one of them", slog.String("value", protocol))
@@ -42,7 +47,11 @@ func newExporter(ctx context.Context, cfg TracingConfig) (sdktrace.SpanExporter,
 		if err != nil {
 			return nil, err
 		}
-		return otlptracehttp.New(ctx, otlptracehttp.WithEndpointURL(endpoint))
+		options := []otlptracehttp.Option{otlptracehttp.WithEndpointURL(endpoint)}
+		if collector.Scheme == "http" { // the exporter would refuse a certificate from the environment
+			options = append(options, otlptracehttp.WithTLSClientConfig(nil))
+		}
+		return otlptracehttp.New(ctx, options...)
 	}
 	connection := []otlptracegrpc.Option{otlptracegrpc.WithEndpointURL(cfg.Endpoint)}
 	if socket.Replacement() != nil { // otherwise gRPC's own dialer is kept, which supports proxies

@@ -2,8 +2,8 @@ package telemetry
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -45,19 +45,25 @@ type TracingConfig struct {
 }
 
 // OpenTracing starts tracing. It returns nil if no endpoint is configured, or if the environment turns tracing off.
-func OpenTracing(cfg TracingConfig) (*Tracing, error) {
+// Invalid settings only cause a warning, because a node must serve without traces too.
+func OpenTracing(cfg TracingConfig) *Tracing {
 	if cfg.Endpoint == "" || !tracingEnabled(cfg.Logger) {
-		return nil, nil
+		return nil
+	}
+	if math.IsNaN(cfg.Ratio) || cfg.Ratio < 0 || cfg.Ratio > 1 {
+		cfg.Logger.Warn("only commands whose callers ask for it are traced: set --trace-ratio to a number from 0 to 1")
+		cfg.Ratio = 0
 	}
 	ctx := context.Background()
 	exporter, err := newExporter(ctx, cfg)
 	if err != nil {
-		return nil, fmt.Errorf("traces to %s: %w", cfg.Endpoint, err)
+		cfg.Logger.Warn("tracing is off: correct --trace-endpoint or the OTEL_EXPORTER_OTLP variables", slog.Any("error", err))
+		return nil
 	}
 	about, err := resource.New(ctx, resource.WithAttributes(attribute.String("service.name", "writ"), attribute.String("service.version", cfg.Version),
 		attribute.String("service.instance.id", cfg.Node)), resource.WithTelemetrySDK(), resource.WithFromEnv())
 	if err != nil {
-		return nil, fmt.Errorf("traces: the environment's OTEL_RESOURCE_ATTRIBUTES: %w", err)
+		cfg.Logger.Warn("traces lack some attributes: correct OTEL_RESOURCE_ATTRIBUTES", slog.Any("error", err))
 	}
 	options := []sdktrace.TracerProviderOption{
 		sdktrace.WithBatcher(&loggingExporter{SpanExporter: exporter, log: cfg.Logger}),
@@ -68,7 +74,7 @@ func OpenTracing(cfg TracingConfig) (*Tracing, error) {
 		options = append(options, sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(cfg.Ratio))))
 	}
 	provider := sdktrace.NewTracerProvider(options...)
-	return &Tracing{provider: provider, tracer: provider.Tracer("writ", oteltrace.WithInstrumentationVersion(cfg.Version))}, nil
+	return &Tracing{provider: provider, tracer: provider.Tracer("writ", oteltrace.WithInstrumentationVersion(cfg.Version))}
 }
 
 // Tracer returns t as a trace.Tracer. If tracing is off, it returns a nil interface instead of an interface
