@@ -135,6 +135,7 @@ func warnOfToken(ctx context.Context, out io.Writer, cluster *adminclient.Cluste
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	if id, err := cluster.Identity(ctx); err == nil { // the preview has succeeded in any case
+		id.Tenant = cmp.Or(cluster.Tenant, id.Tenant)
 		warnOfRefusal(out, permit(id))
 	}
 }

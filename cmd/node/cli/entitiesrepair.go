@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,7 +58,7 @@ func (c *entitiesRepairCommand) Validate() error {
 }
 
 func (c *entitiesRepairCommand) permit(id auth.Identity) error {
-	ref := &recordv1.Ref{Tenant: cmp.Or(c.cluster.Tenant, id.Tenant)}
+	ref := &recordv1.Ref{Tenant: id.Tenant}
 	return id.AllowMethod(nodev1.AdminService_RepairEntity_FullMethodName, &nodev1.RepairEntityRequest{Entity: ref, IfVersion: new(uint64)})
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"writ/internal/api/auth"
 	"writ/internal/services/jobs"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/exitcode"
@@ -22,11 +23,11 @@ type jobsCommand struct {
 	List     jobsListCommand     `cmd:"" help:"List the batch jobs of all tenants, newest first."`
 	Show     jobsShowCommand     `cmd:"" help:"Show a job's progress, and the entities that need attention."`
 	Failures jobsFailuresCommand `cmd:"" help:"List all entities whose outcome in a job is failed or unknown."`
-	Retry    jobsRetryCommand    `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Send a job's command again, under its original key, to the entities that failed, are unknown, or were not reached."`
-	Pause    jobChange           `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Stop a job after the entities that it has in progress."`
-	Resume   jobsResumeCommand   `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Continue a paused job, or change a job's rate."`
-	Cancel   jobChange           `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"End a job. What it has done stays."`
-	Forget   jobChange           `cmd:"" calls:"node.v1.JobService/ChangeJob" help:"Remove the record of a finished job, with its command and its list of entities. Its name then starts a new job."`
+	Retry    jobsRetryCommand    `cmd:"" help:"Send a job's command again, under its original key, to the entities that failed, are unknown, or were not reached."`
+	Pause    jobChange           `cmd:"" help:"Stop a job after the entities that it has in progress."`
+	Resume   jobsResumeCommand   `cmd:"" help:"Continue a paused job, or change a job's rate."`
+	Cancel   jobChange           `cmd:"" help:"End a job. What it has done stays."`
+	Forget   jobChange           `cmd:"" help:"Remove the record of a finished job, with its command and its list of entities. Its name then starts a new job."`
 }
 
 type jobsListCommand struct {
@@ -118,6 +119,8 @@ type jobChange struct {
 	tenantTarget `embed:""`
 	Name         string `arg:"" help:"The job's name."`
 	changeFlags  `embed:"" set:"json=the job as one JSON object"`
+
+	previewed *nodev1.JobSpec
 }
 
 type jobsResumeCommand struct {
@@ -128,6 +131,13 @@ type jobsResumeCommand struct {
 type jobsRetryCommand struct {
 	jobsResumeCommand `embed:""`
 	Detach            bool `help:"Return at once instead of following the job."`
+}
+
+func (c *jobChange) permit(id auth.Identity) error {
+	if err := id.AllowMethod(nodev1.JobService_ChangeJob_FullMethodName, nil); err != nil {
+		return err
+	}
+	return id.AllowJob(c.previewed)
 }
 
 func (c *jobChange) change(ctx context.Context, std streams, _ nodev1.AdminServiceClient) (any, error) {
@@ -153,6 +163,7 @@ func (c *jobChange) apply(ctx context.Context, std streams, rate *uint32, follow
 		if reason, message := jobs.Refusal(job, action); reason != "" {
 			return nil, errors.New(message)
 		}
+		c.previewed = job.GetSpec()
 		fmt.Fprintf(std.out, "would %s this job:\n", c.action)
 		return printJob(std, job)
 	}

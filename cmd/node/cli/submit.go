@@ -40,7 +40,6 @@ type submitCommand struct {
 func (c *submitCommand) resolveEntity() error { return c.split(&c.Kind, &c.ID) }
 
 func (c *submitCommand) permit(id auth.Identity) error {
-	id.Tenant = cmp.Or(c.cluster.Tenant, id.Tenant)
 	id.Kinds = nil // the check has read from the file's kinds
 	if c.Private {
 		return cmp.Or(id.Allow(auth.Write, ""), id.Allow(auth.Repair, ""))

@@ -142,6 +142,7 @@ func testNothingChangesBeforeItIsAllowed(t *testing.T) {
 
 	file := filepath.Join(t.TempDir(), "commands.jsonl")
 	noError(t, os.WriteFile(file, []byte(`{"kind": "account", "id": "a", "key": "2", "command": {"@type": "writ.account.v1.Deposit"}}`), 0o600))
+	as("root", "entities rewrite --kind account --name all").says(t, 0)
 	for line, token := range map[string]string{
 		"lanes replay --all":              "viewer",
 		"timers retry --all --dry-run":    "viewer",
@@ -149,7 +150,9 @@ func testNothingChangesBeforeItIsAllowed(t *testing.T) {
 		"sagas cancel --all":              "viewer",
 		"cluster upgrade --dry-run":       "viewer",
 		"submit --dry-run --file " + file: "viewer",
-		"entities repair --tenant beta --kind account --id a --delete --dry-run": "admin",
+		"entities repair --tenant beta --kind account --id a --delete --dry-run":         "admin",
+		"cancel --tenant beta --kind account --id a --key 1 --command Deposit --dry-run": "admin",
+		"jobs forget --tenant beta all --dry-run":                                        "admin",
 	} {
 		as(token, line).says(t, 0, "would be refused")
 		if res := as("root", line); res.status != 0 || strings.Contains(res.err, "refused") {

@@ -117,6 +117,14 @@ func (id Identity) AllowAllTenants() error {
 	return entity.Errorf(entity.Denied, `the token may not act for all tenants: use one with "tenants": ["*"] in the token table`)
 }
 
+// AllowJob returns DENIED unless the caller may send commands to all entities that a job selects.
+func (id Identity) AllowJob(spec *nodev1.JobSpec) error {
+	if err := id.Allow(Write, spec.GetKind()); err != nil || !spec.GetAllTenants() {
+		return err
+	}
+	return id.AllowAllTenants()
+}
+
 // ReadableTenants returns the tenants that the token may read, sorted, or nil if it may read all.
 func (id Identity) ReadableTenants() []string {
 	if id.May(View) || id.lists(allTenants) {

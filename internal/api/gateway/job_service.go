@@ -45,21 +45,13 @@ func (s *JobService) caller(ctx context.Context, tenant *string) (auth.Identity,
 	return id.InTenant(*tenant)
 }
 
-// allowJob returns DENIED unless the caller may send commands to all entities that a job selects.
-func allowJob(id auth.Identity, spec *nodev1.JobSpec) error {
-	if spec.GetAllTenants() {
-		return cmp.Or(id.Allow(auth.Write, spec.GetKind()), id.AllowAllTenants())
-	}
-	return id.Allow(auth.Write, spec.GetKind())
-}
-
 // StartJob implements JobService. The caller must be allowed to send commands to the selected entities.
 func (s *JobService) StartJob(ctx context.Context, req *nodev1.StartJobRequest) (*nodev1.StartJobResponse, error) {
 	if req.GetSpec() == nil {
 		return nil, s.api.status(entity.Errorf(entity.Invalid, "the request has no spec"))
 	}
 	id, err := s.caller(ctx, &req.Spec.Tenant)
-	if err = cmp.Or(err, allowJob(id, req.GetSpec()), rejectUnknownFields(req, req.GetSpec())); err != nil {
+	if err = cmp.Or(err, id.AllowJob(req.GetSpec()), rejectUnknownFields(req, req.GetSpec())); err != nil {
 		return nil, s.api.status(err)
 	}
 	if s.api.checkKind != nil {
@@ -81,7 +73,7 @@ func (s *JobService) ChangeJob(ctx context.Context, req *nodev1.ChangeJobRequest
 		return nil, s.api.status(err)
 	}
 	job, err := s.jobs.Get(ctx, &nodev1.GetJobRequest{Tenant: req.GetTenant(), Name: req.GetName()})
-	if err = cmp.Or(err, allowJob(id, job.GetSpec())); err == nil {
+	if err = cmp.Or(err, id.AllowJob(job.GetSpec())); err == nil {
 		job, err = s.jobs.Change(ctx, req)
 	}
 	if err != nil {
