@@ -283,7 +283,7 @@ chaos-long: ## "make chaos" with its full numbers, and on containers
 long: ## Poison rows, hot entities, timers and alerts with their full numbers, a quarter of an hour on a quiet machine
 	WRIT_LONG=1 go test -p 1 -parallel 1 -v -count=1 -timeout=3h -run '$(LONG)' ./actors ./cmd/node/cli ./cmd/node/node ./test/sim | grep -a --line-buffered -vE '^=== '
 	WRIT_LONG=1 go test -count=5 -timeout=1h ./test/evolution -seed 0
-	WRIT_LONG=1 go test -count=1 -timeout=1h ./internal/kinds/saga
+	WRIT_LONG=1 go test -count=1 -timeout=1h ./internal/kinds/saga ./test/mirror
 	WRIT_LONG=1 go test -v -count=1 -timeout=1h -run 'TestWorkers/(python|typescript)/orders' ./test/sdk
 
 .PHONY: sim

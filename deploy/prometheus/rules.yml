@@ -594,6 +594,30 @@ groups:
           summary: Handlers hang ({{ $labels.subject }})
   - name: writ-mirrors
     rules:
+      # The "up" of mirrors only, as writ:node_up is that of nodes.
+      - record: writ:mirror_up
+        expr: >-
+          up{job="writ-mirror"}
+          or (up and on (job, namespace, cluster, instance) last_over_time(writ_mirror_connected[1d]))
+          or (up and on (job, namespace, cluster, instance) last_over_time(writ_mirror_lag_seconds[1d]))
+          or (up and on (job, namespace, cluster, instance) last_over_time(writ:mirror_up[1d]))
+      - alert: WritMirrorDown
+        # The second line covers a job whose mirrors service discovery has all dropped.
+        expr: >-
+          writ:mirror_up == 0
+          or (count by (job, namespace, cluster) (last_over_time(writ:mirror_up[1d])) unless on (job, namespace, cluster) writ:mirror_up)
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writmirrordown
+          summary: A mirror of the job {{ $labels.job }} does not answer
+      - alert: WritMirrorDisconnected
+        expr: writ_mirror_connected == 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writmirrordisconnected
+          summary: The mirror {{ $labels.instance }} cannot reach its cluster or its database
       - alert: WritMirrorBehind
         expr: writ_mirror_lag_seconds > 300
         for: 10m

@@ -932,6 +932,42 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writmirrorlacksvalues
               summary: The mirror of kind live lacks values of 2 entities
+  - name: mirrors that are dead or cut off
+    interval: 1m
+    input_series:
+      - {series: 'up{job="died",instance="m"}', values: 1x5 0x15}
+      - {series: 'writ_mirror_lag_seconds{job="died",instance="m",kind="a"}', values: 1x5 stale}
+      - {series: 'up{job="dropped",instance="m"}', values: 1x5 stale}
+      - {series: 'writ_mirror_connected{job="dropped",instance="m"}', values: 1x5 stale}
+      - {series: 'up{job="writ-mirror",instance="m"}', values: 0x20}
+      - {series: 'up{job="replaced",instance="old"}', values: 1x5 stale}
+      - {series: 'writ_mirror_connected{job="replaced",instance="old"}', values: 1x5 stale}
+      - {series: 'up{job="replaced",instance="new"}', values: _x6 1x14}
+      - {series: 'writ_mirror_connected{job="replaced",instance="new"}', values: _x6 0x14}
+      - {series: 'up{job="no mirror",instance="m"}', values: 0x20}
+    alert_rule_test:
+      - eval_time: 18m
+        alertname: WritMirrorDown
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: died, instance: m}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writmirrordown
+              summary: A mirror of the job died does not answer
+          - exp_labels: {severity: ticket, job: dropped}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writmirrordown
+              summary: A mirror of the job dropped does not answer
+          - exp_labels: {severity: ticket, job: writ-mirror, instance: m}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writmirrordown
+              summary: A mirror of the job writ-mirror does not answer
+      - eval_time: 18m
+        alertname: WritMirrorDisconnected
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: replaced, instance: new}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writmirrordisconnected
+              summary: The mirror new cannot reach its cluster or its database
   - name: workers
     interval: 1m
     input_series:

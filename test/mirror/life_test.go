@@ -85,6 +85,14 @@ func TestTablesEqualTheExportThroughAClustersLife(t *testing.T) {
 	}
 	w.must(w.send("gone", "order/a/Order", "first", order(1)))
 
+	// A user's view with the name of one kind does not keep the others from being mirrored.
+	w.db.Query(t, "CREATE SCHEMA mirror; CREATE VIEW mirror.draft AS SELECT 1")
+	status, _, errs := w.try("mirror", "--once", "--url", w.db.URL)
+	if status != 1 || !strings.Contains(errs, "is not a mirror's table") || !strings.Contains(errs, "tables=parcels") {
+		t.Errorf("exit %d: %s", status, errs)
+	}
+	w.expect("22", "SELECT count(*) FROM mirror.order")
+	w.db.Query(t, "DROP VIEW mirror.draft")
 	w.writ("mirror", "--once", "--url", w.db.URL)
 	w.expect("ann|200.00", "SELECT seller, sum(total) FROM mirror.order WHERE seller <> '' GROUP BY 1")
 	w.expect("due date, id text, items bigint, lines jsonb, placed timestamp with time zone, select text, seller text, status text, tenant text, token uuid, total numeric, version bigint",

@@ -19,7 +19,11 @@ const orders entity.Name[*testingv1.Order] = "order"
 
 func orderKinds() []entity.Definer {
 	k := orders.Kind()
-	entity.Handle(k, func(_ *entity.Context, s, cmd *testingv1.Order) (*testingv1.Order, error) {
+	entity.Handle(k, func(c *entity.Context, s, cmd *testingv1.Order) (*testingv1.Order, error) {
+		if cmd.GetAmountMinor() < 0 {
+			c.Delete()
+			return s, nil
+		}
 		s.AmountMinor, s.Currency, s.Notes = cmd.GetAmountMinor(), cmd.GetCurrency(), cmd.GetNotes()
 		return s, nil
 	})

@@ -176,7 +176,8 @@ func (w *world) expect(want, sql string) {
 	}
 }
 
-// awaitExport waits until a table has exactly the rows that PostgreSQL itself makes of "writ export".
+// awaitExport waits until a table has exactly the rows that PostgreSQL itself makes of "writ export". It
+// ignores the user's column own_note.
 func (w *world) awaitExport(kind string, tenants ...string) {
 	w.Helper()
 	lines := []json.RawMessage{}
@@ -186,8 +187,8 @@ func (w *world) awaitExport(kind string, tenants ...string) {
 		}
 	}
 	w.await("", fmt.Sprintf(`WITH
-		exported AS (SELECT to_jsonb(jsonb_populate_record(NULL::%[1]s, (l - 'value') || (l->'value')))::text FROM jsonb_array_elements($1) l),
-		mirrored AS (SELECT to_jsonb(t)::text FROM %[1]s t)
-		SELECT string_agg(d::text, e'\n') FROM ((SELECT 'missing', * FROM exported EXCEPT SELECT 'missing', * FROM mirrored)
-			UNION ALL (SELECT 'extra', * FROM mirrored EXCEPT SELECT 'extra', * FROM exported)) d`, "mirror."+kind), lines)
+		exported AS (SELECT to_jsonb(jsonb_populate_record(NULL::%[1]s, (l - 'value') || (l->'value'))) - 'own_note' AS r FROM jsonb_array_elements($1) l),
+		mirrored AS (SELECT to_jsonb(t) - 'own_note' AS r FROM %[1]s t)
+		SELECT string_agg(d::text, e'\n') FROM ((SELECT 'missing', r::text FROM exported EXCEPT SELECT 'missing', r::text FROM mirrored)
+			UNION ALL (SELECT 'extra', r::text FROM mirrored EXCEPT SELECT 'extra', r::text FROM exported)) d`, "mirror."+kind), lines)
 }

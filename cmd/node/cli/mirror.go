@@ -27,7 +27,7 @@ type mirrorCommand struct {
 	Schema  string        `default:"mirror" env:"WRIT_MIRROR_SCHEMA" help:"PostgreSQL schema of the tables."`
 	Kind    []string      `env:"WRIT_MIRROR_KINDS" help:"Mirror only these kinds. Default: all kinds that the token may read."`
 	Once    bool          `help:"Stop when all tables have caught up."`
-	Timeout time.Duration `default:"60s" help:"With --once: how long to wait while the cluster or PostgreSQL fails."`
+	Timeout time.Duration `default:"60s" help:"With --once: how long to wait while the cluster or PostgreSQL fails, or for a lock."`
 	HTTP    string        `name:"http" type:"word" env:"WRIT_MIRROR_HTTP" placeholder:"HOST:PORT" help:"Serve /metrics, /healthz and /readyz at this address."`
 	MaxLag  time.Duration `default:"1m" env:"WRIT_MIRROR_MAX_LAG" help:"Lag above which /readyz fails."`
 

@@ -50,7 +50,12 @@ func (a *admin) GetSchemaHistory(ctx context.Context, req *nodev1.GetSchemaHisto
 	if err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	res := &nodev1.GetSchemaHistoryResponse{History: proto.CloneOf(h.Stored()), Format: a.node.MetaState().GetActiveFormat()}
+	state := a.node.MetaState()
+	res := &nodev1.GetSchemaHistoryResponse{History: proto.CloneOf(h.Stored()), Format: state.GetActiveFormat()}
+	for _, restore := range state.GetRestores() {
+		res.ClusterIds = append(res.ClusterIds, restore.GetFormerClusterId())
+	}
+	res.ClusterIds = append(res.ClusterIds, state.GetClusterId())
 	for _, p := range res.GetHistory().GetPrograms() {
 		maps.DeleteFunc(p.GetKinds(), func(kind string, _ *nodev1.KindHistory) bool { return !id.MayKind(kind) })
 	}

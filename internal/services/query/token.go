@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/proto"
+
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // scope identifies the request that a page token or a cursor belongs to. A token ends in a checksum of its
@@ -26,7 +28,24 @@ func (s scope) token(m proto.Message) (string, error) {
 
 // read decodes a token, and reports whether it is valid for this scope.
 func (s scope) read(token string, to proto.Message) bool {
+	content, sum, ok := splitToken(token)
+	return ok && sum == s.sum(content) && proto.Unmarshal(content, to) == nil
+}
+
+func splitToken(token string) (content []byte, sum uint32, ok bool) {
 	b, err := base64.RawURLEncoding.DecodeString(strings.Trim(token, "\ufeff \t\r\n"))
 	end := len(b) - crc32.Size
-	return err == nil && end >= 0 && binary.BigEndian.Uint32(b[end:]) == s.sum(b[:end]) && proto.Unmarshal(b[:end], to) == nil
+	if err != nil || end < 0 {
+		return nil, 0, false
+	}
+	return b[:end], binary.BigEndian.Uint32(b[end:]), true
+}
+
+// ClusterOf returns the id of the cluster that has issued the cursor of a change stream, or "" for any other text.
+func ClusterOf(cursor string) string {
+	var decoded nodev1.ChangeCursor
+	if content, _, ok := splitToken(cursor); !ok || proto.Unmarshal(content, &decoded) != nil {
+		return ""
+	}
+	return decoded.GetClusterId()
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 
@@ -111,32 +112,27 @@ func shorten(name string) string {
 
 func quote(parts ...string) string { return pgx.Identifier(parts).Sanitize() }
 
+// literal quotes a text for the statements that take no parameters.
+func literal(text string) string {
+	return "E'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(text) + "'"
+}
+
 // alteration changes the columns of a table in a transaction.
 type alteration struct {
-	tx    pgx.Tx
-	table string
-	// existing has the types of the table's columns by name, including the keys and the user's own.
-	existing map[string]sqlType
+	tx       pgx.Tx
+	table    string
+	existing shape
+	log      *slog.Logger
 }
 
-// fits reports whether the table has all columns of a layout.
-func (a alteration) fits(l layout) bool {
-	return !slices.ContainsFunc(l.Columns, func(c column) bool { return a.existing[c.Name] != c.Type })
-}
-
-// apply gives the table a column for each field of a state, and returns the new layout.
-func (a alteration) apply(ctx context.Context, old layout, state protoreflect.MessageDescriptor) (layout, error) {
-	taken := map[string]bool{"tableoid": true, "xmin": true, "cmin": true, "xmax": true, "cmax": true, "ctid": true}
-	for name := range a.existing {
-		taken[name] = true
-	}
-	var columns []column
+// match returns the existing columns of a layout. Each is either Removed, or a Former column of one of the fields.
+func (a alteration) match(old layout, state protoreflect.MessageDescriptor) (columns []column) {
+	types := a.existing.types()
 	for _, c := range old.Columns {
-		if a.existing[c.Name] == "" { // the user has dropped or renamed it
+		if types[c.Name] == "" { // the user has dropped or renamed it
 			continue
 		}
-		delete(taken, c.Name)
-		c.Type, c.Removed = a.existing[c.Name], true
+		c.Type, c.Removed = types[c.Name], true
 		if old.Message != state.FullName() {
 			c.Number = 0
 		}
@@ -156,7 +152,29 @@ func (a alteration) apply(ctx context.Context, old layout, state protoreflect.Me
 			}
 		}
 	}
-	for _, field := range wanted {
+	return columns
+}
+
+// without returns the layout for a state if the table cannot be altered. New fields have no column in it.
+func (a alteration) without(old layout, state protoreflect.MessageDescriptor) layout {
+	columns, wanted := a.match(old, state), columnsOf(state)
+	for i, c := range columns {
+		columns[i].Former = !slices.ContainsFunc(wanted, func(field column) bool { return field.Number == c.Number && field.Type == c.Type })
+	}
+	return layout{state.FullName(), columns}
+}
+
+// apply gives the table a column for each field of a state, and returns the new layout.
+func (a alteration) apply(ctx context.Context, old layout, state protoreflect.MessageDescriptor) (layout, error) {
+	taken := map[string]bool{"tableoid": true, "xmin": true, "cmin": true, "xmax": true, "cmax": true, "ctid": true}
+	for _, existing := range a.existing.Columns {
+		taken[existing.Name] = true
+	}
+	columns := a.match(old, state)
+	for _, c := range columns {
+		delete(taken, c.Name)
+	}
+	for _, field := range columnsOf(state) {
 		own := func(c column) bool { return !c.Removed && c.Number == field.Number }
 		at := slices.IndexFunc(columns, func(c column) bool { return own(c) && c.Type == field.Type })
 		if first := slices.IndexFunc(columns, own); at < 0 && first >= 0 {
@@ -174,13 +192,31 @@ func (a alteration) apply(ctx context.Context, old layout, state protoreflect.Me
 			columns[at].Type, columns[at].Former = field.Type, false
 		}
 	}
+	if err := a.allowNull(ctx, columns); err != nil {
+		return layout{}, err
+	}
 	return layout{state.FullName(), columns}, a.name(ctx, columns, chooseNames(columns, taken))
+}
+
+// allowNull removes NOT NULL from the columns that have lost their field, because it would refuse every row.
+func (a alteration) allowNull(ctx context.Context, columns []column) error {
+	for _, existing := range a.existing.Columns {
+		retired := func(c column) bool { return c.Name == existing.Name && (c.Removed || c.Former) }
+		if !existing.NotNull || !slices.ContainsFunc(columns, retired) {
+			continue
+		}
+		if _, err := a.tx.Exec(ctx, fmt.Sprintf("ALTER TABLE %s ALTER %s DROP NOT NULL", a.table, quote(existing.Name))); err != nil {
+			return err
+		}
+		a.log.Warn("a column now allows NULL, because a deploy has removed or replaced its field", slog.String("column", existing.Name))
+	}
+	return nil
 }
 
 // convert changes a column's type, unless a view, an index or a stored value prevents that.
 func (a alteration) convert(ctx context.Context, name string, to sqlType) (converted bool, err error) {
-	err = pgx.BeginFunc(ctx, a.tx, func(tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, fmt.Sprintf("ALTER TABLE %s ALTER %s TYPE %s USING %[2]s::text::%[3]s", a.table, quote(name), to))
+	err = savepoint(ctx, a.tx, func() error {
+		_, err := a.tx.Exec(ctx, fmt.Sprintf("ALTER TABLE %s ALTER %s TYPE %s USING %[2]s::text::%[3]s", a.table, quote(name), to))
 		return err
 	})
 	if isRefusal(err) || hasCode(err, "0A", "42") {

@@ -55,13 +55,31 @@ func openDatabase(ctx context.Context, url, schema string) (*database, error) {
 func (d *database) name(table string) string { return quote(d.schema, table) }
 
 // transact runs a transaction. PostgreSQL ends it if this process freezes, so that another mirror can take over.
+// A wait for a lock fails soon, so that it is reported and frees its connection. Deferred constraints are checked at
+// once, because a refusal at the commit would not say which row to leave out.
 func (d *database) transact(ctx context.Context, do func(pgx.Tx) error) error {
-	const begin = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '30s'"
+	const begin = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '30s';
+		SET LOCAL lock_timeout = '2s'; SET LOCAL jit = off; SET CONSTRAINTS ALL IMMEDIATE`
 	err := pgx.BeginTxFunc(ctx, d.pool, pgx.TxOptions{BeginQuery: begin}, do)
 	if hasCode(err, "25006") { // after a failover, the open connections lead to a standby
 		d.pool.Reset()
 	}
 	return err
+}
+
+// savepoint undoes what a function has done if it fails, so that the transaction can continue.
+func savepoint(ctx context.Context, tx pgx.Tx, do func() error) error {
+	if _, err := tx.Exec(ctx, "SAVEPOINT attempt"); err != nil {
+		return err
+	}
+	failure, end := do(), "RELEASE attempt"
+	if failure != nil {
+		end = "ROLLBACK TO attempt; " + end
+	}
+	if _, err := tx.Exec(ctx, end); err != nil {
+		return err
+	}
+	return failure
 }
 
 // create creates the schema and the mirror's own tables, unless they exist.
@@ -100,11 +118,30 @@ func (d *database) create(ctx context.Context) error {
 	})
 }
 
+// These are SQLSTATEs.
+const (
+	undefinedTable    = "42P01"
+	lockNotAvailable  = "55P03"
+	protocolViolation = "08P01"
+)
+
 // hasCode reports whether PostgreSQL has returned an SQLSTATE that begins with one of the prefixes.
 func hasCode(err error, prefixes ...string) bool {
 	e, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Code, prefix) })
 }
 
-// isRefusal reports whether PostgreSQL has refused a value: it is invalid, violates a constraint, or is too large.
-func isRefusal(err error) bool { return hasCode(err, "22", "23", "54") }
+// isRefusal reports whether PostgreSQL has refused a value: it is invalid, violates a constraint, is too large, or
+// makes a trigger raise an exception.
+func isRefusal(err error) bool { return hasCode(err, "22", "23", "54", "P0") }
+
+// refusalConditions names the same classes of errors in PL/pgSQL.
+const refusalConditions = "data_exception OR integrity_constraint_violation OR program_limit_exceeded OR plpgsql_error"
+
+// isPoolerRefusal reports whether PgBouncer has refused the user, password or database. It uses one code for those
+// and for passing failures, so only the message tells.
+func isPoolerRefusal(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && e.Code == protocolViolation && slices.ContainsFunc([]string{"authentication failed", "no such ", "login rejected", "does not exist"},
+		func(words string) bool { return strings.Contains(e.Message, words) })
+}

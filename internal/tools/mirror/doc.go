@@ -2,6 +2,6 @@
 //
 // Each table follows one change stream that covers all tenants. A batch of rows commits together with the
 // stream's cursor, and only if no other process has moved that cursor. Whenever the stream cannot tell what has
-// changed (at first, and after a deploy, a restore or a long gap), all entities are copied into a staging table,
-// which one transaction then merges into the user's table.
+// changed (at first, and after a deploy, a restore or a long gap), all entities are copied into a pending table,
+// which one transaction then merges into the user's table. Rows that the user's constraints refuse wait there too.
 package mirror

@@ -25,7 +25,7 @@ type setupError struct{ error }
 func needsOperator(err error) bool {
 	_, setup := errors.AsType[*setupError](err)
 	code := status.Code(err)
-	return setup || hasCode(err, "28", "3D", "42501") ||
+	return setup || hasCode(err, "28", "3D", "42501") || isPoolerRefusal(err) ||
 		code == codes.Unauthenticated || code == codes.PermissionDenied || code == codes.InvalidArgument || code == codes.Unimplemented
 }
 
@@ -38,6 +38,15 @@ type failures struct {
 
 // await waits before the next attempt, or returns the error if there should be none.
 func (f *failures) await(ctx context.Context, err error, log *slog.Logger, cfg Config) error {
+	if err := f.note(err, log, cfg); err != nil {
+		return err
+	}
+	pause.For(ctx, min(max(minBackoff, time.Since(f.since)/2), maxBackoff))
+	return nil
+}
+
+// note is like await, but does not wait.
+func (f *failures) note(err error, log *slog.Logger, cfg Config) error {
 	if f.since.IsZero() {
 		f.since = time.Now()
 	}
@@ -48,7 +57,6 @@ func (f *failures) await(ctx context.Context, err error, log *slog.Logger, cfg C
 		f.logged = time.Now()
 		log.Warn("waiting, and trying again", slog.Any("error", err))
 	}
-	pause.For(ctx, min(max(minBackoff, time.Since(f.since)/2), maxBackoff))
 	return nil
 }
 

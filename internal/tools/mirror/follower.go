@@ -3,15 +3,19 @@ package mirror
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
 	"writ/actors/entity"
 	"writ/internal/base/util/pause"
 	"writ/internal/kinds/stored"
+	"writ/internal/services/query"
 	"writ/internal/tools/adminclient"
 )
 
@@ -41,6 +45,10 @@ type follower struct {
 	unusable string
 	failures failures
 	caughtUp bool
+	// refused is the number of rows that PostgreSQL refuses.
+	refused int64
+	// omitted has the names of the tables and of the journals that were logged last. Only the supervisor uses it.
+	omitted [2]string
 }
 
 // run follows the kind until ctx ends, or with Once until the table has caught up.
@@ -48,11 +56,12 @@ func (f *follower) run(ctx context.Context) error {
 	for !f.caughtUp || !f.cfg.Once {
 		err := errRemoved
 		if k := f.kind.Load(); k != nil {
-			t := &table{db: f.db, kind: k}
+			t := &table{db: f.db, kind: k, log: f.log, retries: retries{eager: f.cfg.Once}}
 			err = f.follow(ctx, t)
 			if errors.Is(err, errConflict) {
 				err = f.standBy(ctx, t)
 			}
+			err = t.explain(ctx, err)
 		}
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // it was stopped
@@ -62,6 +71,9 @@ func (f *follower) run(ctx context.Context) error {
 		}
 		f.status.fail(err)
 		f.db.noteError(ctx, f.name, err)
+		if errors.Is(err, errTaken) && (f.cfg.Once || (!f.failures.worked && f.allFailWith(errTaken))) {
+			return err
+		}
 		if err := f.failures.await(ctx, err, f.log, f.cfg); err != nil {
 			return err
 		}
@@ -69,25 +81,45 @@ func (f *follower) run(ctx context.Context) error {
 	return nil
 }
 
+// noteOmissions logs which data of the entities the table lacks, whenever that changes.
+func (f *follower) noteOmissions(k *kind) {
+	tables, journals := strings.Join(k.tables, ","), strings.Join(k.journals, ",")
+	if omitted := [...]string{tables, journals}; omitted != f.omitted {
+		f.omitted = omitted
+		f.log.Info("the mirror has only the states, and leaves out the entities' tables and journals", slog.String("tables", tables), slog.String("journals", journals))
+	}
+}
+
+func (f *follower) conn() grpc.ClientConnInterface { return f.nodes[f.node%len(f.nodes)] }
+
+// firstCursor returns the cursor at which a copy begins, unless the node is not of the cluster that was described.
+func (f *follower) firstCursor(ctx context.Context, from origin) (string, error) {
+	cursor, _, err := firstCursor(ctx, f.conn(), f.name)
+	if id := query.ClusterOf(cursor); err == nil && id != from.id() {
+		err = fmt.Errorf("a node in --addr belongs to the cluster %s, and not to %s", id, from.id())
+	}
+	if err != nil {
+		f.node++
+	}
+	return cursor, err
+}
+
 // follow commits the batches of one stream. It returns nil if the table should be opened again.
 func (f *follower) follow(ctx context.Context, t *table) error {
-	reason, err := t.open(ctx, f.unusable)
-	if err != nil {
+	unusable := f.unusable
+	f.unusable = "" // after a failure, another node may accept it
+	if err := t.open(ctx, unusable, func(ctx context.Context) (string, error) { return f.firstCursor(ctx, t.kind.origin) }); err != nil {
 		return err
-	}
-	f.unusable = ""
-	if reason != "" {
-		f.log.Info("copying all entities", slog.String("reason", reason))
 	}
 	f.status.set(t.at)
 	states := converter{t.kind.state, stored.Types{Types: f.types, History: t.kind.history, Kind: f.name}, t.at.layout.Columns}
 	streaming, end := context.WithCancel(ctx)
-	changes := openStream(streaming, f.nodes[f.node%len(f.nodes)], f.name, t.at.cursor)
+	changes := openStream(streaming, f.conn(), f.name, t.at.cursor)
 	defer changes.wait()
 	defer end()
 	for opened := time.Now(); f.kind.Load() == t.kind && (t.at.copying || time.Since(opened) < maxStreamAge); {
 		b, err := changes.next()
-		if err != nil && t.at.cursor != "" && adminclient.ReasonOf(status.Convert(err)) == string(entity.Expired) {
+		if err != nil && adminclient.ReasonOf(status.Convert(err)) == string(entity.Expired) {
 			f.log.Warn("the cluster has refused the cursor", slog.Any("error", err))
 			f.unusable = t.at.cursor
 			return nil
@@ -98,11 +130,8 @@ func (f *follower) follow(ctx context.Context, t *table) error {
 		}
 		before := t.at
 		switch err := t.commit(ctx, b, states); {
-		case errors.Is(err, errGap):
+		case errors.Is(err, errGap), errors.Is(err, errDamaged):
 			return nil
-		case errors.Is(err, errMerge):
-			f.unusable = t.at.cursor
-			return err
 		case err != nil:
 			return err
 		}
@@ -110,20 +139,30 @@ func (f *follower) follow(ctx context.Context, t *table) error {
 		if f.caughtUp && f.cfg.Once {
 			return nil
 		}
+		if obstacle := t.obstacle(); obstacle != nil && (!b.complete.IsZero() || !t.at.copying) {
+			if err := f.failures.note(obstacle, f.log, f.cfg); err != nil {
+				return err
+			}
+		}
+		if t.isUnaltered() {
+			if blocked, err := t.stillBlocked(ctx); !blocked {
+				return err
+			}
+		}
 	}
 	return nil
 }
 
 // committed reports a batch that has moved the table from one progress to the next.
 func (f *follower) committed(before, after progress, b batch) {
-	after.lag = nil
-	if !b.complete.IsZero() {
-		f.caughtUp, after.lag = true, new(time.Since(b.complete))
-	}
-	// The first batch of a stream is empty, and does not show that the shards answer.
-	if after.lag != nil || len(b.entities) > 0 {
+	f.caughtUp = f.caughtUp || after.lag != nil
+	f.refused = after.marks.Refused
+	switch {
+	case after.failure != "":
+		f.status.note(len(b.entities), errors.New(after.failure))
+	case after.lag != nil || len(b.entities) > 0: // the first batch of a stream is empty, and does not show that the shards answer
 		f.failures.end(f.log)
-		f.status.succeed(len(b.entities))
+		f.status.note(len(b.entities), nil)
 	}
 	f.status.set(after)
 	if before.copying {
@@ -137,11 +176,11 @@ func (f *follower) committed(before, after progress, b batch) {
 	}
 }
 
-// standBy waits for as long as another mirror moves the cursor, and reports that one's progress as its own.
+// standBy waits for as long as another mirror moves the cursor, and reports that one's progress and errors
+// as its own.
 func (f *follower) standBy(ctx context.Context, t *table) error {
 	f.log.Info("another process writes this table: standing by")
-	f.failures.end(f.log)
-	f.status.succeed(0)
+	f.failures.worked = true
 	for moved := time.Now(); time.Since(moved) < takeoverAfter && pause.For(ctx, takeoverAfter/10); {
 		reading, cancel := context.WithTimeout(ctx, statementTimeout)
 		at, err := t.read(reading, f.db.pool, "")
@@ -154,6 +193,19 @@ func (f *follower) standBy(ctx context.Context, t *table) error {
 		}
 		t.at = at
 		f.status.set(at)
+		if owner := query.ClusterOf(at.cursor); owner != "" && owner != t.kind.origin.id() {
+			at.failure = fmt.Sprintf("another mirror writes this table from the cluster %s, and not from %s: stop one of the two", owner, t.kind.origin.id())
+		}
+		if at.failure != "" {
+			err := errors.New(at.failure)
+			f.status.note(0, err)
+			if err := f.failures.note(err, f.log, f.cfg); err != nil {
+				return err
+			}
+			continue
+		}
+		f.failures.end(f.log)
+		f.status.note(0, nil)
 		if f.cfg.Once && !at.copying && at.fingerprint == t.kind.fingerprint && at.lag != nil && *at.lag < time.Since(f.began) {
 			f.caughtUp = true
 			break

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -32,9 +34,12 @@ const (
 
 // kind is one deployed version of a kind.
 type kind struct {
-	name    string
-	state   protoreflect.MessageType
-	history *schema.History
+	name   string
+	origin origin
+	// tables and journals name the data of its entities that a mirror leaves out.
+	tables, journals []string
+	state            protoreflect.MessageType
+	history          *schema.History
 	// fingerprint changes with everything that decides how a stored state reads, or when it is purged.
 	fingerprint string
 	// provisional is set while some nodes run another version of the kind, and may still answer with its values.
@@ -64,6 +69,8 @@ func describeKinds(ctx context.Context, conn grpc.ClientConnInterface) (map[stri
 				continue
 			}
 			k := &kind{name: name, history: history, maxGap: unpurgedGap}
+			k.tables = slices.Sorted(maps.Keys(described.GetSchema().GetOptions().GetTables()))
+			k.journals = slices.Sorted(maps.Keys(described.GetSchema().GetJournals()))
 			if described.GetSchema().GetOptions().GetPurgesDeleted() {
 				if contract == nil {
 					guarantee, err := writv1.NewGuaranteeServiceClient(conn).Get(ctx, &writv1.GetGuaranteeRequest{Local: true})
@@ -92,7 +99,21 @@ func describeKinds(ctx context.Context, conn grpc.ClientConnInterface) (map[stri
 			kinds[name] = k
 		}
 	}
+	from := origin(res.GetClusterIds())
+	if len(from) == 0 && len(kinds) > 0 {
+		if from, err = legacyOrigin(ctx, conn, kinds); err != nil {
+			return nil, err
+		}
+	}
+	for _, k := range kinds {
+		k.origin = from
+	}
 	return kinds, nil
+}
+
+// fillsLike reports whether two versions of a kind give a table the same rows.
+func (k *kind) fillsLike(other *kind) bool {
+	return k.fingerprint == other.fingerprint && k.provisional == other.provisional && k.origin.id() == other.origin.id()
 }
 
 func windowOf(contract *writv1.Contract, kind string) time.Duration {

@@ -47,10 +47,16 @@ type Mirror struct {
 	nodes  []grpc.ClientConnInterface
 	began  time.Time
 	copied atomic.Int64
+
+	followers map[string]*follower
+	// admitted is the id of the cluster that was last found to be that of the tables.
+	admitted string
 }
 
 // New returns a mirror that has not connected yet.
-func New(cfg Config) *Mirror { return &Mirror{Status: NewStatus(cfg.MaxLag), cfg: cfg} }
+func New(cfg Config) *Mirror {
+	return &Mirror{Status: NewStatus(cfg.MaxLag), cfg: cfg, followers: map[string]*follower{}}
+}
 
 // Copied returns the number of entities that copies have read so far. It is safe for concurrent use.
 func (m *Mirror) Copied() int64 { return m.copied.Load() }
@@ -62,22 +68,49 @@ func (m *Mirror) Run(ctx context.Context) (err error) {
 		return err
 	}
 	defer m.db.pool.Close()
-	group, running := errgroup.WithContext(ctx)
+	group, running := &errgroup.Group{}, ctx // with Once, a table that fails lets the others catch up
+	if !m.cfg.Once {
+		group, running = errgroup.WithContext(ctx)
+	}
 	group.Go(func() error { return m.supervise(running, group) })
 	err = group.Wait()
+	if err == nil && m.cfg.Once {
+		err = m.retryRefused(ctx)
+	}
 	if err == nil && m.cfg.Once && ctx.Err() != nil {
 		return errors.New("stopped before all tables had caught up: the next run continues from here")
 	}
 	return err
 }
 
+// retryRefused runs the followers with refused rows again, for as long as that helps. A foreign key can refuse a row
+// until another table has caught up.
+func (m *Mirror) retryRefused(ctx context.Context) error {
+	for helped := len(m.followers) > 1; helped; {
+		helped = false
+		for _, f := range m.followers {
+			before := f.refused
+			f.caughtUp = before == 0
+			if err := f.run(ctx); err != nil {
+				return fmt.Errorf("kind %s: %w", f.name, err)
+			}
+			helped = helped || f.refused < before
+		}
+	}
+	return nil
+}
+
 // supervise keeps a follower running for each kind, and tells it of deploys.
 func (m *Mirror) supervise(ctx context.Context, group *errgroup.Group) error {
-	followers := map[string]*follower{}
 	var failed failures
 	for ctx.Err() == nil {
 		kinds, err := m.describe(ctx, !failed.worked)
-		m.setClusterError(err)
+		if err == nil {
+			err = m.admit(ctx, kinds)
+		}
+		if err != nil {
+			m.setClusterError(err)
+		}
 		if err != nil && ctx.Err() == nil {
 			if err := failed.await(ctx, err, m.cfg.Logger, m.cfg); err != nil {
 				return err
@@ -86,15 +119,24 @@ func (m *Mirror) supervise(ctx context.Context, group *errgroup.Group) error {
 		if err != nil {
 			continue
 		}
+		var added []*follower
 		for name, k := range kinds {
-			f := followers[name]
+			f := m.followers[name]
 			if f == nil {
-				followers[name] = m.start(ctx, group, k, failed.worked)
-			} else if old := f.kind.Load(); old == nil || old.fingerprint != k.fingerprint || old.provisional != k.provisional {
+				f = m.newFollower(ctx, name, failed.worked)
+				added = append(added, f)
+			}
+			if old := f.kind.Load(); old == nil || !old.fillsLike(k) {
 				f.kind.Store(k)
 			}
+			f.noteOmissions(k)
 		}
-		for name, f := range followers {
+		// Only now does the status know all tables.
+		m.setClusterError(nil)
+		for _, f := range added {
+			f.start(ctx, group)
+		}
+		for name, f := range m.followers {
 			switch {
 			case kinds[name] != nil:
 			case len(m.cfg.Kinds) > 0:
@@ -104,7 +146,7 @@ func (m *Mirror) supervise(ctx context.Context, group *errgroup.Group) error {
 				f.stop()
 				m.db.noteError(ctx, name, errRemoved)
 				m.remove(name)
-				delete(followers, name)
+				delete(m.followers, name)
 			}
 		}
 		failed.end(m.cfg.Logger)
@@ -138,20 +180,41 @@ func (m *Mirror) describe(ctx context.Context, first bool) (kinds map[string]*ki
 	return kinds, nil
 }
 
-// start starts the follower of a kind. One that starts late never ends the process, so that the others continue.
-func (m *Mirror) start(ctx context.Context, group *errgroup.Group, k *kind, late bool) *follower {
-	ctx, stop := context.WithCancel(ctx)
-	f := &follower{
-		Mirror: m, name: k.name, stop: stop, log: m.cfg.Logger.With(slog.String("kind", k.name)),
-		types: m.cfg.Cluster.Types(ctx), status: m.add(k.name), failures: failures{worked: late},
+// admit refuses a cluster as a whole, before any follower writes, if it is unrelated to that of the tables.
+func (m *Mirror) admit(ctx context.Context, kinds map[string]*kind) error {
+	names := slices.Sorted(maps.Keys(kinds))
+	if len(names) == 0 || kinds[names[0]].origin.id() == m.admitted {
+		return nil
 	}
-	f.kind.Store(k)
+	from := kinds[names[0]].origin
+	for name := range m.followers {
+		if kinds[name] == nil {
+			names = append(names, name)
+		}
+	}
+	err := m.db.admit(ctx, from, names)
+	if err == nil {
+		m.admitted = from.id()
+	}
+	return err
+}
+
+// newFollower adds the follower of a kind. One that starts late never ends the process, so that the others continue.
+func (m *Mirror) newFollower(ctx context.Context, name string, late bool) *follower {
+	m.followers[name] = &follower{
+		Mirror: m, name: name, log: m.cfg.Logger.With(slog.String("kind", name)),
+		types: m.cfg.Cluster.Types(ctx), status: m.add(name), failures: failures{worked: late},
+	}
+	return m.followers[name]
+}
+
+func (f *follower) start(ctx context.Context, group *errgroup.Group) {
+	ctx, f.stop = context.WithCancel(ctx)
 	group.Go(func() error {
-		defer stop()
+		defer f.stop()
 		if err := f.run(ctx); err != nil {
-			return fmt.Errorf("kind %s: %w", k.name, err)
+			return fmt.Errorf("kind %s: %w", f.name, err)
 		}
 		return nil
 	})
-	return f
 }

@@ -52,6 +52,13 @@ type row struct {
 	problems []string
 }
 
+// maxProblem is the most characters that _problems has about one entity.
+const maxProblem = 1000
+
+func (r *row) problem() string {
+	return printable(fmt.Sprintf("%.*s", maxProblem, strings.Join(r.problems, "; ")))
+}
+
 // converter turns states into rows. It is not safe for concurrent use.
 type converter struct {
 	state   protoreflect.MessageType

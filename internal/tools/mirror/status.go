@@ -20,9 +20,10 @@ import (
 type Status struct {
 	maxLag                                   time.Duration
 	lag, copying, problems, entities, errors *prometheus.Desc
+	connected                                *prometheus.Desc
 
 	mu sync.Mutex
-	// clusterError is why the kinds could not be read.
+	// clusterError is why the kinds could not be read, or why their cluster was not admitted.
 	clusterError error
 	tables       map[string]*tableStatus
 }
@@ -43,11 +44,12 @@ func NewStatus(maxLag time.Duration) *Status {
 	desc := func(name, help string) *prometheus.Desc { return prometheus.NewDesc(name, help, []string{"kind"}, nil) }
 	return &Status{
 		maxLag: maxLag, clusterError: errors.New("the mirror is starting"), tables: map[string]*tableStatus{},
-		lag:      desc("writ_mirror_lag_seconds", "Time since the moment up to which a mirror's table has all changes, or since the mirror started if that is not known."),
-		copying:  desc("writ_mirror_copying", "1 while a mirror copies all entities of the kind."),
-		problems: desc("writ_mirror_problems", "Entities with a value that the mirror could not store in PostgreSQL."),
-		entities: desc("writ_mirror_entities_total", "States and deletions that a mirror has committed."),
-		errors:   desc("writ_mirror_errors_total", "Attempts of a mirror that failed, in the cluster or in PostgreSQL."),
+		connected: prometheus.NewDesc("writ_mirror_connected", "1 if a mirror has reached its cluster at the last attempt, and may write its tables.", nil, nil),
+		lag:       desc("writ_mirror_lag_seconds", "Time since the moment up to which a mirror's table has all changes, or since the mirror started if that is not known."),
+		copying:   desc("writ_mirror_copying", "1 while a mirror copies all entities of the kind."),
+		problems:  desc("writ_mirror_problems", "Entities with a value that the mirror could not store in PostgreSQL."),
+		entities:  desc("writ_mirror_entities_total", "States and deletions that a mirror has committed."),
+		errors:    desc("writ_mirror_errors_total", "Attempts of a mirror that failed, in the cluster or in PostgreSQL."),
 	}
 }
 
@@ -79,11 +81,12 @@ func (t *tableStatus) set(at progress) {
 	}
 }
 
-func (t *tableStatus) succeed(entities int) {
+// note counts committed entities. The error says what the table still lacks, or is nil.
+func (t *tableStatus) note(entities int, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.entities += int64(entities)
-	t.err = nil
+	t.err = err
 }
 
 func (t *tableStatus) fail(err error) {
@@ -94,6 +97,13 @@ func (t *tableStatus) fail(err error) {
 }
 
 func (t *tableStatus) lag() time.Duration { return time.Since(cmp.Or(t.complete, t.began)) }
+
+// allFailWith reports whether the last attempt of every table has failed with an error.
+func (s *Status) allFailWith(target error) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !slices.ContainsFunc(slices.Collect(maps.Values(s.tables)), func(t *tableStatus) bool { return !errors.Is(t.err, target) })
+}
 
 // Totals returns the number of tables, and of entities that have a problem.
 func (s *Status) Totals() (tables int, problems int64) {
@@ -134,7 +144,7 @@ func (s *Status) unready() (reasons string) {
 
 // Describe implements prometheus.Collector.
 func (s *Status) Describe(to chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{s.lag, s.copying, s.problems, s.entities, s.errors} {
+	for _, desc := range []*prometheus.Desc{s.connected, s.lag, s.copying, s.problems, s.entities, s.errors} {
 		to <- desc
 	}
 }
@@ -143,13 +153,11 @@ func (s *Status) Describe(to chan<- *prometheus.Desc) {
 func (s *Status) Collect(to chan<- prometheus.Metric) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	asNumber := map[bool]float64{true: 1}
+	to <- prometheus.MustNewConstMetric(s.connected, prometheus.GaugeValue, asNumber[s.clusterError == nil])
 	for kind, t := range s.tables {
-		copying := 0.0
-		if t.copying {
-			copying = 1
-		}
 		to <- prometheus.MustNewConstMetric(s.lag, prometheus.GaugeValue, t.lag().Seconds(), kind)
-		to <- prometheus.MustNewConstMetric(s.copying, prometheus.GaugeValue, copying, kind)
+		to <- prometheus.MustNewConstMetric(s.copying, prometheus.GaugeValue, asNumber[t.copying], kind)
 		to <- prometheus.MustNewConstMetric(s.problems, prometheus.GaugeValue, float64(t.problems), kind)
 		to <- prometheus.MustNewConstMetric(s.entities, prometheus.CounterValue, float64(t.entities), kind)
 		to <- prometheus.MustNewConstMetric(s.errors, prometheus.CounterValue, float64(t.errors), kind)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	writv1 "writ/proto/writ/v1"
@@ -28,14 +29,30 @@ type stream struct {
 	err error
 }
 
-// openStream reads the changes of a kind until ctx ends. Without a cursor, it begins with all existing entities.
+// openStream reads the changes of a kind until ctx ends.
 func openStream(ctx context.Context, conn grpc.ClientConnInterface, kind, cursor string) *stream {
 	s := &stream{batches: make(chan batch, 1)}
 	go func() {
 		defer close(s.batches)
-		s.err = s.receive(ctx, conn, &writv1.WatchRequest{Kind: kind, Cursor: cursor, Existing: true, AllTenants: true})
+		s.err = s.receive(ctx, conn, &writv1.WatchRequest{Kind: kind, Cursor: cursor, AllTenants: true})
 	}()
 	return s
+}
+
+// firstCursor returns the cursor from which a stream delivers all existing entities, and the node's header.
+func firstCursor(ctx context.Context, conn grpc.ClientConnInterface, kind string) (string, metadata.MD, error) {
+	ctx, cancel := context.WithTimeout(ctx, maxSilence)
+	defer cancel()
+	responses, err := writv1.NewCatalogServiceClient(conn).Watch(ctx, &writv1.WatchRequest{Kind: kind, Existing: true, AllTenants: true})
+	if err != nil {
+		return "", nil, err
+	}
+	first, err := responses.Recv() // it has no entities
+	if err != nil {
+		return "", nil, err
+	}
+	header, err := responses.Header()
+	return first.GetCursor(), header, err
 }
 
 func (s *stream) receive(ctx context.Context, conn grpc.ClientConnInterface, req *writv1.WatchRequest) error {

@@ -1,26 +1,29 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-
-	writv1 "writ/proto/writ/v1"
 )
 
-// maxValues bounds the values that are decoded at a time. The size of a batch does not, because defaults take no
-// space in it.
-const maxValues = 50_000
+const (
+	// unaltered is appended to the stored fingerprint while readers keep the table from getting that version's columns.
+	unaltered = " unaltered"
+	// reasonEmpty is the reason for a copy that only confirms that a kind has no entities, unless it has some.
+	reasonEmpty = "the table is empty"
+)
 
 var (
 	errConflict = errors.New("another process has moved the cursor")
 	errGap      = errors.New("the stream may have missed entities that were purged")
-	errMerge    = errors.New("PostgreSQL has refused the copy")
+	errDamaged  = errors.New("a table was changed in PostgreSQL")
+	errTaken    = errors.New("is not a mirror's table: rename it, or choose another --schema")
 )
 
 // progress is a kind's row in the table _cursors.
@@ -30,14 +33,46 @@ type progress struct {
 	cursor   string
 	// gap is the time for which the stream may not have delivered deletions.
 	gap time.Duration
-	// copying is set while the stream's rows go to the staging table.
+	// copying is set while the stream's rows go to the pending table.
 	copying     bool
 	fingerprint string
 	provisional bool
 	layout      layout
+	marks       marks
 	// lag is nil until the table has been complete.
 	lag      *time.Duration
 	problems int64
+	// failure is the error of the last attempt, if it had one.
+	failure string
+}
+
+// marks is what a commit notes to recognize its cluster and its tables. It shares the column "layout", because
+// a new column would have to wait for the readers of _cursors.
+type marks struct {
+	// Revision differs from that of the progress if a mirror of 0.7.0 has written since.
+	Revision int64  `json:"revision"`
+	Lineage  string `json:"lineage"`
+	// File and PendingFile are those of the [shape].
+	File        uint32 `json:"file"`
+	PendingFile uint32 `json:"pending_file"`
+	// Filled is set if the table has a row.
+	Filled bool `json:"filled"`
+	// Refused is the number of rows in the pending table, except during a copy.
+	Refused int64 `json:"refused"`
+}
+
+// damage says how users have changed the tables so that only a copy can repair them, or is empty.
+func (p progress) damage(now shape) string {
+	types := now.types()
+	switch {
+	case !now.IsTable || slices.ContainsFunc(p.layout.Columns, func(c column) bool { return types[c.Name] != c.Type }):
+		return "a table or column was changed in PostgreSQL"
+	case (p.copying || p.marks.Refused > 0) && now.PendingFile != p.marks.PendingFile:
+		return "the pending rows were removed in PostgreSQL"
+	case !p.copying && (now.file != p.marks.File || (p.marks.Filled && !now.filled)):
+		return "the table was emptied or rewritten in PostgreSQL"
+	}
+	return ""
 }
 
 // table is the table of one kind. It is not safe for concurrent use.
@@ -45,11 +80,28 @@ type table struct {
 	db   *database
 	kind *kind
 	// at is what this process last read or wrote.
-	at progress
+	at  progress
+	log *slog.Logger
+
+	retries retries
+	// blockers are the transactions that have kept the table from being altered.
+	blockers []holder
+	// refusedCopy says why the last merge was undone.
+	refusedCopy error
 }
 
-func (t *table) name() string    { return t.db.name(shorten(t.kind.name)) }
-func (t *table) staging() string { return t.db.name(shorten("_copy_" + t.kind.name)) }
+func (t *table) name() string        { return t.db.name(shorten(t.kind.name)) }
+func (t *table) pendingName() string { return t.db.name(shorten("_pending_" + t.kind.name)) }
+
+func (t *table) isUnaltered() bool { return t.at.fingerprint == t.kind.fingerprint+unaltered }
+
+// obstacle says why the table is incomplete although its commits succeed, or is nil.
+func (t *table) obstacle() error {
+	if t.isUnaltered() {
+		return fmt.Errorf("%s gets changes only in its existing columns: altering it waits for a lock of %s", t.name(), describeHolders(t.blockers))
+	}
+	return t.refusedCopy
+}
 
 // queryer is a transaction or a pool.
 type queryer interface {
@@ -58,9 +110,9 @@ type queryer interface {
 
 // read returns the stored progress. The suffix ends the query.
 func (t *table) read(ctx context.Context, from queryer, suffix string) (p progress, err error) {
-	err = from.QueryRow(ctx, `SELECT revision, cursor, clock_timestamp() - cursor_time, copying, fingerprint, provisional, layout,
-		clock_timestamp() - complete_at, problems FROM `+t.db.name("_cursors")+` WHERE kind = $1 `+suffix, t.kind.name).
-		Scan(&p.revision, &p.cursor, &p.gap, &p.copying, &p.fingerprint, &p.provisional, &p.layout, &p.lag, &p.problems)
+	err = from.QueryRow(ctx, `SELECT revision, cursor, clock_timestamp() - cursor_time, copying, fingerprint, provisional, layout, layout,
+		clock_timestamp() - complete_at, problems, coalesce(error, '') FROM `+t.db.name("_cursors")+` WHERE kind = $1 `+suffix, t.kind.name).
+		Scan(&p.revision, &p.cursor, &p.gap, &p.copying, &p.fingerprint, &p.provisional, &p.layout, &p.marks, &p.lag, &p.problems, &p.failure)
 	return p, err
 }
 
@@ -77,12 +129,14 @@ func (t *table) lock(ctx context.Context, tx pgx.Tx) (progress, error) {
 func (t *table) tooLong(gap time.Duration) bool { return gap > t.kind.maxGap || gap < -time.Second }
 
 // open reads the progress, and creates or alters the table. If the stream cannot continue from the stored cursor,
-// or if that is the cursor "unusable", it begins a copy and returns the reason.
-func (t *table) open(ctx context.Context, unusable string) (reason string, err error) {
+// or if that is the cursor "unusable", it begins a copy from the cursor that "first" returns.
+func (t *table) open(ctx context.Context, unusable string, first func(context.Context) (string, error)) error {
 	if err := t.db.create(ctx); err != nil {
-		return "", err
+		return err
 	}
-	err = t.db.transact(ctx, func(tx pgx.Tx) error {
+	var reason string
+	var taken error
+	err := t.db.transact(ctx, func(tx pgx.Tx) (err error) {
 		if _, err := tx.Exec(ctx, "INSERT INTO "+t.db.name("_cursors")+" (kind, table_name) VALUES ($1, $2) ON CONFLICT DO NOTHING",
 			t.kind.name, shorten(t.kind.name)); err != nil {
 			return err
@@ -90,180 +144,110 @@ func (t *table) open(ctx context.Context, unusable string) (reason string, err e
 		if t.at, err = t.read(ctx, tx, "FOR UPDATE"); err != nil {
 			return err
 		}
-		change := alteration{tx: tx, table: t.name()}
-		if change.existing, err = columnTypes(ctx, tx, t.name()); err != nil {
+		if !t.kind.origin.mayWrite(t.at.cursor, t.at.marks.Lineage) {
+			return t.db.unrelated(t.kind.origin, t.at.cursor, t.kind.name)
+		}
+		now, err := t.inspect(ctx, tx)
+		if err != nil {
 			return err
 		}
-		staged, err := columnTypes(ctx, tx, t.staging())
-		switch at := t.at; {
-		case err != nil:
-			return err
-		case at.fingerprint == "" && len(change.existing) > 0:
-			return &setupError{fmt.Errorf("%s exists, and is not a mirror's table: rename it, or choose another --schema", t.name())}
-		case at.fingerprint == "":
-			reason = "the table is new"
-		case at.fingerprint != t.kind.fingerprint || (at.provisional && !t.kind.provisional):
-			reason = "a deploy has changed the kind"
-		case len(change.existing) == 0 || !change.fits(at.layout) || (at.copying && len(staged) == 0):
-			reason = "a table or column was changed in PostgreSQL"
-		case at.cursor == "" && !at.copying:
-			reason = "the cursor was cleared"
-		case at.cursor != "" && at.cursor == unusable:
-			reason = "the cursor is no longer valid"
-		case t.tooLong(at.gap):
-			reason = errGap.Error()
-		default:
-			return nil
+		if now.Exists && (!now.IsTable || t.at.fingerprint == "") {
+			taken = fmt.Errorf("%s exists, and %w", t.name(), errTaken)
+			return nil // the kind's row commits, so that _status can show the error
 		}
-		return t.beginCopy(ctx, change)
+		if reason, err = t.reasonToCopy(ctx, tx, now, unusable); err != nil || (reason == "" && !t.isUnaltered()) {
+			return err
+		}
+		cursor, err := first(ctx)
+		if err != nil {
+			return err
+		}
+		columns, altered, err := t.alter(ctx, tx, now)
+		if err != nil || (reason == "" && !altered) {
+			return err
+		}
+		reason = cmp.Or(reason, "the table has got its new columns")
+		return t.beginCopy(ctx, tx, now, cursor, columns, altered)
 	})
-	return reason, err
-}
-
-// columnTypes returns the columns of a table, or none if it does not exist.
-func columnTypes(ctx context.Context, tx pgx.Tx, table string) (types map[string]sqlType, err error) {
-	err = tx.QueryRow(ctx, `SELECT coalesce(jsonb_object_agg(attname, format_type(atttypid, NULL)), '{}') FROM pg_attribute
-		WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped`, table).Scan(&types)
-	return types, err
-}
-
-func (t *table) beginCopy(ctx context.Context, change alteration) (err error) {
-	tx := change.tx
-	// While ALTER TABLE waits for a long query, it blocks all other readers. So it gives up, and is retried.
-	statements := "SET LOCAL lock_timeout = '1s'; SET LOCAL statement_timeout = 0; DROP TABLE IF EXISTS " + t.staging()
-	if len(change.existing) == 0 {
-		statements += "; CREATE TABLE " + t.name() + " (tenant text, id text, version bigint NOT NULL, PRIMARY KEY (tenant, id))"
-		change.existing, t.at.lag = map[string]sqlType{"tenant": typeText, "id": typeText, "version": typeBigint}, nil
+	if err == nil && reason != "" && reason != reasonEmpty {
+		t.log.Info("copying all entities", slog.String("reason", reason))
 	}
-	if _, err := tx.Exec(ctx, statements); err != nil {
+	return cmp.Or(err, taken)
+}
+
+// reasonToCopy says why the stream cannot continue from the stored cursor, or is empty.
+func (t *table) reasonToCopy(ctx context.Context, tx pgx.Tx, now shape, unusable string) (string, error) {
+	switch at := t.at; {
+	case at.fingerprint == "":
+		return "the table is new", nil
+	case (at.fingerprint != t.kind.fingerprint && !t.isUnaltered()) || (at.provisional && !t.kind.provisional):
+		return "a deploy has changed the kind", nil
+	case at.cursor == "":
+		return "the cursor was cleared", nil
+	case at.cursor == unusable:
+		return "the cursor is no longer valid", nil
+	case t.tooLong(at.gap):
+		return errGap.Error(), nil
+	case at.marks.Revision != at.revision && now.IsTable:
+		if reason, err := t.adopt(ctx, tx, now); reason != "" || err != nil {
+			return reason, err
+		}
+	}
+	return t.at.damage(now), nil
+}
+
+// alter creates the table or gives it the kind's columns, and returns its layout. If readers prevent that, it
+// returns false, and the layout that makes the best of the existing columns.
+func (t *table) alter(ctx context.Context, tx pgx.Tx, now shape) (columns layout, altered bool, err error) {
+	if !now.Exists {
+		if _, err := tx.Exec(ctx, "CREATE TABLE "+t.name()+" (tenant text, id text, version bigint NOT NULL, PRIMARY KEY (tenant, id))"); err != nil {
+			return layout{}, false, err
+		}
+		if now, err = t.inspect(ctx, tx); err != nil {
+			return layout{}, false, err
+		}
+	}
+	// While ALTER TABLE waits for a long query, it blocks all other readers. So it gives up sooner than other statements.
+	if _, err := tx.Exec(ctx, "SET LOCAL lock_timeout = '1s'; SET LOCAL statement_timeout = 0"); err != nil {
+		return layout{}, false, err
+	}
+	change := alteration{tx: tx, table: t.name(), existing: now, log: t.log}
+	err = savepoint(ctx, tx, func() (err error) {
+		columns, err = change.apply(ctx, t.at.layout, t.kind.state.Descriptor())
 		return err
+	})
+	if !hasCode(err, lockNotAvailable) {
+		return columns, true, err
 	}
-	columns, err := change.apply(ctx, t.at.layout, t.kind.state.Descriptor())
+	t.blockers, err = t.users(ctx, tx)
+	return change.without(t.at.layout, t.kind.state.Descriptor()), false, err
+}
+
+func (t *table) beginCopy(ctx context.Context, tx pgx.Tx, now shape, cursor string, columns layout, altered bool) (err error) {
+	rows := pending{tx, t.pendingName()}
+	if now.PendingFile == 0 {
+		now.PendingFile, err = rows.create(ctx)
+	} else {
+		err = rows.reset(ctx)
+	}
 	if err != nil {
-		return err
-	}
-	// With the user's indexes and constraints, the staging table refuses a row before the merge would.
-	if _, err := tx.Exec(ctx, fmt.Sprintf("CREATE TABLE %s (LIKE %s INCLUDING ALL)", t.staging(), t.name())); err != nil {
 		return err
 	}
 	if _, err := tx.Exec(ctx, "DELETE FROM "+t.db.name("_problems")+" WHERE kind = $1", t.kind.name); err != nil {
 		return err
 	}
-	t.at = progress{revision: t.at.revision + 1, copying: true, layout: columns, lag: t.at.lag}
-	_, err = tx.Exec(ctx, "UPDATE "+t.db.name("_cursors")+` SET revision = $2, cursor = '', cursor_time = clock_timestamp(), copying = true,
-		fingerprint = $3, provisional = $4, layout = $5, problems = 0, complete_at = CASE WHEN $6 THEN complete_at END WHERE kind = $1`,
-		t.kind.name, t.at.revision, t.kind.fingerprint, t.kind.provisional, columns, t.at.lag != nil)
-	return err
-}
-
-// batch is a part of a change stream.
-type batch struct {
-	entities []*writv1.Entity
-	bytes    int
-	cursor   string
-	// complete is the time up to which the stream has delivered all changes. It is zero until it has caught up.
-	complete time.Time
-}
-
-// commit stores a batch together with its cursor. The first complete batch also ends a copy.
-func (t *table) commit(ctx context.Context, b batch, states converter) error {
-	complete := !b.complete.IsZero()
-	merges := t.at.copying && complete
-	if !merges {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, statementTimeout)
-		defer cancel()
+	next := progress{revision: t.at.revision + 1, cursor: cursor, copying: true, fingerprint: t.kind.fingerprint, layout: columns}
+	next.marks = marks{Revision: next.revision, Lineage: t.kind.origin.lineage(), PendingFile: now.PendingFile}
+	if now.filled { // readers still see the former rows
+		next.lag = t.at.lag
 	}
-	var next progress
-	err := t.db.transact(ctx, func(tx pgx.Tx) (err error) {
-		if next, err = t.lock(ctx, tx); err != nil {
-			return err
-		}
-		// A copy that has taken too long is still merged, or it might never be. The next commit then begins another.
-		missed := t.tooLong(next.gap)
-		if missed && !next.copying {
-			return errGap
-		}
-		w := writer{tx: tx, table: t.name(), columns: next.layout.Columns}
-		if next.copying {
-			w.table = t.staging()
-		}
-		for entities := range slices.Chunk(b.entities, max(1, maxValues/(1+len(w.columns)))) {
-			rows := states.rows(entities)
-			if err := w.write(ctx, rows); err != nil {
-				return err
-			}
-			if next.problems, err = t.report(ctx, tx, rows, next.problems); err != nil {
-				return err
-			}
-		}
-		if merges {
-			if err := t.merge(ctx, tx); err != nil {
-				return err
-			}
-		}
-		var lag *time.Duration
-		if complete {
-			lag = new(max(0, time.Since(b.complete)))
-		}
-		next.revision++
-		next.cursor = b.cursor
-		next.copying = next.copying && !merges
-		_, err = tx.Exec(ctx, "UPDATE "+t.db.name("_cursors")+` SET revision = $2, cursor = $3, copying = $4, problems = $5, error = NULL,
-			complete_at = coalesce(clock_timestamp() - $6::interval, complete_at),
-			cursor_time = coalesce(CASE WHEN NOT $7 THEN clock_timestamp() - $6::interval END, cursor_time) WHERE kind = $1`,
-			t.kind.name, next.revision, next.cursor, next.copying, next.problems, lag, missed)
-		return err
-	})
-	if err == nil {
-		t.at = next
+	if !altered {
+		next.fingerprint += unaltered
 	}
-	return err
-}
-
-// report replaces the problems of the rows' entities. It returns the new number of entities that have one.
-func (t *table) report(ctx context.Context, tx pgx.Tx, rows []*row, count int64) (int64, error) {
-	var all, troubled keyArrays
-	var problems []string
-	for _, r := range rows {
-		if count > 0 {
-			all.add(r.key)
-		}
-		if len(r.problems) > 0 {
-			troubled.add(r.key)
-			problems = append(problems, printable(fmt.Sprintf("%.1000s", strings.Join(r.problems, "; "))))
-		}
-	}
-	table := t.db.name("_problems")
-	if len(all.ids) > 0 {
-		done, err := tx.Exec(ctx, "DELETE FROM "+table+" WHERE kind = $1 AND (tenant, id) IN (SELECT * FROM unnest($2::text[], $3::text[]))",
-			t.kind.name, all.tenants, all.ids)
-		if err != nil {
-			return 0, err
-		}
-		count -= done.RowsAffected()
-	}
-	if len(problems) == 0 {
-		return count, nil
-	}
-	done, err := tx.Exec(ctx, "INSERT INTO "+table+" SELECT $1, * FROM unnest($2::text[], $3::text[], $4::text[]) ON CONFLICT DO NOTHING",
-		t.kind.name, troubled.tenants, troubled.ids, problems)
-	return count + done.RowsAffected(), err
-}
-
-// merge makes the table equal to the staging table, and drops that. It writes only the rows that differ, and
-// does not block readers. Rows are compared as text, because 1.0 and 1.00 are equal as numbers.
-func (t *table) merge(ctx context.Context, tx pgx.Tx) error {
-	columns := t.at.layout.Columns
-	_, err := tx.Exec(ctx, fmt.Sprintf(`SET LOCAL statement_timeout = 0; ANALYZE %[2]s (tenant, id);
-		DELETE FROM %[1]s t WHERE NOT EXISTS (SELECT FROM %[2]s s WHERE s.tenant = t.tenant AND s.id = t.id);
-		INSERT INTO %[1]s (tenant, id, %[3]s) SELECT s.tenant, s.id, %[4]s FROM %[2]s s LEFT JOIN %[1]s t ON s.tenant = t.tenant AND s.id = t.id
-			WHERE t.id IS NULL OR ROW(%[4]s)::text <> ROW(%[5]s)::text %[6]s;
-		DROP TABLE %[2]s`,
-		t.name(), t.staging(), columnList("", columns), columnList("s.", columns), columnList("t.", columns), onConflict(columns)))
-	if isRefusal(err) { // an index or constraint was added during the copy
-		return fmt.Errorf("%w: %w", errMerge, err)
-	}
+	t.at = next
+	_, err = tx.Exec(ctx, "UPDATE "+t.db.name("_cursors")+` SET revision = $2, cursor = $3, cursor_time = clock_timestamp(), copying = true,
+		fingerprint = $4, provisional = $5, layout = $6::jsonb || $7::jsonb, problems = 0, complete_at = CASE WHEN $8 THEN complete_at END WHERE kind = $1`,
+		t.kind.name, next.revision, cursor, next.fingerprint, t.kind.provisional, columns, next.marks, next.lag != nil)
 	return err
 }
 

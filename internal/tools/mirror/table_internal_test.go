@@ -3,13 +3,18 @@
 package mirror
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/bufbuild/protocompile"
+	"github.com/jackc/pgx/v5/pgconn"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
@@ -36,20 +41,23 @@ func opened(t *testing.T, db *database, name, fields string) *table {
 	})}
 	files, err := compiler.Compile(t.Context(), "s.proto")
 	must(t, err)
-	table := &table{db: db, kind: &kind{name: name, state: dynamicpb.NewMessageType(files[0].Messages().Get(0)), fingerprint: fields, maxGap: time.Hour}}
-	_, err = table.open(t.Context(), "")
-	must(t, err)
+	k := &kind{name: name, origin: origin{"c"}, state: dynamicpb.NewMessageType(files[0].Messages().Get(0)), fingerprint: fields, maxGap: time.Hour}
+	table := &table{db: db, kind: k, log: slog.New(slog.DiscardHandler), retries: retries{eager: true}}
+	must(t, table.open(t.Context(), "", func(context.Context) (string, error) { return "same", nil }))
 	return table
 }
 
-// put commits a complete batch with one entity.
-func put(t *testing.T, to *table, id, state string) error {
+// put commits a complete batch. It takes pairs of an id and a state, which is empty for a deletion.
+func put(t *testing.T, to *table, pairs ...string) error {
 	t.Helper()
-	m := to.kind.state.New().Interface()
-	must(t, protojson.Unmarshal([]byte(state), m))
-	packed, err := anypb.New(m)
-	must(t, err)
-	b := batch{entities: []*writv1.Entity{{Tenant: "t", Id: id, Version: 1, State: packed}}, cursor: "same", complete: time.Now()}
+	b := batch{cursor: "same", complete: time.Now()}
+	for pair := range slices.Chunk(pairs, 2) {
+		m := to.kind.state.New().Interface()
+		must(t, protojson.Unmarshal([]byte(cmp.Or(pair[1], "{}")), m))
+		packed, err := anypb.New(m)
+		must(t, err)
+		b.entities = append(b.entities, &writv1.Entity{Tenant: "t", Id: pair[0], Version: 1, State: packed, Deleted: pair[1] == ""})
+	}
 	return to.commit(t.Context(), b, converter{to.kind.state, stored.Types{Types: protoregistry.GlobalTypes}, to.at.layout.Columns})
 }
 
@@ -96,6 +104,87 @@ func TestTable(t *testing.T) {
 		}
 	})
 
+	rows := func(t *testing.T, query, want string) {
+		t.Helper()
+		if got := strings.Join(server.Query(t, query), " "); got != want {
+			t.Errorf("%s gives %s, want %s", query, got, want)
+		}
+	}
+
+	t.Run("rows exchange unique values beside one that does not fit", func(t *testing.T) {
+		to := opened(t, db, "swapped", "int32 n = 1;")
+		must(t, put(t, to, "a", `{"n": 1}`, "b", `{"n": 2}`, "c", `{"n": 3}`))
+		server.Query(t, `ALTER TABLE swapped ADD UNIQUE (n), ALTER n SET NOT NULL, ADD CHECK (n < 9), ADD "it's" text,
+			ADD serial int GENERATED ALWAYS AS IDENTITY, ADD twice bigint GENERATED ALWAYS AS (2 * n) STORED; UPDATE swapped SET "it's" = id || serial`)
+		to = opened(t, db, "swapped", "int32 n = 1;") // the table was rewritten
+		must(t, put(t, to, "a", `{"n": 2}`, "c", `{"n": 9}`, "b", `{"n": 1}`))
+		rows(t, `SELECT id, twice, "it's" = id || serial FROM swapped ORDER BY 1`, "a|4|t b|2|t")
+		rows(t, "SELECT id, left(problem, 22) FROM _problems WHERE kind = 'swapped'", "c|the entity is left out")
+		to = opened(t, db, "swapped", "int32 n = 1; bool added = 2;")
+		must(t, put(t, to, "a", `{"n": 1}`, "b", `{"n": 2}`, "c", `{"n": 3}`))
+		rows(t, `SELECT id, n, "it's" = id || serial FROM swapped ORDER BY 1`, "a|1|t b|2|t c|3|t")
+		rows(t, "SELECT count(*), to_regclass('_pending_swapped') FROM _problems WHERE kind = 'swapped'", "0|")
+	})
+
+	t.Run("foreign keys delay rows and deletions, and lose nothing", func(t *testing.T) {
+		parent, child := opened(t, db, "parent", "int32 n = 1;"), opened(t, db, "child", "string parent = 1;")
+		must(t, errors.Join(put(t, parent), put(t, child)))
+		server.Query(t, "ALTER TABLE child ADD FOREIGN KEY (tenant, parent) REFERENCES parent")
+		must(t, errors.Join(put(t, child, "c", `{"parent": "p"}`), put(t, parent, "p", `{"n": 1}`), put(t, child), put(t, parent, "p", "")))
+		rows(t, "SELECT parent, n, kind FROM child, parent, _problems WHERE _problems.id = 'p'", "p||parent")
+		must(t, errors.Join(put(t, child, "c", ""), put(t, parent)))
+		rows(t, "SELECT count(*) FROM parent", "0")
+
+		must(t, put(t, parent, "p", `{"n": 1}`))
+		server.Query(t, `ALTER TABLE parent ALTER n SET NOT NULL, ADD CHECK (n < 9);
+			CREATE TABLE notes (tenant text, id text, FOREIGN KEY (tenant, id) REFERENCES parent ON DELETE CASCADE); INSERT INTO notes VALUES ('t', 'p')`)
+		must(t, put(t, parent, "p", `{"n": 9}`))
+		rows(t, "SELECT left(problem, 19) FROM notes JOIN _problems USING (id)", "the row is outdated")
+	})
+
+	t.Run("a constraint does not empty a table", func(t *testing.T) {
+		must(t, put(t, opened(t, db, "kept", "string fax = 1;"), "a", `{"fax": "1"}`, "b", `{"fax": "2"}`))
+		server.Query(t, "ALTER TABLE kept ALTER fax SET NOT NULL, ADD CONSTRAINT given CHECK (fax IS NOT NULL)")
+		to := opened(t, db, "kept", "bool b = 2;")
+		must(t, put(t, to, "a", "{}"))
+		rows(t, "SELECT id, fax, copying, error LIKE '%empty%given%' FROM kept, _status WHERE kind = 'kept'", "a|1|t|t")
+		server.Query(t, "ALTER TABLE kept DROP CONSTRAINT given")
+		must(t, put(t, to))
+		rows(t, "SELECT id, fax, copying, error FROM kept, _status WHERE kind = 'kept'", "a||f|")
+	})
+
+	t.Run("a deploy beside a long query", func(t *testing.T) {
+		const fields = "string renamed = 1; int32 added = 3;"
+		must(t, put(t, opened(t, db, "read", "string a = 1; string b = 2;"), "a", `{"a": "old", "b": "old"}`))
+		reader, err := db.pool.Begin(t.Context())
+		must(t, err)
+		defer func() { _ = reader.Rollback(t.Context()) }()
+		_, err = reader.Exec(t.Context(), "TABLE read")
+		must(t, err)
+		to := opened(t, db, "read", fields)
+		must(t, put(t, to, "a", `{"renamed": "new", "added": 1}`))
+		expect(t, "read", `"a":"new","b":null`)
+		rows(t, fmt.Sprintf("SELECT error LIKE '%%process %d %%' FROM _status WHERE kind = 'read'", reader.Conn().PgConn().PID()), "t")
+		for _, want := range []bool{true, false} {
+			if blocked, err := to.stillBlocked(t.Context()); blocked != want || err != nil {
+				t.Errorf("blocked: %v, %v", blocked, err)
+			}
+			_ = reader.Rollback(t.Context())
+		}
+		must(t, put(t, opened(t, db, "read", fields), "a", `{"renamed": "new", "added": 1}`))
+		expect(t, "read", `"renamed":"new","b":null,"added":1`)
+	})
+
+	t.Run("a table of 0.7.0 is copied only if it is incomplete", func(t *testing.T) {
+		for _, damage := range []string{"", "TRUNCATE old", "INSERT INTO _problems VALUES ('old', 't', 'a', '(SQLSTATE 23505)')"} {
+			must(t, put(t, opened(t, db, "old", "bool b = 1;"), "a", "{}"))
+			server.Query(t, "UPDATE _cursors SET layout = layout - ARRAY['revision', 'lineage', 'file', 'filled'] WHERE kind = 'old'; "+damage)
+			if copying := opened(t, db, "old", "bool b = 1;").at.copying; copying != (damage != "") {
+				t.Errorf("after %q, copying is %v", damage, copying)
+			}
+		}
+	})
+
 	t.Run("deploys", func(t *testing.T) {
 		for i, step := range []struct{ fields, state, want string }{
 			{"string a = 1; string b = 2;", `{"a": "1", "b": "2"}`, `"a":"1","b":"2"`},
@@ -123,6 +212,14 @@ func TestValuesThatDoNotFitAreRefused(t *testing.T) {
 	} {
 		if got, err := valueOf([]byte(value), to); err == nil || got.Valid {
 			t.Errorf("%s as %s: %v, %v", value, to, got, err)
+		}
+	}
+}
+
+func TestOnlyAPoolersRefusalsNeedAnOperator(t *testing.T) {
+	for message, want := range map[string]bool{"SASL authentication failed": true, "no such database: x": true, "query_wait_timeout": false} {
+		if got := needsOperator(&pgconn.PgError{Code: protocolViolation, Message: message}); got != want {
+			t.Errorf("%s: %v", message, got)
 		}
 	}
 }

@@ -3790,7 +3790,10 @@ type GetSchemaHistoryResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	History *SchemaHistory         `protobuf:"bytes,1,opt,name=history,proto3" json:"history,omitempty"`
 	// The cluster's active format.
-	Format        uint32 `protobuf:"varint,2,opt,name=format,proto3" json:"format,omitempty"`
+	Format uint32 `protobuf:"varint,2,opt,name=format,proto3" json:"format,omitempty"`
+	// The ids of the clusters that this one was restored from, the oldest first, and then its own. Nodes of
+	// 0.7.0 send none.
+	ClusterIds    []string `protobuf:"bytes,3,rep,name=cluster_ids,json=clusterIds,proto3" json:"cluster_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3837,6 +3840,13 @@ func (x *GetSchemaHistoryResponse) GetFormat() uint32 {
 		return x.Format
 	}
 	return 0
+}
+
+func (x *GetSchemaHistoryResponse) GetClusterIds() []string {
+	if x != nil {
+		return x.ClusterIds
+	}
+	return nil
 }
 
 // KindRecord is how format 5 stores the schema of a compiled kind.
@@ -9149,10 +9159,12 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"3\n" +
 	"\x17GetSchemaHistoryRequest\x12\x18\n" +
-	"\acurrent\x18\x01 \x01(\bR\acurrent\"i\n" +
+	"\acurrent\x18\x01 \x01(\bR\acurrent\"\x8a\x01\n" +
 	"\x18GetSchemaHistoryResponse\x125\n" +
 	"\ahistory\x18\x01 \x01(\v2\x1b.writ.node.v1.SchemaHistoryR\ahistory\x12\x16\n" +
-	"\x06format\x18\x02 \x01(\rR\x06format\"\xbf\x02\n" +
+	"\x06format\x18\x02 \x01(\rR\x06format\x12\x1f\n" +
+	"\vcluster_ids\x18\x03 \x03(\tR\n" +
+	"clusterIds\"\xbf\x02\n" +
 	"\n" +
 	"KindRecord\x120\n" +
 	"\x06schema\x18\x01 \x01(\v2\x18.writ.node.v1.KindSchemaR\x06schema\x12\x1a\n" +
