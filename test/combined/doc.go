@@ -3,7 +3,7 @@
 //
 // The nodes host an application that uses every feature. Clients use it continuously, while a seed
 // chooses a list of actions: faults, clock steps, deploys, and what an operator does. The test looks
-// at the cluster only as clients, operators and external receivers can.
+// at the cluster only as clients, operators and external receivers can, except that it checks each commit of a saga.
 //
 // Two tables define the test. [allFeatures] lists the parts of the application, each with its
 // clients, its deployable options, its advised repairs and its checks. [allActions] lists the

@@ -142,6 +142,7 @@ func (w *world) simulate() {
 		}
 	}
 	w.repeatBatches()
+	w.watchSagas()
 	w.watchPoints()
 }
 

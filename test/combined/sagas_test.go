@@ -37,6 +37,8 @@ const (
 type sagas struct {
 	defaults
 	w *world
+	// onUndone and onAbandoned say which optional handlers the tours of this run have.
+	onUndone, onAbandoned bool
 
 	mu       sync.Mutex
 	tours    []*tour
@@ -45,7 +47,8 @@ type sagas struct {
 }
 
 func newSagas(w *world) *sagas {
-	return &sagas{w: w, bookings: map[string]*booking{}, calls: map[string]*airlineCall{}}
+	r := random(w.seed, "handlers of sagas")
+	return &sagas{w: w, onUndone: r.IntN(2) == 0, onAbandoned: r.IntN(2) == 0, bookings: map[string]*booking{}, calls: map[string]*airlineCall{}}
 }
 
 func stepsRenamed() option[bool] {
@@ -145,9 +148,14 @@ func (s *sagas) tourKind(r release) entity.Definer {
 		} else if b.hotel != "" {
 			request = bookRoom.Request(b.hotel, &v1.Request{Cause: b.name})
 		}
+		if b.timeout {
+			request = request.Timeout(tourDeadline / 2)
+		}
 		switch {
 		case b.style == irreversible:
 			return request.Irreversible()
+		case b.style == harmless && b.timeout && b.giveUp:
+			return request.Harmless().GiveUp()
 		case b.style == harmless:
 			return request.Harmless()
 		case b.style == byReference:
@@ -162,6 +170,11 @@ func (s *sagas) tourKind(r release) entity.Definer {
 		}
 		return request.UndoWith(refund)
 	}
+	recovery := entity.NewRecovery(saga, "recovery")
+	recovery.Handle(func(c *entity.Context, _ *v1.Desk, why *entity.Rejection) (*entity.Next, error) {
+		s.running(saga.Command(c).GetCause())
+		return nil, why
+	})
 	var booked []entity.Step[*v1.Desk, []*v1.Mark]
 	var woken []entity.Step[*v1.Desk, *emptypb.Empty]
 	run := func(c *entity.Context, d *v1.Desk, cmd *v1.Request, i int) (*entity.Next, error) {
@@ -184,12 +197,15 @@ func (s *sagas) tourKind(r release) entity.Definer {
 		for _, b := range t.steps[i].bookings {
 			requests = append(requests, requestOf(b))
 		}
+		if t.steps[i].recovers {
+			return entity.All(requests, booked[i]).Otherwise(recovery), nil
+		}
 		return entity.All(requests, booked[i]), nil
 	}
 	saga.Start(func(c *entity.Context, d *v1.Desk, cmd *v1.Request) (*entity.Next, error) {
 		tally(&d.Requested, cmd.GetCause(), 1)
 		next, err := run(c, d, cmd, 0)
-		if c.Caller().Entity.Kind == "" { // a child relies on its parent's deadline
+		if s.running(cmd.GetCause()).deadline {
 			next = next.Deadline(tourDeadline)
 		}
 		return next.Label(cmd.GetCause()), err
@@ -208,13 +224,15 @@ func (s *sagas) tourKind(r release) entity.Definer {
 			return run(c, d, saga.Command(c), i+1)
 		})
 	}
-	saga.OnUndone(func(c *entity.Context, d *v1.Desk, why *entity.Rejection) error {
-		if why.Reason == entity.CallKeyUsed {
-			s.w.count(sagaKeyRefused)
-		}
-		tally(&d.Approved, s.running(saga.Command(c).GetCause()).cause+undoneMark, 1)
-		return nil
-	})
+	if s.onUndone {
+		saga.OnUndone(func(c *entity.Context, d *v1.Desk, _ *entity.Rejection) error {
+			tally(&d.Approved, s.running(saga.Command(c).GetCause()).cause+undoneMark, 1)
+			return nil
+		})
+	}
+	if s.onAbandoned {
+		saga.OnAbandoned(func(*entity.Context, *v1.Desk, *entity.Rejection) error { return nil })
+	}
 	entity.Handle(k, func(c *entity.Context, _ *v1.Desk, cmd *v1.Post) (*v1.Post, error) {
 		if cmd.GetRefuse() {
 			saga.Cancel(c, cmd.GetCause())
@@ -233,7 +251,7 @@ func (s *sagas) clients(w *world) []func(*user) {
 		t := s.draw(u)
 		s.order(u, t)
 		if slices.ContainsFunc(t.allBookings(), func(b *booking) bool { return b.key != "" }) { // the customer tries again
-			s.order(u, s.repeat(t))
+			s.order(u, s.repeat(u, t))
 		}
 		u.wait(5 * time.Second)
 	}}
@@ -341,6 +359,9 @@ func (s *sagas) check(w *world) (err error) {
 	for _, t := range s.tours {
 		desk := read(tourKind, t.ID)
 		t.begun, t.finished, t.undone = desk.GetRequested()[t.cause], desk.GetApproved()[t.cause], desk.GetApproved()[t.cause+undoneMark]
+		if !s.onUndone { // no saga is open any more
+			t.undone = t.begun - t.finished
+		}
 		for _, b := range t.bookings() {
 			if b.hotel != "" {
 				b.booked, b.undone = read(hotelKind, b.hotel).GetRequested()[b.name], read(hotelKind, b.hotel).GetApproved()[b.name]

@@ -22,6 +22,8 @@ type tour struct {
 	*request
 	root  *tour
 	steps []tourStep
+	// deadline is set if the saga has one. A child can also rely on that of its root.
+	deadline bool
 	// These are its entity's counts at the last check.
 	begun, finished, undone int64
 
@@ -34,6 +36,8 @@ type tour struct {
 type tourStep struct {
 	action   string // "book", "sleep", "wait", "reject" or "hang", which is a wait without a timeout
 	bookings []*booking
+	// recovers is set if a refusal runs a recovery step, which passes it on.
+	recovers bool
 }
 
 // undoStyle says how a request is undone.
@@ -58,6 +62,8 @@ type booking struct {
 	child       *tour
 	key         string // the named key of a flight, or ""
 	style       undoStyle
+	// giveUp applies only to a harmless request with a timeout.
+	timeout, giveUp bool
 	// fate is "", "refused", "slow", "lost", "down", "mute" or "sticky". With "down", the airline books, and answers
 	// only after the deadline. With "mute", it never answers. A sticky undo is rejected until an operator retries it.
 	fate string
@@ -87,7 +93,7 @@ func (s *sagas) newTour(root *tour, id string) *tour {
 		root:    root, restores: s.w.restores(), released: s.w.restores(),
 	}
 	if root == nil {
-		t.root = t
+		t.root, t.deadline = t, true
 	}
 	s.tours = append(s.tours, t)
 	return t
@@ -117,8 +123,9 @@ func (s *sagas) drawID(u *user) string { return fmt.Sprint(s.w.restores(), "-", 
 // drawTour generates a tour and its descendants. If it is final, its last request is irreversible.
 func (s *sagas) drawTour(u *user, root *tour, depth int, final bool) *tour {
 	t := s.newTour(root, s.drawID(u))
+	t.deadline = t.deadline || u.IntN(4) == 0
 	for left := 1 + u.IntN(maxTourSteps-depth); left > 0; left-- {
-		step, last := tourStep{action: "book"}, final && left == 1
+		step, last := tourStep{action: "book", recovers: u.IntN(3) == 0}, final && left == 1
 		if len(t.steps) > 0 && !last {
 			step.action = pick(u.Rand, "book", "book", "book", "book", "sleep", "wait", "hang", "reject")
 		}
@@ -132,12 +139,15 @@ func (s *sagas) drawTour(u *user, root *tour, depth int, final bool) *tour {
 
 func (s *sagas) drawBooking(u *user, t *tour, depth int, last bool) *booking {
 	b := s.add(t, booking{fate: pick(u.Rand, "", "", "", "", "", "", "", "refused", "slow", "lost", "sticky", "down")})
+	b.timeout = u.IntN(4) == 0
+	b.giveUp = u.IntN(2) == 0
 	if last {
 		b.style = irreversible
 	}
 	switch what := pick(u.Rand, "flight", "flight", "named", "named", "room", "room", "child", "child", "child", "quote", "reference", "query", "agent"); {
 	case what == "child" && depth < maxTourDepth:
 		b.child = s.drawTour(u, t.root, depth+1, last)
+		b.style = pick(u.Rand, b.style, undoable) // a final child then makes its parent irreversible
 	case what == "room":
 		b.hotel = s.drawID(u)
 	case last:
@@ -158,7 +168,7 @@ func (s *sagas) drawBooking(u *user, t *tour, depth int, last bool) *booking {
 // newAgent returns a child that books one flight, and then sleeps.
 func (s *sagas) newAgent(u *user, parent *tour, fate string) *tour {
 	t := s.newTour(parent.root, s.drawID(u))
-	t.steps = []tourStep{{"book", []*booking{s.add(t, booking{fate: fate})}}, {action: "sleep"}}
+	t.steps = []tourStep{{action: "book", bookings: []*booking{s.add(t, booking{fate: fate})}}, {action: "sleep"}}
 	return t
 }
 
@@ -171,7 +181,7 @@ func (s *sagas) drawForRestore(u *user) (roots []*tour) {
 		for _, last := range []string{"book", "reject"} {
 			t := s.newTour(nil, s.drawID(u))
 			child := s.add(t, booking{style: style, child: s.newAgent(u, t, "")})
-			t.steps = []tourStep{{"book", []*booking{child}}, {action: last}}
+			t.steps = []tourStep{{action: "book", bookings: []*booking{child}}, {action: last}}
 			if last == "book" {
 				t.steps[1].bookings = []*booking{s.add(t, booking{})}
 			}
@@ -182,11 +192,13 @@ func (s *sagas) drawForRestore(u *user) (roots []*tour) {
 }
 
 // repeat returns a second order for the same tree, with the same named keys. Nothing goes wrong in it, so it finishes
-// unless a key is refused.
-func (s *sagas) repeat(first *tour) *tour {
+// unless a key is refused, and needs no deadline.
+func (s *sagas) repeat(u *user, first *tour) *tour {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.copyTour(nil, first)
+	t := s.copyTour(nil, first)
+	t.deadline = u.IntN(2) == 0
+	return t
 }
 
 func (s *sagas) copyTour(root, first *tour) *tour {
@@ -203,7 +215,7 @@ func (s *sagas) copyTour(root, first *tour) *tour {
 			copies = append(copies, s.add(t, again))
 		}
 		if copies != nil {
-			t.steps = append(t.steps, tourStep{"book", copies})
+			t.steps = append(t.steps, tourStep{action: "book", bookings: copies, recovers: step.recovers})
 		}
 	}
 	return t

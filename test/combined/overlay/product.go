@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// changeProduct lets the test shrink some limits, see the reserved memory and the batches that nodes send,
-// and act at fault points.
+// changeProduct lets the test shrink some limits, see the reserved memory, the commits of sagas and the batches that
+// nodes send, and act at fault points.
 func (o *overlay) changeProduct() {
 	for _, l := range []struct {
 		dir, name, typ string
@@ -53,6 +53,24 @@ func (o *overlay) changeProduct() {
 	const route = "internal/api/route"
 	o.declare(route, "import nodev1 \"writ/proto/writ/node/v1\"\n//go:linkname sentBatch writ/test/combined.sentBatch\nvar sentBatch func(*Router, *nodev1.DeliverBatchRequest)")
 	o.prepend(route+"/deliver.go", "(r *Router) deliverBatch", "if sentBatch != nil { sentBatch(r, req) }")
+
+	const activation = "actors/internal/activation"
+	o.declare(activation, `
+		import ("writ/internal/base/timerrole"; nodev1 "writ/proto/writ/node/v1"; recordv1 "writ/proto/writ/record/v1")
+		//go:linkname storedSaga writ/test/combined.storedSaga
+		var storedSaga func(*recordv1.Timer, *recordv1.Commit, []*recordv1.Timer, *nodev1.Restore)
+		func (a *activation) showSagas(p *proposal) {
+			if storedSaga == nil || p.timers == nil { return }
+			for _, name := range p.timers.names {
+				timer := p.timers.byName[name]
+				if _, changed := p.timers.byName[timerrole.OpenSagaPrefix+timer.GetSaga().GetId()]; !changed { continue }
+				var replies []*recordv1.Timer
+				pending, _ := a.replies.all()
+				for _, r := range pending { replies = append(replies, r.timer) }
+				storedSaga(timer, p.commit, replies, a.cfg.Restore())
+			}
+		}`)
+	o.replace(activation+"/decision.go", `^\ta\.timers\.proposed\(p\)$`, "$0; a.showSagas(p)")
 }
 
 // shrink turns a constant into a variable, and adds it to the list "shrinkable" in the test's limits_test.go.
