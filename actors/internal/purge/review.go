@@ -18,6 +18,8 @@ import (
 // change of leader, the purger therefore reviews all entities whose kind has either option. It corrects due
 // times that are missing or too late. A due time that is too early is corrected by planEntity when that time
 // comes.
+//
+// Most reviews find nothing to correct, so a page without a correction yields on the disk.
 
 const (
 	// maxReviewed is the number of entities in one step of the review.
@@ -54,6 +56,7 @@ func (t *term) reviewPage(ctx context.Context, at review) (review, task.Result, 
 	}
 	var steps []*recordv1.Purge
 	read, wanted := 0, func(kind string) bool { return removes(t.cfg.Registry.Kind(kind)) }
+	began := time.Now()
 	next, err := t.Store.ScanDue(at.next, maxReviewed, wanted, func(ref entity.Ref, rec *recordv1.EntityRecord) {
 		read++
 		if due := t.correctedDue(t.cfg.Registry.Kind(ref.Kind), rec); due != 0 {
@@ -69,7 +72,11 @@ func (t *term) reviewPage(ctx context.Context, at review) (review, task.Result, 
 		return at, task.Result{}, err
 	}
 	at.next, at.done = next, next == ""
-	return at, task.Result{Items: read, Cost: time.Duration(read)*readCost + time.Duration(len(steps))*changeCost}, nil
+	result := task.Result{Items: read, Cost: time.Duration(read)*readCost + time.Duration(len(steps))*changeCost}
+	if len(steps) == 0 && !at.done {
+		result.Read = time.Since(began)
+	}
+	return at, result, nil
 }
 
 // correctedDue returns the log time at which an entity should expire or be purged under its kind's current

@@ -56,6 +56,8 @@ type sweep struct {
 	position string // where the next page starts
 	// read and removed count the lanes or marks of the latest page.
 	read, removed int
+	// scanning is the time that it took to read the latest page.
+	scanning time.Duration
 }
 
 // sweepPage processes the next page of the current sweep, or starts a new sweep if one is due.
@@ -73,6 +75,8 @@ func (t *term) sweepPage(ctx context.Context, s sweep) (sweep, task.Result, erro
 	// Only reading has a cost. Removing must keep up with the clients that create lanes.
 	result := task.Result{Items: s.read, Cost: time.Duration(s.read-s.removed) * readCost}
 	switch {
+	case s.position != "" && s.removed == 0:
+		result.Read = s.scanning
 	case s.position == "" && s.marks:
 		s.unreachable = nil
 	case s.position == "":
@@ -104,12 +108,14 @@ func (s *sweep) run(ctx context.Context) (err error) {
 	var batches [][]*recordv1.IdleLane
 	var bytes int
 	s.read, s.removed = 0, 0
+	began := time.Now()
 	s.position, err = s.Store.ScanIdle(s.marks, s.position, maxSwept, idle, func(lane *recordv1.IdleLane, rewritten int) {
 		if len(batches) == 0 || len(batches[len(batches)-1]) == relay.MaxBatchLanes || rewritten > 0 && bytes >= maxRewritten {
 			batches, bytes = append(batches, nil), 0
 		}
 		batches[len(batches)-1], bytes = append(batches[len(batches)-1], lane), bytes+rewritten
 	})
+	s.scanning = time.Since(began)
 	if err != nil {
 		return err
 	}

@@ -27,6 +27,9 @@ import (
 const (
 	// share is the fraction of a busy node's CPU time that all background work together may use.
 	share = 0.03
+	// readThrottle limits the scans of all tasks together, also on an idle node. Between two steps, they pause for this
+	// multiple of the time that a step has spent reading. A slow or busy disk therefore gets fewer reads.
+	readThrottle = 32
 	// firstRetry and maxRetry bound the pause after a failed step.
 	firstRetry, maxRetry = 250 * time.Millisecond, 5 * time.Second
 	// warnEvery is the interval between two log lines about a task that keeps failing. Failures that are further
@@ -56,6 +59,8 @@ type Result struct {
 	Items int
 	// Cost is the CPU time that the step has caused, which may be an estimate.
 	Cost time.Duration
+	// Read is the time that the step has spent in a scan that is not urgent, including its waits for the disk.
+	Read time.Duration
 	// Commands is the number of commands that the step has sent. They are paced by the node's load, not by a Cost.
 	Commands int
 	// Rest is the time until the next step is needed.
@@ -80,6 +85,8 @@ type Runner struct {
 	mu      sync.Mutex
 	totals  map[string]Status
 	failing map[*failure]bool
+	// nextRead is when the pauses end that the tasks owe for their scans.
+	nextRead time.Time
 }
 
 // failure is a series of failed steps of one task.
@@ -124,8 +131,21 @@ func Run[P any](ctx context.Context, r *Runner, t Task[P]) {
 		if result.Done || r.pacer.Yield(ctx, result.Cost) != nil || r.pacer.YieldChanges(ctx, result.Commands) != nil {
 			return
 		}
+		r.yieldDisk(ctx, result.Read)
 		t.rest(ctx, result.Rest)
 	}
+}
+
+// yieldDisk waits for the pause that follows a scan's step, behind those of the other tasks.
+func (r *Runner) yieldDisk(ctx context.Context, read time.Duration) {
+	if read <= 0 {
+		return
+	}
+	r.mu.Lock()
+	wait := max(time.Until(r.nextRead), 0) + readThrottle*read
+	r.nextRead = time.Now().Add(wait)
+	r.mu.Unlock()
+	pause.For(ctx, wait)
 }
 
 func (t Task[P]) rest(ctx context.Context, d time.Duration) {

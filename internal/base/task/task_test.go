@@ -37,6 +37,30 @@ func TestFailedStepsAreRetriedAndReported(t *testing.T) {
 	})
 }
 
+func TestScansShareTheDiskOnAnIdleNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := task.NewRunner(nil, slog.Default())
+		ctx, cancel := context.WithTimeout(t.Context(), 1000*time.Second)
+		defer cancel()
+		var all sync.WaitGroup
+		for _, name := range []string{"a", "b", "c"} {
+			all.Go(func() {
+				task.Run(ctx, r, task.Task[int]{Name: name, Step: func(context.Context, int) (int, task.Result, error) {
+					<-time.After(100 * time.Millisecond)
+					return 0, task.Result{Items: 1, Read: 100 * time.Millisecond}, nil
+				}})
+			})
+		}
+		all.Wait()
+		for name, s := range r.Statuses() {
+			if s.Items < 95 || s.Items > 110 {
+				t.Errorf("task %s has read for %d tenths of a second, want 1 %% of the time", name, s.Items)
+			}
+		}
+	})
+}
+
 func TestTasksShareOneBudgetWhileTheNodeIsBusy(t *testing.T) {
 	t.Parallel()
 	for changesPerSecond, want := range map[float64]float64{100: 2, 5000: 0.03 * float64(system.CPUs())} {

@@ -53,6 +53,17 @@ func StatusAt(now time.Time, def *entity.Definition, timer *recordv1.Timer, late
 	return status
 }
 
+// StatusChanges returns the times, in Unix nanoseconds, at which [StatusAt] may change although nothing is committed.
+func StatusChanges(s *recordv1.Saga) []int64 {
+	times := []int64{s.GetDeadline() + int64(deadlinePatience)}
+	for _, at := range Pending(s) {
+		for _, since := range [...]int64{at.Call.GetSentAt(), at.Call.GetDeadline(), at.Call.GetAnsweredAt()} {
+			times = append(times, since+int64(answerPatience))
+		}
+	}
+	return times
+}
+
 // LacksNextStep reports whether a running saga is to continue at a step that is not declared.
 func LacksNextStep(s *recordv1.Saga, declared *appv1.Saga) bool {
 	then := lastStep(s).GetThen()

@@ -2,6 +2,7 @@ package background
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"writ/persistence"
@@ -25,29 +26,43 @@ type outbox interface {
 type oldestSearch struct {
 	previous map[uint32]persistence.WaitingEvent
 	next     time.Time // the end of the pause
+	// searched holds the bucket hashes of each shard before its last search, unless that search has ignored an event.
+	searched map[uint32][]uint64
 }
 
 // run returns, for each shard, its oldest undelivered event that is not ignored, or the zero value
 // if it has no such event. Searches are throttled: each is followed by a pause, which ends at s.next. During
-// the pause, run reuses a shard's previous result, unless the shard no longer has undelivered events.
+// the pause, run reuses a shard's previous result, unless the shard no longer has undelivered events. It also
+// reuses the result for a shard that has not changed.
 func (s *oldestSearch) run(ctx context.Context, shards map[uint32]outbox, ignore func(shard uint32, event persistence.WaitingEvent) bool) map[uint32]persistence.WaitingEvent {
 	oldest, began := map[uint32]persistence.WaitingEvent{}, time.Now()
 	paused := began.Before(s.next)
+	searched := map[uint32][]uint64{}
 	for shard, store := range shards {
-		if store.Meta().GetCounters().GetRowsPending() == 0 {
+		meta := store.Meta()
+		if meta.GetCounters().GetRowsPending() == 0 {
 			oldest[shard] = persistence.WaitingEvent{}
 			continue
 		}
-		if at, ok := s.previous[shard]; ok && paused {
+		if at, ok := s.previous[shard]; ok && (paused || s.searched[shard] != nil && slices.Equal(s.searched[shard], meta.GetHashes())) {
 			oldest[shard] = at
+			searched[shard] = s.searched[shard]
 			continue
 		}
-		event, err := store.OldestEvent(ctx, func(e persistence.WaitingEvent) bool { return ignore(shard, e) })
+		searched[shard] = meta.GetHashes()
+		event, err := store.OldestEvent(ctx, func(e persistence.WaitingEvent) bool {
+			ignored := ignore(shard, e)
+			if ignored { // that can end without a change to the store
+				delete(searched, shard)
+			}
+			return ignored
+		})
 		if err == nil { // otherwise the store is closing, or has reported its error
 			oldest[shard] = event
 		}
 	}
 	s.previous = oldest
+	s.searched = searched
 	if !paused {
 		s.next = time.Now().Add(min(searchThrottle*time.Since(began), maxSearchPause))
 	}

@@ -15,14 +15,18 @@ type slowOutbox struct {
 	pending  uint64
 	cost     time.Duration
 	searches int
+	hashes   []uint64 // nil for a shard that keeps changing
 }
 
 func (o *slowOutbox) Meta() *recordv1.ShardMeta {
-	return &recordv1.ShardMeta{Counters: &recordv1.Counters{RowsPending: o.pending}}
+	return &recordv1.ShardMeta{Hashes: o.hashes, Counters: &recordv1.Counters{RowsPending: o.pending}}
 }
 
-func (o *slowOutbox) OldestEvent(context.Context, func(persistence.WaitingEvent) bool) (persistence.WaitingEvent, error) {
+func (o *slowOutbox) OldestEvent(_ context.Context, ignore func(persistence.WaitingEvent) bool) (persistence.WaitingEvent, error) {
 	o.searches++
+	if o.hashes != nil && ignore(persistence.WaitingEvent{}) {
+		return persistence.WaitingEvent{}, nil
+	}
 	<-time.After(o.cost)
 	return persistence.WaitingEvent{AcceptedAt: 7}, nil
 }
@@ -43,6 +47,22 @@ func TestSearchForTheOldestEventIsPacedByItsCost(t *testing.T) {
 				t.Errorf("a search that takes %v has run %d times in %v", cost, store.searches, 10*period)
 			}
 		})
+	}
+}
+
+func TestUnchangedOutboxIsSearchedOnce(t *testing.T) {
+	t.Parallel()
+	for postponed, want := range map[bool]int{false: 2, true: 10} {
+		search, store := &oldestSearch{}, &slowOutbox{pending: 1}
+		synctest.Test(t, func(t *testing.T) {
+			for i := range uint64(10) {
+				store.hashes = []uint64{i / 5}
+				search.run(t.Context(), map[uint32]outbox{1: store}, func(uint32, persistence.WaitingEvent) bool { return postponed })
+			}
+		})
+		if store.searches != want {
+			t.Errorf("with a postponed event %v: %d searches, want %d", postponed, store.searches, want)
+		}
 	}
 }
 

@@ -3,15 +3,18 @@ package background
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/internal/base/entityext"
 	"writ/internal/base/problem"
 	"writ/internal/base/timerrole"
 	"writ/internal/kinds/saga"
-	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -57,6 +60,44 @@ type SagaCount struct {
 type timerTally struct {
 	TimerCounts
 	problems map[string]*writv1.Problem // by code, and for sagas also by kind
+	inputs   timerInputs
+	// at is the time to which the ages refer.
+	at time.Time
+	// expires is the first time at which a timer's or a saga's state may change without a commit, in Unix nanoseconds.
+	expires int64
+}
+
+// timerInputs is what the result of a scan depends on, apart from the time.
+type timerInputs struct {
+	hashes  []uint64 // of the shard's buckets
+	kinds   *entityext.Snapshot[*entity.Definition]
+	restore *nodev1.Restore
+}
+
+// holds reports whether another scan would find the same. An idle shard's timers are therefore read only once.
+func (t *timerTally) holds(inputs timerInputs, now time.Time) bool {
+	return now.UnixNano() < t.expires && now.UnixNano() >= t.at.UnixNano() &&
+		slices.Equal(t.inputs.hashes, inputs.hashes) && t.inputs.kinds == inputs.kinds && proto.Equal(t.inputs.restore, inputs.restore)
+}
+
+// advanceAges makes the ages refer to a later time.
+func (t *timerTally) advanceAges(now time.Time) {
+	elapsed := now.Sub(t.at)
+	t.at = now
+	if t.Replies > 0 {
+		t.OldestReply += elapsed
+	}
+	for group, n := range t.Sagas {
+		n.Oldest += elapsed
+		t.Sagas[group] = n
+	}
+}
+
+// timerStore is the part of a shard's store that a scan of its timers needs.
+type timerStore interface {
+	Meta() *recordv1.ShardMeta
+	Lane(source, destination entity.Ref) (*recordv1.Lane, error)
+	TimersWhere(of entity.Ref, after string, limit int, wanted func(name string) bool, yield func(string, entity.Ref, string, *recordv1.Timer)) (string, error)
 }
 
 // timerScan reads all timers of a shard, because parked timers are not indexed. A scan may be spread over
@@ -70,15 +111,24 @@ type timerScan struct {
 }
 
 // advance scans more of the shard's timers: at least one page, and then further pages until the time budget
-// is used up. It does nothing during the pause that follows a complete scan.
-func (s *timerScan) advance(store *persistence.Store, kinds *entity.Registry, restore *nodev1.Restore, now time.Time, budget time.Duration) error {
+// is used up. It does nothing during the pause that follows a complete scan, and while that scan's result holds.
+func (s *timerScan) advance(store timerStore, kinds *entity.Registry, restore *nodev1.Restore, now time.Time, budget time.Duration) error {
 	began := time.Now()
 	if began.Before(s.restUntil) {
 		return nil
 	}
 	if s.partial.problems == nil {
-		s.partial = timerTally{TimerCounts{ByProblem: map[string]int{}, Sagas: map[SagaGroup]SagaCount{}, Steps: map[SagaStep]int{}}, map[string]*writv1.Problem{}}
+		inputs := timerInputs{store.Meta().GetHashes(), entityext.Of(kinds).Load(), restore}
+		if s.complete.holds(inputs, now) {
+			s.complete.advanceAges(now)
+			return nil
+		}
+		s.partial = timerTally{
+			TimerCounts: TimerCounts{ByProblem: map[string]int{}, Sagas: map[SagaGroup]SagaCount{}, Steps: map[SagaStep]int{}},
+			problems:    map[string]*writv1.Problem{}, inputs: inputs, at: now, expires: math.MaxInt64,
+		}
 	}
+	s.partial.advanceAges(now)
 	hasWork := func(name string) bool { return !timerrole.Of(name, nil).Rules().Record }
 	for {
 		var sagas []openSaga // counted after the read, because that needs further reads
@@ -113,6 +163,13 @@ func (s *timerScan) advance(store *persistence.Store, kinds *entity.Registry, re
 func (s *timerScan) count(ref entity.Ref, name string, t *recordv1.Timer, now int64) {
 	tally, state := &s.partial, actors.TimerProblem(t, now)
 	tally.ByProblem[state]++
+	switch state {
+	case actors.TimerParked, actors.TimerLate:
+	case actors.TimerAhead:
+		tally.expires = min(tally.expires, now)
+	default:
+		tally.expires = min(tally.expires, t.GetDue())
+	}
 	if reply := t.GetReply(); reply != nil {
 		tally.Replies, tally.OldestReply = tally.Replies+1, max(tally.OldestReply, time.Duration(now-reply.GetSince()))
 	}
@@ -141,12 +198,17 @@ type openSaga struct {
 	timer *recordv1.Timer
 }
 
-func (s *timerScan) countSaga(store *persistence.Store, def *entity.Definition, restore *nodev1.Restore, open openSaga, now time.Time) {
+func (s *timerScan) countSaga(store timerStore, def *entity.Definition, restore *nodev1.Restore, open openSaga, now time.Time) {
 	tally, ref := &s.partial, open.ref
 	status := saga.StatusAt(now, def, open.timer, restore, func(kind, id string) *recordv1.Lane {
 		lane, _ := store.Lane(ref, entity.Ref{Tenant: ref.Tenant, Kind: kind, ID: id}) // the store reports its own errors
 		return lane
 	})
+	for _, at := range saga.StatusChanges(open.timer.GetSaga()) {
+		if at >= now.UnixNano() {
+			tally.expires = min(tally.expires, at)
+		}
+	}
 	group, age := SagaGroup{ref.Kind, status.State}, now.Sub(time.Unix(0, open.timer.GetSaga().GetSteps()[0].GetAt()))
 	tally.Steps[SagaStep{ref.Kind, open.timer.GetSaga().GetCommand(), status.Step}]++
 	n := tally.Sagas[group]

@@ -84,7 +84,7 @@ func shardMetrics() []shardMetric {
 			return float64(s.counters.GetKeysLive() + s.counters.GetKeysExpired())
 		})),
 		metric("writ_idempotency_keys_live", "Idempotency keys currently remembered in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetKeysLive()) })),
-		metric("writ_effect_per_key_ratio", "Effects per idempotency key in each shard that this node leads; must be 1. Taken from the auditor's last full check, or before that from the store's running totals. Also 1 for a shard without keys.", gauge, true, stored(ratio)),
+		metric("writ_effect_per_key_ratio", "Effects per idempotency key in each shard that this node leads; must be 1. Taken from the auditor's last recount, or before that from the store's running totals. Also 1 for a shard without keys.", gauge, true, stored(ratio)),
 		metric("writ_outbox_rows", "Unacknowledged outbox events, including parked ones, in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetRowsPending()) })),
 		metric("writ_outbox_oldest_age_seconds", "Age of the oldest event at the head of a lane that is not parked or paused, counted from the acceptance of its command; 0 if there is none. An event that a sink function postpones counts only after an hour.", gauge, true, stored(func(s *shardScrape) float64 {
 			if s.oldest.IsZero() {
@@ -94,11 +94,11 @@ func shardMetrics() []shardMetric {
 		})),
 		metric("writ_outbox_rows_numbered_total", "Events ever emitted in shards that this node leads. Divide writ_rows_sent_total by this to get the sends per event.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetNumbered()) })),
 		metric("writ_lanes_parked", "Parked lanes in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetLanesParked()) })),
-		metric("writ_audit_finished_timestamp_seconds", "Unix time at which the auditor finished its last full check of a shard that this node leads.", gauge, true, func(s *shardScrape) (float64, bool) {
+		metric("writ_audit_finished_timestamp_seconds", "Unix time at which the auditor last compared the replicas of a shard that this node leads.", gauge, true, func(s *shardScrape) (float64, bool) {
 			if s.audit == nil {
 				return 0, false
 			}
-			return float64(s.audit.Finished.UnixMilli()) / 1000, true
+			return float64(s.audit.Compared.UnixMilli()) / 1000, true
 		}),
 	}
 }
@@ -113,7 +113,7 @@ func boolToFloat(b bool) float64 {
 // ratio returns a shard's number of effects per idempotency key.
 func ratio(s *shardScrape) float64 {
 	effects, keys := s.counters.GetDecided(), s.counters.GetKeysLive()+s.counters.GetKeysExpired()
-	if s.audit != nil {
+	if s.audit != nil && !s.audit.Finished.IsZero() {
 		effects, keys = s.audit.Effects, s.audit.Keys
 	}
 	switch {
@@ -140,7 +140,7 @@ func (c shardCollector) Collect(out chan<- prometheus.Metric) {
 	}
 	audits := map[uint32]*verify.View{}
 	for _, v := range c.node.Auditor.Views() {
-		if !v.Finished.IsZero() {
+		if !v.Compared.IsZero() {
 			audits[v.Shard] = &v
 		}
 	}

@@ -133,7 +133,7 @@ func scopeEvidence(node string, o Observation) []string {
 		}
 	}
 	if counted == 0 {
-		return []string{node + ": none of the shards that this node leads has been checked yet"}
+		return []string{node + ": none of the shards that this node leads has been recounted yet"}
 	}
 	return []string{fmt.Sprintf("%s: effects %d, keys %d, shards led here %d, recounted since %s", node, effects, keys, counted, oldest.UTC().Format(time.RFC3339))}
 }
@@ -141,7 +141,7 @@ func scopeEvidence(node string, o Observation) []string {
 func replayEvidence(node string, o Observation) []string {
 	counted := 0
 	for _, v := range o.Audits {
-		if !v.Finished.IsZero() {
+		if !v.Compared.IsZero() {
 			counted++
 		}
 	}

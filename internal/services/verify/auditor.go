@@ -10,7 +10,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"writ/internal/base/shardmap"
 	"writ/internal/base/task"
 	"writ/persistence"
 	"writ/persistence/replica"
@@ -44,6 +43,8 @@ type Auditor struct {
 
 	mu     sync.Mutex
 	shards map[uint32]*shardAudit
+	// recounts has an entry for every replica, so that it outlasts an election.
+	recounts map[*replica.Replica]*recount
 }
 
 const taskName = "audit"
@@ -59,15 +60,17 @@ const (
 	auditThrottle = 50
 	// firstAuditDelay is how soon a round of audits starts after this node becomes the leader of a shard.
 	firstAuditDelay = time.Second
-	// maxAuditAge is the time after which a shard is audited again even if it has not changed. It is long
-	// because an audit writes a checkpoint and barriers to the logs, which an idle cluster should rarely do.
+	// maxAuditAge is the time after which a shard is compared again even if it has not changed. It is long
+	// because that writes a checkpoint and barriers to the logs, which an idle cluster should rarely do.
 	maxAuditAge = 30 * time.Minute
 	// lanesPerStep limits how many of a shard's outgoing lanes one round of audits checks. The same limit
 	// applies separately to its incoming lanes.
 	lanesPerStep = 5000
 	// laneCost estimates the CPU time that it takes to look up and compare the other end of a lane, on both nodes.
 	laneCost = 5 * time.Microsecond
-	// auditTimeout limits the time that one round of audits spends on one shard.
+	// compareCost estimates the CPU time that it takes to compare the replicas of a shard, on all their nodes.
+	compareCost = 200 * time.Microsecond
+	// auditTimeout limits one step of the background audit, whose work does not grow with the shard.
 	auditTimeout = time.Minute
 )
 
@@ -92,21 +95,20 @@ func Classes() []Class {
 // and only that audit may change the results. To change the fields that Views reads, it must also hold
 // Auditor.mu.
 type shardAudit struct {
-	turn          chan struct{} // a lock, held by the audit that is running
-	term          uint64
-	index         uint64
-	finished      time.Time // the time of the last recount
-	effects, keys uint64
-	recount       []string
-	replicas      map[string]string // describes each replica that differs, by its node
-	lanes         map[laneEnd]laneFinding
-	lanesChecked  uint64
-	totals        []string // at most one finding, and only in the first shard
-	complete      bool     // every lane has been checked in this term
+	turn         chan struct{} // a lock, held by the audit that is running
+	term         uint64
+	compared     time.Time         // when the replicas were last compared
+	replicas     map[string]string // describes each replica that differs, by its node
+	lanes        map[laneEnd]laneFinding
+	lanesChecked uint64
+	totals       []string // at most one finding, and only in the first shard
+	complete     bool     // every lane has been checked in this term
 
-	hash        string // the state hash at the last recount
+	hash        string // the state hash when the replicas were last compared
 	walk        laneWalk
-	totalsHash  string // the state hash when the totals were last compared
+	walked      time.Time // when the last walk ended, or else the term's first audit began
+	events      uint64    // see eventsOf; its value at the latest step of a large shard's walk
+	totalsHash  string    // the state hash when the totals were last compared
 	totalsAt    time.Time
 	healthyHash string // the state hash when all lanes were last checked and there were no findings
 	healthyAt   time.Time
@@ -147,7 +149,7 @@ type auditMetrics struct {
 func New(node string, cluster Cluster, log *slog.Logger, registry *prometheus.Registry) *Auditor {
 	m := &auditMetrics{
 		rounds: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "writ_audit_recounts_total", Help: "Full consistency checks of a shard, run by the background auditor on its leader.",
+			Name: "writ_audit_recounts_total", Help: "Recounts of all the data in one of this node's replicas, by the background auditor or for writ audit.",
 		}),
 		lanes: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "writ_audit_lanes_checked_total", Help: "Lanes whose source and destination were compared by the background auditor on this node.",
@@ -163,7 +165,10 @@ func New(node string, cluster Cluster, log *slog.Logger, registry *prometheus.Re
 		m.findings.WithLabelValues(string(class)) // export each class with the value 0
 	}
 	registry.MustRegister(m.rounds, m.lanes, m.findings, m.phantoms)
-	return &Auditor{node: node, cluster: cluster, log: log, metrics: m, leads: make(chan struct{}, 1), shards: map[uint32]*shardAudit{}}
+	return &Auditor{
+		node: node, cluster: cluster, log: log, metrics: m, leads: make(chan struct{}, 1),
+		shards: map[uint32]*shardAudit{}, recounts: map[*replica.Replica]*recount{},
+	}
 }
 
 // round is the position of the background audit.
@@ -178,8 +183,17 @@ type round struct {
 	worked time.Duration
 }
 
-// Run audits the shards that this node leads, one per step, until the context ends.
+// Run audits in the background until the context ends. The scans of large shards are a task of their own, so that
+// they do not delay the rounds.
 func (a *Auditor) Run(ctx context.Context, tasks *task.Runner, interval time.Duration) {
+	var scanning sync.WaitGroup
+	defer scanning.Wait()
+	scanning.Go(func() { a.runScans(ctx, tasks, interval) })
+	a.runRounds(ctx, tasks, interval)
+}
+
+// runRounds audits the shards that this node leads, one per step.
+func (a *Auditor) runRounds(ctx context.Context, tasks *task.Runner, interval time.Duration) {
 	task.Run(ctx, tasks, task.Task[round]{Name: taskName, Wake: a.leads, Step: func(ctx context.Context, at round) (round, task.Result, error) {
 		switch wait := time.Until(at.due); {
 		case len(at.left) > 0:
@@ -205,7 +219,7 @@ func (a *Auditor) Run(ctx context.Context, tasks *task.Runner, interval time.Dur
 // their alert would stop although nothing was fixed.
 func (a *Auditor) Lead() { task.Signal(a.leads) }
 
-// Round audits every shard that this node leads, without yielding to clients.
+// Round runs one round of the background audit, without yielding to clients.
 func (a *Auditor) Round(ctx context.Context) {
 	for at := a.newRound(); len(at.left) > 0; {
 		_, _ = a.auditNext(ctx, nil, &at) // logged there
@@ -225,20 +239,8 @@ func (a *Auditor) auditNext(ctx context.Context, tasks *task.Runner, at *round) 
 	}
 	r := at.left[0]
 	at.left = at.left[1:]
-	leadership := r.Leadership()
-	if leadership == nil || r.Store() == nil {
-		return task.Result{}, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
-	defer cancel()
-	defer context.AfterFunc(leadership.Context(), cancel)()
-	p := &pass{Auditor: a, replica: r, leadership: leadership, tasks: tasks}
-	err := p.exclusively(ctx, func() error { return p.background(ctx, at.reports) })
-	if ctx.Err() != nil {
-		err = nil
-	} else if err != nil && !shardmap.IsSealed(err) {
-		a.log.Warn("audit not finished", slog.Uint64("shard", uint64(r.Shard())), slog.Any("error", err))
-	}
+	p := &pass{Auditor: a, replica: r, tasks: tasks}
+	err := p.inBackground(ctx, func(ctx context.Context) error { return p.round(ctx, at.reports) })
 	at.worked += p.worked
 	return task.Result{Items: 1, Cost: p.worked + p.unpaid}, err
 }
@@ -248,28 +250,37 @@ func (a *Auditor) auditNext(ctx context.Context, tasks *task.Runner, at *round) 
 // partial.
 func (a *Auditor) AuditNow(ctx context.Context, r *replica.Replica, leadership *replica.Leadership, lanes bool) (res *nodev1.AuditShardResponse, err error) {
 	p := &pass{Auditor: a, replica: r, leadership: leadership, requested: &nodev1.LaneComparison{Marked: map[string]uint64{}, Skipped: map[string]uint64{}}}
-	err = p.exclusively(ctx, func() (err error) {
-		if res, err = p.recount(ctx); err != nil || !lanes {
-			return err
+	if err = p.exclusively(ctx, func() (err error) {
+		res, err = p.compareReplicas(ctx)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	// The store now contains every write that was acknowledged before the call.
+	found, err := a.recount(ctx, r, p.store, p.store.Audit)
+	if err != nil {
+		return nil, err
+	}
+	addCounts(res, found)
+	if !lanes {
+		return res, nil
+	}
+	res.Lanes = p.requested
+	for w := new(laneWalk); ; {
+		if err := p.exclusively(ctx, func() error { return p.step(ctx, w, lanesPerStep) }); err != nil || w.over() {
+			return res, err
 		}
-		res.Lanes = p.requested
-		for w := new(laneWalk); ; {
-			if err := p.step(ctx, w); err != nil || w.over() {
-				return err
-			}
-		}
-	})
-	return res, err
+	}
 }
 
 // AuditOnce audits a shard unless this leader has already audited all of it. A new leader does not inherit the
 // old one's findings, so until then it cannot say that there are none.
 func (a *Auditor) AuditOnce(ctx context.Context, r *replica.Replica, leadership *replica.Leadership) error {
-	s := a.state(r.Shard(), leadership.Term())
 	a.mu.Lock()
-	complete := s.complete
+	s := a.shards[r.Shard()]
+	complete := s != nil && s.term == leadership.Term() && s.complete
 	a.mu.Unlock()
-	if complete {
+	if complete && !a.lastRecount(r).finished.IsZero() {
 		return nil
 	}
 	_, err := a.AuditNow(ctx, r, leadership, true)
@@ -277,24 +288,28 @@ func (a *Auditor) AuditOnce(ctx context.Context, r *replica.Replica, leadership 
 }
 
 // keepLed drops the results of shards that this node does not lead any more, including those whose replica
-// has left the node. Their current leaders report the findings.
+// has left the node. Their current leaders report the findings. It keeps the recounts of the remaining replicas.
 func (a *Auditor) keepLed(replicas []*replica.Replica) {
 	led := map[uint32]bool{}
+	held := map[*replica.Replica]bool{}
 	for _, r := range replicas {
+		held[r] = true
 		led[r.Shard()] = r.Leadership() != nil && r.Store() != nil
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	maps.DeleteFunc(a.shards, func(shard uint32, _ *shardAudit) bool { return !led[shard] })
+	maps.DeleteFunc(a.recounts, func(r *replica.Replica, _ *recount) bool { return !held[r] })
 }
 
 // state returns the audit results of a shard in a term. A new term starts with empty results.
-func (a *Auditor) state(shard uint32, term uint64) *shardAudit {
+func (a *Auditor) state(shard uint32, term uint64, store *persistence.Store) *shardAudit {
+	events := eventsOf(store)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s := a.shards[shard]
 	if s == nil || s.term != term {
-		s = &shardAudit{turn: make(chan struct{}, 1), term: term, lanes: map[laneEnd]laneFinding{}}
+		s = &shardAudit{turn: make(chan struct{}, 1), term: term, lanes: map[laneEnd]laneFinding{}, walked: time.Now(), events: events}
 		a.shards[shard] = s
 	}
 	return s
@@ -310,7 +325,8 @@ func (a *Auditor) count(shard uint32, class Class, finding string) {
 type View struct {
 	Shard         uint32
 	Index         uint64
-	Finished      time.Time // the time of the last recount, or zero before the first
+	Compared      time.Time // when the replicas were last compared, or zero before the first time in this term
+	Finished      time.Time // the time of the replica's last recount, or zero before the first
 	Effects, Keys uint64
 	LanesChecked  uint64
 	Findings      map[Class][]string
@@ -320,21 +336,22 @@ type View struct {
 // its replica has left the node. If the node still has the replica but no longer leads it, the shard stays in
 // the result until the next round, because the new leader may not have audited it yet.
 func (a *Auditor) Views() []View {
-	held := map[uint32]bool{}
+	held := map[uint32]*replica.Replica{}
 	for _, r := range a.cluster.Replicas() {
-		held[r.Shard()] = true
+		held[r.Shard()] = r
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	list := make([]View, 0, len(a.shards))
 	for shard, s := range a.shards {
-		if !held[shard] {
+		if held[shard] == nil {
 			continue
 		}
+		c := a.recountOf(held[shard])
 		v := View{
-			Shard: shard, Index: s.index, Finished: s.finished, Effects: s.effects, Keys: s.keys,
+			Shard: shard, Index: c.index, Compared: s.compared, Finished: c.finished, Effects: c.effects, Keys: c.keys,
 			LanesChecked: s.lanesChecked,
-			Findings:     map[Class][]string{Recount: s.recount, Totals: s.totals, Replicas: slices.Sorted(maps.Values(s.replicas))},
+			Findings:     map[Class][]string{Recount: c.findings, Totals: s.totals, Replicas: slices.Sorted(maps.Values(s.replicas))},
 		}
 		for end, f := range s.lanes {
 			v.Findings[end.class] = append(v.Findings[end.class], f.text)

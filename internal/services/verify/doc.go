@@ -4,7 +4,7 @@
 // It counts, logs and keeps each finding until it disappears. It never repairs anything, because that
 // would hide the cause.
 //
-// In the background it checks some of the lanes in each round, uses about 2% of one CPU at most, and
-// skips shards that have not changed since they were last found consistent. [Auditor.AuditNow] runs a full
-// check at once.
+// In the background it compares the replicas of a shard every few seconds, which reads nothing from the disk. A small
+// shard is also recounted then, and some of its lanes are checked. A large shard is recounted only after a scrub, and
+// its lanes are checked slowly. Shards that have not changed are skipped. [Auditor.AuditNow] runs a full check at once.
 package verify

@@ -35,9 +35,9 @@ const maxLookup = 1000
 const lookupTimeout = 3 * time.Second
 
 // step checks the next batch of the shard's outgoing lanes and the next batch of its incoming lanes, by
-// comparing each lane's local end with its other end. w tracks the progress through the lanes. Once all have
-// been checked, step starts again from the beginning.
-func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
+// comparing each lane's local end with its other end. A batch has up to limit lanes. w tracks the progress through
+// the lanes. Once all have been checked, step starts again from the beginning.
+func (p *pass) step(ctx context.Context, w *laneWalk, limit int) (err error) {
 	s := p.known
 	if w.over() {
 		*w = laneWalk{hash: s.hash, sources: &persistence.LaneName{}, marks: &persistence.LaneName{}}
@@ -46,10 +46,10 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 	var marks []persistence.MarkState
 	began := time.Now()
 	if w.sources != nil {
-		lanes, err = p.store.LanesOf(persistence.EveryLane, *w.sources, lanesPerStep)
+		lanes, err = p.store.LanesOf(persistence.EveryLane, *w.sources, limit)
 	}
 	if w.marks != nil && err == nil {
-		marks, err = p.store.MarksAfter(*w.marks, lanesPerStep)
+		marks, err = p.store.MarksAfter(*w.marks, limit)
 	}
 	p.worked += time.Since(began)
 	if err != nil {
@@ -83,19 +83,22 @@ func (p *pass) step(ctx context.Context, w *laneWalk) (err error) {
 		w.hash = ""
 	}
 	w.sources, w.marks = nil, nil
-	if len(lanes) == lanesPerStep {
+	if len(lanes) == limit {
 		// Copy the name, because a pointer into the slice would keep the whole slice in memory.
-		w.sources = new(lanes[lanesPerStep-1].LaneName)
+		w.sources = new(lanes[limit-1].LaneName)
 	}
-	if len(marks) == lanesPerStep {
-		w.marks = new(marks[lanesPerStep-1].LaneName)
+	if len(marks) == limit {
+		w.marks = new(marks[limit-1].LaneName)
+	}
+	if w.over() {
+		s.walked = time.Now()
 	}
 	if w.over() && w.hash != "" {
 		p.mu.Lock()
 		s.complete = true
 		p.mu.Unlock()
 	}
-	if w.over() && w.hash == s.hash && len(s.recount)+len(s.replicas)+len(s.lanes) == 0 {
+	if w.over() && w.hash == s.hash && len(s.replicas)+len(s.lanes) == 0 {
 		s.healthyHash, s.healthyAt = s.hash, time.Now()
 	}
 	return nil

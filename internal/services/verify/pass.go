@@ -5,10 +5,12 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/shardmap"
 	"writ/internal/base/task"
 	"writ/persistence"
 	"writ/persistence/replica"
@@ -28,8 +30,7 @@ type pass struct {
 	unpaid     time.Duration          // the cost of the lookups since the pass last yielded
 }
 
-// yield counts lanes that have been looked up, and lets clients go first after every maxLookup of them. A recount
-// cannot yield like that, because its snapshot keeps the shard file from reusing pages.
+// yield counts lanes that have been looked up, and lets clients go first after every maxLookup of them.
 func (p *pass) yield(ctx context.Context, lanes int) error {
 	p.unpaid += time.Duration(lanes) * laneCost
 	if p.tasks == nil || p.unpaid < maxLookup*laneCost {
@@ -46,7 +47,9 @@ func (p *pass) exclusively(ctx context.Context, work func() error) error {
 	if p.store == nil {
 		return entity.Errorf(entity.NotExecuted, "shard %d is not open on node %s any more", p.replica.Shard(), p.node)
 	}
-	p.known = p.state(p.replica.Shard(), p.leadership.Term())
+	if p.known == nil {
+		p.known = p.state(p.replica.Shard(), p.leadership.Term(), p.store)
+	}
 	select {
 	case p.known.turn <- struct{}{}:
 		defer func() { <-p.known.turn }()
@@ -56,29 +59,64 @@ func (p *pass) exclusively(ctx context.Context, work func() error) error {
 	}
 }
 
-// background runs one step of a shard's background audit. It recounts the shard if necessary. It then takes
-// the next few lanes, and compares what the emitter and the destination have stored for each. It skips a
-// shard that has not changed since it was last found healthy, unless that was more than maxAuditAge ago.
-func (p *pass) background(ctx context.Context, reports map[string][]*nodev1.ShardStatus) error {
+// inBackground runs one step of the background audit, if this node leads the shard. The end of the leadership ends the
+// step, and is no error.
+func (p *pass) inBackground(ctx context.Context, work func(context.Context) error) error {
+	p.leadership = p.replica.Leadership()
+	if p.leadership == nil || p.replica.Store() == nil {
+		return nil
+	}
+	leading, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(p.leadership.Context(), cancel)()
+	err := p.exclusively(leading, func() error {
+		step, cancel := context.WithTimeout(leading, auditTimeout)
+		defer cancel()
+		return work(step)
+	})
+	if leading.Err() != nil || p.leadership.Context().Err() != nil {
+		return nil
+	}
+	if err != nil && !shardmap.IsSealed(err) {
+		p.log.Warn("audit not finished", slog.Uint64("shard", uint64(p.replica.Shard())), slog.Any("error", err))
+	}
+	return err
+}
+
+// round is a shard's part of one round of the background audit. It compares the replicas. If the shard is small, it
+// also recounts it, and compares the two ends of the next few lanes. It skips what has not changed since it was last
+// found healthy, but repeats the comparisons after maxAuditAge.
+func (p *pass) round(ctx context.Context, reports map[string][]*nodev1.ShardStatus) error {
 	s := p.known
 	_, hash := p.store.StateHash()
 	p.checkTotals(ctx, string(hash))
-	switch now := string(hash); {
-	// While another replica's state hash is known to differ, recount every time, even if the local hash is
+	// While another replica's state hash is known to differ, compare every time, even if the local hash is
 	// unchanged. A repair of that replica does not change the local hash, so it would otherwise go unnoticed.
-	case now != s.hash || len(s.replicas) > 0 || time.Since(s.finished) >= maxAuditAge || p.otherContent(ctx, reports):
-		if _, err := p.recount(ctx); err != nil {
+	if string(hash) != s.hash || len(s.replicas) > 0 || time.Since(s.compared) >= maxAuditAge || p.otherContent(ctx, reports) {
+		if _, err := p.compareReplicas(ctx); err != nil {
 			return err
 		}
-	case now == s.healthyHash && len(s.lanes) == 0 && time.Since(s.healthyAt) < maxAuditAge:
+	}
+	if !isSmall(p.store) {
 		return nil
 	}
-	return p.step(ctx, &s.walk)
+	if p.lastRecount(p.replica).content != contentOf(p.store) {
+		began := time.Now()
+		_, err := p.recount(ctx, p.replica, p.store, p.store.Recount)
+		p.worked += time.Since(began)
+		if err != nil {
+			return err
+		}
+	}
+	if s.hash == s.healthyHash && len(s.lanes) == 0 && time.Since(s.healthyAt) < maxAuditAge {
+		return nil
+	}
+	return p.step(ctx, &s.walk, lanesPerStep)
 }
 
 // otherContent reports whether another replica's state hash differs from the local one at the same log index.
 // That happens if a node's file was changed while the node was down. A difference is not an audit finding; it
-// only makes the caller recount the shard.
+// only makes the caller compare the replicas at a checkpoint.
 //
 // otherContent writes nothing to the log. It asks the other nodes for the status of their shards, and caches
 // the answers in the map "reports", so that each node is asked only once per sweep over the shards.
@@ -100,73 +138,20 @@ func (p *pass) otherContent(ctx context.Context, reports map[string][]*nodev1.Sh
 	return false
 }
 
-// recount recomputes the shard's counters from its stored data, and compares the state hashes of its replicas
-// at one checkpoint record. When it returns, the local store contains every write that was acknowledged
-// before the call.
-func (p *pass) recount(ctx context.Context) (*nodev1.AuditShardResponse, error) {
+// compareReplicas compares the state hashes of the shard's replicas at one checkpoint record, and records a finding for
+// each that differs from this one. A replica that does not answer keeps its previous finding.
+func (p *pass) compareReplicas(ctx context.Context) (*nodev1.AuditShardResponse, error) {
 	// Use a new checkpoint id each time. Otherwise a lagging replica would answer with an earlier checkpoint,
 	// and would seem to differ.
-	id := rand.Text()
-	if err := p.leadership.Checkpoint(ctx, id); err != nil {
+	checkpoint := rand.Text()
+	if err := p.leadership.Checkpoint(ctx, checkpoint); err != nil {
 		return nil, err
 	}
-	began := time.Now()
-	count := p.store.Recount
-	if p.requested != nil {
-		count = p.store.Audit
-	}
-	found, err := count(ctx)
-	p.worked += time.Since(began)
-	if err != nil {
-		return nil, err
-	}
-	res := &nodev1.AuditShardResponse{
-		Shard: p.replica.Shard(), Index: found.Index, Entities: found.Entities,
-		KeysLive: found.KeysLive, KeysExpired: found.KeysExpired, Effects: found.Effects,
-		RowsNumbered: found.Numbered, RowsPending: found.Pending, RowsSkipped: found.Skipped,
-		LanesParked: found.Parked, Applied: found.Applied,
-		// found.Differences lists past cases in which a new leader's state hash differed from this replica's.
-		// The cause may have been repaired since, so show them in the response, but do not store or count
-		// them as findings below.
-		Findings: slices.Concat(found.Differences, found.Findings),
-	}
-	s, differ := p.known, p.compareReplicas(ctx, id, res)
-	keys := found.KeysLive + found.KeysExpired
-	recount := found.Findings
-	if found.Effects != keys {
-		recount = append(recount, fmt.Sprintf("effects %d, keys %d", found.Effects, keys))
-	}
-	p.metrics.rounds.Inc()
-	for _, finding := range recount {
-		if !slices.Contains(s.recount, finding) {
-			p.count(res.GetShard(), Recount, finding)
-		}
-	}
-	for node, finding := range differ {
-		// Count a mismatch of this node's replica only if the previous audit of the shard found none on that
-		// node. Comparing the old and the new finding would not work, because their text contains a log index
-		// that changes each time.
-		if s.replicas[node] == "" {
-			p.count(res.GetShard(), Replicas, finding)
-		}
-	}
-	if over := excess(found.Effects, keys); over > excess(s.effects, s.keys) {
-		p.metrics.phantoms.Add(float64(over - excess(s.effects, s.keys)))
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	s.index, s.finished, s.hash = found.Index, time.Now(), string(found.Hash)
-	s.effects, s.keys, s.recount, s.replicas = found.Effects, keys, recount, differ
-	return res, nil
-}
-
-func excess(a, b uint64) uint64 { return max(a, b) - b }
-
-// compareReplicas adds each replica's hash at a checkpoint to res, and returns a finding for each node whose
-// replica differs from this one. A replica that does not answer keeps its previous finding.
-func (p *pass) compareReplicas(ctx context.Context, checkpoint string, res *nodev1.AuditShardResponse) map[string]string {
-	st, own, differ := p.replica.Status(), p.hashOf(ctx, p.node, checkpoint), map[string]string{}
-	res.ReplicasEqual = own.GetError() == ""
+	p.unpaid += compareCost
+	s, st := p.known, p.replica.Status()
+	own := p.hashOf(ctx, p.node, checkpoint)
+	res := &nodev1.AuditShardResponse{Shard: p.replica.Shard(), ReplicasEqual: own.GetError() == ""}
+	differ := map[string]string{}
 	for _, other := range slices.Concat(st.Voters, st.Learners) {
 		h := own
 		if other.Node != p.node {
@@ -176,16 +161,27 @@ func (p *pass) compareReplicas(ctx context.Context, checkpoint string, res *node
 		switch {
 		case h.GetError() != "" || h.GetIndex() != own.GetIndex():
 			res.ReplicasEqual = false
-			if finding := p.known.replicas[other.Node]; finding != "" {
+			if finding := s.replicas[other.Node]; finding != "" {
 				differ[other.Node] = finding
 			}
 		case !bytes.Equal(h.GetHash(), own.GetHash()):
 			res.ReplicasEqual = false
 			differ[other.Node] = fmt.Sprintf("the replica on %s differs at index %d: %x there, %x here", other.Node, h.GetIndex(), h.GetHash(), own.GetHash())
+			// A finding's text changes each time with its index, so a node counts only when it begins to differ.
+			if s.replicas[other.Node] == "" {
+				p.count(res.GetShard(), Replicas, differ[other.Node])
+			}
 		}
 	}
-	return differ
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s.compared = time.Now()
+	s.hash = string(own.GetHash())
+	s.replicas = differ
+	return res, nil
 }
+
+func excess(a, b uint64) uint64 { return max(a, b) - b }
 
 func (p *pass) hashOf(ctx context.Context, node, checkpoint string) *nodev1.ReplicaHash {
 	if p.requested == nil && !p.cluster.Alive(node) {
