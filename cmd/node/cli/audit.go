@@ -24,14 +24,9 @@ const findingsShown = 20
 
 // Run implements the subcommand.
 func (c *auditCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	report, err := adminclient.Audit(ctx, admin, c.Wait)
+	report, err := c.audit(ctx, std, admin)
 	if err != nil {
 		return err
-	}
-	if c.Deep {
-		if err := report.AddBackground(ctx, admin, c.Wait); err != nil {
-			return err
-		}
 	}
 	if !c.Deep && len(report.Findings) > findingsShown {
 		more := len(report.Findings) - findingsShown
@@ -46,6 +41,17 @@ func (c *auditCommand) Run(ctx context.Context, std streams, admin nodev1.AdminS
 		err = errSilent
 	}
 	return err
+}
+
+func (c *auditCommand) audit(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (*adminclient.AuditReport, error) {
+	progress := newTracker(std.err)
+	defer progress.end()
+	report, err := adminclient.AuditWithProgress(ctx, admin, c.Wait, progress.set)
+	if err != nil || !c.Deep {
+		return report, err
+	}
+	progress.set("reading the background auditors' findings", 0, 0)
+	return report, report.AddBackground(ctx, admin, c.Wait)
 }
 
 func printAudit(w io.Writer, r *adminclient.AuditReport) error {

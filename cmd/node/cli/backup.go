@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"writ/internal/services/backup"
@@ -59,9 +58,10 @@ func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclien
 	if err != nil {
 		return err
 	}
+	progress := newTracker(std.err)
 	return do(archive, backup.Options{
 		Cluster: backup.Failover(conns...), Full: c.Full, Retention: rules, Share: c.Share,
-		Progress: backupProgress(std.err, isTerminal(std.err)), Remark: func(text string) { fmt.Fprintln(std.err, oneLine(text)) },
+		Progress: progress.follow, Remark: func(text string) { progress.aside(func() { fmt.Fprintln(std.err, oneLine(text)) }) },
 	})
 }
 
@@ -148,22 +148,6 @@ func (c *backupKeyCommand) Run(std streams) error {
 	fmt.Fprintf(std.err, "keep a copy of %s outside the cluster: backups cannot be restored without it. Creating backups needs only this public key:\n", oneLine(c.File))
 	_, err = fmt.Fprintln(std.out, public)
 	return err
-}
-
-// backupProgress returns a function that prints a progress line at intervals. On a terminal, each line
-// overwrites the previous one.
-func backupProgress(w io.Writer, terminal bool) func(backup.Progress) {
-	every, end := meterEvery, "\n"
-	if terminal {
-		w, every, end = unescaped(w), 200*time.Millisecond, strings.Repeat(" ", 8)+"\r"
-	}
-	last := time.Now()
-	return func(p backup.Progress) {
-		if time.Since(last) >= every {
-			last = time.Now()
-			fmt.Fprintf(w, "%s: %d of %d, %.0f %%%s", p.Step, int(p.Done), p.Total, 100*p.Done/float64(p.Total), end)
-		}
-	}
 }
 
 func encryption(s backup.Summary) string {

@@ -65,7 +65,7 @@ func (p *backupPoint) verify(ctx context.Context, std streams, dir string) (*bac
 	if err != nil {
 		return nil, backup.Content{}, err
 	}
-	return archive.Verify(ctx, point, dir, backupProgress(std.err, isTerminal(std.err)))
+	return archive.Verify(ctx, point, dir, newTracker(std.err).follow)
 }
 
 type backupVerifyCommand struct {

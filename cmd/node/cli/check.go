@@ -36,7 +36,9 @@ func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, clu
 	if err != nil {
 		return fmt.Errorf("a node would not start: %w", err)
 	}
+	end := showWait(std.err, checkingStored)
 	report, err := c.compare(ctx, cluster, kinds)
+	end()
 	if err != nil {
 		return err
 	}

@@ -67,7 +67,8 @@ func (c *clusterCompactCommand) eraseCallReasons(
 	return nil
 }
 
-// compactPatience is how long a compaction waits for a replica that a split or a move is still creating.
+// compactPatience is how long a compaction waits for a replica that a split or a move is still creating. It begins
+// again whenever a split advances.
 const compactPatience = 2 * time.Minute
 
 // compact compacts the selected replicas, and returns them. It reads the placement again before each
@@ -92,13 +93,19 @@ func (c *clusterCompactCommand) compact(
 	if err := c.eraseCallReasons(ctx, std, admin, shardmap.Tree(s.GetMeta()), planned); err != nil {
 		return nil, err
 	}
+	progress := newTracker(std.err)
+	defer progress.end()
+	var copied uint32
 	for left, progressed := planned, time.Now(); len(left) > 0; {
+		progress.set("compacting replicas", float64(len(done)), len(done)+len(left))
 		r, total := left[0], count(len(done)+len(left), "replica")
 		res, failed := admin.CompactReplica(ctx, &nodev1.CompactReplicaRequest{Shard: r.Shard, Node: r.Node, CatchUp: c.PurgeLog})
 		if failed == nil {
 			r.BytesBefore, r.BytesAfter = res.GetBytesBefore(), res.GetBytesAfter()
 			done, progressed = append(done, r), time.Now()
-			fmt.Fprintf(std.out, "shard %d on %s: %.1f MiB, was %.1f MiB\n", r.Shard, r.Node, float64(r.BytesAfter)/(1<<20), float64(r.BytesBefore)/(1<<20))
+			progress.aside(func() {
+				fmt.Fprintf(std.out, "shard %d on %s: %.1f MiB, was %.1f MiB\n", r.Shard, r.Node, float64(r.BytesAfter)/(1<<20), float64(r.BytesBefore)/(1<<20))
+			})
 		}
 		if s, err = readStatus(ctx); err != nil {
 			return nil, fmt.Errorf("compacted %d of %s: %w", len(done), total, cmp.Or(failed, err))
@@ -110,11 +117,25 @@ func (c *clusterCompactCommand) compact(
 		changing := !slices.Contains(planned, r) || slices.ContainsFunc(s.GetMeta().GetSplits(), func(split *nodev1.Split) bool {
 			return split.GetParent() == r.Shard && split.GetPhase() != nodev1.Split_QUEUED
 		})
+		if now := copiedForSplits(s); now != copied {
+			copied = now
+			progressed = time.Now()
+		}
 		if !changing || time.Since(progressed) > compactPatience || !pause.For(ctx, 250*time.Millisecond) {
 			return nil, fmt.Errorf("compacted %d of %s: %w", len(done), total, failed)
 		}
 	}
 	return done, nil
+}
+
+// copiedForSplits returns a number that changes while a split copies its shard.
+func copiedForSplits(s *nodev1.StatusResponse) (percent uint32) {
+	for _, split := range s.GetSplits() {
+		for _, replica := range split.GetReplicas() {
+			percent += replica.GetPercent()
+		}
+	}
+	return percent
 }
 
 func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admin nodev1.AdminServiceClient, replicas []compactedReplica) error {

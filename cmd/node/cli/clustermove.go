@@ -118,7 +118,7 @@ func (f *waitFlags) setState(ctx context.Context, std streams, node string, stat
 	done := adminclient.Progress{Done: true, Left: new(0)}
 	if left != nil {
 		w.Require(requested.GetVersion())
-		done, err = f.await(ctx, std, "shards", w, func(s *nodev1.StatusResponse) (int, error) { return left(s, node) })
+		done, err = f.await(ctx, std, "shards moved", w, func(s *nodev1.StatusResponse) (int, error) { return left(s, node) })
 	}
 	return nodeResult{Node: node, State: strings.ToLower(state.String()), Progress: done}, printProgress(std, done, err)
 }
@@ -171,7 +171,7 @@ func (c *clusterMoveCommand) change(ctx context.Context, std streams, _ nodev1.A
 	}
 	w.Require(requested.GetVersion())
 	move := adminclient.Move{Shard: c.Shard, From: c.From, To: c.To}
-	done, err := c.await(ctx, std, "steps", w, func(s *nodev1.StatusResponse) (int, error) {
+	done, err := c.await(ctx, std, "steps of the move", w, func(s *nodev1.StatusResponse) (int, error) {
 		now := adminclient.ShardOf(s, c.Shard)
 		result.Leader, result.Voters = now.GetLeader(), append([]string{}, now.GetVoters()...)
 		return stepsLeft(move, s)
@@ -193,17 +193,14 @@ func stepsLeft(move adminclient.Move, s *nodev1.StatusResponse) (int, error) {
 }
 
 // await polls the cluster's status until the function "left", which counts the remaining work, returns 0, or
-// until --wait has passed. On a terminal, it shows a progress bar.
+// until --wait has passed. It shows the progress meanwhile.
 func (f *waitFlags) await(ctx context.Context, std streams, what string, w *adminclient.Observer, left func(*nodev1.StatusResponse) (int, error)) (adminclient.Progress, error) {
-	total, bar := 0, progress(std.err, 1, what)
-	defer func() { _ = bar.Finish() }()
+	total, progress := 0, newTracker(std.err)
+	defer progress.end()
 	return adminclient.Await(ctx, f.Wait, w.Status, func(s *nodev1.StatusResponse) (int, error) {
 		n, err := left(s)
-		if n > total {
-			total = n
-			bar.ChangeMax(n)
-		}
-		_ = bar.Set(total - n)
+		total = max(total, n)
+		progress.set(what, float64(total-n), total)
 		return n, err
 	})
 }

@@ -123,14 +123,19 @@ const splitReportEvery = 5 * time.Second
 func (c *clusterSplitCommand) follow(ctx context.Context, std streams, w *adminclient.Observer) (any, error) {
 	var last *nodev1.MetaState
 	reported := time.Now()
+	total, progress := 0, newTracker(std.err)
 	done, err := adminclient.Await(ctx, c.Wait, w.Status, func(s *nodev1.StatusResponse) (int, error) {
 		last = s.GetMeta()
 		if time.Since(reported) >= splitReportEvery {
 			reported = time.Now()
-			printSplits(std.err, s)
+			progress.aside(func() { printSplits(std.err, s) })
 		}
-		return c.left(last)
+		left, err := c.left(last)
+		total = max(total, left)
+		progress.set("splitting shards", float64(total-left)+min(c.copied(s), float64(left)), total)
+		return left, err
 	})
+	progress.end()
 	result := splitResult{Shards: len(last.GetShards()), Progress: done}
 	if done.Done {
 		if c.Shard != nil {
@@ -141,6 +146,23 @@ func (c *clusterSplitCommand) follow(ctx context.Context, std streams, w *adminc
 		return result, err
 	}
 	return result, printProgress(std, done, err)
+}
+
+// copied adds up how far the requested splits have copied their shards, from 0 to 1 for each.
+func (c *clusterSplitCommand) copied(s *nodev1.StatusResponse) (sum float64) {
+	for _, split := range s.GetSplits() {
+		if c.Shard != nil && *c.Shard != split.GetParent() {
+			continue
+		}
+		for _, replica := range split.GetReplicas() {
+			share := 1.0
+			if replica.GetStage() <= nodev1.SplitProgress_COPYING {
+				share = float64(replica.GetPercent()) / 100
+			}
+			sum += share / float64(len(split.GetReplicas()))
+		}
+	}
+	return sum
 }
 
 // left counts the requested splits that have not finished.

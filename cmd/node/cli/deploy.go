@@ -118,7 +118,10 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 	result := &appResult{App: next.Name, Version: next.Hash, State: "refused"}
 	replaces := deployed.GetCurrent().GetHash()
 	if next.Replaces(deployed.GetCurrent()) {
-		if result.Check, version, err = checkApp(ctx, cluster, deployed, next, o.SkipCount); err != nil {
+		end := showWait(std.err, checkingStored)
+		result.Check, version, err = checkApp(ctx, cluster, deployed, next, o.SkipCount)
+		end()
+		if err != nil {
 			return nil, err
 		}
 		if printChanges(std, result.Check) > 0 && !o.Force {

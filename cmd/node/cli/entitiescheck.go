@@ -24,6 +24,9 @@ type entitiesCheckCommand struct {
 	Command commandLine `arg:"" optional:"" help:"The command that starts an app's worker, after \"--\". Its types apply instead of the deployed ones."`
 }
 
+// checkingStored names the step in which the nodes read all entities.
+const checkingStored = "checking the stored data"
+
 // Run implements the subcommand.
 func (c *entitiesCheckCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, kinds definers) error {
 	version, err := c.version(ctx, std, cluster, kinds)
@@ -33,7 +36,9 @@ func (c *entitiesCheckCommand) Run(ctx context.Context, std streams, cluster *ad
 	if version.GetKinds()[c.Kind] == nil {
 		return usage(`kind %q is not known: see "writ entities types"`, c.Kind)
 	}
+	end := showWait(std.err, checkingStored)
 	found, unchecked, err := deploycheck.CheckValues(ctx, cluster, version.GetDescriptors(), []string{c.Kind})
+	end()
 	switch {
 	case err != nil:
 	case unchecked != "":

@@ -176,7 +176,7 @@ func unpackBackup(ctx context.Context, std streams, from *backupPoint, scratch s
 		return err
 	}
 	return inScratch(ctx, scratch, "writ-export-", func(ctx context.Context, dir string) error {
-		cut, err := archive.Materialise(ctx, point, dir, backupProgress(std.err, isTerminal(std.err)))
+		cut, err := archive.Materialise(ctx, point, dir, newTracker(std.err).follow)
 		if err != nil {
 			return err
 		}

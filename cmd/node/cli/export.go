@@ -63,11 +63,14 @@ func (c *exportCommand) Run(ctx context.Context, std streams, cluster *adminclie
 		Tenant: cluster.Tenant, Kinds: c.Kind, States: all || c.States, Tables: all || c.Tables, Journals: all || c.Journals,
 	}
 	w := export.NewWriter(std.out)
+	progress := newTracker(std.err)
+	w.Progress = func(done, total int) { progress.set("exporting entities", float64(done), total) }
 	if c.From == nil {
 		err = c.fromCluster(ctx, std, cluster, sel, w)
 	} else {
 		err = c.fromBackup(ctx, std, kinds, sel, w)
 	}
+	progress.end()
 	if err = cmp.Or(err, w.Flush()); err != nil {
 		if w.States+w.TableEntries+w.JournalEntries > 0 {
 			fmt.Fprintln(std.err, "the export is incomplete: discard it, and run the command again")

@@ -198,8 +198,10 @@ func showProgress(ctx context.Context, std streams, client adminclient.Jobs, job
 	name := job.GetSpec().GetName()
 	fmt.Fprintf(std.err, "following job %s; it continues if you interrupt this command\n", name)
 	bar, next, waiting := progress(std.err, int(max(job.GetTotal(), 1)), "entities"), time.Now().Add(meterEvery), ""
+	speed := newEstimate(float64(adminclient.JobHandled(job)))
 	job, err := client.Follow(ctx, job, func(job *nodev1.Job) {
 		handled := adminclient.JobHandled(job)
+		speed.set(float64(handled))
 		if reason := job.GetWaitingFor(); reason != "" && waiting == "" {
 			_ = bar.Clear()
 			fmt.Fprintf(std.err, "waiting for %s\n", oneLine(reason))
@@ -208,7 +210,7 @@ func showProgress(ctx context.Context, std streams, client adminclient.Jobs, job
 		_ = bar.Set64(int64(min(handled, job.GetTotal()))) // entities may have been created since the start
 		if !isTerminal(std.err) && time.Now().After(next) {
 			next = time.Now().Add(meterEvery)
-			fmt.Fprintf(std.err, "%d of %d entities\n", handled, job.GetTotal())
+			fmt.Fprintf(std.err, "%d of %d entities, %s\n", handled, job.GetTotal(), speed.text(float64(job.GetTotal())))
 		}
 	})
 	_ = bar.Finish()

@@ -30,6 +30,7 @@ type meter struct {
 	what        string
 	done, total int
 	next        time.Time
+	estimate    estimate
 }
 
 // meterEvery is the interval between progress lines. Short runs print none.
@@ -40,7 +41,7 @@ func newMeter(out io.Writer, total int, what string) *meter {
 	if total < 1 {
 		total = -1
 	}
-	m := &meter{out: out, what: what, total: total, next: time.Now().Add(meterEvery)}
+	m := &meter{out: out, what: what, total: total, next: time.Now().Add(meterEvery), estimate: newEstimate(0)}
 	if isTerminal(out) {
 		m.bar = progress(out, total, "commands "+what)
 	}
@@ -61,11 +62,12 @@ func (m *meter) Add() {
 		return
 	}
 	m.next = now.Add(meterEvery)
-	of := ""
-	if m.total > 0 {
-		of = fmt.Sprintf(" of %d", m.total)
+	if m.total < 0 {
+		fmt.Fprintf(m.out, "%d commands %s\n", m.done, m.what)
+		return
 	}
-	fmt.Fprintf(m.out, "%d%s commands %s\n", m.done, of, m.what)
+	m.estimate.set(float64(m.done))
+	fmt.Fprintf(m.out, "%d of %d commands %s, %s\n", m.done, m.total, m.what, m.estimate.text(float64(m.total)))
 }
 
 // Aside clears the progress bar and then calls write, so that the output of write does not mix with the bar.

@@ -32,8 +32,11 @@ func (f *firstNodeFlags) restore(ctx context.Context, std streams, c restore.Con
 		return nil, usage("--%v", err)
 	}
 	c.Node, c.Dir = f.ID, f.Dir
+	progress := newTracker(std.err)
+	c.Progress = progress.set
 	ctx, stop := cleanUpOnSignals(ctx)
 	report, err := restore.Run(ctx, c, source)
+	progress.end()
 	stop()
 	if err != nil {
 		return nil, err
@@ -70,7 +73,7 @@ func (p *backupPoint) salvage(std streams) restore.Source {
 		if err != nil {
 			return nil, err
 		}
-		found, err := archive.Salvage(ctx, point, work, backupProgress(std.err, isTerminal(std.err)))
+		found, err := archive.Salvage(ctx, point, work, newTracker(std.err).follow)
 		if err != nil {
 			return nil, err
 		}
@@ -88,7 +91,7 @@ func (p *backupPoint) source(std streams) restore.Source {
 		if err != nil {
 			return nil, err
 		}
-		cut, err := archive.Materialise(ctx, point, work, backupProgress(std.err, isTerminal(std.err)))
+		cut, err := archive.Materialise(ctx, point, work, newTracker(std.err).follow)
 		if err != nil {
 			return nil, err
 		}
@@ -118,7 +121,10 @@ func (c *clusterRecoverCommand) change(ctx context.Context, std streams, _ nodev
 	if err != nil {
 		return nil, err
 	}
-	source := restore.Source(survivors.Source)
+	source := restore.Source(func(ctx context.Context, work string) (*restore.Material, error) {
+		defer showWait(std.err, "reading the directories")()
+		return survivors.Source(ctx, work)
+	})
 	if c.FillFrom != "" {
 		source = source.Or((&backupPoint{backupPlace: backupPlace{c.FillFrom}, KeyFile: c.KeyFile}).source(std))
 	}

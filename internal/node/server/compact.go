@@ -55,6 +55,7 @@ func (a *admin) CompactReplica(ctx context.Context, req *nodev1.CompactReplicaRe
 }
 
 const (
+	// catchUpTimeout is how long a replica that must catch up may apply nothing.
 	catchUpTimeout = time.Minute
 	catchUpPoll    = 20 * time.Millisecond
 )
@@ -63,11 +64,17 @@ const (
 // follower lags behind its leader, so without this wait its compacted file could still contain data that the
 // leader has already deleted.
 func (a *admin) catchUp(ctx context.Context, r *replica.Replica) error {
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	stalled := time.AfterFunc(catchUpTimeout, cancel)
+	defer stalled.Stop()
 	var leader *nodev1.ReplicaStatusResponse
-	for {
+	for applied := uint64(0); ; {
 		own := r.Status()
+		if leader != nil && own.AppliedIndex > applied {
+			applied = own.AppliedIndex
+			stalled.Reset(catchUpTimeout)
+		}
 		if own.State != replica.Serving {
 			return fmt.Errorf("the replica is %s", own.State)
 		}

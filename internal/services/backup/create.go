@@ -49,7 +49,7 @@ type Options struct {
 	Remark   func(string)
 }
 
-// Progress reports how much of a step is done.
+// Progress reports how much of a step is done. A Total of 0 is unknown. The zero value follows the last step.
 type Progress struct {
 	Step  string
 	Done  float64
@@ -258,9 +258,11 @@ func (c *creation) reuseShards(ctx context.Context) error {
 
 // complete copies the shards for which the backup has no file yet, and then takes the cut.
 func (c *creation) complete(ctx context.Context) (err error) {
+	defer c.Progress(Progress{})
 	for {
 		if i := slices.IndexFunc(c.cut.Shards, ShardCut.needsCopy); i >= 0 {
 			shard := c.cut.Shards[i].Shard
+			c.reportCopy(0)
 			if err = c.retry(ctx, func() error { return c.copy(ctx, shard) }); shardwalk.Sealed(err) {
 				c.cut.replace(shard, 0)
 				continue
@@ -279,6 +281,16 @@ func (c *creation) complete(ctx context.Context) (err error) {
 }
 
 func (s ShardCut) needsCopy() bool { return s.File.Name == "" && s.Parent == nil }
+
+// reportCopy reports the shards that need no copy or have one, and the copied share of the current one.
+func (c *creation) reportCopy(done float64) {
+	for _, s := range c.cut.Shards {
+		if !s.needsCopy() {
+			done++
+		}
+	}
+	c.Progress(Progress{"copying shards", done, len(c.cut.Shards)})
+}
 
 func (c *creation) copy(ctx context.Context, shard uint32) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -303,8 +315,7 @@ func (c *creation) copy(ctx context.Context, shard uint32) error {
 			if _, err := w.Write(chunk.GetFrame()); err != nil {
 				return err
 			}
-			done, _ := slices.BinarySearchFunc(c.cut.Shards, shard, byNumber)
-			c.Progress(Progress{"copying shards", float64(done) + float64(chunk.GetSent())/float64(chunk.GetSize()), len(c.cut.Shards)})
+			c.reportCopy(float64(chunk.GetSent()) / float64(chunk.GetSize()))
 			if err := c.fetchLogs(ctx, shard); err != nil {
 				return err
 			}

@@ -52,6 +52,7 @@ func (a *Archive) Verify(ctx context.Context, p Point, dir string, progress func
 }
 
 func (a *Archive) unpack(ctx context.Context, p Point, dir string, progress func(Progress), recount bool) (*Cut, Content, error) {
+	defer progress(Progress{})
 	l, m, err := a.choose(ctx, p)
 	if err != nil {
 		return nil, Content{}, err

@@ -50,6 +50,7 @@ type SalvagedShard struct {
 // or missing, Salvage takes it from the newest older backup in which it is intact. It fails on any other
 // error, so that a bad connection does not make it fall back to older data.
 func (a *Archive) Salvage(ctx context.Context, p Point, dir string, progress func(Progress)) (*Salvaged, error) {
+	defer progress(Progress{})
 	l, m, err := a.choose(ctx, p)
 	if err != nil {
 		return nil, err
@@ -85,9 +86,10 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, progress fun
 	if from == "" {
 		return nil, fmt.Errorf("no backup has the cluster's placement and contract intact: %s", strings.Join(s.Damage, "; "))
 	}
-	for _, wanted := range chosen.Shards {
+	for i, wanted := range chosen.Shards {
+		progress(Progress{"reading shards", float64(i), len(chosen.Shards)})
 		if _, err := s.firstIntact(a, cuts, fmt.Sprint("shard ", wanted.Shard), func(c *Cut) error {
-			return s.rebuild(ctx, a, c, wanted.Shard, dir, progress)
+			return s.rebuild(ctx, a, c, wanted.Shard, dir)
 		}); err != nil {
 			return nil, err
 		}
@@ -97,7 +99,7 @@ func (a *Archive) Salvage(ctx context.Context, p Point, dir string, progress fun
 
 // rebuild writes a shard's file from the cut c. If the shard was created by a split after that cut, it writes
 // the file of the shard's ancestor instead.
-func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32, dir string, progress func(Progress)) error {
+func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32, dir string) error {
 	i := slices.IndexFunc(c.Shards, func(s ShardCut) bool { return c.tree().Covers(s.Shard, shard) })
 	if i < 0 {
 		return corruption{errors.New("it has split further than in the later backup")}
@@ -108,7 +110,7 @@ func (s *Salvaged) rebuild(ctx context.Context, a *Archive, c *Cut, shard uint32
 	if slices.Contains(s.Shards, found) {
 		return nil
 	}
-	r := a.newRebuild(c, c.Shards[i:i+1], dir, progress)
+	r := a.newRebuild(c, c.Shards[i:i+1], dir, func(Progress) {})
 	err := r.fill(ctx)
 	if err = errors.Join(err, r.close()); err != nil {
 		_ = os.RemoveAll(dir) // leftover files would make the next attempt fail

@@ -84,6 +84,13 @@ func patiently[T any](ctx context.Context, p *patience, admin nodev1.AdminServic
 // Audit checks keys, effects, events and replicas in all shards. It waits up to the given time for events in
 // flight, and as long again for elections and for replicas that cannot be compared yet.
 func Audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration) (*AuditReport, error) {
+	return AuditWithProgress(ctx, admin, wait, func(string, float64, int) {})
+}
+
+// AuditWithProgress is like [Audit], and reports how much of each step is done. A total of 0 is unknown.
+func AuditWithProgress(
+	ctx context.Context, admin nodev1.AdminServiceClient, wait time.Duration, progress func(step string, done float64, total int),
+) (*AuditReport, error) {
 	// The audit is correct while events are in flight, so go on even if the token may not list lanes.
 	_ = AwaitDelivery(ctx, admin, wait)
 	p := &patience{limit: wait}
@@ -91,17 +98,25 @@ func Audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Durat
 	if err != nil {
 		return nil, err
 	}
+	progress("counting the calls to sinks", 0, 0)
 	callsBefore, err := patiently(ctx, p, admin, countCalls)
 	if err != nil {
 		return nil, err
 	}
 	r := &AuditReport{ReplicasEqual: true}
 	marks, skips := map[string]uint64{}, map[string]uint64{}
-	if err := EachShard(ctx, admin, func(shard uint32) error {
+	shards, err := ShardMap(ctx, admin)
+	if err != nil {
+		return nil, err
+	}
+	audited := 0
+	if err := visitShards(ctx, shards, func(shard uint32) error {
+		progress("auditing shards", float64(audited), max(shards.Len(), audited+1)) // shards may split meanwhile
 		res, err := p.auditShard(ctx, admin, shard)
 		if err != nil {
 			return err
 		}
+		audited++
 		r.addShard(res)
 		for kind, marked := range res.GetLanes().GetMarked() {
 			marks[kind] += marked
@@ -111,6 +126,7 @@ func Audit(ctx context.Context, admin nodev1.AdminServiceClient, wait time.Durat
 	}); err != nil {
 		return nil, err
 	}
+	progress("counting the calls to sinks again", 0, 0)
 	calls, err := patiently(ctx, p, admin, countCalls)
 	if err != nil {
 		return nil, err

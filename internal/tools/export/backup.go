@@ -43,6 +43,8 @@ type backupReader struct {
 	w     *Writer
 	defs  map[string]*entity.Definition
 	store persistence.Orphan
+	// done and total count the selected entities.
+	done, total int
 }
 
 // FromBackup exports shard files. The lines of each entity are adjacent. If the selected tenant or a selected
@@ -53,8 +55,11 @@ func FromBackup(ctx context.Context, from Backup, sel Selection, w *Writer) erro
 		r.defs[k.Definition().Name()] = k.Definition()
 	}
 	found := map[string]bool{}
-	if err := r.eachKind(from.Files, func(_, kind string) error {
-		found[kind] = true
+	if err := r.eachKind(from.Files, func(n persistence.IndexStats) error {
+		found[n.Kind] = true
+		if sel.HasKind(n.Kind) {
+			r.total += int(n.Live)
+		}
 		return nil
 	}); err != nil {
 		return err
@@ -67,17 +72,17 @@ func FromBackup(ctx context.Context, from Backup, sel Selection, w *Writer) erro
 			return fmt.Errorf("the backup has no entities of kind %q; it has: %s", kind, strings.Join(slices.Sorted(maps.Keys(found)), ", "))
 		}
 	}
-	return r.eachKind(from.Files, func(tenant, kind string) error {
-		if !sel.HasKind(kind) {
+	return r.eachKind(from.Files, func(n persistence.IndexStats) error {
+		if !sel.HasKind(n.Kind) {
 			return nil
 		}
-		return r.kind(ctx, tenant, kind)
+		return r.kind(ctx, n.Tenant, n.Kind)
 	})
 }
 
 // eachKind opens each shard file in turn. It calls visit for each selected tenant and each kind of which that
 // tenant has entities in the file.
-func (r *backupReader) eachKind(files []string, visit func(tenant, kind string) error) (err error) {
+func (r *backupReader) eachKind(files []string, visit func(persistence.IndexStats) error) (err error) {
 	for _, file := range files {
 		if r.store, err = persistence.OpenOrphan(file); err != nil {
 			return err
@@ -86,7 +91,7 @@ func (r *backupReader) eachKind(files []string, visit func(tenant, kind string) 
 			return cmp.Or(cmp.Compare(a.Tenant, b.Tenant), cmp.Compare(a.Kind, b.Kind))
 		}) {
 			if err == nil && n.Live > 0 && cmp.Or(r.sel.Tenant, n.Tenant) == n.Tenant && !r.isOwn(n.Kind) {
-				err = visit(n.Tenant, n.Kind)
+				err = visit(n)
 			}
 		}
 		if err = errors.Join(err, r.store.Close()); err != nil {
@@ -98,6 +103,7 @@ func (r *backupReader) eachKind(files []string, visit func(tenant, kind string) 
 
 func (r *backupReader) kind(ctx context.Context, tenant, kind string) (err error) {
 	for step := (persistence.Step{More: true}); step.More; {
+		r.w.Progress(r.done, r.total)
 		// Collect a page of entities first, and read their tables afterwards, because the store is locked
 		// while Select runs the callback.
 		var page []item
@@ -116,6 +122,7 @@ func (r *backupReader) kind(ctx context.Context, tenant, kind string) (err error
 				return fmt.Errorf("entity %q of kind %q and tenant %q: %w", it.line.ID, kind, tenant, err)
 			}
 		}
+		r.done += len(page)
 	}
 	return nil
 }

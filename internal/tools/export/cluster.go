@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -23,6 +24,8 @@ const (
 	pageSize = 1000
 	// maxReaders is the number of entities whose tables and journals are read at the same time.
 	maxReaders = 8
+	// countAfter is how long an export runs before it asks for the number of entities, to report its progress.
+	countAfter = time.Second
 )
 
 // Cluster is a running cluster to export from.
@@ -47,6 +50,11 @@ type clusterReader struct {
 	Cluster
 	sel   Selection
 	items chan item
+
+	began    time.Time
+	progress func(done, total int)
+	done     int
+	total    func() int
 }
 
 // FromCluster exports the data of the tenant that the client acts for. It uses sel.Tenant only to label the
@@ -58,11 +66,14 @@ func FromCluster(ctx context.Context, from Cluster, sel Selection, w *Writer) er
 			return fmt.Errorf("the cluster has no kind %q; it has: %s", kind, strings.Join(kinds, ", "))
 		}
 	}
-	r := &clusterReader{from, sel, make(chan item, maxReaders)}
+	kinds = slices.DeleteFunc(kinds, func(kind string) bool { return !sel.HasKind(kind) })
 	group, ctx := errgroup.WithContext(ctx)
+	r := &clusterReader{Cluster: from, sel: sel, items: make(chan item, maxReaders), began: time.Now(), progress: w.Progress}
+	r.total = sync.OnceValue(func() int { return r.count(ctx, kinds) })
+	r.progress(0, 0)
 	group.Go(func() error {
 		defer close(r.items)
-		for _, kind := range slices.DeleteFunc(kinds, func(kind string) bool { return !sel.HasKind(kind) }) {
+		for _, kind := range kinds {
 			if err := r.kind(ctx, kind); err != nil {
 				return fmt.Errorf("kind %q: %w", kind, err)
 			}
@@ -121,8 +132,27 @@ func (r *clusterReader) kind(ctx context.Context, kind string) error {
 			return err
 		}
 		token = page.Next
+		r.done += len(page.Entities)
+		if time.Since(r.began) >= countAfter {
+			r.progress(r.done, r.total())
+		}
 	}
 	return nil
+}
+
+// count returns the number of entities of some kinds, which the nodes know without reading them. It returns 0 after
+// an error, because the export can go on without that number.
+func (r *clusterReader) count(ctx context.Context, kinds []string) (total int) {
+	ctx, cancel := context.WithTimeout(ctx, r.Timeout)
+	defer cancel()
+	for _, kind := range kinds {
+		counted, err := client.Count(ctx, r.Client, entity.Name[proto.Message](kind))
+		if err != nil {
+			return 0
+		}
+		total += int(counted.Entities)
+	}
+	return total
 }
 
 func (r *clusterReader) entity(ctx context.Context, name Line, e client.Entity[proto.Message]) error {

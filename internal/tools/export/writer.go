@@ -79,11 +79,14 @@ type Writer struct {
 	lines  *json.Encoder
 	// Types decodes the messages.
 	Types stored.Types
+	// Progress gets the number of entities that have been read, and their expected total, or 0 if that is unknown.
+	Progress func(done, total int)
 }
 
 // NewWriter returns a writer whose Types the caller must set. The caller must also flush it.
 func NewWriter(to io.Writer) *Writer {
 	w := &Writer{Summary: Summary{Undecoded: map[string]uint64{}, Unnamed: map[string]uint64{}, Unserved: map[string]uint64{}}}
+	w.Progress = func(int, int) {}
 	w.buffer = bufio.NewWriterSize(to, 64<<10)
 	w.lines = json.NewEncoder(w.buffer)
 	w.lines.SetEscapeHTML(false)

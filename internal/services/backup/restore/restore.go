@@ -80,6 +80,8 @@ type Config struct {
 	Force bool
 	// EmptyShards allows lost shards to be replaced with empty ones.
 	EmptyShards bool
+	// Progress, if set, is told how much of each step is done after the source has been read. A total of 0 is unknown.
+	Progress func(step string, done float64, total int)
 }
 
 // ReportFile is the name of the file in the data directory that stores the report.
@@ -88,6 +90,9 @@ const ReportFile = "RESTORE.json"
 // Run writes the data directory of the new cluster's first node. After an error or a crash, a node refuses to
 // start on that directory, and Run may be called again.
 func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
+	if c.Progress == nil {
+		c.Progress = func(string, float64, int) {}
+	}
 	directory, err := cluster.BeginRestore(c.Dir, c.Node)
 	if err != nil {
 		return nil, err
@@ -106,7 +111,7 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := examine(ctx, m, shards, c.Force)
+	r, err := examine(ctx, m, shards, c.Force, c.Progress)
 	if err != nil || c.Preview {
 		return r, err
 	}
@@ -129,6 +134,7 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	lineage.Latest(state).AppliedSurplus = &r.appliedSurplus
 	lineage.Latest(state).UncountedEvents = r.uncountedEvents
 	r.Done, r.Node, r.ClusterID, r.Epoch = true, c.Node, state.GetClusterId(), lineage.Latest(state).GetEpoch()
+	c.Progress("writing the data directory", 0, 0)
 	if err := replica.Seed(c.Dir, directory.Self, state, files); err != nil {
 		return nil, err
 	}
@@ -144,14 +150,15 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 // examine looks for lanes whose emitter and destination disagree, audits the shard files, and returns the
 // restore's report. It repairs such lanes in a forced recovery or if force is true, and otherwise fails on
 // them.
-func examine(ctx context.Context, m *Material, shards sharding.Map, force bool) (r *Report, err error) {
+func examine(ctx context.Context, m *Material, shards sharding.Map, force bool, progress func(string, float64, int)) (r *Report, err error) {
 	all := stores{shards: shards}
 	defer func() {
 		for _, store := range all.open {
 			err = errors.Join(err, store.Close())
 		}
 	}()
-	for _, s := range m.Shards {
+	for i, s := range m.Shards {
+		progress("opening shards", float64(i), len(m.Shards))
 		store, err := persistence.OpenOrphan(s.File)
 		if err != nil {
 			return nil, err
@@ -160,6 +167,7 @@ func examine(ctx context.Context, m *Material, shards sharding.Map, force bool) 
 	}
 	r = newReport(m)
 	all.force = r.Forced || force
+	progress("comparing lanes", 0, 0)
 	if err := all.reconcileAll(ctx, m.Meta, r); err != nil {
 		return nil, err
 	}
@@ -170,6 +178,7 @@ func examine(ctx context.Context, m *Material, shards sharding.Map, force bool) 
 		return nil, err
 	}
 	for i, store := range all.open {
+		progress("checking shards", float64(i), len(all.open))
 		if err := r.addShard(ctx, store, m.Shards[i]); err != nil {
 			return nil, fmt.Errorf("shard %d: %w", m.Shards[i].Shard, err)
 		}

@@ -24,6 +24,7 @@ const plots = [
   {title: "Event delay", about: "Age of the oldest undelivered event", value: (s) => s.event_delay, format: duration, floor: 1, inOverview: true},
   {title: "Sync time", about: "Writing the Raft log to each node's disk", value: (s) => s.sync_time, format: duration, floor: 0.01, inOverview: true},
   {title: "Replica lag", about: "How far each node is behind the leaders", value: (s) => s.replica_lag, format: duration, floor: 1, inOverview: true},
+  {title: "Disk operations", about: "Reads and writes of each node's disk", value: (s) => s.disk_operations, format: rate, floor: 100},
   {title: "Memory", about: "Held by the Go runtime", value: (s) => s.memory, format: megabytes, floor: 1e6},
 ];
 
