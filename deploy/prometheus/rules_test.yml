@@ -565,6 +565,8 @@ tests:
     input_series:
       - {series: 'writ_node_slow{instance="n1", cause="disk"}', values: 1x20}
       - {series: 'writ_node_slow{instance="n2", cause="disk"}', values: 0x15 1 1 0x3}
+      - {series: 'writ_disk_saturated{instance="n1"}', values: 1x20}
+      - {series: 'writ_disk_saturated{instance="n2"}', values: 0x15 1 1 0x3}
       - {series: 'writ_replica_lag_seconds{instance="n1", shard="0"}', values: 90x20}
       - {series: 'writ_replica_lag_seconds{instance="n2", shard="0"}', values: 0x15 7x4}
       - {series: 'writ_leadership_transfers_total{instance="n1", result="failed"}', values: 0+1x20}
@@ -577,6 +579,13 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writnodeslow
               summary: The disk of n1 is far slower than that of its peers
+      - eval_time: 19m
+        alertname: WritDiskSaturated
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writdisksaturated
+              summary: Calls on n1 wait for its disk
       - eval_time: 19m
         alertname: WritReplicaBehind
         exp_alerts:

@@ -46,7 +46,7 @@ func (n *Node) form(ctx context.Context) error {
 	n.wg.Go(func() { n.resumeLanes(ctx, p) })
 	n.wg.Go(func() { n.crashLog.Run(ctx) })
 	n.wg.Go(func() { background.ReleaseTimers(ctx, n.local, n.admin.ShardBacklog) })
-	n.wg.Go(func() { background.WatchSlowness(ctx, n.local, p, n.server.Saturated) })
+	n.wg.Go(func() { background.WatchSlowness(ctx, n.local, p, n.server.Saturated, n.metrics.CallsSlow) })
 	p.Agent.Run(ctx)
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"writ/internal/api/gateway"
 	"writ/internal/api/keys"
 	"writ/internal/api/route"
+	"writ/internal/base/platform/disk"
 	"writ/internal/kinds/journal"
 	"writ/internal/node/background"
 	adminserver "writ/internal/node/server"
@@ -96,9 +97,13 @@ func (n *Node) openAdmin() {
 // gauges reads the values that the console plots.
 func (n *Node) gauges() telemetry.Gauges {
 	speed := n.local.Slowness.Status()
+	var diskOperations uint64
+	for _, device := range disk.Devices(n.cfg.Dir) {
+		diskOperations += device.Reads + device.Writes
+	}
 	return telemetry.Gauges{
 		Backlog: n.local.Backlog(), EventDelay: n.watcher.Survey().EventDelay, SyncTime: speed.Sync, ReplicaLag: speed.Lag,
-		Pending: n.entities.EndedWhilePending(),
+		Pending: n.entities.EndedWhilePending(), DiskOperations: diskOperations,
 	}
 }
 

@@ -262,6 +262,13 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writcommitslow
           summary: The 99th percentile of commit latency on {{ $labels.instance }} is {{ $value }} s
+      - alert: WritDiskSaturated
+        expr: avg_over_time(writ_disk_saturated[10m]) > 0.5
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writdisksaturated
+          summary: Calls on {{ $labels.instance }} wait for its disk
       - alert: WritNodeOverloaded
         expr: >-
           sum by (job, namespace, cluster, instance) (rate(writ_gate_refused_total[2m])) > 0

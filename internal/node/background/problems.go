@@ -27,9 +27,13 @@ const (
 // nodeProblems lists this node's slowness and caps, the nodes that are down, and mixed builds.
 func (w *Watcher) nodeProblems(state *nodev1.MetaState) (list []*writv1.Problem) {
 	n, here := w.node, &writv1.Subject{Node: w.node.ID}
-	if s := n.Slowness.Status(); s.Cause != "" {
+	s := n.Slowness.Status()
+	if s.Cause != "" {
 		list = append(list, problem.New(problem.NodeSlow, here, "%s", s.Reason))
-	} else if s.LongSyncs {
+	}
+	if saturation := n.DiskLoad.Saturation(); saturation != "" {
+		list = append(list, problem.New(problem.CommitsSlow, here, "%s", saturation))
+	} else if s.LongSyncs && s.Cause == "" {
 		list = append(list, problem.New(problem.CommitsSlow, here, "its disk is slow: the latest syncs took %v, and no majority of its peers is far faster", s.Sync.Round(time.Millisecond)))
 	}
 	if c := n.MemoryCap; c.Reached() {

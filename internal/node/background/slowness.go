@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"writ/internal/base/platform/disk"
 	"writ/internal/base/platform/system"
 	"writ/internal/base/util/pause"
 	"writ/internal/node/localnode"
@@ -17,7 +18,9 @@ import (
 const cpuLimitEvery = 4
 
 // WatchSlowness passes the node's measurements to its slowness detector and to its peers, until the context ends.
-func WatchSlowness(ctx context.Context, n *localnode.Node, p *localnode.Parts, saturated func() bool) {
+// It also judges the load on the node's disk. The function callsSlow reports whether most of the calls since its last use
+// were slow.
+func WatchSlowness(ctx context.Context, n *localnode.Node, p *localnode.Parts, saturated, callsSlow func() bool) {
 	began, used, limit := time.Now(), system.ProcessorTime(), 0.0
 	for i := 0; pause.For(ctx, slowness.Interval); i++ {
 		now, usedNow, m := time.Now(), system.ProcessorTime(), p.Host.TakeMeasurements()
@@ -38,6 +41,7 @@ func WatchSlowness(ctx context.Context, n *localnode.Node, p *localnode.Parts, s
 			n.Gossip.Tell(peer, messages[peer])
 		}
 		after := n.Slowness.Status()
+		n.DiskLoad.Observe(disk.Interval{End: now, Devices: disk.Devices(n.Dir), CallsWait: callsSlow() || m.Sync >= disk.SlowCall, CPUBusy: after.Busy})
 		if after.DoubtsDisk {
 			p.Host.ProbeDisk()
 		}

@@ -40,6 +40,7 @@ type Node struct {
 	Memory             *heap.Budget
 	Schemas            *schemaguard.Guard
 	Slowness           slowness.Detector
+	DiskLoad           disk.Load
 
 	inner    atomic.Pointer[Parts]
 	stopping atomic.Bool

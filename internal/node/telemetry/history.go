@@ -47,6 +47,7 @@ type sample struct {
 	commands, failed, p50, p99 float32
 	refused                    float32
 	memory                     uint64
+	diskOperations             *float32 // nil if it is not known
 	Gauges
 }
 
@@ -56,6 +57,8 @@ type Gauges struct {
 	EventDelay, SyncTime, ReplicaLag time.Duration
 	// Pending counts the calls since the node's start that have ended while their reply was pending. They have not failed.
 	Pending uint64
+	// DiskOperations is the total of the node's block devices, or 0 if it is not known.
+	DiskOperations uint64
 }
 
 // command counts one answer to a client's command.
@@ -107,6 +110,10 @@ func (h *History) take(now time.Time, interval time.Duration, gauges Gauges) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	previous := h.ring[(h.taken+keptSamples-1)%keptSamples]
+	if previous.DiskOperations > 0 && gauges.DiskOperations >= previous.DiskOperations {
+		s.diskOperations = new(perSecond(gauges.DiskOperations - previous.DiskOperations))
+	}
 	h.ring[h.taken%keptSamples] = s
 	h.taken++
 }
@@ -141,6 +148,7 @@ func (h *History) Samples() (all []*nodev1.Sample) {
 			Age: float32(time.Since(s.at).Seconds()), Commands: s.commands, Failed: s.failed,
 			LatencyP50: s.p50, LatencyP99: s.p99, Backlog: s.Backlog, Memory: s.memory, Refused: new(s.refused),
 			EventDelay: seconds(s.EventDelay), SyncTime: seconds(s.SyncTime), ReplicaLag: seconds(s.ReplicaLag),
+			DiskOperations: s.diskOperations,
 		})
 	}
 	return all

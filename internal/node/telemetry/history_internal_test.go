@@ -17,7 +17,7 @@ func TestHistoryKeepsOneHour(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, taken := NewMetrics(), uint64(0)
-		go m.History().Run(t.Context(), func() Gauges { taken++; return Gauges{Backlog: taken} })
+		go m.History().Run(t.Context(), func() Gauges { taken++; return Gauges{Backlog: taken, DiskOperations: 500 * taken} })
 		<-time.After(2*time.Hour + time.Second)
 
 		for range 200 {
@@ -43,7 +43,7 @@ func TestHistoryKeepsOneHour(t *testing.T) {
 		if s := all[len(all)-2]; s.GetCommands() != 30 || s.GetRefused() != 20 || s.GetFailed() != 20.3 || !near(s.GetLatencyP50(), 0.002) || !near(s.GetLatencyP99(), 0.6) || s.GetMemory() == 0 {
 			t.Errorf("the busy interval: %v", s)
 		}
-		if s := all[len(all)-1]; s.GetCommands() != 0 || s.GetLatencyP99() != 0 {
+		if s := all[len(all)-1]; s.GetCommands() != 0 || s.GetLatencyP99() != 0 || s.GetDiskOperations() != 50 {
 			t.Errorf("the idle interval: %v", s)
 		}
 	})

@@ -61,6 +61,9 @@ func (m *Metrics) MeasureProposals(l *replica.Leadership, shard uint32) actors.L
 // OldestCommit returns how long the oldest command has waited for its commit, or 0 if none is waiting.
 func (m *Metrics) OldestCommit() time.Duration { return m.meter.oldestPending() }
 
+// CallsSlow reports whether most of the commands and reads since its last call were slow.
+func (m *Metrics) CallsSlow() bool { return m.requests.slowLead.Swap(0) > 0 }
+
 // MeasureFlush times one flush of a store.
 func (m *Metrics) MeasureFlush() (ended func()) { return m.meter.flushing() }
 
@@ -94,6 +97,8 @@ type Sources struct {
 func (m *Metrics) Collect(s Sources) {
 	m.sinks.node = s
 	m.Registry.MustRegister(slownessMetrics(s)...)
+	m.Registry.MustRegister(newDiskCollector(s.Dir))
+	m.gauge("writ_disk_saturated", "1 while calls wait for a disk that is at its limit.", nil, func() float64 { return boolToFloat(s.DiskLoad.Saturation() != "") })
 	m.Registry.MustRegister(shardCollector{s}, newTimerCollector(s, m.meter), newSplitCollector(s), guaranteeCollector{s}, m.sinks)
 	m.gauge("writ_crashes_in_hand", "Commands, queries and events that handlers were running when this node crashed, in the 24 h before its last start, and that have not succeeded since.", nil,
 		func() float64 { return float64(s.Journal.Known()) })

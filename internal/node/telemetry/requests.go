@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"writ/internal/api/httpapi"
+	"writ/internal/base/platform/disk"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -24,6 +26,8 @@ type requests struct {
 	// responses of a busy node.
 	succeeded sync.Map
 	history   History
+	// slowLead is by how many the slow commands and reads outnumber the others, since Metrics.CallsSlow has last asked.
+	slowLead atomic.Int64
 }
 
 type requestSeries struct {
@@ -72,8 +76,20 @@ func (r *requests) grpc(method string, code codes.Code, took time.Duration) {
 	if method == writv1.EntityService_Submit_FullMethodName {
 		r.history.command(took, code == codes.ResourceExhausted, code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Internal)
 	}
+	if code != codes.ResourceExhausted && (method == writv1.EntityService_Submit_FullMethodName || method == writv1.EntityService_Read_FullMethodName) {
+		r.noteSpeed(took)
+	}
 	if s.seconds != nil {
 		s.seconds.Observe(took.Seconds())
+	}
+}
+
+// noteSpeed counts a command or a read that was not refused.
+func (r *requests) noteSpeed(took time.Duration) {
+	if took >= disk.SlowCall {
+		r.slowLead.Add(1)
+	} else {
+		r.slowLead.Add(-1)
 	}
 }
 
@@ -106,6 +122,9 @@ func (a *meteredResponse) count(status int) {
 	s, took := a.requests.series("http", method, status, true), time.Since(a.began)
 	s.total.Inc()
 	s.seconds.Observe(took.Seconds())
+	if status != http.StatusTooManyRequests && (method == "submit" || method == "read") {
+		a.requests.noteSpeed(took)
+	}
 	if method == "submit" {
 		a.requests.history.command(took, status == http.StatusTooManyRequests, status >= http.StatusInternalServerError)
 	}

@@ -362,7 +362,13 @@ type Sample struct {
 	// The seconds that a sync of this node's Raft log takes.
 	SyncTime *float32 `protobuf:"fixed32,10,opt,name=sync_time,json=syncTime,proto3,oneof" json:"sync_time,omitempty"`
 	// The seconds by which this node's slowest replica is behind its leader.
-	ReplicaLag    *float32 `protobuf:"fixed32,11,opt,name=replica_lag,json=replicaLag,proto3,oneof" json:"replica_lag,omitempty"`
+	ReplicaLag *float32 `protobuf:"fixed32,11,opt,name=replica_lag,json=replicaLag,proto3,oneof" json:"replica_lag,omitempty"`
+	// The reads and writes per second of the block devices that hold the node's data, if they are known.
+	DiskOperations *float32 `protobuf:"fixed32,12,opt,name=disk_operations,json=diskOperations,proto3,oneof" json:"disk_operations,omitempty"`
+	// The lookups per second that the stores could not answer from their cache.
+	CacheMisses *float32 `protobuf:"fixed32,13,opt,name=cache_misses,json=cacheMisses,proto3,oneof" json:"cache_misses,omitempty"`
+	// The bytes in the stores that are due for a merge.
+	MergeBacklog  *uint64 `protobuf:"varint,14,opt,name=merge_backlog,json=mergeBacklog,proto3,oneof" json:"merge_backlog,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -470,6 +476,27 @@ func (x *Sample) GetSyncTime() float32 {
 func (x *Sample) GetReplicaLag() float32 {
 	if x != nil && x.ReplicaLag != nil {
 		return *x.ReplicaLag
+	}
+	return 0
+}
+
+func (x *Sample) GetDiskOperations() float32 {
+	if x != nil && x.DiskOperations != nil {
+		return *x.DiskOperations
+	}
+	return 0
+}
+
+func (x *Sample) GetCacheMisses() float32 {
+	if x != nil && x.CacheMisses != nil {
+		return *x.CacheMisses
+	}
+	return 0
+}
+
+func (x *Sample) GetMergeBacklog() uint64 {
+	if x != nil && x.MergeBacklog != nil {
+		return *x.MergeBacklog
 	}
 	return 0
 }
@@ -830,7 +857,7 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\x05links\x18\x04 \x03(\v2\x12.writ.node.v1.LinkR\x05links\x12\x1c\n" +
 	"\tdisk_free\x18\x8c\x01 \x01(\x04R\bdiskFree\x12\x1e\n" +
 	"\n" +
-	"disk_total\x18\x8d\x01 \x01(\x04R\tdiskTotal\"\x89\x03\n" +
+	"disk_total\x18\x8d\x01 \x01(\x04R\tdiskTotal\"\xc0\x04\n" +
 	"\x06Sample\x12\x10\n" +
 	"\x03age\x18\x01 \x01(\x02R\x03age\x12\x1a\n" +
 	"\bcommands\x18\x02 \x01(\x02R\bcommands\x12\x16\n" +
@@ -847,13 +874,19 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\tsync_time\x18\n" +
 	" \x01(\x02H\x02R\bsyncTime\x88\x01\x01\x12$\n" +
 	"\vreplica_lag\x18\v \x01(\x02H\x03R\n" +
-	"replicaLag\x88\x01\x01B\n" +
+	"replicaLag\x88\x01\x01\x12,\n" +
+	"\x0fdisk_operations\x18\f \x01(\x02H\x04R\x0ediskOperations\x88\x01\x01\x12&\n" +
+	"\fcache_misses\x18\r \x01(\x02H\x05R\vcacheMisses\x88\x01\x01\x12(\n" +
+	"\rmerge_backlog\x18\x0e \x01(\x04H\x06R\fmergeBacklog\x88\x01\x01B\n" +
 	"\n" +
 	"\b_refusedB\x0e\n" +
 	"\f_event_delayB\f\n" +
 	"\n" +
 	"_sync_timeB\x0e\n" +
-	"\f_replica_lag\"B\n" +
+	"\f_replica_lagB\x12\n" +
+	"\x10_disk_operationsB\x0f\n" +
+	"\r_cache_missesB\x10\n" +
+	"\x0e_merge_backlog\"B\n" +
 	"\x12ApplicationRequest\x12\x18\n" +
 	"\aminutes\x18\x01 \x01(\rR\aminutes\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\"J\n" +

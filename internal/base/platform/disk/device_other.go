@@ -1,0 +1,7 @@
+//go:build !linux
+
+package disk
+
+import "errors"
+
+func countersOf(string) (Counters, error) { return Counters{}, errors.ErrUnsupported }
