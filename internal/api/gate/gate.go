@@ -223,7 +223,11 @@ func (a *Gate) Await(ctx context.Context, ref entity.Ref, request proto.Message)
 		if c.waits > 0 {
 			a.queue.allowFor(a.total.waits)
 		}
-		light := a.tenants[ref.Tenant].kinds[ref.Kind].calls <= lightCalls
+		own := a.tenants[ref.Tenant].kinds[ref.Kind].calls
+		light := own <= lightCalls
+		if light && a.total.calls-own >= lightCalls {
+			a.queue.share()
+		}
 		a.mu.Unlock()
 		if p.place, err = a.queue.enter(ctx, ref, work, light); err != nil {
 			p.release()

@@ -157,6 +157,13 @@ func (q *queue) enter(ctx context.Context, ref entity.Ref, work delay.Work, ligh
 	return w.place, w.err
 }
 
+// share notes that a light owner's call has met the load of others.
+func (q *queue) share() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.window.shared = sharedTicks
+}
+
 // allowFor keeps reads that wait for a version from filling the window while the CPUs are not the bottleneck.
 // On a busy node they count like other calls, because most of them find their version at once.
 func (q *queue) allowFor(waitingReads int) {

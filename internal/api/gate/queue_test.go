@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"runtime"
 	"strconv"
@@ -58,7 +59,8 @@ func (m *machine) compute(cost time.Duration) time.Duration {
 type callers struct {
 	ref     entity.Ref // without an id, each call has its own
 	timeout time.Duration
-	hangUp  bool // the gate does not learn the timeout
+	hangUp  bool          // the gate does not learn the timeout
+	cost    time.Duration // of a call, unless it is the usual one
 
 	answered, wasted, refused int
 	slowest                   time.Duration
@@ -85,7 +87,7 @@ func (m *machine) call(c *callers, ref entity.Ref) {
 	}
 	pass, err := m.gate.Await(ctx, ref, &writv1.SubmitRequest{IdempotencyKey: began.String()})
 	if err == nil {
-		m.compute(time.Second / capacity)
+		m.compute(cmp.Or(c.cost, time.Second/capacity))
 		pass.Leave(nil)
 	}
 	m.mu.Lock()
@@ -169,6 +171,23 @@ func TestGateSharesFairly(t *testing.T) {
 			m.running.Wait()
 			if few.answered != 200 || few.slowest > time.Second || flood.refused == 0 {
 				t.Errorf("%+v beside %+v", few, flood)
+			}
+		})
+	}
+}
+
+func TestExpensiveCallsLeaveTheCPUsPromptForLightOwners(t *testing.T) {
+	const perSecond, seconds = 15, 40
+	for _, owner := range []entity.Ref{{Tenant: "beta", Kind: "order"}, {Tenant: "acme", Kind: "cart"}} {
+		onMachine(t, func(m *machine) {
+			heavy := callers{ref: entity.Ref{Tenant: "acme", Kind: "order"}, timeout: 10 * time.Second, cost: time.Second / perSecond}
+			m.running.Go(func() { m.offer(&heavy, 3*perSecond*seconds, seconds*time.Second) })
+			m.offer(&callers{ref: owner, timeout: time.Minute, cost: time.Millisecond}, 200, seconds/2*time.Second)
+			light := callers{ref: owner, timeout: 2 * time.Second, cost: time.Millisecond}
+			m.offer(&light, 200, seconds/2*time.Second)
+			m.running.Wait()
+			if light.answered != 200 || heavy.answered < 0.9*perSecond*seconds {
+				t.Errorf("%+v beside %+v", light, heavy)
 			}
 		})
 	}

@@ -12,7 +12,9 @@ const (
 
 	// An owner is light if it has at most lightCalls calls in progress. Its calls need not wait for the window, as long
 	// as fewer than reservedPlaces such calls run outside of it.
-	lightCalls, reservedPlaces = 8, 16
+	lightCalls, reservedPlaces = 16, 32
+	// The window counts as shared for sharedTicks after a light owner's call has met the load of others.
+	sharedTicks = 30
 
 	// Lag is how long a goroutine that is ready must wait for a CPU. From busyLag on, the CPUs are the
 	// bottleneck. From harmfulLag on, Raft's heartbeats are at risk. That is more than the 100 ms for which a
@@ -23,6 +25,9 @@ const (
 	// These are the smallest windows below busyLag, below harmfulLag, and above it. The lag may come from
 	// other work, so even the last must let commands share their commits.
 	idleWindow, busyWindow, minWindow = 256, 64, 32
+	// sharedWindow replaces the last two while the window is shared. A light owner's call skips the window, but then
+	// queues for a CPU behind all calls in it, so few expensive ones may be in progress.
+	sharedWindow = lightCalls
 
 	// listWeight is the number of commands that a list counts as.
 	listWeight = 16
@@ -40,6 +45,7 @@ type window struct {
 	ticks      int
 	oldest     int                 // the tick of the oldest lease that has not expired
 	reserved   int                 // the calls that run outside of the window
+	shared     int                 // counts down the ticks for which the window is shared
 	lag        time.Duration       // the recent peak, which fades within a few ticks
 	leases     [busyLeaseTicks]int // the places that are held, by the tick in which they were taken
 	freed      int                 // the places that became free in this tick
@@ -73,6 +79,7 @@ func (w *window) release(lease int) bool {
 // endTick lets the oldest leases expire, and returns the number of places that became free during the tick.
 func (w *window) endTick(took time.Duration) (freed int) {
 	w.ticks++
+	w.shared = max(0, w.shared-1)
 	freed, w.freed = w.freed, 0
 	length := leaseTicks
 	if w.busy() {
@@ -93,11 +100,17 @@ func (w *window) resize(lag, timeout time.Duration) {
 	// By Little's law, this many calls in progress give the desired latency.
 	enough := int(w.rate*min(busyLatency, timeout/4).Seconds()) / w.weight
 	w.lag = max(min(lag, tick), w.lag*3/4)
+	leastIfHarmful, leastIfBusy := minWindow, busyWindow
+	if w.shared > 0 {
+		leastIfHarmful, leastIfBusy = sharedWindow, sharedWindow
+	}
 	switch {
 	case lag >= harmfulLag:
-		w.size = max(minWindow/w.weight, min(w.size, w.held)*2/3)
+		w.size = max(leastIfHarmful/w.weight, min(w.size, w.held)*2/3)
 	case w.busy():
-		w.size = min(max(busyWindow/w.weight, enough, w.size*3/4), w.size*5/4+1)
+		w.size = min(max(leastIfBusy/w.weight, enough, w.size*3/4), w.size*5/4+1)
+	case w.size < minWindow/w.weight: // one quiet tick must not let the whole queue in
+		w.size = w.size*5/4 + 1
 	default:
 		w.size = min(max(idleWindow/w.weight, enough, 2*w.held), 2*w.size)
 	}
