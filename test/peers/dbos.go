@@ -87,7 +87,7 @@ func (s *dbosShop) place(ctx dbos.Context, o order) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	charge, err := s.book(ctx, "charge", booking{Cents: total, Card: o.Card})
+	charge, err := s.book(ctx, "charge", booking{Cents: cents(total), Card: o.Card})
 	if err != nil {
 		return outcome{}, err
 	}

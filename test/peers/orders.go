@@ -20,6 +20,7 @@ import (
 const (
 	ordersOn    = "orders on "
 	onDBOS      = "DBOS"
+	inWorker    = ", Go worker, sink functions"
 	ofOneClient = ": with one client"
 	ofClients   = ": with 64 clients"
 )
@@ -37,6 +38,7 @@ func orderRows() []row {
 	return []row{
 		{ordersOn + writOne, orders(shopOnWrit(1))},
 		{ordersOn + writThree, orders(shopOnWrit(3))},
+		{ordersOn + writThree + inWorker, orders(shopInWorker)},
 		{ordersOn + onDBOS, orders(shopOnDBOS)},
 	}
 }
@@ -74,20 +76,51 @@ func orders(start startShop) func(context.Context, *run) (figures, error) {
 	}
 }
 
+// shopOnWrit runs the order compiled into the nodes, with sinks that call the vendor over HTTP.
 func shopOnWrit(nodes int) startShop {
 	return func(ctx context.Context, r *run, vendorURL string) (*load, []string, error) {
 		r.server = r.orderNode
-		l, _, err := loadOnWrit(ctx, r, nodes, 0)
+		l, err := ordersOnWrit(ctx, r, nodes)
 		if err != nil {
 			return nil, nil, err
 		}
-		const eventsPerOrder = 6 // three requests and their answers
-		settle := l.settle
-		l.settle = func(ctx context.Context, rate float64) error { return settle(ctx, eventsPerOrder*rate) }
-		sinks := fmt.Sprintf(`{"payments": %s, "carrier": %[1]s}`, fmt.Sprintf(`{"http": {"url": %q, "key_window": "24h"}}`, vendorURL))
-		_, err = process.Run(ctx, process.Command{Args: []string{r.server, "sinks", "set", "--addr", r.grpc[0], "-f", "-"}, Input: strings.NewReader(sinks)})
-		return l, r.http, err
+		return l, r.http, defineShopSinks(ctx, r, fmt.Sprintf(`{"http": {"url": %q, "key_window": "24h"}}`, vendorURL))
 	}
+}
+
+// shopInWorker runs the order on three nodes as the guide does: one worker has its handlers and its sink functions.
+func shopInWorker(ctx context.Context, r *run, vendorURL string) (*load, []string, error) {
+	l, err := ordersOnWrit(ctx, r, 3)
+	if err != nil {
+		return nil, nil, err
+	}
+	worker := []string{r.orderNode, "worker", vendorURL}
+	if _, err := r.start(process.Command{Args: worker, Env: []string{"WRIT_URL=http://" + strings.Join(r.http, ",http://")}}); err != nil {
+		return nil, nil, err
+	}
+	if _, err := process.Run(ctx, process.Command{Args: append([]string{r.server, "deploy", "--addr", r.grpc[0], "--"}, worker...)}); err != nil {
+		return nil, nil, err
+	}
+	return l, r.http, defineShopSinks(ctx, r, "{}")
+}
+
+// ordersOnWrit starts a cluster, and returns a load of orders for it.
+func ordersOnWrit(ctx context.Context, r *run, nodes int) (*load, error) {
+	l, _, err := loadOnWrit(ctx, r, nodes, 0)
+	if err != nil {
+		return nil, err
+	}
+	const eventsPerOrder = 6 // three requests and their answers
+	settle := l.settle
+	l.settle = func(ctx context.Context, rate float64) error { return settle(ctx, eventsPerOrder*rate) }
+	return l, nil
+}
+
+// defineShopSinks gives both of the order's sinks the same definition.
+func defineShopSinks(ctx context.Context, r *run, definition string) error {
+	sinks := strings.NewReader(fmt.Sprintf(`{"payments": %s, "carrier": %[1]s}`, definition))
+	_, err := process.Run(ctx, process.Command{Args: []string{r.server, "sinks", "set", "--addr", r.grpc[0], "-f", "-"}, Input: sinks})
+	return err
 }
 
 // order is the JSON form of the example's command Place.
@@ -182,7 +215,7 @@ func (s *shopCaller) audit(ctx context.Context, v *vendor) error {
 	var want []booking
 	shipped := map[string]int64{}
 	for _, o := range s.placed {
-		charge := booking{Cents: o.Quantity * priceCents, Card: o.Card}
+		charge := booking{Cents: cents(o.Quantity * priceCents), Card: o.Card}
 		if o.Address == unreachable {
 			want = append(want, charge, booking{Charge: charge.receipt().ID})
 			continue

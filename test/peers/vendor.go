@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"sync"
 )
 
@@ -19,18 +20,21 @@ const (
 
 // booking is a request to the vendor: the JSON form of the example's message Charge, Refund or Ship.
 type booking struct {
-	Cents   int64  `json:"cents,string,omitempty"`
-	Card    string `json:"card,omitempty"`
-	Charge  string `json:"charge,omitempty"` // the receipt of the charge to refund
-	Address string `json:"address,omitempty"`
+	Cents   json.Number `json:"cents,omitempty"` // the http connector quotes it, and a sink function does not
+	Card    string      `json:"card,omitempty"`
+	Charge  string      `json:"charge,omitempty"` // the receipt of the charge to refund
+	Address string      `json:"address,omitempty"`
 }
 
 // receipt is the vendor's response. Its ID is empty if the vendor has refused.
 type receipt struct {
-	ID string `json:"id"`
+	ID     string `json:"id"`
+	Reason string `json:"reason,omitempty"`
 }
 
-func (b booking) receipt() receipt { return receipt{"r-" + b.Card + b.Charge + b.Address} }
+func cents(n int64) json.Number { return json.Number(strconv.FormatInt(n, 10)) }
+
+func (b booking) receipt() receipt { return receipt{ID: "r-" + b.Card + b.Charge + b.Address} }
 
 // vendor is the payment service and the carrier. It runs beside the clients, so its CPU time counts for no system.
 type vendor struct {
@@ -53,7 +57,7 @@ func (v *vendor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if b.Address == unreachable {
-		respond(w, http.StatusPaymentRequired, receipt{})
+		respond(w, http.StatusPaymentRequired, receipt{Reason: declined})
 		return
 	}
 	v.mu.Lock()
