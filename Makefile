@@ -251,7 +251,7 @@ ship: build tools-helm ## The Helm chart and its pods in Docker, the systemd uni
 ##@ Fault tests (docs/internals/fault-testing.md)
 
 # Tests that have a long form, which WRIT_LONG=1 runs.
-LONG := Browser|HangingLanes|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|AuditDuringSplits|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert|RandomRestores
+LONG := Browser|HangingLanes|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|AuditDuringSplits|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert|RandomRestores|HealthyLoads
 
 # -v prints what each case did and measured. The cases that run side by side wait most of
 # the time: six of them keep two cores busy.
@@ -281,7 +281,7 @@ chaos-long: ## "make chaos" with its full numbers, and on containers
 # What measures has the machine to itself: one package after the other.
 .PHONY: long
 long: ## Poison rows, hot entities, timers and alerts with their full numbers, a quarter of an hour on a quiet machine
-	WRIT_LONG=1 go test -p 1 -parallel 1 -v -count=1 -timeout=3h -run '$(LONG)' ./actors ./cmd/node/cli ./cmd/node/node ./test/sim | grep -a --line-buffered -vE '^=== '
+	WRIT_LONG=1 go test -p 1 -parallel 1 -v -count=1 -timeout=3h -run '$(LONG)' ./actors ./cmd/node/cli ./cmd/node/node ./cmd/node/nodetest ./test/sim | grep -a --line-buffered -vE '^=== '
 	WRIT_LONG=1 go test -count=5 -timeout=1h ./test/evolution -seed 0
 	WRIT_LONG=1 go test -count=1 -timeout=1h ./internal/kinds/saga ./test/mirror
 	WRIT_LONG=1 go test -v -count=1 -timeout=1h -run 'TestWorkers/(python|typescript)/orders' ./test/sdk

@@ -35,8 +35,10 @@ type Attempt struct {
 	expires time.Time
 	// canExpire is set if the call has a deadline, and no earlier attempt has had an effect.
 	canExpire bool
-	turn      *Turn
-	results   []connectors.Result
+	// queued is the Answer.Queued of the first event.
+	queued  int64
+	turn    *Turn
+	results []connectors.Result
 }
 
 // Release frees the attempt's slot as soon as its call no longer runs. Call it once the result is committed, or
@@ -204,7 +206,11 @@ func (a *Attempt) end(l *sinkv1.Ledger) Step {
 			}
 			return step
 		}
-		step.Marks = append(step.Marks, Mark{row, k.cfg.answer(row, call, r.Answer)})
+		answer := k.cfg.answer(row, call, r.Answer)
+		if answer != nil && i == 0 {
+			answer.Queued = a.queued
+		}
+		step.Marks = append(step.Marks, Mark{row, answer})
 	}
 	return step
 }

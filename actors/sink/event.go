@@ -178,9 +178,6 @@ func (c *Config) answer(row *recordv1.Row, call *sinkv1.Call, reply *connectors.
 	if data := row.GetEvent().GetData(); len(data) <= maxEcho && !call.GetSaga() {
 		a.Event.Value = data
 	}
-	if call.GetSaga() && call.GetAttempts() == 1 && reply != nil && !call.GetSettled() { // a retry has waited for its receiver
-		a.Queued = max(1, call.GetLastAt()-row.GetAcceptedAt())
-	}
 	if reply != nil {
 		a.Status, a.Body, a.Cut, a.Headers = uint32(reply.Status), reply.Body, reply.Cut, map[string]string{}
 		// Make the headers valid UTF-8, which protobuf requires of strings.

@@ -70,6 +70,7 @@ type limiter struct {
 	used, suspect, overdue int
 
 	firsts, retries fair.Queue[*Turn] // by tenant
+	queuedSince     time.Time         // when firsts was last empty
 	streak          int               // first attempts since the last retry
 	timer           *time.Timer       // grants the turns that only wait for their time
 	// The rate is enforced when a turn is granted, and again when its call is sent. Otherwise attempts would pile up
@@ -110,6 +111,9 @@ func (l *limiter) join(t *Turn) bool {
 	if queue.Len(t.tenant) >= limit {
 		return false
 	}
+	if l.firsts.Len() == 0 {
+		l.queuedSince = time.Now()
+	}
 	t.queued, t.granted = true, make(chan struct{})
 	queue.Push(t, t.tenant)
 	l.grant()
@@ -127,6 +131,9 @@ func (l *limiter) grant() {
 		if l.rate > 0 {
 			t.events = min(t.events, burst(l.rate))
 			l.admitted.reserve(t.events, l.rate)
+		}
+		if t.notBefore.IsZero() { // otherwise it has waited for its receiver
+			t.queueAge = time.Since(l.queuedSince)
 		}
 		t.queued, t.holds = false, true
 		l.count(t, 1)

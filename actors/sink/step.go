@@ -214,6 +214,9 @@ func (c *pendingCall) start(a *Attempt, now int64) Step {
 	if c.state.GetActiveFormat() >= format.CallBodies {
 		d.keepBody(call, &a.events[0])
 	}
+	if call.GetSaga() && call.GetAttempts() == 0 { // a retry has waited for its receiver
+		a.queued = max(1, min(now-a.rows[0].GetAcceptedAt(), int64(a.turn.queueAge)))
+	}
 	call.Attempts++
 	c.set.overdue.repeated(a.rows[0])
 	call.State, call.LastAt, call.Revision, call.Settled, call.RequestSha256 = sinkv1.Call_OPEN, now, k.stored.GetRevision(), false, nil

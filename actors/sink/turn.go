@@ -54,6 +54,9 @@ type Turn struct {
 	notBefore time.Time     // zero unless the receiver has asked for a lower rate
 	patience  time.Duration // how long Wait waits
 	granted   chan struct{}
+	// queueAge is for how long first attempts had been waiting for the sink's limits when the turn came. An event that
+	// is older has waited for something else before, such as the end of a pause.
+	queueAge time.Duration
 
 	// The limiter's mutex guards these fields. The slot is free once the turn is released and not running.
 	queued, holds, released, running, overdue bool

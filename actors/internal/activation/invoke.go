@@ -68,9 +68,6 @@ func (a *activation) runHandler(d *decision, inv invocation) error {
 	if err := a.checkCrashes(inv.inFlightID); err != nil {
 		return err
 	}
-	if err := a.sagas.checkLoad(d, inv); err != nil {
-		return err
-	}
 	ctx := a.newContext(d, inv)
 	beginTurn(&a.memory.turn, a.memory.pool, a.current.state)
 	state := proto.Clone(a.current.state)

@@ -203,6 +203,9 @@ func (sg *sagas) begin(d *decision, from origin) error {
 	if err := sg.stepped(s, entityext.FirstStep, next, s.declared.GetDeadline().AsDuration()); err != nil {
 		return sg.invalid(entityext.FirstStep, err)
 	}
+	if err := sg.checkLoad(s); err != nil {
+		return err
+	}
 	if s.Finished {
 		s.reply = d.reply
 	}
@@ -261,7 +264,7 @@ func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error
 	}
 	due, err := s.Prepare(keyClaims{sg, s, d.own})
 	if err == nil {
-		err = sg.answerCaller(d, s, sg.noteStored(s))
+		err = sg.answerCaller(d, s, sg.noteStored(d, s))
 	}
 	if question := s.TakeQuestion(); question != nil && err == nil {
 		err = a.answerRequest(d, withReport(question, s), answerOf(nil, nil))

@@ -75,7 +75,7 @@ func (b *Bound) Admits(now time.Time, w Work, ahead int) bool {
 		return true
 	}
 	wait := time.Duration(ahead) * b.pace()
-	if b.restricts(now, w) {
+	if b.Restricts(now, w) {
 		return wait <= b.allowance(now, w, Target)
 	}
 	// Nothing has been late so far, so trust only a prediction that is well founded and far off.
@@ -85,7 +85,7 @@ func (b *Bound) Admits(now time.Time, w Work, ahead int) bool {
 // AdmitsWait is like [Bound.Admits], for work that passes several queues and cannot be dropped once it is late. wait
 // is how long it is expected to wait in all of them. The work outlasts its caller's deadline, and fails after limit.
 func (b *Bound) AdmitsWait(now time.Time, w Work, wait time.Duration, queues int, limit time.Duration) bool {
-	if !b.restricts(now, w) {
+	if !b.Restricts(now, w) {
 		return wait <= limit
 	}
 	w.Deadline = now.Add(min(limit, w.left(now))) // prefer callers that will get their answers
@@ -99,8 +99,8 @@ func (w Work) left(now time.Time) time.Duration {
 	return w.Deadline.Sub(now)
 }
 
-// restricts reports whether work must start soon to be accepted.
-func (b *Bound) restricts(now time.Time, w Work) bool {
+// Restricts reports whether work must start soon to be accepted.
+func (b *Bound) Restricts(now time.Time, w Work) bool {
 	if w.Seniority == Begun || !b.overloaded(now) {
 		return false
 	}
@@ -185,7 +185,7 @@ func (b *Bound) miss(now time.Time, owner fair.Owner) *ownerMisses {
 // slow down. They grow with the age of the overload, so that a short stall sends nobody away for long.
 func (b *Bound) Refuse(now time.Time, w Work) (retryAfter time.Duration) {
 	o := b.miss(now, w.Owner)
-	if !b.restricts(now, w) {
+	if !b.Restricts(now, w) {
 		return MinRetry + rand.N(MinRetry)
 	}
 	backlog := min(max(0, o.booked.Sub(now))+b.pace(), time.Second+2*now.Sub(b.since), MaxRetry)
