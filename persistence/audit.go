@@ -16,17 +16,18 @@ type Audit = audit.Report
 // be finished.
 func (s *Store) Audit(ctx context.Context) (*Audit, error) { return s.audit(ctx, true) }
 
-// Recount is like [Store.Audit], but does not read the idempotency keys of a packed file. It takes their
+// Recount is like [Store.Audit], but does not read the idempotency keys in the file. It takes their
 // count and hash from the header of each key generation, so its cost does not grow with the deduplication
-// window. [Store.Scrub] checks those headers against the keys.
+// window. [Store.Scrub] checks those headers against the keys. Recount is for background work, and pauses as
+// [Config.Pace] says.
 func (s *Store) Recount(ctx context.Context) (*Audit, error) { return s.audit(ctx, false) }
 
 func (c *contents) audit(ctx context.Context, readKeys bool) (report *Audit, err error) {
 	err = c.scanned(ctx, func(s *scan) (err error) {
-		if readKeys && s.File().Packed() {
-			if err := s.CheckFile(nil); err != nil {
-				return err
-			}
+		if !readKeys {
+			s.Pause = c.untilPinned(s, c.cfg.Pace())
+		} else if err := s.CheckFile(); err != nil {
+			return err
 		}
 		report, err = audit.Run(s.Scan)
 		report.Differences = s.differences

@@ -81,10 +81,8 @@ func TestAuditFinds(t *testing.T) {
 		{"an event too many", set(codec.StateBucket, codec.StateKey(b), codec.Entity{Version: 1, Sequence: 4, Decided: 1}.Encode(nil)), "has emitted 4 events, its lanes have numbered 3"},
 		{"an entity that cannot be read", set(codec.StateBucket, codec.StateKey(a), []byte{0xff}), "state"},
 		{"a state of no entity", set(codec.StateBucket, "\x09", []byte{}), "key is not a tuple"},
-		{"a key is missing", func(s *Store) {
-			key := codec.AppendPart(codec.AppendPart(codec.AppendRef(nil, a), ""), "a")
-			s.active.Set(codec.IdemBucket, codec.IdemKey(1, key), &memtable.Item{})
-		}, "generation 1 holds 1 keys"},
+		{"a key is missing", func(s *Store) { s.machine.Generations[0].Keys++ }, "generation 1 holds 2 keys"},
+		{"a key too many", set(codec.IdemBucket, codec.IdemKey(1, codec.AppendRef(nil, y)), []byte{}), "generation 1 holds 3 keys"},
 		{"a lane confirmed too far", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 3, Acked: 1, Status: 1}.Encode(nil)), "events acknowledged: counted 1"},
 		{"a lane skipped", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 3, Skipped: 1, Status: 1}.Encode(nil)), "events skipped: counted 1"},
 		{"a lane numbered too far", set(codec.LanesBucket, codec.LaneKey(a, x), codec.Lane{Numbered: 4, Status: 1}.Encode(nil)), "events numbered: counted 7"},
@@ -103,11 +101,7 @@ func TestAuditFinds(t *testing.T) {
 	for _, flushed := range []bool{false, true} {
 		for _, tt := range tests {
 			t.Run(fmt.Sprintf("%s/flushed=%t", tt.name, flushed), func(t *testing.T) {
-				f := format.Max
-				if flushed && tt.name == "a key is missing" { // only in a plain file can memory hide a single key
-					f = format.Base
-				}
-				s := validStore(t, f)
+				s := validStore(t, format.Max)
 				if flushed {
 					if err := s.WaitFlushed(t.Context(), 1); err != nil {
 						t.Fatal(err)

@@ -163,7 +163,12 @@ func TestListingOfLargeStates(t *testing.T) {
 
 // Deleting an entity neither reads the large values of its table, nor deletes them in one transaction.
 func TestDeletionOfALargeTable(t *testing.T) {
-	d := newDocs(t, config(t), newest)
+	testDeletionOfALargeTable(t, lastPacked, 10)
+	testDeletionOfALargeTable(t, newest, 2)
+}
+
+func testDeletionOfALargeTable(t *testing.T, f uint32, minCommits int) {
+	d := newDocs(t, config(t), f)
 	d.fillTable("a", 100, 100_000, strconv.Itoa)
 	flush(t, d.Store)
 	before, _ := d.FileWrites()
@@ -175,7 +180,7 @@ func TestDeletionOfALargeTable(t *testing.T) {
 	flush(t, d.Store)
 	d.AwaitSweep()
 	commits, _ := d.FileWrites()
-	if _, live := d.FileBytes(); commits-before < 10 || live > 100<<10 {
+	if _, live := d.FileBytes(); commits-before < minCommits || live > 100<<10 {
 		t.Errorf("%d commits have left %d bytes", commits-before, live)
 	}
 }

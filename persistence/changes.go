@@ -136,15 +136,15 @@ func (st *Step) recentlyChanged(v *shardfile.View, r *recent, kind []byte, at *C
 		if !bytes.HasPrefix(raw, kind) {
 			continue
 		}
+		at.Next = number // a read of the view can abandon the step
 		st.More = !wantsMore || stepFull(v, st.Looked)
 		if st.More {
-			at.Next = number
 			return nil
 		}
-		st.Looked++
 		key := string(raw)
 		id, _, _ := codec.CutPart(key[len(kind):]) // cannot fail, because Apply has built the key
 		e, ok, err := selected(Place{ID: id}, v.Get(codec.StateBucket, key).Value)
+		st.Looked++
 		if err != nil {
 			return err
 		}

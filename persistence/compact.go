@@ -8,6 +8,8 @@ import (
 	"writ/internal/base/fault"
 	"writ/internal/base/format"
 	"writ/persistence/internal/filecopy"
+	"writ/persistence/internal/layout"
+	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/shardfile"
 )
 
@@ -15,7 +17,7 @@ import (
 const compactStep = 4 << 20
 
 // ErrOldFormat reports that a shard file cannot be compacted until the cluster's format is raised. Compaction
-// writes a packed file, which older binaries could not read.
+// writes a file with checksums, which older binaries could not read.
 var ErrOldFormat = errors.New("the shard has an old format")
 
 // copying holds the copy of the shard file that a compaction or a split is making, and the copy's result.
@@ -109,9 +111,19 @@ func (f *flusher) endCopy(cause error) {
 	}
 }
 
+// prepareMirror must be called before a level is flushed.
+func (f *flusher) prepareMirror(l *memtable.Level) {
+	if f.copying == nil {
+		return
+	}
+	if err := f.copying.Prepare(f.file, l); err != nil {
+		f.endCopy(f.failIfCorrupt(err))
+	}
+}
+
 // mirror writes a flushed batch to the target files of the compaction or split that is in progress, if there
 // is one, so that they stay up to date.
-func (f *flusher) mirror(flushed *shardfile.Batch) {
+func (f *flusher) mirror(flushed *layout.Batch) {
 	if f.copying == nil {
 		return
 	}
@@ -126,7 +138,11 @@ func (f *flusher) stepCopy(c *copying) {
 	if c.ended || c.Done() {
 		return
 	}
-	if err := c.Step(f.file); err != nil {
+	congested, err := c.Merge()
+	if err == nil && !congested {
+		err = c.Step(f.file)
+	}
+	if err != nil {
 		f.endCopy(f.failIfCorrupt(err))
 		return
 	}
@@ -135,8 +151,7 @@ func (f *flusher) stepCopy(c *copying) {
 	}
 	f.copying, c.ended = nil, true
 	file := c.Result()
-	c.err = f.swap(file, func() { _ = fault.Point(fault.Compacted) }, func() { f.useFile(file) })
-	f.file.Keys().TrimFilters()
+	c.err = f.swap(file, func() { _ = fault.Point(fault.Compacted) }, func() { f.file = file })
 	if errors.Is(c.err, ErrFailed) {
 		f.cfg.OnFailure(c.err)
 	}

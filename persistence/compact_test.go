@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"writ/internal/base/format"
@@ -49,7 +50,7 @@ func TestCompactionBesideFlushes(t *testing.T) {
 	for seed, before := range []uint32{format.Catalog, format.Blocks, format.Catalog, format.Blocks} {
 		t.Run(fmt.Sprintf("format %d, seed %d", before, seed), func(t *testing.T) {
 			t.Parallel()
-			cfg := config(t)
+			cfg := merging(t)
 			s, other := newShard(t, create(t, cfg)), newShard(t, create(t, config(t)))
 			s.format, other.format = before, before
 			ours, theirs := rand.New(rand.NewPCG(uint64(seed), 0)), rand.New(rand.NewPCG(uint64(seed), 0))
@@ -67,12 +68,12 @@ func TestCompactionBesideFlushes(t *testing.T) {
 				_ = step()
 			}
 			if before < format.Blocks {
-				if err := s.Compact(t.Context(), noPause); !errors.Is(err, persistence.ErrOldFormat) || s.Packed() || s.NeedsPacking() {
+				if err := s.Compact(t.Context(), noPause); !errors.Is(err, persistence.ErrOldFormat) || s.Packed() || s.Outdated() {
 					t.Fatalf("an older version must be able to read the file: %v", err)
 				}
 				s.format, other.format = format.Blocks, format.Blocks
 				_ = step()
-				if !s.NeedsPacking() {
+				if !s.Outdated() {
 					t.Error("the file need not be packed")
 				}
 			}
@@ -93,8 +94,13 @@ func TestCompactionBesideFlushes(t *testing.T) {
 // A busy node paces the copy, so more keys may arrive between two steps than one step copies.
 func TestCompactionEndsThoughKeysArriveFaster(t *testing.T) {
 	t.Parallel()
+	inBothLayouts(t, testCompactionEndsThoughKeysArriveFaster)
+}
+
+func testCompactionEndsThoughKeysArriveFaster(t *testing.T, f uint32) {
 	cfg := config(t)
 	s := newShard(t, create(t, cfg))
+	s.format = f
 	flushes := 0
 	arrive := func() error {
 		flushes++
@@ -118,25 +124,33 @@ func TestCompactionEndsThoughKeysArriveFaster(t *testing.T) {
 	}
 }
 
+// A compaction leaves no old version of a value, and no deleted key: not as a tombstone, and not as the bound of a block or
+// a table.
 func TestCompactionReturnsSpaceAndErases(t *testing.T) {
 	t.Parallel()
-	cfg, secret := config(t), bytes.Repeat([]byte("secret "), 1000)
-	s := newShard(t, create(t, cfg))
+	inBothLayouts(t, testCompactionReturnsSpaceAndErases)
+}
+
+func testCompactionReturnsSpaceAndErases(t *testing.T, f uint32) {
+	d := newDocs(t, config(t), f)
+	secret := d.bytes(24) // compression would hide a repetitive one from this test
+	d.fillTable("other", 100, 500, func(int) string { return d.uuid() })
 	for _, deleted := range []bool{false, true} {
 		for i := range 200 {
-			r, c := s.commit(ref(fmt.Sprint(i)))
-			c.Mutations[0].Value.Data = secret
+			r, c := d.commit(ref(fmt.Sprint(i)))
+			c.Mutations[0].Value.Data = slices.Concat(secret, d.bytes(7000+i%2*20_000))
+			c.Mutations = append(c.Mutations, &recordv1.Mutation{Bucket: recordv1.Bucket_TABLES, Subkey: secret, Value: payload("x")})
 			if deleted {
 				c.Mutations, c.Tombstone = nil, true
 			}
-			s.must(r)
+			d.must(r)
 		}
-		flush(t, s.Store)
+		flush(t, d.Store)
 	}
-	before, _ := s.FileBytes()
-	noError(t, s.Compact(t.Context(), noPause))
-	content, err := os.ReadFile(cfg.Path)
-	if err != nil || int64(len(content)) > before/10 || bytes.Contains(content, secret[:14]) {
+	before, _ := d.FileBytes()
+	noError(t, d.Compact(t.Context(), noPause))
+	content, err := os.ReadFile(d.cfg.Path)
+	if err != nil || int64(len(content)) > before/10 || bytes.Contains(content, secret) {
 		t.Errorf("%d of %d bytes are left, or deleted data is: %v", len(content), before, err)
 	}
 }
@@ -169,10 +183,11 @@ func TestCompactionThatEndsEarlyLeavesNothing(t *testing.T) {
 	}
 }
 
-// A file that has outgrown its memory map is opened again, and a long read starts over.
+// A packed file that has outgrown its memory map is opened again, and a long read starts over.
 func TestMapGrowsBesideAScrub(t *testing.T) {
 	t.Parallel()
 	s := newShard(t, create(t, config(t)))
+	s.format = lastPacked
 	s.submitKeys(0, 20_000, 5000)
 	flush(t, s.Store)
 	s.OutgrowMap()
@@ -192,12 +207,12 @@ func TestMapGrowsBesideAScrub(t *testing.T) {
 	s.wantKeys(19_900, 20_002, 5000, true)
 }
 
-// bbolt remembers every rewritten page, so the file is reopened once there are many. That interrupts no read.
+// bbolt remembers every rewritten page, so a packed file is reopened once there are many. That interrupts no read.
 func TestRewrittenFileIsReopened(t *testing.T) {
 	t.Parallel()
 	cfg := config(t)
 	cfg.CacheBytes = func() int64 { return 64 << 10 }
-	d := newDocs(t, cfg, newest)
+	d := newDocs(t, cfg, lastPacked)
 	var state []byte
 	reopens := func(flushes int) bool {
 		before := d.Bolt()

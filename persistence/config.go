@@ -5,8 +5,12 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"os"
 	"time"
 
+	"writ/internal/base/fault"
+	"writ/internal/base/platform/system"
+	"writ/persistence/internal/layout"
 	"writ/sharding"
 )
 
@@ -24,30 +28,41 @@ type Config struct {
 	// Keys that expire in the same interval form a generation, and are deleted together. Create stores the
 	// width in the file, and Open ignores this field.
 	GenerationWidth time.Duration
-	// QuickOpen is a file size in bytes. For a packed file (one with checksummed blocks) of at least that
-	// size, Open checks only the headers, branch pages and free list, and the caller must run [Store.Scrub]
-	// to check the rest. With 0, every file is checked in full.
+	// QuickOpen is a file size in bytes. For a file of at least that size, Open checks only the headers, the list of
+	// runs and the free pages, and the caller must run [Store.Scrub] to check the rest. With 0, every file is
+	// checked in full, and so is always one of format 3 or older.
 	QuickOpen int64
 	// FlushInterval is the time between two flushes, 1 s by default. Under load, a flush may be postponed by
 	// up to twenty intervals. FlushRecords is the number of unflushed records at which a flush begins at
 	// once, 40,000 by default.
 	FlushInterval time.Duration
 	FlushRecords  int
-	// FlushBytes is the size of unflushed data at which a flush begins at once. It also limits the changed
-	// bbolt pages that a flush holds in memory: to three times FlushBytes, clamped between minDirty and
+	// FlushBytes is the size of unflushed data at which a flush begins at once. Before format 9, it also limits the
+	// changed bbolt pages that a flush holds in memory: to three times FlushBytes, clamped between minDirty and
 	// maxDirty.
 	//
-	// FilterBytes limits the memory for the filters that speed up lookups of idempotency keys. Filters that
-	// do not fit are read from the file.
+	// FilterBytes limits the memory for the file's filters and indexes, and a few of its blocks. What does not fit is
+	// read from the file.
 	//
 	// CacheBytes is the size of the shard file above which the store drops newly written command outcomes
 	// from the operating system's page cache, so that they do not displace entities.
 	//
 	// All three functions are called often, and their results may change at any time. Nil means no limit.
 	FlushBytes, FilterBytes, CacheBytes func() int64
+	// ExtentBytes is the size of the pieces in which sorted runs are written, 2 MiB by default. Tests set a few kilobytes,
+	// so that the store merges all the time.
+	ExtentBytes int
 	// FlushSlot is a semaphore that limits the concurrent flushes of a node's stores. A flush sends a value
 	// before it begins, and receives one when it ends. Nil means no limit.
 	FlushSlot chan struct{}
+	// MergeSlot is like FlushSlot, for each step of a merge.
+	MergeSlot chan struct{}
+	// Merging is like Flushing, for each step of a merge.
+	Merging func() (ended func())
+	// Pace, if not nil, returns the Pause for one call of [Store.Recount].
+	Pace func() Pause
+	// CacheMiss, if not nil, is called when a lookup or a short scan must wait for the disk. It must not block.
+	CacheMiss func()
 	// FlushDue, if not nil, is called when a flush is due, before the flush waits for the FlushSlot
 	// semaphore. It must not block.
 	FlushDue func()
@@ -62,9 +77,16 @@ type Config struct {
 
 	// orphan allows the store to serve reads even after a split has sealed it. See [Orphan].
 	orphan bool
+	// disk returns the reader for an open shard file. Tests replace it.
+	disk func(*os.File) layout.Disk
 }
 
-const defaultFlushRecords = 40_000
+const (
+	defaultFlushRecords = 40_000
+	defaultExtentBytes  = 2 << 20
+	// faultyExtentBytes replaces defaultExtentBytes in a binary with fault points, so that its crashes strike merges.
+	faultyExtentBytes = 32 << 10
+)
 
 // withDefaults fills in the fields that are not set.
 func (c Config) withDefaults() Config {
@@ -73,6 +95,12 @@ func (c Config) withDefaults() Config {
 	}
 	if c.FlushRecords == 0 {
 		c.FlushRecords = defaultFlushRecords
+	}
+	if c.ExtentBytes == 0 && fault.Enabled {
+		c.ExtentBytes = faultyExtentBytes
+	}
+	if c.ExtentBytes == 0 {
+		c.ExtentBytes = defaultExtentBytes
 	}
 	unlimited := func() int64 { return math.MaxInt64 }
 	if c.FlushBytes == nil {
@@ -89,6 +117,21 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Flushing == nil {
 		c.Flushing = func() func() { return func() {} }
+	}
+	if c.MergeSlot == nil {
+		c.MergeSlot = make(chan struct{}, 1)
+	}
+	if c.Merging == nil {
+		c.Merging = func() func() { return func() {} }
+	}
+	if c.Pace == nil {
+		c.Pace = func() Pause { return func() error { return nil } }
+	}
+	if c.CacheMiss == nil {
+		c.CacheMiss = func() {}
+	}
+	if c.disk == nil {
+		c.disk = func(f *os.File) layout.Disk { return system.NewDisk(f) }
 	}
 	if c.OnFailure == nil {
 		c.OnFailure = func(error) {}
@@ -120,8 +163,8 @@ func (c Config) Validate() error {
 	if c.GenerationWidth < 0 {
 		errs = append(errs, errors.New("generation width is negative"))
 	}
-	if c.FlushInterval < 0 || c.FlushRecords < 0 {
-		errs = append(errs, errors.New("flush interval and flush records must not be negative"))
+	if c.FlushInterval < 0 || c.FlushRecords < 0 || c.ExtentBytes < 0 {
+		errs = append(errs, errors.New("flush interval, flush records and extent size must not be negative"))
 	}
 	return errors.Join(errs...)
 }

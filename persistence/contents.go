@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"writ/persistence/internal/codec"
+	"writ/persistence/internal/layout"
 	"writ/persistence/internal/logentry"
 	"writ/persistence/internal/machine"
 	"writ/persistence/internal/memtable"
@@ -53,6 +54,10 @@ type state struct {
 	verified bool
 	// flushCost is the last flush's heap usage, in bytes per byte of flushed data.
 	flushCost float64
+	// scattered is the size of the pages that the last flush has changed in place.
+	scattered int64
+	// mergesPaused is the reason why the last step of a merge could not be taken, or nil.
+	mergesPaused error
 }
 
 // position identifies a point in the store's history. It holds the store's change counter (state.change) at
@@ -157,9 +162,9 @@ func (c *contents) checkReadable() error {
 
 // withView calls the function "access" with a view of the shard's current data, including unflushed changes.
 // The caller holds mu.
-func (c *contents) withView(access func(*shardfile.View) error) error {
+func (c *contents) withView(mode layout.Mode, access func(*shardfile.View) error) error {
 	return shardfile.Guard(c.cfg.Path, func() error {
-		v := c.file.Borrow(c.active, c.frozen)
+		v := c.file.Borrow(c.active, c.frozen, mode)
 		defer v.Release()
 		return access(v)
 	})
@@ -167,11 +172,37 @@ func (c *contents) withView(access func(*shardfile.View) error) error {
 
 // read calls the function "access" with a view of the shard's current data, including unflushed changes. It
 // holds mu meanwhile, which blocks Apply, so the function must return quickly.
+//
+// If the view needs the disk, it abandons the function at that point. read then waits for the disk without mu, and
+// calls the function again with a new view. So the function must either start afresh, or continue after the
+// last pair that it has finished.
 func (c *contents) read(access func(*shardfile.View) error) error {
-	return c.failIfCorrupt(c.readLocked(access))
+	return c.untilCached(func(mode layout.Mode) error { return c.readLocked(mode, access) })
 }
 
-func (c *contents) readLocked(access func(*shardfile.View) error) error {
+// maxMisses limits how often one read is repeated. The last attempt waits for the disk with its lock held.
+const maxMisses = 1024
+
+// untilCached repeats an attempt to read until it finds all its data in memory.
+func (c *contents) untilCached(attempt func(layout.Mode) error) error {
+	var previous layout.MissError
+	for range maxMisses {
+		err := attempt(layout.NonBlocking)
+		miss, missed := errors.AsType[*layout.MissError](err)
+		if !missed {
+			return c.failIfCorrupt(err)
+		}
+		if *miss == previous {
+			break // the data cannot be read, or the page cache does not keep it
+		}
+		previous = *miss
+		c.cfg.CacheMiss()
+		miss.Fetch()
+	}
+	return c.failIfCorrupt(attempt(layout.Blocking))
+}
+
+func (c *contents) readLocked(mode layout.Mode, access func(*shardfile.View) error) error {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if c.state.closed {
@@ -180,16 +211,26 @@ func (c *contents) readLocked(access func(*shardfile.View) error) error {
 	if err := c.checkReadable(); err != nil {
 		return err
 	}
-	return c.withView(access)
+	return c.withView(mode, access)
 }
 
 // detach returns an immutable view of the shard's current data, which can be read without holding mu. The
 // caller must close the view soon, because the file cannot be closed while a view is open.
 //
 // The callback "locked", if not nil, runs while mu is still held, and sees the same data as the returned
-// view. The callback "snapshot" must return a copy of the active memtable, for the view to read.
+// view. Like the function of contents.read, it may be called again. The callback "snapshot" must return a copy of the active memtable, for the view to read.
 func (c *contents) detach(
 	locked func(*shardfile.View) error, snapshot func(*memtable.Level) *memtable.Level,
+) (v *shardfile.View, err error) {
+	err = c.untilCached(func(mode layout.Mode) (err error) {
+		v, err = c.tryDetach(mode, locked, snapshot)
+		return err
+	})
+	return v, err
+}
+
+func (c *contents) tryDetach(
+	mode layout.Mode, locked func(*shardfile.View) error, snapshot func(*memtable.Level) *memtable.Level,
 ) (*shardfile.View, error) {
 	c.mu.Lock() // not RLock, because a snapshot modifies the level
 	defer c.mu.Unlock()
@@ -198,7 +239,7 @@ func (c *contents) detach(
 	}
 	err := c.checkReadable()
 	if err == nil && locked != nil {
-		err = c.withView(locked)
+		err = c.withView(mode, locked)
 	}
 	if err != nil {
 		return nil, err

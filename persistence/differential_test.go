@@ -37,7 +37,7 @@ type differential struct {
 }
 
 // A store agrees with plain maps for values from 10 bytes to 1 MB, across flushes of one or several
-// transactions, sweeps, crashes, snapshots, compactions, format upgrades and a split.
+// transactions, merges, sweeps, crashes, snapshots, compactions, conversions and a split.
 func TestStoreAgreesWithAMap(t *testing.T) {
 	t.Parallel()
 	seeds := []uint64{rand.Uint64()}
@@ -54,10 +54,14 @@ func TestStoreAgreesWithAMap(t *testing.T) {
 			const steps = 900
 			cfg := config(t)
 			cfg.FlushBytes = func() int64 { return 1 << 20 }
+			cfg.ExtentBytes = 4 << 10 << (seed % 4 * 3)
 			d := &differential{newDocs(t, cfg, format.Tables), t, map[string]*document{}, map[uint64][]byte{}}
 			d.random = rand.New(rand.NewPCG(seed, 0))
 			for step := range steps {
-				d.format = min(format.Tables+uint32(step/(steps/8)), newest)
+				d.format = min(format.Tables+uint32(step/(steps/12)), newest)
+				if step == 2*steps/3 && d.Outdated() {
+					d.compact()
+				}
 				d.change()
 				d.compare(d.Store, d.anyID())
 				if d.random.IntN(25) == 0 {
@@ -140,15 +144,19 @@ func (d *differential) disturb() {
 		d.replay()
 	case 2:
 		if d.Format() >= format.Blocks {
-			noError(d.t, d.CompactInSteps(d.t.Context(), 2<<20, func() error {
-				d.change()
-				return d.WaitFlushed(d.t.Context(), d.index)
-			}))
+			d.compact()
 		}
 	default:
 		flush(d.t, d.Store)
 		clear(d.log)
 	}
+}
+
+func (d *differential) compact() {
+	noError(d.t, d.CompactInSteps(d.t.Context(), 2<<20, func() error {
+		d.change()
+		return d.WaitFlushed(d.t.Context(), d.index)
+	}))
 }
 
 func (d *differential) replay() {

@@ -19,8 +19,9 @@
 // as the last flush left it, and the log is replayed from the index in the file. Apply never waits for a
 // flush, so the caller must limit [Store.UnflushedBytes] when it admits commands.
 //
-// The memory of a flush is limited, and so is each step in which the flusher deletes expired keys and old
-// values from the file. Reads that may wait for the disk, such as listings, do not hold the store's lock.
+// A flush appends sorted runs, and the flusher merges them in small steps between flushes. If the merges fall far
+// behind, flushes wait for them. No read holds the store's lock while it waits for the disk, and Apply fetches what
+// its records need beforehand. Before format 9, that holds only for listings.
 //
 // A snapshot is a copy of the file. Replicas may differ in the layout of their files, because the hashes
 // cover only the content. [Store.Compact] converts or shrinks a file while Apply continues.
@@ -43,7 +44,7 @@
 //
 // A corrupt file is reported as a [*CorruptionError], and never crashes the process. A full check reads every
 // page, compares the content with its hashes, and verifies all checksums. [Open] makes that check,
-// unless [Config.QuickOpen] leaves it to [Store.Scrub]. Each read of a packed file verifies the blocks
+// unless [Config.QuickOpen] leaves it to [Store.Scrub]. From format 4 on, each read verifies the blocks
 // that it uses.
 //
 // If the file is corrupt or cannot be written, or an entry cannot be decoded, the store fails
@@ -52,9 +53,8 @@
 //
 // # Limits
 //
-// A checksum cannot detect that the disk has lost a whole write and returns an older, valid page. Only a
-// full check finds that. A long read ([Store.Audit], [Store.Scrub]) keeps flushes from reusing pages. A
-// key has at most 32 KiB, which limits names and idempotency keys. Apply refuses longer ones.
+// A long read ([Store.Audit], [Store.Scrub]) keeps the space of the data that it sees from being reused. A key has at
+// most 32 KiB, which limits names and idempotency keys. Apply refuses longer ones.
 //
 // # Internal packages
 //
@@ -64,9 +64,13 @@
 //	audit       recounts the content
 //	filecopy    compacts or splits a file while it changes
 //	shardfile   opens, checks, reads and writes the bbolt file
-//	keyindex    stores idempotency keys in runs with filters
+//	lsm         stores the buckets as sorted runs, and merges them
+//	legacy      holds the layouts of formats 1 to 8
+//	table       encodes and reads the tables of a run
+//	ribbon      builds and tests filters
+//	extent      stores tables in bbolt, for reads by offset
+//	layout      defines what all layouts provide and share
 //	indexstats  counts entities by kind
-//	block       packs sorted key-value pairs into checksummed blocks
 //	boltcheck   reads bbolt pages without trusting them
 //	memtable    holds unflushed writes
 //	logentry    decodes log entries

@@ -3,17 +3,22 @@ package persistence
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math"
+	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/platform/system"
 	"writ/persistence/internal/codec"
-	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/layout"
+	"writ/persistence/internal/legacy/keyindex"
 	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -60,8 +65,8 @@ func (s *Store) dump(raft bool) string {
 				break
 			}
 			_ = c.Each(bucket, codec.IdemKey(n, nil), keep)
-			for x, block := c.File().Keys().Index(n), uint32(0); x != nil && block < x.Blocks; block++ {
-				c.ReadOutcomes(x, block, func(tuple, record []byte) bool { return keep(codec.IdemKey(n, tuple), record) == nil })
+			for x, block := c.File().KeyIndex(n), uint32(0); x != nil && block < x.Blocks; block++ {
+				c.ReadOutcomes(n, block, func(tuple, record []byte) bool { return keep(codec.IdemKey(n, tuple), record) == nil })
 			}
 		}
 		pairs.Scan(func(key string, it *memtable.Item) bool {
@@ -96,16 +101,19 @@ func (s *Store) FilePairs(tb testing.TB, names ...string) (n int) {
 			for ok := c.First(); ok; ok = c.Next() {
 				n++
 			}
+		} else if !s.file.Packed() {
+			for generation := range s.file.Keys() {
+				c := v.Cursor(b, codec.IdemKey(generation, nil))
+				for ok := c.First(); ok; ok = c.Next() {
+					n++
+				}
+			}
 		} else if err := s.file.DB().View(func(tx *bolt.Tx) error {
 			idem := tx.Bucket([]byte(name))
 			return idem.ForEachBucket(func(generation []byte) error {
 				c := keyindex.NewChecker(codec.ReadNumber(string(generation)), &recordv1.Generation{})
 				return idem.Bucket(generation).ForEach(func(key, value []byte) error {
-					if s.file.Packed() {
-						return c.Read(key, value, func(_, _ []byte) { n++ })
-					}
-					n++
-					return nil
+					return c.Read(key, value, func(_, _ []byte) { n++ })
 				})
 			})
 		}); err != nil {
@@ -178,14 +186,31 @@ func (s *Store) Packed() bool {
 	return s.file.Packed()
 }
 
-// Runs is the number of runs in each generation of the file.
+// Runs is the number of runs in each key generation of the file.
 func (s *Store) Runs() (runs []int) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, x := range s.file.Keys().All() {
-		runs = append(runs, len(x.Header(0).Runs))
+	for _, n := range slices.Sorted(maps.Keys(s.file.Keys())) {
+		if index := s.file.KeyIndex(n); index != nil {
+			runs = append(runs, len(index.Header(0).Runs))
+		} else {
+			runs = append(runs, s.file.Runs(codec.IdemBucket, n))
+		}
 	}
 	return runs
+}
+
+// StateRuns is the number of runs that hold the states.
+func (s *Store) StateRuns() int {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.file.Runs(codec.StateBucket, 0)
+}
+
+// WithDisk returns a configuration whose store reads its file through a wrapper.
+func (c Config) WithDisk(wrap func(layout.Disk) layout.Disk) Config {
+	c.disk = func(f *os.File) layout.Disk { return wrap(system.NewDisk(f)) }
+	return c
 }
 
 // CompactInSteps is Compact with steps of so many bytes.
@@ -244,11 +269,11 @@ func (s *Store) FileWrites() (commits int, bytes int64) {
 	return commits, stats.TxStats.GetPageAlloc()
 }
 
-// AwaitSweep waits until the file holds no garbage.
+// AwaitSweep waits until the file holds no garbage, and no merge is due.
 func (s *Store) AwaitSweep() {
 	for {
 		s.mu.RLock()
-		garbage, updated := s.file.HasGarbage() && s.usable() == nil, s.updated
+		garbage, updated := (s.file.Status().Garbage || s.file.Status().MergeBytes > 0) && s.usable() == nil, s.updated
 		s.mu.RUnlock()
 		if !garbage {
 			return
@@ -264,4 +289,41 @@ func (s *Store) LaneFloorReads(source entity.Ref) (floor uint64, bytes int) {
 		return nil
 	})
 	return floor, bytes
+}
+
+// AwaitMerges waits until no merge is due.
+func (s *Store) AwaitMerges() {
+	for {
+		s.mu.RLock()
+		due, updated := s.file.Status().MergeBytes > 0 && s.usable() == nil, s.updated
+		s.mu.RUnlock()
+		if !due {
+			return
+		}
+		<-updated
+	}
+}
+
+// probing keeps one call of Unlocked from seeing another.
+var probing sync.Mutex
+
+// Unlocked reports whether nobody holds the store's lock.
+func (s *Store) Unlocked() bool {
+	probing.Lock()
+	defer probing.Unlock()
+	if !s.mu.TryLock() {
+		return false
+	}
+	s.mu.Unlock()
+	return true
+}
+
+// FirstEntryReads returns the result of FirstEntry, and the number of bytes that it reads from the file.
+func (s *Store) FirstEntryReads(ref entity.Ref, from, to string) (e *entity.Entry, bytes int) {
+	_ = s.readLocked(layout.Blocking, func(v *shardfile.View) (err error) {
+		e, err = firstEntry(v, string(codec.AppendRef(nil, ref)), from, to)
+		bytes = v.BytesRead()
+		return err
+	})
+	return e, bytes
 }

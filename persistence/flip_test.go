@@ -20,18 +20,19 @@ import (
 type flipped struct {
 	t      *testing.T
 	cfg    persistence.Config
+	format uint32
 	good   []byte
 	states map[string][]byte
 	// targets lists the offsets of the bytes that no checksum covers, by the type of their page.
 	targets map[string][]int
 }
 
-func newFlipped(t *testing.T) *flipped {
+func newFlipped(t *testing.T, format uint32) *flipped {
 	t.Helper()
 	cfg := config(t)
 	cfg.OnFailure, cfg.QuickOpen = nil, 1
-	d := newDocs(t, cfg, newest)
-	f := &flipped{t: t, cfg: d.cfg, states: map[string][]byte{}, targets: map[string][]int{}}
+	d := newDocs(t, cfg, format)
+	f := &flipped{t: t, format: format, cfg: d.cfg, states: map[string][]byte{}, targets: map[string][]int{}}
 	for i := range 700 {
 		// Values of 2,000 bytes stay in their blocks, and give leaves overflow pages.
 		id := fmt.Sprint("doc", i*7%500)
@@ -40,6 +41,14 @@ func newFlipped(t *testing.T) *flipped {
 			flush(t, d.Store)
 		}
 	}
+	if format >= newest { // many small extents give their list a branch page
+		for i := range 70 {
+			id := fmt.Sprint("large", i)
+			f.states[id] = d.putState(id, 17<<10)
+			flush(t, d.Store)
+		}
+	}
+	d.AwaitSweep()
 	noError(t, d.Close())
 	var err error
 	f.good, err = os.ReadFile(cfg.Path)
@@ -131,7 +140,7 @@ func (f *flipped) try(what string, at int, patch []byte, whileOpen bool) {
 			c.Mutations[0].Value.Data = make([]byte, 500+i%2*2500)
 			records = append(records, r)
 		}
-		if _, err := s.Apply(s.Meta().Index+1, 1, encodeAs(f.t, newest, 0, records...)); err == nil {
+		if _, err := s.Apply(s.Meta().Index+1, 1, encodeAs(f.t, f.format, 0, records...)); err == nil {
 			_ = s.WaitFlushed(f.t.Context(), math.MaxUint64)
 		}
 	}
@@ -155,8 +164,13 @@ func (f *flipped) try(what string, at int, patch []byte, whileOpen bool) {
 // One flipped bit in the structure of a page neither ends the process nor lets a write destroy more.
 func TestWritesAfterAFlipDoNoFurtherDamage(t *testing.T) {
 	t.Parallel()
+	inBothLayouts(t, testWritesAfterAFlip)
+}
+
+func testWritesAfterAFlip(t *testing.T, format uint32) {
+	f := newFlipped(t, format)
 	const seed = 1
-	random, f := rand.New(rand.NewPCG(seed, 0)), newFlipped(t)
+	random := rand.New(rand.NewPCG(seed, 0))
 	flips := 16
 	if os.Getenv("WRIT_LONG") != "" {
 		flips = 500
@@ -175,7 +189,12 @@ func TestWritesAfterAFlipDoNoFurtherDamage(t *testing.T) {
 // A branch page that is its own child would make bbolt recurse until the stack overflows.
 func TestBranchThatIsItsOwnChild(t *testing.T) {
 	t.Parallel()
-	f, size := newFlipped(t), os.Getpagesize()
+	inBothLayouts(t, testBranchThatIsItsOwnChild)
+}
+
+func testBranchThatIsItsOwnChild(t *testing.T, format uint32) {
+	f := newFlipped(t, format)
+	size := os.Getpagesize()
 	for _, at := range f.targets["branch"] {
 		if at%size == 16+8 { // the first child
 			for _, whileOpen := range []bool{false, true} {
@@ -188,7 +207,12 @@ func TestBranchThatIsItsOwnChild(t *testing.T) {
 // Every page that is in use is recognized if the list of free pages names it, including overflow pages.
 func TestUsedPageInTheFreelistIsFound(t *testing.T) {
 	t.Parallel()
-	f, size := newFlipped(t), os.Getpagesize()
+	inBothLayouts(t, testUsedPageInTheFreelistIsFound)
+}
+
+func testUsedPageInTheFreelistIsFound(t *testing.T, format uint32) {
+	f := newFlipped(t, format)
+	size := os.Getpagesize()
 	list, refused := f.targets["freelist"][4:], 0
 	noError(t, os.WriteFile(f.cfg.Path, f.good, 0o600))
 	file, err := os.OpenFile(f.cfg.Path, os.O_WRONLY, 0)
@@ -215,5 +239,42 @@ func TestUsedPageInTheFreelistIsFound(t *testing.T) {
 	}
 	if refused < 20 {
 		t.Errorf("only %d pages were tried", refused)
+	}
+}
+
+// A file that has lost a table from its list of extents would answer that the table's keys do not exist.
+func TestDamagedListOfRuns(t *testing.T) {
+	t.Parallel()
+	cfg := config(t)
+	cfg.QuickOpen, cfg.ExtentBytes = 1, 8<<10
+	d := newDocs(t, cfg, newest)
+	d.fillTable("a", 200, 100, func(int) string { return d.uuid() })
+	noError(t, d.Close())
+	good, err := os.ReadFile(cfg.Path)
+	noError(t, err)
+	for name, damage := range map[string]func(extents *bolt.Bucket, descriptor, content []byte) error{
+		"a lost table": func(extents *bolt.Bucket, descriptor, content []byte) error {
+			return errors.Join(extents.Delete(descriptor), extents.DeleteBucket(content))
+		},
+		"a lost extent": func(extents *bolt.Bucket, _, content []byte) error { return extents.DeleteBucket(content) },
+		"another last key": func(extents *bolt.Bucket, descriptor, _ []byte) error {
+			value := bytes.Clone(extents.Get(descriptor))
+			value[len(value)-1]--
+			return extents.Put(descriptor, value)
+		},
+	} {
+		noError(t, os.WriteFile(cfg.Path, good, 0o600))
+		db, err := bolt.Open(cfg.Path, 0o600, nil)
+		noError(t, err)
+		noError(t, errors.Join(db.Update(func(tx *bolt.Tx) error {
+			extents := tx.Bucket([]byte("extents"))
+			id := binary.BigEndian.AppendUint64(nil, 4) // a table in the middle of the entries
+			return damage(extents, append(bytes.Clone(id), 'd'), append(id, 'x'))
+		}), db.Close()))
+		s, err := persistence.Open(cfg)
+		if _, corrupt := errors.AsType[*persistence.CorruptionError](err); !corrupt {
+			t.Errorf("%s: the file was opened: %v", name, err)
+			_ = s.Close()
+		}
 	}
 }

@@ -7,12 +7,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/base/fault"
+	"writ/persistence/internal/layout"
 	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/shardfile"
 )
 
 // flusher is the goroutine that writes a store's file. Besides flushes it runs every other task that
-// writes the file, one at a time: steps of a compaction or split, and the installation of a snapshot.
+// writes the file, one at a time: steps of a merge, a compaction or a split, and the installation of a snapshot.
 type flusher struct {
 	*contents
 	requested chan struct{} // requests a flush; capacity 1
@@ -22,6 +23,8 @@ type flusher struct {
 	abandoned atomic.Bool   // closing does not flush
 
 	copying *copying // the compaction or split in progress, or nil
+	// resume is not nil while merges wait for disk space.
+	resume <-chan time.Time
 }
 
 func startFlusher(c *contents) *flusher {
@@ -46,10 +49,14 @@ func (f *flusher) run() {
 	var changed <-chan struct{} // not nil while the ticker is stopped
 	var sweep <-chan time.Time  // not nil while a sweep is scheduled
 	for {
-		if sweep == nil && f.file.HasGarbage() && f.healthy() {
+		if sweep == nil && f.hasGarbage() {
 			sweep = time.After(sweepPause)
 		}
 		select {
+		case f.mergeSlot() <- struct{}{}:
+			f.merge()
+		case <-f.resume:
+			f.resume = nil
 		case <-sweep:
 			sweep = nil
 			f.sweep(0)
@@ -99,12 +106,11 @@ func (f *flusher) do(task func() error) error {
 }
 
 // These constants set how long a flush is postponed on a busy shard. A flush is normally due once per flush
-// interval. Postponing it saves work, because its cost depends on the pages that it touches, and a busy shard
-// touches the same pages in every interval.
+// interval. Postponing it saves work: a busy shard writes the same keys again, and deletes its events.
 //
-// A flush is postponed only while new records keep arriving. It may wait one interval for every 256 KiB that
-// the last flush wrote, and 5 more if at least 200 records arrived in the last interval. It never waits more
-// than 20 intervals. Config.FlushRecords and maxReplay force an earlier flush, which limits how much log a
+// A flush is postponed only while new records keep arriving. It may wait 5 intervals if at least 200 records arrived in
+// the last one. Before format 9, it may wait one more for every 256 KiB that the last flush changed in place, but never
+// more than 20 in all. Config.FlushRecords and maxReplay force an earlier flush, which limits how much log a
 // restart must replay.
 const (
 	busyRecords   = 200
@@ -141,7 +147,7 @@ type postponed struct{ times, records int }
 func (f *flusher) postpone(p *postponed) bool {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	arrived, intervals := f.state.records-p.records, int(f.file.Written()/intervalBytes)
+	arrived, intervals := f.state.records-p.records, int(f.state.scattered/intervalBytes)
 	if arrived >= busyRecords {
 		intervals += busyIntervals
 	}
@@ -193,6 +199,7 @@ func (f *flusher) flush() {
 
 // flushNow writes to the shard file even if there are no unflushed changes. An error fails the store.
 func (f *flusher) flushNow() {
+	f.catchUp()
 	f.mu.RLock()
 	expired := f.machine.Header.ExpiredGeneration
 	f.mu.RUnlock()
@@ -209,7 +216,7 @@ func (f *flusher) flushNow() {
 
 // write waits for the Config.FlushSlot semaphore, writes the unflushed changes to the file, and returns the
 // written batch. It returns nil if the store has failed.
-func (f *flusher) write() *shardfile.Batch {
+func (f *flusher) write() *layout.Batch {
 	f.cfg.FlushDue()
 	release := f.takeSlot()
 	defer release()
@@ -218,13 +225,11 @@ func (f *flusher) write() *shardfile.Batch {
 		return nil
 	}
 	ended := f.cfg.Flushing()
+	f.prepareMirror(b.Level)
 	var file *shardfile.File
 	err := shardfile.Guard(f.cfg.Path, func() (err error) {
 		if err = fault.Point(fault.BeforeFlush); err == nil {
 			file, err = f.file.Write(b)
-		}
-		if err == nil && file.Packed() {
-			file.EvictOutcomes(f.file, f.cfg.CacheBytes())
 		}
 		return err
 	})
@@ -248,12 +253,18 @@ func (f *flusher) write() *shardfile.Batch {
 // neither mu nor the Config.FlushSlot semaphore, because it may wait for pages that are not cached. The
 // parameter levelBytes is the size of the changes that were just flushed, or 0.
 func (f *flusher) sweep(levelBytes int64) {
-	if !f.file.HasGarbage() || !f.healthy() {
-		return
+	if f.hasGarbage() {
+		f.rearrange(func() (*shardfile.File, error) { return f.file.Sweep(levelBytes) })
 	}
+}
+
+func (f *flusher) hasGarbage() bool { return f.file.Status().Garbage && f.healthy() }
+
+// rearrange makes a write that does not change the file's content. An error fails the store.
+func (f *flusher) rearrange(write func() (*shardfile.File, error)) {
 	var file *shardfile.File
 	if err := shardfile.Guard(f.cfg.Path, func() (err error) {
-		file, err = f.file.Sweep(levelBytes)
+		file, err = write()
 		return err
 	}); err != nil {
 		f.failAndReport(err)
@@ -289,13 +300,13 @@ func (f *flusher) takeSlot() (release func()) {
 
 // freeze makes the in-memory table of changes (the active level) read-only, and returns it as a batch to
 // write. Apply continues with a new, empty level. The batch is nil if the store has failed.
-func (f *flusher) freeze() (*shardfile.Batch, position) {
+func (f *flusher) freeze() (*layout.Batch, position) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.usable() != nil {
 		return nil, position{}
 	}
-	b := &shardfile.Batch{
+	b := &layout.Batch{
 		Level:       f.active,
 		MaxDirty:    f.maxDirty(),
 		Header:      proto.CloneOf(f.machine.Header),
@@ -315,51 +326,14 @@ func (f *flusher) freeze() (*shardfile.Batch, position) {
 // the flushed changes (the frozen level).
 func (f *flusher) publish(file *shardfile.File, at position) {
 	f.mu.Lock()
-	f.useFile(file)
+	f.file = file
+	f.state.scattered = file.Status().Scattered
 	// Estimate how much heap a flush needs per byte of changes. The factor is 2 because a flush holds each
 	// written page twice, as blocks and as a buffer. Count the changes as at least 1 MiB: even the smallest
 	// flush writes a few pages, which would inflate the estimate.
-	f.state.flushCost = 2 * float64(file.Written()) / float64(max(f.frozen.Bytes(), 1<<20))
+	f.state.flushCost = 2 * float64(f.state.scattered) / float64(max(f.frozen.Bytes(), 1<<20))
 	f.frozen = nil
 	f.state.flushed = at
 	f.notify()
 	f.mu.Unlock()
-	file.Keys().TrimFilters()
-}
-
-// useFile makes the store read from the given file. The data that readers see stays the same. The caller
-// holds mu.
-func (f *flusher) useFile(file *shardfile.File) {
-	f.file = file
-	if file.Packed() {
-		f.machine.Generations.DropBlooms()
-	}
-}
-
-// rewrittenFactor is the multiple of Config.CacheBytes that may be rewritten before the file is reopened. bbolt's
-// records of those pages then take a tenth of the memory budget.
-const rewrittenFactor = 32
-
-// reopenIfDue reopens the file if it needs a larger memory map. That interrupts long reads, which start again.
-// It also reopens the file to free bbolt's records of rewritten pages, but only while nothing reads it.
-func (f *flusher) reopenIfDue() error {
-	outgrown := f.file.OutgrowsMap()
-	switch {
-	case outgrown:
-		f.file.EndScans()
-		f.scans.Lock()
-	case f.file.RewrittenBytes()/rewrittenFactor <= f.cfg.CacheBytes() || f.copying != nil || !f.scans.TryLock():
-		return nil
-	}
-	defer f.scans.Unlock()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if !outgrown && f.file.HasReaders() {
-		return nil
-	}
-	file, err := f.file.Reopen()
-	if err == nil {
-		f.file = file
-	}
-	return err
 }

@@ -426,12 +426,13 @@ func TestReadersBesideApplyAndFlush(t *testing.T) {
 	audit(t, s.Store)
 }
 
-// Short reads share a transaction. If it outlived a flush, they would miss what was flushed, and
+// Short reads of a packed file share a transaction. If it outlived a flush, they would miss what was flushed, and
 // the file could never reuse a page.
 func TestFlushEndsSharedReads(t *testing.T) {
 	t.Parallel()
 	store := create(t, config(t))
 	s := newShard(t, store)
+	s.format = lastPacked
 	for version := uint64(1); version <= 3; version++ {
 		s.must(s.command(ref("a"), fmt.Sprint("key", version)))
 		flush(t, store)

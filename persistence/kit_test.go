@@ -32,7 +32,18 @@ func config(tb testing.TB) persistence.Config {
 	cfg := configOnDisk(tb)
 	if t, isTest := tb.(*testing.T); isTest {
 		cfg.Path = filepath.Join(virtual.TempDir(t), "shard")
+		cfg = cfg.WithDisk((&volume{}).wrap)
 	}
+	return cfg
+}
+
+// merging is like config, for a store whose runs are so small that it merges all the time, and whose cache holds only a few
+// filters and blocks.
+func merging(tb testing.TB) persistence.Config {
+	tb.Helper()
+	cfg := config(tb)
+	cfg.ExtentBytes = 2 << 10
+	cfg.FilterBytes = func() int64 { return 4 << 10 }
 	return cfg
 }
 
@@ -123,6 +134,20 @@ func payload(text string) *recordv1.Payload {
 
 // newest is the format of every test that names none. Unlike format.Max, the build tag "next" does not raise it.
 const newest = format.Note - 1
+
+// lastPacked is the newest format whose files are changed in place.
+const lastPacked = format.Runs - 1
+
+// inBothLayouts runs a test with the format of a packed file, and with that of one that holds runs.
+func inBothLayouts(t *testing.T, test func(t *testing.T, format uint32)) {
+	t.Helper()
+	for _, f := range []uint32{lastPacked, newest} {
+		t.Run(fmt.Sprint("format", f), func(t *testing.T) {
+			t.Parallel()
+			test(t, f)
+		})
+	}
+}
 
 // formatOf returns the format in which a seed checks a law. Even seeds get the newest one. Odd seeds get the
 // older packed formats in turn, beginning with the previous one.

@@ -107,8 +107,9 @@ func (c *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Buck
 	for _, b := range in {
 		visit := func(v *shardfile.View, source, destination entity.Ref, _ *shardfile.Cursor) error {
 			lane := &recordv1.Lane{}
+			err := proto.Unmarshal(v.Get(codec.LanesBucket, codec.LaneKey(source, destination)).Value, lane)
 			list = append(list, LaneState{LaneName{source, destination}, lane})
-			return proto.Unmarshal(v.Get(codec.LanesBucket, codec.LaneKey(source, destination)).Value, lane)
+			return err
 		}
 		if err := c.walk(b, prefix, at.Source, at.Destination, limit, visit, codec.LanesBucket); err != nil {
 			return nil, err
@@ -126,8 +127,9 @@ func (c *contents) lanes(prefix string, at LaneName, limit int, in ...codec.Buck
 func (c *contents) marks(prefix string, at LaneName, limit int) (list []MarkState, err error) {
 	visit := func(_ *shardfile.View, destination, source entity.Ref, pair *shardfile.Cursor) error {
 		mark := &recordv1.Applied{}
+		err := proto.Unmarshal(pair.Value(), mark)
 		list = append(list, MarkState{LaneName{source, destination}, mark})
-		return proto.Unmarshal(pair.Value(), mark)
+		return err
 	}
 	err = c.walk(codec.AppliedBucket, prefix, at.Destination, at.Source, limit, visit)
 	return list, err
@@ -152,15 +154,15 @@ func (c *contents) walk(
 		}
 	}
 	return c.inSteps(b, prefix, from, func(v *shardfile.View, at *shardfile.Cursor) (next string, err error) {
-		limit--
-		if limit < 0 {
+		if limit <= 0 {
 			return "", nil
 		}
 		first, second, _, err := codec.CutLane(at.Key())
-		if err != nil {
-			return "", err
+		if err == nil {
+			err = visit(v, first, second, at)
 		}
-		return codec.PrefixEnd(codec.LaneKey(first, second)), visit(v, first, second, at)
+		limit--
+		return codec.PrefixEnd(codec.LaneKey(first, second)), err
 	}, also...)
 }
 

@@ -62,7 +62,7 @@ func TestLaneUpdates(t *testing.T) {
 	for _, flushed := range []bool{false, true} {
 		for _, tt := range tests {
 			t.Run(fmt.Sprintf("%s/flushed=%t", tt.name, flushed), func(t *testing.T) {
-				s := newShard(t, create(t, config(t)))
+				s := newShard(t, create(t, merging(t)))
 				a, b := ref("a"), ref("b")
 				s.must(s.command(a, "k", b, b, b))
 				for i, change := range tt.changes {
@@ -122,7 +122,7 @@ func checkLane(t *testing.T, s *persistence.Store, a, b entity.Ref, want *record
 
 func TestLaneUpdatesOfNoLane(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	s := newShard(t, create(t, merging(t)))
 	s.must(s.command(ref("a"), "k", ref("b")))
 	for _, pair := range [][2]entity.Ref{{ref("b"), ref("a")}, {ref("a"), ref("c")}, {ref("a"), {}}} {
 		if got := persistence.Refused(s.try(s.confirm(pair[0], pair[1], 0))[0]); got != "lane" {
@@ -138,7 +138,7 @@ func TestLaneUpdatesOfNoLane(t *testing.T) {
 
 func TestRowsAreBounded(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	s := newShard(t, create(t, merging(t)))
 	a, b := ref("a"), ref("b")
 	for i := range 10 {
 		s.must(s.command(a, "", b, ref("ab"), ref("c")))
@@ -194,7 +194,7 @@ func waitingLanes(s *persistence.Store, source entity.Ref) (map[entity.Ref]*reco
 
 func TestScanOutbox(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	s := newShard(t, create(t, merging(t)))
 	want := map[entity.Ref]bool{}
 	for i := range 1200 { // more than one step of the walk
 		from := ref(fmt.Sprint("source", i))
@@ -230,7 +230,7 @@ func TestScanOutbox(t *testing.T) {
 
 func TestLanesOfASourceWithMany(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	s := newShard(t, create(t, merging(t)))
 	a := ref("a")
 	const lanes = 700
 	for i := range lanes {
@@ -253,7 +253,7 @@ func TestLanesOfASourceWithMany(t *testing.T) {
 // What is found are the lanes that hold rows, standing or not.
 func TestWaitingLanes(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	s := newShard(t, create(t, merging(t)))
 	a := ref("a")
 	if lanes, err := waitingLanes(s.Store, a); err != nil || len(lanes) != 0 {
 		t.Errorf("%v, %v", lanes, err)
@@ -303,7 +303,7 @@ func TestWaitingLanes(t *testing.T) {
 
 func TestScans(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	s := newShard(t, create(t, merging(t)))
 	for i := range 5 {
 		from := ref(fmt.Sprint("a", i))
 		r := s.command(from, "", ref("x"), ref("x"), ref("y"))

@@ -19,10 +19,38 @@ func (f *flusher) dirtyFloor() int64 {
 	return minDirty
 }
 
-// NeedsPacking reports whether the file still has the layout of an older format, although the shard
+// Outdated reports whether the file still has the layout of an older format, although the shard
 // uses a newer one. [Store.Compact] converts it.
-func (s *Store) NeedsPacking() bool {
+func (s *Store) Outdated() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.machine.Header.Format >= format.Blocks && s.file.NeedsPacking()
+	return s.file.Outdated(s.machine.Header.Format)
+}
+
+// rewrittenFactor is the multiple of Config.CacheBytes that may be rewritten before the file is reopened. bbolt's
+// records of those pages then take a tenth of the memory budget.
+const rewrittenFactor = 32
+
+// reopenIfDue reopens a packed file if it needs a larger memory map. That interrupts long reads, which start again.
+// It also reopens the file to free bbolt's records of rewritten pages, but only while nothing reads it.
+func (f *flusher) reopenIfDue() error {
+	outgrown := f.file.OutgrowsMap()
+	switch {
+	case outgrown:
+		f.file.EndScans()
+		f.scans.Lock()
+	case f.file.RewrittenBytes()/rewrittenFactor <= f.cfg.CacheBytes() || f.copying != nil || !f.scans.TryLock():
+		return nil
+	}
+	defer f.scans.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !outgrown && f.file.HasReaders() {
+		return nil
+	}
+	file, err := f.file.Reopen()
+	if err == nil {
+		f.file = file
+	}
+	return err
 }

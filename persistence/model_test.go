@@ -339,7 +339,7 @@ func (m *model) compare(t *testing.T, s *persistence.Store) {
 func againstModel(t *testing.T, seed uint64, entries int) {
 	t.Helper()
 	l := makeLog(t, seed, entries)
-	m, s := newModel(), create(t, config(t))
+	m, s := newModel(), create(t, merging(t))
 	for i, e := range l {
 		entry := &recordv1.Entry{}
 		noError(t, proto.Unmarshal(e.bytes, entry))

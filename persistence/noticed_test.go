@@ -46,7 +46,7 @@ func TestReadThatMeetsDamageGivesTheStoreUp(t *testing.T) {
 		"a recount":     func(s *persistence.Store) error { _, err := s.Audit(t.Context()); return err },
 		"the file":      func(s *persistence.Store) error { _, _, err := s.CopyFile(t.TempDir()); return err },
 		"oldest row":    func(s *persistence.Store) error { _, err := s.OldestEvent(t.Context(), nil); return err },
-		"timers due":    func(s *persistence.Store) error { _, err := s.DueTimers("", 1, 9, nil); return err },
+		"timers":        func(s *persistence.Store) error { _, err := s.TimerNames(ref("from1"), 9); return err },
 		"one lane":      func(s *persistence.Store) error { _, err := s.Lane(ref("from1"), ref("x")); return err },
 		"a lane's rows": func(s *persistence.Store) error { _, err := s.Rows(ref("from1"), ref("x"), 1, 9, 0); return err },
 	} {
@@ -60,7 +60,7 @@ func TestReadThatMeetsDamageGivesTheStoreUp(t *testing.T) {
 			noError(t, err)
 			text := "" // every page
 			if name == "the file" {
-				text = "from1 at" // one that copying need not look into
+				text = "account" // one that copying need not look into
 			}
 			zeroPages(t, path, text)
 			for range 2 {

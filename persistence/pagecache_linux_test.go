@@ -34,6 +34,10 @@ func cachedShare(t *testing.T, path string) float64 {
 
 func TestOutcomesOfALargeFileLeaveThePageCache(t *testing.T) {
 	t.Parallel()
+	inBothLayouts(t, testOutcomesLeaveThePageCache)
+}
+
+func testOutcomesLeaveThePageCache(t *testing.T, f uint32) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(t.TempDir(), &fs); err != nil || fs.Type != unix.EXT4_SUPER_MAGIC {
 		t.Skip("SKIP: file systems other than ext4 may ignore the advice")
@@ -42,6 +46,7 @@ func TestOutcomesOfALargeFileLeaveThePageCache(t *testing.T) {
 		cfg := configOnDisk(t)
 		cfg.CacheBytes = func() int64 { return cacheBytes }
 		s := newShard(t, create(t, cfg))
+		s.format = f
 		var records []*recordv1.Record
 		for i := range 2000 {
 			r, reply := s.command(ref("a"), fmt.Sprint(i)), []byte(nil)
@@ -83,7 +88,11 @@ func (d *docs) reopenCold() {
 
 func TestScrubLeavesThePageCacheAlone(t *testing.T) {
 	t.Parallel()
-	d := newDocs(t, configOnDisk(t), newest)
+	inBothLayouts(t, testScrubLeavesThePageCacheAlone)
+}
+
+func testScrubLeavesThePageCacheAlone(t *testing.T, f uint32) {
+	d := newDocs(t, configOnDisk(t), f)
 	for range 5000 {
 		d.putState(d.uuid(), 1000)
 	}
@@ -97,17 +106,42 @@ func TestScrubLeavesThePageCacheAlone(t *testing.T) {
 	}
 }
 
+// Commands read through the page cache, so whatever reads a whole file must not drop their pages from it.
+func TestWholeReadsEvictNothing(t *testing.T) {
+	t.Parallel()
+	d := newDocs(t, configOnDisk(t), newest)
+	ids := make([]string, 5000)
+	for i := range ids {
+		ids[i] = d.uuid()
+		d.putState(ids[i], 1000)
+	}
+	flush(t, d.Store)
+	d.reopenCold()
+	for _, id := range ids[:200] {
+		_, err := d.Entity(ref(id))
+		noError(t, err)
+	}
+	before := cachedShare(t, d.cfg.Path)
+	noError(t, d.Scrub(t.Context(), noPause))
+	audit(t, d.Store)
+	_, _, err := d.CopyFile(t.TempDir())
+	noError(t, err)
+	if after := cachedShare(t, d.cfg.Path); before < 0.1 || after < before-0.02 || after > before+0.05 {
+		t.Errorf("%.2f of the file was cached, and now %.2f is", before, after)
+	}
+}
+
 func majorFaults() int64 {
 	var usage unix.Rusage
 	_ = unix.Getrusage(unix.RUSAGE_SELF, &usage)
 	return int64(usage.Majflt) //nolint:unconvert // 32 bits on some systems
 }
 
-// A large state that is not cached is read with few accesses to the disk. The test is not parallel, because it
+// A large state in a packed file that is not cached is read with few accesses to the disk. The test is not parallel, because it
 // counts the page faults of the whole process.
 func TestLargeStateIsPrefetched(t *testing.T) {
 	const size, maxFaults = 2 << 20, 50
-	d := newDocs(t, configOnDisk(t), newest)
+	d := newDocs(t, configOnDisk(t), lastPacked)
 	id := d.uuid()
 	d.putState(id, size)
 	flush(t, d.Store)
@@ -123,7 +157,7 @@ func TestLargeStateIsPrefetched(t *testing.T) {
 // because it counts the page faults of the whole process.
 func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 	const keys, replyBytes, maxFaults = 8000, 2000, 200
-	for _, f := range []uint32{format.Blocks, newest} {
+	for _, f := range []uint32{format.Blocks, lastPacked, newest} {
 		var worst atomic.Int64
 		cfg := configOnDisk(t)
 		cfg.Flushing = func() func() {
@@ -147,7 +181,7 @@ func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 		d.logTime = 2 * window
 		d.must(d.expire(uint64(d.logTime / int64(width))))
 		flush(t, d.Store)
-		if f == newest { // a restart in the middle of the sweep
+		if f != format.Blocks { // a restart in the middle of the sweep
 			noError(t, d.Close())
 			d.cfg.QuickOpen = 0
 			d.reopen()
@@ -155,7 +189,7 @@ func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 		d.AwaitSweep()
 		now, _ := d.FileWrites()
 		t.Logf("format %d: %d major faults in %d commits, %d of them in the flush", f, majorFaults()-faults, now-commits, worst.Load())
-		if worst.Load() > maxFaults || f == newest && now-commits < keys*replyBytes/(8<<20) {
+		if worst.Load() > maxFaults || f == lastPacked && now-commits < keys*replyBytes/(8<<20) {
 			t.Error("the generation was not deleted in small steps outside of the flush")
 		}
 		if _, after := d.FileBytes(); after > before/100 {
@@ -164,10 +198,15 @@ func TestExpiryReadsNoColdPagesInAFlush(t *testing.T) {
 	}
 }
 
-// A quick open reads the branch pages, and at most one leaf for each free page. The test is not parallel,
-// because it counts the disk reads of the whole process.
+// A quick open reads the list of runs. In a packed file, it reads the branch pages, and at most one leaf for each free
+// page. The test is not parallel, because it counts the disk reads of the whole process.
 func TestQuickOpenReadsFewPages(t *testing.T) {
-	d := newDocs(t, configOnDisk(t), newest)
+	testQuickOpenReadsFewPages(t, lastPacked)
+	testQuickOpenReadsFewPages(t, newest)
+}
+
+func testQuickOpenReadsFewPages(t *testing.T, f uint32) {
+	d := newDocs(t, configOnDisk(t), f)
 	ids := make([]string, 10_000)
 	for i := range ids {
 		ids[i] = d.uuid()
@@ -186,7 +225,7 @@ func TestQuickOpenReadsFewPages(t *testing.T) {
 		total, live := d.FileBytes()
 		read := 512 * int64(after.Inblock-before.Inblock) //nolint:unconvert // 32 bits on some systems
 		t.Logf("%d kB were read of %d kB, of which %d kB are free", read>>10, total>>10, (total-live)>>10)
-		if read > live/30+total-live {
+		if read > live/30+total-live || f == newest && read > 128<<10 {
 			t.Error("the open has read too much")
 		}
 	}

@@ -46,8 +46,9 @@ func (s *Store) EntityWithin(ref entity.Ref, maxBytes int64) (rec *recordv1.Enti
 		if !f.Exists() || size > maxBytes {
 			return nil
 		}
+		value := v.Load(f).Value
 		rec = &recordv1.EntityRecord{}
-		return proto.Unmarshal(v.Load(f).Value, rec)
+		return proto.Unmarshal(value, rec)
 	})
 	if err != nil {
 		return nil, 0, err
@@ -66,7 +67,7 @@ func (s *Store) Key(ref entity.Ref, commandType string, key []byte) (*recordv1.K
 	tuple := codec.AppendPart(codec.AppendPart(codec.AppendRef(make([]byte, 0, codec.KeyCapacity), ref), commandType), key)
 	var r *recordv1.KeyRecord
 	err := s.read(func(v *shardfile.View) error {
-		record := v.FindKey(s.machine.Generations, tuple)
+		record := v.PrepareKey(s.machine.Generations, tuple)
 		if record == nil {
 			return nil
 		}
@@ -93,7 +94,8 @@ func stepFull(v *shardfile.View, pairs int) bool {
 }
 
 // stepVisitor is the function that inSteps calls, with a cursor that points at a key-value pair. It returns
-// the key from which to continue, or "" to stop.
+// the key from which to continue, or "" to stop. In a walk that holds the store's lock, it must read the view before it
+// has any effect, because a read can abandon it (see contents.read).
 type stepVisitor func(*shardfile.View, *shardfile.Cursor) (next string, err error)
 
 // inSteps calls visit for the pairs of bucket b whose keys begin with prefix, starting at the key "from". It
@@ -131,6 +133,7 @@ func (s *Store) Rows(source, destination entity.Ref, from uint64, maxEvents, max
 	var events []*recordv1.Row
 	lane := codec.LaneKey(source, destination)
 	err := s.read(func(v *shardfile.View) error {
+		events = nil // the lane may have changed since an earlier attempt, and the result must have no gap
 		size := 0
 		c := v.Cursor(codec.OutboxBucket, lane)
 		for ok := c.Seek(string(codec.AppendNumber([]byte(lane), from))); ok; ok = c.Next() {

@@ -38,7 +38,7 @@ func (l log) play(tb testing.TB, s *persistence.Store, from, to int) {
 func makeLog(tb testing.TB, seed uint64, entries int) log {
 	tb.Helper()
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, seed)), leader: newLeader()}
-	scratch := create(tb, config(tb))
+	scratch := create(tb, merging(tb))
 	var l log
 	taken, refused := 0, 0
 	for i := range entries {
@@ -224,12 +224,12 @@ func TestReplayLaw(t *testing.T) {
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			l := makeLog(t, seed, 120)
-			calm := create(t, config(t))
+			calm := create(t, merging(t))
 			l.play(t, calm, 0, len(l))
 			want := calm.Dump()
 			wantIndex, wantHash := calm.StateHash()
 
-			cfg := config(t)
+			cfg := merging(t)
 			s := create(t, cfg)
 			random := rand.New(rand.NewPCG(seed, 99))
 			crashes := 0
@@ -268,7 +268,7 @@ func TestReplayLaw(t *testing.T) {
 func TestBatchingLaw(t *testing.T) {
 	t.Parallel()
 	l := makeLog(t, 78, 100)
-	one, other := create(t, config(t)), create(t, config(t))
+	one, other := create(t, merging(t)), create(t, merging(t))
 	l.play(t, one, 0, len(l))
 	index := uint64(0)
 	for _, e := range l {

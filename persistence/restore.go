@@ -7,6 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/persistence/internal/codec"
+	"writ/persistence/internal/layout"
 	"writ/persistence/internal/machine"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -41,7 +42,7 @@ func (o Orphan) edit(change func(machine.Editor) error) error {
 		return err
 	}
 	o.flusher.noteChange()
-	return o.withView(func(v *shardfile.View) error { return change(o.machine.Edit(v)) })
+	return o.withView(layout.Blocking, func(v *shardfile.View) error { return change(o.machine.Edit(v)) })
 }
 
 // Rehome turns the file into the first snapshot of a Raft group in another cluster, and returns its header.

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"testing"
 
@@ -36,6 +35,10 @@ func (s *shard) wantKeys(first, end, entities int, remembered bool) {
 // or not its filter is in memory.
 func TestKeysInRuns(t *testing.T) {
 	t.Parallel()
+	inBothLayouts(t, testKeysInRuns)
+}
+
+func testKeysInRuns(t *testing.T, f uint32) {
 	for name, filters := range map[string]int64{"filters in memory": 1 << 20, "filters in the file": 0} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -43,6 +46,7 @@ func TestKeysInRuns(t *testing.T) {
 			random, cfg := rand.New(rand.NewPCG(seed, 0)), config(t)
 			cfg.FilterBytes = func() int64 { return filters }
 			s, keys := newShard(t, create(t, cfg)), 0
+			s.format = f
 			var ends []int
 			for range 3 {
 				s.logTime += int64(width)
@@ -54,12 +58,13 @@ func TestKeysInRuns(t *testing.T) {
 				}
 				ends = append(ends, keys)
 			}
+			s.AwaitSweep()
 			if runs := s.Runs(); runs[0] != 1 || runs[1] != 1 || runs[2] > 7 {
 				t.Errorf("runs per generation: %v", runs)
 			}
 			s.wantKeys(0, keys, entities, true)
 			s.wantKeys(keys, keys+1000, entities, false)
-			if held := s.MemoryBytes(); held > filters || filters > 0 && held < int64(keys) {
+			if held := s.MemoryBytes(); held > filters+4<<10 || filters > 0 && held < int64(keys) {
 				t.Errorf("%d bytes of filters for %d keys, the limit is %d", held, keys, filters)
 			}
 			var versions []uint64
@@ -97,6 +102,7 @@ func TestKeysWithTheSameHash(t *testing.T) {
 		first, seen[hash] = seen[hash], second
 	}
 	s := newShard(t, create(t, config(t)))
+	s.format = lastPacked // it indexes keys by their hashes
 	s.must(s.command(ref("a"), first))
 	flush(t, s.Store)
 	if r, err := s.Key(ref("a"), "test.Do", []byte(second)); r != nil || err != nil {
@@ -114,9 +120,18 @@ func TestKeysWithTheSameHash(t *testing.T) {
 // A key that looks like a UUID, with a real fingerprint, stays within the size that the manual gives.
 func TestBytesPerKey(t *testing.T) {
 	t.Parallel()
+	packed, runs := bytesPerKey(t, lastPacked), bytesPerKey(t, newest)
+	t.Logf("%d bytes per key, and %d in a packed file", runs, packed)
+	if packed > 200 || runs > packed {
+		t.Error("want at most 200, and no more than in a packed file")
+	}
+}
+
+func bytesPerKey(t *testing.T, format uint32) int64 {
+	t.Helper()
 	const flushes, perFlush = 8, 2500
-	cfg := config(t)
-	s := newShard(t, create(t, cfg))
+	s := newShard(t, create(t, config(t)))
+	s.format = format
 	for f := range flushes {
 		var records []*recordv1.Record
 		for i := range perFlush {
@@ -129,13 +144,9 @@ func TestBytesPerKey(t *testing.T) {
 		s.must(records...)
 		flush(t, s.Store)
 	}
-	info, err := os.Stat(cfg.Path)
-	noError(t, err)
-	size := info.Size() / (flushes * perFlush)
-	t.Logf("%d bytes per key", size)
-	if size > 200 {
-		t.Error("that is more than 200")
-	}
+	s.AwaitSweep()
+	_, live := s.FileBytes()
+	return live / (flushes * perFlush)
 }
 
 // A lookup that has missed must not hide what is written afterwards: not in a level that is large

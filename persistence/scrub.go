@@ -16,23 +16,14 @@ type Pause func() error
 // Scrub checks the whole shard file, like the full check of [Open], but without blocking Apply. It does not
 // fill the page cache. If it finds damage (a *[CorruptionError]), it also marks the store as failed.
 //
-// Flushes cannot reuse pages during a scrub, so a busy file grows. Once the file has grown by a quarter, the
-// scrub stops calling the pause function and finishes at full speed.
+// The space of the data that a scrub reads cannot be reused meanwhile, so a busy file grows. Once the file has grown by
+// a quarter, the scrub stops calling the pause function and finishes at full speed.
 func (s *Store) Scrub(ctx context.Context, pause Pause) error {
 	var checked *shardfile.File
 	if err := s.scanned(ctx, func(c *scan) error {
 		checked = c.File()
-		hurry := sync.OnceFunc(func() {
-			s.cfg.Logger.Info("the scrub runs at full speed, because the shard file grows until it ends",
-				slog.Uint64("shard", uint64(s.cfg.Shard)))
-		})
-		return c.CheckFile(func() error {
-			if c.PinnedShare() <= 0.25 {
-				return pause()
-			}
-			hurry()
-			return nil
-		})
+		c.Pause = s.untilPinned(c, pause)
+		return c.CheckFile()
 	}); err != nil {
 		return fmt.Errorf("scrub: %w", err)
 	}
@@ -40,6 +31,24 @@ func (s *Store) Scrub(ctx context.Context, pause Pause) error {
 	defer s.mu.Unlock()
 	s.state.verified = s.state.verified || s.file.DB() == checked.DB()
 	return nil
+}
+
+// maxPinned is the share by which a file may grow before a long read stops pausing.
+const maxPinned = 0.25
+
+// untilPinned returns a Pause that calls the given one until a scan has made the file grow too much.
+func (c *contents) untilPinned(s *scan, pause Pause) Pause {
+	hurry := sync.OnceFunc(func() {
+		c.cfg.Logger.Info("a background check runs at full speed, because the shard file grows until it ends",
+			slog.Uint64("shard", uint64(c.cfg.Shard)))
+	})
+	return func() error {
+		if s.PinnedShare() <= maxPinned {
+			return pause()
+		}
+		hurry()
+		return nil
+	}
 }
 
 // Verified reports whether the whole file has been checked since it was opened.

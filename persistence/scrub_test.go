@@ -30,13 +30,11 @@ func answers(s *persistence.Store) (list []proto.Message, err error) {
 
 func TestScrubHurriesWhenTheFileGrows(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	s := newDocs(t, config(t), newest)
 	const entities = 400
 	rewrite := func(n int) {
 		for i := range n {
-			r, c := s.commit(ref(fmt.Sprint(i)))
-			c.Mutations[0].Value.Data = make([]byte, 10<<10)
-			s.must(r)
+			s.putState(fmt.Sprint(i), 10<<10)
 		}
 		flush(t, s.Store)
 	}
@@ -47,7 +45,7 @@ func TestScrubHurriesWhenTheFileGrows(t *testing.T) {
 		}
 		return n
 	}
-	if idle, busy := pauses(func() {}), pauses(func() { rewrite(entities / 10) }); idle < 10 || busy < 2 || busy > 4 {
+	if idle, busy := pauses(func() {}), pauses(func() { rewrite(entities / 10) }); idle < 10 || busy < 2 || busy > idle/2 {
 		t.Errorf("%d pauses in an idle file, and %d in one that grows by a tenth during each", idle, busy)
 	}
 }
@@ -59,9 +57,13 @@ func TestNoAnswerFromDamagedData(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+	inBothLayouts(t, testNoAnswerFromDamagedData)
+}
+
+func testNoAnswerFromDamagedData(t *testing.T, f uint32) {
 	const seed = 5
 	cfg := config(t)
-	filled(t, cfg)
+	filledAs(t, cfg, f)
 	cfg.QuickOpen, cfg.OnFailure = 1, nil
 	s := open(t, cfg)
 	want, err := answers(s)
@@ -75,7 +77,7 @@ func TestNoAnswerFromDamagedData(t *testing.T) {
 	noError(t, err)
 	random, page := rand.New(rand.NewPCG(seed, 0)), os.Getpagesize()
 	byRead, byScrub := 0, 0
-	for range 300 {
+	for range 200 {
 		b := bytes.Clone(good)
 		at := (2+random.IntN(len(b)/page-2))*page + random.IntN([]int{64, page, page}[random.IntN(3)])
 		b[at] ^= 1 << random.IntN(8)

@@ -217,7 +217,7 @@ func (s *Store) KeysOf(ref entity.Ref, yield func(version uint64, key []byte) bo
 					return nil
 				}
 			}
-			if !c.StoredKeysOf(n, name, visit) || enough() {
+			if !c.PackedKeysOf(n, name, visit) || enough() {
 				break
 			}
 		}

@@ -45,7 +45,7 @@ func TestSelectionsAndChangesAgainstModel(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
-	random, cfg := rand.New(rand.NewPCG(seed, 0)), config(t)
+	random, cfg := rand.New(rand.NewPCG(seed, 0)), merging(t)
 	word := func(most int) (w string) {
 		for range random.IntN(most + 1) {
 			w += []string{"a", "b", "\x00", "é", strings.Repeat("z", 100)}[random.IntN(5)]
@@ -131,7 +131,7 @@ func (s *shard) wantSelected(sel persistence.Selection, values map[string]string
 
 func TestOlderDataIsIndexedAndTold(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	s := newShard(t, create(t, merging(t)))
 	s.format = format.Base
 	s.must(s.command(ref("a"), "k"), s.command(ref("b"), "k"))
 	reindex := func(id string) *recordv1.Record {
@@ -169,7 +169,7 @@ func TestOlderDataIsIndexedAndTold(t *testing.T) {
 func TestAwaitChangePassesOverOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := newShard(t, create(t, config(t)))
+		s := newShard(t, create(t, merging(t)))
 		ctx, leave := context.WithCancel(t.Context())
 		one, kind, quiet := s.ChangePlace(), s.ChangePlace(), s.ChangePlace()
 		go s.AwaitChange(ctx, ref("a"), &one)

@@ -17,7 +17,7 @@ func sizeByRule(payload, overhead int) float64 {
 	return float64(overhead) + 1.1*float64(payload) + 0.5*float64(min(payload, 1500))
 }
 
-// The sizing rule of the manual holds within 25 %, for UUID ids, after items were added and overwritten.
+// The sizing rule of the manual is sufficient, for UUID ids, after items were added and overwritten.
 func TestSizingRule(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
@@ -93,7 +93,7 @@ func TestSizingRule(t *testing.T) {
 			_, live := d.FileBytes()
 			got, want := float64(live)/float64(len(ids)), sizeByRule(size, item.overhead)
 			t.Logf("%s of %d bytes: %.0f bytes of content, %.2f of the rule", item.name, size, got, got/want)
-			if got > 1.25*want || got < 0.75*want {
+			if got > want {
 				t.Error("the rule does not hold")
 			}
 			noError(t, d.Close())

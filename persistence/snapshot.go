@@ -15,16 +15,15 @@ import (
 )
 
 // CopyFile copies the shard file, as of the last flush, to a new file in dir. It returns the path and header
-// of the synced copy, which the caller must remove. Flushes cannot reuse the shard file's pages while it is
-// being read, so the file grows. Making a copy keeps that time short, however slow the snapshot's receiver
-// is.
+// of the synced copy, which the caller must remove. The space of the data that is being read cannot be reused, so the
+// file grows. Making a copy keeps that time short, however slow the snapshot's receiver is.
 //
-// CopyFile verifies the copy. Otherwise a receiver would refuse a corrupt file again and again, while
+// CopyFile verifies what it copies. Otherwise a receiver would refuse a corrupt file again and again, while
 // the sender never learned of the corruption.
 func (s *Store) CopyFile(dir string) (path string, meta *recordv1.ShardMeta, err error) {
-	path, err = s.copyFile(dir)
+	path, verified, err := s.copyFile(dir)
 	if err == nil {
-		if meta, err = Verify(path, s.cfg); err != nil {
+		if meta, err = shardfile.Verify(path, s.cfg.fileOptions(0, quickIf(verified))); err != nil {
 			err = errors.Join(err, os.Remove(path))
 		}
 	}
@@ -37,12 +36,23 @@ func (s *Store) CopyFile(dir string) (path string, meta *recordv1.ShardMeta, err
 	return path, meta, nil
 }
 
-func (c *contents) copyFile(dir string) (path string, err error) {
+// quickIf returns the value of Config.QuickOpen with which a file of any size is checked quickly, or else in full.
+func quickIf(verified bool) int64 {
+	if verified {
+		return 1
+	}
+	return 0
+}
+
+func (c *contents) copyFile(dir string) (path string, verified bool, err error) {
 	f, err := os.CreateTemp(dir, "shard-*.copy")
 	if err != nil {
-		return "", err
+		return "", false, err
 	}
-	err = c.scanned(context.Background(), func(s *scan) error { return s.CopyFile(f) })
+	err = c.scanned(context.Background(), func(s *scan) (err error) {
+		verified, err = s.CopyFile(f)
+		return err
+	})
 	if err == nil {
 		err = fault.Point(fault.Snapshot)
 	}
@@ -50,9 +60,9 @@ func (c *contents) copyFile(dir string) (path string, err error) {
 		err = system.SyncAndEvict(f)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
-		return "", errors.Join(err, os.Remove(f.Name()))
+		return "", false, errors.Join(err, os.Remove(f.Name()))
 	}
-	return f.Name(), nil
+	return f.Name(), verified, nil
 }
 
 // Replace installs a received snapshot file, which must be in the same file system as the shard file.
@@ -61,18 +71,24 @@ func (c *contents) copyFile(dir string) (path string, err error) {
 // the rename, including a *[CorruptionError] of the snapshot, leaves the store unchanged.
 //
 // Replace waits for a running flush and for the readers of the old file.
-func (s *Store) Replace(path string) error {
-	if err := s.flusher.do(func() error { return s.flusher.replaceFile(path) }); err != nil {
+func (s *Store) Replace(path string) error { return s.replace(path, false) }
+
+// ReplaceVerified is like Replace for a file that has just passed [Verify], and does not read all of it again.
+func (s *Store) ReplaceVerified(path string) error { return s.replace(path, true) }
+
+func (s *Store) replace(path string, verified bool) error {
+	if err := s.flusher.do(func() error { return s.flusher.replaceFile(path, verified) }); err != nil {
 		return fmt.Errorf("replace shard file: %w", err)
 	}
 	return nil
 }
 
-func (f *flusher) replaceFile(path string) error {
-	opened, err := shardfile.Open(path, shardfile.Options{Identity: f.cfg.identity(0), FilterBytes: f.cfg.FilterBytes})
+func (f *flusher) replaceFile(path string, verified bool) error {
+	opened, err := shardfile.Open(path, f.cfg.fileOptions(0, quickIf(verified)))
 	if err != nil {
 		return err
 	}
+	opened.Verified = true
 	opened.Summary.Header.ReplicaGeneration = f.cfg.Generation
 	if err = opened.File.WriteHeader(opened.Summary.Header); err == nil {
 		err = fault.Point(fault.Restore)

@@ -10,13 +10,13 @@ import (
 
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/filecopy"
-	"writ/persistence/internal/shardfile"
+	"writ/persistence/internal/layout"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
 
 // splitStep is the number of bytes that a split copies at a time. The store can flush between these steps.
-const splitStep = 1 << 20
+const splitStep = 4 << 20
 
 var (
 	errSplitting = errors.New("the shard is being split")
@@ -136,7 +136,7 @@ func (sp *Split) Finish(children [2]Child) error {
 		// Write the unflushed changes directly to the children, so that they do not have to wait for the
 		// parent's flush.
 		f.mu.Lock()
-		last := &shardfile.Batch{
+		last := &layout.Batch{
 			Level:       f.active.Snapshot(),
 			Header:      proto.CloneOf(f.machine.Header),
 			Generations: f.machine.Generations.Headers(),

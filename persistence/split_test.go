@@ -36,7 +36,7 @@ func childrenOf(tb testing.TB) (children [2]persistence.Child) {
 func openChildren(tb testing.TB, children [2]persistence.Child) (stores [2]*persistence.Store) {
 	tb.Helper()
 	for i, c := range children {
-		cfg := config(tb)
+		cfg := merging(tb)
 		cfg.Path, cfg.Shard, cfg.Range, cfg.Generation = c.Path, c.Shard, c.Range, c.Generation
 		stores[i] = open(tb, cfg)
 	}
@@ -105,7 +105,7 @@ func TestHalvingLaw(t *testing.T) {
 			const sealAt, entries = 150, 190
 			dice := rand.New(rand.NewPCG(seed, 2))
 			l := richLog(t, seed, entries, []int{0, 0, sealAt, 0, 40}[seed%5])
-			parent, other, unsplit := create(t, config(t)), create(t, config(t)), create(t, config(t))
+			parent, other, unsplit := create(t, merging(t)), create(t, merging(t)), create(t, merging(t))
 			at := dice.IntN(sealAt)
 			l.play(t, parent, 0, at)
 			children := childrenOf(t)
@@ -222,7 +222,7 @@ func wantSameAnswers(t *testing.T, l log, whole *persistence.Store, children [2]
 
 func TestSealedStoreRefuses(t *testing.T) {
 	t.Parallel()
-	cfg, children := config(t), childrenOf(t)
+	cfg, children := merging(t), childrenOf(t)
 	s := newShard(t, create(t, cfg))
 	s.must(s.command(ref("a"), "k", ref("b")))
 	place, woken := s.ChangePlace(), make(chan struct{})
@@ -262,7 +262,7 @@ func TestSealedStoreRefuses(t *testing.T) {
 
 func TestSealRefused(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	s := newShard(t, create(t, merging(t)))
 	for _, c := range []struct {
 		name   string
 		format uint32
@@ -316,7 +316,7 @@ func (s *shard) fence(on, source entity.Ref, sources sharding.Range, stamp byte)
 func TestFencesAgainstModel(t *testing.T) {
 	t.Parallel()
 	const seed = 1
-	dice, s := rand.New(rand.NewPCG(seed, 0)), newShard(t, create(t, config(t)))
+	dice, s := rand.New(rand.NewPCG(seed, 0)), newShard(t, create(t, merging(t)))
 	want := map[entity.Ref][]byte{}
 	for i := range 64 {
 		want[ref(fmt.Sprint("source", i))] = nil
@@ -345,7 +345,7 @@ func TestFencesAgainstModel(t *testing.T) {
 // Both children keep out what the purged entities of either half kept out.
 func TestPurgesAcrossASplit(t *testing.T) {
 	t.Parallel()
-	s, source := newShard(t, create(t, config(t))), ref("source")
+	s, source := newShard(t, create(t, merging(t))), ref("source")
 	for half := range uint32(2) {
 		gone := inHalf(half, "gone")
 		s.must(s.command(gone, "key", source), s.confirm(gone, source, 1))
@@ -380,7 +380,7 @@ func TestPurgesAcrossASplit(t *testing.T) {
 // whose deletion may not have reached the file.
 func TestRemovedLaneLeavesNoRowBehind(t *testing.T) {
 	t.Parallel()
-	s, from, to := newShard(t, create(t, config(t))), ref("from"), ref("to")
+	s, from, to := newShard(t, create(t, merging(t))), ref("from"), ref("to")
 	s.must(s.command(from, "first", to))
 	flush(t, s.Store)
 	s.must(s.confirm(from, to, 1))
@@ -398,7 +398,7 @@ func TestRemovedLaneLeavesNoRowBehind(t *testing.T) {
 // A stream's place in the parent holds in both children.
 func TestChangesAcrossASplit(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	s := newShard(t, create(t, merging(t)))
 	s.must(s.command(inHalf(0, "told"), ""), s.command(inHalf(1, "told"), ""))
 	place := s.ChangePlace()
 	s.must(s.command(inHalf(0, "before"), ""), s.command(inHalf(1, "before"), ""), sealIn(1, childrenOf(t)))
@@ -424,7 +424,7 @@ func TestChangesAcrossASplit(t *testing.T) {
 // A halving that ends early leaves no file, and says so.
 func TestHalvingEnds(t *testing.T) {
 	t.Parallel()
-	cfg := config(t)
+	cfg := merging(t)
 	s := newShard(t, create(t, cfg))
 	s.must(s.command(ref("a"), "k"))
 	for name, end := range map[string]func(*persistence.Split) error{
@@ -451,7 +451,7 @@ func TestHalvingEnds(t *testing.T) {
 // Halves that do not add up to the parent's hashes are damage, and no child comes of them.
 func TestHalvesMustAddUp(t *testing.T) {
 	t.Parallel()
-	cfg := config(t)
+	cfg := merging(t)
 	s := newShard(t, create(t, cfg))
 	s.must(s.command(ref("a"), "k"))
 	noError(t, s.Close())

@@ -12,7 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/format"
 	"writ/persistence/internal/codec"
-	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/layout"
 	"writ/persistence/internal/logentry"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -30,12 +30,13 @@ type CorruptionError = shardfile.CorruptionError
 
 // Store holds one shard's data: a bbolt file, and in memory the changes since the last flush.
 //
-// Apply, SetConfiguration and Replace must be called from one goroutine, the one that applies the Raft
+// Apply, Prefetch, SetConfiguration and Replace must be called from one goroutine, the one that applies the Raft
 // log. All other methods are safe for concurrent use. Only the store's flusher goroutine writes the file.
 type Store struct {
 	*contents
-	flusher   *flusher
-	closeOnce sync.Once
+	flusher    *flusher
+	prefetcher prefetcher
+	closeOnce  sync.Once
 }
 
 // Create creates an empty shard file and opens it. It fails if the file exists.
@@ -77,15 +78,13 @@ func Open(cfg Config) (*Store, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
-	opened, err := shardfile.Open(cfg.Path, shardfile.Options{
-		Identity: cfg.identity(cfg.Generation), QuickOpen: cfg.QuickOpen, FilterBytes: cfg.FilterBytes,
-	})
+	opened, err := shardfile.Open(cfg.Path, cfg.fileOptions(cfg.Generation, cfg.QuickOpen))
 	if err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
 	_ = os.Remove(cfg.Path + shardfile.TempSuffix) // a crash may have left an unfinished compaction
 	c := newContents(cfg, opened)
-	return &Store{contents: c, flusher: startFlusher(c)}, nil
+	return &Store{contents: c, flusher: startFlusher(c), prefetcher: prefetcher{contents: c}}, nil
 }
 
 // identity returns the cluster, shard and replica that the file's header must name. If the given replica
@@ -96,11 +95,19 @@ func (c Config) identity(generation uint64) *shardfile.Identity {
 	}
 }
 
+// fileOptions returns the options with which to open the file of a replica generation.
+func (c Config) fileOptions(generation uint64, quickOpen int64) shardfile.Options {
+	return shardfile.Options{
+		Identity: c.identity(generation), QuickOpen: quickOpen, ExtentBytes: c.ExtentBytes,
+		CacheBytes: c.FilterBytes, PageCacheBytes: c.CacheBytes, Disk: c.disk,
+	}
+}
+
 // Verify checks a received snapshot file as thoroughly as a full [Open] does, and returns its header. The
 // file must not be open, and is not changed. Verify ignores the replica generation in the file, which is the
 // sender's.
 func Verify(path string, want Config) (*recordv1.ShardMeta, error) {
-	header, err := shardfile.Verify(path, want.identity(0))
+	header, err := shardfile.Verify(path, want.fileOptions(0, 0))
 	if err != nil {
 		return nil, fmt.Errorf("verify store: %w", err)
 	}
@@ -151,9 +158,7 @@ func (s *Store) SkipLastFlush() { s.flusher.abandoned.Store(true) }
 func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err error) {
 	invalid := s.machine.Decode(entry)
 	if invalid == nil {
-		for drop := range s.machine.Drops {
-			s.prefetchTables(drop)
-		}
+		s.prefetcher.fetch(s.machine.Entry())
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -163,7 +168,7 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 	if index <= s.machine.Header.Index {
 		return make([]error, logentry.CountRecords(entry)), nil
 	}
-	if err := s.withView(func(v *shardfile.View) error {
+	if err := s.withView(layout.Blocking, func(v *shardfile.View) error {
 		if invalid == nil {
 			results = s.machine.Apply(v, index, term)
 		}
@@ -250,22 +255,27 @@ func (s *Store) Backlogged() bool {
 }
 
 // MemoryBytes estimates the heap that the store uses: unflushed data, the buffers of a running flush,
-// and the filters of idempotency keys.
+// and the file's filters, indexes and cached blocks.
 func (s *Store) MemoryBytes() int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	n := s.active.Bytes() + s.file.Keys().FilterBytes() + s.frozen.Bytes()
+	n := s.active.Bytes() + s.file.Status().Memory + s.frozen.Bytes()
 	if s.frozen != nil {
 		n += min(int64(float64(s.frozen.Bytes())*s.state.flushCost), 2*s.flusher.maxDirty())
-	}
-	if !s.file.Packed() {
-		n += int64(s.machine.Header.Counters.KeysLive) * keyindex.BloomBytesPerKey
 	}
 	return n
 }
 
-// FileBytes returns the size of the shard file, and how much of it holds content. The rest consists of
-// free pages, which later flushes reuse.
+// MergeBacklog returns the size of the sorted runs that are due for a merge. The error says why merges are
+// paused, if they are.
+func (s *Store) MergeBacklog() (bytes int64, paused error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.file.Status().MergeBytes, s.state.mergesPaused
+}
+
+// FileBytes returns the size of the shard file, and how much of it holds content. The rest consists of free pages,
+// which later flushes reuse, and of obsolete data, which merges turn into free pages.
 func (s *Store) FileBytes() (total, live int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -27,16 +27,27 @@ func (s *Store) FirstEntry(ref entity.Ref, from, to string) (e *entity.Entry, er
 }
 
 func firstEntry(v *shardfile.View, prefix, from, to string) (*entity.Entry, error) {
+	if to == from+"\x00" { // a lookup reads one run, and a cursor all that hold some of the entity's entries
+		return decodeEntry(from, v.Get(codec.TablesBucket, prefix+from).Value)
+	}
 	c := v.Cursor(codec.TablesBucket, prefix)
 	c.End = prefix + to
 	if !c.Seek(prefix + from) {
 		return nil, nil
 	}
+	return decodeEntry(c.Key()[len(prefix):], c.Value())
+}
+
+// decodeEntry returns nil if the value is nil.
+func decodeEntry(key string, value []byte) (*entity.Entry, error) {
+	if value == nil {
+		return nil, nil
+	}
 	p := &recordv1.Payload{}
-	if err := proto.Unmarshal(c.Value(), p); err != nil {
+	if err := proto.Unmarshal(value, p); err != nil {
 		return nil, err
 	}
-	return &entity.Entry{Key: c.Key()[len(prefix):], Type: p.GetType(), Data: p.GetData()}, nil
+	return &entity.Entry{Key: key, Type: p.GetType(), Data: p.GetData()}, nil
 }
 
 // CountEntries counts the stored entries of an entity's tables, up to limit. The count includes entries that
@@ -57,6 +68,7 @@ func (s *Store) CountEntries(ref entity.Ref, limit int) (n int, err error) {
 // for each of the two.
 func (s *Store) DroppedEntities(limit int) (refs []entity.Ref, err error) {
 	err = s.readPurge(func(v *shardfile.View) error {
+		refs = nil
 		for _, tag := range [...]string{codec.PurgeTables, codec.PurgeTimers} {
 			c := v.Cursor(codec.PurgeBucket, tag)
 			for n, ok := 0, c.First(); ok && n < limit; n, ok = n+1, c.Next() {
@@ -87,7 +99,7 @@ func (s *Store) Dropped(ref entity.Ref) (dropped bool, err error) {
 func (c *contents) prefetchTables(drop machine.Drop) {
 	needed := !drop.IfDropped
 	if drop.IfDropped {
-		_ = c.readLocked(func(v *shardfile.View) error { // Apply will get the same error and report it
+		_ = c.read(func(v *shardfile.View) error { // Apply will get the same error and report it
 			needed = v.Dropped(c.machine.Header, codec.PurgeTables, drop.Name)
 			return nil
 		})
@@ -124,7 +136,7 @@ func (s *Store) PinEntity(ctx context.Context, ref entity.Ref) (*recordv1.Entity
 	}, (*memtable.Level).SnapshotTables)
 	if err != nil {
 		s.scans.RUnlock()
-		return nil, nil, s.failIfCorrupt(err)
+		return nil, nil, err
 	}
 	p.view = v
 	context.AfterFunc(ctx, func() {

@@ -118,17 +118,17 @@ func (st *Step) recentInTenants(v *shardfile.View, r *recent, of TenantKind, at 
 		if !of.hasKey(raw) || visited[string(raw)] {
 			continue
 		}
+		at.Next = number // a read of the view can abandon the step
 		st.More = !wantsMore || stepFull(v, st.Looked)
 		if st.More {
-			at.Next = number
 			return nil
 		}
-		st.Looked++
 		key := string(raw)
 		tenant, rest := cutPart(raw)
 		_, rest = cutPart(rest)
 		id, _ := cutPart(rest)
 		e, ok, err := selected(Place{ID: string(id)}, v.Get(codec.StateBucket, key).Value)
+		st.Looked++
 		if err != nil {
 			return err
 		}

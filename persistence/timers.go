@@ -54,6 +54,7 @@ func timerIn(p *recordv1.Payload) (*recordv1.Timer, error) {
 func (s *Store) TimerNames(ref entity.Ref, limit int) (names []string, err error) {
 	prefix := string(codec.AppendRef(nil, ref))
 	err = s.read(func(v *shardfile.View) error {
+		names = nil
 		c := v.Cursor(codec.TimersBucket, prefix)
 		for ok := c.First(); ok && len(names) < limit; ok = c.Next() {
 			name, _, err := codec.CutPart(c.Key()[len(prefix):])
@@ -146,11 +147,7 @@ func (s *Store) DueTimers(
 ) (next int64, err error) {
 	err = s.read(func(v *shardfile.View) error {
 		c := v.Cursor(codec.TimersBucket, codec.TimerDuePrefix)
-		ok, n := c.First(), 0
-		if after != "" {
-			ok = c.Seek(after + "\x00")
-		}
-		for ; ok; ok = c.Next() {
+		for ok := c.Seek(after + "\x00"); ok; ok = c.Next() {
 			if !codec.IsTimerDue(c.Key(), c.Value()) {
 				continue
 			}
@@ -158,14 +155,15 @@ func (s *Store) DueTimers(
 				next = at
 				return nil
 			}
-			n++
-			if n > limit {
+			if limit <= 0 {
 				return nil
 			}
 			key := c.Key()[1+codec.NumberSize:]
 			if err := yieldTimer(c.Key(), key, v.Get(codec.TimersBucket, key).Value, yield); err != nil {
 				return err
 			}
+			after = c.Key()
+			limit--
 		}
 		return nil
 	})
@@ -205,6 +203,7 @@ func (s *Store) ReplyTimers(ref entity.Ref) (names []string, err error) {
 func (s *Store) TimersNamed(ref entity.Ref, prefix string, length int) (names []string, err error) {
 	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(length))
 	err = s.read(func(v *shardfile.View) error {
+		names = nil
 		c := v.Cursor(codec.TimersBucket, string(name)+prefix)
 		for ok := c.First(); ok; ok = c.Next() {
 			names = append(names, c.Key()[len(name):])

@@ -45,7 +45,7 @@ func due(t *testing.T, s *persistence.Store, until int64, page int) (names []str
 // flushes and a restart, and its audit finds no fault.
 func TestTimersByTime(t *testing.T) {
 	t.Parallel()
-	cfg := config(t)
+	cfg := merging(t)
 	s, err := persistence.Create(cfg)
 	noError(t, err)
 	g := rand.New(rand.NewPCG(1, 2))
@@ -100,7 +100,7 @@ func TestTimersByTime(t *testing.T) {
 // and without the index and what is no timer.
 func TestTimersAfter(t *testing.T) {
 	t.Parallel()
-	s := newShard(t, create(t, config(t)))
+	s := newShard(t, create(t, merging(t)))
 	for i := range 6 {
 		r, c := s.commit(ref(fmt.Sprint("e", i%2)))
 		name := fmt.Sprint("t", i)

@@ -286,6 +286,21 @@ tests:
               runbook: docs/operate/alerts.md#writdisknearlyfull
               summary: The data disk of n1 is nearly full
               description: It has less than 10 % or 1 GB left. A node stops taking commands before its disk is full.
+  - name: a shard file cannot be converted
+    interval: 1m
+    input_series:
+      - {series: 'writ_store_upkeep_blocked{instance="n1",shard="0"}', values: '1x10'}
+      - {series: 'writ_store_upkeep_blocked{instance="n1",shard="1"}', values: '1x10'}
+      - {series: 'writ_store_upkeep_blocked{instance="n2",shard="0"}', values: '1 1 0x8'}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: WritUpkeepBlocked}
+      - eval_time: 6m
+        alertname: WritUpkeepBlocked
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writupkeepblocked
+              summary: Node n1 cannot merge or convert a shard file
   - name: findings of the audit
     interval: 5s
     input_series:

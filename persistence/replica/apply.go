@@ -15,6 +15,8 @@ import (
 type machine interface {
 	// apply applies a committed entry of any kind. An error fails the replica.
 	apply(e consensus.Entry) (results []error, err error)
+	// prefetch is told of entries that are about to be applied.
+	prefetch(entries []consensus.Committed)
 	// persist makes all applied entries durable.
 	persist() error
 	// floor returns the index of the last entry that is durable in the state machine.
@@ -30,6 +32,9 @@ type machine interface {
 	// fail marks the replica as failed, so that it stops taking part in its Raft group. It does not block.
 	fail(err error)
 }
+
+// prefetchEntries is the number of entries whose reads of the disk can overlap.
+const prefetchEntries = 64
 
 // applyTask holds entries to apply, and optionally a snapshot to install after them.
 type applyTask struct {
@@ -59,7 +64,10 @@ func (g *group) runApplier() {
 // applyAll applies committed entries. It refuses a gap or a repetition, after which this replica would differ
 // from the others.
 func (g *group) applyAll(entries []consensus.Committed) error {
-	for _, e := range entries {
+	for i, e := range entries {
+		if i%prefetchEntries == 0 && i+1 < len(entries) {
+			g.machine.prefetch(entries[i:min(i+prefetchEntries, len(entries))])
+		}
 		if last := g.applied.Load(); e.Index != last+1 {
 			return fmt.Errorf("entry %d was to be applied after entry %d, which is a bug in Writ: please report it", e.Index, last)
 		}

@@ -103,7 +103,7 @@ func testVoterFarBehindIsNotReady(t *testing.T) {
 	eventually(t, "c to be ready", func() bool { ok, _ := old.Ready(); return ok })
 	noError(t, c.stop("c"))
 	before := old.applied.Load() // the next replica may apply entries as soon as it is open
-	value := strings.Repeat("x", 24<<10)
+	value := noise(24 << 10)
 	for i := range 120 {
 		c.write(0, fmt.Sprintf("late%d", i), 0, value)
 	}
@@ -210,7 +210,7 @@ func testReceptionIsShown(t *testing.T) {
 	first := []Server{c.server("a", 1)}
 	leader := c.open("a", shardConfig(0, 1, first))
 	for i := range 100 {
-		c.write(0, fmt.Sprintf("e%d", i), 0, strings.Repeat("x", 8<<10))
+		c.write(0, fmt.Sprintf("e%d", i), 0, noise(8<<10))
 	}
 	shorten(t, leader)
 	r := c.open("b", shardConfig(0, 2, nil))
@@ -303,7 +303,7 @@ func testLeaderFrozenWhileItSendsAFileIsReplaced(t *testing.T) {
 	c.wantEverywhere(0, "e", "x")
 	noError(t, c.stop("c"))
 	for n := range 120 {
-		c.write(0, fmt.Sprintf("late%d", n), 0, strings.Repeat("x", 4<<10))
+		c.write(0, fmt.Sprintf("late%d", n), 0, noise(4<<10))
 	}
 	for _, name := range []string{"a", "b"} {
 		shorten(t, c.host(name).Replica(0))

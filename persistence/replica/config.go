@@ -84,7 +84,9 @@ type StoreConfig struct {
 	// Flushing, if set, is called when a flush begins. The function that it returns is called when the flush
 	// has ended.
 	Flushing func() (ended func())
-	// Flushes is the number of files that may be flushed at once. It defaults to 2.
+	// CacheMiss is described in persistence.Config.
+	CacheMiss func()
+	// Flushes is the number of files that may be flushed at once, and of those that may be merged. It defaults to 2.
 	Flushes int
 
 	// These fields override the constants quickOpenBytes and maintainInterval. Tests set lower values.

@@ -136,7 +136,7 @@ func testReadingKeepsTheLog(t *testing.T) {
 	log := &told{}
 	c.logs = log
 	c.startAll(1)
-	c.write(0, "e", 0, strings.Repeat("x", 256<<10))
+	c.write(0, "e", 0, noise(256<<10))
 	r := c.host("a").Replica(0)
 	s := r.copies
 	meta, sent, err := s.open()

@@ -43,6 +43,7 @@ type Host struct {
 	log              *raftlog.Store      // nil if the log is corrupt
 	lost             *LogCorruptionError // set if the log is corrupt
 	flushSlot        chan struct{}
+	mergeSlot        chan struct{}
 	copySlot         chan struct{} // one file is copied at a time
 	purges           chan func()   // passes PurgeLog requests to the goroutine of expireLogs
 	probes           chan struct{} // see ProbeDisk
@@ -79,6 +80,7 @@ func NewHost(c Config) (*Host, error) {
 		config: c, logger: c.Logger,
 		purges:      make(chan func()),
 		flushSlot:   make(chan struct{}, c.Store.Flushes),
+		mergeSlot:   make(chan struct{}, c.Store.Flushes),
 		copySlot:    make(chan struct{}, 1),
 		probes:      make(chan struct{}, 1),
 		compactSlot: make(chan struct{}, 1),

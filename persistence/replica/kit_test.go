@@ -3,6 +3,7 @@ package replica
 import (
 	"bytes"
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -377,4 +378,11 @@ func (c *cluster) sever(name string) *Host {
 		_ = h.Close(ctx)
 	})
 	return h
+}
+
+// noise returns a text of the given size that a shard file cannot compress. It is the same each time.
+func noise(size int) string {
+	b := make([]byte, size/2)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(b)
+	return hex.EncodeToString(b)
 }

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -54,7 +53,7 @@ func TestBacklogCountsAsLagAndDoesNotDelayTheMetaGroup(t *testing.T) {
 		eventually(t, "a meta leader", metas["a"].IsLeader)
 		noError(t, metas["a"].AddLearner(t.Context(), c.server("c", 1)))
 		c.moveTo("a")
-		c.write(0, "large", 0, strings.Repeat("x", 200<<10))
+		c.write(0, "large", 0, noise(200<<10))
 		awaitShut(t, link)
 		noError(t, metas["a"].Update(t.Context(), func(s *nodev1.MetaState) error { s.Replication = 7; return nil }))
 		eventually(t, "the change on c", func() bool { return metas["c"].State().GetReplication() == 7 })
@@ -97,7 +96,7 @@ func TestSnapshotOutlivesItsLeader(t *testing.T) {
 		c.logs = log
 		a := leaderWithShortLog(t, c)
 		b := addLearner(t, c, a)
-		c.wantEverywhere(0, "early99", strings.Repeat("x", 4<<10))
+		c.wantEverywhere(0, "early99", noise(4<<10))
 		noError(t, a.Promote(t.Context(), b.self))
 		<-time.After(2 * pinAfter)
 		learner := c.open("c", shardConfig(0, 3, nil))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"writ/internal/base/util/pause"
@@ -19,9 +20,6 @@ const (
 	maintainInterval = 5 * time.Second
 	// scrubInterval is the time between two full verifications of a file.
 	scrubInterval = 6 * time.Hour
-	// packRetry is the pause before the next attempt to convert a shard file to the packed layout, after an
-	// attempt has failed, for example for lack of disk space.
-	packRetry = time.Minute
 	// After each step, a scrub or a compaction pauses for this multiple of the time that the step took.
 	scrubThrottle   = 15
 	compactThrottle = 1
@@ -40,33 +38,47 @@ func (h *Host) quickOpen(key raftlog.Key) int64 {
 	return h.config.Store.quickOpen
 }
 
-// runMaintenance periodically converts the node's shard files to the packed layout and checks them for
+// runMaintenance periodically converts the node's shard files to the layout of the active format, and checks them for
 // corruption, when either is due. It works on one file at a time.
 func (h *Host) runMaintenance() {
 	for pause.For(h.ctx, h.config.Store.maintainInterval) {
-		for _, r := range h.Replicas() {
-			if state, _ := r.currentState(); state == Serving && r.Store() != nil {
-				r.maintain(r.Store())
+		h.convertAll()
+		for _, r := range h.serving() {
+			if !r.scrubIfDue() {
+				break
 			}
 		}
 	}
 }
 
-func (r *Replica) maintain(store *persistence.Store) {
-	if store.NeedsPacking() && time.Since(r.packFailed) >= packRetry {
-		if err := r.Compact(r.ctx); err != nil && r.ctx.Err() == nil {
-			r.packFailed = time.Now()
-			r.logger.Warn("the shard file cannot be converted to the new format yet", slog.Any("error", err))
-		}
-	}
+func (h *Host) serving() []*Replica {
+	return slices.DeleteFunc(h.Replicas(), func(r *Replica) bool {
+		state, _ := r.currentState()
+		return state != Serving || r.Store() == nil
+	})
+}
+
+var errFormatRaised = errors.New("the format was raised")
+
+// scrubIfDue verifies the shard file if that is due. It returns false if conversions must go first. The scrubs of the old
+// files could delay them for hours.
+func (r *Replica) scrubIfDue() bool {
 	if last := r.Checked(); !last.IsZero() && time.Since(last) < scrubInterval {
-		return
+		return true
 	}
-	// Ignore the error. The store itself reports corruption, and any other error means that the store is
-	// closing.
-	if store.Scrub(r.ctx, throttled(r.ctx, scrubThrottle)) == nil {
+	store, throttle := r.Store(), throttled(r.ctx, scrubThrottle)
+	active, outdated := r.host.ActiveFormat(), store.Outdated()
+	err := store.Scrub(r.ctx, func() error {
+		if r.host.ActiveFormat() != active || !outdated && store.Outdated() {
+			return errFormatRaised
+		}
+		return throttle()
+	})
+	// Ignore any other error. The store itself reports corruption, and otherwise it is closing.
+	if err == nil {
 		r.checked.Store(time.Now().UnixNano())
 	}
+	return !errors.Is(err, errFormatRaised)
 }
 
 // Checked returns when the whole shard file was last verified, or the zero time if that has not happened

@@ -29,7 +29,7 @@ func testFileIsConvertedAndScrubbed(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.write(0, "other", 0, "x")
-	eventually(t, "the conversion", func() bool { return !r.Store().NeedsPacking() })
+	eventually(t, "the conversion", func() bool { return !r.Store().Outdated() })
 	c.wantEverywhere(0, "cold", "nobody reads this")
 
 	restart := func(change func([]byte) []byte) {

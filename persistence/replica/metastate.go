@@ -66,6 +66,9 @@ func formatOf(s *nodev1.MetaState) error {
 	return format.Check("what this cluster writes", s.GetActiveFormat())
 }
 
+// prefetch does nothing, because the whole meta state is in memory.
+func (m *Meta) prefetch([]consensus.Committed) {}
+
 func (m *Meta) persist() error { return m.save(m.state.Load()) }
 
 func (m *Meta) size() int64 { return int64(proto.Size(m.State())) }

@@ -88,7 +88,7 @@ type Replica struct {
 	splitter   *splitter
 	childFile  *childFile   // the file that a child of a split starts from, or nil
 	checked    atomic.Int64 // when the whole shard file was last verified, in Unix nanoseconds, or 0
-	packFailed time.Time    // when converting to a packed file last failed; used only by runMaintenance
+	conversion conversion
 	ageSavedAt time.Time    // when Replica.expire last saved the age of old log entries; used only there
 	closing    func() error // runs closeNow once
 	closed     atomic.Bool  // set when closeNow returns; the Raft group's goroutines may still be running
@@ -224,6 +224,12 @@ func (r *Replica) storeConfig() persistence.Config {
 				r.flushes.end()
 			}
 		},
+		MergeSlot: r.host.mergeSlot, Merging: func() func() {
+			r.flushes.begin() // a merge that hangs holds the next flush up
+			return r.flushes.end
+		},
+		CacheMiss: c.Store.CacheMiss,
+		Pace:      func() persistence.Pause { return throttled(r.ctx, scrubThrottle) },
 		OnFailure: func(err error) { r.fail(fmt.Errorf("shard file: %w", err)) },
 		Logger:    r.logger,
 	}

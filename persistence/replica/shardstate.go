@@ -37,6 +37,16 @@ func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
 	return results, err
 }
 
+func (r *Replica) prefetch(entries []consensus.Committed) {
+	r.store.Prefetch(func(yield func([]byte) bool) {
+		for _, e := range entries {
+			if e.Kind == consensus.KindCommand && !yield(e.Data) {
+				return
+			}
+		}
+	})
+}
+
 func (r *Replica) persist() error { return r.store.AwaitFlush(r.ctx) }
 
 func (r *Replica) floor() uint64 {
@@ -63,7 +73,7 @@ func (r *Replica) verify(path string, announced transport.SnapshotHeader) error 
 
 func (r *Replica) install(path string, _ consensus.Snapshot) error {
 	defer r.splitter.noticeSeal()
-	return r.store.Replace(path)
+	return r.store.ReplaceVerified(path)
 }
 
 // snapshotOf returns the Raft index, term and membership that a shard file's header records.

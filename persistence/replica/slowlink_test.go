@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -21,7 +20,7 @@ func leaderWithShortLog(t *testing.T, c *cluster) *Replica {
 	}
 	leader := c.open("a", shardConfig(0, 1, []Server{c.server("a", 1)}))
 	for i := range 100 {
-		c.write(0, fmt.Sprint("early", i), 0, strings.Repeat("x", 4<<10))
+		c.write(0, fmt.Sprint("early", i), 0, noise(4<<10))
 	}
 	shorten(t, leader)
 	return leader
@@ -63,7 +62,7 @@ func testFollowerOnASlowLinkNeedsOneSnapshot(t *testing.T) {
 	learner := addLearner(t, c, leader)
 	awaitShut(t, inSnapshot)
 	for i := range 300 {
-		c.write(0, fmt.Sprint("late", i), 0, strings.Repeat("x", 32<<10))
+		c.write(0, fmt.Sprint("late", i), 0, noise(32<<10))
 	}
 	inReplay.mu.Lock()
 	inReplay.left = int(learner.receiving.Load().size) + messageAndAHalf
@@ -112,7 +111,7 @@ func testReplayWaitsForItsFlush(t *testing.T) {
 	}
 	leader := c.open("a", shardConfig(0, 1, []Server{c.server("a", 1)}))
 	for i := range 40 {
-		c.write(0, fmt.Sprint("e", i), 0, strings.Repeat("x", 100<<10))
+		c.write(0, fmt.Sprint("e", i), 0, noise(100<<10))
 	}
 	learner := addLearner(t, c, leader)
 	eventually(t, "the replay", func() bool {
@@ -159,5 +158,5 @@ func testFollowerWithoutSpaceCostsOneCopy(t *testing.T) {
 		t.Error("the file was copied again for a follower that has no space for it")
 	}
 	full.Store(false)
-	c.wantEverywhere(0, "early99", strings.Repeat("x", 4<<10))
+	c.wantEverywhere(0, "early99", noise(4<<10))
 }

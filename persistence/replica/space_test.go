@@ -73,7 +73,7 @@ func testFilesAreSentWhenThereIsSpace(t *testing.T) {
 	}
 	leader := c.open("a", shardConfig(0, 1, []Server{c.server("a", 1)}))
 	for i := range 100 {
-		c.write(0, fmt.Sprint("e", i), 0, strings.Repeat("x", 1<<10))
+		c.write(0, fmt.Sprint("e", i), 0, noise(4<<10))
 	}
 	shorten(t, leader)
 	full[0].Store(true)
@@ -106,7 +106,7 @@ func testFilesAreSentWhenThereIsSpace(t *testing.T) {
 	})
 	refused(1)
 	full[1].Store(false)
-	c.wantEverywhere(0, "e99", strings.Repeat("x", 1<<10))
+	c.wantEverywhere(0, "e99", noise(4<<10))
 	if learner.log.LastInstalled() == 0 {
 		t.Error("the learner got the log, not the file")
 	}

@@ -146,7 +146,7 @@ func TestDriverNetworkEndsWithItsProcess(t *testing.T) {
 // healed. The long form adds those of processes, clocks and disks.
 func TestProcessNemesis(t *testing.T) {
 	beside(t)
-	binary, err := pick(buildNode, buildFaults)()
+	binary, err := buildFaults() // its runs are so small that the faults strike merges
 	must(t, err)
 	r, _ := prepareLAN(t, ProcessConfig{Binary: binary, Args: []string{"--free-min-mb", lowDiskMB}})
 	singles := []Fault{FaultCut, FaultOneWay, FaultHalf, FaultLoss, FaultSlow}

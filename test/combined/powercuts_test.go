@@ -124,7 +124,7 @@ func runPowerCuts(ctx context.Context, name, dir string) {
 	w := newWorld(ctx, 0, dir)
 	w.features, w.tree = []feature{counters{}}, 1
 	atPoint = func(points.Name) error { return nil }
-	setLimits(map[string]int{"replica.trailingLogs": keptEntries, "replica.snapshotThreshold": 1})
+	setLimits(map[string]int{"replica.trailingLogs": keptEntries, "replica.snapshotThreshold": 1, "persistence.defaultExtentBytes": 2048})
 	var last *cut
 	w.drive(func() {
 		w.writeCredentials()

@@ -144,7 +144,8 @@ func (n *node) open(s int, closed chan struct{}) (*persistence.Store, error) {
 	cfg := persistence.Config{
 		Path: n.path(s), ClusterID: "sim", Shard: uint32(s), Range: tree.Range(uint32(s)), Epoch: 1, Generation: n.disk(uint32(s)).generation,
 		GenerationWidth: cmp.Or(w.settings.slice, time.Hour), FlushInterval: interval,
-		OnFailure: func(err error) { w.fail("n%d, shard %d: the store has failed: %v", n.number, s, err) },
+		ExtentBytes: 2 << 10, // so that the store merges all the time
+		OnFailure:   func(err error) { w.fail("n%d, shard %d: the store has failed: %v", n.number, s, err) },
 		Flushing: func() func() {
 			before := n.read(s)
 			return func() {

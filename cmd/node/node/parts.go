@@ -134,8 +134,11 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 		LogRetention: n.cfg.LogRetention,
 		UnflushedMax: n.cfg.Limits.maxUnflushed(),
 		CheckSpace:   n.local.Disk.CheckSpace,
-		Store:        replica.StoreConfig{Flushing: n.metrics.MeasureFlush, FlushBytes: n.local.FlushBytes, FilterBytes: n.local.FilterBytes, CacheBytes: n.local.CacheBytes},
-		Logger:       n.log,
+		Store: replica.StoreConfig{
+			Flushing: n.metrics.MeasureFlush, CacheMiss: n.metrics.CountCacheMiss,
+			FlushBytes: n.local.FlushBytes, FilterBytes: n.local.FilterBytes, CacheBytes: n.local.CacheBytes,
+		},
+		Logger: n.log,
 	}); err != nil {
 		return nil, errors.Join(err, p.Runtime.Close(context.Background()))
 	}

@@ -241,6 +241,13 @@ groups:
           runbook: docs/operate/alerts.md#writdisknearlyfull
           summary: The data disk of {{ $labels.instance }} is nearly full
           description: It has less than 10 % or 1 GB left. A node stops taking commands before its disk is full.
+      - alert: WritUpkeepBlocked
+        expr: max by (job, namespace, cluster, instance) (writ_store_upkeep_blocked) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writupkeepblocked
+          summary: Node {{ $labels.instance }} cannot merge or convert a shard file
       - alert: WritCapNear
         expr: writ_cap_used_bytes / (writ_cap_bytes > 0) > 0.8
         for: 1m

@@ -21,8 +21,8 @@ const (
 	BeforeFlush Name = "before-flush"
 	// AfterFlush is reached after applied changes were written to the shard file.
 	AfterFlush Name = "after-flush"
-	// MergeRuns is reached when a flush has merged sorted indexes (runs) of idempotency keys, before it
-	// commits its transaction on the shard file.
+	// MergeRuns is reached when sorted runs have been merged in memory, before the result is committed to the
+	// shard file.
 	MergeRuns Name = "merge-runs"
 	// Compacting is reached when a compaction has copied a part of the shard file.
 	Compacting Name = "compacting"

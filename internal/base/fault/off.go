@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// Enabled reports whether this binary has fault points.
+const Enabled = false
+
 // Point does nothing.
 func Point(Name) error { return nil }
 

@@ -113,6 +113,9 @@ func (b *board) take(name Name) hit {
 	return hit{a.action, a.delay, quiet, a.over}
 }
 
+// Enabled reports whether this binary has fault points.
+const Enabled = true
+
 // Point marks a place in the code where a test can inject a fault. It performs the action, such as a crash,
 // that is armed under the given name, if there is one.
 func Point(name Name) error {

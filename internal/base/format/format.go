@@ -154,6 +154,9 @@ const (
 	// DirectCalls is the first format in which a saga's entity can make the first attempt at a call to a sink.
 	DirectCalls uint32 = 8
 
+	// Runs is the first format whose shard files hold all buckets in sorted runs.
+	Runs uint32 = 9
+
 	// ChildReports is the first format in which a saga can ask its child whether that is irreversible.
 	ChildReports uint32 = 9
 	// MarkedUndos is the first format in which an undo to an entity says that it is one, and whether the cluster before a

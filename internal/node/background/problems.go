@@ -42,6 +42,7 @@ func (w *Watcher) nodeProblems(state *nodev1.MetaState) (list []*writv1.Problem)
 	if c := n.DiskCap; !c.Reached() && c.Used() > c.Max/100*capNearPercent {
 		list = append(list, problem.New(problem.DiskCapNear, here, "it uses %d MiB of its cap of %d MiB (--disk-max-mb)", c.Used()>>20, c.Max>>20))
 	}
+	list = append(list, w.upkeepProblems()...)
 	nodesByBuild := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(state.GetNodes())) {
 		switch m, _ := n.Gossip.Lookup(name); {
@@ -58,6 +59,21 @@ func (w *Watcher) nodeProblems(state *nodev1.MetaState) (list []*writv1.Problem)
 			builds = append(builds, fmt.Sprintf("%s on %s", cmp.Or(build, "an unknown build"), strings.Join(nodesByBuild[build], ", ")))
 		}
 		list = append(list, problem.New(problem.MixedBuilds, nil, "the nodes run different builds: %s", strings.Join(builds, "; ")))
+	}
+	return list
+}
+
+// upkeepProblems lists this node's shard files that cannot be merged or converted.
+func (w *Watcher) upkeepProblems() (list []*writv1.Problem) {
+	p := w.node.Parts()
+	if p == nil {
+		return nil
+	}
+	for _, r := range p.Host.Replicas() {
+		if err := r.Upkeep(); err != nil {
+			subject := &writv1.Subject{Node: w.node.ID, Shard: new(r.Shard())}
+			list = append(list, problem.New(problem.UpkeepBlocked, subject, "the file of shard %d works, but %v", r.Shard(), err))
+		}
 	}
 	return list
 }

@@ -16,6 +16,7 @@ type meter struct {
 	commit  prometheus.Histogram
 	pending prometheus.Histogram
 	flush   prometheus.Histogram
+	misses  prometheus.Counter
 	refused *prometheus.CounterVec
 	marks   prometheus.Counter
 
@@ -34,6 +35,9 @@ func newMeter(registry *prometheus.Registry) *meter {
 			Name: "writ_idempotency_pending_age_seconds", Help: "Time for which an idempotency key was in flight, from the execution of its command to the commit of its outcome, which may be a deferred reply.",
 			Buckets: append(buckets, 30, 60, 120, 300),
 		}),
+		misses: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "writ_store_cache_misses_total", Help: "Reads of shard files for which a command, a read or the application of the log had to wait for the disk.",
+		}),
 		flush: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "writ_flush_seconds", Help: "Duration of flushing a shard to its file, including the sync.", Buckets: buckets,
 		}),
@@ -48,7 +52,7 @@ func newMeter(registry *prometheus.Registry) *meter {
 	for _, check := range []string{"term", "version", "key", "lane", "applied"} {
 		m.refused.WithLabelValues(check) // export the series as 0 from the start
 	}
-	registry.MustRegister(m.commit, m.pending, m.flush, m.refused, m.marks)
+	registry.MustRegister(m.commit, m.pending, m.flush, m.misses, m.refused, m.marks)
 	return m
 }
 

@@ -46,7 +46,7 @@ type shardScrape struct {
 		GetRowsPending() uint64
 		GetLanesParked() uint64
 	}
-	unflushed, total, live int64
+	unflushed, total, live, mergeBacklog int64
 }
 
 // shardMetrics returns all metrics of a replica.
@@ -76,9 +76,11 @@ func shardMetrics() []shardMetric {
 		metric("writ_shard_applied_index", "Raft index applied by the local replica.", gauge, false, always(func(s *shardScrape) float64 { return float64(s.status.AppliedIndex) })),
 		metric("writ_replica_lag_seconds", "Time for which the local replica has known of a committed entry that it has not applied.", gauge, false, always(func(s *shardScrape) float64 { return s.status.Lag.Seconds() })),
 		metric("writ_shard_file_bytes", "Size of the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.total) })),
-		metric("writ_shard_file_live_bytes", "Part of the shard file that holds content; the rest are free pages and the list of them.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.live) })),
+		metric("writ_shard_file_live_bytes", "Part of the shard file that holds content; the rest is free space and obsolete data.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.live) })),
 		metric("writ_shard_scrubbed_timestamp_seconds", "Unix time of the last full verification of the local shard file; 0 if there was none since it was opened.", gauge, false, stored(func(s *shardScrape) float64 { return float64(max(0, s.replica.Checked().Unix())) })),
 		metric("writ_shard_unflushed_bytes", "Applied changes that are in memory and in the Raft log, but not yet flushed to the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.unflushed) })),
+		metric("writ_store_merge_backlog_bytes", "Size of the sorted runs in the shard file that are due for a merge.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.mergeBacklog) })),
+		metric("writ_store_upkeep_blocked", "1 if the shard file cannot be merged, or converted to the active format, for example for lack of disk space.", gauge, false, stored(func(s *shardScrape) float64 { return boolToFloat(s.replica.Upkeep() != nil) })),
 		metric("writ_effects_total", "Commands executed or rejected with an idempotency key, as counted by the store of each shard that this node leads.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetDecided()) })),
 		metric("writ_idempotency_keys_registered_total", "Idempotency keys registered, live and expired, as counted by the store of each shard that this node leads.", counter, true, stored(func(s *shardScrape) float64 {
 			return float64(s.counters.GetKeysLive() + s.counters.GetKeysExpired())
@@ -151,6 +153,7 @@ func (c shardCollector) Collect(out chan<- prometheus.Metric) {
 		if store := r.Store(); store != nil {
 			s.counters, s.unflushed = store.Meta().GetCounters(), store.UnflushedBytes()
 			s.total, s.live = store.FileBytes()
+			s.mergeBacklog, _ = store.MergeBacklog()
 		}
 		leadership := r.Leadership()
 		for _, m := range all {

@@ -72,8 +72,8 @@ type auditor struct {
 	repliesCounted, replyTimers uint64
 }
 
-// Run audits the shard data that the given scan reads. For a packed file, it does not read the idempotency
-// keys themselves, but takes their counts from the header of each key generation. An error means that the
+// Run audits the shard data that the given scan reads. It does not read the idempotency
+// keys in the file, but takes their counts from the header of each key generation. An error means that the
 // audit could not be finished.
 func Run(scan *shardfile.Scan) (*Report, error) {
 	report := &Report{
@@ -106,17 +106,17 @@ func (a *auditor) find(format string, args ...any) {
 	a.Findings = append(a.Findings, fmt.Sprintf(format, args...))
 }
 
-// every calls visit for each key in a bucket that has the given prefix. It also adds each of those keys and
-// its value to the hash that the audit computes for the bucket.
-func (a *auditor) every(b codec.Bucket, prefix string, visit func(key string, value []byte) error) error {
-	return a.Each(b, prefix, func(key string, value []byte) error {
+// every calls visit for each key in a bucket. It also adds each key and its value to the hash that the audit
+// computes for the bucket.
+func (a *auditor) every(b codec.Bucket, visit func(key string, value []byte) error) error {
+	return a.Each(b, "", func(key string, value []byte) error {
 		a.hashes[b] += codec.PairHash(a.digest, b, key, value)
 		return visit(key, value)
 	})
 }
 
 func (a *auditor) entities() error {
-	return a.every(codec.StateBucket, "", func(key string, value []byte) error {
+	return a.every(codec.StateBucket, func(key string, value []byte) error {
 		_, subkey, err := codec.CutRef(key)
 		if err != nil {
 			a.find("state: %v", err)
@@ -142,19 +142,16 @@ func (a *auditor) entities() error {
 }
 
 func (a *auditor) keys() error {
+	stored := a.File().Keys()
 	for _, n := range a.Numbers {
-		header, keys, hash := a.Generations[n], uint64(0), a.hashes[codec.IdemBucket]
-		if err := a.every(codec.IdemBucket, string(codec.AppendNumber(nil, n)), func(string, []byte) error {
+		header := a.Generations[n]
+		keys, hash := stored[n].Keys, stored[n].Hash
+		c := a.UnflushedKeys(n)
+		for ok := c.First(); ok; ok = c.Next() {
 			keys++
-			return nil
-		}); err != nil {
-			return err
+			hash += codec.PairHash(a.digest, codec.IdemBucket, c.Key(), c.Value())
 		}
-		if stored := a.File().Keys().Index(n); stored != nil {
-			keys += stored.Keys
-			a.hashes[codec.IdemBucket] += stored.Hash
-		}
-		hash = a.hashes[codec.IdemBucket] - hash
+		a.hashes[codec.IdemBucket] += hash
 		if keys != header.Keys || hash != header.Hash {
 			a.find("generation %d holds %d keys with hash %016x, its header says %d, %016x", n, keys, hash, header.Keys, header.Hash)
 		}
@@ -168,7 +165,7 @@ func (a *auditor) keys() error {
 func (a *auditor) lanes() error {
 	events := a.Cursor(codec.OutboxBucket, "")
 	more := events.First()
-	err := a.every(codec.LanesBucket, "", func(key string, value []byte) error {
+	err := a.every(codec.LanesBucket, func(key string, value []byte) error {
 		lane, err := codec.ParseLane(value)
 		source, _, rest, e := codec.CutLane(key)
 		if err != nil || e != nil || rest != "" {
@@ -246,7 +243,7 @@ func (a *auditor) addSource(source entity.Ref, numbered uint64) {
 }
 
 func (a *auditor) marks() error {
-	return a.every(codec.AppliedBucket, "", func(key string, value []byte) error {
+	return a.every(codec.AppliedBucket, func(key string, value []byte) error {
 		v, err := codec.ParseMark(value)
 		if _, _, rest, e := codec.CutLane(key); err != nil || e != nil || rest != "" {
 			a.find("applied mark %q cannot be read", key)
@@ -259,7 +256,7 @@ func (a *auditor) marks() error {
 }
 
 func (a *auditor) parked() error {
-	return a.every(codec.ParkedBucket, "", func(key string, _ []byte) error {
+	return a.every(codec.ParkedBucket, func(key string, _ []byte) error {
 		if !a.Get(codec.LanesBucket, key).Exists() {
 			a.find("lane %q is listed as stopped, but does not exist", key)
 		}
@@ -268,7 +265,7 @@ func (a *auditor) parked() error {
 }
 
 func (a *auditor) tables() error {
-	return a.every(codec.TablesBucket, "", func(string, []byte) error { return nil })
+	return a.every(codec.TablesBucket, func(string, []byte) error { return nil })
 }
 
 // conclude compares the recount with the counters and hashes that are stored in the shard file's header.
@@ -318,7 +315,7 @@ func (a *auditor) expectIndexed(key string, indexed []byte) {
 }
 
 func (a *auditor) indexes() error {
-	err := a.every(codec.IndexesBucket, "", func(string, []byte) error { return nil })
+	err := a.every(codec.IndexesBucket, func(string, []byte) error { return nil })
 	if err == nil && a.hashes[codec.IndexesBucket] != a.indexed {
 		a.find("the indexes do not hold the values that the entities name")
 	}
@@ -330,7 +327,7 @@ func (a *auditor) indexes() error {
 // the entities' records.
 func (a *auditor) purges() error {
 	due := uint64(0)
-	err := a.every(codec.PurgeBucket, "", func(key string, value []byte) error {
+	err := a.every(codec.PurgeBucket, func(key string, value []byte) error {
 		if key[:1] == codec.PurgeTables && !a.Cursor(codec.TablesBucket, key[1:]).First() {
 			a.find("the tables of %q are marked as dropped, but have no entries", key[1:])
 		}
@@ -363,7 +360,7 @@ func (a *auditor) replies() error {
 
 // timers checks that each timer is in the index of due times, and that the index holds nothing else.
 func (a *auditor) timers() error {
-	return a.every(codec.TimersBucket, "", func(key string, value []byte) error {
+	return a.every(codec.TimersBucket, func(key string, value []byte) error {
 		if !codec.IsTimerDue(key, value) {
 			if codec.IsReplyKey(key) {
 				a.replyTimers++

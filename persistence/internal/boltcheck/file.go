@@ -13,8 +13,7 @@ import (
 )
 
 const (
-	// maxBucketDepth is the deepest nesting of buckets. Only the bucket of idempotency keys ("idem") has
-	// nested buckets, one for each key generation.
+	// maxBucketDepth is the deepest nesting of buckets. Only extents and key generations are nested.
 	maxBucketDepth = 2
 	// A walk reads sibling pages with one call if they are at most maxGap pages apart, up to maxWindow pages
 	// at a time. It does its own readahead, because the kernel's may be turned off for the file.
@@ -40,6 +39,10 @@ type File struct {
 	windowStart uint64
 	// spare holds readahead buffers that are free for reuse.
 	spare [][]byte
+
+	// Unread, if it is set, lets a walk pass over a nested bucket that consists of one leaf. It gets the bucket's
+	// path and root page. It returns the leaf's number of pages, which the walk marks as used without reading them.
+	Unread func(path []string, root uint64) (pages uint64, err error)
 }
 
 type bitset []uint64
@@ -66,6 +69,9 @@ func Open(file io.ReaderAt, length int64) (*File, error) {
 	return &File{file: file, meta: m}, nil
 }
 
+// PageSize returns the size of the file's pages.
+func (f *File) PageSize() int { return int(f.meta.pageSize()) }
+
 // Root returns the root bucket, for lookups by key.
 func (f *File) Root() *Bucket {
 	own := &File{file: f.file, meta: f.meta} // lookups must not replace the window of a walk
@@ -76,9 +82,18 @@ func (f *File) beginWalk() {
 	f.used, f.unread = make(bitset, f.meta.high()/64+1), make(bitset, f.meta.high()/64+1)
 }
 
-// Walk checks every page that is in use, and calls visit for every key-value pair. It begins with the
-// top-level bucket firstBucket, and continues with the other buckets in the order of their names.
-func (f *File) Walk(firstBucket string, visit Visitor) error {
+// Walk checks every page that is in use, and calls visit for every key-value pair, in the order of the buckets'
+// names.
+func (f *File) Walk(visit Visitor) error {
+	return f.walkBuckets(func(string) bool { return true }, visit)
+}
+
+// WalkBucket is like Walk for one top-level bucket, which need not exist.
+func (f *File) WalkBucket(name string, visit Visitor) error {
+	return f.walkBuckets(func(other string) bool { return other == name }, visit)
+}
+
+func (f *File) walkBuckets(wanted func(name string) bool, visit Visitor) error {
 	f.beginWalk()
 	headers := map[string][]byte{}
 	w := walk{file: f, leaf: func(p page) error {
@@ -87,18 +102,16 @@ func (f *File) Walk(firstBucket string, visit Visitor) error {
 			if p.elementFlags(i) != elementBucket {
 				return fmt.Errorf("pair %q outside of all buckets", key)
 			}
-			headers[string(key)] = bytes.Clone(value)
+			if wanted(string(key)) {
+				headers[string(key)] = bytes.Clone(value)
+			}
 		}
 		return nil
 	}}
 	if err := w.page(f.meta.root(), nil, 0); err != nil {
 		return err
 	}
-	names := slices.Sorted(maps.Keys(headers))
-	if i := slices.Index(names, firstBucket); i > 0 {
-		names = slices.Insert(slices.Delete(names, i, i+1), 0, firstBucket)
-	}
-	for _, name := range names {
+	for _, name := range slices.Sorted(maps.Keys(headers)) {
 		if err := f.walkBucket([]string{name}, headers[name], visit, nil); err != nil {
 			return fmt.Errorf("bucket %q: %w", name, err)
 		}
@@ -125,6 +138,13 @@ func (f *File) walkBucket(path []string, header []byte, visit Visitor, skipLeave
 	}
 	root, inline, err := bucketRoot(header)
 	if err != nil {
+		return err
+	}
+	if f.Unread != nil && len(path) > 1 {
+		pages, err := f.Unread(path, root)
+		for i := uint64(0); i < pages && err == nil; i++ {
+			err = f.use(root + i)
+		}
 		return err
 	}
 	w := walk{file: f, leaf: f.leafVisitor(path, visit, skipLeaves), skipLeaves: skipLeaves != nil && skipLeaves(path)}

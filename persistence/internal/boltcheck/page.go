@@ -159,3 +159,20 @@ func bucketRoot(header []byte) (root uint64, inline page, err error) {
 	}
 	return 0, header[bucketHeaderSize:len(header):len(header)], nil
 }
+
+// LoneValueOffset returns where the value begins in a leaf that has a single pair, whose key has the given size.
+func LoneValueOffset(keySize int) int { return pageHeaderSize + ElementSize + keySize }
+
+// CheckLoneValue checks the first LoneValueOffset bytes of the leaf with the given id. The leaf must have a single
+// pair, with the given key and size of the value.
+func CheckLoneValue(head []byte, id uint64, pageSize int, key []byte, valueSize int) error {
+	p := page(head)
+	at, storedKeySize, storedValueSize := p.locate(0)
+	overflow := (LoneValueOffset(len(key)) + valueSize - 1) / pageSize
+	isLone := p.id() == id && p.isLeaf() && p.count() == 1 && p.overflow() == uint64(overflow) && p.elementFlags(0) == 0
+	fits := at == pageHeaderSize+ElementSize && storedKeySize == uint64(len(key)) && storedValueSize == uint64(valueSize)
+	if !isLone || !fits || !bytes.Equal(p.key(0), key) {
+		return fmt.Errorf("page %d is not the expected leaf", id)
+	}
+	return nil
+}

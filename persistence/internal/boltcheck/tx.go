@@ -115,6 +115,18 @@ func (b *Bucket) Bucket(name []byte) *Bucket {
 	return &Bucket{tx: b.tx, root: root, inline: inline}
 }
 
+// RootPage returns the id of the bucket's root page, or 0 if it has none. For a writable bucket, that is the id
+// which the commit has assigned.
+func (b *Bucket) RootPage() uint64 {
+	switch {
+	case b == nil:
+		return 0
+	case b.writable != nil:
+		return uint64(b.writable.Root())
+	}
+	return b.root
+}
+
 // Get returns the value of a key, or nil.
 func (b *Bucket) Get(key []byte) []byte {
 	c := Cursor{bucket: b}

@@ -16,11 +16,14 @@ import (
 
 	"writ/internal/base/fault"
 	"writ/persistence/internal/codec"
-	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/layout"
 	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
 )
+
+// maxExtra limits what Copy.arrived adds to one step.
+const maxExtra = 8 << 20
 
 // Copy is an operation in progress that copies a shard file into one or two new files. Except for Bytes, its
 // methods must be called by the goroutine that flushes the source file.
@@ -30,19 +33,18 @@ type Copy struct {
 	middle uint64
 	// bytesPerStep is the approximate number of bytes that each call of Step copies.
 	bytesPerStep int64
+	// arrived is the size of what flushes have added ahead of the copy, in its current bucket. Step copies that much more.
+	// Otherwise a throttled copy might never catch up with keys that are written in ascending order.
+	arrived int64
 	// last holds the headers of the last flush.
-	last *shardfile.Batch
-	// The next three fields record how far the copy has got. All buckets before c.bucket are copied, and so
-	// are the keys of c.bucket that sort before c.next. The bucket of idempotency keys is different if the
-	// file is packed: there, c.next identifies a key generation, and c.block is the first block of that
-	// generation that is not copied yet.
+	last *layout.Batch
+	// mirrored holds each target's part of the flush that is in progress.
+	mirrored []*memtable.Level
+	// The next two fields record how far the copy has got. All buckets before c.bucket are copied, and so
+	// are the keys of c.bucket that sort before c.next.
 	bucket codec.Bucket
 	next   string
-	block  uint32
-	// blocks holds the number of blocks that each key generation had when the copy began. It is nil if the
-	// file was not packed then. Step copies only these blocks, and Mirror writes all newer idempotency keys.
-	// If Step had to copy the newer keys too, a throttled copy might never catch up.
-	blocks map[uint64]uint32
+	packed packedKeys
 }
 
 // target is a file that a copy writes.
@@ -70,7 +72,7 @@ func NewSplit(children [2]codec.Child, step int64) *Copy {
 // Splits reports whether the copy has two targets.
 func (c *Copy) Splits() bool { return len(c.targets) == 2 }
 
-// Started reports whether Mirror has been called. The caller needs to know, because the first shardfile.Batch
+// Started reports whether Mirror has been called. The caller needs to know, because the first layout.Batch
 // that it passes to Mirror must hold the statistics (Stats) of all kinds. Later batches need only the
 // statistics that have changed.
 func (c *Copy) Started() bool { return c.last != nil }
@@ -88,7 +90,7 @@ func (c *Copy) Bytes() (size int64) {
 	return size
 }
 
-// Create creates the target files. The caller must then flush the source and call Mirror and Begin.
+// Create creates the target files. The caller must then flush the source, with Prepare and Mirror, and call Begin.
 func (c *Copy) Create(source *shardfile.File) (err error) {
 	for _, t := range c.targets {
 		if t.file, err = source.CreateTarget(t.path); err != nil {
@@ -96,16 +98,6 @@ func (c *Copy) Create(source *shardfile.File) (err error) {
 		}
 	}
 	return nil
-}
-
-// Begin records how many blocks of idempotency keys the source has now. Step copies only those blocks.
-func (c *Copy) Begin(source *shardfile.File) {
-	if source.Packed() {
-		c.blocks = map[uint64]uint32{}
-		for _, x := range source.Keys().All() {
-			c.blocks[x.Generation] = x.Blocks
-		}
-	}
 }
 
 // Discard closes and deletes the target files.
@@ -121,28 +113,53 @@ func (c *Copy) Discard() (err error) {
 // Result returns the target file, which is still open. It is for a finished copy that has a single target.
 func (c *Copy) Result() *shardfile.File { return c.targets[0].file }
 
-// Mirror repeats a flush of the source file in the target files. It writes only the changes to keys that have
-// already been copied, because later steps will read the other keys from the source.
-func (c *Copy) Mirror(flushed *shardfile.Batch) error {
-	c.last = &shardfile.Batch{Header: flushed.Header, Generations: flushed.Generations, MaxDirty: flushed.MaxDirty}
-	b := *flushed
-	b.Level = memtable.NewLevel()
+// Prepare must be called before a level is flushed to the source. It selects the changes to keys that have already
+// been copied, because later steps will read the other keys from the source.
+func (c *Copy) Prepare(source *shardfile.File, flushed *memtable.Level) error {
+	copied := memtable.NewLevel()
 	for _, in := range codec.Buckets {
-		flushed.Level.Sorted(in).Scan(func(key string, it *memtable.Item) bool {
-			copied := in < c.bucket || in == c.bucket && key < c.next || in == codec.IdemBucket && c.blocks != nil
-			if copied {
-				b.Level.Set(in, key, it)
+		flushed.Sorted(in).Scan(func(key string, it *memtable.Item) bool {
+			passed := in < c.bucket || in == c.bucket && key < c.next || c.packed.mirrors(in)
+			if passed {
+				copied.Set(in, key, it)
+			} else if in == c.bucket {
+				c.arrived += memtable.SizeOf(key, it)
 			}
-			return copied
+			return in <= c.bucket || passed
 		})
 	}
-	err := c.write(&b)
-	for _, t := range c.targets {
-		if err == nil && t.file.HasGarbage() {
-			err = t.update(func() (*shardfile.File, error) { return t.file.Sweep(b.Level.Bytes()) })
+	c.mirrored = c.divide(copied)
+	// The targets hold the same old values as the source, in which Apply has just read them.
+	return shardfile.Guard(source.Path(), func() error {
+		for i, t := range c.targets {
+			t.tally.removeReplaced(source, c.mirrored[i])
 		}
+		return nil
+	})
+}
+
+// Mirror repeats a flush of the source file in the target files.
+func (c *Copy) Mirror(flushed *layout.Batch) error {
+	c.last = &layout.Batch{Header: flushed.Header, Generations: flushed.Generations, MaxDirty: flushed.MaxDirty}
+	return c.writeMirrored(*flushed)
+}
+
+func (c *Copy) writeMirrored(headers layout.Batch) error {
+	levels := c.mirrored
+	c.mirrored = nil
+	return c.write(headers, levels)
+}
+
+// Merge takes one step of the merges that are due in each target, so that the targets can serve at full speed when the
+// copy ends. It reports whether the merges are too far behind for another call of Step.
+func (c *Copy) Merge() (congested bool, err error) {
+	for _, t := range c.targets {
+		if err := t.update(t.file.Merge); err != nil {
+			return false, err
+		}
+		congested = congested || t.file.Status().Congested
 	}
-	return err
+	return congested, nil
 }
 
 // Step copies the next key-value pairs from the source file. After the last step, it checks the copied data
@@ -151,9 +168,10 @@ func (c *Copy) Step(source *shardfile.File) error {
 	err := shardfile.Guard(source.Path(), func() error {
 		from := shardfile.NewView(source, nil, nil)
 		defer from.Close()
-		b := *c.last
-		b.Level = c.read(from)
-		return c.write(&b)
+		from.SetMode(layout.Bulk)
+		headers := *c.last
+		headers.Append = true
+		return c.write(headers, c.divide(c.read(from)))
 	})
 	switch {
 	case err != nil:
@@ -168,23 +186,34 @@ func (c *Copy) Step(source *shardfile.File) error {
 	return err
 }
 
-// write gives each target its part of a batch.
-func (c *Copy) write(b *shardfile.Batch) error {
+// write stores a level in each target, with the given headers.
+func (c *Copy) write(headers layout.Batch, levels []*memtable.Level) error {
 	if !c.Splits() {
-		return c.targets[0].write(b)
+		headers.Level = levels[0]
+		return c.targets[0].write(&headers)
 	}
-	levels, header := c.divide(b.Level), packedHeader(b.Header)
+	headers.Header = childHeader(headers.Header)
+	headers.MaxDirty /= 2
+	headers.Stats = nil // each child counts its own
 	return c.inBoth(func(i int, t *target) error {
-		return t.write(&shardfile.Batch{
-			Level: levels[i], Header: header, Generations: b.Generations, MaxDirty: b.MaxDirty / 2, NoSync: b.NoSync,
-		})
+		b := headers
+		b.Level = levels[i]
+		return t.write(&b)
 	})
 }
 
-func (t *target) write(b *shardfile.Batch) error {
+func (t *target) write(b *layout.Batch) error {
 	t.tally.addLevel(b.Level)
-	b.Replaced = t.tally.remove
-	return t.update(func() (*shardfile.File, error) { return t.file.Write(b) })
+	return t.store(b)
+}
+
+// store writes a batch that the tally has counted.
+func (t *target) store(b *layout.Batch) error {
+	err := t.update(func() (*shardfile.File, error) { return t.file.Write(b) })
+	if err == nil && !b.NoSync && t.file.Status().Garbage {
+		err = t.update(func() (*shardfile.File, error) { return t.file.Sweep(b.Level.Bytes()) })
+	}
+	return err
 }
 
 // update calls write, and replaces t.file with the File that it returns.
@@ -212,7 +241,7 @@ func (c *Copy) verify(source *shardfile.File, header *recordv1.ShardMeta) error 
 	for _, b := range codec.Buckets {
 		sum := uint64(0)
 		for _, t := range c.targets {
-			sum += t.tally.hash(b, t.file.Keys())
+			sum += t.hash(b)
 		}
 		if sum != codec.HashOf(header, b) {
 			return &shardfile.CorruptionError{Path: source.Path(), What: "has content that does not match its hashes"}
@@ -221,18 +250,28 @@ func (c *Copy) verify(source *shardfile.File, header *recordv1.ShardMeta) error 
 	return nil
 }
 
-// end returns how many blocks of the key generation x must be copied by Step. Idempotency keys that were
-// added after the copy began are written by Mirror instead.
-func (c *Copy) end(x *keyindex.Index) uint32 {
-	if c.blocks == nil { // the source was empty when the copy began, and has become a packed file since
-		return x.Blocks
+// hash returns the hash of a bucket in the target. The file itself counts the idempotency keys.
+func (t *target) hash(b codec.Bucket) uint64 {
+	if b == codec.IdemBucket {
+		return t.keys().Hash
 	}
-	return c.blocks[x.Generation]
+	return t.tally.hashes[b]
+}
+
+func (t *target) keys() (total layout.KeyCount) {
+	for _, count := range t.file.Keys() {
+		total.Keys += count.Keys
+		total.Hash += count.Hash
+	}
+	return total
 }
 
 // read returns the key-value pairs that the next step must copy, and advances the copy's position past them.
 func (c *Copy) read(from *shardfile.View) *memtable.Level {
 	l := memtable.NewLevel()
+	extra := min(c.arrived, maxExtra)
+	c.arrived -= extra
+	full := func() bool { return l.Bytes() >= c.bytesPerStep+extra }
 	var digest xxhash.Digest
 	add := func(key string, value []byte) {
 		l.Set(c.bucket, key, &memtable.Item{Value: value, Hash: codec.PairHash(&digest, c.bucket, key, value)})
@@ -242,7 +281,7 @@ func (c *Copy) read(from *shardfile.View) *memtable.Level {
 	walk := func(prefix string) bool {
 		at := from.Cursor(c.bucket, prefix)
 		for ok := at.Seek(c.next); ok; ok = at.Next() {
-			if l.Bytes() >= c.bytesPerStep {
+			if full() {
 				c.next = at.Key()
 				return false
 			}
@@ -261,20 +300,11 @@ func (c *Copy) read(from *shardfile.View) *memtable.Level {
 			if n < codec.ReadNumber(c.next) {
 				continue
 			}
-			prefix, stored := codec.IdemKey(n, nil), from.File().Keys().Index(n)
+			prefix := codec.IdemKey(n, nil)
 			if prefix > c.next {
-				c.next, c.block = prefix, 0
+				c.next, c.packed.block = prefix, 0
 			}
-			for ; stored != nil && c.block < c.end(stored); c.block++ {
-				if l.Bytes() >= c.bytesPerStep {
-					return l
-				}
-				from.ReadOutcomes(stored, c.block, func(tuple, record []byte) bool {
-					add(codec.IdemKey(n, tuple), record)
-					return true
-				})
-			}
-			if !walk(prefix) {
+			if !c.packed.read(from, n, add, full) || !walk(prefix) {
 				return l
 			}
 		}

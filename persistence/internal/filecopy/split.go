@@ -8,7 +8,7 @@ import (
 
 	"writ/internal/base/format"
 	"writ/persistence/internal/codec"
-	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/layout"
 	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -23,7 +23,7 @@ func (c *Copy) ReadyFor(children [2]codec.Child) bool {
 // FinishSplit completes and closes the files of the two child shards, which become their first snapshots. The
 // parameter "source" is the parent's file, and "last" holds the changes and headers that have not been
 // flushed to it.
-func (c *Copy) FinishSplit(source *shardfile.File, last *shardfile.Batch, children [2]codec.Child) error {
+func (c *Copy) FinishSplit(source *shardfile.File, last *layout.Batch, children [2]codec.Child) error {
 	var shared *unowned
 	err := shardfile.Guard(source.Path(), func() error {
 		v := shardfile.NewView(source, last.Level, nil)
@@ -32,9 +32,12 @@ func (c *Copy) FinishSplit(source *shardfile.File, last *shardfile.Batch, childr
 		return nil
 	})
 	if err == nil {
+		err = c.Prepare(source, last.Level)
+	}
+	if err == nil {
 		last.MaxDirty = c.last.MaxDirty
 		last.NoSync = true // the headers are written next, and their sync covers this write too
-		err = c.write(last)
+		err = c.writeMirrored(*last)
 	}
 	if err == nil {
 		err = c.verify(source, last.Header)
@@ -53,8 +56,8 @@ func (c *Copy) FinishSplit(source *shardfile.File, last *shardfile.Batch, childr
 
 // finish writes the child shard's own header to the target file, together with the child's part of the
 // shard-wide data that belongs to no entity.
-func (t *target) finish(parent *shardfile.Batch, share portion, child codec.Child) error {
-	header := packedHeader(parent.Header)
+func (t *target) finish(parent *layout.Batch, share portion, child codec.Child) error {
+	header := childHeader(parent.Header)
 	if header.Seal != nil {
 		header.Index, header.Term = header.Seal.Index, header.Seal.Term
 	}
@@ -64,33 +67,40 @@ func (t *target) finish(parent *shardfile.Batch, share portion, child codec.Chil
 	header.Shard, header.ReplicaGeneration = child.Shard, child.Generation
 	header.RangeFirst, header.RangeLast = child.Range.First, child.Range.Last
 	header.Counters, header.ChangeOffset = share.counters, codec.ChangeNumber(parent.Header)-share.counters.Changes
-	return t.write(&shardfile.Batch{
+	if err := t.guard(func() error {
+		t.tally.removeReplaced(t.file, share.pairs)
+		return nil
+	}); err != nil {
+		return err
+	}
+	t.tally.addLevel(share.pairs)
+	for _, b := range codec.BucketsOf(header.Format) {
+		header.Hashes[b-1] = t.hash(b)
+	}
+	return t.store(&layout.Batch{
 		Level: share.pairs, Header: header, Generations: parent.Generations, Stats: t.tally.stats.TakeChanges(true),
-		// Setting Final also makes the write store the header of every key generation. These headers come
-		// from the parent, because the ones in the child's file may be stale. An idempotency key that went to
-		// the other child has advanced its generation's AcceptedLast time in the parent, but not in this
-		// file.
-		Final: func(keys *keyindex.Set) {
-			for _, b := range codec.BucketsOf(header.Format) {
-				header.Hashes[b-1] = t.tally.hash(b, keys)
-			}
-		},
+		// The headers of the key generations in the child's file may be stale. An idempotency key that went to the
+		// other child has advanced its generation's AcceptedLast time in the parent, but not in this file.
+		AllGenerations: true,
 	})
 }
 
-// packedHeader returns a copy of a shard's header whose format is at least format.Splits. The original can
+// childHeader returns a copy of a shard's header whose format is at least format.Splits. The original can
 // have an older format if the shard has been idle since the cluster's upgrade.
-func packedHeader(header *recordv1.ShardMeta) *recordv1.ShardMeta {
+func childHeader(header *recordv1.ShardMeta) *recordv1.ShardMeta {
 	header = proto.CloneOf(header)
 	header.Format = max(header.Format, format.Splits)
 	header.Hashes = append(header.Hashes, make([]uint64, len(codec.BucketsOf(header.Format))-len(header.Hashes))...)
 	return header
 }
 
-// divide distributes the key-value pairs of a memtable.Level (a set of writes in memory) between the two
-// child shards. Pairs that belong to no entity go to the first child.
-func (c *Copy) divide(l *memtable.Level) [2]*memtable.Level {
-	levels := [2]*memtable.Level{memtable.NewLevel(), memtable.NewLevel()}
+// divide distributes the key-value pairs of a memtable.Level (a set of writes in memory) between the targets. Pairs
+// that belong to no entity go to the first one.
+func (c *Copy) divide(l *memtable.Level) []*memtable.Level {
+	if !c.Splits() {
+		return []*memtable.Level{l}
+	}
+	levels := []*memtable.Level{memtable.NewLevel(), memtable.NewLevel()}
 	for _, b := range codec.Buckets {
 		l.Sorted(b).Scan(func(key string, it *memtable.Item) bool {
 			if hash, owned := codec.OwnerOf(b, key); owned && hash > c.middle {

@@ -5,13 +5,13 @@ import (
 
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/indexstats"
-	"writ/persistence/internal/keyindex"
 	"writ/persistence/internal/memtable"
+	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
 // tally keeps the bucket hashes and counters of a new shard file up to date while key-value pairs are copied
-// into it or replaced. It leaves out idempotency keys, because the new file's key index counts those.
+// into it or replaced. It leaves out idempotency keys, because the new file counts those.
 type tally struct {
 	hashes [codec.BucketCount + 1]uint64
 	digest xxhash.Digest
@@ -37,22 +37,26 @@ func (t *tally) addLevel(l *memtable.Level) {
 	}
 }
 
-// remove subtracts a key-value pair that was overwritten or deleted from the tally's hashes and counters.
-func (t *tally) remove(b codec.Bucket, key, value []byte) {
-	t.hashes[b] -= codec.PairHash(&t.digest, b, string(key), value)
-	t.count(b, string(key), value, -1)
-}
-
-// hash returns the hash of bucket b in the file that is being written. For the bucket of idempotency keys,
-// which the tally does not track, it takes the hash from that file's key index.
-func (t *tally) hash(b codec.Bucket, keys *keyindex.Set) (sum uint64) {
-	if b != codec.IdemBucket {
-		return t.hashes[b]
+// removeReplaced subtracts the pairs of a file that a level overwrites or deletes. It also sets the level's Replaced.
+func (t *tally) removeReplaced(from *shardfile.File, l *memtable.Level) {
+	v := shardfile.NewView(from, nil, nil)
+	defer v.Close()
+	for _, b := range codec.Buckets {
+		if b == codec.IdemBucket {
+			continue
+		}
+		l.Sorted(b).Scan(func(key string, it *memtable.Item) bool {
+			if it.Fresh {
+				return true
+			}
+			if old := v.Get(b, key); old.Exists() {
+				t.hashes[b] -= old.Hash(&t.digest, b, key)
+				t.count(b, key, old.Value, -1)
+				l.Replaced[b] += int64(len(key)) + old.Size()
+			}
+			return true
+		})
 	}
-	for _, x := range keys.All() {
-		sum += x.Hash
-	}
-	return sum
 }
 
 // count adds a pair to the counters if sign is 1, or subtracts it if sign is -1. It ignores parse errors,

@@ -51,9 +51,7 @@ func (e *unowned) divide(parent *recordv1.ShardMeta, children []*target) [2]port
 	low := portion{memtable.NewLevel(), &recordv1.Counters{}}
 	high := portion{e.purgeBounds, children[1].tally.counters}
 	n := high.counters
-	for _, x := range children[1].file.Keys().All() {
-		n.KeysLive += x.Keys
-	}
+	n.KeysLive = children[1].keys().Keys
 	// An audit expects a shard's counter Decided to include one command for each of its idempotency keys. But
 	// keys can remain after their entity is purged. The commands of purged entities are counted in e.totals,
 	// which goes to the first child. For each such key in the second child, move one command to that child.

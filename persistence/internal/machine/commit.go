@@ -124,9 +124,6 @@ func (sm *Machine) putKey(c *logentry.Commit) {
 	}
 	g.Keys++
 	g.AcceptedLast = max(g.AcceptedLast, c.Key.AcceptedAt)
-	if !sm.view.File().Packed() {
-		sm.Generations.AddToBloom(g, p.tuple)
-	}
 }
 
 // eventKey returns the key of an event in the outbox. It is valid until sm.key changes.

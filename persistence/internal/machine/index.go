@@ -53,7 +53,7 @@ func (sm *Machine) moveInIndexes(from, to []string) {
 	}
 	for _, key := range to {
 		if !slices.Contains(from, key) {
-			sm.put(codec.IndexesBucket, key, []byte(codec.Present), sm.view.Get(codec.IndexesBucket, key))
+			sm.put(codec.IndexesBucket, key, []byte(codec.Present), sm.view.Recall(codec.IndexesBucket, key))
 		}
 	}
 }

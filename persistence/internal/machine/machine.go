@@ -60,6 +60,9 @@ func New(hooks Hooks) *Machine { return &Machine{hooks: hooks, digest: xxhash.Ne
 // bytes must not change until Apply has returned.
 func (sm *Machine) Decode(entry []byte) error { return sm.entry.Decode(entry) }
 
+// Entry returns the entry that Decode read last.
+func (sm *Machine) Entry() *logentry.Entry { return &sm.entry }
+
 // Apply carries out the log entry that Decode read last, and writes the changes to the given view of the
 // shard. It returns one result per record: nil if the record took effect, or the reason why it was refused.
 // It panics if the shard file is corrupt.

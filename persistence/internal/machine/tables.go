@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"iter"
 	"math"
 	"slices"
 
@@ -30,26 +31,28 @@ type Drop struct {
 	IfDropped bool
 }
 
-// Drops yields a Drop for each record of the decoded log entry that may remove table entries. The caller can
-// then read the affected pages of the shard file before Apply. Like Decode, it needs no lock.
-func (sm *Machine) Drops(yield func(Drop) bool) {
-	for i := range sm.entry.Records {
-		r := &sm.entry.Records[i]
-		name, drop := r.Commit.Entity, Drop{Entries: dropLimit(sm.entry.Format)}
-		switch {
-		case r.Body == logentry.BodyPurge && r.Purge.Step == recordv1.Purge_REMOVE_ENTRIES:
-			name = r.Purge.Entity
-		case r.Body != logentry.BodyCommit:
-			continue
-		case r.Commit.Tombstone:
-		case changesTables(&r.Commit):
-			drop = Drop{Entries: math.MaxInt, IfDropped: true}
-		default:
-			continue
-		}
-		drop.Name = string(codec.AppendName(sm.key[:0], name))
-		if !yield(drop) {
-			return
+// Drops yields a Drop for each record of a log entry that may remove table entries. The caller can then read the
+// affected part of the shard file before Apply.
+func Drops(entry *logentry.Entry) iter.Seq[Drop] {
+	return func(yield func(Drop) bool) {
+		for i := range entry.Records {
+			r := &entry.Records[i]
+			name, drop := r.Commit.Entity, Drop{Entries: dropLimit(entry.Format)}
+			switch {
+			case r.Body == logentry.BodyPurge && r.Purge.Step == recordv1.Purge_REMOVE_ENTRIES:
+				name = r.Purge.Entity
+			case r.Body != logentry.BodyCommit:
+				continue
+			case r.Commit.Tombstone:
+			case changesTables(&r.Commit):
+				drop = Drop{Entries: math.MaxInt, IfDropped: true}
+			default:
+				continue
+			}
+			drop.Name = string(codec.AppendName(nil, name))
+			if !yield(drop) {
+				return
+			}
 		}
 	}
 }

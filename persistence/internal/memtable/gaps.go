@@ -1,11 +1,15 @@
 package memtable
 
-import "github.com/tidwall/btree"
+import (
+	"strings"
 
-// gaps holds key ranges of the tables bucket that contain no entry, either in the [Level] that owns the gaps
-// or in any older data. A cursor jumps over such a range. This matters for a table that is used as a queue:
-// without gaps, each read of its first entry would step through all entries deleted since the last flush.
-type gaps struct {
+	"github.com/tidwall/btree"
+)
+
+// Gaps holds key ranges that are known to contain no pair, so that a cursor can jump over them. This matters for
+// keys that are used as a queue: without gaps, each read of the first one would step through all deleted ones.
+// The zero value has no ranges.
+type Gaps struct {
 	ends  btree.Map[string, string] // maps each range's start to its exclusive end; ranges do not overlap
 	bytes int64
 }
@@ -13,19 +17,25 @@ type gaps struct {
 // gapOverhead is the approximate memory that a range needs in addition to its keys.
 const gapOverhead = 64
 
-func (g *gaps) set(start, end string) {
+// Bytes estimates the memory that the ranges use.
+func (g *Gaps) Bytes() int64 { return g.bytes }
+
+// Copy returns a copy in constant time. It counts as a write to g.
+func (g *Gaps) Copy() Gaps { return Gaps{*g.ends.Copy(), g.bytes} }
+
+func (g *Gaps) set(start, end string) {
 	g.ends.Set(start, end)
 	g.bytes += int64(len(start) + len(end) + gapOverhead)
 }
 
-func (g *gaps) delete(start string) {
+func (g *Gaps) delete(start string) {
 	end, _ := g.ends.Delete(start)
 	g.bytes -= int64(len(start) + len(end) + gapOverhead)
 }
 
 // floor returns the last gap that starts at or before the given key. If there is none, it returns empty
 // strings.
-func (g *gaps) floor(key string) (start, end string) {
+func (g *Gaps) floor(key string) (start, end string) {
 	g.ends.Descend(key, func(s, e string) bool {
 		start, end = s, e
 		return false
@@ -33,38 +43,36 @@ func (g *gaps) floor(key string) (start, end string) {
 	return start, end
 }
 
-// AddGap records that no table entry exists in start ≤ key < end. It merges adjacent ranges.
-func (l *Level) AddGap(start, end string) {
+// Add records that no pair exists in start ≤ key < end. The start must not be empty. Adjacent ranges are joined.
+func (g *Gaps) Add(start, end string) {
 	for {
-		s, e := l.gaps.floor(end)
+		s, e := g.floor(end)
 		if e < start {
 			break
 		}
-		l.gaps.delete(s)
+		g.delete(s)
 		start, end = min(start, s), max(end, e)
 	}
-	l.gaps.set(start, end)
+	g.set(start, end)
 }
 
-// CutGap removes a key from the gaps, which are the key ranges that are known to hold no table entry. It must
-// be called whenever a table entry is written.
-func (l *Level) CutGap(key string) {
-	start, end := l.gaps.floor(key)
+// Cut removes a key from the ranges. It must be called for each new key.
+func (g *Gaps) Cut(key string) {
+	start, end := g.floor(key)
 	if end <= key {
 		return
 	}
-	l.gaps.delete(start)
+	g.delete(start)
 	if start < key {
-		l.gaps.set(start, key)
+		g.set(start, strings.Clone(key))
 	}
 	if next := key + "\x00"; next < end {
-		l.gaps.set(next, end)
+		g.set(next, end)
 	}
 }
 
-// GapEnd reports whether a key of the tables bucket lies in a gap, which is a key range that is known to hold
-// no entry. If so, it returns the gap's exclusive end.
-func (l *Level) GapEnd(key string) (end string, ok bool) {
-	_, end = l.gaps.floor(key)
+// End reports whether a key lies in a range. If so, it returns the range's exclusive end.
+func (g *Gaps) End(key string) (end string, ok bool) {
+	_, end = g.floor(key)
 	return end, key < end
 }

@@ -26,16 +26,24 @@ type Item struct {
 // Level holds the writes of one flush interval, for all buckets. A store writes to its active level
 // while the flusher writes the previous, frozen level to the file.
 type Level struct {
+	// TableGaps holds ranges of the tables bucket that contain no entry, either in this level or in any older data.
+	TableGaps Gaps
+	// Replaced holds, for each bucket, the size of the keys and values in older data that this level overwrites or
+	// deletes.
+	Replaced [codec.BucketCount + 1]int64
+
 	memtables   [codec.BucketCount + 1]memtable // indexed by bucket
 	generations []uint64
 	bytes       int64
-	gaps        gaps
 	slabs       slabs
 	lookups     atomic.Pointer[lookups] // nil until the first call of Remember
 }
 
 // itemOverhead is the approximate memory that an item needs in addition to its key and value.
 const itemOverhead = 112
+
+// SizeOf estimates the memory that an item needs in a level.
+func SizeOf(key string, it *Item) int64 { return int64(len(key)+len(it.Value)) + itemOverhead }
 
 // NewLevel returns an empty level.
 func NewLevel() *Level {
@@ -51,7 +59,7 @@ func (l *Level) Bytes() int64 {
 	if l == nil {
 		return 0
 	}
-	return l.bytes + l.gaps.bytes
+	return l.bytes + l.TableGaps.Bytes()
 }
 
 // Generations returns the numbers of the key generations in which this level holds idempotency keys. A nil
@@ -172,7 +180,7 @@ func (l *Level) snapshot(buckets ...codec.Bucket) *Level {
 	for _, b := range buckets {
 		l.memtables[b].copyTo(&c.memtables[b])
 		if b == codec.TablesBucket {
-			c.gaps.ends = *l.gaps.ends.Copy()
+			c.TableGaps = l.TableGaps.Copy()
 		}
 	}
 	return c

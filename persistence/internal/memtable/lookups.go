@@ -64,3 +64,15 @@ func (l *Level) Recall(b codec.Bucket, key string) (value []byte, ok bool) {
 	}
 	return value, true
 }
+
+// Knows reports whether [Level.Remember] has a result for a key. Readers may call it concurrently with each other.
+func (l *Level) Knows(b codec.Bucket, key string) bool {
+	all := l.lookups.Load()
+	if all == nil {
+		return false
+	}
+	s := all.slot(b, key)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.bucket == b && string(s.pair[:s.keySize]) == key
+}

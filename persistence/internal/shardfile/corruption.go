@@ -3,6 +3,8 @@ package shardfile
 import (
 	"fmt"
 	"runtime/debug"
+
+	"writ/persistence/internal/layout"
 )
 
 // CorruptionError reports that a shard file is truncated, unreadable, not a shard file, or the file of
@@ -32,11 +34,15 @@ func (e *CorruptionError) Unwrap() error { return e.Err }
 
 // Guard calls access, and turns a panic or a memory fault in the calling goroutine into a
 // *CorruptionError. bbolt panics on invalid pages, and reading its memory map faults if the file is
-// truncated or the disk fails.
+// truncated or the disk fails. A *layout.MissError is returned as it is.
 func Guard(path string, access func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
-		if r := recover(); r != nil {
+		switch r := recover().(type) {
+		case nil:
+		case *layout.MissError:
+			err = r
+		default:
 			cause, ok := r.(error)
 			if !ok {
 				cause = fmt.Errorf("%v", r)

@@ -5,8 +5,8 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"writ/persistence/internal/block"
 	"writ/persistence/internal/codec"
+	"writ/persistence/internal/layout"
 	"writ/persistence/internal/memtable"
 )
 
@@ -14,8 +14,7 @@ import (
 // the view's levels (the in-memory layers of unflushed changes), and skips deleted keys. A write to one of
 // those levels invalidates the cursor.
 //
-// In the bucket of idempotency keys, the prefix must begin with a key generation. If the file is packed, the
-// cursor sees only the unflushed keys of that bucket.
+// In the bucket of idempotency keys, the prefix must begin with a key generation. See also [File.KeyIndex].
 type Cursor struct {
 	// End, if not empty, is an exclusive upper limit for the keys. Setting it saves the cost of stepping
 	// through deleted keys that lie beyond the range of interest.
@@ -24,37 +23,41 @@ type Cursor struct {
 	view   *View
 	prefix string
 	levels [2]levelCursor // newest first
-	file   fileCursor     // nil if the file has nothing to contribute
-	blocks *block.Cursor  // the same cursor as the field "file" if the file is packed; otherwise nil
-	strip  int            // length of the key prefix that the file omits, because it is the name of a nested bucket
+	file   layout.Cursor  // nil if the file has nothing to contribute
+	strip  int            // length of the key generation, which the file's keys omit
 
-	fileKey, fileValue []byte
+	fileKey []byte
 
-	key     string
-	value   []byte
-	chunked bool // the field "value" only refers to the chunks of a large value, which are not loaded yet
-}
-
-// fileCursor iterates over a bucket of the file. A key is valid until the next move.
-type fileCursor interface {
-	First() (key, value []byte)
-	Seek(from []byte) (key, value []byte)
-	Next() (key, value []byte)
+	key   string
+	value Found
 }
 
 // levelCursor is a position in a level's tree.
 type levelCursor struct {
 	iter btree.MapIter[string, *memtable.Item]
-	// gaps lets the cursor jump over key ranges that are known to be empty. It is the level (layer of
-	// unflushed changes) that iter reads, which records those ranges. It is nil except in the bucket of
-	// entity tables.
-	gaps *memtable.Level
+	// gaps lets the cursor jump over key ranges that are known to be empty. It is nil except in the bucket of entity
+	// tables.
+	gaps *memtable.Gaps
 	used bool // the level has pairs in this bucket
 	ok   bool // false after the last pair
 }
 
 // Cursor returns a cursor that is not positioned yet.
 func (v *View) Cursor(b codec.Bucket, prefix string) *Cursor {
+	c := v.levelCursor(b, prefix)
+	switch {
+	case v.file.empty:
+	case b == codec.IdemBucket:
+		c.strip = codec.NumberSize
+		c.file = v.reader.Cursor(b, codec.ReadNumber(prefix), prefix[c.strip:])
+	default:
+		c.file = v.reader.Cursor(b, 0, prefix)
+	}
+	return c
+}
+
+// levelCursor returns a cursor that ignores the file.
+func (v *View) levelCursor(b codec.Bucket, prefix string) *Cursor {
 	c := &Cursor{view: v, prefix: prefix}
 	for i, l := range []*memtable.Level{v.active, v.frozen} {
 		if l == nil {
@@ -63,25 +66,10 @@ func (v *View) Cursor(b codec.Bucket, prefix string) *Cursor {
 		if tree := l.Sorted(b); tree.Len() > 0 {
 			c.levels[i] = levelCursor{iter: tree.Iter(), used: true}
 			if b == codec.TablesBucket {
-				c.levels[i].gaps = l
+				c.levels[i].gaps = &l.TableGaps
 			}
 		}
 	}
-	if v.file.empty || v.file.packed && b == codec.IdemBucket {
-		return c
-	}
-	in := v.bucket(b)
-	if v.file.packed {
-		c.blocks = &block.Cursor{}
-		c.blocks.Reset(in, uint32(b))
-		c.file = c.blocks
-		return c
-	}
-	if b == codec.IdemBucket {
-		c.strip = codec.NumberSize
-		in = in.Bucket([]byte(prefix[:codec.NumberSize]))
-	}
-	c.file = new(in.Cursor())
 	return c
 }
 
@@ -90,16 +78,14 @@ func (c *Cursor) Key() string { return c.key }
 
 // Value returns the value of the current pair. It is valid as long as the view is.
 func (c *Cursor) Value() []byte {
-	if c.chunked {
-		c.value, c.chunked = c.view.load(c.value), false
+	if c.value.large.LargeSize > 0 {
+		c.value = Found{Value: c.view.Load(c.value).Value}
 	}
-	return c.value
+	return c.value.Value
 }
 
 // EntityHead is like [View.EntityHead], for the entity record at the cursor.
-func (c *Cursor) EntityHead() codec.Entity {
-	return c.view.EntityHead(Found{Value: c.value, chunked: c.chunked})
-}
+func (c *Cursor) EntityHead() codec.Entity { return c.view.EntityHead(c.value) }
 
 // Seek moves to the first pair at or after a key, and reports whether there is one.
 func (c *Cursor) Seek(key string) bool {
@@ -119,11 +105,7 @@ func (c *Cursor) seekFrom(level int, key string) {
 		}
 	}
 	if c.file != nil {
-		if part := key[c.strip:]; part == "" {
-			c.fileKey, c.fileValue = c.file.First()
-		} else {
-			c.fileKey, c.fileValue = c.file.Seek([]byte(part))
-		}
+		c.fileKey = c.file.Seek(key[c.strip:], c.End)
 	}
 }
 
@@ -135,7 +117,7 @@ func (c *Cursor) SeekPast(prefix string) bool {
 	if key := codec.PrefixEnd(prefix); key != "" {
 		return c.Seek(key)
 	}
-	c.key, c.value, c.chunked = "", nil, false
+	c.key, c.value = "", Found{}
 	return false
 }
 
@@ -154,7 +136,7 @@ func (c *Cursor) skip(key string) {
 		}
 	}
 	if c.fileKey != nil && string(c.fileKey) == key[c.strip:] {
-		c.fileKey, c.fileValue = c.file.Next()
+		c.fileKey = c.file.Next()
 	}
 }
 
@@ -162,9 +144,6 @@ func (c *Cursor) skip(key string) {
 // is positioned, with that key's newest value. It skips deleted keys.
 func (c *Cursor) settle() bool {
 	for {
-		if c.blocks != nil {
-			c.view.read += c.blocks.TakeBytesRead()
-		}
 		at := -1 // the source of the smallest key: a level, or 2 for the file
 		key := ""
 		for i := range c.levels {
@@ -181,16 +160,17 @@ func (c *Cursor) settle() bool {
 			at, key = 2, c.prefix[:c.strip]+string(c.fileKey)
 		}
 		if at < 0 || c.End != "" && key >= c.End {
-			c.key, c.value, c.chunked = "", nil, false
+			c.key, c.value = "", Found{}
 			return false
 		}
-		c.key, c.value, c.chunked = key, c.fileValue, at == 2 && c.blocks != nil && c.blocks.Chunked()
-		if at < 2 {
-			// Copy the key, because it points into a large buffer of the in-memory level. Callers keep parts
-			// of the key, which would keep that whole buffer from being freed.
-			c.key, c.value = strings.Clone(key), c.levels[at].iter.Value().Value
+		if at == 2 {
+			c.key, c.value = key, foundInFile(c.file.Value())
+			return true
 		}
-		if c.value != nil {
+		// Copy the key, because it points into a large buffer of the in-memory level. Callers keep parts
+		// of the key, which would keep that whole buffer from being freed.
+		c.key, c.value = strings.Clone(key), Found{Value: c.levels[at].iter.Value().Value}
+		if c.value.Exists() {
 			return true
 		}
 		c.skipDeleted(at, key)
@@ -200,8 +180,8 @@ func (c *Cursor) settle() bool {
 // skipDeleted moves past a key that is marked as deleted in the given level (a layer of unflushed changes).
 // If that level has recorded that a whole range around the key holds no entries, it moves past the range.
 func (c *Cursor) skipDeleted(level int, key string) {
-	if level < len(c.levels) && c.levels[level].gaps != nil {
-		if end, ok := c.levels[level].gaps.GapEnd(key); ok {
+	if c.levels[level].gaps != nil {
+		if end, ok := c.levels[level].gaps.End(key); ok {
 			c.seekFrom(level, end) // do not move newer levels, which may have entries in the range
 			return
 		}

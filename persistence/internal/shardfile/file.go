@@ -1,10 +1,7 @@
-// Package shardfile reads, writes and checks the bbolt file of one shard.
+// Package shardfile opens, checks, reads and writes the bbolt file of one shard.
 //
-// The file has the buckets that package codec describes, a meta bucket with the header, and a stats
-// bucket. From format 4 on the file is packed: pairs are stored in checksummed blocks (package block),
-// and idempotency keys in sorted runs (package keyindex). Older formats store plain pairs (legacy.go).
-//
-// From format 5 on, the file also has buckets for the chunks of large values, and garbage (sweep.go).
+// The file has a meta bucket with the headers, and holds the buckets of package codec in some layout (package layout).
+// That is the one of package lsm, unless the file has an older format (legacy.go).
 //
 // A [File] is an immutable handle to the file as of one flush, and [File.Write] returns the next one. A
 // [View] reads a File together with the unflushed changes in memory (the levels of package memtable). A
@@ -28,7 +25,9 @@ import (
 	"writ/internal/base/platform/system"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
-	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/layout"
+	"writ/persistence/internal/lsm"
+	"writ/persistence/internal/table"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -40,74 +39,115 @@ const (
 	// delay between two attempts to lock it.
 	lockTimeout = time.Second
 	lockPause   = 20 * time.Millisecond
-	// ascendingFill is the fill factor of pages in buckets whose keys are written in ascending order.
-	ascendingFill = 0.9
 
 	// TempSuffix is appended to the name of a shard file that is not complete yet.
 	TempSuffix = ".new"
 )
 
-// The stats bucket of a packed file holds the entity counts for each tenant and kind (see package
-// indexstats).
-const (
-	statsName = "stats"
-	statsSeed = 1 << 7
-)
-
-// File is an open shard file as of one flush. Readers share it, so a write returns a new File.
+// File is an open shard file as of one write. Readers share it, so a write returns a new File. One goroutine makes all
+// writes, and it must give the new File to the readers before it makes the next one.
 type File struct {
-	path string
-	db   *bolt.DB
-	// raw is the operating system's file that db has open. A Scan uses it to avoid filling the page cache.
-	raw *os.File
+	path    string
+	options Options
+	db      layout.DB
+	disk    layout.Disk
+	cache   *table.Cache
 	// MapSize is the size of the memory map.
 	MapSize int
-	// The channel "closing" is closed to stop every long-running read (see Scan). Otherwise db.Close would
+	// The channel "closing" is closed to stop every long-running read (see Scan). Otherwise Close would
 	// have to wait for those reads to finish.
 	closing chan struct{}
 
-	packed bool
-	// empty is true if the file has the old, plain layout and holds no data. Readers skip such a file, so the
-	// next flush can safely switch it to the packed layout.
+	content layout.Layout
+	// empty is true if the file holds no data, and has not chosen its layout. Readers skip such a file, so the
+	// next flush can safely give it one.
 	empty bool
-	keys  *keyindex.Set
 	views *viewPool
-	// The next two fields are copies of Format and ExpiredGeneration in the file's header.
-	format  uint32
-	expired uint64
-	// garbage is true if the file holds data that Sweep has yet to delete: expired idempotency keys, or the
-	// chunks (pieces) of discarded large values.
-	garbage   bool
-	savepoint *savepointLock
-	// written is the size of the pages that the last flush wrote.
-	written int64
-	// rewritten is an upper bound on the size of the pages that were written since db was opened, and are still
-	// in use.
-	rewritten int64
 }
 
-// Packed reports whether the file has the layout of format 4 and later: checksummed blocks and sorted runs of
-// idempotency keys, instead of plain key-value pairs.
-func (f *File) Packed() bool { return f.packed }
+// Status describes the file's resources and its deferred work.
+func (f *File) Status() layout.Status { return f.content.Status() }
 
-// NeedsPacking reports whether the file holds data in the old, plain layout. Such a file can be packed only
-// by copying it, as a compaction does.
-func (f *File) NeedsPacking() bool { return !f.packed && !f.empty }
+// Keys counts the stored idempotency keys, by generation. The caller must not change the result.
+func (f *File) Keys() map[uint64]layout.KeyCount { return f.content.Keys() }
 
-// Keys returns the index of the file's idempotency keys. It is empty for a plain file.
-func (f *File) Keys() *keyindex.Set { return f.keys }
-
-// Written returns the total size in bytes of the pages that the last flush wrote.
-func (f *File) Written() int64 { return f.written }
+// Runs returns the number of sorted runs in a bucket, or in a generation of codec.IdemBucket.
+func (f *File) Runs(b codec.Bucket, generation uint64) int {
+	if runs, ok := f.content.(*lsm.File); ok {
+		return runs.Runs(b, generation)
+	}
+	return 0
+}
 
 // DB returns the open bbolt database. Successive File values share it until the file is reopened.
-func (f *File) DB() *bolt.DB { return f.db }
+func (f *File) DB() *bolt.DB { return f.db.Bolt }
+
+func (f *File) runOptions() lsm.Options {
+	return lsm.Options{Sizes: lsm.SizesFor(f.options.ExtentBytes), Disk: f.disk, Cache: f.cache, PageCacheBytes: f.options.PageCacheBytes}
+}
+
+func (f *File) newRuns() layout.Layout { return lsm.New(f.db, f.runOptions()) }
+
+// Write stores a batch atomically, syncs it, and returns the file's new state.
+func (f *File) Write(b *layout.Batch) (*File, error) {
+	content, isPlain := f.content, false
+	if f.empty {
+		content, isPlain = f.layoutFor(b.Header.Format)
+	}
+	next, err := f.change(func() (layout.Layout, error) { return content.Write(b) })
+	if err == nil {
+		next.empty = isPlain && isEmpty(b.Header)
+	}
+	return next, err
+}
+
+// Sweep frees the space of some data that no reader needs, and returns the file's new state. After a write, pass the
+// size of the written changes.
+func (f *File) Sweep(levelBytes int64) (*File, error) {
+	return f.change(func() (layout.Layout, error) { return f.content.Sweep(levelBytes) })
+}
+
+// ErrNoSpace is returned by [File.Merge] if the step might fill the disk. The file is unchanged.
+var ErrNoSpace = fmt.Errorf("less than %d MiB are free on the disk", lsm.MergeSpace>>20)
+
+// Merge takes one step of a merge that is due, and returns the file's new state.
+func (f *File) Merge() (*File, error) {
+	runs, ok := f.content.(*lsm.File)
+	if !ok || f.Status().MergeBytes == 0 {
+		return f, nil
+	}
+	if free, _, err := system.Space(filepath.Dir(f.path)); err == nil && free < lsm.MergeSpace {
+		return f, ErrNoSpace
+	}
+	return f.change(runs.Merge)
+}
+
+func (f *File) change(write func() (layout.Layout, error)) (*File, error) {
+	f.views.drain()
+	content, err := write()
+	if err != nil {
+		return nil, err
+	}
+	next := *f
+	next.content, next.views = content, &viewPool{}
+	return &next, nil
+}
+
+// WriteHeader replaces the header of a file that no reader uses yet.
+func (f *File) WriteHeader(header *recordv1.ShardMeta) error {
+	return Guard(f.path, func() error {
+		return f.db.Bolt.Update(func(tx *bolt.Tx) error { return layout.PutHeader(boltcheck.Root(tx), header) })
+	})
+}
 
 // Close ends all long reads, waits for the readers, and closes the file.
 func (f *File) Close() error {
 	f.EndScans()
 	f.views.drain()
-	return Guard(f.path, f.db.Close)
+	if f.content != nil {
+		f.content.Close()
+	}
+	return Guard(f.path, f.db.Bolt.Close)
 }
 
 // EndScans makes every [Scan] of the file end with [ErrReopened] at its next step.
@@ -128,25 +168,29 @@ func (f *File) Rename(path string) error {
 	return err
 }
 
-// Size returns the size of the file, and how much of it holds data. The rest consists of free pages and
-// bbolt's list of those pages. Both results are 0 if the file cannot be read.
+// Size returns the size of the file, and how much of it holds current data. The rest consists of obsolete data, free
+// pages, and bbolt's list of those pages. Both results are 0 if the file cannot be read.
 func (f *File) Size() (total, live int64) {
+	total, used := f.pages()
+	return total, max(0, used-f.Status().Obsolete)
+}
+
+// pages returns the size of all pages, and of those that are neither free nor list the free ones.
+func (f *File) pages() (total, used int64) {
+	db := f.db.Bolt
 	err := Guard(f.path, func() error {
-		return f.db.View(func(tx *bolt.Tx) error {
+		return db.View(func(tx *bolt.Tx) error {
 			total = tx.Size()
-			stats, pageSize := f.db.Stats(), int64(f.db.Info().PageSize)
+			stats, pageSize := db.Stats(), int64(db.Info().PageSize)
 			free := int64(stats.FreePageN + stats.PendingPageN)
-			if f.packed {
-				free += boltcheck.FreelistPages(free, pageSize)
-			}
-			live = total - free*pageSize
+			used = total - (free+boltcheck.FreelistPages(free, pageSize))*pageSize
 			return nil
 		})
 	})
 	if err != nil {
 		return 0, 0
 	}
-	return total, max(0, live)
+	return total, used
 }
 
 // isEmpty reports whether a header describes a shard without content.
@@ -160,9 +204,10 @@ var errInUse = errors.New("file is in use by another process")
 // openBolt opens an existing file for writing. It locks the file and calls the function "check" before bbolt
 // reads it. Every commit is synced, because an unsynced bbolt file can be corrupt after a power failure, and
 // the Raft log could not repair that.
-func openBolt(path string, check func(*os.File) error) (*File, error) {
-	f := &File{path: path, MapSize: mapFor(path), closing: make(chan struct{}), views: &viewPool{}, savepoint: &savepointLock{}}
-	options := &bolt.Options{
+func openBolt(path string, options Options, check func(*os.File) error) (*File, error) {
+	f := &File{path: path, options: options, MapSize: mapFor(path), closing: make(chan struct{}), views: &viewPool{}}
+	f.db.MapSize = f.MapSize
+	boltOptions := &bolt.Options{
 		Timeout: lockTimeout,
 		// By default, do not store the list of free pages; each write can override this. If a file has no
 		// such list, Open scans the file for free pages.
@@ -171,14 +216,15 @@ func openBolt(path string, check func(*os.File) error) (*File, error) {
 		FreelistType:    bolt.FreelistArrayType,
 		InitialMmapSize: f.MapSize,
 		OpenFile: func(path string, _ int, _ os.FileMode) (_ *os.File, err error) {
-			f.raw, err = openChecked(path, check)
-			return f.raw, err
+			f.db.Raw, err = openChecked(path, check)
+			return f.db.Raw, err
 		},
 	}
 	return f, Guard(path, func() (err error) {
-		if f.db, err = bolt.Open(path, fileMode, options); err == nil {
+		if f.db.Bolt, err = bolt.Open(path, fileMode, boltOptions); err == nil {
 			// Turn preallocation off, so that the file ends with its last page and any truncation is noticed.
-			f.db.AllocSize = 0
+			f.db.Bolt.AllocSize = 0
+			f.disk = options.Disk(f.db.Raw)
 		}
 		return err
 	})
@@ -196,42 +242,6 @@ func mapFor(path string) int {
 		return minMapSize
 	}
 	return minMapSize + 4*int(info.Size()>>30<<30)
-}
-
-// OutgrowsMap reports whether a packed file has grown enough that it should be reopened with a larger memory
-// map. Otherwise, once the file fills the map, bbolt would remap it for each further GiB. Each remap blocks
-// Apply until every long-running read (see [Scan]) has ended.
-func (f *File) OutgrowsMap() bool { return f.packed && mapFor(f.path) > 2*f.MapSize }
-
-// RewrittenBytes returns how much of a packed file may have been rewritten since it was opened. bbolt remembers
-// each such page in about 24 bytes of heap, until the file is reopened.
-func (f *File) RewrittenBytes() int64 {
-	if !f.packed {
-		return 0
-	}
-	return f.rewritten
-}
-
-// HasReaders reports whether a view of the file is open. It closes the idle ones first.
-func (f *File) HasReaders() bool {
-	f.views.drain()
-	return f.db.Stats().OpenTxN > 0
-}
-
-// Reopen closes the file and opens it with a memory map that fits its size. The caller must ensure that
-// nothing reads the file meanwhile.
-func (f *File) Reopen() (*File, error) {
-	if err := f.Close(); err != nil {
-		return nil, err
-	}
-	opened, err := openBolt(f.path, noCheck)
-	if err != nil {
-		return nil, err
-	}
-	next := *f
-	next.db, next.raw, next.MapSize = opened.db, opened.raw, opened.MapSize
-	next.closing, next.views, next.rewritten = opened.closing, opened.views, 0
-	return &next, nil
 }
 
 // openChecked opens, locks and checks a file. bbolt takes the same lock again afterwards.
@@ -285,7 +295,7 @@ func Create(path string, header *recordv1.ShardMeta) error {
 				return err
 			}
 		}
-		return putHeader(boltcheck.Root(tx), header)
+		return layout.PutHeader(boltcheck.Root(tx), header)
 	})
 	if err = errors.Join(err, db.Close()); err != nil {
 		return err
@@ -296,24 +306,19 @@ func Create(path string, header *recordv1.ShardMeta) error {
 	return durable.SyncDir(filepath.Dir(path))
 }
 
-// CreateTarget creates and opens an empty file into which f can be copied. The first write to the new file
-// makes it a packed shard file. The two files share one memory limit for the filters that speed up lookups of
-// idempotency keys (see package keyindex).
+// CreateTarget creates and opens an empty file into which f can be copied. The first write to the new file makes it a
+// shard file, with the layout of that write's format. The two files share one cache.
 func (f *File) CreateTarget(path string) (*File, error) {
 	if err := os.WriteFile(path, nil, fileMode); err != nil {
 		return nil, err
 	}
-	target, err := openBolt(path, noCheck)
+	target, err := openBolt(path, f.options, noCheck)
 	if err != nil {
 		return nil, errors.Join(err, os.Remove(path))
 	}
-	target.empty, target.keys = true, f.keys.Empty()
+	target.cache = f.cache
+	target.content, target.empty = target.newRuns(), true
 	return target, nil
-}
-
-// bucketIn returns a read-only top-level bucket, or nil.
-func bucketIn(root *boltcheck.Bucket, b codec.Bucket) *boltcheck.Bucket {
-	return root.Bucket([]byte(codec.BucketNames[b]))
 }
 
 // Path returns the file's current path.

@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"testing"
 
+	"writ/internal/base/platform/system"
+	"writ/persistence/internal/layout"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -18,12 +20,12 @@ func TestLargeFileHasRoomInItsMap(t *testing.T) {
 	if err := errors.Join(Create(path, &recordv1.ShardMeta{}), os.Truncate(path, size)); err != nil {
 		t.Fatal(err)
 	}
-	f, err := openBolt(path, func(*os.File) error { return nil })
+	f, err := openBolt(path, Options{Disk: func(f *os.File) layout.Disk { return system.NewDisk(f) }}, func(*os.File) error { return nil })
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	if mapped := reflect.ValueOf(f.db).Elem().FieldByName("datasz").Int(); mapped < 4*size {
+	if mapped := reflect.ValueOf(f.DB()).Elem().FieldByName("datasz").Int(); mapped < 4*size {
 		t.Errorf("%d GiB are mapped for a file of %d", mapped>>30, size>>30)
 	}
 }

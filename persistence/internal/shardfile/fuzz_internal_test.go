@@ -21,8 +21,8 @@ func FuzzFile(f *testing.F) {
 	f.Fuzz(func(t *testing.T, at uint16, patch []byte) {
 		b := bytes.Clone(good)
 		copy(b[int(at)%len(b):], patch)
-		c := newChecker(int64(len(b)))
-		if err := c.readFile(bytes.NewReader(b), false); bytes.Equal(b, good) && (err != nil || c.Header.Format != format.Base) {
+		c, err := check(source{length: int64(len(b)), pages: bytes.NewReader(b)}, nil)
+		if bytes.Equal(b, good) && (err != nil || c.meta.Header.Format != format.Base) {
 			t.Errorf("the healthy file was misread: %v", err)
 		}
 	})

@@ -1,113 +1,168 @@
 package shardfile
 
 import (
+	"io"
+	"os"
+
 	"writ/internal/base/format"
-	"writ/persistence/internal/block"
+	"writ/internal/base/platform/system"
 	"writ/persistence/internal/boltcheck"
-	"writ/persistence/internal/codec"
+	"writ/persistence/internal/layout"
+	"writ/persistence/internal/legacy/inplace"
+	"writ/persistence/internal/legacy/keyindex"
+	"writ/persistence/internal/legacy/packed"
+	"writ/persistence/internal/legacy/plain"
 )
 
-// Formats 1 to 3 use the plain layout: each key and value is stored directly in bbolt, without a checksum. An
-// idempotency key is stored under its entity name, command type and key. A store keeps writing this layout as
-// long as its cluster can be rolled back to a version that needs it. Afterwards a compaction rewrites the
-// file in checksummed blocks.
+// This file joins the layouts of formats 1 to 8 to the rest of the package.
 
-// staysPlain reports whether a batch is written in the plain layout. Without a compaction, only an empty file
-// becomes a packed one.
-func (f *File) staysPlain(b *Batch) bool {
-	return !f.packed && (!f.empty || b.Header.Format < format.Blocks)
+// layoutFor returns the layout with which a file without content stores a batch of the given format. An empty file is
+// a plain one until then.
+func (f *File) layoutFor(shardFormat uint32) (_ layout.Layout, isPlain bool) {
+	switch {
+	case shardFormat >= format.Runs:
+		return f.newRuns(), false
+	case shardFormat >= format.Blocks:
+		return packed.New(f.db, f.packedOptions()), false
+	}
+	return f.content, true
 }
 
-// runPlain stores the writer's batch in a plain file, and returns the file's new state.
-func (w *writer) runPlain() (*File, error) {
-	w.file.empty = isEmpty(w.Header)
-	return w.run(w.writePlainBuckets, w.writePlainKeys, w.dropGenerations, w.writeHeader)
+func (f *File) packedOptions() packed.Options {
+	return packed.Options{FilterBytes: f.options.CacheBytes, PageCacheBytes: f.options.PageCacheBytes}
 }
 
-func (w *writer) writePlainBuckets() error {
-	for _, b := range codec.Buckets {
-		if b == codec.IdemBucket {
-			continue
+// Outdated reports whether the file holds data in an older layout than that of the given format. Only a compaction
+// can convert it.
+func (f *File) Outdated(shardFormat uint32) bool {
+	switch f.content.(type) {
+	case *plain.File:
+		return !f.empty && shardFormat >= format.Blocks
+	case *packed.File:
+		return shardFormat >= format.Runs
+	}
+	return false
+}
+
+// openPages opens a file so that its pages can be checked. It undoes an unfinished write in place.
+func (c *checked) openPages(f io.ReaderAt) (pages *boltcheck.File, err error) {
+	pages, rewound, err := inplace.OpenPages(f, c.length)
+	if rewound {
+		c.rewound = pages
+	}
+	return pages, err
+}
+
+// checkFormer checks a file that does not hold runs, apart from its list of free pages.
+func (c *checked) checkFormer(pages *boltcheck.File) (err error) {
+	if _, ok := c.takeEntry(packed.MarkerKey); !ok {
+		c.verified, c.isPlain = true, true
+		filters, err := plain.Verify(pages, c.length, c.meta, &c.recount)
+		c.open = func(f *File) layout.Layout { return plain.Open(f.db, c.meta, filters) }
+		return err
+	}
+	c.open = func(f *File) layout.Layout { return packed.Open(f.db, c.meta, f.packedOptions()) }
+	if !c.verified {
+		return packed.CheckBranches(pages)
+	}
+	return packed.Verify(pages, c.meta, &c.recount)
+}
+
+// copyPages copies a file of a former layout byte by byte.
+func copyPages(from *image, to *os.File) error {
+	const syncBytes = 16 << 20
+	buf := make([]byte, min(from.size, 1<<20))
+	for at := int64(0); at < from.size; at += int64(len(buf)) {
+		buf = buf[:min(int64(len(buf)), from.size-at)]
+		if _, err := from.ReadAt(buf, at); err != nil {
+			return from.explain(&CorruptionError{Path: from.path, What: "cannot be read", Err: err})
 		}
-		if err := w.writePlain(b, func(to *boltcheck.Bucket, key string, value []byte) error {
-			if b == codec.OutboxBucket {
-				to.SetFill(ascendingFill)
-			}
-			if value == nil {
-				return to.Delete([]byte(key))
-			}
-			return to.Put([]byte(key), value)
-		}); err != nil {
+		if _, err := to.WriteAt(buf, at); err != nil {
 			return err
+		}
+		if at > 0 && at%syncBytes == 0 {
+			if err := system.SyncAndEvict(to); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-// writePlain calls put for each change to a bucket, in as many transactions as necessary.
-func (w *writer) writePlain(b codec.Bucket, put func(to *boltcheck.Bucket, key string, value []byte) error) error {
-	limit := w.maxDirty()
-	return w.inSteps(b, func(to *boltcheck.Bucket, change *block.Changes) (bool, error) {
-		for {
-			if err := put(to, change.Key(), change.Value().Value); err != nil {
-				return false, err
-			}
-			if more := change.Next(); !more || to.DirtyBytes() >= limit {
-				return more, nil
-			}
-		}
-	})
-}
-
-// writePlainKeys writes the new idempotency keys, and the headers of their generations.
-func (w *writer) writePlainKeys() error {
-	var parent, to *boltcheck.Bucket // this transaction's IdemBucket, and its sub-bucket for one key generation
-	current := ""
-	return w.writePlain(codec.IdemBucket, func(idem *boltcheck.Bucket, key string, value []byte) (err error) {
-		generation, n := key[:codec.NumberSize], codec.ReadNumber(key)
-		if n <= w.Header.ExpiredGeneration {
-			return nil // the key has expired before its flush
-		}
-		if generation != current || idem != parent {
-			current, parent = generation, idem
-			if err = putSummed(w.root, generationKey(n), w.Generations[n]); err == nil {
-				to, err = idem.Writable([]byte(generation))
-			}
-			if err != nil {
-				return err
-			}
-		}
-		return to.Put([]byte(key[codec.NumberSize:]), value)
-	})
-}
-
-// plainValue looks a key up in a plain file.
-func (v *View) plainValue(b codec.Bucket, key []byte) []byte {
-	if b == codec.IdemBucket {
-		return v.idem().Bucket(key[:codec.NumberSize]).Get(key[codec.NumberSize:])
-	}
-	return v.bucket(b).Get(key)
-}
-
-// Before format 5, and in a plain file of any format, a write deletes expired keys and old values itself.
-
-// leavesGarbage reports whether writes to a file of the given layout and format leave that work to Sweep instead.
-func leavesGarbage(packed bool, f uint32) bool { return packed && f >= format.Chunks }
-
-// sweeps reports whether writes to the file leave expired keys and old values for Sweep to delete.
-func (f *File) sweeps() bool { return leavesGarbage(f.packed, f.format) }
-
-// PrepareExpiry loads into the page cache the key generations that the next write will delete: those up to
-// and including the given number. The caller thus waits for the disk before the write begins, and not during
-// it. PrepareExpiry does nothing if the file's format leaves the deletion to Sweep.
+// PrepareExpiry calls [inplace.Layout.PrepareExpiry], if the file has such a layout.
 func (f *File) PrepareExpiry(expired uint64) {
-	if f.sweeps() || f.empty || expired <= f.expired {
-		return
+	if content, ok := f.content.(inplace.Layout); ok && !f.empty {
+		content.PrepareExpiry(expired)
 	}
-	v := NewView(f, nil, nil)
-	defer v.Close()
-	idem := v.idem()
-	for _, name := range expiredGenerations(v.root, expired) {
-		idem.Bucket(name).ReadAll()
+}
+
+// OutgrowsMap reports whether a packed file has grown enough that it should be reopened with a larger memory
+// map. Otherwise, once the file fills the map, bbolt would remap it for each further GiB. Each remap blocks
+// Apply until every long-running read (see [Scan]) has ended.
+func (f *File) OutgrowsMap() bool {
+	_, isPacked := f.content.(*packed.File)
+	return isPacked && mapFor(f.path) > 2*f.MapSize
+}
+
+// RewrittenBytes returns how much of a packed file may have been rewritten since it was opened. bbolt remembers
+// each such page in about 24 bytes of heap, until the file is reopened.
+func (f *File) RewrittenBytes() int64 {
+	if content, ok := f.content.(*packed.File); ok {
+		return content.Rewritten
+	}
+	return 0
+}
+
+// HasReaders reports whether a view of a packed file is open. It closes the idle ones first.
+func (f *File) HasReaders() bool {
+	f.views.drain()
+	return f.db.Bolt.Stats().OpenTxN > 0
+}
+
+// Reopen closes a packed file and opens it with a memory map that fits its size. The caller must ensure that
+// nothing reads the file meanwhile.
+func (f *File) Reopen() (*File, error) {
+	content, ok := f.content.(inplace.Layout)
+	if !ok {
+		return f, nil
+	}
+	if err := f.Close(); err != nil {
+		return nil, err
+	}
+	next, err := openBolt(f.path, f.options, noCheck)
+	if err != nil {
+		return nil, err
+	}
+	next.cache = f.cache
+	next.content = content.Reopened(next.db)
+	return next, nil
+}
+
+// KeyIndex returns the index of a key generation if the file is packed and has such keys, or else nil. A cursor does
+// not see those keys. [View.ReadOutcomes] and [View.PackedKeysOf] do.
+func (f *File) KeyIndex(generation uint64) *keyindex.Index {
+	if content, ok := f.content.(*packed.File); ok {
+		return content.Index(generation)
+	}
+	return nil
+}
+
+// Packed reports whether the file has the layout of formats 4 to 8.
+func (f *File) Packed() bool {
+	_, ok := f.content.(*packed.File)
+	return ok
+}
+
+// PackedKeysOf visits one entity's KeyRecords in one key generation of a packed file. It returns false if the
+// visitor has stopped the iteration.
+func (v *View) PackedKeysOf(generation uint64, name []byte, visit func(record []byte) bool) bool {
+	r, ok := v.reader.(*packed.Reader)
+	return !ok || r.KeysOf(generation, name, visit)
+}
+
+// ReadOutcomes visits the idempotency keys, with their outcomes, in the nth block of a key generation of a packed file.
+func (v *View) ReadOutcomes(generation uint64, n uint32, visit keyindex.Visitor) {
+	if r, ok := v.reader.(*packed.Reader); ok {
+		r.ReadOutcomes(generation, n, visit)
 	}
 }

@@ -7,11 +7,12 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"writ/persistence/internal/block"
+	"writ/internal/base/platform/system"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/indexstats"
-	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/layout"
+	"writ/persistence/internal/table"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -45,21 +46,27 @@ func (want *Identity) mismatch(header *recordv1.ShardMeta) string {
 	return ""
 }
 
-// Options configure [Open].
+// Options configure [Open]. [Verify] uses only the first two.
 type Options struct {
 	// Identity, if it is not nil, is compared with the file's header.
 	Identity *Identity
-	// QuickOpen is the file size at or above which a packed file is opened without a full check. With 0,
+	// QuickOpen is the file size at or above which a file with checksums is opened without a full check. With 0,
 	// every file is checked in full.
 	QuickOpen int64
-	// FilterBytes returns the memory limit for the filters that speed up lookups of idempotency keys.
-	FilterBytes func() int64
+	// CacheBytes returns the memory limit for filters, indexes and cached blocks.
+	CacheBytes func() int64
+	// PageCacheBytes returns the file size above which new idempotency keys are dropped from the page cache.
+	PageCacheBytes func() int64
+	// ExtentBytes is the size of a full table (see lsm.SizesFor).
+	ExtentBytes int
+	// Disk returns the reader for an open file.
+	Disk func(*os.File) layout.Disk
 }
 
 // Summary is the part of a shard's data that a store keeps in memory at all times.
 type Summary struct {
 	Header      *recordv1.ShardMeta
-	Generations keyindex.Generations
+	Generations layout.Generations
 	Stats       indexstats.Table
 }
 
@@ -74,8 +81,8 @@ type Opened struct {
 // Open locks a file, checks it, undoes an unfinished write, and opens the file for writing. If the file
 // itself is at fault, the error is a *CorruptionError or a *format.NewerError.
 func Open(path string, options Options) (*Opened, error) {
-	var c *checker
-	file, err := openBolt(path, func(f *os.File) (err error) {
+	var c *checked
+	file, err := openBolt(path, options, func(f *os.File) (err error) {
 		if c, err = checkFile(f, path, options); err == nil && c.rewound != nil {
 			err = c.rewound.StoreRewind(f)
 		}
@@ -84,47 +91,58 @@ func Open(path string, options Options) (*Opened, error) {
 	if err != nil {
 		return nil, err
 	}
-	file.packed, file.empty = c.packed, !c.packed && isEmpty(c.Header)
-	file.format, file.expired = c.Header.Format, c.Header.ExpiredGeneration
-	file.keys = keyindex.NewSet(options.FilterBytes)
-	if c.packed {
-		err = Guard(path, func() error { return file.db.View(func(tx *bolt.Tx) error { return file.load(boltcheck.Root(tx), c) }) })
-	}
-	if err != nil {
+	file.db.Bolt.NoFreelistSync = c.isPlain
+	file.cache = table.NewCache(options.CacheBytes)
+	file.empty = c.isPlain && isEmpty(c.meta.Header)
+	opened := &Opened{file, Summary{c.meta.Header, c.meta.Summaries(), c.recount.Stats}, c.verified}
+	if err := Guard(path, func() error {
+		file.content = c.open(file)
+		file.loadStats(&opened.Summary.Stats)
+		return nil
+	}); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	return &Opened{file, c.Summary, c.verified}, nil
+	return opened, nil
 }
 
-// load reads the key indexes and the statistics of a packed file.
-func (f *File) load(root *boltcheck.Bucket, c *checker) error {
-	for _, g := range c.Generations {
-		f.keys.Load(bucketIn(root, codec.IdemBucket), g.Number, c.generationHeaders[g.Number])
+func (f *File) loadStats(stats *indexstats.Table) {
+	v := NewView(f, nil, nil)
+	defer v.Close()
+	c := v.Cursor(codec.MetaBucket, "")
+	for ok := c.First(); ok; ok = c.Next() {
+		codec.Must(stats.Load([]byte(c.Key()), c.Value()))
 	}
-	f.garbage = block.HasGarbage(root) || len(expiredGenerations(root, f.expired)) > 0
-	var stats block.Cursor
-	stats.Reset(root.Bucket([]byte(statsName)), statsSeed)
-	for key, value := stats.First(); key != nil; key, value = stats.Next() {
-		codec.Must(c.Stats.Load(key, value))
-	}
-	return nil
 }
 
-// Verify makes a full check of a file that is not open, and returns its header.
-func Verify(path string, want *Identity) (*recordv1.ShardMeta, error) {
+// uncached reads a file without leaving it in the page cache.
+type uncached struct{ file *os.File }
+
+func (u uncached) ReadAt(b []byte, at int64) (int, error) { return system.ReadUncached(u.file, b, at) }
+
+// checkFile checks a file that bbolt has not opened.
+func checkFile(f *os.File, path string, options Options) (*checked, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	return check(source{
+		path: path, length: info.Size(), pages: uncached{f},
+		quick: options.QuickOpen > 0 && info.Size() >= options.QuickOpen, verifyRuns: verifyFrom(system.NewDisk(f)),
+	}, options.Identity)
+}
+
+// Verify checks a file that is not open as [Open] does, and returns its header.
+func Verify(path string, options Options) (*recordv1.ShardMeta, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	c, err := checkFile(f, path, Options{Identity: want})
+	c, err := checkFile(f, path, options)
 	if err = errors.Join(err, f.Close()); err != nil {
 		return nil, err
 	}
-	return c.Header, nil
+	return c.meta.Header, nil
 }
-
-// errEnough stops a walk through a file early. It is not a failure.
-var errEnough = errors.New("enough was read")
 
 // Peek reads the header of a file that is not open. It verifies only the header's checksum.
 func Peek(path string) (*recordv1.ShardMeta, error) {
@@ -132,30 +150,39 @@ func Peek(path string) (*recordv1.ShardMeta, error) {
 	if err != nil {
 		return nil, err
 	}
+	c := &checked{meta: layout.NewMeta()}
 	info, err := f.Stat()
-	c := newChecker(0)
 	if err == nil {
+		c.length = info.Size()
 		err = Guard(path, func() error {
-			pages, _, err := openPages(f, info.Size())
-			if err != nil {
-				return err
-			}
-			return pages.Walk(metaName, func(path []string, key, value []byte) error {
-				if c.Header != nil || path[0] != metaName {
-					return errEnough
-				}
-				return c.meta(string(key), value)
-			})
+			_, err := c.readMeta(f)
+			return err
 		})
 	}
-	if errors.Is(err, errEnough) {
-		err = nil
-	}
-	if err == nil && c.Header == nil {
+	if errors.Is(err, errNoHeader) {
 		err = &CorruptionError{Path: path, What: errNoHeader.Error()}
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
 		return nil, err
 	}
-	return c.Header, nil
+	return c.meta.Header, nil
+}
+
+// RewriteHeaders modifies the header and the generation headers of a file that is not open. It passes them to
+// the function "change", and then stores them with valid checksums. Tests use it to make files that a check
+// must refuse.
+func RewriteHeaders(path string, change func(*recordv1.ShardMeta, map[uint64]*recordv1.Generation)) error {
+	db, err := bolt.Open(path, fileMode, nil)
+	if err != nil {
+		return err
+	}
+	err = db.Update(func(tx *bolt.Tx) error {
+		meta := layout.NewMeta()
+		if err := tx.Bucket([]byte(layout.MetaName)).ForEach(meta.Read); err != nil {
+			return err
+		}
+		change(meta.Header, meta.Generations)
+		return meta.PutHeaders(boltcheck.Root(tx))
+	})
+	return errors.Join(err, db.Close())
 }

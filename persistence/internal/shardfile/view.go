@@ -4,12 +4,9 @@ import (
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
-	bolt "go.etcd.io/bbolt"
 
-	"writ/persistence/internal/block"
-	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
-	"writ/persistence/internal/keyindex"
+	"writ/persistence/internal/layout"
 	"writ/persistence/internal/memtable"
 )
 
@@ -19,51 +16,30 @@ import (
 type View struct {
 	active, frozen *memtable.Level
 	file           *File
-	tx             *bolt.Tx
-	root           *boltcheck.Bucket
-	buckets        [codec.BucketCount + 1]*boltcheck.Bucket
-	// The field "read" counts the bytes that the view has read from the file's blocks, and from the chunks in
-	// which large values are stored.
-	read int
-	// key and blocks are reused by every lookup in the file, to avoid allocating new buffers.
-	key    []byte
-	blocks block.Cursor
+	reader         layout.Reader
+	key            []byte // reused by FindKey
 }
 
 // NewView returns a view of a shard file and of the two levels of its overlay: the newest changes, and those
 // being flushed. Either level may be nil. The caller must close the view.
 func NewView(f *File, active, frozen *memtable.Level) *View {
-	return &View{active: active, frozen: frozen, file: f}
+	return &View{active: active, frozen: frozen, file: f, reader: f.content.NewReader()}
 }
 
 // File returns the file that the view reads.
 func (v *View) File() *File { return v.file }
 
-// Close ends the view's read transaction, if it has begun one.
-func (v *View) Close() {
-	if v.tx == nil {
-		return
-	}
-	_ = v.tx.Rollback() // fails only if the transaction has ended
-	v.tx, v.root = nil, nil
-	clear(v.buckets[:])
-}
+// SetMode says how the view gets data that is not in memory. It also resets [View.BytesRead].
+func (v *View) SetMode(mode layout.Mode) { v.reader.Reset(mode) }
 
-// open begins the read transaction, which pins the file's pages until Close.
-func (v *View) open() {
-	if v.tx != nil {
-		return
-	}
-	tx, err := v.file.db.Begin(false)
-	codec.Must(err)
-	v.tx = tx
-	v.root = boltcheck.Root(tx)
-}
+// Close releases what the view holds in the file.
+func (v *View) Close() { v.reader.Close() }
 
-// Pin begins the view's read transaction at once, so that later writes to the file do not affect it.
+// Pin keeps later writes to the file from affecting the view. Without it, the view must be closed before the readers
+// get the next File.
 func (v *View) Pin() error {
 	err := Guard(v.file.path, func() error {
-		v.open()
+		v.reader.Pin()
 		return nil
 	})
 	if err != nil {
@@ -72,24 +48,8 @@ func (v *View) Pin() error {
 	return err
 }
 
-// BytesRead returns how many bytes the view has read from a packed file, including the chunks of large values.
-func (v *View) BytesRead() int { return v.read }
-
-// bucket returns a bucket of the file, and begins the read transaction if necessary.
-func (v *View) bucket(b codec.Bucket) *boltcheck.Bucket {
-	if v.buckets[b] == nil {
-		v.open()
-		v.buckets[b] = bucketIn(v.root, b)
-		// A missing bucket means corruption, with one exception. In a plain file (before format 4), the
-		// buckets from TablesBucket on do not exist until something is written to them.
-		if v.buckets[b] == nil && (v.file.packed || b < codec.TablesBucket) {
-			panic(block.ErrMissing)
-		}
-	}
-	return v.buckets[b]
-}
-
-func (v *View) idem() *boltcheck.Bucket { return v.bucket(codec.IdemBucket) }
+// BytesRead returns how many bytes the view has read from the file, including large values.
+func (v *View) BytesRead() int { return v.reader.BytesRead() }
 
 // origin says where a lookup found its key.
 type origin uint8
@@ -106,19 +66,20 @@ type Found struct {
 	Value  []byte // nil if the key does not exist or is deleted
 	origin origin
 	item   *memtable.Item // set if a level has the key
-	// chunked is true if the file stores the value in chunks. The field "hash" is set only in that case, and
-	// holds the hash of the key-value pair.
-	chunked bool
-	hash    uint64
+	// large is set if the file stores the value apart from its key.
+	large layout.Value
 }
 
 // Exists reports whether the key has a value.
 func (f Found) Exists() bool { return f.Value != nil }
 
+// InFile reports whether the value was found in the file.
+func (f Found) InFile() bool { return f.origin == inFile }
+
 // Size returns the size of the value that Probe has found.
 func (f Found) Size() int64 {
-	if f.chunked {
-		return block.ParseReference(f.Value).Size()
+	if f.large.LargeSize > 0 {
+		return f.large.LargeSize
 	}
 	return int64(len(f.Value))
 }
@@ -131,8 +92,8 @@ func (f Found) Hash(d *xxhash.Digest, b codec.Bucket, key string) uint64 {
 		return 0
 	case f.item != nil:
 		return f.item.Hash
-	case f.chunked:
-		return f.hash
+	case f.large.LargeSize > 0:
+		return f.large.Hash
 	}
 	return codec.PairHash(d, b, key, f.Value)
 }
@@ -142,13 +103,13 @@ func (v *View) Get(b codec.Bucket, key string) Found { return v.Load(v.Probe(b, 
 
 // Load completes a result of Probe with its value.
 func (v *View) Load(f Found) Found {
-	if f.chunked {
-		f.Value = v.load(f.Value)
+	if f.large.LargeSize > 0 {
+		f.Value = v.reader.Load(f.large, 0, f.large.LargeSize)
 	}
 	return f
 }
 
-// Probe is like Get, but does not load a large value, which is stored separately in chunks. It is for callers
+// Probe is like Get, but does not load a large value, which is stored separately. It is for callers
 // that only overwrite or delete the key. They must not use the result's Value field.
 func (v *View) Probe(b codec.Bucket, key string) Found {
 	if f, ok := v.fromLevels(b, key); ok {
@@ -161,10 +122,17 @@ func (v *View) Probe(b codec.Bucket, key string) Found {
 // for [View.Recall].
 func (v *View) Prepare(b codec.Bucket, key string) Found {
 	f := v.Probe(b, key)
-	if f.item == nil && !f.chunked {
+	if f.item == nil && f.large.LargeSize == 0 {
 		v.active.Remember(b, key, f.Value)
 	}
 	return f
+}
+
+// Fetch makes sure that Apply can look a key up without waiting for the disk. It does not load a large value.
+func (v *View) Fetch(b codec.Bucket, key string) {
+	if !v.active.Knows(b, key) {
+		v.Prepare(b, key)
+	}
 }
 
 // Recall is like Get, but does not read the file if [View.Prepare] has just done so. Only the state machine may
@@ -174,7 +142,7 @@ func (v *View) Recall(b codec.Bucket, key string) Found {
 		return f
 	}
 	if value, ok := v.active.Recall(b, key); ok {
-		return foundInFile(value)
+		return foundInFile(layout.Value{Bytes: value})
 	}
 	return v.Load(v.fromFile(b, key))
 }
@@ -189,48 +157,32 @@ func (v *View) fromLevels(b codec.Bucket, key string) (Found, bool) {
 	return Found{}, false
 }
 
-// foundInFile returns the result of a lookup in the file. The value is nil if the key does not exist.
-func foundInFile(value []byte) Found {
-	if value == nil {
+// foundInFile returns the result of a lookup in the file.
+func foundInFile(value layout.Value) Found {
+	switch {
+	case value.Bytes == nil:
 		return Found{}
+	case value.LargeSize > 0:
+		return Found{Value: value.Bytes, origin: inFile, large: value}
 	}
-	return Found{Value: value, origin: inFile}
+	return Found{Value: value.Bytes, origin: inFile}
 }
 
 func (v *View) fromFile(b codec.Bucket, key string) Found {
-	v.key = append(v.key[:0], key...)
-	switch {
-	case v.file.empty:
+	if v.file.empty {
 		return Found{}
-	case !v.file.packed:
-		return foundInFile(v.plainValue(b, v.key))
 	}
-	c := &v.blocks
-	c.Reset(v.bucket(b), uint32(b))
-	value := c.Get(v.key)
-	v.read += c.TakeBytesRead()
-	if value == nil || !c.Chunked() {
-		return foundInFile(value)
-	}
-	return Found{Value: value, origin: inFile, chunked: true, hash: block.ParseReference(value).Hash}
-}
-
-// load reads the value that an encoded block.Reference refers to.
-func (v *View) load(reference []byte) []byte {
-	value := block.ParseReference(reference).Load(v.root.Bucket([]byte(block.ChunksName)))
-	v.read += len(value)
-	return value
+	return foundInFile(v.reader.Get(b, key))
 }
 
 // EntityHead returns the entity record that Probe has found, with only the first bytes of its state. Its cost
 // does not depend on the size of the state.
 func (v *View) EntityHead(f Found) codec.Entity {
 	record, err := codec.ParseEntityHead(int(f.Size()), func(from, to int) []byte {
-		if !f.chunked {
+		if f.large.LargeSize == 0 {
 			return f.Value[from:to]
 		}
-		v.read += to - from
-		return block.ParseReference(f.Value).LoadPart(v.root.Bucket([]byte(block.ChunksName)), uint64(from), uint64(to))
+		return v.reader.Load(f.large, int64(from), int64(to))
 	})
 	codec.Must(err)
 	return record
@@ -240,8 +192,9 @@ func (v *View) EntityHead(f Found) codec.Entity {
 // Probe for the key, or the zero value if the caller knows that the key does not exist.
 func (v *View) Put(b codec.Bucket, key string, value []byte, hash uint64, old Found) {
 	if b == codec.TablesBucket && !old.Exists() {
-		v.active.CutGap(key)
+		v.active.TableGaps.Cut(key)
 	}
+	v.countReplaced(b, key, old)
 	if old.origin == inActive {
 		v.active.Change(b, key, old.item, value, hash)
 		return
@@ -258,6 +211,7 @@ func (v *View) Put(b codec.Bucket, key string, value []byte, hash uint64, old Fo
 // Delete deletes an existing key. The deletion is recorded in the overlay until it is flushed. The parameter
 // "old" must be the result of Get or Probe for that key.
 func (v *View) Delete(b codec.Bucket, key string, old Found) {
+	v.countReplaced(b, key, old)
 	switch {
 	case old.origin != inActive:
 		v.active.Put(b, key, memtable.Item{})
@@ -265,6 +219,13 @@ func (v *View) Delete(b codec.Bucket, key string, old Found) {
 		v.active.Forget(b, key)
 	default:
 		v.active.Change(b, key, old.item, nil, 0)
+	}
+}
+
+// countReplaced notes that a write makes an older pair obsolete. The file learns from that when a merge pays.
+func (v *View) countReplaced(b codec.Bucket, key string, old Found) {
+	if old.Exists() && old.origin != inActive {
+		v.active.Replaced[b] += int64(len(key)) + old.Size()
 	}
 }
 
@@ -276,19 +237,14 @@ func (v *View) NoteGap(entity, key string) {
 		end = c.Key()
 	}
 	if key < end {
-		v.active.AddGap(key, end)
+		v.active.TableGaps.Add(key, end)
 	}
 }
 
 // FindKey searches the given key generations for an idempotency key, and returns its encoded KeyRecord or nil.
-func (v *View) FindKey(live keyindex.Generations, tuple []byte) []byte {
-	switch {
-	case len(live) == 0:
+func (v *View) FindKey(live layout.Generations, tuple []byte) []byte {
+	if len(live) == 0 {
 		return nil
-	case !v.file.packed:
-		return live.FindByBloom(tuple, func(n uint64) []byte {
-			return v.Get(codec.IdemBucket, codec.IdemKey(n, tuple)).Value
-		})
 	}
 	for _, l := range [...]*memtable.Level{v.active, v.frozen} {
 		for _, n := range l.Generations() {
@@ -301,25 +257,25 @@ func (v *View) FindKey(live keyindex.Generations, tuple []byte) []byte {
 			}
 		}
 	}
-	return v.file.keys.Find(v.idem, live[0].Number, tuple)
+	if v.file.empty || v.active.Knows(codec.IdemBucket, codec.Borrow(tuple)) {
+		return nil
+	}
+	return v.reader.FindKey(live[0].Number, tuple)
 }
 
-// StoredKeysOf visits one entity's KeyRecords in one key generation of a packed file. It returns false if the
-// visitor has stopped the iteration.
-func (v *View) StoredKeysOf(generation uint64, name []byte, visit func(record []byte) bool) bool {
-	x := v.file.keys.Index(generation)
-	return x == nil || x.KeysOf(v.idem(), name, visit)
+// PrepareKey is like FindKey, for a key that a record is about to store. It remembers if the key is new, so that Apply
+// need not test all filters again.
+func (v *View) PrepareKey(live layout.Generations, tuple []byte) []byte {
+	record := v.FindKey(live, tuple)
+	if record == nil {
+		v.active.Remember(codec.IdemBucket, codec.Borrow(tuple), nil)
+	}
+	return record
 }
 
-// ReadOutcomes visits the idempotency keys, with their outcomes, in the nth block of a key generation. The
-// parameter x is that generation's key index. The file must be packed.
-func (v *View) ReadOutcomes(x *keyindex.Index, n uint32, visit keyindex.Visitor) {
-	x.ReadBlock(v.idem(), n, visit)
-}
-
-// viewPool lets short reads reuse views. An idle view keeps its bbolt transaction, buckets and cursors open,
-// because opening them costs more than a lookup. Each File value has its own pool. Drain the pool before
-// writing or closing the file, because either operation can wait for all open transactions to end.
+// viewPool lets short reads reuse views, with their buffers. In a former layout, an idle view also keeps its bbolt
+// transaction open. Each File value has its own pool. Drain the pool before writing or closing the file, because either
+// operation can wait for all open transactions to end.
 type viewPool struct {
 	mu      sync.Mutex
 	idle    []*View
@@ -332,7 +288,7 @@ const maxIdleViews = 8
 
 // Borrow returns a view from the file's pool. The caller must release it before the store replaces f with a
 // newer File.
-func (f *File) Borrow(active, frozen *memtable.Level) (v *View) {
+func (f *File) Borrow(active, frozen *memtable.Level, mode layout.Mode) (v *View) {
 	p := f.views
 	p.mu.Lock()
 	if last := len(p.idle) - 1; last >= 0 {
@@ -340,16 +296,17 @@ func (f *File) Borrow(active, frozen *memtable.Level) (v *View) {
 	}
 	p.mu.Unlock()
 	if v == nil {
-		v = &View{}
+		v = NewView(f, nil, nil)
 	}
-	v.active, v.frozen, v.file, v.read = active, frozen, f, 0
+	v.active, v.frozen = active, frozen
+	v.SetMode(mode)
 	return v
 }
 
 // Release returns a borrowed view to its pool.
 func (v *View) Release() {
 	p := v.file.views
-	v.active, v.frozen, v.file = nil, nil, nil // an idle view must not keep the flushed overlay in memory
+	v.active, v.frozen = nil, nil // an idle view must not keep the flushed overlay in memory
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	keep := len(p.idle) < maxIdleViews
@@ -361,8 +318,7 @@ func (v *View) Release() {
 	}
 }
 
-// drain ends the read transactions of the idle views. A borrowed view's transaction ends when that view is
-// released.
+// drain closes the idle views. A borrowed view is closed when it is released.
 func (p *viewPool) drain() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -25,3 +25,25 @@ func CoalesceTimers() error { return nil }
 
 // SyncAndEvict makes a file durable.
 func SyncAndEvict(f *os.File) error { return f.Sync() }
+
+// Disk reads a file by offset. There is no portable way to tell or control what is cached, so all of its reads are
+// ordinary ones.
+type Disk struct{ file *os.File }
+
+// NewDisk returns a Disk for an open file.
+func NewDisk(f *os.File) *Disk { return &Disk{f} }
+
+// ReadCached fills b, and reports whether it could.
+func (d *Disk) ReadCached(b []byte, at int64) bool { return d.Read(b, at) == nil }
+
+// Read fills b.
+func (d *Disk) Read(b []byte, at int64) error {
+	_, err := d.file.ReadAt(b, at)
+	return err
+}
+
+// ReadUncached fills b.
+func (d *Disk) ReadUncached(b []byte, at int64) error { return d.Read(b, at) }
+
+// Evict does nothing.
+func (*Disk) Evict(int64, int64) {}

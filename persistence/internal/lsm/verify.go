@@ -1,0 +1,104 @@
+package lsm
+
+import (
+	"errors"
+
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/extent"
+	"writ/persistence/internal/layout"
+	"writ/persistence/internal/table"
+)
+
+// verifier reads all extents of a file. It reads each table whole, and once.
+type verifier struct {
+	*Catalog
+	reader  table.Reader
+	recount *layout.Recount
+	// used holds the bytes of each blob that the entries so far refer to.
+	used map[uint64]int64
+	// copier, unless it is nil, receives each extent that is in use. Its first error ends the verification.
+	copier  *copier
+	copyErr error
+}
+
+// Verify checks every table and every current value of the file, and passes the content to a recount. It bypasses all
+// caches. It panics if the file is corrupt.
+func (c *Catalog) Verify(disk layout.Disk, recount *layout.Recount) {
+	_ = c.verify(disk, recount, nil) // only a copier can fail
+}
+
+func (c *Catalog) verify(disk layout.Disk, recount *layout.Recount, to *copier) error {
+	v := &verifier{Catalog: c, reader: table.Reader{Disk: disk, Mode: layout.Bulk}, recount: recount, used: map[uint64]int64{}, copier: to}
+	for t := range c.version.trees() {
+		if v.tree(t); v.copyErr != nil {
+			return v.copyErr
+		}
+	}
+	c.version.blobs.Scan(func(id uint64, b blob) bool {
+		if v.used[id] != b.used {
+			panic(errors.New("a blob does not match the entries that refer to it"))
+		}
+		size := 0 // its values have been checked
+		if to != nil {
+			size = b.extent.Size
+		}
+		v.read(b.extent, size, b.describe())
+		return v.copyErr == nil
+	})
+	return v.copyErr
+}
+
+// read returns the first bytes of an extent, after checking the head before them.
+func (v *verifier) read(e *extent.Extent, size int, descriptor []byte) []byte {
+	head := extent.HeadSize()
+	b := v.reader.ReadInBulk(e, -head, head+size)
+	codec.Must(e.CheckHead(b[:head], v.pageSize))
+	if v.copier != nil && v.copyErr == nil {
+		v.copyErr = v.copier.add(e, b[head:], descriptor)
+	}
+	return b[head:]
+}
+
+func (v *verifier) tree(t *tree) {
+	m := readAll(t.runs, func(r *run) *runIterator {
+		it := newRunIterator(v.reader.NewCursor(true), r)
+		it.open = func(stored *table.Table) {
+			it.OpenVerified(stored, t.id.group, v.read(stored.Extent, stored.Size, describeTable(stored, r.id)))
+		}
+		return it
+	})
+	for ; m.top != nil && v.copyErr == nil; m.next(v.countReference) {
+		v.countReference(m.top.Entry)
+		v.pair(t.id, m.top.Entry)
+	}
+}
+
+func (v *verifier) countReference(e *table.Entry) {
+	if e.Kind == table.Reference {
+		r := parseReference(e.Value)
+		v.version.blobOf(r)
+		v.used[r.blob] += r.size
+	}
+}
+
+// pair passes the newest entry of a key to the recount.
+func (v *verifier) pair(id treeID, e *table.Entry) {
+	stored := valueOf(e)
+	value := stored.Bytes
+	if e.Kind == table.Tombstone {
+		return
+	}
+	if e.Kind == table.Reference {
+		value = v.version.load(&v.reader, parseReference(e.Value), 0, stored.LargeSize)
+	}
+	var hash uint64
+	if id.bucket == codec.IdemBucket {
+		hash = v.recount.Key(id.generation, e.Key, value)
+	} else {
+		hash = v.recount.Pair(id.bucket, e.Key, value)
+	}
+	// The statistics are not hashed when they are written, and nobody asks for their hashes.
+	if e.Kind == table.Reference && hash != stored.Hash && id.bucket != codec.MetaBucket {
+		panic(errors.New("a large value does not match its hash"))
+	}
+}

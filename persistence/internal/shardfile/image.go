@@ -1,0 +1,160 @@
+package shardfile
+
+import (
+	"cmp"
+	"errors"
+	"os"
+
+	"writ/internal/base/platform/system"
+	"writ/persistence/internal/layout"
+	"writ/persistence/internal/lsm"
+)
+
+// pauseBytes is the number of bytes that an image reads between two pauses. It also limits each read, so that the
+// reads and writes of commands never wait for a long one.
+const pauseBytes = 256 << 10
+
+// image reads a shard file as it was at one moment, without filling the page cache. This works because nothing
+// overwrites the pages that a snapshot holds. The exception is bbolt's two meta pages, so image keeps a copy of those.
+type image struct {
+	*layout.Snapshot
+	layout.Disk
+	path  string
+	raw   *os.File
+	metas []byte
+	size  int64
+	pause func() error
+	read  int
+	// stopped is the error with which the reader was told to end, or nil. It tells that from a read error.
+	stopped error
+}
+
+// image returns the file as it is now. The caller must close it.
+func (s *Scan) image() (*image, error) {
+	snapshot, err := s.file.content.Snapshot()
+	if err != nil {
+		return nil, err
+	}
+	m := &image{Snapshot: snapshot, Disk: s.file.disk, path: s.file.path, raw: s.file.db.Raw, size: snapshot.Tx.Size()}
+	m.metas = make([]byte, 0, 2*s.file.db.Bolt.Info().PageSize)
+	m.pause = s.yield
+	if _, err := snapshot.Tx.WriteTo(m); len(m.metas) < cap(m.metas) {
+		m.Close()
+		return nil, err
+	}
+	return m, nil
+}
+
+var errEnough = errors.New("enough was read")
+
+// Write implements io.Writer to capture bbolt's two meta pages, which Tx.WriteTo writes first. Once it has
+// both, it returns an error so that WriteTo does not copy the rest of the file.
+func (m *image) Write(b []byte) (int, error) {
+	m.metas = append(m.metas, b...)
+	if len(m.metas) == cap(m.metas) {
+		return len(b), errEnough
+	}
+	return len(b), nil
+}
+
+// pace must be called before each read.
+func (m *image) pace(bytes int) error {
+	m.read += bytes
+	if m.read >= pauseBytes && m.stopped == nil {
+		m.read = 0
+		m.stopped = m.pause()
+	}
+	return m.stopped
+}
+
+// ReadAt reads pages of B-trees.
+func (m *image) ReadAt(b []byte, at int64) (int, error) {
+	if err := m.pace(len(b)); err != nil {
+		return 0, err
+	}
+	n, err := system.ReadUncached(m.raw, b, at)
+	if at < int64(len(m.metas)) {
+		copy(b, m.metas[at:])
+	}
+	return n, err
+}
+
+// ReadUncached reads a part of an extent.
+func (m *image) ReadUncached(b []byte, at int64) error {
+	for len(b) > 0 {
+		n := min(len(b), pauseBytes-int(at%pageAlignment))
+		if err := m.pace(n); err != nil {
+			return err
+		}
+		if err := m.Disk.ReadUncached(b[:n], at); err != nil {
+			return err
+		}
+		b, at = b[n:], at+int64(n)
+	}
+	return nil
+}
+
+// pageAlignment is the unit in which disks are read.
+const pageAlignment = 4 << 10
+
+// explain returns the reason why a read of the image has failed.
+func (m *image) explain(err error) error { return cmp.Or(m.stopped, err) }
+
+// check makes a full check of the image. The function is that of source.verifyRuns.
+func (m *image) check(verifyRuns func(*lsm.Catalog, *layout.Meta, *layout.Recount) error) error {
+	_, err := check(source{
+		path: m.path, length: m.size, pages: m,
+		verifyRuns: func(c *lsm.Catalog, meta *layout.Meta, recount *layout.Recount) error {
+			m.EndTx()
+			return verifyRuns(c, meta, recount)
+		},
+	}, nil)
+	return m.explain(err)
+}
+
+// CheckFile checks the whole shard file for corruption, in the state that it has when the call begins. It does not
+// compare the file's header with an expected [Identity], and does not fill the page cache.
+func (s *Scan) CheckFile() error {
+	m, err := s.image()
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	return m.check(verifyFrom(m))
+}
+
+func verifyFrom(disk layout.Disk) func(*lsm.Catalog, *layout.Meta, *layout.Recount) error {
+	return func(c *lsm.Catalog, _ *layout.Meta, recount *layout.Recount) error {
+		c.Verify(disk, recount)
+		return nil
+	}
+}
+
+// CopyFile replaces the content of another file with the shard file's, as of the last flush. The caller must sync the
+// copy. If the result is true, CopyFile has also checked the original, and has left out its free pages.
+func (s *Scan) CopyFile(to *os.File) (verified bool, err error) {
+	m, err := s.image()
+	if err != nil {
+		return false, err
+	}
+	defer m.Close()
+	if err := to.Truncate(0); err != nil { // an earlier attempt may have written to it
+		return false, err
+	}
+	if _, ok := s.file.content.(*lsm.File); !ok {
+		return false, copyPages(m, to)
+	}
+	target, err := openBolt(to.Name(), s.file.options, noCheck)
+	if err != nil {
+		return false, err
+	}
+	target.db.Bolt.NoSync = true
+	var copyErr error
+	err = m.check(func(c *lsm.Catalog, meta *layout.Meta, recount *layout.Recount) error {
+		copyErr = c.Copy(m, recount, target.db.Bolt, meta, func() error { return system.SyncAndEvict(to) })
+		return copyErr
+	})
+	size, _ := target.pages()
+	// bbolt leaves one page after its last one. Without it, any truncation of the copy is noticed.
+	return true, cmp.Or(copyErr, err, target.db.Bolt.Close(), to.Truncate(size))
+}

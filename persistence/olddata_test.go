@@ -1,0 +1,397 @@
+package persistence_test
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
+	"writ/test/virtual"
+)
+
+// These tests count the operations of a store on a volume that caches next to nothing. They never measure time.
+
+// orders is a store of entities with random ids, an index and idempotency keys.
+type orders struct {
+	*docs
+	t      *testing.T
+	volume *volume
+	ids    []string
+}
+
+func newOrders(t *testing.T, change func(*persistence.Config)) *orders {
+	t.Helper()
+	o := &orders{t: t, volume: &volume{}}
+	cfg := config(t).WithDisk(o.volume.wrap)
+	cfg.FilterBytes = func() int64 { return 2 << 20 }
+	if change != nil {
+		change(&cfg)
+	}
+	o.docs = newDocs(t, cfg, newest)
+	return o
+}
+
+func (o *orders) command(id string) *recordv1.Record {
+	r, c := o.commit(ref(id))
+	o.key(c, o.uuid())
+	c.Mutations[0].Value.Data = o.bytes(1000)
+	c.Mutations[0].Indexed = indexedAs(id[24:])
+	return r
+}
+
+// add stores new orders, and flushes after each 1,000.
+func (o *orders) add(n int) {
+	for range n / 50 {
+		var records []*recordv1.Record
+		for range 50 {
+			o.ids = append(o.ids, o.uuid())
+			records = append(records, o.command(o.ids[len(o.ids)-1]))
+		}
+		o.must(records...)
+		if len(o.ids)%1000 == 0 {
+			flush(o.t, o.Store)
+			o.AwaitSweep()
+		}
+	}
+}
+
+func (o *orders) anyID() string { return o.ids[o.random.IntN(len(o.ids))] }
+
+// load makes the reads with which a leader activates an entity and looks up a new key.
+func (o *orders) load(id string) {
+	_, err := o.Entity(ref(id))
+	noError(o.t, err)
+	noError(o.t, o.WaitingLanes(ref(id), func(entity.Ref, *recordv1.Lane) {}))
+	_, err = o.ReplyTimers(ref(id))
+	noError(o.t, err)
+	_, err = o.FirstEntry(ref(id), "a", "z")
+	noError(o.t, err)
+	_, err = o.Key(ref(id), "test.Do", []byte(o.uuid()))
+	noError(o.t, err)
+}
+
+// addBusy stores entities that have a waiting event, a timer and a table.
+func (o *orders) addBusy(n int) {
+	for i := range n {
+		r, c := o.commit(ref(o.uuid()))
+		o.emit(c, ref("all"))
+		c.Mutations = append(c.Mutations,
+			&recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte("t"), Value: payload("timer")},
+			&recordv1.Mutation{Bucket: recordv1.Bucket_TABLES, Subkey: []byte("k"), Value: payload("entry")})
+		o.must(r)
+		if i%1000 == 999 {
+			flush(o.t, o.Store)
+		}
+	}
+	o.AwaitSweep()
+}
+
+func TestDiskOperationsPerCommand(t *testing.T) {
+	t.Parallel()
+	const stored, tries = 24_000, 1000
+	o := newOrders(t, nil)
+	o.addBusy(3000)
+	commitsBefore, bytesBefore := o.FileWrites()
+	reads := o.volume.count(func() { o.add(stored) })
+	commits, bytes := o.FileWrites()
+	// Besides its extents, a commit writes about ten scattered pages and syncs three times.
+	writes := (bytes-bytesBefore)>>18 + 13*int64(commits-commitsBefore)
+	repeat := func(work func()) int64 { return o.volume.count(repeat(tries, work)) }
+	for _, c := range []struct {
+		what       string
+		got, limit float64
+	}{
+		{"operations for a new order, with its merges", float64(reads+writes) / stored, 0.1},
+		{"kB written for a new order", float64(bytes-bytesBefore) / stored / 1000, 5},
+		{"reads to load a new id", float64(repeat(func() { o.load(o.uuid()) })) / tries, 0.02},
+		{"reads to load an old order", float64(repeat(func() { o.load(o.anyID()) })) / tries, 1.05},
+		{"reads to apply an update", float64(repeat(func() { o.must(o.command(o.anyID())) })) / tries, 1.05},
+	} {
+		t.Logf("%s: %.3f", c.what, c.got)
+		if c.got > c.limit {
+			t.Errorf("want at most %v", c.limit)
+		}
+	}
+	total, live := o.FileBytes()
+	if t.Logf("%d of %d kB are live", live>>10, total>>10); total > live+16<<20 {
+		t.Error("the merges have left too much free space")
+	}
+}
+
+func TestFiltersBeyondTheBudget(t *testing.T) {
+	t.Parallel()
+	const budget = 8 << 10
+	o := newOrders(t, func(cfg *persistence.Config) { cfg.FilterBytes = func() int64 { return budget } })
+	o.add(6000)
+	for range 300 {
+		id := o.anyID()
+		if rec, err := o.Entity(ref(id)); err != nil || rec.GetVersion() != o.versions[ref(id)] {
+			t.Fatalf("%s: %v, %v", id, rec, err)
+		}
+	}
+	if used := o.MemoryBytes(); used > 2*budget {
+		t.Errorf("%d bytes are in use, the budget is %d", used, budget)
+	}
+}
+
+// hang makes all reads of the disk wait until the returned function is called. The counter says how many wait.
+func (v *volume) hang() (waiting func() int, release func()) {
+	var mu sync.Mutex
+	count, released := 0, make(chan struct{})
+	v.onRead.Store(new(func() {
+		mu.Lock()
+		count++
+		mu.Unlock()
+		<-released
+	}))
+	return func() int {
+		mu.Lock()
+		defer mu.Unlock()
+		return count
+	}, func() { close(released) }
+}
+
+// Whatever waits for the disk does so without the store's lock, and Apply waits for all its records at once.
+func TestDiskHoldsUpNothingInMemory(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		read     func(*orders)
+		parallel int
+	}{
+		"an entity": {func(o *orders) { _, _ = o.Entity(ref(o.ids[0])) }, 1},
+		"a query": {func(o *orders) {
+			ctx, cancel := context.WithCancel(o.t.Context())
+			defer cancel()
+			_, _, _ = o.PinEntity(ctx, ref(o.ids[0]))
+		}, 1},
+		"an entry": {func(o *orders) {
+			var records []*recordv1.Record
+			for _, id := range o.ids[:20] {
+				records = append(records, o.command(id))
+			}
+			o.must(records...)
+		}, 15},
+		"a replay": {func(o *orders) {
+			o.Prefetch(func(yield func([]byte) bool) {
+				for _, id := range o.ids[:20] {
+					yield(encode(o.t, 0, o.command(id)))
+				}
+			})
+		}, 15},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtual.Test(t, func(t *testing.T) {
+				o := newOrders(t, nil)
+				o.add(2000)
+				hot := o.ids[len(o.ids)-1]
+				o.must(o.command(hot))
+				waiting, release := o.volume.hang()
+				var cold sync.WaitGroup
+				cold.Go(func() { c.read(o) })
+				synctest.Wait()
+				if waiting() < c.parallel || !o.Unlocked() {
+					t.Errorf("%d reads wait for the disk; the store is unlocked: %t", waiting(), o.Unlocked())
+				} else if rec, err := o.Entity(ref(hot)); err != nil || rec.GetVersion() != 2 {
+					t.Errorf("the entity in memory: %v, %v", rec, err)
+				}
+				release()
+				cold.Wait()
+			})
+		})
+	}
+}
+
+func timerAt(tb testing.TB, name string, due int64) *recordv1.Mutation {
+	tb.Helper()
+	data, err := proto.Marshal(&recordv1.Timer{Set: 1, Due: due, Next: due})
+	noError(tb, err)
+	return &recordv1.Mutation{
+		Bucket: recordv1.Bucket_TIMERS, Subkey: []byte(name), Value: &recordv1.Payload{Type: "writ.record.v1.Timer", Data: data},
+	}
+}
+
+// Apply finds everything that it needs in memory, for each kind of record.
+func TestApplyNeverWaitsForTheDisk(t *testing.T) {
+	t.Parallel()
+	o := newOrders(t, func(cfg *persistence.Config) { cfg.ExtentBytes = 64 << 10 })
+	with := func(id string, change func(*recordv1.Commit)) *recordv1.Record {
+		r := o.command(id)
+		change(r.GetCommit())
+		return r
+	}
+	everything := func(c *recordv1.Commit) {
+		c.ExpireAt = 1 + o.random.Int64N(1e9)
+		c.Mutations[0].Indexed = indexedAs(o.uuid())
+		c.Mutations = append(c.Mutations, timerAt(t, "t", 1+o.random.Int64N(1e9)),
+			&recordv1.Mutation{Bucket: recordv1.Bucket_TABLES, Subkey: []byte("k"), Value: payload(o.uuid())})
+		o.emit(c, ref("all"))
+		o.mark(c, ref("source"))
+	}
+	for range 1000 {
+		o.ids = append(o.ids, o.uuid())
+		o.must(with(o.ids[len(o.ids)-1], everything))
+	}
+	flush(t, o.Store)
+	o.AwaitSweep()
+	noError(t, o.Close())
+	o.cfg.QuickOpen = 1
+	for i, c := range []struct {
+		what   string
+		record func(id string) *recordv1.Record
+	}{
+		{"a commit", func(id string) *recordv1.Record { return with(id, everything) }},
+		{"an acknowledgement", func(id string) *recordv1.Record { return o.confirm(ref(id), ref("all"), 1) }},
+		{"a deletion", func(id string) *recordv1.Record {
+			return with(id, func(c *recordv1.Commit) { c.Mutations, c.Tombstone = nil, true })
+		}},
+		{"the deletion of an entry", func(id string) *recordv1.Record { return o.entries(id, map[string][]byte{"k": nil}) }},
+	} {
+		o.reopen()
+		o.volume.onRead.Store(new(func() {
+			if !o.Unlocked() {
+				t.Errorf("%s has read the disk with the lock held", c.what)
+			}
+		}))
+		for _, id := range o.ids[20*i:][:20] {
+			o.must(c.record(id))
+		}
+		o.volume.onRead.Store(nil)
+		noError(t, o.Close())
+	}
+}
+
+// The head of a queue is found at once, however many tombstones lie before it in a large bucket.
+func TestDeletedRecordsDoNotSlowAQueue(t *testing.T) {
+	t.Parallel()
+	const length, popped = 30_000, 3000
+	o := newOrders(t, func(cfg *persistence.Config) { cfg.FilterBytes = func() int64 { return 256 << 10 } })
+	key := func(i int) string { return fmt.Sprintf("q%09d", i) }
+	o.fillTable("queue", length, 50, key)
+	for head := 0; head <= popped; head += 100 {
+		flush(t, o.Store)
+		o.AwaitSweep()
+		e, bytes := o.FirstEntryReads(ref("queue"), "q", "r")
+		if e.Key != key(head) || bytes > 64<<10 {
+			t.Fatalf("after %d deletions, %d bytes were read to find %s", head, bytes, e.Key)
+		}
+		deleted := map[string][]byte{}
+		for i := range 100 {
+			deleted[key(head+i)] = nil
+		}
+		o.must(o.entries("queue", deleted))
+	}
+}
+
+func TestMergesLeaveLargeValuesAlone(t *testing.T) {
+	t.Parallel()
+	const values, size = 200, 100_000
+	o := newOrders(t, nil)
+	for i := range values {
+		o.putState(strconv.Itoa(i), size)
+		for range 20 {
+			o.putState(o.uuid(), 100)
+		}
+		if i%2 == 1 {
+			flush(t, o.Store)
+			o.AwaitSweep()
+		}
+	}
+	commits, written := o.FileWrites()
+	if t.Logf("%d kB in %d commits", written>>10, commits); commits < 105 || written > values*size*3/2 {
+		t.Error("want merges, and each value written about once")
+	}
+}
+
+// Obsolete versions do not count as content, and their space is reused without any further command.
+func TestSpaceOfObsoleteDataIsReused(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{1000, 20_000} {
+		o := newOrders(t, func(cfg *persistence.Config) { cfg.ExtentBytes = 64 << 10 })
+		entities := 2_000_000 / size
+		var content int64
+		for round := range 20 {
+			for i := range entities / 4 {
+				if round >= 4 {
+					i = o.random.IntN(entities)
+				} else {
+					i += round * entities / 4
+				}
+				o.putState(strconv.Itoa(i), size)
+			}
+			flush(t, o.Store)
+			_, live := o.FileBytes()
+			if round == 3 {
+				content = live
+			}
+			if round > 3 && (live > content*12/10 || live < content*8/10) {
+				t.Fatalf("size %d, round %d: %d bytes are live, want about %d", size, round, live, content)
+			}
+			o.AwaitSweep()
+		}
+		if total, _ := o.FileBytes(); total > 2*content {
+			t.Errorf("size %d: the file has %d bytes for a content of %d", size, total, content)
+		}
+	}
+}
+
+// A long read keeps the data that it sees, but not what is written and replaced afterwards.
+func TestLongReadBoundsTheGrowth(t *testing.T) {
+	t.Parallel()
+	o := newOrders(t, func(cfg *persistence.Config) { cfg.ExtentBytes = 64 << 10 })
+	rewrite := func() {
+		o.fillTable("a", 1000, 1000, strconv.Itoa)
+		flush(t, o.Store)
+		o.AwaitMerges()
+	}
+	rewrite()
+	want, err := o.FirstEntry(ref("a"), "5", "6")
+	noError(t, err)
+	reading, end := context.WithCancel(t.Context())
+	defer end()
+	_, pinned, err := o.PinEntity(reading, ref("a"))
+	noError(t, err)
+	for range 20 {
+		rewrite()
+	}
+	if total, _ := o.FileBytes(); total > 5<<20 {
+		t.Errorf("the file has grown to %d bytes", total)
+	}
+	if got, err := pinned.First("5", "6"); err != nil || string(got.Data) != string(want.Data) {
+		t.Errorf("the long read sees other data: %v", err)
+	}
+}
+
+// If merges cannot keep up, flushes wait for them. The unflushed changes then grow, which slows commands down.
+func TestFlushesWaitForMerges(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		slot := make(chan struct{}, 1)
+		slot <- struct{}{}
+		o := newOrders(t, func(cfg *persistence.Config) { cfg.ExtentBytes, cfg.MergeSlot = 4<<10, slot })
+		var flushed sync.WaitGroup
+		for o.UnflushedBytes() == 0 {
+			if o.StateRuns() > 50 {
+				t.Fatal("the runs pile up")
+			}
+			o.putState(o.uuid(), 100)
+			flushed.Go(func() { _ = o.WaitFlushed(t.Context(), math.MaxUint64) })
+			synctest.Wait()
+		}
+		if backlog, _ := o.MergeBacklog(); backlog == 0 {
+			t.Error("no backlog is reported")
+		}
+		<-slot
+		flushed.Wait()
+		o.AwaitSweep()
+		if backlog, _ := o.MergeBacklog(); backlog > 0 || o.StateRuns() > 4 {
+			t.Errorf("%d runs and a backlog of %d bytes are left", o.StateRuns(), backlog)
+		}
+	})
+}
