@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -112,19 +113,26 @@ func (l *Log) Scan(from, to uint64, visit func(consensus.Entry) (more bool)) (ow
 	return own
 }
 
-// Load reads the whole log at startup, and checks it against the state machine's snapshot.
+// Load reads the log at startup, and checks it against the state machine's snapshot.
 func (l *Log) Load(at consensus.Snapshot) (*consensus.Stored, error) {
 	if minIndex := l.number(stableEmptied); at.Index < minIndex {
 		return nil, Quarantinef("the shard file ends at index %d, but a snapshot up to index %d was installed: the newer file is lost", at.Index, minIndex)
 	}
 	stored := &consensus.Stored{Vote: l.vote(), Snapshot: at, Installed: l.Installed(at.Index)}
 	var corrupt error
+	add := func(e consensus.Entry, size int64) {
+		l.sizes.add(e.Index, size)
+		corrupt = cmp.Or(corrupt, stored.Add(e))
+	}
 	if first, last := l.Bounds(); first > 0 {
-		if err := l.Scan(first, last+1, func(e consensus.Entry) bool {
-			l.sizes.add(e.Index, int64(entrySize(e)))
-			corrupt = stored.Add(e)
-			return corrupt == nil
-		}); err != nil {
+		next, err := l.skim(first, min(at.Index, last), add)
+		if err == nil {
+			err = l.Scan(next, last+1, func(e consensus.Entry) bool {
+				add(e, int64(entrySize(e)))
+				return corrupt == nil
+			})
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -136,6 +144,45 @@ func (l *Log) Load(at consensus.Snapshot) (*consensus.Stored, error) {
 		l.Reset(at.Index)
 	}
 	return stored, nil
+}
+
+// minSkimmed is the size from which Load does not read all the entries that the snapshot contains.
+const minSkimmed = 1 << 20
+
+// skim passes the indexes and terms of the entries in [from, to) to add, and returns the first entry that it has not
+// passed. Raft needs no more of entries that the snapshot contains, and reading their data for every shard would
+// make a large node slow to start. Terms never fall, so a binary search finds where each one ends.
+func (l *Log) skim(from, to uint64, add func(e consensus.Entry, size int64)) (uint64, error) {
+	if from >= to {
+		return from, nil
+	}
+	var bytes uint64
+	l.node.must("measure log", func() (err error) {
+		bytes, err = l.node.db.EstimateDiskUsage(l.key.log(from), l.key.log(to))
+		return err
+	})
+	if bytes < minSkimmed {
+		return from, nil
+	}
+	var err error
+	termOf := func(index uint64) (term uint64) {
+		err = cmp.Or(err, l.Scan(index, index+1, func(e consensus.Entry) bool {
+			term = e.Term
+			return false
+		}))
+		return term
+	}
+	size := int64(bytes / (to - from))
+	for from < to && err == nil {
+		term, end := termOf(from), to
+		if termOf(to-1) != term {
+			end = from + uint64(sort.Search(int(to-from), func(i int) bool { return termOf(from+uint64(i)) != term }))
+		}
+		for ; from < end; from++ {
+			add(consensus.Entry{Index: from, Term: term, Kind: consensus.KindEmpty}, size)
+		}
+	}
+	return from, err
 }
 
 // Read returns the entries in [from, to), and stops early once they reach the given size.
