@@ -32,12 +32,12 @@ func countersOf(dir string) (c Counters, _ error) {
 func parseCounters(device, text string) (Counters, error) {
 	const sectorBytes = 512
 	var unused, sectorsRead, sectorsWritten uint64
-	var busyMS, queuedMS time.Duration
+	var busyMS, queuedMS int64
 	c := Counters{Device: device}
 	_, err := fmt.Sscan(text, &c.Reads, &unused, &sectorsRead, &unused, &c.Writes, &unused, &sectorsWritten, &unused, &unused, &busyMS, &queuedMS)
 	c.BytesRead = sectorsRead * sectorBytes
 	c.BytesWritten = sectorsWritten * sectorBytes
-	c.Busy = busyMS * time.Millisecond
-	c.Queued = queuedMS * time.Millisecond
+	c.Busy = time.Duration(busyMS) * time.Millisecond
+	c.Queued = time.Duration(queuedMS) * time.Millisecond
 	return c, err
 }
