@@ -47,6 +47,13 @@ func (o *overlay) changeProduct() {
 	o.prepend(heap+"/budget.go", "(b *Budget) essential", "if share == workShare && workBytes > 0 { return workBytes }")
 	o.declare("cmd/node/node", "func (n *Node) ReservedBytes() int64 { return n.local.WorkBytes() }")
 
+	// The kernel's page cache differs from run to run, so the seed decides which reads miss it.
+	const system = "internal/base/platform/system"
+	o.declare(system, "import \"math/rand/v2\"\nfunc drawMiss() bool { return rand.N(32) == 0 }")
+	o.prepend(system+"/disk_linux.go", "(d *Disk) ReadCached", "if true { return !drawMiss() && d.Read(b, at) == nil }")
+	o.prepend(system+"/disk_linux.go", "(d *Disk) ReadUncached", "if true { return d.Read(b, at) }")
+	o.prepend(system+"/disk_linux.go", "pread", "if true { return unix.Pread(int(fd), b, at) }")
+
 	const fault = "internal/base/fault"
 	o.declare(fault, "//go:linkname atPoint writ/test/combined.atPoint\nvar atPoint func(Name) error")
 	o.replace(fault+"/off.go", `^func Point\(Name\) error \{ return nil \}$`, "func Point(name Name) error { return atPoint(name) }")
