@@ -126,6 +126,32 @@ func TestDiskOperationsPerCommand(t *testing.T) {
 	}
 }
 
+func TestAuditReadsInLargeSteps(t *testing.T) {
+	t.Parallel()
+	const entities = 4000
+	o := newOrders(t, nil)
+	for i := range entities {
+		r, c := o.commit(ref(o.uuid()))
+		o.emit(c, ref("all"))
+		c.Mutations[0].Value.Data = o.bytes(1000)
+		c.Mutations = append(c.Mutations, timerAt(t, "t", 1+o.random.Int64N(1e18)))
+		o.must(r)
+		if i%1000 == 999 {
+			flush(t, o.Store)
+		}
+	}
+	o.AwaitSweep()
+	reads := o.volume.count(func() {
+		report, err := o.Audit(t.Context())
+		if err != nil || len(report.Findings) > 0 || report.Pending != entities {
+			t.Errorf("%+v, %v", report, err)
+		}
+	})
+	if t.Logf("%d reads", reads); reads > entities/20 {
+		t.Errorf("the audit of %d entities with a lane and a timer reads too often", entities)
+	}
+}
+
 func TestFiltersBeyondTheBudget(t *testing.T) {
 	t.Parallel()
 	const budget = 8 << 10

@@ -65,8 +65,7 @@ type auditor struct {
 	indexed  uint64 // expected hash of the indexes bucket
 	due      uint64 // expected hash of the purge queue, computed from the entities' due times
 	epochs   uint64 // highest epoch of an applied mark
-	source   entity.Ref
-	sourceN  uint64 // number of events in the lanes of a.source, the current emitter
+	balance  uint64 // the weighted events of all entities, less those of their lanes (see auditor.emitters)
 	omitted  int    // findings beyond the limit
 
 	repliesCounted, replyTimers uint64
@@ -88,7 +87,7 @@ func Run(scan *shardfile.Scan) (*Report, error) {
 
 func (a *auditor) count() error {
 	for _, part := range []func() error{
-		a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers, a.replies, a.tables, a.indexes, a.purges,
+		a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers, a.replies, a.tables, a.indexes, a.purges, a.emitters,
 	} {
 		if err := part(); err != nil {
 			return err
@@ -133,6 +132,7 @@ func (a *auditor) entities() error {
 		if v.Due != 0 {
 			a.due += codec.PairHash(a.digest, codec.PurgeBucket, codec.PurgeDueKey(v.Due, key), []byte(codec.Present))
 		}
+		a.balance += weight(key) * (v.Sequence - v.Retired)
 		a.repliesCounted += v.Replies
 		a.Entities++
 		a.Effects += v.Decided
@@ -201,7 +201,7 @@ func (a *auditor) lanes() error {
 		if lane.Closing && !a.Get(codec.PurgeBucket, codec.PurgeLane+key).Exists() {
 			a.find("lane %q is closing, but not queued", key)
 		}
-		a.addSource(source, lane.Events())
+		a.balance -= weight(codec.StateKey(source)) * lane.Events()
 		return nil
 	})
 	if err != nil {
@@ -210,7 +210,6 @@ func (a *auditor) lanes() error {
 	for ; more; more = events.Next() {
 		a.strayEvent(events)
 	}
-	a.addSource(entity.Ref{}, 0)
 	return nil
 }
 
@@ -224,22 +223,46 @@ func (a *auditor) strayEvent(c *shardfile.Cursor) {
 	a.find("event %q is in no lane", c.Key())
 }
 
-// addSource adds one lane's number of events to a running total for the lane's emitter. An emitter's lanes
-// are stored next to each other, so the total is complete once addSource is called for a different emitter.
-// It then checks the total against the event count in the previous emitter's entity record.
-func (a *auditor) addSource(source entity.Ref, numbered uint64) {
-	if source != a.source {
-		if a.source != (entity.Ref{}) {
-			key := codec.StateKey(a.source)
-			v, _ := codec.ParseEntity(a.Get(codec.StateBucket, key).Value) // auditor.entities has reported an error
-			v.Retired += a.PurgeNumber(codec.RetiredKey(key))
-			if v.Sequence-v.Retired != a.sourceN {
-				a.find("entity %v has emitted %d events, its lanes have numbered %d", a.source, v.Sequence-v.Retired, a.sourceN)
-			}
-		}
-		a.source, a.sourceN = source, 0
+// weight returns the factor of an entity's events in auditor.balance. It is odd, so that no product overflows to 0.
+func weight(stateKey string) uint64 { return xxhash.Sum64String(stateKey) | 1 }
+
+// emitters checks that each entity's lanes have numbered the events that it has emitted. That takes a random read
+// for each emitter, so it is done only if the balance shows a difference.
+func (a *auditor) emitters() error {
+	if a.balance == 0 {
+		return nil
 	}
-	a.sourceN += numbered
+	var emitter entity.Ref
+	var numbered uint64
+	// An emitter's lanes are stored next to each other.
+	err := a.Each(codec.LanesBucket, "", func(key string, value []byte) error {
+		lane, err := codec.ParseLane(value)
+		source, _, rest, e := codec.CutLane(key)
+		if err != nil || e != nil || rest != "" {
+			return nil //nolint:nilerr // auditor.lanes has reported it
+		}
+		if source != emitter {
+			a.emitter(emitter, numbered)
+			emitter, numbered = source, 0
+		}
+		numbered += lane.Events()
+		return nil
+	})
+	if err == nil {
+		a.emitter(emitter, numbered)
+	}
+	return err
+}
+
+func (a *auditor) emitter(ref entity.Ref, numbered uint64) {
+	if ref == (entity.Ref{}) {
+		return
+	}
+	key := codec.StateKey(ref)
+	v, _ := codec.ParseEntity(a.Get(codec.StateBucket, key).Value) // auditor.entities has reported an error
+	if emitted := v.Sequence - v.Retired - a.PurgeNumber(codec.RetiredKey(key)); emitted != numbered {
+		a.find("entity %v has emitted %d events, its lanes have numbered %d", ref, emitted, numbered)
+	}
 }
 
 func (a *auditor) marks() error {
@@ -331,6 +354,9 @@ func (a *auditor) purges() error {
 		if key[:1] == codec.PurgeTables && !a.Cursor(codec.TablesBucket, key[1:]).First() {
 			a.find("the tables of %q are marked as dropped, but have no entries", key[1:])
 		}
+		if key[:1] == codec.PurgeRetired {
+			a.balance -= weight(key[1:]) * codec.ReadNumber(string(value))
+		}
 		if key[:1] == codec.PurgeDue {
 			due += codec.PairHash(a.digest, codec.PurgeBucket, key, value)
 		}
@@ -358,22 +384,39 @@ func (a *auditor) replies() error {
 	return nil
 }
 
-// timers checks that each timer is in the index of due times, and that the index holds nothing else.
+// timers checks that each timer is in the index of due times, and that the index holds nothing else. It compares
+// hashes, and looks up the keys only to name a difference.
 func (a *auditor) timers() error {
-	return a.every(codec.TimersBucket, func(key string, value []byte) error {
-		if !codec.IsTimerDue(key, value) {
-			if codec.IsReplyKey(key) {
-				a.replyTimers++
-			}
-			if due, ok := codec.TimerDueKey(key, value); ok && !a.Get(codec.TimersBucket, due).Exists() {
-				a.find("timer %q is not in the index of times", key)
-			}
+	var expected, indexed uint64
+	err := a.every(codec.TimersBucket, func(key string, value []byte) error {
+		if codec.IsTimerDue(key, value) {
+			indexed += xxhash.Sum64String(key)
 			return nil
 		}
-		timer := key[1+codec.NumberSize:]
-		if due, ok := codec.TimerDueKey(timer, a.Get(codec.TimersBucket, timer).Value); !ok || due != key {
-			a.find("the index of times has %q, which is not a timer's time", key)
+		if codec.IsReplyKey(key) {
+			a.replyTimers++
+		}
+		if due, ok := codec.TimerDueKey(key, value); ok {
+			expected += xxhash.Sum64String(due)
 		}
 		return nil
 	})
+	if err != nil || indexed == expected {
+		return err
+	}
+	return a.Each(codec.TimersBucket, "", a.lookUpTimer)
+}
+
+func (a *auditor) lookUpTimer(key string, value []byte) error {
+	if !codec.IsTimerDue(key, value) {
+		if due, ok := codec.TimerDueKey(key, value); ok && !a.Get(codec.TimersBucket, due).Exists() {
+			a.find("timer %q is not in the index of times", key)
+		}
+		return nil
+	}
+	timer := key[1+codec.NumberSize:]
+	if due, ok := codec.TimerDueKey(timer, a.Get(codec.TimersBucket, timer).Value); !ok || due != key {
+		a.find("the index of times has %q, which is not a timer's time", key)
+	}
+	return nil
 }
