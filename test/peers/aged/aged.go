@@ -44,7 +44,7 @@ type options struct {
 	cases            []benchCase
 	binary           string
 	nodeFlags        []string
-	images           string
+	images, plot     string
 	fillOnly, refill bool
 	limits           volume.Limits
 	memoryMB         int
@@ -66,6 +66,7 @@ func parse(config Config, args []string) (o options, err error) {
 	flags.StringVar(&o.binary, "node", "dist/agednode", "the binary of test/agednode; that of the last release has the suffix -release")
 	nodeFlags := flags.String("node-flags", "", "further flags of writ serve, for the system writ")
 	flags.StringVar(&o.images, "images", "/var/tmp/aged", "the `directory` that keeps the filled images, and the servers' logs")
+	flags.StringVar(&o.plot, "plot", "", "draw the medians of the loads in this SVG `file`")
 	flags.BoolVar(&o.fillOnly, "fill", false, "only make the missing images; the machine need not be quiet")
 	flags.BoolVar(&o.refill, "refill", false, "replace the images of the system writ, as is necessary after a change to its files")
 	flags.IntVar(&o.limits.IOPS, "iops", 3000, "operations per second of each volume; 0 uses the local disk")
@@ -128,6 +129,9 @@ func Run(ctx context.Context, config Config, args []string, w io.Writer) ([]Targ
 				}
 			}
 		}
+	}
+	if o.plot != "" && ctx.Err() == nil {
+		errs = append(errs, all.plot(o))
 	}
 	_, err = io.WriteString(w, all.tables(o))
 	return all.targets(o), errors.Join(append(errs, err, ctx.Err())...)

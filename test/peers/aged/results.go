@@ -94,7 +94,7 @@ func (r results) median(s setup, name string, f figure) float64 {
 	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
 
-func (r results) tables(o options) string {
+func (o options) describeMachine() string {
 	disk := "the local disk"
 	if !o.limits.Local() {
 		disk = fmt.Sprintf("a volume with %d operations and %d MiB per second", o.limits.IOPS, o.limits.MiBPerSecond)
@@ -103,7 +103,11 @@ func (r results) tables(o options) string {
 	if o.memoryMB > 0 {
 		memory = fmt.Sprintf("%d MiB of memory", o.memoryMB)
 	}
-	return fmt.Sprintf("Medians of %d rounds after %s of warm-up, on %d cores. Each server has %s, and %s.\n", o.rounds, o.warmup, runtime.NumCPU(), memory, disk) +
+	return fmt.Sprintf("All servers and clients share %d cores. Each server has %s, and %s.", runtime.NumCPU(), memory, disk)
+}
+
+func (r results) tables(o options) string {
+	return fmt.Sprintf("Medians of %d rounds after %s of warm-up. %s\n", o.rounds, o.warmup, o.describeMachine()) +
 		r.table(o, "load, with the disk's work for each call", loadColumns(), func(c benchCase) bool { return c.load != nil }) +
 		r.table(o, "operation", operationColumns(), func(c benchCase) bool { return c.operation != nil })
 }
