@@ -75,8 +75,9 @@ type Emission struct {
 	// Key is the idempotency key that was passed to [Context.EmitWithKey]. It is valid only if Keyed is set.
 	Key   string
 	Keyed bool
-	// Deadline is that of [EmitOptions].
+	// Deadline and NewChain are those of [EmitOptions].
 	Deadline time.Time
+	NewChain bool
 }
 
 // NewContext returns the context for one call of a handler. The source is the emitter of the event being
@@ -137,6 +138,9 @@ type EmitOptions struct {
 	// and its answer has Expired set. A request that may have taken effect is still repeated or parked, so it can
 	// succeed after its deadline. An ordinary event cannot have one. Compute it from [Context.Time].
 	Deadline time.Time
+	// NewChain makes the request the first of a new chain of events. A chain is parked with HOP_LIMIT after 64 events,
+	// which stops an endless loop. Set it if each answer's handler sends the next request, and the work has an end.
+	NewChain bool
 }
 
 // EmitWith is [Context.Emit] with options.
@@ -144,6 +148,7 @@ func (c *Context) EmitWith(to Address, event proto.Message, options EmitOptions)
 	c.Emit(to, event)
 	e := &c.emitted[len(c.emitted)-1]
 	e.Key, e.Keyed, e.Deadline = options.Key, options.Key != "", options.Deadline
+	e.NewChain = options.NewChain
 }
 
 // Exists reports whether the entity had a state before this message. It is false if the entity has never been

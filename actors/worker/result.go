@@ -67,6 +67,7 @@ func (r *taskRun) succeeded(c *entity.Context, role workerproto.Role, state, rep
 		}
 		event := workerproto.Emission{To: workerproto.Address{Kind: emitted.To.Kind, ID: emitted.To.ID}, Message: *e.message(emitted.Event)}
 		event.Deadline = instant(emitted.Deadline)
+		event.NewChain = emitted.NewChain
 		if event.Deadline != nil && !r.task.Deadlines {
 			return result, errors.New("a deadline needs a request to a sink, and nodes of version 0.6.0 or later")
 		}

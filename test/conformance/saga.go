@@ -42,6 +42,10 @@ func defineRequests(k *entity.Kind[*v1.Box]) {
 		switch no, rejected := errors.AsType[*entity.Rejection](a.Declined); {
 		case a.Expired:
 			b.Notes = append(b.Notes, "too late")
+		case a.Request.GetN() == 0: // it asks again, more often than one chain of events allows
+			if b.Total++; b.GetTotal() < 40 {
+				loans.EmitWith(c, c.Source().ID, a.Request, entity.EmitOptions{NewChain: true})
+			}
 		case rejected:
 			b.Notes = append(b.Notes, fmt.Sprintf("%s %d %s %s", no.Reason, no.Code, no.Message, no.Details()["has"]))
 		default:

@@ -325,6 +325,8 @@ func (s suite) requests(t *testing.T) {
 	}
 	s.await(t, "debtor", &v1.Box{Notes: []string{"lender gave 3, has 2", "SHORT 11 too few 2", "too late"}})
 	s.await(t, "lender", &v1.Box{Total: 2, Label: "for box/debtor"})
+	entitytest.Call(t, s.client, borrow, "persistent", &v1.Borrow{Box: "patient"})
+	s.await(t, "persistent", &v1.Box{Total: 40})
 	_, _, err := client.Call(t.Context(), s.client, take, "lender", "private", &v1.Take{N: 1})
 	_ = refusal(t, err, "DENIED")
 }

@@ -1,6 +1,7 @@
 package activation
 
 import (
+	"cmp"
 	"log/slog"
 	"time"
 
@@ -219,6 +220,9 @@ func (a *activation) composeEvents(commit *recordv1.Commit, d *decision, from or
 		if err != nil {
 			return err
 		}
+		if e.NewChain && from.parent != nil {
+			a.beginChain(event, d.now)
+		}
 		lane.added++
 		lanes[e.To] = lane
 		event.Sequence, event.LaneSequence = a.sequence+uint64(i)+1, lane.numbered+lane.added
@@ -270,6 +274,14 @@ func (a *activation) newEvent(e entity.Emission, nth uint64, from origin) (*reco
 		return nil, err
 	}
 	return event, a.setEventCause(event, e, nth, from)
+}
+
+// beginChain makes an event that another has caused the first of a chain. Its age begins again too, or the last item
+// of a long job would look as if it had waited since the first.
+func (a *activation) beginChain(event *recordv1.Row, now time.Time) {
+	event.Hops = 1
+	event.CausedAt = a.causedBeforeRestore(cmp.Or(event.GetCausedAt(), event.GetAcceptedAt()), event.GetParent().GetEpoch())
+	event.AcceptedAt = now.UnixNano()
 }
 
 func eventName(e entity.Emission) string {

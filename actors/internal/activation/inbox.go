@@ -377,7 +377,9 @@ func (in *inbox) open(event *recordv1.Row, caughtUp *bool) (inv invocation, _ er
 	a, name := in.a, event.GetEvent().GetType()
 	if int(event.GetHops()) > a.cfg.Limits.Hops {
 		return inv, refusal(nodev1.Refusal_HOP_LIMIT,
-			"the event is at the end of a chain of more than %d events (limit %s)", a.cfg.Limits.Hops, config.LimitName("Hops"))
+			"the event is at the end of a chain of more than %d events (limit %s): if that is no endless loop, "+
+				"let each request begin a new chain, with NewChain in Go, new_chain in Python or newChain in TypeScript",
+			a.cfg.Limits.Hops, config.LimitName("Hops"))
 	}
 	if a.def == nil {
 		return inv, &refusalError{storedtext.Undefined("kind", a.ref.Kind, a.cfg.Node)}

@@ -5,6 +5,7 @@ import (
 
 	"writ/internal/base/entityext"
 	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // lookahead lets the activation list the messages that are waiting for the entity, so that they can be sent
@@ -29,7 +30,7 @@ func (t currentTables) Upcoming(limit int) (list []entityext.Upcoming) {
 	a := t.a
 	addEvents := func(events []*recordv1.Row) {
 		for _, event := range events[:min(len(events), limit-len(list))] {
-			if h := a.handlerOf(event); h != nil && event.GetAnswers() == nil && !isWithdrawn(event) {
+			if h := a.handlerOf(event); h != nil && !isAnswer(event) && !isWithdrawn(event) {
 				if m := h.Type.New().Interface(); proto.Unmarshal(event.GetEvent().GetData(), m) == nil {
 					list = append(list, entityext.Upcoming{
 						Message: m, EmitterKind: event.GetSource().GetKind(), EmitterID: event.GetSource().GetId(), Traceparent: event.GetTrace(),
@@ -51,6 +52,11 @@ func (t currentTables) Upcoming(limit int) (list []entityext.Upcoming) {
 		}
 	}
 	return list
+}
+
+// isAnswer reports whether an event answers a request. A worker gets it in another form than an event.
+func isAnswer(event *recordv1.Row) bool {
+	return event.GetEvent().GetType() == string(proto.MessageName((*sinkv1.Answer)(nil)))
 }
 
 // isRetry reports whether a command's idempotency key is already stored or is being committed.

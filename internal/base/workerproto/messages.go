@@ -268,6 +268,7 @@ type Emission struct {
 	Message  Message `json:"message"`
 	Key      *string `json:"key,omitempty"`
 	Deadline *int64  `json:"deadline,omitempty"`
+	NewChain bool    `json:"new_chain,omitempty"`
 }
 
 // TimerChange sets, moves or cancels a timer.

@@ -137,11 +137,11 @@ func (h *call) emit(e workerproto.Emission) error {
 	switch to := entity.To(e.To.Kind, e.To.ID); {
 	case err != nil:
 	case e.Key == nil:
-		h.c.EmitWith(to, event, entity.EmitOptions{Deadline: instant(e.Deadline)})
+		h.c.EmitWith(to, event, entity.EmitOptions{Deadline: instant(e.Deadline), NewChain: e.NewChain})
 	case *e.Key == "": // the runtime refuses it
 		h.c.EmitWithKey(to, event, "")
 	default:
-		h.c.EmitWith(to, event, entity.EmitOptions{Key: *e.Key, Deadline: instant(e.Deadline)})
+		h.c.EmitWith(to, event, entity.EmitOptions{Key: *e.Key, Deadline: instant(e.Deadline), NewChain: e.NewChain})
 	}
 	return err
 }

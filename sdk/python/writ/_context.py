@@ -192,11 +192,21 @@ class Context:
         return self._step.get("traceparent", "")
 
     def emit(
-        self, kind: Named | str, id: str, event: object, *, key: str | None = None, deadline: Deadline | None = None
+        self,
+        kind: Named | str,
+        id: str,
+        event: object,
+        *,
+        key: str | None = None,
+        deadline: Deadline | None = None,
+        new_chain: bool = False,
     ) -> None:
         """Sends an event to an entity or a sink. A key names the external effect that the event stands for.
 
         Only a request to a sink can have a deadline. If it has certainly had no effect by then, it is never sent.
+
+        With `new_chain`, it is the first of a new chain of events. A chain is parked with HOP_LIMIT after 64 events,
+        which stops an endless loop. Set it if each answer's handler sends the next request, and the work has an end.
         """
         emission: wire.Emission = {"to": _address(kind, id), "message": pack(event, self._package)}
         if key is not None:
@@ -208,6 +218,8 @@ class Context:
                 raise ValueError("a deadline needs a request to a sink, and nodes of version 0.6.0 or later")
             at = self.time + deadline if isinstance(deadline, timedelta) else deadline
             emission["deadline"] = max(1, wire.micros(at))
+        if new_chain:
+            emission["new_chain"] = True
         self._result.setdefault("events", []).append(emission)
 
     def set_timer(

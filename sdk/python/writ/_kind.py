@@ -519,13 +519,20 @@ class Requester(Generic[S, C, R]):
     _to: ForeignCommand[C, R]
 
     def emit(
-        self, c: Context, id: str, command: C, *, key: str | None = None, deadline: Deadline | None = None
+        self,
+        c: Context,
+        id: str,
+        command: C,
+        *,
+        key: str | None = None,
+        deadline: Deadline | None = None,
+        new_chain: bool = False,
     ) -> None:
         """Sends the command to an entity, which runs its ordinary handler once, unless the deadline has passed."""
         handler = "answer", f"{self._to.kind} {full_name(command.__class__, c._package)}"
         if c.kind != self._kind.name or handler not in self._kind._handlers:
             raise TypeError(f"the kind {c.kind} has no handler for the answer of {handler[1]}: use on_answer")
-        c.emit(self._to.kind, id, command, key=key, deadline=deadline)
+        c.emit(self._to.kind, id, command, key=key, deadline=deadline, new_chain=new_chain)
 
     def on_answer(self, handler: Callable[[Context, S, Answer[C, R]], object]) -> None:
         """Declares the handler that gets one answer for each request. Context.source is the entity that answers."""
@@ -545,13 +552,21 @@ class Sink(Callee[C, R], Generic[S, C, R]):
     _entry: dict[str, object]
 
     def emit(
-        self, c: Context, id: str, request: C, *, key: str | None = None, deadline: Deadline | None = None
+        self,
+        c: Context,
+        id: str,
+        request: C,
+        *,
+        key: str | None = None,
+        deadline: Deadline | None = None,
+        new_chain: bool = False,
     ) -> None:
         """Sends a request. Requests with the same id are sent in order.
 
         A request that has certainly had no effect by its deadline is never sent, and its answer is expired.
+        See Context.emit for `new_chain`.
         """
-        c.emit(self.name, id, request, key=key, deadline=deadline)
+        c.emit(self.name, id, request, key=key, deadline=deadline, new_chain=new_chain)
 
     def function(
         self, function: Callable[[SinkCall, C], R | Awaitable[R]]

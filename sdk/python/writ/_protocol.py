@@ -120,6 +120,7 @@ class Emission(TypedDict, total=False):
     message: Packed
     key: str
     deadline: int
+    new_chain: bool
 
 
 class Timer(TypedDict, total=False):

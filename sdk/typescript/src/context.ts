@@ -1,7 +1,7 @@
 /** What a handler can do: the context, refusals, tables and journals. */
 import { Change, Changes, search } from "./changes.js";
 import { marshal, unmarshal } from "./codec.js";
-import { Address, Caller, EMPTY, Entry, Packed, Page, Rejection, Result, Step, Task, Waiting, compare, micros } from "./protocol.js";
+import { Address, Caller, EMPTY, Emission, Entry, Packed, Page, Rejection, Result, Step, Task, Waiting, compare, micros } from "./protocol.js";
 import type { Message } from "./schema.js";
 
 const CODES = { NOT_FOUND: 5, ALREADY_EXISTS: 6, PERMISSION_DENIED: 7, FAILED_PRECONDITION: 9, OUT_OF_RANGE: 11 };
@@ -229,10 +229,12 @@ export class Context {
 
   /** Sends an event to an entity or a sink. A key names the external effect that the event stands for. */
   emit<E extends object>(to: Destination, id: string, type: Message<E>, event: Partial<E>, keyOrOptions?: string | EmitOptions): void {
-    const { key, deadline } = emitOptions(keyOrOptions);
+    const { key, deadline, newChain } = emitOptions(keyOrOptions);
     if (deadline && !this.turn.task.deadlines) throw new TypeError("a deadline needs a request to a sink, and nodes of version 0.6.0 or later");
-    const emission = { to: address(to, id), message: pack(type, event), key: key === undefined ? key : text("the key", key) };
-    (this.turn.result.events ??= []).push(deadline ? { ...emission, deadline: Math.max(1, micros(deadline)) } : emission);
+    const emission: Emission = { to: address(to, id), message: pack(type, event), key: key === undefined ? key : text("the key", key) };
+    if (deadline) emission.deadline = Math.max(1, micros(deadline));
+    if (newChain) emission.new_chain = true;
+    (this.turn.result.events ??= []).push(emission);
   }
 
   /** Sets a timer, or replaces the one with the same name. */
@@ -333,12 +335,17 @@ export interface EmitOptions {
   key?: string;
   /** A request that has certainly had no effect by then is never sent, and its answer is expired. Compute it from Context.time. */
   deadline?: Date;
+  /**
+   * Makes the request the first of a new chain of events. A chain is parked with HOP_LIMIT after 64 events, which stops
+   * an endless loop. Set it if each answer's handler sends the next request, and the work has an end.
+   */
+  newChain?: boolean;
 }
 
 function emitOptions(given?: string | EmitOptions): EmitOptions {
   if (typeof given !== "object") return { key: given };
-  const { key, deadline, ...others } = given;
-  if (given instanceof Date || Object.keys(others).length > 0) throw new TypeError("give emit a key, or { key, deadline }");
+  const { key, deadline, newChain, ...others } = given;
+  if (given instanceof Date || Object.keys(others).length > 0) throw new TypeError("give emit a key, or { key, deadline, newChain }");
   if (deadline !== undefined && !(deadline instanceof Date)) throw new TypeError("the deadline must be a Date, such as new Date(c.time.getTime() + 60_000)");
-  return { key, deadline };
+  return { key, deadline, newChain };
 }

@@ -5,7 +5,7 @@ export interface Address { kind: string; id: string }
 export interface Entry { table?: string; key?: Uint8Array; value?: Packed }
 export interface Page { table: string; from?: Uint8Array; to?: Uint8Array; entries?: Entry[] }
 export interface Waiting { name: string; command: Packed }
-export interface Emission { to: Address; message: Packed; key?: string; deadline?: number }
+export interface Emission { to: Address; message: Packed; key?: string; deadline?: number; new_chain?: true }
 
 /** Why a request was refused, or why a saga was undone. */
 export interface Rejection {

@@ -128,7 +128,8 @@ export const borrow = command(app.message("Borrow", { box: str(1), n: bigint(2),
 
 loans.onAnswer((c, b, { request, reply, expired, rejection: no }) => {
   if (no) b.notes.push(expired ? "too late" : `${no.reason} ${no.code} ${no.message} ${no.details.has}`);
-  else b.notes.push(`${c.source.id} gave ${request.n}, has ${reply.sum}`);
+  else if (request.n) b.notes.push(`${c.source.id} gave ${request.n}, has ${reply.sum}`);
+  else if (++b.total < 40) loans.emit(c, c.source.id, request, { newChain: true });
 });
 
 const Collect = app.message("Collect", { boxes: str(1).repeated(), label: str(2), wait_ms: int(3), deadline_ms: int(4), early: bool(5) });

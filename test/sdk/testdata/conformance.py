@@ -325,6 +325,10 @@ def borrow(c: Context, b: Box, cmd: Borrow) -> Box:
 def lent(c: Context, b: Box, a: writ.Answer[Take, Total]) -> None:
     if no := a.rejection:
         b.notes.append("too late" if a.expired else f"{no.reason} {no.code} {no.message} {no.details['has']}")
+    elif a.request.n == 0:
+        b.total += 1
+        if b.total < 40:
+            loans.emit(c, c.source.id, a.request, new_chain=True)
     else:
         b.notes.append(f"{c.source.id} gave {a.request.n}, has {a.reply.sum}")
 
