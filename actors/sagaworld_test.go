@@ -189,7 +189,7 @@ func (w *sagaWorld) depots() entity.Definer {
 			return nil, err
 		}
 		if w.behavior(what) == "large" {
-			return &told{Text: strings.Repeat("x", saga.MaxMessage)}, nil
+			return &told{Text: strings.Repeat("x", entityext.MaxMessage)}, nil
 		}
 		w.note(&w.effects, what)
 		switch w.behavior(what) {
@@ -202,6 +202,8 @@ func (w *sagaWorld) depots() entity.Definer {
 			for range saga.MaxSignals + 1 {
 				c.Emit(c.Caller().Entity, &text{})
 			}
+		case "fills":
+			return largestTold(), nil
 		case "calls":
 			c.Emit(entity.To("out", c.ID()), &told{Text: "-$" + c.ID()})
 		case "calls-later":
@@ -218,6 +220,9 @@ func (w *sagaWorld) depots() entity.Definer {
 			return nil, err
 		}
 		w.note(&w.effects, q.GetText())
+		if w.behavior(q.GetText()) == "fills" {
+			return largestTold(), nil
+		}
 		return &told{Text: "seen " + c.ID()}, nil
 	})
 	useDepot.OnDeadline(k, func(_ *entity.Context, _ *num, p *entity.Pending[*told, *told]) error {
@@ -324,7 +329,7 @@ func describeResults(results []entity.Result) string {
 func (w *sagaWorld) addControls(k *entity.Kind[*num], f *flowSaga) {
 	plain := entity.NewRequester(flows, useDepot)
 	entity.Handle(k, func(c *entity.Context, s *num, cmd *text) (*num, error) {
-		switch what, label, _ := strings.Cut(cmd.GetValue(), "#"); what {
+		switch what, label, _ := strings.Cut(cmd.GetValue(), "#"); strings.TrimSpace(what) {
 		case "signal":
 			f.at[2].signalled.Signal(c, label, cmd)
 		case "cancel":
@@ -445,7 +450,7 @@ func (f *flowSaga) request(c *entity.Context, what string) entity.Request[*told]
 	case has("%"):
 		return r.UndoAnyway(f.vendor.Request(name[:2], &told{Text: "-" + name}))
 	case has("^"):
-		return r.Undo(useDepot.Request(name[:1], &told{Text: strings.Repeat("x", saga.MaxMessage-8)}))
+		return r.Undo(useDepot.Request(name[:1], &told{Text: strings.Repeat("x", entityext.MaxMessage-8)}))
 	case name[0] == '$':
 		return r.UndoWith(f.refund)
 	}
@@ -488,6 +493,9 @@ func (v sagaVendor) Send(ctx context.Context, events []connectors.Event) []conne
 		result.Answer.Body = nil
 	case "replayed":
 		result.Answer.Replayed = true
+	case "fills", "overflows":
+		size := map[string]int{"fills": entityext.MaxMessage, "overflows": 2 * entityext.MaxMessage}[w.behavior(what)]
+		result.Answer.Body = fmt.Appendf(nil, `{"text":%q}`, strings.Repeat("x", size-len(`{"text":""}`)))
 	case "garbled":
 		result.Answer.Body = []byte("<html>")
 	case "late":

@@ -183,8 +183,8 @@ type Result struct {
 	Late <-chan Result
 }
 
-// AnswerMax is the size to which a response body is truncated. A call that has
-// taken effect must not fail because its response is too large.
+// AnswerMax is a size to which a connector can truncate a response body. A call that has taken effect must not fail
+// because its response is too large. A connector may return more: Writ keeps up to 1 MiB, and marks a longer body as cut.
 const AnswerMax = 256 << 10
 
 // Answer is a receiver's response.
@@ -192,7 +192,8 @@ type Answer struct {
 	Status   int
 	Headers  map[string]string // names in lower case
 	Body     []byte
-	Cut      bool // the body was longer than AnswerMax, or broke off
+	Cut      bool // the body was too long, or broke off
+	Size     int  // the length of the whole body if it is cut, or 0 if that is not known
 	Replayed bool // it is the stored answer to an earlier attempt
 }
 

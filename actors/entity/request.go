@@ -42,8 +42,8 @@ func NewRequester[S, D, C, R proto.Message](kind Name[S], command Command[D, C, 
 }
 
 // Emit sends the command to an entity, which runs its ordinary handler once. If that handler answers
-// [Context.NotYet], the request is repeated later, and other requests and events can overtake it. The command and its
-// reply can each have [MaxAnsweredRequest] bytes.
+// [Context.NotYet], the request is repeated later, and other requests and events can overtake it. The command can have
+// [MaxAnsweredRequest] bytes, and its reply 1 MiB.
 func (d Requester[S, C, R]) Emit(c *Context, id string, command C) {
 	d.EmitWith(c, id, command, EmitOptions{})
 }

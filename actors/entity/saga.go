@@ -135,7 +135,7 @@ type Result struct {
 	Reply proto.Message
 	// Refusal is nil if the request has taken effect.
 	Refusal *Rejection
-	// Body is the body of a receiver's refusal, up to [MaxAnsweredRequest] bytes. No client gets it.
+	// Body is the body of a receiver's refusal, up to 1 MiB. No client gets it.
 	Body []byte
 }
 

@@ -1,6 +1,7 @@
 package entity
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -261,7 +262,7 @@ func decodeAnswer[Q, A proto.Message](c *Context, raw *sinkv1.Answer, discard co
 	}
 	doubt, err := discard.Reply(a.Body, a.Reply)
 	if err != nil {
-		return a, fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane; or correct the reply with \"writ sinks settle --happened --reply\"", proto.MessageName(a.Reply), err)
+		return a, fmt.Errorf("the call took effect, but its body is not a %s (%w): deploy a reply type that fits, or one without fields, and replay the lane; or correct the reply with \"writ sinks settle --happened --reply\"", proto.MessageName(a.Reply), cmp.Or(entityext.CheckUncut(raw), err))
 	}
 	if doubt != nil {
 		c.Log().Warn(entityext.DoubtfulReply, slog.String("sink", c.source.Kind), slog.String("call", a.ID), slog.String("problem", doubt.Error()))

@@ -19,6 +19,7 @@ import (
 	"writ/connectors"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
+	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
@@ -146,7 +147,7 @@ const (
 	maxEcho = entity.MaxAnsweredRequest
 	// maxAnswers limits how many events in one batch can ask the sink for an answer, which tells the emitter
 	// how the call ended. This many answers fit into one log record, even if each has the maximum size.
-	maxAnswers = 16
+	maxAnswers = 8
 )
 
 // answers reports whether the emitter of an event wants an answer, which is an event that tells it how the
@@ -179,7 +180,12 @@ func (c *Config) answer(row *recordv1.Row, call *sinkv1.Call, reply *connectors.
 		a.Event.Value = data
 	}
 	if reply != nil {
-		a.Status, a.Body, a.Cut, a.Headers = uint32(reply.Status), reply.Body, reply.Cut, map[string]string{}
+		a.Status, a.Headers = uint32(reply.Status), map[string]string{}
+		a.Body = reply.Body[:min(len(reply.Body), entityext.MaxMessage)]
+		a.Cut = reply.Cut || len(reply.Body) > entityext.MaxMessage
+		if a.GetCut() && c.State().GetActiveFormat() >= format.LargeMessages {
+			a.Size = uint64(max(reply.Size, len(reply.Body)))
+		}
 		// Make the headers valid UTF-8, which protobuf requires of strings.
 		for name, value := range reply.Headers {
 			a.Headers[strings.ToValidUTF8(name, "?")] = strings.ToValidUTF8(value, "?")

@@ -137,6 +137,7 @@ func (s *Set) Correct(row *recordv1.Row, reply []byte) (_ *recordv1.Payload, war
 	}
 	answer.Body, answer.Headers = reply, nil
 	answer.Settled, answer.Cut = true, false
+	answer.Size = 0
 	event := proto.CloneOf(row.GetEvent())
 	event.Data, err = proto.Marshal(answer)
 	return event, warning, err

@@ -119,7 +119,7 @@ func (w *worker) runCall(ctx context.Context, in *workerproto.Frame) ([]byte, er
 		w.cfg.Logger.Error("a sink function failed", slog.String("sink", in.Call.Sink), slog.String("key", in.Call.Key), slog.String("error", *result.Error))
 		result.Error = new(cut(*result.Error))
 	} else if result.Reply != nil {
-		result.Reply = new(out.Add(reply[:min(len(reply), workerproto.MaxReply)]))
+		result.Reply = new(out.Add(reply))
 	}
 	out.Return.Result = result
 	return out.Encode()
@@ -163,5 +163,10 @@ func (body functionBody) run(ctx context.Context, c workerproto.FunctionCall, re
 	case err != nil:
 		return workerproto.Result{Error: new(err.Error())}, nil
 	}
-	return workerproto.Result{Reply: &workerproto.Span{0, uint32(len(reply))}}, reply
+	if len(reply) >= workerproto.MaxReply {
+		result.ReplySize = len(reply)
+		reply = reply[:workerproto.MaxReply]
+	}
+	result.Reply = &workerproto.Span{0, uint32(len(reply))}
+	return result, reply
 }

@@ -15,6 +15,7 @@ import (
 
 	"writ/connectors"
 	"writ/connectors/webhook"
+	"writ/internal/base/entityext"
 	"writ/test/servers"
 )
 
@@ -126,9 +127,9 @@ func TestHTTPRequests(t *testing.T) {
 		e.Headers = map[string]string{name: value}
 		says(t, send(t, c, "refused", e).Reason, "header")
 	}
-	e.Headers, e.Body = map[string]string{"content-type": "text/plain"}, []byte(strings.Repeat("x", connectors.AnswerMax-8)+servers.Password)
+	e.Headers, e.Body = map[string]string{"content-type": "text/plain"}, []byte(strings.Repeat("x", entityext.MaxMessage-8)+servers.Password)
 	answer := send(t, c, "taken", e).Answer
-	equal(t, "a long answer", []any{answer.Cut, string(answer.Body[connectors.AnswerMax-8:]), answer.Headers["content-type"]}, []any{true, "[secret]", "text/plain"})
+	equal(t, "a long answer", []any{answer.Cut, string(answer.Body[entityext.MaxMessage-8:]), answer.Headers["content-type"]}, []any{true, "[secret]", "text/plain"})
 }
 
 func TestHTTPS(t *testing.T) {

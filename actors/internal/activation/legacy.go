@@ -5,6 +5,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/config"
+	"writ/internal/base/entityext"
 	"writ/internal/base/format"
 	"writ/internal/base/util/cron"
 )
@@ -56,6 +57,16 @@ func (t *timers) storedToCancel() ([]string, error) {
 
 // sagasAreLegacy returns the value of saga.Machine.Legacy.
 func (a *activation) sagasAreLegacy() bool { return a.cfg.Format() < format.SagaTrees }
+
+// maxMessage returns the limit on a message of a saga, and on the reply to a request. Nodes of format 8 do not limit
+// what the replies of a join add to a saga, so they rely on small ones.
+func (n *Node) maxMessage() int {
+	if n.cfg.Format() < format.LargeMessages {
+		return entity.MaxAnsweredRequest
+	}
+	// A request travels as an event, and an operator may have lowered that limit together with the network's.
+	return min(entityext.MaxMessage, max(n.cfg.Limits.Event, entity.MaxAnsweredRequest))
+}
 
 // requireCalendar refuses a timer with Cron or Months that the active format cannot store.
 func requireCalendar(active uint32, set *entity.Timer) error {

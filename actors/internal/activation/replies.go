@@ -389,7 +389,7 @@ func (rs *replies) complete(
 	} else if by == ReplyByDeadline { // like a fallback, it may mean that the work goes on
 		why = saga.Refuse(entity.ReplyTimeout, "the command was answered by the handler of its deadline")
 	}
-	return a.answerRequest(d, deferred.GetRequestedBy(), answerOf(reply, why))
+	return a.answerRequest(d, deferred.GetRequestedBy(), a.node.answerOf(reply, why))
 }
 
 // report emits the event that tells a source, such as a webhook, the outcome of its command. The parameter

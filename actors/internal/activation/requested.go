@@ -34,8 +34,8 @@ func (a *activation) markRequest(event *recordv1.Row, deadline time.Time) error 
 	if a.def == nil || entityext.FindRequest(entityext.Of(a.def).Requests, kind, event.GetEvent().GetType()) == nil {
 		return nil
 	}
-	if size := len(event.GetEvent().GetData()); size > saga.MaxMessage {
-		return entity.OverLimit("request to kind "+kind, "of a request that is answered", size, saga.MaxMessage)
+	if size := len(event.GetEvent().GetData()); size > entity.MaxAnsweredRequest {
+		return entity.OverLimit("request to kind "+kind, "of a request that is answered", size, entity.MaxAnsweredRequest)
 	}
 	event.Request = &recordv1.Request{Command: true}
 	if !deadline.IsZero() {
@@ -101,11 +101,11 @@ func (in *inbox) runRequest(d *decision, inv invocation, event *recordv1.Row) er
 	if err := a.invoke(d, inv); err != nil {
 		return err
 	}
-	if size := len(d.reply.GetData()); size > saga.MaxMessage {
-		return entity.OverLimit("reply", "of the reply to a request", size, saga.MaxMessage)
+	if size, limit := len(d.reply.GetData()), a.node.maxMessage(); size > limit {
+		return entity.OverLimit("reply", "of the reply to a request", size, limit)
 	}
 	if !d.beginsSaga() && !slices.ContainsFunc(d.replies, func(r entity.ReplyChange) bool { return r.Name == "" }) {
-		if err := a.answerRequest(d, event, answerOf(d.reply, nil)); err != nil {
+		if err := a.answerRequest(d, event, a.node.answerOf(d.reply, nil)); err != nil {
 			return err
 		}
 	}
@@ -173,11 +173,11 @@ func declined(why *recordv1.Refusal) *sinkv1.Answer {
 }
 
 // answerOf returns the answer for a command that has committed changes, and ends with a reply or else a refusal.
-func answerOf(reply *recordv1.Payload, why *recordv1.Refusal) *sinkv1.Answer {
-	if size := len(reply.GetData()); why == nil && size <= saga.MaxMessage {
+func (n *Node) answerOf(reply *recordv1.Payload, why *recordv1.Refusal) *sinkv1.Answer {
+	if size, limit := len(reply.GetData()), n.maxMessage(); why == nil && size <= limit {
 		return &sinkv1.Answer{Taken: true, ReplyType: reply.GetType(), Body: reply.GetData()}
 	} else if why == nil {
-		why = saga.Refuse(entity.ReplyAbandoned, fmt.Sprintf("the command has succeeded, but its reply has %d bytes, and the limit is %d", size, saga.MaxMessage))
+		why = saga.Refuse(entity.ReplyAbandoned, fmt.Sprintf("the command has succeeded, but its reply has %d bytes, and the limit is %d", size, limit))
 	}
 	answer := declined(why)
 	answer.Unknown = entity.Unfinished(why.GetReason())

@@ -267,7 +267,7 @@ func (sg *sagas) store(d *decision, s *openSaga, parent *recordv1.EventId) error
 		err = sg.answerCaller(d, s, sg.noteStored(d, s))
 	}
 	if question := s.TakeQuestion(); question != nil && err == nil {
-		err = a.answerRequest(d, withReport(question, s), answerOf(nil, nil))
+		err = a.answerRequest(d, withReport(question, s), a.node.answerOf(nil, nil))
 	}
 	if err != nil {
 		return err

@@ -37,8 +37,8 @@ func (sg *sagas) encode(what string, m proto.Message) (*recordv1.Payload, error)
 		return nil, fmt.Errorf("the %s is nil", what)
 	}
 	p, err := sg.a.encode(m)
-	if size := len(p.GetData()); size > saga.MaxMessage {
-		return nil, entity.OverLimit(what, "of a saga's message", size, saga.MaxMessage)
+	if size, limit := len(p.GetData()), sg.a.node.maxMessage(); size > limit {
+		return nil, entity.OverLimit(what, "of a saga's message", size, limit)
 	}
 	return p, err
 }
@@ -176,7 +176,10 @@ func (sg *sagas) readAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer
 	case !raw.GetTaken():
 		answer.State, answer.Refusal = recordv1.SagaCall_REFUSED, refusalIn(raw)
 		if body := raw.GetBody(); request != nil && s.Steps[at.Step].GetOtherwise() != "" && len(body) > 0 {
-			answer.Reply = &recordv1.Payload{Schema: 1, Data: body[:min(len(body), saga.MaxMessage)]}
+			answer.Reply = &recordv1.Payload{Schema: 1, Data: body[:min(len(body), sg.a.node.maxMessage())]}
+			if cut := entityext.CheckUncut(raw); cut != nil {
+				answer.Refusal.Message += "; " + cut.Error()
+			}
 		}
 	case !call.GetSink():
 		answer.Reply = &recordv1.Payload{Type: raw.GetReplyType(), Schema: 1, Data: raw.GetBody()}
@@ -199,12 +202,42 @@ func (sg *sagas) readAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer
 			return answer, entity.Errorf(entity.NotYet, "%v", err).With(entity.WaitsFor, entityext.WaitsForWorker).Retry(time.Second)
 		default:
 			answer.State, answer.Refusal = recordv1.SagaCall_UNREADABLE, saga.Refuse("UNREADABLE_ANSWER", truncate.UTF8(err.Error(), sg.a.cfg.Limits.Text))
-			if body := raw.GetBody(); len(body) <= saga.MaxMessage {
+			if body := raw.GetBody(); len(body) <= sg.a.node.maxMessage() && !raw.GetCut() {
 				answer.Reply = &recordv1.Payload{Schema: 1, Data: body}
 			}
 		}
 	}
-	return answer, nil
+	return sg.fit(s, at, answer), nil
+}
+
+// smallReply is the size up to which a reply is stored without a look at the size of its saga.
+const smallReply = 1 << 10
+
+// fit drops the reply of an answer if the saga has no room for it. That does not change whether the call has taken effect.
+func (sg *sagas) fit(s *openSaga, at saga.Place, answer saga.Answer) saga.Answer {
+	size := len(answer.Reply.GetData())
+	if at.Call == nil || at.Undo || size <= smallReply {
+		return answer
+	}
+	total := proto.Size(s.timer) + size
+	if total <= saga.MaxStored {
+		return answer
+	}
+	answer.Reply = nil
+	switch why := noRoomFor(size, total); {
+	case answer.State != recordv1.SagaCall_DONE:
+		answer.Refusal.Message += "; " + why.GetMessage()
+	case at.Call.GetQuery():
+		answer.State, answer.Refusal = recordv1.SagaCall_REFUSED, why
+	case sg.needsReply(s, at):
+		answer.State, answer.Refusal = recordv1.SagaCall_UNREADABLE, why
+	}
+	return answer
+}
+
+func noRoomFor(reply, total int) *recordv1.Refusal {
+	return saga.Refuse(string(entity.TooLarge), fmt.Sprintf(
+		"with this reply of %d bytes, the saga would have %d bytes, and the limit is %d: make fewer requests in one step", reply, total, saga.MaxStored))
 }
 
 // refusalIn returns why an entity or a sink has not taken a request, in a form that can reject the saga's command.
@@ -237,8 +270,10 @@ func (sg *sagas) sinkReply(call *recordv1.SagaCall, raw *sinkv1.Answer) (*record
 		return nil, errors.New("the kind does not declare the request")
 	case t.Descriptor().Fields().Len() == 0:
 		return sg.encode("reply", t.New().Interface())
-	case raw.GetCut() && (binary || len(body) == 0) || binary && len(body) > saga.MaxMessage:
-		return nil, errors.New("the reply is too large")
+	case raw.GetCut() && (binary || len(body) == 0):
+		return nil, entityext.CheckUncut(raw)
+	case binary && len(body) > sg.a.node.maxMessage():
+		return nil, entity.OverLimit("reply", "of a saga's message", len(body), sg.a.node.maxMessage())
 	case raw.GetSettled() && len(body) == 0:
 		return nil, errors.New("the reply is lost")
 	case binary || len(body) == 0:
@@ -247,7 +282,7 @@ func (sg *sagas) sinkReply(call *recordv1.SagaCall, raw *sinkv1.Answer) (*record
 	reply, discard := t.New().Interface(), entityext.Of(sg.a.def).SinkDiscards[sinkRequest(call)]
 	doubt, err := discard.Reply(body, reply)
 	if err = cmp.Or(err, sg.judgeDoubt(call, doubt)); err != nil {
-		return nil, fmt.Errorf("the reply is not a %s: %w", t.Descriptor().FullName(), err)
+		return nil, fmt.Errorf("the reply is not a %s: %w", t.Descriptor().FullName(), cmp.Or(entityext.CheckUncut(raw), err))
 	}
 	return sg.encode("reply", reply)
 }

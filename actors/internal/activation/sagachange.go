@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/internal/base/entityext"
@@ -135,16 +137,26 @@ func (sg *sagas) pass(found []*openSaga, declared *appv1.Saga, signal entityext.
 	if saga.LacksNextStep(s.Saga, declared) { // the signal may be meant for that step, under a name that a rollback removes
 		return entity.Errorf(entity.NotExecuted, "the saga is at a step that the deployed version lacks: deploy that step again, or list it as a former name")
 	}
-	if len(s.Signals) >= saga.MaxSignals && (s.Held || !saga.Awaits(s.Saga, step)) {
+	if !s.hasRoomFor(message) && (s.Held || !saga.Awaits(s.Saga, step)) {
 		reason := entity.NotExecuted
 		if !command { // park the lane, which may hold the answer that the saga waits for
 			reason = entity.TooLarge
 		}
-		return entity.Errorf(reason, "the saga already keeps %d signals for which it does not wait yet", len(s.Signals))
+		return entity.Errorf(reason, "the saga already keeps %d signals for which it does not wait yet, and has no room for one of %d bytes: the limits are %d signals and %d bytes",
+			len(s.Signals), len(message.GetData()), saga.MaxSignals, saga.MaxSignalBytes)
 	}
 	s.Signal(step, message)
 	sg.keep(s)
 	return nil
+}
+
+// hasRoomFor reports whether a saga can keep another signal for a later wait.
+func (s *openSaga) hasRoomFor(signal *recordv1.Payload) bool {
+	kept := len(signal.GetData())
+	for _, earlier := range s.Signals {
+		kept += len(earlier.GetMessage().GetData())
+	}
+	return len(s.Signals) < saga.MaxSignals && kept <= saga.MaxSignalBytes && proto.Size(s.timer)+len(signal.GetData()) <= saga.MaxStored
 }
 
 // change carries out an operator's decision.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"writ/actors/entity"
@@ -73,6 +74,7 @@ func (q *queries) send(ctx context.Context, n *Node) {
 		byShard[shard] = append(byShard[shard], i)
 	}
 	var calls sync.WaitGroup
+	var held atomic.Int64 // the bytes of the replies, which no pool has reserved yet
 	for _, positions := range byShard {
 		calls.Go(func() {
 			req, errs := &nodev1.DeliverBatchRequest{}, make([]error, len(positions))
@@ -81,6 +83,9 @@ func (q *queries) send(ctx context.Context, n *Node) {
 			}
 			failed := n.cfg.Transport.DeliverBatch(ctx, req, func(lane int, res *nodev1.DeliverResponse, err error) {
 				q.answers[positions[lane]], errs[lane] = res.GetAnswer(), err
+				if size := held.Add(int64(len(res.GetAnswer().GetBody()))); size > saga.MaxStored && res.GetAnswer().GetTaken() {
+					q.answers[positions[lane]] = declined(noRoomFor(len(res.GetAnswer().GetBody()), int(size)))
+				}
 			})
 			for lane, i := range positions {
 				if q.answers[i] == nil {
@@ -107,12 +112,12 @@ func (n *Node) AnswerQuery(event *recordv1.Row, read func() (*writv1.ReadRespons
 		return expired(), nil
 	}
 	res, err := read()
-	if size := len(res.GetState().GetValue()); size > saga.MaxMessage {
-		err = entity.OverLimit("reply", "of the reply to a request", size, saga.MaxMessage)
+	if size, limit := len(res.GetState().GetValue()), n.maxMessage(); size > limit {
+		err = entity.OverLimit("reply", "of the reply to a request", size, limit)
 	}
 	switch e, _ := errors.AsType[*entity.Error](err); {
 	case err == nil:
-		return answerOf(&recordv1.Payload{Type: string(res.GetState().MessageName()), Data: res.GetState().GetValue()}, nil), nil
+		return n.answerOf(&recordv1.Payload{Type: string(res.GetState().MessageName()), Data: res.GetState().GetValue()}, nil), nil
 	case e != nil && (e.Reason == entity.Invalid || e.Reason == entity.TooLarge):
 		return declined(saga.Refuse(string(e.Reason), truncate.UTF8(e.Message, n.cfg.Limits.Text))), nil
 	}

@@ -103,9 +103,9 @@ func (sg *sagas) childOf(control *recordv1.Row) (*openSaga, error) {
 func (sg *sagas) answerRequester(d *decision, s *openSaga, why *recordv1.Refusal, queued time.Duration) error {
 	switch {
 	case s.UndoneBy != nil && s.State == recordv1.Saga_UNDONE:
-		return sg.a.answerRequest(d, s.UndoneBy, answerOf(nil, nil))
+		return sg.a.answerRequest(d, s.UndoneBy, sg.a.node.answerOf(nil, nil))
 	case s.UndoneBy != nil:
-		return sg.a.answerRequest(d, s.UndoneBy, answerOf(nil, why))
+		return sg.a.answerRequest(d, s.UndoneBy, sg.a.node.answerOf(nil, why))
 	case !s.Finished && saga.HasFinished(s.Saga): // it was answered then
 		return nil
 	}
@@ -114,7 +114,7 @@ func (sg *sagas) answerRequester(d *decision, s *openSaga, why *recordv1.Refusal
 	if s.Earliest != 0 || s.Irreversible {
 		request = withReport(request, s)
 	}
-	answer := answerOf(s.reply, why)
+	answer := sg.a.node.answerOf(s.reply, why)
 	if request.GetRequest().GetSaga() != "" {
 		answer.Queued = int64(queued)
 	}

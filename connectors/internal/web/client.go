@@ -19,6 +19,7 @@ import (
 
 	"writ/connectors"
 	"writ/connectors/internal/oauth"
+	"writ/internal/base/entityext"
 	"writ/internal/base/platform/socket"
 )
 
@@ -124,13 +125,14 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	}
 
 	// Read beyond the size limit, so that a secret that spans the limit is still removed.
-	raw, err := io.ReadAll(io.LimitReader(response.Body, connectors.AnswerMax+16<<10))
+	raw, err := io.ReadAll(io.LimitReader(response.Body, entityext.MaxMessage+16<<10))
 	body := connectors.Redact(string(raw), r.Secrets...)
 	reply := &Reply{Broken: err != nil, Answer: connectors.Answer{
 		Status:  response.StatusCode,
 		Headers: make(map[string]string, len(response.Header)),
-		Body:    []byte(body[:min(len(body), connectors.AnswerMax)]),
-		Cut:     err != nil || max(len(raw), len(body)) > connectors.AnswerMax,
+		Body:    []byte(body[:min(len(body), entityext.MaxMessage)]),
+		Cut:     err != nil || max(len(raw), len(body)) > entityext.MaxMessage,
+		Size:    int(max(0, response.ContentLength)),
 	}}
 	// Drop cookies, because a session cookie is a credential and the response may be stored.
 	response.Header.Del("Set-Cookie")

@@ -12,6 +12,11 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
+// maxResponseBytes is the size of the replies to queries after which a response of DeliverBatch takes no more.
+const maxResponseBytes = 1 << 20
+
+func replyBytes(a *nodev1.LaneAnswer) int { return len(a.GetAnswer().GetAnswer().GetBody()) }
+
 // DeliverBatch receives the events of many lanes, and streams each lane's answer as soon as it is ready.
 func (s *NodeService) DeliverBatch(req *nodev1.DeliverBatchRequest, stream grpc.ServerStreamingServer[nodev1.DeliverBatchResponse]) error {
 	count := len(req.GetLanes())
@@ -25,8 +30,10 @@ func (s *NodeService) DeliverBatch(req *nodev1.DeliverBatchRequest, stream grpc.
 	sending.Go(func() {
 		for first := range answers {
 			resp := &nodev1.DeliverBatchResponse{Answers: []*nodev1.LaneAnswer{first}}
-			for len(answers) > 0 {
-				resp.Answers = append(resp.Answers, <-answers)
+			for size := replyBytes(first); len(answers) > 0 && size < maxResponseBytes; {
+				next := <-answers
+				resp.Answers = append(resp.Answers, next)
+				size += replyBytes(next)
 			}
 			_ = stream.Send(resp) // a failure cancels the stream's context, which ends the batch
 		}

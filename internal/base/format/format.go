@@ -165,6 +165,8 @@ const (
 	// QuietClaims is the first format in which the end of a claim to a key does not count as its entity's activity, and
 	// a claim records the state of its saga.
 	QuietClaims uint32 = 9
+	// LargeMessages is the first format in which the messages of a saga can have more than 64 KiB.
+	LargeMessages uint32 = 9
 )
 
 const (

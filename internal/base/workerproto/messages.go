@@ -21,7 +21,7 @@ const (
 	FrameTime = 500 * time.Millisecond
 	// MaxSteps is the maximum number of steps in a task.
 	MaxSteps = 64
-	// MaxReply is the size to which a worker cuts the reply of a sink function. A node keeps far less.
+	// MaxReply is the size to which a worker cuts the reply of a sink function. It then sets Result.ReplySize.
 	MaxReply = 1 << 20
 )
 
@@ -218,6 +218,8 @@ type Result struct {
 	Next        *Next           `json:"next,omitempty"`
 	Undo        *Request        `json:"undo,omitempty"`
 	Signals     []Signal        `json:"signals,omitempty"`
+	// ReplySize is the length of a sink function's whole reply, if that is at least MaxReply.
+	ReplySize int `json:"reply_size,omitempty"`
 }
 
 // Succeeded reports whether the step's changes take effect.

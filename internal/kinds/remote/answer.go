@@ -52,8 +52,8 @@ func withJSONBody(raw *sinkv1.Answer, of protoreflect.MessageDescriptor) (_ *sin
 	if !HasProtobufBody(raw) || of.Fields().Len() == 0 {
 		return raw, nil
 	}
-	if raw.GetCut() {
-		return nil, errors.New("the call took effect, but the function's reply is too large: deploy a reply type without fields, and replay the lane")
+	if err := entityext.CheckUncut(raw); err != nil {
+		return nil, fmt.Errorf(`the call took effect, but %w: deploy a reply type without fields, and replay the lane; or supply a reply with "writ sinks settle --happened --reply"`, err)
 	}
 	reply := dynamicpb.NewMessage(of)
 	if err := proto.Unmarshal(raw.GetBody(), reply); err != nil {
@@ -139,7 +139,7 @@ func (s *Sink) decodeReply(raw *sinkv1.Answer) (data []byte, doubt, err error) {
 	if !raw.GetTaken() {
 		commandjson.DeclinedReply(body, reply)
 	} else if doubt, err = s.Discard.Reply(body, reply); err != nil {
-		return nil, nil, s.misfit(err)
+		return nil, nil, s.misfit(cmp.Or(entityext.CheckUncut(raw), err))
 	}
 	data, err = proto.Marshal(reply)
 	return data, doubt, err

@@ -558,7 +558,7 @@ func (m *Machine) Stepped(step *recordv1.SagaStep, timeLimit time.Duration) {
 	step.At = m.Now
 	step.Until = later(m.Now, step.GetDuration())
 	if len(m.Steps) > 0 && step.GetAction() != recordv1.SagaStep_REJECT {
-		dropUsed(lastStep(m.Saga))
+		dropUsed(lastStep(m.Saga), m.Irreversible)
 	}
 	if len(m.Steps) > 0 {
 		m.noteSleep(lastStep(m.Saga))

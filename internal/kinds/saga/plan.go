@@ -17,13 +17,14 @@ const (
 	// MaxSteps limits the steps that one saga keeps, and MaxRequests the requests of one step.
 	MaxSteps    = 256
 	MaxRequests = 64
-	// MaxMessage limits the bytes of a saga's command, and of each request, reply and signal.
-	MaxMessage = entity.MaxAnsweredRequest
-	// MaxBytes limits the size at which a saga can still continue with another step. Answers are always stored.
-	// It is well above what signals can add.
-	MaxBytes = 2 << 20
-	// MaxSignals limits the signals that a saga keeps for later waits.
-	MaxSignals = 16
+	// MaxBytes limits the size at which a saga can still continue with another step.
+	MaxBytes = 4 << 20
+	// MaxStored limits what replies and signals can make of a saga, including its command. One record then holds the
+	// saga together with all requests of its step.
+	MaxStored = 7 << 20
+	// MaxSignals and MaxSignalBytes limit the signals that a saga keeps for later waits. They leave room for steps.
+	MaxSignals     = 16
+	MaxSignalBytes = MaxBytes / 2
 	// MaxOpen limits the open sagas of one entity.
 	MaxOpen = 1000
 )

@@ -230,13 +230,18 @@ func drop(p *recordv1.Payload, keep int) {
 	}
 }
 
-// dropUsed removes the large messages that no handler needs once the following step has run.
-func dropUsed(step *recordv1.SagaStep) {
+// dropUsed removes the large messages that no handler needs once the following step has run. An irreversible saga
+// needs nothing for its undos.
+func dropUsed(step *recordv1.SagaStep, irreversible bool) {
 	drop(step.GetSignal().GetMessage(), keptReply)
 	for _, r := range step.GetRequests() {
 		drop(r.GetCall().GetMessage(), keptReply)
-		if r.GetUndoStep() == "" || isRefused(r.GetCall()) {
+		undoable := !irreversible && mayHaveEffect(r.GetCall())
+		if !undoable || r.GetUndoStep() == "" {
 			drop(r.GetCall().GetReply(), keptReply)
+		}
+		if !undoable {
+			drop(r.GetUndo().GetMessage(), keptReply)
 		}
 	}
 }

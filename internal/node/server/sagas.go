@@ -31,8 +31,9 @@ const (
 	sagasPerResponse     = 1000
 	sagaBytesPerResponse = 1 << 20
 	readsPerResponse     = 256
-	// pageSagas is the number of timers in one read from the store. It is low because a saga can be large.
-	pageSagas = 64
+	// pageSagas and pageSagaBytes limit the timers that one read from the store keeps in memory.
+	pageSagas     = 64
+	pageSagaBytes = 16 << 20
 	// timelineJSONBytes limits the JSON of all messages in one timeline.
 	timelineJSONBytes = 1 << 20
 )
@@ -84,9 +85,16 @@ func (l *sagaListing) run() error {
 	l.res.Next = l.req.GetAfter()
 	for range readsPerResponse {
 		var page []timerAt
+		size := 0
 		next, err := l.store.TimersWhere(of, string(l.res.GetNext()), pageSagas, wanted, func(position string, ref entity.Ref, _ string, t *recordv1.Timer) {
-			page = append(page, timerAt{position: position, ref: ref, timer: t})
+			if size < pageSagaBytes {
+				page = append(page, timerAt{position: position, ref: ref, timer: t})
+				size += proto.Size(t)
+			}
 		})
+		if size >= pageSagaBytes {
+			next = page[len(page)-1].position
+		}
 		for _, t := range page {
 			if err := l.add(t.ref, t.timer); err != nil {
 				return err

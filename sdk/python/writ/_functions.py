@@ -16,7 +16,7 @@ from ._context import Address, NotYet, Reject, encode_as
 from ._retry import log
 from ._sendhttp import watch_redirects
 
-# A node keeps far less of a reply, and a frame could not hold one of any size.
+# A node keeps no more of a reply, and a frame could not hold one of any size.
 _MAX_REPLY = 1 << 20
 
 
@@ -62,7 +62,8 @@ class Function:
                     reply = _loop.run(reply, timeout)
             if reply is None and not dataclasses.fields(self.reply):
                 return {"reply": b""}
-            return {"reply": encode_as(self.reply, reply)[:_MAX_REPLY]}
+            data = encode_as(self.reply, reply)
+            return {"reply": data} if len(data) < _MAX_REPLY else {"reply": data[:_MAX_REPLY], "reply_size": len(data)}
         except (Reject, NotYet) as decision:
             if isinstance(decision, NotYet) and redirected.is_set():
                 reason = decision.result["not_yet"]["reason"]

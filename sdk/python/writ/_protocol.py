@@ -203,6 +203,7 @@ class Result(TypedDict, total=False):
     need: dict[str, object]
     state: bytes
     reply: bytes
+    reply_size: int
     delete: bool
     events: list[Emission]
     timers: list[TimerChange]

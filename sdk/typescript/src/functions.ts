@@ -42,7 +42,8 @@ export function runnerOf<Q extends object, R extends object>(request: Message<Q>
     try {
       const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal };
       const value = await body(call, unmarshal(request, message.data ?? EMPTY));
-      return { reply: marshal(reply, reply.names.size === 0 ? {} : value).subarray(0, MAX_REPLY) };
+      const data = marshal(reply, reply.names.size === 0 ? {} : value);
+      return data.length < MAX_REPLY ? { reply: data } : { reply: data.subarray(0, MAX_REPLY), reply_size: data.length };
     } catch (error) {
       const decision = refusalOf(error);
       if (decision?.reject || decision?.not_yet) return decision;

@@ -130,6 +130,7 @@ export interface Result {
   need?: { table: string; from: Uint8Array; reverse?: true; to?: Uint8Array } | { pending: true };
   state?: Uint8Array;
   reply?: Uint8Array;
+  reply_size?: number;
   delete?: boolean;
   events?: Emission[];
   timers?: { name: string; set?: Timer; move_to?: number }[];

@@ -197,7 +197,9 @@ type Answer struct {
 	// From format 8 on: a saga has withdrawn the call, and it has had no effect. No handler sees such an answer.
 	Withdrawn bool `protobuf:"varint,30,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
 	// Only for a saga: the nanoseconds for which its request has waited in Writ's queues, or 0 if that is not known.
-	Queued        int64 `protobuf:"varint,31,opt,name=queued,proto3" json:"queued,omitempty"`
+	Queued int64 `protobuf:"varint,31,opt,name=queued,proto3" json:"queued,omitempty"`
+	// From format 9 on, if a sink's reply is cut: the bytes of the whole reply, or 0 if that is not known.
+	Size          uint64 `protobuf:"varint,32,opt,name=size,proto3" json:"size,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -375,6 +377,13 @@ func (x *Answer) GetWithdrawn() bool {
 func (x *Answer) GetQueued() int64 {
 	if x != nil {
 		return x.Queued
+	}
+	return 0
+}
+
+func (x *Answer) GetSize() uint64 {
+	if x != nil {
+		return x.Size
 	}
 	return 0
 }
@@ -814,7 +823,7 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\x04body\x18\x04 \x01(\fR\x04body\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x80\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x06\n" +
 	"\x06Answer\x12\x19\n" +
 	"\bevent_id\x18\x01 \x01(\tR\aeventId\x12*\n" +
 	"\x05event\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x05event\x12\x14\n" +
@@ -839,7 +848,8 @@ const file_writ_sink_v1_sink_proto_rawDesc = "" +
 	"\vretry_after\x18\x13 \x01(\x03R\n" +
 	"retryAfter\x12\x1c\n" +
 	"\twithdrawn\x18\x1e \x01(\bR\twithdrawn\x12\x16\n" +
-	"\x06queued\x18\x1f \x01(\x03R\x06queued\x1a:\n" +
+	"\x06queued\x18\x1f \x01(\x03R\x06queued\x12\x12\n" +
+	"\x04size\x18  \x01(\x04R\x04size\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a:\n" +

@@ -1,0 +1,27 @@
+package funccall
+
+import (
+	"testing"
+
+	"writ/connectors"
+	"writ/internal/base/workerproto"
+)
+
+func TestReplyThatAWorkerHasCut(t *testing.T) {
+	const limit = workerproto.MaxReply
+	for _, c := range []struct {
+		name       string
+		sent, size int
+		cut        bool
+	}{
+		{"below the limit", limit - 1, 0, false},
+		{"at the limit", limit, limit, false},
+		{"above the limit", limit, limit + 1, true},
+		{"a library that sends no size", limit, 0, true},
+	} {
+		got := Outcome(&workerproto.Result{Reply: &workerproto.Span{}, ReplySize: c.size}, make([]byte, c.sent))
+		if got.Outcome != connectors.Taken || got.Answer.Cut != c.cut || got.Answer.Size != c.size {
+			t.Errorf("%s: the outcome is %v, cut is %v, and the size is %d", c.name, got.Outcome, got.Answer.Cut, got.Answer.Size)
+		}
+	}
+}
