@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"writ/connectors"
 	"writ/connectors/webhook"
 	"writ/internal/base/entityext"
 	"writ/test/servers"

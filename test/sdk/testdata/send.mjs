@@ -11,7 +11,7 @@ async function send({ url, method, headers, body }) {
   return "taken";
 }
 
-for await (const line of createInterface({ input: stdin })) {
+createInterface({ input: stdin }).on("line", async (line) => {
   const outcome = await send(JSON.parse(line)).catch((error) => (error instanceof NotYet ? "unsent" : "unknown"));
   stdout.write(`${outcome}\n`);
-}
+});
