@@ -365,7 +365,7 @@ wallets: dist/wallet-$(RELEASE)
 
 .PHONY: soak
 soak: build wallets ## The steady state against its targets, over an hour on a quiet machine with Docker; SOAK='-rows steady', SOAK=-h lists options
-	go build -o dist/ ./test/soak ./test/load
+	go build -o dist/ ./test/soak ./test/load ./test/agednode
 	@ln -f dist/load-$(RELEASE) dist/load-release
 	@dist/soak $(SOAK)
 

@@ -1,10 +1,13 @@
 // Command agednode is the node with which old data is measured. Its kind "sale" is an order that is only stored,
-// changed and read, with an index by customer. It also runs the order saga of examples/sagas.
+// changed and read, with an index by customer. It also runs the order saga of examples/sagas, and the example accounts.
 //
 // It uses only the public API, so that it can also be built with the last release.
 package main
 
 import (
+	"slices"
+
+	"writ/actors/account"
 	"writ/actors/entity"
 	"writ/cmd/node/cli"
 	"writ/examples/sagas/order"
@@ -16,7 +19,7 @@ func main() {
 	// The example's sinks call a worker. These declare no connector, so that the benchmark can choose http.
 	order.Charges = entity.NewSink[*ordersv1.Charge, *ordersv1.Receipt](order.Orders, "payments", "")
 	order.Shipments = entity.NewSink[*ordersv1.Ship, *ordersv1.Receipt](order.Orders, "carrier", "")
-	cli.Main(append(order.Kinds(), sales())...)
+	cli.Main(slices.Concat(order.Kinds(), account.Kinds(), []entity.Definer{sales()})...)
 }
 
 // sales defines the stored orders. A command with an address creates one, and every command counts its amount up.

@@ -24,6 +24,8 @@ import (
 type options struct {
 	writ, dir, out        string
 	wallet, generator     string
+	agedNode              string
+	stored                int
 	clients, trigger      string
 	cpu                   float64
 	port, memoryMB        int
@@ -76,6 +78,8 @@ func rows() []row {
 		{"behind-events", "reads and commands behind 14,000 events for their entity, and behind 6,000 for their Python worker", behindEvents},
 		{"idle", "CPU time of three nodes with 256 shards and no clients, over a third of -brief", idle},
 		{"restore", "a restore of a tenth of -restore-mb and of all of it, until three nodes have every shard", restoreTimes},
+		{"lifecycle", "three nodes with -stored orders, under load through a rolling restart, a kill, a lost volume, a split, a backup and a restore", lifecycle},
+		{"upgrade", "the same with data of the last release, which is first upgraded and converted under load", upgradedLifecycle},
 	}, slowRows()...)
 }
 
@@ -91,6 +95,8 @@ func main() {
 	var o options
 	flag.StringVar(&o.writ, "writ", "dist/writ", "the binary to measure; it must be static")
 	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/wallet, for the rows transfers, scaling and latency; that of the last release has the suffix -release")
+	flag.StringVar(&o.agedNode, "agednode", "dist/agednode", "the binary of test/agednode, for the rows lifecycle and upgrade; that of the last release has the suffix -release")
+	flag.IntVar(&o.stored, "stored", 2_000_000, "orders of 1 kB that those rows start with")
 	flag.StringVar(&o.generator, "load", "dist/load", "the binary of test/load; that of the last release has the suffix -release")
 	flag.StringVar(&o.clients, "clients", "writ,release,grpc,http,http-close", "the clients of test/load to use; release is Writ's client of the last release")
 	flag.StringVar(&o.trigger, "trigger", "", "the only trigger that the row trouble uses (default all)")
@@ -105,7 +111,7 @@ func main() {
 	flag.IntVar(&o.transfers, "transfers", 400_000, "transfers in each round of the row transfers")
 	flag.IntVar(&o.expiring, "expiring", 450_000, "keys that expire in the row expiry")
 	flag.IntVar(&o.nodes, "nodes", 1, "nodes in the rows from broadcast to sizing, each in a container of at most 512 MiB")
-	flag.Float64Var(&o.offered, "offered", 150, "commands per second that eight clients offer in the rows slow-disk, slow-cpu and slow-link")
+	flag.Float64Var(&o.offered, "offered", 150, "commands per second that eight clients offer in the rows slow-disk, slow-cpu and slow-link, and 16 in lifecycle and upgrade")
 	flag.Float64Var(&o.scale, "scale", 1, "a factor for the number of entities and events in those rows")
 	flag.Uint64Var(&o.seed, "seed", 1, "the first seed of the rows generated and trouble")
 	flag.Uint64Var(&o.seeds, "seeds", 20, "seeds that each of those rows runs")
@@ -152,11 +158,11 @@ func run(ctx context.Context, o options, names string, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if min(o.duration, o.brief, o.mixed) < 4*time.Second || min(o.entities, o.keys, o.churn, o.transfers, o.expiring) < 1 || o.memoryMB < 0 {
-		return errors.New("-duration, -brief and -mixed must be at least 4s, and -entities, -keys, -churn, -transfers and -expiring at least 1")
+	if min(o.duration, o.brief, o.mixed) < 4*time.Second || min(o.entities, o.keys, o.churn, o.transfers, o.expiring, o.stored) < 1 || o.memoryMB < 0 {
+		return errors.New("-duration, -brief and -mixed must be at least 4s, and -entities, -keys, -churn, -transfers, -expiring and -stored at least 1")
 	}
-	if o.nodes != 1 && o.nodes != clusterNodes || o.scale <= 0 || o.seeds == 0 {
-		return errors.New("-nodes must be 1 or 3, and -scale and -seeds must be positive")
+	if o.nodes != 1 && o.nodes != clusterNodes || min(o.scale, o.offered) <= 0 || o.seeds == 0 {
+		return errors.New("-nodes must be 1 or 3, and -scale, -offered and -seeds must be positive")
 	}
 	if err := os.MkdirAll(o.out, 0o755); err != nil {
 		return err
