@@ -23,7 +23,7 @@ func TestActivityAndNetwork(t *testing.T) {
 		nodes[i%4%3].deposit(t, fmt.Sprint("a", i%8), fmt.Sprint("k", i))
 	}
 	b.await(plotted)
-	b.look("activity", "Throughput", "Failed commands", "5 minutes ago", "n3")
+	b.look("activity", "Throughput", "Failed commands", "Disk operations", "Cache misses", "Merges due", "5 minutes ago", "n3")
 
 	b.press("Overview")
 	b.look("overview-plots", "Last 15 minutes", "Throughput", "Refusals", "Event delay", "Sync time", "Replica lag")

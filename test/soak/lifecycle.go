@@ -7,14 +7,17 @@ import (
 	"log"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"writ/internal/base/format"
 	"writ/internal/base/util/pause"
 	"writ/internal/tools/process"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // lifecycle takes three nodes with old data through everything that operators do to a cluster, under load.
@@ -205,7 +208,17 @@ func (l *life) convert(ctx context.Context) error {
 	return err
 }
 
+// converted reports whether every replica has the newest format, and a file of that format's layout.
 func (l *life) converted(ctx context.Context) bool {
+	for _, n := range l.nodes {
+		status, err := n.status(ctx)
+		if err != nil || slices.ContainsFunc(status.GetShards(), func(s *nodev1.ShardStatus) bool { return s.GetFormat() < format.Max }) {
+			return false
+		}
+		if m, err := n.metrics(ctx); err != nil || m["writ_store_outdated"] > 0 {
+			return false
+		}
+	}
 	return true
 }
 

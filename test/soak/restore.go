@@ -190,17 +190,21 @@ func (b preparedBackup) checkReport(output []byte) error {
 
 // awaitReplicas waits until the node serves a replica of every shard, and each has all nodes as voters.
 func (n *node) awaitReplicas(ctx context.Context) error {
-	conn, err := grpc.NewClient(n.address(grpcPort), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
 	return n.await(ctx, 100*time.Millisecond, func() bool {
-		status, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
+		status, err := n.status(ctx)
 		return err == nil && adminclient.KnowsShards(status) == nil && !slices.ContainsFunc(status.GetShards(), func(s *nodev1.ShardStatus) bool {
 			return !s.GetLocal() || s.GetState() != "serving" || s.GetLeader() == "" || len(s.GetVoters()) != clusterNodes
 		})
 	})
+}
+
+func (n *node) status(ctx context.Context) (*nodev1.StatusResponse, error) {
+	conn, err := grpc.NewClient(n.address(grpcPort), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close() }()
+	return nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
 }
 
 // command runs a subcommand of the node's binary, and returns its output.

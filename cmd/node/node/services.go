@@ -101,9 +101,16 @@ func (n *Node) gauges() telemetry.Gauges {
 	for _, device := range disk.Devices(n.cfg.Dir) {
 		diskOperations += device.Reads + device.Writes
 	}
+	var merges int64
+	for _, r := range n.local.Replicas() {
+		if store := r.Store(); store != nil {
+			due, _ := store.MergeBacklog() // a pause of the merges is listed as a problem
+			merges += due
+		}
+	}
 	return telemetry.Gauges{
 		Backlog: n.local.Backlog(), EventDelay: n.watcher.Survey().EventDelay, SyncTime: speed.Sync, ReplicaLag: speed.Lag,
-		Pending: n.entities.EndedWhilePending(), DiskOperations: diskOperations,
+		Pending: n.entities.EndedWhilePending(), DiskOperations: diskOperations, MergeBacklog: uint64(merges),
 	}
 }
 

@@ -35,6 +35,8 @@ type History struct {
 	refused   atomic.Uint64
 	latencies [latencyBuckets]atomic.Uint64
 	failed    atomic.Uint64
+	// cacheMisses counts the reads of shard files since the last sample that have waited for the disk.
+	cacheMisses atomic.Uint64
 
 	mu      sync.Mutex
 	ring    [keptSamples]sample
@@ -45,7 +47,7 @@ type History struct {
 type sample struct {
 	at                         time.Time
 	commands, failed, p50, p99 float32
-	refused                    float32
+	refused, cacheMisses       float32
 	memory                     uint64
 	diskOperations             *float32 // nil if it is not known
 	Gauges
@@ -59,6 +61,7 @@ type Gauges struct {
 	Pending uint64
 	// DiskOperations is the total of the node's block devices, or 0 if it is not known.
 	DiskOperations uint64
+	MergeBacklog   uint64
 }
 
 // command counts one answer to a client's command.
@@ -105,7 +108,7 @@ func (h *History) take(now time.Time, interval time.Duration, gauges Gauges) {
 	h.pending = gauges.Pending
 	s := sample{
 		at: now, commands: perSecond(total + refused), failed: perSecond(failed + refused), refused: perSecond(refused),
-		Gauges: gauges, memory: memoryInUse(),
+		Gauges: gauges, memory: memoryInUse(), cacheMisses: perSecond(h.cacheMisses.Swap(0)),
 		p50: percentile(counts[:], total, 50), p99: percentile(counts[:], total, 99),
 	}
 	h.mu.Lock()
@@ -148,7 +151,7 @@ func (h *History) Samples() (all []*nodev1.Sample) {
 			Age: float32(time.Since(s.at).Seconds()), Commands: s.commands, Failed: s.failed,
 			LatencyP50: s.p50, LatencyP99: s.p99, Backlog: s.Backlog, Memory: s.memory, Refused: new(s.refused),
 			EventDelay: seconds(s.EventDelay), SyncTime: seconds(s.SyncTime), ReplicaLag: seconds(s.ReplicaLag),
-			DiskOperations: s.diskOperations,
+			DiskOperations: s.diskOperations, CacheMisses: new(s.cacheMisses), MergeBacklog: new(s.MergeBacklog),
 		})
 	}
 	return all

@@ -17,11 +17,12 @@ func TestHistoryKeepsOneHour(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, taken := NewMetrics(), uint64(0)
-		go m.History().Run(t.Context(), func() Gauges { taken++; return Gauges{Backlog: taken, DiskOperations: 500 * taken} })
+		go m.History().Run(t.Context(), func() Gauges { taken++; return Gauges{Backlog: taken, DiskOperations: 500 * taken, MergeBacklog: 7} })
 		<-time.After(2*time.Hour + time.Second)
 
 		for range 200 {
 			m.ObserveGRPC(writv1.EntityService_Submit_FullMethodName, codes.ResourceExhausted, 0)
+			m.CountCacheMiss()
 		}
 		for range 96 {
 			m.ObserveGRPC(writv1.EntityService_Submit_FullMethodName, codes.OK, 2*time.Millisecond)
@@ -40,10 +41,10 @@ func TestHistoryKeepsOneHour(t *testing.T) {
 			t.Fatalf("%d samples, from %v to %v", len(all), all[0], all[len(all)-1])
 		}
 		near := func(got float32, want float64) bool { return math.Abs(float64(got)/want-1) < 0.1 }
-		if s := all[len(all)-2]; s.GetCommands() != 30 || s.GetRefused() != 20 || s.GetFailed() != 20.3 || !near(s.GetLatencyP50(), 0.002) || !near(s.GetLatencyP99(), 0.6) || s.GetMemory() == 0 {
+		if s := all[len(all)-2]; s.GetCommands() != 30 || s.GetRefused() != 20 || s.GetCacheMisses() != 20 || s.GetFailed() != 20.3 || !near(s.GetLatencyP50(), 0.002) || !near(s.GetLatencyP99(), 0.6) || s.GetMemory() == 0 {
 			t.Errorf("the busy interval: %v", s)
 		}
-		if s := all[len(all)-1]; s.GetCommands() != 0 || s.GetLatencyP99() != 0 || s.GetDiskOperations() != 50 {
+		if s := all[len(all)-1]; s.GetCommands() != 0 || s.GetLatencyP99() != 0 || s.GetDiskOperations() != 50 || s.GetCacheMisses() != 0 || s.GetMergeBacklog() != 7 {
 			t.Errorf("the idle interval: %v", s)
 		}
 	})

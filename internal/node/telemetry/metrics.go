@@ -68,7 +68,10 @@ func (m *Metrics) CallsSlow() bool { return m.requests.slowLead.Swap(0) > 0 }
 func (m *Metrics) MeasureFlush() (ended func()) { return m.meter.flushing() }
 
 // CountCacheMiss counts a read of a shard file that has waited for the disk.
-func (m *Metrics) CountCacheMiss() { m.meter.misses.Inc() }
+func (m *Metrics) CountCacheMiss() {
+	m.meter.misses.Inc()
+	m.History().cacheMisses.Add(1)
+}
 
 // MeasureHTTP makes a server count and time its responses.
 func (m *Metrics) MeasureHTTP(server *http.Server) { m.requests.http(server) }

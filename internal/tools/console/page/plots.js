@@ -25,6 +25,8 @@ const plots = [
   {title: "Sync time", about: "Writing the Raft log to each node's disk", value: (s) => s.sync_time, format: duration, floor: 0.01, inOverview: true},
   {title: "Replica lag", about: "How far each node is behind the leaders", value: (s) => s.replica_lag, format: duration, floor: 1, inOverview: true},
   {title: "Disk operations", about: "Reads and writes of each node's disk", value: (s) => s.disk_operations, format: rate, floor: 100},
+  {title: "Cache misses", about: "Reads of shard files that waited for the disk", value: (s) => s.cache_misses, format: rate, floor: 100},
+  {title: "Merges due", about: "Data in the shard files that waits to be merged", value: (s) => s.merge_backlog, format: megabytes, floor: 1e8},
   {title: "Memory", about: "Held by the Go runtime", value: (s) => s.memory, format: megabytes, floor: 1e6},
 ];
 
