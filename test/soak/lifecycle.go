@@ -115,8 +115,7 @@ func (l *life) watch(ctx context.Context, work func(context.Context) error) erro
 	for {
 		if err := l.sample(); err != nil {
 			cancel()
-			<-done
-			return err
+			return errors.Join(err, <-done)
 		}
 		select {
 		case err := <-done:
