@@ -314,8 +314,13 @@ func TestStreamOfTenants(t *testing.T) {
 				}
 			}
 		}
-		for _, tenants := range [][]string{nil, {"aa", "b"}} {
+		for _, tenants := range [][]string{nil, {"0", "aa", "b"}} {
 			seen, cursor := map[entity.Ref]uint64{}, ""
+			s.beforeCall = func(req *nodev1.SearchRequest) { // each position in a cursor is sent back to its shard
+				if named := req.GetChanges().GetPlace().GetTenant(); tenants != nil && named != "" && !slices.Contains(tenants, named) {
+					t.Errorf("a cursor for %q names the tenant %s", tenants, named)
+				}
+			}
 			catchUp := func() {
 				t.Helper()
 				for complete := false; !complete; {
@@ -324,13 +329,6 @@ func TestStreamOfTenants(t *testing.T) {
 							seen[entity.Ref{Tenant: e.GetTenant(), Kind: "memo", ID: e.GetId()}] = e.GetVersion()
 						}
 						cursor, complete = b.GetCursor(), b.GetCompleteUntil() != nil
-						var decoded nodev1.ChangeCursor
-						scopeOf("watch", "", "memo", "").read(cursor, &decoded)
-						for _, place := range decoded.GetShards() {
-							if named := place.GetTenant(); tenants != nil && named != "" && !slices.Contains(tenants, named) {
-								t.Errorf("a cursor for %q names the tenant %s", tenants, named)
-							}
-						}
 						if complete || len(b.GetEntities()) > 0 {
 							return errCaughtUp
 						}
@@ -348,8 +346,8 @@ func TestStreamOfTenants(t *testing.T) {
 				}
 			}
 			// This fills a batch at the end of a tenant, where the cursor moves on to the next one.
-			commit(entity.Ref{Tenant: "b", Kind: "memo", ID: "the last"},
-				&recordv1.Mutation{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Told", Data: make([]byte, 4*narrowAnswer)}})
+			commit(entity.Ref{Tenant: "0", Kind: "memo", ID: "only"},
+				&recordv1.Mutation{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Told", Data: make([]byte, narrowAnswer*2/3)}})
 			writeAll(60)
 			catchUp()
 			commit(entity.Ref{Tenant: "b", Kind: "memo", ID: "0"}) // only the version changes
