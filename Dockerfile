@@ -2,7 +2,7 @@
 # "make image" needs no registry. Dockerfile.source builds it in a container, for people
 # without Go. The build context is made by scripts/image.
 FROM scratch
-# writ, and node, its name of version 0.1, as a link to it; and the licences.
+# writ, and node, its name of version 0.1, as a link to it; the licences; and /tmp.
 COPY bin/ /
 # For whatever a node calls by TLS.
 COPY ca-certificates.crt /etc/ssl/certs/

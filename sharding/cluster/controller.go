@@ -98,7 +98,7 @@ func (c *Controller) Register(ctx context.Context, req *nodev1.RegisterRequest) 
 	state := c.config.Meta.State()
 	switch {
 	case state.GetClusterId() == "":
-		return nil, entity.Errorf(entity.NotExecuted, "the cluster is still being formed")
+		return nil, entity.Errorf(entity.NotExecuted, "node %s has no leader of the meta group yet, because the cluster is being formed or has lost its majority: see \"writ health\" there", c.config.Node)
 	case registered(state, req):
 		return &nodev1.RegisterResponse{ClusterId: state.GetClusterId(), Registered: true}, nil
 	case !c.config.Meta.IsLeader():

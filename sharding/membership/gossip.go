@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -25,8 +26,10 @@ type Gossip struct {
 	id      string // random, and identifies this process
 	started int64  // Unix nanoseconds
 	address netip.AddrPort
-	config  Config
-	logger  *slog.Logger
+	// addressesAtStart has the addresses of the machine if the node has chosen one of them, and is otherwise nil.
+	addressesAtStart []netip.Addr
+	config           Config
+	logger           *slog.Logger
 
 	list  *memberlist.Memberlist
 	queue *memberlist.TransmitLimitedQueue
@@ -95,6 +98,9 @@ func create(ctx context.Context, c Config) (*Gossip, error) {
 		return nil, err
 	}
 	if g.address, err = advertised(ctx, c, t.port); err == nil {
+		if host, _, _ := splitPort(cmp.Or(c.Advertise, c.Bind)); unspecified(host) {
+			g.addressesAtStart = machineAddresses()
+		}
 		self := c.Self
 		self.Gossip = g.address.String()
 		host := g.address.Addr().String()

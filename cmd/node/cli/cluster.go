@@ -53,6 +53,11 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *ad
 	if c.JSON {
 		return printMessage(std.out, s)
 	}
+	if len(s.GetMeta().GetNodes()) == 0 {
+		fmt.Fprintf(std.out, "cluster %s: its nodes, shards and format are unknown (as %s sees it), and \"writ health\" says why\n", or(s.GetClusterId(), "unknown"), s.GetNode())
+		printProblemList(std.out, s.GetProblems())
+		return printNodes(std.out, s)
+	}
 	fmt.Fprintf(std.out, "cluster %s, %s, %s, replication %d, meta leader %s (as %s sees it)\n",
 		s.GetClusterId(), count(len(s.GetMeta().GetNodes()), "node"), count(len(s.GetMeta().GetShards()), "shard"), s.GetMeta().GetReplication(), or(s.GetMetaLeader(), "unknown"), s.GetNode())
 	printProblemList(std.out, s.GetProblems())

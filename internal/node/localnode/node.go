@@ -2,6 +2,7 @@ package localnode
 
 import (
 	"log/slog"
+	"strings"
 	"sync/atomic"
 
 	"writ/actors/entity"
@@ -114,8 +115,14 @@ func (n *Node) ActiveFormat() uint32 {
 
 // ErrNotFormed returns the error for a call that arrives before this node knows the cluster's shards.
 func (n *Node) ErrNotFormed() *entity.Error {
+	if reason := n.lastCopy(); reason != "" {
+		return entity.Errorf(entity.NotExecuted, "%s", reason)
+	}
 	if n.Identity.Member() {
 		return entity.Errorf(entity.NotExecuted, "this node has just started and does not know the shards of its cluster yet: retry, or ask another node")
+	}
+	if holders := n.membersOfACluster(); n.ClusterID() == "" && len(holders) > 0 {
+		return entity.Errorf(entity.NotExecuted, "this node has no data, and waits to join the cluster of %s: see \"writ health\" there", strings.Join(holders, ", "))
 	}
 	return entity.Errorf(entity.NotExecuted, "the cluster is not formed yet: \"writ health\" says which nodes it waits for")
 }

@@ -119,6 +119,9 @@ func (n *Node) unready(p *Parts, placed []*nodev1.ShardPlacement) Readiness {
 		}
 		return r
 	}
+	if reason := n.lastCopy(); reason != "" {
+		r.Reasons["data"] = reason
+	}
 	if reason := p.Agent.Refused(); reason != "" {
 		r.Reasons["registry"] = reason
 	}
@@ -126,6 +129,9 @@ func (n *Node) unready(p *Parts, placed []*nodev1.ShardPlacement) Readiness {
 		r.Reasons["placement"] = "no shards are placed yet"
 		if state := p.Agent.State(); state != "" {
 			r.Reasons["placement"] = state
+		}
+		if n.Identity.Member() && p.Meta.Leader() == "" && p.Agent.Refused() == "" {
+			r.Reasons["placement"] = fmt.Sprintf("unknown: this node belongs to cluster %s, and learns its shards when a majority of its nodes is running", n.ClusterID())
 		}
 	}
 	if caughtUp, _ := p.CaughtUp(); caughtUp && len(placed) > 0 && !n.Schemas.Admitted() {

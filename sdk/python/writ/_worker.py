@@ -57,6 +57,8 @@ class Worker:
         self._handling = threading.Lock()
         self._handler_thread: int | None = None
         self._steps = 0
+        self._owns_process = False  # only then may a watchdog end it
+        self._watched = False
         self._debugged = False  # set once a handler has waited in a debugger
 
     def __enter__(self) -> "Worker":
@@ -79,15 +81,25 @@ class Worker:
 
     def _run(self) -> None:
         _on_stop_signals(lambda *_: setattr(self, "_stopping", True))
+        self._owns_process = True
         supervisor = self._start()
         while supervisor.is_alive():
-            # The supervisor cannot act while a handler holds the interpreter lock. faulthandler's timer can.
-            if not _debugger_attached():
-                faulthandler.dump_traceback_later(_STUCK + 2 * _INTERRUPT_TIME, exit=True)
+            if self._handling.acquire(blocking=False):
+                self._set_watchdog(False)  # it would take a pause of the process for a handler that hangs
+                self._handling.release()
             else:
-                faulthandler.cancel_dump_traceback_later()
+                self._set_watchdog(True)
             supervisor.join(_TICK)
-        faulthandler.cancel_dump_traceback_later()
+        self._owns_process = False
+        self._set_watchdog(False)
+
+    def _set_watchdog(self, on: bool) -> None:
+        """The supervisor cannot act while a handler holds the interpreter lock. faulthandler's timer can."""
+        self._watched = on and not _debugger_attached()
+        if self._watched:
+            faulthandler.dump_traceback_later(_STUCK + 2 * _INTERRUPT_TIME, exit=True)
+        else:
+            faulthandler.cancel_dump_traceback_later()
 
     def _start(self) -> threading.Thread:
         probe = _serve_readiness(self, address) if (address := os.environ.get("WRIT_READY_ADDR")) else None
@@ -140,6 +152,8 @@ class Worker:
         results: list[list[wire.Result]] = []
         end, may_skip = time.monotonic() + _FRAME_TIME, frame.get("may_skip", False)
         with self._handling:
+            if self._owns_process and not self._watched:
+                self._set_watchdog(True)
             began = time.perf_counter()
             if frame.get("announce") and not self._debugged:  # the node would take a breakpoint for an endless loop
                 link.signal("started")

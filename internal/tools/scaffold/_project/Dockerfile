@@ -8,8 +8,9 @@ WORKDIR /data
 
 FROM scratch
 COPY --chown=65532:65532 dist/PROJECT /writ
-# Gives the volume an owner that the node runs as.
+# Gives the volume and /tmp an owner that the node runs as.
 COPY --from=empty --chown=65532:65532 /data /data
+COPY --from=empty --chown=65532:65532 /data /tmp
 USER 65532:65532
 ENV PATH=/ WRIT_DIR=/data
 ENTRYPOINT ["/writ"]
