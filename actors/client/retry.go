@@ -17,6 +17,7 @@ import (
 	"writ/internal/base/dial"
 	"writ/internal/base/mux"
 	"writ/internal/base/util/pause"
+	"writ/internal/base/util/preview"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -85,6 +86,9 @@ func (c *Client) newCall(effect bool, try attempt) *call {
 // run makes attempts until it gets a response that a retry would not change. The error is an *Error or a
 // *RejectedError.
 func (k *call) run(ctx context.Context) error {
+	if k.effect && preview.Is(ctx) {
+		return preview.ErrChange
+	}
 	if _, bounded := ctx.Deadline(); !bounded {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, k.client.cfg.CallTimeout)

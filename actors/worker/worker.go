@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/util/configfile"
 	"writ/internal/kinds/apps/manifest"
 )
 
@@ -126,7 +127,7 @@ func runMain(app App) error {
 	}
 	cfg := Config{URLs: strings.Split(cmp.Or(os.Getenv("WRIT_URL"), defaultURL), ","), Token: os.Getenv("WRIT_TOKEN")}
 	if file := os.Getenv("WRIT_CA"); file != "" {
-		pem, err := os.ReadFile(file)
+		pem, err := configfile.Read(file)
 		if err != nil {
 			return fmt.Errorf("WRIT_CA: %w", err)
 		}

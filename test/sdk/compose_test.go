@@ -1,11 +1,13 @@
 package sdk
 
 import (
+	"os"
 	"os/exec"
 	"testing"
 )
 
-// TestComposeFilesOfNewProjects starts the containers of a new project, deploys its app, and sends a command.
+// TestComposeFilesOfNewProjects follows the README of a new project in containers, and deploys a change. Its long form
+// deploys a second one.
 func TestComposeFilesOfNewProjects(t *testing.T) {
 	if testing.Short() {
 		t.Skip("SKIP: slow, and needs Docker")
@@ -13,7 +15,15 @@ func TestComposeFilesOfNewProjects(t *testing.T) {
 	if exec.CommandContext(t.Context(), "sh", "-c", "docker info && command -v docker-compose tsc node /usr/bin/python3").Run() != nil {
 		t.Skip("SKIP: needs Docker, docker-compose, Python, Node.js and tsc")
 	}
-	if out, err := exec.CommandContext(t.Context(), "bash", "testdata/compose.sh", t.TempDir()).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+	for _, language := range []string{"python", "typescript", "go"} {
+		t.Run(language, func(t *testing.T) {
+			if language == "go" && os.Getenv("WRIT_LONG") == "" {
+				t.Skip("SKIP: it links six binaries, so it runs with WRIT_LONG=1 only")
+			}
+			t.Parallel()
+			if out, err := exec.CommandContext(t.Context(), "bash", "testdata/compose.sh", t.TempDir(), language).CombinedOutput(); err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+		})
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"writ/internal/api/auth"
 	"writ/internal/base/format"
+	"writ/internal/base/util/preview"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -37,17 +38,23 @@ type changer interface {
 	change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (result any, _ error)
 }
 
-// Run previews or applies the selected change, and reports it.
+// partlyConfirmed is a changer that makes some changes without --yes.
+type partlyConfirmed interface{ needsYes() bool }
+
+// Run previews or applies the selected change, and reports it. During a preview, the clients refuse to send a change.
 func (f *changeFlags) Run(ctx context.Context, parsed *kong.Context, std streams) (err error) {
-	node, preview := parsed.Selected(), f.DryRun
+	node, previews := parsed.Selected(), f.DryRun
 	f.action = node.Name
 	for _, flag := range parsed.Flags() {
 		if flag.Name == "yes" {
-			preview = f.DryRun || !flag.Target.Bool()
-			flag.Target.SetBool(!preview)
+			previews = f.DryRun || !flag.Target.Bool()
+			flag.Target.SetBool(!previews)
 		}
 	}
 	c, _ := reflect.TypeAssert[changer](node.Target.Addr()) // a test checks this
+	if some, ok := c.(partlyConfirmed); f.DryRun || (previews && (!ok || some.needsYes())) {
+		ctx = preview.Begin(ctx)
+	}
 	var cluster *adminclient.Cluster
 	var admin nodev1.AdminServiceClient
 	if t, ok := c.(connected); ok {
@@ -61,7 +68,7 @@ func (f *changeFlags) Run(ctx context.Context, parsed *kong.Context, std streams
 	if err != nil && !lacksYes {
 		return err
 	}
-	if permit := permitOf(node); preview && permit != nil {
+	if permit := permitOf(node); previews && permit != nil {
 		warnOfToken(ctx, std.err, cluster, permit)
 	}
 	if f.DryRun {
@@ -71,9 +78,9 @@ func (f *changeFlags) Run(ctx context.Context, parsed *kong.Context, std streams
 }
 
 // tense returns the words for a change that was made, or those for its preview.
-func (f *changeFlags) tense(done, preview string) string {
+func (f *changeFlags) tense(done, previewed string) string {
 	if f.DryRun {
-		return preview
+		return previewed
 	}
 	return done
 }

@@ -347,7 +347,7 @@ func TestWrongPorts(t *testing.T) {
 		"command, nobody":        {one(dead), exitcode.NotExecuted, []string{"no node answers at " + dead + ": connection refused; still trying", "NOT_EXECUTED"}},
 		"subcommand, one of two": {[]string{"audit", "--addr", dead + "," + at.GRPC}, 0, []string{"OK: effects"}},
 		"command, one of two":    {one(dead + "," + at.GRPC), 0, []string{"executed"}},
-		"health, gRPC port":      {[]string{"health", "--http", at.GRPC}, 1, []string{"does not speak HTTP: check that this is the node's HTTP port"}},
+		"health, gRPC port":      {[]string{"health", "--http", at.GRPC}, 1, []string{"this is the node's gRPC port: use its HTTP port"}},
 		"health, nobody":         {[]string{"health", "--http", dead}, 1, []string{"no node answers at " + dead + ": connection refused"}},
 		"health":                 {[]string{"health", "--http", at.HTTP}, 0, []string{`"ready":true`}},
 	} {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"writ/internal/base/util/configfile"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/rollout"
 )
@@ -31,7 +32,7 @@ func (c *clusterRolloutCommand) Run(ctx context.Context, std streams, cluster *a
 	r := rollout.Rollout{Kube: kube, StatefulSet: c.StatefulSet, SpecID: c.SpecID, Wait: c.Wait, Cluster: cluster, Out: std.out}
 	r.Holder, _ = os.Hostname() // the cluster refuses an empty name
 	if c.OptionalToken != "" {
-		token, err := os.ReadFile(c.OptionalToken)
+		token, err := configfile.Read(c.OptionalToken)
 		if errors.Is(err, fs.ErrNotExist) {
 			r.Cluster = nil
 			fmt.Fprintf(std.err, "warning: there is no token in %s, so the nodes are not asked whether one can stop: going by the pods' readiness\n", c.OptionalToken)

@@ -256,3 +256,6 @@ func (c *definitionsShow[C]) Run(ctx context.Context, std streams, admin nodev1.
 	}
 	return nil
 }
+
+// needsYes is false, because the node decides which definitions need a confirmation.
+func (c *definitionsSet[C]) needsYes() bool { return false }

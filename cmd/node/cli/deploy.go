@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -42,8 +41,16 @@ type appResult struct {
 	App     string `json:"app"`
 	Version string `json:"version,omitempty"`
 	// State is "preview", "refused", "accepted" (the switch has not been seen), "current" or "removed".
-	State string         `json:"state"`
-	Check *schema.Report `json:"check,omitempty"`
+	State string `json:"state"`
+	// Unchanged is set if the app already had this version, and no other was waiting.
+	Unchanged bool           `json:"unchanged,omitempty"`
+	Check     *schema.Report `json:"check,omitempty"`
+}
+
+func (r *appResult) printUnchanged(std streams) {
+	if r.Unchanged {
+		fmt.Fprintln(std.out, "The manifest is unchanged, so there was nothing to deploy. Changed handlers take effect only when you restart the workers, one at a time.")
+	}
 }
 
 // deployOptions holds the flags of a deploy.
@@ -67,9 +74,7 @@ func (c *deployCommand) change(ctx context.Context, std streams, _ nodev1.AdminS
 	case c.Back != "":
 		return c.back(ctx, std, c.cluster)
 	case c.File != "":
-		if line, err = os.ReadFile(c.File); err == nil {
-			line, err = manifestLine(line, c.File)
-		}
+		line, err = readManifest(c.File)
 	default:
 		line, err = manifestOf(ctx, std, c.Command)
 	}
@@ -117,6 +122,7 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 	}
 	result := &appResult{App: next.Name, Version: next.Hash, State: "refused"}
 	replaces := deployed.GetCurrent().GetHash()
+	result.Unchanged = replaces == next.Hash && deployed.GetNext() == nil && !next.Replaces(deployed.GetCurrent())
 	if next.Replaces(deployed.GetCurrent()) {
 		end := showWait(std.err, checkingStored)
 		result.Check, version, err = checkApp(ctx, cluster, deployed, next, o.SkipCount)
@@ -132,6 +138,7 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 	if o.dryRun {
 		previewApp(ctx, cluster, std, req)
 		result.State = "preview"
+		result.printUnchanged(std)
 		return result, nil
 	}
 	if err := changeApp(ctx, cluster, std, req); err != nil {
@@ -199,12 +206,14 @@ func awaitSwitch(ctx context.Context, cluster *adminclient.Cluster, std streams,
 			result.State = "current"
 			if !o.quiet {
 				fmt.Fprintf(std.out, "App %s is at version %.12s. Workers: %s.\n", v.Name, v.Hash, workersText(info.GetCurrentWorkers()))
+				result.printUnchanged(std)
 			}
 			return nil
 		case info.GetApp().GetNext().GetHash() != v.Hash:
 			return fmt.Errorf(`version %.12s of app %s was replaced before it became current: see "writ apps list"`, v.Hash, v.Name)
 		case !time.Now().Before(end):
-			fmt.Fprintf(std.out, "App %s switches to version %.12s when every live node has %s of it. Now: %s. Keep the old workers until then.\n",
+			fmt.Fprintf(std.out, "App %s switches to version %.12s when every live node has %s of it. Now: %s.\n"+
+				"Start workers with the new code, or restart the workers one at a time. Keep at least one old worker until the switch.\n",
 				v.Name, v.Hash, count(int(o.MinWorkers), "worker"), workersText(info.GetNextWorkers()))
 			if o.Wait > 0 {
 				return errSilent

@@ -9,13 +9,13 @@ import (
 	"log"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 	"time"
 
 	"writ/actors/client"
 	"writ/internal/base/dial"
 	"writ/internal/base/platform/socket"
+	"writ/internal/base/util/configfile"
 	"writ/internal/tools/exitcode"
 )
 
@@ -34,7 +34,7 @@ const askTimeout = 5 * time.Second
 // Run implements the subcommand.
 func (c *healthCommand) Run(ctx context.Context, std streams) error {
 	if c.HTTP == "" {
-		written, _ := os.ReadFile(c.AddressFile) // ignore the error and use the default address, because "writ dev" writes no address file
+		written, _ := configfile.Read(c.AddressFile) // ignore the error and use the default address, because "writ dev" writes no address file
 		c.HTTP = cmp.Or(strings.TrimSpace(string(written)), "127.0.0.1:7401")
 	}
 	if err := client.CheckAddress(c.HTTP); err != nil {
@@ -94,8 +94,8 @@ func (c *healthCommand) ask(ctx context.Context) (ok bool, text string, err erro
 	return res.StatusCode == http.StatusOK, string(body), err
 }
 
-// speaksFirst reports whether the server at addr sends an HTTP/2 frame as soon as a client connects, as a
-// gRPC server does. An HTTP/1 server waits for the client's request instead.
+// speaksFirst reports whether the server at addr sends an HTTP/2 frame as soon as a client connects, as the
+// gRPC port of a node of 0.7.0 does. An HTTP/1 server waits for the client's request instead.
 func speaksFirst(ctx context.Context, addr string) bool {
 	conn, err := socket.Dial(ctx, addr)
 	if err != nil {

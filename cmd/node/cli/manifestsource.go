@@ -13,6 +13,10 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
+	"writ/internal/base/util/configfile"
 	"writ/internal/base/util/pause"
 	"writ/internal/kinds/apps/manifest"
 )
@@ -37,9 +41,9 @@ func manifestOf(ctx context.Context, std streams, argv []string) ([]byte, error)
 	defer func() { _ = output.Close() }()
 	file := filepath.Join(dir, "manifest")
 	find := func() ([]byte, error) {
-		text, err := os.ReadFile(file)
+		text, err := configfile.Read(file)
 		if err != nil { // the libraries of 0.4.0 print the manifest, and so does a program in a container
-			text, _ = os.ReadFile(output.Name())
+			text, _ = configfile.Read(output.Name())
 		}
 		return manifestLine(text, "the output of "+argv[0])
 	}
@@ -86,4 +90,23 @@ func manifestLine(text []byte, where string) (found []byte, _ error) {
 		return nil, fmt.Errorf("%s has no manifest, which is one line of JSON that a worker prints when %s is set", where, manifest.PrintEnv)
 	}
 	return found, nil
+}
+
+// readManifest reads a file with a worker's output, or with a manifest that an editor or a shell has reformatted.
+func readManifest(path string) ([]byte, error) {
+	file, err := configfile.Read(path)
+	if err != nil {
+		return nil, err
+	}
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), file)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	// A manifest on one line stays as it is, because its hash is its version.
+	text = bytes.TrimSpace(text)
+	var compact bytes.Buffer
+	if bytes.ContainsRune(text, '\n') && json.Compact(&compact, text) == nil {
+		text = compact.Bytes()
+	}
+	return manifestLine(text, path)
 }

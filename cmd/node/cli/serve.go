@@ -17,6 +17,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/base/platform/heap"
 	"writ/internal/base/platform/system"
+	"writ/internal/base/util/configfile"
 )
 
 // serveCommand runs one node until it is told to stop.
@@ -108,7 +109,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 	}
 	limits := node.DefaultLimits()
 	if c.Limits != "" {
-		text, err := os.ReadFile(c.Limits)
+		text, err := configfile.Read(c.Limits)
 		if err != nil {
 			return err
 		}

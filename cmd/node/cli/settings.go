@@ -12,6 +12,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"writ/cmd/node/node"
+	"writ/internal/base/util/configfile"
 )
 
 // This file makes settings tolerant of how people write them in shells, env files and Compose files. An empty
@@ -41,7 +42,7 @@ func readSettings() error {
 		if os.Getenv(name) != "" {
 			return usage("%s and %s_FILE are both set: leave one out", name, name)
 		}
-		text, err := os.ReadFile(path)
+		text, err := configfile.Read(path)
 		if err != nil {
 			return usage("%s_FILE: %w", name, err)
 		}

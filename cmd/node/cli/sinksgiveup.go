@@ -124,3 +124,5 @@ func (c *sinksGiveUpCommand) list(std streams, calls []*adminclient.OpenCall) (l
 	fmt.Fprintf(std.err, "to stop the attempts of a call: writ sinks give-up %s EVENT\n", c.Name)
 	return listed, err
 }
+
+func (c *sinksGiveUpCommand) needsYes() bool { return c.All }

@@ -7,13 +7,13 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptrace"
-	"os"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"writ/actors/source"
 	"writ/internal/base/platform/socket"
+	"writ/internal/base/util/configfile"
 	"writ/internal/kinds/definitions"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
@@ -45,7 +45,7 @@ func (c *sourceSendCommand) change(ctx context.Context, std streams, admin nodev
 		return nil, usage("the name is empty")
 	}
 	if path, ok := strings.CutPrefix(c.Data, "@"); ok {
-		body, err := os.ReadFile(path)
+		body, err := configfile.Read(path)
 		if err != nil {
 			return nil, usage("--data: %w", err)
 		}

@@ -5,7 +5,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"os"
+
+	"writ/internal/base/util/configfile"
 )
 
 // certFlags configure a node's TLS.
@@ -32,7 +33,7 @@ func (f tlsFlags) config() (*tls.Config, error) {
 	}
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	if f.CA != "" {
-		text, err := os.ReadFile(f.CA)
+		text, err := configfile.Read(f.CA)
 		if err != nil {
 			return nil, fmt.Errorf("--ca: %w", err)
 		}
@@ -45,11 +46,23 @@ func (f tlsFlags) config() (*tls.Config, error) {
 		return nil, usage("--cert-key needs --cert, the certificate that it belongs to")
 	}
 	if f.Cert != "" {
-		certificate, err := tls.LoadX509KeyPair(f.Cert, cmp.Or(f.CertKey, f.Cert))
+		certificate, err := f.keyPair()
 		if err != nil {
 			return nil, fmt.Errorf("--cert: %w", err)
 		}
 		c.Certificates = []tls.Certificate{certificate}
 	}
 	return c, nil
+}
+
+func (f tlsFlags) keyPair() (tls.Certificate, error) {
+	certificate, err := configfile.Read(f.Cert)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := configfile.Read(cmp.Or(f.CertKey, f.Cert))
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(certificate, key)
 }

@@ -149,7 +149,7 @@ func (s *Server) SetServing(service string, serving bool) {
 
 // Serve answers calls until Shutdown is called, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {
-	err := s.grpc.Serve(s.connections.Listen(l))
+	err := s.grpc.Serve(wrongPortListener{s.connections.Listen(l)})
 	if errors.Is(err, grpc.ErrServerStopped) {
 		return nil
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"writ/internal/base/util/configfile"
 )
 
 // settle is how long the content of a modified file must stay the same before it is loaded, so that a
@@ -54,7 +56,7 @@ func (f *files) read() (contents [][]byte, err error) {
 			contents = append(contents, f.used[i])
 			continue
 		}
-		content, err := os.ReadFile(path)
+		content, err := configfile.Read(path)
 		if err != nil {
 			return nil, err
 		}

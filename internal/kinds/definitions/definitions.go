@@ -82,6 +82,15 @@ func decode(file []byte, into any) error {
 // canonical sorts the keys of a JSON text and removes white space, so that reformatting a file does not
 // change its definitions.
 func canonical(text string) (string, error) {
+	// Decoding takes many times the size of the text. An escape such as \u0041 is the most that a character can shrink.
+	const longestEscape = 6
+	size := len(text)
+	for _, space := range []string{" ", "\t", "\r", "\n"} {
+		size -= strings.Count(text, space)
+	}
+	if size > longestEscape*maxText {
+		return "", fmt.Errorf("it has %d bytes, and the limit is %d", size, maxText)
+	}
 	var value any
 	if err := decode([]byte(text), &value); err != nil {
 		return "", err

@@ -46,3 +46,13 @@ func TestSecrets(t *testing.T) {
 		}
 	})
 }
+
+func TestSizeIsCheckedBeforeDecoding(t *testing.T) {
+	t.Parallel()
+	undecodable := `{"a": [` + strings.Repeat("0,", 1<<20)
+	_, err := definitions.Change(&nodev1.MetaState{ActiveFormat: format.Max}, nil,
+		&nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SINK, Set: map[string]string{"a": undecodable}})
+	if err == nil || !strings.Contains(err.Error(), "the limit is") {
+		t.Error(err)
+	}
+}

@@ -12,6 +12,8 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"writ/internal/base/util/configfile"
 )
 
 const (
@@ -59,7 +61,7 @@ func readSecret(dir, name string) (string, error) {
 	case err == nil && (!info.Mode().IsRegular() || info.Size() > maxSecret):
 		return "", fmt.Errorf("%s must be a file of at most %d bytes", path, maxSecret)
 	}
-	file, err := os.ReadFile(path)
+	file, err := configfile.Read(path)
 	if err != nil {
 		return "", err
 	}

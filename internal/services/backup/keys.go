@@ -11,6 +11,7 @@ import (
 	"filippo.io/age"
 
 	"writ/internal/base/platform/durable"
+	"writ/internal/base/util/configfile"
 )
 
 const encrypted = ".age"
@@ -47,7 +48,7 @@ func readKeys(path string) (k keys, err error) {
 	if strings.Contains(path, "AGE-SECRET-KEY-") { // the path is a secret key, which the error must not reveal
 		return k, errors.New("key file: name the file that has the key, not the key itself")
 	}
-	text, err := os.ReadFile(path)
+	text, err := configfile.Read(path)
 	if err == nil {
 		k, err = parseKeys(string(text))
 	}

@@ -8,6 +8,8 @@ import (
 	"io"
 	"os"
 	"regexp"
+
+	"writ/internal/base/util/configfile"
 )
 
 // This file reads other files than those of commands, in the same encodings and layouts.
@@ -71,20 +73,5 @@ func readText(path string, limit int64, read func(io.Reader) error) error {
 	if err != nil {
 		return err
 	}
-	return read(&limited{Reader: text, limit: limit})
-}
-
-// limited fails once it has read more than its limit, whereas io.LimitReader would look like a complete file.
-type limited struct {
-	io.Reader
-	read, limit int64
-}
-
-func (l *limited) Read(p []byte) (int, error) {
-	n, err := l.Reader.Read(p)
-	l.read += int64(n)
-	if l.read > l.limit {
-		return 0, fmt.Errorf("it has more than %d MiB: check that it is the right file, or split it", l.limit>>20)
-	}
-	return n, err
+	return read(configfile.Limit(text, limit))
 }

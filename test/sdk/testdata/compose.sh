@@ -1,26 +1,54 @@
-# compose.sh DIRECTORY: runs the Compose files of "writ new", with two changes. The ports are free ones, and the
-# workers use this machine's interpreters, so that no image is pulled. WRIT_NODE may name a static binary.
+# compose.sh DIRECTORY LANGUAGE: follows the README of a project from "writ new" in containers, up to two changes.
+# The nodes listen on a loopback address of their own, and the workers use this machine's interpreters, so that no
+# image is pulled. WRIT_NODE may name a static binary.
 set -euo pipefail
-work=$1 writ=${WRIT_NODE:-$1/writ}
-export WRIT_IMAGE=writ:compose-test-$$ COMPOSE_PROJECT_NAME=writ-compose-test-$$
-[ -e "$writ" ] || CGO_ENABLED=0 go build -o "$writ" ../../cmd/node
-(cd ../.. && scripts/image "$writ" "$WRIT_IMAGE")
-trap 'docker-compose logs --tail 5 || true; docker-compose down -v -t 1 || true; docker rmi "$WRIT_IMAGE"' EXIT
+work=$1 language=$2 tree=$(cd ../.. && pwd) at=127.$((100 + RANDOM % 100)).$((RANDOM % 256)).$((1 + RANDOM % 254))
+export WRIT_IMAGE=writ:compose-test-$$ COMPOSE_PROJECT_NAME=writ-compose-test-$$ WRIT_ADDR=$at:7400 PATH=$work:$PATH
+if [ -n "${WRIT_NODE-}" ]; then cp "$WRIT_NODE" "$work/writ"; else CGO_ENABLED=0 go build -o "$work/writ" ../../cmd/writ; fi
+trap 'docker-compose logs --tail 5 || true; docker-compose down -v -t 1 --rmi local || true; docker rmi "$WRIT_IMAGE" || true' EXIT
 
-for language in python typescript; do
-	"$writ" new --lang $language "$work/$language"
-	cd "$work/$language"
-	worker=(/usr/bin/python3 worker.py)
-	[ $language = python ] || { tsc; worker=(node dist/worker.js); }
-	chmod -R a+rX .
-	sed -i -E -e 's/127.0.0.1:74[0-9]+:/127.0.0.1::/g' \
-		-e "s#image: (python|node):.*#image: $WRIT_IMAGE\n    entrypoint: [/usr/bin/env, 'PATH=/usr/bin:$(dirname "$(command -v node)")']#" \
-		-e 's#"\.:/app:ro"#&, "/usr:/usr:ro", "/lib:/lib:ro", "/lib64:/lib64:ro"#' docker-compose.yml
-	docker-compose up -d
-	http=$(docker-compose port n1 7401)
-	"$writ" health --http "$http" --wait 60s
-	"$writ" deploy --addr "$(docker-compose port n1 7400)" -- "${worker[@]}"
-	"$writ" submit --addr "$(docker-compose port n1 7400)" --kind show --id hamlet --key k --command Offer --data '{"seats": 7}'
-	curl -fsS "$http/v1/show/hamlet" | grep '"free":"7"'
-	docker-compose down -v -t 1
-done
+if [ "$language" = go ]; then
+	writ new --writ "$tree" "$work/shop"
+	handlers=kinds/kinds.go
+else
+	(cd "$tree" && scripts/image "$work/writ" "$WRIT_IMAGE")
+	writ new --lang "$language" "$work/shop"
+	handlers=$([ "$language" = python ] && echo tickets.py || echo src/tickets.ts)
+fi
+cd "$work/shop"
+umask 022
+chmod -R a+rX .
+sed -i -E -e "s/127.0.0.1:7/$at:7/g" \
+	-e "s#image: (python|node):.*#image: $WRIT_IMAGE\n    entrypoint: [/usr/bin/env, 'PATH=/usr/bin:$(dirname "$(command -v node)")']#" \
+	-e 's#"\.:/app:ro"#&, "/usr:/usr:ro", "/lib:/lib:ro", "/lib64:/lib64:ro"#' docker-compose.yml
+
+# follow runs the commands of a section of the README.
+follow() {
+	bash -exc "$(sed -n "/^## $1/,/^\`\`\`\$/p" README.md | sed -E -e '1,/^```sh/d' -e '$d' \
+		-e 's/docker compose/docker-compose/' -e "s/^(writ|go run \.) health/& --http $at:7401/")"
+}
+# offer adds a seat to a new show, and checks how many the handler has made of it.
+offer() {
+	writ submit --kind show --id "show$1" --key k --command Offer --data '{"seats": 1}'
+	curl -fsS "$at:7401/v1/show/show$1" | grep "\"free\":\"$1\""
+}
+
+follow 'Run it in containers'
+offer 1
+
+# The first change leaves the manifest as it is.
+sed -i 's/ += \(.*[sS]eats\)/ += 2 * \1/' $handlers
+follow 'Deploy a change' | tee "$work/output"
+[ "$language" = go ] || grep 'manifest is unchanged' "$work/output"
+offer 2
+
+# The second also adds a kind.
+[ -n "${WRIT_LONG-}" ] || exit 0
+sed -i 's/ += 2 \* / += 3 * /' $handlers
+case $language in
+python) printf '\n\n@app.kind("hall", Show).command\ndef build(c: writ.Context, hall: Show, cmd: Offer) -> Show:\n    return hall\n' >>$handlers ;;
+typescript) echo 'app.kind("hall", Show).command(Offer, Show, (_, hall) => hall);' >>$handlers ;;
+esac
+follow 'Deploy a change'
+offer 3
+[ "$language" = go ] || writ submit --kind hall --id globe --key k --command Offer --data '{"seats": 1}'

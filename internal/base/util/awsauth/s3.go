@@ -15,6 +15,8 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
+
+	"writ/internal/base/util/configfile"
 )
 
 // S3Settings is what the environment and the profile say about S3.
@@ -58,7 +60,7 @@ func environmentSuffices() bool {
 	if cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")) == "" {
 		return false
 	}
-	text, err := os.ReadFile(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename()))
+	text, err := configfile.Read(cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename()))
 	hasNoEndpoint := errors.Is(err, fs.ErrNotExist) || (err == nil && !bytes.Contains(text, []byte("endpoint_url")))
 	return hasNoEndpoint || cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL")) != ""
 }

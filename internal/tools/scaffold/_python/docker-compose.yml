@@ -35,7 +35,9 @@ services:
     restart: unless-stopped
     stop_grace_period: 45s # sink functions finish first
     deploy: {replicas: 2}
+    ports: ["127.0.0.1::8080"] # any free port
     environment:
+      WRIT_READY_ADDR: ":8080"
       WRIT_URL: http://n1:7401,http://n2:7401,http://n3:7401
 
 volumes:

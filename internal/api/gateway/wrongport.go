@@ -1,0 +1,81 @@
+package gateway
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"regexp"
+	"sync"
+)
+
+// wrongPortAnswer is an error of the HTTP API. Its reason makes a client try its other addresses.
+const wrongPortAnswer = `{"executed": "no", "reason": "NOT_EXECUTED", ` +
+	`"detail": "this is the node's gRPC port: use its HTTP port instead, which is 7401 by default"}` + "\n"
+
+// httpMethod matches the first four bytes of an HTTP/1 request. HTTP/2 begins with "PRI ".
+var httpMethod = regexp.MustCompile(`^(GET |PUT |POST|HEAD|DELE|OPTI|PATC)$`)
+
+var errWrongPort = errors.New("an HTTP/1 request has arrived at the gRPC port")
+
+// wrongPortListener tells HTTP/1 clients that they have reached the gRPC port. They would otherwise take gRPC's first
+// frame for a broken response, and so would not know whether their command was executed.
+type wrongPortListener struct{ net.Listener }
+
+// Accept implements net.Listener.
+func (l wrongPortListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &wrongPortConn{Conn: conn}, nil
+}
+
+// wrongPortConn holds back the server's first bytes until it has seen those of the client.
+type wrongPortConn struct {
+	net.Conn
+	checked sync.Once
+	first   []byte // read, but not yet passed on
+	err     error
+}
+
+func (c *wrongPortConn) check() {
+	c.first = make([]byte, 4)
+	if _, c.err = io.ReadFull(c.Conn, c.first); c.err != nil || !httpMethod.Match(c.first) {
+		return
+	}
+	c.err = errWrongPort
+	// Closing a connection with unread data would reset it, and the client might lose the answer.
+	const maxRequest = 1 << 20
+	if req, err := http.ReadRequest(bufio.NewReader(io.MultiReader(bytes.NewReader(c.first), io.LimitReader(c.Conn, maxRequest)))); err == nil {
+		_, _ = io.Copy(io.Discard, req.Body)
+	}
+	_, _ = fmt.Fprintf(c.Conn, "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s",
+		len(wrongPortAnswer), wrongPortAnswer)
+}
+
+// Read implements net.Conn.
+func (c *wrongPortConn) Read(p []byte) (int, error) {
+	c.checked.Do(c.check)
+	if c.err != nil {
+		return 0, c.err
+	}
+	if len(c.first) == 0 {
+		return c.Conn.Read(p)
+	}
+	n := copy(p, c.first)
+	c.first = c.first[n:]
+	return n, nil
+}
+
+// Write implements net.Conn.
+func (c *wrongPortConn) Write(p []byte) (int, error) {
+	c.checked.Do(c.check)
+	if c.err != nil {
+		return 0, c.err
+	}
+	return c.Conn.Write(p)
+}

@@ -1,0 +1,43 @@
+package adminclient
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"writ/internal/api/auth"
+	"writ/internal/base/util/preview"
+	nodev1 "writ/proto/writ/node/v1"
+	sourcev1 "writ/proto/writ/source/v1"
+)
+
+// checkPreview refuses a call during a preview, unless it is known to change nothing. The request is nil for a stream.
+func checkPreview(ctx context.Context, method string, req any) error {
+	if !preview.Is(ctx) || onlyReads(method) || isDryRun(req) {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", method, preview.ErrChange)
+}
+
+func onlyReads(method string) bool {
+	permission, listed := auth.PermissionOf(method)
+	return listed && slices.Contains([]auth.Permission{auth.Anybody, auth.Read, auth.View, auth.Audit}, permission)
+}
+
+// isDryRun reports whether a request asks only what a change would do.
+func isDryRun(req any) bool {
+	switch req := req.(type) {
+	case *nodev1.ChangeDefinitionsRequest:
+		asks := !req.GetConfirmed() && len(req.GetSet())+len(req.GetPause())+len(req.GetResume()) == 0
+		return req.GetDryRun() || asks
+	case *nodev1.StartJobRequest:
+		return req.GetSpec().GetDryRun()
+	case *nodev1.AcceptKindsRequest, *nodev1.RepairEntityRequest:
+		return !changes(req)
+	case *sourcev1.SeekRequest:
+		return !req.GetConfirmed()
+	case interface{ GetDryRun() bool }:
+		return req.GetDryRun()
+	}
+	return false
+}

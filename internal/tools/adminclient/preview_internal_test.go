@@ -1,0 +1,47 @@
+package adminclient
+
+import (
+	"errors"
+	"testing"
+
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"writ/actors/client"
+	"writ/internal/base/util/preview"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+func TestNoChangeLeavesAPreview(t *testing.T) {
+	ctx, cluster := preview.Begin(t.Context()), NewCluster(Config{Addresses: []string{"127.0.0.1:0"}})
+	defer cluster.Close()
+	conn, err := cluster.dial(cluster.endpoints(ctx)[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = conn.Close() }()
+	for _, call := range []struct {
+		method  string
+		req     any
+		refused bool
+	}{
+		{nodev1.AdminService_Status_FullMethodName, &nodev1.StatusRequest{}, false},
+		{nodev1.AdminService_ChangeLane_FullMethodName, &nodev1.ChangeLaneRequest{DryRun: true}, false},
+		{nodev1.AdminService_ChangeLane_FullMethodName, &nodev1.ChangeLaneRequest{}, true},
+		{nodev1.AdminService_ChangeDefinitions_FullMethodName, &nodev1.ChangeDefinitionsRequest{Pause: []string{"a"}}, true},
+		{nodev1.AdminService_CompactReplica_FullMethodName, &nodev1.CompactReplicaRequest{}, true},
+		{nodev1.AdminService_ForgetCrashes_FullMethodName, &nodev1.ForgetCrashesRequest{}, true},
+		{nodev1.JobService_StartJob_FullMethodName, &nodev1.StartJobRequest{}, true},
+		{"/writ.node.v1.AdminService/NotYetInvented", &emptypb.Empty{}, true},
+	} {
+		if err := conn.Invoke(ctx, call.method, call.req, &emptypb.Empty{}); errors.Is(err, preview.ErrChange) != call.refused {
+			t.Errorf("%s %v: %v", call.method, call.req, err)
+		}
+	}
+	commands, err := cluster.Client()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := commands.Submit(ctx, "account", "a", "k", &emptypb.Empty{}, client.SubmitOptions{}); !errors.Is(err, preview.ErrChange) {
+		t.Errorf("a command: %v", err)
+	}
+}
