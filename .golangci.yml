@@ -127,7 +127,7 @@ linters:
             - "**/test/check/*.go"
           allow: [
             writ/actors/client$, writ/connectors$, writ/connectors/, writ/internal/base/format$, writ/internal/base/util/wait$,
-            writ/internal/tools/process$, writ/proto/, writ/test/,
+            writ/internal/tools/process$, writ/internal/tools/suite$, writ/proto/, writ/test/,
           ]
           deny: *other-layers
         # --- one heavy dependency, one importer --------------------------------------------

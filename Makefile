@@ -35,6 +35,8 @@ export CGO_ENABLED := 0
 export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 # Without credentials, the AWS SDK asks the instance metadata service. No test may do that.
 export AWS_EC2_METADATA_DISABLED := true
+# A plain "go test ./..." leaves out the long suites. Here, each target chooses its packages.
+export WRIT_SUITES := 1
 
 # Unit, transcript and in-process cluster tests: everything but what runs the program from outside.
 packages = $$(go list ./... | grep -vE '/test/(chaos|pages|sim|style)')
@@ -285,6 +287,7 @@ long: ## Poison rows, hot entities, timers and alerts with their full numbers, a
 	WRIT_LONG=1 go test -count=5 -timeout=1h ./test/evolution -seed 0
 	WRIT_LONG=1 go test -count=1 -timeout=1h ./internal/kinds/saga ./test/mirror
 	WRIT_LONG=1 go test -v -count=1 -timeout=1h -run 'TestWorkers/(python|typescript)/orders' ./test/sdk
+	WRIT_LONG=1 go test -count=1 -timeout=1h -run TestComposeFiles ./test/sdk
 
 .PHONY: sim
 sim: ## Simulated clusters under virtual time, SEEDS=100, or SEED= for one of them; WRIT_LONG=1 adds the slow tests

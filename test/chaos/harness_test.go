@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"writ/actors/client"
+	"writ/internal/tools/suite"
 	accountv1 "writ/proto/writ/account/v1"
 	"writ/test/check"
 )
@@ -39,7 +40,7 @@ func TestMain(m *testing.M) {
 		lanStandIn()
 		return
 	}
-	os.Exit(m.Run())
+	os.Exit(suite.Main(m, "chaos"))
 }
 
 // beside is for a test that waits until something happens, however long that takes: it

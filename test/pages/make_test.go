@@ -38,6 +38,7 @@ func TestPagesNameTargetsThatExist(t *testing.T) {
 // README has its reader run "make test" and "make ci". No page types them in TestPages,
 // because .ci/run does both, in two parts.
 func TestCIRunsWhatTheReaderRuns(t *testing.T) {
+	tool(t, "make")
 	script, err := os.ReadFile(filepath.Join(root, ".ci/run"))
 	if err != nil {
 		t.Fatal(err)
@@ -64,12 +65,12 @@ func TestCIRunsWhatTheReaderRuns(t *testing.T) {
 }
 
 // A node that is killed before the sender has begun shows the reader nothing.
-func TestReadmeKillsWhileItSends(t *testing.T) {
-	text, err := os.ReadFile("../../README.md")
+func TestWalkthroughKillsWhileItSends(t *testing.T) {
+	text, err := os.ReadFile("../../docs/start/grow.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !regexp.MustCompile(`(?m)^dist/writ submit .* &\nsleep \d+\ndocker kill `).Match(text) {
-		t.Error("README must start the built program, and give it a moment, before it kills a node")
+		t.Error("the page must start the built program, and give it a moment, before it kills a node")
 	}
 }

@@ -12,12 +12,16 @@ import (
 	"testing"
 
 	"writ/internal/tools/process/processtest"
+	"writ/internal/tools/suite"
 	"writ/test/chaos"
 	"writ/test/pages"
 )
 
 // Every block of commands on the pages works as typed, in the page's order.
 func TestPages(t *testing.T) {
+	if !suite.Wanted("pages") {
+		t.Skip(`run it with "make pages"`)
+	}
 	if err := chaos.LANTools(); err != nil {
 		t.Skipf("the readers need machines of their own: %v", err)
 	}
@@ -50,7 +54,7 @@ func TestPages(t *testing.T) {
 
 const (
 	tutorial = "docs/start/tutorial.md"
-	// afterReadme continues with the containers that README.md has started.
+	// afterReadme starts containers in the clone of README.md.
 	afterReadme = "docs/start/grow.md"
 )
 
@@ -114,7 +118,7 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 			t.Fatalf("a copy of the tree: %s", r.machines[r.first].read("log"))
 		}
 		r.containers(t)
-		r.block(t, pages.Block{Text: "make demo\n"}) // README names it in a table
+		r.block(t, pages.Block{Text: "make demo\n"}) // README shows it as text, because it stays in the foreground
 	case slices.ContainsFunc(blocks, func(b pages.Block) bool { return b.Machine != "" }):
 		r.hosts(t, blocks)
 		switch r.page {
@@ -125,7 +129,12 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		}
 	case r.page == tutorial: // it begins with nothing
 		r.clone(t, place{alone: true})
-	case r.page == "docs/start/python.md", r.page == "docs/start/typescript.md", r.page == guidesCode, r.page == sagasCode: // they start their own cluster
+	case r.page == "docs/start/python.md", r.page == "docs/start/typescript.md": // they install the binary, but only on their machine
+		r.clone(t, place{alone: true})
+		if !r.machines[r.first].do(`unset GOBIN; mkdir -p "$(go env GOPATH)/bin"; mount -t tmpfs bin "$(go env GOPATH)/bin"`) {
+			t.Fatalf("a directory for binaries: %s", r.machines[r.first].read("log"))
+		}
+	case r.page == guidesCode, r.page == sagasCode: // they start their own cluster
 		r.clone(t, place{alone: true, path: "/pages"})
 	default:
 		r.clone(t, place{alone: true, path: "/pages"})
