@@ -69,6 +69,9 @@ func (r *Registrar) Step(ctx context.Context) (more bool, err error) {
 		// request was not denied, so there is no sign of a removal, and no problem to report.
 		r.notice.set("")
 		return false, nil
+	case err != nil && id.Member() && r.config.Meta.Leader() == "":
+		// The error is another node's answer, which may be about that node's own empty directory.
+		r.notice.set("this node belongs to cluster " + id.ClusterID() + ", and waits for a majority of its nodes")
 	case err != nil:
 		r.notice.set("not registered yet: " + cause(err))
 	}

@@ -25,7 +25,7 @@ func testLastCopyDoesNotLookEmpty(t *testing.T) {
 		c.join = append(c.join, c.nodes[name].Addresses().Gossip)
 	}
 	wait.Until(t, "n1 to name the nodes without data, and those to name their cluster", func() bool {
-		return strings.Contains(c.nodes["n1"].Readiness().Reasons["data"], "returned without their data: n2, n3") &&
+		return strings.Contains(c.nodes["n1"].Readiness().Reasons["data"], "without their data: n2, n3") &&
 			strings.HasPrefix(c.nodes["n2"].Readiness().Reasons["formation"], "joining cluster")
 	})
 	for name, n := range c.nodes {

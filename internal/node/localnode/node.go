@@ -122,7 +122,7 @@ func (n *Node) ErrNotFormed() *entity.Error {
 		return entity.Errorf(entity.NotExecuted, "this node has just started and does not know the shards of its cluster yet: retry, or ask another node")
 	}
 	if holders := n.membersOfACluster(); n.ClusterID() == "" && len(holders) > 0 {
-		return entity.Errorf(entity.NotExecuted, "this node has no data, and waits to join the cluster of %s: see \"writ health\" there", strings.Join(holders, ", "))
+		return entity.Errorf(entity.NotExecuted, "node %s has no data, and waits to join the cluster of %s: see \"writ health\" there", n.ID, strings.Join(holders, ", "))
 	}
 	return entity.Errorf(entity.NotExecuted, "the cluster is not formed yet: \"writ health\" says which nodes it waits for")
 }

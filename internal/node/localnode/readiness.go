@@ -130,9 +130,6 @@ func (n *Node) unready(p *Parts, placed []*nodev1.ShardPlacement) Readiness {
 		if state := p.Agent.State(); state != "" {
 			r.Reasons["placement"] = state
 		}
-		if n.Identity.Member() && p.Meta.Leader() == "" && p.Agent.Refused() == "" {
-			r.Reasons["placement"] = fmt.Sprintf("unknown: this node belongs to cluster %s, and learns its shards when a majority of its nodes is running", n.ClusterID())
-		}
 	}
 	if caughtUp, _ := p.CaughtUp(); caughtUp && len(placed) > 0 && !n.Schemas.Admitted() {
 		r.Reasons["kinds"] = cmp.Or(n.Schemas.Reason(), "the schemas of this binary's kinds are not recorded in the meta group yet")

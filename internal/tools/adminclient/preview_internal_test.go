@@ -2,8 +2,10 @@ package adminclient
 
 import (
 	"errors"
+	"net"
 	"testing"
 
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/client"
@@ -12,7 +14,14 @@ import (
 )
 
 func TestNoChangeLeavesAPreview(t *testing.T) {
-	ctx, cluster := preview.Begin(t.Context()), NewCluster(Config{Addresses: []string{"127.0.0.1:0"}})
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer() // it answers UNIMPLEMENTED to what is sent
+	defer server.Stop()
+	go func() { _ = server.Serve(listener) }()
+	ctx, cluster := preview.Begin(t.Context()), NewCluster(Config{Addresses: []string{listener.Addr().String()}})
 	defer cluster.Close()
 	conn, err := cluster.dial(cluster.endpoints(ctx)[0])
 	if err != nil {
