@@ -271,7 +271,7 @@ func (w *writ) connect(context.Context) (_ store, err error) {
 
 // writStore calls through Writ's Go client.
 type writStore struct {
-	client   *client.Client
+	client     *client.Client
 	overloaded atomic.Int64
 }
 

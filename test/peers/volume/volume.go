@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -109,7 +110,7 @@ func (v *Volume) emulate(ctx context.Context, image string, limits Limits, emula
 	if err != nil {
 		return "", err
 	}
-	args := append(emulator[:len(emulator):len(emulator)], image, filepath.Join(v.scratch, "changes"), v.fuseDir(),
+	args := append(slices.Clip(emulator), image, filepath.Join(v.scratch, "changes"), v.fuseDir(),
 		strconv.Itoa(limits.IOPS), strconv.Itoa(limits.MiBPerSecond), limits.Latency.String())
 	if v.emulator, err = process.Start(process.Command{Args: args, Log: filepath.Join(v.scratch, "log")}); err != nil {
 		return "", err
