@@ -8,8 +8,13 @@ import (
 	"writ/persistence/internal/shardfile"
 )
 
-// spaceRetry is the pause before a merge looks for free disk space again.
-const spaceRetry = time.Second
+const (
+	// spaceRetry is the pause before a merge looks for free disk space again.
+	spaceRetry = time.Second
+	// Beside commands, a merge rests for restPerStep times as long as its last step took, but at most for maxMergeRest.
+	restPerStep  = 3
+	maxMergeRest = 250 * time.Millisecond
+)
 
 // mergeSlot returns the semaphore to acquire before calling merge, or nil if no merge can run now.
 func (f *flusher) mergeSlot() chan<- struct{} {
@@ -21,7 +26,7 @@ func (f *flusher) mergeSlot() chan<- struct{} {
 
 // merge takes one step of a merge, and releases Config.MergeSlot.
 func (f *flusher) merge() {
-	defer func() { <-f.cfg.MergeSlot }()
+	defer f.releaseSlot(time.Now(), f.changes())
 	defer f.cfg.Merging()()
 	f.rearrange(func() (*shardfile.File, error) {
 		file, err := f.file.Merge()
@@ -33,6 +38,23 @@ func (f *flusher) merge() {
 		f.notePause(nil)
 		return file, err
 	})
+}
+
+// releaseSlot releases Config.MergeSlot after a step. If the shard has changed during the step, the slot first stays
+// unused for a while, so that the log and the reads of commands find the disk free. Merges that are behind do not rest.
+func (f *flusher) releaseSlot(began time.Time, changesBefore uint64) {
+	release := func() { <-f.cfg.MergeSlot }
+	if f.changes() == changesBefore || f.file.Status().Behind {
+		release()
+		return
+	}
+	time.AfterFunc(min(restPerStep*time.Since(began), maxMergeRest), release)
+}
+
+func (f *flusher) changes() uint64 {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.state.change
 }
 
 func (f *flusher) notePause(reason error) {

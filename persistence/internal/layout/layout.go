@@ -44,6 +44,8 @@ type Status struct {
 	Garbage bool
 	// MergeBytes is the size of the runs that are due for a merge.
 	MergeBytes int64
+	// Behind is true if merges are about halfway to being Congested.
+	Behind bool
 	// Congested is true if merges are so far behind that they must go before the next write.
 	Congested bool
 	// Obsolete estimates the bytes in used pages that hold no current data. Pinned is the part of them that only

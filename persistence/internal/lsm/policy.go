@@ -99,8 +99,8 @@ func (t *tree) dueBytes(next step) (bytes int64) {
 // plan holds what follows from the sizes of a version's runs.
 type plan struct {
 	// next is the most urgent step. Its tree is nil if no merge is due.
-	next      step
-	congested bool
+	next              step
+	behind, congested bool
 	// dueBytes is the size of all runs that are due for a merge, and wasteBytes estimates the obsolete part of all extents.
 	dueBytes, wasteBytes int64
 	tables               int
@@ -120,7 +120,9 @@ func planFor(v *version) (p plan) {
 		}
 		p.dueBytes += t.dueBytes(next)
 		urgency := len(t.runs)
-		if waste, total := t.waste(); len(t.runs) > maxRuns || waste > max(total/2, maxWasteBytes) {
+		waste, total := t.waste()
+		p.behind = p.behind || len(t.runs) > maxRuns/2 || waste > max(total/3, maxWasteBytes/2)
+		if len(t.runs) > maxRuns || waste > max(total/2, maxWasteBytes) {
 			p.congested = true
 			urgency += maxRuns
 		}

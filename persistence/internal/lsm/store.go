@@ -231,6 +231,7 @@ func (f *File) Status() layout.Status {
 	return layout.Status{
 		Garbage:    garbage >= f.Sizes.sweep,
 		MergeBytes: f.plan.dueBytes,
+		Behind:     f.plan.behind,
 		Congested:  f.plan.congested,
 		Obsolete:   garbage + f.plan.wasteBytes,
 		Pinned:     pinned,
