@@ -211,6 +211,16 @@ func (r *Runtime) CallPostponed(number uint32, source, destination entity.Ref) b
 	return s.TransientErrors.IsPostponed(source, destination) || (b != nil && b.IsPostponed(relay.LaneName{Source: source, Destination: destination}))
 }
 
+// CallInProgress reports whether the first call of a lane to a sink runs within its timeout, or waits in a queue that moves.
+func (r *Runtime) CallInProgress(number uint32, source, destination entity.Ref) bool {
+	s := r.shard(number)
+	if s == nil {
+		return false
+	}
+	b := s.backlog.Load()
+	return s.TransientErrors.InProgress(source, destination) || (b != nil && b.InProgress(relay.LaneName{Source: source, Destination: destination}))
+}
+
 // UnpurgedLanes yields the emitter and the destination of each lane that this node has failed to purge from a
 // shard. LaneTrouble returns the reasons.
 func (r *Runtime) UnpurgedLanes(number uint32) iter.Seq2[entity.Ref, entity.Ref] {

@@ -289,8 +289,8 @@ func (s *shardActor) admit(c actor.Context, now time.Time, call *admission.Call)
 		return nil
 	}
 	call.Class = activation.ClassOf(call)
-	_, isEvent := call.Work.(*activation.Delivery)
-	if isEvent && call.Loan == nil && s.rt.cfg.Registry.Kind(call.Ref.Kind) == nil {
+	delivery, isEvent := call.Work.(*activation.Delivery)
+	if isEvent && !delivery.IsPoll() && call.Loan == nil && s.rt.cfg.Registry.Kind(call.Ref.Kind) == nil {
 		s.awaitSinkMemory(call)
 		return nil
 	}

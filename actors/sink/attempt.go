@@ -37,6 +37,7 @@ type Attempt struct {
 	canExpire bool
 	// queued is the Answer.Queued of the first event.
 	queued  int64
+	number  int // of the attempt, from 1
 	turn    *Turn
 	results []connectors.Result
 }

@@ -57,9 +57,13 @@ type Lane struct {
 
 // Next returns the next step for a lane that has no attempt in progress. It does not modify the ledger.
 func (s *Set) Next(lane Lane) (step Step) {
+	c := &pendingCall{Lane: lane, set: s, cfg: &s.cfg}
 	defer func() {
-		if step.Attempt == nil {
-			lane.Turn.Release()
+		switch {
+		case c.keepsTurn:
+			c.Turn.limiter.keep(laneOf(c.Rows[0]), c.Turn)
+		case step.Attempt == nil && step.Turn != c.Turn:
+			c.Turn.Release()
 		}
 	}()
 	v, row := s.view(), lane.Rows[0]
@@ -67,7 +71,12 @@ func (s *Set) Next(lane Lane) (step Step) {
 		return Step{Trouble: s.errUnsure()}
 	}
 	k := v.sinks[row.GetDestination().GetKind()]
-	c := &pendingCall{Lane: lane, set: s, cfg: &s.cfg, state: v.state, sink: k, draft: edit(lane.Ledger), call: pendingOf(lane.Ledger, v.state, k, row)}
+	c.state, c.sink = v.state, k
+	c.draft, c.call = edit(lane.Ledger), pendingOf(lane.Ledger, v.state, k, row)
+	if c.Turn == nil && k != nil && k.limiter != nil {
+		c.Turn = k.limiter.resume(laneOf(row))
+		c.resumed = c.Turn != nil
+	}
 	step = c.cfg.answerUnknown(c.next(), c.call, row)
 	if len(step.Marks) > 0 {
 		s.overdue.ended(row, c.call.GetState())
@@ -87,6 +96,8 @@ type pendingCall struct {
 	sink  *sink // nil if it is not defined
 	draft draft
 	call  *sinkv1.Call
+	// resumed is set if Turn was kept for this delivery, and keepsTurn if it is to be kept for the next one.
+	resumed, keepsTurn bool
 }
 
 func (c *pendingCall) stage() stage { return stageOf(c.call, c.Rows[0], c.state.GetRestores()) }

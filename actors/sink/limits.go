@@ -73,6 +73,9 @@ type limiter struct {
 	queuedSince     time.Time         // when firsts was last empty
 	streak          int               // first attempts since the last retry
 	timer           *time.Timer       // grants the turns that only wait for their time
+	moved           time.Time         // when a turn last came
+	// kept holds the turns of lanes that are between two deliveries.
+	kept map[laneName]*Turn
 	// The rate is enforced when a turn is granted, and again when its call is sent. Otherwise attempts would pile up
 	// behind a slow commit, and then all be sent at once.
 	admitted, sent schedule
@@ -115,9 +118,52 @@ func (l *limiter) join(t *Turn) bool {
 		l.queuedSince = time.Now()
 	}
 	t.queued, t.granted = true, make(chan struct{})
-	queue.Push(t, t.tenant)
+	// A turn that the throttle has given a time keeps the order of those times.
+	passed := queue.Trailing(func(other *Turn) bool {
+		return t.class.first() && other.accepted > t.accepted && t.notBefore.IsZero() && other.notBefore.IsZero()
+	}, t.tenant)
+	queue.Insert(t, passed, t.tenant)
 	l.grant()
 	return true
+}
+
+// keep holds a turn for its lane's next delivery. It releases the turn if none comes, for example because the lane is paused.
+func (l *limiter) keep(lane laneName, t *Turn) {
+	l.resume(lane).Release() // an earlier leadership may have left one
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.kept == nil {
+		l.kept = map[laneName]*Turn{}
+	}
+	l.kept[lane] = t
+	t.patience = maxTurnWait
+	t.expiry = time.AfterFunc(keepTurnFor, func() {
+		l.update(t, func() {
+			if l.kept[lane] == t {
+				delete(l.kept, lane)
+				t.released = true
+			}
+		})
+	})
+}
+
+// resume returns the turn that is kept for a lane, or nil.
+func (l *limiter) resume(lane laneName) *Turn {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t := l.kept[lane]
+	if t != nil {
+		delete(l.kept, lane)
+		t.expiry.Stop()
+	}
+	return t
+}
+
+// isStalled reports whether the queue has stopped moving, because no slot is freed within the sink's timeout.
+func (l *limiter) isStalled(timeout time.Duration) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.overdue >= l.slots || l.used >= l.slots && time.Since(l.moved) > timeout+maxTurnWait
 }
 
 // grant gives the free slots to the turns that are next. The caller holds mu.
@@ -136,6 +182,7 @@ func (l *limiter) grant() {
 			t.queueAge = time.Since(l.queuedSince)
 		}
 		t.queued, t.holds = false, true
+		l.moved = time.Now()
 		l.count(t, 1)
 		close(t.granted)
 	}

@@ -121,6 +121,9 @@ func (r *rig) lane(ledger *sinkv1.Ledger, tenant, id string) Step {
 		if !waits {
 			return step
 		}
+		if ProgressOf(step.Trouble).Phase == Queued {
+			continue
+		}
 		<-time.After(max(transientError.RetryAfter, backoff/2+time.Duration(jitter.Int64N(int64(backoff)))))
 	}
 }

@@ -6,8 +6,11 @@ import (
 )
 
 const (
-	// maxTurnWait is how long a lane waits in memory for its turn. It then backs off, and is listed as delayed.
-	maxTurnWait = 10 * time.Second
+	// maxTurnWait is how long one delivery waits for its lane's turn. The first one reports sooner that the call is queued.
+	maxTurnWait   = 10 * time.Second
+	firstTurnWait = 3 * time.Second
+	// keepTurnFor is how long a turn waits for its lane's next delivery.
+	keepTurnFor = 3 * time.Second
 	// recentFor is how long an event counts as recent.
 	recentFor = 5 * time.Second
 	// promptFor is the age up to which an event that is turned away before its first attempt is retried on time.
@@ -49,6 +52,7 @@ type Turn struct {
 	limiter   *limiter
 	tenant    string
 	class     class
+	accepted  int64         // when the event was accepted, which orders the first attempts
 	events    int           // how many events the attempt may send
 	probe     bool          // set if the breaker has admitted it although the receiver is down
 	notBefore time.Time     // zero unless the receiver has asked for a lower rate
@@ -60,6 +64,8 @@ type Turn struct {
 
 	// The limiter's mutex guards these fields. The slot is free once the turn is released and not running.
 	queued, holds, released, running, overdue bool
+	// expiry releases the turn while it is kept between two deliveries.
+	expiry *time.Timer
 }
 
 // takeTurn returns a turn that has come. Otherwise it returns the step by which the lane waits.
@@ -81,7 +87,13 @@ func (c *pendingCall) takeTurn(events int) (*Turn, Step) {
 		return later(0, "its shard starts no calls while it is being handed over or split")
 	}
 	if t == nil {
-		t = &Turn{limiter: k.limiter, tenant: c.Rows[0].GetDestination().GetTenant(), class: class, events: events, patience: maxTurnWait}
+		t = &Turn{
+			limiter: k.limiter, tenant: c.Rows[0].GetDestination().GetTenant(), class: class, accepted: c.Rows[0].GetAcceptedAt(),
+			events: events, patience: maxTurnWait,
+		}
+		if class != failed {
+			t.patience = firstTurnWait
+		}
 		if wait, why := k.throttle.admit(t); wait > 0 {
 			return later(wait, waitingForReceiver+why)
 		}
@@ -91,12 +103,19 @@ func (c *pendingCall) takeTurn(events int) (*Turn, Step) {
 	if wait, why := k.breaker.admit(t); wait > 0 {
 		return later(wait, waitingForReceiver+why)
 	}
-	queued := c.Turn == nil && t.limiter.join(t)
+	queued := c.resumed && !t.limiter.isStalled(k.timeout()) || c.Turn == nil && t.limiter.join(t)
 	switch {
 	case t.came():
 		return t, Step{}
 	case queued:
 		return nil, Step{Turn: t}
+	case class == failed || t.limiter.isStalled(k.timeout()):
+		return later(0, t.limiter.whyFull())
+	case c.Turn != nil:
+		c.keepsTurn = true
+		return nil, Step{Trouble: k.report(Progress{Queued, age}, "the call is queued, because "+t.limiter.whyFull())}
+	case class.first() && age >= recentFor:
+		return nil, Step{Trouble: k.report(Progress{Deferred, age}, "the call waits behind a full queue, because "+t.limiter.whyFull())}
 	}
 	return later(0, t.limiter.whyFull())
 }

@@ -65,7 +65,7 @@ func (a *application) checkProblems() error {
 		return violated("a fault that has ended is no problem", "%v", list)
 	case a.app.stop == nil && a.app.downSince.Before(since) && !problem.Has(list, problem.AppNoWorkers):
 		return violated("refused work is a problem", "the app has no workers, and the problems are %v", list)
-	case late == nil || late != a.lateEvent():
+	case late == nil || late != a.lateEvent() || late.is == callMessage && a.processor.wasSlow():
 	case len(list) == 0, calm && !problem.Has(list, problem.EventsDelayed, problem.LanesParked, problem.LanesPaused, problem.CallsUnknown,
 		problem.DestinationPaused, problem.RestorePaused, problem.SinkPaused):
 		return violated("late work is a problem", "%v waits, and the problems are %v", late, list)

@@ -37,6 +37,7 @@ type processor struct {
 
 	mu        sync.Mutex
 	downUntil time.Time
+	slowAt    time.Time              // when the latest slow call began
 	attempts  map[string][]time.Time // by key
 	causes    map[string]string      // the causes of the keys that are booked or declined
 	decidedAt map[string]time.Time   // by key
@@ -106,6 +107,13 @@ func (p *processor) wasFailing() bool {
 	return recent(p.downUntil)
 }
 
+// wasSlow reports whether a call may count as running. The wait for it is no problem, however old its event is.
+func (p *processor) wasSlow() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Since(p.slowAt) < noticeTime
+}
+
 func (p *processor) ServeHTTP(res http.ResponseWriter, req *http.Request) {
 	var charge struct {
 		Cause string
@@ -138,6 +146,9 @@ func (p *processor) ServeHTTP(res http.ResponseWriter, req *http.Request) {
 		res.WriteHeader(http.StatusPaymentRequired)
 		body = "{}"
 	case how == answerLate && first:
+		p.mu.Lock()
+		p.slowAt = time.Now()
+		p.mu.Unlock()
 		<-time.After(2 * replyDeadline)
 	case how == loseFirstAnswers && time.Since(p.firstAttempt(key)) <= pick(random(p.w.seed, "lost "+charge.Cause), 0, 8*time.Second):
 		panic(http.ErrAbortHandler)

@@ -167,6 +167,8 @@ func (a *activation) Receive(c actor.Context) {
 		}
 	case *outCall:
 		a.sink.returned(m)
+	case reportDue:
+		a.sink.report(m.out)
 	case *queries:
 		a.sagas.queueAnswers(m)
 	case *versionWait:

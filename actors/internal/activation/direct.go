@@ -144,6 +144,8 @@ func (dc *directCall) run(commitErr error) {
 	defer context.AfterFunc(a.shard.Life, cancel)()
 	err := commitErr
 	if err == nil {
+		ended := a.shard.TransientErrors.RunDirect(a.ref, dc.to(), dc.attempt)
+		defer ended()
 		span := a.node.sender.SendSpan(dc.row, 1, 1)
 		boundary.Reach(boundary.BeforeSend)
 		boundary.Count(boundary.Sent, 1)
@@ -151,6 +153,7 @@ func (dc *directCall) run(commitErr error) {
 		boundary.Reach(boundary.BeforeAck)
 		dc.result = dc.attempt.EndDirect()
 		endSpan(span, dc.failure())
+		defer time.AfterFunc(maxSlotWait, ended).Stop() // a result that waits for longer is late
 	}
 	defer time.AfterFunc(maxSlotWait, dc.attempt.Release).Stop()
 	defer time.AfterFunc(maxHandoverWait, release).Stop()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
@@ -34,7 +35,34 @@ type outCall struct {
 	attempt *sink.Attempt
 	cancel  context.CancelFunc
 	waiting []*admission.Call // the lane's deliveries that wait for the result
+
+	// The other fields belong to an attempt.
+	delivery *Delivery       // the one that has started it
+	loan     *admission.Loan // the memory of that delivery, once it has been answered
+	began    time.Time
+	report   *time.Timer // sends a reportDue
+	reported bool        // set once the lane's relay knows that the call is running
 }
+
+// reportDue tells an activation to report the progress of an attempt to the deliveries that wait for it.
+type reportDue struct{ out *outCall }
+
+// dismiss answers the waiting deliveries that are due. The attempt keeps the memory of its events.
+func (out *outCall) dismiss(due func(*admission.Call) bool, answer func(*admission.Call)) {
+	out.waiting = slices.DeleteFunc(out.waiting, func(c *admission.Call) bool {
+		if !due(c) {
+			return false
+		}
+		if c.Work.(*Delivery) == out.delivery {
+			out.loan, c.Loan = c.Loan, nil
+		}
+		answer(c)
+		return true
+	})
+}
+
+// IsPoll reports whether a delivery only waits for the result of a sink's running call.
+func (d *Delivery) IsPoll() bool { return sink.IsPoll(d.events[0]) }
 
 // isSink reports whether this entity belongs to a sink, so that its events go to a connector instead of a
 // handler.
@@ -45,7 +73,7 @@ func (sc *sinkCaller) isSink() bool {
 // takes reports whether a delivery goes to a sink. A request that has a deadline or is withdrawn does so even if its
 // sink is not defined, because it must be answered.
 func (sc *sinkCaller) takes(d *Delivery) bool {
-	return sc.isSink() || (sc.a.def == nil && slices.ContainsFunc(d.events, needsAnswer))
+	return sc.isSink() || d.IsPoll() || (sc.a.def == nil && slices.ContainsFunc(d.events, needsAnswer))
 }
 
 func needsAnswer(event *recordv1.Row) bool {
@@ -94,25 +122,77 @@ func (sc *sinkCaller) ledger(known bool) (*sinkv1.Ledger, error) {
 
 // deliver passes a delivery's new events to the sink. It is the counterpart of inbox.deliver.
 func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
-	if out := sc.calls[d.source]; out != nil {
-		out.waiting = append(out.waiting, c)
-		if out.turn != nil && isWithdrawn(d.events[0]) {
-			out.cancel() // end the wait, so that the lane acts on it
-		}
+	out := sc.calls[d.source]
+	switch {
+	case d.IsPoll() && (out == nil || out.attempt == nil):
+		sc.answerPoll(c, d)
+		return
+	case out == nil:
+		sc.advance(c, d, nil)
 		return
 	}
-	sc.advance(c, d, nil)
+	now := time.Now()
+	out.dismiss(func(old *admission.Call) bool { return old.Abandoned(now) }, func(old *admission.Call) { old.Refuse(admission.ErrAbandoned()) })
+	out.waiting = append(out.waiting, c)
+	if out.attempt != nil {
+		sc.planReport(out)
+	} else if isWithdrawn(d.events[0]) {
+		out.cancel() // end the wait, so that the lane acts on it
+	}
+}
+
+// answerPoll answers a poll whose call does not run. Unless the call has ended, the answer names no position, because
+// the lane's mark may be from before a restore.
+func (sc *sinkCaller) answerPoll(c *admission.Call, d *Delivery) {
+	if s, err := sc.a.inbox.lane(d.source); err == nil && s.orderOf(d.events[0]) == known {
+		sc.ack(c)
+		return
+	}
+	c.Answer(&nodev1.DeliverResponse{}, nil)
+}
+
+// ack answers a delivery with its lane's position, once that is committed.
+func (sc *sinkCaller) ack(c *admission.Call) {
+	sc.a.settled(func(err error) { sc.a.inbox.ack(c, c.Work.(*Delivery), &nodev1.DeliverResponse{}, asNotExecuted(err)) })
+}
+
+// planReport makes sure that the deliveries that wait for an attempt are answered before they time out. The first report
+// comes before the call would be listed as delayed.
+func (sc *sinkCaller) planReport(out *outCall) {
+	if out.report != nil {
+		return
+	}
+	wait := sc.a.cfg.SendTimeout / 3
+	if out.reported {
+		wait = 2 * sc.a.cfg.SendTimeout
+	}
+	system, self := sc.a.node.system, sc.a.self
+	out.report = time.AfterFunc(wait, func() { system.Send(self, reportDue{out}) })
+}
+
+// report answers the deliveries that wait for a running attempt. An operator's skip waits on, because it is sent only once.
+func (sc *sinkCaller) report(out *outCall) {
+	out.report = nil
+	if sc.calls[out.source] != out {
+		return
+	}
+	s, err := sc.a.inbox.lane(out.source)
+	first := func(c *admission.Call) *recordv1.Row { return c.Work.(*Delivery).events[0] }
+	out.dismiss(func(c *admission.Call) bool { return first(c).GetEvent() != nil }, func(c *admission.Call) {
+		if err == nil && s.orderOf(first(c)) == known { // let the earlier events leave the outbox
+			sc.ack(c)
+			return
+		}
+		out.reported = true
+		c.Refuse(out.attempt.Progress(time.Since(out.began)))
+	})
 }
 
 // advance takes the next step of a lane that has no call in progress. It takes over the turn for which the lane has
 // waited, if any.
 func (sc *sinkCaller) advance(c *admission.Call, d *Delivery, turn *sink.Turn) {
 	a := sc.a
-	defer func() {
-		if sc.calls[d.source] == nil {
-			turn.Release()
-		}
-	}()
+	defer func() { turn.Release() }()
 	s := a.inbox.laneOf(c, d)
 	if s == nil {
 		return
@@ -127,7 +207,7 @@ func (sc *sinkCaller) advance(c *admission.Call, d *Delivery, turn *sink.Turn) {
 		boundary.Count(boundary.Discarded, duplicates)
 	}
 	if first < 0 {
-		a.settled(func(err error) { a.inbox.ack(c, d, &nodev1.DeliverResponse{}, asNotExecuted(err)) })
+		sc.ack(c)
 		return
 	}
 	if s.orderOf(d.events[first]) == beyond {
@@ -145,26 +225,28 @@ func (sc *sinkCaller) advance(c *admission.Call, d *Delivery, turn *sink.Turn) {
 	}
 	// Take no more events than one commit may emit, because each event may produce an answer event.
 	events := d.events[first:min(len(d.events), first+a.cfg.Limits.Rows)]
-	sc.carryOut(d.source, a.cfg.Sinks.Next(sink.Lane{Ledger: ledger, Rows: events, Turn: turn, Held: held}), []*admission.Call{c})
+	step := a.cfg.Sinks.Next(sink.Lane{Ledger: ledger, Rows: events, Turn: turn, Held: held})
+	turn = nil // Next has taken it over
+	sc.carryOut(d, step, []*admission.Call{c})
 }
 
-// carryOut performs the step that the sink has chosen for one emitter's lane. It first proposes the changes
+// carryOut performs the step that the sink has chosen for a delivery's lane. It first proposes the changes
 // in step.Ledger, if any. Then it waits for step.Turn, or starts step.Attempt. If
 // step.Trouble or step.Refusal is set instead, it fails the waiting deliveries. If none of them is set,
 // it continues with the next event of each waiting delivery.
-func (sc *sinkCaller) carryOut(source entity.Ref, step sink.Step, waiting []*admission.Call) {
-	a := sc.a
+func (sc *sinkCaller) carryOut(from *Delivery, step sink.Step, waiting []*admission.Call) {
+	a, source := sc.a, from.source
 	s, err := a.inbox.lane(source)
 	if err != nil {
 		err = a.node.errUnread(err)
 	} else if step.Ledger != nil {
-		if d := waiting[0].Work.(*Delivery); d.opens && s.current == 0 {
-			s.opened = d.stamp
+		if from.opens && s.current == 0 {
+			s.opened = from.stamp
 		}
 		err = sc.record(s, step)
 	}
 	if err == nil && step.Attempt != nil {
-		sc.startCall(&outCall{source: source, attempt: step.Attempt, waiting: waiting})
+		sc.startCall(&outCall{source: source, attempt: step.Attempt, waiting: waiting, delivery: from, began: time.Now()})
 		return
 	}
 	if err == nil && step.Turn != nil {
@@ -206,6 +288,7 @@ func (sc *sinkCaller) startCall(out *outCall) {
 	ctx, cancel := context.WithCancel(a.leadership.Context())
 	out.cancel, sc.calls[out.source] = cancel, out
 	a.shard.sinkCalls.open.Add(1)
+	sc.planReport(out)
 	system, self := a.node.system, a.self
 	a.settled(func(err error) {
 		if err != nil || a.failure != nil {
@@ -238,12 +321,16 @@ func (sc *sinkCaller) returned(out *outCall) {
 		return
 	}
 	defer a.settled(func(error) { sc.release(out) })
-	sc.carryOut(out.source, out.attempt.End(a.current.state.(*sinkv1.Ledger)), out.waiting)
+	sc.carryOut(out.delivery, out.attempt.End(a.current.state.(*sinkv1.Ledger)), out.waiting)
 }
 
 // release frees a call's slot, and lets a handover proceed without it.
 func (sc *sinkCaller) release(out *outCall) {
 	out.turn.Release()
+	out.loan.Return()
+	if out.report != nil {
+		out.report.Stop()
+	}
 	if out.attempt != nil {
 		out.attempt.Release()
 		sc.a.shard.sinkCalls.leave()

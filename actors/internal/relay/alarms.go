@@ -23,6 +23,7 @@ type alarm struct {
 	lane      LaneName
 	at        time.Time
 	postponed bool // as in sink.Due
+	queued    bool // set if the lane waits behind a full queue that moves
 	index     int  // in alarms.heap
 }
 
@@ -133,4 +134,12 @@ func (b *Backlog) IsPostponed(lane LaneName) bool {
 	defer b.mu.Unlock()
 	d := b.destinations[lane.Destination.Kind]
 	return d != nil && d.alarms.byLane[lane] != nil && d.alarms.byLane[lane].postponed
+}
+
+// InProgress is like [TransientErrors.InProgress], for a lane that is set aside.
+func (b *Backlog) InProgress(lane LaneName) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	d := b.destinations[lane.Destination.Kind]
+	return d != nil && d.alarms.byLane[lane] != nil && d.alarms.byLane[lane].queued
 }

@@ -12,6 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
 	"writ/actors/sink"
+	"writ/internal/base/format"
 	"writ/internal/base/util/truncate"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -19,6 +20,9 @@ import (
 
 // maxRetryAfter limits the delay that a destination may request before the next delivery.
 const maxRetryAfter = 5 * time.Minute
+
+// maxFailedRuns is the number of long attempts at one call that may fail before a further one is no longer a normal wait.
+const maxFailedRuns = 3
 
 // Lane is the sending side of one lane. Only its relay keeps this state in memory or proposes changes
 // of the lane's record. The relay reacts to the result of a delivery as follows:
@@ -29,6 +33,7 @@ const maxRetryAfter = 5 * time.Minute
 //	skipped         ─► commit the skip, and send again without the payload
 //	gap             ─► park the lane, because the destination has lost events
 //	transient error ─► pause and send again
+//	progress        ─► send again at once, or poll if the call is running
 //
 // Invariants:
 //
@@ -52,6 +57,12 @@ type Lane struct {
 	urgent bool
 	// limit is the number of events in the next delivery, or 0 until the destination has applied only a part of one.
 	limit int
+	// phase is what a sink has reported in its answer to the latest delivery.
+	phase sink.Phase
+	// reported is set if the relay's TransientErrors may hold such a report.
+	reported bool
+	// failedRuns counts the attempts at the next event's call that have failed after they were reported as running.
+	failedRuns int
 
 	writing     bool        // set while a record is in flight
 	writeFailed bool        // set after a failed proposal; holds back acknowledgements while the lane backs off
@@ -164,6 +175,10 @@ func (r *relay) send(l *Lane, fresh []*recordv1.Row) {
 	if j.attempt > 1 || (l.resumed && r.Backlog.backsOff(l)) { // the delivery is likely to fail
 		j.limit = 1
 	}
+	if l.phase != "" { // the later events would only wait
+		j.limit = 1
+		j.poll = l.phase == sink.Running && r.cfg.Format() >= format.LargeMessages
+	}
 	j.awaited, l.urgent = l.urgent, false
 	l.sending = j
 	r.ready = append(r.ready, j)
@@ -193,6 +208,8 @@ func (r *relay) sent(j *job) {
 	}
 	withdrawn := l.withdrawn
 	l.withdrawn = false
+	before, progress := l.phase, sink.ProgressOf(j.err)
+	l.phase = ""
 	switch applied := j.answer.GetApplied(); {
 	case j.outdated.Load():
 	case withdrawn && l.applied < j.from: // send it again at once, with the withdrawal
@@ -203,7 +220,13 @@ func (r *relay) sent(j *job) {
 		if l.state.acked < j.from && l.state.numbered > 0 {
 			r.decide(l, &verdict{sequence: j.from, park: true, reason: errEventGone.Error()})
 		}
+	case progress.Phase == sink.Running || progress.Phase == sink.Queued:
+		l.phase, l.reported = progress.Phase, true
+		r.Errors.note(r, l, j.err)
 	case j.err != nil:
+		if before == sink.Running && !sink.DueOf(j.err).Postponed {
+			l.failedRuns++
+		}
 		r.failedTransiently(l, j.err)
 	case skipped > l.applied:
 		r.decide(l, &verdict{sequence: skipped, skip: true})
@@ -212,10 +235,15 @@ func (r *relay) sent(j *job) {
 	case j.answer.GetGap() && applied+1 < j.from:
 		r.decide(l, &verdict{sequence: applied + 1, park: true, reason: fmt.Sprintf(
 			"the destination has applied only %d events, but had acknowledged %d: it has lost data", applied, j.from-1)})
+	case l.applied < j.from && j.poll: // the call no longer runs there, so send the event itself
 	case l.applied < j.from:
 		r.failedTransiently(l, errors.New("the destination did not apply the events and gave no reason"))
 	default: // the destination has applied some or all of the events
 		r.resetRetries(l)
+		if before != "" {
+			r.Errors.callEnded(r, l)
+		}
+		l.failedRuns = 0
 		r.Backlog.delivered(l)
 		l.adaptLimit(j)
 	}
@@ -265,7 +293,7 @@ func (r *relay) failedTransiently(l *Lane, err error) {
 	p := r.pauseFor(l, wait)
 	p.transient = true
 	if due.In > 0 {
-		p.alarm = &alarm{lane: LaneName{r.Ref, l.to}, at: time.Now().Add(due.In), postponed: due.Postponed}
+		p.alarm = &alarm{lane: LaneName{r.Ref, l.to}, at: time.Now().Add(due.In), postponed: due.Postponed, queued: sink.ProgressOf(err).Phase == sink.Deferred}
 	}
 }
 

@@ -253,6 +253,10 @@ func (r *relay) release(l *Lane) {
 	l.endPause()
 	l.stopAckTimer()
 	r.resetRetries(l)
+	if l.reported {
+		r.Errors.forget(r, l)
+		l.phase, l.reported = "", false
+	}
 }
 
 // lane returns a lane from memory, or loads it from the store.

@@ -17,6 +17,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/small"
+	"writ/actors/sink"
 	"writ/internal/base/fault"
 	"writ/internal/base/fault/boundary"
 	"writ/internal/base/util/fair"
@@ -56,6 +57,7 @@ type job struct {
 	events  []*recordv1.Row // if nil, the events are read when the batch is packed
 	limit   int             // the most events to read
 	awaited bool            // set if a caller or a saga waits for one of the events
+	poll    bool            // set if a stand-in is sent for the event, because its call is running
 	// outdated is set by the relay when an operator has changed the lane after this delivery was created. An
 	// outdated delivery is not put into a batch. If it was already sent, its answer still advances
 	// Lane.applied, but a refusal does not count as a failed attempt.
@@ -320,6 +322,9 @@ func (j *job) read(bytes int) error {
 	}
 	if err := j.relay.sender.checkDirect(j.relay.Leadership, j.events[0]); err != nil {
 		return err
+	}
+	if j.poll {
+		j.events = []*recordv1.Row{sink.Poll(j.events[0])}
 	}
 	j.events = withOpening(j.events, stored)
 	for i, event := range j.events {

@@ -1,7 +1,9 @@
 package relay
 
 import (
+	"fmt"
 	"sync"
+	"time"
 
 	"writ/actors/entity"
 	"writ/actors/sink"
@@ -13,7 +15,23 @@ import (
 type TransientErrors struct {
 	mu sync.Mutex
 	by map[laneKey]transientError
+	// direct holds the direct attempts that are running. No relay needs to know of them.
+	direct map[laneKey]directAttempt
 }
+
+type directAttempt struct {
+	attempt *sink.Attempt
+	began   time.Time
+}
+
+const (
+	// minShown is how long a direct attempt runs before operators are shown it.
+	minShown = 3 * time.Second
+	// reportValid is how long a sink's report of progress counts. The next one normally comes much sooner.
+	reportValid = time.Minute
+	// nextReportDue is how long it still counts after its call has ended, because the lane's next call is already old.
+	nextReportDue = 8 * time.Second
+)
 
 type laneKey struct{ source, destination entity.Ref }
 
@@ -25,6 +43,8 @@ type transientError struct {
 	reason entity.Reason
 	// postponed is set while a sink's receiver makes the lane wait.
 	postponed bool
+	// If the error is a report of progress, the call has run or waited since began. The lane is healthy until validUntil.
+	began, validUntil time.Time
 }
 
 func (t *TransientErrors) note(r *relay, l *Lane, err error) {
@@ -35,7 +55,53 @@ func (t *TransientErrors) note(r *relay, l *Lane, err error) {
 	}
 	at, reason, due := laneKey{r.Ref, l.to}, entity.ReasonOf(err), sink.DueOf(err)
 	inProgress := due.In == 0 && (reason == "" || reason == entity.OutcomeUnknown) // the next attempt outlasts its delivery
-	t.by[at] = transientError{r, truncate.UTF8(err.Error(), r.cfg.Limits.Text), reason, due.Postponed || (inProgress && t.by[at].postponed)}
+	latest := transientError{relay: r, text: truncate.UTF8(err.Error(), r.cfg.Limits.Text), reason: reason}
+	switch progress := sink.ProgressOf(err); {
+	case progress.Phase == "":
+		latest.postponed = due.Postponed || (inProgress && t.by[at].postponed)
+	case l.failedRuns >= maxFailedRuns:
+		latest.text = fmt.Sprintf("%d long attempts have failed: %s", l.failedRuns, latest.text)
+	default:
+		latest.began = time.Now().Add(-progress.Elapsed)
+		latest.validUntil = time.Now().Add(reportValid)
+	}
+	t.by[at] = latest
+}
+
+// callEnded replaces the report on a call that has ended. The lane stays healthy until its next call can be reported.
+func (t *TransientErrors) callEnded(r *relay, l *Lane) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.by[laneKey{r.Ref, l.to}] = transientError{relay: r, validUntil: time.Now().Add(nextReportDue)}
+}
+
+// RunDirect notes that a direct attempt runs in a lane, until the result is called. That may be done repeatedly.
+func (t *TransientErrors) RunDirect(source, destination entity.Ref, attempt *sink.Attempt) (ended func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.direct == nil {
+		t.direct = map[laneKey]directAttempt{}
+	}
+	at := laneKey{source, destination}
+	t.direct[at] = directAttempt{attempt, time.Now()}
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if t.direct[at].attempt == attempt {
+			delete(t.direct, at)
+		}
+	}
+}
+
+// InProgress reports whether a lane's call runs within its timeout, or waits in a queue that moves.
+func (t *TransientErrors) InProgress(source, destination entity.Ref) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	at := laneKey{source, destination}
+	if d, runs := t.direct[at]; runs {
+		return time.Since(d.began)-nextReportDue < d.attempt.Timeout()
+	}
+	return time.Now().Before(t.by[at].validUntil)
 }
 
 func (t *TransientErrors) forget(r *relay, l *Lane) {
@@ -46,11 +112,19 @@ func (t *TransientErrors) forget(r *relay, l *Lane) {
 	}
 }
 
-// Of returns the text and the reason of a lane's latest transient error. Both are empty if it has none.
+// Of returns the text and the reason of a lane's latest transient error. Both are empty if it has none. For a
+// call in progress, the text says how long it has run or waited.
 func (t *TransientErrors) Of(source, destination entity.Ref) (string, entity.Reason) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	latest := t.by[laneKey{source, destination}]
+	at := laneKey{source, destination}
+	latest := t.by[at]
+	if d, runs := t.direct[at]; runs && time.Since(d.began) >= minShown {
+		latest = transientError{text: d.attempt.Progress(0).Error(), reason: entity.NotYet, began: d.began}
+	}
+	if !latest.began.IsZero() {
+		latest.text += fmt.Sprintf(" (for %v so far)", time.Since(latest.began).Round(time.Second))
+	}
 	return latest.text, latest.reason
 }
 

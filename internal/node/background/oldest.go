@@ -44,7 +44,12 @@ func (s *oldestSearch) run(ctx context.Context, shards map[uint32]outbox, ignore
 			oldest[shard] = persistence.WaitingEvent{}
 			continue
 		}
-		if at, ok := s.previous[shard]; ok && (paused || s.searched[shard] != nil && slices.Equal(s.searched[shard], meta.GetHashes())) {
+		at, ok := s.previous[shard]
+		if ok && at.AcceptedAt != 0 && ignore != nil && ignore(shard, at) { // that can begin without a change to the store
+			at = persistence.WaitingEvent{}
+			delete(s.searched, shard)
+		}
+		if ok && (paused || s.searched[shard] != nil && slices.Equal(s.searched[shard], meta.GetHashes())) {
 			oldest[shard] = at
 			searched[shard] = s.searched[shard]
 			continue

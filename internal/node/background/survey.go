@@ -28,7 +28,7 @@ const (
 // Survey holds what a node has read from the stores of the shards that it leads.
 type Survey struct {
 	// OldestEvents holds, for each shard, when its oldest undelivered event was accepted, or the zero time. Events
-	// that a sink's receiver has postponed count only after an hour.
+	// that a sink's receiver has postponed count only after an hour, and calls in progress not at all.
 	OldestEvents map[uint32]time.Time
 	// EventDelay is the age of the oldest of those events at the time of the survey.
 	EventDelay time.Duration
@@ -67,7 +67,8 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 		}
 		s := &Survey{OldestEvents: map[uint32]time.Time{}, Timers: map[uint32]TimerCounts{}}
 		events := oldest.run(ctx, outboxes, func(shard uint32, e persistence.WaitingEvent) bool {
-			return p.Runtime.CallPostponed(shard, e.Source, e.Destination) && w.node.Clocks.ClusterTime().Sub(time.Unix(0, e.AcceptedAt)) < postponedTooLong
+			return p.Runtime.CallInProgress(shard, e.Source, e.Destination) ||
+				p.Runtime.CallPostponed(shard, e.Source, e.Destination) && w.node.Clocks.ClusterTime().Sub(time.Unix(0, e.AcceptedAt)) < postponedTooLong
 		})
 		began, now, next := time.Now(), w.node.Clocks.ClusterTime(), map[uint32]*timerScan{}
 		for shard, store := range stores {
@@ -120,6 +121,9 @@ func laneProblems(p *localnode.Parts, shard uint32, store *persistence.Store, ol
 	open, _ := store.LanesOf(persistence.OpenLanes, persistence.LaneName{}, maxSurveyedLanes)
 	for _, l := range open {
 		if l.Lane.GetStatus() != recordv1.Lane_ACTIVE || (l.LaneName != oldest.LaneName && p.Runtime.CallPostponed(shard, l.Source, l.Destination)) {
+			continue
+		}
+		if p.Runtime.CallInProgress(shard, l.Source, l.Destination) {
 			continue
 		}
 		if reason := cmp.Or(p.Runtime.LaneTrouble(shard, l.Source, l.Destination), l.Lane.GetReason()); reason != "" {

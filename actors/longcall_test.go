@@ -1,0 +1,160 @@
+package actors_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"writ/actors"
+	"writ/actors/entity"
+	"writ/actors/sink"
+	"writ/connectors"
+	"writ/internal/base/format"
+	"writ/internal/kinds/definitions"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// slowSink is a world in virtual time whose sink "out" has one slot, and is its own connector.
+type slowSink struct {
+	*world
+	send func(context.Context) connectors.Result
+
+	mu      sync.Mutex
+	started []string // the ids of the emitters
+}
+
+const slowSinkTimeout = 10 * time.Minute
+
+func (*slowSink) Promise() connectors.Promise {
+	return connectors.Promise{OpenMark: true, KeyWindow: 24 * time.Hour, Timeout: slowSinkTimeout}
+}
+func (*slowSink) Check(context.Context) error { return nil }
+func (*slowSink) Close()                      {}
+
+func (w *slowSink) Send(ctx context.Context, events []connectors.Event) []connectors.Result {
+	w.mu.Lock()
+	w.started = append(w.started, events[0].SourceID)
+	w.mu.Unlock()
+	return []connectors.Result{w.send(ctx)}
+}
+
+func withSlowSink(t *testing.T, send func(context.Context) connectors.Result, test func(*slowSink)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { <-time.After(time.Minute) }) // the actor system's log of dead letters leaves a goroutine for a while
+		w := &slowSink{send: send}
+		var meta atomic.Pointer[nodev1.MetaState]
+		var sinks *sink.Set
+		meta.Store(&nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Max})
+		w.world = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("teller")}, generation: time.Minute, change: func(c *actors.Config) {
+			sinks = sink.NewSet(sink.Config{
+				Node: "n1", Registry: c.Registry, State: meta.Load, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
+				Connectors: map[string]connectors.Open{"slow": func([]byte, connectors.Secrets) (connectors.Connector, error) { return w, nil }},
+			})
+			t.Cleanup(sinks.Close)
+			c.Sinks, c.SendTimeout = sinks, 10*time.Second
+		}})
+		next := &nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Max, Version: 1}
+		_, err := definitions.Change(next, sinks, &nodev1.ChangeDefinitionsRequest{
+			Class: nodev1.Definition_SINK, Confirmed: true, Set: map[string]string{"out": `{"tenants": ["t"], "concurrency": 1, "slow": {}}`},
+		})
+		noError(t, err)
+		meta.Store(next)
+		test(w)
+	})
+}
+
+// call has a new entity emit some events to the outlet.
+func (w *slowSink) call(id string, events int) entity.Ref {
+	w.must(ref("teller", id), "key", &text{Value: strings.Repeat("out/1 ", events)})
+	return ref("teller", id)
+}
+
+func (w *slowSink) wantProgress(from entity.Ref, healthy bool, reason string) {
+	w.t.Helper()
+	synctest.Wait()
+	if got := w.rt.LaneTrouble(0, from, outlet); w.rt.CallInProgress(0, from, outlet) != healthy || !strings.Contains(got, reason) {
+		w.t.Fatalf("the lane of %v says %q; want %q, and healthy to be %v", from, got, reason, healthy)
+	}
+}
+
+func TestLongCallsAreHealthyAndStartOldestFirst(t *testing.T) {
+	t.Parallel()
+	takesAMinute := func(context.Context) connectors.Result {
+		<-time.After(time.Minute)
+		return connectors.Result{Outcome: connectors.Taken}
+	}
+	for _, active := range []uint32{format.LargeMessages - 1, format.Max} { // only the latter has polls
+		withSlowSink(t, takesAMinute, func(w *slowSink) {
+			w.format.Store(active)
+			var want []string
+			var last entity.Ref
+			for i := range 8 {
+				want = append(want, fmt.Sprint(i))
+				last = w.call(want[i], 1)
+				<-time.After(time.Second)
+			}
+			<-time.After(42 * time.Second)
+			w.wantProgress(ref("teller", "0"), true, "attempt 1 is running, with a timeout of 10m0s (for 50s so far)")
+			w.wantProgress(last, true, `queued, because the sink has reached its "concurrency" (for 43s so far)`)
+			for range 7 * 60 {
+				<-time.After(time.Second)
+				w.wantProgress(last, true, "")
+			}
+			<-time.After(15 * time.Second)
+			w.wantProgress(last, false, "")
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			if !slices.Equal(w.started, want) || w.lane(last, outlet).GetConfirmed() != 1 {
+				w.t.Errorf("the calls started in the order %v, and the last lane is {%v}", w.started, w.lane(last, outlet))
+			}
+		})
+	}
+	withSlowSink(t, takesAMinute, func(w *slowSink) {
+		from := w.call("many", 3)
+		<-time.After(9 * time.Second)
+		for range 170 {
+			w.wantProgress(from, true, "")
+			<-time.After(time.Second)
+		}
+		<-time.After(time.Minute)
+		w.drained(from, outlet, 3)
+	})
+}
+
+func TestCallsThatKeepTimingOutAreNotHealthy(t *testing.T) {
+	t.Parallel()
+	withSlowSink(t, func(ctx context.Context) connectors.Result {
+		<-ctx.Done()
+		return connectors.Unknown.Because("no reply")
+	}, func(w *slowSink) {
+		from := w.call("hangs", 1)
+		<-time.After(3*slowSinkTimeout + time.Minute)
+		w.wantProgress(from, false, "3 long attempts have failed")
+	})
+}
+
+func TestAQueueThatDoesNotMoveIsNotHealthy(t *testing.T) {
+	t.Parallel()
+	var returned chan struct{}
+	withSlowSink(t, func(ctx context.Context) connectors.Result {
+		<-ctx.Done()
+		return connectors.Result{Outcome: connectors.Unknown, Running: returned}
+	}, func(w *slowSink) {
+		returned = make(chan struct{})
+		defer close(returned)
+		w.call("hangs", 1)
+		<-time.After(time.Second)
+		behind := w.call("behind", 1)
+		<-time.After(slowSinkTimeout - time.Minute)
+		w.wantProgress(behind, true, "queued")
+		<-time.After(2 * time.Minute)
+		w.wantProgress(behind, false, `the sink has reached its "concurrency"`)
+	})
+}

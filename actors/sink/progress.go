@@ -1,0 +1,82 @@
+package sink
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"writ/actors/entity"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// A call can outlast many deliveries. Its sink answers each of them in time with a transient error that reports the
+// call's progress, and the emitter's relay sends the next one at once. While the call runs, that is a poll.
+
+// These details of a transient error make it a report of progress.
+const (
+	phaseDetail   = "phase"
+	elapsedDetail = "elapsed"
+)
+
+// Phase says what a healthy call is doing.
+type Phase string
+
+// These are the phases. The zero value is none.
+const (
+	// Running is an attempt within its timeout.
+	Running Phase = "running"
+	// Queued is a call that has a place in a queue that moves.
+	Queued Phase = "queued"
+	// Deferred is a call that has found such a queue full, and so backs off.
+	Deferred Phase = "deferred"
+)
+
+// Progress is a sink's report on a healthy call.
+type Progress struct {
+	Phase Phase
+	// Elapsed is for how long the call has run or waited.
+	Elapsed time.Duration
+}
+
+// ProgressOf returns the report in the transient error of a delivery, or the zero value.
+func ProgressOf(err error) (p Progress) {
+	if e, ok := errors.AsType[*entity.Error](err); ok && e.Details[phaseDetail] != "" {
+		p.Phase = Phase(e.Details[phaseDetail])
+		p.Elapsed, _ = time.ParseDuration(e.Details[elapsedDetail]) // 0 if it is malformed
+	}
+	return p
+}
+
+// report returns the transient error that carries a call's progress.
+func (k *sink) report(p Progress, text string) *entity.Error {
+	err := entity.Errorf(entity.NotYet, "sink %s on node %s: %s", k.name, k.cfg.Node, text)
+	err = err.With(phaseDetail, string(p.Phase)).With(elapsedDetail, p.Elapsed.String())
+	if p.Phase == Deferred {
+		return dueIn(err, maxLaneSleep)
+	}
+	return dueIn(err, firstBackoff).With(postponedDetail, "true") // a relay of version 0.7.0 knows only these details
+}
+
+// Progress returns the report on an attempt that has run for the given time.
+func (a *Attempt) Progress(elapsed time.Duration) error {
+	text := fmt.Sprintf("attempt %d is running, with a timeout of %v", a.number, a.sink.timeout())
+	return a.sink.report(Progress{Running, elapsed}, text)
+}
+
+// Timeout returns the time after which the attempt is given up.
+func (a *Attempt) Timeout() time.Duration { return a.sink.timeout() }
+
+// pollType marks the event of a poll. It is not the name of a message.
+const pollType = "writ:poll"
+
+// Poll returns a stand-in for an event whose call is running. Its delivery waits for the call's result, but has no
+// payload and starts nothing.
+func Poll(event *recordv1.Row) *recordv1.Row {
+	return &recordv1.Row{
+		Source: event.GetSource(), Destination: event.GetDestination(), Epoch: event.GetEpoch(), Sequence: event.GetSequence(),
+		LaneSequence: event.GetLaneSequence(), AcceptedAt: event.GetAcceptedAt(), Event: &recordv1.Payload{Type: pollType},
+	}
+}
+
+// IsPoll reports whether an event comes from [Poll].
+func IsPoll(event *recordv1.Row) bool { return event.GetEvent().GetType() == pollType }
