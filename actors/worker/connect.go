@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -49,6 +50,7 @@ type worker struct {
 	loops     *sync.WaitGroup
 	stuck     chan struct{}
 	stop      context.CancelFunc
+	running   atomic.Int64 // the sink functions whose results have not been sent
 
 	mu        sync.Mutex
 	dialing   map[string]bool      // the addresses that have a loop
@@ -298,7 +300,11 @@ func (l *link) run(ctx context.Context) error {
 		case workerproto.Tasks:
 			err = l.answer(f)
 		case workerproto.Call:
-			l.worker.loops.Go(func() { _ = l.write(l.worker.runCall(ctx, f)) }) // after a failed write, reading fails too
+			l.worker.running.Add(1)
+			l.worker.loops.Go(func() {
+				defer l.worker.running.Add(-1)
+				_ = l.write(l.worker.runCall(ctx, f)) // after a failed write, reading fails too
+			})
 		case workerproto.Bye:
 			err = errors.New(f.Reason)
 		case workerproto.Pong, workerproto.Started, workerproto.Results, workerproto.Return, workerproto.Leave: // only workers send these

@@ -10,12 +10,9 @@ import (
 
 // runFrame runs the tasks of a frame, and returns the encoded frame of their results.
 func (w *worker) runFrame(in *workerproto.Frame) ([]byte, error) {
-	watchdog := time.AfterFunc(workerproto.AnswerTimeout, func() {
-		select {
-		case w.stuck <- struct{}{}:
-		default:
-		}
-	})
+	answered := make(chan struct{})
+	defer close(answered)
+	watchdog := time.AfterFunc(workerproto.AnswerTimeout, func() { w.reportStuck(answered) })
 	defer watchdog.Stop()
 	run := func(task *workerproto.Task, out *workerproto.Frame) []workerproto.Result {
 		results := runTask(w.registry, in, task, out, func() { watchdog.Reset(workerproto.AnswerTimeout) })
@@ -58,4 +55,23 @@ func newResults(tasks int) *workerproto.Frame {
 		f.Results[i] = []workerproto.Result{}
 	}
 	return f
+}
+
+// callGrace is how long a node waits for a late worker whose sink functions are running.
+const callGrace = 2 * workerproto.SilenceTimeout
+
+// reportStuck ends the worker because a handler is late. While sink functions run, it first gives the handler as much time
+// to answer as the node does.
+func (w *worker) reportStuck(answered <-chan struct{}) {
+	for end := time.Now().Add(callGrace); w.running.Load() > 0 && time.Now().Before(end); {
+		select {
+		case <-answered:
+			return
+		case <-time.After(superviseInterval):
+		}
+	}
+	select {
+	case w.stuck <- struct{}{}:
+	default:
+	}
 }

@@ -34,6 +34,7 @@ func TestWorkers(t *testing.T) {
 		for name in order vendor worker; do sed 's|./writ/index.js|writ|; s|\.js"|.mjs"|' $name.ts >$name.mts; done
 		./python budget_test.py
 		node budget_test.mjs
+		./python watchdog_test.py
 		./python offline_test.py
 		./python kits_test.py
 		node kits_test.mjs

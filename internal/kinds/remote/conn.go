@@ -28,6 +28,9 @@ const (
 	// controlBytes limits the size of a frame from a worker that has no unanswered tasks, and so has no
 	// results to send.
 	controlBytes = 4 << 10
+	// callGrace is how much longer a late worker stays connected while its sink functions run. Without the connection,
+	// they would all be started a second time.
+	callGrace = 2 * workerproto.SilenceTimeout
 )
 
 // Peer is a worker that has been authenticated.
@@ -65,11 +68,15 @@ type conn struct {
 	pinged              time.Time     // when the oldest unanswered ping was sent, or zero
 	suspects            int           // the unanswered tasks that are suspected of killing workers
 	err                 error         // why the connection has ended
+
+	due       time.Time   // when the worker's next answer must have arrived
+	lateTimer *time.Timer // calls checkLate then, while functions run
+	late      bool        // set while the worker gets no work, because it has missed that time
 }
 
 type sentFrame struct {
 	line  *line
-	tasks []*task
+	tasks []*task // nil once they have failed, because the worker is late
 	bytes int
 	full  bool
 	at    time.Time
@@ -92,6 +99,7 @@ func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
 		Worker: Worker{App: peer.App, Manifest: peer.Manifest, Name: peer.Name, typed: peer.Typed, strict: peer.Strict, Address: socket.RemoteAddr().String(), Since: time.Now()},
 		pool:   p, socket: socket, wake: make(chan struct{}, 1), mayKind: peer.MayKind, functions: peer.Functions,
 		clients: line{window: firstWindow}, background: line{window: firstWindow}, transit: frameTrip,
+		due: time.Now().Add(workerproto.PingInterval + workerproto.AnswerTimeout),
 	}
 	if err := p.add(c); err != nil {
 		c.sayBye(err)
@@ -163,20 +171,47 @@ func (c *conn) sayBye(why error) {
 func (c *conn) failTasks() {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
+	c.dropTasks()
+	for _, f := range c.calls {
+		close(f.done)
+	}
+	c.sent, c.calls = nil, nil
+	if c.lateTimer != nil {
+		c.lateTimer.Stop()
+	}
+}
+
+// dropTasks fails all unanswered tasks. The caller holds the pool's mutex.
+func (c *conn) dropTasks() {
 	for _, f := range c.sent {
 		for _, t := range f.tasks {
 			t.done <- errLost
 		}
+		f.tasks = nil
 	}
 	for _, l := range []*line{&c.clients, &c.background} {
 		for t, ok := l.tasks.Pop(); ok; t, ok = l.tasks.Pop() {
 			t.done <- errUnsent
 		}
 	}
-	for _, f := range c.calls {
-		close(f.done)
+	c.Waiting = 0
+}
+
+// checkLate treats a worker that has not answered in time like a lost one, but lets its running functions return.
+func (c *conn) checkLate() {
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
+	if c.err != nil || time.Now().Before(c.due) {
+		return
 	}
-	c.sent, c.calls = nil, nil
+	c.late = true
+	c.dropTasks()
+	c.calls = slices.DeleteFunc(c.calls, func(f *functionCall) bool {
+		if !f.sent {
+			close(f.done)
+		}
+		return !f.sent
+	})
 }
 
 // write sends pings and tasks until the connection ends.
@@ -198,7 +233,10 @@ func (c *conn) write(peer Peer) error {
 }
 
 func (c *conn) send(f *workerproto.Frame) error {
-	_ = c.socket.SetWriteDeadline(time.Now().Add(workerproto.AnswerTimeout))
+	c.pool.mu.Lock()
+	limit := workerproto.AnswerTimeout + c.grace()
+	c.pool.mu.Unlock()
+	_ = c.socket.SetWriteDeadline(time.Now().Add(limit))
 	return f.Write(c.socket)
 }
 
@@ -268,7 +306,31 @@ func (c *conn) setReadDeadline() {
 	if len(c.sent) > 0 {
 		from = c.sent[0].at
 	}
-	_ = c.socket.SetReadDeadline(from.Add(workerproto.AnswerTimeout))
+	c.due = from.Add(workerproto.AnswerTimeout)
+	c.enforceDue()
+}
+
+// enforceDue arranges what happens if the worker has not answered at c.due. The caller holds the pool's mutex.
+func (c *conn) enforceDue() {
+	grace := c.grace()
+	_ = c.socket.SetReadDeadline(c.due.Add(grace))
+	switch {
+	case grace == 0 && c.lateTimer != nil:
+		c.lateTimer.Stop()
+	case grace == 0:
+	case c.lateTimer == nil:
+		c.lateTimer = time.AfterFunc(time.Until(c.due), c.checkLate)
+	default:
+		c.lateTimer.Reset(time.Until(c.due))
+	}
+}
+
+// grace returns by how much the worker may be late without losing its connection. The caller holds the pool's mutex.
+func (c *conn) grace() time.Duration {
+	if slices.ContainsFunc(c.calls, func(f *functionCall) bool { return f.sent && !f.abandoned }) {
+		return callGrace
+	}
+	return 0
 }
 
 // read handles the worker's frames until the connection ends.
@@ -304,13 +366,16 @@ func (c *conn) read(in *bufio.Reader) error {
 func (c *conn) handle(f *workerproto.Frame) error {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
-	defer c.setReadDeadline()
+	defer func() {
+		c.late = c.late && len(c.sent) > 0
+		c.setReadDeadline()
+	}()
 	switch f.Type {
 	case workerproto.Leave:
 		c.Leaving = true
 		c.signal()
 	case workerproto.Started:
-		if len(c.sent) > 0 {
+		if len(c.sent) > 0 && !c.late {
 			c.sent[0].tasks[0].started = time.Now()
 		}
 	case workerproto.Results:
@@ -327,6 +392,10 @@ func (c *conn) handle(f *workerproto.Frame) error {
 // deliver hands the results in the worker's frame f to the tasks that wait for them, which are those of the
 // oldest unanswered frame. The caller holds the pool's mutex.
 func (c *conn) deliver(f *workerproto.Frame) error {
+	if c.late && len(c.sent) > 0 { // its tasks have failed already
+		c.sent = slices.Delete(c.sent, 0, 1)
+		return nil
+	}
 	if len(c.sent) == 0 || len(f.Results) != len(c.sent[0].tasks) {
 		return errMismatch
 	}

@@ -164,6 +164,7 @@ func (c *conn) nextCall() *workerproto.Frame {
 	}
 	f := c.calls[i]
 	f.sent, f.call.Message.Data = true, workerproto.Span{0, uint32(len(f.request))}
+	c.enforceDue()
 	return &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Call, Call: &f.call}, Data: f.request}
 }
 

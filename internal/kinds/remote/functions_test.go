@@ -87,6 +87,41 @@ func TestSlowCallsDelayNoHandlerAndALeavingWorkerFinishesThem(t *testing.T) {
 	})
 }
 
+func TestALateHandlerDoesNotEndRunningCalls(t *testing.T) {
+	withRig(t, func(t *testing.T, r rig) {
+		delay := workerproto.AnswerTimeout + time.Second
+		r.connect(func(c net.Conn, in *workerproto.Frame) {
+			if in.Type == workerproto.Tasks {
+				<-time.After(delay)
+				delay = 0
+			}
+			calling(echo)(c, in)
+		}, withFunctions)
+		result := make(chan error)
+		go func() { result <- r.call("a", time.Minute) }()
+		synctest.Wait()
+		if began := time.Now(); r.add(1) == nil || time.Since(began) != workerproto.AnswerTimeout || r.CanCall(r.kind) == nil {
+			t.Error("the late worker has kept its task, or still gets work")
+		}
+		if err := errors.Join(<-result, r.add(1)); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestAWorkerThatStaysLateLosesItsCalls(t *testing.T) {
+	withRig(t, func(t *testing.T, r rig) {
+		r.connect(func(net.Conn, *workerproto.Frame) {}, withFunctions)
+		began, result := time.Now(), make(chan error)
+		go func() { result <- r.call("a", time.Hour) }()
+		synctest.Wait()
+		_ = r.add(1) // it is never answered
+		if wantUnknown(t, <-result); time.Since(began) != workerproto.AnswerTimeout+callGrace {
+			t.Errorf("the call was lost after %v", time.Since(began))
+		}
+	})
+}
+
 func TestFunctionsThatHangAreLimited(t *testing.T) {
 	withRig(t, func(t *testing.T, r rig) {
 		r.connect(calling(func(net.Conn, *workerproto.Frame) {}), withFunctions)

@@ -246,7 +246,7 @@ func (p *Pool) run(t *task) error {
 func (p *Pool) choose(t *task) (best *conn, _ error) {
 	none := errNoWorker
 	for _, c := range p.conns { // oldest first
-		if !c.serves(t.kind.App, t.kind.Manifest) || !c.mayKind(t.kind.Name) || t.function && !c.functions {
+		if c.late || !c.serves(t.kind.App, t.kind.Manifest) || !c.mayKind(t.kind.Name) || t.function && !c.functions {
 			continue
 		}
 		if t.function && len(c.calls) >= maxCalls {

@@ -9,8 +9,8 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import quote, urlencode
 
@@ -35,6 +35,54 @@ class HandlerTimeout(BaseException):
         return "the handler has run for five seconds"
 
 
+class _Watchdog:
+    """Ends the process if a handler keeps the interpreter lock. No thread can act then, but faulthandler's timer can.
+
+    Setting that timer starts a thread, so handlers in quick succession share one setting.
+    """
+
+    def __init__(self) -> None:
+        self.enabled = False  # set only if the worker owns its process
+        self._lock = threading.Lock()
+        self._set_at: float | None = None
+        self._functions: dict[int, float] = {}  # by thread, the time at which each running function times out
+
+    def arm(self) -> None:
+        """Is called before each handler."""
+        set_at = self._set_at
+        if self.enabled and (set_at is None or time.monotonic() - set_at > _TICK):
+            with self._lock:
+                self._set()
+
+    def disarm(self, unless: Callable[[], bool]) -> None:
+        with self._lock:
+            set_at, self._set_at = self._set_at, None  # first, so that a handler that begins now sets the timer again
+            if unless():
+                self._set_at = set_at
+            elif set_at is not None:
+                faulthandler.cancel_dump_traceback_later()
+
+    @contextmanager
+    def function(self, timeout: float) -> Iterator[None]:
+        """Surrounds a sink function. Until its timeout, it may be the one that keeps the lock."""
+        with self._lock:
+            self._functions[threading.get_ident()] = time.monotonic() + timeout
+            if self._set_at is not None:
+                faulthandler.cancel_dump_traceback_later()
+                self._set_at = None
+        try:
+            yield
+        finally:
+            with self._lock:
+                del self._functions[threading.get_ident()]
+
+    def _set(self) -> None:
+        now = time.monotonic()
+        patience = max(0, max(self._functions.values(), default=now) - now)
+        faulthandler.dump_traceback_later(patience + _STUCK + 2 * _INTERRUPT_TIME, exit=True)
+        self._set_at = now
+
+
 class Worker:
     """A running worker. Create it with App.start."""
 
@@ -57,8 +105,7 @@ class Worker:
         self._handling = threading.Lock()
         self._handler_thread: int | None = None
         self._steps = 0
-        self._owns_process = False  # only then may a watchdog end it
-        self._watched = False
+        self._watchdog = _Watchdog()
         self._debugged = False  # set once a handler has waited in a debugger
 
     def __enter__(self) -> "Worker":
@@ -81,25 +128,17 @@ class Worker:
 
     def _run(self) -> None:
         _on_stop_signals(lambda *_: setattr(self, "_stopping", True))
-        self._owns_process = True
+        watchdog = self._watchdog
+        watchdog.enabled = not _debugger_attached()
         supervisor = self._start()
         while supervisor.is_alive():
-            if self._handling.acquire(blocking=False):
-                self._set_watchdog(False)  # it would take a pause of the process for a handler that hangs
-                self._handling.release()
-            else:
-                self._set_watchdog(True)
+            watchdog.enabled = not _debugger_attached()
+            watchdog.disarm(unless=lambda: watchdog.enabled and self._handler_thread is not None)
+            if self._handler_thread is not None:  # this thread has the lock, so the supervisor can act too
+                watchdog.arm()
             supervisor.join(_TICK)
-        self._owns_process = False
-        self._set_watchdog(False)
-
-    def _set_watchdog(self, on: bool) -> None:
-        """The supervisor cannot act while a handler holds the interpreter lock. faulthandler's timer can."""
-        self._watched = on and not _debugger_attached()
-        if self._watched:
-            faulthandler.dump_traceback_later(_STUCK + 2 * _INTERRUPT_TIME, exit=True)
-        else:
-            faulthandler.cancel_dump_traceback_later()
+        watchdog.enabled = False
+        watchdog.disarm(unless=lambda: False)
 
     def _start(self) -> threading.Thread:
         probe = _serve_readiness(self, address) if (address := os.environ.get("WRIT_READY_ADDR")) else None
@@ -152,8 +191,6 @@ class Worker:
         results: list[list[wire.Result]] = []
         end, may_skip = time.monotonic() + _FRAME_TIME, frame.get("may_skip", False)
         with self._handling:
-            if self._owns_process and not self._watched:
-                self._set_watchdog(True)
             began = time.perf_counter()
             if frame.get("announce") and not self._debugged:  # the node would take a breakpoint for an endless loop
                 link.signal("started")
@@ -172,14 +209,19 @@ class Worker:
             with suppress(OSError, ValueError):  # the node repeats or parks the call of a broken connection
                 link.send(encode_frame({"type": "return", "return": returned}))
 
+        def run() -> None:
+            with self._watchdog.function(call["timeout"] / 1e6):
+                end(self._run_call(call))
+
         try:
-            threading.Thread(target=lambda: end(self._run_call(call)), daemon=True).start()
+            threading.Thread(target=run, daemon=True).start()
         except RuntimeError as error:
             end({"not_yet": {"pause": 0, "reason": "WORKER", "message": str(error)}})
 
     def _begin_step(self) -> None:
         self._steps += 1
         self._handler_thread = threading.get_ident()
+        self._watchdog.arm()
 
 
 def _on_stop_signals(handler: Callable[..., None]) -> None:

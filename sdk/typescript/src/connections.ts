@@ -5,7 +5,7 @@ import { parseObject } from "./json.js";
 import { Frame, Link, encodeFrame } from "./link.js";
 import { load, sleep } from "./node.js";
 
-const MAX_SILENCE_MS = 15_000;
+const MAX_SILENCE_MS = 15_000, CATCH_UP_MS = 100;
 // These limit the search for nodes behind a load balancer: its longest pause, and the connections of one round.
 const MAX_SEARCH_PAUSE_MS = 8000, MAX_SEARCH_DIALS = 8;
 
@@ -94,7 +94,11 @@ export class Connections {
       request.on("timeout", () => request.destroy(new Error("the node does not answer")));
       request.on("upgrade", (_, socket, head) => {
         socket.setNoDelay(true);
-        socket.setTimeout(MAX_SILENCE_MS, () => socket.destroy(new Error("the node is silent")));
+        socket.setTimeout(MAX_SILENCE_MS);
+        socket.on("timeout", () => { // after a pause of this process, the timer fires before the waiting frames are read
+          const read = socket.bytesRead;
+          void sleep(CATCH_UP_MS).then(() => socket.bytesRead === read && socket.destroy(new Error("the node is silent")));
+        });
         resolve(new Link(socket, socket, head));
       });
       request.on("response", (response) => {

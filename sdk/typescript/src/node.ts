@@ -4,10 +4,11 @@ interface Emitter<Events> {
   on<N extends keyof Events>(name: N, listener: Events[N]): void;
 }
 
-export interface Socket extends Emitter<{ data: (chunk: Uint8Array) => void; error: (error: Error) => void; close: () => void }> {
+export interface Socket extends Emitter<{ data: (chunk: Uint8Array) => void; error: (error: Error) => void; close: () => void; timeout: () => void }> {
+  readonly bytesRead: number;
   write(data: Uint8Array, flushed?: () => void): void;
   setNoDelay(on: boolean): void;
-  setTimeout(ms: number, listener?: () => void): void;
+  setTimeout(ms: number): void;
   destroy(error?: Error): void;
 }
 

@@ -31,6 +31,8 @@ const EXIT_MS = 10_000;
 const ANSWER_MS = 5000;
 // After that, the watchdog waits this long for an interruption, which cannot end a blocking call such as execSync.
 const INTERRUPT_MS = 1000;
+// Beside a sink function that has run for this long, a handler is interrupted instead of ending the process.
+const LONG_CALL_MS = 1000;
 
 // The slots that the watchdog's thread shares with the handlers' thread. LIMIT_MS is 0 while no handler runs.
 const STEPS = 0, LIMIT_MS = 1, DEBUGGING = 2;
@@ -55,6 +57,7 @@ export class Worker {
   private finished?: Promise<void>; // undefined if the process was started only for its manifest
   private readonly progress = new Int32Array(new SharedArrayBuffer(12));
   private limit?: Host["limit"];
+  private readonly calls = new Set<{ began: number }>(); // the running sink functions, oldest first
 
   private constructor(private readonly runTask: RunTask) {}
 
@@ -72,7 +75,7 @@ export class Worker {
     const connect = (manifest: string) => {
       const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1", types: "1" });
       if (strict) query.set("strict", "1");
-      return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), runCall);
+      return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), (call) => worker.track(() => runCall(call)));
     };
     await loadPromiseHooks();
     worker.limit = await load("vm").then((vm) => {
@@ -125,12 +128,19 @@ export class Worker {
     await watchdog.terminate();
   }
 
+  private async track(run: () => Promise<Result>): Promise<Result> {
+    const call = { began: performance.now() };
+    this.calls.add(call);
+    return run().finally(() => this.calls.delete(call));
+  }
+
   /**
-   * Answers a frame. A time limit costs a thread for each step, so only suspects get one. Under a debugger they
-   * are not announced, because the node would take a breakpoint for an endless loop.
+   * Answers a frame. A time limit costs a thread for each step, so only suspects get one, and the steps beside a long
+   * call. Under a debugger suspects are not announced, because the node would take a breakpoint for an endless loop.
    */
   private async work({ tasks = [], may_skip: maySkip, announce }: Frame, link: Link): Promise<Uint8Array> {
-    const suspect = announce && !Atomics.load(this.progress, DEBUGGING), limit = suspect ? this.limit : undefined;
+    const debugging = Atomics.load(this.progress, DEBUGGING), suspect = announce && !debugging, [oldest] = this.calls;
+    const limit = suspect || (!debugging && oldest && performance.now() - oldest.began > LONG_CALL_MS) ? this.limit : undefined;
     if (suspect) await new Promise<void>((flushed) => link.send(encodeFrame({ type: "started" }), flushed));
     const began = performance.now(), end = began + FRAME_MS;
     const beginStep = () => void Atomics.add(this.progress, STEPS, 1), checks: Promise<void>[] = [];
