@@ -33,7 +33,7 @@ from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritE
 from ._functions import SinkCall
 from ._json import Json, decode
 from ._kind import Command, Kind, Query, Requester, Saga, Sink, Source
-from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
+from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._sendhttp import send_http
 from ._steps import (
     Callee,
@@ -77,6 +77,8 @@ __all__ = [
     "Invalid",
     "Join",
     "Journal",
+    "JournalEntry",
+    "JournalPage",
     "Json",
     "KeyOutcome",
     "Kind",

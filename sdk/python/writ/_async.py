@@ -12,7 +12,7 @@ from . import _requests as requests
 from ._context import Journal
 from ._json import decode
 from ._kind import Command, Kind, Query
-from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
+from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._retry import MAX_SILENCE, Call, Cluster, Request, Response, TransportError
 from ._streams import Connection, Pools, within
 
@@ -113,14 +113,47 @@ class AsyncClient:
 
     async def journal(self, kind: Kind[S], id: str, journal: Journal[T]) -> AsyncIterator[T]:
         """Yields the events in an entity's journal, oldest first."""
-        cursor = None
-        while cursor != "":
-            request = requests.typed(requests.journal(kind.name, id, journal.name, cursor))
-            events, cursor = await self._run_as(
-                request, lambda page: ([decode(journal.event, e) for e in page[0]], page[1])
+        async for entry in self.journal_entries(kind, id, journal):
+            yield entry.event
+
+    async def journal_entries(
+        self,
+        kind: Kind[S],
+        id: str,
+        journal: Journal[T],
+        *,
+        cursor: str | None = None,
+        from_sequence: int | None = None,
+        page_size: int | None = None,
+    ) -> AsyncIterator[JournalEntry[T]]:
+        """Yields a journal's entries up to the last one, and continues on another node after a failure.
+
+        It starts after cursor, or else at from_sequence, or else at the oldest entry that is left. It never skips an
+        entry, but raises an error with the reason EXPIRED if the next one has been removed.
+        """
+        while True:
+            page = await self.journal_page(
+                kind, id, journal, cursor=cursor, from_sequence=from_sequence, page_size=page_size
             )
-            for event in events:
-                yield event
+            for entry in page.entries:
+                yield entry
+            if not page.entries:
+                return
+            cursor = page.cursor
+
+    async def journal_page(
+        self,
+        kind: Kind[S],
+        id: str,
+        journal: Journal[T],
+        *,
+        cursor: str | None = None,
+        from_sequence: int | None = None,
+        page_size: int | None = None,
+    ) -> JournalPage[T]:
+        """Fetches one page of journal_entries."""
+        request = requests.journal(kind.name, id, journal.name, cursor, from_sequence, page_size)
+        return await self._run_as(request, lambda page: requests.decode_page(journal.event, page))
 
     async def outcome(
         self, kind: str, id: str, command: str, key: str, *, issued_at: datetime | None = None

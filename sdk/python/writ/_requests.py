@@ -8,8 +8,8 @@ from typing import Literal, TypeVar, cast
 from urllib.parse import quote, urlencode
 
 from ._codec import marshal
-from ._json import Json, encode, format_time, parse_time
-from ._results import Changes, Entity, KeyOutcome, Outcome, Reply, Selection
+from ._json import Json, decode, encode, format_time, parse_time
+from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._retry import Body, Call, Cluster, Request, Response, integer, parse_object, printable, stored_error
 
 T = TypeVar("T")
@@ -141,14 +141,28 @@ def page(kind: str, where: Selection, states: bool, size: int, token: str | None
     return Request("GET", path, lambda b, _: (_entities(b["entities"]), str(b.get("next_page_token", ""))))
 
 
-def journal(kind: str, id: str, name: str, cursor: str | None) -> Request[tuple[list[Json], str]]:
-    """Reads a page of a journal. Its result has the events, and the cursor of the next page or ""."""
+def journal(
+    kind: str, id: str, name: str, cursor: str | None, from_sequence: int | None, size: int | None
+) -> Request[JournalPage[Json]]:
+    """Reads a page of a journal, whose events stay encoded."""
 
-    def parse(body: Body, _: int) -> tuple[list[Json], str]:
-        entries = [e for e in cast(list[Json], body["entries"]) if isinstance(e, dict)]
-        return [e["event"] for e in entries], str(body["cursor"]) if entries else ""
+    def entry(e: Body) -> JournalEntry[Json]:
+        sequence, version = int(str(e["sequence"])), int(str(e["version"]))
+        return JournalEntry(e["event"], sequence, parse_time(str(e["time"])), version, str(e["cursor"]))
 
-    return Request("GET", _path(kind, suffix=":journal", id=id, journal=name, cursor=cursor), parse)
+    def parse(body: Body, _: int) -> JournalPage[Json]:
+        entries = [entry(e) for e in cast(list[Json], body["entries"]) if isinstance(e, dict)]
+        first, last = int(str(body["first_sequence"])), int(str(body["last_sequence"]))
+        return JournalPage(entries, str(body["cursor"]), first, last)
+
+    start = None if cursor else from_sequence
+    path = _path(kind, suffix=":journal", id=id, journal=name, cursor=cursor, from_sequence=start, page_size=size)
+    return typed(Request("GET", path, parse))
+
+
+def decode_page(event: type[T], page: JournalPage[Json]) -> JournalPage[T]:
+    entries = [JournalEntry(decode(event, e.event), e.sequence, e.time, e.version, e.cursor) for e in page.entries]
+    return JournalPage(entries, page.cursor, page.first, page.last)
 
 
 def count(kind: str, where: Selection) -> Request[int]:

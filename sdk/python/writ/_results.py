@@ -2,10 +2,12 @@
 
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Literal
+from typing import Generic, Literal, TypeVar
 
 from ._errors import OutcomeUnknownError, RejectedError
 from ._json import Json
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -60,6 +62,35 @@ class Changes:
     entities: list[Entity]
     cursor: str
     caught_up: bool
+
+
+@dataclass(frozen=True)
+class JournalEntry(Generic[T]):
+    """An entry of a journal. Store cursor to continue after it."""
+
+    event: T
+    sequence: int
+    time: datetime
+    version: int
+    """The entity's version after the message that appended the entry."""
+    cursor: str
+
+
+@dataclass(frozen=True)
+class JournalPage(Generic[T]):
+    """Consecutive entries of a journal. Store cursor to continue after them, even if there are none."""
+
+    entries: list[JournalEntry[T]]
+    cursor: str
+    first: int
+    """The sequence number of the oldest entry that the journal holds."""
+    last: int
+    """The sequence number of the newest entry."""
+
+    @property
+    def more(self) -> bool:
+        """Whether the journal had entries after this page."""
+        return bool(self.entries) and self.entries[-1].sequence < self.last
 
 
 @dataclass(frozen=True)

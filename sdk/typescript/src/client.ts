@@ -70,14 +70,38 @@ export class Client {
   async *journal<E extends object>(
     kind: { readonly name: string }, id: string, journal: Pick<Journal<E>, "name" | "event">, options: T.CallOptions = {},
   ): AsyncGenerator<E, void, undefined> {
-    for (let cursor: string | undefined; ; ) {
-      const path = `${pathOf([kind.name])}:journal${search({ id, journal: journal.name, cursor })}`;
-      const call: Call = new Call(this.cluster, { method: "GET", path, typed: true }, options), page = await call.run("entries");
-      const entries = (Array.isArray(page.entries) ? page.entries : []).filter(isObject);
-      if (entries.length === 0) return;
-      yield* call.decode(() => entries.map(({ event }) => decode(journal.event, event)));
-      cursor = String(page.cursor);
+    for await (const { event } of this.journalEntries(kind, id, journal, options)) yield event;
+  }
+
+  /**
+   * Yields a journal's entries up to the last one, and continues on another node after a failure. It never skips an
+   * entry, but throws an error with the reason EXPIRED if the next one has been removed.
+   */
+  async *journalEntries<E extends object>(
+    kind: { readonly name: string }, id: string, journal: Pick<Journal<E>, "name" | "event">, options: T.JournalOptions = {},
+  ): AsyncGenerator<T.JournalEntry<E>, void, undefined> {
+    for (let { cursor } = options; ; ) {
+      const page: T.JournalPage<E> = await this.journalPage(kind, id, journal, { ...options, cursor });
+      if (page.entries.length === 0) return;
+      yield* page.entries;
+      cursor = page.cursor;
     }
+  }
+
+  /** Fetches one page of journalEntries. */
+  async journalPage<E extends object>(
+    kind: { readonly name: string }, id: string, journal: Pick<Journal<E>, "name" | "event">, options: T.JournalOptions = {},
+  ): Promise<T.JournalPage<E>> {
+    const { cursor, fromSequence, pageSize } = options;
+    const query = search({ id, journal: journal.name, cursor, from_sequence: cursor ? undefined : fromSequence, page_size: pageSize });
+    const call: Call = new Call(this.cluster, { method: "GET", path: `${pathOf([kind.name])}:journal${query}`, typed: true }, options);
+    const page = await call.run("entries"), last = Number(page.last_sequence);
+    const entries = call.decode(() => (Array.isArray(page.entries) ? page.entries : []).filter(isObject).map((entry) => ({
+      event: decode(journal.event, entry.event), sequence: Number(entry.sequence), time: new Date(String(entry.time)),
+      version: Number(entry.version), cursor: String(entry.cursor),
+    })));
+    const more = (entries[entries.length - 1]?.sequence ?? last) < last;
+    return { entries, cursor: String(page.cursor), first: Number(page.first_sequence), last, more };
   }
 
   /** Looks up what happened to a key, without sending its command. */

@@ -48,6 +48,38 @@ export interface ReadOptions extends CallOptions {
   stale?: boolean;
 }
 
+/** Where to start reading a journal. The default is the oldest entry that is left. */
+export interface JournalOptions extends CallOptions {
+  /** Continues after the entry or page that returned it. It is valid on any node. */
+  cursor?: string;
+  /** The number of the first entry, unless there is a cursor. Use 1 to get an error if the start has been removed. */
+  fromSequence?: number;
+  /** The most entries per request, up to 10,000. */
+  pageSize?: number;
+}
+
+/** An entry of a journal. Store cursor to continue after it. */
+export interface JournalEntry<E> {
+  event: E;
+  sequence: number;
+  time: Date;
+  /** The entity's version after the message that appended the entry. */
+  version: number;
+  cursor: string;
+}
+
+/** Consecutive entries of a journal. Store cursor to continue after them, even if there are none. */
+export interface JournalPage<E> {
+  entries: JournalEntry<E>[];
+  cursor: string;
+  /** The sequence number of the oldest entry that the journal holds. */
+  first: number;
+  /** The sequence number of the newest entry. */
+  last: number;
+  /** Whether the journal had entries after this page. */
+  more: boolean;
+}
+
 /** Selects entities of a kind, by the prefix of their id or by an index. */
 export interface Selection extends CallOptions {
   prefix?: string;

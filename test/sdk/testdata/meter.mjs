@@ -17,7 +17,8 @@ const meter = app.kind("meter", Meter);
 meter.schedule("clock", "often", Tick, { text: "tick" }, { everyMs: 1000, tenants: ["shop é"] });
 meter.schedule("clock", "yearly", Tick, { text: "tick" }, { cron: "0 3 1 1 *", zone: "Europe/Berlin", catchUp: "skip" });
 
-const record = meter.command(Reading, Meter, (_, s, reading) => Object.assign(s, { last: reading }));
+const readings = meter.journal("readings", Reading);
+const record = meter.command(Reading, Meter, (c, s, reading) => (readings.append(c, reading), Object.assign(s, { last: reading })));
 const last = meter.query(app.message("Last", {}), Reading, (_, s) => s.last);
 meter.command(Tick, Empty, (c, s, { text }) => {
   s.ticked = `${text} ${c.caller.timer}`;
@@ -34,6 +35,19 @@ async function check() {
     equal(await client.ask(last, "a", {}), reading);
     equal(await client.get(meter, "a"), { last: reading, ticked: "" });
   }
+  const follow = async (options) => {
+    const entries = [];
+    for await (const entry of client.journalEntries(meter, "a", readings, options)) entries.push(entry);
+    return entries;
+  };
+  const [first, second] = await follow({ pageSize: 1 });
+  equal([first.event, first.sequence, second.version], [full, 1, 2]);
+  equal([await follow({ cursor: first.cursor }), await follow({ fromSequence: 2 })], [[second], [second]]);
+  equal((await client.journalPage(meter, "a", readings, { pageSize: 1 })).more, true);
+  const { cursor, ...end } = await client.journalPage(meter, "a", readings, { cursor: second.cursor });
+  equal(end, { entries: [], first: 1, last: 2, more: false });
+  await client.call(record, "a", full);
+  equal((await follow({ cursor })).map(({ sequence }) => sequence), [3]);
   // Storing a schedule makes a version too.
   for (let minVersion = 1; !(await client.get(meter, "clock")).ticked; minVersion++) await client.read("meter", "clock", { minVersion });
   equal((await client.get(meter, "clock")).ticked, "tick writ.schedule/often");

@@ -52,6 +52,7 @@ class Spin:
 
 app = writ.App("meter.v1")
 meter = app.kind("meter", Meter)
+readings = meter.journal("readings", Reading)
 meter.schedule("clock", "often", Tick("tick"), every=timedelta(seconds=1), tenants=["shop é"])
 meter.schedule("clock", "yearly", Tick("tick"), cron="0 3 1 1 *", zone="Europe/Berlin", catch_up="skip")
 
@@ -59,6 +60,7 @@ meter.schedule("clock", "yearly", Tick("tick"), cron="0 3 1 1 *", zone="Europe/B
 @meter.command
 def record(c: writ.Context, s: Meter, cmd: Reading) -> Meter:
     s.last = cmd
+    readings.append(c, cmd)
     return s
 
 
@@ -92,7 +94,16 @@ async def check():
             equal(await client.call(record, "async", reading), Meter(reading, ""))
             equal(await client.ask(last, "async", Last()), reading)
             equal(await client.get(meter, "async"), Meter(reading, ""))
+        first, second = [entry async for entry in client.journal_entries(meter, "async", readings, page_size=1)]
+        equal((first.event, first.sequence, second.event, second.version), (full, 1, empty, 2))
     with writ.Client(nodes, token=os.environ["WRIT_TOKEN"], tls=tls) as client:
+        equal(list(client.journal_entries(meter, "async", readings, cursor=first.cursor)), [second])
+        equal(list(client.journal_entries(meter, "async", readings, from_sequence=2)), [second])
+        equal(client.journal_page(meter, "async", readings, page_size=1).more, True)
+        end = client.journal_page(meter, "async", readings, cursor=second.cursor)
+        equal((end.entries, end.first, end.last, end.more), ([], 1, 2, False))
+        client.call(record, "async", full)
+        equal([entry.sequence for entry in client.journal_entries(meter, "async", readings, cursor=end.cursor)], [3])
         equal(client.get(meter, "sync"), Meter(None, ""))
         equal(client.call(record, "sync", full), Meter(full, ""))
         equal(client.ask(last, "sync", Last()), full)
