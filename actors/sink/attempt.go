@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"writ/internal/base/fault"
 	"writ/internal/base/format"
 	"writ/internal/base/util/signtime"
+	"writ/internal/kinds/remote"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -91,12 +93,33 @@ func (a *Attempt) Send(ctx context.Context) {
 		if r.Outcome.Done() || ctx.Err() == nil {
 			k.health.called(laneOf(a.rows[0]), a.turn.class, *r)
 		}
+		if r.Outcome.Done() || !errors.Is(ctx.Err(), context.Canceled) {
+			k.cfg.AppMetrics.Series(k.seriesOf(a.rows[i], r)).Add(1)
+		}
 		if r.NotYet && k.cfg.CountPostponed != nil {
 			k.cfg.CountPostponed(k.name)
 		} else {
 			k.cfg.Count(k.name, r.Outcome, i == 0 && a.call.GetInDoubt())
 		}
 	}
+}
+
+// seriesOf names the series that counts an attempt's result for the emitter's kind.
+func (k *sink) seriesOf(row *recordv1.Row, r *connectors.Result) appmetrics.Key {
+	key := appmetrics.Key{Metric: nodev1.Series_SINK_CALLS, Kind: row.GetSource().GetKind(), Name: k.name, Outcome: appmetrics.Failed}
+	switch {
+	case r.Outcome.Done():
+		key.Outcome = appmetrics.Executed
+	case r.NotYet:
+		key.Outcome = appmetrics.Postponed
+	case r.Outcome == connectors.Refused && r.Answer != nil:
+		key.Outcome = appmetrics.Rejected
+		reason, _ := remote.FunctionRejection(&sinkv1.Answer{Headers: r.Answer.Headers})
+		key.Reason = cmp.Or(reason, fmt.Sprint("HTTP_", r.Answer.Status))
+	case r.Outcome == connectors.Refused:
+		key.Outcome = appmetrics.Rejected
+	}
+	return key
 }
 
 func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {

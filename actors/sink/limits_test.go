@@ -23,6 +23,7 @@ import (
 	"writ/connectors"
 	"writ/connectors/httpcall"
 	"writ/connectors/mail"
+	"writ/internal/base/appmetrics"
 	"writ/internal/base/format"
 	"writ/internal/kinds/definitions"
 	nodev1 "writ/proto/writ/node/v1"
@@ -232,6 +233,37 @@ func TestOrderOfTurns(t *testing.T) {
 	if order.String() != "aabRaaaRa" || l.running() != 0 {
 		t.Errorf("the order is %s, and %d slots stay in use", &order, l.running())
 	}
+}
+
+func TestOutcomesAreCountedForTheEmitter(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, table := newRig(t, 1, format.Max), appmetrics.NewTable()
+		r.set.cfg.AppMetrics = table
+		results := []connectors.Result{
+			{Outcome: connectors.Unknown}, {Outcome: connectors.Trouble}, {Outcome: connectors.Trouble, NotYet: true}, {Outcome: connectors.Taken},
+			{Outcome: connectors.Refused, Answer: &connectors.Answer{Status: 402, Headers: map[string]string{":reason": "NO"}}},
+			{Outcome: connectors.Refused, Answer: &connectors.Answer{Status: 404}},
+		}
+		r.send = func(*connectors.Event) connectors.Result {
+			next := results[0]
+			results = results[1:]
+			return next
+		}
+		r.define(`{"fake": {}}`)
+		for i := range 3 {
+			r.lane(nil, "default", fmt.Sprint(i))
+		}
+		var got []string
+		for key, s := range table.All() {
+			if key.Metric == nodev1.Series_SINK_CALLS && key.Name == "a" && key.Kind == posted("")[0].GetSource().GetKind() {
+				got = append(got, fmt.Sprint(key.Outcome, key.Reason, s.Counts()))
+			}
+		}
+		if slices.Sort(got); strings.Join(got, " ") != "executed[1] failed[2] postponed[1] rejectedHTTP_404[1] rejectedNO[1]" {
+			t.Errorf("got %v", got)
+		}
+	})
 }
 
 func TestRetriesLeaveASlot(t *testing.T) {

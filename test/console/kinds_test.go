@@ -40,7 +40,7 @@ func TestKinds(t *testing.T) {
 	b.press("order")
 	b.press("5 minutes")
 	b.await(`() => document.querySelectorAll(".plot .series0[d^=M]").length === 4`, "a line in each plot")
-	b.look("kind", "Saga Act", "3 completed", "2 undone", "20% REQUEST_DECLINED", "Waits for a signal", "5 waiting")
+	b.look("kind", "Saga Act", "3 completed", "2 undone", "20% REQUEST_DECLINED", "Waits for a signal", "5 waiting", "Calls to sinks")
 	b.holds("the steps are in order", `[...document.querySelectorAll(".flow [data-column=Step] strong")].map((e) => e.innerText).join() === "start,pay,review,ship,done"`)
 	b.holds("the undos are counted", `document.querySelector(".flow [data-column=Undos]").innerText === "2"`)
 	b.press("5 waiting")

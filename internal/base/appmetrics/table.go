@@ -30,7 +30,7 @@ const (
 	Timer   = "timer"
 )
 
-// The outcomes of messages and steps.
+// The outcomes of messages, steps and calls to sinks.
 const (
 	Executed = "executed"
 	Rejected = "rejected"
@@ -40,6 +40,8 @@ const (
 	Interrupted = "interrupted"
 	// Undone counts the undos of a step's requests that have taken effect.
 	Undone = "undone"
+	// Postponed means that a sink's receiver has asked for the call again later.
+	Postponed = "postponed"
 )
 
 // Key names a series. nodev1.Series says what the labels mean in each metric.

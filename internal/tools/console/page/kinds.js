@@ -25,6 +25,12 @@ function reasons(list, whole, n) {
     h("p", outcome === "failed" ? badge(`${number(total(found))} failed`, "bad") : [h("strong", percent(total(found), whole)), " ", reason || outcome]));
 }
 
+const callOutcomes = (attempts) => reasons(attempts, total(attempts), rowsShown);
+
+// calls lists the attempts at a kind's calls by sink. A call that is repeated counts each time.
+const calls = (find) => table(["Sink", "Attempts", "Succeeded", "Other outcomes"], groups(find("SINK_CALLS"), "name").map(([{name}, attempts]) =>
+  [name, number(total(attempts)), number(total(where(attempts, {outcome: "executed"}))), callOutcomes(attempts)]));
+
 function slowestSteps(find, minutes) {
   const steps = groups(find("STEP_TIMES", {outcome: "request"}), "kind", "name", "part");
   return table(["Kind", "Saga", "Step", "Requests to", "Median", "p99"], most(steps, (list) => percentile(list, 0.5), rowsShown).map(([step, times]) => [
@@ -65,8 +71,8 @@ export const kinds = {
           size(Math.round(perSecond(find("COMMIT_BYTES", {kind})))) + "/s",
         ];
       }))),
-      optional("Sinks", table(["Sink", "Calls", "Median", "p99"], groups(find("SINK_TIMES"), "kind").map(([{kind}, times]) =>
-        [kind, rate(perSecond(times)), time(times, 0.5), time(times, 0.99)]))),
+      optional("Sinks", table(["Sink", "Calls", "Median", "p99", "Other outcomes"], groups(find("SINK_TIMES"), "kind").map(([{kind}, times]) =>
+        [kind, rate(perSecond(times)), time(times, 0.5), time(times, 0.99), callOutcomes(find("SINK_CALLS", {name: kind}))]))),
     ];
   },
 };
@@ -172,6 +178,7 @@ export const kind = {
       missed && note("Not all open sagas were counted. ", missed.join("; ")),
       commandPlots(find, nodes, minutes),
       [...sagas].map((name) => sagaSection(find, params.kind, name, open, minutes)),
+      optional("Calls to sinks", calls(find)),
       section("Messages", table(["Message", "Type", "Count", "Median", "p99", "Not executed"], groups(find("MESSAGES"), "part", "name").map(([{part, name}, list]) => {
         const times = part === "command" ? find("COMMAND_TIMES", {name}) : [];
         return [shortType(name), part, number(total(list)), time(times, 0.5), time(times, 0.99), reasons(list, total(list), rowsShown)];

@@ -38,6 +38,8 @@ const (
 	Series_DESTINATIONS Series_Metric = 4
 	Series_COMMITS      Series_Metric = 5
 	Series_COMMIT_BYTES Series_Metric = 6
+	// The kind is the emitter. name: the sink; outcome: executed, rejected, postponed or failed; reason.
+	Series_SINK_CALLS Series_Metric = 7
 	// The values from here on are histograms.
 	// name: the command.
 	Series_COMMAND_TIMES Series_Metric = 100
@@ -59,6 +61,7 @@ var (
 		4:   "DESTINATIONS",
 		5:   "COMMITS",
 		6:   "COMMIT_BYTES",
+		7:   "SINK_CALLS",
 		100: "COMMAND_TIMES",
 		101: "SAGA_TIMES",
 		102: "STEP_TIMES",
@@ -72,6 +75,7 @@ var (
 		"DESTINATIONS":       4,
 		"COMMITS":            5,
 		"COMMIT_BYTES":       6,
+		"SINK_CALLS":         7,
 		"COMMAND_TIMES":      100,
 		"SAGA_TIMES":         101,
 		"STEP_TIMES":         102,
@@ -900,7 +904,7 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x18\n" +
 	"\aseconds\x18\x03 \x03(\x02R\aseconds\x12,\n" +
-	"\x06series\x18\x04 \x03(\v2\x14.writ.node.v1.SeriesR\x06series\"\xbc\x03\n" +
+	"\x06series\x18\x04 \x03(\v2\x14.writ.node.v1.SeriesR\x06series\"\xcc\x03\n" +
 	"\x06Series\x123\n" +
 	"\x06metric\x18\x01 \x01(\x0e2\x1b.writ.node.v1.Series.MetricR\x06metric\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x12\n" +
@@ -910,7 +914,7 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x1c\n" +
 	"\tintervals\x18\a \x03(\rR\tintervals\x12\x18\n" +
 	"\abuckets\x18\b \x03(\rR\abuckets\x12\x16\n" +
-	"\x06counts\x18\t \x03(\x01R\x06counts\"\xbe\x01\n" +
+	"\x06counts\x18\t \x03(\x01R\x06counts\"\xce\x01\n" +
 	"\x06Metric\x12\x16\n" +
 	"\x12METRIC_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bMESSAGES\x10\x01\x12\t\n" +
@@ -918,7 +922,9 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\vTRANSITIONS\x10\x03\x12\x10\n" +
 	"\fDESTINATIONS\x10\x04\x12\v\n" +
 	"\aCOMMITS\x10\x05\x12\x10\n" +
-	"\fCOMMIT_BYTES\x10\x06\x12\x11\n" +
+	"\fCOMMIT_BYTES\x10\x06\x12\x0e\n" +
+	"\n" +
+	"SINK_CALLS\x10\a\x12\x11\n" +
 	"\rCOMMAND_TIMES\x10d\x12\x0e\n" +
 	"\n" +
 	"SAGA_TIMES\x10e\x12\x0e\n" +
