@@ -6,13 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync/atomic"
 	"time"
 
+	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/base/appmetrics"
 	"writ/internal/base/fault"
 	"writ/internal/base/format"
 	"writ/internal/base/util/signtime"
+	"writ/internal/base/util/unwanted"
 	"writ/internal/kinds/remote"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -42,6 +45,17 @@ type Attempt struct {
 	number  int // of the attempt, from 1
 	turn    *Turn
 	results []connectors.Result
+	// unwanted is closed by GiveUp.
+	unwanted chan struct{}
+	givenUp  atomic.Bool
+}
+
+// GiveUp tells the connector that nobody wants the attempt's result. It interrupts nothing, and may be called repeatedly
+// from any goroutine.
+func (a *Attempt) GiveUp() {
+	if !a.givenUp.Swap(true) {
+		close(a.unwanted)
+	}
 }
 
 // Release frees the attempt's slot as soon as its call no longer runs. Call it once the result is committed, or
@@ -86,6 +100,10 @@ func (a *Attempt) Send(ctx context.Context) {
 	for i := range a.results {
 		r := &a.results[i]
 		r.Reason = k.printable(r.Reason)
+		if a.givenUp.Load() && r.Outcome == connectors.Unknown && r.LaneOnly { // a function that stops has not failed
+			k.cfg.Count(k.name, r.Outcome, a.call.GetInDoubt())
+			continue
+		}
 		k.breaker.record(a.turn.class, *r)
 		k.throttle.record(a.turn.tenant, *r)
 		// Do not count a failure if ctx has ended. That happens at a change of leader, which is not the
@@ -153,7 +171,7 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 		}
 	}()
 	began := time.Now()
-	results = k.out.Send(signtime.With(ctx, k.cfg.SigningTime), a.events)
+	results = k.out.Send(signtime.With(unwanted.With(ctx, a.unwanted), k.cfg.SigningTime), a.events)
 	k.cfg.AppMetrics.Series(appmetrics.Key{Metric: nodev1.Series_SINK_TIMES, Kind: k.name}).Observe(time.Since(began))
 	if err := fault.Point(fault.AfterCall); err != nil {
 		return one(connectors.Unknown, err)
@@ -172,6 +190,9 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		a.results = []connectors.Result{*late}
 	}
 	step := a.sink.cfg.answerUnknown(a.end(l), a.call, a.rows[0])
+	if err, ok := errors.AsType[*entity.Error](step.Trouble); ok && a.givenUp.Load() { // the next delivery ends the call
+		step.Trouble = dueIn(err, firstBackoff)
+	}
 	if len(step.Marks) > 0 {
 		a.set.overdue.ended(a.rows[0], a.call.GetState())
 	}

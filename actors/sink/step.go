@@ -155,7 +155,7 @@ func (c *pendingCall) prepare() Step {
 		return k.full()
 	}
 	first.InDoubt, first.Attempt = call.GetInDoubt(), int(call.GetAttempts())+1
-	a := &Attempt{set: c.set, sink: k, rows: rows, events: []connectors.Event{first}, call: call, number: first.Attempt}
+	a := &Attempt{set: c.set, sink: k, rows: rows, events: []connectors.Event{first}, call: call, number: first.Attempt, unwanted: make(chan struct{})}
 	if guarded(call) {
 		left, why := k.repeatable(call, &first, now)
 		if why != "" {

@@ -40,3 +40,13 @@ func drop(d draft, call *sinkv1.Call, mark Mark) Step {
 	d.end(call, sinkv1.Call_DROPPED)
 	return Step{Ledger: d.Ledger, Marks: []Mark{mark}}
 }
+
+// IsGivenUp reports whether an event is a call whose saga does not want its result.
+func IsGivenUp(event *recordv1.Row) bool {
+	return event.GetRequest().GetWithdrawal() == recordv1.Request_GIVEN_UP
+}
+
+// Sends reports whether an attempt is for the given event of its lane.
+func (a *Attempt) Sends(event *recordv1.Row) bool {
+	return a.rows[0].GetEpoch() == event.GetEpoch() && a.rows[0].GetSequence() == event.GetSequence()
+}

@@ -25,6 +25,7 @@ import (
 	"writ/internal/base/platform/socket"
 	"writ/internal/base/util/longlock"
 	"writ/internal/base/util/pause"
+	"writ/internal/base/util/unwanted"
 	"writ/internal/base/workerproto"
 )
 
@@ -271,6 +272,7 @@ type link struct {
 	current    bool
 	conn       net.Conn
 	writing    longlock.Mutex
+	notices    sync.Map // the channel SinkCall.Unwanted of each running function, by the call's number
 }
 
 // run connects to a node, and answers its frames until the connection ends. It always returns an error.
@@ -287,6 +289,11 @@ func (l *link) run(ctx context.Context) error {
 			l.worker.disconnected(l.node)
 		}
 	}()
+	defer func() {
+		for number := range l.notices.Range {
+			l.notify(number.(uint64))
+		}
+	}()
 	defer context.AfterFunc(ctx, func() { _ = l.send(workerproto.Leave) })() // after a failed write, reading fails too
 	for err == nil {
 		_ = l.conn.SetReadDeadline(time.Now().Add(workerproto.SilenceTimeout))
@@ -300,17 +307,34 @@ func (l *link) run(ctx context.Context) error {
 		case workerproto.Tasks:
 			err = l.answer(f)
 		case workerproto.Call:
-			l.worker.running.Add(1)
-			l.worker.loops.Go(func() {
-				defer l.worker.running.Add(-1)
-				_ = l.write(l.worker.runCall(ctx, f)) // after a failed write, reading fails too
-			})
+			l.startCall(ctx, f)
+		case workerproto.Unwanted:
+			l.notify(f.Number)
 		case workerproto.Bye:
 			err = errors.New(f.Reason)
 		case workerproto.Pong, workerproto.Started, workerproto.Results, workerproto.Return, workerproto.Leave: // only workers send these
 		}
 	}
 	return err
+}
+
+// startCall runs a sink function in a goroutine of its own.
+func (l *link) startCall(ctx context.Context, f *workerproto.Frame) {
+	notice := make(chan struct{})
+	l.notices.Store(f.Call.Number, notice)
+	l.worker.running.Add(1)
+	l.worker.loops.Go(func() {
+		defer l.worker.running.Add(-1)
+		defer l.notices.Delete(f.Call.Number)
+		_ = l.write(l.worker.runCall(unwanted.With(ctx, notice), f)) // after a failed write, reading fails too
+	})
+}
+
+// notify tells a function that its result is unwanted, if it still runs.
+func (l *link) notify(number uint64) {
+	if notice, runs := l.notices.LoadAndDelete(number); runs {
+		close(notice.(chan struct{}))
+	}
 }
 
 func (l *link) connect(ctx context.Context) (*bufio.Reader, error) {

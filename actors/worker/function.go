@@ -14,6 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/fieldtype"
 	"writ/internal/base/util/truncate"
+	"writ/internal/base/util/unwanted"
 	"writ/internal/base/workerproto"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/sinkfunc"
@@ -37,6 +38,9 @@ type SinkCall struct {
 	Attempt int
 	// Deadline is the request's deadline, or zero. A call in doubt is repeated after it too.
 	Deadline time.Time
+	// Unwanted is closed when nobody wants the result any more: the saga has given the call up, or the connection to the
+	// node is gone. The function may then stop by returning an error, which leaves the outcome unknown. Its context goes on.
+	Unwanted <-chan struct{}
 }
 
 // SinkFunction is a function for [App.Functions]. Create it with [Function].
@@ -116,7 +120,13 @@ func (w *worker) runCall(ctx context.Context, in *workerproto.Frame) ([]byte, er
 	out := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Return, Return: &workerproto.FunctionReturn{Number: in.Call.Number}}}
 	result, reply := w.invoke(ctx, in)
 	if result.Error != nil {
-		w.cfg.Logger.Error("a sink function failed", slog.String("sink", in.Call.Sink), slog.String("key", in.Call.Key), slog.String("error", *result.Error))
+		level := slog.LevelError
+		select {
+		case <-unwanted.Notice(ctx):
+			level = slog.LevelInfo // it has probably stopped on purpose
+		default:
+		}
+		w.cfg.Logger.LogAttrs(ctx, level, "a sink function failed", slog.String("sink", in.Call.Sink), slog.String("key", in.Call.Key), slog.String("error", *result.Error))
 		result.Error = new(cut(*result.Error))
 	} else if result.Reply != nil {
 		result.Reply = new(out.Add(reply))
@@ -150,6 +160,7 @@ func (body functionBody) run(ctx context.Context, c workerproto.FunctionCall, re
 	defer cancel()
 	source := entity.Ref{Tenant: c.Tenant, Kind: c.Source.Kind, ID: c.Source.ID}
 	call := SinkCall{Key: c.Key, Source: source, ID: c.ID, InDoubt: c.InDoubt, Traceparent: c.Traceparent, Attempt: max(1, c.Attempt)}
+	call.Unwanted = unwanted.Notice(ctx)
 	if c.Deadline != nil {
 		call.Deadline = time.UnixMicro(*c.Deadline).UTC()
 	}

@@ -136,6 +136,9 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 	out.waiting = append(out.waiting, c)
 	if out.attempt != nil {
 		sc.planReport(out)
+		if sink.IsGivenUp(d.events[0]) && out.attempt.Sends(d.events[0]) {
+			out.attempt.GiveUp()
+		}
 	} else if isWithdrawn(d.events[0]) {
 		out.cancel() // end the wait, so that the lane acts on it
 	}

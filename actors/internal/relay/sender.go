@@ -321,9 +321,10 @@ func (j *job) read(bytes int) error {
 		return context.Canceled
 	}
 	if err := j.relay.sender.checkDirect(j.relay.Leadership, j.events[0]); err != nil {
+		j.relay.Errors.giveUpDirect(j.relay.Ref, j.to, j.events[0])
 		return err
 	}
-	if j.poll {
+	if j.poll && !sink.IsGivenUp(j.events[0]) { // a poll would not carry the withdrawal
 		j.events = []*recordv1.Row{sink.Poll(j.events[0])}
 	}
 	j.events = withOpening(j.events, stored)

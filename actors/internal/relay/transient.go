@@ -8,6 +8,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/sink"
 	"writ/internal/base/util/truncate"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // TransientErrors holds the latest transient error of each lane that a shard's relays are retrying. It lets
@@ -90,6 +91,18 @@ func (t *TransientErrors) RunDirect(source, destination entity.Ref, attempt *sin
 		if t.direct[at].attempt == attempt {
 			delete(t.direct, at)
 		}
+	}
+}
+
+// giveUpDirect passes a saga's withdrawal of an event on to its direct attempt, if that is running.
+func (t *TransientErrors) giveUpDirect(source, destination entity.Ref, event *recordv1.Row) {
+	if !sink.IsGivenUp(event) {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if d, runs := t.direct[laneKey{source, destination}]; runs && d.attempt.Sends(event) {
+		d.attempt.GiveUp()
 	}
 }
 

@@ -30,15 +30,16 @@ type FrameType string
 
 // These are the types of frames.
 const (
-	Ping    FrameType = "ping"
-	Pong    FrameType = "pong"
-	Tasks   FrameType = "tasks"
-	Started FrameType = "started"
-	Results FrameType = "results"
-	Call    FrameType = "call"
-	Return  FrameType = "return"
-	Leave   FrameType = "leave"
-	Bye     FrameType = "bye"
+	Ping     FrameType = "ping"
+	Pong     FrameType = "pong"
+	Tasks    FrameType = "tasks"
+	Started  FrameType = "started"
+	Results  FrameType = "results"
+	Call     FrameType = "call"
+	Return   FrameType = "return"
+	Unwanted FrameType = "unwanted"
+	Leave    FrameType = "leave"
+	Bye      FrameType = "bye"
 )
 
 // Role is the type of handler that a [Step] calls, such as a command handler or an event handler.
@@ -70,6 +71,8 @@ type Header struct {
 
 	Call   *FunctionCall   `json:"call,omitempty"`
 	Return *FunctionReturn `json:"return,omitempty"`
+	// Number names the call that is unwanted.
+	Number uint64 `json:"number,omitempty"`
 }
 
 // FunctionCall asks a worker to run a sink function. Number identifies the call within its connection.

@@ -384,7 +384,7 @@ func (c *conn) handle(f *workerproto.Frame) error {
 		return c.returned(f)
 	case workerproto.Pong:
 		c.transit, c.pinged = min(c.transit, time.Since(c.pinged)), time.Time{}
-	case workerproto.Ping, workerproto.Tasks, workerproto.Call, workerproto.Bye: // these only show that the worker is alive
+	case workerproto.Ping, workerproto.Tasks, workerproto.Call, workerproto.Unwanted, workerproto.Bye: // these only show that the worker is alive
 	}
 	return nil
 }

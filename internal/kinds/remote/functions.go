@@ -9,6 +9,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/fault/boundary"
+	"writ/internal/base/util/unwanted"
 	"writ/internal/base/workerproto"
 )
 
@@ -44,12 +45,14 @@ type functionCall struct {
 	request   []byte
 	sent      bool
 	abandoned bool
-	returned  *workerproto.Frame
-	done      chan struct{} // closed when the function has returned, or its worker is lost
+	// unwanted is set once the function is to get that notice, and told once it has been sent.
+	unwanted, told bool
+	returned       *workerproto.Frame
+	done           chan struct{} // closed when the function has returned, or its worker is lost
 }
 
 // Call runs a sink function in a worker of the kind that has emitted the request. It returns the function's
-// result and encoded reply. The context must have a deadline.
+// result and encoded reply. The context must have a deadline. Its [unwanted.Notice] is passed on to the function.
 func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCall, request []byte) (*workerproto.Result, []byte, error) {
 	// A function can kill its worker as a handler can, so its repetitions are confined in the same way. They are
 	// never refused, because the other calls that died with that worker look alike.
@@ -67,14 +70,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, err)
 	}
-	select {
-	case <-f.done:
-		if f.returned == nil {
-			err = errLost
-		}
-	case <-ctx.Done():
-		err = &RunningError{Ended: f.done, cause: ctx.Err(), call: f}
-	}
+	err = c.await(ctx, f)
 	switch sent := c.abandon(t, f); {
 	case !sent:
 		return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, errUnsent)
@@ -95,12 +91,35 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	return result, reply, err
 }
 
+// await waits until a call is done or ctx ends.
+func (c *conn) await(ctx context.Context, f *functionCall) error {
+	for notice := unwanted.Notice(ctx); ; notice = nil {
+		select {
+		case <-f.done:
+			if f.returned == nil {
+				return errLost
+			}
+			return nil
+		case <-ctx.Done():
+			return &RunningError{Ended: f.done, cause: ctx.Err(), call: f}
+		case <-notice:
+			c.pool.mu.Lock()
+			f.unwanted = true
+			c.pool.mu.Unlock()
+			c.signal()
+		}
+	}
+}
+
 // result returns the result and the encoded reply of a call that is done.
 func (f *functionCall) result() (*workerproto.Result, []byte, error) {
 	if f.returned == nil {
 		return nil, nil, errLost
 	}
 	result := &f.returned.Return.Result
+	if result.Reply == nil && f.told { // a function that has stopped halfway may have had an effect
+		return &workerproto.Result{Error: new("it has stopped, because its call was given up")}, nil, nil
+	}
 	if result.Reply == nil {
 		return result, nil, nil
 	}
@@ -156,13 +175,18 @@ func (c *conn) awaitsCalls() bool {
 	return slices.ContainsFunc(c.calls, func(f *functionCall) bool { return !f.abandoned })
 }
 
-// nextCall returns the frame of the oldest call that has not been sent, or nil. The caller holds the pool's mutex.
+// nextCall returns the frame of the oldest call or notice that has not been sent, or nil. The
+// caller holds the pool's mutex.
 func (c *conn) nextCall() *workerproto.Frame {
-	i := slices.IndexFunc(c.calls, func(f *functionCall) bool { return !f.sent })
+	i := slices.IndexFunc(c.calls, func(f *functionCall) bool { return !f.sent || f.unwanted && !f.told })
 	if i < 0 {
 		return nil
 	}
 	f := c.calls[i]
+	if f.sent {
+		f.told = true
+		return &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Unwanted, Number: f.call.Number}}
+	}
 	f.sent, f.call.Message.Data = true, workerproto.Span{0, uint32(len(f.request))}
 	c.enforceDue()
 	return &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Call, Call: &f.call}, Data: f.request}

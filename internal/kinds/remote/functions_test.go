@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/internal/base/util/unwanted"
 	"writ/internal/base/workerproto"
 	v1 "writ/proto/writ/conformance/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -118,6 +119,24 @@ func TestAWorkerThatStaysLateLosesItsCalls(t *testing.T) {
 		_ = r.add(1) // it is never answered
 		if wantUnknown(t, <-result); time.Since(began) != workerproto.AnswerTimeout+callGrace {
 			t.Errorf("the call was lost after %v", time.Since(began))
+		}
+	})
+}
+
+func TestAFunctionThatStopsHasAnUnknownOutcome(t *testing.T) {
+	withRig(t, func(t *testing.T, r rig) {
+		r.connect(func(c net.Conn, in *workerproto.Frame) {
+			if in.Type == workerproto.Unwanted {
+				returned := &workerproto.FunctionReturn{Number: in.Number, Result: workerproto.Result{NotYet: &workerproto.NotYet{Reason: "STOPPED"}}}
+				_ = (&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Return, Return: returned}}).Write(c)
+			}
+		}, withFunctions)
+		notice := make(chan struct{})
+		time.AfterFunc(time.Minute, func() { close(notice) })
+		ctx, cancel := context.WithTimeout(unwanted.With(t.Context(), notice), time.Hour)
+		defer cancel()
+		if result, _, err := r.Call(ctx, r.kind, workerproto.FunctionCall{}, nil); err != nil || result.Error == nil || result.NotYet != nil {
+			t.Errorf("got %+v, %v", result, err)
 		}
 	})
 }

@@ -30,7 +30,7 @@ from ._context import (
 from ._cron import check_calendar
 from ._declarations import Empty, FormerNames, Required, skip_revalidation
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
-from ._functions import SinkCall
+from ._functions import Notice, SinkCall
 from ._json import Json, decode
 from ._kind import Command, Kind, Query, Requester, Saga, Sink, Source
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
@@ -85,6 +85,7 @@ __all__ = [
     "Next",
     "NotExecutedError",
     "NotYet",
+    "Notice",
     "Outcome",
     "OutcomeUnknownError",
     "Pending",

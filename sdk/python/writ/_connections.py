@@ -143,6 +143,8 @@ class Connections:
                 self._work(link, frame)
             elif frame.get("type") == "call":
                 self._call(link, frame["call"])
+            elif frame.get("type") == "unwanted" and (notice := link.notices.get(frame["number"])):
+                notice.set()
             if (self._stopping.is_set() or id is None) and not left:  # a ping gets here within two seconds
                 link.signal("leave")
                 left = True

@@ -2,11 +2,13 @@
 
 import asyncio
 import dataclasses
+import functools
 import inspect
 import os
 import threading
 import traceback
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -18,6 +20,37 @@ from ._sendhttp import watch_redirects
 
 # A node keeps no more of a reply, and a frame could not hold one of any size.
 _MAX_REPLY = 1 << 20
+
+
+class Notice(threading.Event):
+    """An Event that async functions can wait for too. Poll it with is_set, or block with wait."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._wakers: list[Callable[[], object]] = []
+
+    def __reduce__(self) -> tuple[type["Notice"], tuple[()]]:
+        return Notice, ()  # a call may be passed to another process, where no notice arrives
+
+    def set(self) -> None:
+        """Gives the notice. A test may call this."""
+        super().set()
+        for wake in list(self._wakers):
+            with suppress(RuntimeError):  # its loop is closed
+                wake()
+
+    async def wait_async(self, timeout: float | None = None) -> bool:
+        """Is like wait, but does not block the event loop."""
+        woken, loop = asyncio.Event(), asyncio.get_running_loop()
+        wake = functools.partial(loop.call_soon_threadsafe, woken.set)
+        self._wakers.append(wake)
+        try:
+            if not self.is_set():
+                with suppress(asyncio.TimeoutError):
+                    await asyncio.wait_for(woken.wait(), timeout)
+            return self.is_set()
+        finally:
+            self._wakers.remove(wake)
 
 
 @dataclass(frozen=True)
@@ -41,6 +74,15 @@ class SinkCall:
     deadline: datetime | None = None
     """The request's deadline. A call in doubt is repeated after it too."""
 
+    @property
+    def unwanted(self) -> Notice:
+        """Is set when nobody wants the result: the saga has given the call up, or the connection to the node is gone.
+
+        Nothing is interrupted. The function may stop by raising an exception, which leaves the outcome unknown.
+        """
+        notice: Notice = vars(self).setdefault("_unwanted", Notice())
+        return notice
+
 
 @dataclass(frozen=True)
 class Function:
@@ -55,6 +97,8 @@ class Function:
         source, attempt = Address(**raw["source"]), raw.get("attempt", 1)
         deadline = wire.moment(raw["deadline"]) if "deadline" in raw else None
         call = SinkCall(raw["key"], raw["tenant"], source, raw["id"], in_doubt, timeout, trace, attempt, deadline)
+        if "unwanted" in raw:
+            vars(call)["_unwanted"] = raw["unwanted"]
         try:
             with watch_redirects() as redirected:
                 reply = self.function(call, unmarshal(self.request, raw["message"].get("data", b"")))
@@ -70,7 +114,7 @@ class Function:
                 return {"error": f"{reason} after a redirect, so the first request may have taken effect"}
             return decision.result
         except BaseException as error:
-            if not quiet:
+            if not quiet and not call.unwanted.is_set():
                 log.exception("writ: the function of the sink %s failed for the key %s", raw["sink"], call.key)
             return {"error": "".join(traceback.format_exception_only(type(error), error)).strip()[:4096]}
 

@@ -16,6 +16,7 @@ from urllib.parse import quote, urlencode
 
 from . import _protocol as wire
 from ._connections import Connections
+from ._functions import Notice
 from ._link import Frame, Link, encode_frame, encode_results
 from ._retry import Cluster, log
 
@@ -204,7 +205,10 @@ class Worker:
         link.send(encode_results(results, may_skip, took))
 
     def _call(self, link: Link, call: wire.Call) -> None:
+        call["unwanted"] = link.notices[call["number"]] = Notice()
+
         def end(result: wire.Result) -> None:
+            del link.notices[call["number"]]
             returned = {"number": call["number"], "result": result}
             with suppress(OSError, ValueError):  # the node repeats or parks the call of a broken connection
                 link.send(encode_frame({"type": "return", "return": returned}))

@@ -112,6 +112,7 @@ export class Connections {
 
   private async serve(url: string, seed: string, greeted: (node: string) => void): Promise<void> {
     const link = await this.connect(url, seed);
+    const notices = new Map<number | undefined, AbortController>(); // of the running functions, by the call's number
     let id = "";
     try {
       for (let idle = 0; ; ) {
@@ -128,8 +129,14 @@ export class Connections {
         } else if (frame.type === "tasks") {
           link.send(await this.work(frame, link));
         } else if (frame.type === "call" && frame.call) {
-          const { number } = frame.call;
-          void this.runCall(frame.call).then((result) => link.send(encodeFrame({ type: "return", return: { number, result } })));
+          const { number } = frame.call, notice = new AbortController();
+          notices.set(number, notice);
+          void this.runCall({ ...frame.call, unwanted: notice.signal }).then((result) => {
+            notices.delete(number);
+            link.send(encodeFrame({ type: "return", return: { number, result } }));
+          });
+        } else if (frame.type === "unwanted") {
+          notices.get(frame.number)?.abort();
         } else if (frame.type === "bye") {
           if (link.leaving) return;
           throw new Error(frame.reason);
@@ -138,6 +145,7 @@ export class Connections {
     } finally {
       if (this.views.get(id)?.link === link) this.views.delete(id);
       link.close();
+      for (const notice of notices.values()) notice.abort();
     }
   }
 }

@@ -21,6 +21,11 @@ export interface SinkCall {
   readonly inDoubt: boolean;
   /** Aborts at the sink's timeout. */
   readonly signal: AbortSignal;
+  /**
+   * Aborts when nobody wants the result: the saga has given the call up, or the connection to the node is gone. Nothing
+   * is interrupted. The function may stop by throwing, which leaves the outcome unknown. Only a test's own call lacks it.
+   */
+  readonly unwanted?: AbortSignal;
   readonly traceparent: string;
   /** The number of this attempt, from 1. Attempts that found no worker count too. Only a test's own call lacks it. */
   readonly attempt?: number;
@@ -29,7 +34,7 @@ export interface SinkCall {
 }
 
 /** A call as a worker passes it. */
-export type NumberedCall = SinkCall & { readonly attempt: number };
+export type NumberedCall = SinkCall & { readonly attempt: number; readonly unwanted: AbortSignal };
 
 /** The function that Sink.function takes. */
 export type SinkFunction<Q, R, C = SinkCall> = (call: C, request: Q) => Partial<R> | PromiseLike<Partial<R>>;
@@ -37,17 +42,18 @@ export type RunCall = (call: RawCall, quiet?: boolean) => Promise<Result>;
 
 /** Returns the runner of a function. Its promises never fail. */
 export function runnerOf<Q extends object, R extends object>(request: Message<Q>, reply: Message<R>, body: SinkFunction<Q, R, NumberedCall>): RunCall {
-  return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline }, quiet) => {
+  return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline, ...rest }, quiet) => {
     const abort = new AbortController(), timer = setTimeout(() => abort.abort(), Math.min(timeout / 1000, MAX_TIMER_MS));
+    const { unwanted = new AbortController().signal } = rest;
     try {
-      const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal };
+      const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal, unwanted };
       const value = await body(call, unmarshal(request, message.data ?? EMPTY));
       const data = marshal(reply, reply.names.size === 0 ? {} : value);
       return data.length < MAX_REPLY ? { reply: data } : { reply: data.subarray(0, MAX_REPLY), reply_size: data.length };
     } catch (error) {
       const decision = refusalOf(error);
       if (decision?.reject || decision?.not_yet) return decision;
-      if (!quiet) console.error(`writ: the function of the sink ${sink} failed for the key ${key}:`, error);
+      if (!quiet && !unwanted.aborted) console.error(`writ: the function of the sink ${sink} failed for the key ${key}:`, error);
       return { error: error instanceof Error ? `${error.name}: ${error.message}`.slice(0, 4096) : "it threw a value that is not an Error" };
     } finally {
       clearTimeout(timer);

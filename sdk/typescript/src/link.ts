@@ -9,6 +9,7 @@ export interface Frame {
   current?: boolean;
   tasks?: Task[];
   call?: RawCall;
+  number?: number;
   announce?: boolean;
   may_skip?: boolean;
   reason?: string;

@@ -79,6 +79,8 @@ export interface RawCall {
   deadline?: number;
   timeout: number;
   traceparent?: string;
+  /** The worker adds this. */
+  unwanted?: AbortSignal;
 }
 
 export interface Timer {
