@@ -170,6 +170,16 @@ func TestSagaAfterAForcedRecovery(t *testing.T) {
 	})
 }
 
+func TestLaneContinuesOnceAnUnwantedCallHasStopped(t *testing.T) {
+	withSagas(t, func(w *sagaWorld) {
+		w.start("$a.", "+$a=stops")
+		w.control("cancel", "")
+		w.want("$a.", entity.SagaCancelled, "")
+		w.start("$a. b", "+$a=")
+		w.want("$a. b", "done", "+$a +b")
+	})
+}
+
 func TestSagaCancel(t *testing.T) {
 	withSagas(t, func(w *sagaWorld) {
 		w.control("cancel", entity.SagaNotRunning)

@@ -23,6 +23,7 @@ import (
 	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/util/protoref"
+	"writ/internal/base/util/unwanted"
 	"writ/internal/kinds/definitions"
 	"writ/internal/kinds/saga"
 	nodev1 "writ/proto/writ/node/v1"
@@ -496,6 +497,12 @@ func (v sagaVendor) Send(ctx context.Context, events []connectors.Event) []conne
 	case "fills", "overflows":
 		size := map[string]int{"fills": entityext.MaxMessage, "overflows": 2 * entityext.MaxMessage}[w.behavior(what)]
 		result.Answer.Body = fmt.Appendf(nil, `{"text":%q}`, strings.Repeat("x", size-len(`{"text":""}`)))
+	case "stops":
+		select {
+		case <-unwanted.Notice(ctx):
+			return []connectors.Result{{Outcome: connectors.Unknown, LaneOnly: true}}
+		case <-ctx.Done():
+		}
 	case "garbled":
 		result.Answer.Body = []byte("<html>")
 	case "late":
