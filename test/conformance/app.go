@@ -219,6 +219,10 @@ func vendorFunction() worker.SinkFunction {
 			<-ctx.Done()
 			cancelled.Store(true)
 			return nil, ctx.Err()
+		case n == 106:
+			<-call.Unwanted
+			release()
+			return nil, context.Canceled
 		case n == 104:
 			release()
 		}

@@ -88,6 +88,7 @@ func Run(t *testing.T, w Worker) {
 	t.Run("replies", s.replies)
 	t.Run("sinks", s.sinks)
 	t.Run("sink functions", s.functions)
+	t.Run("unwanted calls", func(t *testing.T) { unwantedCalls(t, w) })
 	t.Run("deadlines", s.deadlines)
 	t.Run("requests", s.requests)
 	t.Run("sagas", s.sagas)

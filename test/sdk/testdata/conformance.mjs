@@ -98,6 +98,7 @@ vendor.function(async (call, { n }) => {
   if (n === 101 && !postponed++) throw new NotYet(100, "BUSY");
   if (n === 102) throw call.inDoubt ? new Reject("EXPIRED", "the card has expired") : new Error("on purpose");
   if (n === 103 && !cancelled) await new Promise((_, fail) => call.signal.addEventListener("abort", () => ((cancelled = true), fail(call.signal.reason))));
+  if (n === 106) await new Promise((_, fail) => call.unwanted.addEventListener("abort", () => (release(), fail(new Error("stopped")))));
   if (n === 104) release();
   return { id: `${call.key} ${call.tenant}/${call.source.kind}/${call.id}` };
 });

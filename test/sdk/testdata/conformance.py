@@ -260,6 +260,9 @@ def sell(call: writ.SinkCall, request: Charge) -> Receipt | Awaitable[Receipt]:
     if request.n == 101 and not postponed.is_set():
         postponed.set()
         raise writ.NotYet(timedelta(milliseconds=100), "BUSY")
+    if request.n == 106 and asyncio.run(call.unwanted.wait_async()):
+        released.set()
+        raise RuntimeError("stopped")
     if request.n == 104:
         released.set()
     receipt = Receipt(f"{call.key} {call.tenant}/{call.source.kind}/{call.id}")
