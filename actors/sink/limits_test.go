@@ -241,7 +241,10 @@ func TestOutcomesAreCountedForTheEmitter(t *testing.T) {
 		r, table := newRig(t, 1, format.Max), appmetrics.NewTable()
 		r.set.cfg.AppMetrics = table
 		results := []connectors.Result{
-			{Outcome: connectors.Unknown}, {Outcome: connectors.Trouble}, {Outcome: connectors.Trouble, NotYet: true}, {Outcome: connectors.Taken},
+			{Outcome: connectors.Unknown},
+			{Outcome: connectors.Trouble},
+			{Outcome: connectors.Trouble, NotYet: true},
+			{Outcome: connectors.Taken},
 			{Outcome: connectors.Refused, Answer: &connectors.Answer{Status: 402, Headers: map[string]string{":reason": "NO"}}},
 			{Outcome: connectors.Refused, Answer: &connectors.Answer{Status: 404}},
 		}
