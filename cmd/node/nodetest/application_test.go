@@ -2,7 +2,6 @@ package nodetest_test
 
 import (
 	"context"
-	"fmt"
 	"regexp"
 	"strconv"
 	"strings"
@@ -16,7 +15,6 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/connectors"
-	"writ/internal/base/util/wait"
 	v1 "writ/proto/writ/testing/v1"
 	"writ/test/sagashop"
 	"writ/test/virtual"
@@ -175,16 +173,16 @@ func testNormalWaits(t *testing.T) {
 	}
 }
 
-func TestSlowSinkIsNamed(t *testing.T) { virtual.Test(t, testSlowSinkIsNamed) }
+func TestLongCallIsNoProblem(t *testing.T) { virtual.Test(t, testLongCallIsNoProblem) }
 
-func testSlowSinkIsNamed(t *testing.T) {
+func testLongCallIsNoProblem(t *testing.T) {
 	s := startPatientShop(t)
 	s.order("slow", time.Second)
-	wait.For(t, func(context.Context) (string, error) {
-		if status := s.status(); !strings.Contains(status, "to vendor/slow") || strings.Contains(status, "commands_refused") {
-			return "", fmt.Errorf("the status is %s", status)
+	for range 30 {
+		<-time.After(time.Second)
+		if status := s.status(); strings.Contains(status, "to vendor/slow") || strings.Contains(status, "commands_refused") {
+			t.Fatalf("the status is %s", status)
 		}
-		return "", nil
-	})
+	}
 	s.callers.Wait()
 }

@@ -44,7 +44,8 @@ type wrongPortConn struct {
 
 func (c *wrongPortConn) check() {
 	c.first = make([]byte, 4)
-	if _, c.err = io.ReadFull(c.Conn, c.first); c.err != nil || !httpMethod.Match(c.first) {
+	_, c.err = io.ReadFull(c.Conn, c.first)
+	if c.err != nil || !httpMethod.Match(c.first) {
 		return
 	}
 	c.err = errWrongPort

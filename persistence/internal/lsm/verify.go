@@ -30,7 +30,8 @@ func (c *Catalog) Verify(disk layout.Disk, recount *layout.Recount) {
 func (c *Catalog) verify(disk layout.Disk, recount *layout.Recount, to *copier) error {
 	v := &verifier{Catalog: c, reader: table.Reader{Disk: disk, Mode: layout.Bulk}, recount: recount, used: map[uint64]int64{}, copier: to}
 	for t := range c.version.trees() {
-		if v.tree(t); v.copyErr != nil {
+		v.tree(t)
+		if v.copyErr != nil {
 			return v.copyErr
 		}
 	}
