@@ -26,7 +26,7 @@ func (f *flusher) mergeSlot() chan<- struct{} {
 
 // merge takes one step of a merge, and releases Config.MergeSlot.
 func (f *flusher) merge() {
-	defer f.releaseSlot(time.Now(), f.changes())
+	defer f.releaseSlot(time.Now(), f.changes()) //nolint:forbidigo // it only paces merges, which change no data
 	defer f.cfg.Merging()()
 	f.rearrange(func() (*shardfile.File, error) {
 		file, err := f.file.Merge()
@@ -48,7 +48,7 @@ func (f *flusher) releaseSlot(began time.Time, changesBefore uint64) {
 		release()
 		return
 	}
-	time.AfterFunc(min(restPerStep*time.Since(began), maxMergeRest), release)
+	time.AfterFunc(min(restPerStep*time.Since(began), maxMergeRest), release) //nolint:forbidigo // as in merge
 }
 
 func (f *flusher) changes() uint64 {
