@@ -17,11 +17,12 @@ func TestReferenceIsComplete(t *testing.T) {
 		"metrics.md":     regexp.MustCompile(`"(writ_[a-z0-9_]+)",\s+(?:Help: +)?"`),
 		"environment.md": regexp.MustCompile(`(?:env:|env\(|Env\(|Variable += )"([A-Z][A-Z0-9_]+)[",]`),
 	}
+	testHelpers := regexp.MustCompile(`/(fault|wait|processtest|suite)/`)
 	for page, pattern := range patterns {
 		defined, found := read(t, "docs/reference/"+page), 0
 		for _, dir := range []string{"actors", "cmd", "connectors", "internal", "persistence", "sharding"} {
 			walk(t, filepath.Join(root, dir), ".go", func(path, text string) {
-				if strings.HasSuffix(path, "_test.go") || strings.Contains(path, "/fault/") || strings.Contains(path, "/wait/") || strings.Contains(path, "/processtest/") {
+				if strings.HasSuffix(path, "_test.go") || testHelpers.MatchString(path) {
 					return // only Writ's own tests use these
 				}
 				for _, m := range pattern.FindAllStringSubmatch(goComment.ReplaceAllString(text, ""), -1) {
