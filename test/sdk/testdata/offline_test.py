@@ -113,7 +113,7 @@ class WatchdogTest(unittest.TestCase):
             print("started", flush=True)
             input()
             print("alive", flush=True)
-            worker._run_task = lambda *_: ctypes.PyDLL(None).sleep(600)
+            worker._run_task = lambda *_: (worker._begin_step(), ctypes.PyDLL(None).sleep(600))
             worker._work(None, {"tasks": [{}]})
 
         _worker.Worker._start = lambda w: (start(w), threading.Thread(target=hang, args=(w,)).start())[0]
