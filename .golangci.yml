@@ -146,7 +146,7 @@ linters:
           deny: [{pkg: go.etcd.io/bbolt, desc: only persistence}]
         memberlist-in-membership:
           list-mode: lax
-          files: [$all, "!**/sharding/membership/*.go", "!**/test/combined/*_test.go", "!**/test/virtual/*.go"]
+          files: [$all, "!**/sharding/membership/*.go", "!**/test/combined/*_test.go", "!**/test/helpers/virtual/*.go"]
           deny: [{pkg: github.com/hashicorp/memberlist, desc: only sharding/membership}]
         protoactor-in-actors:
           list-mode: lax

@@ -156,7 +156,7 @@ lint: tools-lint ## Lint, and check the imports between layers
 	bin/golangci-lint config verify
 	bin/golangci-lint run --allow-parallel-runners
 	go test -vet=off -count=1 ./test/style
-	for module in compat ship console peers; do (cd test/$$module && ../../bin/golangci-lint run --allow-parallel-runners); done
+	for module in compat ship console bench/peers; do (cd test/$$module && '$(CURDIR)/bin/golangci-lint' run --allow-parallel-runners); done
 
 .PHONY: lint-sdk
 lint-sdk: ## Lint and type-check the clients for Python and TypeScript
@@ -233,7 +233,7 @@ fuzz: ## Every fuzz test with FUZZ=50000 inputs, heavy ones with a 500th of that
 
 .PHONY: console
 console: ## The console, and the site of "make docs", in chromium; CONSOLE_PICTURES=/a/directory keeps a picture of each view
-	go build -o dist/ ./test/consolenode
+	go build -o dist/ ./test/helpers/consolenode
 	WRIT_NODE='$(CURDIR)/dist/consolenode' go test -C test/console -v -vet=off -count=1 -timeout=15m . | grep -a --line-buffered -vE '^=== '
 
 .PHONY: pages
@@ -337,44 +337,45 @@ bench-compare: ## Go benchmarks against REF=, fails if allocations grow by more 
 
 .PHONY: peers
 peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd, JetStream and DBOS, on a quiet machine; PEERS=-long for the steady state, PEERS=aged for old data, PEERS=-h lists options
-	go build -o dist/ ./test/ordernode ./test/agednode
-	go build -C test/peers -mod=mod -o ../../dist/peers .
+	go build -o dist/ ./test/bench/ordernode ./test/bench/agednode
+	go build -C test/bench/peers -mod=mod -o '$(CURDIR)/dist/peers' .
 	@dist/peers $(PEERS)
 
 .PHONY: peers-workers
 peers-workers: ## Kinds in Go, Python and Node.js workers in turns with compiled ones and PostgreSQL, on a quiet machine
-	go build -o dist/workerbench ./test/workerbench
-	go build -C test/peers -mod=mod -o ../../dist/peers .
+	go build -o dist/workerbench ./test/bench/workerbench
+	go build -C test/bench/peers -mod=mod -o '$(CURDIR)/dist/peers' .
 	tsc -p sdk/typescript
 	@PYTHONPATH=sdk/python PYTHONDONTWRITEBYTECODE=1 dist/peers -workers -writ dist/workerbench $(PEERS)
 
 # The binaries of the last release, which the benchmarks compare with.
-dist/writ-$(RELEASE) dist/wallet-$(RELEASE) dist/load-$(RELEASE) dist/agednode-$(RELEASE) &: test/wallet/main.go test/agednode/main.go $(wildcard test/load/*.go test/load/*/*.go)
+dist/writ-$(RELEASE) dist/wallet-$(RELEASE) dist/load-$(RELEASE) dist/agednode-$(RELEASE) &: test/bench/wallet/main.go test/bench/agednode/main.go $(wildcard test/bench/load/*.go test/bench/load/*/*.go)
 	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the last release: run "git fetch --unshallow"'; exit 1; }
 	@release=$$(mktemp -d); trap 'rm -rf "$$release"' EXIT; \
 	git archive $(RELEASE) | tar -x -C "$$release"; \
-	cp -r test/wallet test/load test/agednode "$$release/test/"; \
+	mkdir -p "$$release/test/bench"; \
+	cp -r test/bench/wallet test/bench/load test/bench/agednode "$$release/test/bench/"; \
 	go build -C "$$release" -o '$(CURDIR)/dist/writ-$(RELEASE)' ./cmd/node; \
-	go build -C "$$release" -o '$(CURDIR)/dist/load-$(RELEASE)' ./test/load; \
-	go build -C "$$release" -o '$(CURDIR)/dist/agednode-$(RELEASE)' ./test/agednode; \
-	go build -C "$$release" -o '$(CURDIR)/dist/wallet-$(RELEASE)' ./test/wallet
+	go build -C "$$release" -o '$(CURDIR)/dist/load-$(RELEASE)' ./test/bench/load; \
+	go build -C "$$release" -o '$(CURDIR)/dist/agednode-$(RELEASE)' ./test/bench/agednode; \
+	go build -C "$$release" -o '$(CURDIR)/dist/wallet-$(RELEASE)' ./test/bench/wallet
 
 .PHONY: wallets
 wallets: dist/wallet-$(RELEASE)
-	go build -o dist/wallet ./test/wallet
+	go build -o dist/wallet ./test/bench/wallet
 	@ln -f dist/wallet-$(RELEASE) dist/wallet-release
 	@ln -f dist/writ-$(RELEASE) dist/writ-release
 	@ln -f dist/agednode-$(RELEASE) dist/agednode-release
 
 .PHONY: soak
 soak: build wallets ## The steady state against its targets, over an hour on a quiet machine with Docker; SOAK='-rows steady', SOAK=-h lists options
-	go build -o dist/ ./test/soak ./test/load ./test/agednode
+	go build -o dist/ ./test/bench/soak ./test/bench/load ./test/bench/agednode
 	@ln -f dist/load-$(RELEASE) dist/load-release
 	@dist/soak $(SOAK)
 
 .PHONY: soak-short
 soak-short: build ## Three minutes of load on a million entities in a 512 MiB container: no kill, no refusal
-	go run ./test/soak -rows keys -keys 2000000 -duration 3m -memory-mb 512 -survival -out dist/soak-short
+	go run ./test/bench/soak -rows keys -keys 2000000 -duration 3m -memory-mb 512 -survival -out dist/soak-short
 
 ##@ Continuous integration
 

@@ -13,7 +13,7 @@ import (
 	"writ/internal/kinds/journal"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/readmodel"
+	"writ/test/helpers/readmodel"
 )
 
 func TestStalledReadModelLeavesRoomForCommands(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // These tests count the operations of a store on a volume that caches next to nothing. They never measure time.

@@ -8,7 +8,7 @@ import (
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/persistence/replica/internal/transport"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // The core counts on a snapshot that it has taken. If that cannot be swapped in the replica

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // A leader that meets a damaged page in its file while it reads does not lead on. It says

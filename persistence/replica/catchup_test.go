@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // throttle lets a node's incoming connections carry so many bytes, all together,

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"writ/persistence/replica/internal/transport"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // told is a log that several hosts write to.

@@ -21,7 +21,7 @@ import (
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // grown is a node with a log of several tables and a write-ahead log, a replica of

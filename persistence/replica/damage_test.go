@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"writ/actors/entity"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestDamageQuarantinesTheReplica(t *testing.T) {

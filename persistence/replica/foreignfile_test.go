@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"writ/persistence/replica/internal/raftlog"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // A shard file that was copied from another replica may be ahead of this node's log, but does not show that the

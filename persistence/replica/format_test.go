@@ -11,7 +11,7 @@ import (
 	"writ/persistence/consensus"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // Entries are written in the active format, and what is new only once it is

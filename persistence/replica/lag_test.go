@@ -7,7 +7,7 @@ import (
 
 	"writ/persistence/replica/internal/raftlog"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestCommitTimesStaySmallAndAccurate(t *testing.T) {

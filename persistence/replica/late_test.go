@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // retransmission holds up the first snapshot that a node is sent, until its sender has

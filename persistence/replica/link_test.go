@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/internal/base/platform/socket"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // slowLink carries so many bytes a second over each connection that a node opens.

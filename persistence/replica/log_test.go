@@ -18,7 +18,7 @@ import (
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/persistence/replica/internal/syncutil"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // takeEntry takes an entry out of a log behind its back, until it is given back.

@@ -9,7 +9,7 @@ import (
 
 	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // After an upgrade the file is converted while the replica serves. From then on it is opened

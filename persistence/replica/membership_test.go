@@ -12,7 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // shorten takes a snapshot on a replica and leaves only a few entries in its log.

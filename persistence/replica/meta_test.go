@@ -15,7 +15,7 @@ import (
 	"writ/internal/base/format"
 	"writ/persistence/replica/internal/raftlog"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // startMeta starts the nodes and their replicas of the meta group.

@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // The same for three whole nodes: the power goes at the moment of an answer, while other

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // A leadership begins when everything that was committed before it is applied, and its

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"writ/persistence/consensus"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // testdata/protocol1.zip holds the directories of four nodes as this package left them in

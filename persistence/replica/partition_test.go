@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/platform/socket"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // ice is a network on which nodes can be frozen: their connections stay open and

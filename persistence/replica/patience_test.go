@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestOverloadedNodesWaitForALateLeader(t *testing.T) {

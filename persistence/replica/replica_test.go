@@ -11,7 +11,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/format"
 	"writ/persistence/replica/internal/syncutil"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestOldTermIsRefusedByTheStateMachine(t *testing.T) {

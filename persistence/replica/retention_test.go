@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // logHolds searches the files of a node's log. The text must be random, or compression could hide it.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"writ/persistence/replica/internal/raftlog"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // leaderWithShortLog makes a the only voter of a shard whose first entries are trimmed.

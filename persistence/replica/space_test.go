@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // What is promised and not written yet counts, and nothing else.

@@ -19,7 +19,7 @@ import (
 	"writ/persistence/replica/internal/raftlog"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // splitting is three nodes whose shard 0 splits into 1 and 2.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	writv1 "writ/proto/writ/v1"
-	"writ/test/grpcguide"
+	"writ/test/helpers/grpcguide"
 )
 
 // The channels of the gRPC guide hide a frozen node. The Python stubs are imported beside the library.

@@ -30,7 +30,7 @@ import (
 	"writ/actors/client"
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/certs"
+	"writ/test/helpers/certs"
 )
 
 // TestRotation secures a cluster that began without any key, and then rotates authority,

@@ -21,8 +21,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"writ/test/helpers/virtual"
 	"writ/test/mutants"
-	"writ/test/virtual"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"writ/actors/entity"
 	points "writ/internal/base/fault"
 	"writ/sharding"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // faultActions returns the actions that affect machines, links and clocks.

@@ -21,7 +21,7 @@ import (
 	points "writ/internal/base/fault"
 	"writ/internal/base/platform/socket"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // This file simulates the processes, disks and links of the machines. A goroutine runs until it blocks, so

@@ -19,7 +19,7 @@ import (
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 const (

@@ -21,7 +21,7 @@ import (
 	"writ/internal/base/workerproto"
 	"writ/internal/tools/adminclient"
 	v1 "writ/proto/writ/conformance/v1"
-	"writ/test/certs"
+	"writ/test/helpers/certs"
 )
 
 func TestAWorkerNeedsATokenForItsKinds(t *testing.T) {

@@ -47,7 +47,7 @@ func start(t *testing.T, size int, flags ...string) []node {
 	return startNamed(t, "test", size, flags...)
 }
 
-// startNamed starts a cluster whose name selects the kinds of test/consolenode.
+// startNamed starts a cluster whose name selects the kinds of test/helpers/consolenode.
 func startNamed(t *testing.T, name string, size int, flags ...string) (nodes []node) {
 	t.Helper()
 	if os.Getenv("WRIT_NODE") == "" {

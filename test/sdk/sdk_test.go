@@ -27,7 +27,7 @@ import (
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/certs"
+	"writ/test/helpers/certs"
 )
 
 // kinds adds a waiter to the accounts. Its command Act defers the reply for the duration in what. Touch

@@ -12,7 +12,7 @@ import (
 	"writ/actors/account"
 	"writ/internal/tools/exitcode"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestReadGivesUpWhereNobodyIs(t *testing.T) {

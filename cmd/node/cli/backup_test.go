@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestBackupSubcommands(t *testing.T) { virtual.Test(t, testBackupSubcommands) }

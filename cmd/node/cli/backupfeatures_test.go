@@ -34,8 +34,8 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
-	"writ/test/readmodel"
-	"writ/test/virtual"
+	"writ/test/helpers/readmodel"
+	"writ/test/helpers/virtual"
 )
 
 // archiveLog runs a backup process until the test ends, and fails the test if it reports a gap.

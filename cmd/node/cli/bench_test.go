@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"writ/cmd/node/node"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestBenchLoads(t *testing.T) { virtual.Test(t, testBenchLoads) }

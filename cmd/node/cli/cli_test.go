@@ -33,7 +33,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // ownKinds are the example's kinds, and one whose messages the program lacks: they

@@ -11,7 +11,7 @@ import (
 	"writ/actors/account"
 	"writ/cmd/node/internal/testnode"
 	"writ/cmd/node/node"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestCanStop(t *testing.T) { virtual.Test(t, testCanStop) }

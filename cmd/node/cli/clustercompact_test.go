@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestClusterCompact(t *testing.T) { virtual.Test(t, testClusterCompact) }

@@ -12,7 +12,7 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // startThree runs a cluster of three nodes, for calls.

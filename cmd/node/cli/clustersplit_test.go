@@ -8,7 +8,7 @@ import (
 
 	"writ/cmd/node/node"
 	"writ/internal/tools/exitcode"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestClusterSplit(t *testing.T) { virtual.Test(t, testClusterSplit) }

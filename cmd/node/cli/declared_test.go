@@ -22,7 +22,7 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/exitcode"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 const customers entity.Name[*testingv1.Told] = "customer"

@@ -26,7 +26,7 @@ import (
 	"writ/internal/tools/adminclient"
 	v1 "writ/proto/writ/combined/v1"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 const visitsKind entity.Name[*v1.Session] = "visits"

@@ -15,7 +15,7 @@ import (
 	"writ/internal/services/backup/restore"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/sharding"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 const payers entity.Name[*testingv1.Sum] = "payer"

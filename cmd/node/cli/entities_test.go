@@ -7,7 +7,7 @@ import (
 
 	"writ/internal/base/catalogjson"
 	"writ/internal/tools/exitcode"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestEntities(t *testing.T) { virtual.Test(t, testEntities) }

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestBusiestEntitiesAndFailingHandlersAreListed(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/exitcode"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func shelfKinds() []entity.Definer {

@@ -19,7 +19,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // customerKind keeps a text in its state, in a table, in an index, in its reply and in an event.

@@ -12,7 +12,7 @@ import (
 	"writ/cmd/node/nodetest"
 	sinkv1 "writ/proto/writ/sink/v1"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // At first, "bank" is a kind that stores a ledger as version 0.3.0 did. Then it becomes a sink.

@@ -15,7 +15,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // TestExplainWhatIsConfirmed covers that a transfer is explained to its end, over

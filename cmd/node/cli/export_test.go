@@ -14,7 +14,7 @@ import (
 	"writ/actors/entitytest"
 	"writ/internal/tools/export"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 type tally = wrapperspb.Int64Value

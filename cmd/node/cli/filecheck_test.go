@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // No other line need spell the name otherwise: whoever reads the account will.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func wholeGrammar(out io.Writer) *kong.Kong {

@@ -21,7 +21,7 @@ import (
 	"writ/cmd/node/nodetest"
 	appv1 "writ/proto/writ/app/v1"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // withoutCurrency returns a manifest whose messages lack the field currency, and whose kind lacks Told. The

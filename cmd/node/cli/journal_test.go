@@ -16,8 +16,8 @@ import (
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/exitcode"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/readmodel"
-	"writ/test/virtual"
+	"writ/test/helpers/readmodel"
+	"writ/test/helpers/virtual"
 )
 
 func TestJournalsAndProjections(t *testing.T) { virtual.Test(t, testJournalsAndProjections) }

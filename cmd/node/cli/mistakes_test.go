@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestReformattedManifestChangesNothing(t *testing.T) { virtual.Test(t, testReformattedManifest) }

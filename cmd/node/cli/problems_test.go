@@ -10,7 +10,7 @@ import (
 
 	"writ/cmd/node/node"
 	"writ/internal/base/problem"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // TestProblemsShowEverywhere brings a cluster into a bad state, and looks for it in every summary.

@@ -18,7 +18,7 @@ import (
 	"writ/internal/base/problem"
 	"writ/internal/base/util/wait"
 	"writ/internal/tools/adminclient"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestNodeStaysReadyBesideAShardWithoutMajority(t *testing.T) {

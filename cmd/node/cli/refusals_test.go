@@ -24,7 +24,7 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 const desks entity.Name[*testingv1.Sum] = "desk"

@@ -15,7 +15,7 @@ import (
 	"writ/persistence"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/sharding"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // chain returns kinds that pass an order's event to an invoice, a payment and a bank. The invoice has a short

@@ -19,7 +19,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // tillKinds returns the kind "till", with an index, a table, a journal, a read model and a private command.

@@ -17,7 +17,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	storev1 "writ/examples/guides/proto/store/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 type delivery = *storev1.Delivery

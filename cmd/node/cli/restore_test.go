@@ -28,8 +28,8 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	"writ/sharding"
+	"writ/test/helpers/virtual"
 	"writ/test/servers"
-	"writ/test/virtual"
 )
 
 // operated is a cluster with the command line that talks to its first node.

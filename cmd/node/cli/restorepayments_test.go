@@ -28,8 +28,8 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
+	"writ/test/helpers/virtual"
 	"writ/test/servers"
-	"writ/test/virtual"
 )
 
 // payerKinds has an entity for each payment. An Act names the payment in Text and its sink in

@@ -10,7 +10,7 @@ import (
 	"writ/actors/entitytest"
 	accountv1 "writ/proto/writ/account/v1"
 	"writ/sharding"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // An event is skipped while its sink is not defined, so only its emitter counts it. A forced restore then takes

@@ -23,8 +23,8 @@ import (
 	"writ/internal/tools/explain"
 	accountv1 "writ/proto/writ/account/v1"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/sagashop"
-	"writ/test/virtual"
+	"writ/test/helpers/sagashop"
+	"writ/test/helpers/virtual"
 )
 
 // shopVendor is the receiver of the sink "vendor". It knows a call by its key, such as "charge/ID".

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"writ/internal/tools/exitcode"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestSecuritySubcommands(t *testing.T) { virtual.Test(t, testSecuritySubcommands) }

@@ -28,7 +28,7 @@ import (
 	"writ/internal/base/entityext"
 	"writ/internal/base/util/wait"
 	"writ/internal/kinds/apps/manifest"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // A real node goes through random deploys, rollbacks, removals and restores, and stores a state, a table entry,

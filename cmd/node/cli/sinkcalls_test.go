@@ -18,7 +18,7 @@ import (
 	"writ/cmd/node/nodetest"
 	accountv1 "writ/proto/writ/account/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // callRig is a cluster whose kind "buyer" passes each deposit to the sink "vendor". The amount is the request's

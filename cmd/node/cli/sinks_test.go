@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"writ/cmd/node/node"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // An operator defines a sink, gives it its secret, settles a call and removes the sink. The

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/internal/tools/exitcode"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestSubmitCSV(t *testing.T) { virtual.Test(t, testSubmitCSV) }

@@ -18,7 +18,7 @@ import (
 	"writ/internal/tools/bulk"
 	"writ/internal/tools/exitcode"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func lineOf(id, key string) string {

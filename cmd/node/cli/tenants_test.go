@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"writ/cmd/node/node"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // The token's tenant is not the default one, and no command line names it.

@@ -16,7 +16,7 @@ import (
 	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // planKind sets three timers at an Act. Its Renew is rejected while declined is set.

@@ -17,7 +17,7 @@ import (
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // TestWithoutALeaderSubcommandsSayOfWhat: an operator who looks for the trouble is told

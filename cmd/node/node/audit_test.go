@@ -12,7 +12,7 @@ import (
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // haunt is a record with applied marks that no source has a row for.

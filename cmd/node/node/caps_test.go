@@ -12,7 +12,7 @@ import (
 	"writ/cmd/node/node"
 	goheap "writ/internal/base/platform/heap"
 	accountv1 "writ/proto/writ/account/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // heavyKind gives state and reply the sizes that a deposit and a withdrawal name. A transfer deletes.

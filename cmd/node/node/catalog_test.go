@@ -20,7 +20,7 @@ import (
 	"writ/cmd/node/node"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 type memo = *testingv1.Told

@@ -18,7 +18,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // clocks are the wall clocks of nodes.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"writ/cmd/node/node"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // The views are tested in a browser, in test/console. These are the routes.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"writ/cmd/node/node"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // A window below the default retry horizon prevents a new cluster, but not a return to an existing one.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // A node takes calls once it surely knows the contract, and that does not wait for the

@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/client"
 	"writ/cmd/node/node"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // awaitFailure waits until the node says that it cannot go on.

@@ -17,7 +17,7 @@ import (
 
 	"writ/internal/tools/process"
 	"writ/internal/tools/process/processtest"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 const deployDir = "../../../deploy"

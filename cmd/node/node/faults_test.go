@@ -19,7 +19,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // arm arms a fault point of this process, over the HTTP port of one of its nodes.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"writ/cmd/node/node"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // The replicas of a node without gossip are served by their leaders, but it cannot pass a

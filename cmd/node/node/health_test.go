@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"writ/cmd/node/node"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // wantHealth waits until gRPC health says of each name whether it serves.

@@ -9,7 +9,7 @@ import (
 
 	"writ/actors/client"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // A cluster that nobody uses writes nothing into its logs, whatever its auditor,

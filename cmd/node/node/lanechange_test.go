@@ -11,7 +11,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // The command line selects lanes by their status, so only the API can ask for a change that does not fit a lane.

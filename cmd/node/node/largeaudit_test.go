@@ -13,7 +13,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // A shard that is too large to be read in every round is not recounted after a start. Its replicas are compared all the

@@ -7,7 +7,7 @@ import (
 
 	"writ/cmd/node/internal/testnode"
 	"writ/internal/base/util/wait"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestLastCopyDoesNotLookEmpty(t *testing.T) { virtual.Test(t, testLastCopyDoesNotLookEmpty) }

@@ -12,7 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // TestFindingsLeaveWithTheShard covers that what the auditor found in a shard counts

@@ -12,7 +12,7 @@ import (
 
 	"writ/actors/client"
 	"writ/cmd/node/node"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // damageLog spoils the list of the tables of a node's log, and returns its

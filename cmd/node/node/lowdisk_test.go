@@ -10,7 +10,7 @@ import (
 	"writ/actors/client"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // A node whose disk is low from its start on may be elected all the same, and must

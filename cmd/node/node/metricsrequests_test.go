@@ -7,7 +7,7 @@ import (
 	"writ/actors/client"
 	"writ/cmd/node/node"
 	"writ/internal/base/util/wait"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestRequestMetrics(t *testing.T) { virtual.Test(t, testRequestMetrics) }

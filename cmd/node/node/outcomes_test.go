@@ -21,7 +21,7 @@ import (
 	"writ/actors/entity"
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // dial is a plain gRPC connection, without the retries of package client.

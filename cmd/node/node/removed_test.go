@@ -8,7 +8,7 @@ import (
 
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // A removed node says so, also after a restart, when nobody tells it anything any

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"writ/cmd/node/node"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // Two clusters under one name take commands for the same entities, and know

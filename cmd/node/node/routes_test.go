@@ -16,7 +16,7 @@ import (
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // TestRefusalNamesTheLeader covers that a node which does not lead says who does,

@@ -18,7 +18,7 @@ import (
 	"writ/internal/base/util/pause"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // narrowNetwork delays the writes to one address that are too large for a heartbeat.

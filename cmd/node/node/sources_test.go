@@ -11,8 +11,8 @@ import (
 
 	"writ/connectors"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/test/helpers/virtual"
 	"writ/test/servers"
-	"writ/test/virtual"
 )
 
 func (c *testCluster) setDefinition(class nodev1.Definition_Class, text string) {

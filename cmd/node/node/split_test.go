@@ -23,7 +23,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/sharding"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func (c *testCluster) orderSplit(req *nodev1.SplitRequest) *nodev1.SplitResponse {

@@ -5,7 +5,7 @@ import (
 
 	testingv1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestStopSucceedsWhileAHandlerHangs(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // alarms is a kind that sets ten timers at once and counts those that fire.

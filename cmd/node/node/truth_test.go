@@ -15,7 +15,7 @@ import (
 
 	"writ/cmd/node/node"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // submitPlainly sends a deposit to n1 once, as a client without a library of Writ does.

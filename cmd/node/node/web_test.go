@@ -17,7 +17,7 @@ import (
 	"writ/actors/entity"
 	"writ/cmd/node/node"
 	testingv1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // webCall is a request, and what its answer must have.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // Each busy item and sink serves five requests per second.

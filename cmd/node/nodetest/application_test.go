@@ -16,8 +16,8 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/connectors"
 	v1 "writ/proto/writ/testing/v1"
-	"writ/test/sagashop"
-	"writ/test/virtual"
+	"writ/test/helpers/sagashop"
+	"writ/test/helpers/virtual"
 )
 
 // slowVendor takes five seconds for a call. The order's id can make it decline the charge, ask for it again in

@@ -18,7 +18,7 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/base/problem"
 	v1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // CPU time is free in virtual time, so these tests make one part of the shop slow. Each such part serves

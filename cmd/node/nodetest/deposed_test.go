@@ -18,7 +18,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/check"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // resettingNetwork can reset and refuse the connections between nodes. The followers of a leader that is cut off

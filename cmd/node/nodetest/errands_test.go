@@ -17,7 +17,7 @@ import (
 	"writ/cmd/node/nodetest"
 	v1 "writ/proto/writ/testing/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 const errands entity.Name[*v1.Sum] = "errand"

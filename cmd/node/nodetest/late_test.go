@@ -20,7 +20,7 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/base/problem"
 	v1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // writ runs a subcommand against n1, and returns its output.

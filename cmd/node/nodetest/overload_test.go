@@ -19,7 +19,7 @@ import (
 	"writ/internal/base/problem"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // CPU time is free in virtual time, so a low limit on calls and a slow handler set the capacity here.

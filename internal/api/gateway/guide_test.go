@@ -24,8 +24,8 @@ import (
 	accountv1 "writ/proto/writ/account/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/certs"
-	"writ/test/grpcguide"
+	"writ/test/helpers/certs"
+	"writ/test/helpers/grpcguide"
 )
 
 // guideClient sends one deposit of about 1 MB through a channel of the gRPC guide.

@@ -19,8 +19,8 @@ import (
 
 	"writ/internal/api/tlsnet"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/certs"
-	"writ/test/virtual"
+	"writ/test/helpers/certs"
+	"writ/test/helpers/virtual"
 )
 
 var (

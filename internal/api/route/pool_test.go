@@ -16,7 +16,7 @@ import (
 	"writ/internal/base/apilimits"
 	"writ/internal/base/platform/socket"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 // busyNode takes a call and does not come back from it.

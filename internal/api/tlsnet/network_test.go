@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"writ/internal/api/tlsnet"
-	"writ/test/certs"
+	"writ/test/helpers/certs"
 )
 
 const name = "node.shop.test"

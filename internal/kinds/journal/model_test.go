@@ -12,7 +12,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/kinds/journal"
 	journalv1 "writ/proto/writ/journal/v1"
-	"writ/test/readmodel"
+	"writ/test/helpers/readmodel"
 )
 
 // digest simulates one entity of a read model, whose leader can run a different binary for each message. An

@@ -13,7 +13,7 @@ import (
 	"writ/actors/entitytest"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/check"
-	"writ/test/readmodel"
+	"writ/test/helpers/readmodel"
 )
 
 var first, second = program{}.with(1, times(1)), program{}.with(2, times(10))

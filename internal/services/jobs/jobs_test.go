@@ -22,7 +22,7 @@ import (
 	"writ/internal/tools/exitcode"
 	nodev1 "writ/proto/writ/node/v1"
 	v1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 const window = time.Minute

@@ -14,7 +14,7 @@ import (
 	"writ/internal/tools/exitcode"
 	nodev1 "writ/proto/writ/node/v1"
 	v1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 const pay = "entities send --kind customer --command writ.testing.v1.Touch --name bonus "

@@ -12,7 +12,7 @@ import (
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/exitcode"
 	v1 "writ/proto/writ/testing/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 func TestRemovalShowsItsProgress(t *testing.T) { virtual.Test(t, testRemovalShowsItsProgress) }

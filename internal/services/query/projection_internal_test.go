@@ -9,7 +9,7 @@ import (
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
-	"writ/test/readmodel"
+	"writ/test/helpers/readmodel"
 )
 
 func TestStatusOfAReadModel(t *testing.T) {

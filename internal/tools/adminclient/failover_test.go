@@ -21,7 +21,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
-	"writ/test/certs"
+	"writ/test/helpers/certs"
 )
 
 // Failover must also work with TLS, because "writ backup run" keeps one connection for months.

@@ -23,7 +23,7 @@ import (
 	"writ/persistence/internal/memtable"
 	"writ/persistence/internal/table"
 	recordv1 "writ/proto/writ/record/v1"
-	"writ/test/virtual"
+	"writ/test/helpers/virtual"
 )
 
 const bucket = codec.TablesBucket

@@ -1,0 +1,306 @@
+package aged
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"writ/actors/client"
+	"writ/internal/tools/adminclient"
+	"writ/internal/tools/process"
+	nodev1 "writ/proto/writ/node/v1"
+	testingv1 "writ/proto/writ/testing/v1"
+)
+
+const (
+	// orderKind is the kind of test/bench/agednode that holds the stored orders.
+	orderKind = "sale"
+	// mergeGauge has the bytes of the runs that are due for a merge. Version 0.7.0 lacks it.
+	mergeGauge = "writ_store_merge_backlog_bytes"
+	// restPeriod is how long a filled cluster must have neither splits nor merges. It is longer than the time between
+	// two flushes, which can cause both.
+	restPeriod  = 25 * time.Second
+	fillClients = 512
+)
+
+// writ is a cluster of test/bench/agednode with default settings.
+type writ struct {
+	*cluster
+	program    string
+	flags      []string
+	nodes      []process.NodeConfig
+	grpc, http []string
+}
+
+func newWrit(c *cluster) *writ {
+	w := &writ{cluster: c, program: c.binary, flags: []string{"--http-api", "on"}}
+	if c.setup.system == lastRelease {
+		w.program += "-release"
+	} else {
+		w.flags = append(w.flags, c.nodeFlags...)
+	}
+	var addrs []string
+	for i := range len(c.hosts) * process.AddrsPerNode {
+		addrs = append(addrs, fmt.Sprint("127.0.0.1:", c.port+i))
+	}
+	w.nodes = process.Layout("aged", "", addrs)
+	for i, n := range w.nodes {
+		w.nodes[i].Dir = c.hosts[i].dataDir()
+		w.grpc = append(w.grpc, n.GRPC)
+		w.http = append(w.http, n.HTTP)
+	}
+	return w
+}
+
+func (w *writ) startNode(i int) error {
+	return w.hosts[i].start(append([]string{w.program}, w.nodes[i].Args(w.flags...)...))
+}
+
+func (w *writ) start(ctx context.Context) error {
+	for i := range w.nodes {
+		if err := w.startNode(i); err != nil {
+			return err
+		}
+	}
+	for i, n := range w.nodes {
+		if err := w.hosts[i].server.Await(ctx, readyInterval, n.Ready); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// command runs a subcommand against the cluster.
+func (w *writ) command(ctx context.Context, args ...string) error {
+	_, err := process.Run(ctx, w.commandLine(args...))
+	return err
+}
+
+func (w *writ) commandLine(args ...string) process.Command {
+	return process.Command{Args: append([]string{w.program}, args...), Env: []string{"WRIT_ADDR=" + strings.Join(w.grpc, ",")}}
+}
+
+func (w *writ) status(ctx context.Context, node int) (*nodev1.StatusResponse, error) {
+	conn, err := grpc.NewClient("passthrough:///"+w.grpc[node], grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close() }()
+	status, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
+	if err != nil {
+		return nil, err
+	}
+	return status, adminclient.KnowsShards(status)
+}
+
+// await repeats a check until it succeeds. It fails if a node exits.
+func (w *writ) await(ctx context.Context, check func(context.Context) error) error {
+	for {
+		err := check(ctx)
+		if err == nil {
+			return nil
+		}
+		if err := w.exited(); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return errors.Join(ctx.Err(), err)
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+// replicated succeeds if every node serves a voting replica of every shard.
+func (w *writ) replicated(ctx context.Context) error {
+	for i, n := range w.nodes {
+		status, err := w.status(ctx, i)
+		if err != nil {
+			return err
+		}
+		for _, s := range status.GetShards() {
+			if !s.GetLocal() || s.GetState() != "serving" || s.GetLeader() == "" || len(s.GetVoters()) != len(w.nodes) || len(s.GetLearners()) > 0 {
+				return fmt.Errorf("on %s, shard %d is %q, with the voters %q", n.ID, s.GetShard(), s.GetState(), s.GetVoters())
+			}
+		}
+	}
+	return nil
+}
+
+// settled succeeds if no shard splits, and all replicas and leaders are in their places.
+func (w *writ) settled(ctx context.Context) error {
+	status, err := w.status(ctx, 0)
+	switch {
+	case err != nil:
+		return err
+	case len(status.GetMeta().GetSplits()) > 0:
+		return errors.New("shards are splitting")
+	case !adminclient.LeadersSettled(status):
+		return errors.New("the leaders are not balanced")
+	}
+	return w.replicated(ctx)
+}
+
+func (w *writ) settle(ctx context.Context) error { return w.await(ctx, w.settled) }
+
+func (w *writ) inspect(ctx context.Context) (c condition, _ error) {
+	status, err := w.status(ctx, 0)
+	if err != nil {
+		return c, err
+	}
+	c.shards = len(status.GetShards())
+	for _, s := range status.GetShards() {
+		c.events += float64(s.GetWaitingEvents())
+	}
+	for _, address := range w.http {
+		metrics, err := process.Get(ctx, process.DirectClient(), "http://"+address+"/metrics")
+		if err != nil {
+			return c, err
+		}
+		c.mergeBytes = max(c.mergeBytes, sumOf(metrics, mergeGauge))
+	}
+	return c, nil
+}
+
+// sumOf adds up a metric over its labels.
+func sumOf(metrics, name string) (sum float64) {
+	for line := range strings.Lines(metrics) {
+		if strings.HasPrefix(line, name+" ") || strings.HasPrefix(line, name+"{") {
+			value, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
+			sum += value
+		}
+	}
+	return sum
+}
+
+func (w *writ) fill(ctx context.Context) error {
+	if w.memoryMB > 0 { // the default budget under that limit, which decides the size of flushes
+		w.flags = append([]string{"--memory-max-mb", strconv.Itoa(max(w.memoryMB/2, 128))}, w.flags...)
+	}
+	if err := w.serve(ctx); err != nil {
+		return err
+	}
+	if err := w.fillOrders(ctx); err != nil {
+		return err
+	}
+	if err := w.fillSagas(ctx); err != nil {
+		return err
+	}
+	var restingSince time.Time
+	return w.await(ctx, func(ctx context.Context) error {
+		now, err := w.inspect(ctx)
+		err = errors.Join(err, w.settled(ctx))
+		if err != nil || now.mergeBytes > 0 || restingSince.IsZero() {
+			restingSince = time.Now()
+		}
+		if err == nil && w.setup.orders+w.setup.sagas > 0 && time.Since(restingSince) < restPeriod {
+			return errors.New("splits or merges have not ended")
+		}
+		return err
+	})
+}
+
+func (w *writ) fillOrders(ctx context.Context) error {
+	s, err := w.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	t := traffic{store: s, size: w.size}
+	return repeat(ctx, "orders", w.setup.orders, fillClients, func(ctx context.Context, number int) error {
+		ctx, cancel := context.WithTimeout(ctx, w.patience)
+		defer cancel()
+		return w.await(ctx, func(ctx context.Context) error { return t.createNumber(ctx, number) })
+	})
+}
+
+func (w *writ) fillSagas(ctx context.Context) error {
+	if w.setup.sagas == 0 {
+		return nil
+	}
+	shop, err := w.OpenShop(ctx, w.program, w.grpc, w.http)
+	if err != nil {
+		return err
+	}
+	defer shop.Close()
+	if err := repeat(ctx, "sagas", w.setup.sagas, w.clients, func(ctx context.Context, _ int) error { return shop.Place(ctx) }); err != nil {
+		return err
+	}
+	return shop.Audit(ctx)
+}
+
+// repeat makes a call for each number from 1 to total, and logs every tenth of the way.
+func repeat(ctx context.Context, what string, total, clients int, call func(ctx context.Context, number int) error) error {
+	began := time.Now()
+	var taken atomic.Int64
+	running, ctx := errgroup.WithContext(ctx)
+	for range clients {
+		running.Go(func() error {
+			for number := int(taken.Add(1)); number <= total; number = int(taken.Add(1)) {
+				if err := call(ctx, number); err != nil {
+					return err
+				}
+				if number%max(total/10, 10_000) == 0 {
+					log.Printf("%d of %d %s after %v", number, total, what, time.Since(began).Round(time.Second))
+				}
+			}
+			return nil
+		})
+	}
+	return running.Wait()
+}
+
+func (w *writ) connect(context.Context) (_ store, err error) {
+	s := &writStore{}
+	s.client, err = client.New(client.Config{Addresses: w.grpc, Troubled: func(e *client.Error) {
+		if e.Reason == client.ReasonOverloaded {
+			s.overloaded.Add(1)
+		}
+	}})
+	return s, err
+}
+
+// writStore calls through Writ's Go client.
+type writStore struct {
+	client     *client.Client
+	overloaded atomic.Int64
+}
+
+func (s *writStore) create(ctx context.Context, o order) (int64, error) {
+	return s.submit(ctx, o.id, o.key, &testingv1.Order{To: &testingv1.Address{Street: o.customer}, Notes: []string{o.text}})
+}
+
+func (s *writStore) update(ctx context.Context, id, key string) (int64, error) {
+	return s.submit(ctx, id, key, &testingv1.Order{})
+}
+
+func (s *writStore) submit(ctx context.Context, id, key string, command *testingv1.Order) (int64, error) {
+	outcome, err := s.client.Submit(ctx, orderKind, id, key, command, client.SubmitOptions{})
+	if err != nil {
+		return 0, err
+	}
+	sum, _ := outcome.Reply.(*testingv1.Sum)
+	return sum.GetAmountMinor(), nil
+}
+
+func (s *writStore) read(ctx context.Context, id string) (string, error) {
+	found, err := s.client.Read(ctx, orderKind, id, client.ReadOptions{})
+	if err != nil {
+		return "", err
+	}
+	state, _ := found.State.(*testingv1.Order)
+	return strings.Join(state.GetNotes(), ""), nil
+}
+
+func (s *writStore) refusals() int64 { return s.overloaded.Load() }
+
+func (s *writStore) close() { _ = s.client.Close() }
