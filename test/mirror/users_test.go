@@ -44,7 +44,7 @@ func (w *world) hold(sql string) (process string, release func()) {
 	return fmt.Sprint("process ", conn.PgConn().PID()), func() { w.must(conn.Close(w.Context())) }
 }
 
-// shuffle deals the currencies anew, and deletes one order. On the way, orders share currencies.
+// shuffle gives each order a random, distinct currency, and may delete one. Until it ends, two orders can share a currency.
 func (u *users) shuffle() {
 	currencies := u.random.Perm(orderCount)
 	for i, n := range u.random.Perm(orderCount) {
@@ -74,6 +74,15 @@ func (u *users) awaitComplaint(text string) {
 	})
 }
 
+// expectPrivatePending checks that an analyst cannot read the pending table, not even after a grant.
+func (u *users) expectPrivatePending() {
+	u.Helper()
+	u.expect("f", "SELECT has_table_privilege('analyst', 'mirror._pending_order', 'SELECT')")
+	u.db.Query(u.T, "GRANT SELECT ON ALL TABLES IN SCHEMA mirror TO analyst")
+	u.db.Query(u.T, "SET ROLE analyst; DO 'BEGIN ASSERT NOT EXISTS (SELECT FROM mirror._pending_order); END'; RESET ROLE")
+	u.db.Query(u.T, "REVOKE ALL ON mirror._pending_order FROM analyst")
+}
+
 func (u *users) oneOf(choices ...string) string {
 	choice := choices[u.random.IntN(len(choices))]
 	u.Log(choice)
@@ -100,6 +109,8 @@ func (u *users) refuseARow() {
 	u.awaitFresh()
 	u.await("o0", "SELECT string_agg(id, ',') FROM mirror._problems")
 	u.expect("0", "SELECT count(amount_minor) + count(currency) FROM mirror.order WHERE id = 'o0'")
+	u.expect("1", "SELECT count(*) FROM mirror._pending_order WHERE id = 'o0'")
+	u.expectPrivatePending()
 	u.db.Query(u.T, "ALTER TABLE mirror.order DROP CONSTRAINT small")
 	u.awaitEqual()
 	u.shuffle()
@@ -121,10 +132,7 @@ func (u *users) dumpDuringCopy() {
 	process, release := u.hold("LOCK mirror.order IN SHARE MODE")
 	u.db.Query(u.T, "UPDATE mirror._cursors SET cursor = ''")
 	u.awaitComplaint(process)
-	u.expect("f", "SELECT has_table_privilege('analyst', 'mirror._pending_order', 'SELECT')")
-	u.db.Query(u.T, "GRANT SELECT ON ALL TABLES IN SCHEMA mirror TO analyst")
-	u.await("true", "SELECT count(*) > 0 FROM mirror._pending_order")
-	u.db.Query(u.T, "SET ROLE analyst; DO 'BEGIN ASSERT NOT EXISTS (SELECT FROM mirror._pending_order); END'; RESET ROLE")
+	u.expectPrivatePending() // it has no rows if the whole copy shares the merge's transaction
 	_, endDump := u.hold("LOCK mirror.order, mirror._pending_order, mirror._cursors, mirror._problems IN ACCESS SHARE MODE")
 	release()
 	u.shuffle()
