@@ -12,7 +12,7 @@ import (
 
 // system is Writ or PostgreSQL on a cluster's hosts.
 type system interface {
-	// fill starts the servers on empty volumes, and stores the setup's data.
+	// fill starts the servers, and stores the setup's data.
 	fill(ctx context.Context) error
 	// start starts the servers, and waits until they are ready.
 	start(ctx context.Context) error
@@ -39,6 +39,8 @@ type cluster struct {
 	hosts   []*host
 	system  system
 	serving bool
+	// inherited is the number of orders that the volumes have before they are filled.
+	inherited int
 }
 
 // newCluster mounts a volume for each node, and starts no server. Without limited, the page cache has no limit.

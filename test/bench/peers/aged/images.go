@@ -65,10 +65,27 @@ func makeOnce(dir string, fill func(dir string) error) error {
 	return os.Rename(draft, dir)
 }
 
+// baseOf returns the largest of the earlier setups from whose images Writ can grow those of s, or one without orders.
+func (o options) baseOf(s setup) (base setup) {
+	for _, earlier := range o.setups[:slices.Index(o.setups, s)] {
+		alike := s.system != postgreSQL && earlier == s.with(earlier.orders)
+		if alike && base.orders < earlier.orders && earlier.orders <= s.orders {
+			base = earlier
+		}
+	}
+	return base
+}
+
 // fill writes a setup's data at the speed of the local disk, and stops the servers cleanly.
 func (o options) fill(ctx context.Context, s setup, dir string) (err error) {
-	c, err := o.newCluster(s, false, func(node int, scratch string) (*volume.Volume, error) {
-		if err := volume.Format(ctx, imageOf(dir, node)); err != nil {
+	base := o.baseOf(s)
+	c, err := o.newCluster(s, false, func(node int, scratch string) (_ *volume.Volume, err error) {
+		if base.orders > 0 {
+			err = volume.Copy(ctx, imageOf(o.imageDir(base), node), imageOf(dir, node))
+		} else {
+			err = volume.Format(ctx, imageOf(dir, node))
+		}
+		if err != nil {
 			return nil, err
 		}
 		return volume.Edit(ctx, imageOf(dir, node), scratch)
@@ -77,6 +94,7 @@ func (o options) fill(ctx context.Context, s setup, dir string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.close()) }()
+	c.inherited = base.orders
 	if err := c.system.fill(ctx); err != nil {
 		return err
 	}

@@ -216,10 +216,10 @@ func (w *writ) fillOrders(ctx context.Context) error {
 	}
 	defer s.close()
 	t := traffic{store: s, size: w.size}
-	return repeat(ctx, "orders", w.setup.orders, fillClients, func(ctx context.Context, number int) error {
+	return repeat(ctx, "orders", w.setup.orders-w.inherited, fillClients, func(ctx context.Context, number int) error {
 		ctx, cancel := context.WithTimeout(ctx, w.patience)
 		defer cancel()
-		return w.await(ctx, func(ctx context.Context) error { return t.createNumber(ctx, number) })
+		return w.await(ctx, func(ctx context.Context) error { return t.createNumber(ctx, w.inherited+number) })
 	})
 }
 

@@ -59,6 +59,11 @@ func Format(ctx context.Context, image string) error {
 		"-E", "lazy_itable_init=0,lazy_journal_init=0", image, imageSize)
 }
 
+// Copy creates an image with the content of another.
+func Copy(ctx context.Context, from, to string) error {
+	return errors.Join(run(ctx, "cp", "--sparse=always", from, to), run(ctx, "sync", to))
+}
+
 // Edit mounts an image, so that writes change it. The directory scratch belongs to the volume until it is closed.
 func Edit(ctx context.Context, image, scratch string) (*Volume, error) {
 	return open(ctx, scratch, func(*Volume) (string, error) { return image, nil })
@@ -72,7 +77,7 @@ func Clone(ctx context.Context, image, scratch string, limits Limits, emulator [
 			return v.emulate(ctx, image, limits, emulator)
 		}
 		file := filepath.Join(scratch, "copy")
-		return file, errors.Join(run(ctx, "cp", "--sparse=always", image, file), run(ctx, "sync", file))
+		return file, Copy(ctx, image, file)
 	})
 }
 
