@@ -67,9 +67,17 @@ func (c *clusterCompactCommand) eraseCallReasons(
 	return nil
 }
 
-// compactPatience is how long a compaction waits for a replica that a split or a move is still creating. It begins
-// again whenever a split advances.
-const compactPatience = 2 * time.Minute
+// compactPatience returns how long a compaction waits for a replica that a split or a move is still creating. It begins
+// again whenever a split advances. The status does not show the progress of a move, so it allows a second for each MiB.
+func compactPatience(s *nodev1.StatusResponse, shard uint32) time.Duration {
+	patience := 2 * time.Minute
+	for _, status := range s.GetShards() {
+		if status.GetShard() == shard {
+			patience += time.Duration(status.GetLiveBytes()>>20) * time.Second
+		}
+	}
+	return patience
+}
 
 // compact compacts the selected replicas, and returns them. It reads the placement again before each
 // replica, so it follows splits and moves.
@@ -121,7 +129,7 @@ func (c *clusterCompactCommand) compact(
 			copied = now
 			progressed = time.Now()
 		}
-		if !changing || time.Since(progressed) > compactPatience || !pause.For(ctx, 250*time.Millisecond) {
+		if !changing || time.Since(progressed) > compactPatience(s, r.Shard) || !pause.For(ctx, 250*time.Millisecond) {
 			return nil, fmt.Errorf("compacted %d of %s: %w", len(done), total, failed)
 		}
 	}
