@@ -20,7 +20,12 @@ import (
 type Orphan struct{ *Store }
 
 // OpenOrphan opens a shard file regardless of the cluster and replica that it belonged to.
-func OpenOrphan(path string) (Orphan, error) {
+func OpenOrphan(path string) (Orphan, error) { return openOrphan(path, false) }
+
+// ReopenOrphan is like OpenOrphan for a file that has just been checked in full, and does not read all of it again.
+func ReopenOrphan(path string) (Orphan, error) { return openOrphan(path, true) }
+
+func openOrphan(path string, verified bool) (Orphan, error) {
 	header, err := Peek(path)
 	if err != nil {
 		_, verifyErr := Verify(path, Config{}) // Verify's error says whether the file is corrupt or the failure is transient
@@ -28,7 +33,7 @@ func OpenOrphan(path string) (Orphan, error) {
 	}
 	s, err := Open(Config{
 		Path: path, ClusterID: header.ClusterId, Shard: header.Shard, Epoch: header.Epoch,
-		Generation: header.ReplicaGeneration, Range: RangeOf(header), orphan: true,
+		Generation: header.ReplicaGeneration, Range: RangeOf(header), QuickOpen: quickIf(verified), orphan: true,
 	})
 	return Orphan{s}, err
 }

@@ -28,8 +28,8 @@ func (h *Host) idleMeta(generation uint64) *Meta {
 
 // Seed initializes an empty data directory for the only node of a cluster, as if every Raft group had just
 // installed a snapshot. The parameter "self" identifies the node's replica of the meta group. The meta state
-// must place every shard on that node. Seed moves the given shard files into the directory; they must be in
-// the same order as state.Shards.
+// must place every shard on that node. Seed moves the given shard files into the directory; they must have been
+// checked, and be in the same order as state.Shards.
 func Seed(dir string, self Server, state *nodev1.MetaState, files []string) error {
 	h := idleHost(Config{Dir: dir, Node: self.Node, Incarnation: self.Incarnation, ClusterID: state.GetClusterId()})
 	if err := h.prepareDir(); err != nil {
@@ -53,7 +53,7 @@ func Seed(dir string, self Server, state *nodev1.MetaState, files []string) erro
 }
 
 func (h *Host) seedShard(key raftlog.Key, file string) error {
-	store, err := persistence.OpenOrphan(file)
+	store, err := persistence.ReopenOrphan(file)
 	if err != nil {
 		return err
 	}

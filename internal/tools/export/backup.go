@@ -30,7 +30,7 @@ const ownKinds = "writ."
 
 // Backup is an unpacked backup to export from.
 type Backup struct {
-	// Files are the shard files of one cut.
+	// Files are the verified shard files of one cut.
 	Files []string
 	// Kinds are the binary's kinds. They are used to convert old states with entity.Upgrade, in the same way
 	// as when entities are listed.
@@ -84,7 +84,7 @@ func FromBackup(ctx context.Context, from Backup, sel Selection, w *Writer) erro
 // tenant has entities in the file.
 func (r *backupReader) eachKind(files []string, visit func(persistence.IndexStats) error) (err error) {
 	for _, file := range files {
-		if r.store, err = persistence.OpenOrphan(file); err != nil {
+		if r.store, err = persistence.ReopenOrphan(file); err != nil {
 			return err
 		}
 		for _, n := range slices.SortedFunc(r.store.AllIndexStats, func(a, b persistence.IndexStats) int {

@@ -12,11 +12,11 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// ReadEntity returns the state and the table entries that the shard files of a backup hold for one entity.
+// ReadEntity returns the state and the table entries that the verified shard files of a backup hold for one entity.
 // It fails if they are larger than maxBytes.
 func ReadEntity(files []string, ref entity.Ref, maxBytes int) (state *recordv1.Payload, entries []*nodev1.TableEntry, err error) {
 	for _, file := range files {
-		store, err := persistence.OpenOrphan(file)
+		store, err := persistence.ReopenOrphan(file)
 		if err != nil {
 			return nil, nil, err
 		}

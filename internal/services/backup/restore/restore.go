@@ -159,7 +159,7 @@ func examine(ctx context.Context, m *Material, shards sharding.Map, force bool, 
 	}()
 	for i, s := range m.Shards {
 		progress("opening shards", float64(i), len(m.Shards))
-		store, err := persistence.OpenOrphan(s.File)
+		store, err := persistence.ReopenOrphan(s.File) // the source has checked it, and so does the audit below
 		if err != nil {
 			return nil, err
 		}
