@@ -23,11 +23,16 @@ func (s *Store) Audit(ctx context.Context) (*Audit, error) { return s.audit(ctx,
 func (s *Store) Recount(ctx context.Context) (*Audit, error) { return s.audit(ctx, false) }
 
 func (c *contents) audit(ctx context.Context, readKeys bool) (report *Audit, err error) {
+	pace := c.cfg.Pace
+	if readKeys {
+		pace = c.cfg.Yield
+	}
 	err = c.scanned(ctx, func(s *scan) (err error) {
-		if !readKeys {
-			s.Pause = c.untilPinned(s, c.cfg.Pace())
-		} else if err := s.CheckFile(); err != nil {
-			return err
+		s.Pause = c.untilPinned(s, pace())
+		if readKeys {
+			if err := s.CheckFile(); err != nil {
+				return err
+			}
 		}
 		report, err = audit.Run(s.Scan)
 		report.Differences = s.differences

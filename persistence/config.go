@@ -61,6 +61,8 @@ type Config struct {
 	Merging func() (ended func())
 	// Pace, if not nil, returns the Pause for one call of [Store.Recount].
 	Pace func() Pause
+	// Yield is like Pace, for work that somebody waits for: [Store.Audit], [Store.CopyFile] and [Verify].
+	Yield func() Pause
 	// CacheMiss, if not nil, is called when a lookup or a short scan must wait for the disk. It must not block.
 	CacheMiss func()
 	// FlushDue, if not nil, is called when a flush is due, before the flush waits for the FlushSlot
@@ -125,7 +127,10 @@ func (c Config) withDefaults() Config {
 		c.Merging = func() func() { return func() {} }
 	}
 	if c.Pace == nil {
-		c.Pace = func() Pause { return func() error { return nil } }
+		c.Pace = noPauses
+	}
+	if c.Yield == nil {
+		c.Yield = noPauses
 	}
 	if c.CacheMiss == nil {
 		c.CacheMiss = func() {}
@@ -168,3 +173,5 @@ func (c Config) Validate() error {
 	}
 	return errors.Join(errs...)
 }
+
+func noPauses() Pause { return func() error { return nil } }

@@ -2,12 +2,14 @@ package persistence_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -420,4 +422,66 @@ func TestFlushesWaitForMerges(t *testing.T) {
 			t.Errorf("%d runs and a backlog of %d bytes are left", o.StateRuns(), backlog)
 		}
 	})
+}
+
+// A step of a merge keeps its slot for a while if a command has arrived during it, and otherwise frees it at once.
+func TestMergesRestBesideCommands(t *testing.T) {
+	for _, busy := range []bool{false, true} {
+		virtual.Run(t, fmt.Sprint("busy=", busy), func(t *testing.T) {
+			slot := make(chan struct{}, 1)
+			proceed := make(chan struct{})
+			o := newOrders(t, func(cfg *persistence.Config) {
+				cfg.MergeSlot = slot
+				cfg.Merging = func() func() { return func() { <-proceed } }
+			})
+			for len(slot) == 0 {
+				o.putState(o.uuid(), 100)
+				flush(t, o.Store)
+				synctest.Wait()
+			}
+			if busy {
+				o.putState(o.uuid(), 100)
+			}
+			<-time.After(time.Millisecond) // the duration of the step, in virtual time
+			close(proceed)
+			synctest.Wait()
+			if rests := len(slot) > 0; rests != busy {
+				t.Errorf("a command has arrived: %t; the merge rests: %t", busy, rests)
+			}
+		})
+	}
+}
+
+// Whatever reads a whole file for an operator or a new replica can be slowed down, and stopping it is no corruption.
+func TestWholeReadsYield(t *testing.T) {
+	t.Parallel()
+	var pauses int
+	var stop error
+	o := newOrders(t, func(cfg *persistence.Config) {
+		cfg.Yield = func() persistence.Pause {
+			return func() error {
+				pauses++
+				return stop
+			}
+		}
+	})
+	o.add(3000)
+	copied, _, err := o.CopyFile(t.TempDir())
+	noError(t, err)
+	for name, read := range map[string]func() error{
+		"an audit":            func() error { _, err := o.Audit(t.Context()); return err },
+		"a copy":              func() error { _, _, err := o.CopyFile(t.TempDir()); return err },
+		"the check of a copy": func() error { _, err := persistence.Verify(copied, o.cfg); return err },
+	} {
+		stop = context.Canceled
+		err := read()
+		if _, corrupt := errors.AsType[*persistence.CorruptionError](err); corrupt || !errors.Is(err, stop) {
+			t.Errorf("%s that was stopped: %v", name, err)
+		}
+		stop = nil
+		pauses = 0
+		if err := read(); err != nil || pauses < 5 {
+			t.Errorf("%s of 3 MB has paused %d times: %v", name, pauses, err)
+		}
+	}
 }

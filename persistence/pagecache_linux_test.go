@@ -3,10 +3,14 @@
 package persistence_test
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
+	"math/rand/v2"
 	"os"
+	"slices"
 	"sync/atomic"
 	"testing"
 
@@ -14,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/base/format"
+	"writ/internal/base/platform/system"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -32,16 +37,21 @@ func cachedShare(t *testing.T, path string) float64 {
 	return float64(stat.Cache) * float64(os.Getpagesize()) / float64(info.Size())
 }
 
+func needExt4(tb testing.TB, path string) {
+	tb.Helper()
+	var fs unix.Statfs_t
+	if err := unix.Statfs(path, &fs); err != nil || fs.Type != unix.EXT4_SUPER_MAGIC {
+		tb.Skip("SKIP: file systems other than ext4 may ignore the advice")
+	}
+}
+
 func TestOutcomesOfALargeFileLeaveThePageCache(t *testing.T) {
 	t.Parallel()
 	inBothLayouts(t, testOutcomesLeaveThePageCache)
 }
 
 func testOutcomesLeaveThePageCache(t *testing.T, f uint32) {
-	var fs unix.Statfs_t
-	if err := unix.Statfs(t.TempDir(), &fs); err != nil || fs.Type != unix.EXT4_SUPER_MAGIC {
-		t.Skip("SKIP: file systems other than ext4 may ignore the advice")
-	}
+	needExt4(t, t.TempDir())
 	for cacheBytes, evicted := range map[int64]bool{64 << 10: true, 1 << 30: false} {
 		cfg := configOnDisk(t)
 		cfg.CacheBytes = func() int64 { return cacheBytes }
@@ -74,10 +84,7 @@ func testOutcomesLeaveThePageCache(t *testing.T, f uint32) {
 // reopenCold opens the store again without a full check, and with none of its file in the page cache.
 func (d *docs) reopenCold() {
 	d.tb.Helper()
-	var fs unix.Statfs_t
-	if err := unix.Statfs(d.cfg.Path, &fs); err != nil || fs.Type != unix.EXT4_SUPER_MAGIC {
-		d.tb.Skip("SKIP: file systems other than ext4 may ignore the advice")
-	}
+	needExt4(d.tb, d.cfg.Path)
 	noError(d.tb, d.Close())
 	f, err := os.Open(d.cfg.Path)
 	noError(d.tb, err)
@@ -128,6 +135,28 @@ func TestWholeReadsEvictNothing(t *testing.T) {
 	noError(t, err)
 	if after := cachedShare(t, d.cfg.Path); before < 0.1 || after < before-0.02 || after > before+0.05 {
 		t.Errorf("%.2f of the file was cached, and now %.2f is", before, after)
+	}
+}
+
+// A file that is received and sent on does not push the data of commands out of the page cache.
+func TestStreamedFilesStayOutOfThePageCache(t *testing.T) {
+	t.Parallel()
+	f, err := os.Create(configOnDisk(t).Path)
+	noError(t, err)
+	defer func() { _ = f.Close() }()
+	content := make([]byte, 9<<20+1)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
+	w := system.NewUncachedWriter(f)
+	for chunk := range slices.Chunk(content, 32<<10) {
+		_, err := w.Write(chunk)
+		noError(t, err)
+	}
+	if got, err := io.ReadAll(system.NewUncachedReader(f, int64(len(content)))); err != nil || !bytes.Equal(got, content) {
+		t.Fatalf("%d other bytes were read: %v", len(got), err)
+	}
+	needExt4(t, f.Name())
+	if share := cachedShare(t, f.Name()); share > 0.5 {
+		t.Errorf("%.2f of the file is cached", share)
 	}
 }
 

@@ -50,6 +50,7 @@ func (c *contents) copyFile(dir string) (path string, verified bool, err error) 
 		return "", false, err
 	}
 	err = c.scanned(context.Background(), func(s *scan) (err error) {
+		s.Pause = c.untilPinned(s, c.cfg.Yield())
 		verified, err = s.CopyFile(f)
 		return err
 	})

@@ -107,7 +107,11 @@ func (c Config) fileOptions(generation uint64, quickOpen int64) shardfile.Option
 // file must not be open, and is not changed. Verify ignores the replica generation in the file, which is the
 // sender's.
 func Verify(path string, want Config) (*recordv1.ShardMeta, error) {
-	header, err := shardfile.Verify(path, want.fileOptions(0, 0))
+	options := want.fileOptions(0, 0)
+	if want.Yield != nil {
+		options.Pause = want.Yield()
+	}
+	header, err := shardfile.Verify(path, options)
 	if err != nil {
 		return nil, fmt.Errorf("verify store: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"writ/internal/base/platform/system"
 	"writ/internal/base/util/longlock"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/transport"
@@ -80,7 +81,7 @@ func (c *copies) open() (transport.SnapshotHeader, io.ReadCloser, error) {
 		c.release(copied)
 		return transport.SnapshotHeader{}, nil, fmt.Errorf("open the copy: %w", err)
 	}
-	return copied.header, &sentFile{file: file, copies: c, copied: copied}, nil
+	return copied.header, &sentFile{file: file, content: system.NewUncachedReader(file, copied.header.Size), copies: c, copied: copied}, nil
 }
 
 // recent returns the latest copy, and increments its reader count. It returns nil if there is no copy, if the
@@ -161,8 +162,8 @@ func (c *copies) reserve() (*reservation, error) {
 	return c.replica.host.diskSpace.reserve(info.Size())
 }
 
-// copyFile copies the shard file. It waits until no other shard of the node is being copied, because copying
-// uses all available disk bandwidth, which commands need too.
+// copyFile copies the shard file. It waits until no other shard of the node is being copied, because several
+// copies together would take the disk bandwidth that commands need.
 func (c *copies) copyFile() (path string, header *recordv1.ShardMeta, err error) {
 	slot := c.replica.host.copySlot
 	select {
@@ -282,15 +283,16 @@ func (c *copies) remove(copied *fileCopy) {
 // which the log entries that follow the copy are retained. It does not embed the *os.File, because methods
 // such as WriteTo would then bypass Read.
 type sentFile struct {
-	file   *os.File
-	copies *copies
-	copied *fileCopy
-	once   sync.Once
+	file    *os.File
+	content io.Reader
+	copies  *copies
+	copied  *fileCopy
+	once    sync.Once
 }
 
 // Read implements io.Reader.
 func (f *sentFile) Read(b []byte) (int, error) {
-	n, err := f.file.Read(b)
+	n, err := f.content.Read(b)
 	if n > 0 {
 		f.copies.renew(f.copied)
 	}

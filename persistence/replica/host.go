@@ -50,6 +50,7 @@ type Host struct {
 	compactSlot      chan struct{} // one file is compacted at a time
 	openedBefore     sync.Map      // the raftlog.Key of every replica that this process has opened; see Host.quickOpen
 	splitPacer       *pace.Pacer   // throttles the copying of all splits
+	applyRounds      atomic.Uint64 // counts how often any group has applied entries; see Host.yielding
 	snapshotPace     snapshotPace
 	diskSpace        *diskSpace      // reserves space for files that are being copied or received
 	ctx              context.Context //nolint:containedctx // the host's life

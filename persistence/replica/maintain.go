@@ -23,6 +23,8 @@ const (
 	// After each step, a scrub or a compaction pauses for this multiple of the time that the step took.
 	scrubThrottle   = 15
 	compactThrottle = 1
+	// YieldThrottle is that multiple for an audit, a copy or the check of a copy, while commands arrive.
+	YieldThrottle = 2
 	// maxThrottle limits the pause between two steps of a scrub or a compaction. A long pause would delay
 	// closing the store, which waits for its scrub.
 	maxThrottle = 100 * time.Millisecond
@@ -122,6 +124,21 @@ func throttled(ctx context.Context, multiple time.Duration) persistence.Pause {
 	resumed := time.Now()
 	return func() error {
 		pause.For(ctx, min(multiple*time.Since(resumed), maxThrottle))
+		resumed = time.Now()
+		return ctx.Err()
+	}
+}
+
+// yielding is like throttled, but pauses only if the node has applied entries since the previous call. The task then
+// has the whole disk of an idle node, and leaves most of it to the commands of a busy one.
+func (h *Host) yielding(ctx context.Context) persistence.Pause {
+	resumed := time.Now()
+	seen := h.applyRounds.Load()
+	return func() error {
+		if rounds := h.applyRounds.Load(); rounds != seen {
+			seen = rounds
+			pause.For(ctx, min(YieldThrottle*time.Since(resumed), maxThrottle))
+		}
 		resumed = time.Now()
 		return ctx.Err()
 	}

@@ -229,6 +229,7 @@ func (r *Replica) storeConfig() persistence.Config {
 			return r.flushes.end
 		},
 		CacheMiss: c.Store.CacheMiss,
+		Yield:     func() persistence.Pause { return r.host.yielding(r.ctx) },
 		Pace:      func() persistence.Pause { return throttled(r.ctx, scrubThrottle) },
 		OnFailure: func(err error) { r.fail(fmt.Errorf("shard file: %w", err)) },
 		Logger:    r.logger,

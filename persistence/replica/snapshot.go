@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"writ/internal/base/fault"
+	"writ/internal/base/platform/system"
 	"writ/internal/base/util/pause"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/raftlog"
@@ -139,17 +140,19 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 	if o.DryRun {
 		return nil
 	}
-	if on.file, err = os.CreateTemp(g.host.tempDir(), receivedPattern); err != nil {
+	file, err := os.CreateTemp(g.host.tempDir(), receivedPattern)
+	if err != nil {
 		return err
 	}
-	path := on.file.Name()
+	path := file.Name()
+	on.file = system.NewUncachedWriter(file)
 	g.receiving.Store(on)
 	defer func() {
 		g.receiving.CompareAndSwap(on, nil)
 		err = errors.Join(err, removeIfThere(path))
 	}()
 	err = o.Accept(io.MultiWriter(on, g.pacedWriter()))
-	if err = errors.Join(err, on.file.Sync(), on.file.Close()); err == nil {
+	if err = errors.Join(err, file.Sync(), file.Close()); err == nil {
 		err = g.machine.verify(path, o.Head)
 	}
 	if raftlog.IsNewer(err) {
@@ -171,7 +174,7 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 // reception is a snapshot that is coming in.
 type reception struct {
 	from     Server
-	file     *os.File
+	file     io.Writer
 	reserved *reservation // nil in the meta group
 	size     int64
 	got      atomic.Int64

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/base/platform/durable"
+	"writ/internal/base/platform/system"
 	"writ/internal/base/util/protoref"
 	"writ/internal/services/verify"
 	"writ/persistence"
@@ -192,7 +193,7 @@ func (r *rebuild) download(ctx context.Context, s ShardCut) error {
 	}
 	defer context.AfterFunc(ctx, func() { _ = f.Close() })() // cancellation interrupts a long download
 	err = r.archive.get(ctx, s.File, func(plain io.Reader) error {
-		_, err := io.Copy(f, plain)
+		_, err := io.Copy(system.NewUncachedWriter(f), plain)
 		return errors.Join(err, f.Sync())
 	})
 	return errors.Join(err, f.Close())

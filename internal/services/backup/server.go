@@ -92,14 +92,17 @@ func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32
 	}
 	percent := time.Duration(min(max(share, 1), 100))
 	plain := make([]byte, frameBytes)
-	for sent := int64(0); sent < size; began = time.Now() {
+	worked := time.Since(began) / (1 + replica.YieldThrottle) // on a busy node, the copy has paused for the rest
+	for sent := int64(0); sent < size; worked = 0 {
+		began = time.Now()
 		n, err := io.ReadFull(file, plain[:min(frameBytes, size-sent)])
 		if err != nil {
 			return err
 		}
 		sent += int64(n)
 		frame := compress(plain[:n])
-		for owed := time.Since(began) * (100 - percent) / percent; owed >= 0; owed, frame = owed-maxCopyPause, nil {
+		worked += time.Since(began)
+		for owed := worked * (100 - percent) / percent; owed >= 0; owed, frame = owed-maxCopyPause, nil {
 			if err := send(&nodev1.CopyShardResponse{Index: index, Size: size, Sent: sent, Frame: frame}); err != nil {
 				return err
 			}

@@ -10,23 +10,15 @@ import (
 	"writ/persistence/internal/lsm"
 )
 
-// pauseBytes is the number of bytes that an image reads between two pauses. It also limits each read, so that the
-// reads and writes of commands never wait for a long one.
-const pauseBytes = 256 << 10
-
 // image reads a shard file as it was at one moment, without filling the page cache. This works because nothing
 // overwrites the pages that a snapshot holds. The exception is bbolt's two meta pages, so image keeps a copy of those.
 type image struct {
 	*layout.Snapshot
-	layout.Disk
+	pacedDisk
 	path  string
 	raw   *os.File
 	metas []byte
 	size  int64
-	pause func() error
-	read  int
-	// stopped is the error with which the reader was told to end, or nil. It tells that from a read error.
-	stopped error
 }
 
 // image returns the file as it is now. The caller must close it.
@@ -35,9 +27,9 @@ func (s *Scan) image() (*image, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &image{Snapshot: snapshot, Disk: s.file.disk, path: s.file.path, raw: s.file.db.Raw, size: snapshot.Tx.Size()}
+	m := &image{Snapshot: snapshot, path: s.file.path, raw: s.file.db.Raw, size: snapshot.Tx.Size()}
 	m.metas = make([]byte, 0, 2*s.file.db.Bolt.Info().PageSize)
-	m.pause = s.yield
+	m.pacedDisk = pacedDisk{Disk: s.file.disk, pause: s.yield}
 	if _, err := snapshot.Tx.WriteTo(m); len(m.metas) < cap(m.metas) {
 		m.Close()
 		return nil, err
@@ -57,16 +49,6 @@ func (m *image) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// pace must be called before each read.
-func (m *image) pace(bytes int) error {
-	m.read += bytes
-	if m.read >= pauseBytes && m.stopped == nil {
-		m.read = 0
-		m.stopped = m.pause()
-	}
-	return m.stopped
-}
-
 // ReadAt reads pages of B-trees.
 func (m *image) ReadAt(b []byte, at int64) (int, error) {
 	if err := m.pace(len(b)); err != nil {
@@ -78,27 +60,6 @@ func (m *image) ReadAt(b []byte, at int64) (int, error) {
 	}
 	return n, err
 }
-
-// ReadUncached reads a part of an extent.
-func (m *image) ReadUncached(b []byte, at int64) error {
-	for len(b) > 0 {
-		n := min(len(b), pauseBytes-int(at%pageAlignment))
-		if err := m.pace(n); err != nil {
-			return err
-		}
-		if err := m.Disk.ReadUncached(b[:n], at); err != nil {
-			return err
-		}
-		b, at = b[n:], at+int64(n)
-	}
-	return nil
-}
-
-// pageAlignment is the unit in which disks are read.
-const pageAlignment = 4 << 10
-
-// explain returns the reason why a read of the image has failed.
-func (m *image) explain(err error) error { return cmp.Or(m.stopped, err) }
 
 // check makes a full check of the image. The function is that of source.verifyRuns.
 func (m *image) check(verifyRuns func(*lsm.Catalog, *layout.Meta, *layout.Recount) error) error {

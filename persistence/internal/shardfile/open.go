@@ -46,13 +46,15 @@ func (want *Identity) mismatch(header *recordv1.ShardMeta) string {
 	return ""
 }
 
-// Options configure [Open]. [Verify] uses only the first two.
+// Options configure [Open]. [Verify] uses only the first three.
 type Options struct {
 	// Identity, if it is not nil, is compared with the file's header.
 	Identity *Identity
 	// QuickOpen is the file size at or above which a file with checksums is opened without a full check. With 0,
 	// every file is checked in full.
 	QuickOpen int64
+	// Pause, if it is not nil, is called between the steps of a full check of a file with runs. An error ends the check.
+	Pause func() error
 	// CacheBytes returns the memory limit for filters, indexes and cached blocks.
 	CacheBytes func() int64
 	// PageCacheBytes returns the file size above which new idempotency keys are dropped from the page cache.
@@ -125,10 +127,16 @@ func checkFile(f *os.File, path string, options Options) (*checked, error) {
 	if err != nil {
 		return nil, err
 	}
-	return check(source{
+	paced := &pacedDisk{Disk: system.NewDisk(f), pause: options.Pause}
+	disk := paced.Disk
+	if options.Pause != nil {
+		disk = paced
+	}
+	c, err := check(source{
 		path: path, length: info.Size(), pages: uncached{f},
-		quick: options.QuickOpen > 0 && info.Size() >= options.QuickOpen, verifyRuns: verifyFrom(system.NewDisk(f)),
+		quick: options.QuickOpen > 0 && info.Size() >= options.QuickOpen, verifyRuns: verifyFrom(disk),
 	}, options.Identity)
+	return c, paced.explain(err)
 }
 
 // Verify checks a file that is not open as [Open] does, and returns its header.
