@@ -86,7 +86,7 @@ func (c *Client) newCall(effect bool, try attempt) *call {
 // run makes attempts until it gets a response that a retry would not change. The error is an *Error or a
 // *RejectedError.
 func (k *call) run(ctx context.Context) error {
-	if k.effect && preview.Is(ctx) {
+	if k.effect && preview.Is(ctx) && k.command.GetIfVersion() != preview.UnreachableVersion {
 		return preview.ErrChange
 	}
 	if _, bounded := ctx.Deadline(); !bounded {

@@ -14,6 +14,7 @@ import (
 	"writ/actors/client"
 	"writ/internal/api/auth"
 	"writ/internal/base/commandjson"
+	"writ/internal/base/util/preview"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/bulk"
 	"writ/internal/tools/exitcode"
@@ -53,6 +54,9 @@ func (c *submitCommand) Run(ctx context.Context, std streams, cluster *adminclie
 		return usage("--dry-run requires --file")
 	}
 	c.Check = c.Check || c.DryRun
+	if c.Check {
+		ctx = preview.Begin(ctx)
+	}
 	if c.Data != nil {
 		if c.JSON.body != "" || c.File != "" && !c.CSV || strings.TrimSpace(*c.Data) == "" {
 			return usage("--data takes the command's fields, or '{}' for none, and cannot be used with a value for --json, or with --file unless it is CSV")

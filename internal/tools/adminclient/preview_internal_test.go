@@ -50,7 +50,20 @@ func TestNoChangeLeavesAPreview(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := commands.Submit(ctx, "account", "a", "k", &emptypb.Empty{}, client.SubmitOptions{}); !errors.Is(err, preview.ErrChange) {
-		t.Errorf("a command: %v", err)
+	for name, command := range map[string]struct {
+		version *uint64
+		refused bool
+	}{
+		"any version":            {nil, true},
+		"version 1":              {new(uint64(1)), true},
+		"an unreachable version": {new(preview.UnreachableVersion), false},
+	} {
+		_, err := commands.Submit(ctx, "account", "a", "k", &emptypb.Empty{}, client.SubmitOptions{IfVersion: command.version})
+		if errors.Is(err, preview.ErrChange) != command.refused {
+			t.Errorf("a command for %s: %v", name, err)
+		}
+	}
+	if _, err := commands.Cancel(ctx, "account", "a", "k", "google.protobuf.Empty"); !errors.Is(err, preview.ErrChange) {
+		t.Errorf("a cancellation: %v", err)
 	}
 }
