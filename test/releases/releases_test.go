@@ -14,7 +14,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"writ/cmd/node/cli"
 	"writ/cmd/node/node"
 	"writ/internal/base/format"
 	"writ/test/chaos"
@@ -83,12 +82,6 @@ func (n *testNode) checkUpgrade(r Release) {
 	var want answers
 	must(n.t, json.Unmarshal(text, &want))
 	n.checkStored(want, r.Format)
-	if r.Format >= format.Edge && r.Format < format.CallControl {
-		var out strings.Builder
-		if cli.Run(n.t.Context(), n.args("sinks pause hook"), &out, &out); !strings.Contains(out.String(), "do not report their running calls") {
-			n.t.Errorf("a pause does not warn of older nodes: %s", &out)
-		}
-	}
 
 	n.await(func() error { // a node can be ready before it has registered the formats that it reads
 		_, err := n.run(n.args("cluster upgrade")...)

@@ -8,9 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -30,9 +27,6 @@ func (c *entitiesBusiestCommand) Run(ctx context.Context, std streams, admin nod
 	var list []*nodev1.BusyEntity
 	failed := eachNode(ctx, admin, std, func(node string) error {
 		res, err := admin.ListBusiest(ctx, &nodev1.ListBusiestRequest{Node: node, Limit: c.Limit})
-		if status.Code(err) == codes.Unimplemented {
-			return errors.New("this subcommand needs nodes of version 0.6.0 or later")
-		}
 		list = append(list, res.GetEntities()...)
 		return err
 	})

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
-	"io"
 
 	"writ/internal/base/format"
 	"writ/internal/tools/adminclient"
@@ -18,13 +16,6 @@ func provisionalSinkIn(meta *nodev1.MetaState) string {
 		return `{"tenants": ["*"]}`
 	}
 	return provisionalSink
-}
-
-// warnOfUnreportedCalls prints a warning if the cluster may have nodes that do not report a sink's running calls.
-func warnOfUnreportedCalls(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writer, sink string) {
-	if s, err := admin.Status(ctx, &nodev1.StatusRequest{}); err == nil && s.GetMeta().GetActiveFormat() < format.CallControl {
-		fmt.Fprintf(out, "warning: nodes of 0.5.0 do not report their running calls: wait for the timeout of sink %s before you stop one\n", sink)
-	}
 }
 
 // dropDuringUnstoredRemoval calls drop before a tenant's removal in a format before 6, if a dry run passes. Such a

@@ -49,7 +49,6 @@ func printSink(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writ
 func awaitCalls(ctx context.Context, admin nodev1.AdminServiceClient, out io.Writer, name string) {
 	ctx, cancel := context.WithTimeout(ctx, connectors.DefaultTimeout+5*time.Second)
 	defer cancel()
-	warnOfUnreportedCalls(ctx, admin, out, name)
 	for first := true; first || pause.For(ctx, 200*time.Millisecond); first = false {
 		list, err := adminclient.Definitions(ctx, admin, nodev1.Definition_SINK, name, false)
 		if err != nil || len(list) == 0 {

@@ -1,10 +1,7 @@
 package server
 
 import (
-	"cmp"
 	"context"
-	"math"
-	"time"
 
 	"google.golang.org/grpc"
 
@@ -12,11 +9,8 @@ import (
 	"writ/internal/base/grpcerr"
 	"writ/internal/base/lineage"
 	"writ/internal/base/util/protoref"
-	"writ/internal/node/localnode"
-	"writ/internal/services/clockwatch"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
-	recordv1 "writ/proto/writ/record/v1"
 )
 
 // Inspect implements AdminService. It describes everything that is stored about one entity.
@@ -53,13 +47,6 @@ func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *
 	}
 	message, since := p.Runtime.HungHandler(ref)
 	res.HungOn, res.HungFor = message, int64(since)
-	// Only the command line of version 0.5.0 reads LanesKeptFor and KeyAge.
-	if res.LanesKeptFor, err = a.lanesKeptFor(p, store, res.GetLogTime()); err != nil {
-		return nil, grpcerr.ToStatus(err)
-	}
-	if key := cmp.Or(res.GetKey().GetKey(), res.GetPending().GetReply().GetKey()); key != nil {
-		res.KeyAge = keyAge(key, a.node.Clocks.ClusterTime().UnixNano(), res.GetLogTime(), p.Window(ref.Kind))
-	}
 	// Check the kind's name only if nothing is stored, because the name is then probably misspelled. Stored
 	// data is shown even if its kind is no longer registered.
 	if res.GetEntity() == nil && res.GetKey() == nil && len(res.GetIncoming()) == 0 && len(res.GetOutgoing()) == 0 {
@@ -68,37 +55,6 @@ func (a *admin) inspect(ctx context.Context, shard uint32, ref entity.Ref, req *
 		}
 	}
 	return res, nil
-}
-
-// lanesKeptFor returns how many nanoseconds ago, at least, every lane that the shard has removed was last used.
-// Call it after reading the lanes.
-func (a *admin) lanesKeptFor(p *localnode.Parts, store *persistence.Store, logTime int64) (int64, error) {
-	kept := int64(math.MaxInt64)
-	through, err := store.LanesRemovedThrough()
-	if through > 0 {
-		kept = logTime - through
-	}
-	for def := range a.node.Registry.All() {
-		if def.PurgesDeleted() { // its lanes are purged no sooner than one window after its last commit
-			kept = min(kept, int64(p.Window(def.Name())))
-		}
-	}
-	return kept, err
-}
-
-// keyAge estimates the nanoseconds since a key was accepted, and errs on the high side. The age by log time is too
-// low, because log time stops in an outage, and a key's expiry is rounded up. If the age by the clock is lower still,
-// the client has dated its command ahead, and the result includes a whole window. The rounding can hide a client that
-// is less far ahead, so any other result includes the minute by which clients' clocks may be fast.
-func keyAge(key *recordv1.Key, now, logTime int64, window time.Duration) int64 {
-	byClock, byLog := now-key.GetAcceptedAt(), int64(0)
-	if key.GetExpiresAt() != 0 {
-		byLog = max(0, logTime-key.GetExpiresAt()+int64(window))
-	}
-	if byClock < byLog-int64(clockwatch.MaxOffset) {
-		return byLog + int64(window)
-	}
-	return max(byClock, byLog) + int64(min(time.Minute, window/24))
 }
 
 // findKinds returns an error if a name is neither a kind nor a sink. The error lists the registered kinds.

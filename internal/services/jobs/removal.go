@@ -260,9 +260,6 @@ func (s *Service) delete(ctx context.Context, ref entity.Ref, onlyTimers bool) e
 		Tenant: ref.Tenant, Job: &nodev1.JobCall{Name: RemovalName, Delete: !onlyTimers, StopTimers: onlyTimers},
 		Call: &nodev1.ForwardRequest_Submit{Submit: &writv1.SubmitRequest{Entity: &writv1.EntityRef{Kind: ref.Kind, Id: ref.ID}}},
 	})
-	if onlyTimers && entity.ReasonOf(err) == entity.Invalid {
-		return nil // a leader of 0.5.0 lacks this call, and the events may drain without it
-	}
 	if err != nil {
 		return entity.Errorf(entity.NotExecuted, "%s/%s: %v", ref.Kind, ref.ID, err)
 	}

@@ -130,7 +130,7 @@ func (w *walk) waitingRows(ctx context.Context) []*recordv1.Row {
 			Shard: shard, Filter: &nodev1.LaneFilter{Tenant: w.root.GetTenant()}, Limit: eventsWalked, Chain: w.mark, AcceptedAt: w.key.GetAcceptedAt(),
 		})
 		for _, r := range list {
-			if w.owns(r.GetRow()) { // version 0.5.0 ignores the chain
+			if w.owns(r.GetRow()) { // for events without a chain, the node compares only the time
 				own = append(own, r.GetRow())
 			}
 		}

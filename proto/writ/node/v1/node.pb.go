@@ -8402,9 +8402,9 @@ type InspectResponse struct {
 	// While the key's reply is pending, this is set instead of key. It is the reply's timer, without
 	// payloads.
 	Pending *v11.Timer `protobuf:"bytes,40,opt,name=pending,proto3" json:"pending,omitempty"`
-	// The nanoseconds since the key was accepted.
+	// No longer set.
 	KeyAge int64 `protobuf:"varint,41,opt,name=key_age,json=keyAge,proto3" json:"key_age,omitempty"`
-	// The entity's lanes that have carried an event in this many nanoseconds are all still stored.
+	// No longer set.
 	LanesKeptFor int64 `protobuf:"varint,42,opt,name=lanes_kept_for,json=lanesKeptFor,proto3" json:"lanes_kept_for,omitempty"`
 	// If a handler blocks the entity: the type of its message, and for how many nanoseconds it has run.
 	HungOn        string `protobuf:"bytes,43,opt,name=hung_on,json=hungOn,proto3" json:"hung_on,omitempty"`
