@@ -154,11 +154,11 @@ linters:
           deny: [{pkg: github.com/asynkron/protoactor-go, desc: only actors}]
         kafka-in-its-connector:
           list-mode: lax
-          files: [$all, "!$test", "!**/connectors/kafka/*.go", "!**/examples/checkout/*.go", "!**/test/**"]
+          files: [$all, "!$test", "!**/connectors/kafka/*.go", "!**/test/**"]
           deny: [{pkg: github.com/twmb/franz-go, desc: only connectors/kafka}]
         postgres-in-its-connector:
           list-mode: lax
-          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/internal/tools/mirror/*.go", "!**/examples/checkout/*.go", "!**/test/**"]
+          files: [$all, "!$test", "!**/connectors/postgres/*.go", "!**/internal/tools/mirror/*.go", "!**/test/**"]
           deny: [{pkg: github.com/jackc/pgx, desc: only connectors/postgres and internal/tools/mirror}]
         aws-in-awsauth:
           list-mode: lax
@@ -234,7 +234,7 @@ linters:
       # The test kit sleeps in virtual time.
       - {path: '^(actors/entitytest|cmd/node/testruntime)/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.
-      - {path: '^(examples/(piggybank|shop|billing|guides|sagas|trip)|test/conformance)/', linters: [gochecknoglobals]}
+      - {path: '^(examples/(piggybank|shop|billing|guides|sagas)|test/conformance)/', linters: [gochecknoglobals]}
       # internal/base/entityext reaches these embedded fields through a generic function.
       - {path: '^actors/entity/', linters: [unused], text: '(kind|handler|registry|context)Part is unused'}
       # Examples print: their output is what is compared.

@@ -3,6 +3,8 @@
 //
 //	go run ./examples/shop dev --pay-within 10s
 //	go run ./examples/shop/customer
+//
+// The shop remains because programs may import its kinds. For an order of your own, follow examples/sagas.
 package main
 
 import (

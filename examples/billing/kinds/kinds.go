@@ -33,8 +33,8 @@ const (
 // they use.
 var (
 	DefinePlan  = entity.NewCommand[*v1.DefinePlan, *v1.Plan](Plans)
-	quoteWanted = entity.NewEvent[*v1.QuoteWanted](Plans)
-	quote       = entity.NewEvent[*v1.Quote](Subscriptions)
+	quoteWanted = entity.NewCommand[*v1.QuoteWanted, *v1.Quote](Plans)
+	quotes      = entity.NewRequester(Subscriptions, quoteWanted)
 	Subscribe   = entity.NewCommand[*v1.Subscribe, *v1.Subscription](Subscriptions)
 	Unsubscribe = entity.NewCommand[*v1.Unsubscribe, *v1.Subscription](Subscriptions)
 	Use         = entity.NewCommand[*v1.Use, *v1.Done](Subscriptions)
@@ -59,10 +59,12 @@ func plan() entity.Definer {
 		s.MonthlyMinor, s.UnitMinor, s.Currency = p.MonthlyMinor, p.UnitMinor, p.Currency
 		return s, nil
 	})
-	quoteWanted.On(k, func(c *entity.Context, s *v1.Plan, _ *v1.QuoteWanted) error {
-		quote.Emit(c, c.Source().ID, &v1.Quote{Plan: s})
-		return nil
-	})
+	quoteWanted.Handle(k, func(c *entity.Context, s *v1.Plan, _ *v1.QuoteWanted) (*v1.Quote, error) {
+		if s.Currency == "" {
+			return nil, c.Reject(entity.NotFound, "NO_SUCH_PLAN", "this plan is not defined")
+		}
+		return &v1.Quote{Plan: s}, nil
+	}, entity.RequestedBy("subscription"))
 	return k
 }
 

@@ -28,10 +28,10 @@ func (o Options) subscription() entity.Definer {
 		if cmd.PlanId == "" || len(cmd.PlanId) > 100 {
 			return nil, c.Invalid("plan_id", "must have 1 to 100 bytes")
 		}
-		quoteWanted.Emit(c, cmd.PlanId, &v1.QuoteWanted{})
+		quotes.Emit(c, cmd.PlanId, &v1.QuoteWanted{})
 		return nil, c.ReplyLater(time.Minute)
 	})
-	quote.On(k, o.quoted)
+	quotes.OnAnswer(k, o.quoted)
 	Unsubscribe.Handle(k, func(c *entity.Context, s *v1.Subscription, _ *v1.Unsubscribe) (*v1.Subscription, error) {
 		err := running(c, s) // if this rejects the command, the changes that follow are discarded
 		end(c, s)
@@ -79,16 +79,19 @@ func (o Options) subscription() entity.Definer {
 	return k
 }
 
-// quoted handles the plan's Quote event, and completes the deferred reply to Subscribe.
-func (o Options) quoted(c *entity.Context, s *v1.Subscription, q *v1.Quote) error {
+// quoted handles the plan's answer, and completes the deferred reply to Subscribe.
+func (o Options) quoted(c *entity.Context, s *v1.Subscription, a entity.Answer[*v1.QuoteWanted, *v1.Quote]) error {
 	switch p := Subscribe.Pending(c); {
 	case p == nil: // the reply has already timed out
 	case s.Status != v1.Status_NONE:
 		p.RejectWith(entity.Details{"plan": s.PlanId}, entity.AlreadyExists, "SUBSCRIBED", "%s has subscribed before", c.ID())
-	case q.Plan.GetCurrency() == "":
+	case a.Declined != nil:
 		p.Reject(entity.NotFound, "NO_SUCH_PLAN", "there is no plan %s", p.Command().PlanId)
 	default:
-		s.Status, s.Plan, s.PlanId, s.Card = v1.Status_ACTIVE, q.Plan, p.Command().PlanId, p.Command().Card
+		s.Status = v1.Status_ACTIVE
+		s.Plan = a.Reply.Plan
+		s.PlanId = p.Command().PlanId
+		s.Card = p.Command().Card
 		renew := entity.Timer{Months: 1, CatchUp: entity.CatchUpAll, Command: &v1.Renew{}}
 		if o.Month > 0 {
 			renew.Months, renew.At, renew.Every = 0, c.Time().Add(o.Month), o.Month

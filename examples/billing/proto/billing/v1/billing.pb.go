@@ -255,7 +255,7 @@ func (*QuoteWanted) Descriptor() ([]byte, []int) {
 	return file_billing_v1_billing_proto_rawDescGZIP(), []int{3}
 }
 
-// Quote is the answer. Its plan is empty if none is defined.
+// Quote is the reply to QuoteWanted.
 type Quote struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Plan          *Plan                  `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
