@@ -1,4 +1,5 @@
-# Run "make help" for the list of targets. It prints each "##@" heading, and each target that has a "##" comment.
+# "make help" lists the everyday targets, and then every other target that has a "##" comment, under its "##@" heading.
+everyday := build demo test test-full fmt lint generate reference pages docs ci clean
 
 SHELL       := bash
 .SHELLFLAGS := -euo pipefail -c
@@ -57,7 +58,18 @@ build: ## Build the static binary dist/writ, also under its former name dist/nod
 
 .PHONY: help
 help: ## Show this list
-	@awk -F ':.*## ' '/^##@ / { printf "%s%s:\n", gap, substr($$0, 5); gap = "\n" } /^[a-z-]+:.*## / { printf "  %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' -v everyday='$(everyday)' ' \
+	  /^##@ / { others = others "\n" substr($$0, 5) ":\n" } \
+	  /^[a-z-]+:.*## / { \
+	    line[$$1] = sprintf("  %-15s %s\n", $$1, $$2); \
+	    if (!index(" " everyday " ", " " $$1 " ")) others = others line[$$1]; \
+	  } \
+	  END { \
+	    print "Everyday targets:"; \
+	    count = split(everyday, names, " "); \
+	    for (i = 1; i <= count; i++) printf "%s", line[names[i]]; \
+	    printf "%s", others; \
+	  }' $(MAKEFILE_LIST)
 
 # The tools are pinned, in ./bin. A tool is installed if it is missing or of another version.
 
@@ -237,7 +249,7 @@ console: ## The console, and the site of "make docs", in chromium; CONSOLE_PICTU
 	WRIT_NODE='$(CURDIR)/dist/consolenode' go test -C test/console -v -vet=off -count=1 -timeout=15m . | grep -a --line-buffered -vE '^=== '
 
 .PHONY: pages
-pages: build ## Type every command of README.md and docs as it stands there, PAGE=upgrade for one page
+pages: build ## Run the manual's commands and check its links; PAGE=upgrade for one page
 	@go mod download # the readers' machines have no network
 	WRIT_NODE='$(CURDIR)/dist/writ' go test -v -vet=off -count=1 -parallel=8 -timeout=20m -run '$(if $(PAGE),^TestPages$$/^$(PAGE)$$)' ./test/pages | grep -a --line-buffered -vE '^=== '
 
