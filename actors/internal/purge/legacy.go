@@ -22,7 +22,7 @@ import (
 // version 0.3.0, which behaves in the same way, and a rollback could not undo a deletion.
 func (t *term) keepsDueTimes() bool { return t.cfg.Format() < format.LastUse }
 
-// The rest of this file removes the lanes of purged entities as formats 4 and 5 require (decision 0036). In later
+// The rest of this file removes the lanes of purged entities as formats 4 and 5 require (see purge.pml). In later
 // formats, it only finishes the lanes that were queued or closed before the format was raised.
 
 // closings is the part of a pass that closes lanes.

@@ -4,7 +4,7 @@
 // Each step records the outcomes of the entities in progress, and stores the ids of the next entities with
 // the issued_at of their commands. A command is sent only after its entity's id has been stored. A new leader
 // therefore repeats exactly the commands that may have been sent, and the entities deduplicate them by their
-// idempotency keys. Decisions 0048 and 0063 have the reasons.
+// idempotency keys. Decision 0048 has the reasons.
 package jobs
 
 import (

@@ -31,7 +31,7 @@ func (sm *Machine) knownStep(step recordv1.Purge_Step) recordv1.Purge_Step {
 	return step
 }
 
-// closingStep applies one of the steps in which formats 4 and 5 remove a lane of a purged entity (decision 0036).
+// closingStep applies one of the steps in which formats 4 and 5 remove a lane of a purged entity (see purge.pml).
 func (sm *Machine) closingStep(lane string, r *logentry.Purge) error {
 	switch r.Step { //nolint:exhaustive // purge applies the other steps
 	case recordv1.Purge_QUEUE_LANE:
