@@ -343,6 +343,7 @@ func (l *link) connect(ctx context.Context) (*bufio.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+	conn = resumingConn{conn}
 	l.conn = conn
 	if l.url.Scheme == "https" {
 		config := cmp.Or(w.cfg.TLS, &tls.Config{MinVersion: tls.VersionTLS12}).Clone()

@@ -3,6 +3,7 @@ package worker
 import (
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"writ/internal/base/workerproto"
@@ -12,10 +13,11 @@ import (
 func (w *worker) runFrame(in *workerproto.Frame) ([]byte, error) {
 	answered := make(chan struct{})
 	defer close(answered)
-	watchdog := time.AfterFunc(workerproto.AnswerTimeout, func() { w.reportStuck(answered) })
+	var ticks atomic.Int64
+	watchdog := time.AfterFunc(superviseInterval, func() { w.watch(&ticks, answered) })
 	defer watchdog.Stop()
 	run := func(task *workerproto.Task, out *workerproto.Frame) []workerproto.Result {
-		results := runTask(w.registry, in, task, out, func() { watchdog.Reset(workerproto.AnswerTimeout) })
+		results := runTask(w.registry, in, task, out, func() { ticks.Store(0) })
 		if failure := results[len(results)-1].Error; failure != nil {
 			w.cfg.Logger.Error("a handler failed", slog.String("kind", task.Kind), slog.String("id", task.ID), slog.String("error", *failure))
 		}
@@ -60,14 +62,24 @@ func newResults(tasks int) *workerproto.Frame {
 // callGrace is how long a node waits for a late worker whose sink functions are running.
 const callGrace = 2 * workerproto.SilenceTimeout
 
-// reportStuck ends the worker because a handler is late. While sink functions run, it first gives the handler as much time
-// to answer as the node does.
-func (w *worker) reportStuck(answered <-chan struct{}) {
-	for end := time.Now().Add(callGrace); w.running.Load() > 0 && time.Now().Before(end); {
+// handlerLimit returns for how long a handler may run, which is as long as the node waits for it.
+func (w *worker) handlerLimit() time.Duration {
+	if w.running.Load() > 0 {
+		return workerproto.AnswerTimeout + callGrace
+	}
+	return workerproto.AnswerTimeout
+}
+
+// watch ends the worker if a handler exceeds its limit before the frame is answered. It counts the ticks since the
+// handler began instead of reading the clock, so that a pause of the process adds only one.
+func (w *worker) watch(ticks *atomic.Int64, answered <-chan struct{}) {
+	ticks.Add(1)
+	for time.Duration(ticks.Load())*superviseInterval < w.handlerLimit() {
 		select {
 		case <-answered:
 			return
 		case <-time.After(superviseInterval):
+			ticks.Add(1)
 		}
 	}
 	select {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -68,5 +69,20 @@ func TestTheManifestDoesNotDependOnTheOrderOfKinds(t *testing.T) {
 	other, _ := App{Name: "app", Kinds: []entity.Definer{b, a}, EmitsTo: []string{"y", "x"}}.Manifest()
 	if err != nil || !bytes.Equal(one, other) {
 		t.Errorf("error %v, manifests\n%s\n%s", err, one, other)
+	}
+}
+
+func TestAHandlerThatHangsEndsTheWorker(t *testing.T) {
+	for functions, limit := range []time.Duration{workerproto.AnswerTimeout, workerproto.AnswerTimeout + callGrace} {
+		synctest.Test(t, func(t *testing.T) {
+			w := &worker{stuck: make(chan struct{}, 1)}
+			w.running.Store(int64(functions))
+			began := time.Now()
+			time.AfterFunc(superviseInterval, func() { w.watch(new(atomic.Int64), nil) })
+			<-w.stuck
+			if took := time.Since(began); took != limit {
+				t.Errorf("with %d functions, the worker ended after %v, want %v", functions, took, limit)
+			}
+		})
 	}
 }

@@ -34,7 +34,6 @@ func TestWorkers(t *testing.T) {
 		for name in order vendor worker; do sed 's|./writ/index.js|writ|; s|\.js"|.mjs"|' $name.ts >$name.mts; done
 		./python budget_test.py
 		node budget_test.mjs
-		./python watchdog_test.py
 		./python offline_test.py
 		./python kits_test.py
 		node kits_test.mjs
@@ -62,6 +61,12 @@ func TestWorkers(t *testing.T) {
 	for language, run := range map[string][2]string{"python": {filepath.Join(dir, "python"), ".py"}, "typescript": {"node", ".mjs"}} {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
+			t.Run("watchdog", func(t *testing.T) {
+				t.Parallel() // it waits most of the time
+				if out, err := exec.CommandContext(t.Context(), run[0], filepath.Join(dir, "watchdog_test"+run[1])).CombinedOutput(); err != nil {
+					t.Errorf("%v\n%s", err, out)
+				}
+			})
 			t.Run("codec", func(t *testing.T) { compareCodec(t, run[0], filepath.Join(dir, "codec"+run[1])) })
 			t.Run("secure", func(t *testing.T) { secureWorker(t, run[0], filepath.Join(dir, "meter"+run[1])) })
 			t.Run("orders", func(t *testing.T) { placeOrders(t, run[0], dir, language) })

@@ -29,9 +29,6 @@ class Notice(threading.Event):
         super().__init__()
         self._wakers: list[Callable[[], object]] = []
 
-    def __reduce__(self) -> tuple[type["Notice"], tuple[()]]:
-        return Notice, ()  # a call may be passed to another process, where no notice arrives
-
     def set(self) -> None:
         """Gives the notice. A test may call this."""
         super().set()
@@ -57,6 +54,8 @@ class Notice(threading.Event):
 class SinkCall:
     """One attempt to send a request to a sink function."""
 
+    __slots__ = ("_unwanted", "__dict__", "__weakref__")  # the notice stays out of vars(call), which programs log
+
     key: str
     """The same in every attempt, also after a restore. Pass it to the external system as the idempotency key."""
     tenant: str = "default"
@@ -74,13 +73,20 @@ class SinkCall:
     deadline: datetime | None = None
     """The request's deadline. A call in doubt is repeated after it too."""
 
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "_unwanted", Notice())
+
+    def __reduce__(self) -> tuple[type["SinkCall"], tuple[object, ...]]:
+        """Lets a call be passed to another process, where no notice arrives."""
+        return type(self), tuple(getattr(self, field.name) for field in dataclasses.fields(self))
+
     @property
     def unwanted(self) -> Notice:
         """Is set when nobody wants the result: the saga has given the call up, or the connection to the node is gone.
 
         Nothing is interrupted. The function may stop by raising an exception, which leaves the outcome unknown.
         """
-        notice: Notice = vars(self).setdefault("_unwanted", Notice())
+        notice: Notice = getattr(self, "_unwanted")
         return notice
 
 
@@ -98,7 +104,7 @@ class Function:
         deadline = wire.moment(raw["deadline"]) if "deadline" in raw else None
         call = SinkCall(raw["key"], raw["tenant"], source, raw["id"], in_doubt, timeout, trace, attempt, deadline)
         if "unwanted" in raw:
-            vars(call)["_unwanted"] = raw["unwanted"]
+            object.__setattr__(call, "_unwanted", raw["unwanted"])
         try:
             with watch_redirects() as redirected:
                 reply = self.function(call, unmarshal(self.request, raw["message"].get("data", b"")))

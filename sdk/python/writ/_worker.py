@@ -1,6 +1,5 @@
 """Runs the tasks of all nodes one at a time, and watches over the handlers."""
 
-import faulthandler
 import hashlib
 import os
 import signal
@@ -16,6 +15,7 @@ from urllib.parse import quote, urlencode
 
 from . import _protocol as wire
 from ._connections import Connections
+from ._exittimer import ExitTimer
 from ._functions import Notice
 from ._link import Frame, Link, encode_frame, encode_results
 from ._retry import Cluster, log
@@ -24,6 +24,8 @@ from ._retry import Cluster, log
 _STUCK = 5.0
 # If it still runs this much later, because it blocks or has caught the exception, the process ends.
 _INTERRUPT_TIME = 1.0
+# While sink functions run, a node waits this much longer for a late handler, and so does the worker.
+_CALL_GRACE = 30.0
 _TICK = 0.1
 # After this many seconds, a frame's remaining tasks are left to the node, so that its answer is not late.
 _FRAME_TIME = 0.5
@@ -37,16 +39,18 @@ class HandlerTimeout(BaseException):
 
 
 class _Watchdog:
-    """Ends the process if a handler keeps the interpreter lock. No thread can act then, but faulthandler's timer can.
+    """Ends the process if a handler keeps the interpreter lock. No thread can act then, but an ExitTimer can.
 
-    Setting that timer starts a thread, so handlers in quick succession share one setting.
+    Setting that timer wakes another process, so handlers in quick succession share one setting.
     """
 
     def __init__(self) -> None:
         self.enabled = False  # set only if the worker owns its process
+        self.timer = ExitTimer()
         self._lock = threading.Lock()
         self._set_at: float | None = None
         self._functions: dict[int, float] = {}  # by thread, the time at which each running function times out
+        self._patient_until = 0.0  # the latest of those times when the timer was set
 
     def arm(self) -> None:
         """Is called before each handler."""
@@ -61,26 +65,30 @@ class _Watchdog:
             if unless():
                 self._set_at = set_at
             elif set_at is not None:
-                faulthandler.cancel_dump_traceback_later()
+                self.timer.cancel()
 
     @contextmanager
     def function(self, timeout: float) -> Iterator[None]:
         """Surrounds a sink function. Until its timeout, it may be the one that keeps the lock."""
         with self._lock:
-            self._functions[threading.get_ident()] = time.monotonic() + timeout
-            if self._set_at is not None:
-                faulthandler.cancel_dump_traceback_later()
-                self._set_at = None
+            end = self._functions[threading.get_ident()] = time.monotonic() + timeout
+            if self._set_at is not None and end > self._patient_until + _TICK:
+                self._set()
         try:
             yield
         finally:
             with self._lock:
                 del self._functions[threading.get_ident()]
 
+    def grace(self) -> float:
+        """Returns how much longer a late handler may take, because an exit would repeat the running calls."""
+        return _CALL_GRACE if self._functions else 0
+
     def _set(self) -> None:
         now = time.monotonic()
-        patience = max(0, max(self._functions.values(), default=now) - now)
-        faulthandler.dump_traceback_later(patience + _STUCK + 2 * _INTERRUPT_TIME, exit=True)
+        self._patient_until = max([now, *self._functions.values()])
+        patience = max(self._patient_until - now, self.grace())
+        self.timer.set(patience + _STUCK + 2 * _INTERRUPT_TIME)
         self._set_at = now
 
 
@@ -130,6 +138,7 @@ class Worker:
     def _run(self) -> None:
         _on_stop_signals(lambda *_: setattr(self, "_stopping", True))
         watchdog = self._watchdog
+        watchdog.timer.open()
         watchdog.enabled = not _debugger_attached()
         supervisor = self._start()
         while supervisor.is_alive():
@@ -140,6 +149,7 @@ class Worker:
             supervisor.join(_TICK)
         watchdog.enabled = False
         watchdog.disarm(unless=lambda: False)
+        watchdog.timer.close()
 
     def _start(self) -> threading.Thread:
         probe = _serve_readiness(self, address) if (address := os.environ.get("WRIT_READY_ADDR")) else None
@@ -166,9 +176,11 @@ class Worker:
             seen, ticks = self._steps, ticks + 1 if thread and seen == self._steps else 0
             if thread and ticks >= stuck and _in_debugger(thread):
                 self._debugged, ticks = True, 0
+            elif thread != self._handler_thread or seen != self._steps:
+                ticks = 0  # the handler has just returned, and an interruption would break its connection
             elif thread and ticks == stuck:
                 _interrupt(thread)
-            elif thread and ticks >= lost:
+            elif thread and ticks >= lost + self._watchdog.grace() / _TICK:
                 _exit(thread)
             time.sleep(_TICK)
         for connections in self._connections:

@@ -4,7 +4,7 @@ import { refusalOf } from "./context.js";
 import { Address, EMPTY, RawCall, Result } from "./protocol.js";
 import type { Message } from "./schema.js";
 
-// A node keeps far less of a reply, and a frame could not hold one of any size.
+// A node keeps no more of a reply, and a frame could not hold one of any size.
 const MAX_REPLY = 1 << 20;
 const MAX_TIMER_MS = 2 ** 31 - 1;
 

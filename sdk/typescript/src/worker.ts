@@ -5,7 +5,7 @@ import type { RunCall } from "./functions.js";
 import { Frame, Link, encodeFrame, encodeResults } from "./link.js";
 import { loadPromiseHooks } from "./mistakes.js";
 import { Server, load, process, sleep } from "./node.js";
-import { Host, Result, Task } from "./protocol.js";
+import { Host, RawCall, Result, Task } from "./protocol.js";
 
 /** How a worker reaches the cluster. */
 export interface WorkerOptions {
@@ -31,13 +31,17 @@ const EXIT_MS = 10_000;
 const ANSWER_MS = 5000;
 // After that, the watchdog waits this long for an interruption, which cannot end a blocking call such as execSync.
 const INTERRUPT_MS = 1000;
-// Beside a sink function that has run for this long, a handler is interrupted instead of ending the process.
+// While sink functions run, a node waits this much longer for a late handler, and so does the watchdog.
+const CALL_GRACE_MS = 30_000;
+// Beside a long call, a handler is interrupted instead of ending the process. A call is long once it has run for this
+// time, and from its start if its timeout is above the default.
 const LONG_CALL_MS = 1000;
+const DEFAULT_TIMEOUT_MS = 30_000;
 
 // The slots that the watchdog's thread shares with the handlers' thread. LIMIT_MS is 0 while no handler runs.
 const STEPS = 0, LIMIT_MS = 1, DEBUGGING = 2;
 
-// The watchdog ends the process if a handler exceeds its limit.
+// The watchdog ends the process if a handler exceeds its limit. It counts ticks, so a pause of the process adds only one.
 const WATCHDOG = `Promise.all([import("node:worker_threads"), import("node:fs")]).then(([{ workerData }, fs]) => {
   let seen = 0, ms = 0;
   setInterval(() => {
@@ -57,7 +61,7 @@ export class Worker {
   private finished?: Promise<void>; // undefined if the process was started only for its manifest
   private readonly progress = new Int32Array(new SharedArrayBuffer(12));
   private limit?: Host["limit"];
-  private readonly calls = new Set<{ began: number }>(); // the running sink functions, oldest first
+  private readonly calls = new Set<{ longFrom: number }>(); // the running sink functions
 
   private constructor(private readonly runTask: RunTask) {}
 
@@ -75,7 +79,7 @@ export class Worker {
     const connect = (manifest: string) => {
       const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1", types: "1" });
       if (strict) query.set("strict", "1");
-      return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), (call) => worker.track(() => runCall(call)));
+      return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), (call) => worker.track(call, runCall));
     };
     await loadPromiseHooks();
     worker.limit = await load("vm").then((vm) => {
@@ -128,10 +132,15 @@ export class Worker {
     await watchdog.terminate();
   }
 
-  private async track(run: () => Promise<Result>): Promise<Result> {
-    const call = { began: performance.now() };
-    this.calls.add(call);
-    return run().finally(() => this.calls.delete(call));
+  private async track(call: RawCall, run: RunCall): Promise<Result> {
+    const running = { longFrom: call.timeout / 1000 > DEFAULT_TIMEOUT_MS ? 0 : performance.now() + LONG_CALL_MS };
+    this.calls.add(running);
+    return run(call).finally(() => this.calls.delete(running));
+  }
+
+  private runsLongCall(): boolean {
+    const now = performance.now();
+    return [...this.calls].some(({ longFrom }) => longFrom <= now);
   }
 
   /**
@@ -139,12 +148,13 @@ export class Worker {
    * call. Under a debugger suspects are not announced, because the node would take a breakpoint for an endless loop.
    */
   private async work({ tasks = [], may_skip: maySkip, announce }: Frame, link: Link): Promise<Uint8Array> {
-    const debugging = Atomics.load(this.progress, DEBUGGING), suspect = announce && !debugging, [oldest] = this.calls;
-    const limit = suspect || (!debugging && oldest && performance.now() - oldest.began > LONG_CALL_MS) ? this.limit : undefined;
+    const debugging = Atomics.load(this.progress, DEBUGGING), suspect = announce && !debugging;
+    const limit = suspect || (!debugging && this.runsLongCall()) ? this.limit : undefined;
     if (suspect) await new Promise<void>((flushed) => link.send(encodeFrame({ type: "started" }), flushed));
     const began = performance.now(), end = began + FRAME_MS;
     const beginStep = () => void Atomics.add(this.progress, STEPS, 1), checks: Promise<void>[] = [];
-    Atomics.store(this.progress, LIMIT_MS, ANSWER_MS + (limit ? INTERRUPT_MS : 0));
+    const grace = this.calls.size > 0 ? CALL_GRACE_MS : 0;
+    Atomics.store(this.progress, LIMIT_MS, ANSWER_MS + (limit ? INTERRUPT_MS : 0) + grace);
     try {
       const results = tasks.map((task, i) => (maySkip && i > 0 && performance.now() > end ? [] : this.runTask(task, { beginStep, limit, checks })));
       const took = performance.now() - began, encode = () => encodeResults(results, maySkip, took);

@@ -1,13 +1,9 @@
 """Tests that need no node: the test kit, and the asyncio client's HTTP reader on damaged responses."""
 
 import asyncio
-import os
+import pickle
 import random
-import signal
 import socket
-import subprocess
-import sys
-import time
 import unittest
 from datetime import timedelta
 
@@ -100,40 +96,12 @@ class ReaderTest(unittest.IsolatedAsyncioTestCase):
                 await self.exchange(damaged)
 
 
-class WatchdogTest(unittest.TestCase):
-    """The worker has a watchdog of half a second. After a line of input, a handler holds the interpreter lock."""
-
-    WORKER = """if True:
-        import ctypes, sys, threading, conformance
-        from writ import _worker
-        _worker._STUCK, _worker._INTERRUPT_TIME = 0.3, 0.1
-        start = _worker.Worker._start
-
-        def hang(worker):
-            print("started", flush=True)
-            input()
-            print("alive", flush=True)
-            worker._run_task = lambda *_: (worker._begin_step(), ctypes.PyDLL(None).sleep(600))
-            worker._work(None, {"tasks": [{}]})
-
-        _worker.Worker._start = lambda w: (start(w), threading.Thread(target=hang, args=(w,)).start())[0]
-        conformance.app.run()
-    """
-
-    def test_ends_a_handler_but_not_a_pause(self):
-        with socket.create_server(("127.0.0.1", 0)) as node:
-            path = os.pathsep.join(sys.path)
-            env = {**os.environ, "PYTHONPATH": path, "WRIT_URL": f"http://127.0.0.1:{node.getsockname()[1]}"}
-            pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-            with subprocess.Popen([sys.executable, "-c", self.WORKER], env=env, text=True, **pipes) as worker:
-                self.addCleanup(worker.kill)
-                self.assertEqual(worker.stdout.readline(), "started\n")
-                for number in (signal.SIGCONT, signal.SIGSTOP, signal.SIGCONT):
-                    worker.send_signal(number)
-                    time.sleep(0.7)
-                output, errors = worker.communicate("\n")
-        self.assertEqual((output, worker.returncode), ("alive\n", 1), errors)
-        self.assertIn("Timeout", errors)
+class SinkCallTest(unittest.TestCase):
+    def test_the_notice_is_not_part_of_the_data(self):
+        call = writ.SinkCall("key", attempt=2)
+        call.unwanted.set()
+        for copy in (writ.SinkCall(**vars(call)), pickle.loads(pickle.dumps(call))):
+            self.assertEqual((copy, copy.unwanted.is_set(), call.unwanted.is_set()), (call, False, True))
 
 
 unittest.main()
