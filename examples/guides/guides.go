@@ -8,5 +8,5 @@ import "writ/actors/entity"
 
 // Kinds returns the kinds that can run both in nodes and in a worker.
 func Kinds() []entity.Definer {
-	return []entity.Definer{carts(), members(), orders(), plans(), subscriptions(), tills(), deliveries()}
+	return []entity.Definer{carts(), members(), orders(), plans(), subscriptions(), tills(), deliveries(), catalogs()}
 }

@@ -183,3 +183,19 @@ func TestCartSurvivesItsLeader(t *testing.T) {
 	cluster.Audit()
 	// [END nodes]
 }
+
+func TestCatalogOutlastsTheHopLimit(t *testing.T) {
+	entitytest.Run(t, Kinds, func(t *testing.T, w *entitytest.World) {
+		entitytest.Serve(w, Renderer, func(request *v1.Render) (*v1.Rendered, int) {
+			if request.Page == 13 {
+				return nil, http.StatusUnprocessableEntity
+			}
+			return &v1.Rendered{}, http.StatusOK
+		})
+		begun := entitytest.Call(t, w.Client(), Publish, "spring", &v1.Publish{Pages: 700})
+		entitytest.Equal(t, begun, &v1.Catalog{Pages: 700, Sent: 20})
+		w.Quiesce()
+		want := &v1.Catalog{Pages: 700, Sent: 700, Answered: 700, Declined: 1}
+		entitytest.Equal(t, entitytest.Get(t, w.Client(), Catalogs, "spring"), want)
+	})
+}

@@ -11,9 +11,10 @@ import (
 
 const (
 	root = "../.."
-	// guidesCode and sagasCode are the pages whose commands run the code of the guides.
+	// guidesCode, sagasCode and agentCode are the pages whose commands run the code of the guides.
 	guidesCode = "examples/guides/README.md"
 	sagasCode  = "examples/sagas/README.md"
+	agentCode  = "examples/agent/README.md"
 )
 
 var (
@@ -60,7 +61,7 @@ func TestPagesNameTestsThatExist(t *testing.T) {
 // walkPages shows the pages at the root and in docs, by their paths from the root.
 func walkPages(t *testing.T, show func(path, text string)) {
 	t.Helper()
-	for _, page := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", guidesCode, sagasCode, "test/README.md"} {
+	for _, page := range []string{"README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", guidesCode, sagasCode, agentCode, "test/README.md"} {
 		text, err := os.ReadFile(filepath.Join(root, page))
 		if err != nil {
 			t.Fatal(err)

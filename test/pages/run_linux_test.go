@@ -134,7 +134,7 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		if !r.machines[r.first].do(`unset GOBIN; mkdir -p "$(go env GOPATH)/bin"; mount -t tmpfs bin "$(go env GOPATH)/bin"`) {
 			t.Fatalf("a directory for binaries: %s", r.machines[r.first].read("log"))
 		}
-	case r.page == guidesCode, r.page == sagasCode: // they start their own cluster
+	case r.page == guidesCode, r.page == sagasCode, r.page == agentCode: // they start their own cluster
 		r.clone(t, place{alone: true, path: "/pages"})
 	default:
 		r.clone(t, place{alone: true, path: "/pages"})

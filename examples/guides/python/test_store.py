@@ -11,6 +11,7 @@ from writ.testing import Runtime
 
 # [END unit]
 from carts import Add, CheckOut, Join, add, check_out, join, members
+from catalogs import Publish, Rendered, catalogs, publish, renderer
 from deliveries import Delivery, Status, arrange
 from orders import Cancel, Pay, Payment, Place, Receipt, cancel, orders, pay, payments, place
 from store import app
@@ -91,3 +92,10 @@ class StoreTest(unittest.TestCase):
         fee = Decimal("4.90")
         with Runtime(app) as runtime:
             self.assertEqual(runtime.call(arrange, "d1", Delivery(fee)), Delivery(fee, None, Status.OPEN))
+
+    def test_catalog_outlasts_the_hop_limit(self) -> None:
+        with Runtime(app) as runtime:
+            runtime.answer(renderer, lambda _: Rendered())
+            self.assertEqual(runtime.call(publish, "spring", Publish(700)).sent, 20)
+            runtime.quiesce()
+            self.assertEqual(runtime.get(catalogs, "spring").answered, 700)

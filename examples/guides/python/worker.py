@@ -2,6 +2,7 @@
 # flake8: noqa
 
 import carts
+import catalogs
 import deliveries
 import subscriptions
 import tills

@@ -1,5 +1,6 @@
 /** Tests the guides' kinds in virtual time. */
 import { add, checkOut, join, members } from "./carts.js";
+import { catalogs, publish, renderer } from "./catalogs.js";
 import { arrange } from "./deliveries.js";
 import { cancel, orders, pay, payments, place } from "./orders.js";
 import { app } from "./store.js";
@@ -99,6 +100,18 @@ test("a delivery has defaults", async () => {
   try {
     const { fee, status } = await runtime.call(arrange, "d1", { fee: "4.90" });
     assert.deepEqual([fee, status], ["4.90", "open"]);
+  } finally {
+    await runtime.close();
+  }
+});
+
+test("a catalog outlasts the hop limit", async () => {
+  const runtime = await Runtime.start(app);
+  try {
+    await runtime.answer(renderer, () => ({}));
+    assert.equal((await runtime.call(publish, "spring", { pages: 700 })).sent, 20);
+    await runtime.quiesce();
+    assert.equal((await runtime.get(catalogs, "spring")).answered, 700);
   } finally {
     await runtime.close();
   }

@@ -1,5 +1,6 @@
 /** Runs the handlers and the sink function for a cluster. */
 import "./carts.js";
+import "./catalogs.js";
 import "./deliveries.js";
 import "./subscriptions.js";
 import "./tills.js";
