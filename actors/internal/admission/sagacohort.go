@@ -2,6 +2,7 @@ package admission
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -18,6 +19,8 @@ const (
 	// A queue's waits fade within about fadeTime, or fadeCount answers.
 	fadeTime  = 500 * time.Millisecond
 	fadeCount = 256
+	// steadyTime is the time over which they are averaged while sagas are held back.
+	steadyTime = 5 * time.Second
 	// maxForecast limits how many times longer than the latest answers a saga is expected to wait. A refusal thus needs
 	// queues that are long already.
 	maxForecast = 4
@@ -55,11 +58,10 @@ type sagaQueue struct {
 	// renewed is as in SagaAnswer.
 	renewed time.Duration
 
-	// These are fading sums over the answers.
-	answers, ahead, waited float64
-	shortest               time.Duration // what a request takes without any queue
-	latest                 time.Time
-	took                   time.Duration // from the latest answer's request to that answer
+	recent, steady waits
+	shortest       time.Duration // what a request takes without any queue
+	latest         time.Time
+	took           time.Duration // from the latest answer's request to that answer
 
 	// The queue has recently needed the time busy to serve this many sagas. Both are reset when it runs empty.
 	busy   time.Duration
@@ -67,6 +69,27 @@ type sagaQueue struct {
 	// floor is how many of the sagas that are not past the queue are not due to a lack of its capacity: they were there
 	// when it was last empty, or have piled up while it was stalled. grown is the number of the others at the latest answer.
 	floor, grown int
+}
+
+// waits holds fading sums over the answers from a queue.
+type waits struct{ answers, ahead, waited float64 }
+
+// add records an answer, and keeps the given part of the earlier ones.
+func (w *waits) add(keep float64, ahead int, waited time.Duration) {
+	w.answers = keep*w.answers + 1
+	w.ahead = keep*w.ahead + float64(ahead)
+	w.waited = keep*w.waited + float64(waited)
+}
+
+// mean returns how long the requests have waited.
+func (w *waits) mean() time.Duration { return time.Duration(w.waited / max(1, w.answers)) }
+
+// perSaga returns what each working saga has added to that.
+func (w *waits) perSaga() time.Duration { return time.Duration(w.waited / w.ahead) }
+
+// supported assumes that the wait grows with the number of working sagas, but not far beyond what the answers have shown.
+func (w *waits) supported(working int) time.Duration {
+	return min(time.Duration(working)*w.perSaga(), maxForecast*w.mean())
 }
 
 func (c *cohort) isActive(now time.Time) bool { return c.working > 0 || now.Sub(c.used) < delay.Calm }
@@ -98,7 +121,7 @@ func (c *cohort) succeeded(now time.Time, w *workingSaga, safe bool) {
 			q.share -= q.share / shareSagas
 		}
 		if q.counts(now) {
-			pace += q.waitPerSaga()
+			pace += q.recent.perSaga()
 		}
 	}
 	c.bound.Served(1, pace, 0)
@@ -108,8 +131,12 @@ func (c *cohort) succeeded(now time.Time, w *workingSaga, safe bool) {
 func (c *cohort) expired(now time.Time, w *workingSaga, q *sagaQueue) {
 	q.floor = max(0, q.floor-1) // the backlog has shrunk without being served
 	q.share += (1 - q.share) / shareSagas
-	limit := cmp.Or(q.renewed, w.limit)
-	if w.limit > 0 && q.counts(now) && q.measured() >= limit/10 && q.excess(c.working) >= limit/2 {
+	// The saga may have lost its time in an earlier queue. This one then answers only the lucky sagas, and looks short.
+	overloaded := func(v visit) bool {
+		limit := cmp.Or(v.queue.renewed, w.limit)
+		return v.queue.renewed == q.renewed && v.queue.counts(now) && v.queue.recent.mean() >= limit/10 && v.queue.excess(c.working) >= limit/4
+	}
+	if w.limit > 0 && slices.ContainsFunc(w.visits, overloaded) {
 		c.bound.Missed(now, delay.Work{Owner: deadlineClass(w.limit)})
 	}
 }
@@ -118,7 +145,7 @@ func (c *cohort) expired(now time.Time, w *workingSaga, q *sagaQueue) {
 func (q *sagaQueue) answered(now time.Time, w *workingSaga, requests int, a SagaAnswer) {
 	gap, coming := now.Sub(q.latest), w.cohort.working-q.passed
 	switch {
-	case q.measured() < noQueue:
+	case q.recent.mean() < noQueue:
 		q.busy, q.served = 0, 0
 		q.floor = coming
 	case q.hasStalled(gap, a.Queued):
@@ -135,9 +162,8 @@ func (q *sagaQueue) answered(now time.Time, w *workingSaga, requests int, a Saga
 	q.grown = coming - q.floor
 	q.shortest = min(q.shortest, a.Queued)
 	keep := min(1-1.0/fadeCount, float64(fadeTime)/(float64(fadeTime)+float64(gap)))
-	q.answers = keep*q.answers + 1
-	q.ahead = keep*q.ahead + float64(w.ahead)
-	q.waited = keep*q.waited + float64(a.Queued-q.shortest)
+	q.recent.add(keep, w.ahead, a.Queued-q.shortest)
+	q.steady.add(math.Exp(-float64(gap)/float64(steadyTime)), w.ahead, a.Queued-q.shortest)
 	q.latest = now
 	q.took = now.Sub(w.sent)
 	if w.limit > 0 || a.Renewed > 0 {
@@ -159,16 +185,10 @@ func (q *sagaQueue) hasStalled(gap, queued time.Duration) bool {
 // pace returns the time between two sagas that the queue serves.
 func (q *sagaQueue) pace() time.Duration { return time.Duration(float64(q.busy) / q.served) }
 
-// measured returns how long the latest requests have waited.
-func (q *sagaQueue) measured() time.Duration { return time.Duration(q.waited / max(1, q.answers)) }
-
-// waitPerSaga returns what each working saga has added to that.
-func (q *sagaQueue) waitPerSaga() time.Duration { return time.Duration(q.waited / q.ahead) }
-
 // counts reports whether a new saga will probably wait in the queue. It will not if few sagas come here. Without recent
 // answers, the destination may be down, which is no overload.
 func (q *sagaQueue) counts(now time.Time) bool {
-	return q.share >= commonShare && q.answers > 0 && now.Sub(q.latest) < delay.Calm+min(q.took, delay.MaxRetry)
+	return q.share >= commonShare && q.recent.answers > 0 && now.Sub(q.latest) < delay.Calm+min(q.took, delay.MaxRetry)
 }
 
 // excess returns how long the queue needs for the sagas by which demand has exceeded its capacity, as far as that is known.
@@ -193,17 +213,16 @@ type forecast func(q *sagaQueue, working int) time.Duration
 
 // likelyWait assumes that the wait has grown with the number of working sagas.
 func likelyWait(q *sagaQueue, working int) time.Duration {
-	return time.Duration(working) * q.waitPerSaga()
+	return time.Duration(working) * max(q.recent.perSaga(), q.steady.perSaga())
 }
 
-// supportedWait is the part of likelyWait that is not far beyond what the answers have shown.
-func supportedWait(q *sagaQueue, working int) time.Duration {
-	return min(likelyWait(q, working), maxForecast*q.measured())
-}
+// steadyWait is for an overload that is known. A destination has a queue on each node, and the short ones answer first.
+// By the latest answers alone, a long one would seem to be gone whenever a few sagas are admitted.
+func steadyWait(q *sagaQueue, working int) time.Duration { return q.steady.supported(working) }
 
-// provenWait is the part of supportedWait that is due to a lack of capacity.
+// provenWait is the wait that the latest answers support, and that is due to a lack of capacity.
 func provenWait(q *sagaQueue, working int) time.Duration {
-	return min(supportedWait(q, working), q.excess(working))
+	return min(q.recent.supported(working), q.excess(working))
 }
 
 // estimate predicts the waits of a saga with a time limit.
@@ -213,7 +232,7 @@ func (c *cohort) estimate(now time.Time, limit time.Duration, predict forecast) 
 		if !q.counts(now) {
 			continue
 		}
-		measured := q.measured()
+		measured := q.recent.mean()
 		if measured >= longest {
 			longest, e.slowest = measured, q.kind
 		}

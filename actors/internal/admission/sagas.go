@@ -248,7 +248,7 @@ func (s *Sagas) Admit(now time.Time, saga NewSaga, call *Call) error {
 	}
 	predict := provenWait
 	if c.bound.Restricts(now, work) { // the refusals keep demand down, so they are the proof
-		predict = supportedWait
+		predict = steadyWait
 	}
 	e := c.estimate(now, saga.Limit, predict)
 	if c.bound.AdmitsWait(now, work, e.wait, e.queues, saga.Limit) {
