@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -129,6 +130,7 @@ func (u *users) forcePolicy() {
 
 // dumpDuringCopy blocks a merge as CREATE INDEX does, and then keeps reading all tables as pg_dump does.
 func (u *users) dumpDuringCopy() {
+	u.awaitFresh() // the lock must block the merge, and not a late change
 	process, release := u.hold("LOCK mirror.order IN SHARE MODE")
 	u.db.Query(u.T, "UPDATE mirror._cursors SET cursor = ''")
 	u.awaitComplaint(process)
@@ -149,6 +151,7 @@ func (u *users) lockARow() {
 }
 
 func (u *users) empty() {
+	u.awaitFresh() // a concurrent change can hide a DELETE
 	u.db.Query(u.T, u.oneOf("TRUNCATE mirror.order", "DROP TABLE mirror.order", "DELETE FROM mirror.order",
 		"TRUNCATE mirror.order; INSERT INTO mirror.order (tenant, id, version, currency) VALUES ('default', 'stray', 1, '')"))
 }
@@ -195,7 +198,7 @@ func TestTablesEqualTheExportWhateverUsersDo(t *testing.T) {
 
 func TestOneRunRefusesOtherClustersAndEndsBehindLocks(t *testing.T) {
 	w := newWorld(t, 1, orderKinds)
-	once := []string{"mirror", "--once", "--timeout", "1s", "--url", w.db.URL}
+	once := []string{"mirror", "--once", "--url", w.db.URL}
 	refused := func(flags []string, want string) string {
 		t.Helper()
 		status, _, errs := w.try(flags...)
@@ -209,7 +212,7 @@ func TestOneRunRefusesOtherClustersAndEndsBehindLocks(t *testing.T) {
 
 	w.put("second", &testingv1.Order{})
 	process, release := w.hold("CREATE INDEX ON mirror.order (currency)")
-	refused(once, process)
+	refused(slices.Concat(once, []string{"--timeout", "1s"}), process)
 	release()
 
 	w.cluster = nodetest.Start(t, 1, orderKinds)

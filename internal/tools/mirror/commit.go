@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -88,6 +89,13 @@ func (t *table) commit(ctx context.Context, b batch, states converter) error {
 		}
 		if err := c.finish(ctx, settles); err != nil {
 			return err
+		}
+		// Look again only after writing, so that a user's concurrent DELETE does not pass for the mirror's own work.
+		if settles || len(b.entities) > 0 {
+			var err error
+			if c.now.filled, err = c.isFilled(ctx, tx); err != nil {
+				return err
+			}
 		}
 		return c.storeProgress(ctx, b, missed)
 	})
@@ -242,20 +250,22 @@ func (c *transaction) merge(ctx context.Context) error {
 }
 
 // storeProgress moves the cursor. If "missed" is set, the time of the cursor stays behind.
-func (c *transaction) storeProgress(ctx context.Context, b batch, missed bool) (err error) {
+func (c *transaction) storeProgress(ctx context.Context, b batch, missed bool) error {
 	next := &c.next
-	if next.marks.Filled, err = c.isFilled(ctx, c.tx); err != nil {
-		return err
-	}
 	next.revision++
 	next.cursor = b.cursor
 	next.marks.Revision = next.revision
 	next.marks.Lineage = c.kind.origin.lineage()
+	next.marks.Filled = c.now.filled
 	next.marks.File = c.now.file
 	next.marks.PendingFile = c.now.PendingFile
 	var delay *time.Duration
 	if !b.complete.IsZero() {
 		delay = new(max(0, time.Since(b.complete)))
+	}
+	var unresolved string
+	if delay == nil && len(b.entities) == 0 { // each retry begins with such a batch, which succeeds even behind a lock
+		unresolved = next.failure
 	}
 	next.failure = ""
 	next.lag = delay
@@ -263,9 +273,9 @@ func (c *transaction) storeProgress(ctx context.Context, b batch, missed bool) (
 		next.failure = printable(obstacle.Error())
 		next.lag = nil
 	}
-	_, err = c.tx.Exec(ctx, "UPDATE "+c.db.name("_cursors")+` SET revision = $2, cursor = $3, copying = $4, problems = $5, error = nullif($6, ''),
+	_, err := c.tx.Exec(ctx, "UPDATE "+c.db.name("_cursors")+` SET revision = $2, cursor = $3, copying = $4, problems = $5, error = nullif($6, ''),
 		layout = layout || $7::jsonb, complete_at = coalesce(clock_timestamp() - $8::interval, complete_at),
 		cursor_time = coalesce(CASE WHEN NOT $10 THEN clock_timestamp() - $9::interval END, cursor_time) WHERE kind = $1`,
-		c.kind.name, next.revision, next.cursor, next.copying, next.problems, next.failure, next.marks, next.lag, delay, missed)
+		c.kind.name, next.revision, next.cursor, next.copying, next.problems, cmp.Or(next.failure, unresolved), next.marks, next.lag, delay, missed)
 	return err
 }

@@ -119,8 +119,14 @@ func (t *table) read(ctx context.Context, from queryer, suffix string) (p progre
 // lock locks the cursor until the transaction ends. It fails unless the cursor is the one that t began from.
 func (t *table) lock(ctx context.Context, tx pgx.Tx) (progress, error) {
 	p, err := t.read(ctx, tx, "FOR UPDATE")
-	if errors.Is(err, pgx.ErrNoRows) || (err == nil && (p.revision != t.at.revision || p.cursor != t.at.cursor)) {
+	switch {
+	case errors.Is(err, pgx.ErrNoRows):
+		err = errDamaged
+	case err != nil:
+	case p.revision > t.at.revision:
 		err = errConflict
+	case p.revision < t.at.revision || p.cursor != t.at.cursor: // a failover has lost commits, or a user has cleared the cursor
+		err = errDamaged
 	}
 	return p, err
 }

@@ -111,6 +111,38 @@ func TestTable(t *testing.T) {
 		}
 	}
 
+	t.Run("a cleared cursor is not another mirror's work", func(t *testing.T) {
+		to := opened(t, db, "cleared", "int32 n = 1;")
+		server.Query(t, "UPDATE _cursors SET cursor = '' WHERE kind = 'cleared'")
+		if err := put(t, to); !errors.Is(err, errDamaged) {
+			t.Errorf("got %v", err)
+		}
+	})
+
+	t.Run("a table is emptied during a commit", func(t *testing.T) {
+		to := opened(t, db, "emptied", "int32 n = 1;")
+		must(t, put(t, to, "a", "{}"))
+		// The next commit drops this table after it has inspected its own.
+		server.Query(t, `CREATE TABLE _copy_emptied ();
+			CREATE FUNCTION empty() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN DELETE FROM emptied; END';
+			CREATE EVENT TRIGGER empty ON sql_drop EXECUTE FUNCTION empty()`)
+		defer server.Query(t, "DROP EVENT TRIGGER empty")
+		must(t, put(t, to))
+		if err := put(t, to); !errors.Is(err, errDamaged) {
+			t.Errorf("got %v", err)
+		}
+	})
+
+	t.Run("an error stays until a retry makes progress", func(t *testing.T) {
+		const query = "SELECT error FROM _status WHERE kind = 'retried'"
+		to := opened(t, db, "retried", "int32 n = 1;")
+		db.noteError(t.Context(), "retried", errSilent)
+		must(t, to.commit(t.Context(), batch{cursor: "same"}, converter{}))
+		rows(t, query, errSilent.Error())
+		must(t, put(t, to))
+		rows(t, query, "")
+	})
+
 	t.Run("rows exchange unique values beside one that does not fit", func(t *testing.T) {
 		to := opened(t, db, "swapped", "int32 n = 1;")
 		must(t, put(t, to, "a", `{"n": 1}`, "b", `{"n": 2}`, "c", `{"n": 3}`))
