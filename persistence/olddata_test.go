@@ -247,8 +247,9 @@ func timerAt(tb testing.TB, name string, due int64) *recordv1.Mutation {
 }
 
 // Apply finds everything that it needs in memory, for each kind of record.
-func TestApplyNeverWaitsForTheDisk(t *testing.T) {
-	t.Parallel()
+func TestApplyNeverWaitsForTheDisk(t *testing.T) { virtual.Test(t, testApplyNeverWaitsForTheDisk) }
+
+func testApplyNeverWaitsForTheDisk(t *testing.T) {
 	o := newOrders(t, func(cfg *persistence.Config) { cfg.ExtentBytes = 64 << 10 })
 	with := func(id string, change func(*recordv1.Commit)) *recordv1.Record {
 		r := o.command(id)
@@ -283,6 +284,7 @@ func TestApplyNeverWaitsForTheDisk(t *testing.T) {
 		{"the deletion of an entry", func(id string) *recordv1.Record { return o.entries(id, map[string][]byte{"k": nil}) }},
 	} {
 		o.reopen()
+		synctest.Wait() // the flusher takes the lock too, and its merges read the disk
 		o.volume.onRead.Store(new(func() {
 			if !o.Unlocked() {
 				t.Errorf("%s has read the disk with the lock held", c.what)
@@ -290,6 +292,7 @@ func TestApplyNeverWaitsForTheDisk(t *testing.T) {
 		}))
 		for _, id := range o.ids[20*i:][:20] {
 			o.must(c.record(id))
+			synctest.Wait()
 		}
 		o.volume.onRead.Store(nil)
 		noError(t, o.Close())

@@ -26,7 +26,8 @@ func testLastCopyDoesNotLookEmpty(t *testing.T) {
 	}
 	wait.Until(t, "n1 to name the nodes without data, and those to name their cluster", func() bool {
 		return strings.Contains(c.nodes["n1"].Readiness().Reasons["data"], "without their data: n2, n3") &&
-			strings.HasPrefix(c.nodes["n2"].Readiness().Reasons["formation"], "joining cluster")
+			strings.HasPrefix(c.nodes["n2"].Readiness().Reasons["formation"], "joining cluster") &&
+			strings.HasPrefix(c.nodes["n3"].Readiness().Reasons["formation"], "joining cluster")
 	})
 	for name, n := range c.nodes {
 		for _, reason := range n.Readiness().Reasons {
