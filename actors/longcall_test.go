@@ -20,7 +20,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// slowSink is a world in virtual time whose sink "out" has one slot, and is its own connector.
+// slowSink is a world in virtual time that is the connector of its sink "out".
 type slowSink struct {
 	*world
 	send func(context.Context) connectors.Result
@@ -29,7 +29,10 @@ type slowSink struct {
 	started []string // the ids of the emitters
 }
 
-const slowSinkTimeout = 10 * time.Minute
+const (
+	slowSinkTimeout = 10 * time.Minute
+	slowSinkMemory  = 8 << 20
+)
 
 func (*slowSink) Promise() connectors.Promise {
 	return connectors.Promise{OpenMark: true, KeyWindow: 24 * time.Hour, Timeout: slowSinkTimeout}
@@ -46,15 +49,33 @@ func (w *slowSink) Send(ctx context.Context, events []connectors.Event) []connec
 
 func withSlowSink(t *testing.T, send func(context.Context) connectors.Result, test func(*slowSink)) {
 	t.Helper()
+	withSlots(t, 1, send, test)
+}
+
+// largeTeller sends the text of its command to the sink's key with its own id.
+func largeTeller() entity.Definer {
+	k := entity.NewKind[*num]("large")
+	entity.Handle(k, func(c *entity.Context, _ *num, cmd *text) (*flag, error) {
+		c.Emit(entity.To(outlet.Kind, c.ID()), cmd)
+		return &flag{}, nil
+	})
+	return k
+}
+
+func withSlots(t *testing.T, slots int, send func(context.Context) connectors.Result, test func(*slowSink)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { <-time.After(time.Minute) }) // the actor system's log of dead letters leaves a goroutine for a while
 		w := &slowSink{send: send}
 		var meta atomic.Pointer[nodev1.MetaState]
 		var sinks *sink.Set
 		meta.Store(&nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Max})
-		w.world = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("teller")}, generation: time.Minute, change: func(c *actors.Config) {
+		w.world = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("teller"), largeTeller()}, generation: time.Minute, change: func(c *actors.Config) {
+			c.WorkBytes = func() int64 { return slowSinkMemory }
+			c.Retry = actors.Retry{First: 20 * time.Millisecond, Most: 5 * time.Second}
 			sinks = sink.NewSet(sink.Config{
-				Node: "n1", Registry: c.Registry, State: meta.Load, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
+				CallBytes: c.WorkBytes,
+				Node:      "n1", Registry: c.Registry, State: meta.Load, Clock: time.Now, Count: func(string, connectors.Outcome, bool) {},
 				Connectors: map[string]connectors.Open{"slow": func([]byte, connectors.Secrets) (connectors.Connector, error) { return w, nil }},
 			})
 			t.Cleanup(sinks.Close)
@@ -62,7 +83,7 @@ func withSlowSink(t *testing.T, send func(context.Context) connectors.Result, te
 		}})
 		next := &nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Max, Version: 1}
 		_, err := definitions.Change(next, sinks, &nodev1.ChangeDefinitionsRequest{
-			Class: nodev1.Definition_SINK, Confirmed: true, Set: map[string]string{"out": `{"tenants": ["t"], "concurrency": 1, "slow": {}}`},
+			Class: nodev1.Definition_SINK, Confirmed: true, Set: map[string]string{"out": fmt.Sprintf(`{"tenants": ["t"], "concurrency": %d, "slow": {}}`, slots)},
 		})
 		noError(t, err)
 		meta.Store(next)
@@ -84,12 +105,13 @@ func (w *slowSink) wantProgress(from entity.Ref, healthy bool, reason string) {
 	}
 }
 
+func takesAMinute(context.Context) connectors.Result {
+	<-time.After(time.Minute)
+	return connectors.Result{Outcome: connectors.Taken}
+}
+
 func TestLongCallsAreHealthyAndStartOldestFirst(t *testing.T) {
 	t.Parallel()
-	takesAMinute := func(context.Context) connectors.Result {
-		<-time.After(time.Minute)
-		return connectors.Result{Outcome: connectors.Taken}
-	}
 	for _, active := range []uint32{format.LargeMessages - 1, format.Max} { // only the latter has polls
 		withSlowSink(t, takesAMinute, func(w *slowSink) {
 			w.format.Store(active)
@@ -157,4 +179,85 @@ func TestAQueueThatDoesNotMoveIsNotHealthy(t *testing.T) {
 		<-time.After(2 * time.Minute)
 		w.wantProgress(behind, false, `the sink has reached its "concurrency"`)
 	})
+}
+
+// wantAllHealthy requires that the lane of each entity is empty or in progress.
+func (w *slowSink) wantAllHealthy(kind string, ids []string, to func(id string) entity.Ref) {
+	w.t.Helper()
+	synctest.Wait()
+	for _, id := range ids {
+		if from := ref(kind, id); w.lane(from, to(id)).GetConfirmed() == 0 && !w.rt.CallInProgress(0, from, to(id)) {
+			w.t.Fatalf("the lane of %v is not in progress, and says %q", from, w.rt.LaneTrouble(0, from, to(id)))
+		}
+	}
+}
+
+func ownKey(id string) entity.Ref { return ref(outlet.Kind, id) }
+
+func TestLargeCallsQueueForMemory(t *testing.T) {
+	t.Parallel()
+	const calls, size = 50, 200_000
+	withSlots(t, calls, takesAMinute, func(w *slowSink) {
+		var payloads atomic.Int64
+		w.transport.set(func(req *nodev1.DeliverRequest, deliver deliverFunc) (*nodev1.DeliverResponse, error) {
+			if len(req.GetRows()[0].GetEvent().GetData()) > 0 {
+				payloads.Add(1)
+			}
+			return deliver()
+		})
+		var ids []string
+		for i := range calls {
+			ids = append(ids, fmt.Sprint(i))
+			w.must(ref("large", ids[i]), "key", &text{Value: strings.Repeat("x", size)})
+			<-time.After(200 * time.Millisecond)
+		}
+		<-time.After(40 * time.Second)
+		last := ids[calls-1]
+		why := w.rt.LaneTrouble(0, ref("large", last), ownKey(last))
+		if held := w.rt.ReservedBytes(); held < slowSinkMemory/2 || held > slowSinkMemory || !strings.Contains(why, "memory") {
+			w.t.Errorf("the calls hold %d bytes, and the last one says %q", held, why)
+		}
+		for range 100 {
+			w.wantAllHealthy("large", ids, ownKey)
+			<-time.After(2 * time.Second)
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if !slices.Equal(w.started, ids) || payloads.Load() > 2*calls || w.rt.ReservedBytes() != 0 {
+			w.t.Errorf("the calls started in the order %v after %d payloads, and hold %d bytes", w.started, payloads.Load(), w.rt.ReservedBytes())
+		}
+	})
+}
+
+func TestCallsBehindAFullQueueAreHealthy(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		calls, slots int
+		to           func(string) entity.Ref
+		says         string
+	}{
+		"lanes on disk": {400, 100, ownKey, "takes turns"},
+		"a full ledger": {140, 140, func(string) entity.Ref { return outlet }, "open or unknown calls"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withSlots(t, c.slots, takesAMinute, func(w *slowSink) {
+				var ids []string
+				for i := range c.calls {
+					ids = append(ids, fmt.Sprint(i))
+					w.must(ref("teller", ids[i]), "key", &text{Value: "out/" + c.to(ids[i]).ID})
+				}
+				<-time.After(30 * time.Second)
+				w.wantAllHealthy("teller", ids, c.to)
+				if !slices.ContainsFunc(ids, func(id string) bool {
+					return strings.Contains(w.rt.LaneTrouble(0, ref("teller", id), c.to(id)), c.says)
+				}) {
+					w.t.Errorf("no lane says %q", c.says)
+				}
+				<-time.After(5 * time.Minute)
+				for _, id := range ids {
+					w.drained(ref("teller", id), c.to(id), 1)
+				}
+			})
+		})
+	}
 }

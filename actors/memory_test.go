@@ -449,3 +449,41 @@ func TestSlowSinkHoldsFewEvents(t *testing.T) {
 		}
 	})
 }
+
+// A small event can make its entity read a large saga, which stays in memory while its step runs.
+func TestLoadedSagasAreReserved(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		const name entity.Name[*num] = "flow"
+		const sagas = 30
+		var running, finished atomic.Int64
+		k, proceed := name.Kind(), make(chan struct{})
+		saga := entity.NewCommand[*text, *flag](name).Saga(k, 0)
+		answered := entity.NewStep[*flag](saga, "answered")
+		ping := entity.NewCommand[*flag, *flag](name)
+		ping.Handle(k, func(_ *entity.Context, _ *num, cmd *flag) (*flag, error) { return cmd, nil })
+		saga.Start(func(*entity.Context, *num, *text) (*entity.Next, error) {
+			return saga.Reply(&flag{}, ping.Request("other", &flag{}).Harmless().Then(answered)), nil
+		})
+		answered.Handle(func(*entity.Context, *num, *flag) (*entity.Next, error) {
+			running.Add(1)
+			<-proceed
+			finished.Add(1)
+			return saga.Finish(&flag{}), nil
+		})
+		w := newWorld(t, worldConfig{kinds: []entity.Definer{k}, change: func(c *actors.Config) {
+			c.WorkBytes, c.Patience = func() int64 { return workBudget }, time.Hour
+		}})
+		for i := range sagas {
+			w.must(ref(string(name), fmt.Sprint(i)), "k", &text{Value: strings.Repeat("x", largeState)})
+		}
+		pause(5 * time.Second)
+		if n, held := running.Load(), w.rt.ReservedBytes(); n == 0 || held < n*largeState || held > 2*workBudget {
+			t.Errorf("%d steps run, and hold %d bytes", n, held)
+		}
+		close(proceed)
+		pause(time.Minute)
+		if n := finished.Load(); n != sagas {
+			t.Errorf("%d of %d sagas have finished", n, sagas)
+		}
+	})
+}

@@ -217,8 +217,17 @@ func (r *Runtime) CallInProgress(number uint32, source, destination entity.Ref) 
 	if s == nil {
 		return false
 	}
-	b := s.backlog.Load()
-	return s.TransientErrors.InProgress(source, destination) || (b != nil && b.InProgress(relay.LaneName{Source: source, Destination: destination}))
+	switch b := s.backlog.Load(); {
+	case s.TransientErrors.InProgress(source, destination):
+		return true
+	case b == nil:
+		return false
+	case b.InProgress(relay.LaneName{Source: source, Destination: destination}):
+		return true
+	default:
+		failure, _ := s.TransientErrors.Of(source, destination)
+		return failure == "" && b.ExtendsQueue(destination.Kind)
+	}
 }
 
 // UnpurgedLanes yields the emitter and the destination of each lane that this node has failed to purge from a

@@ -220,7 +220,9 @@ func (r *Runtime) keepTime() {
 }
 
 // ReservedBytes returns the memory that work in progress has reserved.
-func (r *Runtime) ReservedBytes() int64 { return r.node.Memory().Reserved() }
+func (r *Runtime) ReservedBytes() int64 {
+	return r.node.Memory().Reserved() + r.cfg.Sinks.ReservedBytes()
+}
 
 // ReserveForSearch waits until there is memory for a search's answer of the given encoded size. The caller must
 // hold no other reservation, and must call release. The only error is that of ctx.

@@ -76,6 +76,10 @@ func (a *Attempt) Send(ctx context.Context) {
 	}
 	defer func() {
 		a.turn.limiter.end(a.turn, a.results[len(a.results)-1].Running)
+		if size := a.LargeReplyBytes(); size > 0 { // further calls wait until the replies are committed
+			a.turn.limiter.update(a.turn, func() { a.turn.bytes += size })
+			return
+		}
 		// A call that cannot be repeated keeps its slot until its result is committed, so that a crash parks no more
 		// calls than there are slots.
 		if !k.promise.OpenMark || k.promise.KeyWindow > 0 {

@@ -49,9 +49,9 @@ func callOf(row *recordv1.Row) callName {
 // overdueCall is a call that has an overdue attempt, or a late reply.
 type overdueCall struct {
 	id       string
-	running  int       // the overdue attempts
-	since    time.Time // the timeout of the latest of them
-	attempts uint32    // the call's attempts since the first overdue one, which counts too
+	running  []*Attempt // the overdue attempts
+	since    time.Time  // the timeout of the latest of them
+	attempts uint32     // the call's attempts since the first overdue one, which counts too
 	reply    *connectors.Result
 	// verdict is TAKEN or REFUSED once an operator, or the answer to the emitter, has said whether the call has
 	// taken effect.
@@ -96,7 +96,7 @@ func (s *Set) watch(a *Attempt, reply <-chan connectors.Result) {
 		c = &overdueCall{id: a.call.GetEventId(), attempts: 1}
 		o.calls[name] = c
 	}
-	c.running++
+	c.running = append(c.running, a)
 	c.since = time.Now()
 	first := !a.call.GetInDoubt()
 	go func() {
@@ -107,7 +107,7 @@ func (s *Set) watch(a *Attempt, reply <-chan connectors.Result) {
 				a.sink.breaker.record(a.turn.class, r)
 				a.sink.health.called(name.lane, a.turn.class, r)
 			}
-			if o.arrived(name, c, &r, first) {
+			if o.arrived(a, c, &r, first) {
 				s.remind(row, c)
 			}
 		case <-s.life.Done():
@@ -117,10 +117,11 @@ func (s *Set) watch(a *Attempt, reply <-chan connectors.Result) {
 
 // arrived stores a late reply if it decides its call, and reports whether it does. first says that no earlier attempt
 // may have taken effect.
-func (o *overdueCalls) arrived(name callName, c *overdueCall, r *connectors.Result, first bool) (kept bool) {
+func (o *overdueCalls) arrived(a *Attempt, c *overdueCall, r *connectors.Result, first bool) (kept bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	c.running--
+	name := callOf(a.rows[0])
+	c.running = slices.DeleteFunc(c.running, func(other *Attempt) bool { return other == a })
 	o.replied[name.sink] = time.Now()
 	rejected := r.Outcome == connectors.Refused && r.Answer != nil && first && c.attempts == 1
 	if c.reply == nil && (r.Outcome.Done() || rejected) {
@@ -169,7 +170,7 @@ func (o *overdueCalls) dropReply(c *overdueCall) {
 
 // forget removes a call of which nothing is left to wait for. The caller holds mu.
 func (o *overdueCalls) forget(name callName, c *overdueCall) {
-	if c.running == 0 && c.reply == nil && o.calls[name] == c {
+	if len(c.running) == 0 && c.reply == nil && o.calls[name] == c {
 		delete(o.calls, name)
 	}
 }
@@ -219,6 +220,11 @@ func (o *overdueCalls) ended(row *recordv1.Row, state sinkv1.Call_State) {
 		if state == sinkv1.Call_REFUSED {
 			c.verdict = state
 		}
+		if IsGivenUp(row) {
+			for _, a := range c.running {
+				a.GiveUp()
+			}
+		}
 		c.ended = true
 		o.compare(name, c)
 		o.dropReply(c)
@@ -229,7 +235,7 @@ func (o *overdueCalls) ended(row *recordv1.Row, state sinkv1.Call_State) {
 // hold returns how much longer the repetition of a call waits for an overdue attempt.
 func (o *overdueCalls) hold(k *sink, row *recordv1.Row) (left time.Duration) {
 	o.with(row, func(name callName, c *overdueCall) {
-		if c.running == 0 {
+		if len(c.running) == 0 {
 			return
 		}
 		limit := maxHold

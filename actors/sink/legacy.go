@@ -32,3 +32,6 @@ func forgetRepetitions(l *sinkv1.Ledger, state *nodev1.MetaState) {
 		}
 	}
 }
+
+// takesPolls reports whether relays poll for queued calls. Before format 9, they send the event again after each report.
+func takesPolls(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= format.LargeMessages }

@@ -61,7 +61,7 @@ func (s *Set) Next(lane Lane) (step Step) {
 	defer func() {
 		switch {
 		case c.keepsTurn:
-			c.Turn.limiter.keep(laneOf(c.Rows[0]), c.Turn)
+			c.Turn.limiter.keep(laneOf(c.Rows[0]), c.Turn, keepTurnFor)
 		case step.Attempt == nil && step.Turn != c.Turn:
 			c.Turn.Release()
 		}
@@ -207,7 +207,7 @@ func (c *Config) wakeAtDeadline(step Step, call *sinkv1.Call) Step {
 		step.Trouble = dueIn(err, c.timeLeft(call))
 	}
 	if step.Turn != nil {
-		step.Turn.patience = min(step.Turn.patience, c.timeLeft(call))
+		step.Turn.deadline = time.Now().Add(c.timeLeft(call))
 	}
 	return step
 }

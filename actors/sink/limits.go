@@ -59,8 +59,8 @@ func sharers(s *nodev1.MetaState) (nodes int) {
 	return max(nodes, 1)
 }
 
-// limiter enforces a sink's "rate" and "concurrency" on one node, by giving lanes their turns. It outlives changes
-// of the sink's definition, because the running calls do too.
+// limiter enforces a sink's "rate", "concurrency" and memory on one node, by giving lanes their turns. It outlives
+// changes of the sink's definition, because the running calls do too.
 type limiter struct {
 	mu    sync.Mutex
 	rate  float64 // events per second; 0 for no limit
@@ -68,6 +68,9 @@ type limiter struct {
 	// These count the slots in use: all of them, those of retries and overdue calls, and those of overdue calls. A
 	// call is overdue if it still runs after its timeout.
 	used, suspect, overdue int
+	// bytes is the part of memory that the turns with a slot hold.
+	bytes  int64
+	memory *callMemory
 
 	firsts, retries fair.Queue[*Turn] // by tenant
 	queuedSince     time.Time         // when firsts was last empty
@@ -128,7 +131,7 @@ func (l *limiter) join(t *Turn) bool {
 }
 
 // keep holds a turn for its lane's next delivery. It releases the turn if none comes, for example because the lane is paused.
-func (l *limiter) keep(lane laneName, t *Turn) {
+func (l *limiter) keep(lane laneName, t *Turn, limit time.Duration) {
 	l.resume(lane).Release() // an earlier leadership may have left one
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -137,7 +140,7 @@ func (l *limiter) keep(lane laneName, t *Turn) {
 	}
 	l.kept[lane] = t
 	t.patience = maxTurnWait
-	t.expiry = time.AfterFunc(keepTurnFor, func() {
+	t.expiry = time.AfterFunc(limit, func() {
 		l.update(t, func() {
 			if l.kept[lane] == t {
 				delete(l.kept, lane)
@@ -155,6 +158,7 @@ func (l *limiter) resume(lane laneName) *Turn {
 	if t != nil {
 		delete(l.kept, lane)
 		t.expiry.Stop()
+		l.grant() // another sink may have freed memory
 	}
 	return t
 }
@@ -163,12 +167,15 @@ func (l *limiter) resume(lane laneName) *Turn {
 func (l *limiter) isStalled(timeout time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.overdue >= l.slots || l.used >= l.slots && time.Since(l.moved) > timeout+maxTurnWait
+	return l.overdue >= l.slots || l.isFull() && (l.overdue == l.used || time.Since(l.moved) > timeout+maxTurnWait)
 }
+
+// isFull reports whether another call would lack a slot or memory. The caller holds mu.
+func (l *limiter) isFull() bool { return l.used >= l.slots || !l.memory.allows(l.bytes) }
 
 // grant gives the free slots to the turns that are next. The caller holds mu.
 func (l *limiter) grant() {
-	for l.used < l.slots && l.firsts.Len()+l.retries.Len() > 0 {
+	for l.firsts.Len()+l.retries.Len() > 0 && !l.isFull() {
 		t, wait := l.next()
 		if t == nil {
 			l.grantAfter(wait)
@@ -238,6 +245,10 @@ func (l *limiter) count(t *Turn, n int) {
 		return
 	}
 	l.used += n
+	if t.bytes > 0 {
+		l.bytes += int64(n) * t.bytes
+		l.memory.used.Add(int64(n) * t.bytes)
+	}
 	if t.overdue || !t.class.first() {
 		l.suspect += n
 	}
@@ -288,7 +299,7 @@ func (l *limiter) end(t *Turn, running <-chan struct{}) {
 func (l *limiter) hasFreeSlot() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.used < l.slots && l.firsts.Len() == 0
+	return !l.isFull() && l.firsts.Len() == 0
 }
 
 // running returns the number of slots in use.
@@ -314,6 +325,9 @@ func (l *limiter) whyFull() string {
 	defer l.mu.Unlock()
 	if time.Until(l.admitted.next) > 0 {
 		return `the sink has reached its "rate"`
+	}
+	if l.used < l.slots && l.isFull() {
+		return "the sink's running calls have used up their share of the node's memory"
 	}
 	return `the sink has reached its "concurrency"`
 }

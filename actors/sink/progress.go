@@ -6,11 +6,10 @@ import (
 	"time"
 
 	"writ/actors/entity"
-	recordv1 "writ/proto/writ/record/v1"
 )
 
 // A call can outlast many deliveries. Its sink answers each of them in time with a transient error that reports the
-// call's progress, and the emitter's relay sends the next one at once. While the call runs, that is a poll.
+// call's progress, and the emitter's relay sends the next one at once. That may be a poll.
 
 // These details of a transient error make it a report of progress.
 const (
@@ -57,6 +56,11 @@ func (k *sink) report(p Progress, text string) *entity.Error {
 	return dueIn(err, firstBackoff).With(postponedDetail, "true") // a relay of version 0.7.0 knows only these details
 }
 
+// reportQueued returns the report on a call that has waited for its turn for the given time.
+func (k *sink) reportQueued(age time.Duration) error {
+	return k.report(Progress{Queued, age}, "the call is queued, because "+k.limiter.whyFull())
+}
+
 // Progress returns the report on an attempt that has run for the given time.
 func (a *Attempt) Progress(elapsed time.Duration) error {
 	text := fmt.Sprintf("attempt %d is running, with a timeout of %v", a.number, a.sink.timeout())
@@ -65,18 +69,3 @@ func (a *Attempt) Progress(elapsed time.Duration) error {
 
 // Timeout returns the time after which the attempt is given up.
 func (a *Attempt) Timeout() time.Duration { return a.sink.timeout() }
-
-// pollType marks the event of a poll. It is not the name of a message.
-const pollType = "writ:poll"
-
-// Poll returns a stand-in for an event whose call is running. Its delivery waits for the call's result, but has no
-// payload and starts nothing.
-func Poll(event *recordv1.Row) *recordv1.Row {
-	return &recordv1.Row{
-		Source: event.GetSource(), Destination: event.GetDestination(), Epoch: event.GetEpoch(), Sequence: event.GetSequence(),
-		LaneSequence: event.GetLaneSequence(), AcceptedAt: event.GetAcceptedAt(), Event: &recordv1.Payload{Type: pollType},
-	}
-}
-
-// IsPoll reports whether an event comes from [Poll].
-func IsPoll(event *recordv1.Row) bool { return event.GetEvent().GetType() == pollType }

@@ -19,7 +19,7 @@ import (
 )
 
 // Config holds the dependencies of a node's sinks. ClockUnconfirmed, SigningTime, CountExpired,
-// CountPostponed and Redeliver are optional.
+// CountPostponed, Redeliver and CallBytes are optional.
 type Config struct {
 	Node       string
 	Registry   *entity.Registry
@@ -45,6 +45,8 @@ type Config struct {
 	Redeliver func(ctx context.Context, event *recordv1.Row)
 	// AppMetrics gets the duration of each attempt. It may be nil.
 	AppMetrics *appmetrics.Table
+	// CallBytes returns the memory that the requests and replies of running calls may hold.
+	CallBytes func() int64
 }
 
 // Set holds the sinks of one node. It follows the definitions in the meta group, and is safe for concurrent
@@ -55,6 +57,7 @@ type Set struct {
 	mu      sync.Mutex // held while latest is replaced
 	closing sync.WaitGroup
 	overdue overdueCalls
+	memory  callMemory
 	life    context.Context //nolint:containedctx // ends background checks at Close
 	cancel  context.CancelFunc
 }
@@ -93,7 +96,7 @@ type sink struct {
 
 // NewSet returns a set that opens its connectors on first use. The caller must call Close.
 func NewSet(cfg Config) *Set {
-	s := &Set{cfg: cfg}
+	s := &Set{cfg: cfg, memory: callMemory{limit: cfg.CallBytes}}
 	s.life, s.cancel = context.WithCancel(context.Background())
 	s.latest.Store(&view{})
 	return s
@@ -143,7 +146,7 @@ func (s *Set) open(name string, state *nodev1.MetaState, previous *sink) *sink {
 		k.promise = k.out.Promise()
 		k.receiver = receiverOf(k.definition, k.promise)
 	}
-	k.limiter, k.throttle.tenants = &limiter{}, map[string]*tenantThrottle{}
+	k.limiter, k.throttle.tenants = &limiter{memory: &s.memory}, map[string]*tenantThrottle{}
 	if previous != nil {
 		k.limiter = previous.limiter
 	}

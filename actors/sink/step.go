@@ -186,22 +186,28 @@ func (c *pendingCall) prepare() Step {
 	}
 	if k.records(call) {
 		if !d.hasRoom(call) {
-			return k.full()
+			return c.awaitRoom(now)
 		}
 		// Send only one event, because a crash would leave the outcome of every event in the call unknown.
 		a.rows = rows[:1]
 	}
-	turn, wait := c.takeTurn(len(a.rows))
+	turn, wait := c.takeTurn(a)
 	if turn == nil {
 		return wait
 	}
 	a.turn, a.rows = turn, a.rows[:min(len(a.rows), turn.events)]
+	if len(a.rows) < cap(a.rows) { // a long call must not keep the later events in memory
+		a.rows = slices.Clone(a.rows)
+	}
 	return c.start(a, now)
 }
 
 // records reports whether the ledger must record each attempt at a call before it is sent. For a request with a
 // deadline or of a saga, the absence of that record is the proof that it was not sent.
 func (k *sink) records(call *sinkv1.Call) bool { return k.promise.OpenMark || needsProof(call) }
+
+// noReplyRecorded is the reason that the ledger has for a call during its attempt.
+const noReplyRecorded = "no reply is recorded"
 
 // start returns the step that begins an attempt, which has its turn.
 func (c *pendingCall) start(a *Attempt, now int64) Step {
@@ -228,7 +234,7 @@ func (c *pendingCall) start(a *Attempt, now int64) Step {
 		return Step{Attempt: a}
 	}
 	open := proto.CloneOf(call)
-	open.InDoubt, open.Reason = true, "no reply is recorded"
+	open.InDoubt, open.Reason = true, noReplyRecorded
 	d.keep(open)
 	return Step{Ledger: d.Ledger, Attempt: a}
 }
@@ -257,10 +263,26 @@ func (k *sink) repeatable(call *sinkv1.Call, e *connectors.Event, now int64) (le
 	return left, ""
 }
 
+const keyIsFull = "this key has reached its limit of %d open or unknown calls"
+
 // full returns a step that makes the lane wait, because the sink's ledger already holds the maximum number of
 // calls that are open or have an unknown outcome.
 func (k *sink) full() Step {
-	return Step{Trouble: k.cfg.transientError(k.name, 0, fmt.Sprintf("this key has reached its limit of %d open or unknown calls", maxPending))}
+	return Step{Trouble: k.cfg.transientError(k.name, 0, fmt.Sprintf(keyIsFull, maxPending))}
+}
+
+// awaitRoom is like [sink.full], but reports a normal wait if the first attempt at one of the ledger's calls is within
+// its timeout.
+func (c *pendingCall) awaitRoom(now int64) Step {
+	runs := func(call *sinkv1.Call) bool {
+		unanswered := call.GetState() == sinkv1.Call_OPEN && call.GetReason() == noReplyRecorded
+		return unanswered && call.GetAttempts() == 1 && time.Duration(now-call.GetLastAt()) < c.sink.timeout()
+	}
+	if !slices.ContainsFunc(c.draft.Pending, runs) {
+		return c.sink.full()
+	}
+	age := time.Duration(now - c.Rows[0].GetAcceptedAt())
+	return Step{Trouble: c.sink.report(Progress{Deferred, age}, fmt.Sprintf("the call waits, because "+keyIsFull, maxPending))}
 }
 
 // unknown returns a step that records a call as UNKNOWN and parks its lane until an operator settles the

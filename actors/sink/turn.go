@@ -3,14 +3,17 @@ package sink
 import (
 	"context"
 	"time"
+
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 const (
 	// maxTurnWait is how long one delivery waits for its lane's turn. The first one reports sooner that the call is queued.
 	maxTurnWait   = 10 * time.Second
 	firstTurnWait = 3 * time.Second
-	// keepTurnFor is how long a turn waits for its lane's next delivery.
-	keepTurnFor = 3 * time.Second
+	// keepTurnFor is how long a turn waits for its lane's next delivery. It waits longer for a large event.
+	keepTurnFor      = 3 * time.Second
+	keepTurnForEvent = 10 * time.Second
 	// recentFor is how long an event counts as recent.
 	recentFor = 5 * time.Second
 	// promptFor is the age up to which an event that is turned away before its first attempt is retried on time.
@@ -57,6 +60,8 @@ type Turn struct {
 	probe     bool          // set if the breaker has admitted it although the receiver is down
 	notBefore time.Time     // zero unless the receiver has asked for a lower rate
 	patience  time.Duration // how long Wait waits
+	deadline  time.Time     // when the call expires, or zero
+	seen      seenCall
 	granted   chan struct{}
 	// queueAge is for how long first attempts had been waiting for the sink's limits when the turn came. An event that
 	// is older has waited for something else before, such as the end of a pause.
@@ -64,12 +69,21 @@ type Turn struct {
 
 	// The limiter's mutex guards these fields. The slot is free once the turn is released and not running.
 	queued, holds, released, running, overdue bool
+	// bytes is the memory that the turn holds with its slot.
+	bytes int64
 	// expiry releases the turn while it is kept between two deliveries.
 	expiry *time.Timer
 }
 
+// seenCall is what a turn remembers of the latest delivery of its event, for the polls that follow.
+type seenCall struct {
+	sink       *sink
+	eventID    string
+	withdrawal recordv1.Request_Withdrawal
+}
+
 // takeTurn returns a turn that has come. Otherwise it returns the step by which the lane waits.
-func (c *pendingCall) takeTurn(events int) (*Turn, Step) {
+func (c *pendingCall) takeTurn(a *Attempt) (*Turn, Step) {
 	k, t := c.sink, c.Turn
 	class, age := c.classify()
 	// Ask for a call that has not failed at a certain time, so that it does not wait among the lanes that fail.
@@ -89,7 +103,7 @@ func (c *pendingCall) takeTurn(events int) (*Turn, Step) {
 	if t == nil {
 		t = &Turn{
 			limiter: k.limiter, tenant: c.Rows[0].GetDestination().GetTenant(), class: class, accepted: c.Rows[0].GetAcceptedAt(),
-			events: events, patience: maxTurnWait,
+			events: len(a.rows), bytes: a.requestBytes(), patience: maxTurnWait,
 		}
 		if class != failed {
 			t.patience = firstTurnWait
@@ -103,17 +117,21 @@ func (c *pendingCall) takeTurn(events int) (*Turn, Step) {
 	if wait, why := k.breaker.admit(t); wait > 0 {
 		return later(wait, waitingForReceiver+why)
 	}
+	t.seen = seenCall{k, c.call.GetEventId(), c.Rows[0].GetRequest().GetWithdrawal()}
 	queued := c.resumed && !t.limiter.isStalled(k.timeout()) || c.Turn == nil && t.limiter.join(t)
 	switch {
 	case t.came():
 		return t, Step{}
 	case queued:
+		if class != failed && takesPolls(c.state) {
+			t.patience = Patience(c.Rows[0], t.patience)
+		}
 		return nil, Step{Turn: t}
 	case class == failed || t.limiter.isStalled(k.timeout()):
 		return later(0, t.limiter.whyFull())
 	case c.Turn != nil:
 		c.keepsTurn = true
-		return nil, Step{Trouble: k.report(Progress{Queued, age}, "the call is queued, because "+t.limiter.whyFull())}
+		return nil, Step{Trouble: k.reportQueued(age)}
 	case class.first() && age >= recentFor:
 		return nil, Step{Trouble: k.report(Progress{Deferred, age}, "the call waits behind a full queue, because "+t.limiter.whyFull())}
 	}
@@ -131,9 +149,13 @@ func (t *Turn) came() bool {
 
 // Wait blocks until the turn has come, the lane has waited long enough, or ctx ends.
 func (t *Turn) Wait(ctx context.Context) {
+	patience := t.patience
+	if !t.deadline.IsZero() {
+		patience = min(patience, time.Until(t.deadline))
+	}
 	select {
 	case <-t.granted:
-	case <-time.After(t.patience):
+	case <-time.After(patience):
 	case <-ctx.Done():
 	}
 }

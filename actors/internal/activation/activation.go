@@ -384,6 +384,9 @@ func (a *activation) dispatch(c *admission.Call) {
 		a.timers.change(c, work)
 	case *queries:
 		a.sagas.takeAnswers(c, work)
+	case *outCall:
+		a.sink.finish(work)
+		c.Answer(nil, nil)
 	case *directCall:
 		a.direct.finish(c, work)
 	case *nodev1.ChangeSagaRequest:

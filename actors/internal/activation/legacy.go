@@ -80,3 +80,6 @@ func usesExtendedCron(set *entity.Timer) bool {
 	expression, err := cron.Parse(set.Cron)
 	return err == nil && expression.Extended()
 }
+
+// takesPolls reports whether relays poll for running calls. Before format 9, they send the event again after each report.
+func (n *Node) takesPolls() bool { return n.cfg.Format() >= format.LargeMessages }

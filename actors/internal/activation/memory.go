@@ -48,7 +48,7 @@ type memory struct {
 	pool *admission.Pool
 	// proposed is the number of bytes that the commits in flight need.
 	proposed int64
-	// expected is the size of the result that checkResult has last refused. It is 0 again after the next commit.
+	// expected is the size of the data that grow has last refused. It is 0 again after the next commit.
 	expected int64
 	// requests holds, for each class, the activation's place in the queue of a pool.
 	requests [admission.Classes]memoryRequest
@@ -190,17 +190,49 @@ func beginTurn(turn *admission.Turn, pool *admission.Pool, state proto.Message) 
 // have done the same. The caller then drops the result, and the next attempt reserves its size beforehand.
 func (m *memory) checkResult(commit *recordv1.Commit, reply *recordv1.Payload) error {
 	defer m.turn.End()
-	held, size := m.a.usage.Memory.Bytes(), payloadBytes(commit)+int64(len(reply.GetData()))
-	needed := m.proposed + WorkBytes(size)
+	return m.grow(m.pool, payloadBytes(commit)+int64(len(reply.GetData())), "the handler's result")
+}
+
+// checkSagas is like checkResult, for the sagas that a call has read. Their size is not known before.
+func (m *memory) checkSagas(size int64) error {
+	if size < smallState {
+		return nil
+	}
+	pool := m.pool
+	if m.a.queue.empty() { // leave the pool of small work
+		pool = m.a.node.memory.Pool(m.a.scheduler.class, WorkBytes(size))
+	}
+	return m.grow(pool, m.a.stateSize+size, "the saga")
+}
+
+// grow reserves the memory for data that has turned out to be large, unless the pool is far beyond its limit.
+func (m *memory) grow(pool *admission.Pool, size int64, what string) error {
+	held, needed := m.a.usage.Memory.Bytes(), m.proposed+WorkBytes(size)
 	if needed < held+admission.LargeWork {
 		return nil
 	}
-	if !m.pool.Overdrawn(held) {
-		m.a.usage.Memory.Set(m.pool, needed)
+	if !pool.Overdrawn(held) {
+		m.pool = pool
+		m.a.usage.Memory.Set(pool, needed)
 		return nil
 	}
 	m.expected = size
-	return entity.Errorf(entity.NotExecuted, "node %s has no memory free for the handler's result: retry", m.a.cfg.Node).Retry(retryResult)
+	return entity.Errorf(entity.NotExecuted, "node %s has no memory free for %s: retry", m.a.cfg.Node, what).Retry(retryResult)
+}
+
+// sagaBytes returns the size of the messages in a saga's timer, more cheaply than proto.Size.
+func sagaBytes(timer *recordv1.Timer) int64 {
+	size := len(timer.GetMessage().GetData())
+	for _, signal := range timer.GetSaga().GetSignals() {
+		size += len(signal.GetMessage().GetData())
+	}
+	for _, step := range timer.GetSaga().GetSteps() {
+		size += len(step.GetSignal().GetMessage().GetData())
+		for _, r := range step.GetRequests() {
+			size += len(r.GetCall().GetMessage().GetData()) + len(r.GetCall().GetReply().GetData()) + len(r.GetUndo().GetMessage().GetData())
+		}
+	}
+	return int64(size)
 }
 
 // charge adds a commit to the reservation, even if the pool is full. What a handler creates is known only

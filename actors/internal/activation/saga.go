@@ -97,6 +97,9 @@ func (sg *sagas) load(id string) (*openSaga, error) {
 	case guessed:
 		return nil, a.errGuessedTime("continue a saga")
 	}
+	if err := a.memory.checkSagas(sagaBytes(timer)); err != nil {
+		return nil, err
+	}
 	if _, shared := a.timers.pending[name]; shared {
 		timer = proto.CloneOf(timer)
 	}

@@ -95,6 +95,7 @@ func (sg *sagas) signal(signal entityext.Signal, command bool) error {
 // find returns the open sagas with a command and a label, oldest first.
 func (sg *sagas) find(command, label string) (found []*openSaga, _ error) {
 	ids, err := sg.openIDs(idPrefix(command, label))
+	var size int64
 	for _, id := range ids {
 		var s *openSaga
 		if i := slices.IndexFunc(sg.signalled, func(s *openSaga) bool { return s.Id == id }); i >= 0 {
@@ -105,10 +106,11 @@ func (sg *sagas) find(command, label string) (found []*openSaga, _ error) {
 		if s != nil && s.Command == command && s.Label == label {
 			s.Advance() // its time may be over, although its timer has not fired yet
 			found = append(found, s)
+			size += sagaBytes(s.timer)
 		}
 	}
 	slices.SortStableFunc(found, func(x, y *openSaga) int { return cmp.Compare(x.Steps[0].GetAt(), y.Steps[0].GetAt()) })
-	return found, err
+	return found, cmp.Or(err, sg.a.memory.checkSagas(size))
 }
 
 func (sg *sagas) keep(s *openSaga) {

@@ -37,31 +37,31 @@ type outCall struct {
 	waiting []*admission.Call // the lane's deliveries that wait for the result
 
 	// The other fields belong to an attempt.
-	delivery *Delivery       // the one that has started it
-	loan     *admission.Loan // the memory of that delivery, once it has been answered
+	delivery *Delivery // the one that has started it, without its events once it is answered
 	began    time.Time
 	report   *time.Timer // sends a reportDue
-	reported bool        // set once the lane's relay knows that the call is running
+	reportAt time.Time
+	reported bool // set once the lane's relay knows that the call is running
 }
 
 // reportDue tells an activation to report the progress of an attempt to the deliveries that wait for it.
 type reportDue struct{ out *outCall }
 
-// dismiss answers the waiting deliveries that are due. The attempt keeps the memory of its events.
+// dismiss answers the waiting deliveries that are due.
 func (out *outCall) dismiss(due func(*admission.Call) bool, answer func(*admission.Call)) {
 	out.waiting = slices.DeleteFunc(out.waiting, func(c *admission.Call) bool {
 		if !due(c) {
 			return false
 		}
-		if c.Work.(*Delivery) == out.delivery {
-			out.loan, c.Loan = c.Loan, nil
+		if d := c.Work.(*Delivery); d == out.delivery {
+			out.delivery = &Delivery{source: d.source, stamp: d.stamp, opens: d.opens}
 		}
 		answer(c)
 		return true
 	})
 }
 
-// IsPoll reports whether a delivery only waits for the result of a sink's running call.
+// IsPoll reports whether a delivery only waits for a sink's running or queued call.
 func (d *Delivery) IsPoll() bool { return sink.IsPoll(d.events[0]) }
 
 // isSink reports whether this entity belongs to a sink, so that its events go to a connector instead of a
@@ -123,11 +123,7 @@ func (sc *sinkCaller) ledger(known bool) (*sinkv1.Ledger, error) {
 // deliver passes a delivery's new events to the sink. It is the counterpart of inbox.deliver.
 func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 	out := sc.calls[d.source]
-	switch {
-	case d.IsPoll() && (out == nil || out.attempt == nil):
-		sc.answerPoll(c, d)
-		return
-	case out == nil:
+	if out == nil {
 		sc.advance(c, d, nil)
 		return
 	}
@@ -135,7 +131,7 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 	out.dismiss(func(old *admission.Call) bool { return old.Abandoned(now) }, func(old *admission.Call) { old.Refuse(admission.ErrAbandoned()) })
 	out.waiting = append(out.waiting, c)
 	if out.attempt != nil {
-		sc.planReport(out)
+		sc.planReport(out, d)
 		if sink.IsGivenUp(d.events[0]) && out.attempt.Sends(d.events[0]) {
 			out.attempt.GiveUp()
 		}
@@ -144,14 +140,23 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 	}
 }
 
-// answerPoll answers a poll whose call does not run. Unless the call has ended, the answer names no position, because
-// the lane's mark may be from before a restore.
-func (sc *sinkCaller) answerPoll(c *admission.Call, d *Delivery) {
+// poll is the counterpart of advance for a poll. Unless the call has ended, the answer names no position, because the
+// lane's mark may be from before a restore.
+func (sc *sinkCaller) poll(c *admission.Call, d *Delivery, turn *sink.Turn) {
 	if s, err := sc.a.inbox.lane(d.source); err == nil && s.orderOf(d.events[0]) == known {
+		turn.Release()
 		sc.ack(c)
 		return
 	}
-	c.Answer(&nodev1.DeliverResponse{}, nil)
+	var step sink.Step
+	if sc.calls != nil {
+		step = sc.a.cfg.Sinks.NextForPoll(sink.Lane{Ledger: sc.a.current.state.(*sinkv1.Ledger), Rows: d.events, Turn: turn})
+	}
+	if step.Turn == nil && step.Trouble == nil {
+		c.Answer(&nodev1.DeliverResponse{}, nil)
+		return
+	}
+	sc.carryOut(d, step, []*admission.Call{c})
 }
 
 // ack answers a delivery with its lane's position, once that is committed.
@@ -159,16 +164,22 @@ func (sc *sinkCaller) ack(c *admission.Call) {
 	sc.a.settled(func(err error) { sc.a.inbox.ack(c, c.Work.(*Delivery), &nodev1.DeliverResponse{}, asNotExecuted(err)) })
 }
 
-// planReport makes sure that the deliveries that wait for an attempt are answered before they time out. The first report
-// comes before the call would be listed as delayed.
-func (sc *sinkCaller) planReport(out *outCall) {
-	if out.report != nil {
+// planReport makes sure that a delivery that waits for an attempt is answered before it times out. Unless it is a poll,
+// the report also comes before the call would be listed as delayed.
+func (sc *sinkCaller) planReport(out *outCall, d *Delivery) {
+	soon, late := sc.a.cfg.SendTimeout/3, 2*sc.a.cfg.SendTimeout
+	wait := soon
+	switch polled := sc.a.node.takesPolls(); {
+	case d.IsPoll(), !polled && out.reported:
+		wait = late
+	case polled:
+		wait = sink.Patience(d.events[0], soon)
+	}
+	at := time.Now().Add(wait)
+	if out.report != nil && (out.reportAt.Before(at) || !out.report.Stop()) {
 		return
 	}
-	wait := sc.a.cfg.SendTimeout / 3
-	if out.reported {
-		wait = 2 * sc.a.cfg.SendTimeout
-	}
+	out.reportAt = at
 	system, self := sc.a.node.system, sc.a.self
 	out.report = time.AfterFunc(wait, func() { system.Send(self, reportDue{out}) })
 }
@@ -194,6 +205,10 @@ func (sc *sinkCaller) report(out *outCall) {
 // advance takes the next step of a lane that has no call in progress. It takes over the turn for which the lane has
 // waited, if any.
 func (sc *sinkCaller) advance(c *admission.Call, d *Delivery, turn *sink.Turn) {
+	if d.IsPoll() {
+		sc.poll(c, d, turn)
+		return
+	}
 	a := sc.a
 	defer func() { turn.Release() }()
 	s := a.inbox.laneOf(c, d)
@@ -291,7 +306,7 @@ func (sc *sinkCaller) startCall(out *outCall) {
 	ctx, cancel := context.WithCancel(a.leadership.Context())
 	out.cancel, sc.calls[out.source] = cancel, out
 	a.shard.sinkCalls.open.Add(1)
-	sc.planReport(out)
+	sc.planReport(out, out.delivery)
 	system, self := a.node.system, a.self
 	a.settled(func(err error) {
 		if err != nil || a.failure != nil {
@@ -305,8 +320,22 @@ func (sc *sinkCaller) startCall(out *outCall) {
 	})
 }
 
-// returned handles the end of a call's wait for its turn, or of its attempt.
+// returned handles the end of a call's wait for its turn, or of its attempt. Large replies first wait for the memory
+// that their commit needs, like any other work.
 func (sc *sinkCaller) returned(out *outCall) {
+	a := sc.a
+	if out.attempt == nil || out.attempt.LargeReplyBytes() == 0 || a.phase != active {
+		sc.finish(out)
+		return
+	}
+	a.take(&admission.Call{
+		Ref: a.ref, Work: out, Class: admission.Background, Size: out.attempt.LargeReplyBytes(),
+		Metrics: a.cfg.Metrics, Done: func(admission.Answer) {},
+	})
+}
+
+// finish continues the lane of a call that has returned.
+func (sc *sinkCaller) finish(out *outCall) {
 	a := sc.a
 	if sc.calls[out.source] != out || a.phase != active || a.leadership.Context().Err() != nil {
 		sc.abortCall(out)
@@ -330,7 +359,6 @@ func (sc *sinkCaller) returned(out *outCall) {
 // release frees a call's slot, and lets a handover proceed without it.
 func (sc *sinkCaller) release(out *outCall) {
 	out.turn.Release()
-	out.loan.Return()
 	if out.report != nil {
 		out.report.Stop()
 	}
@@ -397,13 +425,19 @@ func (sc *sinkCaller) commitStep(s *inboundLane, step sink.Step) error {
 			return err
 		}
 		answer.Answers = m.Row.GetRequest()
-		if answer.GetAnswers().GetSaga() != "" { // it must not look as if it had waited in its lane
+		if answer.GetAnswers().GetSaga() != "" || sc.tookLong(m, d.now) { // it must not look as if it had waited in its lane
 			answer.CausedAt = a.causedBeforeRestore(cmp.Or(m.Row.GetCausedAt(), m.Row.GetAcceptedAt()), m.Row.GetEpoch())
 			answer.AcceptedAt = d.now.UnixNano()
 		}
 		d.rows = append(d.rows, answer)
 	}
 	return a.commit(&d, nil)
+}
+
+// tookLong reports whether a call has run or queued for so long, without a failure, that its answer would be listed as
+// delayed if it inherited the request's age.
+func (sc *sinkCaller) tookLong(m sink.Mark, now time.Time) bool {
+	return m.Answer.GetAttempts() == 1 && now.Sub(time.Unix(0, m.Row.GetAcceptedAt())) >= sc.a.cfg.SendTimeout/2
 }
 
 // settleCall commits an operator's decision on a call.

@@ -85,6 +85,8 @@ type destination struct {
 	// resumed counts those among the former that have waited on disk.
 	resumed int64
 	alarms  alarms
+	// progressAt is when a sink has last reported a healthy call of one of the lanes.
+	progressAt time.Time
 	// setAside is set if a lane was set aside since the latest pass over the outbox began.
 	setAside bool
 	draining bool // set while a goroutine makes such passes
@@ -171,6 +173,23 @@ func (b *Backlog) HasSetAside(kind string) bool {
 	defer b.mu.Unlock()
 	d := b.destinations[kind]
 	return d != nil && (d.draining || len(d.alarms.heap) > 0)
+}
+
+// noteProgress records that a sink has reported the call of a busy lane as running or queued.
+func (b *Backlog) noteProgress(l *Lane) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if l.counted != nil && l.retry == nil {
+		l.counted.progressAt = time.Now()
+	}
+}
+
+// ExtendsQueue reports whether lanes to a sink wait on disk behind healthy calls, or have just left it.
+func (b *Backlog) ExtendsQueue(sink string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	d := b.destinations[sink]
+	return d != nil && (d.draining || d.resumed > 0) && time.Since(d.progressAt) < reportValid
 }
 
 // RoutesChanged ends the backoff of all destinations, because their shards may have new leaders.

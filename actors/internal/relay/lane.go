@@ -33,7 +33,7 @@ const maxFailedRuns = 3
 //	skipped         ─► commit the skip, and send again without the payload
 //	gap             ─► park the lane, because the destination has lost events
 //	transient error ─► pause and send again
-//	progress        ─► send again at once, or poll if the call is running
+//	progress        ─► send again at once, or poll
 //
 // Invariants:
 //
@@ -59,6 +59,8 @@ type Lane struct {
 	limit int
 	// phase is what a sink has reported in its answer to the latest delivery.
 	phase sink.Phase
+	// While there is a phase, polls is set if the lane waits with polls, and asked if the latest has asked for the event.
+	polls, asked bool
 	// reported is set if the relay's TransientErrors may hold such a report.
 	reported bool
 	// failedRuns counts the attempts at the next event's call that have failed after they were reported as running.
@@ -177,7 +179,8 @@ func (r *relay) send(l *Lane, fresh []*recordv1.Row) {
 	}
 	if l.phase != "" { // the later events would only wait
 		j.limit = 1
-		j.poll = l.phase == sink.Running && r.cfg.Format() >= format.LargeMessages
+		j.polled = l.polls && r.cfg.Format() >= format.LargeMessages
+		j.poll = j.polled && !l.asked
 	}
 	j.awaited, l.urgent = l.urgent, false
 	l.sending = j
@@ -222,6 +225,8 @@ func (r *relay) sent(j *job) {
 		}
 	case progress.Phase == sink.Running || progress.Phase == sink.Queued:
 		l.phase, l.reported = progress.Phase, true
+		l.polls, l.asked = progress.WantsPoll(j.events[0]), false
+		r.Backlog.noteProgress(l)
 		r.Errors.note(r, l, j.err)
 	case j.err != nil:
 		if before == sink.Running && !sink.DueOf(j.err).Postponed {
@@ -235,7 +240,9 @@ func (r *relay) sent(j *job) {
 	case j.answer.GetGap() && applied+1 < j.from:
 		r.decide(l, &verdict{sequence: applied + 1, park: true, reason: fmt.Sprintf(
 			"the destination has applied only %d events, but had acknowledged %d: it has lost data", applied, j.from-1)})
-	case l.applied < j.from && j.poll: // the call no longer runs there, so send the event itself
+	case l.applied < j.from && j.poll: // the sink needs the event itself
+		l.phase = before
+		l.asked, l.urgent = true, true
 	case l.applied < j.from:
 		r.failedTransiently(l, errors.New("the destination did not apply the events and gave no reason"))
 	default: // the destination has applied some or all of the events

@@ -57,7 +57,8 @@ type job struct {
 	events  []*recordv1.Row // if nil, the events are read when the batch is packed
 	limit   int             // the most events to read
 	awaited bool            // set if a caller or a saga waits for one of the events
-	poll    bool            // set if a stand-in is sent for the event, because its call is running
+	poll    bool            // set if a stand-in is sent for the event, because its call is running or queued
+	polled  bool            // set for a poll, and for the event that a poll has asked for
 	// outdated is set by the relay when an operator has changed the lane after this delivery was created. An
 	// outdated delivery is not put into a batch. If it was already sent, its answer still advances
 	// Lane.applied, but a refusal does not count as a failed attempt.
@@ -102,6 +103,7 @@ type routeKey struct {
 	shard   uint32
 	retry   bool // set for lanes whose last delivery failed or was refused
 	outside bool // set for lanes whose destination is a sink, or any other kind that this binary does not define
+	polled  bool // set for lanes that poll, which must not wait behind the payloads of new calls
 }
 
 // outsideTimeouts is the factor by which the timeout of a batch to sinks exceeds Config.SendTimeout.
@@ -165,7 +167,7 @@ func (s *Sender) queue(jobs []*job) {
 
 // add queues one delivery. The caller holds mu.
 func (s *Sender) add(j *job) {
-	key := routeKey{retry: j.attempt > 1, outside: s.cfg.Registry.Kind(j.to.Kind) == nil}
+	key := routeKey{retry: j.attempt > 1, outside: s.cfg.Registry.Kind(j.to.Kind) == nil, polled: j.polled}
 	key.shard = s.cfg.ShardOf(j.to)
 	r := s.routes[key]
 	if r == nil {
@@ -324,7 +326,7 @@ func (j *job) read(bytes int) error {
 		j.relay.Errors.giveUpDirect(j.relay.Ref, j.to, j.events[0])
 		return err
 	}
-	if j.poll && !sink.IsGivenUp(j.events[0]) { // a poll would not carry the withdrawal
+	if j.poll && j.events[0].GetEvent() != nil { // a poll would not carry an operator's skip
 		j.events = []*recordv1.Row{sink.Poll(j.events[0])}
 	}
 	j.events = withOpening(j.events, stored)

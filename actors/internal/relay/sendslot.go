@@ -35,11 +35,11 @@ type sendSlot struct {
 	pausing     bool
 }
 
-// slotKey identifies a shared sendSlot by the node that leads the destination shards. The fields "retry" and
-// "outside" keep lanes that are likely to be slow in separate slots; see routeKey.
+// slotKey identifies a shared sendSlot by the node that leads the destination shards. The other fields
+// keep lanes that are likely to be slow in separate slots; see routeKey.
 type slotKey struct {
-	node           string
-	retry, outside bool
+	node                   string
+	retry, outside, polled bool
 }
 
 // plan schedules the next batch of a route (a queue of deliveries to one shard), if the route has something to
@@ -66,7 +66,7 @@ func (s *Sender) slotOf(r *route) *sendSlot {
 	if s.bundler == nil || r.open > maxOpenBatches || s.cfg.Format() < format.Bundles {
 		return &r.alone
 	}
-	key := slotKey{s.bundler.LeaderOf(r.key.shard), r.key.retry, r.key.outside}
+	key := slotKey{s.bundler.LeaderOf(r.key.shard), r.key.retry, r.key.outside, r.key.polled}
 	if key.node == "" {
 		return &r.alone
 	}

@@ -57,6 +57,7 @@ func (n *Node) openSinks() {
 		State: n.local.CurrentMeta, Clock: n.local.Clocks.ClusterTime, ClockUnconfirmed: n.local.Clocks.Unconfirmed, Count: n.metrics.CountSinkCall,
 		SigningTime: n.local.Clocks.SigningTime, CountExpired: n.metrics.CountExpiredCall, CountPostponed: n.metrics.CountPostponedCall,
 		Redeliver:  n.admin.Redeliver,
+		CallBytes:  n.local.Memory.WorkBytes,
 		AppMetrics: n.metrics.Application,
 	})
 }

@@ -25,14 +25,21 @@ var errTooManyCalls = fmt.Errorf("each worker has %d calls that have not returne
 // RunningError is the error of a [Pool.Call] whose context has ended while the function was running.
 type RunningError struct {
 	// Ended is closed when the function has returned, or its worker is lost.
-	Ended <-chan struct{}
-	cause error
-	call  *functionCall
+	Ended  <-chan struct{}
+	cause  error
+	call   *functionCall
+	conn   *conn
+	notice <-chan struct{}
 }
 
 // Result waits until Ended is closed, and returns what [Pool.Call] would have returned without a timeout.
 func (e *RunningError) Result() (*workerproto.Result, []byte, error) {
-	<-e.Ended
+	select {
+	case <-e.Ended:
+	case <-e.notice:
+		e.conn.tellUnwanted(e.call)
+		<-e.Ended
+	}
 	return e.call.result()
 }
 
@@ -101,14 +108,19 @@ func (c *conn) await(ctx context.Context, f *functionCall) error {
 			}
 			return nil
 		case <-ctx.Done():
-			return &RunningError{Ended: f.done, cause: ctx.Err(), call: f}
+			return &RunningError{Ended: f.done, cause: ctx.Err(), call: f, conn: c, notice: notice}
 		case <-notice:
-			c.pool.mu.Lock()
-			f.unwanted = true
-			c.pool.mu.Unlock()
-			c.signal()
+			c.tellUnwanted(f)
 		}
 	}
+}
+
+// tellUnwanted has a function told that nobody wants its result.
+func (c *conn) tellUnwanted(f *functionCall) {
+	c.pool.mu.Lock()
+	f.unwanted = true
+	c.pool.mu.Unlock()
+	c.signal()
 }
 
 // result returns the result and the encoded reply of a call that is done.

@@ -123,19 +123,39 @@ func TestAWorkerThatStaysLateLosesItsCalls(t *testing.T) {
 	})
 }
 
+func stopsWhenTold(c net.Conn, in *workerproto.Frame) {
+	if in.Type == workerproto.Unwanted {
+		returned := &workerproto.FunctionReturn{Number: in.Number, Result: workerproto.Result{NotYet: &workerproto.NotYet{Reason: "STOPPED"}}}
+		_ = (&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Return, Return: returned}}).Write(c)
+	}
+}
+
 func TestAFunctionThatStopsHasAnUnknownOutcome(t *testing.T) {
 	withRig(t, func(t *testing.T, r rig) {
-		r.connect(func(c net.Conn, in *workerproto.Frame) {
-			if in.Type == workerproto.Unwanted {
-				returned := &workerproto.FunctionReturn{Number: in.Number, Result: workerproto.Result{NotYet: &workerproto.NotYet{Reason: "STOPPED"}}}
-				_ = (&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Return, Return: returned}}).Write(c)
-			}
-		}, withFunctions)
+		r.connect(stopsWhenTold, withFunctions)
 		notice := make(chan struct{})
 		time.AfterFunc(time.Minute, func() { close(notice) })
 		ctx, cancel := context.WithTimeout(unwanted.With(t.Context(), notice), time.Hour)
 		defer cancel()
 		if result, _, err := r.Call(ctx, r.kind, workerproto.FunctionCall{}, nil); err != nil || result.Error == nil || result.NotYet != nil {
+			t.Errorf("got %+v, %v", result, err)
+		}
+	})
+}
+
+func TestAFunctionIsToldAfterItsTimeout(t *testing.T) {
+	withRig(t, func(t *testing.T, r rig) {
+		r.connect(stopsWhenTold, withFunctions)
+		notice := make(chan struct{})
+		ctx, cancel := context.WithTimeout(unwanted.With(t.Context(), notice), time.Second)
+		defer cancel()
+		_, _, err := r.Call(ctx, r.kind, workerproto.FunctionCall{}, nil)
+		running, ok := errors.AsType[*RunningError](err)
+		if !ok {
+			t.Fatalf("got %v", err)
+		}
+		close(notice)
+		if result, _, err := running.Result(); err != nil || result.Error == nil {
 			t.Errorf("got %+v, %v", result, err)
 		}
 	})
