@@ -32,6 +32,7 @@ type slowSink struct {
 const (
 	slowSinkTimeout = 10 * time.Minute
 	slowSinkMemory  = 8 << 20
+	largeDeadline   = 305 * time.Second // between two reports
 )
 
 func (*slowSink) Promise() connectors.Promise {
@@ -56,7 +57,7 @@ func withSlowSink(t *testing.T, send func(context.Context) connectors.Result, te
 func largeTeller() entity.Definer {
 	k := entity.NewKind[*num]("large")
 	entity.Handle(k, func(c *entity.Context, _ *num, cmd *text) (*flag, error) {
-		c.Emit(entity.To(outlet.Kind, c.ID()), cmd)
+		c.EmitWith(entity.To(outlet.Kind, c.ID()), cmd, entity.EmitOptions{Deadline: c.Time().Add(largeDeadline)})
 		return &flag{}, nil
 	})
 	return k
@@ -226,6 +227,26 @@ func TestLargeCallsQueueForMemory(t *testing.T) {
 		if !slices.Equal(w.started, ids) || payloads.Load() > 2*calls || w.rt.ReservedBytes() != 0 {
 			w.t.Errorf("the calls started in the order %v after %d payloads, and hold %d bytes", w.started, payloads.Load(), w.rt.ReservedBytes())
 		}
+	})
+}
+
+func TestLargeCallExpiresInItsQueue(t *testing.T) {
+	t.Parallel()
+	withSlowSink(t, func(context.Context) connectors.Result {
+		<-time.After(largeDeadline + time.Minute)
+		return connectors.Result{Outcome: connectors.Taken}
+	}, func(w *slowSink) {
+		w.call("first", 1)
+		<-time.After(time.Second)
+		from := ref("large", outlet.ID)
+		w.must(from, "key", &text{Value: strings.Repeat("x", 50_000)})
+		<-time.After(largeDeadline - time.Second)
+		w.wantProgress(from, true, "queued")
+		<-time.After(3 * time.Second)
+		if lane := w.lane(from, outlet); lane.GetConfirmed() != 1 {
+			w.t.Errorf("after its deadline, the lane is {%v}", lane)
+		}
+		<-time.After(time.Minute)
 	})
 }
 

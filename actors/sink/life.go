@@ -201,13 +201,10 @@ func (c *Config) timeLeft(call *sinkv1.Call) time.Duration {
 	return time.Unix(0, call.GetDeadline()).Sub(c.Clock())
 }
 
-// wakeAtDeadline shortens the wait that a step imposes on a call with a deadline.
+// wakeAtDeadline shortens the pause that a step imposes on a call with a deadline.
 func (c *Config) wakeAtDeadline(step Step, call *sinkv1.Call) Step {
 	if err, ok := errors.AsType[*entity.Error](step.Trouble); ok {
 		step.Trouble = dueIn(err, c.timeLeft(call))
-	}
-	if step.Turn != nil {
-		step.Turn.deadline = time.Now().Add(c.timeLeft(call))
 	}
 	return step
 }

@@ -75,7 +75,7 @@ func (t *Turn) isOutdated(k *sink, lane Lane) bool {
 	switch {
 	case k != t.seen.sink, poll.GetRequest().GetWithdrawal() != t.seen.withdrawal:
 		return true
-	case !t.deadline.IsZero() && !time.Now().Before(t.deadline):
+	case !t.seen.deadline.IsZero() && !time.Now().Before(t.seen.deadline):
 		return true
 	}
 	return t.limiter.isStalled(k.timeout()) || slices.ContainsFunc(lane.Ledger.GetPending(), givenUp)

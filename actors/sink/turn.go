@@ -60,7 +60,6 @@ type Turn struct {
 	probe     bool          // set if the breaker has admitted it although the receiver is down
 	notBefore time.Time     // zero unless the receiver has asked for a lower rate
 	patience  time.Duration // how long Wait waits
-	deadline  time.Time     // when the call expires, or zero
 	seen      seenCall
 	granted   chan struct{}
 	// queueAge is for how long first attempts had been waiting for the sink's limits when the turn came. An event that
@@ -80,6 +79,15 @@ type seenCall struct {
 	sink       *sink
 	eventID    string
 	withdrawal recordv1.Request_Withdrawal
+	deadline   time.Time // when the call expires, or zero
+}
+
+func (c *pendingCall) seen() seenCall {
+	seen := seenCall{sink: c.sink, eventID: c.call.GetEventId(), withdrawal: c.Rows[0].GetRequest().GetWithdrawal()}
+	if c.call.GetDeadline() != 0 && c.stage() == waiting {
+		seen.deadline = time.Now().Add(c.cfg.timeLeft(c.call))
+	}
+	return seen
 }
 
 // takeTurn returns a turn that has come. Otherwise it returns the step by which the lane waits.
@@ -117,11 +125,12 @@ func (c *pendingCall) takeTurn(a *Attempt) (*Turn, Step) {
 	if wait, why := k.breaker.admit(t); wait > 0 {
 		return later(wait, waitingForReceiver+why)
 	}
-	t.seen = seenCall{k, c.call.GetEventId(), c.Rows[0].GetRequest().GetWithdrawal()}
 	queued := c.resumed && !t.limiter.isStalled(k.timeout()) || c.Turn == nil && t.limiter.join(t)
-	switch {
-	case t.came():
+	if t.came() {
 		return t, Step{}
+	}
+	t.seen = c.seen()
+	switch {
 	case queued:
 		if class != failed && takesPolls(c.state) {
 			t.patience = Patience(c.Rows[0], t.patience)
@@ -150,8 +159,8 @@ func (t *Turn) came() bool {
 // Wait blocks until the turn has come, the lane has waited long enough, or ctx ends.
 func (t *Turn) Wait(ctx context.Context) {
 	patience := t.patience
-	if !t.deadline.IsZero() {
-		patience = min(patience, time.Until(t.deadline))
+	if !t.seen.deadline.IsZero() {
+		patience = min(patience, time.Until(t.seen.deadline))
 	}
 	select {
 	case <-t.granted:
