@@ -4,6 +4,8 @@
 //	sagabench -kind K compiled|worker
 //	                            reports the throughput, latency and cost of one kind: declared, chain, join4, join48 or plain
 //	sagabench waiting           reports the memory of waiting sagas, and what is left after their window
+//	sagabench -nodes 3 calls    holds many long calls with large requests, and fails if a node's memory grows, a problem
+//	                            is listed or a function runs twice
 package main
 
 import (
@@ -38,6 +40,9 @@ const (
 type options struct {
 	rounds, orders, waiting, nodes, callers int
 	kind                                    string
+	// These describe the long calls.
+	calls, size int
+	duration    time.Duration
 }
 
 func main() {
@@ -56,6 +61,9 @@ func main() {
 		flag.IntVar(&o.nodes, "nodes", 1, "nodes of the cluster")
 		flag.IntVar(&o.callers, "callers", 128, "concurrent callers")
 		flag.StringVar(&o.kind, "kind", "", "measure only this kind, in one round")
+		flag.IntVar(&o.calls, "calls", 1000, "long calls")
+		flag.IntVar(&o.size, "size", 100_000, "bytes in the request of a long call")
+		flag.DurationVar(&o.duration, "duration", 5*time.Minute, "duration of a long call")
 		flag.Parse()
 		if err := run(context.Background(), flag.Arg(0), o, os.Stdout); err != nil {
 			log.Fatal(err)
@@ -70,12 +78,14 @@ func run(ctx context.Context, mode string, o options, out io.Writer) error {
 	switch mode {
 	case "waiting": // the budget of a container with 512 MiB
 		measure, flags = wait, []string{"--memory-max-mb", "256", "--window", waitingWindow.String()}
+	case "calls":
+		measure, flags = holdCalls, []string{"--memory-max-mb", fmt.Sprint(containerMiB / 2)}
 	case "compiled", "worker":
 		if o.kind != "" {
 			measure = measureKind
 		}
 	default:
-		return fmt.Errorf("the mode is %q: give compiled, worker or waiting", mode)
+		return fmt.Errorf("the mode is %q: give compiled, worker, waiting or calls", mode)
 	}
 	defer n.close()
 	if err := n.start(ctx, mode == "worker", flags); err != nil {
@@ -88,6 +98,8 @@ func order(i int) proto.Message {
 	return &v1.Order{Currency: fmt.Sprint("item-", i%stocks), To: &v1.Address{Street: "1 Long Street, Springfield"}}
 }
 
+func orderID(number int) string { return fmt.Sprint("order-", number) }
+
 // send sends a command to each of count entities, beginning with the number "first".
 func send(ctx context.Context, n *cluster, kind string, first, count int, command func(int) proto.Message) error {
 	var next atomic.Int64
@@ -97,7 +109,7 @@ func send(ctx context.Context, n *cluster, kind string, first, count int, comman
 		all.Go(func() (err error) {
 			for i := int(next.Add(1)); i <= count && err == nil; i = int(next.Add(1)) {
 				began := time.Now()
-				_, err = n.client.Submit(ctx, kind, fmt.Sprint("order-", first+i), client.NewKey(), command(i), client.SubmitOptions{})
+				_, err = n.client.Submit(ctx, kind, orderID(first+i), client.NewKey(), command(i), client.SubmitOptions{})
 				n.latencies[i-1] = time.Since(began)
 			}
 			return err
