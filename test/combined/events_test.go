@@ -33,6 +33,10 @@ const (
 	sagaKeyRefused     = "the key of another saga is refused"
 	sagaContinued      = "a held saga is continued"
 	sagaRetried        = "a rejected undo is retried"
+	longCallChecked    = "a long call is not listed"
+	largeMessagePassed = "a message of the largest size has arrived"
+	replyTooLarge      = "a reply is too large"
+	functionStopped    = "a function is stopped"
 	journalTrimmed     = "retention has removed entries"
 	jobChecked         = "a job's report is checked"
 	appRolledBack      = "an app is rolled back"
@@ -49,6 +53,7 @@ func rareEvents() []string {
 		keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
 		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried, childUndone, sagaKeyRefused, callLeftNoLane,
+		longCallChecked, largeMessagePassed, replyTooLarge, functionStopped,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}
 	for _, point := range faults.LeftToCombined() {

@@ -19,6 +19,7 @@ func allFeatures(a *application) []feature {
 		newApprovals(),    // deferred replies that wait for a command, a tenant's limits
 		newShipments(a.w), // deadlines of requests, and calls that cannot be repeated
 		newSagas(a.w),     // generated sagas, with requests to entities and to a sink
+		a.agents,          // long calls, large messages and stopped functions
 		drafts{},          // refused deploys
 	}
 }

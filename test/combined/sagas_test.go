@@ -303,7 +303,9 @@ func (s *sagas) repair(w *world, lanes []*nodev1.LaneInfo) {
 	}
 	open, _ := s.open() // as above
 	for _, listed := range open {
-		if t, action := s.decide(listed); action != "" {
+		if strings.HasPrefix(listed.Label, promptPrefix) {
+			w.application.agents.repairSaga(listed)
+		} else if t, action := s.decide(listed); action != "" {
 			w.writ(append(strings.Fields("sagas "+action), "--tenant", t.Tenant, "--entity", t.Kind+"/"+t.ID, "--saga", listed.Saga, "--yes")...)
 		}
 	}

@@ -22,6 +22,7 @@ type timeline struct {
 	replicas   map[string][]uint32 // by node: the shards that it has had so far
 	logged     []replicaEvent
 	leaders    map[uint32]string // by shard: the node that has begun to lead it last
+	ledAt      time.Time         // when any shard last got a leader
 	// These maps hold, by shard, when a fault last made a commit of its leader fail or wait.
 	commitFailed, commitDelayed map[uint32]time.Time
 }
@@ -243,11 +244,19 @@ func (w *world) noteReplicaEvent(line []byte) {
 	switch what {
 	case "leading":
 		w.timeline.leaders[shard] = node
+		w.timeline.ledAt = time.Now()
 		return
 	case "shard split":
 		delete(w.timeline.leaders, shard)
 	}
 	w.timeline.logged = append(w.timeline.logged, replicaEvent{node, shard, what == "replica dropped", time.Now()})
+}
+
+// leaderChanged reports whether any shard has got a new leader since a time.
+func (w *world) leaderChanged(since time.Time) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.timeline.ledAt.After(since)
 }
 
 // gainedReplica reports whether a node has opened a replica since a time, or got two from a split.

@@ -181,6 +181,7 @@ func (a *application) workerApp(r release) worker.App {
 			app.EmitsTo = append(app.EmitsTo, k.name)
 		}
 	}
+	a.agents.addTo(&app)
 	return app
 }
 

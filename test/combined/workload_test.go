@@ -38,6 +38,7 @@ type application struct {
 	all           []*kind
 	refs          []entity.Ref
 	processor     *processor
+	agents        *agents
 	app           app
 	jobs          []*job
 	webhookFailed bool
@@ -61,6 +62,7 @@ func newApplication(w *world) *application {
 		}
 	}
 	a.processor = newProcessor(a)
+	a.agents = &agents{w: w}
 	return a
 }
 
