@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"writ/actors/entity"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -26,6 +27,7 @@ type outbox interface {
 type oldestSearch struct {
 	previous map[uint32]persistence.WaitingEvent
 	next     time.Time // the end of the pause
+	began    time.Time // the start of the search before it
 	// searched holds the bucket hashes of each shard before its last search, unless that search has ignored an event.
 	searched map[uint32][]uint64
 }
@@ -69,7 +71,24 @@ func (s *oldestSearch) run(ctx context.Context, shards map[uint32]outbox, ignore
 	s.previous = oldest
 	s.searched = searched
 	if !paused {
+		s.began = began
 		s.next = time.Now().Add(min(searchThrottle*time.Since(began), maxSearchPause))
 	}
 	return oldest
+}
+
+// laneReader is the part of a shard's store that reads the events of a lane.
+type laneReader interface {
+	Rows(source, destination entity.Ref, from uint64, maxEvents, maxBytes int) ([]*recordv1.Row, error)
+}
+
+// onlySeemsLate reports whether a result of run has become late during the pause, although it has been delivered. Long
+// calls cause that: their requests make the search slow, and keep the outbox from being empty.
+func (s *oldestSearch) onlySeemsLate(store laneReader, event persistence.WaitingEvent, now time.Time) bool {
+	age := now.Sub(time.Unix(0, event.AcceptedAt))
+	if event.AcceptedAt == 0 || age < lateAfter || age-time.Since(s.began) >= lateAfter {
+		return false
+	}
+	first, err := store.Rows(event.Source, event.Destination, 0, 1, 0)
+	return err == nil && (len(first) == 0 || first[0].GetAcceptedAt() > event.AcceptedAt)
 }

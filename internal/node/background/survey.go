@@ -72,6 +72,9 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 		})
 		began, now, next := time.Now(), w.node.Clocks.ClusterTime(), map[uint32]*timerScan{}
 		for shard, store := range stores {
+			if oldest.onlySeemsLate(store, events[shard], now) {
+				events[shard] = persistence.WaitingEvent{}
+			}
 			s.problems = append(s.problems, laneProblems(p, shard, store, events[shard], now)...)
 			if event, known := events[shard]; event.AcceptedAt != 0 {
 				s.OldestEvents[shard] = time.Unix(0, event.AcceptedAt)
