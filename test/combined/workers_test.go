@@ -272,7 +272,7 @@ func (a *application) deployEdit(r *rand.Rand, n protowire.Number) {
 	}
 	end := w.begin(period)
 	a.app.removedAt = time.Now()
-	w.insist("apps", "remove", appName, "--yes")
+	w.insist("apps", "remove", appName, "--yes", "--force") // its open sagas continue once it is back
 	if !a.deployVersion(a.newVersion(next.with(fieldOption(n).name, pick(r, debt, bonus))), false) {
 		w.insist("deploy", "--file", current.file)
 	}
