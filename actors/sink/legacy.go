@@ -2,6 +2,7 @@ package sink
 
 import (
 	"writ/connectors"
+	"writ/internal/base/entityext"
 	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -35,3 +36,11 @@ func forgetRepetitions(l *sinkv1.Ledger, state *nodev1.MetaState) {
 
 // takesPolls reports whether relays poll for queued calls. Before format 9, they send the event again after each report.
 func takesPolls(state *nodev1.MetaState) bool { return state.GetActiveFormat() >= format.LargeMessages }
+
+// maxSuppliedReply returns the limit on the bytes of a reply that an operator supplies, which is lower before format 9.
+func maxSuppliedReply(state *nodev1.MetaState) int {
+	if state.GetActiveFormat() < format.LargeMessages {
+		return 64 << 10
+	}
+	return entityext.MaxMessage
+}

@@ -17,11 +17,8 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// These limit the bytes of one reply that an operator supplies, and of all such replies in a ledger.
-const (
-	maxReply   = 64 << 10
-	maxReplies = 2 * maxReply
-)
+// repliesPerLedger is how many supplied replies of the largest size a ledger can hold.
+const repliesPerLedger = 2
 
 // Decide returns a copy of the ledger that records an operator's decision on a call. The call's lane acts on it at
 // its next step. running says whether that lane has an attempt in progress.
@@ -42,6 +39,13 @@ func (s *Set) Decide(l *sinkv1.Ledger, req *nodev1.SettleCallRequest, running bo
 		return nil, nil, entity.Errorf(entity.Invalid, "%v", err)
 	}
 	l, err = settle(l, req)
+	size := 0
+	for _, other := range l.GetPending() {
+		size += len(other.GetReply())
+	}
+	if size > repliesPerLedger*maxSuppliedReply(s.cfg.State()) {
+		return nil, nil, entity.Errorf(entity.NotExecuted, "too many supplied replies of this key wait for their lanes: try again")
+	}
 	forgetRepetitions(l, s.cfg.State())
 	return l, &nodev1.SettleCallResponse{Warning: warning}, err
 }
@@ -79,6 +83,7 @@ const unrecordedReason = "this sink does not record its attempts before it makes
 // only a strict app would.
 func (s *Set) checkReply(req *nodev1.SettleCallRequest) (warning string, _ error) {
 	reply, row := req.GetReply(), req.GetEvent()
+	maxReply := maxSuppliedReply(s.cfg.State())
 	switch {
 	case len(reply) == 0:
 		return "", nil
@@ -193,12 +198,5 @@ func settle(l *sinkv1.Ledger, req *nodev1.SettleCallRequest) (*sinkv1.Ledger, er
 	}
 	d := edit(l)
 	d.keep(call)
-	size := 0
-	for _, other := range d.Pending {
-		size += len(other.GetReply())
-	}
-	if size > maxReplies {
-		return nil, entity.Errorf(entity.NotExecuted, "too many supplied replies of this key wait for their lanes: try again")
-	}
 	return d.Ledger, nil
 }
