@@ -18,6 +18,7 @@ import (
 	"writ/internal/base/format"
 	"writ/internal/kinds/definitions"
 	nodev1 "writ/proto/writ/node/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // slowSink is a world in virtual time that is the connector of its sink "out".
@@ -26,7 +27,8 @@ type slowSink struct {
 	send func(context.Context) connectors.Result
 
 	mu      sync.Mutex
-	started []string // the ids of the emitters
+	started []string    // the ids of the emitters
+	times   []time.Time // those of their events
 }
 
 const (
@@ -43,6 +45,7 @@ func (*slowSink) Close()                      {}
 
 func (w *slowSink) Send(ctx context.Context, events []connectors.Event) []connectors.Result {
 	w.mu.Lock()
+	w.times = append(w.times, events[0].Time)
 	w.started = append(w.started, events[0].SourceID)
 	w.mu.Unlock()
 	return []connectors.Result{w.send(ctx)}
@@ -63,6 +66,23 @@ func largeTeller() entity.Definer {
 	return k
 }
 
+// callsTwice calls the outlet, and once more when it has the answer.
+func callsTwice() entity.Definer {
+	k := entity.NewKind[*num]("twice")
+	entity.Handle(k, func(c *entity.Context, _ *num, cmd *text) (*flag, error) {
+		c.Emit(entity.To(outlet.Kind, outlet.ID), cmd)
+		return &flag{}, nil
+	})
+	entity.On(k, func(c *entity.Context, answers *num, _ *sinkv1.Answer) error {
+		answers.Value++
+		if answers.GetValue() == 1 {
+			c.Emit(entity.To(outlet.Kind, outlet.ID), &text{})
+		}
+		return nil
+	})
+	return k
+}
+
 func withSlots(t *testing.T, slots int, send func(context.Context) connectors.Result, test func(*slowSink)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -71,7 +91,7 @@ func withSlots(t *testing.T, slots int, send func(context.Context) connectors.Re
 		var meta atomic.Pointer[nodev1.MetaState]
 		var sinks *sink.Set
 		meta.Store(&nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Max})
-		w.world = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("teller"), largeTeller()}, generation: time.Minute, change: func(c *actors.Config) {
+		w.world = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("teller"), largeTeller(), callsTwice()}, generation: time.Minute, change: func(c *actors.Config) {
 			c.WorkBytes = func() int64 { return slowSinkMemory }
 			c.Retry = actors.Retry{First: 20 * time.Millisecond, Most: 5 * time.Second}
 			sinks = sink.NewSet(sink.Config{
@@ -281,4 +301,17 @@ func TestCallsBehindAFullQueueAreHealthy(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestEventAfterALongCallHasTheTimeOfItsCommand(t *testing.T) {
+	t.Parallel()
+	withSlowSink(t, takesAMinute, func(w *slowSink) {
+		w.must(ref("twice", "1"), "key", &text{})
+		<-time.After(3 * time.Minute)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if len(w.times) != 2 || !w.times[0].Equal(w.times[1]) {
+			w.t.Errorf("the receiver has got the times %v", w.times)
+		}
+	})
 }

@@ -190,6 +190,16 @@ func (r *Runtime) LaneTrouble(number uint32, source, destination entity.Ref) str
 	return cmp.Or(text, s.purgeFailures.Of(source, destination))
 }
 
+// LaneFailing reports whether a lane's latest delivery has ended with a transient error. It does not read the store.
+func (r *Runtime) LaneFailing(number uint32, source, destination entity.Ref) bool {
+	s := r.shard(number)
+	if s == nil {
+		return false
+	}
+	text, _ := s.TransientErrors.Of(source, destination)
+	return text != ""
+}
+
 // LanePostponed reports whether the handler at a lane's destination has answered the latest delivery
 // with NotYet.
 func (r *Runtime) LanePostponed(number uint32, source, destination entity.Ref) bool {

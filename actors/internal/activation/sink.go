@@ -425,19 +425,13 @@ func (sc *sinkCaller) commitStep(s *inboundLane, step sink.Step) error {
 			return err
 		}
 		answer.Answers = m.Row.GetRequest()
-		if answer.GetAnswers().GetSaga() != "" || sc.tookLong(m, d.now) { // it must not look as if it had waited in its lane
+		if answer.GetAnswers().GetSaga() != "" { // it must not look as if it had waited in its lane
 			answer.CausedAt = a.causedBeforeRestore(cmp.Or(m.Row.GetCausedAt(), m.Row.GetAcceptedAt()), m.Row.GetEpoch())
 			answer.AcceptedAt = d.now.UnixNano()
 		}
 		d.rows = append(d.rows, answer)
 	}
 	return a.commit(&d, nil)
-}
-
-// tookLong reports whether a call has run or queued for so long, without a failure, that its answer would be listed as
-// delayed if it inherited the request's age.
-func (sc *sinkCaller) tookLong(m sink.Mark, now time.Time) bool {
-	return m.Answer.GetAttempts() == 1 && now.Sub(time.Unix(0, m.Row.GetAcceptedAt())) >= sc.a.cfg.SendTimeout/2
 }
 
 // settleCall commits an operator's decision on a call.

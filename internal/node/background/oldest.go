@@ -2,6 +2,7 @@ package background
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -30,7 +31,14 @@ type oldestSearch struct {
 	began    time.Time // the start of the search before it
 	// searched holds the bucket hashes of each shard before its last search, unless that search has ignored an event.
 	searched map[uint32][]uint64
+	// arrivals holds the lanes that justArrived has seen in each search since it first saw them.
+	arrivals map[persistence.LaneName]sightings
 }
+
+type sightings struct{ first, last time.Time }
+
+// maxArrivals limits oldestSearch.arrivals. Further lanes count as late at once.
+const maxArrivals = 4096
 
 // run returns, for each shard, its oldest undelivered event that is not ignored, or the zero value
 // if it has no such event. Searches are throttled: each is followed by a pause, which ends at s.next. During
@@ -71,10 +79,35 @@ func (s *oldestSearch) run(ctx context.Context, shards map[uint32]outbox, ignore
 	s.previous = oldest
 	s.searched = searched
 	if !paused {
+		maps.DeleteFunc(s.arrivals, func(_ persistence.LaneName, seen sightings) bool { return seen.last.Before(began) })
 		s.began = began
 		s.next = time.Now().Add(min(searchThrottle*time.Since(began), maxSearchPause))
 	}
 	return oldest
+}
+
+// justArrived reports whether an old event has only just appeared in a shard that was not late. The answer to a long
+// call, and the events that it causes, inherit the age of the request without having waited.
+func (s *oldestSearch) justArrived(shard uint32, event persistence.WaitingEvent, now time.Time) bool {
+	late := func(e persistence.WaitingEvent) bool {
+		return e.AcceptedAt != 0 && now.Sub(time.Unix(0, e.AcceptedAt)) >= lateAfter
+	}
+	if previous, searched := s.previous[shard]; !searched || late(previous) || !late(event) {
+		return false
+	}
+	seen, known := s.arrivals[event.LaneName]
+	if !known && len(s.arrivals) >= maxArrivals {
+		return false
+	}
+	seen.last = time.Now()
+	if !known {
+		seen.first = seen.last
+	}
+	if s.arrivals == nil {
+		s.arrivals = map[persistence.LaneName]sightings{}
+	}
+	s.arrivals[event.LaneName] = seen
+	return seen.last.Sub(seen.first) < lateAfter
 }
 
 // laneReader is the part of a shard's store that reads the events of a lane.

@@ -1,7 +1,9 @@
 package background
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"writ/actors/entity"
@@ -31,4 +33,48 @@ func TestDeliveredEventDoesNotBecomeLate(t *testing.T) {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}
+}
+
+// changingOutbox has one event, or none if that is the zero value.
+type changingOutbox persistence.WaitingEvent
+
+func (changingOutbox) Meta() *recordv1.ShardMeta {
+	return &recordv1.ShardMeta{Counters: &recordv1.Counters{RowsPending: 1}}
+}
+
+func (o changingOutbox) OldestEvent(_ context.Context, ignore func(persistence.WaitingEvent) bool) (persistence.WaitingEvent, error) {
+	if event := persistence.WaitingEvent(o); event.AcceptedAt != 0 && !ignore(event) {
+		return event, nil
+	}
+	return persistence.WaitingEvent{}, nil
+}
+
+func TestInheritedAgeIsNotADelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var search oldestSearch
+		ignore := func(shard uint32, e persistence.WaitingEvent) bool { return search.justArrived(shard, e, time.Now()) }
+		old := changingOutbox{AcceptedAt: time.Now().Add(-time.Hour).UnixNano()}
+		other := old
+		other.Source.ID = "other"
+		for _, step := range []struct {
+			name  string
+			event changingOutbox
+			found bool
+		}{
+			{"a new leader's backlog", old, true},
+			{"empty", changingOutbox{}, false},
+			{"an answer", old, false},
+			{"an answer in another lane", other, false},
+			{"the next answer in the first lane", old, false},
+			{"it waits", old, false},
+			{"it is late", old, true},
+			{"the backlog goes on in another lane", other, true},
+		} {
+			<-time.After(lateAfter / 2)
+			got := search.run(t.Context(), map[uint32]outbox{0: step.event}, ignore)[0]
+			if (got.AcceptedAt != 0) != step.found {
+				t.Errorf("%s: got %v", step.name, got)
+			}
+		}
+	})
 }

@@ -67,8 +67,14 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 		}
 		s := &Survey{OldestEvents: map[uint32]time.Time{}, Timers: map[uint32]TimerCounts{}}
 		events := oldest.run(ctx, outboxes, func(shard uint32, e persistence.WaitingEvent) bool {
-			return p.Runtime.CallInProgress(shard, e.Source, e.Destination) ||
-				p.Runtime.CallPostponed(shard, e.Source, e.Destination) && w.node.Clocks.ClusterTime().Sub(time.Unix(0, e.AcceptedAt)) < postponedTooLong
+			switch now := w.node.Clocks.ClusterTime(); {
+			case p.Runtime.CallInProgress(shard, e.Source, e.Destination):
+				return true
+			case p.Runtime.CallPostponed(shard, e.Source, e.Destination):
+				return now.Sub(time.Unix(0, e.AcceptedAt)) < postponedTooLong
+			default:
+				return !p.Runtime.LaneFailing(shard, e.Source, e.Destination) && oldest.justArrived(shard, e, now)
+			}
 		})
 		began, now, next := time.Now(), w.node.Clocks.ClusterTime(), map[uint32]*timerScan{}
 		for shard, store := range stores {
