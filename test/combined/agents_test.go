@@ -19,10 +19,11 @@ import (
 	"writ/test/check"
 )
 
+const agentKind entity.Name[*v1.Desk] = "agent"
+
 const (
-	agentKind    entity.Name[*v1.Desk] = "agent"
-	modelSink                          = "model"
-	promptPrefix                       = "prompt"
+	modelSink    = "model"
+	promptPrefix = "prompt"
 
 	// longCall outlasts the timeout of a delivery.
 	longCall = 45 * time.Second
