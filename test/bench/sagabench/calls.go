@@ -34,7 +34,9 @@ const (
 	containerMiB = 1024
 	// allowedGrowthMiB is by how much a node's memory may rise while it counts as flat.
 	allowedGrowthMiB = 32
-	sampleEvery      = time.Second
+	// maxStarters limits the callers. With more, large commands would queue for longer than a client's attempt lasts.
+	maxStarters = 8
+	sampleEvery = time.Second
 	// callsPatience is how long it may take to start all calls, and to finish their sagas.
 	callsPatience = 2 * time.Minute
 )
@@ -99,6 +101,7 @@ func holdCalls(ctx context.Context, n *cluster, o options, report *log.Logger) e
 	if err := l.deploy(ctx); err != nil {
 		return err
 	}
+	n.callers = min(n.callers, maxStarters)
 	var samples [][]memorySample
 	all, ctx := errgroup.WithContext(ctx)
 	all.Go(func() error { return send(ctx, n, string(agentKind), 0, o.calls, l.prompt) })
