@@ -55,6 +55,9 @@ func (d *disk) read(from, to uint64) []consensus.Entry {
 	return slices.DeleteFunc(slices.Clone(d.current.entries), func(e consensus.Entry) bool { return e.Index < from || e.Index >= min(to, from+16) })
 }
 
+// flush holds a shard file as it was around a flush, without the merges that follow it.
+type flush struct{ before, after []byte }
+
 // powerCut is a shard file that a power cut has met while it was flushed: bbolt
 // has synced its pages and not the head that makes them valid, or not even them.
 func powerCut(before, after []byte, dice *rand.Rand) []byte {

@@ -1,6 +1,7 @@
 package sim_test
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -34,8 +35,8 @@ type node struct {
 	disks  [allShards]*disk // nil: the node has no replica of that shard
 	peers  [allShards]*peer
 	closed chan struct{} // by a crash: who waits for this process waits in vain
-	// flushing is a shard file as it was before the flush that is being synced.
-	flushing [allShards][]byte
+	// flushing has each shard's flush that is being synced.
+	flushing [allShards]*flush
 	replaced [allShards]bool // since the last look
 }
 
@@ -149,8 +150,9 @@ func (n *node) open(s int, closed chan struct{}) (*persistence.Store, error) {
 		Flushing: func() func() {
 			before := n.read(s)
 			return func() {
+				after := n.read(s)
 				n.mu.Lock()
-				n.flushing[s] = before
+				n.flushing[s] = &flush{before, after}
 				n.mu.Unlock()
 				select {
 				case <-time.After(w.span(dice, 40*time.Millisecond)):
@@ -174,6 +176,15 @@ func (n *node) read(shard int) []byte {
 		n.world.fail("read: %v", err)
 	}
 	return content
+}
+
+// readSettled returns a shard file as it was at one instant. A single read could overlap the commits of a merge.
+func (n *node) readSettled(shard int) []byte {
+	for {
+		if content := n.read(shard); bytes.Equal(content, n.read(shard)) {
+			return content
+		}
+	}
 }
 
 // replacing takes notice that the shard file is about to be another one.
@@ -204,12 +215,12 @@ func (n *node) crash() {
 	for _, p := range present(peers) {
 		s := int(p.shard)
 		<-p.over
-		files[s] = n.read(s)
+		files[s] = n.readSettled(s)
 		n.mu.Lock()
 		replaced := n.replaced[s]
 		n.mu.Unlock()
 		if flushing[s] != nil && !replaced {
-			files[s] = powerCut(flushing[s], files[s], dice)
+			files[s] = powerCut(flushing[s].before, flushing[s].after, dice)
 			w.count("flushes cut off")
 		}
 		if p.disk.lose(dice) {
