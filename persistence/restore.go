@@ -19,6 +19,9 @@ import (
 // safe for concurrent use.
 type Orphan struct{ *Store }
 
+// orphanFilterBytes is the Config.FilterBytes of an Orphan. It is small, because a restore opens all shards at once.
+const orphanFilterBytes = 4 << 20
+
 // OpenOrphan opens a shard file regardless of the cluster and replica that it belonged to.
 func OpenOrphan(path string) (Orphan, error) { return openOrphan(path, false) }
 
@@ -34,6 +37,7 @@ func openOrphan(path string, verified bool) (Orphan, error) {
 	s, err := Open(Config{
 		Path: path, ClusterID: header.ClusterId, Shard: header.Shard, Epoch: header.Epoch,
 		Generation: header.ReplicaGeneration, Range: RangeOf(header), QuickOpen: quickIf(verified), orphan: true,
+		FilterBytes: func() int64 { return orphanFilterBytes },
 	})
 	return Orphan{s}, err
 }

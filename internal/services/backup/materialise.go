@@ -25,6 +25,9 @@ import (
 // maxUnflushed limits the unflushed bytes of all shards together, while their archived logs are applied.
 const maxUnflushed = 128 << 20
 
+// maxFilters limits the memory for the filters and indexes of all shards together.
+const maxFilters = 128 << 20
+
 // ShardPath returns the path at which Materialise writes a shard's file.
 func ShardPath(dir string, shard uint32) string {
 	return filepath.Join(dir, fmt.Sprintf("shard-%04d.db", shard))
@@ -208,6 +211,7 @@ func (r *rebuild) open(ctx context.Context, shard uint32) error {
 	store, err := persistence.Open(persistence.Config{
 		Path: path, ClusterID: r.cut.Cluster, Shard: shard, Epoch: r.cut.shard(shard).Epoch,
 		Range: persistence.RangeOf(header), Generation: header.GetReplicaGeneration(),
+		FilterBytes: func() int64 { return maxFilters / int64(len(r.cut.Shards)) },
 	})
 	if err != nil {
 		return err
