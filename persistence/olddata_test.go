@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
 	"strconv"
 	"sync"
 	"testing"
@@ -469,11 +470,11 @@ func TestWholeReadsYield(t *testing.T) {
 		}
 	})
 	o.add(3000)
-	copied, _, err := o.CopyFile(t.TempDir())
+	copied, _, err := o.CopyFile(t.Context(), t.TempDir())
 	noError(t, err)
 	for name, read := range map[string]func() error{
 		"an audit":            func() error { _, err := o.Audit(t.Context()); return err },
-		"a copy":              func() error { _, _, err := o.CopyFile(t.TempDir()); return err },
+		"a copy":              func() error { _, _, err := o.CopyFile(t.Context(), t.TempDir()); return err },
 		"the check of a copy": func() error { _, err := persistence.Verify(copied, o.cfg); return err },
 	} {
 		stop = context.Canceled
@@ -486,5 +487,18 @@ func TestWholeReadsYield(t *testing.T) {
 		if err := read(); err != nil || pauses < 5 {
 			t.Errorf("%s of 3 MB has paused %d times: %v", name, pauses, err)
 		}
+	}
+}
+
+func TestCancelledCopyLeavesNothing(t *testing.T) {
+	t.Parallel()
+	o := newOrders(t, func(*persistence.Config) {})
+	o.add(3000)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	dir := t.TempDir()
+	_, _, err := o.CopyFile(ctx, dir)
+	if left, _ := os.ReadDir(dir); !errors.Is(err, context.Canceled) || len(left) > 0 {
+		t.Errorf("got %v, and the files %v", err, left)
 	}
 }

@@ -20,8 +20,8 @@ import (
 //
 // CopyFile verifies what it copies. Otherwise a receiver would refuse a corrupt file again and again, while
 // the sender never learned of the corruption.
-func (s *Store) CopyFile(dir string) (path string, meta *recordv1.ShardMeta, err error) {
-	path, verified, err := s.copyFile(dir)
+func (s *Store) CopyFile(ctx context.Context, dir string) (path string, meta *recordv1.ShardMeta, err error) {
+	path, verified, err := s.copyFile(ctx, dir)
 	if err == nil {
 		if meta, err = shardfile.Verify(path, s.cfg.fileOptions(0, quickIf(verified))); err != nil {
 			err = errors.Join(err, os.Remove(path))
@@ -44,12 +44,12 @@ func quickIf(verified bool) int64 {
 	return 0
 }
 
-func (c *contents) copyFile(dir string) (path string, verified bool, err error) {
+func (c *contents) copyFile(ctx context.Context, dir string) (path string, verified bool, err error) {
 	f, err := os.CreateTemp(dir, "shard-*.copy")
 	if err != nil {
 		return "", false, err
 	}
-	err = c.scanned(context.Background(), func(s *scan) (err error) {
+	err = c.scanned(ctx, func(s *scan) (err error) {
 		s.Pause = c.untilPinned(s, c.cfg.Yield())
 		verified, err = s.CopyFile(f)
 		return err

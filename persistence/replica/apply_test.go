@@ -55,10 +55,10 @@ func testConfigurationThatCannotBeReadIsDamage(t *testing.T) {
 		}
 	}
 	s := r.copies
-	_, _, err := s.open()
+	_, _, err := s.open(t.Context())
 	want("sent", err)
 
-	path, _, err := r.store.CopyFile(t.TempDir())
+	path, _, err := r.store.CopyFile(t.Context(), t.TempDir())
 	noError(t, err)
 	want("received", r.verify(path, transport.SnapshotHeader{}))
 	if names := filesIn(t, s.dir); len(names) != 0 {

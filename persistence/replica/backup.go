@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"errors"
 	"io"
 	"time"
@@ -14,8 +15,11 @@ var ErrNotInLog = errors.New("the log does not have this entry")
 
 // Copy returns a verified copy of the shard file, the index of the last log entry that the copy includes, and
 // its size. Call it only if [Replica.Store] is not nil.
-func (r *Replica) Copy() (file io.ReadCloser, index uint64, size int64, err error) {
-	header, file, err := r.copies.open()
+func (r *Replica) Copy(ctx context.Context) (file io.ReadCloser, index uint64, size int64, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(r.ctx, cancel)()
+	header, file, err := r.copies.open(ctx)
 	return file, header.Index, header.Size, err
 }
 

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"writ/internal/base/platform/system"
-	"writ/internal/base/util/longlock"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/transport"
 	recordv1 "writ/proto/writ/record/v1"
@@ -27,13 +26,9 @@ const (
 	// A follower that receives a copy of a shard file also needs the log entries that follow the copy. Those
 	// entries are therefore pinned, which protects them from trimming.
 	//
-	// pinWhile is how long the pin lasts after each chunk of the copy is read. pinAfter is how long it lasts
-	// after the transfer has ended. By then the leader knows the follower's progress, and retains the entries
-	// that the follower needs (see group.trim). maxPin is the age at which a copy stops extending its pin,
-	// because a pinned log keeps growing.
-	pinWhile = 10 * time.Minute
+	// pinAfter is how long the pin lasts after the transfer has ended. By then the leader knows the follower's
+	// progress, and retains the entries that the follower needs (see group.trim).
 	pinAfter = 30 * time.Second
-	maxPin   = time.Hour
 )
 
 // copies provides temporary copies of one shard file, to be sent to followers. Sending the shard file
@@ -44,11 +39,10 @@ type copies struct {
 
 	lowSpace spaceWarning
 
-	making longlock.Mutex // one copy at a time; taken before mu
+	making chan struct{} // a semaphore for one copy at a time; taken before mu
 	mu     sync.Mutex
 	closed bool
 	latest *fileCopy
-	older  map[*fileCopy]struct{} // still being read
 }
 
 // fileCopy is a temporary, reference-counted copy of a shard file. It becomes obsolete when a newer copy
@@ -58,21 +52,22 @@ type fileCopy struct {
 	header  transport.SnapshotHeader
 	made    time.Time
 	readers int
-	// until is the time up to which the log entries that follow the copy are retained. Reading the copy
-	// extends it.
-	until time.Time
-	slow  bool // reading it has taken longer than maxPin
 }
 
 // open opens a copy of the shard file, to be sent to a follower. It reuses the latest copy if that is recent
 // enough, and otherwise makes a new one that is as current as possible.
-func (c *copies) open() (transport.SnapshotHeader, io.ReadCloser, error) {
-	c.making.Lock()
-	defer c.making.Unlock()
+// The log keeps the entries that follow the copy until it is closed, however long that takes.
+func (c *copies) open(ctx context.Context) (transport.SnapshotHeader, io.ReadCloser, error) {
+	select {
+	case c.making <- struct{}{}:
+		defer func() { <-c.making }()
+	case <-ctx.Done():
+		return transport.SnapshotHeader{}, nil, ctx.Err()
+	}
 	copied := c.recent()
 	if copied == nil {
 		var err error
-		if copied, err = c.make(); err != nil {
+		if copied, err = c.make(ctx); err != nil {
 			return transport.SnapshotHeader{}, nil, fmt.Errorf("copy the shard file: %w", err)
 		}
 	}
@@ -81,7 +76,10 @@ func (c *copies) open() (transport.SnapshotHeader, io.ReadCloser, error) {
 		c.release(copied)
 		return transport.SnapshotHeader{}, nil, fmt.Errorf("open the copy: %w", err)
 	}
-	return copied.header, &sentFile{file: file, content: system.NewUncachedReader(file, copied.header.Size), copies: c, copied: copied}, nil
+	return copied.header, &sentFile{
+		Reader: system.NewUncachedReader(file, copied.header.Size),
+		file:   file, copies: c, copied: copied, unpin: c.replica.log.Pin(copied.header.Index),
+	}, nil
 }
 
 // recent returns the latest copy, and increments its reader count. It returns nil if there is no copy, if the
@@ -94,12 +92,11 @@ func (c *copies) recent() *fileCopy {
 		return nil
 	}
 	c.latest.readers++
-	c.keep(c.latest)
 	return c.latest
 }
 
 // make copies the shard file, stores the copy in c.latest, and returns it with a reader count of 1.
-func (c *copies) make() (*fileCopy, error) {
+func (c *copies) make(ctx context.Context) (*fileCopy, error) {
 	if c.isClosed() {
 		return nil, ErrClosed
 	}
@@ -112,12 +109,12 @@ func (c *copies) make() (*fileCopy, error) {
 	}
 	reserved.end()
 	store := c.replica.store
-	ctx, cancel := context.WithTimeout(c.replica.ctx, freshenLimit)
+	flushing, cancel := context.WithTimeout(ctx, freshenLimit)
 	defer cancel()
-	if err := store.WaitFlushed(ctx, store.Meta().GetIndex()); err != nil && c.replica.ctx.Err() != nil {
+	if err := store.WaitFlushed(flushing, store.Meta().GetIndex()); err != nil && ctx.Err() != nil {
 		return nil, err
 	}
-	path, header, err := c.copyFile()
+	path, header, err := c.copyFile(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -136,13 +133,7 @@ func (c *copies) make() (*fileCopy, error) {
 		c.remove(copied)
 		return nil, ErrClosed
 	}
-	if old := c.latest; old != nil && old.readers > 0 {
-		c.older[old] = struct{}{}
-	} else if old != nil {
-		c.remove(old)
-	}
-	c.latest = copied
-	c.keep(copied)
+	c.replaceLatest(copied)
 	return copied, nil
 }
 
@@ -164,12 +155,12 @@ func (c *copies) reserve() (*reservation, error) {
 
 // copyFile copies the shard file. It waits until no other shard of the node is being copied, because several
 // copies together would take the disk bandwidth that commands need.
-func (c *copies) copyFile() (path string, header *recordv1.ShardMeta, err error) {
+func (c *copies) copyFile(ctx context.Context) (path string, header *recordv1.ShardMeta, err error) {
 	slot := c.replica.host.copySlot
 	select {
 	case slot <- struct{}{}:
-	case <-c.replica.ctx.Done():
-		return "", nil, c.replica.ctx.Err()
+	case <-ctx.Done():
+		return "", nil, ctx.Err()
 	}
 	defer func() { <-slot }()
 	// Reserve disk space only after acquiring the copySlot semaphore, so that waiting copies do not take
@@ -181,48 +172,9 @@ func (c *copies) copyFile() (path string, header *recordv1.ShardMeta, err error)
 	}
 	defer reserved.end()
 	index, _ := c.replica.store.FlushedIndex()
-	c.mu.Lock()
-	c.pin(index)
-	c.mu.Unlock()
-	return c.replica.store.CopyFile(c.dir)
-}
-
-// keep retains the log entries after a shard file copy's index while the copy is being read. The caller holds
-// mu.
-func (c *copies) keep(copied *fileCopy) {
-	copied.until = time.Now().Add(pinWhile)
-	c.pin(copied.header.Index)
-}
-
-// pin keeps the log from being trimmed at or after the given index. If a copy of the shard file is still
-// being read and needs earlier entries, pin protects those too. The caller holds mu.
-func (c *copies) pin(index uint64) {
-	now := time.Now()
-	if c.latest != nil && c.latest.readers > 0 && now.Before(c.latest.until) {
-		index = min(index, c.latest.header.Index)
-	}
-	for copied := range c.older {
-		if now.Before(copied.until) {
-			index = min(index, copied.header.Index)
-		}
-	}
-	c.replica.log.Pin(index, now.Add(pinWhile))
-}
-
-// renew extends the time for which the log entries after a shard file copy's index are retained. It is called
-// whenever a chunk of the copy has been read. Without those entries, the follower that receives the copy
-// would need another one, and might never catch up.
-func (c *copies) renew(copied *fileCopy) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	switch took := time.Since(copied.made); {
-	case took < maxPin:
-		c.keep(copied)
-	case !copied.slow:
-		copied.slow = true
-		c.replica.logger.Warn("sending a shard file is taking too long: the log is no longer retained for it, so the receiver may need another copy; increase the network bandwidth or reduce the load",
-			slog.Uint64("index", copied.header.Index), slog.Int64("bytes", copied.header.Size), slog.Duration("took", took))
-	}
+	unpin := c.replica.log.Pin(index)
+	defer unpin(pinAfter)
+	return c.replica.store.CopyFile(ctx, c.dir)
 }
 
 // release removes a reader from a copy.
@@ -230,15 +182,8 @@ func (c *copies) release(copied *fileCopy) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	copied.readers--
-	if copied.readers > 0 {
-		return
-	}
-	if copied != c.latest {
-		delete(c.older, copied)
+	if copied.readers == 0 && copied != c.latest {
 		c.remove(copied)
-	}
-	if len(c.older) == 0 && (c.latest == nil || c.latest.readers == 0) {
-		c.replica.log.Pin(copied.header.Index, time.Now().Add(pinAfter))
 	}
 }
 
@@ -265,12 +210,15 @@ func (c *copies) close() {
 func (c *copies) discard() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.latest != nil && c.latest.readers > 0 {
-		c.older[c.latest] = struct{}{}
-	} else if c.latest != nil {
+	c.replaceLatest(nil)
+}
+
+// replaceLatest makes the latest copy obsolete. The caller holds mu.
+func (c *copies) replaceLatest(next *fileCopy) {
+	if c.latest != nil && c.latest.readers == 0 {
 		c.remove(c.latest)
 	}
-	c.latest = nil
+	c.latest = next
 }
 
 func (c *copies) remove(copied *fileCopy) {
@@ -279,29 +227,25 @@ func (c *copies) remove(copied *fileCopy) {
 	}
 }
 
-// sentFile is a copy of a shard file that is being sent to a follower. Its Read method extends the time for
-// which the log entries that follow the copy are retained. It does not embed the *os.File, because methods
-// such as WriteTo would then bypass Read.
+// sentFile is a copy of a shard file that is being sent to a follower or a backup.
 type sentFile struct {
-	file    *os.File
-	content io.Reader
-	copies  *copies
-	copied  *fileCopy
-	once    sync.Once
-}
-
-// Read implements io.Reader.
-func (f *sentFile) Read(b []byte) (int, error) {
-	n, err := f.content.Read(b)
-	if n > 0 {
-		f.copies.renew(f.copied)
-	}
-	return n, err
+	io.Reader
+	file   *os.File
+	copies *copies
+	copied *fileCopy
+	unpin  func(grace time.Duration)
+	once   sync.Once
 }
 
 // Close closes the file and releases the copy.
 func (f *sentFile) Close() (err error) {
 	f.once.Do(func() {
+		r, header := f.copies.replica, f.copied.header
+		if first, _ := r.log.Bounds(); first > header.Index+1 {
+			r.logger.Warn("sending a shard file took too long: the log has outgrown it, so the receiver may need another copy; increase the network bandwidth or reduce the load",
+				slog.Uint64("index", header.Index), slog.Int64("bytes", header.Size), slog.Duration("took", time.Since(f.copied.made)))
+		}
+		f.unpin(pinAfter)
 		err = f.file.Close()
 		f.copies.release(f.copied)
 	})

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -66,7 +65,7 @@ func testClosedReplicaLeavesNoCopy(t *testing.T) {
 		t.Helper()
 		c.write(shard, "e", 0, "x")
 		s := c.host("a").Replica(shard).copies
-		_, sent, err := s.open()
+		_, sent, err := s.open(t.Context())
 		noError(t, err)
 		return s, sent
 	}
@@ -81,7 +80,7 @@ func testClosedReplicaLeavesNoCopy(t *testing.T) {
 
 	s, sent := open(1)
 	drop(1)
-	if _, _, err := s.open(); !errors.Is(err, ErrClosed) {
+	if _, _, err := s.open(t.Context()); !errors.Is(err, ErrClosed) {
 		t.Errorf("a copy of a closed replica: %v", err)
 	}
 	if err := sent.Close(); err != nil {
@@ -92,7 +91,7 @@ func testClosedReplicaLeavesNoCopy(t *testing.T) {
 	c.write(2, "e", 0, "x")
 	s = c.host("a").Replica(2).copies
 	midway = s.close
-	if _, _, err := s.open(); !errors.Is(err, ErrClosed) {
+	if _, _, err := s.open(t.Context()); !errors.Is(err, ErrClosed) {
 		t.Errorf("a copy that was finished too late: %v", err)
 	}
 	want("closed while it was made", 0)
@@ -128,72 +127,38 @@ func testClosedReplicaLeavesNoReceivedFile(t *testing.T) {
 	}
 }
 
-// The log behind a copy is kept as long as somebody reads it, though not without end.
-func TestReadingKeepsTheLog(t *testing.T) { virtual.Test(t, testReadingKeepsTheLog) }
+// The log behind a copy is kept for as long as the copy is open, also after its last byte and beside other copies.
+func TestOpenCopyKeepsTheLog(t *testing.T) { virtual.Test(t, testOpenCopyKeepsTheLog) }
 
-func testReadingKeepsTheLog(t *testing.T) {
-	c := newCluster(t, 1, fewTrailingLogs)
-	log := &told{}
-	c.logs = log
-	c.startAll(1)
-	c.write(0, "e", 0, noise(256<<10))
+func testOpenCopyKeepsTheLog(t *testing.T) {
+	c := startCluster(t, 1, fewTrailingLogs)
+	c.write(0, "e", 0, "x")
 	r := c.host("a").Replica(0)
-	s := r.copies
-	meta, sent, err := s.open()
+	sent, index, _, err := r.Copy(t.Context())
+	noError(t, err)
+	_, err = io.Copy(io.Discard, sent)
 	noError(t, err)
 	for i := range 100 {
 		c.write(0, fmt.Sprint("e", i), 0, "x")
 	}
-	lapse := func() { // as if pinWhile had passed
-		s.latest.until = time.Now()
-		r.log.Pin(meta.Index, time.Now())
-	}
-	read := func(n int64) {
-		t.Helper()
-		if got, err := io.Copy(bufio.NewWriter(io.Discard), io.LimitReader(sent, n)); err != nil || got != n {
-			t.Fatalf("read %d bytes: %v", got, err)
-		}
-	}
 	keeps := func() bool {
 		t.Helper()
+		r.copies.purge()
 		flush(t, r)
 		trimNow(t, r.group)
 		first, _ := r.log.Bounds()
-		return first <= meta.Index
+		return first <= index
 	}
-	lapse()
-	read(1 << 10)
+	r.copies.discard()
+	newer, _, _, err := r.Copy(t.Context())
+	noError(t, err)
+	noError(t, newer.Close())
 	if !keeps() {
-		t.Error("the log behind a copy that is being read is gone")
+		t.Error("the log behind an open copy is gone")
 	}
-	const slow = "sending a shard file is taking too long"
-	if log.count(slow) != 0 {
-		t.Error("a copy that was made just now is called slow")
-	}
-	lapse()
-	s.latest.made = s.latest.made.Add(-maxPin)
-	read(64 << 10) // many pieces
-	if _, err := io.Copy(bufio.NewWriter(io.Discard), sent); err != nil {
-		t.Fatal(err)
-	}
-	c.write(0, "one more", 0, "x")
+	noError(t, sent.Close())
 	if keeps() {
-		t.Error("the log is kept for a copy that is read for too long")
-	}
-	if got := log.count(slow); got != 1 {
-		t.Errorf("it is said %d times that sending takes too long, want once", got)
-	}
-	if err := sent.Close(); err != nil {
-		t.Error(err)
-	}
-}
-
-// A copy is read by io.Copy, which knows ways past Read.
-func TestCopyIsReadByRead(t *testing.T) {
-	t.Parallel()
-	var sent io.ReadCloser = &sentFile{}
-	if _, past := sent.(io.WriterTo); past {
-		t.Error("a copy can be read without being noticed")
+		t.Error("the log is kept for a closed copy")
 	}
 }
 
@@ -209,7 +174,7 @@ func testOneCopyIsMadeAtATime(t *testing.T) {
 		flush(t, h.Replica(shard))
 	}
 	for shard := range uint32(2) {
-		_, sent, err := h.Replica(shard).copies.open()
+		_, sent, err := h.Replica(shard).copies.open(t.Context())
 		noError(t, err)
 		defer func() {
 			if err := sent.Close(); err != nil {
@@ -219,8 +184,13 @@ func testOneCopyIsMadeAtATime(t *testing.T) {
 	}
 	h.copySlot <- struct{}{} // as if another file were being copied
 	r := h.Replica(2)
+	impatient, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if _, _, _, err := r.Copy(impatient); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("a copy whose caller has left: %v", err)
+	}
 	r.cancel(nil) // who waits ends with its replica
-	if _, _, err := r.copies.open(); !errors.Is(err, context.Canceled) {
+	if _, _, _, err := r.Copy(t.Context()); !errors.Is(err, context.Canceled) {
 		t.Errorf("a second copy beside one that is being made: %v", err)
 	}
 	<-h.copySlot

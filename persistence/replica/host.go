@@ -163,7 +163,7 @@ func (h *Host) open(c ShardConfig, splitChild *childFile) error {
 	r := &Replica{config: c, state: Opening, childFile: splitChild}
 	r.group = h.newGroup(key, r, logger)
 	r.splitter = newSplitter(r)
-	r.copies = &copies{replica: r, dir: h.tempDir(), older: map[*fileCopy]struct{}{}}
+	r.copies = &copies{replica: r, dir: h.tempDir(), making: make(chan struct{}, 1)}
 	r.closing = longlock.OnceValue(r.closeNow)
 	if err := h.add(r); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)

@@ -30,7 +30,7 @@ func trimNow(t *testing.T, g *group) {
 	eventually(t, "a trimmed log", func() bool {
 		g.trim(g.timing.TrailingLogs)
 		first, _ := g.log.Bounds()
-		return first >= g.log.FirstNeeded(g.timing.TrailingLogs, g.machine.floor())
+		return first >= g.log.FirstNeeded(g.timing.TrailingLogs, g.machine.floor(), 0)
 	})
 }
 
@@ -122,7 +122,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	c.write(0, "e", 0, "x")
 	r := c.host("a").Replica(0)
 	s := r.copies
-	meta, first, err := s.open()
+	meta, first, err := s.open(t.Context())
 	noError(t, err)
 	more := func(name string) {
 		for i := range 100 {
@@ -130,7 +130,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 		}
 	}
 	more("first")
-	again, second, err := s.open()
+	again, second, err := s.open(t.Context())
 	noError(t, err)
 	if again.Index != meta.Index || len(filesIn(t, s.dir)) != 1 {
 		t.Errorf("a second copy was made at once: index %d and %d", meta.Index, again.Index)
@@ -145,7 +145,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 		t.Errorf("the log begins at %d, behind the copy at %d", got, meta.Index)
 	}
 	s.age()
-	later, third, err := s.open()
+	later, third, err := s.open(t.Context())
 	noError(t, err)
 	if later.Index <= meta.Index || len(filesIn(t, s.dir)) != 2 {
 		t.Errorf("an old copy was given out: index %d", later.Index)
@@ -154,7 +154,9 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	if got := shorten(); got > meta.Index {
 		t.Errorf("the log begins at %d, though the copy at %d is still read", got, meta.Index)
 	}
-	for _, source := range []io.Closer{first, second, third, third} {
+	noError(t, errors.Join(first.Close(), second.Close()))
+	r.log.DropReleasedPins() // as if pinAfter had passed
+	for _, source := range []io.Closer{third, third} {
 		if err := source.Close(); err != nil {
 			t.Error(err)
 		}
@@ -172,10 +174,10 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 		t.Errorf("copies left: %v", names)
 	}
 	// The reader of an older copy may be the last one, when the latest is gone.
-	_, slow, err := s.open()
+	_, slow, err := s.open(t.Context())
 	noError(t, err)
 	s.age()
-	_, quick, err := s.open()
+	_, quick, err := s.open(t.Context())
 	noError(t, err)
 	if err := quick.Close(); err != nil {
 		t.Error(err)

@@ -164,15 +164,11 @@ func (h *Host) purge(ctx context.Context) error {
 }
 
 // purge discards the latest cached copy of the shard file. Followers receive such copies as snapshots, so the
-// log retains the entries that follow a copy. Unless an older copy is still being read, purge allows those
+// log retains the entries that follow a copy. Unless a copy is still being read, purge allows those
 // entries to be trimmed. At worst, a follower that has just received a copy will need another one.
 func (c *copies) purge() {
-	c.making.Lock()
-	defer c.making.Unlock()
+	c.making <- struct{}{}
+	defer func() { <-c.making }()
 	c.discard()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(c.older) == 0 {
-		c.replica.log.Pin(0, time.Time{})
-	}
+	c.replica.log.DropReleasedPins()
 }

@@ -54,7 +54,9 @@ func (r *Replica) floor() uint64 {
 	return index
 }
 
-func (r *Replica) snapshot() (transport.SnapshotHeader, io.ReadCloser, error) { return r.copies.open() }
+func (r *Replica) snapshot() (transport.SnapshotHeader, io.ReadCloser, error) {
+	return r.copies.open(r.ctx)
+}
 
 func (r *Replica) size() int64 { return r.FileBytes() }
 

@@ -79,7 +79,7 @@ func testFollowerOnASlowLinkNeedsOneSnapshot(t *testing.T) {
 		return leader.copies.latest == nil || leader.copies.latest.readers == 0
 	})
 
-	leader.log.Pin(0, time.Time{}) // as if pinAfter had passed
+	leader.log.DropReleasedPins() // as if pinAfter had passed
 	before, _ := leader.log.Bounds()
 	eventually(t, "a trim", func() bool {
 		leader.trim(raftlog.MinTrailing)

@@ -88,8 +88,6 @@ func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, erro
 // keepLogOn makes another voter keep the entries after a snapshot until the context ends. If that voter became the
 // leader without them, the snapshot's receiver would need a second one.
 func (g *group) keepLogOn(ctx context.Context, voter Server, index uint64) {
-	ctx, cancel := context.WithTimeout(ctx, maxPin)
-	defer cancel()
 	for wait := time.Duration(0); pause.For(ctx, wait); wait = pinAfter / 3 {
 		_ = g.host.transport.Ask(ctx, transport.Offer{Shard: g.key.Shard, Epoch: g.key.Epoch, From: g.self, To: voter, KeepFrom: index}) // at worst, a second snapshot is needed
 	}

@@ -51,11 +51,11 @@ func (g *group) trim(keep uint64) {
 	})) != nil {
 		return
 	}
-	if min(followers, g.log.FirstNeeded(keep, math.MaxUint64)) > g.machine.floor() {
+	if min(followers, g.log.FirstNeeded(keep, math.MaxUint64, limit)) > g.machine.floor() {
 		if err := g.machine.persist(); err != nil && g.ctx.Err() == nil {
 			g.logger.Warn("the log cannot be trimmed", slog.Any("error", err))
 		}
 	}
-	index := g.log.FirstNeeded(keep, g.machine.floor())
+	index := g.log.FirstNeeded(keep, g.machine.floor(), limit)
 	g.do(func(c *consensus.Core) { c.Trim(min(index, c.NeededByFollowers(limit))) })
 }

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protodelim"
 
 	"writ/internal/base/platform/pace"
+	"writ/internal/base/util/pause"
 	"writ/persistence/consensus"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -76,11 +78,16 @@ func (s *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
 	_ = s.pacer.Throttle(ctx, 0) // measure the load now, so that a later copy is throttled from its start
 }
 
-// CopyShard streams a shard's file as compressed frames. On a busy node, it pauses between frames to limit
-// its CPU use. The parameter "share" is that limit, in percent of one CPU.
-func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32, send func(*nodev1.CopyShardResponse) error) error {
-	began := time.Now()
-	file, index, size, err := r.Copy()
+// copier is the part of a [replica.Replica] that CopyShard needs.
+type copier interface {
+	Copy(ctx context.Context) (file io.ReadCloser, index uint64, size int64, err error)
+	FileBytes() int64
+}
+
+// CopyShard streams a shard's file as compressed frames. On a busy node, it pauses between frames to yield the disk
+// and to limit its CPU use. The parameter "share" is that limit, in percent of one CPU.
+func (s *Server) CopyShard(ctx context.Context, r copier, share uint32, send func(*nodev1.CopyShardResponse) error) error {
+	file, index, size, err := awaitCopy(ctx, r, send)
 	if err != nil {
 		return err
 	}
@@ -90,19 +97,18 @@ func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32
 	if index == 0 {
 		return errors.New("nothing has reached the shard file yet")
 	}
-	percent := time.Duration(min(max(share, 1), 100))
 	plain := make([]byte, frameBytes)
-	worked := time.Since(began) / (1 + replica.YieldThrottle) // on a busy node, the copy has paused for the rest
-	for sent := int64(0); sent < size; worked = 0 {
-		began = time.Now()
+	for sent := int64(0); sent < size; {
+		began := time.Now()
 		n, err := io.ReadFull(file, plain[:min(frameBytes, size-sent)])
 		if err != nil {
 			return err
 		}
+		reading := time.Since(began)
 		sent += int64(n)
 		frame := compress(plain[:n])
-		worked += time.Since(began)
-		for owed := worked * (100 - percent) / percent; owed >= 0; owed, frame = owed-maxCopyPause, nil {
+		compressing := time.Since(began) - reading
+		for owed := pauseAfter(reading, compressing, share); owed >= 0; owed, frame = owed-maxCopyPause, nil {
 			if err := send(&nodev1.CopyShardResponse{Index: index, Size: size, Sent: sent, Frame: frame}); err != nil {
 				return err
 			}
@@ -112,6 +118,36 @@ func (s *Server) CopyShard(ctx context.Context, r *replica.Replica, share uint32
 		}
 	}
 	return nil
+}
+
+// awaitCopy makes a copy of a shard's file. That can take minutes, so it sends empty messages meanwhile. It abandons
+// the copy if one cannot be sent.
+func awaitCopy(ctx context.Context, r copier, send func(*nodev1.CopyShardResponse) error) (file io.ReadCloser, index uint64, size int64, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var sendErr error
+	var heartbeats sync.WaitGroup
+	heartbeats.Go(func() {
+		defer cancel()
+		for sendErr == nil && pause.For(ctx, maxCopyPause) {
+			sendErr = send(&nodev1.CopyShardResponse{Size: max(r.FileBytes(), 1)}) // clients divide by the size
+		}
+	})
+	file, index, size, err = r.Copy(ctx)
+	cancel()
+	heartbeats.Wait()
+	if err != nil {
+		err = cmp.Or(sendErr, err)
+	}
+	return file, index, size, err
+}
+
+// pauseAfter returns how long a busy node pauses after a frame. Reading is mostly a wait for the disk, so it is paced
+// like other copies, and not charged as CPU time. Compressing counts twice, to pay for making and verifying the copy.
+func pauseAfter(reading, compressing time.Duration, share uint32) time.Duration {
+	percent := time.Duration(min(max(share, 1), 100))
+	restAfter := func(worked time.Duration) time.Duration { return worked * (100 - percent) / percent }
+	forDisk := min(restAfter(reading), replica.YieldThrottle*reading)
+	return max(forDisk, restAfter(2*compressing))
 }
 
 // ReadLog returns a frame of log entries. It is not throttled, because the log must be read as fast as it is

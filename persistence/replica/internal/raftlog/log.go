@@ -32,10 +32,8 @@ type Log struct {
 	// effect of a write batch that is still being committed. Both are 0 in an empty log.
 	first, last uint64
 	sizes       logSizes
-	// pinned is the index of the oldest entry that must be kept for a follower that is receiving a snapshot.
-	// It applies until pinnedUntil.
-	pinned      uint64
-	pinnedUntil time.Time
+	// pins protect the entries that the receivers of this replica's snapshots need.
+	pins []*pin
 	// peerPinned and peerPinnedUntil are the same for a snapshot that another replica is sending.
 	peerPinned      uint64
 	peerPinnedUntil time.Time

@@ -108,16 +108,16 @@ func TestCutAtTheBeginningStopsAtTheFloor(t *testing.T) {
 	floor := uint64(0)
 	cut := func(to, first uint64) {
 		t.Helper()
-		noError(t, tryWrite(l, consensus.Write{Trim: l.FirstNeeded(100-to, floor)}))
+		noError(t, tryWrite(l, consensus.Write{Trim: l.FirstNeeded(100-to, floor, 0)}))
 		wantBounds(t, l, first, 100)
 	}
 	cut(50, 1) // nothing is flushed
 	floor = 40
 	cut(50, 40) // the entry at the floor stays
 	floor = 80
-	l.Pin(60, time.Now().Add(time.Hour))
+	unpin := l.Pin(60)
 	cut(70, 60) // a snapshot on its way
-	l.Pin(60, time.Now())
+	unpin(0)
 	cut(70, 71)
 	wantEntry(t, l, 71, 1)
 	noError(t, node.close())
@@ -170,7 +170,7 @@ func TestLogTrimsByBytes(t *testing.T) {
 		t.Fatal("20 MiB did not count as oversize")
 	}
 	before := l.sizes.total
-	l.Write(consensus.Write{Trim: l.FirstNeeded(l.EntriesIn(4<<20), 640)})
+	l.Write(consensus.Write{Trim: l.FirstNeeded(l.EntriesIn(4<<20), 640, 0)})
 	if after := l.sizes.total; after >= before || after < 4<<20 || after > 6<<20 {
 		t.Errorf("trimmed from %d to %d bytes, want about 4 MiB", before, after)
 	}

@@ -25,16 +25,20 @@ func (l *Log) CatchUpLimit(snapshotBytes int64) uint64 {
 
 // FirstNeeded returns the index of the oldest entry that must stay when the log is trimmed. The given number
 // of newest entries stay. So do all entries from the given floor on, which is the first index that a restart
-// would replay, and those that a backup or the receiver of a snapshot still needs.
-func (l *Log) FirstNeeded(keep, floor uint64) uint64 {
+// would replay, and those that a backup or the receiver of a snapshot still needs. Pins below catchUpLimit are
+// ignored, which bounds the log; see [Log.CatchUpLimit].
+func (l *Log) FirstNeeded(keep, floor, catchUpLimit uint64) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	index := l.last + 1 - min(l.last, keep)
 	index = min(index, floor)
-	if l.pinned > 0 && time.Now().Before(l.pinnedUntil) {
-		index = min(index, l.pinned)
+	oldest := max(catchUpLimit, max(l.first, 1)-1) // a pin is useless once entries after it are gone
+	for _, p := range l.pins {
+		if !p.expired() && p.index >= oldest {
+			index = min(index, p.index)
+		}
 	}
-	if time.Now().Before(l.peerPinnedUntil) {
+	if time.Now().Before(l.peerPinnedUntil) && l.peerPinned >= oldest {
 		index = min(index, l.peerPinned)
 	}
 	return l.firstHeld(index)
@@ -47,16 +51,39 @@ func (l *Log) EntriesIn(bytes int64) uint64 {
 	return max(l.last-min(l.last, l.sizes.before(bytes)), MinTrailing)
 }
 
-// Pin protects the entries at or after index from trimming until the given time, so that the receiver of a
-// snapshot can catch up. Each call replaces the previous pin.
-func (l *Log) Pin(index uint64, until time.Time) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.pinned, l.pinnedUntil = index, until
+// pin protects the entries at or after an index from trimming.
+type pin struct {
+	index uint64
+	until time.Time // zero until the pin is released
 }
 
-// PinForPeer is like Pin, for a snapshot that another replica is sending. It does not replace a lower pin that is
-// still in force.
+func (p *pin) released() bool { return !p.until.IsZero() }
+
+func (p *pin) expired() bool { return p.released() && !time.Now().Before(p.until) }
+
+// Pin protects the entries at or after index from trimming, so that the receiver of a snapshot can catch up. The pin
+// lasts until release is called, and then for the given grace period.
+func (l *Log) Pin(index uint64) (release func(grace time.Duration)) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := &pin{index: index}
+	l.pins = append(slices.DeleteFunc(l.pins, (*pin).expired), p)
+	return func(grace time.Duration) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		p.until = time.Now().Add(grace)
+	}
+}
+
+// DropReleasedPins ends the grace periods of all pins.
+func (l *Log) DropReleasedPins() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.pins = slices.DeleteFunc(l.pins, (*pin).released)
+}
+
+// PinForPeer pins entries until the given time, for a snapshot that another replica is sending. It does not replace a
+// lower pin that is still in force.
 func (l *Log) PinForPeer(index uint64, until time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

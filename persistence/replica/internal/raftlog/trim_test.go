@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -12,7 +13,7 @@ func TestBackupsKeepTheLogWithinBounds(t *testing.T) {
 	store(t, l, entries(1, 100, 1))
 	want := func(first uint64, when string) {
 		t.Helper()
-		if got := l.FirstNeeded(1, 100); got != first {
+		if got := l.FirstNeeded(1, 100, 0); got != first {
 			t.Errorf("%s the log is kept from %d, want %d", when, got, first)
 		}
 	}
@@ -25,6 +26,31 @@ func TestBackupsKeepTheLogWithinBounds(t *testing.T) {
 		l.sizes.add(100, markBytes)
 	}
 	want(100, "when the other has let it grow too large")
+}
+
+func TestPinsEndBySizeAndNotByAge(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := &Log{first: 10, last: 100}
+		want := func(catchUpLimit, first uint64, when string) {
+			t.Helper()
+			if got := l.FirstNeeded(1, 100, catchUpLimit); got != first {
+				t.Errorf("%s the log is kept from %d, want %d", when, got, first)
+			}
+		}
+		l.Pin(5)
+		want(0, 100, "for entries that are gone")
+		release := l.Pin(20)
+		l.Pin(30)
+		<-time.After(24 * time.Hour)
+		want(0, 20, "after a day")
+		l.PinForPeer(22, time.Now().Add(time.Second))
+		want(25, 30, "when it has outgrown two pins")
+		release(time.Minute)
+		want(0, 20, "in the grace period")
+		<-time.After(time.Minute)
+		want(0, 30, "after the grace period")
+	})
 }
 
 func TestHoldsSurviveARestart(t *testing.T) {

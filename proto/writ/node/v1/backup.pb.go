@@ -336,6 +336,7 @@ func (x *CopyShardRequest) GetShare() uint32 {
 type CopyShardResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The log index of the file, its length, and how much of it has been sent.
+	// While the node prepares the file, the index is 0 and the length is an estimate.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	Size  int64  `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
 	Sent  int64  `protobuf:"varint,3,opt,name=sent,proto3" json:"sent,omitempty"`
