@@ -93,8 +93,8 @@ func TestWholeRelease(t *testing.T) {
 	t.Run("install", func(t *testing.T) {
 		// Tidying needs the modules of the libraries' tests, which are in no cache.
 		tagged(t).run(t, `writ/scripts/release-module git.invalid/writ $TAG
-			export GOPROXY=file://$HERE/writ/dist/goproxy,$CACHE GOMODCACHE=$HERE/modules GOBIN=$HERE GOFLAGS="$GOFLAGS -trimpath"
+			export GOPROXY=file://$HERE/writ/dist/goproxy,$CACHE GOMODCACHE=$HERE/modules GOBIN=$HERE/bin GOFLAGS="$GOFLAGS -trimpath"
 			go install git.invalid/writ/cmd/writ@$TAG
-			./writ new shop; cd shop; go mod tidy -e; go generate; go test -vet=off ./...; go run . version`, "example.com/shop/kinds", "formats")
+			bin/writ new shop; cd shop; go mod tidy -e; go generate; go test -vet=off ./...; go run . version`, "example.com/shop/kinds", "formats")
 	})
 }
