@@ -68,12 +68,14 @@ func TestPowerCuts(t *testing.T) {
 
 // redundantSyncs names the calls whose syncs the operations can do without, and the reasons.
 var redundantSyncs = map[string]string{
-	"raftlog.prefillFile.fill>SyncData":          "it writes only zeros, to make later syncs faster",
-	"persistence.contents.copyFile>SyncAndEvict": "the sender's copy is deleted at the next start",
-	"replica.group.receive>Sync":                 "installing the snapshot syncs it again",
-	"backup.rebuild.download.func2>Sync":         "writing the new cluster's header syncs the file again",
-	"filecopy.Copy.Create>CreateTarget":          "the first write syncs the file again",
-	"replica.Host.prepareDir>MkdirAll":           "writing the node's identity syncs the data directory again",
+	"raftlog.prefillFile.fill>SyncData":            "it writes only zeros, to make later syncs faster",
+	"persistence.contents.copyFile>SyncAndEvict":   "the sender's copy is deleted at the next start",
+	"persistence.contents.copyFile.func1>CopyFile": "it also writes the sender's copy",
+	"lsm.copier.commit>1":                          "it also writes the sender's copy",
+	"replica.group.receive>Sync":                   "installing the snapshot syncs it again",
+	"backup.rebuild.download.func2>Sync":           "writing the new cluster's header syncs the file again",
+	"filecopy.Copy.Create>CreateTarget":            "the first write syncs the file again",
+	"replica.Host.prepareDir>MkdirAll":             "writing the node's identity syncs the data directory again",
 }
 
 // TestMissingSyncsAreNoticed disables one sync of the product at a time, and requires that TestPowerCuts then fails.
