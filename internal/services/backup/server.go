@@ -84,9 +84,10 @@ type copier interface {
 	FileBytes() int64
 }
 
-// CopyShard streams a shard's file as compressed frames. On a busy node, it pauses between frames to yield the disk
-// and to limit its CPU use. The parameter "share" is that limit, in percent of one CPU.
+// CopyShard streams a shard's file as compressed frames. On a busy node, it pauses between frames to limit
+// its CPU use. The parameter "share" is that limit, in percent of one CPU.
 func (s *Server) CopyShard(ctx context.Context, r copier, share uint32, send func(*nodev1.CopyShardResponse) error) error {
+	began := time.Now()
 	file, index, size, err := awaitCopy(ctx, r, send)
 	if err != nil {
 		return err
@@ -97,18 +98,19 @@ func (s *Server) CopyShard(ctx context.Context, r copier, share uint32, send fun
 	if index == 0 {
 		return errors.New("nothing has reached the shard file yet")
 	}
+	percent := time.Duration(min(max(share, 1), 100))
 	plain := make([]byte, frameBytes)
-	for sent := int64(0); sent < size; {
-		began := time.Now()
+	worked := time.Since(began) / (1 + replica.YieldThrottle) // on a busy node, the copy has paused for the rest
+	for sent := int64(0); sent < size; worked = 0 {
+		began = time.Now()
 		n, err := io.ReadFull(file, plain[:min(frameBytes, size-sent)])
 		if err != nil {
 			return err
 		}
-		reading := time.Since(began)
 		sent += int64(n)
 		frame := compress(plain[:n])
-		compressing := time.Since(began) - reading
-		for owed := pauseAfter(reading, compressing, share); owed >= 0; owed, frame = owed-maxCopyPause, nil {
+		worked += time.Since(began)
+		for owed := worked * (100 - percent) / percent; owed >= 0; owed, frame = owed-maxCopyPause, nil {
 			if err := send(&nodev1.CopyShardResponse{Index: index, Size: size, Sent: sent, Frame: frame}); err != nil {
 				return err
 			}
@@ -139,15 +141,6 @@ func awaitCopy(ctx context.Context, r copier, send func(*nodev1.CopyShardRespons
 		err = cmp.Or(sendErr, err)
 	}
 	return file, index, size, err
-}
-
-// pauseAfter returns how long a busy node pauses after a frame. Reading is mostly a wait for the disk, so it is paced
-// like other copies, and not charged as CPU time. Compressing counts twice, to pay for making and verifying the copy.
-func pauseAfter(reading, compressing time.Duration, share uint32) time.Duration {
-	percent := time.Duration(min(max(share, 1), 100))
-	restAfter := func(worked time.Duration) time.Duration { return worked * (100 - percent) / percent }
-	forDisk := min(restAfter(reading), replica.YieldThrottle*reading)
-	return max(forDisk, restAfter(2*compressing))
 }
 
 // ReadLog returns a frame of log entries. It is not throttled, because the log must be read as fast as it is
