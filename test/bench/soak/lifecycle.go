@@ -28,6 +28,9 @@ func upgradedLifecycle(ctx context.Context, o options) ([]result, error) {
 	return runLifecycle(ctx, o, true)
 }
 
+// fillMemoryFactor multiplies the nodes' memory while they are filled. The last release would otherwise need hours.
+const fillMemoryFactor = 6
+
 // life is a cluster of test/bench/agednode, with its load.
 type life struct {
 	nodes  []*node
@@ -64,7 +67,9 @@ func runLifecycle(ctx context.Context, o options, upgrade bool) (_ []result, err
 		{"audit", l.auditUnderLoad},
 		{"restore", l.restore},
 	}...)
-	return withManyNodes(ctx, o, clusterNodes, func(nodes []*node) (_ []result, err error) {
+	roomy := o
+	roomy.memoryMB *= fillMemoryFactor
+	return withManyNodes(ctx, roomy, clusterNodes, func(nodes []*node) (_ []result, err error) {
 		l.nodes = nodes
 		if err := startCluster(ctx, nodes, defaultShards); err != nil {
 			return nil, err
@@ -75,6 +80,9 @@ func runLifecycle(ctx context.Context, o options, upgrade bool) (_ []result, err
 		defer func() { err = errors.Join(err, l.load.close()) }()
 		if err := l.watch(ctx, l.load.fill); err != nil {
 			return nil, fmt.Errorf("fill: %w", err)
+		}
+		if err := l.limitMemory(ctx, o.memoryMB); err != nil {
+			return nil, err
 		}
 		l.load.start(ctx, o.offered)
 		for _, step := range steps {
@@ -89,6 +97,18 @@ func runLifecycle(ctx context.Context, o options, upgrade bool) (_ []result, err
 			result{name: "commands acknowledged under load", value: l.load.total()},
 			result{name: "peak anonymous memory, MB", value: l.peak / 1e6}), nil
 	})
+}
+
+// limitMemory restarts the filled nodes with the memory that the row tests.
+func (l *life) limitMemory(ctx context.Context, memoryMB int) error {
+	if err := l.stop(ctx, syscall.SIGTERM, l.nodes...); err != nil {
+		return err
+	}
+	l.peak = 0
+	for _, n := range l.nodes {
+		n.memoryMB = memoryMB
+	}
+	return l.start(ctx, l.nodes...)
 }
 
 // take runs a step after some time of plain load, and records how long it took.
@@ -144,20 +164,22 @@ func (l *life) operate(ctx context.Context, args ...string) error {
 	})
 }
 
-// stop stops nodes, none of which may have exited by itself.
+// stop stops nodes, none of which may have exited by itself. It drops their files from the page cache, where they
+// would not count toward the memory of the next container.
 func (l *life) stop(ctx context.Context, signal syscall.Signal, nodes ...*node) error {
 	err := l.sample()
 	for _, n := range nodes {
 		n.stop(ctx, signal)
+		_, uncacheErr := uncacheDir(n.dataDir())
+		err = errors.Join(err, uncacheErr)
 	}
 	return err
 }
 
-// start starts nodes with this version, and waits until they have all shards.
+// start starts nodes, and waits until they have all shards.
 func (l *life) start(ctx context.Context, nodes ...*node) error {
 	var starting errgroup.Group
 	for _, n := range nodes {
-		n.writ = l.binary
 		starting.Go(func() error {
 			if _, err := n.start(ctx); err != nil {
 				return fmt.Errorf("%s: %w", n.id, err)
@@ -168,11 +190,13 @@ func (l *life) start(ctx context.Context, nodes ...*node) error {
 	return starting.Wait()
 }
 
+// restartAll restarts one node after the other, with this version.
 func (l *life) restartAll(ctx context.Context) error {
 	for _, n := range l.nodes {
 		if err := l.operate(ctx, "cluster", "can-stop", n.id, "--wait", "10m"); err != nil {
 			return err
 		}
+		n.writ = l.binary
 		if err := errors.Join(l.stop(ctx, syscall.SIGTERM, n), l.start(ctx, n)); err != nil {
 			return err
 		}

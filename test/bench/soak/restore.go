@@ -109,9 +109,9 @@ func (b preparedBackup) prepare(ctx context.Context, o options) error {
 	return err
 }
 
-// uncache drops the backup from the page cache, so that the restore reads the disk, and returns its size.
-func (b preparedBackup) uncache() (size float64, _ error) {
-	err := filepath.WalkDir(b.place(), func(path string, e fs.DirEntry, err error) error {
+// uncacheDir drops a directory's files from the page cache, so that they are read from the disk, and returns their size.
+func uncacheDir(dir string) (size float64, _ error) {
+	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
 		}
@@ -127,7 +127,7 @@ func (b preparedBackup) uncache() (size float64, _ error) {
 
 // restore follows docs/operate/restore.md, and times each step.
 func (b preparedBackup) restore(ctx context.Context, nodes []*node) (results []result, _ error) {
-	size, err := b.uncache()
+	size, err := uncacheDir(b.place())
 	if err != nil {
 		return nil, err
 	}
