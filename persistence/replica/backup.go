@@ -19,8 +19,12 @@ func (r *Replica) Copy(ctx context.Context) (file io.ReadCloser, index uint64, s
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.ctx, cancel)()
-	header, file, err := r.copies.open(ctx)
-	return file, header.Index, header.Size, err
+	header, sent, err := r.copies.open(ctx)
+	if err != nil {
+		return nil, 0, 0, err
+	}
+	sent.unpin(backupPin)
+	return sent, header.Index, header.Size, nil
 }
 
 // Entries returns the applied log entries with indexes from first to last, inclusive. It stops early once

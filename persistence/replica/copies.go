@@ -29,6 +29,9 @@ const (
 	// pinAfter is how long the pin lasts after the transfer has ended. By then the leader knows the follower's
 	// progress, and retains the entries that the follower needs (see group.trim).
 	pinAfter = 30 * time.Second
+	// backupPin is how long the pin of a backup's copy lasts at most. By then the backup has archived the first
+	// entries, and asks for the others with [Replica.KeepLog].
+	backupPin = 10 * time.Minute
 )
 
 // copies provides temporary copies of one shard file, to be sent to followers. Sending the shard file
@@ -57,7 +60,7 @@ type fileCopy struct {
 // open opens a copy of the shard file, to be sent to a follower. It reuses the latest copy if that is recent
 // enough, and otherwise makes a new one that is as current as possible.
 // The log keeps the entries that follow the copy until it is closed, however long that takes.
-func (c *copies) open(ctx context.Context) (transport.SnapshotHeader, io.ReadCloser, error) {
+func (c *copies) open(ctx context.Context) (transport.SnapshotHeader, *sentFile, error) {
 	select {
 	case c.making <- struct{}{}:
 		defer func() { <-c.making }()
@@ -240,11 +243,6 @@ type sentFile struct {
 // Close closes the file and releases the copy.
 func (f *sentFile) Close() (err error) {
 	f.once.Do(func() {
-		r, header := f.copies.replica, f.copied.header
-		if first, _ := r.log.Bounds(); first > header.Index+1 {
-			r.logger.Warn("sending a shard file took too long: the log has outgrown it, so the receiver may need another copy; increase the network bandwidth or reduce the load",
-				slog.Uint64("index", header.Index), slog.Int64("bytes", header.Size), slog.Duration("took", time.Since(f.copied.made)))
-		}
 		f.unpin(pinAfter)
 		err = f.file.Close()
 		f.copies.release(f.copied)

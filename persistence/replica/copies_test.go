@@ -134,7 +134,7 @@ func testOpenCopyKeepsTheLog(t *testing.T) {
 	c := startCluster(t, 1, fewTrailingLogs)
 	c.write(0, "e", 0, "x")
 	r := c.host("a").Replica(0)
-	sent, index, _, err := r.Copy(t.Context())
+	header, sent, err := r.snapshot()
 	noError(t, err)
 	_, err = io.Copy(io.Discard, sent)
 	noError(t, err)
@@ -143,11 +143,11 @@ func testOpenCopyKeepsTheLog(t *testing.T) {
 	}
 	keeps := func() bool {
 		t.Helper()
-		r.copies.purge()
+		r.copies.purge(t.Context())
 		flush(t, r)
 		trimNow(t, r.group)
 		first, _ := r.log.Bounds()
-		return first <= index
+		return first <= header.Index
 	}
 	r.copies.discard()
 	newer, _, _, err := r.Copy(t.Context())
@@ -159,6 +159,34 @@ func testOpenCopyKeepsTheLog(t *testing.T) {
 	noError(t, sent.Close())
 	if keeps() {
 		t.Error("the log is kept for a closed copy")
+	}
+}
+
+// A backup that stalls with its copy open does not keep the log for ever.
+func TestBackupPinEnds(t *testing.T) { virtual.Test(t, testBackupPinEnds) }
+
+func testBackupPinEnds(t *testing.T) {
+	c := startCluster(t, 1, fewTrailingLogs)
+	c.write(0, "e", 0, "x")
+	r := c.host("a").Replica(0)
+	sent, index, _, err := r.Copy(t.Context())
+	noError(t, err)
+	defer func() { noError(t, sent.Close()) }()
+	for i := range 100 {
+		c.write(0, fmt.Sprint("e", i), 0, "x")
+	}
+	flush(t, r)
+	outgrownAfter := func(virtualTime time.Duration) bool {
+		t.Helper()
+		<-time.After(virtualTime)
+		trimNow(t, r.group)
+		return r.hasOutgrown(index)
+	}
+	if outgrownAfter(2 * pinAfter) {
+		t.Error("the log behind a backup's new copy is gone")
+	}
+	if !outgrownAfter(backupPin) {
+		t.Error("the log is kept for a backup that has stalled")
 	}
 }
 

@@ -152,7 +152,7 @@ func (h *Host) purge(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return
 		}
-		r.copies.purge()
+		r.copies.purge(ctx)
 		if !r.dropBefore(ctx, r.applied.Load(), max(time.Until(over), time.Second)) {
 			held = append(held, r.key.Shard)
 		}
@@ -166,9 +166,13 @@ func (h *Host) purge(ctx context.Context) error {
 // purge discards the latest cached copy of the shard file. Followers receive such copies as snapshots, so the
 // log retains the entries that follow a copy. Unless a copy is still being read, purge allows those
 // entries to be trimmed. At worst, a follower that has just received a copy will need another one.
-func (c *copies) purge() {
-	c.making <- struct{}{}
-	defer func() { <-c.making }()
+func (c *copies) purge(ctx context.Context) {
+	select {
+	case c.making <- struct{}{}:
+		defer func() { <-c.making }()
+	case <-ctx.Done():
+		return
+	}
 	c.discard()
 	c.replica.log.DropReleasedPins()
 }

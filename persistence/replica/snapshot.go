@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"sync/atomic"
 	"time"
@@ -76,6 +77,7 @@ func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, erro
 		return 0, nil // the snapshot may have been taken in a later term; see consensus.Core.Offer
 	}
 	o.Head = header
+	defer g.warnIfOutgrown(header)
 	for _, voter := range g.members.Load().Without(g.self).Without(to).Voters {
 		go g.keepLogOn(ctx, voter, header.Index)
 	}
@@ -85,10 +87,26 @@ func (g *group) sendSnapshot(to Server, term uint64, refused int64) (int64, erro
 	return 0, nil
 }
 
+// hasOutgrown reports whether the log has dropped entries that follow a snapshot with the given index.
+func (g *group) hasOutgrown(index uint64) bool {
+	first, _ := g.log.Bounds()
+	return first > index+1
+}
+
+func (g *group) warnIfOutgrown(header transport.SnapshotHeader) {
+	if g.hasOutgrown(header.Index) {
+		g.logger.Warn("sending a snapshot took too long: the log has outgrown it, so the receiver may need another one; increase the network bandwidth or reduce the load",
+			slog.Uint64("index", header.Index), slog.Int64("bytes", header.Size))
+	}
+}
+
 // keepLogOn makes another voter keep the entries after a snapshot until the context ends. If that voter became the
 // leader without them, the snapshot's receiver would need a second one.
 func (g *group) keepLogOn(ctx context.Context, voter Server, index uint64) {
 	for wait := time.Duration(0); pause.For(ctx, wait); wait = pinAfter / 3 {
+		if g.hasOutgrown(index) {
+			return // a voter of 0.7.0 would keep its log without a limit
+		}
 		_ = g.host.transport.Ask(ctx, transport.Offer{Shard: g.key.Shard, Epoch: g.key.Epoch, From: g.self, To: voter, KeepFrom: index}) // at worst, a second snapshot is needed
 	}
 }

@@ -62,7 +62,7 @@ func (p *pin) released() bool { return !p.until.IsZero() }
 func (p *pin) expired() bool { return p.released() && !time.Now().Before(p.until) }
 
 // Pin protects the entries at or after index from trimming, so that the receiver of a snapshot can catch up. The pin
-// lasts until release is called, and then for the given grace period.
+// lasts until release is called, and then for the given grace period. A second call can only shorten that period.
 func (l *Log) Pin(index uint64) (release func(grace time.Duration)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -71,7 +71,9 @@ func (l *Log) Pin(index uint64) (release func(grace time.Duration)) {
 	return func(grace time.Duration) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		p.until = time.Now().Add(grace)
+		if until := time.Now().Add(grace); !p.released() || until.Before(p.until) {
+			p.until = until
+		}
 	}
 }
 
@@ -87,7 +89,8 @@ func (l *Log) DropReleasedPins() {
 func (l *Log) PinForPeer(index uint64, until time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if index <= l.peerPinned || time.Now().After(l.peerPinnedUntil) {
+	outgrown := l.peerPinned+1 < l.first
+	if index <= l.peerPinned || outgrown || time.Now().After(l.peerPinnedUntil) {
 		l.peerPinned, l.peerPinnedUntil = index, until
 	}
 }

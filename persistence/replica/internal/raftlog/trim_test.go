@@ -50,6 +50,11 @@ func TestPinsEndBySizeAndNotByAge(t *testing.T) {
 		want(0, 20, "in the grace period")
 		<-time.After(time.Minute)
 		want(0, 30, "after the grace period")
+		release(time.Minute)
+		want(0, 30, "after a second release")
+		l.PinForPeer(5, time.Now().Add(time.Minute))
+		l.PinForPeer(25, time.Now().Add(time.Minute))
+		want(0, 25, "when a peer's first pin was for entries that are gone")
 	})
 }
 

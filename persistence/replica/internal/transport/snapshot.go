@@ -46,6 +46,8 @@ type Offer struct {
 // Ask sends an offer as a dry run, to find out whether the receiver would accept a snapshot of that size. If
 // the receiver would refuse, Ask returns the reason as an error.
 func (t *Transport) Ask(ctx context.Context, o Offer) error {
+	ctx, cancel := context.WithCancel(ctx) // the context keeps the connection in memory until it ends
+	defer cancel()
 	o.DryRun = true
 	conn, err := t.dial(ctx, o.To, forSnapshot)
 	if err != nil {
