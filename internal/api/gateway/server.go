@@ -23,6 +23,7 @@ import (
 	"writ/internal/api/gate"
 	"writ/internal/api/mesh"
 	"writ/internal/api/route"
+	"writ/internal/api/wrongport"
 	"writ/internal/base/apilimits"
 	"writ/internal/base/entityext"
 	"writ/internal/base/lineage"
@@ -149,7 +150,7 @@ func (s *Server) SetServing(service string, serving bool) {
 
 // Serve answers calls until Shutdown is called, and then returns nil.
 func (s *Server) Serve(l net.Listener) error {
-	err := s.grpc.Serve(wrongPortListener{s.connections.Listen(l)})
+	err := s.grpc.Serve(wrongport.Listener{Listener: s.connections.Listen(l)})
 	if errors.Is(err, grpc.ErrServerStopped) {
 		return nil
 	}

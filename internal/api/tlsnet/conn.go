@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"writ/internal/api/wrongport"
 )
 
 // Port identifies one of a node's listening ports. Who may connect depends on the port.
@@ -88,10 +90,11 @@ func (c *conn) accept(port Port) error {
 	case !c.network.optional:
 		if port == GRPC {
 			_ = c.SetDeadline(time.Now().Add(time.Second))
-			_, _ = io.WriteString(c.Conn, goAway)
+			refused := wrongport.Guard(c.wire)
+			_, _ = io.WriteString(refused, goAway)
 			// Read the client's bytes first. Closing with unread bytes could reset the connection before the
 			// client has received the frame.
-			_, _ = io.CopyN(io.Discard, c.Conn, 4<<10)
+			_, _ = io.CopyN(io.Discard, refused, 4<<10)
 		}
 		return errPlain
 	}

@@ -23,14 +23,19 @@ func use(t *testing.T, n *tlsnet.Network, own certs.Pair, authorities string) *t
 	return n
 }
 
-// listen serves a Raft port that echoes "!", and hangs up on all else.
 func listen(t *testing.T, n *tlsnet.Network) string {
+	t.Helper()
+	return listenOn(t, n, tlsnet.Raft)
+}
+
+// listenOn serves a port that echoes "!", and hangs up on all else.
+func listenOn(t *testing.T, n *tlsnet.Network, port tlsnet.Port) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	l = n.Listen(l, tlsnet.Raft)
+	l = n.Listen(l, port)
 	t.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
@@ -90,6 +95,26 @@ func TestOnlyTheNameMakesANode(t *testing.T) {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &shown.TLS, nil }
 		if err := echo(tls.Dial("tcp", address, config)); (err == nil) != (who == "node") {
 			t.Errorf("%s: %v", who, err)
+		}
+	}
+}
+
+func TestPlainClientAtTheGRPCPortIsToldInItsProtocol(t *testing.T) {
+	t.Parallel()
+	ca := certs.NewAuthority()
+	address := listenOn(t, use(t, tlsnet.New(name, false), ca.Issue(name, time.Hour), ca.Cert), tlsnet.GRPC)
+	for request, want := range map[string]string{
+		"GET /readyz HTTP/1.1\r\nHost: n1\r\n\r\n": "this is the node's gRPC port",
+		"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n":         "TLS is required",
+	} {
+		conn, err := net.Dial("tcp", address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, writeErr := io.WriteString(conn, request)
+		answer, readErr := io.ReadAll(conn)
+		if err := cmp.Or(writeErr, readErr, conn.Close()); err != nil || !strings.Contains(string(answer), want) {
+			t.Errorf("%q gets %q and %v, want %q", request, answer, err, want)
 		}
 	}
 }

@@ -1,4 +1,6 @@
-package gateway
+// Package wrongport tells HTTP/1 clients that they have reached the gRPC port. They would otherwise take gRPC's first
+// frame for a broken response, and so would not know whether their command was executed.
+package wrongport
 
 import (
 	"bufio"
@@ -12,8 +14,8 @@ import (
 	"sync"
 )
 
-// wrongPortAnswer is an error of the HTTP API. Its reason makes a client try its other addresses.
-const wrongPortAnswer = `{"executed": "no", "reason": "NOT_EXECUTED", ` +
+// answer is an error of the HTTP API. Its reason makes a client try its other addresses.
+const answer = `{"executed": "no", "reason": "NOT_EXECUTED", ` +
 	`"detail": "this is the node's gRPC port: use its HTTP port instead, which is 7401 by default"}` + "\n"
 
 // httpMethod matches the first four bytes of an HTTP/1 request. HTTP/2 begins with "PRI ".
@@ -21,28 +23,30 @@ var httpMethod = regexp.MustCompile(`^(GET |PUT |POST|HEAD|DELE|OPTI|PATC)$`)
 
 var errWrongPort = errors.New("an HTTP/1 request has arrived at the gRPC port")
 
-// wrongPortListener tells HTTP/1 clients that they have reached the gRPC port. They would otherwise take gRPC's first
-// frame for a broken response, and so would not know whether their command was executed.
-type wrongPortListener struct{ net.Listener }
+// Listener applies [Guard] to each connection.
+type Listener struct{ net.Listener }
 
 // Accept implements net.Listener.
-func (l wrongPortListener) Accept() (net.Conn, error) {
+func (l Listener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return &wrongPortConn{Conn: conn}, nil
+	return Guard(conn), nil
 }
 
-// wrongPortConn holds back the server's first bytes until it has seen those of the client.
-type wrongPortConn struct {
+// Guard returns a connection that answers an HTTP/1 request itself. Its reads and writes then fail.
+func Guard(conn net.Conn) net.Conn { return &guardedConn{Conn: conn} }
+
+// guardedConn holds back the server's first bytes until it has seen those of the client.
+type guardedConn struct {
 	net.Conn
 	checked sync.Once
 	first   []byte // read, but not yet passed on
 	err     error
 }
 
-func (c *wrongPortConn) check() {
+func (c *guardedConn) check() {
 	c.first = make([]byte, 4)
 	_, c.err = io.ReadFull(c.Conn, c.first)
 	if c.err != nil || !httpMethod.Match(c.first) {
@@ -55,11 +59,11 @@ func (c *wrongPortConn) check() {
 		_, _ = io.Copy(io.Discard, req.Body)
 	}
 	_, _ = fmt.Fprintf(c.Conn, "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s",
-		len(wrongPortAnswer), wrongPortAnswer)
+		len(answer), answer)
 }
 
 // Read implements net.Conn.
-func (c *wrongPortConn) Read(p []byte) (int, error) {
+func (c *guardedConn) Read(p []byte) (int, error) {
 	c.checked.Do(c.check)
 	if c.err != nil {
 		return 0, c.err
@@ -73,7 +77,7 @@ func (c *wrongPortConn) Read(p []byte) (int, error) {
 }
 
 // Write implements net.Conn.
-func (c *wrongPortConn) Write(p []byte) (int, error) {
+func (c *guardedConn) Write(p []byte) (int, error) {
 	c.checked.Do(c.check)
 	if c.err != nil {
 		return 0, c.err
