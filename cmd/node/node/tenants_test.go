@@ -164,6 +164,10 @@ func (g tenantCluster) definitions(t *testing.T) {
 			t.Errorf("a %v without a tenant: %v", class, err)
 		}
 	}
+	huge := map[string]string{"out": "{" + strings.Repeat(`"a": 1, `, 1<<16) + sink}
+	if err := change("admin", &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SINK, Set: huge}); !strings.Contains(fmt.Sprint(err), "the limit is") {
+		t.Errorf("a huge definition was decoded before its size was checked: %v", err)
+	}
 	set := &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SINK, Set: map[string]string{"out": `{"tenants": ["shop"], ` + sink}, Confirmed: true}
 	noError(t, change("admin", set))
 	noError(t, change("pauser", &nodev1.ChangeDefinitionsRequest{Class: nodev1.Definition_SINK, Pause: []string{"out"}}))

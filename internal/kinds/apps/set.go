@@ -39,6 +39,10 @@ type Version struct {
 // Load validates a version of an app as the meta state stores it, and builds the definitions of its kinds. If
 // the runner is nil, the kinds can decode data, but their handlers fail.
 func Load(stored *nodev1.AppVersion, runner manifest.Runner) (*Version, error) {
+	// Decoding takes many times the size. The exact limit leaves out the types of fields, so it needs the decoded form.
+	if size := len(stored.GetManifest()); size > manifest.MaxLine {
+		return nil, fmt.Errorf("the manifest has %d bytes, and the limit is %d: split the app", size, manifest.MaxBytes)
+	}
 	m := &appv1.Manifest{}
 	if err := proto.Unmarshal(stored.GetManifest(), m); err != nil {
 		return nil, fmt.Errorf("decode the manifest: %w", err)

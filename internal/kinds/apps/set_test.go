@@ -84,3 +84,11 @@ func TestSetFollowsTheMetaState(t *testing.T) {
 		t.Errorf("with an app that cannot be loaded: %v, %v", err, set.Problems())
 	}
 }
+
+func TestHugeManifestIsNotDecoded(t *testing.T) {
+	t.Parallel()
+	undecodable := make([]byte, manifest.MaxLine+1)
+	if _, err := apps.Load(&nodev1.AppVersion{Manifest: undecodable}, nil); !strings.Contains(fmt.Sprint(err), "the limit is") {
+		t.Errorf("got %v, want a refusal of its size", err)
+	}
+}

@@ -79,17 +79,26 @@ func decode(file []byte, into any) error {
 	return d.Decode(into)
 }
 
-// canonical sorts the keys of a JSON text and removes white space, so that reformatting a file does not
-// change its definitions.
-func canonical(text string) (string, error) {
-	// Decoding takes many times the size of the text. An escape such as \u0041 is the most that a character can shrink.
+// CheckSize refuses a definition that cannot fit the limit, however it is formatted. Call it before decoding, which
+// takes many times the size of the text.
+func CheckSize(text string) error {
+	// An escape such as \u0041 is the most that a character can shrink.
 	const longestEscape = 6
 	size := len(text)
 	for _, space := range []string{" ", "\t", "\r", "\n"} {
 		size -= strings.Count(text, space)
 	}
 	if size > longestEscape*maxText {
-		return "", fmt.Errorf("it has %d bytes, and the limit is %d", size, maxText)
+		return fmt.Errorf("it has %d bytes, and the limit is %d", size, maxText)
+	}
+	return nil
+}
+
+// canonical sorts the keys of a JSON text and removes white space, so that reformatting a file does not
+// change its definitions.
+func canonical(text string) (string, error) {
+	if err := CheckSize(text); err != nil {
+		return "", err
 	}
 	var value any
 	if err := decode([]byte(text), &value); err != nil {

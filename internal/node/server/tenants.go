@@ -31,6 +31,9 @@ func (s *Server) checkTenantsNamed(ctx context.Context, req *nodev1.ChangeDefini
 		field, example, stored = "tenant", "%q", s.MetaState().GetSources()
 	}
 	for _, name := range slices.Sorted(maps.Keys(req.GetSet())) {
+		if err := definitions.CheckSize(req.GetSet()[name]); err != nil {
+			return entity.Errorf(entity.Invalid, "%s %.64q: %v", definitions.Noun(req.GetClass()), name, err)
+		}
 		if lacks(req.GetSet()[name], field) && !lacks(stored[name].GetJson(), field) {
 			return entity.Errorf(entity.Invalid, "%s %.64q names no tenant, so it would serve the tenant %q, but your token's tenant is %q: add %q: "+example+" to its definition, or name %q there if you mean that",
 				definitions.Noun(req.GetClass()), name, auth.DefaultTenant, id.Tenant, field, id.Tenant, auth.DefaultTenant)
