@@ -336,17 +336,11 @@ func (c *Cluster) dial(at endpoint) (*nodeConn, error) {
 }
 
 func (n *nodeConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
-	if err := checkPreview(ctx, method, req); err != nil {
-		return err
-	}
-	return n.explain(ctx, n.ClientConn.Invoke(n.authorize(ctx), method, req, reply, opts...))
+	return n.explain(ctx, GuardPreviews(n.ClientConn).Invoke(n.authorize(ctx), method, req, reply, opts...))
 }
 
 func (n *nodeConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	if err := checkPreview(ctx, method, nil); err != nil {
-		return nil, err
-	}
-	s, err := n.ClientConn.NewStream(n.authorize(ctx), desc, method, opts...)
+	s, err := GuardPreviews(n.ClientConn).NewStream(n.authorize(ctx), desc, method, opts...)
 	if err != nil {
 		return nil, n.explain(ctx, err)
 	}

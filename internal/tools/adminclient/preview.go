@@ -5,11 +5,32 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/grpc"
+
 	"writ/internal/api/auth"
 	"writ/internal/base/util/preview"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
+
+// GuardPreviews returns a connection that refuses changes during a preview, as those of a [Cluster] do.
+func GuardPreviews(conn grpc.ClientConnInterface) grpc.ClientConnInterface { return previewGuard{conn} }
+
+type previewGuard struct{ conn grpc.ClientConnInterface }
+
+func (g previewGuard) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+	if err := checkPreview(ctx, method, req); err != nil {
+		return err
+	}
+	return g.conn.Invoke(ctx, method, req, reply, opts...)
+}
+
+func (g previewGuard) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	if err := checkPreview(ctx, method, nil); err != nil {
+		return nil, err
+	}
+	return g.conn.NewStream(ctx, desc, method, opts...)
+}
 
 // checkPreview refuses a call during a preview, unless it is known to change nothing. The request is nil for a stream.
 func checkPreview(ctx context.Context, method string, req any) error {

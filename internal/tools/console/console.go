@@ -53,6 +53,7 @@ type object = map[string]any
 // New returns the handler for / and /console/. The caller must check the Host header and limit the duration
 // of requests.
 func New(cfg Config) http.Handler {
+	cfg.Conn = adminclient.GuardPreviews(cfg.Conn)
 	c := &console{cfg, nodev1.NewAdminServiceClient(cfg.Conn), nodev1.NewSecurityServiceClient(cfg.Conn), writv1.NewCatalogServiceClient(cfg.Conn)}
 	files, _ := fs.Sub(page, "page") // the name is valid
 	mux := http.NewServeMux()

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"slices"
 
+	previews "writ/internal/base/util/preview"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -41,6 +42,7 @@ func (p *preview) note(format string, args ...any) {
 }
 
 func (c *console) preview(ctx context.Context, q url.Values) (any, error) {
+	ctx = previews.Begin(ctx)
 	switch action := q.Get("action"); {
 	case q.Has("saga"):
 		return c.previewSaga(ctx, q, action)
