@@ -573,8 +573,8 @@ func TestNodesThatKnowNothing(t *testing.T) {
 	t.Run("what is asked while it forms", func(t *testing.T) {
 		t.Parallel()
 		call(t, "cluster", "status", "--addr", alone).says(t, 0, "its nodes, shards and format are unknown", "as n1 sees it")
-		call(t, "cluster", "nodes", "--addr", alone).says(t, 0, "INCARNATION")
-		call(t, "cluster", "shards", "--addr", alone).says(t, 0, "LEARNERS")
+		call(t, "cluster", "nodes", "--addr", alone).says(t, 0, "INCARNATION", "are unknown")
+		call(t, "cluster", "shards", "--addr", alone).says(t, 0, "LEARNERS", "are unknown")
 		call(t, "contract", "show", "--addr", alone).says(t, 1, "NOT HELD")
 		call(t, "health", "--http", forming.Addresses().HTTP).says(t, 1, `"ready":false`)
 	})

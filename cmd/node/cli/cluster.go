@@ -53,8 +53,7 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *ad
 	if c.JSON {
 		return printMessage(std.out, s)
 	}
-	if len(s.GetMeta().GetNodes()) == 0 {
-		fmt.Fprintf(std.out, "cluster %s: its nodes, shards and format are unknown (as %s sees it), and \"writ health\" says why\n", or(s.GetClusterId(), "unknown"), s.GetNode())
+	if warnIfUnknown(std.out, s) {
 		printProblemList(std.out, s.GetProblems())
 		return printNodes(std.out, s)
 	}
@@ -70,6 +69,15 @@ func (c *clusterStatusCommand) Run(ctx context.Context, std streams, cluster *ad
 	}
 	fmt.Fprintln(std.out)
 	return printShards(std.out, s)
+}
+
+// warnIfUnknown prints a line and returns true if the node does not know its cluster, which would otherwise look empty.
+func warnIfUnknown(w io.Writer, s *nodev1.StatusResponse) bool {
+	if len(s.GetMeta().GetNodes()) > 0 {
+		return false
+	}
+	fmt.Fprintf(w, "cluster %s: its nodes, shards and format are unknown (as %s sees it), and \"writ health\" says why\n", or(s.GetClusterId(), "unknown"), s.GetNode())
+	return true
 }
 
 // problemsShown limits the lines for one group of problems.
@@ -112,6 +120,7 @@ func (c *clusterNodesCommand) Run(ctx context.Context, std streams, cluster *adm
 	if err != nil {
 		return err
 	}
+	warnIfUnknown(std.err, s)
 	if c.JSON {
 		return printMessage(std.out, s.GetMeta())
 	}
@@ -129,6 +138,7 @@ func (c *clusterShardsCommand) Run(ctx context.Context, std streams, cluster *ad
 	if err != nil {
 		return err
 	}
+	warnIfUnknown(std.err, s)
 	if c.JSON {
 		return printMessage(std.out, s)
 	}
