@@ -144,10 +144,12 @@ spec:
             - {name: tls, mountPath: /etc/writ/tls, readOnly: true}
             - {name: keys, mountPath: /etc/writ/keys, readOnly: true}
             - {name: secrets, mountPath: /etc/writ/secrets, readOnly: true}
+            - {name: writ-tmp, mountPath: /tmp}
       volumes:
         - {name: tls, secret: {secretName: writ-tls}}
         - {name: keys, secret: {secretName: writ-keys}}
         - {name: secrets, secret: {secretName: writ-secrets, optional: true}}
+        - {name: writ-tmp, emptyDir: {}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

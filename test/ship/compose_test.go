@@ -23,7 +23,8 @@ const goImage = `
 `
 
 // In a fresh clone, Compose builds Writ from source and starts it. The Makefile and plain Compose then act on the
-// same containers and volumes. Only the project's name and the published address are changed.
+// same containers and volumes, and both images run the chaos test.
+// Only the project's name and the published address are changed.
 func TestComposeInAFreshClone(t *testing.T) {
 	if exec.Command("docker", "info").Run() != nil {
 		t.Skip("no Docker engine answers")
@@ -38,11 +39,16 @@ func TestComposeInAFreshClone(t *testing.T) {
 		trap '$compose down --volumes -t 0; docker rmi $name:dev $name:source $name:go; docker image prune -f --filter label=$name' EXIT
 		`+goImage+`
 		$compose up -d; docker tag $name:dev $name:source
+		$compose exec -T n1 writ health --wait 60s
 		for port in 7401 7411 7421; do "$PROGRAM" health --wait 90s --http $at:$port; done
 		`+deposit+`
 		make down; [ -z "$($compose ps -q)" ]
 		mkdir dist; cp "$PROGRAM" dist/writ; make -o build up IMAGE=$WRIT_IMAGE
 		`+deposit+`
 		[ $($compose ps -q | wc -l) = 3 ]; $compose logs n2; docker volume inspect ${name}_n1
-		$compose down; [ -z "$(docker ps -aq --filter label=com.docker.compose.project=$name)" ]`, "executed", "replayed", "node=n2")
+		$compose down; [ -z "$(docker ps -aq --filter label=com.docker.compose.project=$name)" ]
+		for image in source dev; do docker run --rm --network none $name:$image chaos --kills 1; done
+		docker run --rm --network none $name:dev chaos --check true || [ $? = 2 ]
+		docker run --rm --network none -v "$PWD:/files" -w /files --user "$(id -u)" $name:dev new --lang python shop; [ -e shop/worker.py ]`,
+		"executed", "replayed", "node=n2", "PASSED", "need /bin/sh")
 }

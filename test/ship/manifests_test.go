@@ -204,6 +204,17 @@ func TestAllPodsOfBackupsTakeAnAuthority(t *testing.T) {
 	}
 }
 
+func TestChartMountsOneTemporaryDirectory(t *testing.T) {
+	t.Parallel()
+	for _, own := range []string{"/more", "/tmp"} {
+		text, err := helm(template("--show-only", "templates/nodes.yaml"), "extraVolumes[0].name=tmp,extraVolumeMounts[0].name=tmp,extraVolumeMounts[0].mountPath="+own)
+		check(t, err)
+		if n := strings.Count(text, "/tmp"); n != 1 {
+			t.Errorf("with the user's volume at %s, a node has %d at /tmp", own, n)
+		}
+	}
+}
+
 func TestChartRefusesBadValues(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]string{"nodes=2": "nodes", "storage.sise=1Gi": "sise", "restore.enabled=true": "storage.claim"} {

@@ -124,6 +124,10 @@ func (c *chaosCommand) checkFlags(kinds definers) error {
 	case ownApp && c.Load == nil && c.File == "":
 		return usage("the built-in transfers would not test your application: give --load COMMAND or --file FILE, which sends its commands")
 	}
+	needsShell := c.Load != nil || c.Check != nil || len(c.Workers) > 0
+	if _, err := os.Stat(chaos.Shell); needsShell && err != nil {
+		return usage("--load, --check and --worker need %s, which Writ's images lack: give the commands with --file, or run the binary outside the container", chaos.Shell)
+	}
 	if info, err := os.Stat(c.File); c.File != "" && (err != nil || !info.Mode().IsRegular()) {
 		return usage("--file %s is missing or is not a regular file: to generate commands while the test runs, use --load", c.File)
 	}
@@ -148,7 +152,7 @@ func (c *chaosCommand) readApps(ctx context.Context, std streams, config *chaos.
 		commands = append(commands, c.Worker)
 	}
 	for _, command := range c.Workers {
-		commands = append(commands, []string{"/bin/sh", "-c", command})
+		commands = append(commands, []string{chaos.Shell, "-c", command})
 	}
 	var manifests [][]byte
 	for _, args := range commands {

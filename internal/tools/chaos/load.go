@@ -15,6 +15,9 @@ import (
 	"writ/internal/tools/process"
 )
 
+// Shell runs the user's commands.
+const Shell = "/bin/sh"
+
 func (r *run) builtIn() bool { return r.Load == "" && r.File == "" }
 
 // load runs the load, during which the kills happen.
@@ -41,7 +44,7 @@ func (r *run) load(ctx context.Context) (err error) {
 // shell runs the user's load or check.
 func (r *run) shell(ctx context.Context, name, command string) error {
 	log := filepath.Join(r.Dir, name+".log")
-	p, err := process.Start(process.Command{Args: []string{"/bin/sh", "-c", command}, Env: r.cluster.env, Log: log})
+	p, err := process.Start(process.Command{Args: []string{Shell, "-c", command}, Env: r.cluster.env, Log: log})
 	if err != nil {
 		return fmt.Errorf("start the %s: %w", name, err)
 	}

@@ -144,13 +144,19 @@ spec:
             - {name: tls, mountPath: /etc/writ/tls, readOnly: true}
             - {name: keys, mountPath: /etc/writ/keys, readOnly: true}
             - {name: secrets, mountPath: /etc/writ/secrets, readOnly: true}
+            {{- $mounted := list }}
             {{- range .Values.extraVolumeMounts }}
+            {{- $mounted = append $mounted (clean .mountPath) }}
             - {{ toJson . }}
+            {{- end }}
+            {{- if not (has "/tmp" $mounted) }}
+            - {name: writ-tmp, mountPath: /tmp}
             {{- end }}
       volumes:
         - {name: tls, secret: {secretName: {{ include "writ.tlsSecret" . }}}}
         - {name: keys, secret: {secretName: {{ .Values.tokens.secretName | default (print $name "-keys") }}}}
         - {name: secrets, secret: {secretName: {{ .Values.connectors.secretName | default (print $name "-secrets") }}, optional: true}}
+        - {name: writ-tmp, emptyDir: {}}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
         {{- end }}
