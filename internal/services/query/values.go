@@ -33,9 +33,6 @@ func (s *Service) checkValues(ctx context.Context, shards sharding.Map, req *nod
 			if err != nil {
 				return nil, err
 			}
-			if res.GetStored().GetBadValues() == nil {
-				return nil, entity.Errorf(entity.Invalid, "the leader of shard %d runs a version before 0.6.0, which cannot check values", shard)
-			}
 			schema.AddBadValues(found, res.GetStored().GetBadValues())
 			at = res.GetStored().GetNext()
 		}
