@@ -96,9 +96,8 @@ func (sg *sagas) noteAnswer(s *openSaga, event *recordv1.Row, raw *sinkv1.Answer
 	default:
 		answer.Expired = true
 	}
-	if s.Deadline-s.TimeLimit != s.Steps[0].GetAt() {
-		answer.Renewed = time.Duration(s.TimeLimit)
-	}
+	answer.Limit = time.Duration(s.TimeLimit)
+	answer.Restarted = s.Deadline-s.TimeLimit != s.Steps[0].GetAt()
 	sg.a.node.sagas.Answered(time.Now(), answer)
 }
 

@@ -55,7 +55,7 @@ type sagaQueue struct {
 	passed int
 	// share is the part of the sagas with a deadline that come here.
 	share float64
-	// renewed is as in SagaAnswer.
+	// renewed is the time limit of the sagas here if a step after the first has set it, and otherwise 0.
 	renewed time.Duration
 
 	recent, steady waits
@@ -166,8 +166,12 @@ func (q *sagaQueue) answered(now time.Time, w *workingSaga, requests int, a Saga
 	q.steady.add(math.Exp(-float64(gap)/float64(steadyTime)), w.ahead, a.Queued-q.shortest)
 	q.latest = now
 	q.took = now.Sub(w.sent)
-	if w.limit > 0 || a.Renewed > 0 {
-		q.renewed = a.Renewed
+	switch {
+	case a.Limit == 0:
+	case a.Restarted || a.Limit != w.limit: // two steps can have the same time
+		q.renewed = a.Limit
+	default:
+		q.renewed = 0
 	}
 }
 

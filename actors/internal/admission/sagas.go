@@ -190,8 +190,9 @@ type SagaAnswer struct {
 	Queued time.Duration
 	// Expired is set if the saga's deadline has passed before the request was served.
 	Expired bool
-	// Renewed is the saga's time limit if a step after the first has set it, and otherwise 0.
-	Renewed time.Duration
+	// Limit is the saga's current time limit, or 0. Restarted is set if that runs from a later time than the saga's start.
+	Limit     time.Duration
+	Restarted bool
 }
 
 // Answered records an answer. Call it before the saga is stored.

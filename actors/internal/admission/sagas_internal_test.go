@@ -68,7 +68,7 @@ func (m *sinkModel) send(s *modelSaga) {
 }
 
 func (m *sinkModel) answer(s *modelSaga) {
-	s.home.sagas.Answered(m.now, SagaAnswer{SagaName: s.name, From: "sink", Queued: s.queued})
+	s.home.sagas.Answered(m.now, SagaAnswer{SagaName: s.name, From: "sink", Queued: s.queued, Limit: modelLimit})
 	s.answers++
 	if s.answers < 2 {
 		m.send(s)

@@ -62,6 +62,7 @@ func TestQueuesThatMostDeadlinesDoNotCoverRefuseNothing(t *testing.T) {
 	for name, plans := range map[string][]string{
 		"after the irreversible step": {"10s b a! mail"},
 		"under a longer deadline":     {"10s b +1h mail"},
+		"under one set without delay": {"10s @* +1h mail"},
 		"of a rare step":              {"10s b mail", "10s b", "10s b", "10s b"},
 	} {
 		virtual.Run(t, name, func(t *testing.T) {
