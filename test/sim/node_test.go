@@ -220,7 +220,8 @@ func (n *node) crash() {
 		replaced := n.replaced[s]
 		n.mu.Unlock()
 		if flushing[s] != nil && !replaced {
-			files[s] = powerCut(flushing[s].before, flushing[s].after, dice)
+			// The number of rolls depends on the file's size, and so on how far its merges have come.
+			files[s] = powerCut(flushing[s].before, flushing[s].after, w.dice("cut %d %d %d", n.number, n.starts, s))
 			w.count("flushes cut off")
 		}
 		if p.disk.lose(dice) {

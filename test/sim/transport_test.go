@@ -96,13 +96,16 @@ func (c *transport) sendTo(ctx context.Context, shard uint32, lanes []*nodev1.De
 		over = true
 	}()
 	return w.carry(ctx, dice, c.from, to, func(ctx context.Context) error {
-		rt, _ := w.nodes[to].process()
+		rt, closed := w.nodes[to].process()
 		if rt == nil {
 			return errNetwork
 		}
 		var back sync.WaitGroup
 		defer back.Wait()
 		return rt.DeliverBatch(ctx, &nodev1.DeliverBatchRequest{Shard: shard, Lanes: lanes}, func(i int, answer *nodev1.DeliverResponse, err error) {
+			if isClosed(closed) {
+				return // a crashed node sends nothing, and Go would choose which lanes it still refuses
+			}
 			back.Go(func() {
 				pause(late[i])
 				if lost[i] || !w.reach(to, c.from) {

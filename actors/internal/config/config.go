@@ -134,7 +134,7 @@ type Config struct {
 }
 
 // Retry is an exponential backoff with jitter. First is the initial delay, and Most is the longest. Steady
-// disables the jitter, for simulations that must be repeatable.
+// disables the jitter and makes batches independent of the scheduler, for simulations that must be repeatable.
 type Retry struct {
 	First, Most time.Duration
 	Steady      bool

@@ -53,7 +53,7 @@ func (s *Sender) plan(r *route) {
 	if d := r.slot; d != nil && d.pausing && r.awaited > 0 {
 		d.pausing = false
 		if d.timer.Stop() {
-			d.timer.Reset(0)
+			d.timer.Reset(s.shortestWait())
 		}
 	}
 }
@@ -91,11 +91,20 @@ func (s *Sender) schedule(d *sendSlot, slowdown time.Duration) {
 		pause, slowdown = 0, 0
 	}
 	d.pausing = pause > slowdown
-	d.timer = time.AfterFunc(max(pause, slowdown), func() {
+	d.timer = time.AfterFunc(max(pause, slowdown, s.shortestWait()), func() {
 		defer s.wg.Done()
 		runtime.Gosched()
 		s.dispatch(d.node, s.fill(d))
 	})
+}
+
+// shortestWait returns the least delay of a call. A repeatable simulation needs one: virtual time advances only when
+// all goroutines wait, so Go's scheduler then has no say in which events share the call.
+func (s *Sender) shortestWait() time.Duration {
+	if s.cfg.Retry.Steady && !s.cfg.Unpaced {
+		return time.Nanosecond
+	}
+	return 0
 }
 
 func (s *Sender) cancelSlot(d *sendSlot) {
