@@ -160,7 +160,9 @@ func (w *world) checkAudit(lanes []*nodev1.LaneInfo, listedAt time.Time) error {
 	}
 	// The deadline of a reply can still run a handler.
 	emitted := slices.ContainsFunc(w.application.steps[1:], func(s *handlerRun) bool { return !s.at.Before(listedAt) && !isOccurrence(s.message) })
-	if report.Pending == 0 && len(lanes) > 0 || report.Pending > 0 && len(lanes) == 0 && !emitted {
+	// An entity that expires reports the end of its journal in an event, without any handler.
+	expiring := slices.ContainsFunc(w.application.all, func(k *kind) bool { return k.journal && k.expireIdle.of(w.release()) > 0 })
+	if report.Pending == 0 && len(lanes) > 0 || report.Pending > 0 && len(lanes) == 0 && !emitted && !expiring {
 		return violated("an audit counts the waiting events", "the lanes are %v: %v", lanes, out)
 	}
 	return nil
