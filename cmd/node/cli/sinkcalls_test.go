@@ -16,6 +16,8 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/nodetest"
+	"writ/internal/base/format"
+	"writ/internal/tools/adminclient"
 	accountv1 "writ/proto/writ/account/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
 	"writ/test/helpers/virtual"
@@ -285,6 +287,30 @@ func FuzzVerdicts(f *testing.F) {
 			}
 		}
 	})
+}
+
+// After two restores, a call can be unknown for the second time without any recorded attempt.
+func TestVerdictCanNameZeroAttempts(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		field    string
+		attempts uint32
+		usedUp   bool
+	}{
+		{`, "attempts": 0`, 0, false},
+		{`, "attempts": 0`, 1, true},
+		{`, "attempts": null`, 0, true},
+		{"", 0, true},
+	} {
+		v := callVerdict{place: "line 1: "}
+		if err := v.decode([]byte(`{"event_id": "a", "verdict": "not-happened"` + test.field + "}")); err != nil {
+			t.Fatal(err)
+		}
+		call := adminclient.UnknownCall{Call: &sinkv1.Call{Attempts: test.attempts}, Repeated: true}
+		if got := v.mayBeUsedUp(call, format.Max); got != test.usedUp {
+			t.Errorf("%+v: got %v", test, got)
+		}
+	}
 }
 
 func TestExpiredRequestNamesItsLastError(t *testing.T) {

@@ -24,6 +24,7 @@ type callVerdict struct {
 	// The verdict does not apply after a further attempt, or to a later event of the lane. Both may be 0.
 	attempts     uint32
 	laneSequence uint64
+	hasAttempts  bool   // a restore can make a call unknown that has 0 attempts
 	place        string // the prefix for messages about a line of a file; empty for the command line
 }
 
@@ -64,7 +65,8 @@ func (v callVerdict) concerns(u adminclient.UnknownCall) bool {
 // mayBeUsedUp reports whether the verdict is a line of a file that may have had the call repeated already. The
 // repetition may have taken effect, and nobody has checked that.
 func (v callVerdict) mayBeUsedUp(u adminclient.UnknownCall, active uint32) bool {
-	return v.place != "" && v.Outcome == sinkv1.Call_OPEN && v.attempts == 0 && !u.GetSettled() && (u.Repeated || mayBeRepeatedUnrecorded(u.Call, active))
+	current := v.hasAttempts && v.attempts == u.GetAttempts()
+	return v.place != "" && v.Outcome == sinkv1.Call_OPEN && !current && !u.GetSettled() && (u.Repeated || mayBeRepeatedUnrecorded(u.Call, active))
 }
 
 // locate adds the verdict's line to an error, which may be nil.
@@ -144,6 +146,7 @@ func (v *callVerdict) decode(line []byte) error {
 	err := protojson.Unmarshal(rest, call)
 	v.callName = callName{call.GetEventId(), call.GetSourceKind(), call.GetSourceId(), v.to}
 	v.attempts = call.GetAttempts()
+	v.hasAttempts = fields["attempts"] != nil && string(fields["attempts"]) != "null"
 	v.laneSequence = call.GetLaneSequence()
 	return err
 }
