@@ -17,6 +17,9 @@ const noticeTime = 30 * time.Second
 // callFailureTTL is how long a node may list a sink as failing after its last call to it.
 const callFailureTTL = 6*time.Minute + noticeTime
 
+// handlerFailureTTL is how long a node may list a kind's handlers as failing after their last failure.
+const handlerFailureTTL = 30*time.Second + noticeTime
+
 // problems returns the cluster's list of problems.
 func (w *world) problems() ([]*writv1.Problem, error) {
 	out, status := w.writ("cluster", "status", "--json"), &nodev1.StatusResponse{}
@@ -95,13 +98,23 @@ func (w *world) checkNoProblems(lanes []*nodev1.LaneInfo) error {
 		list = slices.DeleteFunc(list, func(p *writv1.Problem) bool {
 			return slices.Contains(caused, p.GetCode()) || p.GetCode() == problem.HandlersFailing && w.hasFoldBug(p.GetSubject().GetKind())
 		})
-		onlySinks := !slices.ContainsFunc(list, func(p *writv1.Problem) bool { return p.GetCode() != problem.SinkFailing })
+		outlasts := func(p *writv1.Problem) bool { return time.Since(began) > w.timeToClear(p) }
 		switch {
 		case len(list) == 0:
 			return err
-		case onlySinks && len(w.nodes) > 1 && time.Since(began) < callFailureTTL: // another node may have taken over the calls
-		case time.Since(began) > noticeTime && !w.was(anyFault, time.Now().Add(-noticeTime), time.Now()):
+		case slices.ContainsFunc(list, outlasts) && !w.was(anyFault, time.Now().Add(-noticeTime), time.Now()):
 			return violated("a settled cluster has no problems", "%v", list)
 		}
 	}
+}
+
+// timeToClear returns how long a problem may stay listed after its cause has ended.
+func (w *world) timeToClear(p *writv1.Problem) time.Duration {
+	switch {
+	case p.GetCode() == problem.SinkFailing && len(w.nodes) > 1: // another node may have taken over the calls
+		return callFailureTTL
+	case p.GetCode() == problem.HandlersFailing:
+		return handlerFailureTTL
+	}
+	return noticeTime
 }
