@@ -50,7 +50,10 @@ func TestModelWithOptions(t *testing.T) {
 	}
 }
 
-const timeLimit = 1e12
+const (
+	timeLimit = 1e12
+	maxPath   = 200
+)
 
 // design is what an application has declared.
 type design struct {
@@ -159,6 +162,7 @@ func (x *explorer) try(from *model, name string, troubles int, action func(*mode
 		return false
 	}
 	x.path = append(x.path, name)
+	x.require(len(x.path) < maxPath, m, "a saga with few troubles comes to an end")
 	m.now, m.Held = m.Now, IsHeld(m.Saga, m.restore())
 	due, err := m.Prepare(usedKeys{})
 	x.require(err == nil, m, "claims can be read")
@@ -397,7 +401,15 @@ func (x *explorer) operate(m *model) (possible bool) {
 	if step := lastStep(m.Saga); step.GetAction() == recordv1.SagaStep_WAIT && isRefusedForGood(m.Saga) { // it could time out for ever
 		return change(nodev1.ChangeSagaRequest_RETRY, Place{}, 1, nothing) || m.troubles == 0 || possible
 	}
-	possible = change(nodev1.ChangeSagaRequest_RETRY, Place{}, 0, nothing) || possible
+	// Writ itself can refuse a used key, or give a request up, after every retry. Another action must then be possible.
+	mayRecur := func(at Place) bool {
+		return blocks(m.Saga, at) && (at.Call.GetKey() != "" || at.Call.GetState() == recordv1.SagaCall_GIVEN_UP)
+	}
+	if slices.ContainsFunc(Pending(m.Saga), mayRecur) {
+		change(nodev1.ChangeSagaRequest_RETRY, Place{}, 1, nothing)
+	} else {
+		possible = change(nodev1.ChangeSagaRequest_RETRY, Place{}, 0, nothing) || possible
+	}
 	_, undo := nextUndo(m.Saga)
 	change(nodev1.ChangeSagaRequest_SKIP, Place{}, 0, func(m *model) { m.fact(undo).skipped = true })
 	for _, at := range Pending(m.Saga) {
