@@ -174,8 +174,25 @@ func (w *world) serves(ref entity.Ref, since time.Time) bool {
 	holds := func(node string) bool {
 		return slices.ContainsFunc(w.timeline.replicas[node], func(shard uint32) bool { return w.tree.Range(shard).Contains(sharding.Hash(ref)) })
 	}
-	return w.hadMajority(holds, since, time.Now()) && w.hasWorkers(ref, since) &&
+	return w.hadMajority(holds, since, time.Now()) && !w.mayAwaitMeta(holds, since) && w.hasWorkers(ref, since) &&
 		!w.harmed(w.timeline.commitFailed, time.Now().Add(-recoveryTime), owns(ref))
+}
+
+// mayAwaitMeta reports whether one of some nodes may still have waited for the meta group since a time. A node that
+// restarts opens no replica until it has caught up with that group.
+func (w *world) mayAwaitMeta(matters func(node string) bool, since time.Time) bool {
+	if w.majorityConnected(since, time.Now()) {
+		return false
+	}
+	var returns []time.Time
+	w.mu.Lock()
+	for _, p := range w.timeline.periods {
+		if p.kind&(faulty|restarting) != 0 && !p.to.IsZero() && slices.ContainsFunc(p.nodes, matters) {
+			returns = append(returns, p.to)
+		}
+	}
+	w.mu.Unlock()
+	return slices.ContainsFunc(returns, func(at time.Time) bool { return !w.majorityConnected(at, at) })
 }
 
 // owns returns a function that reports whether a shard's range has an entity.
