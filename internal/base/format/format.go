@@ -171,7 +171,7 @@ const (
 
 const (
 	// current is the format of this version.
-	current uint32 = 9
+	current uint32 = 10
 	// Max is the newest format that this program reads.
 	Max = current + next
 	// Note is the first format with recordv1.Note, a record type that exists only to test upgrades (see the
