@@ -1,6 +1,6 @@
 // Deposits 5 EUR, once for each key:
 //
-//   node deposit.mjs KEY ISSUED_AT http://localhost:7401 http://localhost:7411
+//   node deposit.mjs KEY ISSUED_AT http://127.0.0.1:7401 http://127.0.0.1:7411
 import {submit} from "./submit.mjs";
 
 const [key, issuedAt, ...nodes] = process.argv.slice(2);

@@ -16,12 +16,12 @@ export class Cluster {
   constructor({ nodes, token, tenant, timeoutMs, traceparent, fetch: ownFetch }: ClientOptions) {
     this.traceparent = traceparent;
     if (!Array.isArray(nodes) || nodes.length === 0) {
-      throw new TypeError("nodes must list the URL of at least one node, such as http://localhost:7401");
+      throw new TypeError("nodes must list the URL of at least one node, such as http://127.0.0.1:7401");
     }
     this.nodes = nodes.map((url: string) => url.trim().replace(/\/+$/, ""));
     for (const url of this.nodes) {
       if (!/^https?:\/\/[^/?#@\s]+(\/[^?#\s]*)?$/.test(url)) {
-        throw new TypeError(`"${url}" is not the URL of a node's HTTP port: write it as http://localhost:7401`);
+        throw new TypeError(`"${url}" is not the URL of a node's HTTP port: write it as http://127.0.0.1:7401`);
       }
     }
     if (token) this.headers.Authorization = `Bearer ${printable("the token", token.trim())}`;

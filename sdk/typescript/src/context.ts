@@ -27,7 +27,7 @@ Object.defineProperty(Refusal.prototype, REFUSAL, { value: true });
 
 /** Returns the result of a Refusal, even if another copy of the library has made it. */
 export function refusalOf(error: unknown): Result | undefined {
-  return error instanceof Error && REFUSAL in error ? (error as Refusal).result : undefined;
+  return error instanceof Error && REFUSAL in error ? (error as Error as Refusal).result : undefined;
 }
 
 /** Rejects a command. The rejection is stored, and every retry with the same key gets it. */
@@ -305,7 +305,9 @@ export class Table<V extends object> {
 
   /** Yields the entries with from ≤ key < to. An empty to means no upper bound. */
   *range(c: Context, from = "", to = "", { reverse = false } = {}): Generator<[string, V], void> {
-    for (let low = keyOf(from), high = to ? keyOf(to) : undefined; ; ) {
+    let low: Uint8Array = keyOf(from);
+    let high: Uint8Array | undefined = to ? keyOf(to) : undefined;
+    for (;;) {
       const at = reverse ? c.turn.last(this.name, low, high) : c.turn.first(this.name, low, high);
       if (!at) return;
       yield [decoder.decode(at.key), unmarshal(this.value, at.value.data ?? EMPTY)];

@@ -156,7 +156,7 @@ export interface Host {
   checks?: Promise<void>[];
 }
 
-export const EMPTY = new Uint8Array();
+export const EMPTY: Uint8Array = new Uint8Array();
 
 export function succeeded(r: Result): boolean {
   return !(r.reject || r.invalid || r.not_yet || r.ignore || r.error || r.need);

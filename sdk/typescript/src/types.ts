@@ -2,7 +2,7 @@ import type { OutcomeUnknownError, RejectedError } from "./errors.js";
 
 /** How a client reaches the cluster. */
 export interface ClientOptions {
-  /** The URLs of the nodes' HTTP APIs, such as http://localhost:7401. */
+  /** The URLs of the nodes' HTTP APIs, such as http://127.0.0.1:7401. */
   nodes: readonly string[];
   token?: string;
   /** Acts for this tenant instead of the token's own. */

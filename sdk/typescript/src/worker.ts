@@ -9,7 +9,7 @@ import { Host, RawCall, Result, Task } from "./protocol.js";
 
 /** How a worker reaches the cluster. */
 export interface WorkerOptions {
-  /** The URLs of some nodes' HTTP APIs, or of their load balancer. Default: WRIT_URL, or http://localhost:7401. */
+  /** The URLs of some nodes' HTTP APIs, or of their load balancer. Default: WRIT_URL, or http://127.0.0.1:7401. */
   nodes?: readonly string[];
   /** Default: WRIT_TOKEN. */
   token?: string;
@@ -72,7 +72,7 @@ export class Worker {
       await writeManifest(manifests.current);
       return worker;
     }
-    const cluster = new Cluster({ nodes: options.nodes ?? (WRIT_URL || "http://localhost:7401").split(","), token: options.token ?? WRIT_TOKEN });
+    const cluster = new Cluster({ nodes: options.nodes ?? (WRIT_URL || "http://127.0.0.1:7401").split(","), token: options.token ?? WRIT_TOKEN });
     const ca = options.ca ?? (WRIT_CA ? (await load("fs")).readFileSync(WRIT_CA, "utf8") : undefined);
     if (ca && cluster.nodes.some((url) => url.startsWith("http:"))) throw new TypeError("a node's URL would not use TLS: write https://");
     const name = encodeURIComponent(`${(await load("os")).hostname()}-${process.pid}`).slice(-255), { createHash } = await load("crypto");

@@ -5,7 +5,7 @@ import { sales, sell, tills } from "./tills.js";
 // [START call]
 import { Client, NotExecutedError, OutcomeUnknownError, RejectedError } from "./writ/index.js";
 
-const client = new Client({ nodes: ["http://localhost:7401", "http://localhost:7411", "http://localhost:7421"] });
+const client = new Client({ nodes: ["http://127.0.0.1:7401", "http://127.0.0.1:7411", "http://127.0.0.1:7421"] });
 
 const cart = await client.call(add, "c1", { count: 2 }, { key: "request-1" });
 console.log("items:", cart.items);

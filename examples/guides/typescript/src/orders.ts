@@ -44,7 +44,7 @@ export const payments = orders.sink("payments", Payment, Receipt, { worker: { ke
 
 // [START function]
 payments.function(async (call, payment) => {
-  const response = await sendHttp("http://localhost:8090/charges", {
+  const response = await sendHttp("http://127.0.0.1:8090/charges", {
     method: "POST",
     headers: { "Content-Type": "application/json", "Idempotency-Key": call.key },
     body: JSON.stringify(payment),
