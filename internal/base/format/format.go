@@ -167,6 +167,11 @@ const (
 	QuietClaims uint32 = 9
 	// LargeMessages is the first format in which the messages of a saga can have more than 64 KiB.
 	LargeMessages uint32 = 9
+
+	// Takeovers is the first format in which a new leader takes over the sink functions that run in workers.
+	Takeovers uint32 = 10
+	// MarkedMoves is the first format in which a placement tells an operator's move from balancing.
+	MarkedMoves uint32 = 10
 )
 
 const (

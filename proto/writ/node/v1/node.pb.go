@@ -2474,8 +2474,11 @@ type ShardPlacement struct {
 	// Set once the Raft group has had a leader. It must not be bootstrapped again.
 	Formed bool `protobuf:"varint,7,opt,name=formed,proto3" json:"formed,omitempty"`
 	// The placement weights of the shard's size and load. They are 0 before format 4.
-	SizeWeight    uint32 `protobuf:"varint,80,opt,name=size_weight,json=sizeWeight,proto3" json:"size_weight,omitempty"`
-	LoadWeight    uint32 `protobuf:"varint,81,opt,name=load_weight,json=loadWeight,proto3" json:"load_weight,omitempty"`
+	SizeWeight uint32 `protobuf:"varint,80,opt,name=size_weight,json=sizeWeight,proto3" json:"size_weight,omitempty"`
+	LoadWeight uint32 `protobuf:"varint,81,opt,name=load_weight,json=loadWeight,proto3" json:"load_weight,omitempty"`
+	// From format 10 on: the version of the meta state in which an operator has moved the shard, or 0 if the planner has
+	// placed it since.
+	MovedVersion  uint64 `protobuf:"varint,82,opt,name=moved_version,json=movedVersion,proto3" json:"moved_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2569,6 +2572,13 @@ func (x *ShardPlacement) GetSizeWeight() uint32 {
 func (x *ShardPlacement) GetLoadWeight() uint32 {
 	if x != nil {
 		return x.LoadWeight
+	}
+	return 0
+}
+
+func (x *ShardPlacement) GetMovedVersion() uint64 {
+	if x != nil {
+		return x.MovedVersion
 	}
 	return 0
 }
@@ -8998,7 +9008,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"\x06ACTIVE\x10\x01\x12\f\n" +
 	"\bDRAINING\x10\x02\x12\v\n" +
-	"\aREMOVED\x10\x03\"\xb0\x02\n" +
+	"\aREMOVED\x10\x03\"\xd5\x02\n" +
 	"\x0eShardPlacement\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x1f\n" +
 	"\vrange_first\x18\x02 \x01(\x04R\n" +
@@ -9012,7 +9022,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vsize_weight\x18P \x01(\rR\n" +
 	"sizeWeight\x12\x1f\n" +
 	"\vload_weight\x18Q \x01(\rR\n" +
-	"loadWeight\"h\n" +
+	"loadWeight\x12#\n" +
+	"\rmoved_version\x18R \x01(\x04R\fmovedVersion\"h\n" +
 	"\x10ReplicaPlacement\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\tR\vincarnation\x12\x1e\n" +
