@@ -223,6 +223,13 @@ func (s *Store) Meta() *recordv1.ShardMeta {
 	return proto.CloneOf(s.machine.Header)
 }
 
+// Decided returns the number of commands that the shard has decided.
+func (s *Store) Decided() uint64 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.machine.Header.GetCounters().GetDecided()
+}
+
 // Format returns the highest format of any applied entry.
 func (s *Store) Format() uint32 {
 	s.mu.RLock()

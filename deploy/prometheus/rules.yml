@@ -340,6 +340,13 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writtaskfailing
           summary: Background work ({{ $labels.task }}) on {{ $labels.instance }} keeps failing
+      - alert: WritCleanupBehind
+        expr: writ_cleanup_falling_behind == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writcleanupbehind
+          summary: Cleanup ({{ $labels.task }}) on {{ $labels.instance }} keeps falling behind
       - alert: WritJobStuck
         expr: max by (job, namespace, cluster) (writ_job_stalled_seconds) > 600
         labels: {severity: ticket}

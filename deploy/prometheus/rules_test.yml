@@ -575,6 +575,19 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writtaskfailing
               summary: Background work (index) on n1 keeps failing
+  - name: cleanup keeps falling behind
+    interval: 1m
+    input_series:
+      - {series: 'writ_cleanup_falling_behind{instance="n1", task="timelines"}', values: 1x7}
+      - {series: 'writ_cleanup_falling_behind{instance="n1", task="timers"}', values: 0x7}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: WritCleanupBehind
+        exp_alerts:
+          - exp_labels: {severity: ticket, instance: n1, task: timelines}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writcleanupbehind
+              summary: Cleanup (timelines) on n1 keeps falling behind
   - name: n1 stays slow, while n2 has one stall
     interval: 1m
     input_series:

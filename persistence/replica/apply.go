@@ -89,7 +89,6 @@ func (g *group) applyAll(entries []consensus.Committed) error {
 		}
 		answer(e.Token, results, nil)
 	}
-	g.host.applyRounds.Add(1)
 	index := g.applied.Load()
 	g.do(func(c *consensus.Core) { c.Applied(index) })
 	return nil

@@ -12,6 +12,7 @@ import (
 
 	"writ/internal/base/fault"
 	"writ/internal/base/platform/socket"
+	"writ/internal/base/task"
 	"writ/persistence/replica/internal/raftlog"
 )
 
@@ -48,6 +49,8 @@ type Config struct {
 	// Overloaded reports whether this node or a peer has more calls than CPU time. The groups then wait three
 	// to four times as long for a silent peer. It must return quickly, and may be nil.
 	Overloaded func() bool
+	// Tasks paces scrubs, audits and copies. It defaults to a scheduler of the host's own.
+	Tasks *task.Runner
 	// OnLeadership is called each time this node begins to lead a shard. By then, the shard's previous
 	// Leadership has ended and answered all its proposals. OnLeader is called with the node that a replica
 	// believes to be the leader, or "". Neither function is called concurrently with itself for the same
@@ -102,6 +105,9 @@ func (c Config) withDefaults() Config {
 		c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			return socket.Dial(ctx, addr)
 		}
+	}
+	if c.Tasks == nil {
+		c.Tasks = task.NewRunner(c.Logger)
 	}
 	if c.LogRetention <= 0 {
 		c.LogRetention = DefaultLogRetention

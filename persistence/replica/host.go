@@ -14,7 +14,6 @@ import (
 
 	"writ/internal/base/format"
 	"writ/internal/base/platform/durable"
-	"writ/internal/base/platform/pace"
 	"writ/internal/base/util/longlock"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/persistence/replica/internal/syncutil"
@@ -49,8 +48,6 @@ type Host struct {
 	probes           chan struct{} // see ProbeDisk
 	compactSlot      chan struct{} // one file is compacted at a time
 	openedBefore     sync.Map      // the raftlog.Key of every replica that this process has opened; see Host.quickOpen
-	splitPacer       *pace.Pacer   // throttles the copying of all splits
-	applyRounds      atomic.Uint64 // counts how often any group has applied entries; see Host.yielding
 	snapshotPace     snapshotPace
 	diskSpace        *diskSpace      // reserves space for files that are being copied or received
 	ctx              context.Context //nolint:containedctx // the host's life
@@ -88,7 +85,6 @@ func NewHost(c Config) (*Host, error) {
 		diskSpace:   &diskSpace{ask: c.CheckSpace},
 		replicas:    map[uint32]*Replica{},
 	}
-	h.splitPacer = pace.New(splitCopyShare, h.changes)
 	if err := h.checkHeld(); err != nil {
 		return nil, fmt.Errorf("replica host: %w", err)
 	}

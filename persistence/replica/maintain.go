@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"writ/internal/base/task"
 	"writ/internal/base/util/pause"
-	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
 )
 
@@ -20,14 +20,8 @@ const (
 	maintainInterval = 5 * time.Second
 	// scrubInterval is the time between two full verifications of a file.
 	scrubInterval = 6 * time.Hour
-	// After each step, a scrub or a compaction pauses for this multiple of the time that the step took.
-	scrubThrottle   = 15
-	compactThrottle = 1
-	// YieldThrottle is that multiple for an audit, a copy or the check of a copy, while commands arrive.
-	YieldThrottle = 2
-	// maxThrottle limits the pause between two steps of a scrub or a compaction. A long pause would delay
-	// closing the store, which waits for its scrub.
-	maxThrottle = 100 * time.Millisecond
+	// CopyTask names the work that reads a whole shard file for a copy or a requested audit.
+	CopyTask = "file_reads"
 )
 
 // quickOpen returns the size threshold at or above which a replica's shard file is opened after only a quick
@@ -68,7 +62,7 @@ func (r *Replica) scrubIfDue() bool {
 	if last := r.Checked(); !last.IsZero() && time.Since(last) < scrubInterval {
 		return true
 	}
-	store, throttle := r.Store(), throttled(r.ctx, scrubThrottle)
+	store, throttle := r.Store(), r.host.config.Tasks.Pacer(r.ctx, "scrub", task.Scrub)
 	active, outdated := r.host.ActiveFormat(), store.Outdated()
 	err := store.Scrub(r.ctx, func() error {
 		if r.host.ActiveFormat() != active || !outdated && store.Outdated() {
@@ -111,35 +105,9 @@ func (r *Replica) Compact(ctx context.Context) error {
 		return err
 	}
 	defer reserved.end()
-	if err := store.Compact(ctx, throttled(ctx, compactThrottle)); err != nil {
+	if err := store.Compact(ctx, r.host.config.Tasks.Pacer(ctx, "compaction", task.Awaited)); err != nil {
 		return err
 	}
 	r.logger.Info("compacted the shard file", slog.Int64("bytes_before", before), slog.Int64("bytes_after", r.FileBytes()))
 	return nil
-}
-
-// throttled returns a function to call between the steps of a long task. Each call pauses for the given
-// multiple of the time that the last step took, but for at most maxThrottle.
-func throttled(ctx context.Context, multiple time.Duration) persistence.Pause {
-	resumed := time.Now()
-	return func() error {
-		pause.For(ctx, min(multiple*time.Since(resumed), maxThrottle))
-		resumed = time.Now()
-		return ctx.Err()
-	}
-}
-
-// yielding is like throttled, but pauses only if the node has applied entries since the previous call. The task then
-// has the whole disk of an idle node, and leaves most of it to the commands of a busy one.
-func (h *Host) yielding(ctx context.Context) persistence.Pause {
-	resumed := time.Now()
-	seen := h.applyRounds.Load()
-	return func() error {
-		if rounds := h.applyRounds.Load(); rounds != seen {
-			seen = rounds
-			pause.For(ctx, min(YieldThrottle*time.Since(resumed), maxThrottle))
-		}
-		resumed = time.Now()
-		return ctx.Err()
-	}
 }

@@ -51,19 +51,3 @@ func testFileIsConvertedAndScrubbed(t *testing.T) {
 		t.Errorf("opened again it stands as %s (%s)", s.State, s.Reason)
 	}
 }
-
-func TestLongTasksYieldOnlyToCommands(t *testing.T) {
-	virtual.Test(t, func(t *testing.T) {
-		const step = 10 * time.Millisecond
-		h := idleHost(Config{})
-		yield := h.yielding(t.Context())
-		for _, applied := range []uint64{0, 1, 1, 0} {
-			<-time.After(step)
-			h.applyRounds.Add(applied)
-			began := time.Now()
-			if err := yield(); err != nil || time.Since(began) != time.Duration(applied)*YieldThrottle*step {
-				t.Errorf("after %d entries, the task has paused for %v: %v", applied, time.Since(began), err)
-			}
-		}
-	})
-}

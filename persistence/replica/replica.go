@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/internal/base/task"
 	"writ/internal/base/util/longlock"
 	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
@@ -229,8 +230,8 @@ func (r *Replica) storeConfig() persistence.Config {
 			return r.flushes.end
 		},
 		CacheMiss: c.Store.CacheMiss,
-		Yield:     func() persistence.Pause { return r.host.yielding(r.ctx) },
-		Pace:      func() persistence.Pause { return throttled(r.ctx, scrubThrottle) },
+		Yield:     func() persistence.Pause { return c.Tasks.Pacer(r.ctx, CopyTask, task.Awaited) },
+		Pace:      func() persistence.Pause { return c.Tasks.Pacer(r.ctx, "recount", task.Scrub) },
 		OnFailure: func(err error) { r.fail(fmt.Errorf("shard file: %w", err)) },
 		Logger:    r.logger,
 	}

@@ -18,7 +18,11 @@ var _ machine = (*Replica)(nil)
 func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
 	switch e.Kind {
 	case consensus.KindCommand:
+		before := r.store.Decided()
 		results, err = r.store.Apply(e.Index, e.Term, e.Data)
+		if after := r.store.Decided(); after > before && !r.view().Leads { // a leader has counted the calls themselves
+			r.host.config.Tasks.CountCalls(after - before)
+		}
 		r.splitter.noticeSeal()
 	case consensus.KindConfiguration:
 		r.store.SetConfiguration(e.Index, e.Data)

@@ -12,6 +12,7 @@ import (
 	"github.com/cenkalti/backoff/v5"
 
 	"writ/internal/base/fault"
+	"writ/internal/base/task"
 	"writ/persistence"
 	"writ/persistence/consensus"
 	"writ/persistence/replica/internal/syncutil"
@@ -20,8 +21,6 @@ import (
 )
 
 const (
-	// splitCopyShare is the share of one CPU that copying for a split may use while the node is busy.
-	splitCopyShare = 0.125
 	// These are the flush intervals during a split: readyFlush applies once the children's files are ready,
 	// and sealingFlush shortly before the Seal record ends the parent shard. They are short so that little
 	// data is unflushed at the seal, because commands must wait while that data is written.
@@ -129,16 +128,6 @@ func (s *Split) validate() error {
 		}
 	}
 	return nil
-}
-
-// changes returns the total number of changes that the node's shards have applied.
-func (h *Host) changes() (n uint64) {
-	for _, r := range h.Replicas() {
-		if store := r.Store(); store != nil {
-			n += store.ChangeNumber()
-		}
-	}
-	return n
 }
 
 // splitter takes one replica through a split. Its goroutine runs only during a split. It needs no durable
@@ -321,16 +310,15 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 	if err != nil {
 		return err
 	}
-	resumed := time.Now()
+	yield := r.host.config.Tasks.Pacer(s.unsealed, "split", task.Split)
 	if err := childFiles.Copy(r.ctx, func() error {
 		written := childFiles.Bytes()
 		reserved.use(min(written, live) - (live - reserved.left))
 		_, grown := r.store.FileBytes()
 		s.report(func(st *SplitStatus) { st.Percent = max(st.Percent, uint32(99*min(written, grown)/max(grown, 1))) })
-		// Ignore the error. Once the shard is sealed, Throttle returns an error without waiting, and the copy
+		// Ignore the error. Once the shard is sealed, yield returns an error without waiting, and the copy
 		// is meant to continue at full speed.
-		_ = r.host.splitPacer.Throttle(s.unsealed, time.Since(resumed))
-		resumed = time.Now()
+		_ = yield()
 		if wanted, _ := s.order(); wanted == nil && r.store.Seal() == nil {
 			return errSplitCancelled
 		}

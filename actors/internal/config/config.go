@@ -191,7 +191,7 @@ func (c Config) WithDefaults() Config {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	if c.Tasks == nil {
-		c.Tasks = task.NewRunner(nil, c.Logger)
+		c.Tasks = task.NewRunner(c.Logger)
 	}
 	return c
 }

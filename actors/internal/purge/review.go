@@ -74,7 +74,8 @@ func (t *term) reviewPage(ctx context.Context, at review) (review, task.Result, 
 	at.next, at.done = next, next == ""
 	result := task.Result{Items: read, Cost: time.Duration(read)*readCost + time.Duration(len(steps))*changeCost}
 	if len(steps) == 0 && !at.done {
-		result.Read = time.Since(began)
+		result.Class = task.Scan
+		result.Took = time.Since(began)
 	}
 	return at, result, nil
 }

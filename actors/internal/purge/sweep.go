@@ -76,7 +76,8 @@ func (t *term) sweepPage(ctx context.Context, s sweep) (sweep, task.Result, erro
 	result := task.Result{Items: s.read, Cost: time.Duration(s.read-s.removed) * readCost}
 	switch {
 	case s.position != "" && s.removed == 0:
-		result.Read = s.scanning
+		result.Class = task.Scan
+		result.Took = s.scanning
 	case s.position == "" && s.marks:
 		s.unreachable = nil
 	case s.position == "":

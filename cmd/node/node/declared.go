@@ -10,6 +10,7 @@ import (
 
 	"writ/actors/sink"
 	"writ/connectors"
+	"writ/internal/base/task"
 	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/definitions"
 	"writ/internal/node/localnode"
@@ -46,15 +47,8 @@ func (n *Node) reportMissing(ctx context.Context) {
 	report(n.sources, n.sources.Declarations(), nodev1.Definition_SOURCE)
 }
 
-const (
-	// resumeRest throttles the periodic scans of resumeLanes. For each second that a scan spent reading the
-	// store, the next scan waits at least this many seconds. That limits the cost on shards with many parked
-	// lanes that cannot be resumed.
-	resumeRest = 50
-	// resumedAtOnce is the number of lanes that are resumed concurrently, so that their records can share a
-	// commit.
-	resumedAtOnce = 128
-)
+// resumedAtOnce is the number of lanes that are resumed concurrently, so that their records can share a commit.
+const resumedAtOnce = 128
 
 // resumeLanes resumes the lanes that were parked because their sink was not defined. It scans for them
 // whenever the set of sinks changes. It also scans periodically, because a lane may be parked just after a
@@ -83,7 +77,7 @@ func (n *Node) resumeLanes(ctx context.Context, p *localnode.Parts) {
 				reading += n.resumeShard(ctx, p, r.Shard(), store)
 			}
 		}
-		again.Reset(max(retryInterval, resumeRest*reading))
+		again.Reset(max(retryInterval, n.local.Tasks.Charge("parked_lanes", task.Result{Class: task.Check, Took: reading})))
 	}
 }
 

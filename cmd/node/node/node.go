@@ -24,6 +24,7 @@ import (
 	"writ/internal/base/platform/heap"
 	"writ/internal/base/platform/socket"
 	"writ/internal/base/platform/system"
+	"writ/internal/base/task"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/definitions"
 	"writ/internal/kinds/journal"
@@ -114,7 +115,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.local = &localnode.Node{
 		ID: cfg.ID, Dir: cfg.Dir, Registry: registry, Log: cfg.Logger,
 		InitialNodes: len(cfg.InitialNodes), MaxUnflushed: cfg.Limits.Store.Unflushed,
-		Memory: heap.NewBudget(cfg.Caps.Memory, cfg.Logger), Clocks: cfg.watchClock(),
+		Memory: heap.NewBudget(cfg.Caps.Memory, cfg.Logger), Clocks: cfg.watchClock(), Tasks: task.NewRunner(cfg.Logger),
 	}
 	n.local.Slowness.KeepLeaderships = cfg.KeepLeadingWhenSlow
 	n.local.MemoryCap = &caps.Cap{Name: "memory-max-mb", Max: cfg.Caps.Memory, Measure: n.local.MeasureMemory}
@@ -144,7 +145,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.jobs.Run(ctx) })
 	n.wg.Go(func() { n.catalog.Run(ctx) })
 	n.wg.Go(func() { n.catalog.RunJournals(ctx) })
-	n.wg.Go(func() { n.auditor.Run(ctx, n.catalog.Tasks(), cfg.AuditInterval) })
+	n.wg.Go(func() { n.auditor.Run(ctx, n.local.Tasks, cfg.AuditInterval) })
 	n.wg.Go(func() { n.keyWatch.Run(ctx) })
 	n.wg.Go(func() { n.local.Clocks.Keep(ctx, n.clockFile()) })
 	n.wg.Go(func() { n.auditLog.Run(ctx) })

@@ -105,7 +105,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 		ClockSuspect: n.local.Clocks.Untrusted, ClockUnsure: n.local.Clocks.Unsure, ClockLag: n.local.Clocks.Lag,
 		Node: n.cfg.ID, Registry: n.local.Registry, Map: n.local.Table.Map, Window: p.Window, Clock: n.local.Clocks.ClusterTime, Transport: n.router, Admit: p.Admit,
 		Limits: n.cfg.Limits.Entities, Freshness: p.Freshness, InFlight: n.crashLog, Sinks: n.sinks, DirectCalls: true, Metrics: n.metrics.Runtime(),
-		AppMetrics: n.metrics.Application, Tracer: n.tracing.Tracer(), Logger: n.log,
+		AppMetrics: n.metrics.Application, Tracer: n.tracing.Tracer(), Tasks: n.local.Tasks, Logger: n.log,
 	}); err != nil {
 		return nil, err
 	}
@@ -131,6 +131,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 			n.local.Table.Sealed(parent) // called for its side effect: it records in the routing table that the parent shard is sealed
 			n.routesChanged()
 		},
+		Tasks:        n.local.Tasks,
 		LogRetention: n.cfg.LogRetention,
 		UnflushedMax: n.cfg.Limits.maxUnflushed(),
 		CheckSpace:   n.local.Disk.CheckSpace,

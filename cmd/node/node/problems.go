@@ -1,11 +1,14 @@
 package node
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"writ/internal/base/problem"
+	"writ/internal/base/task"
 	writv1 "writ/proto/writ/v1"
 )
 
@@ -28,16 +31,7 @@ func (n *Node) problems() []*writv1.Problem {
 	if waited := n.metrics.OldestCommit(); waited > slowCommit {
 		list = append(list, problem.New(problem.CommitsSlow, &writv1.Subject{Node: n.cfg.ID}, "a command has waited %v for a majority to store it", waited.Round(time.Second)))
 	}
-	var failing []string
-	for name, status := range n.catalog.Tasks().Statuses() {
-		if status.Failing > taskPatience {
-			failing = append(failing, name)
-		}
-	}
-	slices.Sort(failing)
-	if len(failing) > 0 {
-		list = append(list, problem.New(problem.TaskFailing, &writv1.Subject{Node: n.cfg.ID}, "background work keeps failing: %s", strings.Join(failing, ", ")))
-	}
+	list = append(list, taskProblems(n.cfg.ID, n.local.Tasks.Statuses())...)
 	if remarks := n.keyWatch.Remarks(); len(remarks) > 0 {
 		list = append(list, problem.New(problem.KeysNeedAttention, nil, "%s", strings.Join(remarks, "; ")))
 	}
@@ -46,6 +40,26 @@ func (n *Node) problems() []*writv1.Problem {
 			list = append(list, problem.New(problem.ReadModelFailing, &writv1.Subject{Kind: kind},
 				`tenants for which %s is stuck: %d, incomplete: %d. See "writ projections status"`, kind, stuck, incomplete))
 		}
+	}
+	return list
+}
+
+// taskProblems lists the background work that keeps failing, or keeps falling behind.
+func taskProblems(node string, tasks map[string]task.Status) (list []*writv1.Problem) {
+	var failing, behind []string
+	for _, name := range slices.Sorted(maps.Keys(tasks)) {
+		if tasks[name].Failing > taskPatience {
+			failing = append(failing, name)
+		}
+		if tasks[name].FallsBehind {
+			behind = append(behind, fmt.Sprintf("%s by %v", name, tasks[name].Lag.Round(time.Second)))
+		}
+	}
+	if len(failing) > 0 {
+		list = append(list, problem.New(problem.TaskFailing, &writv1.Subject{Node: node}, "background work keeps failing: %s", strings.Join(failing, ", ")))
+	}
+	if len(behind) > 0 {
+		list = append(list, problem.New(problem.CleanupBehind, &writv1.Subject{Node: node}, "cleanup keeps falling behind: %s", strings.Join(behind, ", ")))
 	}
 	return list
 }

@@ -30,7 +30,7 @@ import (
 func (n *Node) openCatalog() {
 	n.journals = journal.New(n.local.Registry)
 	n.catalog = query.New(query.Config{
-		Journals: n.journals, Forward: n.router.Route,
+		Journals: n.journals, Forward: n.router.Route, Tasks: n.local.Tasks,
 		Maintain: func(ctx context.Context, shard uint32, ref entity.Ref, work *journalv1.Maintenance) (bool, error) {
 			return n.local.Parts().Runtime.Maintain(ctx, shard, ref, work) // Parts is not nil, because this node leads the shard
 		},

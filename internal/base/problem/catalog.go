@@ -63,6 +63,7 @@ const (
 	AppNotLoaded      = "app_not_loaded"
 	JobStalled        = "job_stalled"
 	TaskFailing       = "task_failing"
+	CleanupBehind     = "cleanup_behind"
 	ReadModelFailing  = "read_model_failing"
 	BackupOld         = "backup_old"
 	BackupLogBehind   = "backup_log_behind"
@@ -154,6 +155,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	AppNotLoaded:      {critical, "workers", "app_not_loaded", public, "Node {node} cannot load app {app}"},
 	JobStalled:        {warning, "jobs", "writjobstuck", private, "Job {job} makes no progress"},
 	TaskFailing:       {warning, "background", "writtaskfailing", public, "Background work on {node} keeps failing"},
+	CleanupBehind:     {warning, "background", "writcleanupbehind", public, "Cleanup on {node} keeps falling behind"},
 	ReadModelFailing:  {warning, "projections", "writprojectionfailing", public, "The read model or journal of {kind} needs attention"},
 	BackupOld:         {critical, "backups", "writbackupold", public, "The last backup is too old"},
 	BackupLogBehind:   {critical, "backups", "writbackuplogbehind", public, "The log is not being archived"},

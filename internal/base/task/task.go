@@ -1,4 +1,4 @@
-// Package task runs a node's background work, such as index builds, purges and batch jobs (decision 0064).
+// Package task runs and schedules a node's background work, such as cleanup, scans and copies (decisions 0064 and 0101).
 //
 // A task is a function that does one short step from a position, and returns the next position. The runner
 // keeps that position, yields to clients between steps, retries failed steps, and counts the progress.
@@ -11,25 +11,18 @@ package task
 import (
 	"context"
 	"log/slog"
-	"maps"
 	"math"
 	"sync"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
 
-	"writ/internal/base/platform/pace"
 	"writ/internal/base/platform/system"
 	"writ/internal/base/shardmap"
 	"writ/internal/base/util/pause"
 )
 
 const (
-	// share is the fraction of a busy node's CPU time that all background work together may use.
-	share = 0.03
-	// readThrottle limits the scans of all tasks together, also on an idle node. Between two steps, they pause for this
-	// multiple of the time that a step has spent reading. A slow or busy disk therefore gets fewer reads.
-	readThrottle = 32
 	// firstRetry and maxRetry bound the pause after a failed step.
 	firstRetry, maxRetry = 250 * time.Millisecond, 5 * time.Second
 	// warnEvery is the interval between two log lines about a task that keeps failing. Failures that are further
@@ -55,12 +48,15 @@ type Task[P any] struct {
 
 // Result describes a step.
 type Result struct {
+	Class Class
 	// Items is the number of entities, lanes or shards that the step has handled.
 	Items int
-	// Cost is the CPU time that the step has caused, which may be an estimate.
+	// Took is the time of the step, including its waits for the disk and for commits.
+	Took time.Duration
+	// Cost is an estimate of the CPU time that the step has caused outside Took. It is spread over the node's CPUs.
 	Cost time.Duration
-	// Read is the time that the step has spent in a scan that is not urgent, including its waits for the disk.
-	Read time.Duration
+	// Share, unless it is 0, replaces the share that the class has under full load.
+	Share float64
 	// Commands is the number of commands that the step has sent. They are paced by the node's load, not by a Cost.
 	Commands int
 	// Rest is the time until the next step is needed.
@@ -75,18 +71,33 @@ type Status struct {
 	Items, Failures uint64
 	// Failing is the longest time for which every step of one task has failed.
 	Failing time.Duration
+	// Worked is the sum of [Result.Took].
+	Worked time.Duration
+	// Cleans is set if the tasks report a lag. Lag is the largest one, and FallsBehind is set if it keeps growing.
+	Cleans      bool
+	Lag         time.Duration
+	FallsBehind bool
 }
 
-// Runner holds what the tasks of a node share. It is safe for concurrent use.
+// Runner is the scheduler of a node's background work. It is safe for concurrent use.
 type Runner struct {
-	pacer *pace.Pacer
-	log   *slog.Logger
+	log  *slog.Logger
+	cpus time.Duration
 
 	mu      sync.Mutex
-	totals  map[string]Status
+	load    load
+	budget  allowance
+	classes [classes]allowance
+	quietAt time.Time // see quietAfter
+	works   map[string]*work
 	failing map[*failure]bool
-	// nextRead is when the pauses end that the tasks owe for their scans.
-	nextRead time.Time
+}
+
+// work is what a runner knows about the tasks of one name.
+type work struct {
+	Status
+	creation creation
+	backlog  backlog
 }
 
 // failure is a series of failed steps of one task.
@@ -95,13 +106,22 @@ type failure struct {
 	since, latest, warned time.Time
 }
 
-// NewRunner returns a runner. The function must return the total number of changes that the node has applied,
-// from whose growth the runner tells whether the node is busy. If it is nil, the node is never busy.
-func NewRunner(changes func() uint64, log *slog.Logger) *Runner {
-	if changes == nil {
-		changes = func() uint64 { return 0 }
+// NewRunner returns a runner. Its node is idle until [Runner.CountCalls] says otherwise.
+func NewRunner(log *slog.Logger) *Runner {
+	return &Runner{
+		log: log, cpus: time.Duration(system.CPUs()), load: load{measured: time.Now(), countedFrom: time.Now()},
+		works: map[string]*work{}, failing: map[*failure]bool{},
 	}
-	return &Runner{pacer: pace.New(share*float64(system.CPUs()), changes), log: log, totals: map[string]Status{}, failing: map[*failure]bool{}}
+}
+
+// work returns the entry of a name, which it creates if necessary. The caller holds mu.
+func (r *Runner) work(name string) *work {
+	w := r.works[name]
+	if w == nil {
+		w = &work{creation: creation{measured: time.Now()}, backlog: backlog{due: map[uint32]time.Time{}}}
+		r.works[name] = w
+	}
+	return w
 }
 
 // Run makes the steps of a task until it is done or the context ends.
@@ -109,8 +129,8 @@ func Run[P any](ctx context.Context, r *Runner, t Task[P]) {
 	var position P
 	retry := backoff.ExponentialBackOff{InitialInterval: firstRetry, Multiplier: 2, MaxInterval: maxRetry}
 	failed := &failure{name: t.Name}
-	r.record(failed, 0, nil) // show the task in the metrics
-	defer r.record(failed, 0, nil)
+	r.record(failed, nil) // show the task in the metrics
+	defer r.record(failed, nil)
 	for ctx.Err() == nil {
 		next, result, err := t.Step(ctx, position)
 		position = next
@@ -125,27 +145,16 @@ func Run[P any](ctx context.Context, r *Runner, t Task[P]) {
 		if shardmap.IsSealed(err) { // not a failure, because the work continues in the shard's children
 			err = nil
 		}
-		if r.record(failed, result.Items, err) {
+		if r.record(failed, err) {
 			r.log.Warn("background work keeps failing", slog.String("task", t.Name), t.Subject, slog.Any("error", err))
 		}
-		if result.Done || r.pacer.Yield(ctx, result.Cost) != nil || r.pacer.YieldChanges(ctx, result.Commands) != nil {
+		owed := r.Charge(t.Name, result)
+		if result.Done || r.wait(ctx, result.Class, owed) != nil {
 			return
 		}
-		r.yieldDisk(ctx, result.Read)
+		r.yieldCommands(ctx, result.Commands)
 		t.rest(ctx, result.Rest)
 	}
-}
-
-// yieldDisk waits for the pause that follows a scan's step, behind those of the other tasks.
-func (r *Runner) yieldDisk(ctx context.Context, read time.Duration) {
-	if read <= 0 {
-		return
-	}
-	r.mu.Lock()
-	wait := max(time.Until(r.nextRead), 0) + readThrottle*read
-	r.nextRead = time.Now().Add(wait)
-	r.mu.Unlock()
-	pause.For(ctx, wait)
 }
 
 func (t Task[P]) rest(ctx context.Context, d time.Duration) {
@@ -174,22 +183,13 @@ func Signal(wake chan<- struct{}) {
 	}
 }
 
-// Account records part of a long step, or a step that a request drives, and yields to clients. It waits for at
-// most a second, so that no call times out.
-func (r *Runner) Account(ctx context.Context, name string, step Result) error {
-	r.record(&failure{name: name}, step.Items, nil)
-	return r.pacer.Throttle(ctx, step.Cost)
-}
-
-// record counts a step, and reports whether it is time to warn that its task keeps failing.
-func (r *Runner) record(f *failure, items int, err error) (warn bool) {
+// record notes whether a step has failed, and reports whether it is time to warn that its task keeps failing.
+func (r *Runner) record(f *failure, err error) (warn bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	total := r.totals[f.name]
-	total.Items += uint64(items)
+	total := r.work(f.name)
 	if err == nil {
 		delete(r.failing, f)
-		r.totals[f.name] = total
 		return false
 	}
 	total.Failures++
@@ -202,15 +202,23 @@ func (r *Runner) record(f *failure, items int, err error) (warn bool) {
 	if warn || !recurs {
 		f.warned = now
 	}
-	r.totals[f.name], f.latest = total, now
+	f.latest = now
 	return warn
 }
 
-// Statuses returns the status of the tasks that have run on this node, by name.
+// Statuses returns the status of the tasks that have run on this node, by name. The node calls it every few
+// seconds, which keeps the runner's measurements recent while no task runs.
 func (r *Runner) Statuses() map[string]Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := maps.Clone(r.totals)
+	now := time.Now()
+	r.load.busy(now)
+	all := map[string]Status{}
+	for name, w := range r.works {
+		w.creation.floor(now)
+		w.Lag, w.FallsBehind = w.backlog.observe(now)
+		all[name] = w.Status
+	}
 	for f := range r.failing {
 		s := all[f.name]
 		s.Failing = max(s.Failing, time.Since(f.since))

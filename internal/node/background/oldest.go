@@ -7,15 +7,9 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/task"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
-)
-
-// The search for the oldest events costs one read per lane with waiting events, so it is throttled. The pause
-// after a search is the search's duration multiplied by searchThrottle, and is capped at maxSearchPause.
-const (
-	searchThrottle = 20
-	maxSearchPause = time.Minute
 )
 
 // outbox is the part of a shard's store that is needed to find the shard's oldest undelivered event.
@@ -24,8 +18,9 @@ type outbox interface {
 	OldestEvent(ctx context.Context, ignore func(persistence.WaitingEvent) bool) (persistence.WaitingEvent, error)
 }
 
-// oldestSearch finds the oldest undelivered events of shards.
+// oldestSearch finds the oldest undelivered events of shards. That costs one read per lane with waiting events.
 type oldestSearch struct {
+	tasks    *task.Runner
 	previous map[uint32]persistence.WaitingEvent
 	next     time.Time // the end of the pause
 	began    time.Time // the start of the search before it
@@ -81,7 +76,7 @@ func (s *oldestSearch) run(ctx context.Context, shards map[uint32]outbox, ignore
 	if !paused {
 		maps.DeleteFunc(s.arrivals, func(_ persistence.LaneName, seen sightings) bool { return seen.last.Before(began) })
 		s.began = began
-		s.next = time.Now().Add(min(searchThrottle*time.Since(began), maxSearchPause))
+		s.next = time.Now().Add(s.tasks.Charge("oldest_event", task.Result{Class: task.Survey, Took: time.Since(began)}))
 	}
 	return oldest
 }

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"writ/internal/base/task"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -34,10 +35,10 @@ func (o *slowOutbox) OldestEvent(_ context.Context, ignore func(persistence.Wait
 func TestSearchForTheOldestEventIsPacedByItsCost(t *testing.T) {
 	t.Parallel()
 	for cost, period := range map[time.Duration]time.Duration{
-		0: watchEvery, time.Second: 21 * time.Second, 2 * time.Minute: 3 * time.Minute,
+		0: watchEvery, time.Second: 20 * time.Second, 2 * time.Minute: 3 * time.Minute,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			search, store := &oldestSearch{}, &slowOutbox{pending: 1, cost: cost}
+			search, store := &oldestSearch{tasks: task.NewRunner(nil)}, &slowOutbox{pending: 1, cost: cost}
 			for end := time.Now().Add(10 * period); time.Now().Before(end); <-time.After(watchEvery) {
 				if at := search.run(t.Context(), map[uint32]outbox{1: store}, nil)[1]; at.AcceptedAt != 7 {
 					t.Fatalf("the oldest event is from %v", at)
@@ -53,7 +54,7 @@ func TestSearchForTheOldestEventIsPacedByItsCost(t *testing.T) {
 func TestUnchangedOutboxIsSearchedOnce(t *testing.T) {
 	t.Parallel()
 	for postponed, want := range map[bool]int{false: 2, true: 10} {
-		search, store := &oldestSearch{}, &slowOutbox{pending: 1}
+		search, store := &oldestSearch{tasks: task.NewRunner(nil)}, &slowOutbox{pending: 1}
 		synctest.Test(t, func(t *testing.T) {
 			for i := range uint64(10) {
 				store.hashes = []uint64{i / 5}
@@ -69,7 +70,7 @@ func TestUnchangedOutboxIsSearchedOnce(t *testing.T) {
 func TestPausedSearchNoticesDrainedAndNewShards(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		search, drained := &oldestSearch{}, &slowOutbox{pending: 1, cost: time.Second}
+		search, drained := &oldestSearch{tasks: task.NewRunner(nil)}, &slowOutbox{pending: 1, cost: time.Second}
 		search.run(t.Context(), map[uint32]outbox{1: drained, 2: drained}, nil)
 		drained.pending = 0
 		got := search.run(t.Context(), map[uint32]outbox{1: drained, 3: &slowOutbox{pending: 1}}, nil)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/task"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -51,7 +52,7 @@ func (o changingOutbox) OldestEvent(_ context.Context, ignore func(persistence.W
 
 func TestInheritedAgeIsNotADelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var search oldestSearch
+		search := oldestSearch{tasks: task.NewRunner(nil)}
 		ignore := func(shard uint32, e persistence.WaitingEvent) bool { return search.justArrived(shard, e, time.Now()) }
 		old := changingOutbox{AcceptedAt: time.Now().Add(-time.Hour).UnixNano()}
 		other := old

@@ -7,6 +7,7 @@ import (
 
 	"writ/internal/base/problem"
 	"writ/internal/base/storedtext"
+	"writ/internal/base/task"
 	"writ/internal/base/util/pause"
 	"writ/internal/base/util/plural"
 	"writ/internal/node/localnode"
@@ -52,9 +53,9 @@ func (s *Survey) ParkedLanes(sink string) (unknown, refused uint64) {
 
 // runSurveys surveys the shards once per second until ctx ends, or less often if that takes long.
 func (w *Watcher) runSurveys(ctx context.Context) {
-	var oldest oldestSearch
+	oldest := oldestSearch{tasks: w.node.Tasks}
 	var scans map[uint32]*timerScan
-	for took := time.Duration(0); pause.For(ctx, min(max(watchEvery, searchThrottle*took), maxSearchPause)); {
+	for rest := watchEvery; pause.For(ctx, rest); {
 		p := w.node.Parts()
 		if p == nil {
 			continue
@@ -96,7 +97,8 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 		}
 		s.problems = append(s.problems, w.node.Problems()...)
 		w.survey.Store(s)
-		scans, took = next, time.Since(began)
+		scans = next
+		rest = max(watchEvery, w.node.Tasks.Charge("survey", task.Result{Class: task.Survey, Took: time.Since(began)}))
 	}
 }
 

@@ -23,10 +23,7 @@ import (
 const (
 	// timerScanBudget is the total time that one survey may spend reading the timers of all shards.
 	timerScanBudget = 100 * time.Millisecond
-	// timerScanRest sets the pause after a complete scan of a shard's timers. The pause is this many times as
-	// long as the scan took, but at most a minute.
-	timerScanRest = 100
-	timerScanPage = 256
+	timerScanPage   = 256
 )
 
 // TimerCounts is what a scan has found among a shard's timers.
@@ -106,17 +103,12 @@ type timerScan struct {
 	shard             uint32
 	complete, partial timerTally
 	position          string
-	took              time.Duration
-	restUntil         time.Time
 }
 
 // advance scans more of the shard's timers: at least one page, and then further pages until the time budget
-// is used up. It does nothing during the pause that follows a complete scan, and while that scan's result holds.
+// is used up. It does nothing while the last complete scan's result holds.
 func (s *timerScan) advance(store timerStore, kinds *entity.Registry, restore *nodev1.Restore, now time.Time, budget time.Duration) error {
 	began := time.Now()
-	if began.Before(s.restUntil) {
-		return nil
-	}
 	if s.partial.problems == nil {
 		inputs := timerInputs{store.Meta().GetHashes(), entityext.Of(kinds).Load(), restore}
 		if s.complete.holds(inputs, now) {
@@ -149,12 +141,11 @@ func (s *timerScan) advance(store timerStore, kinds *entity.Registry, restore *n
 		for _, open := range sagas {
 			s.countSaga(store, kinds.Kind(open.ref.Kind), restore, open, now)
 		}
-		switch took := time.Since(began); {
+		switch {
 		case next == "":
-			*s = timerScan{shard: s.shard, complete: s.partial, restUntil: time.Now().Add(min(timerScanRest*(s.took+took), time.Minute))}
+			*s = timerScan{shard: s.shard, complete: s.partial}
 			return nil
-		case took >= budget:
-			s.took += took
+		case time.Since(began) >= budget:
 			return nil
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"writ/internal/base/platform/caps"
 	"writ/internal/base/platform/disk"
 	"writ/internal/base/platform/heap"
+	"writ/internal/base/task"
 	"writ/internal/services/clockwatch"
 	"writ/internal/services/schemaguard"
 	"writ/persistence/replica"
@@ -42,6 +43,7 @@ type Node struct {
 	Schemas            *schemaguard.Guard
 	Slowness           slowness.Detector
 	DiskLoad           disk.Load
+	Tasks              *task.Runner
 
 	inner    atomic.Pointer[Parts]
 	stopping atomic.Bool

@@ -177,7 +177,7 @@ func (s *backupService) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest)
 	if node := cmp.Or(req.GetNode(), s.node.ID); node != s.node.ID {
 		return forwardBackup(ctx, s, node, "itself", req, nodev1.BackupServiceClient.KeepLog)
 	}
-	s.backupServer.KeepLog(ctx, req)
+	s.backupServer.KeepLog(req)
 	return &nodev1.KeepLogResponse{}, nil
 }
 

@@ -69,7 +69,7 @@ func (s *Server) Register(r grpc.ServiceRegistrar, deps Deps) {
 	a := &admin{node: s}
 	nodev1.RegisterAdminServiceServer(r, a)
 	nodev1.RegisterSecurityServiceServer(r, security{node: s})
-	nodev1.RegisterBackupServiceServer(r, &backupService{admin: a, node: s, backupServer: backup.NewServer(s.Replicas)})
+	nodev1.RegisterBackupServiceServer(r, &backupService{admin: a, node: s, backupServer: backup.NewServer(s.Replicas, s.Tasks)})
 	nodev1.RegisterMonitorServiceServer(r, monitorService{node: s})
 	sourcev1.RegisterSourceServiceServer(r, &sourceService{node: s})
 	writv1.RegisterGuaranteeServiceServer(r, &guaranteeService{node: s})

@@ -12,7 +12,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/encoding/protodelim"
 
-	"writ/internal/base/platform/pace"
+	"writ/internal/base/task"
 	"writ/internal/base/util/pause"
 	"writ/persistence/consensus"
 	"writ/persistence/replica"
@@ -43,24 +43,17 @@ var encoder = sync.OnceValue(func() *zstd.Encoder { //nolint:gochecknoglobals //
 // Server answers the requests of backups on one node. It is safe for concurrent use.
 type Server struct {
 	replicas func() []*replica.Replica
-	pacer    *pace.Pacer
+	tasks    *task.Runner
 }
 
 // NewServer returns a server for the replicas that the given function lists.
-func NewServer(replicas func() []*replica.Replica) *Server {
-	return &Server{replicas, pace.New(1, func() (changes uint64) {
-		for _, r := range replicas() {
-			if store := r.Store(); store != nil {
-				changes += store.Meta().GetCounters().GetChanges()
-			}
-		}
-		return changes
-	})}
+func NewServer(replicas func() []*replica.Replica, tasks *task.Runner) *Server {
+	return &Server{replicas, tasks}
 }
 
 // KeepLog makes this node's replicas keep the log entries that a backup still needs. That includes followers,
 // because the backup may read from any replica.
-func (s *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
+func (s *Server) KeepLog(req *nodev1.KeepLogRequest) {
 	for _, r := range s.replicas() {
 		if first, named := req.GetFirstOfChildren()[r.Shard()]; named {
 			r.KeepLog(req.GetHolder(), first, keepTimeout)
@@ -75,7 +68,6 @@ func (s *Server) KeepLog(ctx context.Context, req *nodev1.KeepLogRequest) {
 			r.RenewLog(req.GetHolder(), keepTimeout)
 		}
 	}
-	_ = s.pacer.Throttle(ctx, 0) // measure the load now, so that a later copy is throttled from its start
 }
 
 // copier is the part of a [replica.Replica] that CopyShard needs.
@@ -87,7 +79,7 @@ type copier interface {
 // CopyShard streams a shard's file as compressed frames. On a busy node, it pauses between frames to limit
 // its CPU use. The parameter "share" is that limit, in percent of one CPU.
 func (s *Server) CopyShard(ctx context.Context, r copier, share uint32, send func(*nodev1.CopyShardResponse) error) error {
-	began := time.Now()
+	copiedBefore := s.tasks.Statuses()[replica.CopyTask].Worked
 	file, index, size, err := awaitCopy(ctx, r, send)
 	if err != nil {
 		return err
@@ -98,24 +90,24 @@ func (s *Server) CopyShard(ctx context.Context, r copier, share uint32, send fun
 	if index == 0 {
 		return errors.New("nothing has reached the shard file yet")
 	}
-	percent := time.Duration(min(max(share, 1), 100))
 	plain := make([]byte, frameBytes)
-	worked := time.Since(began) / (1 + replica.YieldThrottle) // on a busy node, the copy has paused for the rest
+	worked := s.tasks.Statuses()[replica.CopyTask].Worked - copiedBefore
 	for sent := int64(0); sent < size; worked = 0 {
-		began = time.Now()
+		began := time.Now()
 		n, err := io.ReadFull(file, plain[:min(frameBytes, size-sent)])
 		if err != nil {
 			return err
 		}
 		sent += int64(n)
 		frame := compress(plain[:n])
-		worked += time.Since(began)
-		for owed := worked * (100 - percent) / percent; owed >= 0; owed, frame = owed-maxCopyPause, nil {
+		owed := s.tasks.Charge("backup", task.Result{Class: task.Backup, Share: float64(min(max(share, 1), 100)) / 100, Took: worked + time.Since(began)})
+		for ; frame != nil || owed > 0 && s.tasks.Busy(); owed -= maxCopyPause {
 			if err := send(&nodev1.CopyShardResponse{Index: index, Size: size, Sent: sent, Frame: frame}); err != nil {
 				return err
 			}
-			if err := s.pacer.Throttle(ctx, min(owed, maxCopyPause)); err != nil {
-				return err
+			frame = nil
+			if !pause.For(ctx, min(owed, maxCopyPause)) {
+				return ctx.Err()
 			}
 		}
 	}

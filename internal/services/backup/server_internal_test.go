@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"writ/internal/base/task"
 	"writ/internal/base/util/pause"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -35,7 +36,7 @@ func TestMessagesArriveWhileACopyIsMade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var last *nodev1.CopyShardResponse
 		heard := time.Now()
-		must(t, NewServer(noReplicas).CopyShard(t.Context(), largeShard{}, 100, func(m *nodev1.CopyShardResponse) error {
+		must(t, NewServer(noReplicas, task.NewRunner(nil)).CopyShard(t.Context(), largeShard{}, 100, func(m *nodev1.CopyShardResponse) error {
 			if silence := time.Since(heard); silence > maxCopyPause || m.GetSize() == 0 {
 				t.Errorf("got {%v} after %v", m, silence)
 			}
@@ -52,7 +53,7 @@ func TestCopyEndsWithItsStream(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		err := NewServer(noReplicas).CopyShard(t.Context(), largeShard{}, 10, func(*nodev1.CopyShardResponse) error { return io.ErrClosedPipe })
+		err := NewServer(noReplicas, task.NewRunner(nil)).CopyShard(t.Context(), largeShard{}, 10, func(*nodev1.CopyShardResponse) error { return io.ErrClosedPipe })
 		if took := time.Since(began); !errors.Is(err, io.ErrClosedPipe) || took > maxCopyPause {
 			t.Errorf("got %v after %v", err, took)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/fieldtype"
-	"writ/internal/base/platform/pace"
+	"writ/internal/base/task"
 	"writ/persistence"
 	writv1 "writ/proto/writ/v1"
 )
@@ -84,15 +84,15 @@ const (
 )
 
 func (s *Service) throttle(ctx context.Context, p *partialResult) error {
-	return p.throttle(ctx, s.reading)
+	return p.throttle(ctx, s.tasks, task.Listing)
 }
 
-func (p *partialResult) throttle(ctx context.Context, pacer *pace.Pacer) error {
+func (p *partialResult) throttle(ctx context.Context, tasks *task.Runner, class task.Class) error {
 	cost := time.Duration(p.scanned)*scanCost + time.Duration(len(p.entities))*entityCost + time.Duration(p.bytes)*byteCost
 	if cost <= freeCost && !p.continued {
 		return nil
 	}
-	return pacer.Throttle(ctx, cost+partialCost)
+	return tasks.Account(ctx, "lists", task.Result{Class: class, Items: len(p.entities), Cost: cost + partialCost})
 }
 
 // upgraded converts states of a former message type to the kind's current type. A state that cannot be

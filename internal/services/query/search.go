@@ -8,6 +8,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/shardmap"
+	"writ/internal/base/task"
 	"writ/internal/kinds/journal"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -170,12 +171,12 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 	}
 	read := func() (persistence.Step, error) { return store.Changes(of, &at, p.take) }
 	await := func(ctx context.Context) { store.AwaitChange(ctx, of, &at) }
-	longest, pacer := maxWait, s.reading
+	longest, class := maxWait, task.Listing
 	if tenant == "" {
 		kind := persistence.TenantKind{Kind: of.Kind, Tenants: req.GetTenants()}
 		read = func() (persistence.Step, error) { return store.TenantChanges(kind, &at, p.takeOf) }
 		await = func(ctx context.Context) { store.AwaitTenantChange(ctx, kind, &at) }
-		longest, pacer = maxTenantsWait, s.copying
+		longest, class = maxTenantsWait, task.Mirror
 	}
 	more := true
 	for wait := req.GetWait(); more && p.hasSpace(); {
@@ -203,5 +204,5 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 	if from.GetNext() > 0 || of.ID != "" {
 		return res, nil
 	}
-	return res, p.throttle(ctx, pacer)
+	return res, p.throttle(ctx, s.tasks, class)
 }

@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"time"
@@ -9,8 +10,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/format"
-	"writ/internal/base/platform/pace"
-	"writ/internal/base/platform/system"
 	"writ/internal/base/shardwalk"
 	"writ/internal/base/task"
 	"writ/internal/kinds/journal"
@@ -77,7 +76,9 @@ type Config struct {
 	// StreamBytes bounds the memory that change streams use for full-size batches. If it is 0, one stream at a
 	// time gets them.
 	StreamBytes int64
-	Logger      *slog.Logger
+	// Tasks is the node's scheduler. If it is nil, the node is never busy.
+	Tasks  *task.Runner
+	Logger *slog.Logger
 }
 
 // Service answers list and count queries and serves change streams on one node. It is safe for concurrent use.
@@ -86,10 +87,7 @@ type Service struct {
 	cfg Config
 	// bytes limits the size of one page of results or one batch of a change stream. A single entity that is
 	// larger is still returned.
-	bytes   int
-	reading *pace.Pacer
-	// copying paces the initial listings of streams of all tenants.
-	copying *pace.Pacer
+	bytes int
 	// wide has a slot for each change stream that may ask for full-size batches.
 	wide  *semaphore.Weighted
 	tasks *task.Runner
@@ -101,12 +99,6 @@ type Service struct {
 	serving   context.Context //nolint:containedctx // it is what Stop ends
 	stop      context.CancelFunc
 }
-
-// readingShare is the fraction of a busy node's CPU time that long reads of clients may use.
-const readingShare = 0.01
-
-// copyingShare is the same for streams of all tenants. It is larger, because a mirror is out of date while it copies.
-const copyingShare = 0.05
 
 // New returns a service with the given configuration.
 func New(cfg Config) *Service {
@@ -120,8 +112,7 @@ func New(cfg Config) *Service {
 	if cfg.Message > 0 {
 		c.bytes = min(c.bytes, cfg.Message/4)
 	}
-	c.reading, c.tasks = pace.New(readingShare*float64(system.CPUs()), c.applied), task.NewRunner(c.applied, cfg.Logger)
-	c.copying = pace.New(copyingShare*float64(system.CPUs()), c.applied)
+	c.tasks = cmp.Or(cfg.Tasks, task.NewRunner(cfg.Logger))
 	c.wide = semaphore.NewWeighted(max(1, cfg.StreamBytes/int64(c.bytes)))
 	c.serving, c.stop = context.WithCancel(context.Background())
 	cfg.Journals.SetServingCheck(func(m journal.Model) error { return c.checkServing(c.serving, m) })
@@ -133,19 +124,6 @@ func (s *Service) Stop() { s.stop() }
 
 func errStopping() error {
 	return entity.Errorf(entity.NotExecuted, "the node is stopping: continue on another node")
-}
-
-// Tasks returns the runner of the node's background work.
-func (s *Service) Tasks() *task.Runner { return s.tasks }
-
-// applied returns the total number of changes that this node's replicas have applied.
-func (s *Service) applied() (changes uint64) {
-	for _, shard := range s.cfg.Map().Shards() {
-		if r := s.cfg.Replica(shard); r.Store != nil {
-			changes += r.Store.ChangeNumber()
-		}
-	}
-	return changes
 }
 
 // shards returns the shard map, or an error if the cluster cannot answer queries yet.

@@ -55,9 +55,6 @@ const (
 	// the log.
 	reportWait = time.Second
 	hashWait   = 10 * time.Second
-	// auditThrottle keeps the auditor, whose work never ends, from occupying a node that is not busy. The pause
-	// after a round is at least the time spent reading stores, multiplied by this factor.
-	auditThrottle = 50
 	// firstAuditDelay is how soon a round of audits starts after this node becomes the leader of a shard.
 	firstAuditDelay = time.Second
 	// maxAuditAge is the time after which a shard is compared again even if it has not changed. It is long
@@ -207,7 +204,7 @@ func (a *Auditor) runRounds(ctx context.Context, tasks *task.Runner, interval ti
 		}
 		result, err := a.auditNext(ctx, tasks, &at)
 		if len(at.left) == 0 {
-			result.Rest = max(interval, auditThrottle*at.worked)
+			result.Rest = max(interval, tasks.Charge(taskName, task.Result{Class: task.Check, Took: at.worked}))
 			at = round{due: time.Now().Add(result.Rest)}
 		}
 		return at, result, err
@@ -242,7 +239,7 @@ func (a *Auditor) auditNext(ctx context.Context, tasks *task.Runner, at *round) 
 	p := &pass{Auditor: a, replica: r, tasks: tasks}
 	err := p.inBackground(ctx, func(ctx context.Context) error { return p.round(ctx, at.reports) })
 	at.worked += p.worked
-	return task.Result{Items: 1, Cost: p.worked + p.unpaid}, err
+	return task.Result{Items: 1, Cost: p.unpaid}, err
 }
 
 // AuditNow audits a shard immediately, regardless of earlier results. If the parameter lanes is true, it also

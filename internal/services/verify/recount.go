@@ -15,6 +15,9 @@ import (
 // followed by a scrub.
 const startupPeriod = time.Hour
 
+// recountsApart is the time after which a recount with findings is repeated, as a multiple of its duration.
+const recountsApart = 50
+
 // recount is the result of the last recount of a replica. Auditor.mu guards it.
 type recount struct {
 	// covered is the time up to which scrubs need no further recount.
@@ -43,7 +46,7 @@ func (c *recount) due(content string, scrubbed, now time.Time) bool {
 		c.cover(scrubbed)
 		return false
 	}
-	return scrubbed.After(c.covered) || len(c.findings) > 0 && now.Sub(c.finished) >= auditThrottle*c.took
+	return scrubbed.After(c.covered) || len(c.findings) > 0 && now.Sub(c.finished) >= recountsApart*c.took
 }
 
 func (c *recount) cover(until time.Time) {

@@ -70,11 +70,10 @@ func (a *Auditor) scan(ctx context.Context, r *replica.Replica) (result task.Res
 		s.events = events
 		began := time.Now()
 		err := p.step(ctx, &s.walk, lanesPerScanStep)
-		// The lookups count as reading. One that has waited for an election must not stop all scans for long.
-		result.Read = min(time.Since(began), lookupTimeout)
+		result.Class = task.Scan
+		result.Took = time.Since(began)
 		result.Items = 1
 		return err
 	})
-	result.Cost = p.unpaid
 	return result, err
 }

@@ -1,0 +1,172 @@
+package task
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"writ/internal/base/util/pause"
+)
+
+// The budget of a busy node is the time of one worker: on average, at most one step of background work runs at once.
+// A step's time includes its waits for a CPU and for the disk, so the work slows down when either is scarce. Each class
+// may use a share of that time.
+
+const (
+	// busyBatches is the number of steps into which a busy node divides a batch. Commands wait behind at most one.
+	busyBatches = 16
+	// quietAfter is how long after the last step of finite work an idle node has time for endless work.
+	quietAfter = 5 * time.Second
+	// maxOverdraft limits how long the steps that do not queue for the budget can hold up those that do.
+	maxOverdraft = 500 * time.Millisecond
+	// A job may add commandsShare to the calls of a node under full load, and at least minCommands per second.
+	commandsShare = 0.1
+	minCommands   = 200
+)
+
+// allowance spreads steps over time. It is the theoretical arrival time of the generic cell rate algorithm.
+type allowance struct{ paidUntil time.Time }
+
+// after returns when a step that began at the given time is paid for.
+func (a *allowance) after(began time.Time, price time.Duration) time.Time {
+	return later(a.paidUntil, began).Add(price)
+}
+
+// spend charges a step, but forgives what is not paid when its task resumes.
+func (a *allowance) spend(began time.Time, price time.Duration, resumes time.Time) {
+	a.paidUntil = later(a.paidUntil, earlier(a.after(began, price), resumes))
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+func earlier(a, b time.Time) time.Time {
+	if a.Before(b) {
+		return a
+	}
+	return b
+}
+
+// Charge records a step of the named task, and returns how long the task must pause. It does not block.
+func (r *Runner) Charge(name string, step Result) time.Duration {
+	return r.charge(name, step, unlimited)
+}
+
+func (r *Runner) charge(name string, step Result, maxPause time.Duration) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	w := r.work(name)
+	w.Items += uint64(step.Items)
+	w.Worked += step.Took
+	p := step.Class.policy()
+	spent := min(step.Took+step.Cost/r.cpus, cmp.Or(p.maxStep, unlimited))
+	if spent <= 0 {
+		return 0
+	}
+	if p.finite() {
+		r.quietAt = now.Add(quietAfter)
+	}
+	class := &r.classes[step.Class]
+	share := r.share(step, now)
+	if share >= 1 {
+		*class = allowance{}
+		return 0
+	}
+	began := now.Add(-spent)
+	price := time.Duration(float64(spent) / share)
+	turn := later(class.after(began, price), r.budget.after(began, spent))
+	resumes := turn
+	if p.direct {
+		resumes = began.Add(price)
+	}
+	resumes = now.Add(min(resumes.Sub(now), maxPause, cmp.Or(p.maxPause, unlimited)))
+	if step.Class == Due || step.Class == Cleanup {
+		resumes = w.creation.keepPace(step, now, resumes)
+	}
+	class.spend(began, price, resumes)
+	limit := resumes
+	if resumes.Before(turn) {
+		limit = now.Add(maxOverdraft)
+	}
+	r.budget.spend(began, spent, limit)
+	return max(resumes.Sub(now), 0)
+}
+
+// share returns the fraction of the time that a step's class may use now.
+func (r *Runner) share(step Result, now time.Time) float64 {
+	p := step.Class.policy()
+	switch {
+	case r.load.busy(now):
+		return p.busy + (cmp.Or(step.Share, p.full)-p.busy)*min(max(r.load.perSecond, busyCalls)/fullCalls, 1)
+	case !p.finite() && now.Before(r.quietAt):
+		return p.busy
+	}
+	return p.idle
+}
+
+// Yield records a step of the named task, and pauses for it. It returns ctx.Err().
+func (r *Runner) Yield(ctx context.Context, name string, step Result) error {
+	return r.wait(ctx, step.Class, r.Charge(name, step))
+}
+
+// Account is like Yield, for a step that a request drives. It waits for at most a second, so that no call times out.
+func (r *Runner) Account(ctx context.Context, name string, step Result) error {
+	return r.wait(ctx, step.Class, r.charge(name, step, maxCallPause))
+}
+
+// wait pauses, but lets finite work continue when the clients have gone.
+func (r *Runner) wait(ctx context.Context, class Class, d time.Duration) error {
+	for ; d > 0 && pause.For(ctx, min(d, time.Second)); d -= time.Second {
+		if class.policy().finite() && !r.Busy() {
+			break
+		}
+	}
+	return ctx.Err()
+}
+
+// Pacer returns a function for long work to call between its steps. It yields for the time since its last call.
+func (r *Runner) Pacer(ctx context.Context, name string, class Class) func() error {
+	resumed := time.Now()
+	return func() error {
+		took := time.Since(resumed)
+		if took < time.Millisecond { // timers are too coarse for a shorter pause
+			return ctx.Err()
+		}
+		err := r.Yield(ctx, name, Result{Class: class, Took: took})
+		resumed = time.Now()
+		return err
+	}
+}
+
+// Batch returns the number of items for the named task's next step, which is the given maximum on an idle node.
+func (r *Runner) Batch(name string, most int) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	if !r.load.busy(now) {
+		return most
+	}
+	return min(max(1, most/busyBatches, r.work(name).creation.perStep(now)), most)
+}
+
+// yieldCommands pauses a job that has sent commands. They count as calls, so it measures the load while it waits.
+func (r *Runner) yieldCommands(ctx context.Context, sent int) {
+	for owed := float64(sent); owed > 0 && r.callsPerSecond() >= fullCalls && pause.For(ctx, measureEvery); {
+		owed -= max(commandsShare*r.callsPerSecond(), minCommands) * measureEvery.Seconds()
+	}
+}
+
+// Worked returns the total time of all steps since the node started.
+func (r *Runner) Worked() (total time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.works {
+		total += w.Worked
+	}
+	return total
+}
