@@ -13,15 +13,9 @@ import (
 	writv1 "writ/proto/writ/v1"
 )
 
-const (
-	// maxValues bounds the values that are decoded at a time. The size of a batch does not, because defaults take no
-	// space in it.
-	maxValues = 50_000
-	// retryEvery is how often refused rows are tried while no entity changes, in case a constraint or another table has.
-	retryEvery = 5 * time.Second
-	// retryPause is the least pause between two such retries, as a multiple of the time that the last one took.
-	retryPause = 10
-)
+// maxValues bounds the values that are decoded at a time. The size of a batch does not, because defaults take no space
+// in it.
+const maxValues = 50_000
 
 var errWouldEmpty = errors.New("the copy would leave the table empty, so it waits until a row fits")
 
@@ -32,21 +26,6 @@ type batch struct {
 	cursor   string
 	// complete is the time up to which the stream has delivered all changes. It is zero until it has caught up.
 	complete time.Time
-}
-
-// retries paces the attempts to write rows that PostgreSQL has refused.
-type retries struct {
-	// eager turns the pacing off.
-	eager bool
-	// changed is set if an entity has changed since the last attempt.
-	changed bool
-	last    time.Time
-	took    time.Duration
-}
-
-func (r retries) due() bool {
-	since := time.Since(r.last)
-	return r.eager || (since > retryPause*r.took && (r.changed || since > retryEvery))
 }
 
 // transaction stores one batch.
@@ -60,12 +39,15 @@ type transaction struct {
 	next progress
 	// added is set once rows have been added to the pending table.
 	added bool
+	// retriesAll is the result of [retries.allDue].
+	retriesAll bool
 }
 
 // commit stores a batch together with its cursor. A complete batch also ends a copy, or retries the refused rows.
 func (t *table) commit(ctx context.Context, b batch, states converter) error {
 	t.retries.changed = t.retries.changed || len(b.entities) > 0
-	settles := !b.complete.IsZero() && (t.at.copying || t.at.marks.Refused > 0) && t.retries.due()
+	unsettled := !b.complete.IsZero() && (t.at.copying || t.at.marks.Refused > 0)
+	settles := unsettled && t.retries.due()
 	if !settles {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, statementTimeout)
@@ -76,6 +58,12 @@ func (t *table) commit(ctx context.Context, b batch, states converter) error {
 	err := t.db.transact(ctx, func(tx pgx.Tx) error {
 		if err := c.begin(ctx, tx); err != nil {
 			return err
+		}
+		if unsettled {
+			if err := t.retries.checkRules(ctx, tx, t.name()); err != nil {
+				return err
+			}
+			c.retriesAll = t.at.copying || t.retries.allDue()
 		}
 		// A copy that has taken too long is still merged, or it might never be. The next commit then begins another.
 		missed := t.tooLong(c.next.gap)
@@ -103,7 +91,10 @@ func (t *table) commit(ctx context.Context, b batch, states converter) error {
 		return err
 	}
 	if settles && (c.next.copying || c.next.marks.Refused > 0) {
-		t.retries = retries{eager: t.retries.eager, last: time.Now(), took: time.Since(began)}
+		t.retries.attempted(began, c.retriesAll)
+	}
+	if !c.next.copying {
+		t.retries.refused = c.next.marks.Refused
 	}
 	t.at = c.next
 	return nil
@@ -193,7 +184,7 @@ func (c *transaction) finish(ctx context.Context, settles bool) (err error) {
 	case settles && c.next.copying:
 		err = c.merge(ctx)
 	case settles:
-		if err = c.pending.retry(ctx); err == nil {
+		if err = c.pending.retry(ctx, c.retriesAll); err == nil {
 			c.next.marks.Refused, _, err = c.pending.apply(ctx, c.writer, !c.now.Cascades)
 		}
 	case c.added && !c.next.copying:
@@ -233,6 +224,7 @@ func (c *transaction) merge(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		c.retries.refused = refused
 		filled, err := c.isFilled(ctx, c.tx)
 		if err == nil && c.now.filled && !filled && refused > 0 {
 			return fmt.Errorf("%w: change the constraint, or the entities: %s", errWouldEmpty, example)

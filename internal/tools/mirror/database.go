@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -24,6 +25,8 @@ const (
 type database struct {
 	pool   *pgxpool.Pool
 	schema string
+	// abandoned holds, by kind, the activity at which another cluster's table was found abandoned.
+	abandoned sync.Map
 }
 
 // openDatabase does not connect yet. Its errors do not quote the URL.
@@ -48,7 +51,7 @@ func openDatabase(ctx context.Context, url, schema string) (*database, error) {
 		conn.RuntimeParams["application_name"] = "writ mirror"
 	}
 	pool, err := pgxpool.NewWithConfig(ctx, config)
-	return &database{pool, schema}, err
+	return &database{pool: pool, schema: schema}, err
 }
 
 // name returns the quoted name of a table in the schema.

@@ -60,6 +60,9 @@ func (f *follower) run(ctx context.Context) error {
 			err = f.follow(ctx, t)
 			if errors.Is(err, errConflict) {
 				err = f.standBy(ctx, t)
+			} else if errors.Is(err, errOwned) {
+				f.status.note(0, owned(k.origin, t.at.cursor))
+				err = f.db.awaitAbandoned(ctx, k.origin, []string{f.name})
 			}
 			err = t.explain(ctx, err)
 		}
@@ -70,7 +73,9 @@ func (f *follower) run(ctx context.Context) error {
 			continue
 		}
 		f.status.fail(err)
-		f.db.noteError(ctx, f.name, err)
+		if !errors.Is(err, errOwned) { // the row is the other mirror's
+			f.db.noteError(ctx, f.name, err)
+		}
 		if errors.Is(err, errTaken) && (f.cfg.Once || (!f.failures.worked && f.allFailWith(errTaken))) {
 			return err
 		}
@@ -193,8 +198,8 @@ func (f *follower) standBy(ctx context.Context, t *table) error {
 		}
 		t.at = at
 		f.status.set(at)
-		if owner := query.ClusterOf(at.cursor); owner != "" && owner != t.kind.origin.id() {
-			at.failure = fmt.Sprintf("another mirror writes this table from the cluster %s, and not from %s: stop one of the two", owner, t.kind.origin.id())
+		if t.kind.origin.isForeign(at.cursor) {
+			at.failure = owned(t.kind.origin, at.cursor).Error()
 		}
 		if at.failure != "" {
 			err := errors.New(at.failure)

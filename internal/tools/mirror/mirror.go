@@ -51,6 +51,8 @@ type Mirror struct {
 	followers map[string]*follower
 	// admitted is the id of the cluster that was last found to be that of the tables.
 	admitted string
+	// others has the kinds whose tables belong to an unrelated cluster.
+	others []string
 }
 
 // New returns a mirror that has not connected yet.
@@ -180,23 +182,33 @@ func (m *Mirror) describe(ctx context.Context, first bool) (kinds map[string]*ki
 	return kinds, nil
 }
 
-// admit refuses a cluster as a whole, before any follower writes, if it is unrelated to that of the tables.
+// admit refuses a cluster as a whole, before any follower writes, if the schema belongs to another one. In a shared
+// schema, it removes the other cluster's kinds, unless the configuration names them.
 func (m *Mirror) admit(ctx context.Context, kinds map[string]*kind) error {
 	names := slices.Sorted(maps.Keys(kinds))
-	if len(names) == 0 || kinds[names[0]].origin.id() == m.admitted {
+	if len(names) == 0 {
 		return nil
 	}
 	from := kinds[names[0]].origin
-	for name := range m.followers {
-		if kinds[name] == nil {
-			names = append(names, name)
+	if from.id() == m.admitted {
+		_ = m.db.heartbeat(ctx, from, names) // the followers report the errors of PostgreSQL
+		if len(m.others) == 0 {
+			return nil
 		}
 	}
-	err := m.db.admit(ctx, from, names)
-	if err == nil {
-		m.admitted = from.id()
+	others, err := m.db.admit(ctx, from, names)
+	if err != nil {
+		return err
 	}
-	return err
+	if len(others) > 0 && !slices.Equal(others, m.others) {
+		m.cfg.Logger.Warn("an unrelated cluster shares the schema, and keeps its tables: give each cluster its own --schema", slog.String("kinds", strings.Join(others, ",")))
+	}
+	m.admitted = from.id()
+	m.others = others
+	if len(m.cfg.Kinds) == 0 {
+		maps.DeleteFunc(kinds, func(name string, _ *kind) bool { return slices.Contains(others, name) })
+	}
+	return nil
 }
 
 // newFollower adds the follower of a kind. One that starts late never ends the process, so that the others continue.

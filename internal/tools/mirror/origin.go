@@ -1,12 +1,9 @@
 package mirror
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/jackc/pgx/v5"
 
 	"writ/internal/services/query"
 )
@@ -27,28 +24,10 @@ func (o origin) mayWrite(cursor, lineage string) bool {
 	return owner == "" || lineage == o.lineage() || slices.Contains(o, owner)
 }
 
-// admit fails if any of the kinds has a table that belongs to an unrelated cluster. It changes nothing.
-func (d *database) admit(ctx context.Context, from origin, kinds []string) error {
-	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
-	defer cancel()
-	err := d.transact(ctx, func(tx pgx.Tx) error {
-		rows, err := tx.Query(ctx, "SELECT cursor, coalesce(layout->>'lineage', '') FROM "+d.name("_cursors")+" WHERE kind = ANY ($1)", kinds)
-		if err != nil {
-			return err
-		}
-		var cursor, lineage string
-		_, err = pgx.ForEachRow(rows, []any{&cursor, &lineage}, func() error {
-			if !from.mayWrite(cursor, lineage) {
-				return d.unrelated(from, cursor, kinds...)
-			}
-			return nil
-		})
-		return err
-	})
-	if hasCode(err, undefinedTable) {
-		return nil
-	}
-	return err
+// isForeign reports whether a cursor is that of another cluster, related or not.
+func (o origin) isForeign(cursor string) bool {
+	owner := query.ClusterOf(cursor)
+	return owner != "" && owner != o.id()
 }
 
 // unrelated returns the refusal of a cluster.

@@ -61,9 +61,14 @@ func (p pending) addDeletions(ctx context.Context, table string) error {
 	return err
 }
 
-// retry makes the refused rows count as untried.
-func (p pending) retry(ctx context.Context) error {
-	_, err := p.tx.Exec(ctx, "SET LOCAL statement_timeout = 0; UPDATE "+p.name+" SET refusal = NULL WHERE refusal IS NOT NULL")
+// retry makes the refused rows count as untried. Unless "all" is set, it leaves out those that a check, NOT NULL or a
+// type has refused, because other rows have no part in that.
+func (p pending) retry(ctx context.Context, all bool) error {
+	which := `refusal !~ 'SQLSTATE (23514|23502|22...).$'`
+	if all {
+		which = "refusal IS NOT NULL"
+	}
+	_, err := p.tx.Exec(ctx, "SET LOCAL statement_timeout = 0; UPDATE "+p.name+" SET refusal = NULL WHERE "+which)
 	return err
 }
 
@@ -141,7 +146,8 @@ func (p pending) report(ctx context.Context, problems, kind string) (count int64
 	_, err = p.tx.Exec(ctx, fmt.Sprintf(`WITH
 		solved AS (DELETE FROM %s t USING %s s WHERE t.kind = $1 AND %s AND s.refusal IS NULL AND s.problem IS NULL)
 		INSERT INTO %[1]s AS t SELECT $1, tenant, id, coalesce(left(effect || refusal, %[4]d), problem) FROM %[2]s WHERE refusal IS NOT NULL OR problem IS NOT NULL
-		ON CONFLICT (kind, tenant, id) DO UPDATE SET problem = excluded.problem WHERE t.problem <> excluded.problem`,
+		EXCEPT SELECT kind, tenant, id, problem FROM %[1]s WHERE kind = $1
+		ON CONFLICT (kind, tenant, id) DO UPDATE SET problem = excluded.problem`,
 		problems, p.name, sameKey, maxProblem), kind)
 	if err == nil {
 		err = p.tx.QueryRow(ctx, "SELECT count(*) FROM "+problems+" WHERE kind = $1", kind).Scan(&count)

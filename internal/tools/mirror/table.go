@@ -31,6 +31,8 @@ type progress struct {
 	// revision counts the changes of the row, because a cursor can recur.
 	revision int64
 	cursor   string
+	// activity is as in [ownership], and is set only by a read.
+	activity int64
 	// gap is the time for which the stream may not have delivered deletions.
 	gap time.Duration
 	// copying is set while the stream's rows go to the pending table.
@@ -111,8 +113,8 @@ type queryer interface {
 // read returns the stored progress. The suffix ends the query.
 func (t *table) read(ctx context.Context, from queryer, suffix string) (p progress, err error) {
 	err = from.QueryRow(ctx, `SELECT revision, cursor, clock_timestamp() - cursor_time, copying, fingerprint, provisional, layout, layout,
-		clock_timestamp() - complete_at, problems, coalesce(error, '') FROM `+t.db.name("_cursors")+` WHERE kind = $1 `+suffix, t.kind.name).
-		Scan(&p.revision, &p.cursor, &p.gap, &p.copying, &p.fingerprint, &p.provisional, &p.layout, &p.marks, &p.lag, &p.problems, &p.failure)
+		clock_timestamp() - complete_at, problems, coalesce(error, ''), `+activityExpression+` FROM `+t.db.name("_cursors")+` WHERE kind = $1 `+suffix, t.kind.name).
+		Scan(&p.revision, &p.cursor, &p.gap, &p.copying, &p.fingerprint, &p.provisional, &p.layout, &p.marks, &p.lag, &p.problems, &p.failure, &p.activity)
 	return p, err
 }
 
@@ -153,6 +155,9 @@ func (t *table) open(ctx context.Context, unusable string, first func(context.Co
 		if !t.kind.origin.mayWrite(t.at.cursor, t.at.marks.Lineage) {
 			return t.db.unrelated(t.kind.origin, t.at.cursor, t.kind.name)
 		}
+		if t.kind.origin.isForeign(t.at.cursor) && !t.db.isAbandoned(t.kind.name, t.at.activity) {
+			return errOwned
+		}
 		now, err := t.inspect(ctx, tx)
 		if err != nil {
 			return err
@@ -190,7 +195,7 @@ func (t *table) reasonToCopy(ctx context.Context, tx pgx.Tx, now shape, unusable
 		return "a deploy has changed the kind", nil
 	case at.cursor == "":
 		return "the cursor was cleared", nil
-	case at.cursor == unusable:
+	case at.cursor == unusable, t.kind.origin.isForeign(at.cursor):
 		return "the cursor is no longer valid", nil
 	case t.tooLong(at.gap):
 		return errGap.Error(), nil
