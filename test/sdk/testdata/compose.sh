@@ -18,9 +18,12 @@ fi
 cd "$work/shop"
 umask 022
 chmod -R a+rX .
-sed -i -E -e "s/127.0.0.1:7/$at:7/g" \
-	-e "s#image: (python|node):.*#image: $WRIT_IMAGE\n    entrypoint: [/usr/bin/env, 'PATH=/usr/bin:$(dirname "$(command -v node)")']#" \
-	-e 's#"\.:/app:ro"#&, "/usr:/usr:ro", "/lib:/lib:ro", "/lib64:/lib64:ro"#' docker-compose.yml
+sed -i "s/127.0.0.1:7/$at:7/g" docker-compose.yml
+if [ "$language" != go ]; then
+	sed -i "s#^FROM .*#FROM $WRIT_IMAGE#" Dockerfile
+	sed -i 's#^  build: .*#&\n  volumes: ["/usr:/usr:ro", "/lib:/lib:ro", "/lib64:/lib64:ro"]#' docker-compose.yml
+	sed -i "/^CMD/i ENTRYPOINT [\"/usr/bin/env\", \"PATH=/usr/bin:$(dirname "$(command -v node)")\"]" Dockerfile
+fi
 
 # follow runs the commands of a section of the README.
 follow() {
@@ -29,8 +32,8 @@ follow() {
 }
 # offer adds a seat to a new show, and checks how many the handler has made of it.
 offer() {
-	writ submit --kind show --id "show$1" --key k --command Offer --data '{"seats": 1}'
-	curl -fsS "$at:7401/v1/show/show$1" | grep "\"free\":\"$1\""
+	writ submit --kind show --id "show$1${2-}" --key k --command Offer --data '{"seats": 1}'
+	curl -fsS "$at:7401/v1/show/show$1${2-}" | grep "\"free\":\"$1\""
 }
 
 follow 'Run it in containers'
@@ -38,6 +41,11 @@ offer 1
 
 # The first change leaves the manifest as it is.
 sed -i 's/ += \(.*[sS]eats\)/ += 2 * \1/' $handlers
+if [ "$language" != go ]; then # a restart must not deploy it
+	[ "$language" = python ] || tsc
+	docker-compose restart worker1 worker2
+	offer 1 restarted
+fi
 follow 'Deploy a change' | tee "$work/output"
 [ "$language" = go ] || grep 'manifest is unchanged' "$work/output"
 offer 2

@@ -10,6 +10,16 @@ x-node: &node
     WRIT_INITIAL_NODES: n1,n2,n3
     WRIT_JOIN: n1:7402,n2:7402,n3:7402
 
+x-worker: &worker
+  build: .
+  init: true # the watchdog cannot kill process 1
+  restart: unless-stopped
+  stop_grace_period: 45s # sink functions finish first
+  ports: ["127.0.0.1::8080"] # any free port
+  environment:
+    WRIT_READY_ADDR: ":8080"
+    WRIT_URL: http://n1:7401,http://n2:7401,http://n3:7401
+
 services:
   n1:
     <<: *node
@@ -26,19 +36,8 @@ services:
     command: serve --id n3
     ports: ["127.0.0.1:7420:7400", "127.0.0.1:7421:7401"]
     volumes: ["n3:/data"]
-  worker:
-    image: node:22-slim
-    command: node dist/worker.js
-    working_dir: /app
-    volumes: [".:/app:ro"]
-    init: true # the watchdog cannot kill process 1
-    restart: unless-stopped
-    stop_grace_period: 45s # sink functions finish first
-    deploy: {replicas: 2}
-    ports: ["127.0.0.1::8080"] # any free port
-    environment:
-      WRIT_READY_ADDR: ":8080"
-      WRIT_URL: http://n1:7401,http://n2:7401,http://n3:7401
+  worker1: *worker
+  worker2: *worker
 
 volumes:
   n1:
