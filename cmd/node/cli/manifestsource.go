@@ -78,8 +78,8 @@ func manifestLine(text []byte, where string) (found []byte, _ error) {
 		if !bytes.HasPrefix(line, []byte(`{"`)) {
 			continue
 		}
-		var fields struct{ Kinds []json.RawMessage }
-		if json.Unmarshal(line, &fields) == nil && fields.Kinds != nil {
+		var fields struct{ Kinds json.RawMessage } // not a slice, whose elements could take many times the line's size
+		if json.Unmarshal(line, &fields) == nil && bytes.HasPrefix(fields.Kinds, []byte("[")) {
 			return line, nil
 		}
 		if found == nil {
