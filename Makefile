@@ -15,6 +15,8 @@ NATS_SERVER_VERSION        := v2.10.29
 HELM_VERSION               := v4.3.2
 GRPCURL_VERSION            := v1.9.3
 GOVULNCHECK_VERSION        := v1.10.0
+# This commit is TypeScript 7.0.2.
+TYPESCRIPT_VERSION         := v0.0.0-20260708042240-2bd066d87f5b
 BENCHSTAT_VERSION          := v0.0.0-20250813145418-2f7363a06fe1
 
 IMAGE    ?= writ:dev
@@ -117,7 +119,7 @@ generate: tools-generate ## Generate Go code from proto/
 	go run ./cmd/protogen internal/tools/scaffold/_project/proto
 	go generate ./examples/billing ./examples/guides ./examples/sagas
 
-# The same tests fail in "make test" or "make pages" if a page is stale.
+# The same tests fail in "make test-rest" or "make pages" if a page is stale.
 .PHONY: reference
 reference: ## Generate the manual's pages of subcommands, environment variables, metrics and libraries
 	WRIT_REFERENCE=write go test -vet=off -count=1 -run '^TestReference$$' ./cmd/node/cli ./cmd/node/node ./test/pages
@@ -183,20 +185,34 @@ lint-sdk: ## Lint and type-check the clients for Python and TypeScript
 gotestsum = WRIT_NODE='$(CURDIR)/dist/writ' bin/gotestsum --format pkgname-and-test-fails --format-hide-empty-pkg --format-icons text
 # $(call cached-link,name of a set of build flags)
 cached-link = -toolexec "'$(CURDIR)/scripts/cached-link' '$(shell go env GOCACHE)/writ-tests/$(1)'"
-# Go reruns only the packages that a change affects, unless CI is set.
-test-flags = -vet=off $(if $(CI),-shuffle=on -count=1) -p 4 -parallel 8 -timeout=15m
+# No result is cached, because Go cannot see the files and variables that a test's child processes read.
+test-flags = -vet=off -count=1 $(if $(CI),-shuffle=on) -p 4 -parallel 8 -timeout=15m
 test-packages = ./cmd/node/node ./cmd/node/cli $(packages)
+# The packages behind the guarantee. None of them links a node.
+core-packages := writ/actors writ/persistence writ/actors/sink writ/persistence/consensus writ/persistence/internal/lsm \
+  writ/persistence/internal/table writ/internal/kinds/journal writ/internal/kinds/saga
 
 # A test that takes more than five seconds, or needs more than Go, skips itself if testing.Short().
 # The quick tests have small heaps, which Go would otherwise collect all the time.
+quick-test = GOGC=400 $(gotestsum) --hide-summary skipped --jsonfile dist/$@.json -- $(test-flags) $(call cached-link,plain) -short
+
 .PHONY: test
-test: build tools-test ## The quick tests: actors, stores, replicas and real clusters
-	@echo 'Testing actors, stores, replicas and clusters of real nodes. The first time this takes a few minutes.'
-	@GOGC=400 $(gotestsum) --hide-summary skipped --jsonfile dist/test.json -- $(test-flags) $(call cached-link,plain) -short $(test-packages)
+test: build tools-test ## The quick tests of actors, sagas and the store, and a real cluster whose nodes are killed in mid-relay
+	@$(quick-test) $(core-packages)
+	@[ "$$(uname)" != Linux ] || dist/writ chaos --strict --kills 1
+
+.PHONY: test-rest
+test-rest: build tools-test ## The quick tests of all other packages
+	@$(quick-test) $$(printf '%s\n' $(test-packages) | grep -vxF $(addprefix -e ,$(core-packages)))
 
 .PHONY: test-slow
-test-slow: build tools-test ## The tests that the last "make test" skipped
-	@skipped=$$(scripts/skipped-tests dist/test.json); $(gotestsum) -- $(test-flags) $(call cached-link,plain) $$skipped
+test-slow: build tools-test ## The tests that the last "make test test-rest" skipped
+	@skipped=$$(scripts/skipped-tests dist/test.json dist/test-rest.json); $(gotestsum) -- $(test-flags) $(call cached-link,plain) $$skipped
+
+.PHONY: test-typescript
+test-typescript: build ## The TypeScript library, template and examples with the newest compiler, on the oldest Node.js
+	$(call install,github.com/microsoft/typescript-go/cmd/tsgo,$(TYPESCRIPT_VERSION))
+	@scripts/test-typescript dist/writ bin/tsgo
 
 .PHONY: test-next
 test-next: tools-test ## The stores with a format that is newer than this version's
@@ -208,7 +224,7 @@ test-full: build tools-test ## The quick and the slow tests in one run
 
 .PHONY: timing
 timing: build tools-test ## "make test-full" with its limits on wall-clock time enforced; needs an idle machine
-	@WRIT_LONG= COMBINED_DURATION= WRIT_TIMING=1 $(gotestsum) -- $(test-flags) -p 1 -parallel 4 $(test-packages)
+	@WRIT_LONG= COMBINED_SEEDS= WRIT_TIMING=1 $(gotestsum) -- $(test-flags) -p 1 -parallel 4 $(test-packages)
 
 .PHONY: portable
 portable: ## The code paths for macOS, run on Linux
@@ -264,9 +280,6 @@ ship: build tools-helm ## The Helm chart and its pods in Docker, the systemd uni
 
 ##@ Fault tests (docs/internals/fault-testing.md)
 
-# Tests that have a long form, which WRIT_LONG=1 runs.
-LONG := Browser|HangingLanes|HotEntity|PoisonCostsOthersNothing|TimersAcrossLeaders|AuditDuringSplits|BrokenStoresShow|BrokenPreconditionsShow|PrometheusFiresAnAlert|RandomRestores|HealthyLoads
-
 # -v prints what each case did and measured. The cases that run side by side wait most of
 # the time: six of them keep two cores busy.
 chaos-test = go test -v -vet=off -count=1 -parallel 6 -timeout=30m -run '$(chaos-cases)' ./test/chaos | grep -a --line-buffered -vE '^=== '
@@ -294,12 +307,15 @@ chaos-long: ## "make chaos" with its full numbers, and on containers
 
 # What measures has the machine to itself: one package after the other.
 .PHONY: long
-long: ## Poison rows, hot entities, timers and alerts with their full numbers, a quarter of an hour on a quiet machine
-	WRIT_LONG=1 go test -p 1 -parallel 1 -v -count=1 -timeout=3h -run '$(LONG)' ./actors ./cmd/node/cli ./cmd/node/node ./cmd/node/nodetest ./test/sim | grep -a --line-buffered -vE '^=== '
-	WRIT_LONG=1 go test -count=5 -timeout=1h ./test/evolution -seed 0
-	WRIT_LONG=1 go test -count=1 -timeout=1h ./internal/kinds/saga ./test/mirror
-	WRIT_LONG=1 go test -v -count=1 -timeout=1h -run 'TestWorkers/(python|typescript)/orders' ./test/sdk
-	WRIT_LONG=1 go test -count=1 -timeout=1h -run TestComposeFiles ./test/sdk
+long: build ## The long form of every test that reads WRIT_LONG; needs an idle machine
+	@go run ./test/helpers/longtests $$(go list -f '{{.Dir}}' ./... | grep -v /test/combined) | { \
+	  failed=0; \
+	  while read -r dir tests; do \
+	    WRIT_LONG=1 WRIT_NODE='$(CURDIR)/dist/writ' go test -parallel 1 -v -vet=off -count=1 -timeout=1h -run "$$tests" "$$dir" </dev/null | \
+	      grep -a --line-buffered -vE '^=== ' || failed=1; \
+	  done; \
+	  exit $$failed; }
+	WRIT_LONG=1 go test -vet=off -count=1 -timeout=1h ./test/evolution -seed 0
 
 .PHONY: sim
 sim: ## Simulated clusters under virtual time, SEEDS=100, or SEED= for one of them; WRIT_LONG=1 adds the slow tests
@@ -393,11 +409,11 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 
 # What "make ci" runs after "make test", two stages at a time; scripts/stages explains + and -.
 # Tests that judge wall-clock time run nightly. These stages need the machine to themselves:
-# - test-slow has many clusters in one process, which beside dozens of node processes gets too
+# - test-rest and test-slow have many clusters in one process, which beside dozens of node processes gets too
 #   little CPU time to keep its leaders.
 # - pages runs commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
-ci-stages := chaos-quick lint -lint-sdk -docs test-next +test-slow faults -sim -combined -check-generate -compat -chart test-release -power-cuts +pages +console +race
+ci-stages := +test-rest chaos-quick lint -lint-sdk test-typescript -docs test-next +test-slow faults -sim -combined -check-generate -compat -chart test-release -power-cuts +pages +console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
@@ -410,7 +426,7 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 # The nightly run repeats tests at full size and with new random inputs, and judges wall-clock time:
 # - chaos-beside: all cases, with more rounds and longer faults; they need both cores
 # - faults: every point of a split, and 10,000 events for each connector
-# - mutants: runs them, also against the simulation and the combined test; "make test" only checks that they apply
+# - mutants: runs them, also against the simulation and the combined test; "make ci" only checks that they apply
 # - sim, combined, fuzz: new seeds and inputs
 # - power-cuts: also removes each sync in turn
 # - model: the formal model, which no change to the code affects
@@ -420,15 +436,21 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 # - timing, chaos-alone, long: limits on latency, pauses and CPU, on an idle machine
 # - soak-short: a node under load in a small container
 NIGHTLY := +chaos-beside faults mutants -sim -combined -power-cuts -fuzz -model -ship -portable race +timing +chaos-alone +long +soak-short
+# What does not fit into one night takes turns. Nights 1 to 6 each run a sixth of the mutants, and 30 seeds of the combined
+# test. Night 7 runs no mutants, but the 200 seeds in which every rare event must occur.
+NIGHT ?= $(shell date -u +%u)
+nightly-seeds  = $(if $(filter 7,$(NIGHT)),200,30)
 nightly-names  = $(patsubst +%,%,$(patsubst -%,%,$(NIGHTLY)))
-nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s)),$(NIGHTLY)),$(NIGHTLY))
+nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s)),$(NIGHTLY)),$(filter-out $(if $(filter 7,$(NIGHT)),mutants),$(NIGHTLY)))
 nightly-typos  = $(filter-out $(nightly-names),$(STAGES))
 
 .PHONY: nightly
 nightly: tools $(if $(filter +chaos-beside faults +timing,$(nightly-stages)),tools-servers) build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
 	$(if $(nightly-typos),$(error no nightly stage $(nightly-typos); the stages are: $(nightly-names)))
-	@WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$(date +%s) SEEDS=2000 COMBINED_DURATION=20m RACE='./actors/... ./persistence/... ./sharding/...' \
-	  scripts/stages 2 $(nightly-stages)
+	@first=$$(date +%s); seeds=$$first-$$((first + $(nightly-seeds) - 1)); \
+	echo "night $(NIGHT) of 7: 500 seeds of the simulation from $$first, and the seeds $$seeds of the combined test"; \
+	WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$first SEEDS=500 COMBINED_SEEDS=$$seeds MUTANTS_TURN=$(NIGHT) \
+	  RACE='./actors/... ./persistence/... ./sharding/...' scripts/stages 2 $(nightly-stages)
 
 ##@ Packages and releases (docs/internals/releasing.md)
 
@@ -448,7 +470,7 @@ package: build ## A Debian package, an archive, a Python wheel and an npm archiv
 	@scripts/package-sdk dist
 
 .PHONY: fixtures
-fixtures: ## Let a new release in test/releases/releases.txt write the data that "make test" opens
+fixtures: ## Let a new release in test/releases/releases.txt write the data that test/releases opens
 	WRIT_FIXTURES=write go test -vet=off -count=1 -timeout=30m ./test/releases
 
 .PHONY: release

@@ -11,12 +11,23 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-latest
+    # .ci/run is written for root on Debian 12. The tests start containers and network namespaces of their own.
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --init --shm-size 8g
+      volumes: [/var/lib/docker]
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the checks of compatibility build the last release
-      - uses: actions/setup-go@v5
-        with:
-          go-version-file: go.mod
+      - run: git config --global --add safe.directory '*'
+      - name: Start Docker
+        run: |
+          apt-get update -qq
+          apt-get install -qq -y docker.io docker-compose
+          # The default socket leads to the runner's engine, which sees neither this container's files nor its ports.
+          umount /var/run/docker.sock && rm /var/run/docker.sock
+          setsid dockerd >/var/log/dockerd.log 2>&1 &
+          timeout 60 sh -c 'until docker info >/dev/null 2>&1; do sleep 1; done'
       - run: .ci/run

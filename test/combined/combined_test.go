@@ -104,9 +104,9 @@ func selectedSeeds(t *testing.T) func(int) (uint64, bool) {
 		if err != nil {
 			t.Fatalf("%s: %v", durationVariable, err)
 		}
-		start, nightly := time.Now(), os.Getenv("WRIT_LONG") != ""
+		start := time.Now()
 		return func(i int) (uint64, bool) {
-			return uint64(start.UnixMilli() + int64(i)), time.Since(start) < duration || nightly && i < seedsForRareEvents
+			return uint64(start.UnixMilli() + int64(i)), time.Since(start) < duration
 		}
 	}
 	var seeds []uint64

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -23,10 +24,23 @@ const timeout = 3 * time.Minute
 // run fails; TestSeedsRepeat in test/sim bounds the share of such seeds.
 const repeats = 20
 
-// selected returns the mutants that the regular expression in MUTANTS names, and the overlay.
+// selected returns the mutants that the regular expression in MUTANTS names, and the overlay. MUTANTS_TURN limits
+// them to one turn.
 func selected(t *testing.T) ([]Mutant, string) {
 	t.Helper()
 	all, file := overlay(t)
+	if text := os.Getenv("MUTANTS_TURN"); text != "" {
+		turn, err := strconv.Atoi(text)
+		if err != nil || turn < 1 || turn > Turns {
+			t.Fatalf("MUTANTS_TURN=%s: give a number from 1 to %d", text, Turns)
+		}
+		all = InTurn(all, turn)
+		var names []string
+		for _, m := range all {
+			names = append(names, m.Name)
+		}
+		t.Logf("turn %d of %d: %s", turn, Turns, strings.Join(names, " "))
+	}
 	chosen := regexp.MustCompile(os.Getenv("MUTANTS"))
 	all = slices.DeleteFunc(all, func(m Mutant) bool { return !chosen.MatchString(m.Name) })
 	if len(all) == 0 {
