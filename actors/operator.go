@@ -11,6 +11,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/relay"
 	"writ/internal/base/util/protoref"
+	"writ/internal/kinds/saga"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -164,8 +165,14 @@ func (r *Runtime) ChangeTimer(ctx context.Context, number uint32, req *nodev1.Ch
 // ChangeSaga carries out an operator's decision on a saga in a shard that this node leads. It returns when the
 // decision is committed, and does not wait for the saga to act on it.
 func (r *Runtime) ChangeSaga(ctx context.Context, number uint32, req *nodev1.ChangeSagaRequest) error {
+	return r.ChangeChildSaga(ctx, number, req, nil)
+}
+
+// ChangeChildSaga is like [Runtime.ChangeSaga], and also takes what the shard of the saga's parent says, or nil.
+func (r *Runtime) ChangeChildSaga(ctx context.Context, number uint32, req *nodev1.ChangeSagaRequest, parent *saga.Parent) error {
 	c := admission.NewCall(ctx)
-	c.Ref, c.Work = protoref.Entity(req.GetEntity()), req
+	c.Ref = protoref.Entity(req.GetEntity())
+	c.Work = &saga.ChangeRequest{ChangeSagaRequest: req, Parent: parent}
 	if !r.cfg.Limits.ValidRef(c.Ref) || !config.ValidName(req.GetSaga(), activation.MaxTimerName) {
 		return entity.Errorf(entity.Invalid, "give the tenant, kind and id of the entity, and the id of the saga")
 	}

@@ -47,6 +47,9 @@ type ShardRemains struct {
 	// Uncommitted lists, in log order, the Commit records that Salvage has applied although Raft might never
 	// have committed them.
 	Uncommitted []Uncommitted
+	// LastCommitted is when the shard accepted the last key that is known to be committed, in Unix nanoseconds. It is
+	// nil if all entries are. A deposed leader's later entries can be newer than commands that it lacks.
+	LastCommitted *int64
 }
 
 // Uncommitted describes a Commit record that Raft might never have committed. Key is nil unless a command or
@@ -155,6 +158,9 @@ func (h *Host) salvageShard(r *Remains, path, to string) error {
 // applyUncommitted applies a log entry that Raft might never have committed. It marks the entry's events as
 // salvaged, and adds the Commit records that take effect to s.Uncommitted.
 func (s *ShardRemains) applyUncommitted(store persistence.Orphan, e consensus.Entry) error {
+	if s.LastCommitted == nil {
+		s.LastCommitted = new(store.LastAccepted())
+	}
 	entry := &recordv1.Entry{}
 	if proto.Unmarshal(e.Data, entry) != nil {
 		_, err := store.Apply(e.Index, e.Term, e.Data) // let Apply report whether the entry is corrupt or has a newer format

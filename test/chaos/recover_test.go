@@ -128,6 +128,7 @@ func TestProcessRecoveryOfAnUncommittedEntry(t *testing.T) {
 	for _, name := range others {
 		must(t, old.cluster.Pause(name))
 	}
+	cutOff := time.Now()
 	if a := call(within(t, 5*time.Second), old.links.Entity(leader), Op{Action: Deposit, Account: "x0", Key: "cut-off", Amount: 111}); a.Reason == "NOT_EXECUTED" {
 		t.Fatalf("the leader stepped down before it got the command: %+v", a)
 	}
@@ -147,6 +148,9 @@ func TestProcessRecoveryOfAnUncommittedEntry(t *testing.T) {
 	report := r.fillDirectory("new-0", "cluster", "recover", old.process.Dir(leader), "--yes")
 	if !slices.Contains(report.Uncommitted, struct{ Entity, Key string }{"account/x0", "cut-off"}) {
 		t.Fatalf("the command is not listed: %+v", report)
+	}
+	if last := report.Shards[shard].LastCommand; last.After(cutOff) {
+		t.Errorf("the loss is dated from %v, which is the time of the uncommitted command", last)
 	}
 	r.up("new-0")
 	r.resume()

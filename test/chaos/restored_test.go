@@ -20,7 +20,10 @@ import (
 
 // restoreReport is what a restore or a recovery prints.
 type restoreReport struct {
-	Shards []struct{ From string }
+	Shards []struct {
+		From        string
+		LastCommand time.Time `json:"last_command"`
+	}
 	Done   bool
 	Epoch  uint64
 	Sinks  map[string]int

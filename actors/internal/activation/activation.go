@@ -19,6 +19,7 @@ import (
 	"writ/internal/base/entityext"
 	"writ/internal/base/shardmap"
 	"writ/internal/base/util/protoref"
+	"writ/internal/kinds/saga"
 	journalv1 "writ/proto/writ/journal/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -389,7 +390,7 @@ func (a *activation) dispatch(c *admission.Call) {
 		c.Answer(nil, nil)
 	case *directCall:
 		a.direct.finish(c, work)
-	case *nodev1.ChangeSagaRequest:
+	case *saga.ChangeRequest:
 		a.sagas.change(c, work)
 	case *nodev1.SettleCallRequest:
 		a.sink.settleCall(c, work)

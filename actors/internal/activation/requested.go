@@ -16,6 +16,7 @@ import (
 	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
 	"writ/internal/base/format"
+	"writ/internal/base/lineage"
 	"writ/internal/base/timerrole"
 	"writ/internal/base/util/protoref"
 	"writ/internal/base/util/truncate"
@@ -52,7 +53,7 @@ func (in *inbox) decideRequest(d *decision, event *recordv1.Row, caughtUp *bool)
 	case event.GetEvent() == nil:
 		answer = declined(saga.Refuse(entity.RequestSkipped, "an operator has skipped the request"))
 		// After a forced recovery, operators skip what was applied although its mark is lost.
-		answer.Unknown = event.GetEpoch() < a.leadership.Epoch() && a.cfg.Restore().GetCutAt() == 0
+		answer.Unknown = event.GetEpoch() < a.leadership.Epoch() && lineage.WasForced(a.cfg.Restore())
 		event = proto.CloneOf(event)
 		event.Event, event.Request.Skipped = event.GetRequest().GetSkipped(), nil
 	case isWithdrawn(event):

@@ -122,6 +122,7 @@ func (sg *sagas) open(timer *recordv1.Timer, now time.Time) *openSaga {
 	s := &openSaga{timer: timer, Machine: saga.Machine{
 		Saga: timer.GetSaga(), Now: now.UnixNano(), TimeHeld: a.cfg.TimersHeld() != "", Held: saga.IsHeld(timer.GetSaga(), a.cfg.Restore()),
 	}}
+	s.Entity = a.ref
 	s.UpdatedAt = s.Now
 	s.position = saga.PositionOf(s.Saga)
 	s.Legacy = a.sagasAreLegacy()

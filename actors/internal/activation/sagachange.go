@@ -13,6 +13,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
 	"writ/internal/base/entityext"
+	"writ/internal/base/lineage"
 	"writ/internal/kinds/saga"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
@@ -162,7 +163,7 @@ func (s *openSaga) hasRoomFor(signal *recordv1.Payload) bool {
 }
 
 // change carries out an operator's decision.
-func (sg *sagas) change(c *admission.Call, req *nodev1.ChangeSagaRequest) {
+func (sg *sagas) change(c *admission.Call, req *saga.ChangeRequest) {
 	a, d := sg.a, sg.a.newDecision()
 	err := sg.planChange(&d, req)
 	if err == nil && req.GetDryRun() {
@@ -175,7 +176,7 @@ func (sg *sagas) change(c *admission.Call, req *nodev1.ChangeSagaRequest) {
 	}
 }
 
-func (sg *sagas) planChange(d *decision, req *nodev1.ChangeSagaRequest) error {
+func (sg *sagas) planChange(d *decision, req *saga.ChangeRequest) error {
 	a := sg.a
 	s, err := sg.load(req.GetSaga())
 	switch err = cmp.Or(err, a.checkCapacity()); {
@@ -191,7 +192,7 @@ func (sg *sagas) planChange(d *decision, req *nodev1.ChangeSagaRequest) error {
 		return entity.Errorf(entity.NotExecuted, "%s", a.cfg.TimersHeld())
 	}
 	lost := func(call *recordv1.SagaCall) bool { return sg.mayBeLost(s, call) }
-	err = s.Change(saga.Change{Action: req.GetAction(), Call: req.GetCall(), Epoch: a.cfg.Restore().GetEpoch(), Lost: lost, Reply: func(at saga.Place) (*recordv1.Payload, error) {
+	err = s.Change(saga.Change{Action: req.GetAction(), Call: req.GetCall(), Epoch: a.cfg.Restore().GetEpoch(), Parent: req.Parent, Lost: lost, Reply: func(at saga.Place) (*recordv1.Payload, error) {
 		if req.GetAction() == nodev1.ChangeSagaRequest_RETRY {
 			return sg.sinkReply(at.Call, &sinkv1.Answer{Body: at.Call.GetReply().GetData(), Settled: true})
 		}
@@ -207,8 +208,8 @@ func (sg *sagas) planChange(d *decision, req *nodev1.ChangeSagaRequest) error {
 func (sg *sagas) mayBeLost(s *openSaga, call *recordv1.SagaCall) bool {
 	a, r := sg.a, sg.a.cfg.Restore()
 	lane, err := a.shard.Store.Lane(a.ref, entity.Ref{Tenant: a.ref.Tenant, Kind: call.GetKind(), ID: call.GetId()})
-	return err == nil && lane.GetConfirmed() == lane.GetNumbered() &&
-		s.Epoch < r.GetEpoch() && r.GetCutAt() == 0 && max(call.GetSentAt(), call.GetAnsweredAt()) <= r.GetRestoredAt()
+	predates := s.Epoch < r.GetEpoch() && lineage.WasForced(r) && max(call.GetSentAt(), call.GetAnsweredAt()) <= r.GetRestoredAt()
+	return err == nil && lane.GetConfirmed() == lane.GetNumbered() && (predates || call.GetMaybeLost())
 }
 
 // suppliedReply converts the JSON that an operator has supplied as the reply to a call.

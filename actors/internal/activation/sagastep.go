@@ -35,6 +35,9 @@ func (sg *sagas) answered(d *decision, event *recordv1.Row, raw *sinkv1.Answer) 
 	salvaged, chain := d.from.salvaged, d.from.chain
 	id, call := event.GetAnswers().GetSaga(), event.GetAnswers().GetCall()
 	record := func(s *openSaga, answer saga.Answer) bool {
+		if s.IsMisdirected(call, event.GetSource()) {
+			return false
+		}
 		if salvaged != recordv1.Row_DOUBTED_UNDO { // that doubt ends with the undo's answer
 			s.Salvaged = cmp.Or(s.Salvaged, salvaged)
 		}

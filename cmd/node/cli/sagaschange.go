@@ -131,10 +131,25 @@ func (c *sagaChange) apply(ctx context.Context, std streams, admin nodev1.AdminS
 	case c.Yes:
 		fmt.Fprintln(std.err, action.Done, count(len(taken), "saga"))
 	default:
+		err = errors.Join(err, printParents(ctx, std.err, admin, action, taken))
 		fmt.Fprintln(std.err, action.Follows)
 		return result, cmp.Or(err, unconfirmed("nothing was changed: add --yes to change %s", count(len(taken), "saga")))
 	}
 	return result, err
+}
+
+// printParents says how the parents of the listed children stand, if the action depends on that.
+func printParents(ctx context.Context, out io.Writer, admin nodev1.AdminServiceClient, action adminclient.SagaAction, list []*nodev1.SagaInfo) error {
+	for _, s := range list {
+		note, err := adminclient.ParentNote(ctx, admin, action, s)
+		if err != nil {
+			return err
+		}
+		if note != "" {
+			fmt.Fprintln(out, oneLine(note))
+		}
+	}
+	return nil
 }
 
 // changeSagas returns the result of a change for each saga. With asListed, a saga that has changed since refuses it.

@@ -29,6 +29,8 @@ const Never = math.MaxInt64
 // [Machine.Prepare] to commit the saga.
 type Machine struct {
 	*recordv1.Saga
+	// Entity owns the saga.
+	Entity entity.Ref
 	// Now is in Unix nanoseconds. While TimeHeld is set, it ends no sleep, wait or deadline.
 	Now      int64
 	TimeHeld bool
@@ -147,7 +149,9 @@ func (m *Machine) Prepare(claims Claims) (due int64, err error) {
 		}
 	}
 	for _, at := range calls {
-		m.send(at)
+		if !m.holdBack(at) {
+			m.send(at)
+		}
 	}
 	switch {
 	case m.Held:
@@ -179,7 +183,7 @@ func (m *Machine) due() int64 {
 	if step := lastStep(m.Saga); step.GetSignal() == nil && step.GetRefusal() == nil && !m.reached(step.GetUntil()) {
 		due = min(due, cmp.Or(step.GetUntil(), Never))
 	}
-	return min(due, cmp.Or(m.Deadline, Never))
+	return min(due, cmp.Or(m.runningDeadline(), Never))
 }
 
 func (m *Machine) forward() *Task {
@@ -242,7 +246,7 @@ func withPositions(refusal *recordv1.Refusal, step *recordv1.SagaStep) *recordv1
 
 // checkTime applies the saga's deadline, and ends the step's wait.
 func (m *Machine) checkTime(step *recordv1.SagaStep) {
-	over := m.reached(m.Deadline) && m.FailingSince == 0
+	over := m.reached(m.runningDeadline()) && m.FailingSince == 0
 	for _, r := range step.GetRequests() {
 		switch call := r.GetCall(); {
 		case !call.GetExpired():
@@ -426,6 +430,10 @@ func isOpenQuery(c *recordv1.SagaCall) bool {
 
 func (m *Machine) open(at Place) {
 	call := at.Call
+	if call.GetDoubtedEpoch() == 0 || call.GetSentAt() != 0 { // otherwise holdBack has numbered it
+		m.Calls++
+		call.Number = m.Calls
+	}
 	if call.GetState() == recordv1.SagaCall_PLANNED {
 		call.SentAt = m.Now
 	}
@@ -433,8 +441,8 @@ func (m *Machine) open(at Place) {
 		call.Deadline = min(cmp.Or(own, m.Deadline), cmp.Or(m.Deadline, own))
 		m.request(at).ChildReports = m.request(at).GetOwnUndos() && m.Format >= format.ChildReports
 	}
-	m.Calls++
-	call.State, call.Number, call.RetryAt = recordv1.SagaCall_OPEN, m.Calls, 0
+	call.State = recordv1.SagaCall_OPEN
+	call.RetryAt = 0
 }
 
 // Answer is the outcome of a call.
@@ -482,7 +490,7 @@ func (m *Machine) findOpen(matches func(*recordv1.SagaCall) bool) Place {
 // for a success in a join that still waits for another answer.
 func (m *Machine) IsPartial(number uint32, a Answer) bool {
 	at := m.OpenCall(number)
-	return at.Call != nil && !at.Undo && a.State == recordv1.SagaCall_DONE && !m.request(at).GetIrreversible() && !a.Irreversible &&
+	return at.Call != nil && !at.Undo && !at.Call.GetMaybeLost() && a.State == recordv1.SagaCall_DONE && !m.request(at).GetIrreversible() && !a.Irreversible &&
 		m.findOpen(func(c *recordv1.SagaCall) bool { return c != at.Call }).Call != nil
 }
 
@@ -496,6 +504,7 @@ func (m *Machine) Answered(number uint32, a Answer) bool {
 }
 
 func (m *Machine) record(at Place, a Answer) {
+	m.endDoubt(at)
 	if at.Undo && m.State == recordv1.Saga_RUNNING {
 		m.closeQuestion(at)
 		m.request(at).ChildReports = true

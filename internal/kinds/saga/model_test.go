@@ -380,7 +380,7 @@ func (x *explorer) answer(m *model, at Place) {
 func (x *explorer) operate(m *model) (possible bool) {
 	change := func(action nodev1.ChangeSagaRequest_Action, at Place, troubles int, then func(*model)) bool {
 		return x.try(m, action.String(), troubles, func(m *model) bool {
-			err := m.Change(Change{action, at.Call.GetNumber(), 1, func(*recordv1.SagaCall) bool { return false }, func(at Place) (*recordv1.Payload, error) {
+			err := m.Change(Change{action, at.Call.GetNumber(), 1, nil, func(*recordv1.SagaCall) bool { return false }, func(at Place) (*recordv1.Payload, error) {
 				m.tell(at, true)
 				return nil, nil
 			}})

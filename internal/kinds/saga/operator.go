@@ -14,6 +14,13 @@ var (
 	errFinished     = errors.New("it has finished, and only its parent can undo it: change the parent instead")
 )
 
+// ChangeRequest is an operator's request, with what the node has found out for it.
+type ChangeRequest struct {
+	*nodev1.ChangeSagaRequest
+	// Parent is as in [Change].
+	Parent *Parent
+}
+
 // Change is an operator's decision on a saga.
 type Change struct {
 	Action nodev1.ChangeSagaRequest_Action
@@ -21,6 +28,8 @@ type Change struct {
 	Call uint32
 	// Epoch is the cluster's current one.
 	Epoch uint64
+	// Parent is nil unless the saga is a child, and its parent's shard has answered.
+	Parent *Parent
 	// Lost reports whether an open call may never be answered.
 	Lost func(*recordv1.SagaCall) bool
 	// Reply returns the reply of a call that has taken effect: the one that the operator has supplied, or for a retry
@@ -32,7 +41,7 @@ type Change struct {
 func (m *Machine) Change(c Change) error {
 	switch c.Action {
 	case nodev1.ChangeSagaRequest_CONTINUE, nodev1.ChangeSagaRequest_UNDO:
-		return m.releaseByOperator(c.Action == nodev1.ChangeSagaRequest_UNDO, c.Epoch)
+		return m.releaseByOperator(c.Action == nodev1.ChangeSagaRequest_UNDO, c.Epoch, c.Parent)
 	case nodev1.ChangeSagaRequest_SETTLE_HAPPENED, nodev1.ChangeSagaRequest_SETTLE_FAILED:
 		return m.settle(c)
 	case nodev1.ChangeSagaRequest_ABANDON:
@@ -150,7 +159,11 @@ func (m *Machine) settle(c Change) (err error) {
 		return fmt.Errorf("it has %d calls to settle: give the number of one", len(found))
 	case happened:
 		answer.Reply, err = c.Reply(found[0])
+		if IsHeldBack(found[0].Call) { // it may have begun a child, which the saga did not know when it was released
+			m.control(found[0], recordv1.SagaControl_CONTINUE_HELD)
+		}
 	case IsHeldBack(found[0].Call):
+		m.endDoubt(found[0])
 		plan(found[0].Call)
 		return nil
 	case found[0].Call.GetState() == recordv1.SagaCall_UNREADABLE:

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"writ/actors/entity"
+	"writ/internal/base/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -12,13 +13,17 @@ import (
 // continued it. The restore is nil if there was none. Any entity can pass work on to a sink, so in a cluster with
 // sinks every saga can reach one.
 func IsHeld(s *recordv1.Saga, latest *nodev1.Restore) bool {
-	byForce := latest.GetCutAt() == 0
-	return IsOpen(s) && max(s.GetEpoch(), s.GetReleasedEpoch()) < latest.GetEpoch() && (s.GetReachesSink() || len(latest.GetSinks()) > 0 || byForce)
+	if s.GetOrphaned() && s.GetAwaitsParent() {
+		return true
+	}
+	return IsOpen(s) && max(s.GetEpoch(), s.GetReleasedEpoch()) < latest.GetEpoch() && (s.GetReachesSink() || len(latest.GetSinks()) > 0 || lineage.WasForced(latest))
 }
 
 // releaseByOperator continues or undoes a held saga.
-func (m *Machine) releaseByOperator(undo bool, epoch uint64) error {
+func (m *Machine) releaseByOperator(undo bool, epoch uint64, parent *Parent) error {
 	switch {
+	case parent != nil && !parent.Knows && m.Restore != nil:
+		return m.releaseOrphan(undo, epoch, parent)
 	case !m.Held:
 		return errors.New("it is not held")
 	case undo && m.Irreversible:
@@ -32,7 +37,11 @@ func (m *Machine) releaseByOperator(undo bool, epoch uint64) error {
 
 // release ends the hold of a saga and of its descendants. "by" says who has undone it.
 func (m *Machine) release(undo bool, epoch uint64, by string) {
+	if m.Held {
+		defer m.doubtPending() // last, because this function can plan calls again
+	}
 	m.Held, m.ReleasedEpoch = false, epoch
+	m.Orphaned = false
 	if undo {
 		m.doubtUndos()
 		m.resumeChildren(recordv1.SagaControl_UNDO_HELD)
@@ -77,9 +86,9 @@ func (m *Machine) doubtUndo(at Place) {
 	}
 }
 
-// IsHeldBack reports whether an undo waits for a verdict without having been sent.
-func IsHeldBack(undo *recordv1.SagaCall) bool {
-	return undo.GetDoubted() && undo.GetState() == recordv1.SagaCall_UNKNOWN && undo.GetSentAt() == 0
+// IsHeldBack reports whether a call waits for a verdict without having been sent.
+func IsHeldBack(call *recordv1.SagaCall) bool {
+	return call.GetDoubted() && call.GetState() == recordv1.SagaCall_UNKNOWN && call.GetSentAt() == 0
 }
 
 // noteSleep raises Saga.Earliest after a step, if that was a sleep. The old cluster had to sleep too.

@@ -103,7 +103,7 @@ func StatusOf(timer *recordv1.Timer, latest *nodev1.Restore, lane func(kind, id 
 	}
 	if IsHeld(s, latest) {
 		status.State, status.WaitsFor = Held, "an operator"
-		if s.GetRequestedBy().GetRequest().GetSaga() != "" {
+		if s.GetRequestedBy().GetRequest().GetSaga() != "" && !s.GetOrphaned() {
 			status.WaitsFor = "the release of its parent"
 		}
 	} else if status.Problem != "" {
@@ -133,6 +133,8 @@ func (status *Status) addCalls(s *recordv1.Saga, lane func(kind, id string) *rec
 				status.Problem, status.Reason = UnknownOutcome, l.GetReason()
 			} else if l.GetStatus() == recordv1.Lane_PARKED {
 				status.Problem, status.Reason = LaneParked, l.GetReason()
+			} else if isMaybeLost(call) && l.GetConfirmed() == l.GetNumbered() {
+				status.Problem, status.Reason = UnknownOutcome, "the forced recovery may have lost the call or its answer"
 			}
 		}
 	}

@@ -30,6 +30,12 @@ func awaitsUndo(r *recordv1.SagaRequest) bool {
 	return r.GetOwnUndos() && began && (r.GetUndo().GetState() != recordv1.SagaCall_DONE || r.GetUndo().GetSettled())
 }
 
+// controlsChild reports whether an open saga passes decisions on to the child of a request.
+func controlsChild(r *recordv1.SagaRequest) bool {
+	state := r.GetCall().GetState()
+	return state == recordv1.SagaCall_OPEN || state == recordv1.SagaCall_GIVEN_UP || awaitsUndo(r)
+}
+
 func (m *Machine) releaseChildren() {
 	for at, r := range requests(m.Saga) {
 		if awaitsUndo(r) {
@@ -41,7 +47,7 @@ func (m *Machine) releaseChildren() {
 // resumeChildren passes an operator's decision after a restore on to the saga's children.
 func (m *Machine) resumeChildren(action recordv1.SagaControl_Action) {
 	for at, r := range requests(m.Saga) {
-		if at.Call.GetState() == recordv1.SagaCall_OPEN || at.Call.GetState() == recordv1.SagaCall_GIVEN_UP || awaitsUndo(r) {
+		if controlsChild(r) {
 			m.control(at, action)
 		}
 		if undo := r.GetUndo(); undo.GetState() == recordv1.SagaCall_OPEN && !r.GetOwnUndos() { // an undo is never undone
@@ -88,6 +94,10 @@ func IsChild(s *recordv1.Saga, control *recordv1.Row) bool {
 // restore.
 func (m *Machine) Obey(control *recordv1.Row, epoch uint64) *recordv1.Refusal {
 	action := control.GetRequest().GetControl().GetAction()
+	if m.Orphaned {
+		m.Orphaned = false
+		m.Held = IsHeld(m.Saga, m.Restore)
+	}
 	if m.Held && (action == recordv1.SagaControl_CANCEL || action == recordv1.SagaControl_UNDO) {
 		m.doubtUndos() // the old cluster may have gone another way
 	}
@@ -101,17 +111,13 @@ func (m *Machine) Obey(control *recordv1.Row, epoch uint64) *recordv1.Refusal {
 		case !m.AwaitsParent && m.UndoneBy == nil:
 			return Refuse(entity.SagaNotRunning, "the child has not finished")
 		case m.AwaitsParent:
-			m.Failure = Refuse(entity.SagaCancelled, "its parent has undone the saga")
-			m.beginUndoing()
+			m.undoFinished("its parent")
 		}
 		m.UndoneBy = control
 	case recordv1.SagaControl_REPORT:
 		m.AskedBy = control
 	case recordv1.SagaControl_RELEASE:
-		m.RequestedBy.Request.OwnUndos = false
-		if m.AwaitsParent {
-			m.end(recordv1.Saga_COMPLETED)
-		}
+		m.leaveParent()
 	case recordv1.SagaControl_CONTINUE_HELD, recordv1.SagaControl_UNDO_HELD:
 		// A decision from before the latest restore says nothing of what the cluster did afterwards.
 		if control.GetEpoch() >= epoch && (m.Held || action == recordv1.SagaControl_UNDO_HELD) {
@@ -120,4 +126,18 @@ func (m *Machine) Obey(control *recordv1.Row, epoch uint64) *recordv1.Refusal {
 	case recordv1.SagaControl_ACTION_UNSPECIFIED:
 	}
 	return nil
+}
+
+// undoFinished begins the undos of a child that waits for its parent. "by" says who has asked for them.
+func (m *Machine) undoFinished(by string) {
+	m.Failure = Refuse(entity.SagaCancelled, by+" has undone the saga")
+	m.beginUndoing()
+}
+
+// leaveParent lets a child complete without its parent.
+func (m *Machine) leaveParent() {
+	m.RequestedBy.Request.OwnUndos = false
+	if m.AwaitsParent {
+		m.end(recordv1.Saga_COMPLETED)
+	}
 }

@@ -68,7 +68,7 @@ func (m *Machine) tellDestination(at Place) {
 
 // givesUpAt returns when a call is given up at its own timeout, or Never.
 func (m *Machine) givesUpAt(at Place) int64 {
-	if at.Undo || !m.request(at).GetGiveUp() || isDefinite(at.Call) || at.Call.GetState() == recordv1.SagaCall_PLANNED {
+	if at.Undo || !m.request(at).GetGiveUp() || isDefinite(at.Call) || at.Call.GetState() == recordv1.SagaCall_PLANNED || IsHeldBack(at.Call) {
 		return Never
 	}
 	return later(at.Call.GetSentAt(), at.Call.GetTimeout())
@@ -82,7 +82,7 @@ func (m *Machine) checkUnanswered() {
 			m.record(at, Answer{State: recordv1.SagaCall_REFUSED, Refusal: Refuse(entity.RequestExpired, "the request was not executed by its timeout")})
 		case over:
 			m.giveUp(at, Refuse(entity.RequestUnanswered, "the request was not answered by its timeout, so its outcome is unknown"))
-		case at.Call.GetState() == recordv1.SagaCall_UNKNOWN && m.request(at).GetUndoAnyway():
+		case at.Call.GetState() == recordv1.SagaCall_UNKNOWN && m.request(at).GetUndoAnyway() && !IsHeldBack(at.Call):
 			// A recovery could finish the saga, and would leave the effect in place.
 			m.stop(Refuse(entity.RequestUnanswered, "the outcome of a request was unknown, so it was undone"))
 		}

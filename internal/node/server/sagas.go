@@ -246,17 +246,3 @@ func payloadJSON(types stored.Types, p *recordv1.Payload) []byte {
 	}
 	return bytes.TrimSpace(text.Bytes())
 }
-
-// ChangeSaga implements AdminService.
-func (a *admin) ChangeSaga(ctx context.Context, req *nodev1.ChangeSagaRequest) (*nodev1.ChangeSagaResponse, error) {
-	return atOwner(ctx, a, protoref.Entity(req.GetEntity()), func(shard uint32) (*nodev1.ChangeSagaResponse, error) {
-		p, leadership, err := a.leading(shard)
-		if err != nil {
-			return nil, grpcerr.ToStatus(err)
-		}
-		if leadership == nil {
-			return forwardUnary(ctx, a, shard, req, nodev1.AdminServiceClient.ChangeSaga)
-		}
-		return &nodev1.ChangeSagaResponse{}, grpcerr.ToStatus(p.Runtime.ChangeSaga(ctx, shard, req))
-	})
-}

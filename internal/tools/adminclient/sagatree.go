@@ -2,6 +2,7 @@ package adminclient
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"writ/actors/entity"
@@ -69,14 +70,10 @@ func WithoutFollowers(ctx context.Context, admin nodev1.AdminServiceClient, acti
 	if err != nil || cluster.GetMeta().GetActiveFormat() < format.SagaTrees {
 		return list, err
 	}
-	parents := sagasByName(list)
 	if action == nodev1.ChangeSagaRequest_CONTINUE {
-		open, err := Sagas(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates()})
-		if err != nil {
-			return nil, err
-		}
-		parents = sagasByName(open.GetSagas())
+		return rootsAndOrphans(ctx, admin, list)
 	}
+	parents := sagasByName(list)
 	return slices.DeleteFunc(list, func(s *nodev1.SagaInfo) bool {
 		parent := parents[parentOf(s)]
 		if action == nodev1.ChangeSagaRequest_CANCEL {
@@ -84,4 +81,42 @@ func WithoutFollowers(ctx context.Context, admin nodev1.AdminServiceClient, acti
 		}
 		return parent != nil
 	}), nil
+}
+
+// rootsAndOrphans leaves out the children whose parent is held, or knows them.
+func rootsAndOrphans(ctx context.Context, admin nodev1.AdminServiceClient, list []*nodev1.SagaInfo) (kept []*nodev1.SagaInfo, _ error) {
+	listed := sagasByName(list)
+	for _, s := range list {
+		if listed[parentOf(s)] != nil {
+			continue
+		}
+		parent, err := FindParent(ctx, admin, s)
+		if err != nil {
+			return nil, err
+		}
+		if parent == nil || (!parent.Knows && parent.State != saga.Held) {
+			kept = append(kept, s)
+		}
+	}
+	return kept, nil
+}
+
+// FindParent returns what the shard of an open saga's parent says about it, or nil if it is not a child.
+func FindParent(ctx context.Context, admin nodev1.AdminServiceClient, child *nodev1.SagaInfo) (*saga.Parent, error) {
+	return saga.FindParent(child, func(filter *nodev1.ListSagasRequest) ([]*nodev1.SagaInfo, error) {
+		found, err := Sagas(ctx, admin, filter)
+		return found.GetSagas(), err
+	})
+}
+
+// ParentNote describes the parent of a child, for the preview of an action that depends on it. Otherwise it is empty.
+func ParentNote(ctx context.Context, admin nodev1.AdminServiceClient, action SagaAction, s *nodev1.SagaInfo) (string, error) {
+	if action.Action != nodev1.ChangeSagaRequest_CONTINUE && action.Action != nodev1.ChangeSagaRequest_UNDO {
+		return "", nil
+	}
+	parent, err := FindParent(ctx, admin, s)
+	if parent == nil {
+		return "", err
+	}
+	return fmt.Sprintf("Saga %s of %s is a child of %s: %v.", s.GetSaga().GetId(), NameOf(s.GetEntity()), NameOf(s.GetSaga().GetRequestedBy().GetSource()), parent), nil
 }

@@ -102,6 +102,13 @@ func (c *console) previewSaga(ctx context.Context, q url.Values, name string) (*
 	}
 	s, p := explain.SagaOf(info), &preview{Title: label, Confirm: label, Permission: "lanes"}
 	p.note("The saga %s of %s is %s at step %s.", s.Command, s.Entity, s.State, s.Step)
+	parent, err := adminclient.ParentNote(ctx, c.admin, action, info)
+	if err != nil {
+		return nil, err
+	}
+	if parent != "" {
+		p.note("%s", parent)
+	}
 	if slices.Contains(action.States, s.State) {
 		p.Choices = []choice{{
 			Follows: action.Follows, Command: fmt.Sprintf("writ sagas %s %s --yes", name, s.Flags()),

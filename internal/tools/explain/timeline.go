@@ -49,7 +49,8 @@ type Saga struct {
 	Advice  string        `json:"advice,omitempty"`
 
 	openCalls []uint32
-	heldBack  bool // set if an undo waits for a verdict without having been sent
+	heldBack  *recordv1.SagaCall // a call that waits for a verdict without having been sent
+	parent    *saga.Parent       // set only for a held child
 }
 
 // SagaStep is one run of a step.
@@ -138,7 +139,9 @@ func Timeline(ctx context.Context, admin nodev1.AdminServiceClient, info *nodev1
 	var unknownSink string
 	describe := func(c *recordv1.SagaCall) SagaCall {
 		call := callOf(c)
-		v.heldBack = v.heldBack || saga.IsHeldBack(c)
+		if saga.IsHeldBack(c) && v.Open {
+			v.heldBack = c
+		}
 		if c.GetState() == recordv1.SagaCall_OPEN && v.Open && !c.GetQuery() {
 			v.openCalls = append(v.openCalls, c.GetNumber())
 			call.Lane, call.Waits = x.whyOpen(ctx, info, c)
@@ -166,6 +169,9 @@ func Timeline(ctx context.Context, admin nodev1.AdminServiceClient, info *nodev1
 	}
 	for _, signal := range s.GetSignals() {
 		v.Signals = append(v.Signals, signalOf(signal))
+	}
+	if v.State == saga.Held {
+		v.parent, _ = adminclient.FindParent(ctx, admin, info) // without an answer, the advice refers to the parent
 	}
 	v.Advice = v.advice(unknownSink)
 	return v
@@ -245,9 +251,14 @@ func (x *explainer) whyOpen(ctx context.Context, info *nodev1.SagaInfo, c *recor
 func (s *Saga) advice(unknownSink string) string {
 	run := func(action string) string { return fmt.Sprintf(`"writ sagas %s %s"`, action, s.Flags()) }
 	switch {
+	case s.parent != nil && !s.parent.Knows && s.parent.State != saga.Held:
+		return fmt.Sprintf(`No open parent knows it: %v. If the parent may still request it, settle that request first. Otherwise complete it with %s, or run "writ sagas undo" with the same flags.`, s.parent, run("continue"))
 	case s.State == saga.Held && s.Parent != "":
 		return fmt.Sprintf("Judge it together with its parent, saga %s of %s. Continuing or undoing that one releases this one too.", s.Parent, s.RequestedBy)
-	case s.heldBack && s.Open:
+	case s.heldBack != nil && !s.heldBack.GetSink():
+		return fmt.Sprintf("Find out whether %s has executed call %d. If so, run %s with --happened and its --reply. Otherwise run it with --failed, which sends the request.",
+			callOf(s.heldBack).To, s.heldBack.GetNumber(), run("settle"))
+	case s.heldBack != nil:
 		return fmt.Sprintf("Ask the receiver whether the request was reversed, under any key. If so, run %s with --happened. Otherwise run it with --failed, which sends the undo.", run("settle"))
 	case s.State == saga.Held:
 		return fmt.Sprintf(`The old cluster may have continued it. Find out from the receivers what happened, and then run %s, or "writ sagas undo" with the same flags.`, run("continue"))

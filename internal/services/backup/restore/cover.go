@@ -131,7 +131,7 @@ func (c *coverer) split(ctx context.Context, parent Shard, low, high uint32) err
 		uncommitted := slices.DeleteFunc(slices.Clone(parent.Uncommitted), func(u replica.Uncommitted) bool {
 			return !child.Range.Contains(sharding.Hash(protoref.Entity(u.Entity)))
 		})
-		if err := c.add(Shard{Shard: child.Shard, File: child.Path, From: parent.From, Uncommitted: uncommitted}); err != nil {
+		if err := c.add(Shard{Shard: child.Shard, File: child.Path, From: parent.From, Uncommitted: uncommitted, LastCommitted: parent.LastCommitted}); err != nil {
 			return err
 		}
 	}

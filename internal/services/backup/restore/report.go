@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"writ/actors/entity"
+	"writ/internal/base/lineage"
 	"writ/persistence"
 	"writ/persistence/replica"
 	recordv1 "writ/proto/writ/record/v1"
@@ -102,7 +103,7 @@ type ShardReport struct {
 	Index    uint64 `json:"index"`
 	Entities uint64 `json:"entities"`
 	Keys     uint64 `json:"keys"`
-	// LastCommand is when the newest key was accepted.
+	// LastCommand is when the newest key was accepted that is known to be committed.
 	LastCommand time.Time `json:"last_command,omitzero"`
 }
 
@@ -152,6 +153,14 @@ func newLane(name persistence.LaneName, missingAt string, first, last uint64) La
 	return Lane{from.Tenant, from.Kind + "/" + from.ID, to.Kind + "/" + to.ID, missingAt, first, last, name}
 }
 
+// losses returns the listed lanes in the form that the new cluster keeps for its sagas.
+func (r *Report) losses() (all []lineage.Loss) {
+	for _, l := range r.Lanes {
+		all = append(all, lineage.Loss{Source: l.name.Source, Destination: l.name.Destination, AtSource: l.MissingAt == AtSource})
+	}
+	return all
+}
+
 func (r *Report) addWaiting(kind string, events uint64) {
 	if _, sink := r.Sinks[kind]; sink {
 		r.Sinks[kind] += events
@@ -177,7 +186,11 @@ func (r *Report) addShard(ctx context.Context, store persistence.Orphan, shard S
 	if len(counted.Findings) > 0 {
 		r.Damage = append(r.Damage, fmt.Sprintf("shard %d will not pass the audit: %s", s.Shard, strings.Join(counted.Findings, "; ")))
 	}
-	if at := store.LastAccepted(); at != 0 {
+	at := store.LastAccepted()
+	if shard.LastCommitted != nil {
+		at = min(at, *shard.LastCommitted)
+	}
+	if at != 0 {
 		s.LastCommand = time.Unix(0, at).UTC()
 	}
 	r.Shards = append(r.Shards, s)

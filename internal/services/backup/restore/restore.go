@@ -65,6 +65,8 @@ type Shard struct {
 	// lost and an empty file stands in for it.
 	File, From  string
 	Uncommitted []replica.Uncommitted
+	// LastCommitted is as in replica.ShardRemains.
+	LastCommitted *int64
 
 	meta *recordv1.ShardMeta
 }
@@ -133,6 +135,7 @@ func Run(ctx context.Context, c Config, source Source) (_ *Report, err error) {
 	}
 	lineage.Latest(state).AppliedSurplus = &r.appliedSurplus
 	lineage.Latest(state).UncountedEvents = r.uncountedEvents
+	lineage.RecordLosses(state, r.losses(), r.LanesMayBeIncomplete)
 	r.Done, r.Node, r.ClusterID, r.Epoch = true, c.Node, state.GetClusterId(), lineage.Latest(state).GetEpoch()
 	c.Progress("writing the data directory", 0, 0)
 	if err := replica.Seed(c.Dir, directory.Self, state, files); err != nil {

@@ -70,7 +70,9 @@ func (s *Survivors) Source(ctx context.Context, work string) (*Material, error) 
 		for _, found := range remains.Shards {
 			spare := found.File
 			if found.End.After(ends[found.Shard]) {
-				spare, best[found.Shard], ends[found.Shard] = best[found.Shard].File, Shard{Shard: found.Shard, File: found.File, From: dir, Uncommitted: found.Uncommitted}, found.End
+				spare = best[found.Shard].File
+				best[found.Shard] = Shard{Shard: found.Shard, File: found.File, From: dir, Uncommitted: found.Uncommitted, LastCommitted: found.LastCommitted}
+				ends[found.Shard] = found.End
 			}
 			_ = os.Remove(spare) // only frees disk space
 		}

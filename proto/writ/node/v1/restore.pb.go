@@ -60,8 +60,11 @@ type Restore struct {
 	// By destination, the applied events that were counted neither as calls nor as a lane's skipped events
 	// after the latest forced recovery. For a sink, these are skipped events whose count the emitter has lost.
 	UncountedEvents map[string]uint64 `protobuf:"bytes,15,rep,name=uncounted_events,json=uncountedEvents,proto3" json:"uncounted_events,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// What this restore and the earlier ones have found missing, oldest first. Only the latest restore has the list.
+	// Nodes act on it from format 10 on.
+	Losses        []*LaneLosses `protobuf:"bytes,16,rep,name=losses,proto3" json:"losses,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Restore) Reset() {
@@ -199,6 +202,86 @@ func (x *Restore) GetUncountedEvents() map[string]uint64 {
 	return nil
 }
 
+func (x *Restore) GetLosses() []*LaneLosses {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+// LaneLosses names the lanes whose two ends one restore or recovery has taken from different moments.
+type LaneLosses struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The epoch of that restore.
+	Epoch uint64 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Until when its former cluster may have run, in Unix nanoseconds. It is 0 for the latest restore.
+	FencedAt int64 `protobuf:"varint,2,opt,name=fenced_at,json=fencedAt,proto3" json:"fenced_at,omitempty"`
+	// Sorted hashes of four bytes, each of a lane and of the end that lacks events.
+	Lanes []byte `protobuf:"bytes,3,opt,name=lanes,proto3" json:"lanes,omitempty"`
+	// Any lane may lack events.
+	Incomplete    bool `protobuf:"varint,4,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LaneLosses) Reset() {
+	*x = LaneLosses{}
+	mi := &file_writ_node_v1_restore_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LaneLosses) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LaneLosses) ProtoMessage() {}
+
+func (x *LaneLosses) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_restore_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LaneLosses.ProtoReflect.Descriptor instead.
+func (*LaneLosses) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_restore_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *LaneLosses) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *LaneLosses) GetFencedAt() int64 {
+	if x != nil {
+		return x.FencedAt
+	}
+	return 0
+}
+
+func (x *LaneLosses) GetLanes() []byte {
+	if x != nil {
+		return x.Lanes
+	}
+	return nil
+}
+
+func (x *LaneLosses) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
 type ResumeRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	RepeatCalls bool                   `protobuf:"varint,1,opt,name=repeat_calls,json=repeatCalls,proto3" json:"repeat_calls,omitempty"`
@@ -210,7 +293,7 @@ type ResumeRequest struct {
 
 func (x *ResumeRequest) Reset() {
 	*x = ResumeRequest{}
-	mi := &file_writ_node_v1_restore_proto_msgTypes[1]
+	mi := &file_writ_node_v1_restore_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -222,7 +305,7 @@ func (x *ResumeRequest) String() string {
 func (*ResumeRequest) ProtoMessage() {}
 
 func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_restore_proto_msgTypes[1]
+	mi := &file_writ_node_v1_restore_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -235,7 +318,7 @@ func (x *ResumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeRequest.ProtoReflect.Descriptor instead.
 func (*ResumeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_restore_proto_rawDescGZIP(), []int{1}
+	return file_writ_node_v1_restore_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ResumeRequest) GetRepeatCalls() bool {
@@ -268,7 +351,7 @@ type ResumeResponse struct {
 
 func (x *ResumeResponse) Reset() {
 	*x = ResumeResponse{}
-	mi := &file_writ_node_v1_restore_proto_msgTypes[2]
+	mi := &file_writ_node_v1_restore_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -280,7 +363,7 @@ func (x *ResumeResponse) String() string {
 func (*ResumeResponse) ProtoMessage() {}
 
 func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_restore_proto_msgTypes[2]
+	mi := &file_writ_node_v1_restore_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -293,7 +376,7 @@ func (x *ResumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeResponse.ProtoReflect.Descriptor instead.
 func (*ResumeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_restore_proto_rawDescGZIP(), []int{2}
+	return file_writ_node_v1_restore_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ResumeResponse) GetResumed() bool {
@@ -335,7 +418,7 @@ var File_writ_node_v1_restore_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/restore.proto\x12\fwrit.node.v1\"\xd9\x05\n" +
+	"\x1awrit/node/v1/restore.proto\x12\fwrit.node.v1\"\x8b\x06\n" +
 	"\aRestore\x12*\n" +
 	"\x11former_cluster_id\x18\x01 \x01(\tR\x0fformerClusterId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x15\n" +
@@ -357,7 +440,8 @@ const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"\vstable_keys\x18\r \x01(\bR\n" +
 	"stableKeys\x12,\n" +
 	"\x0fapplied_surplus\x18\x0e \x01(\x12H\x00R\x0eappliedSurplus\x88\x01\x01\x12U\n" +
-	"\x10uncounted_events\x18\x0f \x03(\v2*.writ.node.v1.Restore.UncountedEventsEntryR\x0funcountedEvents\x1a8\n" +
+	"\x10uncounted_events\x18\x0f \x03(\v2*.writ.node.v1.Restore.UncountedEventsEntryR\x0funcountedEvents\x120\n" +
+	"\x06losses\x18\x10 \x03(\v2\x18.writ.node.v1.LaneLossesR\x06losses\x1a8\n" +
 	"\n" +
 	"SinksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -365,7 +449,15 @@ const file_writ_node_v1_restore_proto_rawDesc = "" +
 	"\x14UncountedEventsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\x12\n" +
-	"\x10_applied_surplus\"J\n" +
+	"\x10_applied_surplus\"u\n" +
+	"\n" +
+	"LaneLosses\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1b\n" +
+	"\tfenced_at\x18\x02 \x01(\x03R\bfencedAt\x12\x14\n" +
+	"\x05lanes\x18\x03 \x01(\fR\x05lanes\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x04 \x01(\bR\n" +
+	"incomplete\"J\n" +
 	"\rResumeRequest\x12!\n" +
 	"\frepeat_calls\x18\x01 \x01(\bR\vrepeatCalls\x12\x16\n" +
 	"\x06timers\x18\x02 \x01(\bR\x06timers\"\x9c\x01\n" +
@@ -390,22 +482,24 @@ func file_writ_node_v1_restore_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_restore_proto_rawDescData
 }
 
-var file_writ_node_v1_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_writ_node_v1_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_writ_node_v1_restore_proto_goTypes = []any{
 	(*Restore)(nil),        // 0: writ.node.v1.Restore
-	(*ResumeRequest)(nil),  // 1: writ.node.v1.ResumeRequest
-	(*ResumeResponse)(nil), // 2: writ.node.v1.ResumeResponse
-	nil,                    // 3: writ.node.v1.Restore.SinksEntry
-	nil,                    // 4: writ.node.v1.Restore.UncountedEventsEntry
+	(*LaneLosses)(nil),     // 1: writ.node.v1.LaneLosses
+	(*ResumeRequest)(nil),  // 2: writ.node.v1.ResumeRequest
+	(*ResumeResponse)(nil), // 3: writ.node.v1.ResumeResponse
+	nil,                    // 4: writ.node.v1.Restore.SinksEntry
+	nil,                    // 5: writ.node.v1.Restore.UncountedEventsEntry
 }
 var file_writ_node_v1_restore_proto_depIdxs = []int32{
-	3, // 0: writ.node.v1.Restore.sinks:type_name -> writ.node.v1.Restore.SinksEntry
-	4, // 1: writ.node.v1.Restore.uncounted_events:type_name -> writ.node.v1.Restore.UncountedEventsEntry
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	4, // 0: writ.node.v1.Restore.sinks:type_name -> writ.node.v1.Restore.SinksEntry
+	5, // 1: writ.node.v1.Restore.uncounted_events:type_name -> writ.node.v1.Restore.UncountedEventsEntry
+	1, // 2: writ.node.v1.Restore.losses:type_name -> writ.node.v1.LaneLosses
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_restore_proto_init() }
@@ -420,7 +514,7 @@ func file_writ_node_v1_restore_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_restore_proto_rawDesc), len(file_writ_node_v1_restore_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

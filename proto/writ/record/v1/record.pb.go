@@ -4464,7 +4464,10 @@ type Saga struct {
 	// From format 8 on: the event in which the parent has asked for the saga's own undos.
 	UndoneBy *Row `protobuf:"bytes,30,opt,name=undone_by,json=undoneBy,proto3" json:"undone_by,omitempty"`
 	// From format 9 on: the event in which the parent has asked whether the saga is irreversible, until that is answered.
-	AskedBy       *Row `protobuf:"bytes,31,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
+	AskedBy *Row `protobuf:"bytes,31,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
+	// From format 10 on: an operator has continued this child while its open parent did not know it. If that is still so
+	// when it finishes, it is held again.
+	Orphaned      bool `protobuf:"varint,32,opt,name=orphaned,proto3" json:"orphaned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4714,6 +4717,13 @@ func (x *Saga) GetAskedBy() *Row {
 		return x.AskedBy
 	}
 	return nil
+}
+
+func (x *Saga) GetOrphaned() bool {
+	if x != nil {
+		return x.Orphaned
+	}
+	return false
 }
 
 // DroppedSteps counts the removed steps that had one name.
@@ -5058,14 +5068,19 @@ type SagaCall struct {
 	Withdrawing bool `protobuf:"varint,19,opt,name=withdrawing,proto3" json:"withdrawing,omitempty"`
 	// The hash that names the KeyClaim of the call's key, if it has one.
 	Claim []byte `protobuf:"bytes,20,opt,name=claim,proto3" json:"claim,omitempty"`
-	// The undo has been held back for an operator's verdict. See Saga.undos_in_doubt.
+	// The call has been held back for an operator's verdict. See Saga.undos_in_doubt and doubted_epoch.
 	Doubted bool `protobuf:"varint,21,opt,name=doubted,proto3" json:"doubted,omitempty"`
 	// The message is a query. While the call is OPEN, retry_at is when it is asked again.
 	Query bool `protobuf:"varint,22,opt,name=query,proto3" json:"query,omitempty"`
 	// Once a sink has answered: the id under which its receiver knows the call, unless that is key.
 	ExternalId string `protobuf:"bytes,23,opt,name=external_id,json=externalId,proto3" json:"external_id,omitempty"`
 	// The message did not fit its command's declaration when it was stored.
-	Invalid       bool `protobuf:"varint,40,opt,name=invalid,proto3" json:"invalid,omitempty"`
+	Invalid bool `protobuf:"varint,40,opt,name=invalid,proto3" json:"invalid,omitempty"`
+	// The next two fields need format 10.
+	// The epoch of the latest recovery because of which the call was held back for an operator's verdict.
+	DoubtedEpoch uint64 `protobuf:"varint,41,opt,name=doubted_epoch,json=doubtedEpoch,proto3" json:"doubted_epoch,omitempty"`
+	// A recovery may have lost the open call, or its answer.
+	MaybeLost     bool `protobuf:"varint,42,opt,name=maybe_lost,json=maybeLost,proto3" json:"maybe_lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5264,6 +5279,20 @@ func (x *SagaCall) GetExternalId() string {
 func (x *SagaCall) GetInvalid() bool {
 	if x != nil {
 		return x.Invalid
+	}
+	return false
+}
+
+func (x *SagaCall) GetDoubtedEpoch() uint64 {
+	if x != nil {
+		return x.DoubtedEpoch
+	}
+	return 0
+}
+
+func (x *SagaCall) GetMaybeLost() bool {
+	if x != nil {
+		return x.MaybeLost
 	}
 	return false
 }
@@ -6566,7 +6595,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
 	"\x05timer\x18\x03 \x01(\tR\x05timer\x12\x1a\n" +
-	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\"\xce\t\n" +
+	"\bdeadline\x18\x04 \x01(\x03R\bdeadline\"\xea\t\n" +
 	"\x04Saga\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acommand\x18\x02 \x01(\tR\acommand\x12\x10\n" +
@@ -6604,7 +6633,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aawaited\x18\x17 \x01(\v2\x17.writ.record.v1.AwaitedR\aawaited\x126\n" +
 	"\frequested_by\x18\x18 \x01(\v2\x13.writ.record.v1.RowR\vrequestedBy\x120\n" +
 	"\tundone_by\x18\x1e \x01(\v2\x13.writ.record.v1.RowR\bundoneBy\x12.\n" +
-	"\basked_by\x18\x1f \x01(\v2\x13.writ.record.v1.RowR\aaskedBy\"K\n" +
+	"\basked_by\x18\x1f \x01(\v2\x13.writ.record.v1.RowR\aaskedBy\x12\x1a\n" +
+	"\borphaned\x18  \x01(\bR\borphaned\"K\n" +
 	"\x05State\x12\v\n" +
 	"\aRUNNING\x10\x00\x12\v\n" +
 	"\aUNDOING\x10\x01\x12\r\n" +
@@ -6647,7 +6677,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vundo_anyway\x18\x06 \x01(\bR\n" +
 	"undoAnyway\x12\x17\n" +
 	"\agive_up\x18\a \x01(\bR\x06giveUp\x12#\n" +
-	"\rchild_reports\x18\b \x01(\bR\fchildReports\"\xdf\x06\n" +
+	"\rchild_reports\x18\b \x01(\bR\fchildReports\"\xa3\a\n" +
 	"\bSagaCall\x124\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1e.writ.record.v1.SagaCall.StateR\x05state\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
@@ -6675,7 +6705,10 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x05query\x18\x16 \x01(\bR\x05query\x12\x1f\n" +
 	"\vexternal_id\x18\x17 \x01(\tR\n" +
 	"externalId\x12\x18\n" +
-	"\ainvalid\x18( \x01(\bR\ainvalid\"\x8b\x01\n" +
+	"\ainvalid\x18( \x01(\bR\ainvalid\x12#\n" +
+	"\rdoubted_epoch\x18) \x01(\x04R\fdoubtedEpoch\x12\x1d\n" +
+	"\n" +
+	"maybe_lost\x18* \x01(\bR\tmaybeLost\"\x8b\x01\n" +
 	"\x05State\x12\v\n" +
 	"\aPLANNED\x10\x00\x12\b\n" +
 	"\x04OPEN\x10\x01\x12\r\n" +
