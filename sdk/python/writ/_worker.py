@@ -39,57 +39,38 @@ class HandlerTimeout(BaseException):
 
 
 class _Watchdog:
-    """Ends the process if a handler keeps the interpreter lock. No thread can act then, but an ExitTimer can.
-
-    Setting that timer wakes another process, so handlers in quick succession share one setting.
-    """
+    """Ends the process if a thread keeps the interpreter lock. No other thread can act then, but an ExitTimer can."""
 
     def __init__(self) -> None:
         self.enabled = False  # set only if the worker owns its process
         self.timer = ExitTimer()
         self._lock = threading.Lock()
-        self._set_at: float | None = None
         self._functions: dict[int, float] = {}  # by thread, the time at which each running function times out
-        self._patient_until = 0.0  # the latest of those times when the timer was set
 
-    def arm(self) -> None:
-        """Is called before each handler."""
-        set_at = self._set_at
-        if self.enabled and (set_at is None or time.monotonic() - set_at > _TICK):
-            with self._lock:
-                self._set()
-
-    def disarm(self, unless: Callable[[], bool]) -> None:
+    def beat(self) -> None:
+        """Shows that the process is not blocked, and updates its limits."""
         with self._lock:
-            set_at, self._set_at = self._set_at, None  # first, so that a handler that begins now sets the timer again
-            if unless():
-                self._set_at = set_at
-            elif set_at is not None:
-                self.timer.cancel()
+            if self.enabled:
+                limit = _STUCK + 2 * _INTERRUPT_TIME
+                patient_until = max(self._functions.copy().values(), default=0)
+                self.timer.set_limits(limit + self.grace(), limit + _CALL_GRACE, patient_until)
+            else:
+                self.timer.set_limits(0, 0, 0)
 
     @contextmanager
     def function(self, timeout: float) -> Iterator[None]:
-        """Surrounds a sink function. Until its timeout, it may be the one that keeps the lock."""
-        with self._lock:
-            end = self._functions[threading.get_ident()] = time.monotonic() + timeout
-            if self._set_at is not None and end > self._patient_until + _TICK:
-                self._set()
+        """Surrounds a sink function, which may keep the lock until its timeout."""
+        self._functions[threading.get_ident()] = time.monotonic() + timeout
+        self.beat()
         try:
             yield
         finally:
-            with self._lock:
-                del self._functions[threading.get_ident()]
+            del self._functions[threading.get_ident()]
+            self.beat()
 
     def grace(self) -> float:
         """Returns how much longer a late handler may take, because an exit would repeat the running calls."""
         return _CALL_GRACE if self._functions else 0
-
-    def _set(self) -> None:
-        now = time.monotonic()
-        self._patient_until = max([now, *self._functions.values()])
-        patience = max(self._patient_until - now, self.grace())
-        self.timer.set(patience + _STUCK + 2 * _INTERRUPT_TIME)
-        self._set_at = now
 
 
 class Worker:
@@ -140,16 +121,17 @@ class Worker:
         watchdog = self._watchdog
         watchdog.timer.open()
         watchdog.enabled = not _debugger_attached()
-        supervisor = self._start()
-        while supervisor.is_alive():
-            watchdog.enabled = not _debugger_attached()
-            watchdog.disarm(unless=lambda: watchdog.enabled and self._handler_thread is not None)
-            if self._handler_thread is not None:  # this thread has the lock, so the supervisor can act too
-                watchdog.arm()
-            supervisor.join(_TICK)
-        watchdog.enabled = False
-        watchdog.disarm(unless=lambda: False)
-        watchdog.timer.close()
+        watchdog.beat()
+        try:
+            supervisor = self._start()
+            while supervisor.is_alive():
+                watchdog.enabled = not _debugger_attached()
+                watchdog.timer.check_watcher()
+                supervisor.join(_TICK)
+        finally:
+            watchdog.enabled = False
+            watchdog.beat()
+            watchdog.timer.close()
 
     def _start(self) -> threading.Thread:
         probe = _serve_readiness(self, address) if (address := os.environ.get("WRIT_READY_ADDR")) else None
@@ -172,6 +154,7 @@ class Worker:
                     connections.stop()
             else:
                 self._offer_former_manifest()
+            self._watchdog.beat()
             thread = self._handler_thread
             seen, ticks = self._steps, ticks + 1 if thread and seen == self._steps else 0
             if thread and ticks >= stuck and _in_debugger(thread):
@@ -213,6 +196,7 @@ class Worker:
                     results.append([] if late else self._run_task(task, self._begin_step))
             finally:
                 self._handler_thread = None
+                self._watchdog.timer.set_handler(0)
             took = time.perf_counter() - began
         link.send(encode_results(results, may_skip, took))
 
@@ -237,7 +221,7 @@ class Worker:
     def _begin_step(self) -> None:
         self._steps += 1
         self._handler_thread = threading.get_ident()
-        self._watchdog.arm()
+        self._watchdog.timer.set_handler(threading.current_thread().native_id or 0)
 
 
 def _on_stop_signals(handler: Callable[..., None]) -> None:

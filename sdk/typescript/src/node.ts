@@ -70,6 +70,7 @@ interface Process {
   versions?: { node?: string };
   on(signal: string, listener: () => void): void;
   off(signal: string, listener: () => void): void;
+  uptime(): number;
   listenerCount(signal: string): number;
   kill(pid: number, signal: string): void;
   getBuiltinModule?(name: "v8"): PromiseHooks;

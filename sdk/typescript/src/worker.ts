@@ -6,6 +6,7 @@ import { Frame, Link, encodeFrame, encodeResults } from "./link.js";
 import { loadPromiseHooks } from "./mistakes.js";
 import { Server, load, process, sleep } from "./node.js";
 import { Host, RawCall, Result, Task } from "./protocol.js";
+import { Watchdog } from "./watchdog.js";
 
 /** How a worker reaches the cluster. */
 export interface WorkerOptions {
@@ -38,28 +39,12 @@ const CALL_GRACE_MS = 30_000;
 const LONG_CALL_MS = 1000;
 const DEFAULT_TIMEOUT_MS = 30_000;
 
-// The slots that the watchdog's thread shares with the handlers' thread. LIMIT_MS is 0 while no handler runs.
-const STEPS = 0, LIMIT_MS = 1, DEBUGGING = 2;
-
-// The watchdog ends the process if a handler exceeds its limit. It counts ticks, so a pause of the process adds only one.
-const WATCHDOG = `Promise.all([import("node:worker_threads"), import("node:fs")]).then(([{ workerData }, fs]) => {
-  let seen = 0, ms = 0;
-  setInterval(() => {
-    const now = Atomics.load(workerData, ${STEPS}), limit = Atomics.load(workerData, ${LIMIT_MS});
-    ms = now === seen && limit && !Atomics.load(workerData, ${DEBUGGING}) ? ms + 500 : 0;
-    seen = now;
-    if (!limit || ms < limit) return;
-    fs.writeSync(2, "writ: a handler has run for five seconds, so the worker exits\\n");
-    process.kill(process.pid, "SIGKILL");
-  }, 500);
-});`;
-
 /** A running worker. Create it with App.start. */
 export class Worker {
   private stopping = false;
   private connections: Connections[] = [];
   private finished?: Promise<void>; // undefined if the process was started only for its manifest
-  private readonly progress = new Int32Array(new SharedArrayBuffer(12));
+  private readonly watchdog = new Watchdog(ANSWER_MS + CALL_GRACE_MS);
   private limit?: Host["limit"];
   private readonly calls = new Set<{ longFrom: number }>(); // the running sink functions
 
@@ -104,6 +89,7 @@ export class Worker {
   /** Only the library uses this. */
   async runUntilSignal(): Promise<void> {
     if (!this.finished) return;
+    this.watchdog.ownsProcess = true;
     let received = "";
     const listeners = ["SIGTERM", "SIGINT"].map((signal) => [signal, () => ([received, this.stopping] = [signal, true])] as const);
     for (const [signal, listener] of listeners) process.on(signal, listener);
@@ -114,12 +100,9 @@ export class Worker {
   }
 
   private async supervise(connect: (manifest: string) => Connections, { current, former }: Manifests, probe?: Server): Promise<void> {
-    const inspector = await load("inspector").catch(() => undefined);
-    const watchdog = new (await load("worker_threads")).Worker(WATCHDOG, { eval: true, workerData: this.progress, execArgv: [] });
-    watchdog.unref();
+    const stopWatchdog = await this.watchdog.start();
     const main = connect(current);
     for (this.connections = [main]; !this.stopping; await sleep(TICK_MS)) {
-      Atomics.store(this.progress, DEBUGGING, inspector?.url() ? 1 : 0);
       const offered = this.connections, next = former[offered.length - 1];
       if (next && offered.every(({ outdated }) => outdated)) offered.push(Object.assign(connect(next), { quiet: true }));
       if (offered.slice(0, -1).some(({ ready }) => ready)) await offered.pop()?.stop();
@@ -129,13 +112,17 @@ export class Worker {
     await Promise.all(this.connections.map((connections) => connections.stop()));
     probe?.close();
     probe?.closeAllConnections?.();
-    await watchdog.terminate();
+    await stopWatchdog();
   }
 
   private async track(call: RawCall, run: RunCall): Promise<Result> {
     const running = { longFrom: call.timeout / 1000 > DEFAULT_TIMEOUT_MS ? 0 : performance.now() + LONG_CALL_MS };
     this.calls.add(running);
-    return run(call).finally(() => this.calls.delete(running));
+    const ended = this.watchdog.allowFunction(call.timeout / 1000);
+    return run(call).finally(() => {
+      this.calls.delete(running);
+      ended();
+    });
   }
 
   private runsLongCall(): boolean {
@@ -148,19 +135,19 @@ export class Worker {
    * call. Under a debugger suspects are not announced, because the node would take a breakpoint for an endless loop.
    */
   private async work({ tasks = [], may_skip: maySkip, announce }: Frame, link: Link): Promise<Uint8Array> {
-    const debugging = Atomics.load(this.progress, DEBUGGING), suspect = announce && !debugging;
+    const { debugging } = this.watchdog, suspect = announce && !debugging;
     const limit = suspect || (!debugging && this.runsLongCall()) ? this.limit : undefined;
     if (suspect) await new Promise<void>((flushed) => link.send(encodeFrame({ type: "started" }), flushed));
     const began = performance.now(), end = began + FRAME_MS;
-    const beginStep = () => void Atomics.add(this.progress, STEPS, 1), checks: Promise<void>[] = [];
+    const beginStep = () => this.watchdog.beat(), checks: Promise<void>[] = [];
     const grace = this.calls.size > 0 ? CALL_GRACE_MS : 0;
-    Atomics.store(this.progress, LIMIT_MS, ANSWER_MS + (limit ? INTERRUPT_MS : 0) + grace);
+    this.watchdog.limitHandlers(ANSWER_MS + (limit ? INTERRUPT_MS : 0) + grace);
     try {
       const results = tasks.map((task, i) => (maySkip && i > 0 && performance.now() > end ? [] : this.runTask(task, { beginStep, limit, checks })));
       const took = performance.now() - began, encode = () => encodeResults(results, maySkip, took);
       return checks.length === 0 ? encode() : Promise.all(checks).then(encode);
     } finally {
-      Atomics.store(this.progress, LIMIT_MS, 0);
+      this.watchdog.limitHandlers(0);
     }
   }
 }

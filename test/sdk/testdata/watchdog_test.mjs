@@ -1,4 +1,4 @@
-// Checks that a worker survives a pause during a handler, and late handlers beside a function. Each case is a process.
+// Checks what ends a worker, and what it survives. Each case is a process.
 import { equal } from "assert";
 import { execFile, execSync } from "child_process";
 import { once } from "events";
@@ -10,16 +10,19 @@ const cases = {
   paused: { handler: () => execSync(`kill -STOP ${process.pid}; sleep 7; kill -CONT ${process.pid}`) },
   blocksBesideShortCall: { timeout: 30e6, handler: () => execSync("sleep 7") },
   loopsBesideLongCall: { timeout: 600e6, handler: () => { for (;;); } },
+  functionComputes: { timeout: 600e6, body: () => execSync("sleep 5") },
+  functionBlocksBeyondTimeout: { timeout: 1e6, body: () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60_000), fatal: true },
 };
 
-async function runWorker({ timeout, handler }) {
+async function runWorker({ timeout, handler = () => undefined, body }) {
   const node = createServer((_, response) => response.writeHead(503).end()).listen(0, "127.0.0.1");
   await once(node, "listening");
   const app = new App("idle.v1");
   app.runStep = () => (handler(), {});
   const worker = await app.start({ nodes: [`http://127.0.0.1:${node.address().port}`] });
   await once(node, "request"); // the watchdog has been started
-  if (timeout) worker.track({ timeout }, () => new Promise(() => undefined));
+  if (body) worker.watchdog.limitMs = 2000;
+  if (timeout) worker.track({ timeout }, () => new Promise(() => body && body()));
   await worker.work({ tasks: [{ steps: [{ message: {} }] }] });
   await worker.stop();
   node.close();
@@ -27,8 +30,8 @@ async function runWorker({ timeout, handler }) {
 }
 
 async function check(name) {
-  const { stdout } = await promisify(execFile)(process.execPath, [process.argv[1], name]);
-  equal(stdout, "survived\n", name);
+  const { stdout, signal } = await promisify(execFile)(process.execPath, [process.argv[1], name]).catch((error) => error);
+  equal(signal || stdout, cases[name].fatal ? "SIGKILL" : "survived\n", name);
 }
 
 if (process.argv[2]) runWorker(cases[process.argv[2]]);

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import time
+from contextlib import suppress
 from unittest.mock import Mock
 
 import writ
@@ -48,6 +49,7 @@ def paused_after_handler(worker):
 
 
 def function_computes(worker):
+    _worker._CALL_GRACE = 0
     handle(worker, lambda: None)
     with worker._watchdog.function(600):
         keep_lock(TOO_LONG)
@@ -84,14 +86,47 @@ def handler_blocks_beyond_grace(worker):
         handle(worker, lambda: time.sleep(600))
 
 
+def handler_keeps_lock_beside_long_function(worker):
+    _worker._CALL_GRACE = 0.5
+    with worker._watchdog.function(600):
+        handler_keeps_lock(worker)
+
+
+def function_keeps_lock_beyond_timeout(worker):
+    _worker._CALL_GRACE = 0.5
+    with worker._watchdog.function(1):
+        keep_lock(600)
+
+
+def function_computes_during_handler(worker):
+    _worker._CALL_GRACE = 0
+    with worker._watchdog.function(600):
+        handle(worker, threading.Thread(target=keep_lock, args=(TOO_LONG,)).start)
+
+
+def waits_for_all_children(worker):
+    with suppress(ChildProcessError):
+        os.waitpid(-1, os.WNOHANG)
+        raise AssertionError("os.wait() would hang")
+
+
 PAUSED = [paused_while_idle, paused_in_handler, paused_after_handler]
-SURVIVED = [*PAUSED, function_computes, handler_blocks_beside_function, handler_computes_beside_function]
-FATAL = [
-    handler_keeps_lock,
-    handler_keeps_lock_without_child,
-    handler_keeps_lock_beyond_grace,
-    handler_blocks_beyond_grace,
+SURVIVED = [
+    *PAUSED,
+    function_computes,
+    function_computes_during_handler,
+    handler_blocks_beside_function,
+    handler_computes_beside_function,
+    waits_for_all_children,
 ]
+EXIT_STATUSES = {
+    handler_keeps_lock: 64,
+    handler_keeps_lock_beyond_grace: 64,
+    handler_keeps_lock_beside_long_function: 64,
+    function_keeps_lock_beyond_timeout: 64,
+    handler_keeps_lock_without_child: 1,
+    handler_blocks_beyond_grace: 1,
+}
 
 
 def run_worker(case):
@@ -118,9 +153,8 @@ def run_worker(case):
 def main():
     options = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
     options["env"] = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
-    workers = {
-        case: subprocess.Popen([sys.executable, __file__, case.__name__], **options) for case in SURVIVED + FATAL
-    }
+    cases = [*SURVIVED, *EXIT_STATUSES]
+    workers = {case: subprocess.Popen([sys.executable, __file__, case.__name__], **options) for case in cases}
     for case in PAUSED:
         os.waitid(os.P_PID, workers[case].pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
     time.sleep(TOO_LONG)
@@ -131,7 +165,7 @@ def main():
         if case in SURVIVED:
             assert worker.returncode == 0 and output == "survived\n", (case, log)
         else:
-            assert worker.returncode > 0 and not output and f"in {case.__name__}" in log, (case, log)
+            assert worker.returncode == EXIT_STATUSES[case] and not output and f"in {case.__name__}" in log, (case, log)
 
 
 if len(sys.argv) > 1:
