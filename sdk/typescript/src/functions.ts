@@ -40,10 +40,20 @@ export type NumberedCall = SinkCall & { readonly attempt: number; readonly unwan
 export type SinkFunction<Q, R, C = SinkCall> = (call: C, request: Q) => Partial<R> | PromiseLike<Partial<R>>;
 export type RunCall = (call: RawCall, quiet?: boolean) => Promise<Result>;
 
+// The timeout of each running function.
+const timeoutsMs = new Map<AbortController, number>();
+
+/** Returns a time that covers the timeout of the calling function, whichever that is. */
+export function longestTimeoutMs(): number {
+  return Math.max(0, ...timeoutsMs.values());
+}
+
 /** Returns the runner of a function. Its promises never fail. */
 export function runnerOf<Q extends object, R extends object>(request: Message<Q>, reply: Message<R>, body: SinkFunction<Q, R, NumberedCall>): RunCall {
   return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline, ...rest }, quiet) => {
-    const abort = new AbortController(), timer = setTimeout(() => abort.abort(), Math.min(timeout / 1000, MAX_TIMER_MS));
+    const timeoutMs = Math.min(Math.ceil(timeout / 1000), MAX_TIMER_MS);
+    const abort = new AbortController(), timer = setTimeout(() => abort.abort(), timeoutMs);
+    timeoutsMs.set(abort, timeoutMs);
     const { unwanted = new AbortController().signal } = rest;
     try {
       const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal, unwanted };
@@ -57,6 +67,7 @@ export function runnerOf<Q extends object, R extends object>(request: Message<Q>
       return { error: error instanceof Error ? `${error.name}: ${error.message}`.slice(0, 4096) : "it threw a value that is not an Error" };
     } finally {
       clearTimeout(timer);
+      timeoutsMs.delete(abort);
     }
   };
 }
