@@ -40,7 +40,7 @@ type SinkCall struct {
 	Deadline time.Time
 	// Unwanted is closed when nobody wants the result any more: the saga has given the call up, or the connection to the
 	// node is gone. The function may then stop by returning an error, which leaves the outcome unknown. Its context goes on.
-	Unwanted <-chan struct{}
+	Unwanted <-chan struct{} `json:"-"`
 }
 
 // SinkFunction is a function for [App.Functions]. Create it with [Function].

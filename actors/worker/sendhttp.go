@@ -20,9 +20,10 @@ const httpConnectTimeout = 10 * time.Second
 // the error is like that of [NotYet]: return it, and the call can still expire at its deadline. Any other error leaves
 // the outcome unknown. Use SendHTTP only for a function's first request that has an effect.
 //
-// Unlike client.Do, it never repeats a request whose reply was lost, fails instead of turning a request into a GET after
-// a 301, and passes no credentials on to an unrelated host. Once it has followed a 302 or 303, [NotYet] leaves the
-// outcome unknown. Give the request the function's context, or that applies to all calls that are running.
+// Unlike client.Do, it repeats only a request that the server has certainly not processed, as HTTP/2 can prove. It fails
+// instead of turning a request into a GET after a 301, and passes no credentials on to an unrelated host. Once it has
+// followed a 302 or 303, [NotYet] leaves the outcome unknown. Give the request the function's context, or
+// that applies to all calls that are running.
 func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error) {
 	// The error alone does not tell: after a redirect, the client connects again, and that can fail.
 	var sought, connected atomic.Bool
@@ -39,7 +40,13 @@ func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error
 	defer giveUp.Stop()
 	careful := *client
 	careful.CheckRedirect = checkRedirect(client.CheckRedirect)
-	response, err := careful.Do(request.WithContext(httptrace.WithClientTrace(httponce.Context(ctx), &httptrace.ClientTrace{
+	careful.Transport = httponce.Transport{Base: client.Transport, Unprocessed: func(r *http.Request) {
+		if r.Response == nil { // it does not follow a redirect
+			connected.Store(false)
+			giveUp.Reset(patience)
+		}
+	}}
+	response, err := careful.Do(request.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { sought.Store(true) }, // a custom transport may report nothing
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	})))

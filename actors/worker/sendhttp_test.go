@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net"
@@ -63,5 +64,11 @@ func TestSendHTTPTellsNoConnectionFromALostReply(t *testing.T) {
 		if got := funccall.Outcome(&returned, reply); got.Outcome != c.want || got.NotYet || strings.Contains(got.Reason, "secret") {
 			t.Errorf("%s: got %+v, want the outcome %v", c.name, got, c.want)
 		}
+	}
+}
+
+func TestSinkCallEncodesAsJSON(t *testing.T) {
+	if text, err := json.Marshal(SinkCall{Key: "k", Unwanted: make(chan struct{})}); err != nil || strings.Contains(string(text), "Unwanted") {
+		t.Errorf("got %s, %v", text, err)
 	}
 }
