@@ -115,8 +115,20 @@ func (h *call) typed(m workerproto.Message) (*encoded, error) {
 	return h.payload(of.Descriptor(), m.Data)
 }
 
-// event validates an event and its destination.
+// event is like call.addressed, for a message that no saga sends. An answer to it would contain it.
 func (h *call) event(to workerproto.Address, m workerproto.Message) (*encoded, error) {
+	event, err := h.addressed(to, m)
+	if err != nil || len(event.data) <= entity.MaxAnsweredRequest {
+		return event, err
+	}
+	if sink := h.kind.sink(to.Kind, event.desc.FullName()); sink != nil && sink.Answered {
+		return nil, entity.OverLimit("request to sink "+sink.Name, "of a request that is answered", len(event.data), entity.MaxAnsweredRequest)
+	}
+	return event, nil
+}
+
+// addressed validates a message and its destination.
+func (h *call) addressed(to workerproto.Address, m workerproto.Message) (*encoded, error) {
 	event, err := h.typed(m)
 	if err != nil {
 		return nil, err
@@ -126,8 +138,6 @@ func (h *call) event(to workerproto.Address, m workerproto.Message) (*encoded, e
 		return nil, fmt.Errorf("it emitted %s to %.64q, which is a part of Writ", m.Type, to.Kind)
 	case sink == nil && !slices.Contains(h.kind.Emits, to.Kind) && !slices.Contains(h.kind.Emits, "*"):
 		return nil, fmt.Errorf("it emitted %s to %.64q, which the manifest of app %s does not declare", m.Type, to.Kind, h.kind.App)
-	case sink != nil && sink.Answered && len(event.data) > entity.MaxAnsweredRequest:
-		return nil, entity.OverLimit("request to sink "+sink.Name, "of a request that is answered", len(event.data), entity.MaxAnsweredRequest)
 	}
 	return event, nil
 }

@@ -81,7 +81,7 @@ func (h *call) request(in *workerproto.Request) (*entityext.Request, error) {
 	if in == nil {
 		return nil, nil
 	}
-	message, err := h.event(in.To, in.Message)
+	message, err := h.addressed(in.To, in.Message)
 	if err != nil {
 		return nil, err
 	}
