@@ -34,6 +34,7 @@ type slowSink struct {
 const (
 	slowSinkTimeout = 10 * time.Minute
 	slowSinkMemory  = 8 << 20
+	urgentDeadline  = 20 * time.Second
 	largeDeadline   = 305 * time.Second // between two reports
 )
 
@@ -56,11 +57,11 @@ func withSlowSink(t *testing.T, send func(context.Context) connectors.Result, te
 	withSlots(t, 1, send, test)
 }
 
-// largeTeller sends the text of its command to the sink's key with its own id.
-func largeTeller() entity.Definer {
-	k := entity.NewKind[*num]("large")
+// tellerWithin sends the text of its command to the sink's key with its own id.
+func tellerWithin(name string, deadline time.Duration) entity.Definer {
+	k := entity.NewKind[*num](name)
 	entity.Handle(k, func(c *entity.Context, _ *num, cmd *text) (*flag, error) {
-		c.EmitWith(entity.To(outlet.Kind, c.ID()), cmd, entity.EmitOptions{Deadline: c.Time().Add(largeDeadline)})
+		c.EmitWith(entity.To(outlet.Kind, c.ID()), cmd, entity.EmitOptions{Deadline: c.Time().Add(deadline)})
 		return &flag{}, nil
 	})
 	return k
@@ -91,7 +92,7 @@ func withSlots(t *testing.T, slots int, send func(context.Context) connectors.Re
 		var meta atomic.Pointer[nodev1.MetaState]
 		var sinks *sink.Set
 		meta.Store(&nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Max})
-		w.world = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("teller"), largeTeller(), callsTwice()}, generation: time.Minute, change: func(c *actors.Config) {
+		w.world = newWorld(t, worldConfig{kinds: []entity.Definer{emitter("teller"), tellerWithin("large", largeDeadline), tellerWithin("urgent", urgentDeadline), callsTwice()}, generation: time.Minute, change: func(c *actors.Config) {
 			c.WorkBytes = func() int64 { return slowSinkMemory }
 			c.Retry = actors.Retry{First: 20 * time.Millisecond, Most: 5 * time.Second}
 			sinks = sink.NewSet(sink.Config{
@@ -104,7 +105,7 @@ func withSlots(t *testing.T, slots int, send func(context.Context) connectors.Re
 		}})
 		next := &nodev1.MetaState{ClusterId: "test", ActiveFormat: format.Max, Version: 1}
 		_, err := definitions.Change(next, sinks, &nodev1.ChangeDefinitionsRequest{
-			Class: nodev1.Definition_SINK, Confirmed: true, Set: map[string]string{"out": fmt.Sprintf(`{"tenants": ["t"], "concurrency": %d, "slow": {}}`, slots)},
+			Class: nodev1.Definition_SINK, Confirmed: true, Set: map[string]string{"out": fmt.Sprintf(`{"tenants": ["*"], "concurrency": %d, "slow": {}}`, slots)},
 		})
 		noError(t, err)
 		meta.Store(next)
@@ -314,4 +315,41 @@ func TestEventAfterALongCallHasTheTimeOfItsCommand(t *testing.T) {
 			w.t.Errorf("the receiver has got the times %v", w.times)
 		}
 	})
+}
+
+func TestBacklogDelaysNoDeadlineAndNoOtherTenant(t *testing.T) {
+	t.Parallel()
+	for _, elects := range []bool{false, true} {
+		withSlowSink(t, func(ctx context.Context) connectors.Result {
+			select {
+			case <-ctx.Done():
+			case <-time.After(4 * time.Second):
+			}
+			return connectors.Result{Outcome: connectors.Taken}
+		}, func(w *slowSink) {
+			const others = 25 // more than their share of the reserve
+			for i := range 500 {
+				w.must(ref("large", fmt.Sprint("job", i)), "key", &text{})
+			}
+			urgent := ref("urgent", outlet.ID)
+			w.must(urgent, "key", &text{})
+			for i := range others {
+				w.must(entity.Ref{Tenant: "u", Kind: "large", ID: fmt.Sprint("other", i)}, "key", &text{})
+			}
+			if elects {
+				w.leaderships[0].stop()
+				w.lead(0)
+			}
+			<-time.After(urgentDeadline + 3*time.Second)
+			if lane := w.lane(urgent, outlet); lane.GetConfirmed() != 1 {
+				w.t.Errorf("after its deadline, the lane is {%v}", lane)
+			}
+			<-time.After(2 * others * 4 * time.Second)
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			if n := strings.Count(fmt.Sprint(w.started), "other"); n != others {
+				w.t.Errorf("%d calls of the other tenant have started: %v", n, w.started)
+			}
+		})
+	}
 }

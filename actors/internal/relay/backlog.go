@@ -96,6 +96,7 @@ type destination struct {
 	delay             time.Duration // before the next page
 	wake              chan struct{} // ends that delay
 	shares            fair.Shares   // of the lanes in memory
+	reserve           *reserve      // nil unless it is a sink
 }
 
 // StartBacklog returns the Backlog of a new term, and starts to look for the events that earlier leaders
@@ -164,7 +165,11 @@ func (b *Backlog) read(kind, from string, limit int) (lanes []LaneName, next str
 func (b *Backlog) SetAside(kind string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.setAside(b.destination(kind))
+	d := b.destination(kind)
+	b.setAside(d)
+	if d.reserve != nil { // nothing is known of these lanes
+		d.reserve.noteEnd(time.Now())
+	}
 }
 
 // HasSetAside reports whether lanes to a kind may be waiting on disk.
@@ -221,6 +226,7 @@ func (b *Backlog) destination(kind string) *destination {
 		d = &destination{kind: kind, laneBytes: laneBytes, delay: b.cfg.Retry.First, wake: make(chan struct{})}
 		if b.cfg.Registry.Kind(kind) == nil {
 			d.laneBytes = sinkLaneBytes
+			d.reserve = newReserve()
 		}
 		b.destinations[kind] = d
 	}
@@ -233,6 +239,10 @@ func (b *Backlog) setAside(d *destination) {
 	if !d.draining && b.ctx.Err() == nil {
 		d.draining = true
 		b.system.Go(func() { b.drain(d) })
+		if d.reserve != nil && !d.reserve.reviewing {
+			d.reserve.reviewing = true
+			b.system.Go(func() { b.reviewWhileDraining(d) })
+		}
 	}
 }
 
@@ -247,7 +257,7 @@ func (b *Backlog) limit() int64 {
 // destination may use as much as is free, so it never takes more than half of what the others leave. It can
 // always send on one lane. The caller holds mu.
 func (b *Backlog) room(d *destination, extra int64) int64 {
-	room := (b.limit()-b.used-(d.sending+d.retrying)*d.laneBytes)/(2*d.laneBytes) + extra
+	room := (b.limit()-b.used-(d.sending+d.retrying)*d.laneBytes)/(2*d.laneBytes) + extra + d.reserve.lanes()
 	return max(room, 1-d.sending, 0)
 }
 
@@ -276,6 +286,12 @@ func (b *Backlog) enter(source entity.Ref, l *Lane) bool {
 		}
 		return false
 	}
+	b.count(d, source, l)
+	return true
+}
+
+// count adds a lane to those in memory. The caller holds mu.
+func (b *Backlog) count(d *destination, source entity.Ref, l *Lane) {
 	b.clearAlarm(d, LaneName{source, l.to})
 	if l.resumed {
 		d.resumed++
@@ -284,7 +300,7 @@ func (b *Backlog) enter(source entity.Ref, l *Lane) bool {
 	d.sending++
 	b.used += d.laneBytes
 	b.addToShare(d, l)
-	return true
+	b.countTenant(d, l, 1)
 }
 
 // leave stops counting a lane.
@@ -301,6 +317,8 @@ func (b *Backlog) leave(l *Lane) {
 	d.sending--
 	b.used -= d.laneBytes
 	d.removeFromShare(l)
+	b.countTenant(d, l, -1)
+	l.ground = noGround
 }
 
 // endResumed stops counting a lane as one from disk. The caller holds mu.

@@ -78,6 +78,7 @@ type Lane struct {
 	busy  bool     // set while the lane is counted in Counts.Relaying
 
 	counted  *destination // where the Backlog counts the lane, or nil
+	ground   ground       // why it uses the reserve of that destination
 	inShares bool         // set if the shares of that destination count it too
 	resumed  bool         // set if the lane has waited in the store, until its next result
 	retrying bool         // set while the Backlog counts the lane as failing

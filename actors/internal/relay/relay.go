@@ -170,7 +170,7 @@ func (r *relay) work(message any) {
 	switch m := message.(type) {
 	case WaitingLanes:
 		for _, to := range m {
-			l := r.lane(to)
+			l := r.current(to)
 			l.resumed = l.resumed || !l.busy && l.state.open()
 			r.step(l)
 		}
@@ -179,7 +179,7 @@ func (r *relay) work(message any) {
 		r.grow(m)
 		r.taken()
 	case *Change:
-		l := r.lane(m.To)
+		l := r.current(m.To)
 		if m.Update == nil {
 			l.endPause()
 			r.sender.system.Send(r.Owner, m)
@@ -192,7 +192,7 @@ func (r *relay) work(message any) {
 		r.step(l)
 		r.taken()
 	case Withdrawn:
-		l := r.lane(m.To)
+		l := r.current(m.To)
 		r.withdraw(l)
 		r.step(l)
 		r.taken()
@@ -270,6 +270,15 @@ func (r *relay) lane(to entity.Ref) *Lane {
 	return l
 }
 
+// current is like lane, but reads an idle lane again, because direct calls use it without telling the relay.
+func (r *relay) current(to entity.Ref) *Lane {
+	if l := r.lanes.Get(to); l != nil && l.quiescent() {
+		l.state, _ = r.read(to)
+		l.applied = l.state.acked
+	}
+	return r.lane(to)
+}
+
 // read returns the stored state of the lane to the given destination. If the store fails, read stops the relay
 // and returns false.
 func (r *relay) read(to entity.Ref) (laneState, bool) {
@@ -334,7 +343,7 @@ func (r *relay) step(l *Lane, fresh ...*recordv1.Row) {
 		return
 	}
 	if !l.busy && !l.quiescent() {
-		if !r.Backlog.enter(r.Ref, l) {
+		if !r.Backlog.enter(r.Ref, l) && !r.Backlog.enterReserve(r.Ref, l) {
 			r.lanes.Delete(l.to)
 			return
 		}
@@ -344,6 +353,9 @@ func (r *relay) step(l *Lane, fresh ...*recordv1.Row) {
 	r.write(l)
 	r.send(l, fresh)
 	setAside := l.awaitsRetry() && !r.Backlog.keepRetrying(l)
+	if setAside && l.pause.alarm != nil {
+		r.Backlog.watchDeadline(l.pause.alarm.lane)
+	}
 	if l.busy && (setAside || l.quiescent()) {
 		l.busy = false
 		r.Backlog.leave(l)

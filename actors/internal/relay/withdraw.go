@@ -53,8 +53,11 @@ func (r *relay) firstIfWithdrawn(l *Lane) []*recordv1.Row {
 func (r *relay) withdraw(l *Lane) {
 	stamp := stampOf(r.Leadership, r.sender.ticks.Load()) // before the lane is read; see job.read
 	events := r.firstIfWithdrawn(l)
+	if events == nil {
+		return
+	}
+	r.Errors.giveUpDirect(r.Ref, l.to, events[0])
 	switch {
-	case events == nil:
 	case l.sending != nil:
 		l.withdrawn = true
 		r.overtake(l, events, stamp)
