@@ -175,6 +175,8 @@ const (
 	// LaneLosses is the first format in which a saga waits for a verdict on a request that a forced recovery has put in
 	// doubt.
 	LaneLosses uint32 = 10
+	// CompressedBlobs is the first format whose sorted runs also compress large values.
+	CompressedBlobs uint32 = 10
 )
 
 const (

@@ -4478,7 +4478,10 @@ type ShardStatus struct {
 	// For how long the local replica has known of a committed entry that it has not applied, nanoseconds.
 	Lag int64 `protobuf:"varint,64,opt,name=lag,proto3" json:"lag,omitempty"`
 	// Set by the leader, by node: for how long a follower has lacked a committed entry, nanoseconds.
-	FollowerLag   map[string]int64 `protobuf:"bytes,65,rep,name=follower_lag,json=followerLag,proto3" json:"follower_lag,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	FollowerLag map[string]int64 `protobuf:"bytes,65,rep,name=follower_lag,json=followerLag,proto3" json:"follower_lag,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Set if the local replica keeps failing: the log index that a healthy majority must have applied before
+	// the replica is replaced. Nodes before version 0.9.0 send none.
+	FailingIndex  uint64 `protobuf:"varint,66,opt,name=failing_index,json=failingIndex,proto3" json:"failing_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4686,6 +4689,13 @@ func (x *ShardStatus) GetFollowerLag() map[string]int64 {
 		return x.FollowerLag
 	}
 	return nil
+}
+
+func (x *ShardStatus) GetFailingIndex() uint64 {
+	if x != nil {
+		return x.FailingIndex
+	}
+	return 0
 }
 
 // MemberStatus is gossip's view of one node.
@@ -9244,7 +9254,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\aschemas\x18F \x03(\v2).writ.node.v1.StatusResponse.SchemasEntryR\aschemas\x1aT\n" +
 	"\fSchemasEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
-	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.KindSchemaR\x05value:\x028\x01\"\x8c\a\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.writ.node.v1.KindSchemaR\x05value:\x028\x01\"\xb1\a\n" +
 	"\vShardStatus\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
@@ -9274,7 +9284,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x14quieter_half_percent\x18> \x01(\rR\x12quieterHalfPercent\x122\n" +
 	"\x12reconciled_version\x18? \x01(\x04H\x00R\x11reconciledVersion\x88\x01\x01\x12\x10\n" +
 	"\x03lag\x18@ \x01(\x03R\x03lag\x12M\n" +
-	"\ffollower_lag\x18A \x03(\v2*.writ.node.v1.ShardStatus.FollowerLagEntryR\vfollowerLag\x1a>\n" +
+	"\ffollower_lag\x18A \x03(\v2*.writ.node.v1.ShardStatus.FollowerLagEntryR\vfollowerLag\x12#\n" +
+	"\rfailing_index\x18B \x01(\x04R\ffailingIndex\x1a>\n" +
 	"\x10FollowerLagEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01B\x15\n" +
