@@ -32,6 +32,8 @@ require (
 	github.com/twmb/franz-go v1.22.3
 	github.com/twmb/franz-go/pkg/kfake v0.0.0-20260918054303-01f206a7e32c
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
+	// Shard files rely on what this library does not promise: the layout of its pages (persistence/internal/boltcheck), and
+	// that a bucket's only value never moves (TestBoltNeverMovesAnExtent).
 	go.etcd.io/bbolt v1.5.0
 	// persistence/consensus relies on two things that this library does not promise: Storage.Entries may return no
 	// entries, or placeholders during a campaign (log.go), and the encoding of a heartbeat's context (message.go).

@@ -64,7 +64,7 @@ func TestSmallWritesBetweenLargeValues(t *testing.T) {
 			for commits := before; commits == before; commits, _ = d.FileWrites() {
 				<-time.After(time.Millisecond) // nothing signals the commits within a flush
 			}
-			_, header, err := d.CopyFile(t.Context(), t.TempDir())
+			_, header, err := d.CopyFile(t.Context(), t.TempDir(), nil)
 			flushed.Wait()
 			if err != nil || header.Index != d.index+1 {
 				t.Errorf("the snapshot is at index %d of %d: %v", header.GetIndex(), d.index+1, err)
@@ -98,7 +98,7 @@ func TestInterruptedFlushIsUndone(t *testing.T) {
 			if commits, _ := d.FileWrites(); !errors.Is(err, persistence.ErrFailed) || commits == before {
 				t.Fatalf("the flush has returned %v after %d commits", err, commits-before)
 			}
-			if _, _, err := d.CopyFile(t.Context(), t.TempDir()); err == nil {
+			if _, _, err := d.CopyFile(t.Context(), t.TempDir(), nil); err == nil {
 				t.Error("a partial flush was copied")
 			}
 			_ = d.Close()

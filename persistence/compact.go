@@ -16,6 +16,9 @@ import (
 // compactStep is the number of bytes that a compaction copies in one step. Flushes can run between steps.
 const compactStep = 4 << 20
 
+// TempSuffix ends the name of each file that is not a complete shard file. A compaction appends it to [Config.Path].
+const TempSuffix = shardfile.TempSuffix
+
 // ErrOldFormat reports that a shard file cannot be compacted until the cluster's format is raised. Compaction
 // writes a file with checksums, which older binaries could not read.
 var ErrOldFormat = errors.New("the shard has an old format")

@@ -161,7 +161,7 @@ func TestCompactionThatEndsEarlyLeavesNothing(t *testing.T) {
 		"cancelled": func(_ *persistence.Store, cancel context.CancelFunc) error { cancel(); return nil },
 		"closed":    func(s *persistence.Store, _ context.CancelFunc) error { return s.Close() },
 		"replaced": func(s *persistence.Store, _ context.CancelFunc) error {
-			path, _, err := s.CopyFile(t.Context(), t.TempDir())
+			path, _, err := s.CopyFile(t.Context(), t.TempDir(), nil)
 			if err != nil {
 				return err
 			}

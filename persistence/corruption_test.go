@@ -342,7 +342,7 @@ func TestFileCutWhileOpen(t *testing.T) {
 	if _, err := st.Audit(t.Context()); !errors.As(err, &d) {
 		t.Errorf("audit: %v", err)
 	}
-	if _, _, err := st.CopyFile(t.Context(), t.TempDir()); err == nil {
+	if _, _, err := st.CopyFile(t.Context(), t.TempDir(), nil); err == nil {
 		t.Error("copied")
 	}
 	s := newShard(t, st)

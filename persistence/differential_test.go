@@ -138,7 +138,7 @@ func (d *differential) disturb() {
 		d.reopen()
 		d.replay()
 	case 1:
-		path, _, err := d.CopyFile(d.t.Context(), filepath.Dir(d.cfg.Path))
+		path, _, err := d.CopyFile(d.t.Context(), filepath.Dir(d.cfg.Path), nil)
 		noError(d.t, err)
 		noError(d.t, d.Replace(path))
 		d.replay()

@@ -18,6 +18,7 @@ type flusher struct {
 	*contents
 	requested chan struct{} // requests a flush; capacity 1
 	changed   chan struct{} // wakes an idle flusher; capacity 1
+	reclaim   chan struct{} // see Store.Reclaim; capacity 1
 	tasks     chan func()
 	done      chan struct{} // closed when the goroutine has ended
 	abandoned atomic.Bool   // closing does not flush
@@ -32,6 +33,7 @@ func startFlusher(c *contents) *flusher {
 		contents:  c,
 		requested: make(chan struct{}, 1),
 		changed:   make(chan struct{}, 1),
+		reclaim:   make(chan struct{}, 1),
 		tasks:     make(chan func()),
 		done:      make(chan struct{}),
 	}
@@ -55,6 +57,10 @@ func (f *flusher) run() {
 		select {
 		case f.mergeSlot() <- struct{}{}:
 			f.merge()
+		case <-f.reclaim:
+			if f.healthy() {
+				f.rearrange(f.file.Reclaim)
+			}
 		case <-f.resume:
 			f.resume = nil
 		case <-sweep:

@@ -294,7 +294,7 @@ func TestClosed(t *testing.T) {
 	_, entityErr := s.Entity(ref("a"))
 	_, auditErr := s.Audit(t.Context())
 	_, _, checkpointErr := s.WaitCheckpoint(t.Context(), "a")
-	_, _, copyErr := s.CopyFile(t.Context(), t.TempDir())
+	_, _, copyErr := s.CopyFile(t.Context(), t.TempDir(), nil)
 	for what, err := range map[string]error{
 		"apply": applyErr, "entity": entityErr, "audit": auditErr, "checkpoint": checkpointErr, "copy": copyErr,
 		"replace": s.Replace("x"), "scan": s.ScanApplied(nil),
@@ -397,7 +397,7 @@ func TestReadersBesideApplyAndFlush(t *testing.T) {
 		return err
 	})
 	reader(func() error {
-		path, meta, err := s.CopyFile(t.Context(), t.TempDir())
+		path, meta, err := s.CopyFile(t.Context(), t.TempDir(), nil)
 		if err != nil {
 			return err
 		}

@@ -16,6 +16,15 @@ const (
 	maxMergeRest = 250 * time.Millisecond
 )
 
+// Reclaim starts a merge of obsolete data, even if there is too little of it for that to pay. Until it is merged,
+// [Store.FileBytes] can only estimate its size. Reclaim does not block. Call it repeatedly while the size matters.
+func (s *Store) Reclaim() {
+	select {
+	case s.flusher.reclaim <- struct{}{}:
+	default:
+	}
+}
+
 // mergeSlot returns the semaphore to acquire before calling merge, or nil if no merge can run now.
 func (f *flusher) mergeSlot() chan<- struct{} {
 	if f.resume != nil || f.file.Status().MergeBytes == 0 || !f.healthy() {

@@ -44,7 +44,7 @@ func TestReadThatMeetsDamageGivesTheStoreUp(t *testing.T) {
 		},
 		"all lanes":     func(s *persistence.Store) error { return s.ScanLanes(yes) },
 		"a recount":     func(s *persistence.Store) error { _, err := s.Audit(t.Context()); return err },
-		"the file":      func(s *persistence.Store) error { _, _, err := s.CopyFile(t.Context(), t.TempDir()); return err },
+		"the file":      func(s *persistence.Store) error { _, _, err := s.CopyFile(t.Context(), t.TempDir(), nil); return err },
 		"oldest row":    func(s *persistence.Store) error { _, err := s.OldestEvent(t.Context(), nil); return err },
 		"timers":        func(s *persistence.Store) error { _, err := s.TimerNames(ref("from1"), 9); return err },
 		"one lane":      func(s *persistence.Store) error { _, err := s.Lane(ref("from1"), ref("x")); return err },

@@ -470,11 +470,11 @@ func TestWholeReadsYield(t *testing.T) {
 		}
 	})
 	o.add(3000)
-	copied, _, err := o.CopyFile(t.Context(), t.TempDir())
+	copied, _, err := o.CopyFile(t.Context(), t.TempDir(), nil)
 	noError(t, err)
 	for name, read := range map[string]func() error{
 		"an audit":            func() error { _, err := o.Audit(t.Context()); return err },
-		"a copy":              func() error { _, _, err := o.CopyFile(t.Context(), t.TempDir()); return err },
+		"a copy":              func() error { _, _, err := o.CopyFile(t.Context(), t.TempDir(), nil); return err },
 		"the check of a copy": func() error { _, err := persistence.Verify(copied, o.cfg); return err },
 	} {
 		stop = context.Canceled
@@ -497,7 +497,7 @@ func TestCancelledCopyLeavesNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	dir := t.TempDir()
-	_, _, err := o.CopyFile(ctx, dir)
+	_, _, err := o.CopyFile(ctx, dir, nil)
 	if left, _ := os.ReadDir(dir); !errors.Is(err, context.Canceled) || len(left) > 0 {
 		t.Errorf("got %v, and the files %v", err, left)
 	}

@@ -131,7 +131,7 @@ func TestWholeReadsEvictNothing(t *testing.T) {
 	before := cachedShare(t, d.cfg.Path)
 	noError(t, d.Scrub(t.Context(), noPause))
 	audit(t, d.Store)
-	_, _, err := d.CopyFile(t.Context(), t.TempDir())
+	_, _, err := d.CopyFile(t.Context(), t.TempDir(), nil)
 	noError(t, err)
 	if after := cachedShare(t, d.cfg.Path); before < 0.1 || after < before-0.02 || after > before+0.05 {
 		t.Errorf("%.2f of the file was cached, and now %.2f is", before, after)

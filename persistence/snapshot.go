@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,8 +21,10 @@ import (
 //
 // CopyFile verifies what it copies. Otherwise a receiver would refuse a corrupt file again and again, while
 // the sender never learned of the corruption.
-func (s *Store) CopyFile(ctx context.Context, dir string) (path string, meta *recordv1.ShardMeta, err error) {
-	path, verified, err := s.copyFile(ctx, dir)
+//
+// The function "progress", unless it is nil, is told the size of the copy between its steps. An error ends the copy.
+func (s *Store) CopyFile(ctx context.Context, dir string, progress func(written int64) error) (path string, meta *recordv1.ShardMeta, err error) {
+	path, verified, err := s.copyFile(ctx, dir, progress)
 	if err == nil {
 		if meta, err = shardfile.Verify(path, s.cfg.fileOptions(0, quickIf(verified))); err != nil {
 			err = errors.Join(err, os.Remove(path))
@@ -44,13 +47,16 @@ func quickIf(verified bool) int64 {
 	return 0
 }
 
-func (c *contents) copyFile(ctx context.Context, dir string) (path string, verified bool, err error) {
-	f, err := os.CreateTemp(dir, "shard-*.copy")
+func (c *contents) copyFile(ctx context.Context, dir string, progress func(int64) error) (path string, verified bool, err error) {
+	f, err := os.CreateTemp(dir, "copy-*"+TempSuffix)
 	if err != nil {
 		return "", false, err
 	}
 	err = c.scanned(ctx, func(s *scan) (err error) {
 		s.Pause = c.untilPinned(s, c.cfg.Yield())
+		if progress != nil {
+			s.Pause = reportingSize(f, progress, s.Pause)
+		}
 		verified, err = s.CopyFile(f)
 		return err
 	})
@@ -64,6 +70,17 @@ func (c *contents) copyFile(ctx context.Context, dir string) (path string, verif
 		return "", false, errors.Join(err, os.Remove(f.Name()))
 	}
 	return f.Name(), verified, nil
+}
+
+// reportingSize returns a Pause that also reports the size of a file.
+func reportingSize(f *os.File, report func(int64) error, pause Pause) Pause {
+	return func() error {
+		info, err := f.Stat()
+		if err != nil {
+			return err
+		}
+		return cmp.Or(pause(), report(info.Size()))
+	}
 }
 
 // Replace installs a received snapshot file, which must be in the same file system as the shard file.

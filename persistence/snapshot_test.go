@@ -32,7 +32,7 @@ func TestCopyIsTheFlushedState(t *testing.T) {
 	flush(t, s.Store)
 	want := s.Dump()
 	s.must(s.command(ref("a"), "k2", ref("b")))
-	path, meta, err := s.CopyFile(t.Context(), t.TempDir())
+	path, meta, err := s.CopyFile(t.Context(), t.TempDir(), nil)
 	if err != nil || meta.Index != 1 {
 		t.Fatal(meta, err)
 	}
@@ -44,7 +44,7 @@ func TestCopyIsTheFlushedState(t *testing.T) {
 	if diff := cmp.Diff(want, open(t, cfg).Dump()); diff != "" {
 		t.Error(diff)
 	}
-	if _, _, err := s.CopyFile(t.Context(), filepath.Join(t.TempDir(), "nowhere")); err == nil {
+	if _, _, err := s.CopyFile(t.Context(), filepath.Join(t.TempDir(), "nowhere"), nil); err == nil {
 		t.Error("copied into a directory that does not exist")
 	}
 }
@@ -66,7 +66,7 @@ func TestReplace(t *testing.T) {
 	flush(t, to.Store)
 	to.must(to.command(ref("old"), "in memory", ref("y")))
 
-	path, _, err := from.CopyFile(t.Context(), filepath.Dir(toCfg.Path))
+	path, _, err := from.CopyFile(t.Context(), filepath.Dir(toCfg.Path), nil)
 	noError(t, err)
 	noError(t, to.Replace(path))
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
@@ -110,7 +110,7 @@ func TestReplaceRefused(t *testing.T) {
 	s.must(s.command(ref("a"), "k2"))
 	want := s.Dump()
 	dir := filepath.Dir(cfg.Path)
-	good, _, err := s.CopyFile(t.Context(), dir)
+	good, _, err := s.CopyFile(t.Context(), dir, nil)
 	noError(t, err)
 	content, err := os.ReadFile(good)
 	noError(t, err)
@@ -163,7 +163,7 @@ func TestReplaceAtRandomPoints(t *testing.T) {
 		log.play(t, to, 0, own/2)
 		flush(t, to)
 		log.play(t, to, own/2, own)
-		path, _, err := from.CopyFile(t.Context(), filepath.Dir(toCfg.Path))
+		path, _, err := from.CopyFile(t.Context(), filepath.Dir(toCfg.Path), nil)
 		noError(t, err)
 		if crash == 1 { // before the swap
 			to.Abandon()

@@ -430,7 +430,7 @@ func TestHalvingEnds(t *testing.T) {
 	for name, end := range map[string]func(*persistence.Split) error{
 		"abort": func(h *persistence.Split) error { h.Abort(); return nil },
 		"snapshot": func(*persistence.Split) error {
-			path, _, err := s.CopyFile(t.Context(), filepath.Dir(cfg.Path))
+			path, _, err := s.CopyFile(t.Context(), filepath.Dir(cfg.Path), nil)
 			return errors.Join(err, s.Replace(path))
 		},
 	} {

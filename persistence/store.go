@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"sync"
 
@@ -100,6 +101,9 @@ func (c Config) fileOptions(generation uint64, quickOpen int64) shardfile.Option
 	return shardfile.Options{
 		Identity: c.identity(generation), QuickOpen: quickOpen, ExtentBytes: c.ExtentBytes,
 		CacheBytes: c.FilterBytes, PageCacheBytes: c.CacheBytes, Disk: c.disk,
+		DamagedGarbage: func(err error) {
+			c.Logger.Warn("obsolete data in the shard file was damaged or unreadable: nothing is lost, but check the disk", slog.Any("error", err))
+		},
 	}
 }
 

@@ -58,10 +58,10 @@ func testConfigurationThatCannotBeReadIsDamage(t *testing.T) {
 	_, _, err := s.open(t.Context())
 	want("sent", err)
 
-	path, _, err := r.store.CopyFile(t.Context(), t.TempDir())
+	path, _, err := r.store.CopyFile(t.Context(), t.TempDir(), nil)
 	noError(t, err)
 	want("received", r.verify(path, transport.SnapshotHeader{}))
-	if names := filesIn(t, s.dir); len(names) != 0 {
+	if names := temporaryFiles(t, c.dirs["a"]); len(names) != 0 {
 		t.Errorf("files are left: %v", names)
 	}
 

@@ -38,7 +38,7 @@ const maxRetireDelay = time.Hour
 // placement.
 const stableSplitRange = "writ/split-range"
 
-// childFile is a child's finished shard file in the temporary directory, with its index and term.
+// childFile is a child's finished shard file under its temporary name, with its index and term.
 type childFile struct {
 	path        string
 	index, term uint64

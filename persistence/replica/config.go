@@ -42,10 +42,12 @@ type Config struct {
 	// LogRetention is how long Raft log entries are kept at most, unless a follower or a backup still needs
 	// them. It defaults to DefaultLogRetention.
 	LogRetention time.Duration
-	// CheckSpace is called before a shard file is copied or received. Its argument is the number of bytes
-	// that all transfers in progress have yet to write. If it returns an error, the transfer is postponed. If
-	// CheckSpace is nil, space is not checked.
+	// CheckSpace is called before and while a shard file is rewritten, copied or received. Its argument is the
+	// number of bytes that all such work in progress has yet to write. If it returns an error, the work gives
+	// up. If CheckSpace is nil, space is not checked.
 	CheckSpace func(bytes int64) error
+	// LowOnSpace reports whether the node refuses commands for lack of free space. It may be nil.
+	LowOnSpace func() bool
 	// Overloaded reports whether this node or a peer has more calls than CPU time. The groups then wait three
 	// to four times as long for a silent peer. It must return quickly, and may be nil.
 	Overloaded func() bool
@@ -117,6 +119,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.CheckSpace == nil {
 		c.CheckSpace = func(int64) error { return nil }
+	}
+	if c.LowOnSpace == nil {
+		c.LowOnSpace = func() bool { return false }
 	}
 	if c.Store.GenerationWidth == 0 {
 		c.Store.GenerationWidth = 10 * time.Minute

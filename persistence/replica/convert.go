@@ -34,7 +34,8 @@ func (h *Host) convertAll() {
 // its newest log entry, so the leader proposes one that has no other effect.
 func (r *Replica) raiseFormat() {
 	l := r.Leadership()
-	if l != nil && r.Store().Format() < format.Runs && r.host.ActiveFormat() >= format.Runs {
+	wanted := min(r.host.ActiveFormat(), format.CompressedBlobs)
+	if l != nil && wanted >= format.Runs && r.Store().Format() < wanted {
 		l.Propose(&recordv1.Record{Body: &recordv1.Record_Checkpoint{Checkpoint: &recordv1.Checkpoint{}}}, func(error) {})
 	}
 }
@@ -44,14 +45,14 @@ func (r *Replica) convertIfDue() {
 	if !store.Outdated() || store.Seal() != nil || time.Since(c.failed) < conversionRetry {
 		return
 	}
-	if err := r.Compact(r.ctx); err != nil && r.ctx.Err() == nil {
+	if err := r.compact(r.ctx, r.host.diskSpace.keepsMinimum); err != nil && r.ctx.Err() == nil {
 		c.failed = time.Now()
 		c.reason.Store(&err)
 		r.logger.Warn("the shard file cannot be converted to the new format yet", slog.Any("error", err))
 	}
 }
 
-// Upkeep returns why the shard file cannot be converted or merged, or nil if nothing is held up. The replica works
+// Upkeep returns why the shard file cannot be converted, merged or copied, or nil if nothing is held up. The replica works
 // meanwhile, but more slowly.
 func (r *Replica) Upkeep() error {
 	store := r.Store()
@@ -63,6 +64,9 @@ func (r *Replica) Upkeep() error {
 	}
 	if reason := r.conversion.reason.Load(); reason != nil && store.Outdated() {
 		return fmt.Errorf("it cannot be converted to the new format: %w", *reason)
+	}
+	if why := r.copies.lowSpace.why(); why != "" {
+		return fmt.Errorf("it cannot be copied for a backup or another replica: %s", why)
 	}
 	return nil
 }

@@ -177,7 +177,11 @@ func (c *copies) copyFile(ctx context.Context) (path string, header *recordv1.Sh
 	index, _ := c.replica.store.FlushedIndex()
 	unpin := c.replica.log.Pin(index)
 	defer unpin(pinAfter)
-	return c.replica.store.CopyFile(ctx, c.dir)
+	return c.replica.store.CopyFile(ctx, c.dir, func(written int64) error {
+		err := reserved.progress(written)
+		c.lowSpace.note(c.replica.logger, err)
+		return err
+	})
 }
 
 // release removes a reader from a copy.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -50,10 +49,9 @@ func testClosedReplicaLeavesNoCopy(t *testing.T) {
 		}
 	})
 	c.startAll(3)
-	tmp := filepath.Join(c.dirs["a"], tmpDir)
 	want := func(what string, files int) {
 		t.Helper()
-		if names := filesIn(t, tmp); len(names) != files {
+		if names := temporaryFiles(t, c.dirs["a"]); len(names) != files {
 			t.Errorf("%s: left are %v, want %d", what, names, files)
 		}
 	}
@@ -120,9 +118,9 @@ func testClosedReplicaLeavesNoReceivedFile(t *testing.T) {
 	content, more := io.Pipe()
 	result := make(chan error)
 	go func() { result <- sendTo(t, r.group, offerFor(r.group, transport.SnapshotHeader{Size: 100}), content) }()
-	eventually(t, "the file to begin", func() bool { return len(filesIn(t, r.copies.dir)) == 1 })
+	eventually(t, "the file to begin", func() bool { return len(temporaryFiles(t, c.dirs["a"])) == 1 })
 	noError(t, errors.Join(c.host("a").Drop(0), more.Close()))
-	if names, err := filesIn(t, r.copies.dir), <-result; len(names) != 0 || err == nil {
+	if names, err := temporaryFiles(t, c.dirs["a"]), <-result; len(names) != 0 || err == nil {
 		t.Errorf("left are %v, the sender hears %v", names, err)
 	}
 }
@@ -222,7 +220,7 @@ func testOneCopyIsMadeAtATime(t *testing.T) {
 		t.Errorf("a second copy beside one that is being made: %v", err)
 	}
 	<-h.copySlot
-	if names := filesIn(t, filepath.Join(c.dirs["a"], tmpDir)); len(names) != 2 {
+	if names := temporaryFiles(t, c.dirs["a"]); len(names) != 2 {
 		t.Errorf("copies: %v", names)
 	}
 }

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"writ/internal/base/format"
 	"writ/internal/base/platform/durable"
 	"writ/internal/base/util/longlock"
+	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
 	"writ/persistence/replica/internal/syncutil"
 	"writ/persistence/replica/internal/transport"
@@ -26,7 +28,7 @@ const (
 	shardsDir       = "shards"
 	metaDir         = "meta"
 	tmpDir          = "tmp"
-	receivedPattern = "received-*.db"
+	receivedPattern = "received-*" + persistence.TempSuffix
 )
 
 // ErrClosed is returned by a closed host.
@@ -82,13 +84,13 @@ func NewHost(c Config) (*Host, error) {
 		copySlot:    make(chan struct{}, 1),
 		probes:      make(chan struct{}, 1),
 		compactSlot: make(chan struct{}, 1),
-		diskSpace:   &diskSpace{ask: c.CheckSpace},
+		diskSpace:   &diskSpace{dir: filepath.Join(c.Dir, shardsDir), ask: c.CheckSpace, margin: stepSpace},
 		replicas:    map[uint32]*Replica{},
 	}
 	if err := h.checkHeld(); err != nil {
 		return nil, fmt.Errorf("replica host: %w", err)
 	}
-	if err := h.prepareDir(); err != nil {
+	if err := cmp.Or(h.prepareDir(), h.removeUnfinished()); err != nil {
 		return nil, fmt.Errorf("replica host: %w", err)
 	}
 	if err := h.openLog(); err != nil {
@@ -141,6 +143,21 @@ func (h *Host) prepareDir() error {
 	return nil
 }
 
+// removeUnfinished removes what an earlier process has left of its splits, copies and compactions.
+func (h *Host) removeUnfinished() error {
+	entries, err := os.ReadDir(h.shardDir())
+	for _, e := range entries {
+		if filepath.Ext(e.Name()) == persistence.TempSuffix {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(h.shardDir(), e.Name())))
+		}
+	}
+	return err
+}
+
+// shardDir returns the directory of the shard files. Their copies and successors are written there too, because it may
+// be a disk of its own.
+func (h *Host) shardDir() string { return filepath.Join(h.config.Dir, shardsDir) }
+
 func (h *Host) tempDir() string { return filepath.Join(h.config.Dir, tmpDir) }
 
 // Open opens a replica of a shard, or creates it if it has never existed. A replica with corrupt data is
@@ -159,7 +176,7 @@ func (h *Host) open(c ShardConfig, splitChild *childFile) error {
 	r := &Replica{config: c, state: Opening, childFile: splitChild}
 	r.group = h.newGroup(key, r, logger)
 	r.splitter = newSplitter(r)
-	r.copies = &copies{replica: r, dir: h.tempDir(), making: make(chan struct{}, 1)}
+	r.copies = &copies{replica: r, dir: h.shardDir(), making: make(chan struct{}, 1)}
 	r.closing = longlock.OnceValue(r.closeNow)
 	if err := h.add(r); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)

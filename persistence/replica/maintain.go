@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -87,8 +88,16 @@ func (r *Replica) Checked() time.Time {
 }
 
 // Compact rewrites the shard file without its free pages, while the replica keeps serving. If another shard
-// on this node is being compacted, Compact waits for its turn.
+// on this node is being compacted, Compact waits for its turn. On a node that already refuses commands, it may use the
+// minimum free space, because it is a way to free more.
 func (r *Replica) Compact(ctx context.Context) error {
+	if r.host.config.LowOnSpace() {
+		return r.compact(ctx, r.host.diskSpace.fits)
+	}
+	return r.compact(ctx, r.host.diskSpace.keepsMinimum)
+}
+
+func (r *Replica) compact(ctx context.Context, rule spaceRule) error {
 	store := r.Store()
 	if store == nil {
 		return errors.New("the replica is not open")
@@ -99,15 +108,19 @@ func (r *Replica) Compact(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	before, live := store.FileBytes()
-	reserved, err := r.host.diskSpace.reserve(live)
+	before, _ := store.FileBytes()
+	reserved, err := r.host.diskSpace.reserveBy(rule, r.rewriteBytes())
 	if err != nil {
 		return err
 	}
-	defer reserved.end()
-	if err := store.Compact(ctx, r.host.config.Tasks.Pacer(ctx, "compaction", task.Awaited)); err != nil {
+	defer r.endRewrite(reserved)
+	rest := r.host.config.Tasks.Pacer(ctx, "compaction", task.Awaited)
+	if err := store.Compact(ctx, func() error {
+		return cmp.Or(rest(), reserved.progress(sizeOf(r.path()+persistence.TempSuffix)))
+	}); err != nil {
 		return err
 	}
+	r.overrun.Store(nil)
 	r.logger.Info("compacted the shard file", slog.Int64("bytes_before", before), slog.Int64("bytes_after", r.FileBytes()))
 	return nil
 }

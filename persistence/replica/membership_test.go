@@ -101,7 +101,7 @@ func testLearnerGetsTheFileWhenTheLogIsTrimmed(t *testing.T) {
 	c.write(0, "e101", 0, "101")
 	c.wantEverywhere(0, "e101", "101")
 	c.wantEqualHashes(0, "restarted")
-	if names := filesIn(t, filepath.Join(c.dirs["b"], tmpDir)); len(names) != 0 {
+	if names := temporaryFiles(t, c.dirs["b"]); len(names) != 0 {
 		t.Errorf("temporary files are left: %v", names)
 	}
 
@@ -132,7 +132,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	more("first")
 	again, second, err := s.open(t.Context())
 	noError(t, err)
-	if again.Index != meta.Index || len(filesIn(t, s.dir)) != 1 {
+	if again.Index != meta.Index || len(temporaryFiles(t, c.dirs["a"])) != 1 {
 		t.Errorf("a second copy was made at once: index %d and %d", meta.Index, again.Index)
 	}
 	shorten := func() (first uint64) {
@@ -147,7 +147,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	s.age()
 	later, third, err := s.open(t.Context())
 	noError(t, err)
-	if later.Index <= meta.Index || len(filesIn(t, s.dir)) != 2 {
+	if later.Index <= meta.Index || len(temporaryFiles(t, c.dirs["a"])) != 2 {
 		t.Errorf("an old copy was given out: index %d", later.Index)
 	}
 	more("second")
@@ -161,7 +161,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if names := filesIn(t, s.dir); len(names) != 1 {
+	if names := temporaryFiles(t, c.dirs["a"]); len(names) != 1 {
 		t.Errorf("copies left: %v", names)
 	}
 	more("third")
@@ -170,7 +170,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	}
 	s.age()
 	s.sweep()
-	if names := filesIn(t, s.dir); len(names) != 0 {
+	if names := temporaryFiles(t, c.dirs["a"]); len(names) != 0 {
 		t.Errorf("copies left: %v", names)
 	}
 	// The reader of an older copy may be the last one, when the latest is gone.
@@ -187,7 +187,7 @@ func testCopiesOfTheFileAreSharedAndKeepTheLog(t *testing.T) {
 	if err := slow.Close(); err != nil {
 		t.Error(err)
 	}
-	if names := filesIn(t, s.dir); len(names) != 0 {
+	if names := temporaryFiles(t, c.dirs["a"]); len(names) != 0 {
 		t.Errorf("copies left: %v", names)
 	}
 }

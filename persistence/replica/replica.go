@@ -90,9 +90,10 @@ type Replica struct {
 	childFile  *childFile   // the file that a child of a split starts from, or nil
 	checked    atomic.Int64 // when the whole shard file was last verified, in Unix nanoseconds, or 0
 	conversion conversion
-	ageSavedAt time.Time    // when Replica.expire last saved the age of old log entries; used only there
-	closing    func() error // runs closeNow once
-	closed     atomic.Bool  // set when closeNow returns; the Raft group's goroutines may still be running
+	overrun    atomic.Pointer[overrun] // of the latest rewrite of the file, or nil
+	ageSavedAt time.Time               // when Replica.expire last saved the age of old log entries; used only there
+	closing    func() error            // runs closeNow once
+	closed     atomic.Bool             // set when closeNow returns; the Raft group's goroutines may still be running
 
 	mu     sync.Mutex
 	state  State
@@ -148,8 +149,10 @@ func (r *Replica) Status() Status {
 }
 
 // FileBytes returns the size of the shard file, or 0 if there is none.
-func (r *Replica) FileBytes() int64 {
-	info, err := os.Stat(r.path())
+func (r *Replica) FileBytes() int64 { return sizeOf(r.path()) }
+
+func sizeOf(path string) int64 {
+	info, err := os.Stat(path)
 	if err != nil {
 		return 0
 	}
@@ -203,7 +206,7 @@ func (r *Replica) Ready() (ok bool, reason string) {
 func (r *Replica) path() string { return r.host.shardPath(r.key) }
 
 func (h *Host) shardPath(key raftlog.Key) string {
-	return filepath.Join(h.config.Dir, "shards", fmt.Sprintf("shard-%04d-%d-%d.db", key.Shard, key.Epoch, key.Generation))
+	return filepath.Join(h.shardDir(), fmt.Sprintf("shard-%04d-%d-%d.db", key.Shard, key.Epoch, key.Generation))
 }
 
 func (r *Replica) storeConfig() persistence.Config {

@@ -79,7 +79,7 @@ func Salvage(ctx context.Context, dir, work, clusterID string, metaGeneration ui
 		return wrap(what, err)
 	}
 	log := filepath.Join(dir, logDir)
-	if err = os.CopyFS(filepath.Join(work, logDir), os.DirFS(log)); err == nil {
+	if err = duplicateFiles(log, filepath.Join(work, logDir)); err == nil {
 		h.log, err = raftlog.Open(filepath.Join(work, logDir), nil, h.logger)
 	}
 	if err := note(log, err); err != nil {
@@ -225,6 +225,18 @@ func (h *Host) replay(key raftlog.Key, at consensus.Snapshot, apply func(e conse
 		err = failure
 	}
 	return end, err
+}
+
+// duplicateFiles copies a directory without its subdirectories. A disk of its own has lost+found, which only root may read.
+func duplicateFiles(from, to string) error {
+	entries, err := os.ReadDir(from)
+	err = cmp.Or(err, os.MkdirAll(to, 0o750))
+	for _, e := range entries {
+		if err == nil && !e.IsDir() {
+			err = duplicate(filepath.Join(from, e.Name()), filepath.Join(to, e.Name()))
+		}
+	}
+	return err
 }
 
 func duplicate(from, to string) error {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -145,6 +146,7 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 		return nil
 	}
 	on := &reception{from: o.From, began: time.Now(), size: o.Head.Size}
+	dir := g.host.tempDir()
 	if g.key.Shard != metaShard { // reserve no space for the meta state: it is small, and a node with a full disk needs it too
 		on.reserved, err = g.host.diskSpace.reserve(on.size)
 		g.lowSpace.note(g.logger, err)
@@ -152,11 +154,12 @@ func (g *group) receive(o *transport.Incoming) (err error) {
 			return err
 		}
 		defer on.reserved.end()
+		dir = g.host.shardDir()
 	}
 	if o.DryRun {
 		return nil
 	}
-	file, err := os.CreateTemp(g.host.tempDir(), receivedPattern)
+	file, err := os.CreateTemp(dir, receivedPattern)
 	if err != nil {
 		return err
 	}
@@ -208,10 +211,17 @@ func (r *reception) Write(b []byte) (int, error) {
 	r.got.Add(int64(len(b)))
 	r.lastData.Store(int64(time.Since(r.began)))
 	if r.reserved != nil {
-		r.reserved.use(int64(len(b)))
-		if err := fault.Point(fault.Receive); err != nil {
+		if err := cmp.Or(r.checkSpace(), fault.Point(fault.Receive)); err != nil {
 			return 0, err
 		}
 	}
 	return r.file.Write(b)
+}
+
+// checkSpace returns an error if the rest of the snapshot no longer fits. It looks once for each megabyte.
+func (r *reception) checkSpace() error {
+	if got := r.got.Load(); got-r.reserved.written >= 1<<20 {
+		return r.reserved.progress(got)
+	}
+	return nil
 }

@@ -4,11 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"writ/internal/base/format"
+	"writ/persistence"
+	recordv1 "writ/proto/writ/record/v1"
 	"writ/test/helpers/virtual"
 )
 
@@ -33,7 +37,7 @@ func TestDiskSpaceIsReservedOnce(t *testing.T) {
 		t.Errorf("the same room was promised twice: %v", err)
 	}
 	second := promise(40)
-	first.use(50)
+	noError(t, first.progress(50))
 	second.end()
 	second.end()
 	if r.reserved != 10 {
@@ -87,7 +91,7 @@ func testFilesAreSentWhenThereIsSpace(t *testing.T) {
 		if asked[node].Load() <= 0 {
 			t.Errorf("%s asks for %d bytes", c.nodes[node], asked[node].Load())
 		}
-		if names := filesIn(t, filepath.Join(c.dirs[c.nodes[node]], tmpDir)); len(names) != 0 {
+		if names := temporaryFiles(t, c.dirs[c.nodes[node]]); len(names) != 0 {
 			t.Errorf("%s: left are %v", c.nodes[node], names)
 		}
 		const peer = "not enough disk space to transfer a shard file; retrying"
@@ -143,4 +147,104 @@ func testNoSpaceForACopyCostsNoFlush(t *testing.T) {
 	if flushed, _ := r.store.FlushedIndex(); flushed >= r.store.Meta().GetIndex() {
 		t.Errorf("the file was flushed up to %d for a copy that has no room", flushed)
 	}
+}
+
+func temporaryFiles(t *testing.T, dataDir string) []string {
+	t.Helper()
+	return slices.DeleteFunc(filesIn(t, filepath.Join(dataDir, shardsDir)), func(name string) bool { return filepath.Ext(name) == ".db" })
+}
+
+// Format 9 does not compress large replies, so the converted file is far larger than expected. The conversion gives up
+// within the free space, and does not begin again until there is more.
+func TestConversionThatOutgrowsTheDiskGivesUpOnce(t *testing.T) {
+	virtual.Test(t, testConversionThatOutgrowsTheDiskGivesUpOnce)
+}
+
+func testConversionThatOutgrowsTheDiskGivesUpOnce(t *testing.T) {
+	var free, largest atomic.Int64
+	free.Store(24 << 20)
+	active := format.Runs - 1
+	c := startCluster(t, 1, func(config *Config) {
+		config.format = active
+		config.CheckSpace = func(bytes int64) error {
+			written := sizeOf(filepath.Join(config.Dir, shardsDir, "shard-0000-1-1.db"+persistence.TempSuffix))
+			largest.Store(max(largest.Load(), written))
+			if written+bytes > free.Load() {
+				return errors.New("full")
+			}
+			return nil
+		}
+	})
+	_, l := c.leadership(0, 0)
+	for i := range 64 {
+		noError(t, propose(l, commandWithReply(fmt.Sprint("e", i), make([]byte, 500_000))))
+	}
+	noError(t, c.stop("a"))
+	active = format.Runs
+	c.start("a")
+	r := c.open("a", shardConfig(0, 1, nil))
+	eventually(t, "the reason to be listed", func() bool { return r.Upkeep() != nil })
+	if n := largest.Swap(0); n == 0 || n > free.Load() {
+		t.Fatalf("the conversion has written %d bytes, with %d free", n, free.Load())
+	}
+	<-time.After(2 * conversionRetry)
+	if n := largest.Load(); n > 0 || r.Upkeep() == nil {
+		t.Fatalf("another attempt has written %d bytes, and the reason is %v", n, r.Upkeep())
+	}
+	free.Store(100 << 20)
+	<-time.After(conversionRetry)
+	eventually(t, "the conversion", func() bool { return !r.Store().Outdated() })
+}
+
+func commandWithReply(id string, reply []byte) *recordv1.Record {
+	rec := commitOf(id, 0, "x")
+	rec.GetCommit().Key = &recordv1.Key{CommandType: "test.Do", Key: []byte("key"), FingerprintAlgorithm: 1, Fingerprint: make([]byte, 8), AcceptedAt: 1, ExpiresAt: int64(time.Hour)}
+	rec.GetCommit().Outcome = &recordv1.Outcome{Decision: recordv1.Outcome_EXECUTED, Reply: &recordv1.Payload{Type: "test.Reply", Schema: 1, Data: reply}, Version: 1}
+	return rec
+}
+
+func TestCompactionRunsOnANodeThatRefusesCommands(t *testing.T) {
+	virtual.Test(t, testCompactionRunsOnANodeThatRefusesCommands)
+}
+
+func testCompactionRunsOnANodeThatRefusesCommands(t *testing.T) {
+	var low atomic.Bool
+	c := startCluster(t, 1, func(config *Config) {
+		config.format = format.Max
+		config.CheckSpace = func(int64) error { return errors.New("full") }
+		config.LowOnSpace = low.Load
+	})
+	c.write(0, "e", 0, "x")
+	r := c.host("a").Replica(0)
+	if r.Compact(t.Context()) == nil {
+		t.Error("a compaction has taken the minimum free space of a node that serves")
+	}
+	low.Store(true)
+	noError(t, r.Compact(t.Context()))
+}
+
+func TestOnlyAnUnsealedSplitGivesUp(t *testing.T) { virtual.Test(t, testOnlyAnUnsealedSplitGivesUp) }
+
+func testOnlyAnUnsealedSplitGivesUp(t *testing.T) {
+	var full atomic.Bool
+	s := newSplitting(t, func(config *Config) {
+		config.CheckSpace = func(int64) error {
+			if config.Node == "c" && full.Load() {
+				return errors.New("full")
+			}
+			return nil
+		}
+	})
+	s.moveTo("a")
+	s.write(0, "e", 0, "x")
+	s.tell(false, "c")
+	s.await(SplitReady, "c")
+	if names := temporaryFiles(t, s.dirs["c"]); len(names) != 2 {
+		t.Fatalf("the children are not prepared beside their parent: %v", names)
+	}
+	full.Store(true)
+	eventually(t, "the reason", func() bool { return strings.Contains(s.host("c").Replica(0).SplitStatus().Problem, "full") })
+	s.wantNoHalves()
+	s.split("a", "b")
+	s.await(SplitCreated, "c")
 }

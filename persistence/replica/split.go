@@ -264,7 +264,7 @@ func (s *splitter) step() (rest time.Duration, err error) {
 		s.report(func(st *SplitStatus) { *st = SplitStatus{Phase: SplitReady, Percent: 100} })
 		return 0, nil
 	case !wanted.Seal:
-		return readyFlush, s.flush()
+		return readyFlush, s.stayReady()
 	}
 	if l := s.replica.Leadership(); l != nil && !time.Now().Before(sealAt) {
 		return 0, s.seal(l, wanted)
@@ -279,6 +279,16 @@ func (s *splitter) discard() {
 	}
 }
 
+// stayReady is like flush, but gives the files up if they have grown too large for the disk.
+func (s *splitter) stayReady() error {
+	if _, err := s.replica.host.diskSpace.reserve(0); err != nil {
+		s.discard()
+		s.report(func(st *SplitStatus) { *st = SplitStatus{Phase: SplitCopying} })
+		return err
+	}
+	return s.flush()
+}
+
 // flush brings the children's files up to date. If that fails, they must be copied again.
 func (s *splitter) flush() error {
 	err := s.childFiles.Sync()
@@ -290,19 +300,29 @@ func (s *splitter) flush() error {
 }
 
 func (s *splitter) childPath(child uint32) string {
-	return filepath.Join(s.replica.host.tempDir(), fmt.Sprintf("half-%d-%d.db", child, s.replica.key.Generation))
+	return filepath.Join(s.replica.host.shardDir(), fmt.Sprintf("half-%d-%d%s", child, s.replica.key.Generation, persistence.TempSuffix))
+}
+
+// reserve reserves space for the children's files. A sealed shard serves nothing without them, so it takes what there is.
+func (s *splitter) reserve() (*reservation, error) {
+	r := s.replica
+	space := r.host.diskSpace
+	if r.store.Seal() == nil {
+		return space.reserve(r.rewriteBytes())
+	}
+	_, live := r.store.FileBytes()
+	return space.reserveBy(space.fits, live)
 }
 
 // prepare copies the shard into the children's files. It throttles the copy while the shard still serves.
 // Once the shard is sealed it runs at full speed, because commands are then waiting for the children.
 func (s *splitter) prepare(children [2]persistence.Child) error {
 	r := s.replica
-	_, live := r.store.FileBytes()
-	reserved, err := r.host.diskSpace.reserve(live)
+	reserved, err := s.reserve()
 	if err != nil {
 		return err
 	}
-	defer reserved.end()
+	defer r.endRewrite(reserved)
 	for i := range children {
 		children[i].Path = s.childPath(children[i].Shard)
 	}
@@ -313,7 +333,9 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 	yield := r.host.config.Tasks.Pacer(s.unsealed, "split", task.Split)
 	if err := childFiles.Copy(r.ctx, func() error {
 		written := childFiles.Bytes()
-		reserved.use(min(written, live) - (live - reserved.left))
+		if err := reserved.progress(written); err != nil && r.store.Seal() == nil {
+			return err
+		}
 		_, grown := r.store.FileBytes()
 		s.report(func(st *SplitStatus) { st.Percent = max(st.Percent, uint32(99*min(written, grown)/max(grown, 1))) })
 		// Ignore the error. Once the shard is sealed, yield returns an error without waiting, and the copy

@@ -193,8 +193,8 @@ func (s *splitting) wantChildren(entities int64) {
 func (s *splitting) wantNoHalves() {
 	s.t.Helper()
 	for _, name := range s.nodes {
-		eventually(s.t, "an empty temporary directory on "+name, func() bool {
-			files, err := os.ReadDir(s.host(name).tempDir())
+		eventually(s.t, "no files of children on "+name, func() bool {
+			files, err := os.ReadDir(s.host(name).shardDir())
 			return err == nil && !slices.ContainsFunc(files, func(f os.DirEntry) bool { return strings.HasPrefix(f.Name(), "half") })
 		})
 	}

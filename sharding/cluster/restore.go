@@ -18,6 +18,10 @@ import (
 // restoringDir is a subdirectory that exists in a data directory for the duration of a restore.
 const restoringDir = "restoring"
 
+// workDir holds the temporary files of a restore. It is on the disk of the shard files, which they become. A node deletes
+// whatever has this suffix there when it starts.
+const workDir = "shards/restore.new"
+
 // checkRestored refuses a directory whose restore did not finish. A node would otherwise treat it as empty,
 // and form a cluster without the data.
 func checkRestored(dir string) error {
@@ -36,8 +40,9 @@ type Restoring struct {
 	// files.
 	Work string
 
-	id    *Identity
-	again bool // an earlier restore did not finish
+	id         *Identity
+	again      bool // an earlier restore did not finish
+	madeShards bool // the directory that holds Work did not exist before
 }
 
 // BeginRestore locks a data directory for a restore. It refuses a directory that already holds a node's data,
@@ -47,7 +52,7 @@ func BeginRestore(dir, name string) (*Restoring, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Restoring{id: id, Work: filepath.Join(dir, restoringDir, "work"), again: checkRestored(dir) != nil}
+	r := &Restoring{id: id, Work: filepath.Join(dir, workDir), again: checkRestored(dir) != nil}
 	r.Self = Server{Node: name, Generation: MetaGeneration}
 	if r.Self.Incarnation, err = randomHex(); err == nil {
 		err = r.clear()
@@ -81,7 +86,11 @@ func (r *Restoring) clear() error {
 			return dirError(dir, err)
 		}
 	}
-	return durable.MkdirAll(r.Work, 0o750)
+	if err := durable.MkdirAll(filepath.Join(dir, restoringDir), 0o750); err != nil {
+		return err
+	}
+	r.madeShards = os.Mkdir(filepath.Dir(r.Work), 0o750) == nil
+	return os.Mkdir(r.Work, 0o750)
 }
 
 // Finish completes the restore by writing the node's identity as a member of the new cluster.
@@ -102,11 +111,18 @@ func (r *Restoring) Withdraw() error {
 	if r.again {
 		return nil
 	}
+	made := r.Work
+	if r.madeShards {
+		made = filepath.Dir(r.Work)
+	}
+	if err := errors.Join(os.RemoveAll(made), durable.SyncDir(filepath.Dir(made))); err != nil {
+		return err
+	}
 	return r.unmark()
 }
 
 func (r *Restoring) unmark() error {
-	return errors.Join(os.RemoveAll(filepath.Dir(r.Work)), durable.SyncDir(r.id.dir))
+	return errors.Join(os.RemoveAll(filepath.Join(r.id.dir, restoringDir)), durable.SyncDir(r.id.dir))
 }
 
 // Close deletes Work and unlocks the data directory.

@@ -367,7 +367,7 @@ func (p *peer) propose(term uint64, data []byte, done reply) {
 
 // sendFile sends a copy of the shard file, as of its last flush.
 func (p *peer) sendFile(to sharding.Server, term uint64) {
-	path, meta, err := p.store.CopyFile(context.Background(), p.world.dir)
+	path, meta, err := p.store.CopyFile(context.Background(), p.world.dir, nil)
 	if err != nil {
 		p.fail("copy: %v", err)
 		return

@@ -135,6 +135,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 		LogRetention: n.cfg.LogRetention,
 		UnflushedMax: n.cfg.Limits.maxUnflushed(),
 		CheckSpace:   n.local.Disk.CheckSpace,
+		LowOnSpace:   func() bool { return n.local.Disk.Reason() != "" },
 		Store: replica.StoreConfig{
 			Flushing: n.metrics.MeasureFlush, CacheMiss: n.metrics.CountCacheMiss,
 			FlushBytes: n.local.FlushBytes, FilterBytes: n.local.FilterBytes, CacheBytes: n.local.CacheBytes,

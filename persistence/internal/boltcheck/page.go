@@ -166,13 +166,27 @@ func LoneValueOffset(keySize int) int { return pageHeaderSize + ElementSize + ke
 // CheckLoneValue checks the first LoneValueOffset bytes of the leaf with the given id. The leaf must have a single
 // pair, with the given key and size of the value.
 func CheckLoneValue(head []byte, id uint64, pageSize int, key []byte, valueSize int) error {
-	p := page(head)
-	at, storedKeySize, storedValueSize := p.locate(0)
-	overflow := (LoneValueOffset(len(key)) + valueSize - 1) / pageSize
-	isLone := p.id() == id && p.isLeaf() && p.count() == 1 && p.overflow() == uint64(overflow) && p.elementFlags(0) == 0
-	fits := at == pageHeaderSize+ElementSize && storedKeySize == uint64(len(key)) && storedValueSize == uint64(valueSize)
-	if !isLone || !fits || !bytes.Equal(p.key(0), key) {
+	if !bytes.Equal(head, loneValueHead(id, pageSize, key, valueSize)) {
 		return fmt.Errorf("page %d is not the expected leaf", id)
 	}
 	return nil
+}
+
+// LoneValuePage returns a first page that passes [CheckLoneValue]. Its part of the value consists of zeros.
+func LoneValuePage(id uint64, pageSize int, key []byte, valueSize int) []byte {
+	p := make([]byte, pageSize)
+	copy(p, loneValueHead(id, pageSize, key, valueSize))
+	return p
+}
+
+func loneValueHead(id uint64, pageSize int, key []byte, valueSize int) []byte {
+	const elements, elementFlags = 1, 0
+	overflow := (LoneValueOffset(len(key)) + valueSize - 1) / pageSize
+	head := order.AppendUint64(nil, id)
+	head = order.AppendUint16(head, pageLeaf)
+	head = order.AppendUint16(head, elements)
+	for _, n := range []int{overflow, elementFlags, ElementSize, len(key), valueSize} {
+		head = order.AppendUint32(head, uint32(n))
+	}
+	return append(head, key...)
 }

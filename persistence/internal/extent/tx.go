@@ -2,6 +2,7 @@ package extent
 
 import (
 	"fmt"
+	"io"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -79,28 +80,35 @@ func (t *Tx) Describe(e *Extent, descriptor []byte) error {
 	return t.all.Put(key(e.ID, descriptorTag), stored)
 }
 
-// Delete frees an extent that an earlier transaction has added. Later ones may overwrite it.
-func (t *Tx) Delete(e *Extent, disk layout.Disk) error {
-	// bbolt reads the head through its memory map. Reading it first keeps that from being a page fault that waits for
-	// the disk, and keeps a damaged head from freeing the pages of other data.
+// ReadHead reads and checks the head of an extent, and must precede Delete. bbolt reads the head through its memory map,
+// where a wait for the disk would be a page fault, and a damaged head would make it free the pages of other data.
+func (t *Tx) ReadHead(e *Extent, disk layout.Disk) error {
+	if t.all.Bucket(key(e.ID, contentTag)).RootPage() != e.page(t.pageSize) {
+		panic(fmt.Errorf("extent %d has moved", e.ID))
+	}
 	head := make([]byte, HeadSize())
 	at := e.At - int64(len(head))
 	if !disk.ReadCached(head, at) {
 		if err := disk.Read(head, at); err != nil {
-			panic(err)
+			return err
 		}
 	}
-	if err := e.CheckHead(head, t.pageSize); err != nil {
-		panic(err)
-	}
-	name := key(e.ID, contentTag)
-	if t.all.Bucket(name).RootPage() != e.page(t.pageSize) {
-		panic(fmt.Errorf("extent %d has moved", e.ID))
-	}
+	return e.CheckHead(head, t.pageSize)
+}
+
+// RewriteHead lets Delete free an extent for which ReadHead has failed. It destroys the content: it writes the whole
+// first page, because the kernel would have to read a page of which only a part changes.
+func (t *Tx) RewriteHead(e *Extent, file io.WriterAt) error {
+	page := boltcheck.LoneValuePage(e.page(t.pageSize), t.pageSize, []byte(valueKey), e.Size)
+	_, err := file.WriteAt(page, e.At-int64(HeadSize()))
+	return err
+}
+
+// Delete frees an extent that an earlier transaction has added. Later ones may overwrite it.
+func (t *Tx) Delete(e *Extent) error {
 	t.Sum -= e.hash
-	if err := t.all.DeleteBucket(name); err != nil {
+	if err := t.all.DeleteBucket(key(e.ID, contentTag)); err != nil {
 		return err
 	}
-	disk.Evict(e.At, int64(e.Size))
 	return t.all.Delete(key(e.ID, descriptorTag))
 }

@@ -154,7 +154,10 @@ func (c *Copy) writeMirrored(headers layout.Batch) error {
 // copy ends. It reports whether the merges are too far behind for another call of Step.
 func (c *Copy) Merge() (congested bool, err error) {
 	for _, t := range c.targets {
-		if err := t.update(t.file.Merge); err != nil {
+		switch err := t.update(t.file.Merge); {
+		case errors.Is(err, shardfile.ErrNoSpace): // the copy may still fit, and can merge later
+			return false, nil
+		case err != nil:
 			return false, err
 		}
 		congested = congested || t.file.Status().Congested
@@ -230,10 +233,11 @@ func (t *target) update(write func() (*shardfile.File, error)) error {
 // guard calls a function that accesses the target file, and turns a CorruptionError from it into a plain
 // error. Otherwise the store would take its own healthy file for corrupt, and fail.
 func (t *target) guard(access func() error) error {
-	if err := shardfile.Guard(t.path, access); err != nil {
-		return errors.New(err.Error())
+	err := shardfile.Guard(t.path, access)
+	if err == nil || errors.Is(err, shardfile.ErrNoSpace) {
+		return err
 	}
-	return nil
+	return errors.New(err.Error())
 }
 
 // verify checks that each bucket's hash, summed over the targets, equals its hash in the source's header.

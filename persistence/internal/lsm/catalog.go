@@ -22,7 +22,7 @@ import (
 //	tree      bucket, generation, obsolete bytes, number of runs, runs
 //	run       ID, size, inputs, from
 //	table     0, run, end of the data, of the index and of the filter, first key, last key
-//	blob      1, bucket, generation, size, used bytes
+//	blob      1, bucket, generation, size, used bytes, saved bytes unless they are 0
 const CatalogKey = "runs"
 
 const (
@@ -89,7 +89,11 @@ func describeTable(t *table.Table, runID uint64) []byte {
 }
 
 func (b blob) describe() []byte {
-	return appendNumbers(nil, blobDescriptor, uint64(b.tree.bucket), b.tree.generation, uint64(b.size), uint64(b.used))
+	descriptor := appendNumbers(nil, blobDescriptor, uint64(b.tree.bucket), b.tree.generation, uint64(b.size), uint64(b.used))
+	if b.saved == 0 {
+		return descriptor
+	}
+	return appendNumbers(descriptor, uint64(b.saved))
 }
 
 // Catalog describes what a file holds.
@@ -145,6 +149,10 @@ func (c *Catalog) attach(e extent.Listed, runs map[uint64]*run) bool {
 		if t == nil || b.used == 0 {
 			return false
 		}
+		if len(d) > 0 {
+			b.saved = d.size()
+		}
+		t.blobSaved += b.saved
 		t.blobUsed += b.used
 		t.blobWaste += b.size - b.used
 		c.version.blobs.Set(e.ID, b)

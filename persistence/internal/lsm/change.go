@@ -67,9 +67,12 @@ func (c *change) dropBlob(b blob) {
 // release notes that an entry of a tree no longer refers to a value.
 func (c *change) release(t *tree, r reference) {
 	b := c.next.blobOf(r)
-	b.used -= r.size
-	t.blobUsed -= r.size
-	t.blobWaste += r.size
+	stored := r.stored()
+	b.used -= stored
+	b.saved -= r.size - stored
+	t.blobUsed -= stored
+	t.blobSaved -= r.size - stored
+	t.blobWaste += stored
 	c.putBlob(b)
 	if b.used == 0 {
 		t.blobWaste -= b.size
@@ -115,7 +118,7 @@ func (c *change) publish(f *File, noSync bool, also func(root *boltcheck.Bucket)
 		return nil, err
 	}
 	c.Cache.Trim()
-	return &File{store: c.store, version: c.next, headers: f.headers, plan: planFor(c.next)}, nil
+	return &File{store: c.store, version: c.next, headers: f.headers, plan: planFor(c.next, (*tree).wasteful)}, nil
 }
 
 func (c *change) write(tx *extent.Tx) error {

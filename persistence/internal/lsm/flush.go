@@ -49,6 +49,7 @@ type flush struct {
 
 // Write implements [layout.Layout].
 func (f *File) Write(b *layout.Batch) (layout.Layout, error) {
+	f.format = b.Header.Format
 	w := &flush{change: f.newChange(), Batch: b, headers: maps.Clone(f.headers)}
 	for _, step := range []func() error{w.writeBuckets, w.writeStats, w.writeKeys, w.dropExpired} {
 		if err := step(); err != nil {

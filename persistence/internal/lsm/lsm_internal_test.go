@@ -16,6 +16,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	"writ/internal/base/platform/system"
 	"writ/persistence/internal/boltcheck"
 	"writ/persistence/internal/codec"
@@ -39,6 +40,7 @@ type model struct {
 	pinned map[layout.Reader]map[string][]byte
 	// head and tail are the ends of a queue in the table of entity 0.
 	head, tail int
+	format     uint32
 }
 
 func must(tb testing.TB, err error) {
@@ -65,7 +67,10 @@ func TestTreesAgreeWithAMap(t *testing.T) {
 		t.Run(fmt.Sprint("SEED=", seed), func(t *testing.T) {
 			t.Parallel()
 			m := newModel(t, seed)
-			for range 400 {
+			for i := range 400 {
+				if i == 100 {
+					m.format = format.CompressedBlobs
+				}
 				m.step()
 				m.compare(m.file.NewReader(), m.want)
 			}
@@ -100,6 +105,7 @@ func (m *model) openDB() (layout.DB, Options) {
 	return db, Options{
 		Sizes: SizesFor(1 << 10 << m.random.IntN(5)), Disk: system.NewDisk(db.Raw),
 		Cache: table.NewCache(func() int64 { return cacheBytes }), PageCacheBytes: func() int64 { return 0 },
+		DamagedGarbage: func(err error) { m.t.Errorf("garbage is damaged: %v", err) },
 	}
 }
 
@@ -183,7 +189,7 @@ func (m *model) write(changes map[string][]byte) (layout.Layout, map[string][]by
 			delete(next, key)
 		}
 	}
-	header := &recordv1.ShardMeta{Hashes: make([]uint64, codec.BucketCount)}
+	header := &recordv1.ShardMeta{Format: m.format, Hashes: make([]uint64, codec.BucketCount)}
 	for key, value := range next {
 		header.Hashes[bucket-1] += codec.PairHash(&digest, bucket, key, value)
 	}
@@ -206,6 +212,8 @@ func (m *model) step() {
 	switch n := m.random.IntN(100); {
 	case n < 25:
 		m.flush(m.changes())
+	case n < 28:
+		m.adopt(m.file.Reclaim().Merge())
 	case n < 85:
 		m.adopt(m.file.Merge())
 	case n < 88:
@@ -254,6 +262,9 @@ func (m *model) checkSizes() {
 	if t := m.file.version.buckets[bucket]; t != nil {
 		size, _ := t.sizes()
 		got = size - t.obsolete
+		if t.blobSaved < 0 || t.blobUsed+t.blobSaved > size {
+			m.t.Fatalf("of %d bytes, the blobs hold %d and save %d", size, t.blobUsed, t.blobSaved)
+		}
 	}
 	if got != want {
 		m.t.Fatalf("the tree counts %d current bytes, want %d", got, want)
@@ -351,7 +362,7 @@ func FuzzCatalog(f *testing.F) {
 		must(t, err)
 		catalog, err := ReadCatalog(pages, encoded)
 		codec.Must(err)
-		planFor(catalog.version)
+		planFor(catalog.version, (*tree).wasteful)
 		catalog.Verify(m.file.Disk, &layout.Recount{})
 	})
 }

@@ -33,11 +33,19 @@ func (f *File) Merge() (layout.Layout, error) {
 	return c.publish(f, false, func(*boltcheck.Bucket) error { return nil })
 }
 
+// Reclaim returns the file with a merge due for each tree that may hold a noticeable amount of obsolete data. That lasts
+// until the next write, but a merge that has begun always ends.
+func (f *File) Reclaim() *File {
+	next := *f
+	next.plan = planFor(f.version, (*tree).reclaimable)
+	return &next
+}
+
 // mergeStep moves the next entries into the run at a position of a tree, from the inputs that follow it.
 func (c *change) mergeStep(t *tree, at int) {
 	output := new(*t.runs[at])
 	inputs := t.runs[at+1:][:output.inputs]
-	out := &runWriter{change: c, tree: t, run: output, older: t.runs[:at]}
+	out := &runWriter{change: c, tree: t, run: output, older: t.runs[:at], newer: t.runs[at+1+len(inputs):]}
 	for _, r := range inputs {
 		out.expected += r.stored
 	}

@@ -5,6 +5,8 @@ import "slices"
 const (
 	// All runs of a tree are merged when more than one part in maxWaste of it is obsolete.
 	maxWaste = 4
+	// reclaimedWaste replaces maxWaste for [File.Reclaim].
+	reclaimedWaste = 64
 	// A tree is congested if it has more than maxRuns runs, or if more than half of it and at least maxWasteBytes are
 	// obsolete. Each run costs a lookup a filter test, and a scan a read.
 	maxRuns       = 40
@@ -63,6 +65,20 @@ func (t *tree) waste() (waste, total int64) {
 	return t.obsolete + t.blobWaste, size + t.blobWaste
 }
 
+// wasteful reports whether a merge of all runs pays. Large values count with their stored size in the total, so that
+// those which compress well cannot hide obsolete ones which do not.
+func (t *tree) wasteful() bool {
+	waste, total := t.waste()
+	return waste*maxWaste > total-t.blobSaved
+}
+
+// reclaimable is like wasteful, when every byte counts. Only a merge shows how well the obsolete data was compressed,
+// so it assumes that it was not.
+func (t *tree) reclaimable() bool {
+	_, stored := t.sizes()
+	return t.wasteful() || t.obsolete*reclaimedWaste > stored+t.blobUsed
+}
+
 // step says which merge takes the next step.
 type step struct {
 	tree *tree
@@ -72,10 +88,9 @@ type step struct {
 
 // nextStep returns the tree's next step, if a merge is due. Newer runs go first, so that a long merge of old ones does
 // not let them pile up.
-func (t *tree) nextStep() (_ step, due bool) {
+func (t *tree) nextStep(mergesAll func(*tree) bool) (_ step, due bool) {
 	free := t.firstFreeRun()
-	waste, total := t.waste()
-	if free == 0 && waste*maxWaste > total {
+	if free == 0 && mergesAll(t) {
 		return step{t, 0}, true
 	}
 	if first := free + t.tiering().first(t.runs[free:]); first < len(t.runs) {
@@ -106,7 +121,8 @@ type plan struct {
 	tables               int
 }
 
-func planFor(v *version) (p plan) {
+// planFor returns the plan of a version. The function says whether all runs of a tree are due for a merge.
+func planFor(v *version, mergesAll func(*tree) bool) (p plan) {
 	highest := 0
 	for t := range v.trees() {
 		size, stored := t.sizes()
@@ -114,7 +130,7 @@ func planFor(v *version) (p plan) {
 		for _, r := range t.runs {
 			p.tables += len(r.tables)
 		}
-		next, due := t.nextStep()
+		next, due := t.nextStep(mergesAll)
 		if !due {
 			continue
 		}

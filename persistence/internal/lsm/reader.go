@@ -69,14 +69,22 @@ func (r *reader) FindKey(oldest uint64, tuple []byte) []byte {
 }
 
 func (r *reader) find(t *tree, key string, probe ribbon.Probe) layout.Value {
-	for _, run := range slices.Backward(t.runs) {
+	if e, ok := newestEntry(&r.Reader, t.runs, key, probe); ok {
+		return valueOf(&e)
+	}
+	return layout.Value{}
+}
+
+// newestEntry returns a key's entry in the newest of some runs that has one.
+func newestEntry(r *table.Reader, runs []*run, key string, probe ribbon.Probe) (_ table.Entry, ok bool) {
+	for _, run := range slices.Backward(runs) {
 		if stored := run.tableOf(key); stored != nil && r.MayHold(stored, probe) {
-			if e, ok := r.Reader.Get(stored, key); ok {
-				return valueOf(&e)
+			if e, ok := r.Get(stored, key); ok {
+				return e, true
 			}
 		}
 	}
-	return layout.Value{}
+	return table.Entry{}, false
 }
 
 func valueOf(e *table.Entry) layout.Value {

@@ -24,6 +24,8 @@ type Options struct {
 	// PageCacheBytes returns the file size above which new idempotency keys are dropped from the page cache. They
 	// are read only for retries, and would displace entities.
 	PageCacheBytes func() int64
+	// DamagedGarbage is told of damage that has affected no current data.
+	DamagedGarbage func(error)
 }
 
 // store holds what all versions of an open file share. Unless noted, only the writer uses it.
@@ -34,6 +36,8 @@ type store struct {
 	nextID uint64
 	// sum is the sum of the hashes of all descriptors.
 	sum uint64
+	// format is the format in the shard's header.
+	format uint32
 
 	// committing is held from the start of a transaction until "latest" matches it.
 	committing longlock.Mutex
@@ -75,11 +79,12 @@ func New(db layout.DB, options Options) *File {
 // Open returns the layout of a file whose catalog and headers have been read.
 func Open(db layout.DB, c *Catalog, meta *layout.Meta, options Options) *File {
 	s := &store{Options: options, db: db, nextID: c.version.nextID, sum: c.sum, latest: c.version, pins: map[*version]int{}}
+	s.format = meta.Header.GetFormat()
 	s.unpinned.L = &s.mu
 	for _, e := range c.garbage {
 		s.garbage = append(s.garbage, garbage{extent: e})
 	}
-	f := &File{store: s, version: c.version, headers: map[uint64]generationHeader{}, plan: planFor(c.version)}
+	f := &File{store: s, version: c.version, headers: map[uint64]generationHeader{}, plan: planFor(c.version, (*tree).wasteful)}
 	for n, count := range meta.Keys() {
 		f.headers[n] = generationHeader{count, meta.Generations[n].AcceptedLast}
 	}
@@ -140,11 +145,8 @@ func (s *store) commit(v *version, dropped []garbage, noSync bool, write func(*e
 	freed := s.freeable()
 	s.sum, err = extent.Update(s.db.Bolt, s.sum, func(tx *extent.Tx) error {
 		for _, g := range freed {
-			if err := tx.Delete(g.extent, s.Disk); err != nil {
+			if err := s.free(tx, g); err != nil {
 				return err
-			}
-			if g.table != nil {
-				s.Cache.Forget(g.table)
 			}
 		}
 		if err := write(tx); err != nil {
@@ -163,6 +165,23 @@ func (s *store) commit(v *version, dropped []garbage, noSync bool, write func(*e
 	}
 	s.garbage = slices.DeleteFunc(s.garbage, func(g garbage) bool { return slices.Contains(freed, g) })
 	s.garbage = append(s.garbage, dropped...)
+	return nil
+}
+
+func (s *store) free(tx *extent.Tx, g garbage) error {
+	if damage := tx.ReadHead(g.extent, s.Disk); damage != nil {
+		if err := tx.RewriteHead(g.extent, s.db.Raw); err != nil {
+			return err
+		}
+		s.DamagedGarbage(damage)
+	}
+	if err := tx.Delete(g.extent); err != nil {
+		return err
+	}
+	s.Disk.Evict(g.extent.At, int64(g.extent.Size))
+	if g.table != nil {
+		s.Cache.Forget(g.table)
+	}
 	return nil
 }
 

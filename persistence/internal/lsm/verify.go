@@ -16,10 +16,15 @@ type verifier struct {
 	recount *layout.Recount
 	// used holds the bytes of each blob that the entries so far refer to.
 	used map[uint64]int64
+	// current holds the places of each blob's current values, if there is a copier.
+	current map[uint64][]span
 	// copier, unless it is nil, receives each extent that is in use. Its first error ends the verification.
 	copier  *copier
 	copyErr error
 }
+
+// span is a part of an extent.
+type span struct{ from, to int }
 
 // Verify checks every table and every current value of the file, and passes the content to a recount. It bypasses all
 // caches. It panics if the file is corrupt.
@@ -29,6 +34,7 @@ func (c *Catalog) Verify(disk layout.Disk, recount *layout.Recount) {
 
 func (c *Catalog) verify(disk layout.Disk, recount *layout.Recount, to *copier) error {
 	v := &verifier{Catalog: c, reader: table.Reader{Disk: disk, Mode: layout.Bulk}, recount: recount, used: map[uint64]int64{}, copier: to}
+	v.current = map[uint64][]span{}
 	for t := range c.version.trees() {
 		v.tree(t)
 		if v.copyErr != nil {
@@ -39,14 +45,23 @@ func (c *Catalog) verify(disk layout.Disk, recount *layout.Recount, to *copier) 
 		if v.used[id] != b.used {
 			panic(errors.New("a blob does not match the entries that refer to it"))
 		}
-		size := 0 // its values have been checked
 		if to != nil {
-			size = b.extent.Size
+			v.copyErr = to.add(b.extent, v.readBlob(b.extent), b.describe())
 		}
-		v.read(b.extent, size, b.describe())
 		return v.copyErr == nil
 	})
 	return v.copyErr
+}
+
+// readBlob returns the content of a blob. If a part is unreadable, the current values are enough.
+func (v *verifier) readBlob(e *extent.Extent) []byte {
+	content := make([]byte, e.Size)
+	if v.reader.Disk.ReadUncached(content, e.At) != nil {
+		for _, s := range v.current[e.ID] {
+			copy(content[s.from:], v.reader.ReadInBulk(e, s.from, s.to-s.from))
+		}
+	}
+	return content
 }
 
 // read returns the first bytes of an extent, after checking the head before them.
@@ -78,7 +93,7 @@ func (v *verifier) countReference(e *table.Entry) {
 	if e.Kind == table.Reference {
 		r := parseReference(e.Value)
 		v.version.blobOf(r)
-		v.used[r.blob] += r.size
+		v.used[r.blob] += r.stored()
 	}
 }
 
@@ -90,7 +105,11 @@ func (v *verifier) pair(id treeID, e *table.Entry) {
 		return
 	}
 	if e.Kind == table.Reference {
-		value = v.version.load(&v.reader, parseReference(e.Value), 0, stored.LargeSize)
+		r := parseReference(e.Value)
+		value = v.version.load(&v.reader, r, 0, r.size)
+		if v.copier != nil {
+			v.current[r.blob] = append(v.current[r.blob], span{int(r.at), r.end()})
+		}
 	}
 	var hash uint64
 	if id.bucket == codec.IdemBucket {

@@ -38,8 +38,10 @@ type tree struct {
 	// obsolete is the size of the tombstones, and of the entries that newer ones have replaced. Like run.size, it
 	// counts whole keys and values, wherever and however they are stored.
 	obsolete int64
-	// blobUsed is the size of the values in the tree's blobs that entries refer to, and blobWaste that of the others.
+	// blobUsed is the stored size of the values in the tree's blobs that entries refer to, and blobWaste that of the others.
 	blobUsed, blobWaste int64
+	// blobSaved is the sum of blob.saved.
+	blobSaved int64
 	// settled is true for a key generation that no longer receives keys.
 	settled bool
 	gaps    *gaps

@@ -1,6 +1,7 @@
 package lsm
 
 import (
+	"writ/internal/base/format"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/extent"
 	"writ/persistence/internal/table"
@@ -11,14 +12,15 @@ type runWriter struct {
 	*change
 	tree *tree
 	run  *run
-	// older holds the runs whose entries the new ones can replace.
-	older []*run
+	// older holds the runs whose entries the new ones can replace, and newer those that can replace the new ones.
+	older, newer []*run
 	// expected is the approximate number of bytes that are still to come.
 	expected int64
 
 	blob        blob // the open blob; its extent is nil if there is none
 	blobContent []byte
 	reference   []byte
+	compressor  compressor
 }
 
 // capacity returns the size of the buffer for the next extent.
@@ -54,18 +56,24 @@ func (w *runWriter) put(key, value []byte, hash uint64) {
 }
 
 func (w *runWriter) putInBlob(value []byte, hash uint64) reference {
-	size := int64(len(value))
-	if int64(len(w.blobContent)+extent.HeadSize())+storedSize(size) > int64(w.Sizes.extent) {
+	r := reference{hash: hash, size: int64(len(value))}
+	content := value
+	if w.format >= format.CompressedBlobs {
+		content, r.sections = w.compressor.compress(value)
+	}
+	if len(w.blobContent)+extent.HeadSize()+r.end() > w.Sizes.extent {
 		w.endBlob()
 	}
 	if w.blob.extent == nil {
 		w.blob = blob{extent: &extent.Extent{ID: w.newID()}, tree: w.tree.id}
 		w.blobContent = make([]byte, 0, w.capacity())
 	}
-	r := reference{hash: hash, blob: w.blob.extent.ID, at: int64(len(w.blobContent)), size: size}
-	w.blobContent = appendValue(w.blobContent, r.blob, value)
-	w.blob.size += size
-	w.expected -= size
+	r.blob = w.blob.extent.ID
+	r.at = int64(len(w.blobContent))
+	w.blobContent = appendValue(w.blobContent, r, content)
+	w.blob.size += r.stored()
+	w.blob.saved += r.size - r.stored()
+	w.expected -= r.size
 	return r
 }
 
@@ -91,7 +99,7 @@ func (w *runWriter) keep(e *table.Entry) {
 		return
 	}
 	if e.Kind == table.Reference {
-		if r := parseReference(e.Value); w.old.blobOf(r).sparse() {
+		if r := parseReference(e.Value); w.old.blobOf(r).sparse() && !w.replaced(e.Key) {
 			w.put(e.Key, w.old.load(&w.reader, r, 0, r.size), r.hash)
 			w.release(w.tree, r)
 			return
@@ -99,6 +107,13 @@ func (w *runWriter) keep(e *table.Entry) {
 	}
 	w.run.size += entrySize(e)
 	w.addEntry(e.Key, e.Value, e.Kind)
+}
+
+// replaced reports whether a newer run has an entry for a key. The old value is garbage then, which no check covers.
+func (w *runWriter) replaced(key []byte) bool {
+	name := codec.Borrow(key)
+	_, found := newestEntry(&w.reader, w.newer, name, table.KeyProbe(name))
+	return found
 }
 
 // discard leaves out an entry that a newer one has replaced.
@@ -124,6 +139,7 @@ func (w *runWriter) endBlob() {
 	w.add(w.tree, w.blob.extent, w.blobContent, w.blob.describe()) // as unused, until the version is published
 	w.blob.used = w.blob.size
 	w.tree.blobUsed += w.blob.size
+	w.tree.blobSaved += w.blob.saved
 	w.putBlob(w.blob)
 	w.blob, w.blobContent = blob{}, nil
 }

@@ -83,7 +83,10 @@ func (f *File) Runs(b codec.Bucket, generation uint64) int {
 func (f *File) DB() *bolt.DB { return f.db.Bolt }
 
 func (f *File) runOptions() lsm.Options {
-	return lsm.Options{Sizes: lsm.SizesFor(f.options.ExtentBytes), Disk: f.disk, Cache: f.cache, PageCacheBytes: f.options.PageCacheBytes}
+	return lsm.Options{
+		Sizes: lsm.SizesFor(f.options.ExtentBytes), Disk: f.disk, Cache: f.cache,
+		PageCacheBytes: f.options.PageCacheBytes, DamagedGarbage: f.options.DamagedGarbage,
+	}
 }
 
 func (f *File) newRuns() layout.Layout { return lsm.New(f.db, f.runOptions()) }
@@ -120,6 +123,15 @@ func (f *File) Merge() (*File, error) {
 		return f, ErrNoSpace
 	}
 	return f.change(runs.Merge)
+}
+
+// Reclaim calls [lsm.File.Reclaim], if the file has that layout.
+func (f *File) Reclaim() (*File, error) {
+	runs, ok := f.content.(*lsm.File)
+	if !ok {
+		return f, nil
+	}
+	return f.change(func() (layout.Layout, error) { return runs.Reclaim(), nil })
 }
 
 func (f *File) change(write func() (layout.Layout, error)) (*File, error) {

@@ -63,6 +63,8 @@ type Options struct {
 	ExtentBytes int
 	// Disk returns the reader for an open file.
 	Disk func(*os.File) layout.Disk
+	// DamagedGarbage is told of damage that has affected no current data.
+	DamagedGarbage func(error)
 }
 
 // Summary is the part of a shard's data that a store keeps in memory at all times.

@@ -105,7 +105,7 @@ func (b *Builder) compress(block []byte) (content []byte, encoding byte) {
 		return block, uncompressed
 	}
 	b.scratch = s2.Encode(b.scratch[:cap(b.scratch)], block)
-	if len(b.scratch) > len(block)-len(block)/minSaving {
+	if !CompressionPays(len(block), len(b.scratch)) {
 		b.skip = skippedBlocks
 		return block, uncompressed
 	}

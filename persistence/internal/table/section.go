@@ -39,6 +39,14 @@ func AppendSection(to []byte, id uint64, content []byte) []byte {
 	return appendSection(to, id, content, uncompressed)
 }
 
+// AppendCompressed is like AppendSection, for content that s2.Encode has returned.
+func AppendCompressed(to []byte, id uint64, content []byte) []byte {
+	return appendSection(to, id, content, compressed)
+}
+
+// CompressionPays reports whether content of some size is better stored in its compressed form.
+func CompressionPays(size, compressedSize int) bool { return compressedSize <= size-size/minSaving }
+
 func appendSection(to []byte, id uint64, content []byte, encoding byte) []byte {
 	at := len(to)
 	to = append(append(to, content...), encoding)

@@ -127,15 +127,18 @@ func (g *Guard) Reason() string {
 }
 
 // CheckSpace returns an error if writing shard files of the given size would leave less than the minimum free
-// space.
+// space on their disk.
 func (g *Guard) CheckSpace(bytes int64) error {
-	free, _, err := system.Space(g.dir)
+	free, _, err := system.Space(filepath.Join(g.dir, "shards"))
+	if errors.Is(err, fs.ErrNotExist) {
+		free, _, err = system.Space(g.dir)
+	}
 	if err != nil {
 		return err
 	}
 	if need := uint64(max(bytes, 0)); free < g.freeMin || free-g.freeMin < need {
 		const mib = 1 << 20
-		return fmt.Errorf("new shard files need %d MiB, and of the %d MiB free on the data disk %d MiB must stay free (--free-min-mb): free some space",
+		return fmt.Errorf("new shard files need %d MiB, and of the %d MiB free on their disk %d MiB must stay free (--free-min-mb): free some space",
 			(need+mib-1)/mib, free/mib, g.freeMin/mib)
 	}
 	return nil
