@@ -32,6 +32,8 @@ type Config struct {
 	// runs and the free pages, and the caller must run [Store.Scrub] to check the rest. With 0, every file is
 	// checked in full, and so is always one of format 3 or older.
 	QuickOpen int64
+	// TestWrite makes Open also check that the file can be written.
+	TestWrite bool
 	// FlushInterval is the time between two flushes, 1 s by default. Under load, a flush may be postponed by
 	// up to twenty intervals. FlushRecords is the number of unflushed records at which a flush begins at
 	// once, 40,000 by default.
@@ -65,13 +67,15 @@ type Config struct {
 	Yield func() Pause
 	// CacheMiss, if not nil, is called when a lookup or a short scan must wait for the disk. It must not block.
 	CacheMiss func()
+	// ReadTook, if not nil, is told the time of each read of the file, except those of long scans. It must not block.
+	ReadTook func(time.Duration)
 	// FlushDue, if not nil, is called when a flush is due, before the flush waits for the FlushSlot
 	// semaphore. It must not block.
 	FlushDue func()
 	// Flushing, if not nil, is called when a flush begins to write. The function that it returns is called
 	// when the write has ended. Neither may block.
 	Flushing func() (ended func())
-	// OnFailure is called once if the file cannot be written or is found to be corrupt, from the goroutine
+	// OnFailure is called once if the file cannot be read or written, or is found to be corrupt, from the goroutine
 	// that noticed. The caller must then shut the replica down. OnFailure must not block or call Close.
 	OnFailure func(error)
 	// Logger receives the store's log messages. If it is nil, they are discarded.

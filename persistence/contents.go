@@ -27,8 +27,9 @@ type contents struct {
 	scans sync.RWMutex
 	// seal is a copy of the Seal record in the shard's header, or nil until the shard splits. Callers can
 	// read it without holding mu.
-	seal    atomic.Pointer[recordv1.Seal]
-	closing chan struct{} // closed by Close
+	seal      atomic.Pointer[recordv1.Seal]
+	closing   chan struct{} // closed by Close
+	published published
 
 	mu      sync.RWMutex    // guards all following fields
 	file    *shardfile.File // replaced only by the flusher
@@ -91,10 +92,13 @@ func (c *contents) adopt(opened *shardfile.Opened) {
 	c.active, c.frozen = memtable.NewLevel(), nil
 	c.state.records, c.state.logged = 0, 0
 	c.state.flushed = position{change: c.state.change, index: header.Index, term: header.Term}
+	c.publishProgress()
+	c.publishFile()
 }
 
 // notify wakes all goroutines that wait for a flush, a checkpoint or a failure. The caller holds mu.
 func (c *contents) notify() {
+	c.publishFile()
 	close(c.updated)
 	c.updated = make(chan struct{})
 }
@@ -118,6 +122,9 @@ func (c *contents) fail(err error) bool {
 	if corruption, ok := errors.AsType[*CorruptionError](err); ok && corruption.Stack != nil {
 		attrs = append(attrs, slog.String("stack", string(corruption.Stack)))
 	}
+	if bug, ok := errors.AsType[*BugError](err); ok {
+		attrs = append(attrs, slog.String("stack", string(bug.Stack)))
+	}
 	c.cfg.Logger.Error("store has failed", attrs...)
 	c.notify()
 	return true
@@ -133,11 +140,16 @@ func (c *contents) failAndReport(err error) {
 	}
 }
 
-// failIfCorrupt fails the store if err reports corruption, and returns err. If the store kept running, the
-// replica would stay leader and forever refuse the commands that need the corrupt page.
+// failIfCorrupt fails the store if err reports a corrupt or unreadable file, and returns err. If the store kept
+// running, the replica would stay leader and forever refuse the commands that need that page. A bug fails only its read,
+// because it would strike every other replica too.
 func (c *contents) failIfCorrupt(err error) error {
-	if _, corrupt := errors.AsType[*CorruptionError](err); corrupt {
+	_, corrupt := errors.AsType[*CorruptionError](err)
+	if _, unreadable := errors.AsType[*ReadError](err); corrupt || unreadable {
 		c.failAndReport(err)
+	}
+	if bug, ok := errors.AsType[*BugError](err); ok {
+		c.cfg.Logger.Error("a read has panicked", slog.Any("error", err), slog.String("stack", string(bug.Stack)))
 	}
 	return err
 }
@@ -193,13 +205,25 @@ func (c *contents) untilCached(attempt func(layout.Mode) error) error {
 			return c.failIfCorrupt(err)
 		}
 		if *miss == previous {
-			break // the data cannot be read, or the page cache does not keep it
+			break // the file is truncated, or the page cache does not keep the data
 		}
 		previous = *miss
-		c.cfg.CacheMiss()
-		miss.Fetch()
+		if err := c.fetchMissed(miss); shardfile.FromSystem(err) {
+			return err
+		}
 	}
 	return c.failIfCorrupt(attempt(layout.Blocking))
+}
+
+// fetchMissed waits for the disk, and fails the store if the disk fails. Any other error can mean that the file has been
+// replaced meanwhile, so only a read with the lock can judge it.
+func (c *contents) fetchMissed(miss *layout.MissError) error {
+	c.cfg.CacheMiss()
+	err := miss.Fetch()
+	if shardfile.FromSystem(err) {
+		return c.failIfCorrupt(&ReadError{Path: c.cfg.Path, Err: fmt.Errorf("%d bytes at offset %d: %w", miss.Size, miss.At, err)})
+	}
+	return err
 }
 
 func (c *contents) readLocked(mode layout.Mode, access func(*shardfile.View) error) error {

@@ -47,7 +47,9 @@
 // unless [Config.QuickOpen] leaves it to [Store.Scrub]. From format 4 on, each read verifies the blocks
 // that it uses.
 //
-// If the file is corrupt or cannot be written, or an entry cannot be decoded, the store fails
+// A failed read is a [*ReadError], and a panic that the file does not explain is a [*BugError].
+//
+// If the file is corrupt or cannot be read or written, or an entry cannot be decoded, the store fails
 // ([ErrFailed]). It accepts no more entries, but the data applied so far stays readable. It reports a failure
 // of the file through [Config.OnFailure], and an invalid entry as the error of Apply.
 //

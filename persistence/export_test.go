@@ -327,3 +327,9 @@ func (s *Store) FirstEntryReads(ref entity.Ref, from, to string) (e *entity.Entr
 	})
 	return e, bytes
 }
+
+// HoldLock imitates an Apply that hangs.
+func (s *Store) HoldLock() (release func()) {
+	s.mu.Lock()
+	return s.mu.Unlock
+}

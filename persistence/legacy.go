@@ -51,6 +51,7 @@ func (f *flusher) reopenIfDue() error {
 	file, err := f.file.Reopen()
 	if err == nil {
 		f.file = file
+		f.notify()
 	}
 	return err
 }

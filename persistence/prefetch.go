@@ -4,6 +4,7 @@ import (
 	"errors"
 	"iter"
 	"sync"
+	"sync/atomic"
 
 	"writ/persistence/internal/layout"
 	"writ/persistence/internal/logentry"
@@ -61,7 +62,9 @@ func (p *prefetcher) fetchNeeds() {
 		var misses map[layout.MissError]bool
 		left, misses = p.lookUp(left)
 		p.cold = p.cold || len(misses) > 0
-		p.fetchAll(misses)
+		if !p.fetchAll(misses) {
+			return
+		}
 	}
 }
 
@@ -87,19 +90,26 @@ func (p *prefetcher) lookUp(needs []machine.Need) (left []machine.Need, misses m
 	return left, misses
 }
 
-func (p *prefetcher) fetchAll(misses map[layout.MissError]bool) {
+// fetchAll reports whether all reads have succeeded. It begins none after the first error.
+func (p *prefetcher) fetchAll(misses map[layout.MissError]bool) bool {
 	if len(misses) == 0 {
-		return
+		return true
 	}
 	var fetching sync.WaitGroup
+	var failed atomic.Bool
 	slots := make(chan struct{}, parallelFetches)
 	for miss := range misses {
-		p.cfg.CacheMiss()
 		slots <- struct{}{}
+		if failed.Load() {
+			break
+		}
 		fetching.Go(func() {
-			miss.Fetch()
+			if p.fetchMissed(&miss) != nil {
+				failed.Store(true)
+			}
 			<-slots
 		})
 	}
 	fetching.Wait()
+	return !failed.Load()
 }

@@ -29,6 +29,12 @@ var ErrFailed = errors.New("store has failed")
 // CorruptionError is the error for a shard file that is corrupt, or that belongs to another shard.
 type CorruptionError = shardfile.CorruptionError
 
+// ReadError is the error for a shard file that the operating system cannot read. The file may be intact.
+type ReadError = shardfile.ReadError
+
+// BugError is the error for a panic that says nothing about the shard file.
+type BugError = shardfile.BugError
+
 // Store holds one shard's data: a bbolt file, and in memory the changes since the last flush.
 //
 // Apply, Prefetch, SetConfiguration and Replace must be called from one goroutine, the one that applies the Raft
@@ -83,6 +89,11 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
+	if cfg.TestWrite {
+		if err := opened.File.WriteHeader(opened.Summary.Header); err != nil {
+			return nil, fmt.Errorf("open store: %w", errors.Join(err, opened.File.Close()))
+		}
+	}
 	_ = os.Remove(cfg.Path + shardfile.TempSuffix) // a crash may have left an unfinished compaction
 	c := newContents(cfg, opened)
 	return &Store{contents: c, flusher: startFlusher(c), prefetcher: prefetcher{contents: c}}, nil
@@ -100,7 +111,7 @@ func (c Config) identity(generation uint64) *shardfile.Identity {
 func (c Config) fileOptions(generation uint64, quickOpen int64) shardfile.Options {
 	return shardfile.Options{
 		Identity: c.identity(generation), QuickOpen: quickOpen, ExtentBytes: c.ExtentBytes,
-		CacheBytes: c.FilterBytes, PageCacheBytes: c.CacheBytes, Disk: c.disk,
+		CacheBytes: c.FilterBytes, PageCacheBytes: c.CacheBytes, Disk: c.timedDisk,
 		DamagedGarbage: func(err error) {
 			c.Logger.Warn("obsolete data in the shard file was damaged or unreadable: nothing is lost, but check the disk", slog.Any("error", err))
 		},
@@ -185,6 +196,7 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 		s.fail(err)
 		return nil, fmt.Errorf("apply entry %d: %w", index, err)
 	}
+	s.publishProgress()
 	s.state.records += len(results)
 	s.state.logged += len(entry)
 	s.flusher.noteChange()
@@ -235,18 +247,13 @@ func (s *Store) Decided() uint64 {
 }
 
 // Format returns the highest format of any applied entry.
-func (s *Store) Format() uint32 {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.machine.Header.Format
-}
+func (s *Store) Format() uint32 { return s.Progress().Format }
 
 // StateHash returns the last applied index and the hash of the shard's data at that index. A new leader sends
 // both in its TermStart record.
 func (s *Store) StateHash() (index uint64, hash []byte) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.machine.Header.Index, codec.HashBytes(codec.ContentHash(s.machine.Header))
+	p := s.Progress()
+	return p.index, codec.HashBytes(p.hash)
 }
 
 // FlushedIndex returns the Raft index and term of the last entry that is in the file.
@@ -284,20 +291,19 @@ func (s *Store) MemoryBytes() int64 {
 // MergeBacklog returns the size of the sorted runs that are due for a merge. The error says why merges are
 // paused, if they are.
 func (s *Store) MergeBacklog() (bytes int64, paused error) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.file.Status().MergeBytes, s.state.mergesPaused
+	if p := s.Progress(); p.file != nil {
+		return p.file.Status().MergeBytes, p.mergesPaused
+	}
+	return 0, nil
 }
 
 // FileBytes returns the size of the shard file, and how much of it holds content. The rest consists of free pages,
 // which later flushes reuse, and of obsolete data, which merges turn into free pages.
 func (s *Store) FileBytes() (total, live int64) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.state.closed {
-		return 0, 0
+	if file := s.Progress().file; file != nil {
+		return file.Size()
 	}
-	return s.file.Size()
+	return 0, 0
 }
 
 // ExpiredThrough returns the latest acceptance time of any idempotency key that has expired, in Unix

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"writ/persistence/internal/layout"
 )
@@ -14,6 +15,8 @@ type volume struct {
 	reads, readBytes atomic.Int64
 	// onRead, if it is set, is called before each read that waits for the disk.
 	onRead atomic.Pointer[func()]
+	// broken makes all reads fail.
+	broken atomic.Bool
 }
 
 const cachedReads = 512
@@ -33,7 +36,7 @@ func (d *cachingDisk) ReadCached(b []byte, at int64) bool {
 	d.mu.Lock()
 	cached := slices.ContainsFunc(d.cached, func(r [2]int64) bool { return r[0] <= at && at+int64(len(b)) <= r[1] })
 	d.mu.Unlock()
-	return cached && d.Disk.Read(b, at) == nil
+	return cached && !d.volume.broken.Load() && d.Disk.Read(b, at) == nil
 }
 
 func (d *cachingDisk) Read(b []byte, at int64) error {
@@ -50,6 +53,9 @@ func (d *cachingDisk) ReadUncached(b []byte, at int64) error {
 	}
 	d.volume.reads.Add(int64(len(b)-1)>>18 + 1)
 	d.volume.readBytes.Add(int64(len(b)))
+	if d.volume.broken.Load() {
+		return syscall.EIO
+	}
 	return d.Disk.Read(b, at)
 }
 

@@ -48,6 +48,8 @@ type Config struct {
 	CheckSpace func(bytes int64) error
 	// LowOnSpace reports whether the node refuses commands for lack of free space. It may be nil.
 	LowOnSpace func() bool
+	// SyncTook is told the time of each write to the log. It must not block, and may be nil.
+	SyncTook func(time.Duration)
 	// Overloaded reports whether this node or a peer has more calls than CPU time. The groups then wait three
 	// to four times as long for a silent peer. It must return quickly, and may be nil.
 	Overloaded func() bool
@@ -89,8 +91,9 @@ type StoreConfig struct {
 	// Flushing, if set, is called when a flush begins. The function that it returns is called when the flush
 	// has ended.
 	Flushing func() (ended func())
-	// CacheMiss is described in persistence.Config.
+	// CacheMiss and ReadTook are described in persistence.Config.
 	CacheMiss func()
+	ReadTook  func(time.Duration)
 	// Flushes is the number of files that may be flushed at once, and of those that may be merged. It defaults to 2.
 	Flushes int
 
@@ -119,6 +122,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.CheckSpace == nil {
 		c.CheckSpace = func(int64) error { return nil }
+	}
+	if c.SyncTook == nil {
+		c.SyncTook = func(time.Duration) {}
 	}
 	if c.LowOnSpace == nil {
 		c.LowOnSpace = func() bool { return false }

@@ -63,6 +63,7 @@ type Host struct {
 	mu       sync.Mutex
 	closed   bool
 	replicas map[uint32]*Replica
+	failures map[raftlog.Key]*failures
 	meta     *Meta
 	kept     []raftlog.Key // the replicas that were on disk before this start
 }
@@ -86,6 +87,7 @@ func NewHost(c Config) (*Host, error) {
 		compactSlot: make(chan struct{}, 1),
 		diskSpace:   &diskSpace{dir: filepath.Join(c.Dir, shardsDir), ask: c.CheckSpace, margin: stepSpace},
 		replicas:    map[uint32]*Replica{},
+		failures:    map[raftlog.Key]*failures{},
 	}
 	if err := h.checkHeld(); err != nil {
 		return nil, fmt.Errorf("replica host: %w", err)
@@ -161,7 +163,7 @@ func (h *Host) shardDir() string { return filepath.Join(h.config.Dir, shardsDir)
 func (h *Host) tempDir() string { return filepath.Join(h.config.Dir, tmpDir) }
 
 // Open opens a replica of a shard, or creates it if it has never existed. A replica with corrupt data is
-// quarantined, and one written by a newer binary is marked as failed. In both cases Open returns nil, and the
+// quarantined, and one that is unreadable or needs a newer binary is marked as failed. In both cases Open returns nil, and the
 // replica's status has the reason. Any other failure is returned as an error, and Open can be retried.
 func (h *Host) Open(c ShardConfig) error { return h.open(c, nil) }
 
@@ -173,7 +175,7 @@ func (h *Host) open(c ShardConfig, splitChild *childFile) error {
 	}
 	logger := h.logger.With(slog.Any("shard", c.Shard), slog.Uint64("generation", c.Generation))
 	key := raftlog.Key{Shard: c.Shard, Epoch: c.Epoch, Generation: c.Generation}
-	r := &Replica{config: c, state: Opening, childFile: splitChild}
+	r := &Replica{config: c, state: Opening, childFile: splitChild, failures: h.failuresOf(key)}
 	r.group = h.newGroup(key, r, logger)
 	r.splitter = newSplitter(r)
 	r.copies = &copies{replica: r, dir: h.shardDir(), making: make(chan struct{}, 1)}
@@ -203,6 +205,11 @@ func (h *Host) open(c ShardConfig, splitChild *childFile) error {
 		logger.Error("replica quarantined", slog.String("reason", reason))
 		return nil
 	}
+	// Reopen knows neither a group's first members nor the file of a split, so those must be passed again.
+	if mayBeIntact(err) && len(c.Bootstrap) == 0 && (splitChild == nil || h.hasFile(key)) {
+		r.fail(err)
+		return nil
+	}
 	h.forget(r)
 	return fmt.Errorf("open shard %d: %w", c.Shard, err)
 }
@@ -219,17 +226,15 @@ func (h *Host) Reopenable(shard uint32) bool {
 	return state == Failed && (failure == nil || !raftlog.IsNewer(*failure))
 }
 
-// Reopen opens a failed replica again from its file and its log, as a new process
-// would.
+// Reopen opens a failed replica again from its file and its log, after a full check. It returns an error
+// if the replica is still unable to open.
 func (h *Host) Reopen(c ShardConfig) error {
 	r := h.Replica(c.Shard)
 	if !h.Reopenable(c.Shard) {
 		return nil
 	}
-	// Close the replica with a time limit, because closing may hang on a bad disk. Ignore the error, which
-	// only repeats the known failure.
-	_ = syncutil.Within(closeLimit, r.close)
-	if !r.closed.Load() || !r.ended.Load() {
+	if !r.closeFailed() {
+		r.failures.note(0)
 		return fmt.Errorf("reopen shard %d: the failed replica has not stopped (its disk may be hanging): retrying; if that does not help, restart the process", c.Shard)
 	}
 	h.mu.Lock()
@@ -239,7 +244,14 @@ func (h *Host) Reopen(c ShardConfig) error {
 	}
 	h.mu.Unlock()
 	h.forget(r)
-	return h.Open(c)
+	evict(r.path())
+	if err := h.Open(c); err != nil {
+		return err
+	}
+	if r = h.Replica(c.Shard); r != nil && r.Store() == nil && h.Reopenable(c.Shard) {
+		return fmt.Errorf("reopen shard %d: %s", c.Shard, r.Status().Reason)
+	}
+	return nil
 }
 
 func (h *Host) add(r *Replica) error {
@@ -335,7 +347,9 @@ func (h *Host) Drop(shard uint32) error {
 		return nil
 	}
 	h.forget(r)
-	if err := r.close(); err != nil {
+	if r.failure.Load() != nil {
+		r.closeFailed()
+	} else if err := r.close(); err != nil {
 		h.logger.Warn("stop a replica to drop it", slog.Any("shard", shard), slog.Any("error", err))
 	}
 	if err := h.drop(r.key); err != nil {

@@ -208,7 +208,9 @@ func (l *loop) runWriter() {
 	for writes := range l.writes.Batches(l.host.ctx) {
 		began := time.Now()
 		l.write(writes)
-		l.syncs.add(time.Since(began))
+		took := time.Since(began)
+		l.syncs.add(took)
+		l.host.config.SyncTook(took)
 		if slices.ContainsFunc(writes, func(w groupWrite) bool {
 			return w.group.key.Shard != metaShard && len(w.Entries) > 0 && w.Entries[0].Kind == consensus.KindCommand
 		}) {

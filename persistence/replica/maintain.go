@@ -10,6 +10,7 @@ import (
 
 	"writ/internal/base/task"
 	"writ/internal/base/util/pause"
+	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
 )
 

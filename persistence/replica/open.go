@@ -45,6 +45,7 @@ func (r *Replica) open() error {
 	if err != nil {
 		return err
 	}
+	r.failures.noteOpen()
 	if err := r.start(at, r.config.Bootstrap); err != nil {
 		return err
 	}
@@ -88,6 +89,7 @@ func (r *Replica) openStore() error {
 			return err
 		}
 		config.QuickOpen = r.host.quickOpen(r.key)
+		config.TestWrite = r.failures.isDown() // otherwise it would rejoin its group only to fail at the first flush
 		if created {
 			config.QuickOpen = 1 // skip the full check: commands are waiting, and the split has just verified the file
 		}
@@ -116,6 +118,7 @@ func (h *Host) drop(key raftlog.Key) error {
 	// Forget the replica even if its file cannot be deleted, so that a new replica of the shard can be opened.
 	h.openedBefore.Delete(key)
 	h.mu.Lock()
+	delete(h.failures, key)
 	h.kept = slices.DeleteFunc(h.kept, func(k raftlog.Key) bool { return k == key })
 	h.mu.Unlock()
 	return wrap("delete shard file", removeIfThere(h.shardPath(key)))

@@ -95,6 +95,11 @@ type Replica struct {
 	closing    func() error            // runs closeNow once
 	closed     atomic.Bool             // set when closeNow returns; the Raft group's goroutines may still be running
 
+	failures     *failures
+	applying     atomic.Uint64 // the last entry that the store has been given
+	abandoned    atomic.Bool   // see closeFailed
+	wantsRestart atomic.Bool   // see askForRestart
+
 	mu     sync.Mutex
 	state  State
 	reason string
@@ -104,6 +109,8 @@ type Replica struct {
 type Status struct {
 	State  State
 	Reason string // why the replica is Suspended, Quarantined or Failed
+	// FailingIndex is 0 unless the replica keeps failing. It is then the last entry that it has tried to apply.
+	FailingIndex uint64
 	// Leader is the node that this replica believes to be the leader, or "".
 	Leader       string
 	Epoch        uint64
@@ -130,6 +137,7 @@ func (r *Replica) Status() Status {
 	s := Status{Epoch: r.config.Epoch, Generation: r.config.Generation}
 	s.State, s.Reason = r.currentState()
 	if s.State != Serving {
+		s.FailingIndex = r.failures.failingIndex()
 		return s
 	}
 	if why := r.hangs(); why != "" {
@@ -233,6 +241,7 @@ func (r *Replica) storeConfig() persistence.Config {
 			return r.flushes.end
 		},
 		CacheMiss: c.Store.CacheMiss,
+		ReadTook:  c.Store.ReadTook,
 		Yield:     func() persistence.Pause { return c.Tasks.Pacer(r.ctx, CopyTask, task.Awaited) },
 		Pace:      func() persistence.Pause { return c.Tasks.Pacer(r.ctx, "recount", task.Scrub) },
 		OnFailure: func(err error) { r.fail(fmt.Errorf("shard file: %w", err)) },
@@ -242,17 +251,21 @@ func (r *Replica) storeConfig() persistence.Config {
 
 // fail marks the replica as Failed, and stops it from taking part in its Raft group. It does not block.
 func (r *Replica) fail(err error) {
-	r.setState(Failed, err.Error())
+	if r.setState(Failed, err.Error()) {
+		r.noteFailure(err)
+	}
 	r.group.fail(err)
 }
 
 // setState changes the state. Quarantined is final, and Failed can only change to Quarantined.
-func (r *Replica) setState(s State, reason string) {
+func (r *Replica) setState(s State, reason string) (changed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.state != Quarantined && (r.state != Failed || s == Quarantined) {
+	changed = r.state != Quarantined && (r.state != Failed || s == Quarantined)
+	if changed {
 		r.state, r.reason = s, reason
 	}
+	return changed
 }
 
 func (r *Replica) currentState() (State, string) {

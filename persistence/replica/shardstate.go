@@ -16,6 +16,7 @@ import (
 var _ machine = (*Replica)(nil)
 
 func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
+	r.applying.Store(e.Index)
 	switch e.Kind {
 	case consensus.KindCommand:
 		before := r.store.Decided()
@@ -36,7 +37,7 @@ func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
 		// down.
 		err = r.persist()
 	case unflushed > limit:
-		err = fmt.Errorf("%d bytes are applied but not in the shard file: the disk does not keep up", unflushed)
+		err = fmt.Errorf("%d bytes are applied but not in the shard file: %w", unflushed, errBacklog)
 	}
 	return results, err
 }

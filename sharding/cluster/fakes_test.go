@@ -68,6 +68,8 @@ type fakeReplica struct {
 	opened  int  // how often that was tried
 	newer   bool // opening it again cannot help
 	applied uint64
+	failsAt uint64 // its FailingIndex while it has failed
+	stalled bool   // it applies nothing
 	config  ReplicaConfig
 }
 
@@ -105,6 +107,7 @@ func (n *fakeNode) start(zone string, c ControllerConfig) {
 	n.controller = NewController(c)
 	n.reconciler = NewReconciler(ReconcilerConfig{Node: n.name, Incarnation: n.id.Incarnation(), Placements: n, Replicas: n, Reporter: n, Logger: slog.New(slog.NewTextHandler(&n.log, nil))})
 	n.reconciler.config.Slow = func() bool { return n.slowness.Status().HandsOver }
+	n.reconciler.config.Stalled = n.slowness.NoteStall
 	n.registrar = NewRegistrar(RegistrarConfig{Identity: n.id, Zone: zone, FormatMax: max(n.reads, 1), Meta: n, Members: fakeMembers{n}, Controller: n.controller, Peers: n, Directory: fakeDirectory{n}})
 }
 
@@ -152,7 +155,7 @@ func (w *world) tick() {
 		g.commit += 300
 		g.changes += g.rate
 		for _, s := range slices.Concat(g.voters, g.learners) {
-			if r := w.replica(shard, s); r != nil && live(s) {
+			if r := w.replica(shard, s); r != nil && live(s) && !r.stalled {
 				r.applied = min(g.commit, r.applied+max(1000, g.commit/3))
 			}
 		}
@@ -467,6 +470,7 @@ func (n *fakeNode) Statuses() []*nodev1.ShardStatus {
 			s.State, s.Reason = stateQuarantined, "damaged"
 		} else if r.failed {
 			s.State, s.Reason = stateFailed, "its disk was full"
+			s.FailingIndex = r.failsAt
 		} else if slices.Contains(slices.Concat(g.voters, g.learners), r.server) {
 			s.Leader, s.Term, s.AppliedIndex, s.CommitIndex = g.leader.Node, g.term, r.applied, g.commit
 			s.LiveBytes, s.Changes = g.bytes+1, g.changes
@@ -476,6 +480,9 @@ func (n *fakeNode) Statuses() []*nodev1.ShardStatus {
 			for _, l := range g.learners {
 				s.Learners = append(s.Learners, l.Node)
 			}
+		}
+		if r.stalled {
+			s.Lag = int64(BehindAfter)
 		}
 		if n.low && !r.broken {
 			s.State = StateLowDisk

@@ -41,8 +41,8 @@ func (p *pass) lead(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) (boo
 		},
 	}
 	p.meet(voters)
-	var step groupStep
-	if p.slow && p.r.transfers.due(place.GetShard(), p.state.GetVersion()) {
+	step := p.leaveIfStalled(v, here)
+	if step.kind == groupNothing && p.slow && p.r.transfers.due(place.GetShard(), p.state.GetVersion()) {
 		step = p.shed(v)
 	}
 	switch {

@@ -16,7 +16,7 @@ type observation struct {
 	reports map[string][]*nodev1.ShardStatus // by node; nodes that did not answer are missing
 	meta    map[string]metaReport            // by node, like reports
 	dead    map[string]bool                  // nodes that have been unreachable for longer than the grace period
-	broken  map[uint64]bool                  // the replicas that are in quarantine, identified by their generation numbers
+	broken  map[uint64]bool                  // the replicas that must be replaced, identified by their generation numbers
 	sick    map[string]bool                  // nodes whose replicas are corrupted repeatedly
 	// unreachable holds the nodes whose gRPC port no other node can reach. They may win elections, but
 	// commands and events would not reach them.
@@ -46,6 +46,8 @@ type observer struct {
 	seen   map[string]time.Time // by name#incarnation: when last seen
 	broken map[site]corruption
 	meters map[uint32]*meter
+	// dispensable holds, by generation, since when the shard of a failing replica has been healthy without it.
+	dispensable map[uint64]time.Time
 }
 
 type site struct {
@@ -72,6 +74,7 @@ func (o *observer) forget() {
 	clear(o.seen)
 	clear(o.broken)
 	clear(o.meters)
+	clear(o.dispensable)
 }
 
 // observe asks all nodes about their replicas. A node counts as seen if gossip considers it alive or if it
@@ -109,6 +112,7 @@ func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev
 		seen.dead[n.Name] = o.since(n.Name+"#"+n.Incarnation, alive || (answered[i] && !other)) > c.Grace
 	}
 	seen.index()
+	o.findFailing(state, seen, c.Grace)
 	o.findBroken(seen, c.Grace)
 	o.measure(seen)
 	return seen

@@ -28,6 +28,8 @@ type ReconcilerConfig struct {
 	Splits LocalSplits
 	// Slow reports whether this node must hand over its leaderships because it is slow. It may be nil.
 	Slow func() bool
+	// Stalled is told why this node gives up a shard whose entries it does not apply. It may be nil.
+	Stalled func(finding string)
 	// Steady is how long a shard's preferred leader must have been reachable without interruption before the
 	// leadership is transferred to it. The default is three seconds.
 	Steady time.Duration
@@ -46,6 +48,8 @@ const (
 	// reopenPause is the delay before a failed replica is reopened. It doubles with each attempt.
 	reopenPause    = 5 * time.Second
 	maxReopenPause = 5 * time.Minute
+	// restPerCheck is the pause after an attempt that has not opened the replica, as a multiple of its duration.
+	restPerCheck = 4
 )
 
 // Reconciler makes this node's replicas, and the groups that it leads, match the placement. It opens and
@@ -83,6 +87,9 @@ func NewReconciler(c ReconcilerConfig) *Reconciler {
 	}
 	if c.TransferPause == 0 {
 		c.TransferPause = defaultTransferPause
+	}
+	if c.Stalled == nil {
+		c.Stalled = func(string) {}
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -234,14 +241,7 @@ func (p *pass) shard(place *nodev1.ShardPlacement) (bool, error) {
 	}
 	switch {
 	case here.GetState() == stateFailed:
-		if !p.r.mayReopen(place.GetShard()) {
-			return false, nil
-		}
-		opened, err := p.r.config.Replicas.Reopen(p.config(place, here.GetReplicaGeneration()))
-		if opened {
-			p.r.config.Logger.Info("reopening a failed replica", slog.Int("shard", int(place.GetShard())), slog.String("reason", here.GetReason()))
-		}
-		return false, err
+		return false, p.reopen(place, here)
 	case here.GetLeader() != p.r.config.Node, here.GetSplit().GetStage() == nodev1.SplitProgress_SEALED:
 		return false, nil
 	case here.GetState() == stateServing, here.GetState() == StateLowDisk, here.GetState() == StateRefusing:
@@ -304,6 +304,31 @@ func (p *pass) config(place *nodev1.ShardPlacement, generation uint64) ReplicaCo
 		Epoch: place.GetEpoch(), Generation: generation,
 		GenerationWidth: time.Duration(p.state.GetGenerationWidth()),
 	}
+}
+
+// reopen opens a failed replica again, if that is due.
+func (p *pass) reopen(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) error {
+	if !p.r.mayReopen(place.GetShard()) {
+		return nil
+	}
+	began := time.Now()
+	opened, err := p.r.config.Replicas.Reopen(p.config(place, here.GetReplicaGeneration()))
+	if opened {
+		p.r.config.Logger.Info("reopening a failed replica", slog.Int("shard", int(place.GetShard())), slog.String("reason", here.GetReason()))
+	} else if err != nil {
+		p.r.reopenAfter(place.GetShard(), max(reopenPause, restPerCheck*time.Since(began)))
+	}
+	return err
+}
+
+// reopenAfter ends a replica's backoff. One that does not even open disturbs nobody, and should return as soon as its disk.
+func (r *Reconciler) reopenAfter(shard uint32, pause time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s := r.reopen[shard]
+	s.delays.Reset()
+	s.next = time.Now().Add(pause)
+	r.reopen[shard] = s
 }
 
 // mayReopen says whether it is time to open a failed replica again.

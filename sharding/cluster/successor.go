@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -56,6 +57,23 @@ func (p *pass) shed(v groupView) groupStep {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.assigned[step.server.Node]++
+	return step
+}
+
+// leaveIfStalled returns the step by which a leader that does not apply its entries hands over to a voter that does, or
+// an empty step. The node then counts as slow, so the leadership does not come back if its successor stalls too.
+func (p *pass) leaveIfStalled(v groupView, here *nodev1.ShardStatus) groupStep {
+	lag := time.Duration(here.GetLag())
+	if lag < BehindAfter {
+		return groupStep{}
+	}
+	step := v.transferTo(func(s Server) bool {
+		c := v.candidate(s.Node)
+		return !c.slow && !c.trails && reportOf(p.report(s.Node).GetShards(), here.GetShard()).GetAppliedIndex() > here.GetAppliedIndex()
+	})
+	if step.kind != groupNothing {
+		p.r.config.Stalled(fmt.Sprintf("it has stalled: a committed entry of shard %d has waited %v to be applied, which %s has done", here.GetShard(), lag.Round(time.Second), step.server.Node))
+	}
 	return step
 }
 

@@ -81,6 +81,7 @@ type Detector struct {
 	finding  string    // describes the last bad interval of a slow node
 	lastSlow time.Time // when that interval was judged
 	hold     time.Duration
+	stall    string // see NoteStall
 	status   Status
 }
 
@@ -120,6 +121,10 @@ func (d *Detector) Observe(now time.Time, own Vitals, links map[string]time.Dura
 	if len(d.history) > 0 {
 		d.judge(now, d.history[len(d.history)-1], len(links)+1)
 		d.length = now.Sub(d.observed)
+	}
+	if d.stall != "" {
+		d.holdFrom(now, Apply, d.stall)
+		d.stall = ""
 	}
 	own.Network = d.fastestLink(links)
 	d.history, d.observed = append(d.newest(historySize-1), own), now
@@ -194,11 +199,22 @@ func (d *Detector) judge(now time.Time, own Vitals, nodes int) {
 		return
 	}
 	d.evidence = min(slowAfter, d.evidence+step)
-	if d.evidence < slowAfter {
-		return
+	if d.evidence >= slowAfter {
+		d.holdFrom(now, cause, finding)
 	}
+}
+
+// NoteStall makes the node slow from the next interval on, because it has stopped applying the entries of a shard that it leads.
+func (d *Detector) NoteStall(finding string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.stall = finding
+}
+
+// holdFrom begins or extends the hold.
+func (d *Detector) holdFrom(now time.Time, cause Cause, finding string) {
 	switch {
-	case slow:
+	case d.status.Cause != "":
 	case d.KeepLeaderships || now.Sub(d.lastSlow) > d.hold+maxHold:
 		d.hold = firstHold
 	default:

@@ -33,10 +33,12 @@ const (
 	CPU     Cause = "cpu"
 	Disk    Cause = "disk"
 	Network Cause = "network"
+	// Apply is not found by comparing Vitals: see [Detector.NoteStall].
+	Apply Cause = "apply"
 )
 
 // Causes returns all causes. Each also lengthens the delays by which the later ones are measured.
-func Causes() []Cause { return []Cause{CPU, Disk, Network} }
+func Causes() []Cause { return []Cause{CPU, Disk, Network, Apply} }
 
 const (
 	// A delay counts if it exceeds the peer's by this factor, and also by the margin of its cause.
@@ -95,6 +97,7 @@ func (v Vitals) slowerThan(peer, busiest Vitals, cause Cause) bool {
 		return peer.Sync > 0 && farAbove(v.Sync, max(peer.Sync, v.syncWait(waits)), syncMargin)
 	case Network:
 		return !v.busy() && v.Sent <= hotFactor*busiest.Sent && farAbove(v.Network, max(peer.Network, waits, v.Sync), networkMargin)
+	case Apply:
 	}
 	return false
 }
@@ -109,6 +112,7 @@ func (v Vitals) describe(cause Cause, name string, peer Vitals) string {
 		return fmt.Sprintf("its disk is slow: a sync takes %v, compared with %v on %s", round(v.Sync), round(peer.Sync), name)
 	case Network:
 		return fmt.Sprintf("its network link is saturated: replication is delayed by %v, compared with %v on %s", round(v.Network), round(peer.Network), name)
+	case Apply:
 	}
 	return ""
 }

@@ -136,8 +136,9 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 		UnflushedMax: n.cfg.Limits.maxUnflushed(),
 		CheckSpace:   n.local.Disk.CheckSpace,
 		LowOnSpace:   func() bool { return n.local.Disk.Reason() != "" },
+		SyncTook:     n.local.DiskLoad.NoteSync,
 		Store: replica.StoreConfig{
-			Flushing: n.metrics.MeasureFlush, CacheMiss: n.metrics.CountCacheMiss,
+			Flushing: n.metrics.MeasureFlush, CacheMiss: n.metrics.CountCacheMiss, ReadTook: n.local.DiskLoad.NoteRead,
 			FlushBytes: n.local.FlushBytes, FilterBytes: n.local.FilterBytes, CacheBytes: n.local.CacheBytes,
 		},
 		Logger: n.log,
@@ -170,7 +171,8 @@ func (n *Node) openAgent(p *localnode.Parts, replicas *localnode.Replicas, clust
 		Controller: p.Controller,
 		Reconciler: cluster.NewReconciler(cluster.ReconcilerConfig{
 			Node: n.cfg.ID, Incarnation: n.local.Identity.Incarnation(), Placements: p.Meta, Replicas: replicas, Splits: replicas, Reporter: reporter, Logger: n.log,
-			Slow: func() bool { return n.local.Slowness.Status().HandsOver },
+			Slow:    func() bool { return n.local.Slowness.Status().HandsOver },
+			Stalled: n.local.Slowness.NoteStall,
 		}),
 		Logger: n.log,
 	})

@@ -41,7 +41,7 @@ func WatchSlowness(ctx context.Context, n *localnode.Node, p *localnode.Parts, s
 			n.Gossip.Tell(peer, messages[peer])
 		}
 		after := n.Slowness.Status()
-		n.DiskLoad.Observe(disk.Interval{End: now, Devices: disk.Devices(n.Dir), CallsWait: callsSlow() || m.Sync >= disk.SlowCall, CPUBusy: after.Busy})
+		n.DiskLoad.Observe(disk.Interval{End: now, Devices: disk.Devices(n.Dir), CallsWait: callsSlow() || m.Sync >= disk.SlowCall, CPUBusy: after.Busy, CPUDelay: own.CPUDelay})
 		if after.DoubtsDisk {
 			p.Host.ProbeDisk()
 		}

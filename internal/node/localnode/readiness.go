@@ -229,10 +229,9 @@ type Readiness struct {
 	Shards  map[uint32]string
 }
 
-// NeedsRestart reports whether the node's Raft log has failed although the disk has free space, in which case
-// a restart helps. This is the only condition that makes the liveness check fail, because a restart fixes
-// neither a lost majority nor a full disk.
+// NeedsRestart reports whether the node's Raft log has failed or a failed replica cannot close, although the disk has
+// free space. Nothing else makes the liveness check fail, because a restart fixes neither a lost majority nor a full disk.
 func (n *Node) NeedsRestart() bool {
 	p := n.Parts()
-	return p != nil && p.Host.LogFailed() && n.Disk.Reason() == ""
+	return p != nil && p.Host.NeedsRestart() && n.Disk.Reason() == ""
 }

@@ -150,7 +150,7 @@ func (r *Replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
 func (r *Replicas) openActor(c cluster.ReplicaConfig) error {
 	opened := r.parts.Host.Replica(c.Shard)
 	if opened == nil || opened.Store() == nil {
-		return nil // the replica is quarantined, so it gets no shard actor
+		return nil // the replica is quarantined or unreadable, so it gets no shard actor
 	}
 	if err := r.parts.Runtime.Open(c.Shard, opened.Store()); err != nil {
 		return err
@@ -261,7 +261,7 @@ func ReplicaStatus(r *replica.Replica) *nodev1.ShardStatus {
 		Shard: r.Shard(), Leader: st.Leader, Term: st.Term, Epoch: st.Epoch, Local: true, ReplicaGeneration: st.Generation,
 		AppliedIndex: st.AppliedIndex, CommitIndex: st.CommitIndex, State: string(st.State), Reason: st.Reason,
 		Voters: ServerNodes(st.Voters), Learners: ServerNodes(st.Learners), Format: st.Format, Split: splitProgress(r.SplitStatus()),
-		Lag: int64(st.Lag), FollowerLag: map[string]int64{},
+		Lag: int64(st.Lag), FollowerLag: map[string]int64{}, FailingIndex: st.FailingIndex,
 	}
 	for node, lag := range st.FollowerLag {
 		view.FollowerLag[node] = int64(lag)
@@ -270,8 +270,8 @@ func ReplicaStatus(r *replica.Replica) *nodev1.ShardStatus {
 		view.HashIndex, view.Hash = store.StateHash()
 		if r.Leadership() != nil {
 			_, view.LiveBytes = store.FileBytes()
-			counters := store.Meta().GetCounters()
-			view.Changes, view.WaitingEvents = counters.GetChanges(), counters.GetRowsPending()
+			progress := store.Progress()
+			view.Changes, view.WaitingEvents = progress.Changes, progress.WaitingEvents
 		}
 	}
 	return view

@@ -94,6 +94,9 @@ type move struct {
 
 // TransferLeadership implements cluster.Group.
 func (g patientGroup) TransferLeadership(ctx context.Context, to string) error {
+	if g.Status().Lag >= cluster.BehindAfter { // it could not record the results of its calls
+		return g.Replica.TransferLeadership(ctx, to)
+	}
 	p := g.replicas.parts
 	running, release := p.holdCalls(ctx, g.Shard(), briefHold)
 	defer release()

@@ -20,7 +20,7 @@ func slownessMetrics(n Sources) (all []prometheus.Collector) {
 	gauge("writ_node_network_delay_seconds", "Queueing delay of replication between this node and its fastest peer in the last second, without the distance.", nil,
 		func(s slowness.Status) float64 { return s.Network.Seconds() })
 	for _, cause := range slowness.Causes() {
-		gauge("writ_node_slow", "1 while this node is slow compared with its peers, and until it may lead again, by cause: cpu, disk or network.",
+		gauge("writ_node_slow", "1 while this node is slow compared with its peers, and until it may lead again, by cause: cpu, disk, network or apply.",
 			prometheus.Labels{"cause": string(cause)}, func(s slowness.Status) float64 { return boolToFloat(s.Cause == cause) })
 	}
 	transfers := func(result string, read func(cluster.TransferCounts) uint64) prometheus.Collector {

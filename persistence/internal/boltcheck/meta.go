@@ -6,6 +6,7 @@ import (
 	"hash/fnv"
 	"io"
 	"os"
+	"syscall"
 )
 
 const (
@@ -40,10 +41,15 @@ func (m *meta) valid() bool {
 		size >= 1<<10 && size <= 1<<16 && size&(size-1) == 0
 }
 
-// readMeta reads the meta page at the given offset in the file. It returns nil if the page is not valid.
+// readMeta reads the meta page at the given offset in the file. It returns nil if the page is not valid. It panics
+// if the disk fails, because the other meta page would then pass for the current one.
 func readMeta(file io.ReaderAt, at uint64) *meta {
 	var m meta
-	if _, err := file.ReadAt(m[:], int64(at)+pageHeaderSize); err != nil || !m.valid() {
+	_, err := file.ReadAt(m[:], int64(at)+pageHeaderSize)
+	if _, failed := errors.AsType[syscall.Errno](err); failed {
+		panic(err)
+	}
+	if err != nil || !m.valid() {
 		return nil
 	}
 	return &m

@@ -91,5 +91,5 @@ func (m *MissError) Error() string {
 	return fmt.Sprintf("%d bytes at offset %d are not in memory", m.Size, m.At)
 }
 
-// Fetch waits until the data is in the page cache. It ignores errors, because the repeated read gets them too.
-func (m *MissError) Fetch() { _ = m.Disk.Read(make([]byte, m.Size), m.At) }
+// Fetch waits until the data is in the page cache.
+func (m *MissError) Fetch() error { return m.Disk.Read(make([]byte, m.Size), m.At) }

@@ -42,7 +42,7 @@ type checked struct {
 }
 
 // check verifies the structure of the pages, the checksums, the bucket hashes and the identity of a shard file. The
-// error is a *CorruptionError, unless a newer binary has written the file.
+// error is one of those of [Guard], unless a newer binary has written the file.
 func check(from source, identity *Identity) (*checked, error) {
 	c := &checked{length: from.length, meta: layout.NewMeta(), verified: !from.quick}
 	var broken error
@@ -58,7 +58,7 @@ func check(from source, identity *Identity) (*checked, error) {
 	}
 	switch {
 	case broken != nil:
-		return nil, &CorruptionError{Path: from.path, What: "is corrupt", Err: broken}
+		return nil, blame(from.path, "is corrupt", broken, nil)
 	case !formatKnown(header):
 		return nil, &CorruptionError{Path: from.path, What: fmt.Sprintf("has the invalid format %d", header.Format)}
 	}

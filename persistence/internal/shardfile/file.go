@@ -63,6 +63,7 @@ type File struct {
 	// next flush can safely give it one.
 	empty bool
 	views *viewPool
+	pages pageBytes
 }
 
 // Status describes the file's resources and its deferred work.
@@ -142,7 +143,7 @@ func (f *File) change(write func() (layout.Layout, error)) (*File, error) {
 	}
 	next := *f
 	next.content, next.views = content, &viewPool{}
-	return &next, nil
+	return &next, next.measure()
 }
 
 // WriteHeader replaces the header of a file that no reader uses yet.
@@ -181,28 +182,25 @@ func (f *File) Rename(path string) error {
 }
 
 // Size returns the size of the file, and how much of it holds current data. The rest consists of obsolete data, free
-// pages, and bbolt's list of those pages. Both results are 0 if the file cannot be read.
+// pages, and bbolt's list of those pages.
 func (f *File) Size() (total, live int64) {
-	total, used := f.pages()
-	return total, max(0, used-f.Status().Obsolete)
+	return f.pages.total, max(0, f.pages.used-f.Status().Obsolete)
 }
 
-// pages returns the size of all pages, and of those that are neither free nor list the free ones.
-func (f *File) pages() (total, used int64) {
+// pageBytes holds the size of all pages, and of those that are neither free nor list the free ones.
+type pageBytes struct{ total, used int64 }
+
+// measure sets f.pages. Only the writer calls it, so that asking for the size never waits for bbolt or the disk.
+func (f *File) measure() error {
 	db := f.db.Bolt
-	err := Guard(f.path, func() error {
+	return Guard(f.path, func() error {
 		return db.View(func(tx *bolt.Tx) error {
-			total = tx.Size()
 			stats, pageSize := db.Stats(), int64(db.Info().PageSize)
 			free := int64(stats.FreePageN + stats.PendingPageN)
-			used = total - (free+boltcheck.FreelistPages(free, pageSize))*pageSize
+			f.pages = pageBytes{tx.Size(), tx.Size() - (free+boltcheck.FreelistPages(free, pageSize))*pageSize}
 			return nil
 		})
 	})
-	if err != nil {
-		return 0, 0
-	}
-	return total, used
 }
 
 // isEmpty reports whether a header describes a shard without content.

@@ -115,7 +115,7 @@ func (s *Scan) CopyFile(to *os.File) (verified bool, err error) {
 		copyErr = c.Copy(m, recount, target.db.Bolt, meta, func() error { return system.SyncAndEvict(to) })
 		return copyErr
 	})
-	size, _ := target.pages()
+	err = cmp.Or(copyErr, err, target.measure())
 	// bbolt leaves one page after its last one. Without it, any truncation of the copy is noticed.
-	return true, cmp.Or(copyErr, err, target.db.Bolt.Close(), to.Truncate(size))
+	return true, cmp.Or(err, target.db.Bolt.Close(), to.Truncate(target.pages.total))
 }

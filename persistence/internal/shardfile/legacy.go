@@ -75,7 +75,7 @@ func copyPages(from *image, to *os.File) error {
 	for at := int64(0); at < from.size; at += int64(len(buf)) {
 		buf = buf[:min(int64(len(buf)), from.size-at)]
 		if _, err := from.ReadAt(buf, at); err != nil {
-			return from.explain(&CorruptionError{Path: from.path, What: "cannot be read", Err: err})
+			return from.explain(blame(from.path, "cannot be read", err, nil))
 		}
 		if _, err := to.WriteAt(buf, at); err != nil {
 			return err
@@ -134,6 +134,7 @@ func (f *File) Reopen() (*File, error) {
 		return nil, err
 	}
 	next.cache = f.cache
+	next.pages = f.pages
 	next.content = content.Reopened(next.db)
 	return next, nil
 }

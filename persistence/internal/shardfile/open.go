@@ -102,7 +102,7 @@ func Open(path string, options Options) (*Opened, error) {
 	if err := Guard(path, func() error {
 		file.content = c.open(file)
 		file.loadStats(&opened.Summary.Stats)
-		return nil
+		return file.measure()
 	}); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}

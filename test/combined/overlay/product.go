@@ -52,7 +52,6 @@ func (o *overlay) changeProduct() {
 	o.declare(system, "import \"math/rand/v2\"\nfunc drawMiss() bool { return rand.N(32) == 0 }")
 	o.prepend(system+"/disk_linux.go", "(d *Disk) ReadCached", "if true { return !drawMiss() && d.Read(b, at) == nil }")
 	o.prepend(system+"/disk_linux.go", "(d *Disk) ReadUncached", "if true { return d.Read(b, at) }")
-	o.prepend(system+"/disk_linux.go", "pread", "if true { return unix.Pread(int(fd), b, at) }")
 
 	const fault = "internal/base/fault"
 	o.declare(fault, "//go:linkname atPoint writ/test/combined.atPoint\nvar atPoint func(Name) error")

@@ -49,6 +49,8 @@ type Interval struct {
 	CallsWait bool
 	// CPUBusy is true if the node has no CPU time to spare, which also makes calls wait.
 	CPUBusy bool
+	// CPUDelay is how long a goroutine has waited for a CPU.
+	CPUDelay time.Duration
 }
 
 // Load finds out whether a node's calls wait for a saturated disk. It needs no other node to compare with. The zero value
@@ -56,6 +58,8 @@ type Interval struct {
 type Load struct {
 	mu       sync.Mutex
 	previous Interval
+	// reads and syncs hold the slow operations of the current interval.
+	reads, syncs waits
 	// findings describes the latest intervals, the newest last. It is empty for one that was not saturated.
 	findings []string
 }
@@ -70,6 +74,10 @@ func (l *Load) Observe(now Interval) {
 			finding = saturation(l.previous.Devices[i], c, now.End.Sub(l.previous.End), now.CPUBusy)
 		}
 	}
+	if finding == "" && now.CallsWait {
+		finding = l.ownWaits(now)
+	}
+	l.reads, l.syncs = waits{}, waits{}
 	l.previous = now
 	l.findings = append(l.findings[max(0, len(l.findings)+1-loadSamples):], finding)
 }

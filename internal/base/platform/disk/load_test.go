@@ -52,3 +52,36 @@ func TestSaturationNeedsABusyDiskAndCallsThatWait(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitsThatNoDeviceCounts(t *testing.T) {
+	t.Parallel()
+	const ms = time.Millisecond
+	read, sync := (*disk.Load).NoteRead, (*disk.Load).NoteSync
+	for name, c := range map[string]struct {
+		note  func(*disk.Load, time.Duration)
+		count int
+		each  time.Duration
+		now   disk.Interval
+		want  string
+	}{
+		"a limit on reads":  {read, 25, 400 * ms, disk.Interval{CallsWait: true}, "25 reads per second take 400ms each"},
+		"a limit on writes": {sync, 20, 50 * ms, disk.Interval{CallsWait: true}, "20 syncs per second take 50ms each"},
+		"fast reads":        {read, 3000, ms, disk.Interval{CallsWait: true}, ""},
+		"a few slow reads":  {read, 10, 10 * ms, disk.Interval{CallsWait: true}, ""},
+		"a merge":           {read, 25, 40 * ms, disk.Interval{}, ""},
+		"no CPU time":       {read, 100, 40 * ms, disk.Interval{CallsWait: true, CPUBusy: true}, ""},
+		"waits for a CPU":   {read, 100, 20 * ms, disk.Interval{CallsWait: true, CPUDelay: 10 * ms}, ""},
+	} {
+		var load disk.Load
+		for range 15 {
+			for range c.count {
+				c.note(&load, c.each)
+			}
+			c.now.End = c.now.End.Add(time.Second)
+			load.Observe(c.now)
+		}
+		if got := load.Saturation(); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
+		}
+	}
+}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"os"
-	"runtime"
 	"strconv"
 	"sync/atomic"
 	"syscall"
@@ -59,7 +58,7 @@ func (d *Disk) ReadCached(b []byte, at int64) bool {
 	return err == nil && n == len(b)
 }
 
-// Read fills b. Other goroutines can use the caller's processor while it waits.
+// Read fills b.
 func (d *Disk) Read(b []byte, at int64) (err error) {
 	closed := d.conn.Control(func(fd uintptr) { err = readAtLeast(fd, b, at, len(b)) })
 	return cmp.Or(closed, err)
@@ -99,7 +98,7 @@ func (d *Disk) Evict(at, size int64) { d.advise(at, size, unix.FADV_DONTNEED) }
 // readAtLeast reads into b until it has the given number of bytes.
 func readAtLeast(fd uintptr, b []byte, at int64, least int) error {
 	for done := 0; done < least; {
-		n, err := pread(fd, b[done:], at+int64(done))
+		n, err := unix.Pread(int(fd), b[done:], at+int64(done))
 		switch {
 		case errors.Is(err, unix.EINTR):
 		case err != nil:
@@ -112,36 +111,3 @@ func readAtLeast(fd uintptr, b []byte, at int64, least int) error {
 	}
 	return nil
 }
-
-func pread(fd uintptr, b []byte, at int64) (int, error) {
-	if runtime.GOARCH != "amd64" && runtime.GOARCH != "arm64" { // others may pass the offset differently
-		return unix.Pread(int(fd), b, at)
-	}
-	n, errno := preadBlocking(fd, unsafe.Pointer(&b[0]), uintptr(len(b)), uintptr(at))
-	runtime.KeepAlive(b)
-	if errno != 0 {
-		return 0, errno
-	}
-	return int(n), nil
-}
-
-// preadBlocking hands the goroutine's processor to another thread before it reads. An ordinary system call keeps
-// the processor until Go's monitor thread notices the wait, which takes about as long as the read itself. A few
-// concurrent reads would then stop all other goroutines.
-//
-//go:nosplit
-//go:norace
-func preadBlocking(fd uintptr, b unsafe.Pointer, size, at uintptr) (uintptr, syscall.Errno) {
-	entersyscallblock()
-	n, _, errno := syscall.RawSyscall6(unix.SYS_PREAD64, fd, uintptr(b), size, at, 0, 0)
-	exitsyscall()
-	return n, errno
-}
-
-// Go keeps the next two functions linkable: see https://go.dev/issue/67401.
-
-//go:linkname entersyscallblock runtime.entersyscallblock
-func entersyscallblock()
-
-//go:linkname exitsyscall runtime.exitsyscall
-func exitsyscall()

@@ -1,0 +1,76 @@
+package replica
+
+import (
+	"errors"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"writ/test/helpers/virtual"
+)
+
+func TestWhichReplicasKeepFailing(t *testing.T) { virtual.Test(t, testWhichReplicasKeepFailing) }
+
+func testWhichReplicasKeepFailing(t *testing.T) {
+	c := startCluster(t, 1, nil)
+	c.write(0, "e", 0, "x")
+	r := c.host("a").Replica(0)
+	for _, cause := range []error{syscall.ENOSPC, errBacklog, syscall.EIO} {
+		for i := 1; i <= maxRelapses; i++ {
+			applied := r.Status().AppliedIndex
+			r.fail(cause)
+			want := i == maxRelapses && errors.Is(cause, syscall.EIO)
+			if index := r.Status().FailingIndex; (index >= applied) != want {
+				t.Errorf("after %d times %q at entry %d, the failing index is %d", i, cause, applied, index)
+			}
+			r = c.reopen("a")
+		}
+	}
+}
+
+func TestOutagesThatPassAreForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var f failures
+		for range 2 * maxRelapses {
+			f.noteOpen()
+			<-time.After(relapseWithin + time.Second)
+			f.note(7)
+			f.note(0)
+			if f.failingIndex() != 0 {
+				t.Fatal("a short outage counts")
+			}
+		}
+		<-time.After(outageLimit)
+		if index := f.failingIndex(); index != 7 {
+			t.Errorf("after a long outage, the failing index is %d", index)
+		}
+	})
+}
+
+func TestReplicaThatCannotCloseAsksForOneRestart(t *testing.T) {
+	virtual.Test(t, testReplicaThatCannotCloseAsksForOneRestart)
+}
+
+func testReplicaThatCannotCloseAsksForOneRestart(t *testing.T) {
+	c := startCluster(t, 1, nil)
+	for _, want := range []bool{true, false} {
+		h := c.host("a")
+		r := h.Replica(0)
+		hanging := make(chan struct{})
+		r.spawn(func() { <-hanging })
+		r.fail(syscall.EIO)
+		if h.Reopen(shardConfig(0, 1, nil)) == nil || h.NeedsRestart() {
+			t.Error("the host has not waited for the replica")
+		}
+		<-time.After(outageLimit)
+		if h.NeedsRestart() != want || r.Status().FailingIndex == 0 {
+			t.Errorf("restart: %v, want %v; status: %+v", h.NeedsRestart(), want, r.Status())
+		}
+		close(hanging)
+		eventually(t, "the end of the request", func() bool { return !h.NeedsRestart() })
+		_ = c.stop("a") // it repeats the failure
+		c.start("a")
+		c.open("a", shardConfig(0, 1, nil))
+	}
+}

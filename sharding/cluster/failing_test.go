@@ -1,0 +1,91 @@
+package cluster
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func (r *fakeReplica) keepFailing(index uint64) {
+	r.failed = true
+	r.hard = math.MaxInt
+	r.failsAt = index
+}
+
+func TestFailingReplicasAreReplacedOneAtATime(t *testing.T) {
+	withThree(t, func(t *testing.T, w *world) {
+		for _, r := range w.nodes["n2"].replicas {
+			r.keepFailing(r.applied)
+		}
+		for range 200 {
+			w.round()
+			moving := 0
+			for _, p := range w.state.GetShards() {
+				if !sameServers(w.groups[p.GetShard()].voters, servers(p)) {
+					moving++
+				}
+			}
+			if moving > 1 {
+				t.Fatalf("%d replicas are replaced at once", moving)
+			}
+		}
+		w.settle("all are replaced")
+	})
+}
+
+func TestFailingReplicaStaysWithoutAProvenMajority(t *testing.T) {
+	for name, change := range map[string]func(failing, peer *fakeReplica, second int){
+		"nobody is past the entry":   func(failing, _ *fakeReplica, _ int) { failing.failsAt = math.MaxInt64 },
+		"only the leader is past it": func(_, peer *fakeReplica, _ int) { peer.stalled = true },
+		"a peer fails too":           func(_, peer *fakeReplica, _ int) { peer.keepFailing(1) },
+		"a peer fails at each flush": func(_, peer *fakeReplica, second int) { peer.failed = second%10 > 7 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withThree(t, func(t *testing.T, w *world) {
+				failing, peer := w.nodes["n2"].replicas[0], w.nodes["n3"].replicas[0]
+				failing.keepFailing(peer.applied + 1)
+				for second := range 60 {
+					change(failing, peer, second)
+					w.round()
+				}
+				if !slices.Contains(servers(w.state.GetShards()[0]), failing.server) {
+					t.Error("the replica was given up")
+				}
+			})
+		})
+	}
+}
+
+// If the load stalls whichever node leads, each node is tried once.
+func TestStalledLeaderHandsOverAndWaits(t *testing.T) {
+	withThree(t, func(t *testing.T, w *world) {
+		r, g := rand.New(rand.NewPCG(1, 1)), w.groups[0]
+		leaders := []string{g.leader.Node}
+		for range 50 {
+			for name, n := range w.nodes {
+				n.replicas[0].stalled = name == g.leader.Node
+			}
+			w.measuredRounds(1, r, healthy)
+			leaders = slices.Compact(append(leaders, g.leader.Node))
+		}
+		if len(leaders) != 3 || leaders[0] == leaders[2] {
+			t.Errorf("the leaders were %v", leaders)
+		}
+		if reason := w.nodes[leaders[0]].slowness.Status().Reason; !strings.Contains(reason, "entry of shard 0") {
+			t.Errorf("the first leader says %q", reason)
+		}
+	})
+}
+
+func TestLeaderStaysIfAllReplicasStall(t *testing.T) {
+	withThree(t, func(t *testing.T, w *world) {
+		for _, n := range w.nodes {
+			n.replicas[0].stalled = true
+		}
+		if moves := w.measuredRounds(30, rand.New(rand.NewPCG(1, 1)), healthy); moves > 0 {
+			t.Errorf("%d leaderships have moved", moves)
+		}
+	})
+}
