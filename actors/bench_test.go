@@ -9,6 +9,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/internal/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -33,9 +34,11 @@ func (empty) ScanOutbox(string, string, int, func(_, _ entity.Ref)) (string, err
 
 func (empty) Applied(entity.Ref, entity.Ref) (*recordv1.Applied, error) { return nil, nil }
 
-func (empty) DueTimers(string, int64, int, func(string, entity.Ref, string, *recordv1.Timer)) (int64, error) {
-	return 0, nil
+func (empty) DueTimers(timerrole.Position, int64, int) ([]timerrole.Due, int64, error) {
+	return nil, 0, nil
 }
+
+func (empty) HasFinished() bool { return false }
 
 func (empty) Expirable(int64) (uint64, bool) { return 0, false }
 

@@ -12,6 +12,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/base/shardmap"
+	"writ/internal/base/timerrole"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -213,8 +214,8 @@ func (sealedStore) ScanOutbox(string, string, int, func(_, _ entity.Ref)) (strin
 	return "", shardmap.ErrSealed(0)
 }
 
-func (sealedStore) DueTimers(string, int64, int, func(string, entity.Ref, string, *recordv1.Timer)) (int64, error) {
-	return 0, shardmap.ErrSealed(0)
+func (sealedStore) DueTimers(timerrole.Position, int64, int) ([]timerrole.Due, int64, error) {
+	return nil, 0, shardmap.ErrSealed(0)
 }
 
 func TestSplitLogsNoError(t *testing.T) {

@@ -46,8 +46,8 @@ func (e *entry) Busy() { e.tell(&busy{e}) }
 func (e *entry) Bounce(c *admission.Call) { e.tell(&bounced{e, c}) }
 
 // TimerSet implements activation.Supervisor.
-func (e *entry) TimerSet(leadership Leadership, next int64) {
-	e.tell(timerqueue.TimerSet(leadership, next))
+func (e *entry) TimerSet(leadership Leadership, next timerqueue.Earliest) {
+	e.tell(timerqueue.TimerSet(leadership, e.ref, next))
 }
 
 // Finished implements activation.Supervisor.

@@ -17,6 +17,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/internal/base/timerrole"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
@@ -490,9 +491,9 @@ type countingStore struct {
 	looks *atomic.Int64
 }
 
-func (s countingStore) DueTimers(behind string, until int64, limit int, yield func(string, entity.Ref, string, *recordv1.Timer)) (int64, error) {
+func (s countingStore) DueTimers(behind timerrole.Position, until int64, limit int) ([]timerrole.Due, int64, error) {
 	s.looks.Add(1)
-	return s.Store.DueTimers(behind, until, limit, yield)
+	return s.Store.DueTimers(behind, until, limit)
 }
 
 // A leader asks for timers once, and then only when one is due.

@@ -40,43 +40,33 @@ func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
 // "idle", and yields the lane if that returns true. If the parameter "marks" is true, it scans the applied
 // marks instead of the lanes. It starts at the key "from" ("" for the beginning), and examines at most limit
 // records. It returns the key at which to continue, or "" at the end.
-//
-// The callback "yield" also gets the size of the emitter's entity record, because removing a lane may rewrite
-// that record. The size is given only with the first yielded lane of each emitter. It is 0 for the emitter's
-// other lanes, and for applied marks.
 func (s *Store) ScanIdle(
 	marks bool, from string, limit int,
-	idle func(source, destination entity.Ref, usedAt int64) bool, yield func(lane *recordv1.IdleLane, rewritten int),
+	idle func(source, destination entity.Ref, usedAt int64) bool, yield func(*recordv1.IdleLane),
 ) (next string, err error) {
-	bucket, previous := codec.LanesBucket, entity.Ref{}
+	bucket := codec.LanesBucket
 	if marks {
 		bucket = codec.AppliedBucket
 	}
-	err = s.inSteps(bucket, "", from, func(v *shardfile.View, c *shardfile.Cursor) (string, error) {
-		key := strings.Clone(c.Key())
-		limit--
-		if limit < 0 {
-			next = key
-			return "", nil
+	err = s.readDetached(nil, func(v *shardfile.View) error { // one view, so that the cursor reads ahead
+		c := v.Cursor(bucket, "")
+		for ok := c.Seek(from); ok && limit > 0; ok = c.Next() {
+			limit--
+			source, destination, _, err := codec.CutLane(c.Key())
+			if marks {
+				source, destination = destination, source
+			}
+			position, usedAt, unread := restingPosition(marks, c.Value())
+			if err := cmp.Or(err, unread); err != nil {
+				return err
+			}
+			if position != 0 && idle(source, destination, usedAt) {
+				yield(&recordv1.IdleLane{Source: protoref.Of(source), Destination: protoref.Of(destination), Position: position})
+			}
 		}
-		source, destination, _, err := codec.CutLane(key)
-		if err != nil {
-			return "", err
-		}
-		if marks {
-			source, destination = destination, source
-		}
-		position, usedAt, err := restingPosition(marks, c.Value())
-		if err != nil || position == 0 || !idle(source, destination, usedAt) {
-			return key + "\x00", err
-		}
-		rewritten := 0
-		if !marks && source != previous {
-			previous, rewritten = source, int(v.Probe(codec.StateBucket, codec.StateKey(source)).Size())
-		}
-		yield(&recordv1.IdleLane{Source: protoref.Of(source), Destination: protoref.Of(destination), Position: position}, rewritten)
-		return key + "\x00", nil
-	}, codec.StateBucket)
+		next = c.Key()
+		return nil
+	}, bucket)
 	return next, err
 }
 

@@ -50,7 +50,7 @@ func (s *shard) sweep() {
 			var lanes []*recordv1.IdleLane
 			var err error
 			from, err = s.ScanIdle(step == recordv1.Purge_REMOVE_IDLE_MARKS, from, 100,
-				func(_, _ entity.Ref, _ int64) bool { return true }, func(l *recordv1.IdleLane, _ int) { lanes = append(lanes, l) })
+				func(_, _ entity.Ref, _ int64) bool { return true }, func(l *recordv1.IdleLane) { lanes = append(lanes, l) })
 			noError(s.tb, err)
 			s.removeIdle(step, lanes...)
 		}

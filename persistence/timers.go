@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/timerrole"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/shardfile"
 	recordv1 "writ/proto/writ/record/v1"
@@ -32,7 +33,11 @@ func (s *Store) Timer(ref entity.Ref, name string) (*recordv1.Timer, error) {
 		if v.Dropped(s.machine.Header, codec.PurgeTimers, string(owner)) && codec.Cancelled(key) {
 			return nil
 		}
-		return proto.Unmarshal(v.Get(codec.TimersBucket, key).Value, p)
+		found := v.Get(codec.TimersBucket, key)
+		if !found.Exists() && timerrole.Of(name, nil).Finished() {
+			found = v.Get(codec.FinishedBucket, key)
+		}
+		return proto.Unmarshal(found.Value, p)
 	})
 	if err != nil {
 		return nil, err
@@ -50,13 +55,13 @@ func timerIn(p *recordv1.Payload) (*recordv1.Timer, error) {
 }
 
 // TimerNames returns the names of up to limit timers of an entity, in the order in which they are stored.
-// It includes timers that have not been removed yet after the entity was deleted.
+// It includes timelines and claims, and timers that have not been removed yet after the entity was deleted.
 func (s *Store) TimerNames(ref entity.Ref, limit int) (names []string, err error) {
 	prefix := string(codec.AppendRef(nil, ref))
 	err = s.read(func(v *shardfile.View) error {
 		names = nil
-		c := v.Cursor(codec.TimersBucket, prefix)
-		for ok := c.First(); ok && len(names) < limit; ok = c.Next() {
+		c := v.Timers(prefix, true)
+		for ok := c.Seek(prefix); ok && len(names) < limit; ok = c.Next() {
 			name, _, err := codec.CutPart(c.Key()[len(prefix):])
 			if err != nil {
 				return err
@@ -78,13 +83,18 @@ func (s *Store) TimersAfter(
 	return err
 }
 
-// maxTimersPassed limits the timers that one call of TimersWhere passes over.
-const maxTimersPassed = 1024
+// maxTimersPassed limits the timers that one call of TimersWhere passes over, and maxTimerBytes what it reads of the file.
+// Each call begins with small reads, so lower limits would make a scan less sequential.
+const (
+	maxTimersPassed = 16384
+	maxTimerBytes   = 4 << 20
+)
 
-// TimersWhere is like TimersAfter, but decodes only the timers whose names are wanted, or all if that function is nil.
+// TimersWhere is like TimersAfter, but decodes only the timers whose names have a wanted role, or all if that function is
+// nil. It touches the bucket of finished work only if that is wanted.
 // It may yield fewer than limit timers. It returns the position after which to continue, or "" at the end.
 func (s *Store) TimersWhere(
-	of entity.Ref, after string, limit int, wanted func(name string) bool,
+	of entity.Ref, after string, limit int, wanted func(timerrole.Role) bool,
 	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
 ) (next string, err error) {
 	prefix, from := "", codec.PrefixEnd(codec.TimerDuePrefix) // skip the index of due times, which sorts first
@@ -95,40 +105,38 @@ func (s *Store) TimersWhere(
 	if after != "" {
 		from = after + "\x00"
 	}
+	buckets := []codec.Bucket{codec.TimersBucket, codec.PurgeBucket}
+	withFinished := wanted == nil || wanted(timerrole.EndedSaga) || wanted(timerrole.KeyClaim)
+	if withFinished {
+		buckets = append(buckets, codec.FinishedBucket)
+	}
 	err = s.readDetached(nil, func(v *shardfile.View) error {
 		n, passed, anyDropped := 0, 0, v.Cursor(codec.PurgeBucket, codec.PurgeTimers).First()
 		counted := func(position string, ref entity.Ref, name string, t *recordv1.Timer) {
 			n++
 			yield(position, ref, name, t)
 		}
-		c := v.Cursor(codec.TimersBucket, prefix)
+		c := v.Timers(prefix, withFinished)
 		for ok := c.Seek(from); ok; ok = c.Next() {
-			if n >= limit || passed == maxTimersPassed {
+			if n >= limit || passed == maxTimersPassed || wanted != nil && next != "" && v.BytesRead() >= maxTimerBytes {
 				return nil
 			}
 			next = c.Key()
-			if wanted != nil && !wanted(timerName(next)) {
+			if wanted != nil && !wanted(codec.RoleOf(next)) {
 				passed++
 				continue
 			}
 			if anyDropped && droppedTimer(v, c.Key()) {
 				continue
 			}
-			if err := yieldTimer(c.Key(), c.Key(), c.Value(), counted); err != nil {
+			if err := yieldTimer(c.Key(), c.Value(), counted); err != nil {
 				return err
 			}
 		}
 		next = ""
 		return nil
-	}, codec.TimersBucket, codec.PurgeBucket)
+	}, buckets...)
 	return next, err
-}
-
-// timerName returns the name in a timer's key, or "" if the key is malformed.
-func timerName(key string) string {
-	_, rest, _ := codec.CutRef(key)
-	name, _, _ := codec.CutPart(rest)
-	return name
 }
 
 // droppedTimer reports whether the timer with the given key was cancelled by the deletion of its entity.
@@ -137,41 +145,8 @@ func droppedTimer(v *shardfile.View, key string) bool {
 	return v.Get(codec.PurgeBucket, codec.PurgeTimers+key[:len(key)-len(rest)]).Exists() && codec.Cancelled(key)
 }
 
-// DueTimers yields up to limit timers whose next attempt is at or before the given time, earliest first. It
-// begins after the given position, or at the start if that is "". It returns the time of the earliest timer
-// that is not due yet. It returns 0 if there is no such timer, or if the limit left some due timers out.
-// Like TimerNames, it includes the timers that wait to be removed.
-func (s *Store) DueTimers(
-	after string, until int64, limit int,
-	yield func(position string, ref entity.Ref, name string, t *recordv1.Timer),
-) (next int64, err error) {
-	err = s.read(func(v *shardfile.View) error {
-		c := v.Cursor(codec.TimersBucket, codec.TimerDuePrefix)
-		for ok := c.Seek(after + "\x00"); ok; ok = c.Next() {
-			if !codec.IsTimerDue(c.Key(), c.Value()) {
-				continue
-			}
-			if at := int64(codec.ReadNumber(c.Key()[1 : 1+codec.NumberSize])); at > until {
-				next = at
-				return nil
-			}
-			if limit <= 0 {
-				return nil
-			}
-			key := c.Key()[1+codec.NumberSize:]
-			if err := yieldTimer(c.Key(), key, v.Get(codec.TimersBucket, key).Value, yield); err != nil {
-				return err
-			}
-			after = c.Key()
-			limit--
-		}
-		return nil
-	})
-	return next, err
-}
-
 // yieldTimer decodes a key and value from the timers bucket. If they hold a timer, it yields that timer.
-func yieldTimer(position, key string, value []byte, yield func(string, entity.Ref, string, *recordv1.Timer)) error {
+func yieldTimer(key string, value []byte, yield func(string, entity.Ref, string, *recordv1.Timer)) error {
 	ref, rest, err := codec.CutRef(key)
 	if err != nil {
 		return err
@@ -188,7 +163,7 @@ func yieldTimer(position, key string, value []byte, yield func(string, entity.Re
 	if err != nil || t == nil {
 		return err
 	}
-	yield(position, ref, name, t)
+	yield(key, ref, name, t)
 	return nil
 }
 
@@ -204,8 +179,8 @@ func (s *Store) TimersNamed(ref entity.Ref, prefix string, length int) (names []
 	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(length))
 	err = s.read(func(v *shardfile.View) error {
 		names = nil
-		c := v.Cursor(codec.TimersBucket, string(name)+prefix)
-		for ok := c.First(); ok; ok = c.Next() {
+		c := v.Timers(string(name)+prefix, prefix == timerrole.ClaimPrefix || prefix == timerrole.EndedSagaPrefix)
+		for ok := c.Seek(""); ok; ok = c.Next() {
 			names = append(names, c.Key()[len(name):])
 		}
 		return nil

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/timerrole"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -25,17 +26,15 @@ func timerPayload(t *testing.T, timer *recordv1.Timer) *recordv1.Payload {
 // due lists the index of times, page by page.
 func due(t *testing.T, s *persistence.Store, until int64, page int) (names []string, next int64) {
 	t.Helper()
-	position := ""
+	var position timerrole.Position
 	for {
-		n := 0
-		var err error
-		next, err = s.DueTimers(position, until, page, func(at string, ref entity.Ref, name string, timer *recordv1.Timer) {
-			n++
-			position = at
-			names = append(names, fmt.Sprintf("%d %s %s", timer.GetNext(), ref.ID, name))
-		})
+		list, next, err := s.DueTimers(position, until, page)
 		noError(t, err)
-		if n < page {
+		for _, d := range list {
+			position = d.Position
+			names = append(names, fmt.Sprintf("%d %s %s", d.At, d.Entity.ID, d.Name))
+		}
+		if len(list) < page {
 			return names, next
 		}
 	}

@@ -295,6 +295,7 @@ func (a *activation) applySpeculatively(p *proposal) {
 	a.out.proposed(p.commit.GetRows())
 	a.timers.proposed(p)
 	a.tables.proposed(p)
+	a.purging.countCreated(p.commit)
 	if p.commit.GetTombstone() {
 		a.setStateSize(0)
 		a.purging.stateless, a.purging.deletedAt, a.purging.cleared = true, p.after.version, false

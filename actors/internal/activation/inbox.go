@@ -441,6 +441,9 @@ func (in *inbox) committed(commit *recordv1.Commit) {
 	for _, mark := range commit.GetApplied() {
 		ref := protoref.Entity(mark.GetSource())
 		s := in.sources[ref]
+		if s.applied == 0 {
+			in.a.cfg.Tasks.Created(purge.LanesTask, 1)
+		}
 		s.applied = mark.GetLaneSequence()
 		// Track the latest skipped event with the same rule that the state machine uses for the stored
 		// applied mark.

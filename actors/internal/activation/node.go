@@ -13,6 +13,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
 	"writ/actors/internal/relay"
+	"writ/actors/internal/timerqueue"
 	"writ/internal/base/util/truncate"
 	writv1 "writ/proto/writ/v1"
 )
@@ -113,8 +114,8 @@ type Supervisor interface {
 	Busy()
 	// Bounce hands a call back to the shard actor, because the activation is stopping and has not started it.
 	Bounce(*admission.Call)
-	// TimerSet reports that a commit has set timers. The parameter "next" is the earliest of their due times.
-	TimerSet(leadership ports.Leadership, next int64)
+	// TimerSet reports that a commit has set timers.
+	TimerSet(leadership ports.Leadership, next timerqueue.Earliest)
 	// Finished reports that the activation has ended its work, so the shard actor can stop it.
 	Finished()
 }

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
+	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/small"
 	"writ/internal/base/util/protoref"
@@ -106,6 +107,7 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 		return 0, a.errRead("lane", err)
 	}
 	if stored == nil {
+		a.cfg.Tasks.Created(purge.LanesTask, 1)
 		return o.newLaneBase()
 	}
 	if stored.GetClosing() {

@@ -125,3 +125,21 @@ func (p *purging) schedule(commit *recordv1.Commit) {
 		commit.ExpireAt = nanos.Expiry(a.leadership.LogTime(), idle) // rounded up, so that few commits change it
 	}
 }
+
+// countCreated tells the scheduler how many steps a commit will cost the purger. The purge of an entity that expires is
+// counted when the entity begins. Otherwise a wave of expiries would raise its own pace.
+func (p *purging) countCreated(commit *recordv1.Commit) {
+	def := p.a.def
+	steps := 0
+	expires := def != nil && def.IdleExpiry() > 0
+	purged := def == nil || def.PurgesDeleted() // a sink has no definition
+	if expires && p.stateless {
+		steps++
+	}
+	if purged && (p.stateless || commit.GetTombstone() && !expires) {
+		steps++
+	}
+	if steps > 0 {
+		p.a.cfg.Tasks.Created(purge.EntitiesTask, steps)
+	}
+}

@@ -62,13 +62,25 @@ func (k keyClaims) Put(id []byte, claim *recordv1.KeyClaim, until int64) {
 		timer = &recordv1.Timer{Claim: claim, Due: saga.Never, Next: saga.Never, Set: a.current.version + 1, Term: a.leadership.Term()}
 	}
 	if claim != nil && until != saga.Never {
-		timer.Due = nanos.Add(until, claimDelay)
+		timer.Due = k.dueAfter(until)
 		timer.Next, timer.SetAt = timer.GetDue(), k.s.Now
 	}
 	k.changes.put(claimTimer(id), timer)
 }
 
-// forget removes a claim that is due, or the timeline of an ended saga together with its claims that are due.
+// dueAfter returns when to remove a claim that is needed until the given time.
+func (k keyClaims) dueAfter(until int64) int64 {
+	due := nanos.Add(until, claimDelay)
+	if a := k.sg.a; a.def != nil && !saga.IsOpen(k.s.Saga) && a.cfg.Format() >= format.FinishedApart {
+		if timeline := nanos.Add(k.s.Now, a.cfg.WindowOf(a.def)); timeline >= until {
+			return min(due, timeline)
+		}
+	}
+	return due
+}
+
+// forget removes a claim that is due, or the timeline of an ended saga together with its claims that are due. The purger
+// removes those that are stored apart.
 func (sg *sagas) forget(c *admission.Call, fired *firedTimer) {
 	t, d := &sg.a.timers, sg.a.newDecision()
 	t.putOwn(&d, fired.name, nil)

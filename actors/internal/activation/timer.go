@@ -16,6 +16,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/ports"
+	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
 	"writ/internal/base/format"
@@ -383,18 +384,24 @@ func (t *timers) committed(p *proposal) {
 	}
 }
 
-// announce tells the shard actor when the earliest timer of a proposal is due.
+// announce tells the shard actor when the earliest timers of a proposal are due.
 func (t *timers) announce(p *proposal) {
 	if p.timers == nil {
 		return
 	}
-	next := int64(0)
-	for _, timer := range p.timers.byName {
-		if at := timer.GetNext(); at != 0 && at != saga.Never && (next == 0 || at < next) {
-			next = at
+	var next timerqueue.Earliest
+	for name, timer := range p.timers.byName {
+		at := timer.GetNext()
+		if at == 0 || at == saga.Never {
+			continue
+		}
+		role := timerrole.Of(name, nil)
+		next[role] = min(cmp.Or(next[role], at), at)
+		if role.Finished() {
+			t.a.cfg.Tasks.Created(purge.TimelinesTask, 1)
 		}
 	}
-	if next != 0 {
+	if next != (timerqueue.Earliest{}) {
 		t.a.supervisor.TimerSet(t.a.leadership, next)
 	}
 }

@@ -1,2 +1,2 @@
-// Package purge removes expired idempotency keys, deleted and idle entities, and their lanes from a shard.
+// Package purge removes expired idempotency keys, finished sagas, deleted and idle entities, and idle lanes from a shard.
 package purge

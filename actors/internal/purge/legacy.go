@@ -22,6 +22,18 @@ import (
 // version 0.3.0, which behaves in the same way, and a rollback could not undo a deletion.
 func (t *term) keepsDueTimes() bool { return t.cfg.Format() < format.LastUse }
 
+// lanesPerRecord returns how many idle lanes one record removes. Older formats read each emitter, and format 5 rewrites
+// it whatever its size.
+func (t *term) lanesPerRecord() int {
+	switch f := t.cfg.Format(); {
+	case f < format.RetiredApart:
+		return 4
+	case f < format.QuietLanes:
+		return 32
+	}
+	return relay.MaxBatchLanes
+}
+
 // The rest of this file removes the lanes of purged entities as formats 4 and 5 require (see purge.pml). In later
 // formats, it only finishes the lanes that were queued or closed before the format was raised.
 

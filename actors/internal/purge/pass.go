@@ -15,6 +15,7 @@ import (
 	"writ/actors/internal/relay"
 	"writ/actors/sink"
 	"writ/internal/base/fault"
+	"writ/internal/base/task"
 	"writ/internal/base/util/protoref"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -29,6 +30,7 @@ type pass struct {
 	closings
 
 	more bool // set if this pass reached its limit of work, so another should follow at once
+	due  int  // the number of entities that it has planned
 
 	drained  []*recordv1.IdleLane // the lanes of due entities that are removed as idle
 	entities []*recordv1.Purge
@@ -50,20 +52,22 @@ func (p *pass) run(ctx context.Context) error {
 func (p *pass) plan() error {
 	err := p.planQueuedLanes()
 	var due []entity.Ref
+	limit := p.cfg.Tasks.Batch(EntitiesTask, maxPage)
 	// Do not remove entities while this node must not fire timers. That is the case if it distrusts its
 	// clock, or if a restored cluster has not yet delivered its waiting events.
 	if err == nil && p.cfg.TimersHeld() == "" {
-		due, err = p.Store.DueEntities(p.Leadership.LogTime(), maxPage)
+		due, err = p.Store.DueEntities(p.Leadership.LogTime(), limit)
 	}
 	if err != nil {
 		return err
 	}
-	p.more = p.more || len(due) == maxPage
+	p.more = p.more || len(due) == limit
 	for _, ref := range due {
 		if p.numClosings()+len(p.drained)+len(p.calls)+len(p.fullPages)*maxPage >= 2*maxPage {
 			p.more = true
 			break
 		}
+		p.due++
 		if err := p.planEntity(ref); err != nil {
 			return err
 		}
@@ -80,7 +84,13 @@ func (p *pass) planEntity(ref entity.Ref) error {
 	def := p.cfg.Registry.Kind(ref.Kind)
 	step := &recordv1.Purge{Step: recordv1.Purge_RESCHEDULE, Entity: protoref.Of(ref), Number: rec.GetVersion(), Due: retryTime(p.cfg, p.Leadership, def)}
 	ledger, _ := sink.LedgerOf(rec) // nil unless the entity's state is a readable ledger of a sink
-	destinations, sources, err := p.Store.Peers(ref, maxPeers)
+	var destinations, sources []entity.Ref
+	var timelineDue int64
+	if def == nil || rec.GetState() == nil {
+		destinations, sources, err = p.Store.Peers(ref, maxPeers)
+	} else {
+		timelineDue, err = p.countTimelinesAsUse(ref, rec)
+	}
 	switch {
 	case err != nil:
 		return err
@@ -102,6 +112,12 @@ func (p *pass) planEntity(ref entity.Ref) error {
 	case rec.GetState() != nil && def.IdleExpiry() > 0:
 		if due := p.idleDue(def, rec); due > p.Leadership.LogTime() && !p.keepsDueTimes() { // ExpireIdle was raised
 			step.Due = due
+			break
+		}
+		// Do not leave this check to the entity. The timeline could go first, which does not change its version.
+		if timelineDue != 0 {
+			removal := nanos.Add(p.Leadership.LogTime(), max(0, time.Unix(0, timelineDue).Sub(p.cfg.Clock())))
+			step.Due = min(step.GetDue(), nanos.Expiry(removal, def.IdleExpiry()))
 			break
 		}
 		// The RESCHEDULE step sets a time to try again. If the entity is deleted, its version changes, so that
@@ -159,18 +175,31 @@ func (p *pass) removeEntities(ctx context.Context) error {
 	if err := fault.Point(fault.LanesRemoved); err != nil {
 		return err
 	}
+	if len(p.idle) > 0 {
+		p.entities = slices.DeleteFunc(p.entities, p.isOutdated) // saves a commit if all have expired
+	}
 	return errors.Join(p.call(ctx, p.ledgers), p.propose(ctx, p.entities))
+}
+
+// isOutdated reports whether a step would be refused, because its entity has changed.
+func (p *pass) isOutdated(step *recordv1.Purge) bool {
+	rec, err := p.Store.Entity(protoref.Entity(step.GetEntity()))
+	return err == nil && rec.GetVersion() != step.GetNumber()
 }
 
 // removeEntries removes the table entries and timers that deleted entities have left. It proposes one step at a
 // time, so that no log entry delays the shard's commands for long.
 func (p *pass) removeEntries(ctx context.Context) error {
 	for range maxDropSteps {
+		began := time.Now()
 		refs, err := p.Store.DroppedEntities(1)
 		if len(refs) == 0 {
 			return err
 		}
 		if err := p.propose(ctx, []*recordv1.Purge{{Step: recordv1.Purge_REMOVE_ENTRIES, Entity: protoref.Of(refs[0])}}); err != nil {
+			return err
+		}
+		if err := p.cfg.Tasks.Yield(ctx, EntitiesTask, task.Result{Class: task.Due, Took: time.Since(began)}); err != nil {
 			return err
 		}
 	}
@@ -239,12 +268,12 @@ func (t *term) await(ctx context.Context, n int, start func(i int, done func(err
 // call passes calls to the activations of their entities, waits for all of them, and returns the first error.
 // Most purge steps bypass activations. The deletion of an idle entity must not, because an activation may be
 // serving reads of it, and neither must the removal of a ledger, which may have a call in progress.
-func (p *pass) call(ctx context.Context, calls []*admission.Call) (failed error) {
+func (t *term) call(ctx context.Context, calls []*admission.Call) (failed error) {
 	for page := range slices.Chunk(calls, maxExpiring) {
-		failed = cmp.Or(failed, p.await(ctx, len(page), func(i int, done func(error)) {
+		failed = cmp.Or(failed, t.await(ctx, len(page), func(i int, done func(error)) {
 			c := page[i]
-			c.Metrics, c.Done = p.cfg.Metrics, func(a admission.Answer) { done(a.Err) }
-			p.system.Send(p.Actor, c)
+			c.Metrics, c.Done = t.cfg.Metrics, func(a admission.Answer) { done(a.Err) }
+			t.system.Send(t.Actor, c)
 		}))
 	}
 	return failed

@@ -31,7 +31,7 @@ import (
 const (
 	// maxPage limits how many entities one purge pass handles. It also limits how many lanes the pass takes
 	// from the store's queue of lanes that are waiting to be removed.
-	maxPage = 2048
+	maxPage = 512
 	// maxPeers limits how many of an entity's lanes, and how many of its applied marks, one pass removes. Expiry
 	// reads the lanes in pages of this size.
 	maxPeers = 256
@@ -54,6 +54,13 @@ const (
 	// window divided by nanos.WindowSlices.
 	minPurgeRetry = 2 * time.Second
 	maxPurgeRetry = time.Hour
+)
+
+// These are the names of the tasks that must keep pace with the clients.
+const (
+	EntitiesTask  = "purge"
+	LanesTask     = "idle_lanes"
+	TimelinesTask = "timelines"
 )
 
 // Shard describes the shard and the term that a purger works for.
@@ -80,9 +87,9 @@ type term struct {
 type Purger struct {
 	term
 	// stop ends the tasks. It is nil until the first tick.
-	stop                            context.CancelFunc
-	wakePass, wakeReview, wakeSweep chan struct{}
-	settings                        settings
+	stop                                          context.CancelFunc
+	wakePass, wakeReview, wakeSweep, wakeFinished chan struct{}
+	settings                                      settings
 	// agesJournals is set if some kind removes journal entries by their age in log time.
 	agesJournals bool
 
@@ -105,6 +112,7 @@ func New(cfg *config.Config, system *actorsystem.System, sender *relay.Sender, s
 	return &Purger{
 		term:     term{shard, cfg, system, sender},
 		wakePass: make(chan struct{}, 1), wakeReview: make(chan struct{}, 1), wakeSweep: make(chan struct{}, 1),
+		wakeFinished: make(chan struct{}, 1),
 	}
 }
 
@@ -116,10 +124,16 @@ func (p *Purger) Tick() {
 	if p.stop == nil {
 		var ctx context.Context
 		ctx, p.stop = context.WithCancel(p.Leadership.Context())
-		start(ctx, p, task.Task[laneName]{Name: "purge", Wake: p.wakePass, Step: p.runPass})
-		start(ctx, p, task.Task[review]{Name: "expiry_review", Wake: p.wakeReview, Step: p.reviewPage})
-		start(ctx, p, task.Task[sweep]{Name: "idle_lanes", Wake: p.wakeSweep, Step: p.sweepPage})
-	} else if p.Store.UsesPurge() {
+		start(ctx, p, task.Task[laneName]{Name: EntitiesTask, Wake: p.wakePass, Step: p.runPass})
+		start(ctx, p, task.Task[review]{Name: reviewTask, Wake: p.wakeReview, Step: p.reviewPage})
+		start(ctx, p, task.Task[sweep]{Name: LanesTask, Wake: p.wakeSweep, Step: p.sweepPage})
+		start(ctx, p, task.Task[removal]{Name: TimelinesTask, Wake: p.wakeFinished, Step: p.removeFinished})
+		return
+	}
+	if p.Store.HasFinished() {
+		task.Signal(p.wakeFinished)
+	}
+	if p.Store.UsesPurge() {
 		task.Signal(p.wakePass)
 	}
 }
@@ -152,8 +166,16 @@ func start[P any](ctx context.Context, p *Purger, t task.Task[P]) {
 		}
 		return next, result, err
 	}
-	p.system.Go(func() { task.Run(ctx, p.cfg.Tasks, t) })
+	p.system.Go(func() {
+		if t.Name != reviewTask {
+			p.reportLag(t.Name, 0)
+			defer p.reportLag(t.Name, 0)
+		}
+		task.Run(ctx, p.cfg.Tasks, t)
+	})
 }
+
+func (t *term) reportLag(name string, lag time.Duration) { t.cfg.Tasks.ReportLag(name, t.Number, lag) }
 
 // Stop cancels the tasks at the end of the term.
 func (p *Purger) Stop() {
@@ -199,23 +221,32 @@ func (p *Purger) mustCommitLogTime(now int64) bool {
 	return now-applied >= int64(interval)
 }
 
-// runPass makes one pass. It has no cost, because it must keep up with the clients that delete entities.
+// runPass makes one pass.
 //
 // The position is where the pass starts to read the store's queue of lanes that are waiting to be removed. If
 // every pass started at the front, lanes whose destination is down would starve the others.
 func (p *Purger) runPass(ctx context.Context, after laneName) (laneName, task.Result, error) {
-	result := task.Result{Rest: task.UntilWoken}
+	result := task.Result{Class: task.Due, Rest: task.UntilWoken}
 	if p.cfg.Format() < format.Purge || !p.Store.UsesPurge() {
 		return after, result, nil
 	}
 	pass := &pass{term: p.term, closings: closings{after: after}}
+	began := time.Now()
 	err := pass.run(ctx)
 	next, unread := p.Store.NextDue()
 	p.nextDue.Store(next)
-	result.Items = len(pass.entities) + len(pass.ledgers)
+	result.Items = pass.due
+	if pass.due > 0 || pass.more {
+		result.Took = time.Since(began)
+	}
+	var lag time.Duration
 	if pass.more { // after an error, the runner backs off
 		result.Rest = 0
 	}
+	if (pass.more || err != nil) && next != 0 {
+		lag = time.Duration(p.Leadership.LogTime() - next)
+	}
+	p.reportLag(EntitiesTask, lag)
 	return pass.after, result, errors.Join(err, unread)
 }
 

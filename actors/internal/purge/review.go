@@ -22,9 +22,10 @@ import (
 // Most reviews find nothing to correct, so a page without a correction yields on the disk.
 
 const (
+	reviewTask = "expiry_review"
 	// maxReviewed is the number of entities in one step of the review.
 	maxReviewed = 1024
-	// readCost estimates the CPU time to read an entity or a lane in a scan, and changeCost the time to change it.
+	// readCost estimates the CPU time to read an entity in a scan, and changeCost the time to change it.
 	readCost   = time.Microsecond
 	changeCost = 20 * time.Microsecond
 )
@@ -57,14 +58,16 @@ func (t *term) reviewPage(ctx context.Context, at review) (review, task.Result, 
 	var steps []*recordv1.Purge
 	read, wanted := 0, func(kind string) bool { return removes(t.cfg.Registry.Kind(kind)) }
 	began := time.Now()
+	var suspects []reviewed
 	next, err := t.Store.ScanDue(at.next, maxReviewed, wanted, func(ref entity.Ref, rec *recordv1.EntityRecord) {
 		read++
-		if due := t.correctedDue(t.cfg.Registry.Kind(ref.Kind), rec); due != 0 {
-			steps = append(steps, &recordv1.Purge{
-				Step: recordv1.Purge_RESCHEDULE, Entity: protoref.Of(ref), Number: rec.GetVersion(), Due: due,
-			})
+		if t.correctedDue(t.cfg.Registry.Kind(ref.Kind), rec) != 0 {
+			suspects = append(suspects, reviewed{ref, rec})
 		}
 	})
+	if err == nil {
+		steps, err = t.corrections(suspects)
+	}
 	if err == nil {
 		err = t.propose(ctx, steps)
 	}
@@ -78,6 +81,34 @@ func (t *term) reviewPage(ctx context.Context, at review) (review, task.Result, 
 		result.Took = time.Since(began)
 	}
 	return at, result, nil
+}
+
+type reviewed struct {
+	ref entity.Ref
+	rec *recordv1.EntityRecord
+}
+
+// corrections returns the steps for those entities whose due times their timelines do not explain.
+func (t *term) corrections(suspects []reviewed) (steps []*recordv1.Purge, _ error) {
+	for _, e := range suspects {
+		if _, err := t.countTimelinesAsUse(e.ref, e.rec); err != nil {
+			return nil, err
+		}
+		if due := t.correctedDue(t.cfg.Registry.Kind(e.ref.Kind), e.rec); due != 0 {
+			steps = append(steps, &recordv1.Purge{Step: recordv1.Purge_RESCHEDULE, Entity: protoref.Of(e.ref), Number: e.rec.GetVersion(), Due: due})
+		}
+	}
+	return steps, nil
+}
+
+// countTimelinesAsUse advances rec.UsedAt to the removal of the entity's last timeline. It returns when one that is left
+// is due, or 0.
+func (t *term) countTimelinesAsUse(ref entity.Ref, rec *recordv1.EntityRecord) (due int64, _ error) {
+	due, removedAt, err := t.Store.Timelines(ref)
+	if rec.GetUsedAt() != 0 {
+		rec.UsedAt = max(rec.GetUsedAt(), removedAt)
+	}
+	return due, err
 }
 
 // correctedDue returns the log time at which an entity should expire or be purged under its kind's current

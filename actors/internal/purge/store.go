@@ -2,6 +2,7 @@ package purge
 
 import (
 	"writ/actors/entity"
+	"writ/internal/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
@@ -37,9 +38,14 @@ type Store interface {
 	LanesRemovedThrough() (int64, error)
 	// ScanIdle reads one page of up to limit items, starting at the given position. If the parameter "marks"
 	// is true, the items are the shard's applied marks. Otherwise they are its lanes that have no waiting
-	// events. ScanIdle yields each item that the function "idle" accepts, together with the number of bytes
-	// that the store must rewrite to remove the item. It returns the position of the next page, or "" at the
-	// end.
-	ScanIdle(marks bool, from string, limit int, idle func(source, destination entity.Ref, usedAt int64) bool,
-		yield func(lane *recordv1.IdleLane, rewritten int)) (string, error)
+	// events. ScanIdle yields each item that the function "idle" accepts. It returns the position of the next page, or ""
+	// at the end.
+	ScanIdle(marks bool, from string, limit int, idle func(source, destination entity.Ref, usedAt int64) bool, yield func(*recordv1.IdleLane)) (string, error)
+
+	// HasFinished reports whether any timeline or claim is stored apart, and DueFinished lists those that are due.
+	HasFinished() bool
+	DueFinished(after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error)
+	// Timelines returns when one such timeline of an entity is due, or 0, and a log time after which none was removed.
+	Timelines(ref entity.Ref) (due, removedAt int64, err error)
+	Timer(ref entity.Ref, name string) (*recordv1.Timer, error)
 }

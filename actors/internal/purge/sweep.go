@@ -35,10 +35,8 @@ import (
 const (
 	// maxSwept is the number of lanes or applied marks that one page of a sweep reads.
 	maxSwept = 8192
-	// maxRewritten limits the work of one Raft record that removes idle lanes. Removing a lane may rewrite the
-	// stored data of its emitter. Once the rewritten data adds up to this many bytes, further lanes go into
-	// the next Raft record.
-	maxRewritten = 1 << 20
+	// recordsPerStep is the number of full records that an idle node proposes at once.
+	recordsPerStep = 8
 	// sweepsPerWindow sets how often sweeps for idle lanes begin. The interval is the shortest idempotency
 	// window of any kind, divided by this number.
 	sweepsPerWindow = 4
@@ -56,7 +54,11 @@ type sweep struct {
 	position string // where the next page starts
 	// read and removed count the lanes or marks of the latest page.
 	read, removed int
-	// scanning is the time that it took to read the latest page.
+	// overdue is for how long the oldest idle one among them should have been gone.
+	overdue time.Duration
+	// found is set once the sweep has removed something.
+	found bool
+	// scanning is the time of the latest page's scan, until the scheduler has been told.
 	scanning time.Duration
 }
 
@@ -72,15 +74,17 @@ func (t *term) sweepPage(ctx context.Context, s sweep) (sweep, task.Result, erro
 		s = sweep{term: t, began: time.Now(), unreachable: map[uint32]bool{}}
 	}
 	err := s.run(ctx)
-	// Only reading has a cost. Removing must keep up with the clients that create lanes.
-	result := task.Result{Items: s.read, Cost: time.Duration(s.read-s.removed) * readCost}
+	result := task.Result{Class: task.Scan, Items: s.read - s.removed}
+	if s.found && s.removed == 0 {
+		t.reportLag(LanesTask, 1) // it goes on, but is not known to be late
+	}
 	switch {
-	case s.position != "" && s.removed == 0:
-		result.Class = task.Scan
+	case s.position != "":
 		result.Took = s.scanning
-	case s.position == "" && s.marks:
+	case s.marks:
 		s.unreachable = nil
-	case s.position == "":
+		t.reportLag(LanesTask, 0)
+	default:
 		s.marks = true
 	}
 	return s, result, err
@@ -101,36 +105,36 @@ func (s *sweep) run(ctx context.Context) (err error) {
 		windows[def.Name()] = s.cfg.WindowOf(def)
 	}
 	otherWindow, toSinks := windowOf(s.cfg, nil), s.cfg.Format() >= format.SinkLanes
+	grace := 2 * s.sweepInterval() // a mark may go one sweep after its lane
 	idle := func(source, destination entity.Ref, usedAt int64) bool {
 		s.read++
 		_, toEntity := windows[destination.Kind]
-		return (toEntity || toSinks) && now-usedAt >= int64(cmp.Or(windows[source.Kind], otherWindow))
+		idleFor := time.Duration(now-usedAt) - cmp.Or(windows[source.Kind], otherWindow)
+		s.overdue = max(s.overdue, idleFor-grace)
+		return (toEntity || toSinks) && idleFor >= 0
 	}
-	var batches [][]*recordv1.IdleLane
-	var bytes int
+	var found []*recordv1.IdleLane
 	s.read, s.removed = 0, 0
+	s.overdue = 0
 	began := time.Now()
-	s.position, err = s.Store.ScanIdle(s.marks, s.position, maxSwept, idle, func(lane *recordv1.IdleLane, rewritten int) {
-		if len(batches) == 0 || len(batches[len(batches)-1]) == relay.MaxBatchLanes || rewritten > 0 && bytes >= maxRewritten {
-			batches, bytes = append(batches, nil), 0
-		}
-		batches[len(batches)-1], bytes = append(batches[len(batches)-1], lane), bytes+rewritten
-	})
+	s.position, err = s.Store.ScanIdle(s.marks, s.position, maxSwept, idle, func(lane *recordv1.IdleLane) { found = append(found, lane) })
 	s.scanning = time.Since(began)
 	if err != nil {
 		return err
 	}
 	if s.marks {
-		return s.removeMarks(ctx, slices.Concat(batches...))
+		return s.removeMarks(ctx, found)
 	}
+	batches := slices.Collect(slices.Chunk(found, s.lanesPerRecord()))
 	failed := s.dropUnanswered(ctx, batches)
+	var steps []*recordv1.Purge
 	for _, lanes := range batches {
-		if len(lanes) == 0 {
-			continue
+		if len(lanes) > 0 {
+			steps = append(steps, &recordv1.Purge{Step: recordv1.Purge_REMOVE_IDLE_LANES, Lanes: lanes})
 		}
-		if err := s.commit(ctx, &recordv1.Purge{Step: recordv1.Purge_REMOVE_IDLE_LANES, Lanes: lanes}, "source"); err != nil {
-			return err
-		}
+	}
+	if err := s.commit(ctx, steps, "source"); err != nil {
+		return err
 	}
 	return failed
 }
@@ -160,11 +164,19 @@ func (s *sweep) removeMarks(ctx context.Context, marks []*recordv1.IdleLane) (fa
 		return ctx.Err()
 	}
 	for _, step := range steps {
-		if err := s.commit(ctx, step, "destination"); err != nil {
-			return err
-		}
+		s.spareEntities(step.GetLanes())
 	}
-	return failed
+	return cmp.Or(s.commit(ctx, steps, "destination"), failed)
+}
+
+// spareEntities tells Apply which marks belong to no sink, so that it does not read their destinations.
+func (t *term) spareEntities(marks []*recordv1.IdleLane) {
+	if t.cfg.Format() < format.QuietLanes {
+		return
+	}
+	for _, mark := range marks {
+		mark.ToEntity = t.cfg.Registry.Kind(mark.GetDestination().GetKind()) != nil
+	}
 }
 
 // ask puts a question about lanes to the shard that holds their emitters, where findLanes answers it.
@@ -178,22 +190,38 @@ func (t *term) ask(ctx context.Context, shard uint32, step recordv1.Purge_Step, 
 	return answer.GetPurge(), err
 }
 
-// commit proposes one Purge record and waits for its result. Proposing one record at a time lets clients'
-// commands be committed in between. The last argument is a metric label that says which end of the lanes is
-// removed: "source" or "destination".
-func (s *sweep) commit(ctx context.Context, step *recordv1.Purge, end string) error {
-	result := make(chan error, 1)
-	s.Leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: step}}, func(err error) { result <- err })
-	select {
-	case err := <-result:
-		if err == nil {
-			s.removed += len(step.GetLanes())
-			s.cfg.Metrics.Add(ports.IdleLanesRemoved, end, len(step.GetLanes()))
+// commit proposes records, a few at a time, and yields to clients in between. The last argument is a metric label that
+// says which end of the lanes is removed: "source" or "destination".
+func (s *sweep) commit(ctx context.Context, steps []*recordv1.Purge, end string) error {
+	for len(steps) > 0 {
+		s.found = true
+		s.reportLag(LanesTask, max(1, s.overdue))
+		began := time.Now()
+		records, lanes := recordsWithin(steps, max(s.lanesPerRecord(), s.cfg.Tasks.Batch(LanesTask, recordsPerStep*s.lanesPerRecord())))
+		if err := s.await(ctx, records, func(i int, done func(error)) {
+			s.Leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: steps[i]}}, done)
+		}); err != nil {
+			return err
 		}
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
+		steps = steps[records:]
+		s.removed += lanes
+		s.cfg.Metrics.Add(ports.IdleLanesRemoved, end, lanes)
+		result := task.Result{Class: task.Cleanup, Items: lanes, Took: s.scanning + time.Since(began)}
+		s.scanning = 0
+		if err := s.cfg.Tasks.Yield(ctx, LanesTask, result); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+// recordsWithin counts the first records that together have at most limit lanes, but at least one record.
+func recordsWithin(steps []*recordv1.Purge, limit int) (records, lanes int) {
+	for records < len(steps) && (records == 0 || lanes+len(steps[records].GetLanes()) <= limit) {
+		lanes += len(steps[records].GetLanes())
+		records++
+	}
+	return records, lanes
 }
 
 // findLanes answers the call c, in which a destination's shard asks which of some lanes this shard has removed,

@@ -1,20 +1,18 @@
 package timerqueue
 
 import (
+	"slices"
 	"time"
 
 	"writ/actors/entity"
-	"writ/actors/internal/admission"
+	"writ/internal/base/timerrole"
 )
 
-// overtaking is a second position in a long pass. It runs ahead of the first, and fires the timers of everybody
-// but the kind or tenant that holds the pass up, so that a backlog of timers delays only its owner.
-type overtaking struct {
-	crowd    group
-	position string
-	reading  bool
-	more     bool // set if the last page was full
-}
+// Two passes overtake a long main pass, so that a backlog of timers delays only its owner. One fires the timers of sagas,
+// replies and requests. The other fires those of everybody but the crowd that holds the main pass up.
+
+// pollEvery is how often the first of them runs. The second runs every slowTimers.
+const pollEvery = 100 * time.Millisecond
 
 // group is a tenant's kind, or all of a kind or of a tenant if the other field is empty.
 type group struct{ tenant, kind string }
@@ -28,60 +26,77 @@ func (g group) has(ref entity.Ref) bool {
 	return (g.tenant == "" || g.tenant == ref.Tenant) && (g.kind == "" || g.kind == ref.Kind)
 }
 
-// crowd returns the smallest group that has most of the timers which the pass is waiting for. If there is none,
-// it returns the zero group.
-func (t *Queue) crowd() group {
+// crowd is the owners of a backlog.
+type crowd []group
+
+func (c crowd) has(ref entity.Ref) bool {
+	return slices.ContainsFunc(c, func(g group) bool { return g.has(ref) })
+}
+
+// crowdOf returns the smallest group that has most of the given timers. If there is none, it returns all their kinds.
+func crowdOf(timers []dueTimer) (kinds crowd) {
 	for size := range 3 {
 		counts := map[group]int{}
-		for id := range t.firing {
-			if g := groupsOf(id.ref)[size]; !t.overtakers[id] {
-				counts[g]++
-				if 4*counts[g] > 3*(len(t.firing)-len(t.overtakers)) {
-					return g
-				}
+		for _, due := range timers {
+			g := groupsOf(due.ref)[size]
+			counts[g]++
+			if 4*counts[g] > 3*len(timers) {
+				return crowd{g}
 			}
 		}
 	}
-	return group{}
-}
-
-// overtake looks for other owners' timers behind those of a long pass. It runs at every tick.
-func (t *Queue) overtake(now time.Time) {
-	if !t.passing || now.Sub(t.began) < slowTimers || t.cfg.TimersHeld() != "" {
-		return
-	}
-	crowd := t.crowd()
-	if crowd == (group{}) {
-		t.ahead = nil
-		return
-	}
-	if t.ahead == nil || t.ahead.crowd != crowd {
-		t.ahead = &overtaking{crowd: crowd, position: t.position}
-	}
-	t.ahead.more = true
-	t.readAhead()
-}
-
-// readAhead reads the next page at the second position, unless too many of its timers are still firing.
-func (t *Queue) readAhead() {
-	if o := t.ahead; o != nil && o.more && !o.reading && len(t.overtakers) <= t.pageSize()/2 {
-		o.reading = true
-		t.readPage(max(o.position, t.position), o)
-	}
-}
-
-// aheadRead fires a page from the second position. If the read has failed, the pass finds those timers later.
-func (t *Queue) aheadRead(p *timerRead, route func(*admission.Call)) {
-	o := p.ahead
-	o.reading, o.more = false, len(p.due) == p.limit
-	if o != t.ahead || p.err != nil {
-		return
-	}
-	o.position = max(o.position, p.position)
-	for _, due := range p.due {
-		if !o.crowd.has(due.ref) && t.fire(due, route) {
-			t.overtakers[due.timerID] = true
+	for _, due := range timers {
+		if !kinds.has(due.ref) {
+			kinds = append(kinds, group{kind: due.ref.Kind})
 		}
 	}
-	t.readAhead()
+	return kinds
+}
+
+// noteCrowd chooses another crowd if the present one has none of the timers in a page of the main pass. Each change
+// makes the overtaking pass read the backlog's index again.
+func (t *Queue) noteCrowd(timers []dueTimer) {
+	if len(timers) > 0 && !slices.ContainsFunc(timers, func(due dueTimer) bool { return t.crowd.has(due.ref) }) {
+		t.crowd = crowdOf(timers)
+		t.crowdChanged = true
+	}
+}
+
+func (t *Queue) planPoll() {
+	if !t.polling {
+		t.polling = true
+		time.AfterFunc(pollEvery, func() { t.tell(&pollDue{inTerm{t.Leadership}}) })
+	}
+}
+
+// overtake begins the overtaking passes if the main pass is long.
+func (t *Queue) overtake() {
+	t.polling = false
+	if !t.main.running {
+		return
+	}
+	t.planPoll()
+	if time.Since(t.main.began) < pollEvery || t.cfg.TimersHeld() != "" {
+		return
+	}
+	if t.urgent == nil {
+		t.urgent = &pass{wants: byRole(timerrole.Role.Urgent)}
+	}
+	if !t.urgent.running {
+		t.begin(t.urgent)
+	}
+	if time.Since(t.main.began) >= slowTimers && (t.others == nil || time.Since(t.others.began) >= slowTimers) {
+		t.overtakeCrowd()
+	}
+}
+
+func (t *Queue) overtakeCrowd() {
+	if crowd := t.crowd; t.others == nil || t.crowdChanged {
+		wants := func(ref entity.Ref, role timerrole.Role) bool { return role.HoldsWork() && !crowd.has(ref) }
+		t.others = &pass{task: timersTask, wants: wants}
+		t.crowdChanged = false
+	}
+	if !t.others.running {
+		t.begin(t.others)
+	}
 }

@@ -1,12 +1,12 @@
 package timerqueue
 
 import (
+	"context"
 	"log/slog"
 	"math"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
-	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
 	"writ/actors/internal/actorsystem"
@@ -15,6 +15,8 @@ import (
 	"writ/actors/internal/nanos"
 	"writ/actors/internal/ports"
 	"writ/internal/base/entityext"
+	"writ/internal/base/task"
+	"writ/internal/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -58,30 +60,31 @@ const (
 // The queue learns the next due time from the store at the start of the term, and from commits afterwards. It
 // reads the store only when a timer is due, so a shard without timers costs nothing. When one is due, the
 // queue makes a pass over all due timers, earliest first. The pass skips those that are still firing, and
-// checks them again when they have finished.
+// checks them again when they have finished. If it falls behind, other passes overtake it (see overtake.go).
 type Queue struct {
 	Shard
 	cfg    *config.Config
 	system *actorsystem.System
+	stop   context.CancelFunc
+	// yield pauses a goroutine for a step of a backlog, until the queue stops.
+	yield func(name string, step task.Result) error
 
 	next         int64 // wall-clock time of the next pass in Unix nanoseconds, or 0 if none is planned
 	lastNow      int64 // the previous reading of the clock
 	wake         *time.Timer
-	passing      bool
-	began        time.Time // the start of the pass
-	reading      bool
-	stalled      bool      // set while the pass over the due timers waits for firing ones to finish
-	since        time.Time // when the pass stalled
-	again        bool      // set if another pass must follow this one
-	position     string
-	earliestLeft int64 // the earliest due time of the timers that the current pass over them has not fired
-	// firing holds the timers that are firing now. The value is true if a pass over the due timers has
-	// skipped the timer because it was already firing. When that timer finishes, another pass is needed,
-	// because the timer may have been moved or set again meanwhile.
-	firing map[timerID]bool
-	// ahead is nil unless the pass is being overtaken. overtakers holds the firing timers that were found there.
-	ahead      *overtaking
-	overtakers map[timerID]bool
+	again        bool  // set if another main pass must follow this one
+	earliestLeft int64 // the earliest due time of the timers that the main pass has not fired
+	polling      bool  // set while a pollDue is planned
+
+	// main fires all timers that hold work, and finished those that do not (see legacy.go). urgent and others are nil
+	// unless they overtake the main pass.
+	main, finished, urgent, others *pass
+	crowd                          crowd
+	crowdChanged                   bool // since the pass "others" was created
+	// sawFinished is set if the pass "finished" has something to do.
+	sawFinished bool
+
+	firing map[timerID]firing
 	// fires counts the firing timers of each entity. The map "slow" holds the entities whose timers are
 	// taking so long that they no longer count against the queue's memory (see relieve). The value in that map
 	// is true if another due timer of the entity has been skipped meanwhile.
@@ -92,6 +95,14 @@ type Queue struct {
 	uncompared map[timerID]struct{}
 	// kinds is the snapshot of the kind registry that was used to fill Queue.uncompared with schedules.
 	kinds *entityext.Snapshot[*entity.Definition]
+}
+
+// firing describes a timer that has been passed to its entity.
+type firing struct {
+	by *pass
+	// met is set if a pass has skipped the timer because it was firing. When it finishes, another pass is needed,
+	// because the timer may have been moved or set again meanwhile.
+	met bool
 }
 
 // timerID names a timer.
@@ -121,10 +132,12 @@ type Shard struct {
 
 // Store is the part of a shard's store that the queue reads.
 type Store interface {
-	// DueTimers yields up to limit timers that are due by the given time, earliest first. It starts after the
-	// given position. If it yields fewer than limit, it returns the due time of the first timer that is not
-	// due yet, or 0 if there is none.
-	DueTimers(after string, until int64, limit int, yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next int64, err error)
+	// DueTimers returns up to limit timers after a position that are due by the given time, earliest first. If no further
+	// one is due, it also returns the time of the next, or 0.
+	DueTimers(after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error)
+	Timer(ref entity.Ref, name string) (*recordv1.Timer, error)
+	TimersWhere(of entity.Ref, after string, limit int, wanted func(timerrole.Role) bool,
+		yield func(position string, ref entity.Ref, name string, t *recordv1.Timer)) (next string, err error)
 }
 
 // Message is a message that a shard actor receives on behalf of its timer queue.
@@ -137,23 +150,16 @@ type inTerm struct{ leadership ports.Leadership }
 func (m inTerm) term() ports.Leadership { return m.leadership }
 
 type (
-	// timerSet reports that a commit has set timers. Its field "next" is the earliest of their due times.
+	// timerSet reports that a commit has set timers.
 	timerSet struct {
 		inTerm
-		next int64
+		ref  entity.Ref
+		next Earliest
 	}
 	// timerDue reports that the next timer is due.
 	timerDue struct{ inTerm }
-	// timerRead carries a page of due timers.
-	timerRead struct {
-		inTerm
-		ahead    *overtaking // nil for a page of the pass itself
-		due      []dueTimer
-		limit    int // the number of timers that was asked for
-		position string
-		next     int64
-		err      error
-	}
+	// pollDue asks for a look behind a long main pass.
+	pollDue struct{ inTerm }
 	// timerDone carries the result of an attempt to fire a timer.
 	timerDone struct {
 		inTerm
@@ -162,23 +168,34 @@ type (
 	}
 )
 
-// TimerSet returns the message that tells a queue that a timer is due at the given time.
-func TimerSet(leadership ports.Leadership, next int64) Message {
-	return &timerSet{inTerm{leadership}, next}
+// Earliest holds the earliest due time among some timers for each role of their names, or 0.
+type Earliest [timerrole.Count]int64
+
+// TimerSet returns the message that tells a queue when the timers are due that an entity has set.
+func TimerSet(leadership ports.Leadership, ref entity.Ref, next Earliest) Message {
+	return &timerSet{inTerm{leadership}, ref, next}
 }
 
 // Start returns the timer queue of a new term, and starts its first pass over the due timers.
 func Start(cfg *config.Config, system *actorsystem.System, shard Shard) *Queue {
 	t := &Queue{
-		Shard: shard, cfg: cfg, system: system, overtakers: map[timerID]bool{},
-		firing: map[timerID]bool{}, fires: map[entity.Ref]int{}, slow: map[entity.Ref]bool{}, kinds: entityext.Of(cfg.Registry).Load(), uncompared: schedules(cfg.Registry),
+		Shard: shard, cfg: cfg, system: system,
+		main: &pass{task: timersTask, wants: byRole(timerrole.Role.HoldsWork)}, finished: newFinishedPass(),
+		firing: map[timerID]firing{}, fires: map[entity.Ref]int{}, slow: map[entity.Ref]bool{}, kinds: entityext.Of(cfg.Registry).Load(), uncompared: schedules(cfg.Registry),
 	}
+	ctx, stop := context.WithCancel(shard.Leadership.Context())
+	t.stop = stop
+	t.yield = func(name string, step task.Result) error { return cfg.Tasks.Yield(ctx, name, step) }
+	t.reportLag(t.main, 0)
 	t.pass()
 	return t
 }
 
 // Stop stops the queue at the end of its term.
 func (t *Queue) Stop() {
+	t.stop()
+	t.reportLag(t.main, 0)
+	t.reportLag(t.finished, 0)
 	if t.wake != nil {
 		t.wake.Stop()
 	}
@@ -192,15 +209,13 @@ func (t *Queue) Receive(message Message, route func(*admission.Call)) {
 	}
 	switch m := message.(type) {
 	case *timerSet:
-		t.arm(m.next)
+		t.timerSet(m)
 	case *timerDue:
 		t.checkDue()
-	case *timerRead:
-		if m.ahead != nil {
-			t.aheadRead(m, route)
-		} else {
-			t.timersRead(m, route)
-		}
+	case *pollDue:
+		t.overtake()
+	case *page:
+		t.pageRead(m, route)
 	case *timerDone:
 		t.timerDone(m)
 	}
@@ -209,8 +224,10 @@ func (t *Queue) Receive(message Message, route func(*admission.Call)) {
 // Tick does the queue's periodic work. The shard actor calls it at each of its own ticks.
 func (t *Queue) Tick(now time.Time) {
 	t.Refusals.forgetStale(now)
-	t.relieve(now)
-	t.overtake(now)
+	for p := range t.passes {
+		t.relieve(p, now)
+	}
+	t.removeFinished()
 	if kinds := entityext.Of(t.cfg.Registry).Load(); kinds != t.kinds { // a deploy may have changed the schedules
 		t.kinds, t.uncompared = kinds, schedules(t.cfg.Registry)
 		t.pass()
@@ -221,6 +238,29 @@ func (t *Queue) Tick(now time.Time) {
 func (t *Queue) tell(message Message) { t.system.Send(t.Actor, message) }
 
 func (t *Queue) attr() slog.Attr { return slog.Uint64("shard", uint64(t.Number)) }
+
+// passes yields the passes that exist.
+func (t *Queue) passes(yield func(*pass) bool) {
+	for _, p := range [...]*pass{t.main, t.finished, t.urgent, t.others} {
+		if p != nil && !yield(p) {
+			return
+		}
+	}
+}
+
+func (t *Queue) timerSet(m *timerSet) {
+	for role, at := range m.next {
+		if at == 0 {
+			continue
+		}
+		for p := range t.passes {
+			if p.wants(m.ref, timerrole.Role(role)) {
+				p.timerSet(at)
+			}
+		}
+		t.arm(at)
+	}
+}
 
 // arm ensures that a pass over the due timers starts no later than the given time.
 func (t *Queue) arm(at int64) {
@@ -249,7 +289,7 @@ func (t *Queue) checkDue() {
 }
 
 func (t *Queue) pass() {
-	if t.passing {
+	if t.main.running {
 		t.again = true
 		return
 	}
@@ -257,81 +297,17 @@ func (t *Queue) pass() {
 		t.arm(t.cfg.Clock().Add(retryTimer).UnixNano())
 		return
 	}
-	t.passing, t.again, t.position, t.earliestLeft, t.began = true, false, "", 0, time.Now()
-	t.read()
+	t.again = false
+	t.earliestLeft = 0
+	t.begin(t.main)
 }
 
-// pageSize returns the number of timers to read at once, which is half of those that fit into memory.
-func (t *Queue) pageSize() int {
-	return int(max(1, min(t.Memory()/firingShare, maxFiringBytes)/firingBytes/2))
-}
-
-// read reads the next page of due timers in a separate goroutine.
-func (t *Queue) read() {
-	t.reading, t.stalled = true, false
-	t.readPage(t.position, nil)
-}
-
-func (t *Queue) readPage(after string, ahead *overtaking) {
-	until, limit := t.cfg.Clock().UnixNano(), t.pageSize()
-	if ahead != nil { // it comes by only once, so it must not find timers that cannot fire yet
-		until -= int64(t.cfg.TimerSkew)
-	}
-	t.system.Go(func() {
-		page := &timerRead{inTerm: inTerm{t.Leadership}, limit: limit, ahead: ahead}
-		page.next, page.err = t.Store.DueTimers(after, until, limit,
-			func(position string, ref entity.Ref, name string, timer *recordv1.Timer) {
-				page.due = append(page.due, dueTimer{timerID{ref, name}, timer, int64(len(timer.GetMessage().GetData()) + proto.Size(timer.GetSaga()))})
-				page.position, timer.Message, timer.Saga = position, nil, nil // save memory; the entity reads them again
-			})
-		t.tell(page)
-	})
-}
-
-// timersRead fires a page of due timers that was read from the store, and then continues or ends the pass
-// over the due timers.
-func (t *Queue) timersRead(p *timerRead, route func(*admission.Call)) {
-	t.reading = false
-	if p.err != nil {
-		t.cfg.LogReadError("cannot read timers", p.err, t.attr())
-		t.remember(t.cfg.Clock().Add(retryTimer).UnixNano())
-		t.conclude()
-		return
-	}
-	t.compareSchedules(route)
-	for _, due := range p.due {
-		t.fire(due, route)
-	}
-	if len(p.due) < p.limit {
-		t.remember(p.next)
-		t.conclude()
-		return
-	}
-	t.position = p.position
-	t.readOn()
-}
-
-// readOn reads the next page of due timers. If too many timers are firing, it marks the queue as stalled
-// instead.
-func (t *Queue) readOn() {
-	room := t.pageSize() - len(t.firing) + len(t.overtakers)
-	for ref := range t.slow {
-		room += t.fires[ref]
-	}
-	t.stalled = room < 0
-	if !t.stalled {
-		t.read()
-		return
-	}
-	t.since = time.Now()
-}
-
-// relieve unblocks a queue that has been waiting too long (slowTimers) for firing timers to finish. It marks
+// relieve unblocks a pass that has been waiting too long (slowTimers) for firing timers to finish. It marks
 // the entity with the most firing timers as slow. That entity's firing timers then stop counting against
 // the queue's memory, and until they have finished, its other timers are skipped. Without this, one hanging
 // handler would block all timers of the shard.
-func (t *Queue) relieve(now time.Time) {
-	if !t.passing || !t.stalled || t.reading || now.Sub(t.since) < slowTimers {
+func (t *Queue) relieve(p *pass, now time.Time) {
+	if !p.stalled || now.Sub(p.stalledAt) < slowTimers {
 		return
 	}
 	var slowest entity.Ref
@@ -347,7 +323,7 @@ func (t *Queue) relieve(now time.Time) {
 	t.slow[slowest] = false
 	t.cfg.Logger.Warn("an entity's timers are slow, so the shard's other timers stop waiting for them", t.attr(),
 		slog.String("entity", slowest.String()), slog.Int("firing", count))
-	t.readOn()
+	t.readOn(p)
 }
 
 // remember records that another pass over the due timers is needed by the given time. Queue.conclude
@@ -358,9 +334,12 @@ func (t *Queue) remember(at int64) {
 	}
 }
 
-// conclude ends a pass and schedules the next one.
+// conclude follows the main pass, and schedules the next one.
 func (t *Queue) conclude() {
-	t.passing, t.ahead = false, nil
+	t.urgent = nil
+	t.others = nil
+	t.crowd = nil
+	t.removeFinished()
 	t.arm(t.earliestLeft)
 	if t.again {
 		t.pass()
@@ -368,36 +347,40 @@ func (t *Queue) conclude() {
 }
 
 // fire sends a due timer to its entity, unless the timer is already firing, its entity is marked as slow (see
-// Queue.relieve), or the time from EarliestFiring has not come yet. It reports whether it has sent the timer.
-func (t *Queue) fire(due dueTimer, route func(*admission.Call)) bool {
-	if _, fires := t.firing[due.timerID]; fires {
-		t.firing[due.timerID] = true
-		return false
+// Queue.relieve), or the time from EarliestFiring has not come yet.
+func (t *Queue) fire(p *pass, due dueTimer, route func(*admission.Call)) {
+	if f, fires := t.firing[due.timerID]; fires {
+		t.firing[due.timerID] = firing{by: f.by, met: true}
+		return
 	}
 	if _, slow := t.slow[due.ref]; slow {
 		t.slow[due.ref] = true
-		return false
+		return
 	}
 	if at := EarliestFiring(due.timer, t.Leadership.Term(), t.cfg.TimerSkew); at > t.cfg.Clock().UnixNano() {
 		t.remember(at)
-		return false
+		return
 	}
-	t.firing[due.timerID] = false
+	t.firing[due.timerID] = firing{by: p}
 	t.fires[due.ref]++
+	p.firing++
 	id := due.timerID
+	ended := p.step.add()
 	route(&admission.Call{
 		Ref: due.ref, Work: &Firing{Name: due.name, Set: due.timer.GetSet(), Bytes: due.bytes}, Metrics: t.cfg.Metrics,
-		Done: func(a admission.Answer) { t.tell(&timerDone{inTerm{t.Leadership}, id, a.Err}) },
+		Done: func(a admission.Answer) {
+			ended()
+			t.tell(&timerDone{inTerm{t.Leadership}, id, a.Err})
+		},
 	})
-	return true
 }
 
 // timerDone handles the result of an attempt to fire a timer.
 func (t *Queue) timerDone(m *timerDone) {
-	met := t.firing[m.id]
+	f := t.firing[m.id]
+	met := f.met
 	delete(t.firing, m.id)
-	delete(t.overtakers, m.id)
-	t.readAhead()
+	f.by.firing--
 	if m.err == nil {
 		delete(t.uncompared, m.id)
 		t.Refusals.forget(m.id)
@@ -416,8 +399,8 @@ func (t *Queue) timerDone(m *timerDone) {
 	case met:
 		t.arm(now.UnixNano())
 	}
-	if t.passing && t.stalled && !t.reading {
-		t.readOn()
+	if f.by.stalled {
+		t.readOn(f.by)
 	}
 }
 
@@ -440,7 +423,7 @@ func (t *Queue) compareSchedules(route func(*admission.Call)) {
 		case !known:
 			t.remember(t.cfg.Clock().Add(retryTimer).UnixNano())
 		case owns:
-			t.fire(dueTimer{timerID: id}, route)
+			t.fire(t.main, dueTimer{timerID: id}, route)
 		default:
 			delete(t.uncompared, id)
 		}

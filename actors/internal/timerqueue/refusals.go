@@ -43,6 +43,13 @@ func (r *Refusals) Of(ref entity.Ref, name string) string {
 	return r.byTimer[timerID{ref, name}].reason
 }
 
+// isRecent reports whether it is too early to try a refused timer again.
+func (r *Refusals) isRecent(id timerID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return time.Since(r.byTimer[id].last) < retryTimer
+}
+
 // note records that an attempt to fire a timer was refused, and reports whether to log a warning. It returns
 // true only once per timer, when the refusals have lasted for warnAfter.
 func (r *Refusals) note(id timerID, reason string, now time.Time) (warn bool) {

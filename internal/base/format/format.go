@@ -177,6 +177,12 @@ const (
 	LaneLosses uint32 = 10
 	// CompressedBlobs is the first format whose sorted runs also compress large values.
 	CompressedBlobs uint32 = 10
+	// FinishedApart is the first format that stores the timelines and claims of sagas apart from the timers.
+	FinishedApart uint32 = 10
+	// QuietLanes is the first format in which the removal of a lane or a mark reads no entity's record.
+	QuietLanes uint32 = 10
+	// CountedTimers is the first format in which every node can count its timers by their handlers.
+	CountedTimers uint32 = 10
 )
 
 const (

@@ -1,7 +1,7 @@
 // Package timerrole says what a stored timer is for, and what follows from that.
 //
-// Everything that an entity keeps until some time is stored as a timer, so that one bucket and one index of due times
-// serve all of it. Code that treats the roles differently asks [Of] or [Role.Rules]. A switch on a [Role] has no default,
+// Everything that an entity keeps until some time is stored as a timer, so that one kind of record and of index
+// serves all of it. Code that treats the roles differently asks [Of] or [Role.Rules]. A switch on a [Role] has no default,
 // so the linter finds it when a role is added.
 package timerrole
 
@@ -31,6 +31,9 @@ const (
 	// KeyClaim says which saga has used the key of a call, and is due when the receiver has forgotten that key.
 	KeyClaim
 )
+
+// Count is the number of roles.
+const Count = int(KeyClaim) + 1
 
 const (
 	// OpenSagaPrefix and a saga's id name the timer of an open saga.
@@ -80,14 +83,21 @@ func Of(name string, timer *recordv1.Timer) Role {
 	return Ordinary
 }
 
+// Finished reports whether a timer only keeps a fact until it is due.
+func (r Role) Finished() bool { return r == EndedSaga || r == KeyClaim }
+
+// HoldsWork is the opposite of Finished.
+func (r Role) HoldsWork() bool { return !r.Finished() }
+
+// Urgent reports whether a saga or a caller waits for the timer, so that it must not wait behind a backlog.
+func (r Role) Urgent() bool { return r == OpenSaga || r == PendingReply || r == PostponedRequest }
+
 // Rules says what a role allows.
 type Rules struct {
 	// Holds describes the role in messages.
 	Holds string
 	// Listed means that a list of timers shows the timer even if it has no problem.
 	Listed bool
-	// Record means that the timer only keeps a fact until it is due, and holds no work.
-	Record bool
 	// Cancellable and Fireable say what an operator may do. Instead is the advice if that is refused.
 	Cancellable, Fireable bool
 	Instead               string
@@ -127,9 +137,9 @@ func (r Role) Rules() Rules {
 	case OpenSaga:
 		return Rules{Holds: "an open saga", OnDeletion: Blocks, Instead: `change it with "writ sagas"`}
 	case EndedSaga:
-		return Rules{Holds: "an ended saga", Record: true, Cancellable: true, Fireable: true}
+		return Rules{Holds: "an ended saga", Cancellable: true, Fireable: true}
 	case KeyClaim:
-		return Rules{Holds: "the claim to a call's key", Record: true, OnDeletion: Survives, Instead: "it ends by itself after the sink's key_window"}
+		return Rules{Holds: "the claim to a call's key", OnDeletion: Survives, Instead: "it ends by itself after the sink's key_window"}
 	}
 	return Rules{Holds: "a handler's message", Listed: true, Cancellable: true, Fireable: true}
 }

@@ -78,7 +78,7 @@ func (c *Cluster) AddWaiting(timers []*nodev1.TimerInfo, events []*nodev1.Outbox
 			}
 			to := t.GetTimer().GetDestination()
 			of := waitingType{t.GetTimer().GetMessage().GetType(), cmp.Or(to, t.GetEntity()).GetKind(), t.GetEntity().GetKind(), to == nil || t.GetTimer().GetRequest().GetCommand()}
-			c.count(of, Amount{Timers: 1})
+			c.count(of, Amount{Timers: max(1, t.GetCount())})
 		}
 	}
 	for _, e := range events {

@@ -94,7 +94,7 @@ func (t *timerTally) advanceAges(now time.Time) {
 type timerStore interface {
 	Meta() *recordv1.ShardMeta
 	Lane(source, destination entity.Ref) (*recordv1.Lane, error)
-	TimersWhere(of entity.Ref, after string, limit int, wanted func(name string) bool, yield func(string, entity.Ref, string, *recordv1.Timer)) (string, error)
+	TimersWhere(of entity.Ref, after string, limit int, wanted func(timerrole.Role) bool, yield func(string, entity.Ref, string, *recordv1.Timer)) (string, error)
 }
 
 // timerScan reads all timers of a shard, because parked timers are not indexed. A scan may be spread over
@@ -121,10 +121,9 @@ func (s *timerScan) advance(store timerStore, kinds *entity.Registry, restore *n
 		}
 	}
 	s.partial.advanceAges(now)
-	hasWork := func(name string) bool { return !timerrole.Of(name, nil).Rules().Record }
 	for {
 		var sagas []openSaga // counted after the read, because that needs further reads
-		next, err := store.TimersWhere(entity.Ref{}, s.position, timerScanPage, hasWork, func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
+		next, err := store.TimersWhere(entity.Ref{}, s.position, timerScanPage, timerrole.Role.HoldsWork, func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
 			if timerrole.Of(name, t) == timerrole.OpenSaga {
 				saga.DropData(t.GetSaga())
 				t.Message, sagas = nil, append(sagas, openSaga{ref, t})

@@ -26,7 +26,7 @@ func (c *countedTimers) Meta() *recordv1.ShardMeta {
 
 func (c *countedTimers) Lane(_, _ entity.Ref) (*recordv1.Lane, error) { return &recordv1.Lane{}, nil }
 
-func (c *countedTimers) TimersWhere(_ entity.Ref, _ string, _ int, _ func(string) bool, yield func(string, entity.Ref, string, *recordv1.Timer)) (string, error) {
+func (c *countedTimers) TimersWhere(_ entity.Ref, _ string, _ int, _ func(timerrole.Role) bool, yield func(string, entity.Ref, string, *recordv1.Timer)) (string, error) {
 	c.scans++
 	for name, timer := range c.timers {
 		yield(name, entity.Ref{Kind: "account", ID: "a"}, name, timer)

@@ -78,8 +78,7 @@ func (l *sagaListing) run() error {
 	states, open := l.req.GetStates(), saga.OpenStates()
 	// The ended sagas of a whole window usually outnumber the open ones by far, so decode them only if they are wanted.
 	withEnded := len(states) == 0 || slices.ContainsFunc(states, func(s string) bool { return !slices.Contains(open, s) })
-	wanted := func(name string) bool {
-		role := timerrole.Of(name, nil)
+	wanted := func(role timerrole.Role) bool {
 		return role == timerrole.OpenSaga || (withEnded && role == timerrole.EndedSaga)
 	}
 	l.res.Next = l.req.GetAfter()

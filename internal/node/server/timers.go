@@ -3,6 +3,8 @@ package server
 import (
 	"cmp"
 	"context"
+	"math"
+	"slices"
 
 	"writ/actors"
 	"writ/actors/entity"
@@ -15,15 +17,15 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// The constant timersShown is the default number of timers in a listing, and pageTimers is the number of
-// timers in one read from the store.
 const (
+	// timersShown is the default number of timers in a listing.
 	timersShown = 1000
-	pageTimers  = 256
+	// pageTimers is the number of timers in one read from the store.
+	pageTimers = 4096
 )
 
 // timerAt is a timer that was read from the store, together with its entity and name. To continue a listing
-// after this timer, pass the field "position" to timerPage.
+// after this timer, pass the field "position" to the store.
 type timerAt struct {
 	position string
 	ref      entity.Ref
@@ -34,73 +36,144 @@ type timerAt struct {
 
 // ListTimers sends the timers that match a request. now is in Unix nanoseconds.
 func ListTimers(ctx context.Context, store *persistence.Store, req *nodev1.ListTimersRequest, now int64, send func(*nodev1.TimerInfo) error) error {
-	left := limitOf(req.GetLimit(), timersShown, maxListed)
-	for position := ""; ; {
-		page, next, err := timerPage(store, req, position, now)
+	if req.GetCount() {
+		return countTimers(ctx, store, now, send)
+	}
+	l := &timerListing{store: store, req: req, now: now, left: limitOf(req.GetLimit(), timersShown, maxListed)}
+	read := l.byTime
+	if l.entity() != (entity.Ref{}) || req.GetParkedOnly() || req.GetChain() != 0 { // a parked timer has no due time
+		read = l.byName
+	}
+	for more := true; more && l.left > 0; l.page = l.page[:0] {
+		var err error
+		more, err = read()
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
-		for _, t := range page {
-			if !timerMatches(req, t, now) {
-				continue
-			}
+		for _, t := range l.page {
 			if err := send(timerInfo(t, now)); err != nil {
 				return err
 			}
-			left--
-			if left == 0 {
-				return nil
-			}
 		}
-		if next == "" {
-			return nil
-		}
-		position = next
+	}
+	return nil
+}
+
+// timerListing reads the timers that match a request, one page at a time.
+type timerListing struct {
+	store *persistence.Store
+	req   *nodev1.ListTimersRequest
+	now   int64
+	left  int
+	after timerrole.Position
+	page  []timerAt
+}
+
+// entity returns the only entity whose timers are listed, or the zero Ref.
+func (l *timerListing) entity() entity.Ref {
+	if l.req.GetTenant() == "" || l.req.GetKind() == "" || l.req.GetId() == "" {
+		return entity.Ref{}
+	}
+	return entity.Ref{Tenant: l.req.GetTenant(), Kind: l.req.GetKind(), ID: l.req.GetId()}
+}
+
+func (l *timerListing) add(position string, ref entity.Ref, name string, t *recordv1.Timer) {
+	found := timerAt{position, ref, name, t, uint64(len(t.GetMessage().GetData()))}
+	if l.left > 0 && timerMatches(l.req, found, l.now) {
+		dropPayloads(t)
+		l.page = append(l.page, found)
+		l.left--
 	}
 }
 
-// timerPage reads the page of timers that follows the given position. Timers are normally in order of due
-// time. They are in order of name if the request is for a single entity, for a chain, or only for parked timers,
-// which have no due time. It also returns the position after which to continue, or "" at the end.
-func timerPage(store *persistence.Store, req *nodev1.ListTimersRequest, position string, now int64) (page []timerAt, next string, err error) {
-	add := func(position string, ref entity.Ref, name string, t *recordv1.Timer) {
-		bytes := uint64(len(t.GetMessage().GetData()))
-		dropPayloads(t)
-		page = append(page, timerAt{position, ref, name, t, bytes})
+// byName reads a page in the order of entities and names. Only one entity's listing includes finished work.
+func (l *timerListing) byName() (more bool, err error) {
+	wanted := timerrole.Role.HoldsWork
+	if l.entity() != (entity.Ref{}) {
+		wanted = nil
 	}
-	one := req.GetTenant() != "" && req.GetKind() != "" && req.GetId() != ""
-	if one || req.GetParkedOnly() || req.GetChain() != 0 {
-		var of entity.Ref
-		var wanted func(name string) bool
-		if one {
-			of = entity.Ref{Tenant: req.GetTenant(), Kind: req.GetKind(), ID: req.GetId()}
-		} else if req.GetChain() != 0 { // the ended sagas of a whole window would take long to decode
-			wanted = func(name string) bool { return !timerrole.Of(name, nil).Rules().Record }
+	l.after.Key, err = l.store.TimersWhere(l.entity(), l.after.Key, pageTimers, wanted, l.add)
+	return l.after.Key != "", err
+}
+
+// byTime reads a page in the order of due times. It loads only the timers of the selected entities.
+func (l *timerListing) byTime() (more bool, _ error) {
+	entries, err := l.nextDue()
+	for i := 0; i < len(entries) && l.left > 0 && err == nil; i++ {
+		due := entries[i]
+		l.after = due.Position
+		if !ownerMatches(l.req, due.Entity) || l.req.GetWithoutSagas() && due.Role().Finished() {
+			continue
 		}
-		next, err = store.TimersWhere(of, position, pageTimers, wanted, add)
-		return page, next, err
+		var timer *recordv1.Timer
+		if timer, err = l.store.Timer(due.Entity, due.Name); timer.GetNext() == due.At {
+			l.add(due.Key, due.Entity, due.Name, timer)
+		}
 	}
-	until := int64(1<<63 - 1)
-	if req.GetLateOnly() {
-		until = now
+	return len(entries) > 0, err
+}
+
+// nextDue returns the next entries in the index of timers, and in that of finished work if the request includes sagas.
+func (l *timerListing) nextDue() ([]timerrole.Due, error) {
+	const limit = 1024 // the store is locked meanwhile
+	until := int64(math.MaxInt64)
+	if l.req.GetLateOnly() {
+		until = l.now
 	}
-	_, err = store.DueTimers(position, until, pageTimers, add)
-	if len(page) >= pageTimers {
-		next = page[len(page)-1].position
+	entries, _, err := l.store.DueTimers(l.after, until, limit)
+	if err != nil || l.req.GetWithoutSagas() {
+		return entries, err
 	}
-	return page, next, err
+	finished, _, err := l.store.DueFinished(l.after, until, limit)
+	entries = append(entries, finished...)
+	slices.SortFunc(entries, func(a, b timerrole.Due) int { return a.Compare(b.Position) })
+	return entries[:min(len(entries), limit)], err
+}
+
+// timerGroup holds all that decides which handler a timer needs.
+type timerGroup struct {
+	role                       timerrole.Role
+	kind, destination, message string
+	ofSaga, isCommand          bool
+}
+
+// countTimers sends one timer of each group, with the group's size. It reads the timers once, sequentially.
+func countTimers(ctx context.Context, store *persistence.Store, now int64, send func(*nodev1.TimerInfo) error) (err error) {
+	groups := map[timerGroup]*nodev1.TimerInfo{}
+	var examples []*nodev1.TimerInfo
+	count := func(_ string, ref entity.Ref, name string, t *recordv1.Timer) {
+		g := timerGroup{
+			role: timerrole.Of(name, t), kind: ref.Kind, destination: t.GetDestination().GetKind(), message: t.GetMessage().GetType(),
+			ofSaga: t.GetReply().GetSaga() != "", isCommand: t.GetRequest().GetCommand(),
+		}
+		if groups[g] == nil {
+			dropPayloads(t)
+			groups[g] = timerInfo(timerAt{ref: ref, name: name, timer: t}, now)
+			groups[g].Count = new(uint64)
+			examples = append(examples, groups[g])
+		}
+		*groups[g].Count++
+	}
+	listed := func(role timerrole.Role) bool { return role.Rules().Listed }
+	for after, more := "", true; more && err == nil; more = after != "" {
+		after, err = store.TimersWhere(entity.Ref{}, after, math.MaxInt, listed, count)
+		err = cmp.Or(err, ctx.Err())
+	}
+	for i := 0; i < len(examples) && err == nil; i++ {
+		err = send(examples[i])
+	}
+	return err
+}
+
+func ownerMatches(req *nodev1.ListTimersRequest, ref entity.Ref) bool {
+	return ref == entity.Ref{Tenant: cmp.Or(req.GetTenant(), ref.Tenant), Kind: cmp.Or(req.GetKind(), ref.Kind), ID: cmp.Or(req.GetId(), ref.ID)}
 }
 
 func timerMatches(req *nodev1.ListTimersRequest, t timerAt, now int64) bool {
-	for _, part := range []struct{ want, have string }{
-		{req.GetTenant(), t.ref.Tenant}, {req.GetKind(), t.ref.Kind}, {req.GetId(), t.ref.ID},
-	} {
-		if part.want != "" && part.want != part.have {
-			return false
-		}
-	}
 	healthy := actors.TimerProblem(t.timer, now) == ""
 	switch {
+	case !ownerMatches(req, t.ref):
+		return false
 	case req.GetWithoutSagas() && healthy && !timerrole.Of(t.name, t.timer).Rules().Listed:
 		return false
 	case req.GetChain() != 0 && !chain.Same(t.timer.GetChain(), req.GetChain()):

@@ -111,8 +111,7 @@ func (s *valueScan) nextEntry() error {
 func (s *valueScan) nextTimers() error {
 	after := strings.TrimPrefix(s.entry, inTimers)
 	s.entry = ""
-	return s.store.TimersAfter(s.at, after, timersAtOnce, func(position string, _ entity.Ref, name string, t *recordv1.Timer) {
-		s.entry = inTimers + position
+	next, err := s.store.TimersWhere(s.at, after, timersAtOnce, timerrole.Role.HoldsWork, func(_ string, _ entity.Ref, name string, t *recordv1.Timer) {
 		if timerrole.Of(name, t) != timerrole.Schedule { // a deploy replaces those
 			s.check("timer", name, t.GetMessage().GetType(), t.GetMessage().GetData())
 		}
@@ -120,6 +119,10 @@ func (s *valueScan) nextTimers() error {
 			s.check("saga", t.GetSaga().GetId(), p.GetType(), p.GetData())
 		}
 	})
+	if next != "" {
+		s.entry = inTimers + next
+	}
+	return err
 }
 
 // check adds the bad values of one message. The comparison of the schemas reports a message that cannot be decoded.

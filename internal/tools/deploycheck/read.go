@@ -148,9 +148,8 @@ func readJobs(ctx context.Context, c *schema.Cluster, service nodev1.JobServiceC
 // readShard counts a shard's timers and waiting events.
 func readShard(ctx context.Context, c *schema.Cluster, admin nodev1.AdminServiceClient, shard uint32) error {
 	var timers []*nodev1.TimerInfo
-	// List parked timers separately, because the normal listing leaves them out.
-	for _, parked := range []bool{false, true} {
-		some, err := adminclient.Timers(ctx, admin, &nodev1.ListTimersRequest{Shard: shard, ParkedOnly: parked, WithoutSagas: true, Limit: adminclient.MaxListed})
+	for _, req := range timerRequests(c.Format, shard) {
+		some, err := adminclient.Timers(ctx, admin, req)
 		if err != nil {
 			return err
 		}

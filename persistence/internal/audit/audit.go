@@ -87,7 +87,7 @@ func Run(scan *shardfile.Scan) (*Report, error) {
 
 func (a *auditor) count() error {
 	for _, part := range []func() error{
-		a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers, a.replies, a.tables, a.indexes, a.purges, a.emitters,
+		a.entities, a.keys, a.lanes, a.marks, a.parked, a.timers, a.finished, a.replies, a.tables, a.indexes, a.purges, a.emitters,
 	} {
 		if err := part(); err != nil {
 			return err

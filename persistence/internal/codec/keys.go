@@ -22,6 +22,7 @@ import (
 //
 //	state, timers   name, subkey
 //	timers          also the index of due times (timers.go)
+//	finished        like timers (finished.go)
 //	idem            generation, name, command type, idempotency key
 //	lanes, parked   name of the source, name of the destination
 //	outbox          key of the lane, lane sequence
@@ -38,16 +39,17 @@ const (
 	// MetaBucket holds the headers. It has no hash.
 	MetaBucket Bucket = 0
 
-	StateBucket   = recordv1.Bucket_STATE
-	IdemBucket    = recordv1.Bucket_IDEM
-	OutboxBucket  = recordv1.Bucket_OUTBOX
-	AppliedBucket = recordv1.Bucket_APPLIED
-	LanesBucket   = recordv1.Bucket_LANES
-	TimersBucket  = recordv1.Bucket_TIMERS
-	ParkedBucket  = recordv1.Bucket_PARKED
-	TablesBucket  = recordv1.Bucket_TABLES
-	IndexesBucket = recordv1.Bucket_INDEXES
-	PurgeBucket   = recordv1.Bucket_PURGE
+	StateBucket    = recordv1.Bucket_STATE
+	IdemBucket     = recordv1.Bucket_IDEM
+	OutboxBucket   = recordv1.Bucket_OUTBOX
+	AppliedBucket  = recordv1.Bucket_APPLIED
+	LanesBucket    = recordv1.Bucket_LANES
+	TimersBucket   = recordv1.Bucket_TIMERS
+	ParkedBucket   = recordv1.Bucket_PARKED
+	TablesBucket   = recordv1.Bucket_TABLES
+	IndexesBucket  = recordv1.Bucket_INDEXES
+	PurgeBucket    = recordv1.Bucket_PURGE
+	FinishedBucket = recordv1.Bucket_FINISHED
 )
 
 // Buckets lists all buckets except MetaBucket, in the order in which a shard's header stores their hashes.
@@ -56,7 +58,7 @@ const (
 //nolint:gochecknoglobals // a constant
 var Buckets = [...]Bucket{
 	StateBucket, IdemBucket, OutboxBucket, AppliedBucket, LanesBucket,
-	TimersBucket, ParkedBucket, TablesBucket, IndexesBucket, PurgeBucket,
+	TimersBucket, ParkedBucket, TablesBucket, IndexesBucket, PurgeBucket, FinishedBucket,
 }
 
 const (
@@ -75,7 +77,7 @@ const (
 //nolint:gochecknoglobals // a constant
 //nolint:gochecknoglobals // a constant
 var BucketNames = [BucketCount + 1]string{
-	"meta", "state", "idem", "outbox", "applied", "lanes", "timers", "parked", "tables", "indexes", "purge",
+	"meta", "state", "idem", "outbox", "applied", "lanes", "timers", "parked", "tables", "indexes", "purge", "finished",
 }
 
 // HashOf returns the hash of a bucket's content, as stored in a shard's header. If the header's format has no

@@ -11,5 +11,8 @@ func BucketsOf(f uint32) []Bucket {
 	if f < format.Purge {
 		return Buckets[:IndexesBucket]
 	}
+	if f < format.FinishedApart {
+		return Buckets[:PurgeBucket]
+	}
 	return Buckets[:]
 }

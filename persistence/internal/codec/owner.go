@@ -17,9 +17,9 @@ func OwnerOf(b Bucket, key string) (hash uint64, owned bool) {
 	switch {
 	case b == IdemBucket:
 		key = key[NumberSize:]
-	case b == TimersBucket && strings.HasPrefix(key, TimerDuePrefix), b == PurgeBucket && strings.HasPrefix(key, PurgeDue):
+	case (b == TimersBucket || b == FinishedBucket) && strings.HasPrefix(key, TimerDuePrefix), b == PurgeBucket && strings.HasPrefix(key, PurgeDue):
 		key = key[min(len(key), 1+NumberSize):]
-	case b == PurgeBucket && slices.Contains([]string{PurgeLane, PurgeTables, PurgeTimers, PurgeRetired}, key[:min(len(key), 1)]):
+	case b == PurgeBucket && slices.Contains([]string{PurgeLane, PurgeTables, PurgeTimers, PurgeRetired, PurgeIdleSince}, key[:min(len(key), 1)]):
 		key = key[1:]
 	case b == PurgeBucket:
 		return 0, false

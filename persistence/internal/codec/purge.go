@@ -38,9 +38,15 @@ const (
 	PurgeTables = "e"
 	// PurgeTimers is like PurgeTables, for the timers that a deletion cancels (see Cancelled).
 	PurgeTimers = "m"
-	// PurgeRetired is a key prefix. It is followed by the name of an entity whose record was too large to
-	// rewrite when one of its lanes was removed. The value is a number to add to the record's Retired.
+	// PurgeRetired is a key prefix. It is followed by the key of an entity that has had lanes removed. The value is a
+	// number to add to the record's Retired.
 	PurgeRetired = "r"
+	// PurgeIdleSince is a key prefix. It is followed by the key of an entity that expires when idle. The value is the log
+	// time at which one of its timelines was last removed.
+	PurgeIdleSince = "u"
+	// PurgeKindIdleSince is a key prefix. It is followed by a kind, and replaces PurgeIdleSince for all its entities while
+	// they do not expire. A later deploy may let them.
+	PurgeKindIdleSince = "k"
 	// PurgeDestination is a key prefix. It is followed by the name of a kind or a sink. The value is a
 	// DestinationTotals.
 	PurgeDestination = "c"

@@ -7,19 +7,19 @@ import (
 	"writ/persistence/internal/wire"
 )
 
-// IsReplyKey reports whether a key of the timers bucket belongs to a deferred reply.
-func IsReplyKey(key string) bool {
+// RoleOf returns the role for which the name in a timer's key is reserved.
+func RoleOf(key string) timerrole.Role {
 	_, rest, _ := CutRef(key)
 	name, _, _ := CutPart(rest)
-	return timerrole.Of(name, nil) == timerrole.PendingReply
+	return timerrole.Of(name, nil)
 }
 
-// Cancelled reports whether the state machine cancels a timer when its entity is deleted. The key is that of
-// the timers bucket.
+// IsReplyKey reports whether a key of the timers bucket belongs to a deferred reply.
+func IsReplyKey(key string) bool { return RoleOf(key) == timerrole.PendingReply }
+
+// Cancelled reports whether the state machine cancels the timer with the given key when its entity is deleted.
 func Cancelled(key string) bool {
-	_, rest, _ := CutRef(key)
-	name, _, _ := CutPart(rest)
-	fate := timerrole.Of(name, nil).Rules().OnDeletion
+	fate := RoleOf(key).Rules().OnDeletion
 	return fate != timerrole.Survives && fate != timerrole.Completed
 }
 
@@ -31,8 +31,11 @@ const (
 	// TimerType is the type name in the Payload message that wraps a stored timer. Payloads of other types are
 	// left out of the index of due times.
 	TimerType = "writ.record.v1.Timer"
-	// timerNext is the field number of Timer.next.
-	timerNext = 3
+	// These are numbers of the fields of a Timer.
+	timerNext  = 3
+	timerSetAt = 42
+	timerSaga  = 46
+	timerClaim = 48
 )
 
 // TimerDueValue returns the placeholder value that every key in the index of due times has. It is shorter
@@ -51,17 +54,24 @@ func TimerDueKey(key string, value []byte) (due string, ok bool) {
 	if value == nil || len(key) == 0 || key[:1] == TimerDuePrefix {
 		return "", false
 	}
-	next := nextOf(value)
+	next := NextOf(value)
 	if next <= 0 {
 		return "", false
 	}
-	b := append(make([]byte, 0, 1+NumberSize+len(key)), TimerDuePrefix...)
-	return string(append(AppendNumber(b, uint64(next)), key...)), true
+	return DueKey(next, key), true
 }
 
-// nextOf reads a timer from an encoded Payload, and returns the time of its next attempt, or 0 if there is
-// none.
-func nextOf(payload []byte) int64 {
+// DueKey returns the key in an index of due times for a time and a timer's key.
+func DueKey(at int64, key string) string {
+	b := append(make([]byte, 0, 1+NumberSize+len(key)), TimerDuePrefix...)
+	return Borrow(append(AppendNumber(b, uint64(at)), key...))
+}
+
+// NextOf returns the time of the next attempt of the timer in an encoded Payload, or 0 if there is none.
+func NextOf(payload []byte) int64 { return timeOf(payload, timerNext) }
+
+// timeOf returns a time from the timer in an encoded Payload, or 0 if there is none.
+func timeOf(payload []byte, field protowire.Number) int64 {
 	if string(wire.BytesField(payload, 1)) != TimerType {
 		return 0
 	}
@@ -72,7 +82,7 @@ func nextOf(payload []byte) int64 {
 			return 0
 		}
 		data = data[n:]
-		if number == timerNext && wire == protowire.VarintType {
+		if number == field && wire == protowire.VarintType {
 			v, n := protowire.ConsumeVarint(data)
 			if n < 0 {
 				return 0

@@ -14,7 +14,7 @@ import (
 // child's file, and it is divided between the children only at the end.
 type unowned struct {
 	// purgeBounds holds what the shard remembers about purged entities and lanes: the values under the keys
-	// codec.PurgeFence, PurgeFloor, PurgeOwnHorizonKey and PurgeSourceHorizon. In a split, both children get
+	// codec.PurgeFence, PurgeFloor, PurgeOwnHorizonKey, PurgeSourceHorizon and PurgeKindIdleSince. Both children get
 	// all of these values, because it is not known to which child the purged entities would belong.
 	purgeBounds *memtable.Level
 	totals      codec.PurgeTotals
@@ -29,7 +29,7 @@ type portion struct {
 
 func readUnowned(v *shardfile.View) *unowned {
 	e := &unowned{purgeBounds: memtable.NewLevel(), totals: v.PurgeTotals()}
-	for _, prefix := range [...]string{codec.PurgeFence, codec.PurgeFloor, codec.PurgeOwnHorizonKey, codec.PurgeSourceHorizon} {
+	for _, prefix := range [...]string{codec.PurgeFence, codec.PurgeFloor, codec.PurgeOwnHorizonKey, codec.PurgeSourceHorizon, codec.PurgeKindIdleSince} {
 		c := v.Cursor(codec.PurgeBucket, prefix)
 		for ok := c.First(); ok; ok = c.Next() {
 			putPurgePair(e.purgeBounds, c.Key(), codec.Clone(c.Value()))

@@ -601,12 +601,38 @@ type Purge struct {
 	Sources        sharding.Range
 	Lanes          []IdleLane
 	RemovedThrough int64
+	Finished       []FinishedTimer
+}
+
+// FinishedTimer is a decoded recordv1.FinishedTimer.
+type FinishedTimer struct {
+	Key      []byte
+	Next     int64
+	Expiring bool
+}
+
+func (f *FinishedTimer) decode(b []byte) error {
+	s := wire.Scanner{Rest: b}
+	for s.Next() {
+		switch s.Number {
+		case 1:
+			f.Key = s.Bytes()
+		case 2:
+			f.Next = int64(s.Uint())
+		case 3:
+			f.Expiring = s.Flag()
+		default:
+			s.Unknown()
+		}
+	}
+	return s.Err
 }
 
 // IdleLane is a decoded recordv1.IdleLane.
 type IdleLane struct {
 	Source, Destination codec.Name
 	Position            uint64
+	ToEntity            bool
 }
 
 func (l *IdleLane) decode(b []byte) (err error) {
@@ -619,6 +645,8 @@ func (l *IdleLane) decode(b []byte) (err error) {
 			l.Destination, err = decodeName(s.Bytes())
 		case 3:
 			l.Position = s.Uint()
+		case 4:
+			l.ToEntity = s.Flag()
 		default:
 			s.Unknown()
 		}
@@ -648,6 +676,10 @@ func (p *Purge) decode(b []byte) (err error) {
 			p.Lanes = append(p.Lanes, lane)
 		case 9:
 			p.RemovedThrough = int64(s.Uint())
+		case 10:
+			var timer FinishedTimer
+			err = timer.decode(s.Item())
+			p.Finished = append(p.Finished, timer)
 		case 50:
 			p.Sources.First = s.Uint()
 		case 51:

@@ -116,9 +116,12 @@ func fromProto(t *testing.T, r *recordv1.Record) Record {
 	case *recordv1.Record_Purge:
 		p := b.Purge
 		d.Body = BodyPurge
-		d.Purge = Purge{p.Step, n(p.Entity), n(p.Other), p.Number, p.Due, p.Fence, sharding.Range{First: p.SourceFirst, Last: p.SourceLast}, nil, p.RemovedThrough}
+		d.Purge = Purge{p.Step, n(p.Entity), n(p.Other), p.Number, p.Due, p.Fence, sharding.Range{First: p.SourceFirst, Last: p.SourceLast}, nil, p.RemovedThrough, nil}
 		for _, lane := range p.Lanes {
-			d.Purge.Lanes = append(d.Purge.Lanes, IdleLane{n(lane.Source), n(lane.Destination), lane.Position})
+			d.Purge.Lanes = append(d.Purge.Lanes, IdleLane{n(lane.Source), n(lane.Destination), lane.Position, lane.ToEntity})
+		}
+		for _, f := range p.Finished {
+			d.Purge.Finished = append(d.Purge.Finished, FinishedTimer{f.Key, f.Next, f.Expiring})
 		}
 	case *recordv1.Record_Seal:
 		d.Body, d.Seal = BodySeal, raw(b.Seal)

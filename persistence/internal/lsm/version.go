@@ -164,7 +164,7 @@ func (id treeID) format(sizes Sizes) table.Format {
 // group returns the size of the entity name at the start of a key, in the buckets that are searched by entity.
 func (id treeID) group(key string) int {
 	switch id.bucket { //nolint:exhaustive // the others have no groups
-	case codec.OutboxBucket, codec.AppliedBucket, codec.LanesBucket, codec.TimersBucket, codec.ParkedBucket, codec.TablesBucket:
+	case codec.OutboxBucket, codec.AppliedBucket, codec.LanesBucket, codec.TimersBucket, codec.FinishedBucket, codec.ParkedBucket, codec.TablesBucket:
 		return nameSize(key)
 	}
 	return 0

@@ -43,6 +43,7 @@ func (sm *Machine) commit(c *logentry.Commit) {
 	sm.putCompleted(c, &v)
 	if c.Tombstone {
 		v.State = nil
+		sm.setPurge(codec.PurgeIdleSince+p.key, nil)
 		sm.drop(codec.PurgeTables)
 		if sm.Header.Format >= format.DroppedTimers {
 			sm.drop(codec.PurgeTimers)
@@ -94,13 +95,11 @@ func (sm *Machine) mutate(m *logentry.Mutation) {
 		sm.key = codec.AppendPart(name, m.Subkey)
 	}
 	key := string(sm.key)
-	var old shardfile.Found
 	if m.Bucket == codec.TimersBucket {
-		old = sm.view.Get(m.Bucket, key)
-		sm.indexTimer(key, old.Value, m.Value)
-	} else {
-		old = sm.view.Probe(m.Bucket, key)
+		sm.mutateTimer(key, m)
+		return
 	}
+	old := sm.view.Probe(m.Bucket, key)
 	if !m.Delete {
 		sm.put(m.Bucket, key, codec.Clone(m.Value), old)
 		return
@@ -130,20 +129,4 @@ func (sm *Machine) putKey(c *logentry.Commit) {
 func (sm *Machine) eventKey(lane string, sequence uint64) string {
 	sm.key = codec.AppendNumber(append(sm.key[:0], lane...), sequence)
 	return codec.Borrow(sm.key)
-}
-
-// indexTimer updates the index of due times when a timer changes. The parameters "old" and "now" are the
-// timer's previous and new value, and nil means that there is no timer.
-func (sm *Machine) indexTimer(key string, old, now []byte) {
-	before, had := codec.TimerDueKey(key, old)
-	after, has := codec.TimerDueKey(key, now)
-	if had == has && before == after {
-		return
-	}
-	if had {
-		sm.delete(codec.TimersBucket, before, sm.view.Get(codec.TimersBucket, before))
-	}
-	if has {
-		sm.put(codec.TimersBucket, after, codec.TimerDueValue(), sm.view.Get(codec.TimersBucket, after))
-	}
 }

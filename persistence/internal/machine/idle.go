@@ -61,20 +61,12 @@ func (sm *Machine) removeIdleLanes(lanes []logentry.IdleLane) {
 	}
 }
 
-// maxRewritten is the size of the largest entity record that the removal of a lane rewrites.
-const maxRewritten = 2 << 10
-
 // retire records that so many of an emitter's events were in lanes that have been removed.
 func (sm *Machine) retire(source codec.Name, events uint64) {
-	key := stateKey(source)
-	if sm.Header.Format >= format.RetiredApart && sm.view.Probe(codec.StateBucket, key).Size() > maxRewritten {
-		sm.raiseNumber(codec.RetiredKey(key), sm.view.PurgeNumber(codec.RetiredKey(key))+events)
-		return
+	if !sm.retireInRecord(source, events) {
+		key := codec.RetiredKey(stateKey(source))
+		sm.raiseNumber(key, sm.view.PurgeNumber(key)+events)
 	}
-	codec.Must(sm.planEntity(source)) // cannot fail, because the shard has stored a lane of this entity
-	v := sm.plan.value
-	v.Retired += events
-	sm.putEntity(v)
 }
 
 func stateKey(n codec.Name) string { return string(codec.AppendPart(codec.AppendName(nil, n), "")) }
@@ -93,8 +85,9 @@ func (sm *Machine) countFor(destination string, more codec.DestinationTotals) {
 // countRemovedMarks counts the events of a destination's removed marks. A sink's ledger keeps this count beside
 // that of its calls. In the shard's totals, a split could separate the two, and a forced recovery lose only one.
 // A ledger that has no applied marks left becomes due for removal.
-func (sm *Machine) countRemovedMarks(n codec.Name, events uint64) {
-	if sm.Header.Format < format.SinkLanes || !sm.view.EntityHead(sm.view.Probe(codec.StateBucket, stateKey(n))).IsLedger() {
+func (sm *Machine) countRemovedMarks(last logentry.IdleLane, events uint64) {
+	n := last.Destination
+	if last.ToEntity || sm.Header.Format < format.SinkLanes || !sm.view.EntityHead(sm.view.Probe(codec.StateBucket, stateKey(n))).IsLedger() {
 		sm.countFor(string(n.Kind), codec.DestinationTotals{Marked: events})
 		return
 	}
@@ -131,7 +124,7 @@ func (sm *Machine) removeIdleMarks(r *logentry.Purge) error {
 		}
 		// The marks of one destination are adjacent in the list. Rewrite a ledger only once, after its last mark.
 		if uncounted && (i+1 == len(r.Lanes) || !r.Lanes[i+1].Destination.Equal(idle.Destination)) {
-			sm.countRemovedMarks(idle.Destination, events-counted)
+			sm.countRemovedMarks(idle, events-counted)
 			counted, uncounted = events, false
 		}
 	}

@@ -28,7 +28,26 @@ func (sm *Machine) knownStep(step recordv1.Purge_Step) recordv1.Purge_Step {
 	if removesIdle && sm.Header.Format < format.IdleLanes || step == recordv1.Purge_REMOVE_ENTRIES && sm.Header.Format < format.DroppedTables {
 		return recordv1.Purge_STEP_UNSPECIFIED
 	}
+	if step == recordv1.Purge_REMOVE_FINISHED && sm.Header.Format < format.FinishedApart {
+		return recordv1.Purge_STEP_UNSPECIFIED
+	}
 	return step
+}
+
+// maxRewritten is the size of the largest entity record that the removal of a lane rewrites in formats 6 to 9.
+const maxRewritten = 2 << 10
+
+// retireInRecord counts the events of removed lanes in their emitter's record, and reports whether the format does that.
+func (sm *Machine) retireInRecord(source codec.Name, events uint64) bool {
+	f := sm.Header.Format
+	if f >= format.QuietLanes || f >= format.RetiredApart && sm.view.Probe(codec.StateBucket, stateKey(source)).Size() > maxRewritten {
+		return false
+	}
+	codec.Must(sm.planEntity(source)) // cannot fail, because the shard has stored a lane of this entity
+	v := sm.plan.value
+	v.Retired += events
+	sm.putEntity(v)
+	return true
 }
 
 // closingStep applies one of the steps in which formats 4 and 5 remove a lane of a purged entity (see purge.pml).

@@ -3,6 +3,7 @@ package machine
 import (
 	"bytes"
 
+	"writ/internal/base/format"
 	"writ/persistence/internal/codec"
 	"writ/persistence/internal/logentry"
 	"writ/persistence/internal/shardfile"
@@ -86,7 +87,7 @@ func (n *Needs) Add(entry *logentry.Entry) {
 		case logentry.BodyReindex:
 			n.entity(r.Reindex.Entity, r.Reindex.Indexed, 0)
 		case logentry.BodyPurge:
-			n.addPurge(&r.Purge)
+			n.addPurge(&r.Purge, entry.Format)
 		}
 	}
 }
@@ -143,7 +144,9 @@ func (n *Needs) addKey(entity codec.Name, key *logentry.Key) {
 func (n *Needs) addDrops(entity codec.Name) {
 	n.purgePair(n.name(codec.PurgeTables, entity))
 	n.purgePair(n.name(codec.PurgeTimers, entity))
-	n.add(Need{kind: needTimers}, n.name("", entity))
+	n.purgePair(codec.AppendPart(n.name(codec.PurgeIdleSince, entity), ""))
+	n.add(Need{kind: needTimers, bucket: codec.TimersBucket}, n.name("", entity))
+	n.add(Need{kind: needTimers, bucket: codec.FinishedBucket}, n.name("", entity))
 }
 
 // addTotals adds the counters of what has been removed.
@@ -166,20 +169,36 @@ func (n *Needs) addLaneUpdate(u *logentry.LaneUpdate) {
 	}
 }
 
-func (n *Needs) addPurge(p *logentry.Purge) {
+func (n *Needs) addIdleLane(idle logentry.IdleLane, f uint32) {
+	n.add(Need{bucket: codec.LanesBucket}, n.lane(idle.Source, idle.Destination))
+	n.purgePair(codec.AppendName(n.name(codec.PurgeLane, idle.Source), idle.Destination))
+	n.purgePair(codec.AppendPart(n.name(codec.PurgeRetired, idle.Source), ""))
+	if f < format.QuietLanes {
+		n.add(Need{bucket: codec.StateBucket}, codec.AppendPart(n.name("", idle.Source), ""))
+	}
+}
+
+func (n *Needs) addIdleMark(idle logentry.IdleLane) {
+	n.add(Need{bucket: codec.AppliedBucket}, n.lane(idle.Destination, idle.Source))
+	if !idle.ToEntity {
+		n.add(Need{bucket: codec.StateBucket}, codec.AppendPart(n.name("", idle.Destination), ""))
+	}
+}
+
+func (n *Needs) addPurge(p *logentry.Purge, f uint32) {
 	for _, idle := range p.Lanes {
-		owner := idle.Source
 		if len(p.Fence) > 0 { // the record removes marks
-			owner = idle.Destination
-			n.add(Need{bucket: codec.AppliedBucket}, n.lane(owner, idle.Source))
+			n.addIdleMark(idle)
 		} else {
-			n.add(Need{bucket: codec.LanesBucket}, n.lane(owner, idle.Destination))
-			n.purgePair(codec.AppendName(n.name(codec.PurgeLane, owner), idle.Destination))
+			n.addIdleLane(idle, f)
 		}
-		n.add(Need{bucket: codec.StateBucket}, codec.AppendPart(n.name("", owner), ""))
+	}
+	for _, timer := range p.Finished {
+		n.add(Need{bucket: codec.FinishedBucket}, append(n.key[:0], codec.DueKey(timer.Next, codec.Borrow(timer.Key))...))
+		n.purgePair(append(n.key[:0], idleSinceKey(timer)...))
 	}
 	n.addTotals(p.Entity)
-	if len(p.Lanes) > 0 {
+	if len(p.Lanes)+len(p.Finished) > 0 {
 		return
 	}
 	n.entity(p.Entity, nil, p.Due)
@@ -207,12 +226,16 @@ func (sm *Machine) Fetch(v *shardfile.View, n *Need) {
 	case needEntity:
 		fetchEntity(v, n)
 	case needTimer:
-		fetchDueKey(v, n.key, v.Get(codec.TimersBucket, n.key).Value)
-		fetchDueKey(v, n.key, n.value)
+		fetchTimer(v, codec.TimersBucket, n.key)
+		if codec.RoleOf(n.key).Finished() {
+			fetchTimer(v, codec.FinishedBucket, n.key)
+		} else {
+			fetchDueKey(v, codec.TimersBucket, n.key, n.value)
+		}
 	case needTimers:
-		c := v.Cursor(codec.TimersBucket, n.key)
+		c := v.Cursor(n.bucket, n.key)
 		for left, ok := dropStep, c.First(); ok && left > 0; left, ok = left-1, c.Next() {
-			fetchDueKey(v, c.Key(), v.Get(codec.TimersBucket, c.Key()).Value)
+			fetchTimer(v, n.bucket, c.Key())
 		}
 	case needAcknowledged:
 		fetchAcknowledged(v, n)
@@ -235,9 +258,13 @@ func fetchEntity(v *shardfile.View, n *Need) {
 	}
 }
 
-func fetchDueKey(v *shardfile.View, key string, timer []byte) {
+func fetchTimer(v *shardfile.View, b codec.Bucket, key string) {
+	fetchDueKey(v, b, key, v.Get(b, key).Value)
+}
+
+func fetchDueKey(v *shardfile.View, b codec.Bucket, key string, timer []byte) {
 	if due, ok := codec.TimerDueKey(key, timer); ok {
-		v.Probe(codec.TimersBucket, due)
+		v.Probe(b, due)
 	}
 }
 

@@ -70,6 +70,10 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 	if step == recordv1.Purge_REMOVE_IDLE_MARKS {
 		return sm.removeIdleMarks(r)
 	}
+	if step == recordv1.Purge_REMOVE_FINISHED {
+		sm.removeFinished(r.Finished)
+		return nil
+	}
 	if err := sm.planEntity(r.Entity); err != nil {
 		return err
 	}
@@ -107,14 +111,14 @@ func (sm *Machine) purge(r *logentry.Purge) error {
 		sm.putEntity(v)
 		return nil
 	case recordv1.Purge_STEP_UNSPECIFIED, recordv1.Purge_REMOVE_IDLE_LANES, recordv1.Purge_FIND_REMOVED_LANES, recordv1.Purge_FIND_DRAINED_LANES,
-		recordv1.Purge_REMOVE_IDLE_MARKS:
+		recordv1.Purge_REMOVE_IDLE_MARKS, recordv1.Purge_REMOVE_FINISHED:
 	}
 	return refuse("record", "the record does not say what to do")
 }
 
-// ownsMore reports whether the entity being purged (sm.plan) still has any lanes, timers or table entries.
+// ownsMore reports whether the entity being purged (sm.plan) still has any lanes, timers, claims or table entries.
 func (sm *Machine) ownsMore() bool {
-	for _, b := range [...]codec.Bucket{codec.LanesBucket, codec.TimersBucket, codec.TablesBucket} {
+	for _, b := range [...]codec.Bucket{codec.LanesBucket, codec.TimersBucket, codec.FinishedBucket, codec.TablesBucket} {
 		if sm.view.Cursor(b, string(sm.plan.name)).First() {
 			return true
 		}
@@ -130,6 +134,7 @@ func (sm *Machine) removeEntity() {
 	sm.Stats.Change(p.key, v, codec.Entity{})
 	sm.delete(codec.StateBucket, p.key, p.old)
 	sm.setPurge(codec.RetiredKey(p.key), nil)
+	sm.setPurge(codec.PurgeIdleSince+p.key, nil)
 	if kind, _ := codec.CutKind(p.key); v.Sequence > sm.view.SequenceFloor(p.key) {
 		sm.setPurge(codec.PurgeFloor+kind, codec.AppendNumber(nil, v.Sequence))
 	}

@@ -16,7 +16,7 @@ import (
 // removes all remaining entries and the mark, so that its own entries are not hidden. From format 6 on, the
 // same applies to its timers.
 
-// dropStep is the maximum number of a deleted entity's table entries, and of its timers, that one record
+// dropStep is the maximum number of a deleted entity's table entries, of its timers and of its timelines that one record
 // removes. It also bounds the bytes of entries that are read to apply the record, because large values are
 // stored in chunks and are deleted without being read.
 const dropStep = 512
@@ -83,25 +83,23 @@ func (sm *Machine) drop(tag string) {
 
 func (sm *Machine) remove(tag, name string, limit int) (more bool) {
 	if tag == codec.PurgeTimers {
-		return sm.removeTimers(name, limit)
+		return sm.removeTimers(codec.TimersBucket, name, limit) || sm.removeTimers(codec.FinishedBucket, name, limit)
 	}
 	return sm.removeEntries(name, limit)
 }
 
 // removeTimers deletes the first timers that an entity's deletion cancels, up to limit, and reports whether
 // more may be left.
-func (sm *Machine) removeTimers(name string, limit int) (more bool) {
+func (sm *Machine) removeTimers(b codec.Bucket, name string, limit int) (more bool) {
 	var keys []string // collected first, because a write invalidates the cursor
-	c := sm.view.Cursor(codec.TimersBucket, name)
+	c := sm.view.Cursor(b, name)
 	for more = c.First(); more && len(keys) < limit; more = c.Next() {
 		if codec.Cancelled(c.Key()) {
 			keys = append(keys, c.Key())
 		}
 	}
 	for _, key := range keys {
-		old := sm.view.Get(codec.TimersBucket, key)
-		sm.indexTimer(key, old.Value, nil)
-		sm.delete(codec.TimersBucket, key, old)
+		sm.deleteTimer(b, key)
 	}
 	return more
 }

@@ -118,6 +118,14 @@ func (v *View) Probe(b codec.Bucket, key string) Found {
 	return v.fromFile(b, key)
 }
 
+// Assume is like Probe for a key that is known to exist with the given digest. It does not read the file.
+func (v *View) Assume(b codec.Bucket, key string, d codec.Digest) Found {
+	if f, ok := v.fromLevels(b, key); ok {
+		return f
+	}
+	return foundInFile(layout.Value{Bytes: []byte{}, LargeSize: d.Size, Hash: d.Hash})
+}
+
 // Prepare is like Probe, for a key that a record is about to change. If it reads the file, it keeps the result
 // for [View.Recall].
 func (v *View) Prepare(b codec.Bucket, key string) Found {

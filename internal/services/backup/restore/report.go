@@ -9,11 +9,10 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"writ/actors/entity"
 	"writ/internal/base/lineage"
+	"writ/internal/base/timerrole"
 	"writ/persistence"
 	"writ/persistence/replica"
-	recordv1 "writ/proto/writ/record/v1"
 )
 
 // Report describes the new cluster's data, the data that it may lack, and possible duplicates.
@@ -194,12 +193,16 @@ func (r *Report) addShard(ctx context.Context, store persistence.Orphan, shard S
 		s.LastCommand = time.Unix(0, at).UTC()
 	}
 	r.Shards = append(r.Shards, s)
-	for at, more := "", true; more && err == nil; {
-		more = false
-		_, err = store.DueTimers(at, time.Now().UnixNano(), timersPage, func(position string, _ entity.Ref, _ string, _ *recordv1.Timer) {
-			at, more = position, true
-			r.TimersDue++
-		})
+	for after := (timerrole.Position{}); ; {
+		due, _, err := store.DueTimers(after, time.Now().UnixNano(), timersPage)
+		if err != nil || len(due) == 0 {
+			return err
+		}
+		for _, timer := range due {
+			after = timer.Position
+			if timer.Role().HoldsWork() {
+				r.TimersDue++
+			}
+		}
 	}
-	return err
 }

@@ -32,7 +32,8 @@ func Verify(pages *boltcheck.File, meta *layout.Meta, recount *layout.Recount) e
 		return err
 	}
 	for _, b := range codec.Buckets {
-		if b != codec.IdemBucket && !c.blocks.Complete(uint32(b)) {
+		unused := b == codec.FinishedBucket && codec.HashOf(meta.Header, b) == 0
+		if b != codec.IdemBucket && !unused && !c.blocks.Complete(uint32(b)) {
 			return fmt.Errorf("bucket %s: %w", codec.BucketNames[b], block.ErrMissing)
 		}
 	}

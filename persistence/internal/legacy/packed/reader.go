@@ -19,11 +19,14 @@ type Reader struct {
 
 // NewReader implements [layout.Layout].
 func (f *File) NewReader() layout.Reader {
-	return &Reader{Reader: inplace.Reader{DB: f.DB.Bolt}, keys: f.keys}
+	return &Reader{Reader: inplace.Reader{DB: f.DB.Bolt, Optional: codec.FinishedBucket}, keys: f.keys}
 }
 
 // Get implements [layout.Reader].
 func (r *Reader) Get(b codec.Bucket, key string) layout.Value {
+	if r.Bucket(b) == nil {
+		return layout.Value{}
+	}
 	r.key = append(r.key[:0], key...)
 	r.blocks.Reset(r.Bucket(b), uint32(b))
 	value := r.blocks.Get(r.key)
@@ -64,7 +67,7 @@ func (r *Reader) ReadOutcomes(generation uint64, n uint32, visit keyindex.Visito
 
 // Cursor implements [layout.Reader].
 func (r *Reader) Cursor(b codec.Bucket, _ uint64, _ string) layout.Cursor {
-	if b == codec.IdemBucket {
+	if b == codec.IdemBucket || r.Bucket(b) == nil {
 		return nil
 	}
 	c := &cursor{reader: r}

@@ -54,7 +54,7 @@ func (w *writer) create() error {
 		return nil
 	}
 	w.creates, w.file.created = true, true
-	for _, b := range codec.Buckets {
+	for _, b := range codec.Buckets[:codec.PurgeBucket] {
 		to, err := w.Bucket(b)
 		if err == nil && b != codec.IdemBucket {
 			err = block.Create(to, uint32(b))
@@ -80,12 +80,21 @@ func (w *writer) writeBuckets() error {
 		if b == codec.IdemBucket {
 			continue
 		}
+		// Only a file that awaits its conversion gets this bucket, because older versions refuse it.
+		missing := b == codec.FinishedBucket && w.Level.Sorted(b).Len() > 0 && inplace.BucketIn(w.Root, b) == nil
 		if err := w.InSteps(b, func(to *boltcheck.Bucket, change *block.Changes) (bool, error) {
+			created := w.creates || missing
+			if missing {
+				missing = false
+				if err := block.Create(to, uint32(b)); err != nil {
+					return false, err
+				}
+			}
 			if w.Append {
 				to.SetFill(inplace.AscendingFill)
 			}
 			blocks.Chunks = w.chunks
-			return blocks.Write(to, uint32(b), w.creates, change)
+			return blocks.Write(to, uint32(b), created, change)
 		}); err != nil {
 			return err
 		}

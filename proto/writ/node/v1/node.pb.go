@@ -6258,7 +6258,10 @@ type ListTimersRequest struct {
 	// Leave out the timers that hold sagas, unless they have a problem.
 	WithoutSagas bool `protobuf:"varint,9,opt,name=without_sagas,json=withoutSagas,proto3" json:"without_sagas,omitempty"`
 	// If not 0: only the timers of the command with this Row.chain.
-	Chain         uint64 `protobuf:"varint,10,opt,name=chain,proto3" json:"chain,omitempty"`
+	Chain uint64 `protobuf:"varint,10,opt,name=chain,proto3" json:"chain,omitempty"`
+	// From format 10 on, in place of all filters: send one example of the timers that need the same handler, with their
+	// number. This covers parked timers, but no sagas.
+	Count         bool `protobuf:"varint,11,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6361,6 +6364,13 @@ func (x *ListTimersRequest) GetChain() uint64 {
 		return x.Chain
 	}
 	return 0
+}
+
+func (x *ListTimersRequest) GetCount() bool {
+	if x != nil {
+		return x.Count
+	}
+	return false
 }
 
 type ChangeTimerRequest struct {
@@ -6577,7 +6587,9 @@ type TimerInfo struct {
 	// How long the timer has been overdue by the leader's clock, in nanoseconds, or 0 if it is not due.
 	Late int64 `protobuf:"varint,5,opt,name=late,proto3" json:"late,omitempty"`
 	// "parked", "late", "rejected" or "ahead"; empty if the timer has no problem.
-	Problem       string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	Problem string `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	// With ListTimersRequest.count: the number of timers that this one stands for.
+	Count         *uint64 `protobuf:"varint,7,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6652,6 +6664,13 @@ func (x *TimerInfo) GetProblem() string {
 		return x.Problem
 	}
 	return ""
+}
+
+func (x *TimerInfo) GetCount() uint64 {
+	if x != nil && x.Count != nil {
+		return *x.Count
+	}
+	return 0
 }
 
 type ListBusiestRequest struct {
@@ -9430,7 +9449,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\tOutboxRow\x12%\n" +
 	"\x03row\x18\x01 \x01(\v2\x13.writ.record.v1.RowR\x03row\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x123\n" +
-	"\x06status\x18\x03 \x01(\x0e2\x1b.writ.record.v1.Lane.StatusR\x06status\"\x97\x02\n" +
+	"\x06status\x18\x03 \x01(\x0e2\x1b.writ.record.v1.Lane.StatusR\x06status\"\xad\x02\n" +
 	"\x11ListTimersRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x12\n" +
@@ -9443,7 +9462,8 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\fall_problems\x18\b \x01(\bR\vallProblems\x12#\n" +
 	"\rwithout_sagas\x18\t \x01(\bR\fwithoutSagas\x12\x14\n" +
 	"\x05chain\x18\n" +
-	" \x01(\x04R\x05chain\"\xf6\x01\n" +
+	" \x01(\x04R\x05chain\x12\x14\n" +
+	"\x05count\x18\v \x01(\bR\x05count\"\xf6\x01\n" +
 	"\x12ChangeTimerRequest\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12?\n" +
@@ -9461,14 +9481,16 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x10\n" +
 	"\x03ids\x18\x03 \x03(\tR\x03ids\"\x18\n" +
-	"\x16DeleteEntitiesResponse\"\xbd\x01\n" +
+	"\x16DeleteEntitiesResponse\"\xe2\x01\n" +
 	"\tTimerInfo\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
 	"\x05timer\x18\x03 \x01(\v2\x15.writ.record.v1.TimerR\x05timer\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x12\n" +
 	"\x04late\x18\x05 \x01(\x03R\x04late\x12\x18\n" +
-	"\aproblem\x18\x06 \x01(\tR\aproblem\">\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\x12\x19\n" +
+	"\x05count\x18\a \x01(\x04H\x00R\x05count\x88\x01\x01B\b\n" +
+	"\x06_count\">\n" +
 	"\x12ListBusiestRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\"K\n" +
@@ -10181,6 +10203,7 @@ func file_writ_node_v1_node_proto_init() {
 	file_writ_node_v1_node_proto_msgTypes[49].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[50].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[65].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[75].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[90].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[104].OneofWrappers = []any{}
 	type x struct{}

@@ -42,6 +42,8 @@ const (
 	Bucket_INDEXES Bucket = 9
 	// From format 4 on.
 	Bucket_PURGE Bucket = 10
+	// From format 10 on. Apply chooses it for the mutations of TIMERS that hold a timeline or a claim.
+	Bucket_FINISHED Bucket = 11
 )
 
 // Enum value maps for Bucket.
@@ -58,6 +60,7 @@ var (
 		8:  "TABLES",
 		9:  "INDEXES",
 		10: "PURGE",
+		11: "FINISHED",
 	}
 	Bucket_value = map[string]int32{
 		"BUCKET_UNSPECIFIED": 0,
@@ -71,6 +74,7 @@ var (
 		"TABLES":             8,
 		"INDEXES":            9,
 		"PURGE":              10,
+		"FINISHED":           11,
 	}
 )
 
@@ -308,6 +312,8 @@ const (
 	// Never in the log: like FIND_REMOVED_LANES, but asks which of lanes have no undelivered event. The answer
 	// has this step too.
 	Purge_FIND_DRAINED_LANES Purge_Step = 111
+	// From format 10 on: removes the timelines and claims that are listed in "finished", unless their times have changed.
+	Purge_REMOVE_FINISHED Purge_Step = 112
 )
 
 // Enum value maps for Purge_Step.
@@ -325,6 +331,7 @@ var (
 		9:   "REMOVE_IDLE_MARKS",
 		110: "REMOVE_ENTRIES",
 		111: "FIND_DRAINED_LANES",
+		112: "REMOVE_FINISHED",
 	}
 	Purge_Step_value = map[string]int32{
 		"STEP_UNSPECIFIED":   0,
@@ -339,6 +346,7 @@ var (
 		"REMOVE_IDLE_MARKS":  9,
 		"REMOVE_ENTRIES":     110,
 		"FIND_DRAINED_LANES": 111,
+		"REMOVE_FINISHED":    112,
 	}
 )
 
@@ -418,7 +426,7 @@ func (x Outcome_Decision) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome_Decision.Descriptor instead.
 func (Outcome_Decision) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24, 0}
 }
 
 // Code classifies a reason, so that no decision depends on its wording.
@@ -475,7 +483,7 @@ func (x Park_Code) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Park_Code.Descriptor instead.
 func (Park_Code) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29, 0}
 }
 
 type Lane_Status int32
@@ -524,7 +532,7 @@ func (x Lane_Status) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Lane_Status.Descriptor instead.
 func (Lane_Status) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35, 0}
 }
 
 // CatchUp says how a repeating timer handles the occurrences that it has missed.
@@ -575,7 +583,7 @@ func (x Timer_CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Timer_CatchUp.Descriptor instead.
 func (Timer_CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36, 0}
 }
 
 type Saga_State int32
@@ -631,7 +639,7 @@ func (x Saga_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Saga_State.Descriptor instead.
 func (Saga_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{39, 0}
 }
 
 type SagaStep_Action int32
@@ -686,7 +694,7 @@ func (x SagaStep_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SagaStep_Action.Descriptor instead.
 func (SagaStep_Action) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{41, 0}
 }
 
 type SagaCall_State int32
@@ -764,7 +772,7 @@ func (x SagaCall_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SagaCall_State.Descriptor instead.
 func (SagaCall_State) EnumDescriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{43, 0}
 }
 
 // Ref names an entity. The tenant is part of the identity everywhere.
@@ -2430,7 +2438,8 @@ type Purge struct {
 	Lanes []*IdleLane `protobuf:"bytes,8,rep,name=lanes,proto3" json:"lanes,omitempty"`
 	// With REMOVE_IDLE_MARKS: the latest used_at of any lane that the sources' shard has removed, in
 	// that shard's log time.
-	RemovedThrough int64 `protobuf:"varint,9,opt,name=removed_through,json=removedThrough,proto3" json:"removed_through,omitempty"`
+	RemovedThrough int64            `protobuf:"varint,9,opt,name=removed_through,json=removedThrough,proto3" json:"removed_through,omitempty"`
+	Finished       []*FinishedTimer `protobuf:"bytes,10,rep,name=finished,proto3" json:"finished,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2535,19 +2544,91 @@ func (x *Purge) GetRemovedThrough() int64 {
 	return 0
 }
 
+func (x *Purge) GetFinished() []*FinishedTimer {
+	if x != nil {
+		return x.Finished
+	}
+	return nil
+}
+
+// FinishedTimer names a timeline or a claim.
+type FinishedTimer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its key in the bucket FINISHED, and its field "next".
+	Key  []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Next int64  `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`
+	// Its entity's kind expires when idle.
+	Expiring      bool `protobuf:"varint,3,opt,name=expiring,proto3" json:"expiring,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishedTimer) Reset() {
+	*x = FinishedTimer{}
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishedTimer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishedTimer) ProtoMessage() {}
+
+func (x *FinishedTimer) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishedTimer.ProtoReflect.Descriptor instead.
+func (*FinishedTimer) Descriptor() ([]byte, []int) {
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *FinishedTimer) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *FinishedTimer) GetNext() int64 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
+func (x *FinishedTimer) GetExpiring() bool {
+	if x != nil {
+		return x.Expiring
+	}
+	return false
+}
+
 // IdleLane names a lane and the position of its last event.
 type IdleLane struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Source        *Ref                   `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
-	Destination   *Ref                   `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
-	Position      uint64                 `protobuf:"varint,3,opt,name=position,proto3" json:"position,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Source      *Ref                   `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Destination *Ref                   `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
+	Position    uint64                 `protobuf:"varint,3,opt,name=position,proto3" json:"position,omitempty"`
+	// From format 10 on, with REMOVE_IDLE_MARKS: the destination is no sink, so it has no ledger to update.
+	ToEntity      bool `protobuf:"varint,4,opt,name=to_entity,json=toEntity,proto3" json:"to_entity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *IdleLane) Reset() {
 	*x = IdleLane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2559,7 +2640,7 @@ func (x *IdleLane) String() string {
 func (*IdleLane) ProtoMessage() {}
 
 func (x *IdleLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[20]
+	mi := &file_writ_record_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2572,7 +2653,7 @@ func (x *IdleLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdleLane.ProtoReflect.Descriptor instead.
 func (*IdleLane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *IdleLane) GetSource() *Ref {
@@ -2594,6 +2675,13 @@ func (x *IdleLane) GetPosition() uint64 {
 		return x.Position
 	}
 	return 0
+}
+
+func (x *IdleLane) GetToEntity() bool {
+	if x != nil {
+		return x.ToEntity
+	}
+	return false
 }
 
 // Commit is one atomic decision of one entity. It increases the entity's version by one, even if the
@@ -2636,7 +2724,7 @@ type Commit struct {
 
 func (x *Commit) Reset() {
 	*x = Commit{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2648,7 +2736,7 @@ func (x *Commit) String() string {
 func (*Commit) ProtoMessage() {}
 
 func (x *Commit) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[21]
+	mi := &file_writ_record_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2661,7 +2749,7 @@ func (x *Commit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Commit.ProtoReflect.Descriptor instead.
 func (*Commit) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Commit) GetEntity() *Ref {
@@ -2794,7 +2882,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2806,7 +2894,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[22]
+	mi := &file_writ_record_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2819,7 +2907,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Key) GetCommandType() string {
@@ -2891,7 +2979,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2903,7 +2991,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[23]
+	mi := &file_writ_record_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2916,7 +3004,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Outcome) GetDecision() Outcome_Decision {
@@ -3010,7 +3098,7 @@ type Emitted struct {
 
 func (x *Emitted) Reset() {
 	*x = Emitted{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3022,7 +3110,7 @@ func (x *Emitted) String() string {
 func (*Emitted) ProtoMessage() {}
 
 func (x *Emitted) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[24]
+	mi := &file_writ_record_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3035,7 +3123,7 @@ func (x *Emitted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Emitted.ProtoReflect.Descriptor instead.
 func (*Emitted) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Emitted) GetKind() string {
@@ -3084,7 +3172,7 @@ type AppliedMark struct {
 
 func (x *AppliedMark) Reset() {
 	*x = AppliedMark{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3096,7 +3184,7 @@ func (x *AppliedMark) String() string {
 func (*AppliedMark) ProtoMessage() {}
 
 func (x *AppliedMark) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[25]
+	mi := &file_writ_record_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3109,7 +3197,7 @@ func (x *AppliedMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedMark.ProtoReflect.Descriptor instead.
 func (*AppliedMark) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AppliedMark) GetSource() *Ref {
@@ -3175,7 +3263,7 @@ type LaneUpdate struct {
 
 func (x *LaneUpdate) Reset() {
 	*x = LaneUpdate{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3187,7 +3275,7 @@ func (x *LaneUpdate) String() string {
 func (*LaneUpdate) ProtoMessage() {}
 
 func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[26]
+	mi := &file_writ_record_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3200,7 +3288,7 @@ func (x *LaneUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneUpdate.ProtoReflect.Descriptor instead.
 func (*LaneUpdate) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *LaneUpdate) GetSource() *Ref {
@@ -3335,7 +3423,7 @@ type Attempt struct {
 
 func (x *Attempt) Reset() {
 	*x = Attempt{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3347,7 +3435,7 @@ func (x *Attempt) String() string {
 func (*Attempt) ProtoMessage() {}
 
 func (x *Attempt) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[27]
+	mi := &file_writ_record_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3360,7 +3448,7 @@ func (x *Attempt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attempt.ProtoReflect.Descriptor instead.
 func (*Attempt) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Attempt) GetLaneSequence() uint64 {
@@ -3397,7 +3485,7 @@ type Park struct {
 
 func (x *Park) Reset() {
 	*x = Park{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3409,7 +3497,7 @@ func (x *Park) String() string {
 func (*Park) ProtoMessage() {}
 
 func (x *Park) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[28]
+	mi := &file_writ_record_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3422,7 +3510,7 @@ func (x *Park) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Park.ProtoReflect.Descriptor instead.
 func (*Park) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Park) GetLaneSequence() uint64 {
@@ -3456,7 +3544,7 @@ type Pause struct {
 
 func (x *Pause) Reset() {
 	*x = Pause{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3468,7 +3556,7 @@ func (x *Pause) String() string {
 func (*Pause) ProtoMessage() {}
 
 func (x *Pause) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[29]
+	mi := &file_writ_record_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3481,7 +3569,7 @@ func (x *Pause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pause.ProtoReflect.Descriptor instead.
 func (*Pause) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Pause) GetReason() string {
@@ -3502,7 +3590,7 @@ type Expire struct {
 
 func (x *Expire) Reset() {
 	*x = Expire{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3514,7 +3602,7 @@ func (x *Expire) String() string {
 func (*Expire) ProtoMessage() {}
 
 func (x *Expire) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[30]
+	mi := &file_writ_record_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3527,7 +3615,7 @@ func (x *Expire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Expire.ProtoReflect.Descriptor instead.
 func (*Expire) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Expire) GetThroughGeneration() uint64 {
@@ -3569,7 +3657,7 @@ type EntityRecord struct {
 
 func (x *EntityRecord) Reset() {
 	*x = EntityRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3581,7 +3669,7 @@ func (x *EntityRecord) String() string {
 func (*EntityRecord) ProtoMessage() {}
 
 func (x *EntityRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[31]
+	mi := &file_writ_record_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3594,7 +3682,7 @@ func (x *EntityRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EntityRecord.ProtoReflect.Descriptor instead.
 func (*EntityRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *EntityRecord) GetVersion() uint64 {
@@ -3692,7 +3780,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3704,7 +3792,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[32]
+	mi := &file_writ_record_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3717,7 +3805,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *KeyRecord) GetKey() *Key {
@@ -3755,7 +3843,7 @@ type Applied struct {
 
 func (x *Applied) Reset() {
 	*x = Applied{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3767,7 +3855,7 @@ func (x *Applied) String() string {
 func (*Applied) ProtoMessage() {}
 
 func (x *Applied) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[33]
+	mi := &file_writ_record_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3780,7 +3868,7 @@ func (x *Applied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Applied.ProtoReflect.Descriptor instead.
 func (*Applied) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{33}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Applied) GetEpoch() uint64 {
@@ -3855,7 +3943,7 @@ type Lane struct {
 
 func (x *Lane) Reset() {
 	*x = Lane{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3867,7 +3955,7 @@ func (x *Lane) String() string {
 func (*Lane) ProtoMessage() {}
 
 func (x *Lane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[34]
+	mi := &file_writ_record_v1_record_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3880,7 +3968,7 @@ func (x *Lane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lane.ProtoReflect.Descriptor instead.
 func (*Lane) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Lane) GetNumbered() uint64 {
@@ -4026,7 +4114,7 @@ type Timer struct {
 
 func (x *Timer) Reset() {
 	*x = Timer{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4038,7 +4126,7 @@ func (x *Timer) String() string {
 func (*Timer) ProtoMessage() {}
 
 func (x *Timer) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[35]
+	mi := &file_writ_record_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4051,7 +4139,7 @@ func (x *Timer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer.ProtoReflect.Descriptor instead.
 func (*Timer) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Timer) GetSet() uint64 {
@@ -4258,7 +4346,7 @@ type DeferredReply struct {
 
 func (x *DeferredReply) Reset() {
 	*x = DeferredReply{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4270,7 +4358,7 @@ func (x *DeferredReply) String() string {
 func (*DeferredReply) ProtoMessage() {}
 
 func (x *DeferredReply) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[36]
+	mi := &file_writ_record_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4283,7 +4371,7 @@ func (x *DeferredReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeferredReply.ProtoReflect.Descriptor instead.
 func (*DeferredReply) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DeferredReply) GetKey() *Key {
@@ -4349,7 +4437,7 @@ type Awaited struct {
 
 func (x *Awaited) Reset() {
 	*x = Awaited{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4361,7 +4449,7 @@ func (x *Awaited) String() string {
 func (*Awaited) ProtoMessage() {}
 
 func (x *Awaited) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[37]
+	mi := &file_writ_record_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4374,7 +4462,7 @@ func (x *Awaited) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Awaited.ProtoReflect.Descriptor instead.
 func (*Awaited) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{37}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Awaited) GetKind() string {
@@ -4474,7 +4562,7 @@ type Saga struct {
 
 func (x *Saga) Reset() {
 	*x = Saga{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4486,7 +4574,7 @@ func (x *Saga) String() string {
 func (*Saga) ProtoMessage() {}
 
 func (x *Saga) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[38]
+	mi := &file_writ_record_v1_record_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4499,7 +4587,7 @@ func (x *Saga) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Saga.ProtoReflect.Descriptor instead.
 func (*Saga) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Saga) GetId() string {
@@ -4737,7 +4825,7 @@ type DroppedSteps struct {
 
 func (x *DroppedSteps) Reset() {
 	*x = DroppedSteps{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4749,7 +4837,7 @@ func (x *DroppedSteps) String() string {
 func (*DroppedSteps) ProtoMessage() {}
 
 func (x *DroppedSteps) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[39]
+	mi := &file_writ_record_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4762,7 +4850,7 @@ func (x *DroppedSteps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DroppedSteps.ProtoReflect.Descriptor instead.
 func (*DroppedSteps) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{39}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DroppedSteps) GetName() string {
@@ -4807,7 +4895,7 @@ type SagaStep struct {
 
 func (x *SagaStep) Reset() {
 	*x = SagaStep{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[40]
+	mi := &file_writ_record_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4819,7 +4907,7 @@ func (x *SagaStep) String() string {
 func (*SagaStep) ProtoMessage() {}
 
 func (x *SagaStep) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[40]
+	mi := &file_writ_record_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4832,7 +4920,7 @@ func (x *SagaStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaStep.ProtoReflect.Descriptor instead.
 func (*SagaStep) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SagaStep) GetName() string {
@@ -4949,7 +5037,7 @@ type SagaRequest struct {
 
 func (x *SagaRequest) Reset() {
 	*x = SagaRequest{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[41]
+	mi := &file_writ_record_v1_record_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4961,7 +5049,7 @@ func (x *SagaRequest) String() string {
 func (*SagaRequest) ProtoMessage() {}
 
 func (x *SagaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[41]
+	mi := &file_writ_record_v1_record_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4974,7 +5062,7 @@ func (x *SagaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaRequest.ProtoReflect.Descriptor instead.
 func (*SagaRequest) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{41}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SagaRequest) GetCall() *SagaCall {
@@ -5087,7 +5175,7 @@ type SagaCall struct {
 
 func (x *SagaCall) Reset() {
 	*x = SagaCall{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[42]
+	mi := &file_writ_record_v1_record_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5099,7 +5187,7 @@ func (x *SagaCall) String() string {
 func (*SagaCall) ProtoMessage() {}
 
 func (x *SagaCall) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[42]
+	mi := &file_writ_record_v1_record_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5112,7 +5200,7 @@ func (x *SagaCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaCall.ProtoReflect.Descriptor instead.
 func (*SagaCall) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{42}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SagaCall) GetState() SagaCall_State {
@@ -5309,7 +5397,7 @@ type SagaSignal struct {
 
 func (x *SagaSignal) Reset() {
 	*x = SagaSignal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[43]
+	mi := &file_writ_record_v1_record_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5321,7 +5409,7 @@ func (x *SagaSignal) String() string {
 func (*SagaSignal) ProtoMessage() {}
 
 func (x *SagaSignal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[43]
+	mi := &file_writ_record_v1_record_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5334,7 +5422,7 @@ func (x *SagaSignal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SagaSignal.ProtoReflect.Descriptor instead.
 func (*SagaSignal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{43}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SagaSignal) GetStep() string {
@@ -5371,7 +5459,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[44]
+	mi := &file_writ_record_v1_record_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5383,7 +5471,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[44]
+	mi := &file_writ_record_v1_record_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5396,7 +5484,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{44}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -5471,7 +5559,7 @@ type ShardMeta struct {
 
 func (x *ShardMeta) Reset() {
 	*x = ShardMeta{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[45]
+	mi := &file_writ_record_v1_record_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5483,7 +5571,7 @@ func (x *ShardMeta) String() string {
 func (*ShardMeta) ProtoMessage() {}
 
 func (x *ShardMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[45]
+	mi := &file_writ_record_v1_record_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5496,7 +5584,7 @@ func (x *ShardMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMeta.ProtoReflect.Descriptor instead.
 func (*ShardMeta) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{45}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ShardMeta) GetFormat() uint32 {
@@ -5665,7 +5753,7 @@ type KeyHorizon struct {
 
 func (x *KeyHorizon) Reset() {
 	*x = KeyHorizon{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[46]
+	mi := &file_writ_record_v1_record_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5677,7 +5765,7 @@ func (x *KeyHorizon) String() string {
 func (*KeyHorizon) ProtoMessage() {}
 
 func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[46]
+	mi := &file_writ_record_v1_record_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5690,7 +5778,7 @@ func (x *KeyHorizon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyHorizon.ProtoReflect.Descriptor instead.
 func (*KeyHorizon) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{46}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *KeyHorizon) GetKind() string {
@@ -5751,7 +5839,7 @@ type Counters struct {
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[47]
+	mi := &file_writ_record_v1_record_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5763,7 +5851,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[47]
+	mi := &file_writ_record_v1_record_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +5864,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{47}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Counters) GetChanges() uint64 {
@@ -5870,7 +5958,7 @@ type Generation struct {
 
 func (x *Generation) Reset() {
 	*x = Generation{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[48]
+	mi := &file_writ_record_v1_record_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5882,7 +5970,7 @@ func (x *Generation) String() string {
 func (*Generation) ProtoMessage() {}
 
 func (x *Generation) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[48]
+	mi := &file_writ_record_v1_record_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5895,7 +5983,7 @@ func (x *Generation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Generation.ProtoReflect.Descriptor instead.
 func (*Generation) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{48}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Generation) GetKeys() uint64 {
@@ -5959,7 +6047,7 @@ type KindStats struct {
 
 func (x *KindStats) Reset() {
 	*x = KindStats{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[49]
+	mi := &file_writ_record_v1_record_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5971,7 +6059,7 @@ func (x *KindStats) String() string {
 func (*KindStats) ProtoMessage() {}
 
 func (x *KindStats) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[49]
+	mi := &file_writ_record_v1_record_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5984,7 +6072,7 @@ func (x *KindStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats.ProtoReflect.Descriptor instead.
 func (*KindStats) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{49}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *KindStats) GetLive() int64 {
@@ -6022,7 +6110,7 @@ type Seal_Child struct {
 
 func (x *Seal_Child) Reset() {
 	*x = Seal_Child{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[50]
+	mi := &file_writ_record_v1_record_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6034,7 +6122,7 @@ func (x *Seal_Child) String() string {
 func (*Seal_Child) ProtoMessage() {}
 
 func (x *Seal_Child) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[50]
+	mi := &file_writ_record_v1_record_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6093,7 +6181,7 @@ type Timer_Calendar struct {
 
 func (x *Timer_Calendar) Reset() {
 	*x = Timer_Calendar{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[51]
+	mi := &file_writ_record_v1_record_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6105,7 +6193,7 @@ func (x *Timer_Calendar) String() string {
 func (*Timer_Calendar) ProtoMessage() {}
 
 func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[51]
+	mi := &file_writ_record_v1_record_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6118,7 +6206,7 @@ func (x *Timer_Calendar) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Timer_Calendar.ProtoReflect.Descriptor instead.
 func (*Timer_Calendar) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{35, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{36, 0}
 }
 
 func (x *Timer_Calendar) GetCron() string {
@@ -6162,7 +6250,7 @@ type KindStats_Index struct {
 
 func (x *KindStats_Index) Reset() {
 	*x = KindStats_Index{}
-	mi := &file_writ_record_v1_record_proto_msgTypes[53]
+	mi := &file_writ_record_v1_record_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6174,7 +6262,7 @@ func (x *KindStats_Index) String() string {
 func (*KindStats_Index) ProtoMessage() {}
 
 func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_record_v1_record_proto_msgTypes[53]
+	mi := &file_writ_record_v1_record_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6187,7 +6275,7 @@ func (x *KindStats_Index) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KindStats_Index.ProtoReflect.Descriptor instead.
 func (*KindStats_Index) Descriptor() ([]byte, []int) {
-	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{49, 0}
+	return file_writ_record_v1_record_proto_rawDescGZIP(), []int{50, 0}
 }
 
 func (x *KindStats_Index) GetName() string {
@@ -6384,7 +6472,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\aReindex\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12\x18\n" +
-	"\aindexed\x18\x03 \x01(\fR\aindexed\"\xe8\x04\n" +
+	"\aindexed\x18\x03 \x01(\fR\aindexed\"\xb8\x05\n" +
 	"\x05Purge\x12.\n" +
 	"\x04step\x18\x01 \x01(\x0e2\x1a.writ.record.v1.Purge.StepR\x04step\x12+\n" +
 	"\x06entity\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12)\n" +
@@ -6396,7 +6484,9 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\vsource_last\x183 \x01(\x04R\n" +
 	"sourceLast\x12.\n" +
 	"\x05lanes\x18\b \x03(\v2\x18.writ.record.v1.IdleLaneR\x05lanes\x12'\n" +
-	"\x0fremoved_through\x18\t \x01(\x03R\x0eremovedThrough\"\xf3\x01\n" +
+	"\x0fremoved_through\x18\t \x01(\x03R\x0eremovedThrough\x129\n" +
+	"\bfinished\x18\n" +
+	" \x03(\v2\x1d.writ.record.v1.FinishedTimerR\bfinished\"\x88\x02\n" +
 	"\x04Step\x12\x14\n" +
 	"\x10STEP_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -6412,11 +6502,17 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x12FIND_REMOVED_LANES\x10\b\x12\x15\n" +
 	"\x11REMOVE_IDLE_MARKS\x10\t\x12\x12\n" +
 	"\x0eREMOVE_ENTRIES\x10n\x12\x16\n" +
-	"\x12FIND_DRAINED_LANES\x10oJ\x04\b\a\x10\b\"\x8a\x01\n" +
+	"\x12FIND_DRAINED_LANES\x10o\x12\x13\n" +
+	"\x0fREMOVE_FINISHED\x10pJ\x04\b\a\x10\b\"Q\n" +
+	"\rFinishedTimer\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\x03R\x04next\x12\x1a\n" +
+	"\bexpiring\x18\x03 \x01(\bR\bexpiring\"\xa7\x01\n" +
 	"\bIdleLane\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
 	"\vdestination\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12\x1a\n" +
-	"\bposition\x18\x03 \x01(\x04R\bposition\"\x98\x05\n" +
+	"\bposition\x18\x03 \x01(\x04R\bposition\x12\x1b\n" +
+	"\tto_entity\x18\x04 \x01(\bR\btoEntity\"\x98\x05\n" +
 	"\x06Commit\x12+\n" +
 	"\x06entity\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12!\n" +
 	"\fbase_version\x18\x02 \x01(\x04R\vbaseVersion\x126\n" +
@@ -6796,7 +6892,7 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\rR\brevision\x12\x18\n" +
 	"\aindexed\x18\x03 \x01(\x03R\aindexed\x12\x16\n" +
-	"\x06failed\x18\x04 \x01(\x03R\x06failed*\x95\x01\n" +
+	"\x06failed\x18\x04 \x01(\x03R\x06failed*\xa3\x01\n" +
 	"\x06Bucket\x12\x16\n" +
 	"\x12BUCKET_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05STATE\x10\x01\x12\b\n" +
@@ -6813,7 +6909,8 @@ const file_writ_record_v1_record_proto_rawDesc = "" +
 	"\x06TABLES\x10\b\x12\v\n" +
 	"\aINDEXES\x10\t\x12\t\n" +
 	"\x05PURGE\x10\n" +
-	"B$Z\"writ/proto/writ/record/v1;recordv1b\x06proto3"
+	"\x12\f\n" +
+	"\bFINISHED\x10\vB$Z\"writ/proto/writ/record/v1;recordv1b\x06proto3"
 
 var (
 	file_writ_record_v1_record_proto_rawDescOnce sync.Once
@@ -6828,7 +6925,7 @@ func file_writ_record_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_record_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
-var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_writ_record_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_writ_record_v1_record_proto_goTypes = []any{
 	(Bucket)(0),             // 0: writ.record.v1.Bucket
 	(Row_Salvaged)(0),       // 1: writ.record.v1.Row.Salvaged
@@ -6862,43 +6959,44 @@ var file_writ_record_v1_record_proto_goTypes = []any{
 	(*IndexValue)(nil),      // 29: writ.record.v1.IndexValue
 	(*Reindex)(nil),         // 30: writ.record.v1.Reindex
 	(*Purge)(nil),           // 31: writ.record.v1.Purge
-	(*IdleLane)(nil),        // 32: writ.record.v1.IdleLane
-	(*Commit)(nil),          // 33: writ.record.v1.Commit
-	(*Key)(nil),             // 34: writ.record.v1.Key
-	(*Outcome)(nil),         // 35: writ.record.v1.Outcome
-	(*Emitted)(nil),         // 36: writ.record.v1.Emitted
-	(*AppliedMark)(nil),     // 37: writ.record.v1.AppliedMark
-	(*LaneUpdate)(nil),      // 38: writ.record.v1.LaneUpdate
-	(*Attempt)(nil),         // 39: writ.record.v1.Attempt
-	(*Park)(nil),            // 40: writ.record.v1.Park
-	(*Pause)(nil),           // 41: writ.record.v1.Pause
-	(*Expire)(nil),          // 42: writ.record.v1.Expire
-	(*EntityRecord)(nil),    // 43: writ.record.v1.EntityRecord
-	(*KeyRecord)(nil),       // 44: writ.record.v1.KeyRecord
-	(*Applied)(nil),         // 45: writ.record.v1.Applied
-	(*Lane)(nil),            // 46: writ.record.v1.Lane
-	(*Timer)(nil),           // 47: writ.record.v1.Timer
-	(*DeferredReply)(nil),   // 48: writ.record.v1.DeferredReply
-	(*Awaited)(nil),         // 49: writ.record.v1.Awaited
-	(*Saga)(nil),            // 50: writ.record.v1.Saga
-	(*DroppedSteps)(nil),    // 51: writ.record.v1.DroppedSteps
-	(*SagaStep)(nil),        // 52: writ.record.v1.SagaStep
-	(*SagaRequest)(nil),     // 53: writ.record.v1.SagaRequest
-	(*SagaCall)(nil),        // 54: writ.record.v1.SagaCall
-	(*SagaSignal)(nil),      // 55: writ.record.v1.SagaSignal
-	(*Refusal)(nil),         // 56: writ.record.v1.Refusal
-	(*ShardMeta)(nil),       // 57: writ.record.v1.ShardMeta
-	(*KeyHorizon)(nil),      // 58: writ.record.v1.KeyHorizon
-	(*Counters)(nil),        // 59: writ.record.v1.Counters
-	(*Generation)(nil),      // 60: writ.record.v1.Generation
-	(*KindStats)(nil),       // 61: writ.record.v1.KindStats
-	(*Seal_Child)(nil),      // 62: writ.record.v1.Seal.Child
-	(*Timer_Calendar)(nil),  // 63: writ.record.v1.Timer.Calendar
-	nil,                     // 64: writ.record.v1.Refusal.DetailsEntry
-	(*KindStats_Index)(nil), // 65: writ.record.v1.KindStats.Index
-	(*v1.Call)(nil),         // 66: writ.sink.v1.Call
-	(*v1.Answer)(nil),       // 67: writ.sink.v1.Answer
-	(v1.Call_State)(0),      // 68: writ.sink.v1.Call.State
+	(*FinishedTimer)(nil),   // 32: writ.record.v1.FinishedTimer
+	(*IdleLane)(nil),        // 33: writ.record.v1.IdleLane
+	(*Commit)(nil),          // 34: writ.record.v1.Commit
+	(*Key)(nil),             // 35: writ.record.v1.Key
+	(*Outcome)(nil),         // 36: writ.record.v1.Outcome
+	(*Emitted)(nil),         // 37: writ.record.v1.Emitted
+	(*AppliedMark)(nil),     // 38: writ.record.v1.AppliedMark
+	(*LaneUpdate)(nil),      // 39: writ.record.v1.LaneUpdate
+	(*Attempt)(nil),         // 40: writ.record.v1.Attempt
+	(*Park)(nil),            // 41: writ.record.v1.Park
+	(*Pause)(nil),           // 42: writ.record.v1.Pause
+	(*Expire)(nil),          // 43: writ.record.v1.Expire
+	(*EntityRecord)(nil),    // 44: writ.record.v1.EntityRecord
+	(*KeyRecord)(nil),       // 45: writ.record.v1.KeyRecord
+	(*Applied)(nil),         // 46: writ.record.v1.Applied
+	(*Lane)(nil),            // 47: writ.record.v1.Lane
+	(*Timer)(nil),           // 48: writ.record.v1.Timer
+	(*DeferredReply)(nil),   // 49: writ.record.v1.DeferredReply
+	(*Awaited)(nil),         // 50: writ.record.v1.Awaited
+	(*Saga)(nil),            // 51: writ.record.v1.Saga
+	(*DroppedSteps)(nil),    // 52: writ.record.v1.DroppedSteps
+	(*SagaStep)(nil),        // 53: writ.record.v1.SagaStep
+	(*SagaRequest)(nil),     // 54: writ.record.v1.SagaRequest
+	(*SagaCall)(nil),        // 55: writ.record.v1.SagaCall
+	(*SagaSignal)(nil),      // 56: writ.record.v1.SagaSignal
+	(*Refusal)(nil),         // 57: writ.record.v1.Refusal
+	(*ShardMeta)(nil),       // 58: writ.record.v1.ShardMeta
+	(*KeyHorizon)(nil),      // 59: writ.record.v1.KeyHorizon
+	(*Counters)(nil),        // 60: writ.record.v1.Counters
+	(*Generation)(nil),      // 61: writ.record.v1.Generation
+	(*KindStats)(nil),       // 62: writ.record.v1.KindStats
+	(*Seal_Child)(nil),      // 63: writ.record.v1.Seal.Child
+	(*Timer_Calendar)(nil),  // 64: writ.record.v1.Timer.Calendar
+	nil,                     // 65: writ.record.v1.Refusal.DetailsEntry
+	(*KindStats_Index)(nil), // 66: writ.record.v1.KindStats.Index
+	(*v1.Call)(nil),         // 67: writ.sink.v1.Call
+	(*v1.Answer)(nil),       // 68: writ.sink.v1.Answer
+	(v1.Call_State)(0),      // 69: writ.sink.v1.Call.State
 }
 var file_writ_record_v1_record_proto_depIdxs = []int32{
 	12,  // 0: writ.record.v1.EventId.source:type_name -> writ.record.v1.Ref
@@ -6910,12 +7008,12 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	18,  // 6: writ.record.v1.Row.request:type_name -> writ.record.v1.Request
 	18,  // 7: writ.record.v1.Row.answers:type_name -> writ.record.v1.Request
 	16,  // 8: writ.record.v1.Row.direct:type_name -> writ.record.v1.DirectAttempt
-	49,  // 9: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
-	66,  // 10: writ.record.v1.DirectAttempt.call:type_name -> writ.sink.v1.Call
-	67,  // 11: writ.record.v1.DirectAttempt.answer:type_name -> writ.sink.v1.Answer
+	50,  // 9: writ.record.v1.Row.awaited:type_name -> writ.record.v1.Awaited
+	67,  // 10: writ.record.v1.DirectAttempt.call:type_name -> writ.sink.v1.Call
+	68,  // 11: writ.record.v1.DirectAttempt.answer:type_name -> writ.sink.v1.Answer
 	12,  // 12: writ.record.v1.DirectResult.destination:type_name -> writ.record.v1.Ref
 	15,  // 13: writ.record.v1.DirectResult.row:type_name -> writ.record.v1.Row
-	68,  // 14: writ.record.v1.DirectResult.ended:type_name -> writ.sink.v1.Call.State
+	69,  // 14: writ.record.v1.DirectResult.ended:type_name -> writ.sink.v1.Call.State
 	13,  // 15: writ.record.v1.Request.skipped:type_name -> writ.record.v1.Payload
 	19,  // 16: writ.record.v1.Request.control:type_name -> writ.record.v1.SagaControl
 	2,   // 17: writ.record.v1.Request.withdrawal:type_name -> writ.record.v1.Request.Withdrawal
@@ -6923,15 +7021,15 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	9,   // 19: writ.record.v1.KeyClaim.state:type_name -> writ.record.v1.Saga.State
 	22,  // 20: writ.record.v1.Entry.records:type_name -> writ.record.v1.Record
 	23,  // 21: writ.record.v1.Record.term_start:type_name -> writ.record.v1.TermStart
-	33,  // 22: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
-	38,  // 23: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
-	42,  // 24: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
+	34,  // 22: writ.record.v1.Record.commit:type_name -> writ.record.v1.Commit
+	39,  // 23: writ.record.v1.Record.lane:type_name -> writ.record.v1.LaneUpdate
+	43,  // 24: writ.record.v1.Record.expire:type_name -> writ.record.v1.Expire
 	24,  // 25: writ.record.v1.Record.checkpoint:type_name -> writ.record.v1.Checkpoint
 	30,  // 26: writ.record.v1.Record.reindex:type_name -> writ.record.v1.Reindex
 	31,  // 27: writ.record.v1.Record.purge:type_name -> writ.record.v1.Purge
 	25,  // 28: writ.record.v1.Record.seal:type_name -> writ.record.v1.Seal
 	26,  // 29: writ.record.v1.Record.note:type_name -> writ.record.v1.Note
-	62,  // 30: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
+	63,  // 30: writ.record.v1.Seal.children:type_name -> writ.record.v1.Seal.Child
 	0,   // 31: writ.record.v1.Mutation.bucket:type_name -> writ.record.v1.Bucket
 	12,  // 32: writ.record.v1.Mutation.entity:type_name -> writ.record.v1.Ref
 	13,  // 33: writ.record.v1.Mutation.value:type_name -> writ.record.v1.Payload
@@ -6940,78 +7038,79 @@ var file_writ_record_v1_record_proto_depIdxs = []int32{
 	4,   // 36: writ.record.v1.Purge.step:type_name -> writ.record.v1.Purge.Step
 	12,  // 37: writ.record.v1.Purge.entity:type_name -> writ.record.v1.Ref
 	12,  // 38: writ.record.v1.Purge.other:type_name -> writ.record.v1.Ref
-	32,  // 39: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
-	12,  // 40: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
-	12,  // 41: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
-	12,  // 42: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
-	27,  // 43: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
-	34,  // 44: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
-	35,  // 45: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
-	15,  // 46: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
-	37,  // 47: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
-	17,  // 48: writ.record.v1.Commit.direct:type_name -> writ.record.v1.DirectResult
-	44,  // 49: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
-	5,   // 50: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
-	13,  // 51: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
-	36,  // 52: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
-	12,  // 53: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
-	12,  // 54: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
-	12,  // 55: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
-	39,  // 56: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
-	40,  // 57: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
-	41,  // 58: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
-	6,   // 59: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
-	13,  // 60: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
-	34,  // 61: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
-	35,  // 62: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
-	7,   // 63: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
-	6,   // 64: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
-	13,  // 65: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
-	12,  // 66: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
-	8,   // 67: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
-	63,  // 68: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
-	48,  // 69: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
-	49,  // 70: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
-	50,  // 71: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
-	18,  // 72: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
-	20,  // 73: writ.record.v1.Timer.claim:type_name -> writ.record.v1.KeyClaim
-	34,  // 74: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
-	35,  // 75: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
-	13,  // 76: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
-	12,  // 77: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
-	15,  // 78: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
-	9,   // 79: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
-	52,  // 80: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
-	56,  // 81: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
-	55,  // 82: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
-	56,  // 83: writ.record.v1.Saga.abandoning:type_name -> writ.record.v1.Refusal
-	51,  // 84: writ.record.v1.Saga.dropped:type_name -> writ.record.v1.DroppedSteps
-	1,   // 85: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
-	49,  // 86: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
-	15,  // 87: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
-	15,  // 88: writ.record.v1.Saga.undone_by:type_name -> writ.record.v1.Row
-	15,  // 89: writ.record.v1.Saga.asked_by:type_name -> writ.record.v1.Row
-	10,  // 90: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
-	53,  // 91: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
-	55,  // 92: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
-	56,  // 93: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
-	54,  // 94: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
-	54,  // 95: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
-	11,  // 96: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
-	13,  // 97: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
-	13,  // 98: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
-	56,  // 99: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
-	13,  // 100: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
-	64,  // 101: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
-	59,  // 102: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
-	25,  // 103: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
-	58,  // 104: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
-	65,  // 105: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
-	106, // [106:106] is the sub-list for method output_type
-	106, // [106:106] is the sub-list for method input_type
-	106, // [106:106] is the sub-list for extension type_name
-	106, // [106:106] is the sub-list for extension extendee
-	0,   // [0:106] is the sub-list for field type_name
+	33,  // 39: writ.record.v1.Purge.lanes:type_name -> writ.record.v1.IdleLane
+	32,  // 40: writ.record.v1.Purge.finished:type_name -> writ.record.v1.FinishedTimer
+	12,  // 41: writ.record.v1.IdleLane.source:type_name -> writ.record.v1.Ref
+	12,  // 42: writ.record.v1.IdleLane.destination:type_name -> writ.record.v1.Ref
+	12,  // 43: writ.record.v1.Commit.entity:type_name -> writ.record.v1.Ref
+	27,  // 44: writ.record.v1.Commit.mutations:type_name -> writ.record.v1.Mutation
+	35,  // 45: writ.record.v1.Commit.key:type_name -> writ.record.v1.Key
+	36,  // 46: writ.record.v1.Commit.outcome:type_name -> writ.record.v1.Outcome
+	15,  // 47: writ.record.v1.Commit.rows:type_name -> writ.record.v1.Row
+	38,  // 48: writ.record.v1.Commit.applied:type_name -> writ.record.v1.AppliedMark
+	17,  // 49: writ.record.v1.Commit.direct:type_name -> writ.record.v1.DirectResult
+	45,  // 50: writ.record.v1.Commit.completed:type_name -> writ.record.v1.KeyRecord
+	5,   // 51: writ.record.v1.Outcome.decision:type_name -> writ.record.v1.Outcome.Decision
+	13,  // 52: writ.record.v1.Outcome.reply:type_name -> writ.record.v1.Payload
+	37,  // 53: writ.record.v1.Outcome.emitted:type_name -> writ.record.v1.Emitted
+	12,  // 54: writ.record.v1.AppliedMark.source:type_name -> writ.record.v1.Ref
+	12,  // 55: writ.record.v1.LaneUpdate.source:type_name -> writ.record.v1.Ref
+	12,  // 56: writ.record.v1.LaneUpdate.destination:type_name -> writ.record.v1.Ref
+	40,  // 57: writ.record.v1.LaneUpdate.attempt:type_name -> writ.record.v1.Attempt
+	41,  // 58: writ.record.v1.LaneUpdate.park:type_name -> writ.record.v1.Park
+	42,  // 59: writ.record.v1.LaneUpdate.pause:type_name -> writ.record.v1.Pause
+	6,   // 60: writ.record.v1.Park.code:type_name -> writ.record.v1.Park.Code
+	13,  // 61: writ.record.v1.EntityRecord.state:type_name -> writ.record.v1.Payload
+	35,  // 62: writ.record.v1.KeyRecord.key:type_name -> writ.record.v1.Key
+	36,  // 63: writ.record.v1.KeyRecord.outcome:type_name -> writ.record.v1.Outcome
+	7,   // 64: writ.record.v1.Lane.status:type_name -> writ.record.v1.Lane.Status
+	6,   // 65: writ.record.v1.Lane.park_code:type_name -> writ.record.v1.Park.Code
+	13,  // 66: writ.record.v1.Timer.message:type_name -> writ.record.v1.Payload
+	12,  // 67: writ.record.v1.Timer.destination:type_name -> writ.record.v1.Ref
+	8,   // 68: writ.record.v1.Timer.catch_up:type_name -> writ.record.v1.Timer.CatchUp
+	64,  // 69: writ.record.v1.Timer.calendar:type_name -> writ.record.v1.Timer.Calendar
+	49,  // 70: writ.record.v1.Timer.reply:type_name -> writ.record.v1.DeferredReply
+	50,  // 71: writ.record.v1.Timer.awaited:type_name -> writ.record.v1.Awaited
+	51,  // 72: writ.record.v1.Timer.saga:type_name -> writ.record.v1.Saga
+	18,  // 73: writ.record.v1.Timer.request:type_name -> writ.record.v1.Request
+	20,  // 74: writ.record.v1.Timer.claim:type_name -> writ.record.v1.KeyClaim
+	35,  // 75: writ.record.v1.DeferredReply.key:type_name -> writ.record.v1.Key
+	36,  // 76: writ.record.v1.DeferredReply.outcome:type_name -> writ.record.v1.Outcome
+	13,  // 77: writ.record.v1.DeferredReply.carrier:type_name -> writ.record.v1.Payload
+	12,  // 78: writ.record.v1.DeferredReply.carried_from:type_name -> writ.record.v1.Ref
+	15,  // 79: writ.record.v1.DeferredReply.requested_by:type_name -> writ.record.v1.Row
+	9,   // 80: writ.record.v1.Saga.state:type_name -> writ.record.v1.Saga.State
+	53,  // 81: writ.record.v1.Saga.steps:type_name -> writ.record.v1.SagaStep
+	57,  // 82: writ.record.v1.Saga.failure:type_name -> writ.record.v1.Refusal
+	56,  // 83: writ.record.v1.Saga.signals:type_name -> writ.record.v1.SagaSignal
+	57,  // 84: writ.record.v1.Saga.abandoning:type_name -> writ.record.v1.Refusal
+	52,  // 85: writ.record.v1.Saga.dropped:type_name -> writ.record.v1.DroppedSteps
+	1,   // 86: writ.record.v1.Saga.salvaged:type_name -> writ.record.v1.Row.Salvaged
+	50,  // 87: writ.record.v1.Saga.awaited:type_name -> writ.record.v1.Awaited
+	15,  // 88: writ.record.v1.Saga.requested_by:type_name -> writ.record.v1.Row
+	15,  // 89: writ.record.v1.Saga.undone_by:type_name -> writ.record.v1.Row
+	15,  // 90: writ.record.v1.Saga.asked_by:type_name -> writ.record.v1.Row
+	10,  // 91: writ.record.v1.SagaStep.action:type_name -> writ.record.v1.SagaStep.Action
+	54,  // 92: writ.record.v1.SagaStep.requests:type_name -> writ.record.v1.SagaRequest
+	56,  // 93: writ.record.v1.SagaStep.signal:type_name -> writ.record.v1.SagaSignal
+	57,  // 94: writ.record.v1.SagaStep.refusal:type_name -> writ.record.v1.Refusal
+	55,  // 95: writ.record.v1.SagaRequest.call:type_name -> writ.record.v1.SagaCall
+	55,  // 96: writ.record.v1.SagaRequest.undo:type_name -> writ.record.v1.SagaCall
+	11,  // 97: writ.record.v1.SagaCall.state:type_name -> writ.record.v1.SagaCall.State
+	13,  // 98: writ.record.v1.SagaCall.message:type_name -> writ.record.v1.Payload
+	13,  // 99: writ.record.v1.SagaCall.reply:type_name -> writ.record.v1.Payload
+	57,  // 100: writ.record.v1.SagaCall.refusal:type_name -> writ.record.v1.Refusal
+	13,  // 101: writ.record.v1.SagaSignal.message:type_name -> writ.record.v1.Payload
+	65,  // 102: writ.record.v1.Refusal.details:type_name -> writ.record.v1.Refusal.DetailsEntry
+	60,  // 103: writ.record.v1.ShardMeta.counters:type_name -> writ.record.v1.Counters
+	25,  // 104: writ.record.v1.ShardMeta.seal:type_name -> writ.record.v1.Seal
+	59,  // 105: writ.record.v1.ShardMeta.key_horizons:type_name -> writ.record.v1.KeyHorizon
+	66,  // 106: writ.record.v1.KindStats.indexes:type_name -> writ.record.v1.KindStats.Index
+	107, // [107:107] is the sub-list for method output_type
+	107, // [107:107] is the sub-list for method input_type
+	107, // [107:107] is the sub-list for extension type_name
+	107, // [107:107] is the sub-list for extension extendee
+	0,   // [0:107] is the sub-list for field type_name
 }
 
 func init() { file_writ_record_v1_record_proto_init() }
@@ -7031,7 +7130,7 @@ func file_writ_record_v1_record_proto_init() {
 		(*Record_Seal)(nil),
 		(*Record_Note)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[26].OneofWrappers = []any{
+	file_writ_record_v1_record_proto_msgTypes[27].OneofWrappers = []any{
 		(*LaneUpdate_Confirm)(nil),
 		(*LaneUpdate_Attempt)(nil),
 		(*LaneUpdate_Park)(nil),
@@ -7039,14 +7138,14 @@ func file_writ_record_v1_record_proto_init() {
 		(*LaneUpdate_Skip)(nil),
 		(*LaneUpdate_Pause)(nil),
 	}
-	file_writ_record_v1_record_proto_msgTypes[35].OneofWrappers = []any{}
+	file_writ_record_v1_record_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_record_v1_record_proto_rawDesc), len(file_writ_record_v1_record_proto_rawDesc)),
 			NumEnums:      12,
-			NumMessages:   54,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

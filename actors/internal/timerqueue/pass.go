@@ -1,0 +1,158 @@
+package timerqueue
+
+import (
+	"math"
+	"time"
+
+	"writ/actors/entity"
+	"writ/actors/internal/admission"
+	"writ/internal/base/timerrole"
+)
+
+// pass fires some of the due timers, earliest first, one page at a time. It can run again once it has ended.
+type pass struct {
+	wants filter
+	// task is the name under which the node's scheduler paces a backlog, or "" if the pass is never paced.
+	task string
+
+	running  bool
+	began    time.Time
+	position timerrole.Position
+	firing   int
+	// stalled is set while the pass waits for firing timers to finish.
+	stalled   bool
+	stalledAt time.Time
+
+	gaps gaps
+	// earliestSet is the earliest time of the wanted timers that were set since the latest read began.
+	earliestSet int64
+
+	// backlog is nil unless this run has found one. step is nil unless the latest page is paced.
+	backlog *backlog
+	step    *step
+}
+
+// filter selects timers. Any goroutine may call it.
+type filter func(entity.Ref, timerrole.Role) bool
+
+func byRole(wanted func(timerrole.Role) bool) filter {
+	return func(_ entity.Ref, role timerrole.Role) bool { return wanted(role) }
+}
+
+// timerSet notes that a commit has set a wanted timer.
+func (p *pass) timerSet(at int64) {
+	p.earliestSet = min(p.earliestSet, at)
+	if p.backlog != nil {
+		p.backlog.set.Add(1)
+	}
+}
+
+func (t *Queue) begin(p *pass) {
+	p.running = true
+	p.began = time.Now()
+	p.position = timerrole.Position{}
+	t.readPage(p)
+}
+
+// pageSize returns the number of timers to read at once, which is half of those that fit into memory.
+func (t *Queue) pageSize() int {
+	return int(max(1, min(t.Memory()/firingShare, maxFiringBytes)/firingBytes/2))
+}
+
+// hasRoom reports whether few enough of a pass's timers are firing. Those of slow entities do not count.
+func (t *Queue) hasRoom(p *pass) bool {
+	room := t.pageSize() - p.firing
+	if room >= 0 || len(t.slow) == 0 {
+		return room >= 0
+	}
+	for id, f := range t.firing {
+		if _, slow := t.slow[id.ref]; slow && f.by == p {
+			room++
+		}
+	}
+	return room >= 0
+}
+
+// readOn reads a pass's next page in another goroutine. If too many timers are firing, it stalls the pass instead.
+func (t *Queue) readOn(p *pass) {
+	p.stalled = !t.hasRoom(p)
+	if p.stalled {
+		p.stalledAt = time.Now()
+		return
+	}
+	t.readPage(p)
+}
+
+func (t *Queue) readPage(p *pass) {
+	next := &page{
+		inTerm: inTerm{t.Leadership}, of: p, limit: t.pageSize(), backlog: p.backlog, step: p.step,
+		search: search{store: t.Store, wants: p.wants, position: p.position, gaps: p.gaps.before(p.earliestSet)},
+		long:   time.Since(p.began) >= slowTimers, overtakes: p == t.urgent,
+	}
+	p.earliestSet = math.MaxInt64
+	t.system.Go(func() {
+		next.err = t.read(next)
+		t.tell(next)
+	})
+}
+
+// pageRead fires a page of due timers, and then continues or ends its pass.
+func (t *Queue) pageRead(read *page, route func(*admission.Call)) {
+	p := read.of
+	if p != t.main && p != t.finished && p != t.urgent && p != t.others {
+		return
+	}
+	p.position = read.position
+	p.gaps = read.gaps
+	p.backlog = read.backlog
+	p.step = read.step
+	t.sawFinished = t.sawFinished || read.sawFinished
+	if read.err != nil {
+		t.cfg.LogReadError("cannot read timers", read.err, t.attr())
+		t.remember(t.cfg.Clock().Add(retryTimer).UnixNano())
+		t.sawFinished = t.sawFinished || p == t.finished
+		t.end(p)
+		return
+	}
+	if p == t.main {
+		t.compareSchedules(route)
+		t.remember(read.next)
+	}
+	for _, due := range read.due {
+		t.fire(p, due, route)
+	}
+	if !read.more {
+		t.end(p)
+		return
+	}
+	if p == t.main {
+		t.noteCrowd(read.due)
+		t.planPoll()
+	}
+	if p.backlog != nil {
+		t.reportLag(p, max(1, time.Duration(t.cfg.Clock().UnixNano()-p.position.At)))
+	}
+	if p == t.finished && t.main.backlog != nil {
+		p.running = false
+		return
+	}
+	t.readOn(p)
+}
+
+func (t *Queue) end(p *pass) {
+	if p.backlog != nil {
+		t.reportLag(p, 0)
+	}
+	p.running = false
+	p.backlog = nil
+	p.step = nil
+	if p == t.main {
+		t.conclude()
+	}
+}
+
+func (t *Queue) reportLag(p *pass, lag time.Duration) {
+	if p == t.main || p == t.finished {
+		t.cfg.Tasks.ReportLag(p.task, t.Number, lag)
+	}
+}

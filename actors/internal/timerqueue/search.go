@@ -1,0 +1,121 @@
+package timerqueue
+
+import (
+	"slices"
+	"sort"
+
+	"writ/internal/base/timerrole"
+)
+
+const (
+	// keysPerRead limits the entries of the index that are read while the store is locked.
+	keysPerRead = 1024
+	// A search records a gap once it has passed minGap timers in a row.
+	minGap  = 64
+	maxGaps = 1024
+)
+
+// gap is a part of the index of due times that has no timer for a pass. The pass reads another one's backlog only once.
+type gap struct{ after, through timerrole.Position }
+
+// gaps is sorted, and its elements do not overlap.
+type gaps []gap
+
+// before returns the gaps that remain when wanted timers have been set for the given time or later.
+func (all gaps) before(at int64) (left gaps) {
+	for _, g := range all {
+		if g.through.At >= at {
+			g.through = timerrole.Position{At: at}
+		}
+		if g.after.Before(g.through) {
+			left = append(left, g)
+		}
+	}
+	return left
+}
+
+// firstBeyond returns the index of the first gap that ends after a position.
+func (all gaps) firstBeyond(p timerrole.Position) int {
+	return sort.Search(len(all), func(i int) bool { return p.Before(all[i].through) })
+}
+
+// with adds a gap in the place of those that it overlaps.
+func (all gaps) with(g gap) gaps {
+	first := all.firstBeyond(g.after)
+	end := first
+	for end < len(all) && all[end].after.Before(g.through) {
+		end++
+	}
+	if end == first && len(all) == maxGaps {
+		return all
+	}
+	return slices.Replace(all, first, end, g)
+}
+
+// search finds the wanted entries in the index of due times.
+type search struct {
+	store    Store
+	wants    filter
+	position timerrole.Position
+	gaps     gaps
+
+	// next is the time of the first timer that is not due, if the search has come that far.
+	next int64
+	// sawFinished is set if it has met a timeline or a claim.
+	sawFinished bool
+
+	// It has passed so many unwanted timers since the position lastFound.
+	passed    int
+	lastFound timerrole.Position
+}
+
+// find returns up to limit entries that are due by the given time, and moves past them.
+func (s *search) find(until int64, limit int) (found []timerrole.Due, _ error) {
+	s.lastFound = s.position
+	defer s.endGap()
+	for size := limit; ; size = min(2*size, keysPerRead) {
+		s.skipGap()
+		entries, next, err := s.store.DueTimers(s.position, until, size)
+		for _, due := range entries {
+			if s.visit(due) {
+				found = append(found, due)
+			}
+			if len(found) == limit {
+				return found, err
+			}
+		}
+		if err != nil || len(entries) < size {
+			s.next = next
+			return found, err
+		}
+	}
+}
+
+// visit moves to an entry, and reports whether it is wanted.
+func (s *search) visit(due timerrole.Due) bool {
+	role := due.Role()
+	s.sawFinished = s.sawFinished || role.Finished()
+	wanted := s.wants(due.Entity, role)
+	if wanted {
+		s.endGap()
+		s.lastFound = due.Position
+	} else {
+		s.passed++
+	}
+	s.position = due.Position
+	return wanted
+}
+
+func (s *search) skipGap() {
+	if i := s.gaps.firstBeyond(s.position); i < len(s.gaps) && !s.position.Before(s.gaps[i].after) {
+		s.position = s.gaps[i].through
+		s.passed += minGap
+	}
+}
+
+func (s *search) endGap() {
+	if s.passed >= minGap {
+		s.gaps = s.gaps.with(gap{s.lastFound, s.position})
+	}
+	s.passed = 0
+}

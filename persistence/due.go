@@ -1,0 +1,81 @@
+package persistence
+
+import (
+	"encoding/binary"
+
+	"writ/actors/entity"
+	"writ/internal/base/timerrole"
+	"writ/persistence/internal/codec"
+	"writ/persistence/internal/shardfile"
+)
+
+// DueTimers returns up to limit entries of the index of timers that follow a position, and are due by the given time.
+// It reads no timer, and includes those that wait to be removed after a deletion. If no further entry is due, it also
+// returns the time of the next one, or 0 if there is none.
+func (s *Store) DueTimers(after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error) {
+	return s.readDue(codec.TimersBucket, after, until, limit)
+}
+
+// DueFinished is like DueTimers, for the timelines and claims that are stored apart.
+func (s *Store) DueFinished(after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error) {
+	return s.readDue(codec.FinishedBucket, after, until, limit)
+}
+
+func (s *Store) readDue(b codec.Bucket, after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error) {
+	err = s.read(func(v *shardfile.View) error {
+		c := v.Cursor(b, codec.TimerDuePrefix)
+		for ok := c.Seek(codec.DueKey(after.At, after.Key+"\x00")); ok; ok = c.Next() {
+			if b == codec.TimersBucket && !codec.IsTimerDue(c.Key(), c.Value()) {
+				continue
+			}
+			entry, err := parseDue(b, c.Key(), c.Value())
+			if entry.At > until {
+				next = entry.At
+			}
+			if err != nil || next != 0 || len(due) == limit {
+				return err
+			}
+			due = append(due, entry)
+			after = entry.Position // a repeated read continues here
+		}
+		return nil
+	})
+	return due, next, err
+}
+
+func parseDue(b codec.Bucket, key string, value []byte) (d timerrole.Due, err error) {
+	d.At = int64(codec.ReadNumber(key[1:]))
+	d.Key = key[1+codec.NumberSize:]
+	var rest string
+	if d.Entity, rest, err = codec.CutRef(d.Key); err != nil {
+		return d, err
+	}
+	if d.Name, _, err = codec.CutPart(rest); err != nil || b == codec.TimersBucket {
+		return d, err
+	}
+	digest, err := codec.ParseDigest(value)
+	d.SetAt = digest.SetAt
+	return d, err
+}
+
+// HasFinished reports whether any timeline or claim is stored apart.
+func (s *Store) HasFinished() bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return codec.HashOf(s.machine.Header, codec.FinishedBucket) != 0
+}
+
+// Timelines returns when one of an entity's timelines that are stored apart is due, or 0 if it has none. It also returns
+// a log time after which none was removed.
+func (s *Store) Timelines(ref entity.Ref) (due, removedAt int64, err error) {
+	name := binary.AppendUvarint(codec.AppendRef(nil, ref), uint64(len(timerrole.EndedSagaPrefix)+timerrole.SagaIDLength))
+	err = s.read(func(v *shardfile.View) error {
+		due = 0
+		if c := v.Cursor(codec.FinishedBucket, string(name)+timerrole.EndedSagaPrefix); c.First() {
+			due = codec.NextOf(c.Value())
+		}
+		removedAt = int64(max(v.PurgeNumber(codec.PurgeIdleSince+codec.StateKey(ref)), v.PurgeNumber(codec.PurgeKindIdleSince+ref.Kind)))
+		return nil
+	})
+	return due, removedAt, err
+}
