@@ -366,6 +366,7 @@ bench-compare: ## Go benchmarks against REF=, fails if allocations grow by more 
 .PHONY: peers
 peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd, JetStream and DBOS, on a quiet machine; PEERS=-long for the steady state, PEERS=aged for old data, PEERS=-h lists options
 	go build -o dist/ ./test/bench/ordernode ./test/bench/agednode
+	go build -tags faults -o dist/agednode-faults ./test/bench/agednode
 	go build -C test/bench/peers -mod=mod -o '$(CURDIR)/dist/peers' .
 	@dist/peers $(PEERS)
 

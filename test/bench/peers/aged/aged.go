@@ -40,19 +40,21 @@ type Config struct {
 // options are those of a whole comparison.
 type options struct {
 	Config
-	setups           []setup
-	cases            []benchCase
-	binary           string
-	nodeFlags        []string
-	images, plot     string
-	fillOnly, refill bool
-	limits           volume.Limits
-	memoryMB         int
-	port, rounds     int
-	size, clients    int
-	rate, light      int
-	warmup, duration time.Duration
-	patience         time.Duration
+	setups              []setup
+	cases               []benchCase
+	binary              string
+	nodeFlags           []string
+	images, plot        string
+	fillOnly, refill    bool
+	limits              volume.Limits
+	memoryMB            int
+	port, rounds        int
+	size, clients       int
+	rate, light         int
+	warmup, duration    time.Duration
+	patience            time.Duration
+	control             time.Duration
+	beside, besideSagas int
 }
 
 const defaultSetups = "postgres/1/2M,writ/1/2M,writ/1/0,writ/1/10M,writ/3/2M,writ/3/0"
@@ -61,9 +63,10 @@ func parse(config Config, args []string) (o options, err error) {
 	o.Config = config
 	flags := flag.NewFlagSet("peers aged", flag.ExitOnError)
 	setups := flags.String("setups", defaultSetups, "what to measure in turns, each as SYSTEM/NODES/ORDERS or SYSTEM/NODES/ORDERS+SAGAS, with the numbers\n"+
-		"of stored orders and of finished sagas; the systems are writ, release (Writ's last release) and postgres")
+		"of stored orders and of finished sagas; the systems are writ, release (Writ's last release) and postgres;\n"+
+		"a further /shop, /sagas or /carts gives the orders the shape that a case of the second day needs")
 	cases := flags.String("cases", "loads", describeCases())
-	flags.StringVar(&o.binary, "node", "dist/agednode", "the binary of test/bench/agednode; that of the last release has the suffix -release")
+	flags.StringVar(&o.binary, "node", "dist/agednode", "the binary of test/bench/agednode; that of the last release has the suffix -release,\nand that with the build tag faults has -faults")
 	nodeFlags := flags.String("node-flags", "", "further flags of writ serve, for the system writ")
 	flags.StringVar(&o.images, "images", "/var/tmp/aged", "the `directory` that keeps the filled images, and the servers' logs")
 	flags.StringVar(&o.plot, "plot", "", "draw the medians of the loads in this SVG `file`")
@@ -79,17 +82,20 @@ func parse(config Config, args []string) (o options, err error) {
 	flags.IntVar(&o.clients, "clients", 64, "calls in flight, at most")
 	flags.IntVar(&o.rate, "rate", 1000, "new orders per second in the case rate")
 	flags.IntVar(&o.light, "light", 500, "new orders per second in the case light, and beside an operation")
+	flags.IntVar(&o.beside, "beside", 600, "commands per second beside a backlog; 0 leaves the node idle")
+	flags.IntVar(&o.besideSagas, "beside-sagas", 200, "new sagas per second beside the backlog of timelines; 0 leaves the node idle")
+	flags.DurationVar(&o.control, "control", time.Minute, "length of the measurement before a backlog is due")
 	flags.DurationVar(&o.warmup, "warmup", 30*time.Second, "load before each measurement")
-	flags.DurationVar(&o.duration, "duration", 2*time.Minute, "length of each measurement of a load")
+	flags.DurationVar(&o.duration, "duration", 2*time.Minute, "length of each measurement of a load, of each window, and at most of a backlog")
 	flags.DurationVar(&o.patience, "patience", 15*time.Minute, "time after which a start or an operation fails")
 	_ = flags.Parse(args) // it exits on an error
 	switch {
 	case flags.NArg() > 0:
 		return o, fmt.Errorf("unexpected argument %q: choose with -setups and -cases", flags.Arg(0))
-	case min(o.limits.MiBPerSecond, o.rounds, o.size, o.clients, o.rate, o.light) < 1 || min(o.duration, o.patience) <= 0:
-		return o, errors.New("-bandwidth, -rounds, -size, -clients, -rate, -light, -duration and -patience must be positive")
-	case min(o.limits.IOPS, o.memoryMB) < 0 || min(o.warmup, o.limits.Latency) < 0:
-		return o, errors.New("-iops, -memory-mb, -warmup and -latency must not be negative")
+	case min(o.limits.MiBPerSecond, o.rounds, o.size, o.clients, o.rate, o.light) < 1 || min(o.duration, o.control, o.patience) <= 0:
+		return o, errors.New("-bandwidth, -rounds, -size, -clients, -rate, -light, -duration, -control and -patience must be positive")
+	case min(o.limits.IOPS, o.memoryMB, o.beside, o.besideSagas) < 0 || min(o.warmup, o.limits.Latency) < 0:
+		return o, errors.New("-iops, -memory-mb, -beside, -beside-sagas, -warmup and -latency must not be negative")
 	case os.Getuid() != 0:
 		return o, errors.New("this benchmark mounts volumes and limits memory, so run it as root")
 	}
@@ -138,7 +144,7 @@ func Run(ctx context.Context, config Config, args []string, w io.Writer) ([]Targ
 }
 
 // sessionsOf groups the cases that apply to a setup by the copy of the image on which they run. Loads share one, so
-// that the caches are warm. An operation has its own.
+// that the caches are warm. Any other case has its own.
 func sessionsOf(cases []benchCase, s setup) (sessions [][]benchCase) {
 	var loads []benchCase
 	for _, c := range cases {

@@ -33,7 +33,7 @@ func TestSetupsAndCases(t *testing.T) {
 			t.Errorf("%s runs %q, want %q", setups[i], got, want)
 		}
 	}
-	for _, bad := range []string{"", "writ/2/1M", "postgres/3/1M", "new=soon", "new=0s"} {
+	for _, bad := range []string{"", "writ/2/1M", "postgres/3/1M", "postgres/1/1M/shop", "writ/1/1M/other", "new=soon", "new=0s"} {
 		_, setupErr := parseSetups(bad)
 		if _, caseErr := parseCases(bad, time.Minute); setupErr == nil || caseErr == nil {
 			t.Errorf("%q is accepted", bad)
@@ -67,6 +67,19 @@ func TestMergesMustCatchUp(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestDueMergesLowerTheRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		c := &cluster{options: options{clients: 1}, system: merging{backlog: func() float64 {
+			return 1e9 * float64(time.Since(began)%(80*time.Second)/time.Minute)
+		}}}
+		f, err := c.measureLoad(t.Context(), time.Minute, 0, func(ctx context.Context) error { return sleep(ctx, 10*time.Millisecond) })
+		if err != nil || f[perSecond] < 74 || f[perSecond] > 76 {
+			t.Errorf("after 60 s at 100 per second, and 20 s of merges: %v, %v", f, err)
+		}
+	})
 }
 
 func TestStallCountsAgainstEveryCallThatWasDue(t *testing.T) {

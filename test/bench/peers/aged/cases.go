@@ -21,18 +21,21 @@ const (
 	loaded = "+load"
 )
 
-// benchCase is a load or an operation.
+// benchCase is a load, an operation, or a case of the second day.
 type benchCase struct {
 	name, about string
 	// load measures a cluster that serves.
 	load func(ctx context.Context, c *cluster, duration time.Duration) (figures, error)
 	// operation is set instead of load.
 	operation *operation
+	// secondDay is set instead of both. It starts the servers itself.
+	secondDay func(ctx context.Context, c *cluster, duration time.Duration) (figures, error)
 	// withLoad adds a light load to the operation.
 	withLoad bool
 	duration time.Duration
 
 	needsOrders, needsWrit, needsThree, needsBackup bool
+	needsShape                                      shape
 }
 
 // allCases returns the cases in the order in which they run. The loads that add much data come last.
@@ -52,7 +55,7 @@ func allCases() []benchCase {
 		c.withLoad = true
 		cases = append(cases, c)
 	}
-	return cases
+	return append(cases, secondDayCases()...)
 }
 
 func describeCases() string {
@@ -64,7 +67,8 @@ func describeCases() string {
 		}
 	}
 	b.WriteString("\nAn operation with the suffix " + loaded + " has the light load beside it, or after it if it begins without a server." +
-		"\n\"loads\" stands for start and the cases from rate to saga, and \"operations\" for all operations in both forms.")
+		"\n\"loads\" stands for start and the cases from rate to saga, \"operations\" for all operations in both forms," +
+		"\nand \"second-day\" for the cases from timelines on.")
 	return b.String()
 }
 
@@ -74,6 +78,8 @@ func (c benchCase) isNamed(name string) bool {
 		return c.name == caseStart || c.load != nil && c.name != caseLight
 	case "operations":
 		return c.operation != nil
+	case "second-day":
+		return c.secondDay != nil
 	}
 	return c.name == name
 }
@@ -103,6 +109,9 @@ func parseCases(list string, duration time.Duration) ([]benchCase, error) {
 }
 
 func (c benchCase) appliesTo(s setup) bool {
+	if c.needsShape != plain && c.needsShape != s.shape || c.secondDay != nil && s.system != thisVersion {
+		return false
+	}
 	return (!c.needsOrders || s.orders > 0) && (!c.needsWrit || s.system != postgreSQL) && (!c.needsThree || s.nodes == 3)
 }
 
@@ -110,6 +119,9 @@ func (c benchCase) appliesTo(s setup) bool {
 func (c benchCase) run(ctx context.Context, on *cluster) (figures, error) {
 	if c.operation != nil {
 		return c.operation.measure(ctx, on, c.withLoad, c.duration)
+	}
+	if c.secondDay != nil {
+		return c.secondDay(ctx, on, c.duration)
 	}
 	if err := on.serve(ctx); err != nil {
 		return nil, err

@@ -27,8 +27,8 @@ type host struct {
 func (h *host) dataDir() string { return filepath.Join(h.volume.Dir, "data") }
 
 // start runs the server within the host's memory.
-func (h *host) start(args []string) (err error) {
-	h.server, err = process.Start(process.Command{Args: h.memory.wrap(args), Log: h.log})
+func (h *host) start(args []string, env ...string) (err error) {
+	h.server, err = process.Start(process.Command{Args: h.memory.wrap(args), Env: env, Log: h.log})
 	return err
 }
 

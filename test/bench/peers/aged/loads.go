@@ -64,7 +64,8 @@ func (c *cluster) measureOrders(ctx context.Context, duration time.Duration, rat
 }
 
 // measureLoad runs a load, and counts the volumes' work for each call. That includes the work until the merges have
-// caught up with where they were at the start. It fails if that takes more than half as long as the measurement.
+// caught up with where they were at the start, and that time lowers the rate of an unlimited load. It fails if that
+// takes more than half as long as the measurement.
 func (c *cluster) measureLoad(ctx context.Context, duration time.Duration, rate int, call func(context.Context) error) (figures, error) {
 	d := drive(ctx, c.clients, rate, call)
 	warmupErr := sleep(ctx, c.warmup)
@@ -96,6 +97,9 @@ func (c *cluster) measureLoad(ctx context.Context, duration time.Duration, rate 
 	f[dataSize] = c.dataBytes() / 1e6
 	if c.setup.system != postgreSQL {
 		f[catchUp] = time.Since(ended).Seconds()
+		if rate == 0 {
+			f[perSecond] *= duration.Seconds() / (duration.Seconds() + f[catchUp])
+		}
 		f[mergesDue] = after.mergeBytes / 1e6
 		f[shards] = float64(now.shards)
 	}

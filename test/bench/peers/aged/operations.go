@@ -9,10 +9,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
 
+	"writ/internal/base/problem"
 	"writ/internal/tools/process"
 )
 
@@ -46,6 +48,11 @@ func operations() []benchCase {
 			name: "replace", about: "the replacement of one of three nodes, until it has every shard", needsWrit: true, needsThree: true,
 			operation: &operation{run: replace, passes: 3},
 		},
+		{
+			name: "listed", about: "until a stuck saga and a parked timer are listed as problems (shape sagas)", needsShape: sagas,
+			operation: &operation{run: listStuckWork, seconds: 10},
+		},
+		{name: "check", about: "writ check --skip-count (shape sagas)", needsShape: sagas, operation: &operation{run: checkKinds, seconds: 1}},
 		{name: "split", about: "a split of every shard", needsWrit: true, operation: &operation{run: split, passes: 3}},
 	}
 }
@@ -171,13 +178,36 @@ func killUnderLoad(ctx context.Context, c *cluster) (func(context.Context) error
 
 func audit(ctx context.Context, c *cluster) error { return c.writ().command(ctx, "audit") }
 
+func checkKinds(ctx context.Context, c *cluster) error {
+	return c.writ().command(ctx, "check", "--skip-count")
+}
+
+func listStuckWork(ctx context.Context, c *cluster) error {
+	w := c.writ()
+	s, err := w.open()
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	if err := s.act(ctx, "fail"); err != nil {
+		return err
+	}
+	return w.await(ctx, func(ctx context.Context) error {
+		listed, err := w.problems(ctx)
+		if err == nil && (!slices.Contains(listed, problem.SagasStuck) || !slices.Contains(listed, problem.TimersParked)) {
+			return fmt.Errorf("the problems are %q", listed)
+		}
+		return err
+	})
+}
+
 // backup writes to the local disk, which stands for a bucket.
 func backup(ctx context.Context, c *cluster) error {
 	return c.writ().command(ctx, "backup", "create", "--to", filepath.Join(c.scratch, "backup"))
 }
 
 func export(ctx context.Context, c *cluster) error {
-	line := c.writ().commandLine("export", "--kind", orderKind, "--states")
+	line := c.writ().commandLine("export", "--kind", c.writ().kind, "--states")
 	var orders lineCounter
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, line.Args[0], line.Args[1:]...)

@@ -30,7 +30,23 @@ const (
 	catchUp        figure = "caught up after, s"
 	dataSize       figure = "directory, MB"
 	shards         figure = "shards"
+
+	controlP50   figure = "control's p50, ms"
+	controlP99   figure = "control's p99, ms"
+	sleepP99     figure = "sleep's p99, s"
+	removed      figure = "removed"
+	removalRate  figure = "removed per second"
+	goneAfter    figure = "gone at that rate, s"
+	readsPerItem figure = "extra reads per item"
+	readsPerMark figure = "per mark"
+	firstWindow  figure = "per second in the first window"
+	cleanupLag   figure = "cleanup's lag, s"
+	diskBlamed   figure = "slow nodes listed"
 )
+
+func secondDayColumns() []figure {
+	return []figure{controlP50, controlP99, sleepP99, removed, removalRate, goneAfter, readsPerItem, readsPerMark, firstWindow, cleanupLag, diskBlamed}
+}
 
 func loadColumns() []figure {
 	return []figure{perSecond, p50, p99, failed, refused, diskOperations, diskReads, read, written, mergesDue, catchUp, dataSize, shards}
@@ -52,7 +68,7 @@ func (f figures) addWork(w volume.Work, per float64) {
 
 func (f figures) String() string {
 	var parts []string
-	for _, name := range append([]figure{seconds}, loadColumns()...) {
+	for _, name := range slices.Concat([]figure{seconds}, loadColumns(), secondDayColumns()) {
 		if value, ok := f[name]; ok {
 			parts = append(parts, fmt.Sprintf("%s: %s", name, formatValue(value)))
 		}
@@ -109,7 +125,8 @@ func (o options) describeMachine() string {
 func (r results) tables(o options) string {
 	return fmt.Sprintf("Medians of %d rounds after %s of warm-up. %s\n", o.rounds, o.warmup, o.describeMachine()) +
 		r.table(o, "load, with the disk's work for each call", loadColumns(), func(c benchCase) bool { return c.load != nil }) +
-		r.table(o, "operation", operationColumns(), func(c benchCase) bool { return c.operation != nil })
+		r.table(o, "operation", operationColumns(), func(c benchCase) bool { return c.operation != nil }) +
+		r.table(o, "second day", append([]figure{seconds, perSecond, p50, p99}, secondDayColumns()...), func(c benchCase) bool { return c.secondDay != nil })
 }
 
 // table is empty if it would have no rows.

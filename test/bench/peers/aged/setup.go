@@ -15,25 +15,36 @@ const (
 	postgreSQL  = "postgres"
 )
 
+// shape says what a stored order comes with.
+type shape string
+
+const (
+	plain shape = ""
+	shop  shape = "shop"  // an event to its customer, and a timer for the same midnight as all others
+	sagas shape = "sagas" // the finished saga that has made it
+	carts shape = "carts" // a journal with a retention, and an expiry
+)
+
 // setup is a system with its stored data.
 type setup struct {
 	system string
 	nodes  int
 	orders int
+	shape  shape
 	sagas  int // finished ones
 }
 
 func parseSetups(list string) (setups []setup, _ error) {
 	const number = `(\d{1,9}[kM]?)`
-	form := regexp.MustCompile(`^(writ|release|postgres)/([13])/` + number + `(?:\+` + number + `)?$`)
+	form := regexp.MustCompile(`^(writ|release|postgres)/([13])/` + number + `(?:\+` + number + `)?(?:/(shop|sagas|carts))?$`)
 	for text := range strings.SplitSeq(list, ",") {
 		parts := form.FindStringSubmatch(text)
 		if parts == nil {
-			return nil, fmt.Errorf("the setup %q must look like writ/1/2M, release/3/500k+20k or postgres/1/0", text)
+			return nil, fmt.Errorf("the setup %q must look like writ/1/2M, writ/1/1M/shop, release/3/500k+20k or postgres/1/0", text)
 		}
-		s := setup{system: parts[1], nodes: parseCount(parts[2]), orders: parseCount(parts[3]), sagas: parseCount(parts[4])}
-		if s.system == postgreSQL && (s.nodes > 1 || s.sagas > 0) {
-			return nil, fmt.Errorf("the setup %q: PostgreSQL runs on one node, and without sagas", text)
+		s := setup{system: parts[1], nodes: parseCount(parts[2]), orders: parseCount(parts[3]), sagas: parseCount(parts[4]), shape: shape(parts[5])}
+		if s.system == postgreSQL && (s.nodes > 1 || s.sagas > 0 || s.shape != plain) {
+			return nil, fmt.Errorf("the setup %q: PostgreSQL runs on one node, and without sagas or a shape", text)
 		}
 		if !slices.Contains(setups, s) {
 			setups = append(setups, s)
@@ -63,6 +74,9 @@ func (s setup) String() string {
 	if s.sagas > 0 {
 		text += "+" + formatCount(s.sagas)
 	}
+	if s.shape != plain {
+		text += "/" + string(s.shape)
+	}
 	return text
 }
 
@@ -72,7 +86,7 @@ func (s setup) on(system string) setup {
 	return s
 }
 
-// with returns the same system with so many orders, and no sagas.
+// with returns the same system and shape with so many orders, and no sagas.
 func (s setup) with(orders int) setup {
-	return setup{system: s.system, nodes: s.nodes, orders: orders}
+	return setup{system: s.system, nodes: s.nodes, orders: orders, shape: s.shape}
 }

@@ -1,6 +1,9 @@
 package aged
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // bytesPerOrder is the space that an order of 1,000 bytes takes in format 8. The time of an operation is judged by
 // how long the volume needs to read that much, so that the targets do not move when the files get smaller.
@@ -25,7 +28,7 @@ func (r results) targets(o options) (all []Target) {
 				own = append(own, Target{name + " ÷ last release", r.ratio(s, s.on(lastRelease), name, perSecond), "≥", 0.95})
 			}
 		case s.orders > 0:
-			own = append(r.loadTargets(o, s), r.operationTargets(o, s)...)
+			own = slices.Concat(r.loadTargets(o, s), r.operationTargets(o, s), r.secondDayTargets(s))
 		}
 		for _, t := range own {
 			t.Name = fmt.Sprintf("%s: %s", s, t.Name)
@@ -61,6 +64,9 @@ func (r results) operationTargets(o options, s setup) (targets []Target) {
 	pass := float64(s.orders) * float64(bytesPerOrder+o.size-1000) / float64(o.limits.MiBPerSecond<<20)
 	for _, c := range o.cases {
 		took := r.median(s, c.name, seconds)
+		if c.operation != nil && c.operation.passes > 0 {
+			targets = append(targets, Target{c.name + " ÷ last release", r.ratio(s, s.on(lastRelease), c.name, seconds), "≤", 1.2})
+		}
 		switch {
 		case c.operation == nil:
 		case c.withLoad:
@@ -69,9 +75,28 @@ func (r results) operationTargets(o options, s setup) (targets []Target) {
 				Target{c.name + ": calls that failed or were refused", r.median(s, c.name, failed) + r.median(s, c.name, refused), "≤", 0})
 		case c.operation.seconds > 0:
 			targets = append(targets, Target{c.name + ", s", took, "≤", c.operation.seconds})
+		case s.shape != plain:
+			files := r.median(s, c.name, dataSize) * 1e6 / float64(o.limits.MiBPerSecond<<20)
+			targets = append(targets, Target{fmt.Sprintf("%s ÷ a sequential read of %.3g s", c.name, files), took / files, "≤", c.operation.passes + 1})
 		default:
 			targets = append(targets, Target{fmt.Sprintf("%s ÷ a sequential read of %.3g s", c.name, pass), took / pass, "≤", c.operation.passes})
 		}
 	}
 	return targets
+}
+
+func (r results) secondDayTargets(s setup) (targets []Target) {
+	for _, b := range backlogs() {
+		of := func(f figure) float64 { return r.median(s, b.name, f) }
+		targets = append(targets,
+			Target{b.name + ": p99 of a sleep of one second, s", of(sleepP99), "≤", 1.5},
+			Target{b.name + ": p50 ÷ the control", of(p50) / of(controlP50), "≤", 2},
+			Target{b.name + ": p99 ÷ the control", of(p99) / of(controlP99), "≤", 3},
+			Target{b.name + ": minutes for a million", 1e6 / of(removalRate) / 60, "≤", timePerMillion.Minutes()},
+			Target{b.name + ": nodes that are listed as slow", of(diskBlamed), "≤", 0})
+		if b.maxReads > 0 {
+			targets = append(targets, Target{b.name + ": disk reads beyond the control, for each", of(readsPerItem), "≤", b.maxReads})
+		}
+	}
+	return append(targets, Target{"sagas in the third window ÷ the first", r.median(s, caseWindows, perSecond) / r.median(s, caseWindows, firstWindow), "≥", 0.85})
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/proto"
 
 	"writ/actors/client"
 	"writ/internal/tools/adminclient"
@@ -30,6 +31,8 @@ const (
 	// two flushes, which can cause both.
 	restPeriod  = 25 * time.Second
 	fillClients = 512
+	// midnight is the Unix time at which the timers of the shape shop are due: the start of the year 2050.
+	midnight = 2524608000
 )
 
 // writ is a cluster of test/bench/agednode with default settings.
@@ -39,10 +42,19 @@ type writ struct {
 	flags      []string
 	nodes      []process.NodeConfig
 	grpc, http []string
+	// kind and shape are those of the orders that clients send.
+	kind  string
+	shape shape
+	// ahead moves the clocks of the nodes and clients. It needs the binary with the build tag faults.
+	ahead time.Duration
 }
 
 func newWrit(c *cluster) *writ {
-	w := &writ{cluster: c, program: c.binary, flags: []string{"--http-api", "on"}}
+	w := &writ{cluster: c, program: c.binary, flags: []string{"--http-api", "on"}, kind: orderKind, shape: c.setup.shape}
+	if c.setup.shape == carts {
+		w.kind = "cart"
+		w.flags = append(w.flags, "--cart-idle=720h", "--cart-retention=720h")
+	}
 	if c.setup.system == lastRelease {
 		w.program += "-release"
 	} else {
@@ -62,7 +74,11 @@ func newWrit(c *cluster) *writ {
 }
 
 func (w *writ) startNode(i int) error {
-	return w.hosts[i].start(append([]string{w.program}, w.nodes[i].Args(w.flags...)...))
+	var env []string
+	if w.ahead > 0 {
+		env = []string{"WRIT_CLOCK=" + w.ahead.String()}
+	}
+	return w.hosts[i].start(append([]string{w.program}, w.nodes[i].Args(w.flags...)...), env...)
 }
 
 func (w *writ) start(ctx context.Context) error {
@@ -161,23 +177,55 @@ func (w *writ) inspect(ctx context.Context) (c condition, _ error) {
 	for _, s := range status.GetShards() {
 		c.events += float64(s.GetWaitingEvents())
 	}
+	nodes, err := w.scrape(ctx)
+	for _, m := range nodes {
+		c.mergeBytes = max(c.mergeBytes, scrapes{m}.sum(mergeGauge))
+	}
+	return c, err
+}
+
+// problems returns the codes of the cluster's problems.
+func (w *writ) problems(ctx context.Context) (codes []string, _ error) {
+	for i := range w.nodes {
+		status, err := w.status(ctx, i)
+		if err != nil {
+			return nil, err
+		}
+		for _, p := range status.GetProblems() {
+			codes = append(codes, p.GetCode())
+		}
+	}
+	return codes, nil
+}
+
+// scrapes holds the metrics of each node.
+type scrapes []string
+
+func (w *writ) scrape(ctx context.Context) (all scrapes, _ error) {
 	for _, address := range w.http {
 		metrics, err := process.Get(ctx, process.DirectClient(), "http://"+address+"/metrics")
 		if err != nil {
-			return c, err
+			return nil, err
 		}
-		c.mergeBytes = max(c.mergeBytes, sumOf(metrics, mergeGauge))
+		all = append(all, metrics)
 	}
-	return c, nil
+	return all, nil
 }
 
-// sumOf adds up a metric over its labels.
-func sumOf(metrics, name string) (sum float64) {
-	for line := range strings.Lines(metrics) {
+// values returns the values of a metric, whose name may include its labels.
+func (s scrapes) values(name string) (values []float64) {
+	for line := range strings.Lines(strings.Join(s, "\n")) {
 		if strings.HasPrefix(line, name+" ") || strings.HasPrefix(line, name+"{") {
 			value, _ := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(line, ' '):]), 64)
-			sum += value
+			values = append(values, value)
 		}
+	}
+	return values
+}
+
+func (s scrapes) sum(name string) (sum float64) {
+	for _, value := range s.values(name) {
+		sum += value
 	}
 	return sum
 }
@@ -199,7 +247,7 @@ func (w *writ) fill(ctx context.Context) error {
 	return w.await(ctx, func(ctx context.Context) error {
 		now, err := w.inspect(ctx)
 		err = errors.Join(err, w.settled(ctx))
-		if err != nil || now.mergeBytes > 0 || restingSince.IsZero() {
+		if err != nil || now.mergeBytes > 0 || now.events > 0 || restingSince.IsZero() {
 			restingSince = time.Now()
 		}
 		if err == nil && w.setup.orders+w.setup.sagas > 0 && time.Since(restingSince) < restPeriod {
@@ -259,8 +307,10 @@ func repeat(ctx context.Context, what string, total, clients int, call func(ctx 
 	return running.Wait()
 }
 
-func (w *writ) connect(context.Context) (_ store, err error) {
-	s := &writStore{}
+func (w *writ) connect(context.Context) (store, error) { return w.open() }
+
+func (w *writ) open() (_ *writStore, err error) {
+	s := &writStore{kind: w.kind, shape: w.shape, ahead: w.ahead}
 	s.client, err = client.New(client.Config{Addresses: w.grpc, Troubled: func(e *client.Error) {
 		if e.Reason == client.ReasonOverloaded {
 			s.overloaded.Add(1)
@@ -272,19 +322,36 @@ func (w *writ) connect(context.Context) (_ store, err error) {
 // writStore calls through Writ's Go client.
 type writStore struct {
 	client     *client.Client
+	kind       string
+	shape      shape
+	ahead      time.Duration
 	overloaded atomic.Int64
 }
 
 func (s *writStore) create(ctx context.Context, o order) (int64, error) {
-	return s.submit(ctx, o.id, o.key, &testingv1.Order{To: &testingv1.Address{Street: o.customer}, Notes: []string{o.text}})
+	if s.shape == sagas {
+		return s.submit(ctx, o.id, o.key, &testingv1.Act{ToId: o.customer, Text: o.text})
+	}
+	command := &testingv1.Order{To: &testingv1.Address{Street: o.customer}, Notes: []string{o.text}}
+	if s.shape == shop {
+		command.Gift = true
+		command.AmountMinor = midnight
+	}
+	return s.submit(ctx, o.id, o.key, command)
+}
+
+// act runs a special form of the saga on a new order.
+func (s *writStore) act(ctx context.Context, what string) error {
+	_, err := s.submit(ctx, newKey(), newKey(), &testingv1.Act{What: what, ToId: what})
+	return err
 }
 
 func (s *writStore) update(ctx context.Context, id, key string) (int64, error) {
 	return s.submit(ctx, id, key, &testingv1.Order{})
 }
 
-func (s *writStore) submit(ctx context.Context, id, key string, command *testingv1.Order) (int64, error) {
-	outcome, err := s.client.Submit(ctx, orderKind, id, key, command, client.SubmitOptions{})
+func (s *writStore) submit(ctx context.Context, id, key string, command proto.Message) (int64, error) {
+	outcome, err := s.client.Submit(ctx, s.kind, id, key, command, client.SubmitOptions{IssuedAt: time.Now().Add(s.ahead)})
 	if err != nil {
 		return 0, err
 	}
@@ -293,7 +360,7 @@ func (s *writStore) submit(ctx context.Context, id, key string, command *testing
 }
 
 func (s *writStore) read(ctx context.Context, id string) (string, error) {
-	found, err := s.client.Read(ctx, orderKind, id, client.ReadOptions{})
+	found, err := s.client.Read(ctx, s.kind, id, client.ReadOptions{})
 	if err != nil {
 		return "", err
 	}
