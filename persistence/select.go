@@ -29,7 +29,7 @@ type Selection struct {
 	From, To string
 	Deleted  bool
 	// Stateless also selects the entities that have no state: deleted ones, and those whose commands were all
-	// rejected. It cannot be combined with Index.
+	// rejected. With Index, no entity is read, and the visitor gets only its place.
 	Stateless bool
 }
 
@@ -190,7 +190,9 @@ func (st *Step) byIndex(v *shardfile.View, kind string, sel Selection, after Pla
 			continue
 		}
 		st.Count++
-		if visit != nil {
+		if visit != nil && sel.Stateless {
+			wantsMore = visit(Selected{Place: st.Last})
+		} else if visit != nil {
 			e, ok, err := selected(st.Last, v.Get(codec.StateBucket, kind+rest).Value)
 			if !ok {
 				return cmp.Or(err, errors.New("an index refers to an entity that does not exist"))

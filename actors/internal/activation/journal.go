@@ -29,6 +29,7 @@ type journals struct {
 	// maintenance of journals, or 0 if there is none. Every successful commit up to and including that
 	// version wakes the maintenance.
 	maintainAfter uint64
+	counted       bool // see countRetention
 }
 
 func usesJournals(def *entity.Definition) bool {
@@ -59,6 +60,7 @@ func (j *journals) update(ctx *entity.Context, indexed []byte) []byte {
 	}
 	err := j.check(ctx.Journaled())
 	if err == nil && j.a.cfg.Format() >= format.Journals {
+		j.countRetention(ctx.Journaled())
 		var work bool
 		if indexed, work, err = j.turn(ctx).Finish(indexed); work {
 			j.maintainAfter = j.a.current.version + 1
@@ -68,6 +70,18 @@ func (j *journals) update(ctx *entity.Context, indexed []byte) []byte {
 		ctx.Abort(err)
 	}
 	return indexed
+}
+
+// countRetention tells the scheduler that a journal will need trimming. It does so once per activation, because one
+// commit removes all entries of about the same age.
+func (j *journals) countRetention(changes []entity.JournalChange) {
+	if j.counted || len(changes) == 0 {
+		return
+	}
+	j.counted = true
+	if slices.ContainsFunc(j.a.def.Journals(), func(kept *entity.KeptJournal) bool { return kept.MaxAge > 0 }) {
+		j.a.cfg.Tasks.Created(journal.RetentionTask, 1)
+	}
 }
 
 func (j *journals) check(changes []entity.JournalChange) error {

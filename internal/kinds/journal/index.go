@@ -61,6 +61,9 @@ func (p *Plan) Indexes() (names []string) {
 	return append(names, p.Upkeep)
 }
 
+// RetentionTask names the background work that trims journals.
+const RetentionTask = "retention"
+
 // DueValue formats a log time as a value of the index [Plan.Upkeep]. It pads the number with zeros, so that
 // the values sort by time.
 func DueValue(at int64) string { return fmt.Sprintf("%019d", max(at, 0)) }

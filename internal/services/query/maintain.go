@@ -45,9 +45,10 @@ type backlog struct {
 
 // progress records the index position from which the next page of a backlog is read. An entity
 // leaves that part of the index when its work is done, so reading from the same position usually returns new
-// entities. The position advances only to skip entities that are stuck.
+// entities. The position advances only past entities that are stuck or trimmed.
 type progress struct {
 	after   persistence.Place
+	found   time.Time // when the backlog was first seen
 	moved   time.Time
 	problem string
 	failed  bool // an entity has failed since the first page was last read
@@ -78,28 +79,45 @@ func (r *round) backlogsOf(shard uint32, plan *journal.Plan, n persistence.Index
 	return backlogs
 }
 
-// run reads the next page of a backlog's entities. It asks each of them to do its
-// work, and records any problem.
+// run works on the next page of a read model's backlog.
 func (r *round) run(ctx context.Context, b backlog, h tenantShard) {
-	p := r.rebuilder.backlogs[b]
-	if p == nil {
-		p = &progress{moved: time.Now()}
-	}
-	page, err := b.page(h, p.after)
-	if err == nil && len(page) == 0 && p.after != (persistence.Place{}) {
-		if !p.failed {
-			p.problem = ""
-		}
-		p.after, p.failed = persistence.Place{}, false
-		page, err = b.page(h, p.after)
-	}
+	p := r.progressOf(b)
+	page, err := p.nextPage(b, h, maintenancePage)
 	if err == nil && len(page) == 0 {
 		return
 	}
+	commits := 0
+	if err == nil {
+		commits = r.maintain(ctx, b, p, page)
+	}
+	_ = r.tasks.Account(ctx, readModelsTask, task.Result{Items: commits, Cost: time.Duration(commits) * maintenanceCost}) // the caller checks the context
+	r.record(b, p, commits)
+}
+
+func (r *round) progressOf(b backlog) *progress {
+	return cmp.Or(r.rebuilder.backlogs[b], &progress{found: time.Now(), moved: time.Now()})
+}
+
+// nextPage returns up to limit entities. At the end of the backlog, it starts again with those that were stuck.
+func (p *progress) nextPage(b backlog, h tenantShard, limit int) ([]persistence.Place, error) {
+	page, err := b.page(h, p.after, limit)
+	if err != nil || len(page) > 0 || p.after == (persistence.Place{}) {
+		return page, err
+	}
+	if !p.failed {
+		p.problem = ""
+	}
+	p.after = persistence.Place{}
+	p.failed = false
+	return b.page(h, p.after, limit)
+}
+
+// record notes the result of the round's work on a backlog that was not empty.
+func (r *round) record(b backlog, p *progress, commits int) {
 	r.backlogs[b] = p
 	r.note(waiting)
-	if err == nil {
-		r.maintain(ctx, b, p, page)
+	if commits > 0 {
+		r.note(working)
 	}
 	switch {
 	case p.problem == "":
@@ -118,21 +136,22 @@ func (r *round) blocks(b backlog) bool {
 	return newest != nil && (b.revision == 0 || b.revision == newest.Revision)
 }
 
-func (b backlog) page(h tenantShard, after persistence.Place) (page []persistence.Place, err error) {
-	sel := persistence.Selection{Tenant: b.tenant, Kind: b.kind, Index: b.index}
+func (b backlog) page(h tenantShard, after persistence.Place, limit int) (page []persistence.Place, err error) {
+	sel := persistence.Selection{Tenant: b.tenant, Kind: b.kind, Index: b.index, Stateless: true}
 	if b.model == "" {
 		sel.To = journal.DueValue(h.leadership.LogTime() + 1)
 	}
-	for step := (persistence.Step{More: true, Last: after}); step.More && len(page) < maintenancePage && err == nil; {
+	for step := (persistence.Step{More: true, Last: after}); step.More && len(page) < limit && err == nil; {
 		step, err = h.store.Select(sel, step.Last, func(e persistence.Selected) bool {
 			page = append(page, e.Place)
-			return len(page) < maintenancePage
+			return len(page) < limit
 		})
 	}
 	return page, err
 }
 
-func (r *round) maintain(ctx context.Context, b backlog, p *progress, page []persistence.Place) {
+// maintain asks each entity of a page to do its work, and returns how many have committed. It changes only p.
+func (r *round) maintain(ctx context.Context, b backlog, p *progress, page []persistence.Place) int {
 	work := &journalv1.Maintenance{}
 	if b.revision != 0 {
 		work.Kind, work.Revision = b.model, b.revision
@@ -156,7 +175,8 @@ func (r *round) maintain(ctx context.Context, b backlog, p *progress, page []per
 		if moved[i] {
 			commits++
 		}
-		leading = leading && stuck[i] != nil
+		// A trimmed entity has moved in the index. Reading from the same place would pass over its deleted key again.
+		leading = leading && (stuck[i] != nil || moved[i] && b.model == "")
 		if leading {
 			p.after = at
 		}
@@ -171,9 +191,8 @@ func (r *round) maintain(ctx context.Context, b backlog, p *progress, page []per
 	switch {
 	case commits > 0:
 		p.moved = time.Now()
-		r.note(working)
-		_ = r.tasks.Account(ctx, readModelsTask, task.Result{Items: commits, Cost: time.Duration(commits) * maintenanceCost}) // the caller checks the context
 	case time.Since(p.moved) >= pageTimeout:
 		p.after, p.moved = page[len(page)-1], time.Now()
 	}
+	return commits
 }

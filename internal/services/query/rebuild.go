@@ -52,6 +52,7 @@ type rebuilder struct {
 
 	// Only the running round uses these fields.
 	led      []Leadership
+	trimmed  []uint32 // the shards whose lag was reported
 	ledgers  map[string]readLedger
 	states   map[journal.Model]writv1.Projection_State
 	backlogs map[backlog]*progress
@@ -105,7 +106,7 @@ func (s *Service) RunJournals(ctx context.Context) {
 		Name: readModelsTask, Wake: s.cfg.Journals.Woken(), MinRest: 4 * roundPause,
 		Step: func(ctx context.Context, due time.Time) (time.Time, task.Result, error) {
 			r, woken := &round{}, time.Now().Before(due)
-			if s.cfg.Journals.Used() { // a deploy can add the first journal
+			if s.cfg.Journals.Used() || s.tasks.Statuses()[journal.RetentionTask].Lag > 0 { // a deploy can add or remove journals
 				r = s.round(ctx)
 			}
 			if woken || r.activity != waiting {
@@ -149,6 +150,8 @@ type round struct {
 	backlogs map[backlog]*progress
 	problems map[shardModel]string
 	gauges   map[string]*ProjectionGauges
+	// trims holds the journals that may be due, by shard.
+	trims map[uint32][]*trim
 	// unfinished lists the read models whose state will still change without an operator's help.
 	unfinished []string
 	// err is the first error that has postponed a read model.
@@ -165,7 +168,7 @@ func (s *Service) round(ctx context.Context) *round {
 	}
 	r := &round{
 		Service: s, states: map[journal.Model]writv1.Projection_State{}, backlogs: map[backlog]*progress{},
-		problems: map[shardModel]string{}, gauges: map[string]*ProjectionGauges{},
+		problems: map[shardModel]string{}, gauges: map[string]*ProjectionGauges{}, trims: map[uint32][]*trim{},
 	}
 	for def := range s.cfg.Registry.All() {
 		if journal.Newest(def) != nil {
@@ -176,6 +179,7 @@ func (s *Service) round(ctx context.Context) *round {
 	for _, tenant := range slices.Sorted(maps.Keys(tenants)) {
 		r.tenant(ctx, tenant, tenants[tenant])
 	}
+	r.trimAll(ctx)
 	maps.DeleteFunc(b.ledgers, func(tenant string, _ readLedger) bool { return tenants[tenant] == nil })
 	b.states, b.backlogs = r.states, r.backlogs
 	b.mu.Lock()
@@ -250,7 +254,11 @@ func (r *round) tenant(ctx context.Context, tenant string, held []tenantShard) {
 				}
 			}
 			for _, b := range r.backlogsOf(h.shard, plan, n, agreed) {
-				r.run(ctx, b, h)
+				if b.model == "" {
+					r.trims[h.shard] = append(r.trims[h.shard], &trim{backlog: b, held: h, progress: r.progressOf(b)})
+				} else {
+					r.run(ctx, b, h)
+				}
 			}
 		}
 	}
