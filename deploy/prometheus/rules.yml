@@ -375,11 +375,15 @@ groups:
         expr: >-
           time() - writ_shard_scrubbed_timestamp_seconds > 86400
           and on (job, namespace, cluster, instance) time() - process_start_time_seconds > 86400
+          unless time() - writ_shard_scrubbed_timestamp_seconds
+            < on (job, namespace, cluster, instance) group_left 2 * writ_scrub_period_seconds
+          unless (writ_shard_scrubbed_timestamp_seconds == 0
+            and on (job, namespace, cluster, instance) time() - process_start_time_seconds < 2 * writ_scrub_period_seconds)
         for: 5m
         labels: {severity: ticket}
         annotations:
           runbook: docs/operate/alerts.md#writscrubbehind
-          summary: The file of shard {{ $labels.shard }} on {{ $labels.instance }} has not been scrubbed for a day
+          summary: The file of shard {{ $labels.shard }} on {{ $labels.instance }} is overdue for its scrub
   - name: writ-sinks
     interval: 5s
     rules:

@@ -636,6 +636,10 @@ tests:
       - {series: 'writ_shard_scrubbed_timestamp_seconds{instance="n1", shard="0"}', values: -90000x7}
       - {series: 'writ_shard_scrubbed_timestamp_seconds{instance="n1", shard="1"}', values: 0x7}
       - {series: 'writ_shard_scrubbed_timestamp_seconds{instance="n2", shard="0"}', values: -90000x7}
+      - {series: 'writ_scrub_period_seconds{instance="n1"}', values: 21600x7}
+      - {series: 'process_start_time_seconds{instance="large"}', values: -200000x7}
+      - {series: 'writ_scrub_period_seconds{instance="large"}', values: 345600x7}
+      - {series: 'writ_shard_scrubbed_timestamp_seconds{instance="large", shard="0"}', values: -400000x7}
     alert_rule_test:
       - eval_time: 6m
         alertname: WritScrubBehind
@@ -643,7 +647,7 @@ tests:
           - exp_labels: {severity: ticket, instance: n1, shard: "0"}
             exp_annotations:
               runbook: docs/operate/alerts.md#writscrubbehind
-              summary: The file of shard 0 on n1 has not been scrubbed for a day
+              summary: The file of shard 0 on n1 is overdue for its scrub
   - name: a restored cluster does not catch up
     interval: 1m
     input_series:

@@ -59,6 +59,8 @@ type Host struct {
 	transport        *transport.Transport
 	rollbackDetector rollbackDetector
 	killed           atomic.Bool // see Host.Kill
+	// scrubbedBefore holds the time of each file's last scrub before this start. It does not change.
+	scrubbedBefore map[string]int64
 
 	mu       sync.Mutex
 	closed   bool
@@ -103,6 +105,7 @@ func NewHost(c Config) (*Host, error) {
 		h.lost = loss
 		h.logger.Error("the shared log is corrupt: all replicas of this node are quarantined", slog.Any("error", err))
 	}
+	h.scrubbedBefore = h.loadScrubs()
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.loop = &loop{host: h, inbox: make(chan func(), inboxEvents), writes: syncutil.NewQueue[groupWrite](), groups: map[uint32]*group{}}
 	h.transport = newTransport(h)
@@ -403,6 +406,7 @@ func (h *Host) shut(meta *Meta) error {
 		defer mu.Unlock()
 		errs = append(errs, err)
 	}
+	healthy := h.serving()
 	var closing sync.WaitGroup
 	for _, r := range h.Replicas() {
 		closing.Go(func() { note(r.close()) })
@@ -411,6 +415,9 @@ func (h *Host) shut(meta *Meta) error {
 		closing.Go(func() { note(meta.stop()) })
 	}
 	closing.Wait()
+	if errors.Join(errs...) == nil && !h.killed.Load() {
+		h.saveScrubs(healthy)
+	}
 	h.cancel()
 	note(ignoreClosed(h.config.Listener.Close()))
 	limit := stopLimit

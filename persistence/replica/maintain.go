@@ -20,8 +20,6 @@ const (
 	quickOpenBytes = 8 << 20
 	// maintainInterval is the time between two checks for shard files that need maintenance.
 	maintainInterval = 5 * time.Second
-	// scrubInterval is the time between two full verifications of a file.
-	scrubInterval = 6 * time.Hour
 	// CopyTask names the work that reads a whole shard file for a copy or a requested audit.
 	CopyTask = "file_reads"
 )
@@ -41,11 +39,7 @@ func (h *Host) quickOpen(key raftlog.Key) int64 {
 func (h *Host) runMaintenance() {
 	for pause.For(h.ctx, h.config.Store.maintainInterval) {
 		h.convertAll()
-		for _, r := range h.serving() {
-			if !r.scrubIfDue() {
-				break
-			}
-		}
+		h.scrubAll()
 	}
 }
 
@@ -54,38 +48,6 @@ func (h *Host) serving() []*Replica {
 		state, _ := r.currentState()
 		return state != Serving || r.Store() == nil
 	})
-}
-
-var errFormatRaised = errors.New("the format was raised")
-
-// scrubIfDue verifies the shard file if that is due. It returns false if conversions must go first. The scrubs of the old
-// files could delay them for hours.
-func (r *Replica) scrubIfDue() bool {
-	if last := r.Checked(); !last.IsZero() && time.Since(last) < scrubInterval {
-		return true
-	}
-	store, throttle := r.Store(), r.host.config.Tasks.Pacer(r.ctx, "scrub", task.Scrub)
-	active, outdated := r.host.ActiveFormat(), store.Outdated()
-	err := store.Scrub(r.ctx, func() error {
-		if r.host.ActiveFormat() != active || !outdated && store.Outdated() {
-			return errFormatRaised
-		}
-		return throttle()
-	})
-	// Ignore any other error. The store itself reports corruption, and otherwise it is closing.
-	if err == nil {
-		r.checked.Store(time.Now().UnixNano())
-	}
-	return !errors.Is(err, errFormatRaised)
-}
-
-// Checked returns when the whole shard file was last verified, or the zero time if that has not happened
-// since it was opened.
-func (r *Replica) Checked() time.Time {
-	if at := r.checked.Load(); at != 0 {
-		return time.Unix(0, at)
-	}
-	return time.Time{}
 }
 
 // Compact rewrites the shard file without its free pages, while the replica keeps serving. If another shard

@@ -51,6 +51,8 @@ func (r *Replica) open() error {
 	}
 	if r.store.Verified() {
 		r.checked.Store(time.Now().UnixNano())
+	} else if at, known := r.host.scrubbedBefore[filepath.Base(r.path())]; known {
+		r.checked.Store(at)
 	}
 	r.opened.Store(r.store) // publish the store before any callback announces a leadership
 	r.splitter.noticeSeal()

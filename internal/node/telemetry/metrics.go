@@ -104,6 +104,9 @@ func (m *Metrics) Collect(s Sources) {
 	m.sinks.node = s
 	m.Registry.MustRegister(slownessMetrics(s)...)
 	m.Registry.MustRegister(newDiskCollector(s.Dir))
+	m.gauge("writ_scrub_period_seconds", "Time between two full verifications of a shard file, which grows with the node's data.", nil, func() float64 {
+		return replica.ScrubPeriod(s.Replicas()).Seconds()
+	})
 	m.gauge("writ_disk_saturated", "1 while calls wait for a disk that is at its limit.", nil, func() float64 { return boolToFloat(s.DiskLoad.Saturation() != "") })
 	m.Registry.MustRegister(shardCollector{s}, newTimerCollector(s, m.meter), newSplitCollector(s), guaranteeCollector{s}, m.sinks)
 	m.gauge("writ_crashes_in_hand", "Commands, queries and events that handlers were running when this node crashed, in the 24 h before its last start, and that have not succeeded since.", nil,

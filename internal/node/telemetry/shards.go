@@ -78,7 +78,7 @@ func shardMetrics() []shardMetric {
 		metric("writ_replica_lag_seconds", "Time for which the local replica has known of a committed entry that it has not applied.", gauge, false, always(func(s *shardScrape) float64 { return s.status.Lag.Seconds() })),
 		metric("writ_shard_file_bytes", "Size of the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.total) })),
 		metric("writ_shard_file_live_bytes", "Part of the shard file that holds content; the rest is free space and obsolete data.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.live) })),
-		metric("writ_shard_scrubbed_timestamp_seconds", "Unix time of the last full verification of the local shard file; 0 if there was none since it was opened.", gauge, false, stored(func(s *shardScrape) float64 { return float64(max(0, s.replica.Checked().Unix())) })),
+		metric("writ_shard_scrubbed_timestamp_seconds", "Unix time of the last full verification of the local shard file; 0 if none is known, as after a crash.", gauge, false, stored(func(s *shardScrape) float64 { return float64(max(0, s.replica.Checked().Unix())) })),
 		metric("writ_shard_unflushed_bytes", "Applied changes that are in memory and in the Raft log, but not yet flushed to the shard file.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.unflushed) })),
 		metric("writ_store_merge_backlog_bytes", "Size of the sorted runs in the shard file that are due for a merge.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.mergeBacklog) })),
 		metric("writ_store_outdated", "1 if the shard has reached a format whose layout its file does not have yet.", gauge, false, stored(func(s *shardScrape) float64 { return boolToFloat(s.outdated) })),

@@ -11,7 +11,7 @@ import (
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// startupPeriod is the time after a replica has opened in which a scrub does not lead to a recount. Every start is
+// startupPeriod is the time after a replica has opened in which a scrub does not lead to a recount. Every crash is
 // followed by a scrub.
 const startupPeriod = time.Hour
 
