@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"writ/internal/base/task"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -33,3 +34,12 @@ func (n *Node) Current() bool { return n.local.Parts() != nil && n.local.Parts()
 
 // Registry returns the registry of the node's metrics.
 func (n *Node) Registry() *prometheus.Registry { return n.metrics.Registry }
+
+// SetJoinSize changes verify.Config.JoinSize between two audits.
+func (n *Node) SetJoinSize(size int) { n.auditor.JoinSize = size }
+
+// Tasks returns the node's scheduler.
+func (n *Node) Tasks() *task.Runner { return n.local.Tasks }
+
+// TaskProblems lists the problems of background work.
+var TaskProblems = taskProblems

@@ -145,7 +145,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.jobs.Run(ctx) })
 	n.wg.Go(func() { n.catalog.Run(ctx) })
 	n.wg.Go(func() { n.catalog.RunJournals(ctx) })
-	n.wg.Go(func() { n.auditor.Run(ctx, n.local.Tasks, cfg.AuditInterval) })
+	n.wg.Go(func() { n.auditor.Run(ctx, cfg.AuditInterval) })
 	n.wg.Go(func() { n.keyWatch.Run(ctx) })
 	n.wg.Go(func() { n.local.Clocks.Keep(ctx, n.clockFile()) })
 	n.wg.Go(func() { n.auditLog.Run(ctx) })

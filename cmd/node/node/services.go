@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"log/slog"
+	"path/filepath"
 
 	"google.golang.org/grpc"
 
@@ -78,7 +79,7 @@ func (n *Node) openSources() {
 // scrape.
 func (n *Node) openAdmin() {
 	n.keyWatch = keys.NewWatch(n.keys, n.admin.KeysCluster(), n.metrics.Registry)
-	n.auditor = verify.New(n.cfg.ID, n.admin.VerifyCluster(), n.log, n.metrics.Registry)
+	n.auditor = verify.New(n.cfg.ID, n.admin.VerifyCluster(), verify.Config{Tasks: n.local.Tasks, TempDir: filepath.Join(n.cfg.Dir, "tmp")}, n.log, n.metrics.Registry)
 	n.watcher = background.NewWatcher(background.WatcherConfig{
 		Node: n.local, Auditor: n.auditor, Sinks: n.sinks, Window: n.cfg.Window, RetryHorizon: n.cfg.RetryHorizon, Problems: n.problems,
 	})

@@ -172,6 +172,8 @@ const (
 	Takeovers uint32 = 10
 	// MarkedMoves is the first format in which a placement tells an operator's move from balancing.
 	MarkedMoves uint32 = 10
+	// LaneFingerprints is the first format in which an audit compares the ends of lanes by their fingerprints.
+	LaneFingerprints uint32 = 10
 	// LaneLosses is the first format in which a saga waits for a verdict on a request that a forced recovery has put in
 	// doubt.
 	LaneLosses uint32 = 10

@@ -43,7 +43,7 @@ func (a *admin) AuditShard(ctx context.Context, req *nodev1.AuditShardRequest) (
 	if r == nil {
 		return nil, grpcerr.ToStatus(p.ErrGone(req.GetShard()))
 	}
-	res, err := a.node.Auditor.AuditNow(ctx, r, leadership, req.GetLanes())
+	res, err := a.node.Auditor.AuditNow(ctx, r, leadership, req)
 	if a.node.Table.Sealed(req.GetShard()) { // it split during the audit, so the caller must audit its children
 		return nil, grpcerr.ToStatus(shardmap.ErrSealed(req.GetShard()))
 	}

@@ -6,7 +6,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/shardmap"
-	"writ/internal/services/verify"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -77,7 +76,7 @@ func (c control) LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest
 	if store == nil {
 		return nil, cmp.Or[error](err, entity.Errorf(entity.NotExecuted, "node %s does not lead shard %d", c.node.ID, req.GetShard()))
 	}
-	return verify.Ends(store, req)
+	return c.node.Auditor.Ends(ctx, store, req)
 }
 
 // ReplicaStatus describes this node's replica of a shard. If the request names an audit, ReplicaStatus first

@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -29,12 +30,23 @@ type Cluster interface {
 	ReplicaStatus(ctx context.Context, node string, req *nodev1.ReplicaStatusRequest) (*nodev1.ReplicaStatusResponse, error)
 	// LookupLanes asks a shard's leader for the stored state of each requested lane. The shard can hold
 	// either end of a lane: the emitter or the destination. The leader waits for a read barrier, and then
-	// calls [Ends] to build the answer.
+	// calls [Auditor.Ends] to build the answer.
 	LookupLanes(ctx context.Context, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error)
+}
+
+// Config holds the resources of an [Auditor].
+type Config struct {
+	Tasks *task.Runner
+	// TempDir is a directory for temporary files.
+	TempDir string
+	// JoinSize is the number of fingerprints after which an audit leaves further shards to another scan of its lanes. It
+	// defaults to a million.
+	JoinSize int
 }
 
 // Auditor checks the consistency of the shards that its node leads. It is safe for concurrent use.
 type Auditor struct {
+	Config
 	node    string
 	cluster Cluster
 	log     *slog.Logger
@@ -45,6 +57,7 @@ type Auditor struct {
 	shards map[uint32]*shardAudit
 	// recounts has an entry for every replica, so that it outlasts an election.
 	recounts map[*replica.Replica]*recount
+	spools   map[spoolName]*spool
 }
 
 const taskName = "audit"
@@ -122,6 +135,29 @@ type laneWalk struct {
 
 func (w *laneWalk) over() bool { return w.sources == nil && w.marks == nil }
 
+// read returns the next lanes and marks, up to limit of each.
+func (w *laneWalk) read(ctx context.Context, store *persistence.Store, limit int) (lanes []persistence.LaneState, marks []persistence.MarkState, err error) {
+	if w.sources != nil {
+		lanes, err = store.ScanLanes(ctx, *w.sources, limit)
+	}
+	if w.marks != nil && err == nil {
+		marks, err = store.ScanMarks(ctx, *w.marks, limit)
+	}
+	return lanes, marks, err
+}
+
+// advance moves past what read has returned.
+func (w *laneWalk) advance(lanes []persistence.LaneState, marks []persistence.MarkState, limit int) {
+	w.sources, w.marks = nil, nil
+	if len(lanes) == limit {
+		// Copy the name, because a pointer into the slice would keep the whole slice in memory.
+		w.sources = new(lanes[limit-1].LaneName)
+	}
+	if len(marks) == limit {
+		w.marks = new(marks[limit-1].LaneName)
+	}
+}
+
 // laneEnd identifies one end of a lane. The field "class" is Lost for the emitter's end, and Phantom for the
 // destination's end. These are the classes of the findings that an audit of each end can produce.
 type laneEnd struct {
@@ -138,18 +174,23 @@ type laneFinding struct {
 type auditMetrics struct {
 	rounds   prometheus.Counter
 	lanes    prometheus.Counter
+	lookups  prometheus.Counter
 	findings *prometheus.CounterVec
 	phantoms prometheus.Counter
 }
 
 // New makes the auditor of a node, and registers its metrics.
-func New(node string, cluster Cluster, log *slog.Logger, registry *prometheus.Registry) *Auditor {
+func New(node string, cluster Cluster, cfg Config, log *slog.Logger, registry *prometheus.Registry) *Auditor {
+	cfg.JoinSize = cmp.Or(cfg.JoinSize, maxFingerprints/2)
 	m := &auditMetrics{
 		rounds: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "writ_audit_recounts_total", Help: "Recounts of all the data in one of this node's replicas, by the background auditor or for writ audit.",
 		}),
 		lanes: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "writ_audit_lanes_checked_total", Help: "Lanes whose source and destination were compared by the background auditor on this node.",
+		}),
+		lookups: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "writ_audit_lane_lookups_total", Help: "Ends of lanes that this node has read one by one for an audit.",
 		}),
 		findings: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "writ_audit_findings_total", Help: "Inconsistencies found by the background auditor, by kind; each is counted when it appears.",
@@ -161,10 +202,10 @@ func New(node string, cluster Cluster, log *slog.Logger, registry *prometheus.Re
 	for _, class := range Classes() {
 		m.findings.WithLabelValues(string(class)) // export each class with the value 0
 	}
-	registry.MustRegister(m.rounds, m.lanes, m.findings, m.phantoms)
+	registry.MustRegister(m.rounds, m.lanes, m.lookups, m.findings, m.phantoms)
 	return &Auditor{
-		node: node, cluster: cluster, log: log, metrics: m, leads: make(chan struct{}, 1),
-		shards: map[uint32]*shardAudit{}, recounts: map[*replica.Replica]*recount{},
+		Config: cfg, node: node, cluster: cluster, log: log, metrics: m, leads: make(chan struct{}, 1),
+		shards: map[uint32]*shardAudit{}, recounts: map[*replica.Replica]*recount{}, spools: map[spoolName]*spool{},
 	}
 }
 
@@ -182,11 +223,12 @@ type round struct {
 
 // Run audits in the background until the context ends. The scans of large shards are a task of their own, so that
 // they do not delay the rounds.
-func (a *Auditor) Run(ctx context.Context, tasks *task.Runner, interval time.Duration) {
+func (a *Auditor) Run(ctx context.Context, interval time.Duration) {
+	defer a.dropSpools(0)
 	var scanning sync.WaitGroup
 	defer scanning.Wait()
-	scanning.Go(func() { a.runScans(ctx, tasks, interval) })
-	a.runRounds(ctx, tasks, interval)
+	scanning.Go(func() { a.runScans(ctx, a.Tasks, interval) })
+	a.runRounds(ctx, a.Tasks, interval)
 }
 
 // runRounds audits the shards that this node leads, one per step.
@@ -226,6 +268,7 @@ func (a *Auditor) Round(ctx context.Context) {
 func (a *Auditor) newRound() round {
 	replicas := a.cluster.Replicas()
 	a.keepLed(replicas)
+	a.dropSpools(spoolLife)
 	return round{left: replicas, reports: map[string][]*nodev1.ShardStatus{}}
 }
 
@@ -242,10 +285,10 @@ func (a *Auditor) auditNext(ctx context.Context, tasks *task.Runner, at *round) 
 	return task.Result{Items: 1, Cost: p.unpaid}, err
 }
 
-// AuditNow audits a shard immediately, regardless of earlier results. If the parameter lanes is true, it also
+// AuditNow audits a shard immediately, regardless of earlier results. If the request asks for it, it also
 // compares both ends of all the shard's lanes. It fails if a lane cannot be compared, so its result is never
 // partial.
-func (a *Auditor) AuditNow(ctx context.Context, r *replica.Replica, leadership *replica.Leadership, lanes bool) (res *nodev1.AuditShardResponse, err error) {
+func (a *Auditor) AuditNow(ctx context.Context, r *replica.Replica, leadership *replica.Leadership, req *nodev1.AuditShardRequest) (res *nodev1.AuditShardResponse, err error) {
 	p := &pass{Auditor: a, replica: r, leadership: leadership, requested: &nodev1.LaneComparison{Marked: map[string]uint64{}, Skipped: map[string]uint64{}}}
 	if err = p.exclusively(ctx, func() (err error) {
 		res, err = p.compareReplicas(ctx)
@@ -259,15 +302,11 @@ func (a *Auditor) AuditNow(ctx context.Context, r *replica.Replica, leadership *
 		return nil, err
 	}
 	addCounts(res, found)
-	if !lanes {
+	if !req.GetLanes() {
 		return res, nil
 	}
 	res.Lanes = p.requested
-	for w := new(laneWalk); ; {
-		if err := p.exclusively(ctx, func() error { return p.step(ctx, w, lanesPerStep) }); err != nil || w.over() {
-			return res, err
-		}
-	}
+	return res, p.compareAll(ctx, req.GetRun())
 }
 
 // AuditOnce audits a shard unless this leader has already audited all of it. A new leader does not inherit the
@@ -280,7 +319,7 @@ func (a *Auditor) AuditOnce(ctx context.Context, r *replica.Replica, leadership 
 	if complete && !a.lastRecount(r).finished.IsZero() {
 		return nil
 	}
-	_, err := a.AuditNow(ctx, r, leadership, true)
+	_, err := a.AuditNow(ctx, r, leadership, &nodev1.AuditShardRequest{Lanes: true})
 	return err
 }
 

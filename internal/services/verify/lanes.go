@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"writ/actors/entity"
 	"writ/internal/base/shardmap"
 	"writ/internal/base/shardwalk"
@@ -30,6 +32,9 @@ const maxFindings = 1000
 // maxLookup limits the number of lanes in one lookup.
 const maxLookup = 1000
 
+// maxReaders is the number of lanes that an idle node looks up at once.
+const maxReaders = 16
+
 // lookupTimeout is how long an audit that an operator has requested keeps retrying a failed lookup of lanes
 // in another shard. It is long enough for an election or a new connection.
 const lookupTimeout = 3 * time.Second
@@ -42,29 +47,13 @@ func (p *pass) step(ctx context.Context, w *laneWalk, limit int) (err error) {
 	if w.over() {
 		*w = laneWalk{hash: s.hash, sources: &persistence.LaneName{}, marks: &persistence.LaneName{}}
 	}
-	var lanes []persistence.LaneState
-	var marks []persistence.MarkState
 	began := time.Now()
-	if w.sources != nil {
-		lanes, err = p.store.LanesOf(persistence.EveryLane, *w.sources, limit)
-	}
-	if w.marks != nil && err == nil {
-		marks, err = p.store.MarksAfter(*w.marks, limit)
-	}
+	lanes, marks, err := w.read(ctx, p.store, limit)
 	p.worked += time.Since(began)
 	if err != nil {
 		return err
 	}
-	here := map[laneEnd]*nodev1.AuditLane{}
-	for _, l := range lanes {
-		here[laneEnd{l.LaneName, Lost}] = describe(l.LaneName, l.Lane, nil)
-		if p.requested != nil && l.Lane.GetStatus() == recordv1.Lane_PAUSED {
-			p.requested.Paused++
-		}
-	}
-	for _, m := range marks {
-		here[laneEnd{m.LaneName, Phantom}] = describe(m.LaneName, nil, m.Mark)
-	}
+	here := p.unsettled(lanes, marks)
 	if p.requested == nil { // a background audit also rechecks, in every step, the lanes whose ends disagreed
 		for end := range s.lanes {
 			side, err := endOf(p.store, end.LaneName, end.class == Phantom)
@@ -82,14 +71,7 @@ func (p *pass) step(ctx context.Context, w *laneWalk, limit int) (err error) {
 		// this walk over its lanes ends.
 		w.hash = ""
 	}
-	w.sources, w.marks = nil, nil
-	if len(lanes) == limit {
-		// Copy the name, because a pointer into the slice would keep the whole slice in memory.
-		w.sources = new(lanes[limit-1].LaneName)
-	}
-	if len(marks) == limit {
-		w.marks = new(marks[limit-1].LaneName)
-	}
+	w.advance(lanes, marks, limit)
 	if w.over() {
 		s.walked = time.Now()
 	}
@@ -104,6 +86,29 @@ func (p *pass) step(ctx context.Context, w *laneWalk, limit int) (err error) {
 	return nil
 }
 
+// unsettled returns those of the given ends whose other end must be looked up.
+func (p *pass) unsettled(lanes []persistence.LaneState, marks []persistence.MarkState) map[laneEnd]*nodev1.AuditLane {
+	here := map[laneEnd]*nodev1.AuditLane{}
+	for _, l := range lanes {
+		end := laneEnd{l.LaneName, Lost}
+		if !p.covers(end) {
+			continue
+		}
+		if p.requested != nil && l.Lane.GetStatus() == recordv1.Lane_PAUSED {
+			p.requested.Paused++
+		}
+		if !p.settle(end, l.Lane.GetConfirmed(), l.Lane.GetBase()) {
+			here[end] = describe(l.LaneName, l.Lane, nil)
+		}
+	}
+	for _, m := range marks {
+		if end := (laneEnd{m.LaneName, Phantom}); p.covers(end) && !p.settle(end, m.Mark.GetLaneSequence(), m.Mark.GetBase()) {
+			here[end] = describe(m.LaneName, nil, m.Mark)
+		}
+	}
+	return here
+}
+
 // compare takes the ends of lanes in the shard being audited, and looks up the other end of each. It records
 // a finding if the other end is behind the position that [Claimed] requires. If one shard does not answer,
 // compare still asks the others.
@@ -116,9 +121,11 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 	for q, all := range asked {
 		for names := range slices.Chunk(all, maxLookup) {
 			claimed, there, err := p.ask(ctx, shards.Tree(), q, names, here)
-			for began := time.Now(); err != nil && p.requested != nil && failed == nil && ctx.Err() == nil && time.Since(began) < lookupTimeout; {
-				<-time.After(lookupTimeout / 30)
-				claimed, there, err = p.ask(ctx, shards.Tree(), q, names, here)
+			if err != nil && p.requested != nil && failed == nil {
+				err = duringElection(ctx, func() (err error) {
+					claimed, there, err = p.ask(ctx, shards.Tree(), q, names, here)
+					return err
+				})
 			}
 			if err != nil {
 				failed = err
@@ -285,17 +292,29 @@ func (a *Auditor) Lookup(ctx context.Context, shard uint32, asDestination bool, 
 }
 
 // Ends answers a LookupLanes request. For each requested lane, it returns the end that is in this store.
-func Ends(store *persistence.Store, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
+func (a *Auditor) Ends(ctx context.Context, store *persistence.Store, req *nodev1.LookupLanesRequest) (*nodev1.LookupLanesResponse, error) {
+	if req.GetFingerprints() != nil {
+		return a.fingerprints(ctx, store, req.GetShard(), req.GetFingerprints())
+	}
 	if len(req.GetLanes()) > maxLookup {
 		return nil, entity.Errorf(entity.Invalid, "%d lanes were requested, but the limit is %d", len(req.GetLanes()), maxLookup)
 	}
-	res := &nodev1.LookupLanesResponse{Counters: store.Meta().GetCounters()}
-	for _, name := range req.GetLanes() {
-		lane, err := endOf(store, persistence.LaneName{Source: protoref.Entity(name.GetSource()), Destination: protoref.Entity(name.GetDestination())}, req.GetAsDestination())
-		if err != nil {
-			return nil, err
-		}
-		res.Lanes = append(res.Lanes, lane)
+	names := req.GetLanes()
+	a.metrics.lookups.Add(float64(len(names)))
+	res := &nodev1.LookupLanesResponse{Counters: store.Meta().GetCounters(), Lanes: make([]*nodev1.AuditLane, len(names))}
+	readers := min(a.Tasks.Batch(taskName, maxReaders), len(names))
+	var reading errgroup.Group
+	for first := range readers {
+		reading.Go(func() (err error) {
+			for i := first; i < len(names) && err == nil; i += readers {
+				at := persistence.LaneName{Source: protoref.Entity(names[i].GetSource()), Destination: protoref.Entity(names[i].GetDestination())}
+				res.Lanes[i], err = endOf(store, at, req.GetAsDestination())
+			}
+			return err
+		})
+	}
+	if err := reading.Wait(); err != nil {
+		return nil, err
 	}
 	return res, nil
 }

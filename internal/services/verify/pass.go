@@ -25,6 +25,7 @@ type pass struct {
 	store      *persistence.Store
 	known      *shardAudit
 	requested  *nodev1.LaneComparison // collects the result of a requested audit; nil in a background audit
+	join       *join                  // nil if every lane is looked up
 	worked     time.Duration          // the time spent reading the store
 	tasks      *task.Runner           // nil if the pass does not yield to clients
 	unpaid     time.Duration          // the cost of the lookups since the pass last yielded

@@ -3,6 +3,7 @@ package adminclient
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"slices"
 	"time"
@@ -52,7 +53,10 @@ type Totals struct {
 // report itself ready while they still cannot call it, because replication uses separate connections.
 const redialWithin = 3 * time.Second
 
-// patience limits the time that all steps of an audit together spend waiting for elections and replicas.
+// maxWaitPerTry is the most that a failed try counts as waiting. A longer one has been auditing a large shard.
+const maxWaitPerTry = 10 * time.Second
+
+// patience limits the time that an audit waits for elections and replicas, since it last found a shard complete.
 type patience struct{ spent, limit time.Duration }
 
 // repeat calls try again while it fails because a leader changes, or returns how long to keep trying.
@@ -66,7 +70,7 @@ func (p *patience) repeat(ctx context.Context, try func() (keepTrying time.Durat
 		if p.spent >= min(keepTrying, p.limit) || !pause.For(ctx, 200*time.Millisecond) {
 			return err
 		}
-		p.spent += time.Since(began)
+		p.spent += min(time.Since(began), maxWaitPerTry)
 	}
 }
 
@@ -110,9 +114,10 @@ func AuditWithProgress(
 		return nil, err
 	}
 	audited := 0
+	run := rand.Text()
 	if err := visitShards(ctx, shards, func(shard uint32) error {
 		progress("auditing shards", float64(audited), max(shards.Len(), audited+1)) // shards may split meanwhile
-		res, err := p.auditShard(ctx, admin, shard)
+		res, err := p.auditShard(ctx, admin, run, shard)
 		if err != nil {
 			return err
 		}
@@ -143,13 +148,16 @@ func AuditWithProgress(
 
 // auditShard audits one shard, again while a replica cannot be compared yet. That is normal just after a split
 // or a restart. It keeps a result that has a finding, because the next one might not show it.
-func (p *patience) auditShard(ctx context.Context, admin nodev1.AdminServiceClient, shard uint32) (res *nodev1.AuditShardResponse, err error) {
+func (p *patience) auditShard(ctx context.Context, admin nodev1.AdminServiceClient, run string, shard uint32) (res *nodev1.AuditShardResponse, err error) {
 	err = p.repeat(ctx, func() (_ time.Duration, err error) {
-		if res, err = admin.AuditShard(ctx, &nodev1.AuditShardRequest{Shard: shard, Lanes: true}); err != nil {
+		if res, err = admin.AuditShard(ctx, &nodev1.AuditShardRequest{Shard: shard, Lanes: true, Run: run}); err != nil {
 			return 0, err
 		}
 		var own AuditReport
 		own.addShard(res)
+		if len(own.Unreachable) == 0 {
+			p.spent = 0
+		}
 		if !own.Healthy() || len(own.Unreachable) == 0 {
 			return 0, nil
 		}

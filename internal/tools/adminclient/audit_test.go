@@ -69,6 +69,8 @@ type troubled struct {
 	emitted []uint64
 	// backlog makes the lanes with waiting events too many to list.
 	backlog bool
+	// reading is the time that a shard's audit takes.
+	reading time.Duration
 }
 
 func (c *troubled) Status(context.Context, *nodev1.StatusRequest, ...grpc.CallOption) (*nodev1.StatusResponse, error) {
@@ -94,6 +96,7 @@ func (c *troubled) ListLanes(context.Context, *nodev1.ListLanesRequest, ...grpc.
 }
 
 func (c *troubled) AuditShard(context.Context, *nodev1.AuditShardRequest, ...grpc.CallOption) (*nodev1.AuditShardResponse, error) {
+	<-time.After(c.reading)
 	switch {
 	case !time.Now().Before(c.until):
 		return &nodev1.AuditShardResponse{ReplicasEqual: true, Lanes: &nodev1.LaneComparison{}}, nil
@@ -134,6 +137,7 @@ func TestAuditWaitsByItself(t *testing.T) {
 		ok                bool
 	}{
 		"an election":            {wait: 60 * s, lasts: 9 * s, took: 9 * s, ok: true},
+		"two in a long audit":    {troubled{reading: 100 * s}, 60 * s, 250 * s, 300*s + 2*s/5, true},
 		"no leader":              {wait: 5 * s, lasts: 9 * s, took: 5 * s},
 		"a new replica":          {troubled{first: without(0), alive: true}, 60 * s, 9 * s, 9 * s, true},
 		"a node has come back":   {troubled{first: without(0)}, 60 * s, s, s, true},

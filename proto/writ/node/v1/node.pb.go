@@ -4823,7 +4823,10 @@ type AuditShardRequest struct {
 	// The id of the audit. It is the same for all shards.
 	Audit string `protobuf:"bytes,2,opt,name=audit,proto3" json:"audit,omitempty"`
 	// Also compare every end of a lane in this shard with its other end.
-	Lanes         bool `protobuf:"varint,3,opt,name=lanes,proto3" json:"lanes,omitempty"`
+	Lanes bool `protobuf:"varint,3,opt,name=lanes,proto3" json:"lanes,omitempty"`
+	// A random id that is the same for all shards, and is never used for another audit. With it, each shard reads its
+	// lanes once for all others, instead of looking each one up.
+	Run           string `protobuf:"bytes,4,opt,name=run,proto3" json:"run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4877,6 +4880,13 @@ func (x *AuditShardRequest) GetLanes() bool {
 		return x.Lanes
 	}
 	return false
+}
+
+func (x *AuditShardRequest) GetRun() string {
+	if x != nil {
+		return x.Run
+	}
+	return ""
 }
 
 // AuditShardResponse holds totals that were counted from the stored data, not taken from running
@@ -7737,6 +7747,8 @@ type LookupLanesRequest struct {
 	// If set, the shard holds the lanes' destinations. Otherwise it holds their emitters.
 	AsDestination bool        `protobuf:"varint,3,opt,name=as_destination,json=asDestination,proto3" json:"as_destination,omitempty"`
 	Lanes         []*LaneName `protobuf:"bytes,4,rep,name=lanes,proto3" json:"lanes,omitempty"`
+	// From format 10 on, instead of lanes.
+	Fingerprints  *FingerprintQuery `protobuf:"bytes,5,opt,name=fingerprints,proto3" json:"fingerprints,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7799,19 +7811,92 @@ func (x *LookupLanesRequest) GetLanes() []*LaneName {
 	return nil
 }
 
+func (x *LookupLanesRequest) GetFingerprints() *FingerprintQuery {
+	if x != nil {
+		return x.Fingerprints
+	}
+	return nil
+}
+
+// FingerprintQuery asks a shard for hashes of the lanes and positions that it shares with the shard being audited.
+type FingerprintQuery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in AuditShardRequest.
+	Run   string `protobuf:"bytes,1,opt,name=run,proto3" json:"run,omitempty"`
+	Shard uint32 `protobuf:"varint,2,opt,name=shard,proto3" json:"shard,omitempty"`
+	// The number of fingerprints that the caller has received.
+	Skip          uint64 `protobuf:"varint,3,opt,name=skip,proto3" json:"skip,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FingerprintQuery) Reset() {
+	*x = FingerprintQuery{}
+	mi := &file_writ_node_v1_node_proto_msgTypes[96]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FingerprintQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FingerprintQuery) ProtoMessage() {}
+
+func (x *FingerprintQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_node_proto_msgTypes[96]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FingerprintQuery.ProtoReflect.Descriptor instead.
+func (*FingerprintQuery) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{96}
+}
+
+func (x *FingerprintQuery) GetRun() string {
+	if x != nil {
+		return x.Run
+	}
+	return ""
+}
+
+func (x *FingerprintQuery) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *FingerprintQuery) GetSkip() uint64 {
+	if x != nil {
+		return x.Skip
+	}
+	return 0
+}
+
 // LookupLanesResponse has one entry per lane asked for, in the same order.
 type LookupLanesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Lanes []*AuditLane           `protobuf:"bytes,1,rep,name=lanes,proto3" json:"lanes,omitempty"`
 	// The shard's running totals.
-	Counters      *v11.Counters `protobuf:"bytes,2,opt,name=counters,proto3" json:"counters,omitempty"`
+	Counters *v11.Counters `protobuf:"bytes,2,opt,name=counters,proto3" json:"counters,omitempty"`
+	// The answer to a FingerprintQuery. If more is set, the caller asks again.
+	Fingerprints  []uint64 `protobuf:"fixed64,3,rep,packed,name=fingerprints,proto3" json:"fingerprints,omitempty"`
+	More          bool     `protobuf:"varint,4,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LookupLanesResponse) Reset() {
 	*x = LookupLanesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[96]
+	mi := &file_writ_node_v1_node_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7823,7 +7908,7 @@ func (x *LookupLanesResponse) String() string {
 func (*LookupLanesResponse) ProtoMessage() {}
 
 func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[96]
+	mi := &file_writ_node_v1_node_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7836,7 +7921,7 @@ func (x *LookupLanesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupLanesResponse.ProtoReflect.Descriptor instead.
 func (*LookupLanesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{96}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *LookupLanesResponse) GetLanes() []*AuditLane {
@@ -7853,6 +7938,20 @@ func (x *LookupLanesResponse) GetCounters() *v11.Counters {
 	return nil
 }
 
+func (x *LookupLanesResponse) GetFingerprints() []uint64 {
+	if x != nil {
+		return x.Fingerprints
+	}
+	return nil
+}
+
+func (x *LookupLanesResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
 // NoteCrashesRequest sets crash counts to absolute values, so it is safe to retry.
 type NoteCrashesRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -7867,7 +7966,7 @@ type NoteCrashesRequest struct {
 
 func (x *NoteCrashesRequest) Reset() {
 	*x = NoteCrashesRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[97]
+	mi := &file_writ_node_v1_node_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7879,7 +7978,7 @@ func (x *NoteCrashesRequest) String() string {
 func (*NoteCrashesRequest) ProtoMessage() {}
 
 func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[97]
+	mi := &file_writ_node_v1_node_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7892,7 +7991,7 @@ func (x *NoteCrashesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesRequest.ProtoReflect.Descriptor instead.
 func (*NoteCrashesRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{97}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *NoteCrashesRequest) GetClusterId() string {
@@ -7926,7 +8025,7 @@ type NoteCrashesResponse struct {
 
 func (x *NoteCrashesResponse) Reset() {
 	*x = NoteCrashesResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[98]
+	mi := &file_writ_node_v1_node_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7938,7 +8037,7 @@ func (x *NoteCrashesResponse) String() string {
 func (*NoteCrashesResponse) ProtoMessage() {}
 
 func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[98]
+	mi := &file_writ_node_v1_node_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7951,7 +8050,7 @@ func (x *NoteCrashesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteCrashesResponse.ProtoReflect.Descriptor instead.
 func (*NoteCrashesResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{98}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *NoteCrashesResponse) GetVersion() uint64 {
@@ -7970,7 +8069,7 @@ type GuaranteeRequest struct {
 
 func (x *GuaranteeRequest) Reset() {
 	*x = GuaranteeRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[99]
+	mi := &file_writ_node_v1_node_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7982,7 +8081,7 @@ func (x *GuaranteeRequest) String() string {
 func (*GuaranteeRequest) ProtoMessage() {}
 
 func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[99]
+	mi := &file_writ_node_v1_node_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7995,7 +8094,7 @@ func (x *GuaranteeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeRequest.ProtoReflect.Descriptor instead.
 func (*GuaranteeRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{99}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *GuaranteeRequest) GetClusterId() string {
@@ -8015,7 +8114,7 @@ type GuaranteeResponse struct {
 
 func (x *GuaranteeResponse) Reset() {
 	*x = GuaranteeResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	mi := &file_writ_node_v1_node_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8027,7 +8126,7 @@ func (x *GuaranteeResponse) String() string {
 func (*GuaranteeResponse) ProtoMessage() {}
 
 func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[100]
+	mi := &file_writ_node_v1_node_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8040,7 +8139,7 @@ func (x *GuaranteeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuaranteeResponse.ProtoReflect.Descriptor instead.
 func (*GuaranteeResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{100}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *GuaranteeResponse) GetGuarantee() *v1.Guarantee {
@@ -8059,7 +8158,7 @@ type AuditFindingsRequest struct {
 
 func (x *AuditFindingsRequest) Reset() {
 	*x = AuditFindingsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[101]
+	mi := &file_writ_node_v1_node_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8071,7 +8170,7 @@ func (x *AuditFindingsRequest) String() string {
 func (*AuditFindingsRequest) ProtoMessage() {}
 
 func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[101]
+	mi := &file_writ_node_v1_node_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8084,7 +8183,7 @@ func (x *AuditFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsRequest.ProtoReflect.Descriptor instead.
 func (*AuditFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{101}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AuditFindingsRequest) GetShard() uint32 {
@@ -8113,7 +8212,7 @@ type AuditFindingsResponse struct {
 
 func (x *AuditFindingsResponse) Reset() {
 	*x = AuditFindingsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[102]
+	mi := &file_writ_node_v1_node_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8125,7 +8224,7 @@ func (x *AuditFindingsResponse) String() string {
 func (*AuditFindingsResponse) ProtoMessage() {}
 
 func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[102]
+	mi := &file_writ_node_v1_node_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8138,7 +8237,7 @@ func (x *AuditFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFindingsResponse.ProtoReflect.Descriptor instead.
 func (*AuditFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{102}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *AuditFindingsResponse) GetShard() uint32 {
@@ -8205,7 +8304,7 @@ type CountEventsRequest struct {
 
 func (x *CountEventsRequest) Reset() {
 	*x = CountEventsRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[103]
+	mi := &file_writ_node_v1_node_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8217,7 +8316,7 @@ func (x *CountEventsRequest) String() string {
 func (*CountEventsRequest) ProtoMessage() {}
 
 func (x *CountEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[103]
+	mi := &file_writ_node_v1_node_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8230,7 +8329,7 @@ func (x *CountEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEventsRequest.ProtoReflect.Descriptor instead.
 func (*CountEventsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{103}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{104}
 }
 
 // CountEventsResponse has the cluster's totals, which include the events of removed lanes. They are
@@ -8254,7 +8353,7 @@ type CountEventsResponse struct {
 
 func (x *CountEventsResponse) Reset() {
 	*x = CountEventsResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[104]
+	mi := &file_writ_node_v1_node_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8266,7 +8365,7 @@ func (x *CountEventsResponse) String() string {
 func (*CountEventsResponse) ProtoMessage() {}
 
 func (x *CountEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[104]
+	mi := &file_writ_node_v1_node_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8279,7 +8378,7 @@ func (x *CountEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountEventsResponse.ProtoReflect.Descriptor instead.
 func (*CountEventsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{104}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CountEventsResponse) GetAcknowledged() uint64 {
@@ -8347,7 +8446,7 @@ type InspectRequest struct {
 
 func (x *InspectRequest) Reset() {
 	*x = InspectRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[105]
+	mi := &file_writ_node_v1_node_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8359,7 +8458,7 @@ func (x *InspectRequest) String() string {
 func (*InspectRequest) ProtoMessage() {}
 
 func (x *InspectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[105]
+	mi := &file_writ_node_v1_node_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8372,7 +8471,7 @@ func (x *InspectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectRequest.ProtoReflect.Descriptor instead.
 func (*InspectRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{105}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *InspectRequest) GetEntity() *v11.Ref {
@@ -8454,7 +8553,7 @@ type InspectResponse struct {
 
 func (x *InspectResponse) Reset() {
 	*x = InspectResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[106]
+	mi := &file_writ_node_v1_node_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8466,7 +8565,7 @@ func (x *InspectResponse) String() string {
 func (*InspectResponse) ProtoMessage() {}
 
 func (x *InspectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[106]
+	mi := &file_writ_node_v1_node_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8479,7 +8578,7 @@ func (x *InspectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectResponse.ProtoReflect.Descriptor instead.
 func (*InspectResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{106}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *InspectResponse) GetShard() uint32 {
@@ -8627,7 +8726,7 @@ type InspectedLane struct {
 
 func (x *InspectedLane) Reset() {
 	*x = InspectedLane{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[107]
+	mi := &file_writ_node_v1_node_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8639,7 +8738,7 @@ func (x *InspectedLane) String() string {
 func (*InspectedLane) ProtoMessage() {}
 
 func (x *InspectedLane) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[107]
+	mi := &file_writ_node_v1_node_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8652,7 +8751,7 @@ func (x *InspectedLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedLane.ProtoReflect.Descriptor instead.
 func (*InspectedLane) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{107}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *InspectedLane) GetDestination() *v11.Ref {
@@ -8685,7 +8784,7 @@ type PurgeLogRequest struct {
 
 func (x *PurgeLogRequest) Reset() {
 	*x = PurgeLogRequest{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[108]
+	mi := &file_writ_node_v1_node_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8697,7 +8796,7 @@ func (x *PurgeLogRequest) String() string {
 func (*PurgeLogRequest) ProtoMessage() {}
 
 func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[108]
+	mi := &file_writ_node_v1_node_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8710,7 +8809,7 @@ func (x *PurgeLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogRequest.ProtoReflect.Descriptor instead.
 func (*PurgeLogRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{108}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *PurgeLogRequest) GetNode() string {
@@ -8728,7 +8827,7 @@ type PurgeLogResponse struct {
 
 func (x *PurgeLogResponse) Reset() {
 	*x = PurgeLogResponse{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[109]
+	mi := &file_writ_node_v1_node_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8740,7 +8839,7 @@ func (x *PurgeLogResponse) String() string {
 func (*PurgeLogResponse) ProtoMessage() {}
 
 func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[109]
+	mi := &file_writ_node_v1_node_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8753,7 +8852,7 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{109}
+	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{110}
 }
 
 // Retention limits a journal. 0 means no limit.
@@ -8768,7 +8867,7 @@ type KindOptions_Retention struct {
 
 func (x *KindOptions_Retention) Reset() {
 	*x = KindOptions_Retention{}
-	mi := &file_writ_node_v1_node_proto_msgTypes[123]
+	mi := &file_writ_node_v1_node_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8780,7 +8879,7 @@ func (x *KindOptions_Retention) String() string {
 func (*KindOptions_Retention) ProtoMessage() {}
 
 func (x *KindOptions_Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_node_proto_msgTypes[123]
+	mi := &file_writ_node_v1_node_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9321,11 +9420,12 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x12clock_offset_nanos\x18\t \x01(\x03H\x00R\x10clockOffsetNanos\x88\x01\x01\x12\x14\n" +
 	"\x05build\x18\n" +
 	" \x01(\tR\x05buildB\x15\n" +
-	"\x13_clock_offset_nanos\"U\n" +
+	"\x13_clock_offset_nanos\"g\n" +
 	"\x11AuditShardRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
 	"\x05audit\x18\x02 \x01(\tR\x05audit\x12\x14\n" +
-	"\x05lanes\x18\x03 \x01(\bR\x05lanes\"\x8c\x04\n" +
+	"\x05lanes\x18\x03 \x01(\bR\x05lanes\x12\x10\n" +
+	"\x03run\x18\x04 \x01(\tR\x03run\"\x8c\x04\n" +
 	"\x12AuditShardResponse\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x1a\n" +
@@ -9559,16 +9659,23 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x06paused\x18\x01 \x03(\v2\x1f.writ.node.v1.PausedDestinationR\x06paused\"n\n" +
 	"\bLaneName\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
-	"\vdestination\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\vdestination\"\x9e\x01\n" +
+	"\vdestination\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\vdestination\"\xe2\x01\n" +
 	"\x12LookupLanesRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12%\n" +
 	"\x0eas_destination\x18\x03 \x01(\bR\rasDestination\x12,\n" +
-	"\x05lanes\x18\x04 \x03(\v2\x16.writ.node.v1.LaneNameR\x05lanes\"z\n" +
+	"\x05lanes\x18\x04 \x03(\v2\x16.writ.node.v1.LaneNameR\x05lanes\x12B\n" +
+	"\ffingerprints\x18\x05 \x01(\v2\x1e.writ.node.v1.FingerprintQueryR\ffingerprints\"N\n" +
+	"\x10FingerprintQuery\x12\x10\n" +
+	"\x03run\x18\x01 \x01(\tR\x03run\x12\x14\n" +
+	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x12\n" +
+	"\x04skip\x18\x03 \x01(\x04R\x04skip\"\xb2\x01\n" +
 	"\x13LookupLanesResponse\x12-\n" +
 	"\x05lanes\x18\x01 \x03(\v2\x17.writ.node.v1.AuditLaneR\x05lanes\x124\n" +
-	"\bcounters\x18\x02 \x01(\v2\x18.writ.record.v1.CountersR\bcounters\"\x7f\n" +
+	"\bcounters\x18\x02 \x01(\v2\x18.writ.record.v1.CountersR\bcounters\x12\"\n" +
+	"\ffingerprints\x18\x03 \x03(\x06R\ffingerprints\x12\x12\n" +
+	"\x04more\x18\x04 \x01(\bR\x04more\"\x7f\n" +
 	"\x12NoteCrashesRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x120\n" +
@@ -9715,7 +9822,7 @@ func file_writ_node_v1_node_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 139)
+var file_writ_node_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
 var file_writ_node_v1_node_proto_goTypes = []any{
 	(Refusal_Kind)(0),                 // 0: writ.node.v1.Refusal.Kind
 	(Split_Phase)(0),                  // 1: writ.node.v1.Split.Phase
@@ -9818,359 +9925,361 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*PauseDestinationResponse)(nil),  // 98: writ.node.v1.PauseDestinationResponse
 	(*LaneName)(nil),                  // 99: writ.node.v1.LaneName
 	(*LookupLanesRequest)(nil),        // 100: writ.node.v1.LookupLanesRequest
-	(*LookupLanesResponse)(nil),       // 101: writ.node.v1.LookupLanesResponse
-	(*NoteCrashesRequest)(nil),        // 102: writ.node.v1.NoteCrashesRequest
-	(*NoteCrashesResponse)(nil),       // 103: writ.node.v1.NoteCrashesResponse
-	(*GuaranteeRequest)(nil),          // 104: writ.node.v1.GuaranteeRequest
-	(*GuaranteeResponse)(nil),         // 105: writ.node.v1.GuaranteeResponse
-	(*AuditFindingsRequest)(nil),      // 106: writ.node.v1.AuditFindingsRequest
-	(*AuditFindingsResponse)(nil),     // 107: writ.node.v1.AuditFindingsResponse
-	(*CountEventsRequest)(nil),        // 108: writ.node.v1.CountEventsRequest
-	(*CountEventsResponse)(nil),       // 109: writ.node.v1.CountEventsResponse
-	(*InspectRequest)(nil),            // 110: writ.node.v1.InspectRequest
-	(*InspectResponse)(nil),           // 111: writ.node.v1.InspectResponse
-	(*InspectedLane)(nil),             // 112: writ.node.v1.InspectedLane
-	(*PurgeLogRequest)(nil),           // 113: writ.node.v1.PurgeLogRequest
-	(*PurgeLogResponse)(nil),          // 114: writ.node.v1.PurgeLogResponse
-	nil,                               // 115: writ.node.v1.MetaState.NodesEntry
-	nil,                               // 116: writ.node.v1.MetaState.SinksEntry
-	nil,                               // 117: writ.node.v1.MetaState.SourcesEntry
-	nil,                               // 118: writ.node.v1.MetaState.AppsEntry
-	nil,                               // 119: writ.node.v1.MetaState.KindRecordsEntry
-	nil,                               // 120: writ.node.v1.Contract.WindowByKindEntry
-	nil,                               // 121: writ.node.v1.KindSchema.CommandsEntry
-	nil,                               // 122: writ.node.v1.KindSchema.QueriesEntry
-	nil,                               // 123: writ.node.v1.KindSchema.JournalsEntry
-	nil,                               // 124: writ.node.v1.KindOptions.RetentionsEntry
-	nil,                               // 125: writ.node.v1.KindOptions.KeyNamesEntry
-	nil,                               // 126: writ.node.v1.KindOptions.TablesEntry
-	nil,                               // 127: writ.node.v1.KindOptions.SagasEntry
-	(*KindOptions_Retention)(nil),     // 128: writ.node.v1.KindOptions.Retention
-	nil,                               // 129: writ.node.v1.SchemaHistory.ProgramsEntry
-	nil,                               // 130: writ.node.v1.SchemaHistory.NodesEntry
-	nil,                               // 131: writ.node.v1.ProgramHistory.KindsEntry
-	nil,                               // 132: writ.node.v1.ProgramHistory.RemovedEntry
-	nil,                               // 133: writ.node.v1.KindHistory.FormerCommandsEntry
-	nil,                               // 134: writ.node.v1.KindHistory.FormerTablesEntry
-	nil,                               // 135: writ.node.v1.KindHistory.FormerJournalsEntry
-	nil,                               // 136: writ.node.v1.KindRecord.RemovedEntry
-	nil,                               // 137: writ.node.v1.RecordKindsRequest.RecordsEntry
-	nil,                               // 138: writ.node.v1.RecordKindsRequest.ReplacesEntry
-	nil,                               // 139: writ.node.v1.StatusResponse.SchemasEntry
-	nil,                               // 140: writ.node.v1.ShardStatus.FollowerLagEntry
-	nil,                               // 141: writ.node.v1.LaneComparison.MarkedEntry
-	nil,                               // 142: writ.node.v1.LaneComparison.SkippedEntry
-	nil,                               // 143: writ.node.v1.SetContractRequest.WindowByKindEntry
-	(*v1.SubmitRequest)(nil),          // 144: writ.v1.SubmitRequest
-	(*v1.ReadRequest)(nil),            // 145: writ.v1.ReadRequest
-	(*v1.OutcomeRequest)(nil),         // 146: writ.v1.OutcomeRequest
-	(*v1.SubmitResponse)(nil),         // 147: writ.v1.SubmitResponse
-	(*v1.ReadResponse)(nil),           // 148: writ.v1.ReadResponse
-	(*v1.OutcomeResponse)(nil),        // 149: writ.v1.OutcomeResponse
-	(*v11.Row)(nil),                   // 150: writ.record.v1.Row
-	(*v11.Purge)(nil),                 // 151: writ.record.v1.Purge
-	(*v12.Answer)(nil),                // 152: writ.sink.v1.Answer
-	(*status.Status)(nil),             // 153: google.rpc.Status
-	(*Link)(nil),                      // 154: writ.node.v1.Link
-	(*NodeApps)(nil),                  // 155: writ.node.v1.NodeApps
-	(*Restore)(nil),                   // 156: writ.node.v1.Restore
-	(*AuditLog)(nil),                  // 157: writ.node.v1.AuditLog
-	(*AutoSplit)(nil),                 // 158: writ.node.v1.AutoSplit
-	(*v13.Request)(nil),               // 159: writ.app.v1.Request
-	(*v1.Precondition)(nil),           // 160: writ.v1.Precondition
-	(*v1.Problem)(nil),                // 161: writ.v1.Problem
-	(*SplitStatus)(nil),               // 162: writ.node.v1.SplitStatus
-	(*SplitProgress)(nil),             // 163: writ.node.v1.SplitProgress
-	(*v11.Ref)(nil),                   // 164: writ.record.v1.Ref
-	(*v11.Lane)(nil),                  // 165: writ.record.v1.Lane
-	(v11.Lane_Status)(0),              // 166: writ.record.v1.Lane.Status
-	(*v11.Timer)(nil),                 // 167: writ.record.v1.Timer
-	(*v11.Counters)(nil),              // 168: writ.record.v1.Counters
-	(*v1.Guarantee)(nil),              // 169: writ.v1.Guarantee
-	(*v11.EntityRecord)(nil),          // 170: writ.record.v1.EntityRecord
-	(*v11.KeyRecord)(nil),             // 171: writ.record.v1.KeyRecord
-	(*v12.Ledger)(nil),                // 172: writ.sink.v1.Ledger
-	(*Definition)(nil),                // 173: writ.node.v1.Definition
-	(*App)(nil),                       // 174: writ.node.v1.App
-	(*v13.Saga)(nil),                  // 175: writ.app.v1.Saga
-	(*SearchRequest)(nil),             // 176: writ.node.v1.SearchRequest
-	(*SplitRequest)(nil),              // 177: writ.node.v1.SplitRequest
-	(*ResumeRequest)(nil),             // 178: writ.node.v1.ResumeRequest
-	(*ListSagasRequest)(nil),          // 179: writ.node.v1.ListSagasRequest
-	(*ChangeSagaRequest)(nil),         // 180: writ.node.v1.ChangeSagaRequest
-	(*RepairEntityRequest)(nil),       // 181: writ.node.v1.RepairEntityRequest
-	(*DeployRequest)(nil),             // 182: writ.node.v1.DeployRequest
-	(*ListAppsRequest)(nil),           // 183: writ.node.v1.ListAppsRequest
-	(*ListDefinitionsRequest)(nil),    // 184: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 185: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 186: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 187: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 188: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 189: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 190: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 191: writ.node.v1.ResumeResponse
-	(*ListSagasResponse)(nil),         // 192: writ.node.v1.ListSagasResponse
-	(*ChangeSagaResponse)(nil),        // 193: writ.node.v1.ChangeSagaResponse
-	(*RepairEntityResponse)(nil),      // 194: writ.node.v1.RepairEntityResponse
-	(*DeployResponse)(nil),            // 195: writ.node.v1.DeployResponse
-	(*ListAppsResponse)(nil),          // 196: writ.node.v1.ListAppsResponse
-	(*ListDefinitionsResponse)(nil),   // 197: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 198: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 199: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 200: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 201: writ.node.v1.EraseCallReasonsResponse
+	(*FingerprintQuery)(nil),          // 101: writ.node.v1.FingerprintQuery
+	(*LookupLanesResponse)(nil),       // 102: writ.node.v1.LookupLanesResponse
+	(*NoteCrashesRequest)(nil),        // 103: writ.node.v1.NoteCrashesRequest
+	(*NoteCrashesResponse)(nil),       // 104: writ.node.v1.NoteCrashesResponse
+	(*GuaranteeRequest)(nil),          // 105: writ.node.v1.GuaranteeRequest
+	(*GuaranteeResponse)(nil),         // 106: writ.node.v1.GuaranteeResponse
+	(*AuditFindingsRequest)(nil),      // 107: writ.node.v1.AuditFindingsRequest
+	(*AuditFindingsResponse)(nil),     // 108: writ.node.v1.AuditFindingsResponse
+	(*CountEventsRequest)(nil),        // 109: writ.node.v1.CountEventsRequest
+	(*CountEventsResponse)(nil),       // 110: writ.node.v1.CountEventsResponse
+	(*InspectRequest)(nil),            // 111: writ.node.v1.InspectRequest
+	(*InspectResponse)(nil),           // 112: writ.node.v1.InspectResponse
+	(*InspectedLane)(nil),             // 113: writ.node.v1.InspectedLane
+	(*PurgeLogRequest)(nil),           // 114: writ.node.v1.PurgeLogRequest
+	(*PurgeLogResponse)(nil),          // 115: writ.node.v1.PurgeLogResponse
+	nil,                               // 116: writ.node.v1.MetaState.NodesEntry
+	nil,                               // 117: writ.node.v1.MetaState.SinksEntry
+	nil,                               // 118: writ.node.v1.MetaState.SourcesEntry
+	nil,                               // 119: writ.node.v1.MetaState.AppsEntry
+	nil,                               // 120: writ.node.v1.MetaState.KindRecordsEntry
+	nil,                               // 121: writ.node.v1.Contract.WindowByKindEntry
+	nil,                               // 122: writ.node.v1.KindSchema.CommandsEntry
+	nil,                               // 123: writ.node.v1.KindSchema.QueriesEntry
+	nil,                               // 124: writ.node.v1.KindSchema.JournalsEntry
+	nil,                               // 125: writ.node.v1.KindOptions.RetentionsEntry
+	nil,                               // 126: writ.node.v1.KindOptions.KeyNamesEntry
+	nil,                               // 127: writ.node.v1.KindOptions.TablesEntry
+	nil,                               // 128: writ.node.v1.KindOptions.SagasEntry
+	(*KindOptions_Retention)(nil),     // 129: writ.node.v1.KindOptions.Retention
+	nil,                               // 130: writ.node.v1.SchemaHistory.ProgramsEntry
+	nil,                               // 131: writ.node.v1.SchemaHistory.NodesEntry
+	nil,                               // 132: writ.node.v1.ProgramHistory.KindsEntry
+	nil,                               // 133: writ.node.v1.ProgramHistory.RemovedEntry
+	nil,                               // 134: writ.node.v1.KindHistory.FormerCommandsEntry
+	nil,                               // 135: writ.node.v1.KindHistory.FormerTablesEntry
+	nil,                               // 136: writ.node.v1.KindHistory.FormerJournalsEntry
+	nil,                               // 137: writ.node.v1.KindRecord.RemovedEntry
+	nil,                               // 138: writ.node.v1.RecordKindsRequest.RecordsEntry
+	nil,                               // 139: writ.node.v1.RecordKindsRequest.ReplacesEntry
+	nil,                               // 140: writ.node.v1.StatusResponse.SchemasEntry
+	nil,                               // 141: writ.node.v1.ShardStatus.FollowerLagEntry
+	nil,                               // 142: writ.node.v1.LaneComparison.MarkedEntry
+	nil,                               // 143: writ.node.v1.LaneComparison.SkippedEntry
+	nil,                               // 144: writ.node.v1.SetContractRequest.WindowByKindEntry
+	(*v1.SubmitRequest)(nil),          // 145: writ.v1.SubmitRequest
+	(*v1.ReadRequest)(nil),            // 146: writ.v1.ReadRequest
+	(*v1.OutcomeRequest)(nil),         // 147: writ.v1.OutcomeRequest
+	(*v1.SubmitResponse)(nil),         // 148: writ.v1.SubmitResponse
+	(*v1.ReadResponse)(nil),           // 149: writ.v1.ReadResponse
+	(*v1.OutcomeResponse)(nil),        // 150: writ.v1.OutcomeResponse
+	(*v11.Row)(nil),                   // 151: writ.record.v1.Row
+	(*v11.Purge)(nil),                 // 152: writ.record.v1.Purge
+	(*v12.Answer)(nil),                // 153: writ.sink.v1.Answer
+	(*status.Status)(nil),             // 154: google.rpc.Status
+	(*Link)(nil),                      // 155: writ.node.v1.Link
+	(*NodeApps)(nil),                  // 156: writ.node.v1.NodeApps
+	(*Restore)(nil),                   // 157: writ.node.v1.Restore
+	(*AuditLog)(nil),                  // 158: writ.node.v1.AuditLog
+	(*AutoSplit)(nil),                 // 159: writ.node.v1.AutoSplit
+	(*v13.Request)(nil),               // 160: writ.app.v1.Request
+	(*v1.Precondition)(nil),           // 161: writ.v1.Precondition
+	(*v1.Problem)(nil),                // 162: writ.v1.Problem
+	(*SplitStatus)(nil),               // 163: writ.node.v1.SplitStatus
+	(*SplitProgress)(nil),             // 164: writ.node.v1.SplitProgress
+	(*v11.Ref)(nil),                   // 165: writ.record.v1.Ref
+	(*v11.Lane)(nil),                  // 166: writ.record.v1.Lane
+	(v11.Lane_Status)(0),              // 167: writ.record.v1.Lane.Status
+	(*v11.Timer)(nil),                 // 168: writ.record.v1.Timer
+	(*v11.Counters)(nil),              // 169: writ.record.v1.Counters
+	(*v1.Guarantee)(nil),              // 170: writ.v1.Guarantee
+	(*v11.EntityRecord)(nil),          // 171: writ.record.v1.EntityRecord
+	(*v11.KeyRecord)(nil),             // 172: writ.record.v1.KeyRecord
+	(*v12.Ledger)(nil),                // 173: writ.sink.v1.Ledger
+	(*Definition)(nil),                // 174: writ.node.v1.Definition
+	(*App)(nil),                       // 175: writ.node.v1.App
+	(*v13.Saga)(nil),                  // 176: writ.app.v1.Saga
+	(*SearchRequest)(nil),             // 177: writ.node.v1.SearchRequest
+	(*SplitRequest)(nil),              // 178: writ.node.v1.SplitRequest
+	(*ResumeRequest)(nil),             // 179: writ.node.v1.ResumeRequest
+	(*ListSagasRequest)(nil),          // 180: writ.node.v1.ListSagasRequest
+	(*ChangeSagaRequest)(nil),         // 181: writ.node.v1.ChangeSagaRequest
+	(*RepairEntityRequest)(nil),       // 182: writ.node.v1.RepairEntityRequest
+	(*DeployRequest)(nil),             // 183: writ.node.v1.DeployRequest
+	(*ListAppsRequest)(nil),           // 184: writ.node.v1.ListAppsRequest
+	(*ListDefinitionsRequest)(nil),    // 185: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 186: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 187: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 188: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 189: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 190: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 191: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 192: writ.node.v1.ResumeResponse
+	(*ListSagasResponse)(nil),         // 193: writ.node.v1.ListSagasResponse
+	(*ChangeSagaResponse)(nil),        // 194: writ.node.v1.ChangeSagaResponse
+	(*RepairEntityResponse)(nil),      // 195: writ.node.v1.RepairEntityResponse
+	(*DeployResponse)(nil),            // 196: writ.node.v1.DeployResponse
+	(*ListAppsResponse)(nil),          // 197: writ.node.v1.ListAppsResponse
+	(*ListDefinitionsResponse)(nil),   // 198: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 199: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 200: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 201: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 202: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	7,   // 0: writ.node.v1.ForwardRequest.job:type_name -> writ.node.v1.JobCall
-	144, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
-	145, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
-	146, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
-	146, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
-	147, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
-	148, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
-	149, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
+	145, // 1: writ.node.v1.ForwardRequest.submit:type_name -> writ.v1.SubmitRequest
+	146, // 2: writ.node.v1.ForwardRequest.read:type_name -> writ.v1.ReadRequest
+	147, // 3: writ.node.v1.ForwardRequest.outcome:type_name -> writ.v1.OutcomeRequest
+	147, // 4: writ.node.v1.ForwardRequest.cancel:type_name -> writ.v1.OutcomeRequest
+	148, // 5: writ.node.v1.ForwardResponse.submit:type_name -> writ.v1.SubmitResponse
+	149, // 6: writ.node.v1.ForwardResponse.read:type_name -> writ.v1.ReadResponse
+	150, // 7: writ.node.v1.ForwardResponse.outcome:type_name -> writ.v1.OutcomeResponse
 	8,   // 8: writ.node.v1.ForwardResponse.job:type_name -> writ.node.v1.JobAnswer
-	150, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
-	151, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
+	151, // 9: writ.node.v1.DeliverRequest.rows:type_name -> writ.record.v1.Row
+	152, // 10: writ.node.v1.DeliverRequest.purge:type_name -> writ.record.v1.Purge
 	14,  // 11: writ.node.v1.DeliverResponse.refusal:type_name -> writ.node.v1.Refusal
-	151, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
-	152, // 13: writ.node.v1.DeliverResponse.answer:type_name -> writ.sink.v1.Answer
+	152, // 12: writ.node.v1.DeliverResponse.purge:type_name -> writ.record.v1.Purge
+	153, // 13: writ.node.v1.DeliverResponse.answer:type_name -> writ.sink.v1.Answer
 	9,   // 14: writ.node.v1.DeliverBatchRequest.lanes:type_name -> writ.node.v1.DeliverRequest
 	11,  // 15: writ.node.v1.DeliverBatchRequest.bundle:type_name -> writ.node.v1.DeliverBatchRequest
 	13,  // 16: writ.node.v1.DeliverBatchResponse.answers:type_name -> writ.node.v1.LaneAnswer
 	10,  // 17: writ.node.v1.LaneAnswer.answer:type_name -> writ.node.v1.DeliverResponse
-	153, // 18: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
+	154, // 18: writ.node.v1.LaneAnswer.trouble:type_name -> google.rpc.Status
 	0,   // 19: writ.node.v1.Refusal.kind:type_name -> writ.node.v1.Refusal.Kind
 	54,  // 20: writ.node.v1.ReportResponse.shards:type_name -> writ.node.v1.ShardStatus
-	154, // 21: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
-	155, // 22: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
-	115, // 23: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
+	155, // 21: writ.node.v1.ReportResponse.broken_links:type_name -> writ.node.v1.Link
+	156, // 22: writ.node.v1.ReportResponse.apps:type_name -> writ.node.v1.NodeApps
+	116, // 23: writ.node.v1.MetaState.nodes:type_name -> writ.node.v1.MetaState.NodesEntry
 	29,  // 24: writ.node.v1.MetaState.shards:type_name -> writ.node.v1.ShardPlacement
 	31,  // 25: writ.node.v1.MetaState.contract:type_name -> writ.node.v1.Contract
 	27,  // 26: writ.node.v1.MetaState.paused:type_name -> writ.node.v1.PausedDestination
 	26,  // 27: writ.node.v1.MetaState.backups:type_name -> writ.node.v1.BackupTimes
-	156, // 28: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
-	116, // 29: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
-	117, // 30: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
+	157, // 28: writ.node.v1.MetaState.restores:type_name -> writ.node.v1.Restore
+	117, // 29: writ.node.v1.MetaState.sinks:type_name -> writ.node.v1.MetaState.SinksEntry
+	118, // 30: writ.node.v1.MetaState.sources:type_name -> writ.node.v1.MetaState.SourcesEntry
 	25,  // 31: writ.node.v1.MetaState.crashes:type_name -> writ.node.v1.CrashCount
-	157, // 32: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
+	158, // 32: writ.node.v1.MetaState.audit_log:type_name -> writ.node.v1.AuditLog
 	24,  // 33: writ.node.v1.MetaState.splits:type_name -> writ.node.v1.Split
-	158, // 34: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
-	118, // 35: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
-	119, // 36: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
+	159, // 34: writ.node.v1.MetaState.auto_split:type_name -> writ.node.v1.AutoSplit
+	119, // 35: writ.node.v1.MetaState.apps:type_name -> writ.node.v1.MetaState.AppsEntry
+	120, // 36: writ.node.v1.MetaState.kind_records:type_name -> writ.node.v1.MetaState.KindRecordsEntry
 	43,  // 37: writ.node.v1.MetaState.schema_history:type_name -> writ.node.v1.SchemaHistory
 	38,  // 38: writ.node.v1.MetaState.stop_reservation:type_name -> writ.node.v1.StopReservation
 	1,   // 39: writ.node.v1.Split.phase:type_name -> writ.node.v1.Split.Phase
 	29,  // 40: writ.node.v1.Split.children:type_name -> writ.node.v1.ShardPlacement
 	2,   // 41: writ.node.v1.NodeEntry.state:type_name -> writ.node.v1.NodeEntry.State
 	30,  // 42: writ.node.v1.ShardPlacement.replicas:type_name -> writ.node.v1.ReplicaPlacement
-	120, // 43: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
+	121, // 43: writ.node.v1.Contract.window_by_kind:type_name -> writ.node.v1.Contract.WindowByKindEntry
 	23,  // 44: writ.node.v1.MetaCommand.next:type_name -> writ.node.v1.MetaState
 	33,  // 45: writ.node.v1.MetaCommand.patch:type_name -> writ.node.v1.Patch
 	34,  // 46: writ.node.v1.Patch.fields:type_name -> writ.node.v1.FieldPatch
 	35,  // 47: writ.node.v1.FieldPatch.runs:type_name -> writ.node.v1.ListRun
 	33,  // 48: writ.node.v1.FieldPatch.patch:type_name -> writ.node.v1.Patch
 	37,  // 49: writ.node.v1.ReserveStopResponse.check:type_name -> writ.node.v1.StopCheck
-	121, // 50: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
-	122, // 51: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
-	123, // 52: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
+	122, // 50: writ.node.v1.KindSchema.commands:type_name -> writ.node.v1.KindSchema.CommandsEntry
+	123, // 51: writ.node.v1.KindSchema.queries:type_name -> writ.node.v1.KindSchema.QueriesEntry
+	124, // 52: writ.node.v1.KindSchema.journals:type_name -> writ.node.v1.KindSchema.JournalsEntry
 	42,  // 53: writ.node.v1.KindSchema.options:type_name -> writ.node.v1.KindOptions
-	124, // 54: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
-	125, // 55: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
-	126, // 56: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
-	127, // 57: writ.node.v1.KindOptions.sagas:type_name -> writ.node.v1.KindOptions.SagasEntry
-	159, // 58: writ.node.v1.KindOptions.requests:type_name -> writ.app.v1.Request
-	129, // 59: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
-	130, // 60: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
-	131, // 61: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
-	132, // 62: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
+	125, // 54: writ.node.v1.KindOptions.retentions:type_name -> writ.node.v1.KindOptions.RetentionsEntry
+	126, // 55: writ.node.v1.KindOptions.key_names:type_name -> writ.node.v1.KindOptions.KeyNamesEntry
+	127, // 56: writ.node.v1.KindOptions.tables:type_name -> writ.node.v1.KindOptions.TablesEntry
+	128, // 57: writ.node.v1.KindOptions.sagas:type_name -> writ.node.v1.KindOptions.SagasEntry
+	160, // 58: writ.node.v1.KindOptions.requests:type_name -> writ.app.v1.Request
+	130, // 59: writ.node.v1.SchemaHistory.programs:type_name -> writ.node.v1.SchemaHistory.ProgramsEntry
+	131, // 60: writ.node.v1.SchemaHistory.nodes:type_name -> writ.node.v1.SchemaHistory.NodesEntry
+	132, // 61: writ.node.v1.ProgramHistory.kinds:type_name -> writ.node.v1.ProgramHistory.KindsEntry
+	133, // 62: writ.node.v1.ProgramHistory.removed:type_name -> writ.node.v1.ProgramHistory.RemovedEntry
 	41,  // 63: writ.node.v1.KindHistory.schema:type_name -> writ.node.v1.KindSchema
-	133, // 64: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
-	134, // 65: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
-	135, // 66: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
+	134, // 64: writ.node.v1.KindHistory.former_commands:type_name -> writ.node.v1.KindHistory.FormerCommandsEntry
+	135, // 65: writ.node.v1.KindHistory.former_tables:type_name -> writ.node.v1.KindHistory.FormerTablesEntry
+	136, // 66: writ.node.v1.KindHistory.former_journals:type_name -> writ.node.v1.KindHistory.FormerJournalsEntry
 	43,  // 67: writ.node.v1.GetSchemaHistoryResponse.history:type_name -> writ.node.v1.SchemaHistory
 	41,  // 68: writ.node.v1.KindRecord.schema:type_name -> writ.node.v1.KindSchema
-	136, // 69: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
-	137, // 70: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
-	138, // 71: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
+	137, // 69: writ.node.v1.KindRecord.removed:type_name -> writ.node.v1.KindRecord.RemovedEntry
+	138, // 70: writ.node.v1.RecordKindsRequest.records:type_name -> writ.node.v1.RecordKindsRequest.RecordsEntry
+	139, // 71: writ.node.v1.RecordKindsRequest.replaces:type_name -> writ.node.v1.RecordKindsRequest.ReplacesEntry
 	44,  // 72: writ.node.v1.RecordKindsRequest.version:type_name -> writ.node.v1.ProgramHistory
 	23,  // 73: writ.node.v1.StatusResponse.meta:type_name -> writ.node.v1.MetaState
 	54,  // 74: writ.node.v1.StatusResponse.shards:type_name -> writ.node.v1.ShardStatus
 	55,  // 75: writ.node.v1.StatusResponse.members:type_name -> writ.node.v1.MemberStatus
-	160, // 76: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
+	161, // 76: writ.node.v1.StatusResponse.warnings:type_name -> writ.v1.Precondition
 	37,  // 77: writ.node.v1.StatusResponse.stop_check:type_name -> writ.node.v1.StopCheck
-	161, // 78: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
-	162, // 79: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
+	162, // 78: writ.node.v1.StatusResponse.problems:type_name -> writ.v1.Problem
+	163, // 79: writ.node.v1.StatusResponse.splits:type_name -> writ.node.v1.SplitStatus
 	54,  // 80: writ.node.v1.StatusResponse.children:type_name -> writ.node.v1.ShardStatus
-	139, // 81: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
-	163, // 82: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
-	140, // 83: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
+	140, // 81: writ.node.v1.StatusResponse.schemas:type_name -> writ.node.v1.StatusResponse.SchemasEntry
+	164, // 82: writ.node.v1.ShardStatus.split:type_name -> writ.node.v1.SplitProgress
+	141, // 83: writ.node.v1.ShardStatus.follower_lag:type_name -> writ.node.v1.ShardStatus.FollowerLagEntry
 	59,  // 84: writ.node.v1.AuditShardResponse.replicas:type_name -> writ.node.v1.ReplicaHash
 	58,  // 85: writ.node.v1.AuditShardResponse.lanes:type_name -> writ.node.v1.LaneComparison
-	141, // 86: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
-	142, // 87: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
-	164, // 88: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
-	164, // 89: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
+	142, // 86: writ.node.v1.LaneComparison.marked:type_name -> writ.node.v1.LaneComparison.MarkedEntry
+	143, // 87: writ.node.v1.LaneComparison.skipped:type_name -> writ.node.v1.LaneComparison.SkippedEntry
+	165, // 88: writ.node.v1.AuditLane.source:type_name -> writ.record.v1.Ref
+	165, // 89: writ.node.v1.AuditLane.destination:type_name -> writ.record.v1.Ref
 	67,  // 90: writ.node.v1.ListLanesRequest.filter:type_name -> writ.node.v1.LaneFilter
 	99,  // 91: writ.node.v1.ListLanesRequest.after:type_name -> writ.node.v1.LaneName
-	164, // 92: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
-	164, // 93: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
-	165, // 94: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
+	165, // 92: writ.node.v1.LaneInfo.source:type_name -> writ.record.v1.Ref
+	165, // 93: writ.node.v1.LaneInfo.destination:type_name -> writ.record.v1.Ref
+	166, // 94: writ.node.v1.LaneInfo.lane:type_name -> writ.record.v1.Lane
 	99,  // 95: writ.node.v1.ShowLaneRequest.lane:type_name -> writ.node.v1.LaneName
 	68,  // 96: writ.node.v1.ShowLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
-	150, // 97: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
+	151, // 97: writ.node.v1.ShowLaneResponse.rows:type_name -> writ.record.v1.Row
 	99,  // 98: writ.node.v1.ChangeLaneRequest.lane:type_name -> writ.node.v1.LaneName
 	3,   // 99: writ.node.v1.ChangeLaneRequest.verb:type_name -> writ.node.v1.ChangeLaneRequest.Verb
 	68,  // 100: writ.node.v1.ChangeLaneResponse.lane:type_name -> writ.node.v1.LaneInfo
 	67,  // 101: writ.node.v1.ListOutboxRequest.filter:type_name -> writ.node.v1.LaneFilter
-	150, // 102: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
-	166, // 103: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
-	164, // 104: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
+	151, // 102: writ.node.v1.OutboxRow.row:type_name -> writ.record.v1.Row
+	167, // 103: writ.node.v1.OutboxRow.status:type_name -> writ.record.v1.Lane.Status
+	165, // 104: writ.node.v1.ChangeTimerRequest.entity:type_name -> writ.record.v1.Ref
 	4,   // 105: writ.node.v1.ChangeTimerRequest.action:type_name -> writ.node.v1.ChangeTimerRequest.Action
-	164, // 106: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
-	167, // 107: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
+	165, // 106: writ.node.v1.TimerInfo.entity:type_name -> writ.record.v1.Ref
+	168, // 107: writ.node.v1.TimerInfo.timer:type_name -> writ.record.v1.Timer
 	83,  // 108: writ.node.v1.ListBusiestResponse.entities:type_name -> writ.node.v1.BusyEntity
-	164, // 109: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
+	165, // 109: writ.node.v1.BusyEntity.entity:type_name -> writ.record.v1.Ref
 	85,  // 110: writ.node.v1.ListCrashesResponse.crashes:type_name -> writ.node.v1.Crash
 	2,   // 111: writ.node.v1.SetNodeStateRequest.state:type_name -> writ.node.v1.NodeEntry.State
-	143, // 112: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
+	144, // 112: writ.node.v1.SetContractRequest.window_by_kind:type_name -> writ.node.v1.SetContractRequest.WindowByKindEntry
 	31,  // 113: writ.node.v1.SetContractResponse.contract:type_name -> writ.node.v1.Contract
 	27,  // 114: writ.node.v1.PauseDestinationRequest.destination:type_name -> writ.node.v1.PausedDestination
 	27,  // 115: writ.node.v1.PauseDestinationResponse.paused:type_name -> writ.node.v1.PausedDestination
-	164, // 116: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
-	164, // 117: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
+	165, // 116: writ.node.v1.LaneName.source:type_name -> writ.record.v1.Ref
+	165, // 117: writ.node.v1.LaneName.destination:type_name -> writ.record.v1.Ref
 	99,  // 118: writ.node.v1.LookupLanesRequest.lanes:type_name -> writ.node.v1.LaneName
-	61,  // 119: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
-	168, // 120: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
-	25,  // 121: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
-	169, // 122: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
-	164, // 123: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
-	164, // 124: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
-	170, // 125: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
-	171, // 126: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
-	112, // 127: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
-	61,  // 128: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
-	172, // 129: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
-	167, // 130: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
-	164, // 131: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
-	165, // 132: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
-	150, // 133: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
-	28,  // 134: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
-	173, // 135: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
-	173, // 136: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
-	174, // 137: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
-	48,  // 138: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	128, // 139: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
-	175, // 140: writ.node.v1.KindOptions.SagasEntry.value:type_name -> writ.app.v1.Saga
-	44,  // 141: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
-	45,  // 142: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
-	48,  // 143: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
-	41,  // 144: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
-	5,   // 145: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
-	11,  // 146: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
-	15,  // 147: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
-	17,  // 148: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
-	19,  // 149: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
-	21,  // 150: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
-	100, // 151: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
-	102, // 152: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
-	104, // 153: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
-	176, // 154: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
-	36,  // 155: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
-	56,  // 156: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
-	60,  // 157: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
-	62,  // 158: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
-	66,  // 159: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
-	89,  // 160: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
-	91,  // 161: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
-	177, // 162: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
-	63,  // 163: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
-	113, // 164: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
-	39,  // 165: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
-	93,  // 166: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
-	178, // 167: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
-	95,  // 168: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
-	106, // 169: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
-	108, // 170: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
-	69,  // 171: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
-	71,  // 172: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
-	97,  // 173: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
-	75,  // 174: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
-	76,  // 175: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
-	179, // 176: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
-	180, // 177: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
-	78,  // 178: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
-	181, // 179: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
-	51,  // 180: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
-	49,  // 181: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
-	46,  // 182: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
-	84,  // 183: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
-	81,  // 184: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
-	87,  // 185: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
-	73,  // 186: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
-	110, // 187: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
-	182, // 188: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
-	183, // 189: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
-	184, // 190: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	185, // 191: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	186, // 192: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	187, // 193: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	188, // 194: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 195: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	12,  // 196: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	16,  // 197: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	18,  // 198: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	20,  // 199: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	22,  // 200: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	101, // 201: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	103, // 202: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	105, // 203: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	189, // 204: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	53,  // 205: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	57,  // 206: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	61,  // 207: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	65,  // 208: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	68,  // 209: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	90,  // 210: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	92,  // 211: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	190, // 212: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	64,  // 213: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	114, // 214: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	40,  // 215: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
-	94,  // 216: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	191, // 217: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	96,  // 218: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	107, // 219: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	109, // 220: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
-	70,  // 221: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	72,  // 222: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	98,  // 223: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	80,  // 224: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	77,  // 225: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	192, // 226: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
-	193, // 227: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
-	79,  // 228: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	194, // 229: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
-	52,  // 230: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
-	50,  // 231: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
-	47,  // 232: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
-	86,  // 233: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	82,  // 234: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
-	88,  // 235: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	74,  // 236: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	111, // 237: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	195, // 238: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
-	196, // 239: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
-	197, // 240: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	198, // 241: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	199, // 242: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	200, // 243: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	201, // 244: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	195, // [195:245] is the sub-list for method output_type
-	145, // [145:195] is the sub-list for method input_type
-	145, // [145:145] is the sub-list for extension type_name
-	145, // [145:145] is the sub-list for extension extendee
-	0,   // [0:145] is the sub-list for field type_name
+	101, // 119: writ.node.v1.LookupLanesRequest.fingerprints:type_name -> writ.node.v1.FingerprintQuery
+	61,  // 120: writ.node.v1.LookupLanesResponse.lanes:type_name -> writ.node.v1.AuditLane
+	169, // 121: writ.node.v1.LookupLanesResponse.counters:type_name -> writ.record.v1.Counters
+	25,  // 122: writ.node.v1.NoteCrashesRequest.counts:type_name -> writ.node.v1.CrashCount
+	170, // 123: writ.node.v1.GuaranteeResponse.guarantee:type_name -> writ.v1.Guarantee
+	165, // 124: writ.node.v1.InspectRequest.entity:type_name -> writ.record.v1.Ref
+	165, // 125: writ.node.v1.InspectRequest.source:type_name -> writ.record.v1.Ref
+	171, // 126: writ.node.v1.InspectResponse.entity:type_name -> writ.record.v1.EntityRecord
+	172, // 127: writ.node.v1.InspectResponse.key:type_name -> writ.record.v1.KeyRecord
+	113, // 128: writ.node.v1.InspectResponse.outgoing:type_name -> writ.node.v1.InspectedLane
+	61,  // 129: writ.node.v1.InspectResponse.incoming:type_name -> writ.node.v1.AuditLane
+	173, // 130: writ.node.v1.InspectResponse.ledger:type_name -> writ.sink.v1.Ledger
+	168, // 131: writ.node.v1.InspectResponse.pending:type_name -> writ.record.v1.Timer
+	165, // 132: writ.node.v1.InspectedLane.destination:type_name -> writ.record.v1.Ref
+	166, // 133: writ.node.v1.InspectedLane.lane:type_name -> writ.record.v1.Lane
+	151, // 134: writ.node.v1.InspectedLane.rows:type_name -> writ.record.v1.Row
+	28,  // 135: writ.node.v1.MetaState.NodesEntry.value:type_name -> writ.node.v1.NodeEntry
+	174, // 136: writ.node.v1.MetaState.SinksEntry.value:type_name -> writ.node.v1.Definition
+	174, // 137: writ.node.v1.MetaState.SourcesEntry.value:type_name -> writ.node.v1.Definition
+	175, // 138: writ.node.v1.MetaState.AppsEntry.value:type_name -> writ.node.v1.App
+	48,  // 139: writ.node.v1.MetaState.KindRecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	129, // 140: writ.node.v1.KindOptions.RetentionsEntry.value:type_name -> writ.node.v1.KindOptions.Retention
+	176, // 141: writ.node.v1.KindOptions.SagasEntry.value:type_name -> writ.app.v1.Saga
+	44,  // 142: writ.node.v1.SchemaHistory.ProgramsEntry.value:type_name -> writ.node.v1.ProgramHistory
+	45,  // 143: writ.node.v1.ProgramHistory.KindsEntry.value:type_name -> writ.node.v1.KindHistory
+	48,  // 144: writ.node.v1.RecordKindsRequest.RecordsEntry.value:type_name -> writ.node.v1.KindRecord
+	41,  // 145: writ.node.v1.StatusResponse.SchemasEntry.value:type_name -> writ.node.v1.KindSchema
+	5,   // 146: writ.node.v1.NodeService.Forward:input_type -> writ.node.v1.ForwardRequest
+	11,  // 147: writ.node.v1.NodeService.DeliverBatch:input_type -> writ.node.v1.DeliverBatchRequest
+	15,  // 148: writ.node.v1.NodeService.Promise:input_type -> writ.node.v1.PromiseRequest
+	17,  // 149: writ.node.v1.NodeService.Register:input_type -> writ.node.v1.RegisterRequest
+	19,  // 150: writ.node.v1.NodeService.ReplicaStatus:input_type -> writ.node.v1.ReplicaStatusRequest
+	21,  // 151: writ.node.v1.NodeService.Report:input_type -> writ.node.v1.ReportRequest
+	100, // 152: writ.node.v1.NodeService.LookupLanes:input_type -> writ.node.v1.LookupLanesRequest
+	103, // 153: writ.node.v1.NodeService.NoteCrashes:input_type -> writ.node.v1.NoteCrashesRequest
+	105, // 154: writ.node.v1.NodeService.Guarantee:input_type -> writ.node.v1.GuaranteeRequest
+	177, // 155: writ.node.v1.NodeService.Search:input_type -> writ.node.v1.SearchRequest
+	36,  // 156: writ.node.v1.AdminService.Status:input_type -> writ.node.v1.StatusRequest
+	56,  // 157: writ.node.v1.AdminService.AuditShard:input_type -> writ.node.v1.AuditShardRequest
+	60,  // 158: writ.node.v1.AdminService.AuditLanes:input_type -> writ.node.v1.AuditLanesRequest
+	62,  // 159: writ.node.v1.AdminService.DiskProbe:input_type -> writ.node.v1.DiskProbeRequest
+	66,  // 160: writ.node.v1.AdminService.ListLanes:input_type -> writ.node.v1.ListLanesRequest
+	89,  // 161: writ.node.v1.AdminService.SetNodeState:input_type -> writ.node.v1.SetNodeStateRequest
+	91,  // 162: writ.node.v1.AdminService.MoveShard:input_type -> writ.node.v1.MoveShardRequest
+	178, // 163: writ.node.v1.AdminService.Split:input_type -> writ.node.v1.SplitRequest
+	63,  // 164: writ.node.v1.AdminService.CompactReplica:input_type -> writ.node.v1.CompactReplicaRequest
+	114, // 165: writ.node.v1.AdminService.PurgeLog:input_type -> writ.node.v1.PurgeLogRequest
+	39,  // 166: writ.node.v1.AdminService.ReserveStop:input_type -> writ.node.v1.ReserveStopRequest
+	93,  // 167: writ.node.v1.AdminService.Upgrade:input_type -> writ.node.v1.UpgradeRequest
+	179, // 168: writ.node.v1.AdminService.Resume:input_type -> writ.node.v1.ResumeRequest
+	95,  // 169: writ.node.v1.AdminService.SetContract:input_type -> writ.node.v1.SetContractRequest
+	107, // 170: writ.node.v1.AdminService.AuditFindings:input_type -> writ.node.v1.AuditFindingsRequest
+	109, // 171: writ.node.v1.AdminService.CountEvents:input_type -> writ.node.v1.CountEventsRequest
+	69,  // 172: writ.node.v1.AdminService.ShowLane:input_type -> writ.node.v1.ShowLaneRequest
+	71,  // 173: writ.node.v1.AdminService.ChangeLane:input_type -> writ.node.v1.ChangeLaneRequest
+	97,  // 174: writ.node.v1.AdminService.PauseDestination:input_type -> writ.node.v1.PauseDestinationRequest
+	75,  // 175: writ.node.v1.AdminService.ListTimers:input_type -> writ.node.v1.ListTimersRequest
+	76,  // 176: writ.node.v1.AdminService.ChangeTimer:input_type -> writ.node.v1.ChangeTimerRequest
+	180, // 177: writ.node.v1.AdminService.ListSagas:input_type -> writ.node.v1.ListSagasRequest
+	181, // 178: writ.node.v1.AdminService.ChangeSaga:input_type -> writ.node.v1.ChangeSagaRequest
+	78,  // 179: writ.node.v1.AdminService.DeleteEntities:input_type -> writ.node.v1.DeleteEntitiesRequest
+	182, // 180: writ.node.v1.AdminService.RepairEntity:input_type -> writ.node.v1.RepairEntityRequest
+	51,  // 181: writ.node.v1.AdminService.AcceptKinds:input_type -> writ.node.v1.AcceptKindsRequest
+	49,  // 182: writ.node.v1.AdminService.RecordKinds:input_type -> writ.node.v1.RecordKindsRequest
+	46,  // 183: writ.node.v1.AdminService.GetSchemaHistory:input_type -> writ.node.v1.GetSchemaHistoryRequest
+	84,  // 184: writ.node.v1.AdminService.ListCrashes:input_type -> writ.node.v1.ListCrashesRequest
+	81,  // 185: writ.node.v1.AdminService.ListBusiest:input_type -> writ.node.v1.ListBusiestRequest
+	87,  // 186: writ.node.v1.AdminService.ForgetCrashes:input_type -> writ.node.v1.ForgetCrashesRequest
+	73,  // 187: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
+	111, // 188: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
+	183, // 189: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
+	184, // 190: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
+	185, // 191: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	186, // 192: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	187, // 193: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	188, // 194: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	189, // 195: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 196: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	12,  // 197: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	16,  // 198: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	18,  // 199: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	20,  // 200: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	22,  // 201: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	102, // 202: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	104, // 203: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	106, // 204: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	190, // 205: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	53,  // 206: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	57,  // 207: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	61,  // 208: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	65,  // 209: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	68,  // 210: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	90,  // 211: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	92,  // 212: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	191, // 213: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	64,  // 214: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	115, // 215: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	40,  // 216: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
+	94,  // 217: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	192, // 218: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	96,  // 219: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	108, // 220: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	110, // 221: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
+	70,  // 222: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	72,  // 223: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	98,  // 224: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	80,  // 225: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	77,  // 226: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	193, // 227: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
+	194, // 228: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
+	79,  // 229: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	195, // 230: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
+	52,  // 231: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
+	50,  // 232: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
+	47,  // 233: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
+	86,  // 234: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	82,  // 235: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
+	88,  // 236: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	74,  // 237: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	112, // 238: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	196, // 239: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
+	197, // 240: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
+	198, // 241: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	199, // 242: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	200, // 243: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	201, // 244: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	202, // 245: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	196, // [196:246] is the sub-list for method output_type
+	146, // [146:196] is the sub-list for method input_type
+	146, // [146:146] is the sub-list for extension type_name
+	146, // [146:146] is the sub-list for extension extendee
+	0,   // [0:146] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_node_proto_init() }
@@ -10205,14 +10314,14 @@ func file_writ_node_v1_node_proto_init() {
 	file_writ_node_v1_node_proto_msgTypes[65].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[75].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[90].OneofWrappers = []any{}
-	file_writ_node_v1_node_proto_msgTypes[104].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[105].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_node_proto_rawDesc), len(file_writ_node_v1_node_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   139,
+			NumMessages:   140,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
