@@ -108,9 +108,10 @@ func (s *Store) resume(at *ChangePlace) error {
 }
 
 // allChanged scans the next few entities of a kind, and visits those that have changed. Store.Changes falls
-// back to this scan of all entities if the watcher's position is older than the recent changes that are kept
-// in memory.
+// back to this scan if the watcher's position is older than the recent changes that are kept in memory. It skips
+// the runs from before that position.
 func (st *Step) allChanged(v *shardfile.View, kind string, at *ChangePlace, changed Visitor) error {
+	v.ScanChanges(at.Next)
 	if at.Then == 0 {
 		at.Then = at.Seen + 1
 	}

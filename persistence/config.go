@@ -34,11 +34,13 @@ type Config struct {
 	QuickOpen int64
 	// TestWrite makes Open also check that the file can be written.
 	TestWrite bool
-	// FlushInterval is the time between two flushes, 1 s by default. Under load, a flush may be postponed by
-	// up to twenty intervals. FlushRecords is the number of unflushed records at which a flush begins at
+	// FlushInterval is how often a flush is considered, 1 s by default. It may be postponed by
+	// up to sixty intervals. FlushRecords is the number of unflushed records at which a flush begins at
 	// once, 40,000 by default.
 	FlushInterval time.Duration
 	FlushRecords  int
+	// Stores returns the number of stores on the node, which is at least 1. It may be nil.
+	Stores func() int
 	// FlushBytes is the size of unflushed data at which a flush begins at once. Before format 9, it also limits the
 	// changed bbolt pages that a flush holds in memory: to three times FlushBytes, clamped between minDirty and
 	// maxDirty.
@@ -107,6 +109,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.ExtentBytes == 0 {
 		c.ExtentBytes = defaultExtentBytes
+	}
+	if c.Stores == nil {
+		c.Stores = func() int { return 1 }
 	}
 	unlimited := func() int64 { return math.MaxInt64 }
 	if c.FlushBytes == nil {

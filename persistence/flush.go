@@ -111,21 +111,6 @@ func (f *flusher) do(task func() error) error {
 	}
 }
 
-// These constants set how long a flush is postponed on a busy shard. A flush is normally due once per flush
-// interval. Postponing it saves work: a busy shard writes the same keys again, and deletes its events.
-//
-// A flush is postponed only while new records keep arriving. It may wait 5 intervals if at least 200 records arrived in
-// the last one. Before format 9, it may wait one more for every 256 KiB that the last flush changed in place, but never
-// more than 20 in all. Config.FlushRecords and maxReplay force an earlier flush, which limits how much log a
-// restart must replay.
-const (
-	busyRecords   = 200
-	busyIntervals = 5
-	maxIntervals  = 20
-	intervalBytes = 256 << 10
-	maxReplay     = 24 << 20
-)
-
 // These constants bound the memory of flushes, relative to Config.FlushBytes.
 const (
 	// One bbolt transaction may change pages with a total size of dirtyFactor times Config.FlushBytes,
@@ -144,22 +129,6 @@ const (
 
 // sweepPause is the delay before each step that deletes garbage from the file.
 const sweepPause = 50 * time.Millisecond
-
-// postponed records how many times the next flush has been postponed, and how many records were unflushed at
-// the latest postponement.
-type postponed struct{ times, records int }
-
-// postpone reports whether the flush that is due may wait for another interval.
-func (f *flusher) postpone(p *postponed) bool {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	arrived, intervals := f.state.records-p.records, int(f.state.scattered/intervalBytes)
-	if arrived >= busyRecords {
-		intervals += busyIntervals
-	}
-	p.times, p.records = p.times+1, f.state.records
-	return arrived > 0 && p.times < min(intervals, maxIntervals) && !f.full()
-}
 
 // full reports whether the changes in memory must be flushed without delay. The caller holds mu.
 func (f *flusher) full() bool {

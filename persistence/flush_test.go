@@ -42,10 +42,10 @@ func TestFlushHappensByItself(t *testing.T) {
 			for i := range 3 {
 				<-time.After(5*cfg.FlushInterval + time.Second)
 				s.must(s.command(ref("a"), fmt.Sprint(i)))
-				<-time.After(cfg.FlushInterval)
+				<-time.After(2 * cfg.FlushInterval)
 				synctest.Wait()
 				if at, _ := s.FlushedIndex(); at != s.index {
-					t.Errorf("an interval after command %d the file is at %d of %d", i, at, s.index)
+					t.Errorf("two intervals after command %d the file is at %d of %d", i, at, s.index)
 				}
 			}
 		})
@@ -57,7 +57,7 @@ func TestFlushHappensByItself(t *testing.T) {
 			for i, step := range []struct {
 				records int
 				flushed bool
-			}{{200, false}, {200, false}, {200, false}, {200, false}, {200, true}, {200, false}, {1, true}} {
+			}{{200, false}, {200, false}, {200, false}, {200, false}, {200, true}, {200, false}, {1, false}, {0, true}} {
 				for n := range step.records {
 					s.must(s.command(ref("a"), fmt.Sprint(i, "-", n)))
 				}
@@ -68,6 +68,25 @@ func TestFlushHappensByItself(t *testing.T) {
 				}
 			}
 		})
+	})
+	t.Run("by its share of a node's log", func(t *testing.T) {
+		for records, intervals := range map[int]int{1: 32, 100: 10, 300: 5} {
+			synctest.Test(t, func(t *testing.T) {
+				cfg := config(t)
+				cfg.Stores = func() int { return 128 }
+				s := newShard(t, create(t, cfg))
+				for i := range intervals {
+					for n := range records {
+						s.must(s.command(ref("a"), fmt.Sprint(i, "-", n)))
+					}
+					<-time.After(cfg.FlushInterval)
+					synctest.Wait()
+					if at, _ := s.FlushedIndex(); (at == s.index) != (i+1 == intervals) {
+						t.Errorf("after %d intervals of %d records the file is at %d of %d", i+1, records, at, s.index)
+					}
+				}
+			})
+		}
 	})
 	t.Run("at the end", func(t *testing.T) {
 		cfg := config(t)

@@ -165,7 +165,7 @@ func (st *Step) byID(v *shardfile.View, kind string, sel Selection, after string
 
 func (st *Step) byIndex(v *shardfile.View, kind string, sel Selection, after Place, visit Visitor) error {
 	index := sel.Index.Prefix(kind)
-	c, from := v.Cursor(codec.IndexesBucket, index), index+codec.ValueKey(sel.From)
+	c, from := sel.indexCursor(v, index), index+codec.ValueKey(sel.From)
 	if after.ID != "" {
 		from = max(from, codec.PrefixEnd(string(codec.AppendPart([]byte(index+codec.ValueKey(after.Value)), after.ID))))
 	}
@@ -173,9 +173,6 @@ func (st *Step) byIndex(v *shardfile.View, kind string, sel Selection, after Pla
 	for ok := c.Seek(from); ok; ok = c.Next() {
 		value, rest, _ := strings.Cut(c.Key()[len(index):], codec.ValueEnd)
 		value = strings.ReplaceAll(value, codec.ValueZero, "\x00")
-		if sel.To != "" && value >= sel.To {
-			break
-		}
 		st.More = !wantsMore || stepFull(v, st.Looked)
 		if st.More {
 			break

@@ -62,6 +62,7 @@ func (s *Store) TenantChanges(of TenantKind, at *ChangePlace, visit TenantVisito
 
 // scanTenants is like allChanged, for one tenant after the other.
 func (st *Step) scanTenants(v *shardfile.View, of TenantKind, at *ChangePlace, visit TenantVisitor) error {
+	v.ScanChanges(at.Next)
 	if at.Then == 0 {
 		at.Then = at.Seen + 1
 	}

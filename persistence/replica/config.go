@@ -86,6 +86,7 @@ type StoreConfig struct {
 	// FlushInterval and FlushRecords are described in persistence.Config.
 	FlushInterval time.Duration
 	FlushRecords  int
+	Stores        func() int
 	// FlushBytes, FilterBytes and CacheBytes apply to each store, and are described in persistence.Config.
 	FlushBytes, FilterBytes, CacheBytes func() int64
 	// Flushing, if set, is called when a flush begins. The function that it returns is called when the flush

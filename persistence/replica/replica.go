@@ -226,7 +226,7 @@ func (r *Replica) storeConfig() persistence.Config {
 	return persistence.Config{
 		Path: r.path(), ClusterID: c.ClusterID,
 		Shard: r.config.Shard, Range: r.config.Range, Epoch: r.config.Epoch, Generation: r.config.Generation,
-		GenerationWidth: width, FlushInterval: c.Store.FlushInterval, FlushRecords: c.Store.FlushRecords,
+		GenerationWidth: width, FlushInterval: c.Store.FlushInterval, FlushRecords: c.Store.FlushRecords, Stores: c.Store.Stores,
 		FlushBytes: c.Store.FlushBytes, FilterBytes: c.Store.FilterBytes, CacheBytes: c.Store.CacheBytes,
 		FlushSlot: r.host.flushSlot, FlushDue: r.flushes.due, Flushing: func() func() {
 			r.flushes.begin()

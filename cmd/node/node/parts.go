@@ -139,7 +139,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 		SyncTook:     n.local.DiskLoad.NoteSync,
 		Store: replica.StoreConfig{
 			Flushing: n.metrics.MeasureFlush, CacheMiss: n.metrics.CountCacheMiss, ReadTook: n.local.DiskLoad.NoteRead,
-			FlushBytes: n.local.FlushBytes, FilterBytes: n.local.FilterBytes, CacheBytes: n.local.CacheBytes,
+			FlushBytes: n.local.FlushBytes, FilterBytes: n.local.FilterBytes, CacheBytes: n.local.CacheBytes, Stores: n.local.Stores,
 		},
 		Logger: n.log,
 	}); err != nil {

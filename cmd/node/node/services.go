@@ -43,7 +43,7 @@ func (n *Node) openCatalog() {
 			return p.Runtime.ReserveForSearch(ctx, tenant, bytes)
 		},
 		Registry: n.local.Registry, ClusterID: n.local.ClusterID, Map: n.local.Table.Map, Sealed: n.local.Table.Sealed, Format: n.local.ActiveFormat,
-		Replica: n.local.Searchable, Route: n.router.Search,
+		Replica: n.local.Searchable, Route: n.router.Search, Group: n.router.SearchGroup,
 		Admit: func(shard uint32) error { return n.local.Parts().Admit(shard) }, Message: n.cfg.Limits.Gateway.Message, Logger: n.log,
 		CaughtUp: func() bool { ok, _ := n.local.Parts().CaughtUp(); return ok }, StreamBytes: n.cfg.Limits.Gateway.InFlightBytes / 2,
 	})

@@ -17,6 +17,18 @@ type Search = func(context.Context, *nodev1.SearchRequest) (*nodev1.SearchRespon
 // request waits on the replica while there are no changes, and this timeout must be longer than that wait.
 const searchTimeout = 5 * time.Second
 
+// SearchGroup names the node that [Router.Search] asks first for a shard, or returns "" if it knows none.
+func (r *Router) SearchGroup(shard uint32, needsLeader bool) string {
+	leader, _ := r.cfg.Table.Leader(shard)
+	if needsLeader {
+		return leader
+	}
+	if replicas := r.replicas(shard, leader); len(replicas) > 0 {
+		return replicas[0].node
+	}
+	return ""
+}
+
 // Search sends a request that reads one shard, such as a list or a count, to that shard's leader. If the
 // request does not require the leader, any replica may answer it.
 func (r *Router) Search(ctx context.Context, req *nodev1.SearchRequest, local Search) (res *nodev1.SearchResponse, err error) {

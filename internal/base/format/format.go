@@ -185,6 +185,10 @@ const (
 	QuietLanes uint32 = 10
 	// CountedTimers is the first format in which every node can count its timers by their handlers.
 	CountedTimers uint32 = 10
+	// RunSummaries is the first format whose shard files say which sorted runs a change stream or a lookup can skip.
+	RunSummaries uint32 = 10
+	// NodeLists is the first format in which one call lists the entities of several shards.
+	NodeLists uint32 = 10
 )
 
 const (

@@ -22,6 +22,7 @@ const (
 	Check                // other periodic checks
 	Listing              // clients' long lists
 	Mirror               // the first listing of a stream of all tenants
+	CatchUp              // the scan of a stream that has fallen behind
 	classes
 )
 
@@ -59,6 +60,7 @@ func (c Class) policy() policy {
 		Check:   {idle: 0.02, busy: 0.02, full: 0.02, direct: true},
 		Listing: {idle: 1, busy: 1, full: 0.01, maxPause: maxCallPause},
 		Mirror:  {idle: 1, busy: 1, full: 0.05, maxPause: maxCallPause},
+		CatchUp: {idle: 1, busy: 0.5, full: 0.5, maxPause: maxCallPause},
 	}[c]
 }
 

@@ -28,7 +28,10 @@ func (n *Node) FilterBytes() int64 { return n.perStore(n.Memory.FilterBytes()) }
 
 // perStore divides a memory budget equally among the node's shard stores. It is called with a store's lock
 // held, so it must not call the replica.Host.
-func (n *Node) perStore(bytes int64) int64 { return bytes / max(1, n.stores.Load()) }
+func (n *Node) perStore(bytes int64) int64 { return bytes / int64(n.Stores()) }
+
+// Stores returns the number of the node's shard stores at the last measurement, and at least 1.
+func (n *Node) Stores() int { return int(max(1, n.stores.Load())) }
 
 // StoreBytes estimates the heap that all stores hold.
 func (n *Node) StoreBytes() (sum int64) {

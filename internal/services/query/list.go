@@ -3,6 +3,7 @@ package query
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"slices"
 	"strconv"
@@ -87,29 +88,14 @@ func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 	if list.Selection.Value != nil {
 		list.Selection.Value = new(entity.IndexValue(list.GetSelection().GetValue()))
 	}
-	// Each shard returns at least one entity, however large. Merge such answers as they arrive, and keep only
-	// what fits into the page.
-	var mu sync.Mutex
-	large := &nodev1.SearchResponse{}
-	if parts, err = shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.SearchResponse, error) {
-		var held reservation
-		defer held.free()
-		share := shareOf(list, shards.Tree(), shard)
-		res, err := s.part(ctx, &held, &nodev1.SearchRequest{
-			Shard: shard, Tenant: tenant, Leader: consistency != writv1.Consistency_STALE, Call: &nodev1.SearchRequest_List{List: share},
-			MaxBytes: max(2*uint64(share.GetBytes()), smallAnswer),
-		})
-		if held.release != nil {
-			mu.Lock()
-			defer mu.Unlock()
-			large.Entities, large.Last = merge([]*nodev1.SearchResponse{large, res}, int(list.GetLimit()), s.bytes)
-			large.Entities, res.Entities = slices.Clone(large.GetEntities()), nil
-		}
-		return res, err
-	}); err != nil {
+	leader := consistency != writv1.Consistency_STALE
+	parts, err = s.askNodes(ctx, tenant, shards, leader, list)
+	if errors.Is(err, errDeclined) {
+		parts, err = s.askShards(ctx, tenant, shards, leader, list)
+	}
+	if err != nil {
 		return nil, nil, err
 	}
-	parts = append(parts, large)
 	var failed uint64
 	var age int64
 	all = &writv1.CountResponse{}
@@ -133,14 +119,44 @@ func (s *Service) gather(ctx context.Context, tenant string, shards sharding.Map
 	return parts, all, nil
 }
 
+// askShards sends a list request to each shard by itself.
+func (s *Service) askShards(ctx context.Context, tenant string, shards sharding.Map, leader bool, list *nodev1.SearchList) ([]*nodev1.SearchResponse, error) {
+	// Each shard returns at least one entity, however large. Merge such answers as they arrive, and keep only
+	// what fits into the page.
+	var mu sync.Mutex
+	large := &nodev1.SearchResponse{}
+	parts, err := shardwalk.All(ctx, shards, func(ctx context.Context, shard uint32) (*nodev1.SearchResponse, error) {
+		var held reservation
+		defer held.free()
+		share := shareOf(list, shards.Tree(), shard)
+		res, err := s.part(ctx, &held, &nodev1.SearchRequest{
+			Shard: shard, Tenant: tenant, Leader: leader, Call: &nodev1.SearchRequest_List{List: share},
+			MaxBytes: max(2*uint64(share.GetBytes()), smallAnswer),
+		})
+		if held.release != nil {
+			mu.Lock()
+			defer mu.Unlock()
+			large.Entities, large.Last = merge([]*nodev1.SearchResponse{large, res}, int(list.GetLimit()), s.bytes)
+			large.Entities, res.Entities = slices.Clone(large.GetEntities()), nil
+		}
+		return res, err
+	})
+	return append(parts, large), err
+}
+
 // shareOf returns the limits to request from one shard for a page. It scales the page's limits to the
 // fraction of the hash space that the shard owns, because hashes spread entities evenly. It adds a margin of
 // three standard deviations, so that pages are rarely short.
 func shareOf(page *nodev1.SearchList, tree sharding.Tree, shard uint32) *nodev1.SearchList {
 	share, parts := proto.CloneOf(page), uint32(tree)<<tree.Depth(shard)
-	mean := float64(page.GetLimit()) / float64(parts)
-	share.Limit, share.Bytes = min(page.GetLimit(), uint32(mean+3*math.Sqrt(mean))+3), page.GetBytes()/parts
+	share.Limit = shareOfLimit(page.GetLimit(), tree, shard)
+	share.Bytes = page.GetBytes() / parts
 	return share
+}
+
+func shareOfLimit(limit uint32, tree sharding.Tree, shard uint32) uint32 {
+	mean := float64(limit) / float64(uint32(tree)<<tree.Depth(shard))
+	return min(limit, uint32(mean+3*math.Sqrt(mean))+3)
 }
 
 // part sends a search request to one shard, and returns the response. If the request only counts entities,
@@ -221,7 +237,7 @@ func merge(parts []*nodev1.SearchResponse, size, bytes int) (page []*writv1.Enti
 		}
 		bytes -= sizeOf(e)
 		if i == size || i > 0 && bytes < 0 {
-			return page[:i], &nodev1.ListPlace{Value: page[i-1].GetIndexValue(), Id: page[i-1].GetId()}
+			return page[:i], placeOfEntity(page[i-1])
 		}
 	}
 	return page, last

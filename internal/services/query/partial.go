@@ -28,6 +28,8 @@ type partialResult struct {
 	states          bool
 	// continued is true if this is not the first page of its list.
 	continued bool
+	// shards is the number of shards, if the result is that of several.
+	shards int
 	// room is SearchRequest.max_bytes. needed is set to the size of a result that exceeds it.
 	room, needed uint64
 
@@ -89,7 +91,7 @@ func (s *Service) throttle(ctx context.Context, p *partialResult) error {
 
 func (p *partialResult) throttle(ctx context.Context, tasks *task.Runner, class task.Class) error {
 	cost := time.Duration(p.scanned)*scanCost + time.Duration(len(p.entities))*entityCost + time.Duration(p.bytes)*byteCost
-	if cost <= freeCost && !p.continued {
+	if cost <= freeCost*time.Duration(max(1, p.shards)) && !p.continued {
 		return nil
 	}
 	return tasks.Account(ctx, "lists", task.Result{Class: class, Items: len(p.entities), Cost: cost + partialCost})

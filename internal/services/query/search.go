@@ -23,6 +23,9 @@ const (
 
 // Search answers a request for one shard from this node's replica.
 func (s *Service) Search(ctx context.Context, req *nodev1.SearchRequest) (*nodev1.SearchResponse, error) {
+	if req.GetShards() != nil {
+		return s.searchShards(ctx, req), nil
+	}
 	res, err := s.search(ctx, req)
 	// Check for a split after the search, because a split during the search may have cut it short.
 	if s.sealed(req.GetShard()) {
@@ -112,21 +115,42 @@ func awaitCommit(ctx context.Context, start func(done func(error))) error {
 	}
 }
 
-func (s *Service) searchList(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchList, room uint64) (*nodev1.SearchResponse, error) {
+func selectionOf(tenant string, req *nodev1.SearchList) persistence.Selection {
 	asked := req.GetSelection()
 	sel := persistence.Selection{
 		Tenant: tenant, Kind: asked.GetKind(), Prefix: asked.GetPrefix(), Deleted: asked.GetDeleted(),
 		Index: persistence.Index{Name: asked.GetIndex(), Revision: req.GetRevision()}, From: asked.GetFrom(), To: asked.GetTo(),
 	}
-	if !asked.GetPartial() {
-		if err := s.checkSwitched(ctx, store, journal.Model{Tenant: tenant, Kind: sel.Kind}); err != nil {
-			return nil, err
-		}
-	}
 	if value := asked.GetValue(); value != "" {
 		sel.From, sel.To = value, value+"\x00"
 	}
-	p := partialResult{limit: int(min(req.GetLimit(), maxPage)), maxBytes: int(req.GetBytes()), states: req.GetStates(), room: room, continued: req.GetAfter().GetId() != ""}
+	return sel
+}
+
+// checkListable refuses the list of a read model that a shard does not serve yet, unless a partial answer will do.
+func (s *Service) checkListable(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchList) error {
+	if req.GetSelection().GetPartial() {
+		return nil
+	}
+	return s.checkSwitched(ctx, store, journal.Model{Tenant: tenant, Kind: req.GetSelection().GetKind()})
+}
+
+func (s *Service) searchList(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchList, room uint64) (*nodev1.SearchResponse, error) {
+	res, work, err := s.readList(ctx, store, tenant, req, room)
+	if err != nil {
+		return nil, err
+	}
+	return res, s.throttle(ctx, &work)
+}
+
+// readList reads one shard's part of a list. It also returns the work to charge for that.
+func (s *Service) readList(ctx context.Context, store *persistence.Store, tenant string, req *nodev1.SearchList, room uint64) (_ *nodev1.SearchResponse, p partialResult, _ error) {
+	asked := req.GetSelection()
+	sel := selectionOf(tenant, req)
+	if err := s.checkListable(ctx, store, tenant, req); err != nil {
+		return nil, p, err
+	}
+	p = partialResult{limit: int(min(req.GetLimit(), maxPage)), maxBytes: int(req.GetBytes()), states: req.GetStates(), room: room, continued: req.GetAfter().GetId() != ""}
 	var visit persistence.Visitor
 	if p.limit > 0 {
 		visit = p.take
@@ -135,24 +159,24 @@ func (s *Service) searchList(ctx context.Context, store *persistence.Store, tena
 	for step.More && p.hasSpace() {
 		var err error
 		if step, err = store.Select(sel, step.Last, visit); err != nil {
-			return nil, err
+			return nil, p, err
 		}
 		p.scanned += step.Looked
 		res.Count += uint64(step.Count)
 		res.Unindexed, res.Failed = max(res.GetUnindexed(), uint64(step.Unindexed)), uint64(step.Failed)
 		if step.Unindexed > 0 && !asked.GetPartial() {
 			s.Poke()
-			return res, nil // the index is incomplete: Service.gather sees res.Unindexed and refuses the request
+			return res, partialResult{}, nil // the index is incomplete: Service.gather sees res.Unindexed and refuses the request
 		}
 	}
 	if p.needed > 0 {
-		return &nodev1.SearchResponse{NeededBytes: p.needed}, nil
+		return &nodev1.SearchResponse{NeededBytes: p.needed}, partialResult{}, nil
 	}
 	if step.More {
 		res.Last = &nodev1.ListPlace{Value: step.Last.Value, Id: step.Last.ID}
 	}
 	res.Entities = s.upgraded(sel.Kind, p.entities)
-	return res, s.throttle(ctx, &p)
+	return res, p, nil
 }
 
 func protoPlace(at persistence.ChangePlace) *nodev1.ChangePlace {
@@ -179,7 +203,9 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 		longest, class = maxTenantsWait, task.Mirror
 	}
 	more := true
+	var passing time.Duration // the time that a scan has spent on unchanged entities
 	for wait := req.GetWait(); more && p.hasSpace(); {
+		began, taken := time.Now(), len(p.entities)
 		step, err := read()
 		if err != nil {
 			return nil, err
@@ -188,6 +214,9 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 			return &nodev1.SearchResponse{NeededBytes: p.needed}, nil
 		}
 		p.scanned += step.Looked
+		if at.Then != 0 && step.Looked > 0 {
+			passing += time.Since(began) * time.Duration(step.Looked-(len(p.entities)-taken)) / time.Duration(step.Looked)
+		}
 		more = step.More
 		if !more && wait && len(p.entities) == 0 {
 			waiting, cancel := context.WithTimeout(ctx, longest)
@@ -199,10 +228,12 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 		}
 	}
 	res := &nodev1.SearchResponse{Entities: s.upgraded(of.Kind, p.entities), Place: protoPlace(at), CaughtUp: !more}
-	// Throttle only the initial listing of a kind's entities. A stream that follows new changes might never
-	// catch up if it were throttled.
-	if from.GetNext() > 0 || of.ID != "" {
-		return res, nil
+	// A stream is not charged for the changes that it delivers, or it might never catch up.
+	switch {
+	case from.GetNext() == 0 && of.ID == "":
+		return res, p.throttle(ctx, s.tasks, class)
+	case passing > 0:
+		return res, s.tasks.Account(ctx, "streams", task.Result{Class: task.CatchUp, Items: p.scanned, Took: passing})
 	}
-	return res, p.throttle(ctx, s.tasks, class)
+	return res, nil
 }

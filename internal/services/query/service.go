@@ -57,6 +57,9 @@ type Config struct {
 	Replica  func(shard uint32) Replica
 	// Route sends a request to a node that can answer it. If it is nil, all shards are on this node.
 	Route func(ctx context.Context, req *nodev1.SearchRequest, local Search) (*nodev1.SearchResponse, error)
+	// Group returns the same name for the shards whose requests Route sends to the same node, or "" if that is not
+	// known. If it is nil, a list asks each shard by itself.
+	Group func(shard uint32, leader bool) string
 	// Admit is called before index values are written to a shard, and returns an error if the shard should
 	// not take writes now. It may be nil.
 	Admit func(shard uint32) error

@@ -35,6 +35,7 @@ type splitting struct {
 	stores   sync.Map // *alone by shard
 	versions map[string]uint64
 	state    []byte // what write stores
+	indexed []byte
 	// beforeCall runs on the way of each call to a shard.
 	beforeCall func(*nodev1.SearchRequest)
 }
@@ -51,6 +52,7 @@ func newSplitting(t *testing.T, initial uint32, entities int) *splitting {
 	}
 	k := entity.NewKind[*testingv1.Told]("memo")
 	entity.On(k, func(*entity.Context, *testingv1.Told, *testingv1.Told) error { return nil })
+	entity.Index(k, "text", (*testingv1.Told).GetText)
 	registry, err := entity.NewRegistry(k)
 	s.must(err)
 	s.Service = New(Config{
@@ -93,7 +95,7 @@ func (s *splitting) write(ids ...string) {
 		ref := entity.Ref{Tenant: "t", Kind: "memo", ID: id}
 		s.leader(s.now.Locate(ref)).Propose(&recordv1.Record{Body: &recordv1.Record_Commit{Commit: &recordv1.Commit{
 			Entity: protoref.Of(ref), BaseVersion: s.versions[id],
-			Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Told", Data: s.state}}},
+			Mutations: []*recordv1.Mutation{{Bucket: recordv1.Bucket_STATE, Value: &recordv1.Payload{Type: "writ.testing.v1.Told", Data: s.state}, Indexed: s.indexed}},
 		}}}, s.must)
 		s.versions[id]++
 	}

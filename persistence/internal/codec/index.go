@@ -74,6 +74,26 @@ func (i Index) Prefix(kind string) string {
 	return string(binary.AppendUvarint(AppendPart([]byte(kind), i.Name), uint64(i.Revision)))
 }
 
+// ValuePrefixSize returns the size of an index key's start, up to the end of its value. It returns 0 for a prefix
+// without a whole value.
+func ValuePrefixSize(key string) int {
+	rest := key
+	for range 3 { // the tenant, the kind and the index
+		var err error
+		if _, rest, err = CutPart(rest); err != nil {
+			return 0
+		}
+	}
+	_, revisionSize := binary.Uvarint([]byte(rest[:min(len(rest), binary.MaxVarintLen32)]))
+	if revisionSize <= 0 {
+		return 0
+	}
+	if _, id, found := strings.Cut(rest[revisionSize:], ValueEnd); found {
+		return len(key) - len(id)
+	}
+	return 0
+}
+
 // IndexKeys returns an entity's keys in the indexes bucket. The arguments are the entity's state key (see
 // [StateKey]) and its encoded index values. To identify the entity, each returned key ends with the part of
 // the state key that follows the tenant and kind.

@@ -29,6 +29,13 @@ type Reader interface {
 	Close()
 }
 
+// ChangeScanner is a [Reader] that can speed up a scan for changed entities.
+type ChangeScanner interface {
+	// ScanChanges makes the reader read ahead. Its cursors may leave out entities whose change number is lower than
+	// the given one, but never return an outdated record. That lasts for the life of the reader.
+	ScanChanges(since uint64)
+}
+
 // Cursor iterates over keys in ascending order. It returns nil at the end, and may return keys beyond its prefix or
 // its end before that. A key is valid until the next move.
 type Cursor interface {

@@ -19,8 +19,9 @@ import (
 // this short list. All numbers are uvarints, and a key is preceded by its size:
 //
 //	catalog   next ID, sum of the descriptors' hashes, trees
-//	tree      bucket, generation, obsolete bytes, number of runs, runs
-//	run       ID, size, inputs, from
+//	tree      bucket (plus 64 if the runs have summaries), generation, obsolete bytes, number of runs, runs
+//	run       ID, size, inputs, from, perhaps a summary
+//	summary   last change, 1 if the filters hold index values
 //	table     0, run, end of the data, of the index and of the filter, first key, last key
 //	blob      1, bucket, generation, size, used bytes, saved bytes unless they are 0
 const CatalogKey = "runs"
@@ -72,12 +73,29 @@ func (d *decoder) treeID() treeID {
 	return treeID{codec.Bucket(d.atMost(uint64(codec.BucketCount))), d.number()}
 }
 
+// tree reads a tree up to its number of runs.
+func (d *decoder) tree() *tree {
+	marked := d.number()
+	bucket := marked &^ summarizedTree
+	if bucket > uint64(codec.BucketCount) {
+		panic(errCatalog)
+	}
+	return &tree{id: treeID{codec.Bucket(bucket), d.number()}, summarized: marked != bucket, obsolete: d.size(), gaps: &gaps{}}
+}
+
 func (v *version) encode(nextID, sum uint64) []byte {
 	b := appendNumbers(nil, nextID, sum)
 	for t := range v.trees() {
-		b = appendNumbers(b, uint64(t.id.bucket), t.id.generation, uint64(t.obsolete), uint64(len(t.runs)))
+		bucket := uint64(t.id.bucket)
+		if t.summarized {
+			bucket += summarizedTree
+		}
+		b = appendNumbers(b, bucket, t.id.generation, uint64(t.obsolete), uint64(len(t.runs)))
 		for _, r := range t.runs {
 			b = codec.AppendPart(appendNumbers(b, r.id, uint64(r.size), uint64(r.inputs)), r.from)
+			if t.summarized {
+				b = r.summary.append(b)
+			}
 		}
 	}
 	return b
@@ -111,9 +129,12 @@ func ReadCatalog(file *boltcheck.File, encoded []byte) (*Catalog, error) {
 	c := &Catalog{version: v, sum: d.number(), pageSize: file.PageSize()}
 	runs := map[uint64]*run{}
 	for len(d) > 0 {
-		t := &tree{id: d.treeID(), obsolete: d.size(), gaps: &gaps{}}
+		t := d.tree()
 		for left := d.number(); left > 0; left-- {
 			r := &run{id: d.number(), size: d.size(), inputs: int(d.atMost(left - 1)), from: d.key()}
+			if t.summarized {
+				r.summary = d.summary()
+			}
 			t.runs = append(t.runs, r)
 			runs[r.id] = r
 		}

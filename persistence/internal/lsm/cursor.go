@@ -19,8 +19,10 @@ const (
 // cursor is a [layout.Cursor].
 type cursor struct {
 	merging
-	reader      *table.Reader
-	tree        *tree
+	reader *table.Reader
+	tree   *tree
+	// visible is the tree's runs, or only its newest ones.
+	visible     []*run
 	prefix, end string
 	// low is a lower bound: the runs stand at their first keys at or after it. It is nil before the first seek.
 	low []byte
@@ -48,14 +50,14 @@ func (c *cursor) start(from string) {
 	group := c.prefix[:c.tree.id.group(c.prefix)]
 	probe := table.GroupProbe(group)
 	c.runs = c.runs[:0]
-	for _, r := range slices.Backward(c.tree.runs) {
+	for _, r := range slices.Backward(c.visible) {
 		key := max(from, r.from)
 		i := r.find(key)
 		if i == len(r.tables) || !c.covers(max(key, r.tables[i].First)) {
 			continue
 		}
 		// If the group went on in the next table, it would also include the last key of this one.
-		if group != "" && !c.reader.MayHold(r.tables[i], probe) {
+		if group != "" && c.tree.filtersGroups(r) && !c.reader.MayHold(r.tables[i], probe) {
 			continue
 		}
 		it := newRunIterator(c.reader.NewCursor(false), r)
@@ -106,6 +108,9 @@ func (c *cursor) skipTombstones() []byte {
 // noteGap records that no key exists from c.low to the current position. The cursor knows nothing beyond its range,
 // because it leaves out the runs that have no keys in it.
 func (c *cursor) noteGap() {
+	if len(c.visible) < len(c.tree.runs) {
+		return // the other runs can have keys between the tombstones
+	}
 	end := string(c.tombstone) + "\x00"
 	if c.inRange() {
 		end = string(c.top.Key)

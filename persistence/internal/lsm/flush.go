@@ -164,6 +164,7 @@ func (w *flush) writeTree(id treeID, changes changes, replaced int64) error {
 	t := w.next.edit(id)
 	t.obsolete += replaced
 	t.settled = false
+	t.summarize(w.Header.GetFormat())
 	t.gaps = t.gaps.without(changes)
 	place, output, absorbed := w.chooseRun(t, first)
 	out := &runWriter{change: w.change, tree: t, run: output, older: t.runs[:place], expected: size}
@@ -181,6 +182,7 @@ func (w *flush) writeTree(id treeID, changes changes, replaced int64) error {
 			t.obsolete += int64(len(key))
 			out.delete(key)
 		} else {
+			output.note(id, name, it.Value)
 			out.put(key, it.Value, it.Hash)
 		}
 		if err := w.stageIfFull(); err != nil {
@@ -214,7 +216,7 @@ func (w *flush) chooseRun(t *tree, firstKey string) (place int, output *run, abs
 	for size := int64(0); place > free && size+t.runs[place-1].stored <= w.Sizes.smallRuns; place-- {
 		size += t.runs[place-1].stored
 	}
-	return place, &run{id: w.newID()}, t.runs[place:]
+	return place, &run{id: w.newID(), summary: summaryOf(t.runs[place:])}, t.runs[place:]
 }
 
 // stageIfFull writes the complete extents once there are two full ones. That limits the memory of a flush, and lets the

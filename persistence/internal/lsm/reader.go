@@ -15,6 +15,8 @@ type reader struct {
 	store   *store
 	version *version
 	pinned  bool
+	// since is the argument of ScanChanges.
+	since uint64
 }
 
 // NewReader implements [layout.Layout].
@@ -28,6 +30,12 @@ func (r *reader) Reset(mode layout.Mode) {
 }
 
 func (r *reader) BytesRead() int { return r.Reader.BytesRead }
+
+// ScanChanges implements [layout.ChangeScanner].
+func (r *reader) ScanChanges(since uint64) {
+	r.since = since
+	r.ReadsAhead = true
+}
 
 func (r *reader) Pin() {
 	if !r.pinned {
@@ -107,5 +115,5 @@ func (r *reader) Cursor(b codec.Bucket, generation uint64, prefix string) layout
 	if t == nil {
 		return nil
 	}
-	return &cursor{reader: &r.Reader, tree: t, prefix: prefix}
+	return &cursor{reader: &r.Reader, tree: t, visible: t.runsSince(r.since), prefix: prefix}
 }

@@ -84,6 +84,7 @@ func Open(db layout.DB, c *Catalog, meta *layout.Meta, options Options) *File {
 	for _, e := range c.garbage {
 		s.garbage = append(s.garbage, garbage{extent: e})
 	}
+	c.version.boundChanges(meta)
 	f := &File{store: s, version: c.version, headers: map[uint64]generationHeader{}, plan: planFor(c.version, (*tree).wasteful)}
 	for n, count := range meta.Keys() {
 		f.headers[n] = generationHeader{count, meta.Generations[n].AcceptedLast}

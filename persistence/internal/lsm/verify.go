@@ -78,8 +78,12 @@ func (v *verifier) read(e *extent.Extent, size int, descriptor []byte) []byte {
 func (v *verifier) tree(t *tree) {
 	m := readAll(t.runs, func(r *run) *runIterator {
 		it := newRunIterator(v.reader.NewCursor(true), r)
+		groupOf := t.id.group
+		if !t.filtersGroups(r) {
+			groupOf = func(string) int { return 0 }
+		}
 		it.open = func(stored *table.Table) {
-			it.OpenVerified(stored, t.id.group, v.read(stored.Extent, stored.Size, describeTable(stored, r.id)))
+			it.OpenVerified(stored, groupOf, v.read(stored.Extent, stored.Size, describeTable(stored, r.id)))
 		}
 		return it
 	})

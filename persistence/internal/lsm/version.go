@@ -44,7 +44,9 @@ type tree struct {
 	blobSaved int64
 	// settled is true for a key generation that no longer receives keys.
 	settled bool
-	gaps    *gaps
+	// summarized is true if the catalog stores the summaries of the runs.
+	summarized bool
+	gaps       *gaps
 }
 
 // run is a sorted list of entries.
@@ -53,6 +55,7 @@ type run struct {
 	tables []*table.Table
 	// size counts the keys and values of the entries, and stored the bytes of the tables.
 	size, stored int64
+	summary
 
 	// A merge in progress consists of its output, which is followed by its inputs. The output holds all of their keys
 	// below some bound, and the inputs only count from there on. So the tree is complete after every step.
@@ -161,11 +164,14 @@ func (id treeID) format(sizes Sizes) table.Format {
 	return table.Format{BlockSize: sizes.block, Group: id.group}
 }
 
-// group returns the size of the entity name at the start of a key, in the buckets that are searched by entity.
+// group returns the size of the entity name at the start of a key, in the buckets that are searched by entity. In an
+// index, a group is the entries with one value.
 func (id treeID) group(key string) int {
 	switch id.bucket { //nolint:exhaustive // the others have no groups
 	case codec.OutboxBucket, codec.AppliedBucket, codec.LanesBucket, codec.TimersBucket, codec.FinishedBucket, codec.ParkedBucket, codec.TablesBucket:
 		return nameSize(key)
+	case codec.IndexesBucket:
+		return codec.ValuePrefixSize(key)
 	}
 	return 0
 }

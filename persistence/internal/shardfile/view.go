@@ -32,6 +32,13 @@ func (v *View) File() *File { return v.file }
 // SetMode says how the view gets data that is not in memory. It also resets [View.BytesRead].
 func (v *View) SetMode(mode layout.Mode) { v.reader.Reset(mode) }
 
+// ScanChanges is as in [layout.ChangeScanner]. The view must not be a borrowed one.
+func (v *View) ScanChanges(since uint64) {
+	if scanner, ok := v.reader.(layout.ChangeScanner); ok {
+		scanner.ScanChanges(since)
+	}
+}
+
 // Close releases what the view holds in the file.
 func (v *View) Close() { v.reader.Close() }
 

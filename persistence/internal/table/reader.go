@@ -14,6 +14,9 @@ type Reader struct {
 	Disk  layout.Disk
 	Cache *Cache
 	Mode  layout.Mode
+	// ReadsAhead makes a read from the disk also bring the following bytes into the page cache. A scan in many short
+	// steps then needs as few operations as a long one.
+	ReadsAhead bool
 	// BytesRead counts the bytes of the data blocks that were used.
 	BytesRead int
 
@@ -27,6 +30,13 @@ func (r *Reader) Read(e *extent.Extent, at, size int) []byte {
 	case r.Disk.ReadCached(b, offset):
 	case r.Mode == layout.NonBlocking:
 		panic(&layout.MissError{Disk: r.Disk, At: offset, Size: size})
+	case r.ReadsAhead && size < maxReadAhead:
+		ahead := make([]byte, max(size, min(maxReadAhead, e.Size-at)))
+		if r.Disk.Read(ahead, offset) == nil {
+			copy(b, ahead)
+			break
+		}
+		fallthrough // the error may lie in bytes that nobody needs
 	default:
 		codec.Must(r.Disk.Read(b, offset))
 	}

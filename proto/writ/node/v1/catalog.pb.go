@@ -44,6 +44,7 @@ type SearchRequest struct {
 	//	*SearchRequest_Projection
 	//	*SearchRequest_Commands
 	//	*SearchRequest_Groups
+	//	*SearchRequest_Shards
 	Call isSearchRequest_Call `protobuf_oneof:"call"`
 	// The size of the largest list, changes or show that the caller has memory for, or 0 for no limit. Versions
 	// before 0.5.0 ignore it.
@@ -198,6 +199,15 @@ func (x *SearchRequest) GetGroups() *SearchGroups {
 	return nil
 }
 
+func (x *SearchRequest) GetShards() *SearchShards {
+	if x != nil {
+		if x, ok := x.Call.(*SearchRequest_Shards); ok {
+			return x.Shards
+		}
+	}
+	return nil
+}
+
 func (x *SearchRequest) GetMaxBytes() uint64 {
 	if x != nil {
 		return x.MaxBytes
@@ -245,6 +255,10 @@ type SearchRequest_Groups struct {
 	Groups *SearchGroups `protobuf:"bytes,150,opt,name=groups,proto3,oneof"`
 }
 
+type SearchRequest_Shards struct {
+	Shards *SearchShards `protobuf:"bytes,170,opt,name=shards,proto3,oneof"`
+}
+
 func (*SearchRequest_List) isSearchRequest_Call() {}
 
 func (*SearchRequest_Show) isSearchRequest_Call() {}
@@ -262,6 +276,8 @@ func (*SearchRequest_Projection) isSearchRequest_Call() {}
 func (*SearchRequest_Commands) isSearchRequest_Call() {}
 
 func (*SearchRequest_Groups) isSearchRequest_Call() {}
+
+func (*SearchRequest_Shards) isSearchRequest_Call() {}
 
 // SearchGroups asks which kinds of which tenants a shard stores. If the request names a tenant, it asks for all
 // kinds of that tenant, and otherwise for a page of the tenants that have one kind.
@@ -734,6 +750,78 @@ func (x *SearchList) GetStates() bool {
 	return false
 }
 
+// SearchShards lists several shards of one node, and merges the results. It needs format 10.
+type SearchShards struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Shards []uint32               `protobuf:"varint,1,rep,packed,name=shards,proto3" json:"shards,omitempty"`
+	// It has the limits of the whole page.
+	List *SearchList `protobuf:"bytes,2,opt,name=list,proto3" json:"list,omitempty"`
+	// If set, the list ends with this place.
+	Until *ListPlace `protobuf:"bytes,3,opt,name=until,proto3" json:"until,omitempty"`
+	// If an index has more matches than this, only their places are returned.
+	MaxLoads      uint32 `protobuf:"varint,4,opt,name=max_loads,json=maxLoads,proto3" json:"max_loads,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SearchShards) Reset() {
+	*x = SearchShards{}
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SearchShards) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SearchShards) ProtoMessage() {}
+
+func (x *SearchShards) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SearchShards.ProtoReflect.Descriptor instead.
+func (*SearchShards) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *SearchShards) GetShards() []uint32 {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
+func (x *SearchShards) GetList() *SearchList {
+	if x != nil {
+		return x.List
+	}
+	return nil
+}
+
+func (x *SearchShards) GetUntil() *ListPlace {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *SearchShards) GetMaxLoads() uint32 {
+	if x != nil {
+		return x.MaxLoads
+	}
+	return 0
+}
+
 // ListPlace is a position in the order of a list, and the content of a page
 // token.
 type ListPlace struct {
@@ -746,7 +834,7 @@ type ListPlace struct {
 
 func (x *ListPlace) Reset() {
 	*x = ListPlace{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[8]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -758,7 +846,7 @@ func (x *ListPlace) String() string {
 func (*ListPlace) ProtoMessage() {}
 
 func (x *ListPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[8]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -771,7 +859,7 @@ func (x *ListPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPlace.ProtoReflect.Descriptor instead.
 func (*ListPlace) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{8}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListPlace) GetValue() string {
@@ -807,7 +895,7 @@ type SearchChanges struct {
 
 func (x *SearchChanges) Reset() {
 	*x = SearchChanges{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[9]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -819,7 +907,7 @@ func (x *SearchChanges) String() string {
 func (*SearchChanges) ProtoMessage() {}
 
 func (x *SearchChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[9]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -832,7 +920,7 @@ func (x *SearchChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchChanges.ProtoReflect.Descriptor instead.
 func (*SearchChanges) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{9}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SearchChanges) GetKind() string {
@@ -904,7 +992,7 @@ type ChangePlace struct {
 
 func (x *ChangePlace) Reset() {
 	*x = ChangePlace{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[10]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +1004,7 @@ func (x *ChangePlace) String() string {
 func (*ChangePlace) ProtoMessage() {}
 
 func (x *ChangePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[10]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +1017,7 @@ func (x *ChangePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangePlace.ProtoReflect.Descriptor instead.
 func (*ChangePlace) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{10}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ChangePlace) GetEpoch() uint64 {
@@ -994,7 +1082,7 @@ type ChangeCursor struct {
 
 func (x *ChangeCursor) Reset() {
 	*x = ChangeCursor{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[11]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1006,7 +1094,7 @@ func (x *ChangeCursor) String() string {
 func (*ChangeCursor) ProtoMessage() {}
 
 func (x *ChangeCursor) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[11]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1019,7 +1107,7 @@ func (x *ChangeCursor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeCursor.ProtoReflect.Descriptor instead.
 func (*ChangeCursor) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{11}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ChangeCursor) GetClusterId() string {
@@ -1065,14 +1153,18 @@ type SearchResponse struct {
 	Commands   *CommandsPart           `protobuf:"bytes,140,opt,name=commands,proto3" json:"commands,omitempty"`
 	Groups     *GroupsPart             `protobuf:"bytes,150,opt,name=groups,proto3" json:"groups,omitempty"`
 	// The size of the answer, if it exceeds SearchRequest.max_bytes. No other field is then valid.
-	NeededBytes   uint64 `protobuf:"varint,160,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
+	NeededBytes uint64 `protobuf:"varint,160,opt,name=needed_bytes,json=neededBytes,proto3" json:"needed_bytes,omitempty"`
+	// For SearchShards: the entities have only their ids and index values.
+	PlacesOnly bool `protobuf:"varint,170,opt,name=places_only,json=placesOnly,proto3" json:"places_only,omitempty"`
+	// For SearchShards: the caller must ask each shard by itself. No other field is then valid.
+	Declined      bool `protobuf:"varint,171,opt,name=declined,proto3" json:"declined,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SearchResponse) Reset() {
 	*x = SearchResponse{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[12]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1084,7 +1176,7 @@ func (x *SearchResponse) String() string {
 func (*SearchResponse) ProtoMessage() {}
 
 func (x *SearchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[12]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1097,7 +1189,7 @@ func (x *SearchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchResponse.ProtoReflect.Descriptor instead.
 func (*SearchResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{12}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SearchResponse) GetEntities() []*v1.Entity {
@@ -1212,6 +1304,20 @@ func (x *SearchResponse) GetNeededBytes() uint64 {
 	return 0
 }
 
+func (x *SearchResponse) GetPlacesOnly() bool {
+	if x != nil {
+		return x.PlacesOnly
+	}
+	return false
+}
+
+func (x *SearchResponse) GetDeclined() bool {
+	if x != nil {
+		return x.Declined
+	}
+	return false
+}
+
 // ProjectionPart is one shard's part of a read model's status.
 type ProjectionPart struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1232,7 +1338,7 @@ type ProjectionPart struct {
 
 func (x *ProjectionPart) Reset() {
 	*x = ProjectionPart{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[13]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1350,7 @@ func (x *ProjectionPart) String() string {
 func (*ProjectionPart) ProtoMessage() {}
 
 func (x *ProjectionPart) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[13]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1363,7 @@ func (x *ProjectionPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProjectionPart.ProtoReflect.Descriptor instead.
 func (*ProjectionPart) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{13}
+	return file_writ_node_v1_catalog_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ProjectionPart) GetRevision() uint32 {
@@ -1308,7 +1414,7 @@ type GroupsPart_Group struct {
 
 func (x *GroupsPart_Group) Reset() {
 	*x = GroupsPart_Group{}
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[14]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1320,7 +1426,7 @@ func (x *GroupsPart_Group) String() string {
 func (*GroupsPart_Group) ProtoMessage() {}
 
 func (x *GroupsPart_Group) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_catalog_proto_msgTypes[14]
+	mi := &file_writ_node_v1_catalog_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1361,7 +1467,7 @@ var File_writ_node_v1_catalog_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x1bwrit/node/v1/commands.proto\x1a\x1awrit/node/v1/tenants.proto\x1a\x15writ/v1/catalog.proto\"\x85\x05\n" +
+	"\x1awrit/node/v1/catalog.proto\x12\fwrit.node.v1\x1a\x1bwrit/node/v1/commands.proto\x1a\x1awrit/node/v1/tenants.proto\x1a\x15writ/v1/catalog.proto\"\xbc\x05\n" +
 	"\rSearchRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -1378,7 +1484,8 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"projection\x18\x1f \x01(\v2\x1d.writ.v1.GetProjectionRequestH\x00R\n" +
 	"projection\x12;\n" +
 	"\bcommands\x18\x8c\x01 \x01(\v2\x1c.writ.node.v1.SearchCommandsH\x00R\bcommands\x125\n" +
-	"\x06groups\x18\x96\x01 \x01(\v2\x1a.writ.node.v1.SearchGroupsH\x00R\x06groups\x12\x1c\n" +
+	"\x06groups\x18\x96\x01 \x01(\v2\x1a.writ.node.v1.SearchGroupsH\x00R\x06groups\x125\n" +
+	"\x06shards\x18\xaa\x01 \x01(\v2\x1a.writ.node.v1.SearchShardsH\x00R\x06shards\x12\x1c\n" +
 	"\tmax_bytes\x18\xa0\x01 \x01(\x04R\bmaxBytesB\x06\n" +
 	"\x04call\"E\n" +
 	"\fSearchGroups\x12\x12\n" +
@@ -1429,7 +1536,12 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\x05after\x18\x03 \x01(\v2\x17.writ.node.v1.ListPlaceR\x05after\x12\x14\n" +
 	"\x05limit\x18\x04 \x01(\rR\x05limit\x12\x14\n" +
 	"\x05bytes\x18\x05 \x01(\rR\x05bytes\x12\x16\n" +
-	"\x06states\x18\x06 \x01(\bR\x06states\"1\n" +
+	"\x06states\x18\x06 \x01(\bR\x06states\"\xa0\x01\n" +
+	"\fSearchShards\x12\x16\n" +
+	"\x06shards\x18\x01 \x03(\rR\x06shards\x12,\n" +
+	"\x04list\x18\x02 \x01(\v2\x18.writ.node.v1.SearchListR\x04list\x12-\n" +
+	"\x05until\x18\x03 \x01(\v2\x17.writ.node.v1.ListPlaceR\x05until\x12\x1b\n" +
+	"\tmax_loads\x18\x04 \x01(\rR\bmaxLoads\"1\n" +
 	"\tListPlace\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\tR\x05value\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\"\xac\x01\n" +
@@ -1452,7 +1564,7 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x121\n" +
 	"\x06shards\x18\x02 \x03(\v2\x19.writ.node.v1.ChangePlaceR\x06shards\x12\x18\n" +
-	"\atenants\x18\x03 \x01(\aR\atenants\"\xb5\x05\n" +
+	"\atenants\x18\x03 \x01(\aR\atenants\"\xf4\x05\n" +
 	"\x0eSearchResponse\x12+\n" +
 	"\bentities\x18\x01 \x03(\v2\x0f.writ.v1.EntityR\bentities\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12+\n" +
@@ -1472,7 +1584,10 @@ const file_writ_node_v1_catalog_proto_rawDesc = "" +
 	"projection\x127\n" +
 	"\bcommands\x18\x8c\x01 \x01(\v2\x1a.writ.node.v1.CommandsPartR\bcommands\x121\n" +
 	"\x06groups\x18\x96\x01 \x01(\v2\x18.writ.node.v1.GroupsPartR\x06groups\x12\"\n" +
-	"\fneeded_bytes\x18\xa0\x01 \x01(\x04R\vneededBytes\"\xf3\x01\n" +
+	"\fneeded_bytes\x18\xa0\x01 \x01(\x04R\vneededBytes\x12 \n" +
+	"\vplaces_only\x18\xaa\x01 \x01(\bR\n" +
+	"placesOnly\x12\x1b\n" +
+	"\bdeclined\x18\xab\x01 \x01(\bR\bdeclined\"\xf3\x01\n" +
 	"\x0eProjectionPart\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\rR\brevision\x12\x1a\n" +
 	"\bentities\x18\x02 \x01(\x04R\bentities\x12\x16\n" +
@@ -1496,7 +1611,7 @@ func file_writ_node_v1_catalog_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_catalog_proto_rawDescData
 }
 
-var file_writ_node_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_writ_node_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_writ_node_v1_catalog_proto_goTypes = []any{
 	(*SearchRequest)(nil),           // 0: writ.node.v1.SearchRequest
 	(*SearchGroups)(nil),            // 1: writ.node.v1.SearchGroups
@@ -1506,70 +1621,74 @@ var file_writ_node_v1_catalog_proto_goTypes = []any{
 	(*SearchStored)(nil),            // 5: writ.node.v1.SearchStored
 	(*StoredPart)(nil),              // 6: writ.node.v1.StoredPart
 	(*SearchList)(nil),              // 7: writ.node.v1.SearchList
-	(*ListPlace)(nil),               // 8: writ.node.v1.ListPlace
-	(*SearchChanges)(nil),           // 9: writ.node.v1.SearchChanges
-	(*ChangePlace)(nil),             // 10: writ.node.v1.ChangePlace
-	(*ChangeCursor)(nil),            // 11: writ.node.v1.ChangeCursor
-	(*SearchResponse)(nil),          // 12: writ.node.v1.SearchResponse
-	(*ProjectionPart)(nil),          // 13: writ.node.v1.ProjectionPart
-	(*GroupsPart_Group)(nil),        // 14: writ.node.v1.GroupsPart.Group
-	nil,                             // 15: writ.node.v1.SearchUsage.TenantsEntry
-	nil,                             // 16: writ.node.v1.StoredPart.KindsEntry
-	nil,                             // 17: writ.node.v1.ProjectionPart.ShownEntry
-	(*v1.ShowRequest)(nil),          // 18: writ.v1.ShowRequest
-	(*v1.ReadJournalRequest)(nil),   // 19: writ.v1.ReadJournalRequest
-	(*v1.GetProjectionRequest)(nil), // 20: writ.v1.GetProjectionRequest
-	(*SearchCommands)(nil),          // 21: writ.node.v1.SearchCommands
-	(*CountStoredRequest)(nil),      // 22: writ.node.v1.CountStoredRequest
-	(*BadValues)(nil),               // 23: writ.node.v1.BadValues
-	(*v1.Selection)(nil),            // 24: writ.v1.Selection
-	(*v1.Entity)(nil),               // 25: writ.v1.Entity
-	(*v1.ShowResponse)(nil),         // 26: writ.v1.ShowResponse
-	(*v1.ReadJournalResponse)(nil),  // 27: writ.v1.ReadJournalResponse
-	(*CommandsPart)(nil),            // 28: writ.node.v1.CommandsPart
-	(*TenantStorage)(nil),           // 29: writ.node.v1.TenantStorage
-	(*KindStorage)(nil),             // 30: writ.node.v1.KindStorage
+	(*SearchShards)(nil),            // 8: writ.node.v1.SearchShards
+	(*ListPlace)(nil),               // 9: writ.node.v1.ListPlace
+	(*SearchChanges)(nil),           // 10: writ.node.v1.SearchChanges
+	(*ChangePlace)(nil),             // 11: writ.node.v1.ChangePlace
+	(*ChangeCursor)(nil),            // 12: writ.node.v1.ChangeCursor
+	(*SearchResponse)(nil),          // 13: writ.node.v1.SearchResponse
+	(*ProjectionPart)(nil),          // 14: writ.node.v1.ProjectionPart
+	(*GroupsPart_Group)(nil),        // 15: writ.node.v1.GroupsPart.Group
+	nil,                             // 16: writ.node.v1.SearchUsage.TenantsEntry
+	nil,                             // 17: writ.node.v1.StoredPart.KindsEntry
+	nil,                             // 18: writ.node.v1.ProjectionPart.ShownEntry
+	(*v1.ShowRequest)(nil),          // 19: writ.v1.ShowRequest
+	(*v1.ReadJournalRequest)(nil),   // 20: writ.v1.ReadJournalRequest
+	(*v1.GetProjectionRequest)(nil), // 21: writ.v1.GetProjectionRequest
+	(*SearchCommands)(nil),          // 22: writ.node.v1.SearchCommands
+	(*CountStoredRequest)(nil),      // 23: writ.node.v1.CountStoredRequest
+	(*BadValues)(nil),               // 24: writ.node.v1.BadValues
+	(*v1.Selection)(nil),            // 25: writ.v1.Selection
+	(*v1.Entity)(nil),               // 26: writ.v1.Entity
+	(*v1.ShowResponse)(nil),         // 27: writ.v1.ShowResponse
+	(*v1.ReadJournalResponse)(nil),  // 28: writ.v1.ReadJournalResponse
+	(*CommandsPart)(nil),            // 29: writ.node.v1.CommandsPart
+	(*TenantStorage)(nil),           // 30: writ.node.v1.TenantStorage
+	(*KindStorage)(nil),             // 31: writ.node.v1.KindStorage
 }
 var file_writ_node_v1_catalog_proto_depIdxs = []int32{
 	7,  // 0: writ.node.v1.SearchRequest.list:type_name -> writ.node.v1.SearchList
-	18, // 1: writ.node.v1.SearchRequest.show:type_name -> writ.v1.ShowRequest
-	9,  // 2: writ.node.v1.SearchRequest.changes:type_name -> writ.node.v1.SearchChanges
+	19, // 1: writ.node.v1.SearchRequest.show:type_name -> writ.v1.ShowRequest
+	10, // 2: writ.node.v1.SearchRequest.changes:type_name -> writ.node.v1.SearchChanges
 	3,  // 3: writ.node.v1.SearchRequest.usage:type_name -> writ.node.v1.UsagePlace
 	5,  // 4: writ.node.v1.SearchRequest.stored:type_name -> writ.node.v1.SearchStored
-	19, // 5: writ.node.v1.SearchRequest.journal:type_name -> writ.v1.ReadJournalRequest
-	20, // 6: writ.node.v1.SearchRequest.projection:type_name -> writ.v1.GetProjectionRequest
-	21, // 7: writ.node.v1.SearchRequest.commands:type_name -> writ.node.v1.SearchCommands
+	20, // 5: writ.node.v1.SearchRequest.journal:type_name -> writ.v1.ReadJournalRequest
+	21, // 6: writ.node.v1.SearchRequest.projection:type_name -> writ.v1.GetProjectionRequest
+	22, // 7: writ.node.v1.SearchRequest.commands:type_name -> writ.node.v1.SearchCommands
 	1,  // 8: writ.node.v1.SearchRequest.groups:type_name -> writ.node.v1.SearchGroups
-	14, // 9: writ.node.v1.GroupsPart.groups:type_name -> writ.node.v1.GroupsPart.Group
-	15, // 10: writ.node.v1.SearchUsage.tenants:type_name -> writ.node.v1.SearchUsage.TenantsEntry
-	3,  // 11: writ.node.v1.SearchUsage.next:type_name -> writ.node.v1.UsagePlace
-	22, // 12: writ.node.v1.SearchStored.request:type_name -> writ.node.v1.CountStoredRequest
-	3,  // 13: writ.node.v1.SearchStored.after:type_name -> writ.node.v1.UsagePlace
-	16, // 14: writ.node.v1.StoredPart.kinds:type_name -> writ.node.v1.StoredPart.KindsEntry
-	3,  // 15: writ.node.v1.StoredPart.next:type_name -> writ.node.v1.UsagePlace
-	23, // 16: writ.node.v1.StoredPart.bad_values:type_name -> writ.node.v1.BadValues
-	24, // 17: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
-	8,  // 18: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
-	10, // 19: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
-	10, // 20: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
-	25, // 21: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
-	8,  // 22: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
-	26, // 23: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
-	10, // 24: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
-	4,  // 25: writ.node.v1.SearchResponse.usage:type_name -> writ.node.v1.SearchUsage
-	6,  // 26: writ.node.v1.SearchResponse.stored:type_name -> writ.node.v1.StoredPart
-	27, // 27: writ.node.v1.SearchResponse.journal:type_name -> writ.v1.ReadJournalResponse
-	13, // 28: writ.node.v1.SearchResponse.projection:type_name -> writ.node.v1.ProjectionPart
-	28, // 29: writ.node.v1.SearchResponse.commands:type_name -> writ.node.v1.CommandsPart
-	2,  // 30: writ.node.v1.SearchResponse.groups:type_name -> writ.node.v1.GroupsPart
-	17, // 31: writ.node.v1.ProjectionPart.shown:type_name -> writ.node.v1.ProjectionPart.ShownEntry
-	29, // 32: writ.node.v1.SearchUsage.TenantsEntry.value:type_name -> writ.node.v1.TenantStorage
-	30, // 33: writ.node.v1.StoredPart.KindsEntry.value:type_name -> writ.node.v1.KindStorage
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	8,  // 9: writ.node.v1.SearchRequest.shards:type_name -> writ.node.v1.SearchShards
+	15, // 10: writ.node.v1.GroupsPart.groups:type_name -> writ.node.v1.GroupsPart.Group
+	16, // 11: writ.node.v1.SearchUsage.tenants:type_name -> writ.node.v1.SearchUsage.TenantsEntry
+	3,  // 12: writ.node.v1.SearchUsage.next:type_name -> writ.node.v1.UsagePlace
+	23, // 13: writ.node.v1.SearchStored.request:type_name -> writ.node.v1.CountStoredRequest
+	3,  // 14: writ.node.v1.SearchStored.after:type_name -> writ.node.v1.UsagePlace
+	17, // 15: writ.node.v1.StoredPart.kinds:type_name -> writ.node.v1.StoredPart.KindsEntry
+	3,  // 16: writ.node.v1.StoredPart.next:type_name -> writ.node.v1.UsagePlace
+	24, // 17: writ.node.v1.StoredPart.bad_values:type_name -> writ.node.v1.BadValues
+	25, // 18: writ.node.v1.SearchList.selection:type_name -> writ.v1.Selection
+	9,  // 19: writ.node.v1.SearchList.after:type_name -> writ.node.v1.ListPlace
+	7,  // 20: writ.node.v1.SearchShards.list:type_name -> writ.node.v1.SearchList
+	9,  // 21: writ.node.v1.SearchShards.until:type_name -> writ.node.v1.ListPlace
+	11, // 22: writ.node.v1.SearchChanges.place:type_name -> writ.node.v1.ChangePlace
+	11, // 23: writ.node.v1.ChangeCursor.shards:type_name -> writ.node.v1.ChangePlace
+	26, // 24: writ.node.v1.SearchResponse.entities:type_name -> writ.v1.Entity
+	9,  // 25: writ.node.v1.SearchResponse.last:type_name -> writ.node.v1.ListPlace
+	27, // 26: writ.node.v1.SearchResponse.show:type_name -> writ.v1.ShowResponse
+	11, // 27: writ.node.v1.SearchResponse.place:type_name -> writ.node.v1.ChangePlace
+	4,  // 28: writ.node.v1.SearchResponse.usage:type_name -> writ.node.v1.SearchUsage
+	6,  // 29: writ.node.v1.SearchResponse.stored:type_name -> writ.node.v1.StoredPart
+	28, // 30: writ.node.v1.SearchResponse.journal:type_name -> writ.v1.ReadJournalResponse
+	14, // 31: writ.node.v1.SearchResponse.projection:type_name -> writ.node.v1.ProjectionPart
+	29, // 32: writ.node.v1.SearchResponse.commands:type_name -> writ.node.v1.CommandsPart
+	2,  // 33: writ.node.v1.SearchResponse.groups:type_name -> writ.node.v1.GroupsPart
+	18, // 34: writ.node.v1.ProjectionPart.shown:type_name -> writ.node.v1.ProjectionPart.ShownEntry
+	30, // 35: writ.node.v1.SearchUsage.TenantsEntry.value:type_name -> writ.node.v1.TenantStorage
+	31, // 36: writ.node.v1.StoredPart.KindsEntry.value:type_name -> writ.node.v1.KindStorage
+	37, // [37:37] is the sub-list for method output_type
+	37, // [37:37] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_catalog_proto_init() }
@@ -1589,6 +1708,7 @@ func file_writ_node_v1_catalog_proto_init() {
 		(*SearchRequest_Projection)(nil),
 		(*SearchRequest_Commands)(nil),
 		(*SearchRequest_Groups)(nil),
+		(*SearchRequest_Shards)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1596,7 +1716,7 @@ func file_writ_node_v1_catalog_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_catalog_proto_rawDesc), len(file_writ_node_v1_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
