@@ -169,16 +169,20 @@ func (w *world) parkedByRecovery(l *nodev1.LaneInfo) bool {
 		w.anyRecovery(func(r *restoreReport) bool { return slices.Contains(r.PossiblyApplied, laneOf(l)) })
 }
 
+func (w *world) sagas() *sagas {
+	return w.features[slices.IndexFunc(w.features, func(f feature) bool { _, ok := f.(*sagas); return ok })].(*sagas)
+}
+
 // restore replaces the cluster by one from a backup or from the archived log.
 func restore(w *world, r *rand.Rand) {
-	s := w.features[slices.IndexFunc(w.features, func(f feature) bool { _, ok := f.(*sagas); return ok })].(*sagas)
+	s := w.sagas()
 	from := pick(r, "manual", "log", "log")
 	if r.IntN(2) == 0 {
 		from = "manual"
 		s.backUpOpenTrees(r)
 	}
 	args := []string{"backup", "restore", "--from", w.backups(from)}
-	w.replaceCluster(w.nodes[0], args, rolledBack, func(report *restoreReport, _ uint32) time.Time { return w.intactUntil(report.Cut) })
+	w.replaceCluster(w.nodes[0], args, rolledBack, func() {}, func(report *restoreReport, _ uint32) time.Time { return w.intactUntil(report.Cut) })
 	s.repair(w, nil) // release the held sagas now, so that they meet the later faults
 }
 
@@ -186,10 +190,18 @@ func restore(w *world, r *rand.Rand) {
 // what the backup has, and what the node's replica has got, if it has one.
 func forceRecovery(w *world, r *rand.Rand) {
 	survivor, place := pick(r, w.nodes...), w.backups(pick(r, "manual", "log"))
+	damage := func() {}
+	losesShards := r.IntN(3) > 0
+	if losesShards {
+		place = w.backups("manual")
+		w.sagas().backUpTreesThatEnd(r)
+		dir := survivor.dir
+		damage = func() { w.loseShardFiles(dir, r) }
+	}
 	diskSince, replicated := survivor.diskSince, w.lastReplicated()
 	args := []string{"cluster", "recover", survivor.dir, "--yes", "--fill-from", place}
-	w.replaceCluster(survivor, args, rolledBack|unrelatedCuts, func(report *restoreReport, shard uint32) time.Time {
-		if w.keptReplica(survivor.name, shard, diskSince, replicated) {
+	w.replaceCluster(survivor, args, rolledBack|unrelatedCuts, damage, func(report *restoreReport, shard uint32) time.Time {
+		if !losesShards && w.keptReplica(survivor.name, shard, diskSince, replicated) {
 			return later(report.backups[place], replicated)
 		}
 		return report.backups[place]
@@ -200,8 +212,9 @@ func forceRecovery(w *world, r *rand.Rand) {
 }
 
 // replaceCluster follows the manual's procedure for a restore. args is the subcommand that writes the
-// first node's directory. A shard of its result may lack only what was confirmed after intactUntil.
-func (w *world) replaceCluster(first *machine, args []string, kind periodKind, intactUntil func(*restoreReport, uint32) time.Time) {
+// first node's directory. A shard of its result may lack only what was confirmed after intactUntil. damage runs
+// when all nodes are dead.
+func (w *world) replaceCluster(first *machine, args []string, kind periodKind, damage func(), intactUntil func(*restoreReport, uint32) time.Time) {
 	defer w.begin(faulty | logDiscarded)()
 	w.endFaults()
 	w.archive.stop()
@@ -214,6 +227,7 @@ func (w *world) replaceCluster(first *machine, args []string, kind periodKind, i
 	}
 	w.stopClients()
 	w.operations.Wait()
+	damage()
 	backups := w.checkBackups()
 	w.describe("writ %s", strings.ReplaceAll(strings.Join(args, " "), w.dir+"/", ""))
 	out := w.writOf(nil, args, "--id", first.name, "--dir", first.dir, "--json")

@@ -32,6 +32,8 @@ const (
 	childUndone        = "a finished child is undone"
 	sagaKeyRefused     = "the key of another saga is refused"
 	sagaContinued      = "a held saga is continued"
+	requestHeldBack    = "a forgotten request waits for a verdict"
+	orphanReleased     = "a child is released without its parent"
 	sagaRetried        = "a rejected undo is retried"
 	longCallChecked    = "a long call is not listed"
 	largeMessagePassed = "a message of the largest size has arrived"
@@ -52,6 +54,7 @@ func rareEvents() []string {
 	events := []string{
 		keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
+		requestHeldBack, orphanReleased,
 		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried, childUndone, sagaKeyRefused, callLeftNoLane,
 		longCallChecked, largeMessagePassed, replyTooLarge, functionStopped,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",

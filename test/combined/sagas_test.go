@@ -282,7 +282,7 @@ func (s *sagas) backUpOpenTrees(r *rand.Rand) {
 type listedSaga struct{ Saga, Label, State, Problem string }
 
 func (s *sagas) open() (all []listedSaga, err error) {
-	out := s.w.writ("sagas", "list", "--json")
+	out := s.w.writ("sagas", "list", "--json", "--limit", "0")
 	for line := range strings.Lines(out.stdout) {
 		all = append(all, listedSaga{})
 		err = errors.Join(err, json.Unmarshal([]byte(line), &all[len(all)-1]))
@@ -305,7 +305,13 @@ func (s *sagas) repair(w *world, lanes []*nodev1.LaneInfo) {
 	for _, listed := range open {
 		if strings.HasPrefix(listed.Label, promptPrefix) {
 			w.application.agents.repairSaga(listed)
-		} else if t, action := s.decide(listed); action != "" {
+			continue
+		}
+		t, action := s.decide(listed)
+		if t.root.endedBefore {
+			action = s.recoveryAction(t, listed, open)
+		}
+		if action != "" {
 			w.writ(append(strings.Fields("sagas "+action), "--tenant", t.Tenant, "--entity", t.Kind+"/"+t.ID, "--saga", listed.Saga, "--yes")...)
 		}
 	}
@@ -316,7 +322,8 @@ func (s *sagas) decide(listed listedSaga) (t *tour, action string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch t = s.tour(listed.Label); {
-	case listed.State == "held" && s.w.was(unrelatedCuts, t.root.issuedAt, time.Now()): // its answers may be lost
+	case t.root.endedBefore:
+	case (listed.State == "held" || (listed.State == "stuck" && t.root.restores < s.w.restores())) && s.w.was(unrelatedCuts, t.root.issuedAt, time.Now()): // its answers may be lost
 		t.root.touchedAt = time.Now()
 		return t, "abandon"
 	case listed.State == "held" && t != t.root: // it is released with its tree
@@ -371,7 +378,9 @@ func (s *sagas) check(w *world) (err error) {
 		}
 	}
 	for _, t := range s.tours {
-		if err == nil && !w.was(unrelatedCuts, t.root.issuedAt, later(t.root.touchedAt, t.root.answeredAt)) {
+		if err == nil && t.root.endedBefore {
+			s.checkRecovered(t)
+		} else if err == nil && !w.was(unrelatedCuts, t.root.issuedAt, later(t.root.touchedAt, t.root.answeredAt)) {
 			s.checkTour(t)
 		}
 	}

@@ -31,6 +31,8 @@ type tour struct {
 	// that before an operator last released it.
 	restores, released int
 	touchedAt          time.Time
+	// endedBefore is set if the tree is from drawForRecovery, and has ended before that recovery.
+	endedBefore bool
 }
 
 type tourStep struct {

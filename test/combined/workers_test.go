@@ -272,7 +272,15 @@ func (a *application) deployEdit(r *rand.Rand, n protowire.Number) {
 	}
 	end := w.begin(period)
 	a.app.removedAt = time.Now()
-	w.insist("apps", "remove", appName, "--yes", "--force") // its open sagas continue once it is back
+	w.must(w.eventually(time.Second, func() error {
+		began := time.Now()
+		out := w.writ("apps", "remove", appName, "--yes")
+		if out.status != 0 && strings.Contains(out.stderr, "is needed by") { // they continue once the app is back
+			out = w.writ("apps", "remove", appName, "--yes", "--force")
+		}
+		w.expect(out, began)
+		return out.err()
+	}))
 	if !a.deployVersion(a.newVersion(next.with(fieldOption(n).name, pick(r, debt, bonus))), false) {
 		w.insist("deploy", "--file", current.file)
 	}
