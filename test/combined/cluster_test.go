@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"writ/actors/client"
@@ -189,7 +190,7 @@ func (w *world) tryStart(m *machine) error {
 }
 
 // nodeLog checks what the nodes log. A cluster repairs a broken replica by itself, so clients may never notice
-// one. But no fault of this test damages what was synced, so the cause is a bug.
+// one. But no fault of this test damages what was synced, so the cause is a bug, unless it is an I/O error.
 type nodeLog struct{ w *world }
 
 func (l nodeLog) Write(line []byte) (int, error) {
@@ -199,7 +200,11 @@ func (l nodeLog) Write(line []byte) (int, error) {
 	if says(`msg="snapshot installed"`) {
 		l.w.count(snapshotInstalled)
 	}
-	if says(`msg="replica failed"`) || says(`msg="replica quarantined"`) || says(" is corrupt") {
+	if says(`msg="compacted the shard file"`) {
+		l.w.count(fileRewritten)
+	}
+	injected := says(syscall.EIO.Error())
+	if says(`msg="replica failed"`) && !injected || says(`msg="replica quarantined"`) || says(" is corrupt") {
 		l.w.report(violated("no replica breaks", "%s", line))
 	}
 	return len(line), nil

@@ -16,6 +16,8 @@ const (
 	keyExpired         = "a key has expired"
 	keyReused          = "a reused key is refused"
 	snapshotInstalled  = "a snapshot is installed"
+	replicaReturned    = "a replica has returned after I/O errors"
+	replicaReplaced    = "a failing replica is replaced"
 	keyCancelled       = "a key is cancelled"
 	deadlinePassed     = "a reply has reached its deadline"
 	entityExpired      = "an entity has expired"
@@ -56,7 +58,7 @@ func rareEvents() []string {
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
 		requestHeldBack, orphanReleased,
 		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried, childUndone, sagaKeyRefused, callLeftNoLane,
-		longCallChecked, largeMessagePassed, replyTooLarge, functionStopped,
+		replicaReturned, replicaReplaced, longCallChecked, largeMessagePassed, replyTooLarge, functionStopped,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}
 	for _, point := range faults.LeftToCombined() {

@@ -26,6 +26,8 @@ func faultActions() []action {
 		{"crash a node at its work", 3, 1, crashAtWork},
 		{"freeze a node", 2, 1, freeze},
 		{"stall a disk", 1, 1, stallDisk},
+		{"fail a volume for a while", 1, 1, failVolume},
+		{"fail a file for good", 1, 3, failFile},
 		{"replace a disk", 1, 3, loseDisk},
 		{"isolate a node", 2, 3, isolate},
 		{"break a link", 2, 3, breakLink},

@@ -12,10 +12,12 @@ import (
 	"sync"
 	"testing"
 	"time"
+	_ "unsafe" // for go:linkname
 
 	"writ/actors/client"
 	"writ/actors/entity"
 	points "writ/internal/base/fault"
+	"writ/internal/base/format"
 	v1 "writ/proto/writ/combined/v1"
 )
 
@@ -26,11 +28,21 @@ const (
 	// syncMark begins each line in which a child process names the call site of a sync.
 	syncMark = "SYNC "
 
+	// fileRewritten counts compactions and conversions.
+	fileRewritten = "a shard file is rewritten"
+	// conversionTime is the time within which a node converts a small file.
+	conversionTime = 11 * time.Second
+
 	// keptEntries is the least number of entries that a trimmed Raft log can keep.
 	keptEntries = 64
 	// trimTime is the time within which a node trims its logs.
 	trimTime = 21 * time.Second
 )
+
+// formatsBehind is by how much the format of a new cluster is older than the newest.
+//
+//go:linkname formatsBehind
+var formatsBehind uint32
 
 // operation is a change of a node's files that must survive a power cut at any step.
 type operation struct {
@@ -48,6 +60,8 @@ func allOperations() []operation {
 		{"restore", 1, (*trial).restore, (*trial).resumeRestore},
 		{"split", 1, (*trial).split, (*trial).resumeSplit},
 		{"compaction", 1, (*trial).compact, (*trial).restart},
+		{"merge", 1, (*trial).merge, (*trial).restart},
+		{"conversion", 1, (*trial).convert, (*trial).resumeConversion},
 	}
 }
 
@@ -127,6 +141,9 @@ func runPowerCuts(ctx context.Context, name, dir string) {
 	w.features, w.tree = []feature{counters{}}, 1
 	atPoint = func(points.Name) error { return nil }
 	setLimits(map[string]int{"replica.trailingLogs": keptEntries, "replica.snapshotThreshold": 1, "persistence.defaultExtentBytes": 2048})
+	if name == "conversion" {
+		formatsBehind = format.Max - (format.Runs - 1)
+	}
 	var last *cut
 	w.drive(func() {
 		w.writeCredentials()
@@ -294,6 +311,49 @@ func (t *trial) amidCommands(args ...string) error {
 }
 
 func (t *trial) compact() { t.watch(func() error { return t.amidCommands("cluster", "compact") }) }
+
+// merge adds runs until a merge of several steps has passed. It cuts the power from the first step of each merge on.
+func (t *trial) merge() {
+	steps := 0
+	before := atPoint
+	defer func() { atPoint = before }()
+	atPoint = func(name points.Name) error {
+		if name == points.MergeRuns {
+			steps++
+			t.watching = true
+		}
+		return nil
+	}
+	for range 20 {
+		steps = 0
+		t.send(40)
+		t.pass(6 * time.Second) // until the next flush
+		t.watching = false
+		if steps >= 3 {
+			return
+		}
+	}
+	t.must(violated("runs are merged", "no merge has taken several steps"))
+}
+
+// convert raises the format of a cluster whose file has no runs yet.
+func (t *trial) convert() {
+	before := t.counts[fileRewritten]
+	t.insist("cluster", "upgrade")
+	t.watch(func() error {
+		t.send(3)
+		t.pass(conversionTime)
+		if t.counts[fileRewritten] == before {
+			return violated("a node converts its files", "it has not within %v", conversionTime)
+		}
+		return nil
+	})
+}
+
+func (t *trial) resumeConversion(c *cut) {
+	t.restart(c)
+	t.pass(conversionTime)
+}
 
 func splitCommand() []string { return []string{"cluster", "split", "--to", "2", "--wait", "1m"} }
 

@@ -43,7 +43,8 @@ var simulation struct {
 var diskHooks struct {
 	write  func(fd int, offset int64, size int) // the offset is -1 for the file's position
 	sync   func(fd int)
-	unlink func(path string) // precedes a rename or a removal
+	unlink func(path string)              // precedes a rename or a removal
+	fails  func(fd int, writes bool) bool // decides whether a read, a write or a sync returns an I/O error
 }
 
 //go:linkname sentBatch
@@ -127,7 +128,7 @@ func (w *world) simulate() {
 		if p := currentProcess(); p != nil && fd > syscall.Stderr {
 			p.before(fileWrite)
 			s := stat(fd)
-			p.machine.disk.file(fd, s.Ino).noteWrite(fd, offset, size, s.Size)
+			(*process)(nil).run(func() { p.machine.disk.file(fd, s.Ino).noteWrite(fd, offset, size, s.Size) }) // its own read must not fail
 		}
 	}
 	diskHooks.sync = func(fd int) {
@@ -141,6 +142,7 @@ func (w *world) simulate() {
 			}
 		}
 	}
+	diskHooks.fails = diskFails
 	w.repeatBatches()
 	w.watchSagas()
 	w.watchPoints()
@@ -221,6 +223,7 @@ type disk struct {
 	files        []*file
 	byInode      map[uint64]*file
 	stalledUntil time.Time
+	errors       *diskErrors // nil while it works
 }
 
 type file struct {

@@ -52,6 +52,12 @@ func (o *overlay) changeProduct() {
 	o.declare(system, "import \"math/rand/v2\"\nfunc drawMiss() bool { return rand.N(32) == 0 }")
 	o.prepend(system+"/disk_linux.go", "(d *Disk) ReadCached", "if true { return !drawMiss() && d.Read(b, at) == nil }")
 	o.prepend(system+"/disk_linux.go", "(d *Disk) ReadUncached", "if true { return d.Read(b, at) }")
+	o.replace(system+"/disk_linux.go", `unix\.Pread\(`, "syscall.Pread(") // which the test can make fail
+	o.prepend(system+"/linux.go", "ReadUncached", "if true { return f.ReadAt(b, at) }")
+
+	const cluster = "sharding/cluster"
+	o.declare(cluster, "//go:linkname formatsBehind writ/test/combined.formatsBehind\nvar formatsBehind uint32")
+	o.replace(cluster+"/controller.go", `max\(activeFormat\(s\), readByAll\(s\)`, "$0-formatsBehind")
 
 	const fault = "internal/base/fault"
 	o.declare(fault, "//go:linkname atPoint writ/test/combined.atPoint\nvar atPoint func(Name) error")

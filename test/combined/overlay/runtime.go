@@ -61,13 +61,14 @@ func (o *overlay) changeGo(src string) {
 	o.declare(src+"/syscall", syscallDeclarations)
 	calls := src + "/syscall/zsyscall_linux_" + runtime.GOARCH + ".go"
 	o.prepend(calls, "write", "if diskHooks.write != nil { diskHooks.write(fd, -1, len(p)) }")
-	o.prepend(calls, "pwrite", "if diskHooks.write != nil { diskHooks.write(fd, offset, len(p)) }")
+	o.prepend(calls, "pread", "if diskFails(fd, false) { return 0, EIO }")
+	o.prepend(calls, "pwrite", "if diskFails(fd, true) { return 0, EIO }; if diskHooks.write != nil { diskHooks.write(fd, offset, len(p)) }")
 	o.prepend(calls, "Renameat", "if diskHooks.unlink != nil { diskHooks.unlink(oldpath) }")
 	o.prepend(calls, "unlinkat", "if diskHooks.unlink != nil { diskHooks.unlink(path) }")
 	o.prepend(calls, "Statfs", "if diskHooks.write != nil { *buf = Statfs_t{Bsize: 4096, Blocks: 1 << 25, Bavail: 1 << 24}; return nil }")
 	o.prepend(calls, "Getrusage", "if diskHooks.write != nil { return nil }")
 	o.prepend(src+"/syscall/syscall_linux.go", "Syscall",
-		"if diskHooks.sync != nil && (trap == SYS_FSYNC || trap == SYS_FDATASYNC) { diskHooks.sync(int(a1)); return 0, 0, 0 }")
+		"if diskHooks.sync != nil && (trap == SYS_FSYNC || trap == SYS_FDATASYNC) { if diskFails(int(a1), true) { return ^uintptr(0), 0, EIO }; diskHooks.sync(int(a1)); return 0, 0, 0 }")
 	o.prepend(src+"/syscall/syscall_linux.go", "Syscall6", "if diskHooks.sync != nil && trap == SYS_FALLOCATE && a2 != 0 { return 0, 0, 0 }")
 }
 
@@ -139,4 +140,7 @@ var diskHooks struct {
 	write  func(fd int, offset int64, size int)
 	sync   func(fd int)
 	unlink func(path string)
-}`
+	fails  func(fd int, writes bool) bool
+}
+
+func diskFails(fd int, writes bool) bool { return diskHooks.fails != nil && diskHooks.fails(fd, writes) }`
