@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/util/wait"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/test/helpers/virtual"
@@ -501,4 +502,20 @@ func TestCancelledCopyLeavesNothing(t *testing.T) {
 	if left, _ := os.ReadDir(dir); !errors.Is(err, context.Canceled) || len(left) > 0 {
 		t.Errorf("got %v, and the files %v", err, left)
 	}
+}
+
+func TestReclaimMergesALittleObsoleteData(t *testing.T) {
+	t.Parallel()
+	o := newOrders(t, nil)
+	o.add(1000)
+	for _, id := range o.ids[:100] {
+		o.must(o.command(id))
+	}
+	flush(t, o.Store)
+	o.AwaitMerges()
+	if runs := o.StateRuns(); runs != 2 {
+		t.Fatalf("there are %d runs before the call", runs)
+	}
+	o.Reclaim()
+	wait.Until(t, "the merge", func() bool { return o.StateRuns() == 1 })
 }

@@ -1,6 +1,9 @@
 package cluster
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -23,5 +26,17 @@ func TestReplacedNodeDoesNotStartAgain(t *testing.T) {
 	}
 	if err := id.Close(); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestRestoreWorksOnTheDiskOfTheShards(t *testing.T) {
+	t.Parallel()
+	dir, disk := t.TempDir(), t.TempDir()
+	noError(t, os.Symlink(disk, filepath.Join(dir, "shards")))
+	for range 2 { // a preview leaves the disk empty, and in its place
+		r, err := BeginRestore(dir, "n1")
+		noError(t, err)
+		_, err = os.Stat(filepath.Join(disk, filepath.Base(r.Work)))
+		noError(t, errors.Join(err, r.Withdraw(), r.Close()))
 	}
 }
