@@ -157,8 +157,8 @@ func RewriteGenerations(tb testing.TB, path string, change func(*recordv1.Genera
 	}
 }
 
-// ScanLanes yields every lane with the number of its rows, until yield returns false.
-func (s *Store) ScanLanes(yield func(source, destination entity.Ref, lane *recordv1.Lane, pending uint64) bool) error {
+// EachLane yields every lane with the number of its rows, until yield returns false.
+func (s *Store) EachLane(yield func(source, destination entity.Ref, lane *recordv1.Lane, pending uint64) bool) error {
 	lanes, err := s.LanesOf(EveryLane, LaneName{}, math.MaxInt)
 	for _, l := range lanes {
 		if !yield(l.Source, l.Destination, l.Lane, l.Lane.GetNumbered()-l.Lane.GetConfirmed()) {

@@ -314,7 +314,7 @@ func TestScans(t *testing.T) {
 		}
 	}
 	lanes, pending := 0, uint64(0)
-	if err := s.ScanLanes(func(source, destination entity.Ref, lane *recordv1.Lane, n uint64) bool {
+	if err := s.EachLane(func(source, destination entity.Ref, lane *recordv1.Lane, n uint64) bool {
 		lanes++
 		pending += n
 		if destination == ref("x") && (lane.Numbered != 2 || lane.Confirmed != 1) {

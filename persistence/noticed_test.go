@@ -42,7 +42,7 @@ func TestReadThatMeetsDamageGivesTheStoreUp(t *testing.T) {
 			_, err := s.LanesOf(persistence.EveryLane, persistence.LaneName{}, 9)
 			return err
 		},
-		"all lanes":     func(s *persistence.Store) error { return s.ScanLanes(yes) },
+		"all lanes":     func(s *persistence.Store) error { return s.EachLane(yes) },
 		"a recount":     func(s *persistence.Store) error { _, err := s.Audit(t.Context()); return err },
 		"the file":      func(s *persistence.Store) error { _, _, err := s.CopyFile(t.Context(), t.TempDir(), nil); return err },
 		"oldest row":    func(s *persistence.Store) error { _, err := s.OldestEvent(t.Context(), nil); return err },

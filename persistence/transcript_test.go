@@ -266,7 +266,7 @@ func (s *script) show() string {
 			fmt.Fprintf(&out, "%s version=%d sequence=%d decided=%d state=%q deleted=%t\n", id.ID, r.Version, r.SourceSequence, r.Decided, r.State.GetData(), r.Deleted)
 		}
 	}
-	if err := s.store.ScanLanes(func(from, to entity.Ref, l *recordv1.Lane, pending uint64) bool {
+	if err := s.store.EachLane(func(from, to entity.Ref, l *recordv1.Lane, pending uint64) bool {
 		fmt.Fprintf(&out, "%s→%s %v numbered=%d confirmed=%d skipped=%d attempts=%d reason=%q:", from.ID, to.ID, l.Status, l.Numbered, l.Confirmed, l.Skipped, l.Attempts, l.Reason)
 		rows, err := s.store.Rows(from, to, 0, 0, 0)
 		if err != nil || uint64(len(rows)) != pending {
