@@ -39,10 +39,10 @@ const (
 	trimTime = 21 * time.Second
 )
 
-// formatsBehind is by how much the format of a new cluster is older than the newest.
+// firstFormat is the format of a new cluster, or 0 for the newest.
 //
-//go:linkname formatsBehind
-var formatsBehind uint32
+//go:linkname firstFormat
+var firstFormat uint32
 
 // operation is a change of a node's files that must survive a power cut at any step.
 type operation struct {
@@ -142,7 +142,7 @@ func runPowerCuts(ctx context.Context, name, dir string) {
 	atPoint = func(points.Name) error { return nil }
 	setLimits(map[string]int{"replica.trailingLogs": keptEntries, "replica.snapshotThreshold": 1, "persistence.defaultExtentBytes": 2048})
 	if name == "conversion" {
-		formatsBehind = format.Max - (format.Runs - 1)
+		firstFormat = format.Runs - 1
 	}
 	var last *cut
 	w.drive(func() {

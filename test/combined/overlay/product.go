@@ -56,8 +56,8 @@ func (o *overlay) changeProduct() {
 	o.prepend(system+"/linux.go", "ReadUncached", "if true { return f.ReadAt(b, at) }")
 
 	const cluster = "sharding/cluster"
-	o.declare(cluster, "//go:linkname formatsBehind writ/test/combined.formatsBehind\nvar formatsBehind uint32")
-	o.replace(cluster+"/controller.go", `max\(activeFormat\(s\), readByAll\(s\)`, "$0-formatsBehind")
+	o.declare(cluster, "//go:linkname firstFormat writ/test/combined.firstFormat\nvar firstFormat uint32")
+	o.replace(cluster+"/controller.go", `s\.ActiveFormat = max\(activeFormat\(s\), readByAll\(s\)\)$`, "$0; if firstFormat != 0 { s.ActiveFormat = firstFormat }")
 
 	const fault = "internal/base/fault"
 	o.declare(fault, "//go:linkname atPoint writ/test/combined.atPoint\nvar atPoint func(Name) error")
