@@ -35,6 +35,8 @@ const (
 
 	// keptEntries is the least number of entries that a trimmed Raft log can keep.
 	keptEntries = 64
+	// flushTime is the time within which a store flushes a change.
+	flushTime = 6 * time.Second
 	// trimTime is the time within which a node trims its logs.
 	trimTime = 21 * time.Second
 )
@@ -208,7 +210,7 @@ func (t *trial) record(op operation) {
 	}
 	t.startAll()
 	t.send(numberOfCounters)
-	t.pass(2 * time.Second) // the shard file has these commands, and only the log has the next ones
+	t.pass(flushTime) // the shard file has these commands, and only the log has the next ones
 	t.send(2)
 	op.perform(t)
 	// The loss of a file can go unnoticed while the log has the same commands.
@@ -327,7 +329,7 @@ func (t *trial) merge() {
 	for range 20 {
 		steps = 0
 		t.send(40)
-		t.pass(6 * time.Second) // until the next flush
+		t.pass(flushTime)
 		t.watching = false
 		if steps >= 3 {
 			return
