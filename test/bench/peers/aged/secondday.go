@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -80,7 +81,8 @@ func (b backlog) measure(ctx context.Context, c *cluster, duration time.Duration
 		}
 	}
 	w.ahead = b.ahead
-	if b.flag != "" {
+	if name, _, ok := strings.Cut(b.flag, "="); ok {
+		w.flags = slices.DeleteFunc(w.flags, func(flag string) bool { return strings.HasPrefix(flag, name) })
 		w.flags = append(w.flags, b.flag)
 	}
 	var items, marks progress

@@ -106,12 +106,16 @@ func (w *writ) commandLine(args ...string) process.Command {
 }
 
 func (w *writ) status(ctx context.Context, node int) (*nodev1.StatusResponse, error) {
+	return w.ask(ctx, node, &nodev1.StatusRequest{})
+}
+
+func (w *writ) ask(ctx context.Context, node int, req *nodev1.StatusRequest) (*nodev1.StatusResponse, error) {
 	conn, err := grpc.NewClient("passthrough:///"+w.grpc[node], grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy())
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
-	status, err := nodev1.NewAdminServiceClient(conn).Status(ctx, &nodev1.StatusRequest{})
+	status, err := nodev1.NewAdminServiceClient(conn).Status(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -186,16 +190,11 @@ func (w *writ) inspect(ctx context.Context) (c condition, _ error) {
 
 // problems returns the codes of the cluster's problems.
 func (w *writ) problems(ctx context.Context) (codes []string, _ error) {
-	for i := range w.nodes {
-		status, err := w.status(ctx, i)
-		if err != nil {
-			return nil, err
-		}
-		for _, p := range status.GetProblems() {
-			codes = append(codes, p.GetCode())
-		}
+	status, err := w.ask(ctx, 0, &nodev1.StatusRequest{Links: true})
+	for _, p := range status.GetProblems() {
+		codes = append(codes, p.GetCode())
 	}
-	return codes, nil
+	return codes, err
 }
 
 // scrapes holds the metrics of each node.
