@@ -141,9 +141,10 @@ func (f *flusher) maxDirty() int64 {
 	return max(f.dirtyFloor(), dirtyFactor*min(f.cfg.FlushBytes(), maxDirty/dirtyFactor))
 }
 
-// noteChange records that there is something to flush. The caller holds mu.
+// noteChange must follow each change. It publishes it, and records that there is something to flush. The caller holds mu.
 func (f *flusher) noteChange() {
 	f.state.change++
+	f.publishProgress()
 	select {
 	case f.changed <- struct{}{}:
 	default:

@@ -50,7 +50,7 @@ func (o Orphan) edit(change func(machine.Editor) error) error {
 	if err := o.usable(); err != nil {
 		return err
 	}
-	o.flusher.noteChange()
+	defer o.flusher.noteChange()
 	return o.withView(layout.Blocking, func(v *shardfile.View) error { return change(o.machine.Edit(v)) })
 }
 

@@ -196,7 +196,6 @@ func (s *Store) Apply(index, term uint64, entry []byte) (results []error, err er
 		s.fail(err)
 		return nil, fmt.Errorf("apply entry %d: %w", index, err)
 	}
-	s.publishProgress()
 	s.state.records += len(results)
 	s.state.logged += len(entry)
 	s.flusher.noteChange()

@@ -251,7 +251,8 @@ func (h *Host) Reopen(c ShardConfig) error {
 	if err := h.Open(c); err != nil {
 		return err
 	}
-	if r = h.Replica(c.Shard); r != nil && r.Store() == nil && h.Reopenable(c.Shard) {
+	r = h.Replica(c.Shard)
+	if r != nil && r.Store() == nil && h.Reopenable(c.Shard) {
 		return fmt.Errorf("reopen shard %d: %s", c.Shard, r.Status().Reason)
 	}
 	return nil
