@@ -47,6 +47,7 @@ type worker struct {
 	strict    bool
 	registry  *entity.Registry
 	functions []SinkFunction
+	calls     *calls
 	seeds     []url.URL
 	loops     *sync.WaitGroup
 	stuck     chan struct{}
@@ -87,12 +88,13 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 		ctx, stop := context.WithCancel(ctx)
 		w := &worker{
 			cfg: cfg, app: app.Name, hash: hash, strict: app.Strict, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck, stop: stop,
-			dialing: map[string]bool{}, listed: map[string]time.Time{}, connected: map[string]view{},
+			calls: newCalls(cfg.Logger), dialing: map[string]bool{}, listed: map[string]time.Time{}, connected: map[string]view{},
 		}
 		for _, u := range seeds {
 			w.keepConnected(ctx, u, "")
 		}
 		loops.Go(func() { w.search(ctx) })
+		loops.Go(func() { w.calls.expire(ctx) })
 		return w
 	}
 	main := start(hash)
@@ -272,11 +274,17 @@ type link struct {
 	current    bool
 	conn       net.Conn
 	writing    longlock.Mutex
-	notices    sync.Map // the channel SinkCall.Unwanted of each running function, by the call's number
+	takeovers  bool // set if the node reads a status
 }
 
 // run connects to a node, and answers its frames until the connection ends. It always returns an error.
 func (l *link) run(ctx context.Context) error {
+	defer func() {
+		if l.owner {
+			l.worker.disconnected(l.node)
+		}
+	}()
+	defer l.worker.calls.attach(l)()
 	in, err := l.connect(ctx)
 	if l.conn != nil {
 		defer func() { _ = l.conn.Close() }()
@@ -284,16 +292,6 @@ func (l *link) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer func() {
-		if l.owner {
-			l.worker.disconnected(l.node)
-		}
-	}()
-	defer func() {
-		for number := range l.notices.Range {
-			l.notify(number.(uint64))
-		}
-	}()
 	defer context.AfterFunc(ctx, func() { _ = l.send(workerproto.Leave) })() // after a failed write, reading fails too
 	for err == nil {
 		_ = l.conn.SetReadDeadline(time.Now().Add(workerproto.SilenceTimeout))
@@ -301,6 +299,7 @@ func (l *link) run(ctx context.Context) error {
 		if f, err = workerproto.Read(in, func() int { return workerproto.MaxFrame }); err != nil {
 			break
 		}
+		l.worker.calls.committed(l, f.Done)
 		switch f.Type {
 		case workerproto.Ping:
 			err = l.pinged(ctx, f)
@@ -308,11 +307,14 @@ func (l *link) run(ctx context.Context) error {
 			err = l.answer(f)
 		case workerproto.Call:
 			l.startCall(ctx, f)
-		case workerproto.Unwanted:
-			l.notify(f.Number)
+		case workerproto.Claim:
+			l.worker.calls.claim(l, f)
+		case workerproto.Unwanted, workerproto.Fetch, workerproto.Release:
+			l.obey(f)
 		case workerproto.Bye:
 			err = errors.New(f.Reason)
-		case workerproto.Pong, workerproto.Started, workerproto.Results, workerproto.Return, workerproto.Leave: // only workers send these
+		case workerproto.Pong, workerproto.Started, workerproto.Results, workerproto.Return, workerproto.Claimed, workerproto.Ready,
+			workerproto.Gone, workerproto.Leave: // only workers send these
 		}
 	}
 	return err
@@ -320,20 +322,29 @@ func (l *link) run(ctx context.Context) error {
 
 // startCall runs a sink function in a goroutine of its own.
 func (l *link) startCall(ctx context.Context, f *workerproto.Frame) {
-	notice := make(chan struct{})
-	l.notices.Store(f.Call.Number, notice)
-	l.worker.running.Add(1)
-	l.worker.loops.Go(func() {
-		defer l.worker.running.Add(-1)
-		defer l.notices.Delete(f.Call.Number)
-		_ = l.write(l.worker.runCall(unwanted.With(ctx, notice), f)) // after a failed write, reading fails too
+	w := l.worker
+	c := w.calls.begin(l, f.Call)
+	w.running.Add(1)
+	w.loops.Go(func() {
+		defer w.running.Add(-1)
+		result, reply := w.runCall(unwanted.With(ctx, c.notice), f)
+		w.calls.end(c, result, reply)
 	})
 }
 
-// notify tells a function that its result is unwanted, if it still runs.
-func (l *link) notify(number uint64) {
-	if notice, runs := l.notices.LoadAndDelete(number); runs {
-		close(notice.(chan struct{}))
+// obey handles a frame about one call, and tells the node if that is no longer its own.
+func (l *link) obey(f *workerproto.Frame) {
+	answer, owns := l.worker.calls.obey(l, f)
+	if !owns && l.takeovers {
+		answer = &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Gone, Number: f.Number, Status: l.worker.calls.status(l, false)}}
+	}
+	l.post(answer)
+}
+
+// post sends a frame, unless it is nil. A failure ends the connection, so that the node asks for its calls again.
+func (l *link) post(f *workerproto.Frame) {
+	if f != nil && l.write(f.Encode()) != nil {
+		_ = l.conn.Close()
 	}
 }
 
@@ -351,7 +362,7 @@ func (l *link) connect(ctx context.Context) (*bufio.Reader, error) {
 		l.conn = tls.Client(conn, config)
 	}
 	_ = l.conn.SetDeadline(time.Now().Add(connectTimeout))
-	query := url.Values{"app": {w.app}, "manifest": {w.hash}, "name": {w.cfg.Name}, "functions": {"1"}, "types": {"1"}}
+	query := url.Values{"app": {w.app}, "manifest": {w.hash}, "name": {w.cfg.Name}, "functions": {"1"}, "types": {"1"}, "takeovers": {"1"}}
 	if w.strict {
 		query.Set("strict", "1")
 	}
@@ -388,7 +399,7 @@ func (l *link) write(frame []byte, err error) error {
 	}
 	l.writing.Lock()
 	defer l.writing.Unlock()
-	_ = l.conn.SetWriteDeadline(time.Now().Add(workerproto.AnswerTimeout))
+	_ = l.conn.SetWriteDeadline(time.Now().Add(workerproto.SilenceTimeout))
 	_, err = l.conn.Write(frame)
 	return err
 }
@@ -396,6 +407,7 @@ func (l *link) write(frame []byte, err error) error {
 func (l *link) pinged(ctx context.Context, f *workerproto.Frame) error {
 	w, first := l.worker, l.node == ""
 	w.record(l, f)
+	l.takeovers = f.Takeovers
 	if first && !l.owner {
 		// The worker already has another connection to this node, so give up this one. Send Leave instead of
 		// just closing it: the node may already have sent tasks on it, and would suspect those tasks of having
@@ -411,7 +423,11 @@ func (l *link) pinged(ctx context.Context, f *workerproto.Frame) error {
 			w.keepConnected(ctx, url.URL{Scheme: l.url.Scheme, Host: node.Address}, cmp.Or(l.serverName, l.url.Hostname()))
 		}
 	}
-	return l.send(workerproto.Pong)
+	pong := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Pong}}
+	if l.takeovers {
+		pong.Status = w.calls.status(l, true)
+	}
+	return l.write(pong.Encode())
 }
 
 func (l *link) answer(f *workerproto.Frame) error {

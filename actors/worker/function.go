@@ -38,8 +38,9 @@ type SinkCall struct {
 	Attempt int
 	// Deadline is the request's deadline, or zero. A call in doubt is repeated after it too.
 	Deadline time.Time
-	// Unwanted is closed when nobody wants the result any more: the saga has given the call up, or the connection to the
-	// node is gone. The function may then stop by returning an error, which leaves the outcome unknown. Its context goes on.
+	// Unwanted is closed when nobody wants the result any more: the saga has given the call up, or no node has taken it
+	// over within 30 seconds of losing its own. The function may then stop by returning an error, which leaves the outcome
+	// unknown. Its context goes on.
 	Unwanted <-chan struct{} `json:"-"`
 }
 
@@ -115,9 +116,8 @@ func (a App) checkFunctions(line []byte) error {
 	return nil
 }
 
-// runCall runs the function that a frame calls, and returns the encoded frame of its result.
-func (w *worker) runCall(ctx context.Context, in *workerproto.Frame) ([]byte, error) {
-	out := &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Return, Return: &workerproto.FunctionReturn{Number: in.Call.Number}}}
+// runCall runs the function that a frame calls, and returns its result and its reply.
+func (w *worker) runCall(ctx context.Context, in *workerproto.Frame) (workerproto.Result, []byte) {
 	result, reply := w.invoke(ctx, in)
 	if result.Error != nil {
 		level := slog.LevelError
@@ -128,11 +128,8 @@ func (w *worker) runCall(ctx context.Context, in *workerproto.Frame) ([]byte, er
 		}
 		w.cfg.Logger.LogAttrs(ctx, level, "a sink function failed", slog.String("sink", in.Call.Sink), slog.String("key", in.Call.Key), slog.String("error", *result.Error))
 		result.Error = new(cut(*result.Error))
-	} else if result.Reply != nil {
-		result.Reply = new(out.Add(reply))
 	}
-	out.Return.Result = result
-	return out.Encode()
+	return result, reply
 }
 
 func (w *worker) invoke(ctx context.Context, in *workerproto.Frame) (workerproto.Result, []byte) {
@@ -176,7 +173,7 @@ func (body functionBody) run(ctx context.Context, c workerproto.FunctionCall, re
 	}
 	if len(reply) >= workerproto.MaxReply {
 		result.ReplySize = len(reply)
-		reply = reply[:workerproto.MaxReply]
+		reply = slices.Clone(reply[:workerproto.MaxReply]) // it may be kept
 	}
 	result.Reply = &workerproto.Span{0, uint32(len(reply))}
 	return result, reply

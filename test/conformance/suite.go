@@ -89,6 +89,7 @@ func Run(t *testing.T, w Worker) {
 	t.Run("sinks", s.sinks)
 	t.Run("sink functions", s.functions)
 	t.Run("unwanted calls", func(t *testing.T) { unwantedCalls(t, w) })
+	t.Run("takeovers", func(t *testing.T) { takeovers(t, w) })
 	t.Run("deadlines", s.deadlines)
 	t.Run("requests", s.requests)
 	t.Run("sagas", s.sagas)

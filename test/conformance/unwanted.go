@@ -50,6 +50,7 @@ func (n scriptedNode) send(header workerproto.Header, data []byte) {
 }
 
 func (n scriptedNode) receive(want workerproto.FrameType) *workerproto.Frame {
+	n.t.Helper()
 	f, err := workerproto.Read(n.in, func() int { return workerproto.MaxFrame })
 	n.must(err)
 	if f.Type != want {
@@ -59,18 +60,24 @@ func (n scriptedNode) receive(want workerproto.FrameType) *workerproto.Frame {
 }
 
 // ping returns once the worker has read all earlier frames.
-func (n scriptedNode) ping() {
-	n.send(workerproto.Header{Type: workerproto.Ping, Node: "n1", Current: true}, nil)
-	n.receive(workerproto.Pong)
+func (n scriptedNode) ping() *workerproto.Status {
+	n.send(workerproto.Header{Type: workerproto.Ping, Node: "n1", Current: true, Takeovers: true}, nil)
+	return n.receive(workerproto.Pong).Status
 }
 
 func (n scriptedNode) call(number uint64, request *v1.Charge) {
+	n.callWith(workerproto.FunctionCall{Number: number, Key: "k"}, request)
+}
+
+// callWith completes a call to the sink "vendor", and sends it.
+func (n scriptedNode) callWith(call workerproto.FunctionCall, request *v1.Charge) {
 	data, err := proto.Marshal(request)
 	n.must(err)
-	n.send(workerproto.Header{Type: workerproto.Call, Call: &workerproto.FunctionCall{
-		Number: number, Sink: "vendor", ID: "a", Tenant: "default", Source: workerproto.Address{Kind: "box", ID: "a"}, Key: "k", Timeout: time.Hour.Microseconds(),
-		Message: workerproto.Message{Type: string(proto.MessageName(request)), Data: workerproto.Span{0, uint32(len(data))}},
-	}}, data)
+	call.Sink, call.ID = "vendor", "a"
+	call.Tenant, call.Source = "default", workerproto.Address{Kind: "box", ID: "a"}
+	call.Timeout = time.Hour.Microseconds()
+	call.Message = workerproto.Message{Type: string(proto.MessageName(request)), Data: workerproto.Span{0, uint32(len(data))}}
+	n.send(workerproto.Header{Type: workerproto.Call, Call: &call}, data)
 }
 
 // unwantedCalls checks that a function learns of a lost connection, and of a call that is given up.

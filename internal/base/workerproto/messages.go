@@ -38,6 +38,12 @@ const (
 	Call     FrameType = "call"
 	Return   FrameType = "return"
 	Unwanted FrameType = "unwanted"
+	Claim    FrameType = "claim"
+	Claimed  FrameType = "claimed"
+	Release  FrameType = "release"
+	Gone     FrameType = "gone"
+	Ready    FrameType = "ready"
+	Fetch    FrameType = "fetch"
 	Leave    FrameType = "leave"
 	Bye      FrameType = "bye"
 )
@@ -71,8 +77,19 @@ type Header struct {
 
 	Call   *FunctionCall   `json:"call,omitempty"`
 	Return *FunctionReturn `json:"return,omitempty"`
-	// Number names the call that is unwanted.
+	// Number names the call that the frame is about.
 	Number uint64 `json:"number,omitempty"`
+
+	// Takeovers is set in the pings of a node that reads Status.
+	Takeovers bool    `json:"takeovers,omitempty"`
+	Status    *Status `json:"status,omitempty"`
+	// Ticket and Fence belong to Claim, Held to Claimed, and Size to Ready.
+	Ticket string `json:"ticket,omitempty"`
+	Fence  uint64 `json:"fence,omitempty"`
+	Held   *Held  `json:"held,omitempty"`
+	Size   int64  `json:"size,omitempty"`
+	// Done holds the numbers of calls whose results are committed. Any frame of a node can have it.
+	Done []uint64 `json:"done,omitempty"`
 }
 
 // FunctionCall asks a worker to run a sink function. Number identifies the call within its connection.
@@ -89,6 +106,7 @@ type FunctionCall struct {
 	Attempt     int     `json:"attempt,omitempty"`
 	Deadline    *int64  `json:"deadline,omitempty"`
 	Traceparent string  `json:"traceparent,omitempty"`
+	Ticket      string  `json:"ticket,omitempty"`
 }
 
 // FunctionReturn ends a [FunctionCall]. Its result has one of Reply, Reject, NotYet and Error.

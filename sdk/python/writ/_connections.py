@@ -2,13 +2,14 @@
 
 import ssl
 import threading
+import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from ._link import Frame, Link
-from ._protocol import Call
+from ._calls import Calls
+from ._link import Frame, Link, encode_frame
 from ._retry import Cluster, Node, log
 
 # These limit the search for nodes behind a load balancer: its longest pause, and the connections of one round.
@@ -23,12 +24,10 @@ class _View(NamedTuple):
 
 
 class Connections:
-    """Each connection has a thread. work answers a frame of tasks, and call starts a sink function."""
+    """Each connection has a thread. work answers a frame of tasks."""
 
-    def __init__(
-        self, cluster: Cluster, query: str, work: Callable[[Link, Frame], None], call: Callable[[Link, Call], None]
-    ) -> None:
-        self._cluster, self._query, self._work, self._call = cluster, query, work, call
+    def __init__(self, cluster: Cluster, query: str, work: Callable[[Link, Frame], None], calls: Calls) -> None:
+        self._cluster, self._query, self._work, self._calls = cluster, query, work, calls
         self._stopping = threading.Event()
         self._lock = threading.Lock()  # guards the next two fields
         self._dialing: set[Node] = set()
@@ -38,6 +37,7 @@ class Connections:
         for node in cluster.nodes:
             self._dial(node, "", node.host)
         threading.Thread(target=self._search, daemon=True).start()
+        threading.Thread(target=self._expire_calls, daemon=True).start()
 
     def stop(self) -> None:
         self._stopping.set()
@@ -100,6 +100,12 @@ class Connections:
                 node = self._cluster.nodes[dialed % len(self._cluster.nodes)]
                 threading.Thread(target=self._try, args=(node,), daemon=True).start()
 
+    def _expire_calls(self) -> None:
+        while not self.stopped() or self.connected():
+            self._calls.expire()
+            time.sleep(0.5)
+        self._calls.expire(stopped=True)
+
     def _try(self, node: Node) -> None:
         with suppress(OSError, ValueError), closing(Link(node, node.host)) as link:  # _keep reports the missing node
             self._serve_once(node, link, self._greet(link))
@@ -113,27 +119,34 @@ class Connections:
         with self._lock:
             duplicate = id in self._views
             self._views.setdefault(id, _view(node, first))
-        if duplicate:  # the node may already have sent tasks, so leave in good order
-            self._serve(node, link, first, None)
-            return
-        try:
-            self._serve(node, link, first, id)
+        try:  # the node may already have sent tasks to a duplicate, so that leaves in good order
+            self._serve(node, link, first, None if duplicate else id)
         finally:
-            with self._lock:
-                del self._views[id]
+            self._calls.detach(link)
+            if not duplicate:
+                with self._lock:
+                    del self._views[id]
 
     def _serve(self, node: Node, link: Link, frame: Frame, id: str | None) -> None:
         """Answers a node's frames. id is None for a second connection to the same node."""
         left, idle = False, 0
+        name, takeovers = frame.get("node", ""), frame.get("takeovers", False)
+
+        def status() -> dict[str, object]:
+            return self._calls.status(link, name, reaches_all=not self._missing() and not self._stopping.is_set())
+
         while frame.get("type") != "bye":
             if frame.get("type") == "ping":
-                link.signal("pong")
                 if id is not None:
                     view = _view(node, frame)
                     with self._lock:
                         self._views[id] = view
                     for listed, its_id in view.nodes.items():
                         self._dial(listed, its_id, link.server_name)
+                if takeovers:
+                    link.send(encode_frame({"type": "pong", "status": status() | {"orphans": self._calls.orphans()}}))
+                else:
+                    link.signal("pong")
                 idle = 0 if frame.get("current") else idle + 1
                 if idle == 2 and not self.quiet:
                     log.warning(
@@ -142,13 +155,19 @@ class Connections:
             elif frame.get("type") == "tasks":
                 self._work(link, frame)
             elif frame.get("type") == "call":
-                self._call(link, frame["call"])
-            elif frame.get("type") == "unwanted" and (notice := link.notices.get(frame["number"])):
-                notice.set()
+                self._calls.begin(link, name, frame["call"])
+            elif frame.get("type") == "claim" and id is None:  # this connection is about to close
+                link.send(encode_frame({"type": "gone", "number": frame["number"]}))
+            elif frame.get("type") == "claim":
+                self._calls.claim(link, frame)
+            elif frame.get("type") in ("unwanted", "fetch", "release"):
+                if not self._calls.obey(link, frame) and takeovers:
+                    link.send(encode_frame({"type": "gone", "number": frame["number"], "status": status()}))
             if (self._stopping.is_set() or id is None) and not left:  # a ping gets here within two seconds
                 link.signal("leave")
                 left = True
             frame = link.receive()
+            self._calls.committed(link, frame.get("done", []))
         if not left:
             raise ConnectionError(frame.get("reason", ""))
 

@@ -82,7 +82,7 @@ class SinkCall:
 
     @property
     def unwanted(self) -> Notice:
-        """Is set when nobody wants the result: the saga has given the call up, or the connection to the node is gone.
+        """Is set when nobody wants the result: the saga has given the call up, or no node has taken it over in 30 s.
 
         Nothing is interrupted. The function may stop by raising an exception, which leaves the outcome unknown.
         """

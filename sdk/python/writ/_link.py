@@ -31,6 +31,10 @@ class Frame(TypedDict, total=False):
     tasks: list[wire.Task]
     call: wire.Call
     number: int
+    ticket: str
+    fence: int
+    done: list[int]
+    takeovers: bool
     announce: bool
     may_skip: bool
     reason: str
@@ -123,15 +127,11 @@ class Link:
             self._socket = node.tls.wrap_socket(self._socket, server_hostname=server_name)
         self._socket.settimeout(_MAX_SILENCE)
         self._lock = threading.Lock()
-        self.notices: dict[int, threading.Event] = {}
-        """Tells each running function that it is unwanted, by the number of its call."""
         self._reader = (
             io.BufferedReader(_TlsReader(self._socket, self._lock)) if node.tls else self._socket.makefile("rb")
         )
 
     def close(self) -> None:
-        for notice in self.notices.copy().values():
-            notice.set()
         self._reader.close()
         with self._lock:
             self._socket.close()

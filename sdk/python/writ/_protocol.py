@@ -113,6 +113,7 @@ class Call(TypedDict, total=False):
     deadline: int
     timeout: int
     traceparent: str
+    ticket: str
     unwanted: object  # the worker adds the call's Notice
 
 

@@ -14,10 +14,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import quote, urlencode
 
 from . import _protocol as wire
+from ._calls import Calls
 from ._connections import Connections
 from ._exittimer import ExitTimer
-from ._functions import Notice
-from ._link import Frame, Link, encode_frame, encode_results
+from ._link import Frame, Link, encode_results
 from ._retry import Cluster, log
 
 # A node waits this long for an answer. A handler that takes longer is interrupted.
@@ -88,7 +88,7 @@ class Worker:
         """Only the library calls this."""
         self._cluster, self._app, self._run_task, self._run_call = cluster, app, run_task, run_call
         self._manifests = manifests  # its own, and then those of earlier libraries
-        self._options = "&functions=1&types=1" + ("&strict=1" if strict else "")
+        self._options = "&functions=1&types=1&takeovers=1" + ("&strict=1" if strict else "")
         self._connections: list[Connections] = []
         self._supervisor: threading.Thread | None = None
         self._stopping = False
@@ -143,7 +143,7 @@ class Worker:
     def _connect(self, manifest: str) -> Connections:
         name = quote(f"{socket.gethostname()}-{os.getpid()}")[-255:]
         query = urlencode({"app": self._app, "manifest": hashlib.sha256(manifest.encode()).hexdigest(), "name": name})
-        return Connections(self._cluster, query + self._options, self._work, self._call)
+        return Connections(self._cluster, query + self._options, self._work, Calls(self._call))
 
     def _supervise(self, probe: ThreadingHTTPServer | None) -> None:
         seen, ticks = -1, 0
@@ -200,15 +200,7 @@ class Worker:
             took = time.perf_counter() - began
         link.send(encode_results(results, may_skip, took))
 
-    def _call(self, link: Link, call: wire.Call) -> None:
-        call["unwanted"] = link.notices[call["number"]] = Notice()
-
-        def end(result: wire.Result) -> None:
-            del link.notices[call["number"]]
-            returned = {"number": call["number"], "result": result}
-            with suppress(OSError, ValueError):  # the node repeats or parks the call of a broken connection
-                link.send(encode_frame({"type": "return", "return": returned}))
-
+    def _call(self, call: wire.Call, end: Callable[[wire.Result], None]) -> None:
         def run() -> None:
             with self._watchdog.function(call["timeout"] / 1e6):
                 end(self._run_call(call))

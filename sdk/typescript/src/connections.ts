@@ -1,6 +1,6 @@
 /** Keeps one connection to each node, and offers them one manifest. */
+import type { Calls } from "./calls.js";
 import type { Cluster } from "./cluster.js";
-import type { RunCall } from "./functions.js";
 import { parseObject } from "./json.js";
 import { Frame, Link, encodeFrame } from "./link.js";
 import { load, sleep } from "./node.js";
@@ -24,7 +24,7 @@ export class Connections {
 
   constructor(
     private readonly cluster: Cluster, private readonly path: string, private readonly ca: string | undefined,
-    private readonly work: (frame: Frame, link: Link) => Promise<Uint8Array>, private readonly runCall: RunCall,
+    private readonly work: (frame: Frame, link: Link) => Promise<Uint8Array>, private readonly calls: Calls,
   ) {
     for (const url of cluster.nodes) this.spawn(url, () => this.keep(url, "", url));
   }
@@ -42,6 +42,7 @@ export class Connections {
     this.stopping = true;
     for (const { link } of this.views.values()) link.leave();
     await Promise.all(this.loops.values());
+    this.calls.close();
   }
 
   /** Dials the configured addresses again while a node is missing, because one may be a load balancer. Call it often. */
@@ -112,16 +113,18 @@ export class Connections {
 
   private async serve(url: string, seed: string, greeted: (node: string) => void): Promise<void> {
     const link = await this.connect(url, seed);
-    const notices = new Map<number | undefined, AbortController>(); // of the running functions, by the call's number
-    let id = "";
+    let id = "", takeovers = false;
+    const status = () => this.calls.status(link, id, this.missing() === 0);
     try {
       for (let idle = 0; ; ) {
         const frame = await link.receive();
+        if (frame.done) this.calls.committed(link, frame.done);
         if (frame.type === "ping") {
-          link.send(encodeFrame({ type: "pong" }));
+          takeovers = frame.takeovers === true;
           if (!id) greeted((id = frame.node ?? ""));
           const nodes = new Map((frame.nodes ?? []).filter((node) => node.address).map((node) => [`${new URL(url).protocol}//${node.address}`, node.id]));
           if (!link.leaving && (this.views.get(id)?.link ?? link) === link) this.views.set(id, { link, current: frame.current === true, nodes });
+          link.send(encodeFrame({ type: "pong", status: takeovers ? { ...status(), orphans: this.calls.orphanedLanes() } : undefined }));
           if (this.stopping || this.views.get(id)?.link !== link) link.leave();
           for (const [address, node] of nodes) this.spawn(address, () => this.keep(address, node, seed));
           idle = frame.current ? 0 : idle + 1;
@@ -129,14 +132,12 @@ export class Connections {
         } else if (frame.type === "tasks") {
           link.send(await this.work(frame, link));
         } else if (frame.type === "call" && frame.call) {
-          const { number } = frame.call, notice = new AbortController();
-          notices.set(number, notice);
-          void this.runCall({ ...frame.call, unwanted: notice.signal }).then((result) => {
-            notices.delete(number);
-            link.send(encodeFrame({ type: "return", return: { number, result } }));
-          });
-        } else if (frame.type === "unwanted") {
-          notices.get(frame.number)?.abort();
+          this.calls.begin(link, id, frame.call);
+        } else if (frame.type === "claim") {
+          if (this.views.get(id)?.link === link) this.calls.claim(link, frame);
+          else link.send(encodeFrame({ type: "gone", number: frame.number })); // a duplicate is about to close
+        } else if (frame.type === "unwanted" || frame.type === "fetch" || frame.type === "release") {
+          if (!this.calls.obey(link, frame) && takeovers) link.send(encodeFrame({ type: "gone", number: frame.number, status: status() }));
         } else if (frame.type === "bye") {
           if (link.leaving) return;
           throw new Error(frame.reason);
@@ -145,7 +146,7 @@ export class Connections {
     } finally {
       if (this.views.get(id)?.link === link) this.views.delete(id);
       link.close();
-      for (const notice of notices.values()) notice.abort();
+      this.calls.detach(link);
     }
   }
 }

@@ -22,7 +22,7 @@ export interface SinkCall {
   /** Aborts at the sink's timeout. */
   readonly signal: AbortSignal;
   /**
-   * Aborts when nobody wants the result: the saga has given the call up, or the connection to the node is gone. Nothing
+   * Aborts when nobody wants the result: the saga has given the call up, or no node has taken it over in 30 s. Nothing
    * is interrupted. The function may stop by throwing, which leaves the outcome unknown. Only a test's own call lacks it.
    */
   readonly unwanted?: AbortSignal;
@@ -59,7 +59,7 @@ export function runnerOf<Q extends object, R extends object>(request: Message<Q>
       const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal, unwanted };
       const value = await body(call, unmarshal(request, message.data ?? EMPTY));
       const data = marshal(reply, reply.names.size === 0 ? {} : value);
-      return data.length < MAX_REPLY ? { reply: data } : { reply: data.subarray(0, MAX_REPLY), reply_size: data.length };
+      return data.length < MAX_REPLY ? { reply: data } : { reply: data.slice(0, MAX_REPLY), reply_size: data.length };
     } catch (error) {
       const decision = refusalOf(error);
       if (decision?.reject || decision?.not_yet) return decision;

@@ -10,6 +10,10 @@ export interface Frame {
   tasks?: Task[];
   call?: RawCall;
   number?: number;
+  ticket?: string;
+  fence?: number;
+  done?: number[];
+  takeovers?: boolean;
   announce?: boolean;
   may_skip?: boolean;
   reason?: string;

@@ -79,6 +79,7 @@ export interface RawCall {
   deadline?: number;
   timeout: number;
   traceparent?: string;
+  ticket?: string;
   /** The worker adds this. */
   unwanted?: AbortSignal;
 }

@@ -1,4 +1,5 @@
 /** Runs the tasks of all nodes, and watches over the handlers. */
+import { Calls } from "./calls.js";
 import { Cluster } from "./cluster.js";
 import { Connections } from "./connections.js";
 import type { RunCall } from "./functions.js";
@@ -62,9 +63,9 @@ export class Worker {
     if (ca && cluster.nodes.some((url) => url.startsWith("http:"))) throw new TypeError("a node's URL would not use TLS: write https://");
     const name = encodeURIComponent(`${(await load("os")).hostname()}-${process.pid}`).slice(-255), { createHash } = await load("crypto");
     const connect = (manifest: string) => {
-      const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1", types: "1" });
+      const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1", types: "1", takeovers: "1" });
       if (strict) query.set("strict", "1");
-      return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), (call) => worker.track(call, runCall));
+      return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), new Calls((call) => worker.track(call, runCall)));
     };
     await loadPromiseHooks();
     worker.limit = await load("vm").then((vm) => {

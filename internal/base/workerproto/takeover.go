@@ -1,0 +1,51 @@
+package workerproto
+
+import "time"
+
+// A call with a ticket outlives its connection. The node that has sent or claimed it last is its owner. A call without
+// an owner is an orphan.
+const (
+	// OrphanTime is how long an orphan's function runs before it is told that it is unwanted.
+	OrphanTime = 29 * time.Second
+	// KeepTime is how long a worker keeps an orphan's result.
+	KeepTime = 10 * time.Minute
+	// MaxKeptBytes limits the results that a worker keeps for takeovers. Each counts with KeptOverhead more than its reply.
+	MaxKeptBytes = 256 << 20
+	// KeptOverhead estimates the memory of a kept call.
+	KeptOverhead = 4 << 10
+	// LargeReply is the size above which a reply waits at its worker until the owner fetches it.
+	LargeReply = 16 << 10
+	// MaxOrphans limits Status.Orphans.
+	MaxOrphans = 256
+)
+
+// Held describes a call to the node that has claimed it.
+type Held struct {
+	// Timeout is what is left of the call's timeout, in microseconds.
+	Timeout int64 `json:"timeout"`
+	// InDoubt repeats FunctionCall.InDoubt.
+	InDoubt bool `json:"in_doubt,omitempty"`
+}
+
+// Status tells a node about the calls that its connection does not own.
+type Status struct {
+	// Keeps promises that any live node could take over the calls that the worker has got so far.
+	Keeps bool `json:"keeps,omitempty"`
+	// Running counts their running functions.
+	Running int `json:"running,omitempty"`
+	// Elsewhere counts, by sink, those of them that this node has started, and that are within their timeout.
+	Elsewhere map[string]int `json:"elsewhere,omitempty"`
+	// Orphans holds the lanes of the latest orphans. Only a pong has it.
+	Orphans []Lane `json:"orphans,omitempty"`
+}
+
+// Lane names the lane of a call, with the fields of [FunctionCall].
+type Lane struct {
+	Sink   string  `json:"sink"`
+	ID     string  `json:"id"`
+	Tenant string  `json:"tenant"`
+	Source Address `json:"source"`
+}
+
+// Stopped returns the result of an unwanted function that has not replied. It may have stopped halfway, after an effect.
+func Stopped() Result { return Result{Error: new("it has stopped, because its call was given up")} }
