@@ -344,6 +344,12 @@ func TestBacklogDelaysNoDeadlineAndNoOtherTenant(t *testing.T) {
 			if lane := w.lane(urgent, outlet); lane.GetConfirmed() != 1 {
 				w.t.Errorf("after its deadline, the lane is {%v}", lane)
 			}
+			running := ref("large", "job499")
+			w.rt.ResumeRunningCall(running, ownKey(running.ID))
+			<-time.After(4 * time.Second)
+			if says := w.rt.LaneTrouble(0, running, ownKey(running.ID)); !strings.Contains(says, "queued") {
+				w.t.Errorf("a lane that a worker has named says %q", says)
+			}
 			<-time.After(2 * others * 4 * time.Second)
 			w.mu.Lock()
 			defer w.mu.Unlock()

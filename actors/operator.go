@@ -126,10 +126,35 @@ func (r *Runtime) SettleCall(ctx context.Context, number uint32, req *nodev1.Set
 	return res, err
 }
 
-// HoldSinkCalls keeps a shard from starting calls to sinks until the returned function is called. It waits
-// for the calls in progress to finish, or for ctx to end, and returns how many are still in progress. Splits and
-// handovers use it because they would interrupt those calls. An interrupted call parks its lane if the sink
-// cannot safely repeat it.
+// SinkCalls returns the number of a shard's open calls to sinks, and whether a handover would have to wait for a long one.
+func (r *Runtime) SinkCalls(number uint32) (open int, long bool) {
+	if s := r.shard(number); s != nil {
+		return s.SinkCalls()
+	}
+	return 0, false
+}
+
+// ResumeRunningCall has a lane delivered whose function waits for its takeover, even if a backlog has set the lane aside.
+func (r *Runtime) ResumeRunningCall(source, destination entity.Ref) {
+	if s := r.shard(r.cfg.ShardOf(source)); s != nil {
+		if b := s.backlog.Load(); b != nil {
+			b.ResumeRunning(relay.LaneName{Source: source, Destination: destination})
+		}
+	}
+}
+
+// QuiesceSinkCalls is like HoldSinkCalls, but while it waits for long calls, it holds only the sinks that have such calls.
+func (r *Runtime) QuiesceSinkCalls(ctx context.Context, number uint32) (open int, release func()) {
+	s := r.shard(number)
+	if s == nil {
+		return 0, func() {}
+	}
+	return s.QuiesceSinkCalls(ctx)
+}
+
+// HoldSinkCalls keeps a shard from starting calls to sinks until the returned function is called. It waits for the calls
+// that the next leader could not take over, or for ctx to end, and returns how many of them are left. Splits and handovers
+// use it because they would interrupt those calls. An interrupted call parks its lane if the sink cannot safely repeat it.
 func (r *Runtime) HoldSinkCalls(ctx context.Context, number uint32) (open int, release func()) {
 	s := r.shard(number)
 	if s == nil {

@@ -48,6 +48,11 @@ type Attempt struct {
 	// unwanted is closed by GiveUp.
 	unwanted chan struct{}
 	givenUp  atomic.Bool
+
+	custody *remote.Custody // nil unless the attempt runs in a worker
+	// takesOver is set if an earlier leader has started the attempt, ranBefore ago.
+	takesOver bool
+	ranBefore time.Duration
 }
 
 // GiveUp tells the connector that nobody wants the attempt's result. It interrupts nothing, and may be called repeatedly
@@ -69,6 +74,10 @@ func (a *Attempt) Release() {
 // Send makes the call. It blocks until the receiver answers, the attempt times out, or ctx ends.
 func (a *Attempt) Send(ctx context.Context) {
 	k := a.sink
+	if a.custody != nil {
+		a.custody.Aborted = ctx.Done()
+		ctx = remote.WithCustody(ctx, a.custody)
+	}
 	if !a.expires.IsZero() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, a.expires)
@@ -86,18 +95,17 @@ func (a *Attempt) Send(ctx context.Context) {
 			a.Release()
 		}
 	}()
-	err := sleepUntil(ctx, a.turn.limiter.begin(a.turn))
-	if reason, overtaken := k.throttle.overtaken(a.turn); overtaken {
-		err = errors.New(waitingForReceiver + reason)
-	}
-	if a.canExpire && k.cfg.timeLeft(a.call) <= 0 {
-		err = errors.New("its deadline has passed")
-	}
-	if err != nil { // nothing was sent, so there is nothing to count
+	if err := a.awaitStart(ctx); err != nil { // nothing was sent, so there is nothing to count
 		a.results = []connectors.Result{connectors.Trouble.Because("%s", k.printable(err.Error()))}
 		return
 	}
 	a.results = a.send(ctx)
+	if a.takesOver && !a.adopt() {
+		return
+	}
+	if a.custody != nil && a.results[0].Outcome == connectors.Unknown && a.results[0].Late == nil && errors.Is(ctx.Err(), context.Canceled) {
+		return // the next leader counts its outcome
+	}
 	if late := a.results[0].Late; late != nil {
 		a.set.watch(a, late)
 	}
@@ -124,6 +132,22 @@ func (a *Attempt) Send(ctx context.Context) {
 			k.cfg.Count(k.name, r.Outcome, i == 0 && a.call.GetInDoubt())
 		}
 	}
+}
+
+// awaitStart waits until the attempt may be sent. It returns an error if it must not be.
+func (a *Attempt) awaitStart(ctx context.Context) error {
+	k, start := a.sink, a.turn.limiter.begin(a.turn)
+	if a.takesOver {
+		return nil
+	}
+	err := sleepUntil(ctx, start)
+	if reason, overtaken := k.throttle.overtaken(a.turn); overtaken {
+		err = errors.New(waitingForReceiver + reason)
+	}
+	if a.canExpire && k.cfg.timeLeft(a.call) <= 0 {
+		err = errors.New("its deadline has passed")
+	}
+	return err
 }
 
 // seriesOf names the series that counts an attempt's result for the emitter's kind.
@@ -176,7 +200,7 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	}()
 	began := time.Now()
 	results = k.out.Send(signtime.With(unwanted.With(ctx, a.unwanted), k.cfg.SigningTime), a.events)
-	k.cfg.AppMetrics.Series(appmetrics.Key{Metric: nodev1.Series_SINK_TIMES, Kind: k.name}).Observe(time.Since(began))
+	k.cfg.AppMetrics.Series(appmetrics.Key{Metric: nodev1.Series_SINK_TIMES, Kind: k.name}).Observe(a.ranBefore + time.Since(began))
 	if err := fault.Point(fault.AfterCall); err != nil {
 		return one(connectors.Unknown, err)
 	}
@@ -190,6 +214,9 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 // applied, and any refusal or transient error. Pass the sink's ledger as it is now, not the one that was
 // passed to Next, because calls for other lanes may have changed it since.
 func (a *Attempt) End(l *sinkv1.Ledger) Step {
+	if a.takesOver && a.custody.Held() == nil {
+		return a.endFailedTakeover(l)
+	}
 	if late := a.set.overdue.reply(a.rows[0], a.call); late != nil && late.Outcome.Done() && !a.results[0].Outcome.Done() {
 		a.results = []connectors.Result{*late}
 	}

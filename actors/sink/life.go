@@ -111,6 +111,9 @@ func (c *pendingCall) next() (step Step) {
 	if late := c.set.overdue.reply(c.Rows[0], c.call); late != nil && c.stage() != settled && c.sink != nil {
 		return c.takeLate(*late)
 	}
+	if step, tries := c.takeOver(); tries {
+		return step
+	}
 	if step, ends := c.withdraw(); ends {
 		return step
 	}

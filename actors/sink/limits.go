@@ -25,6 +25,8 @@ const (
 	maxQueuedRetries = 128
 	// firstsPerRetry is the number of first attempts that go before each retry while both wait.
 	firstsPerRetry = 3
+	// elsewherePoll is how often turns ask for slots that are in use elsewhere.
+	elsewherePoll = 250 * time.Millisecond
 )
 
 // schedule enforces a rate limit by giving calls evenly spaced start times. A rate.Limiter would let a burst or
@@ -65,6 +67,8 @@ type limiter struct {
 	mu    sync.Mutex
 	rate  float64 // events per second; 0 for no limit
 	slots int
+	// elsewhere is sink.slotsElsewhere, or nil.
+	elsewhere func() int
 	// These count the slots in use: all of them, those of retries and overdue calls, and those of overdue calls. A
 	// call is overdue if it still runs after its timeout.
 	used, suspect, overdue int
@@ -93,6 +97,7 @@ func (k *sink) applyLimits() {
 		l.rate, l.admitted, l.sent = rate, schedule{}, schedule{}
 	}
 	l.slots = defaultConcurrency
+	l.elsewhere = k.slotsElsewhere
 	if k.concurrency > 0 {
 		l.slots = max(1, k.concurrency/k.nodes)
 		if k.concurrency < k.nodes {
@@ -201,6 +206,9 @@ func (l *limiter) next() (_ *Turn, wait time.Duration) {
 	if early := time.Until(l.admitted.next); early > lead {
 		return nil, early - lead
 	}
+	if l.elsewhere != nil && l.used+l.elsewhere() >= l.slots {
+		return nil, elsewherePoll
+	}
 	ready := func(t *Turn) bool {
 		if early := time.Until(t.notBefore); early > 0 {
 			wait = min(cmp.Or(wait, early), early)
@@ -271,6 +279,14 @@ func (l *limiter) update(t *Turn, change func()) {
 		t.queued = false
 	}
 	l.grant()
+}
+
+// occupy gives a slot to the turn of a call that runs already, even if none is free.
+func (l *limiter) occupy(t *Turn) {
+	l.update(t, func() {
+		t.holds = true
+		l.moved = time.Now()
+	})
 }
 
 // begin marks a turn's call as running, and returns when it may be sent. The caller must call end.

@@ -64,7 +64,7 @@ func (k *sink) reportQueued(age time.Duration) error {
 // Progress returns the report on an attempt that has run for the given time.
 func (a *Attempt) Progress(elapsed time.Duration) error {
 	text := fmt.Sprintf("attempt %d is running, with a timeout of %v", a.number, a.sink.timeout())
-	return a.sink.report(Progress{Running, elapsed}, text)
+	return a.sink.report(Progress{Running, a.ranBefore + elapsed}, text)
 }
 
 // Timeout returns the time after which the attempt is given up.

@@ -81,6 +81,7 @@ type sink struct {
 	lineage  *nodev1.MetaState // supplies the cluster's lineage for event ids; an older state will do
 	broken   error             // why this node has no connector
 	out      connectors.Connector
+	runner   functionRunner // out, if it is one
 	promise  connectors.Promise
 	receiver string // see receiverOf
 	warnings []string
@@ -144,6 +145,7 @@ func (s *Set) open(name string, state *nodev1.MetaState, previous *sink) *sink {
 	if k.broken == nil {
 		k.keepFormerDefaults()
 		k.promise = k.out.Promise()
+		k.runner, _ = k.out.(functionRunner)
 		k.receiver = receiverOf(k.definition, k.promise)
 	}
 	k.limiter, k.throttle.tenants = &limiter{memory: &s.memory}, map[string]*tenantThrottle{}

@@ -227,6 +227,7 @@ func (c *pendingCall) start(a *Attempt, now int64) Step {
 	c.set.overdue.repeated(a.rows[0])
 	call.State, call.LastAt, call.Revision, call.Settled, call.RequestSha256 = sinkv1.Call_OPEN, now, k.stored.GetRevision(), false, nil
 	call.Postponed = false
+	a.custody = c.newCustody(&a.events[0])
 	if k.promise.OpenMark {
 		call.RequestSha256 = k.digest(&a.events[0])
 	}
@@ -275,8 +276,7 @@ func (k *sink) full() Step {
 // its timeout.
 func (c *pendingCall) awaitRoom(now int64) Step {
 	runs := func(call *sinkv1.Call) bool {
-		unanswered := call.GetState() == sinkv1.Call_OPEN && call.GetReason() == noReplyRecorded
-		return unanswered && call.GetAttempts() == 1 && time.Duration(now-call.GetLastAt()) < c.sink.timeout()
+		return isUnanswered(call) && call.GetAttempts() == 1 && time.Duration(now-call.GetLastAt()) < c.sink.timeout()
 	}
 	if !slices.ContainsFunc(c.draft.Pending, runs) {
 		return c.sink.full()

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 )
@@ -133,6 +134,7 @@ func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
 	switch {
 	case holds && req.GetFrom() == "":
 		place.Preferred = req.GetTo()
+		markMoved(s, place)
 		return nil
 	case holds && from < 0:
 		return nil // a retry of a move that was already applied
@@ -148,7 +150,15 @@ func moveShard(s *nodev1.MetaState, req *nodev1.MoveShardRequest) error {
 	if place.GetPreferred() == req.GetFrom() {
 		place.Preferred = req.GetTo()
 	}
+	markMoved(s, place)
 	return nil
+}
+
+// markMoved records that an operator has chosen a placement, for which the shard's leader may hold calls back.
+func markMoved(s *nodev1.MetaState, place *nodev1.ShardPlacement) {
+	if s.GetActiveFormat() >= format.MarkedMoves {
+		place.MovedVersion = s.GetVersion() + 1
+	}
 }
 
 // holders are the nodes that hold a replica of a shard.
@@ -182,6 +192,7 @@ func apply(s *nodev1.MetaState, place sharding.Placement) error {
 	for _, p := range s.GetShards() {
 		if p.GetShard() == place.Shard {
 			p.Replicas, p.Preferred = replicasOf(place), place.Preferred
+			p.MovedVersion = 0
 			return nil
 		}
 	}

@@ -34,6 +34,7 @@ func TestWorkers(t *testing.T) {
 		for name in order vendor worker; do sed 's|./writ/index.js|writ|; s|\.js"|.mjs"|' $name.ts >$name.mts; done
 		./python budget_test.py
 		node budget_test.mjs
+		node sendhttp_test.mjs
 		./python offline_test.py
 		./python kits_test.py
 		node kits_test.mjs
@@ -57,6 +58,10 @@ func TestWorkers(t *testing.T) {
 	t.Run("hosts", func(t *testing.T) {
 		t.Parallel()
 		webServers(t, dir)
+	})
+	t.Run("long calls", func(t *testing.T) {
+		t.Parallel()
+		operateBesideLongCalls(t, dir)
 	})
 	for language, run := range map[string][2]string{"python": {filepath.Join(dir, "python"), ".py"}, "typescript": {"node", ".mjs"}} {
 		t.Run(language, func(t *testing.T) {

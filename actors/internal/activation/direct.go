@@ -33,7 +33,7 @@ import (
 //   - Otherwise it replaces the record, and the relay delivers the event. So it does if the lane is in use meanwhile, or
 //     the shard is being handed over.
 //
-// After a crash, the next leader delivers the event with the first record, by which the call is in doubt.
+// After a crash, the next leader delivers the event with the first record, by which the call is taken over or in doubt.
 type directCalls struct {
 	a *activation
 	// unshared holds the calls without a result whose lanes the relay has not been told of, by destination.
@@ -48,6 +48,7 @@ type directCall struct {
 	owner   *activation
 	row     *recordv1.Row
 	attempt *sink.Attempt
+	open    *openCall
 	// result is the record after the attempt, or nil if nothing was sent.
 	result *recordv1.DirectAttempt
 }
@@ -62,10 +63,15 @@ func (ds *directCalls) begin(d *decision, p *proposal) {
 		return
 	}
 	for _, row := range rows {
-		if row.GetRequest().GetSaga() == "" || row.GetRequest().GetCommand() || !ds.hasLaneAlone(d, row) || !a.shard.sinkCalls.enter() {
+		if row.GetRequest().GetSaga() == "" || row.GetRequest().GetCommand() || !ds.hasLaneAlone(d, row) {
 			continue
 		}
-		dc := &directCall{owner: a, row: row}
+		open, held := a.shard.sinkCalls.enter(row.GetDestination().GetKind())
+		dc := &directCall{owner: a, row: row, open: open}
+		if held {
+			dc.release()
+			continue
+		}
 		var call *sinkv1.Call
 		dc.attempt, call = a.cfg.Sinks.Direct(row, func() bool { return a.node.host.Leads(a.cfg.ShardOf(dc.to())) })
 		size := proto.Size(call) + itemBytes
@@ -74,6 +80,8 @@ func (ds *directCalls) begin(d *decision, p *proposal) {
 			continue
 		}
 		d.size += size
+		open.attempt.Store(dc.attempt)
+		dc.attempt.Bind(a.leadership.Context().Done(), a.current.version+1)
 		row.Direct = &recordv1.DirectAttempt{Call: call, Started: a.node.sender.NewFence(a.leadership)}
 		ds.unshared.Set(dc.to(), dc)
 		ds.open++
@@ -123,7 +131,7 @@ func isRunning(event *recordv1.Row) bool { return event.GetDirect().GetStarted()
 
 func (dc *directCall) release() {
 	dc.attempt.Release()
-	dc.owner.shard.sinkCalls.leave()
+	dc.owner.shard.sinkCalls.leave(dc.open)
 }
 
 // A result may have to wait for its entity, whose handler can be slow or hang.
@@ -153,6 +161,10 @@ func (dc *directCall) run(commitErr error) {
 		boundary.Reach(boundary.BeforeAck)
 		dc.result = dc.attempt.EndDirect()
 		endSpan(span, dc.failure())
+		if ctx.Err() != nil { // the record must stay as it is, for a takeover
+			dc.attempt.Settle(false)
+			return
+		}
 		defer time.AfterFunc(maxSlotWait, ended).Stop() // a result that waits for longer is late
 	}
 	defer time.AfterFunc(maxSlotWait, dc.attempt.Release).Stop()
@@ -169,9 +181,10 @@ func (dc *directCall) run(commitErr error) {
 			})
 		})
 		if err == nil {
-			return
+			break
 		}
 	}
+	dc.attempt.Settle(err == nil)
 }
 
 // failure returns why the attempt has not ended the call, or nil if it has.
@@ -210,7 +223,7 @@ func (ds *directCalls) finish(c *admission.Call, dc *directCall) {
 		ds.unshared.Delete(to)
 	}
 	// A handover waits for all results, so they must not wait for each other's steps.
-	if unshared && dc.result.GetAnswer() != nil && !a.shard.sinkCalls.isHeld() && ds.answer(dc, done) == nil {
+	if unshared && dc.result.GetAnswer() != nil && !a.shard.sinkCalls.isHeld(to.Kind) && ds.answer(dc, done) == nil {
 		return
 	}
 	if err := ds.passToLane(dc, done); err != nil {

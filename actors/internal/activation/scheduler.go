@@ -57,7 +57,7 @@ func (s *scheduler) runSlice() {
 		return
 	}
 	s.stalled = false
-	if a.shard.sinkCalls.isHeld() { // a handover waits for these results
+	if a.shard.sinkCalls.hasHandover() { // a handover waits for these results
 		queue.MoveToFront(s.class, IsDirectResult)
 	}
 	for first := true; a.phase == active && (first || !s.sliceOver(now)); first = false {

@@ -38,7 +38,7 @@ type outCall struct {
 
 	// The other fields belong to an attempt.
 	delivery *Delivery // the one that has started it, without its events once it is answered
-	began    time.Time
+	open     *openCall
 	report   *time.Timer // sends a reportDue
 	reportAt time.Time
 	reported bool // set once the lane's relay knows that the call is running
@@ -198,7 +198,7 @@ func (sc *sinkCaller) report(out *outCall) {
 			return
 		}
 		out.reported = true
-		c.Refuse(out.attempt.Progress(time.Since(out.began)))
+		c.Refuse(out.attempt.Progress(time.Since(out.open.began)))
 	})
 }
 
@@ -237,10 +237,8 @@ func (sc *sinkCaller) advance(c *admission.Call, d *Delivery, turn *sink.Turn) {
 		c.Refuse(err)
 		return
 	}
-	held := !a.shard.sinkCalls.enter()
-	if !held {
-		defer a.shard.sinkCalls.leave()
-	}
+	open, held := a.shard.sinkCalls.enter(a.ref.Kind)
+	defer a.shard.sinkCalls.leave(open)
 	// Take no more events than one commit may emit, because each event may produce an answer event.
 	events := d.events[first:min(len(d.events), first+a.cfg.Limits.Rows)]
 	step := a.cfg.Sinks.Next(sink.Lane{Ledger: ledger, Rows: events, Turn: turn, Held: held})
@@ -264,7 +262,7 @@ func (sc *sinkCaller) carryOut(from *Delivery, step sink.Step, waiting []*admiss
 		err = sc.record(s, step)
 	}
 	if err == nil && step.Attempt != nil {
-		sc.startCall(&outCall{source: source, attempt: step.Attempt, waiting: waiting, delivery: from, began: time.Now()})
+		sc.startCall(&outCall{source: source, attempt: step.Attempt, waiting: waiting, delivery: from})
 		return
 	}
 	if err == nil && step.Turn != nil {
@@ -305,7 +303,9 @@ func (sc *sinkCaller) startCall(out *outCall) {
 	a := sc.a
 	ctx, cancel := context.WithCancel(a.leadership.Context())
 	out.cancel, sc.calls[out.source] = cancel, out
-	a.shard.sinkCalls.open.Add(1)
+	out.open, _ = a.shard.sinkCalls.enter(a.ref.Kind) // advance has looked for a hold
+	out.open.attempt.Store(out.attempt)
+	out.attempt.Bind(a.leadership.Context().Done(), a.current.version)
 	sc.planReport(out, out.delivery)
 	system, self := a.node.system, a.self
 	a.settled(func(err error) {
@@ -352,31 +352,32 @@ func (sc *sinkCaller) finish(out *outCall) {
 		}
 		return
 	}
-	defer a.settled(func(error) { sc.release(out) })
+	defer a.settled(func(err error) { sc.release(out, err == nil) })
 	sc.carryOut(out.delivery, out.attempt.End(a.current.state.(*sinkv1.Ledger)), out.waiting)
 }
 
 // release frees a call's slot, and lets a handover proceed without it.
-func (sc *sinkCaller) release(out *outCall) {
+func (sc *sinkCaller) release(out *outCall, committed bool) {
 	out.turn.Release()
 	if out.report != nil {
 		out.report.Stop()
 	}
 	if out.attempt != nil {
 		out.attempt.Release()
-		sc.a.shard.sinkCalls.leave()
+		out.attempt.Settle(committed)
+		sc.a.shard.sinkCalls.leave(out.open)
 	}
 }
 
 // abortCall cancels a call to the external system whose result cannot be committed. The next activation
-// handles that call as if the node had crashed during it.
+// takes that call over, or handles it as if the node had crashed during it.
 func (sc *sinkCaller) abortCall(out *outCall) {
 	if sc.calls[out.source] != out {
 		return
 	}
 	out.cancel()
 	delete(sc.calls, out.source)
-	sc.release(out)
+	sc.release(out, false)
 	reason := entity.OutcomeUnknown
 	if out.attempt == nil {
 		reason = entity.NotExecuted

@@ -1,49 +1,13 @@
 package activation
 
 import (
-	"context"
 	"sync/atomic"
-	"time"
 
 	"writ/actors/entity"
 	"writ/actors/internal/config"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
 )
-
-// sinkGate counts a shard's open calls to sinks, and blocks new calls while HoldSinkCalls is in effect. A
-// call is counted from just before the ledger records it until its result is committed.
-type sinkGate struct{ holds, open atomic.Int64 }
-
-// enter counts a new call to a sink and returns true, or returns false if HoldSinkCalls is in effect. It
-// increments the count before it checks for a hold, so that a concurrent HoldSinkCalls either waits for the
-// call or prevents it.
-func (g *sinkGate) enter() bool {
-	g.open.Add(1)
-	if g.isHeld() {
-		g.leave()
-		return false
-	}
-	return true
-}
-
-func (g *sinkGate) leave() { g.open.Add(-1) }
-
-func (g *sinkGate) isHeld() bool { return g.holds.Load() > 0 }
-
-const sinkGatePoll = 2 * time.Millisecond
-
-// HoldSinkCalls prevents the shard from making new calls to sinks until the returned function is called. It
-// waits until the calls in progress have finished or ctx ends, and returns how many are still in progress.
-func (s *Shard) HoldSinkCalls(ctx context.Context) (open int, release func()) {
-	s.sinkCalls.holds.Add(1)
-	poll := time.NewTicker(sinkGatePoll)
-	defer poll.Stop()
-	for s.sinkCalls.open.Load() > 0 && ctx.Err() == nil {
-		<-poll.C
-	}
-	return int(s.sinkCalls.open.Load()), func() { s.sinkCalls.holds.Add(-1) }
-}
 
 // halfLoads counts the recent changes in the two halves of a shard's hash range. The counts are approximate,
 // because they are used only to judge whether a split would divide the load.

@@ -1,7 +1,6 @@
 package activation
 
 import (
-	"context"
 	"fmt"
 	"testing"
 
@@ -42,23 +41,5 @@ func TestQuieterHalfTellsAHotEntityFromABusyShard(t *testing.T) {
 	}
 	if got := s.QuieterHalf(); got != 0 {
 		t.Errorf("with one hot entity, the quieter half has %d%%", got)
-	}
-}
-
-func TestACallThatIsHeldBackIsNotOpen(t *testing.T) {
-	t.Parallel()
-	s := &Shard{}
-	_, release := s.HoldSinkCalls(t.Context())
-	if s.sinkCalls.enter() {
-		t.Error("a call begins during a hold")
-	}
-	release()
-	if !s.sinkCalls.enter() {
-		t.Error("no call begins after a hold")
-	}
-	ended, cancel := context.WithCancel(t.Context())
-	cancel()
-	if open, _ := s.HoldSinkCalls(ended); open != 1 {
-		t.Errorf("%d calls are open, want 1", open)
 	}
 }

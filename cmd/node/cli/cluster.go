@@ -23,7 +23,7 @@ type clusterCommand struct {
 	CanStop clusterCanStopCommand `cmd:"" help:"Check whether a node can stop now without costing a shard or the meta group its majority. Exits with 0 if it can, and with 3 if it cannot."`
 	Rollout clusterRolloutCommand `cmd:"" help:"Replace the outdated pods of a StatefulSet, one at a time. The Helm chart runs this in a pod."`
 	Accept  clusterAcceptCommand  `cmd:"" help:"List the changes because of which a node refuses to serve, or accept that it will misread stored data."`
-	Drain   clusterDrainCommand   `cmd:"" calls:"node.v1.AdminService/SetNodeState" help:"Move all leaderships off a node and place nothing new on it. It keeps its replicas. Not required before stopping a node."`
+	Drain   clusterDrainCommand   `cmd:"" calls:"node.v1.AdminService/SetNodeState" help:"Move all leaderships off a node and place nothing new on it. It keeps its replicas. Before a stop, this is needed only for calls of over 30 seconds that no other node can take over."`
 	Remove  clusterRemoveCommand  `cmd:"" calls:"node.v1.AdminService/SetNodeState" help:"Permanently remove a node from the cluster."`
 	Move    clusterMoveCommand    `cmd:"" calls:"node.v1.AdminService/MoveShard" help:"Move a shard's replica, or its leadership, to another node."`
 	Split   clusterSplitCommand   `cmd:"" calls:"node.v1.AdminService/Split" help:"Split shards while the cluster serves, cancel splits, or set when shards split automatically."`

@@ -119,7 +119,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 		}
 		var finishing sync.WaitGroup
 		for _, n := range nodes {
-			finishing.Go(func() { n.FinishSinkCalls(context.Background()) })
+			finishing.Go(func() { n.FinishAllSinkCalls(context.Background()) })
 		}
 		finishing.Wait()
 		return nil

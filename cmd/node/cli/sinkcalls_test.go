@@ -147,6 +147,38 @@ func (r *callRig) answer(buyer string) (a callAnswer) {
 	return a
 }
 
+// spreadLeaders gives each of three nodes a shard. Balancing would not, while long calls keep running.
+func (r *callRig) spreadLeaders() {
+	for n := 1; n <= 3; n++ {
+		r.writ(fmt.Sprintf("cluster move %d --to n%d", n, n), "exit 0")
+	}
+}
+
+func TestBalancingHoldsNoCallBehindALongOne(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		r := newCallRig(t, 3, func(buyer string) int {
+			if strings.HasPrefix(buyer, "long") {
+				<-time.After(time.Minute)
+			}
+			return http.StatusOK
+		})
+		r.define("", `"unknown": "park", "timeout": "1h"`)
+		r.Kill("n2")
+		const long, short = 20, 6
+		r.buy("long", long, 0)
+		r.await(20*time.Second, "the long calls run", func() bool { return r.running == long })
+		r.Restart("n2")
+		for i := range 10 {
+			r.buy(fmt.Sprint("short", i), short, 0)
+			<-time.After(3 * time.Second)
+			r.await(time.Second, "the short calls end", func() bool { return len(r.answers) == short*(i+1) })
+		}
+		r.await(time.Minute, "the long calls end", func() bool { return len(r.answers) == long+10*short })
+		<-time.After(15 * time.Second)
+		r.writ("cluster status --json", `"leader": "n2"`)
+	})
+}
+
 func TestPlannedHandoversParkNoCall(t *testing.T) {
 	t.Parallel()
 	virtual.Run(t, "events", func(t *testing.T) { testPlannedHandoversParkNoCall(t, false) })
@@ -167,6 +199,7 @@ func testPlannedHandoversParkNoCall(t *testing.T, inSagas bool) {
 		func() { r.writ("cluster split 0", "exit 0") },
 		func() { r.writ("sinks pause vendor", "exit 0", "running calls to finish") },
 	} {
+		r.spreadLeaders()
 		r.await(time.Minute, "all nodes make calls", func() bool { return r.running == 3*slots })
 		operate()
 	}

@@ -72,8 +72,14 @@ func (n *Node) stopping() string {
 }
 
 // FinishSinkCalls is the first step of [Node.Stop], which must follow. It marks the node as not ready, starts no more
-// calls to sinks, and waits up to 31 seconds for the running ones. Call it to give that wait a context of its own.
-func (n *Node) FinishSinkCalls(ctx context.Context) {
+// calls to sinks, and waits up to 31 seconds for the running ones that no other node can take over. Call it to give that
+// wait a context of its own.
+func (n *Node) FinishSinkCalls(ctx context.Context) { n.finishSinkCalls(ctx, false) }
+
+// FinishAllSinkCalls takes the place of [Node.FinishSinkCalls] if the whole cluster stops. It waits for all running calls.
+func (n *Node) FinishAllSinkCalls(ctx context.Context) { n.finishSinkCalls(ctx, true) }
+
+func (n *Node) finishSinkCalls(ctx context.Context, all bool) {
 	if !n.step.CompareAndSwap(nil, stepSinks) {
 		return
 	}
@@ -82,7 +88,7 @@ func (n *Node) FinishSinkCalls(ctx context.Context) {
 	n.log.Info("stopping")
 	ctx, cancel := context.WithTimeout(ctx, sinkCallsTimeout)
 	defer cancel()
-	n.local.FinishSinkCalls(ctx)
+	n.local.FinishSinkCalls(ctx, all)
 }
 
 func (n *Node) stop(ctx context.Context) error {

@@ -5,6 +5,7 @@ import (
 	"net"
 	"strconv"
 
+	"writ/actors/entity"
 	"writ/internal/base/workerproto"
 	"writ/internal/kinds/remote"
 )
@@ -14,6 +15,7 @@ import (
 func (n *Node) newWorkers() *remote.Pool {
 	return remote.NewPool(remote.Config{
 		Node: n.cfg.ID, Logger: n.log, Nodes: n.workerAddresses, MaxBytes: int64(n.cfg.Caps.Memory / 16),
+		ResumeLane: func(source, destination entity.Ref) { n.local.ResumeRunningCall(source, destination) },
 		Current:    func(app string) string { return n.apps.Current(app) },
 		Equivalent: func(app, manifest, earlier string) bool { return n.apps.Equivalent(app, manifest, earlier) },
 	})

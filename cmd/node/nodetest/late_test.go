@@ -36,7 +36,10 @@ func writ(t *testing.T, c *nodetest.Cluster, args ...string) string {
 // startApp starts a cluster, and one worker of an app.
 func startApp(t *testing.T, size int, app worker.App) *nodetest.Cluster {
 	t.Helper()
-	c := nodetest.Start(t, size, account.Kinds, func(cfg *node.Config) { cfg.Web.API = "on" })
+	c := nodetest.Start(t, size, account.Kinds, func(cfg *node.Config) {
+		cfg.Web.API = "on"
+		cfg.HTTP = "127.0.0.1:740" + cfg.ID[1:] // on the virtual network; the worker must find it after a restart
+	})
 	ctx, stop := context.WithCancel(t.Context())
 	url, stopped := "http://"+c.Addresses("n1").HTTP, make(chan error, 1)
 	go func() {

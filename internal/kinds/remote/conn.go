@@ -28,6 +28,8 @@ const (
 	// controlBytes limits the size of a frame from a worker that has no unanswered tasks, and so has no
 	// results to send.
 	controlBytes = 4 << 10
+	// statusBytes takes its place for a worker that lists its orphans, and whose reply can cross a call's release.
+	statusBytes = 2 << 20
 	// callGrace is how much longer a late worker stays connected while its sink functions run. Without the connection,
 	// they would all be started a second time.
 	callGrace = 2 * workerproto.SilenceTimeout
@@ -38,6 +40,8 @@ type Peer struct {
 	App, Manifest, Name string
 	// Functions is set if the worker's library can run sink functions.
 	Functions bool
+	// Takeovers is set if it keeps their calls for other nodes.
+	Takeovers bool
 	// Typed is set if the worker's library reports the types of fields.
 	Typed bool
 	// Strict is set if the app refuses a reply that lacks a required value, or has an undeclared member.
@@ -60,6 +64,15 @@ type conn struct {
 	functions bool
 	calls     []*functionCall // those that have not returned, oldest first
 	lastCall  uint64
+	replied   time.Time // when the latest large reply has arrived
+	fetching  int       // the large replies on their way
+
+	takeovers    bool
+	status       workerproto.Status
+	posted       []workerproto.Header // the frames about calls that wait to be sent
+	done         []uint64             // the next frame's Header.Done
+	pings, pongs uint64
+	pingDue      bool // set while a ping is posted
 
 	clients, background line
 	latest              *line         // the line of the latest frame
@@ -97,7 +110,7 @@ type received struct {
 func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
 	c := &conn{
 		Worker: Worker{App: peer.App, Manifest: peer.Manifest, Name: peer.Name, typed: peer.Typed, strict: peer.Strict, Address: socket.RemoteAddr().String(), Since: time.Now()},
-		pool:   p, socket: socket, wake: make(chan struct{}, 1), mayKind: peer.MayKind, functions: peer.Functions,
+		pool:   p, socket: socket, wake: make(chan struct{}, 1), mayKind: peer.MayKind, functions: peer.Functions, takeovers: peer.Takeovers,
 		clients: line{window: firstWindow}, background: line{window: firstWindow}, transit: frameTrip,
 		due: time.Now().Add(workerproto.PingInterval + workerproto.AnswerTimeout),
 	}
@@ -132,6 +145,8 @@ func (p *Pool) add(c *conn) error {
 		return fmt.Errorf("the node has %d workers, which is the limit", MaxWorkers)
 	}
 	p.conns = append(p.conns, c)
+	p.firstWorker = cmp.Or(p.firstWorker, c.Since)
+	p.orderCallees()
 	p.served.Add(1)
 	return nil
 }
@@ -147,6 +162,12 @@ func (c *conn) signal() {
 	}
 }
 
+// post queues a frame without data. The caller holds the pool's mutex.
+func (c *conn) post(h workerproto.Header) {
+	c.posted = append(c.posted, h)
+	c.signal()
+}
+
 // close stops giving tasks to the worker, and makes [conn.write] return. It returns the reason for closing.
 // If close is called more than once, the reason from the first call is kept.
 func (c *conn) close(why error) error {
@@ -155,14 +176,18 @@ func (c *conn) close(why error) error {
 	if c.err == nil {
 		c.err = why
 		c.pool.conns = slices.DeleteFunc(c.pool.conns, func(other *conn) bool { return other == c })
+		c.pool.orderCallees()
 		c.signal()
 	}
 	return c.err
 }
 
 func (c *conn) sayBye(why error) {
+	c.pool.mu.Lock()
+	done := c.done
+	c.pool.mu.Unlock()
 	_ = c.socket.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
-	_ = (&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Bye, Reason: why.Error()}}).Write(c.socket)
+	_ = (&workerproto.Frame{Header: workerproto.Header{Type: workerproto.Bye, Reason: why.Error(), Done: done}}).Write(c.socket)
 	_ = c.socket.Close()
 }
 
@@ -172,10 +197,10 @@ func (c *conn) failTasks() {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
 	c.dropTasks()
-	for _, f := range c.calls {
-		close(f.done)
+	for _, f := range slices.Clone(c.calls) {
+		c.endCall(f)
 	}
-	c.sent, c.calls = nil, nil
+	c.sent = nil
 	if c.lateTimer != nil {
 		c.lateTimer.Stop()
 	}
@@ -206,12 +231,11 @@ func (c *conn) checkLate() {
 	}
 	c.late = true
 	c.dropTasks()
-	c.calls = slices.DeleteFunc(c.calls, func(f *functionCall) bool {
+	for _, f := range slices.Clone(c.calls) {
 		if !f.sent {
-			close(f.done)
+			c.endCall(f)
 		}
-		return !f.sent
-	})
+	}
 }
 
 // write sends pings and tasks until the connection ends.
@@ -226,7 +250,7 @@ func (c *conn) write(peer Peer) error {
 			err = c.ping(peer)
 		case <-c.wake:
 			runtime.Gosched() // let the entities that are ready to run add their tasks
-			err = c.sendTasks()
+			err = c.sendFrames(peer)
 		}
 	}
 	return err
@@ -235,6 +259,7 @@ func (c *conn) write(peer Peer) error {
 func (c *conn) send(f *workerproto.Frame) error {
 	c.pool.mu.Lock()
 	limit := workerproto.AnswerTimeout + c.grace()
+	f.Done, c.done = c.done, nil
 	c.pool.mu.Unlock()
 	_ = c.socket.SetWriteDeadline(time.Now().Add(limit))
 	return f.Write(c.socket)
@@ -251,32 +276,45 @@ func (c *conn) ping(peer Peer) error {
 		c.mayKind = mayKind
 		c.pool.mu.Unlock()
 	}
-	c.pool.mu.Lock()
-	c.pinged = cmp.Or(c.pinged, time.Now())
-	c.pool.mu.Unlock()
-	ping := workerproto.Header{Type: workerproto.Ping, Node: cfg.Node, Current: c.pool.IsCurrent(&c.Worker)}
+	ping := workerproto.Header{Type: workerproto.Ping, Node: cfg.Node, Current: c.pool.IsCurrent(&c.Worker), Takeovers: c.takeovers}
 	if cfg.Nodes != nil {
 		ping.Nodes = cfg.Nodes()
 	}
+	c.pool.mu.Lock()
+	c.pinged = cmp.Or(c.pinged, time.Now())
+	c.pings++
+	c.pingDue = false
+	c.pool.setRank(ping.Nodes)
+	c.pool.mu.Unlock()
 	return c.send(&workerproto.Frame{Header: ping})
 }
 
-func (c *conn) sendTasks() error {
+func (c *conn) sendFrames(peer Peer) error {
 	for {
 		f, err := c.nextFrame()
 		if f == nil {
 			return err
 		}
-		if err := c.send(f); err != nil {
+		if f.Type == workerproto.Ping {
+			err = c.ping(peer)
+		} else {
+			err = c.send(f)
+		}
+		if err != nil {
 			return err
 		}
 	}
 }
 
-// nextFrame moves queued tasks, or else a call, into a frame. It returns nil if there is nothing to send now.
+// nextFrame returns a posted frame, or else one with queued tasks or a call. It returns nil if there is nothing to send now.
 func (c *conn) nextFrame() (*workerproto.Frame, error) {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
+	if c.err == nil && len(c.posted) > 0 {
+		f := &workerproto.Frame{Header: c.posted[0]}
+		c.posted = c.posted[1:]
+		return f, nil
+	}
 	var sent *sentFrame
 	if c.err == nil && len(c.sent) < maxFrames {
 		sent = c.takeFrame(time.Now())
@@ -305,6 +343,9 @@ func (c *conn) setReadDeadline() {
 	from := time.Now().Add(workerproto.PingInterval)
 	if len(c.sent) > 0 {
 		from = c.sent[0].at
+		if c.replied.After(from) { // the answer may wait behind large replies
+			from = c.replied
+		}
 	}
 	c.due = from.Add(workerproto.AnswerTimeout)
 	c.enforceDue()
@@ -327,7 +368,7 @@ func (c *conn) enforceDue() {
 
 // grace returns by how much the worker may be late without losing its connection. The caller holds the pool's mutex.
 func (c *conn) grace() time.Duration {
-	if slices.ContainsFunc(c.calls, func(f *functionCall) bool { return f.sent && !f.abandoned }) {
+	if c.status.Running > 0 || slices.ContainsFunc(c.calls, func(f *functionCall) bool { return f.sent && !f.abandoned }) {
 		return callGrace
 	}
 	return 0
@@ -338,13 +379,17 @@ func (c *conn) read(in *bufio.Reader) error {
 	limit := func() int {
 		c.pool.mu.Lock()
 		defer c.pool.mu.Unlock()
-		if len(c.sent) == 0 && len(c.calls) == 0 {
-			return controlBytes
+		switch {
+		case len(c.sent) > 0 || len(c.calls) > 0:
+			return workerproto.MaxFrame
+		case c.takeovers:
+			return statusBytes
 		}
-		return workerproto.MaxFrame
+		return controlBytes
 	}
 	for f := (&workerproto.Frame{}); ; { // the empty frame sets the first deadline
 		err := c.handle(f)
+		c.resumeOrphans(f.Status)
 		if err == nil {
 			size := workerproto.PeekSize(in) // after a failure, Read fails too
 			c.pool.bytes.Add(size)
@@ -370,6 +415,9 @@ func (c *conn) handle(f *workerproto.Frame) error {
 		c.late = c.late && len(c.sent) > 0
 		c.setReadDeadline()
 	}()
+	if f.Status != nil {
+		c.status = *f.Status
+	}
 	switch f.Type {
 	case workerproto.Leave:
 		c.Leaving = true
@@ -382,9 +430,13 @@ func (c *conn) handle(f *workerproto.Frame) error {
 		return c.deliver(f)
 	case workerproto.Return:
 		return c.returned(f)
+	case workerproto.Claimed, workerproto.Ready, workerproto.Gone:
+		c.answered(f)
 	case workerproto.Pong:
+		c.pongs++
 		c.transit, c.pinged = min(c.transit, time.Since(c.pinged)), time.Time{}
-	case workerproto.Ping, workerproto.Tasks, workerproto.Call, workerproto.Unwanted, workerproto.Bye: // these only show that the worker is alive
+	case workerproto.Ping, workerproto.Tasks, workerproto.Call, workerproto.Unwanted, workerproto.Claim, workerproto.Release,
+		workerproto.Fetch, workerproto.Bye: // these only show that the worker is alive
 	}
 	return nil
 }

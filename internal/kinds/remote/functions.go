@@ -1,9 +1,11 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -22,14 +24,20 @@ var ErrNotCalled = errors.New("the function was not called")
 
 var errTooManyCalls = fmt.Errorf("each worker has %d calls that have not returned: give the function's I/O a timeout, and restart the workers", maxCalls)
 
+// minTimeLeft is how long a node waits for a call that it has taken over after its timeout. The result may be there already.
+const minTimeLeft = time.Second
+
 // RunningError is the error of a [Pool.Call] whose context has ended while the function was running.
 type RunningError struct {
-	// Ended is closed when the function has returned, or its worker is lost.
-	Ended  <-chan struct{}
-	cause  error
-	call   *functionCall
-	conn   *conn
-	notice <-chan struct{}
+	// Ended is closed when the function has returned, or this node no longer has it.
+	Ended <-chan struct{}
+	// Released is set if the function was left to another leader, so that no result follows.
+	Released bool
+
+	cause           error
+	call            *functionCall
+	task            *task
+	notice, deposed <-chan struct{}
 }
 
 // Result waits until Ended is closed, and returns what [Pool.Call] would have returned without a timeout.
@@ -37,8 +45,13 @@ func (e *RunningError) Result() (*workerproto.Result, []byte, error) {
 	select {
 	case <-e.Ended:
 	case <-e.notice:
-		e.conn.tellUnwanted(e.call)
-		<-e.Ended
+		e.call.tellUnwanted()
+	case <-e.deposed: // nobody takes it over, and no Stop would reach it
+		e.call.tellUnwanted()
+	}
+	<-e.Ended
+	if errors.Is(e.call.failure, errLost) {
+		e.call.conn.pool.suspects.add(e.task)
 	}
 	return e.call.result()
 }
@@ -46,20 +59,36 @@ func (e *RunningError) Result() (*workerproto.Result, []byte, error) {
 func (e *RunningError) Error() string { return "the function has not returned: " + e.cause.Error() }
 func (e *RunningError) Unwrap() error { return e.cause }
 
-// functionCall is one call of a sink function. The pool's mutex protects its mutable fields.
+// functionCall is one call of a sink function, or a claim to one. The pool's mutex protects its mutable fields.
 type functionCall struct {
+	conn      *conn
 	call      workerproto.FunctionCall
 	request   []byte
+	suspect   bool // set while conn.suspects counts it
 	sent      bool
 	abandoned bool
 	// unwanted is set once the function is to get that notice, and told once it has been sent.
 	unwanted, told bool
-	returned       *workerproto.Frame
-	done           chan struct{} // closed when the function has returned, or its worker is lost
+	// One of returned and failure is set when done is closed.
+	returned *workerproto.Frame
+	failure  error
+	done     chan struct{}
+
+	// The other fields matter only for a call with a ticket.
+	sentAt      time.Time
+	pingsBefore uint64
+	held        *workerproto.Held // the answer to a claim that has succeeded
+	answered    chan<- struct{}   // wakes the search that has sent the claim
+	// settled is set by Custody.Settle, and released once the connection does not own the call.
+	settled, released bool
+	large             largeReply
 }
 
-// Call runs a sink function in a worker of the kind that has emitted the request. It returns the function's
-// result and encoded reply. The context must have a deadline. Its [unwanted.Notice] is passed on to the function.
+func (f *functionCall) hasTicket() bool { return f.call.Ticket != "" }
+
+// Call runs a sink function in a worker of the kind that has emitted the request, or takes it over if the context's
+// [Custody] says so. It returns the function's result and encoded reply. The context must have a deadline. Its
+// [unwanted.Notice] is passed on to the function.
 func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCall, request []byte) (*workerproto.Result, []byte, error) {
 	// A function can kill its worker as a handler can, so its repetitions are confined in the same way. They are
 	// never refused, because the other calls that died with that worker look alike.
@@ -70,26 +99,26 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	var record suspect
 	record, t.suspect = p.suspects.find(t, &t.steps[0])
 	t.killedAt = record.killedAt
-	deadline, _ := ctx.Deadline()
-	call.Timeout = time.Until(deadline).Microseconds()
-	f := &functionCall{call: call, request: request, done: make(chan struct{})}
-	c, err := p.enqueue(t, f)
-	if err != nil {
-		return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, err)
+	var f *functionCall
+	custody := custodyOf(ctx)
+	if custody.Fence == 0 {
+		deadline, _ := ctx.Deadline()
+		call.Timeout = time.Until(deadline).Microseconds()
+		f = &functionCall{call: call, request: request}
+		if err := p.enqueue(t, f, custody); err != nil {
+			return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, err)
+		}
+	} else {
+		f = p.claim(kind, custody, nil)
+		if f == nil {
+			return nil, nil, errNotHeld
+		}
+		p.cfg.Logger.Info("a sink function was taken over", slog.String("sink", call.Sink), slog.String("entity", t.ref.String()), slog.String("worker", f.conn.Name))
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), max(minTimeLeft, duration(custody.Held().Timeout)))
+		defer cancel()
 	}
-	err = c.await(ctx, f)
-	switch sent := c.abandon(t, f); {
-	case !sent:
-		return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, errUnsent)
-	case errors.Is(err, errLost):
-		p.suspects.add(t)
-		return nil, nil, err
-	case err != nil:
-		return nil, nil, err
-	case t.suspect:
-		p.suspects.clear(t)
-	}
-	result, reply, err := f.result()
+	result, reply, err := p.follow(ctx, t, f, custody)
 	if err == nil && result.Reply != nil && boundary.WorkerKilled(boundary.Function, boundary.Call{
 		App: kind.App, Sink: call.Sink, Request: call.Message.Type, Tenant: call.Tenant, Key: call.Key, Reply: reply,
 	}) {
@@ -98,39 +127,81 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	return result, reply, err
 }
 
-// await waits until a call is done or ctx ends.
-func (c *conn) await(ctx context.Context, f *functionCall) error {
-	for notice := unwanted.Notice(ctx); ; notice = nil {
+// follow waits for the result of a call, also on its worker's next connection.
+func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Custody) (*workerproto.Result, []byte, error) {
+	for {
+		done := f.await(ctx, custody)
+		switch sent := f.abandon(); {
+		case !sent:
+			return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, errUnsent)
+		case f.hasTicket() && isClosed(custody.Aborted):
+			custody.Settle(false)
+			return nil, nil, &RunningError{Ended: f.done, Released: true, cause: errReleased}
+		case !done:
+			return nil, nil, &RunningError{
+				Ended: f.done, cause: cmp.Or(ctx.Err(), context.Canceled), call: f, task: t, notice: unwanted.Notice(ctx), deposed: custody.Deposed,
+			}
+		case !errors.Is(f.failure, errLost):
+			if t.suspect {
+				p.suspects.clear(t)
+			}
+			return f.result()
+		}
+		p.suspects.add(t)
+		if !f.hasTicket() || ctx.Err() != nil {
+			return nil, nil, errLost
+		}
+		f = p.claim(t.kind, custody, f.conn)
+		if f == nil {
+			return nil, nil, errLost
+		}
+		p.suspects.clear(t)
+	}
+}
+
+// await waits until a call is done, has timed out or is aborted, and reports whether it is done.
+func (f *functionCall) await(ctx context.Context, custody *Custody) bool {
+	for notice, timeout := unwanted.Notice(ctx), ctx.Done(); ; {
 		select {
 		case <-f.done:
-			if f.returned == nil {
-				return errLost
+			return true
+		case <-custody.Aborted:
+			return false
+		case <-timeout:
+			if !f.awaitsFetch() {
+				return false
 			}
-			return nil
-		case <-ctx.Done():
-			return &RunningError{Ended: f.done, cause: ctx.Err(), call: f, conn: c, notice: notice}
+			timeout = nil
 		case <-notice:
-			c.tellUnwanted(f)
+			notice = nil
+			f.tellUnwanted()
 		}
 	}
 }
 
+// awaitsFetch reports whether the function has returned, and its reply only waits for this node.
+func (f *functionCall) awaitsFetch() bool {
+	f.conn.pool.mu.Lock()
+	defer f.conn.pool.mu.Unlock()
+	return f.large.size > 0
+}
+
 // tellUnwanted has a function told that nobody wants its result.
-func (c *conn) tellUnwanted(f *functionCall) {
-	c.pool.mu.Lock()
+func (f *functionCall) tellUnwanted() {
+	f.conn.pool.mu.Lock()
 	f.unwanted = true
-	c.pool.mu.Unlock()
-	c.signal()
+	f.conn.pool.mu.Unlock()
+	f.conn.signal()
 }
 
 // result returns the result and the encoded reply of a call that is done.
 func (f *functionCall) result() (*workerproto.Result, []byte, error) {
 	if f.returned == nil {
-		return nil, nil, errLost
+		return nil, nil, f.failure
 	}
 	result := &f.returned.Return.Result
-	if result.Reply == nil && f.told { // a function that has stopped halfway may have had an effect
-		return &workerproto.Result{Error: new("it has stopped, because its call was given up")}, nil, nil
+	if result.Reply == nil && f.told {
+		return new(workerproto.Stopped()), nil, nil
 	}
 	if result.Reply == nil {
 		return result, nil, nil
@@ -147,28 +218,81 @@ func (p *Pool) CanCall(kind *Kind) error {
 	return err
 }
 
-func (p *Pool) enqueue(t *task, f *functionCall) (*conn, error) {
+func (p *Pool) enqueue(t *task, f *functionCall, custody *Custody) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c, err := p.choose(t)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	c.lastCall++
-	f.call.Number = c.lastCall
-	c.calls = append(c.calls, f)
+	if c.takeovers {
+		f.call.Ticket = custody.Ticket
+	}
 	if t.suspect {
+		f.suspect = true
 		c.suspects++
 	}
+	c.addCall(f)
+	custody.call.Store(f)
 	c.signal()
-	return c, nil
+	return nil
+}
+
+// isFull reports whether the worker may get no more calls. Those that were taken over do not count, or one sink's would
+// keep out all others. The caller holds the pool's mutex.
+func (c *conn) isFull() bool {
+	if len(c.calls) < maxCalls {
+		return false
+	}
+	started := 0
+	for _, f := range c.calls {
+		if f.answered == nil {
+			started++
+		}
+	}
+	return started >= maxCalls
+}
+
+// addCall numbers a new call. The caller holds the pool's mutex.
+func (c *conn) addCall(f *functionCall) {
+	c.lastCall++
+	f.call.Number = c.lastCall
+	f.conn = c
+	f.done = make(chan struct{})
+	c.calls = append(c.calls, f)
+}
+
+// endCall removes a call, and wakes those who wait for it. The caller holds the pool's mutex.
+func (c *conn) endCall(f *functionCall) {
+	switch {
+	case f.returned != nil:
+	case f.released:
+		f.failure = errReleased
+	default:
+		f.failure = errLost
+	}
+	close(f.done)
+	c.calls = slices.DeleteFunc(c.calls, func(other *functionCall) bool { return other == f })
+	f.endFetch()
+	if c.Leaving {
+		c.signal()
+	}
+}
+
+// sentCall returns the call with a number, or nil. The caller holds the pool's mutex.
+func (c *conn) sentCall(number uint64) *functionCall {
+	if i := slices.IndexFunc(c.calls, func(f *functionCall) bool { return f.sent && f.call.Number == number }); i >= 0 {
+		return c.calls[i]
+	}
+	return nil
 }
 
 // abandon ends the wait for a call, and reports whether the call was sent. If it was not, it never will be.
-func (c *conn) abandon(t *task, f *functionCall) (sent bool) {
+func (f *functionCall) abandon() (sent bool) {
+	c := f.conn
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
-	if t.suspect {
+	if f.suspect {
 		c.suspects--
 	}
 	f.abandoned, f.request = true, nil
@@ -200,20 +324,30 @@ func (c *conn) nextCall() *workerproto.Frame {
 		return &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Unwanted, Number: f.call.Number}}
 	}
 	f.sent, f.call.Message.Data = true, workerproto.Span{0, uint32(len(f.request))}
+	f.sentAt = time.Now()
+	f.pingsBefore = c.pings
 	c.enforceDue()
 	return &workerproto.Frame{Header: workerproto.Header{Type: workerproto.Call, Call: &f.call}, Data: f.request}
 }
 
 // returned hands a function's result to its call. The caller holds the pool's mutex.
 func (c *conn) returned(frame *workerproto.Frame) error {
-	i := slices.IndexFunc(c.calls, func(f *functionCall) bool {
-		return f.sent && frame.Return != nil && f.call.Number == frame.Return.Number
-	})
-	if i < 0 {
+	if frame.Return == nil {
 		return errMismatch
 	}
-	c.calls[i].returned = frame
-	close(c.calls[i].done)
-	c.calls = slices.Delete(c.calls, i, i+1)
+	f := c.sentCall(frame.Return.Number)
+	switch {
+	case f == nil && c.takeovers: // it has crossed the call's release
+		return nil
+	case f == nil:
+		return errMismatch
+	case len(frame.Data) > workerproto.LargeReply:
+		c.replied = time.Now()
+	}
+	f.returned = frame
+	c.endCall(f)
+	if f.settled && !f.released {
+		f.forget()
+	}
 	return nil
 }

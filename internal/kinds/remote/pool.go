@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"writ/actors/entity"
 	"writ/internal/base/util/fair"
 	"writ/internal/base/workerproto"
 )
@@ -38,7 +39,10 @@ type Config struct {
 	// Equivalent reports whether an earlier manifest has the same declarations as an app's version. It may be nil.
 	Equivalent func(app, manifest, earlier string) bool
 	// MaxBytes limits the memory of the tasks that wait for workers, and of the results that are being received.
+	// The large replies that wait for their commits have as much again.
 	MaxBytes int64
+	// ResumeLane has a lane delivered soon, if this node leads its emitter. It must not block, and may be nil.
+	ResumeLane func(source, destination entity.Ref)
 	// Direct answers each frame of tasks in place of a connected worker. Only tests set it.
 	Direct func(tasks *workerproto.Frame) (results *workerproto.Frame, err error)
 }
@@ -50,12 +54,19 @@ type Pool struct {
 	shares   fair.Shares // of bytes
 	suspects suspects
 	served   sync.WaitGroup
+	opened   time.Time
 
 	mu       sync.Mutex
 	conns    []*conn
 	closed   bool
 	failures map[Failure]uint64
 	busy     map[string]*busyRun // by app
+
+	// callees holds conns in the order in which they get calls if they are equally busy. It depends on the node's rank.
+	callees     []*conn
+	rank        int
+	firstWorker time.Time // when it has connected
+	replies     largeReplies
 }
 
 // Failure is the key under which a pool counts the messages for which workers gave no usable result. It holds
@@ -89,7 +100,7 @@ type Worker struct {
 // NewPool returns a pool without workers.
 func NewPool(cfg Config) *Pool {
 	cfg.MaxBytes = cmp.Or(cfg.MaxBytes, defaultMaxBytes)
-	return &Pool{cfg: cfg, failures: map[Failure]uint64{}, busy: map[string]*busyRun{}}
+	return &Pool{cfg: cfg, opened: time.Now(), failures: map[Failure]uint64{}, busy: map[string]*busyRun{}}
 }
 
 // Workers returns the connected workers, oldest first.
@@ -245,11 +256,15 @@ func (p *Pool) run(t *task) error {
 // that holds a suspect. The caller holds the pool's mutex.
 func (p *Pool) choose(t *task) (best *conn, _ error) {
 	none := errNoWorker
-	for _, c := range p.conns { // oldest first
+	conns := p.conns // oldest first
+	if t.function && !t.suspect {
+		conns = p.callees
+	}
+	for _, c := range conns {
 		if c.late || !c.serves(t.kind.App, t.kind.Manifest) || !c.mayKind(t.kind.Name) || t.function && !c.functions {
 			continue
 		}
-		if t.function && len(c.calls) >= maxCalls {
+		if t.function && c.isFull() {
 			none = errTooManyCalls
 			continue
 		}
@@ -266,10 +281,40 @@ func (p *Pool) choose(t *task) (best *conn, _ error) {
 	return best, nil
 }
 
+// setRank notes this node's place among the live ones. The caller holds mu.
+func (p *Pool) setRank(nodes []workerproto.Node) {
+	rank := 0
+	for _, node := range nodes {
+		if node.ID < p.cfg.Node {
+			rank++
+		}
+	}
+	if rank != p.rank {
+		p.rank = rank
+		p.orderCallees()
+	}
+}
+
+// orderCallees makes each node begin with another worker of a manifest. Nodes that start calls at the same moment do
+// not know of each other's yet. The caller holds mu.
+func (p *Pool) orderCallees() {
+	rest := slices.SortedStableFunc(slices.Values(p.conns), func(a, b *conn) int {
+		return cmp.Or(cmp.Compare(a.Manifest, b.Manifest), cmp.Compare(a.Name, b.Name))
+	})
+	for p.callees = nil; len(rest) > 0; {
+		n := 1
+		for n < len(rest) && rest[n].Manifest == rest[0].Manifest {
+			n++
+		}
+		p.callees = slices.Concat(p.callees, rest[p.rank%n:n], rest[:p.rank%n])
+		rest = rest[n:]
+	}
+}
+
 // load returns how much work of the same sort as t the worker has. The caller holds the pool's mutex.
 func (c *conn) load(t *task) int {
 	if t.function {
-		return len(c.calls)
+		return len(c.calls) + c.status.Running
 	}
 	if t.awaited == nil {
 		return c.Waiting - c.background.tasks.Len()

@@ -68,7 +68,7 @@ func (r rig) connect(answer func(net.Conn, *workerproto.Frame), changes ...func(
 	}()
 	go func() {
 		for f := range frames {
-			if f.Type == workerproto.Tasks || f.Type == workerproto.Call || f.Type == workerproto.Unwanted {
+			if f.Type != workerproto.Ping && f.Type != workerproto.Bye {
 				answer(worker, f)
 			} else {
 				send(worker, workerproto.Pong)

@@ -27,12 +27,17 @@ type Replicas struct {
 	leaderships map[uint32]*replica.Leadership // the latest leadership that each open shard actor was given
 	unopened    map[uint32]string              // why the latest attempt to open a replica has failed
 	moves       map[uint32]*move
+	// pastMoves holds the version of the meta state up to which an operator's moves do not concern a shard's leadership.
+	pastMoves map[uint32]uint64
 }
 
 // NewReplicas returns the manager of p's replicas. Each Leadership is passed through the function wrap before
 // the runtime gets it.
 func NewReplicas(p *Parts, wrap func(l *replica.Leadership, shard uint32) actors.Leadership) *Replicas {
-	return &Replicas{parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}, unopened: map[uint32]string{}, moves: map[uint32]*move{}}
+	return &Replicas{
+		parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}, unopened: map[uint32]string{},
+		moves: map[uint32]*move{}, pastMoves: map[uint32]uint64{},
+	}
 }
 
 // Lead passes a new leadership to the shard's actor, unless the actor already has it. If the shard actor is
@@ -67,6 +72,7 @@ func (r *Replicas) leadLocked(shard uint32, leadership *replica.Leadership) {
 		return
 	}
 	r.leaderships[shard] = leadership
+	r.pastMoves[shard] = r.parts.Meta.State().GetVersion()
 	r.parts.Runtime.Lead(shard, r.wrap(leadership, shard))
 }
 
@@ -167,6 +173,7 @@ func (r *Replicas) openActor(c cluster.ReplicaConfig) error {
 func (r *Replicas) closeActor(shard uint32) {
 	r.mu.Lock()
 	delete(r.leaderships, shard)
+	delete(r.pastMoves, shard)
 	r.mu.Unlock()
 	r.parts.Runtime.Drop(shard)
 }

@@ -73,6 +73,9 @@ func (c *connector) Promise() connectors.Promise {
 
 func (*connector) Close() {}
 
+// Elsewhere returns how many of a sink's slots on this node belong to functions that it has lost to a change of leader.
+func (c *connector) Elsewhere(sink string) (n int, known bool) { return c.node.Workers.Elsewhere(sink) }
+
 // Check is never called, because the connector has CheckSamples.
 func (*connector) Check(context.Context) error { return nil }
 
@@ -129,6 +132,8 @@ func (c *connector) send(ctx context.Context, e *connectors.Event) connectors.Re
 // outcome returns what the end of a function's call means to its sink.
 func outcome(result *workerproto.Result, reply []byte, err error) connectors.Result {
 	switch running, ok := errors.AsType[*remote.RunningError](err); {
+	case ok && running.Released:
+		return connectors.Result{Outcome: connectors.Unknown, Reason: err.Error(), Running: running.Ended}
 	case ok:
 		late := make(chan connectors.Result, 1)
 		go func() { late <- outcome(running.Result()) }()

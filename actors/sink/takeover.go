@@ -1,0 +1,143 @@
+package sink
+
+import (
+	"encoding/binary"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"writ/actors/entity"
+	"writ/connectors"
+	"writ/internal/base/format"
+	"writ/internal/kinds/remote"
+	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
+)
+
+// A function in a worker outlives the leader that has started it. A lane that finds an attempt recorded without a result
+// first asks the workers for it. Such a takeover is the same attempt: it starts nothing, so it waits for no limit, pause
+// or handover (decision 0102).
+
+// notTakenOver is the reason that the ledger has for a call whose takeover has failed.
+const notTakenOver = noReplyRecorded + ", and no worker has the call"
+
+// functionRunner is the connector whose attempts run in workers. It gets a [remote.Custody] in each context.
+type functionRunner interface {
+	// Elsewhere is [remote.Pool.Elsewhere].
+	Elsewhere(sink string) (n int, known bool)
+}
+
+// hasTakeovers reports whether the sink's attempts can be taken over. The sink may be nil.
+func (k *sink) hasTakeovers() bool {
+	return k != nil && k.runner != nil && k.cfg.State().GetActiveFormat() >= format.Takeovers
+}
+
+// slotsElsewhere returns how many of this node's slots belong to functions that it has started and lost. If it used them
+// again, the cluster would exceed the sink's concurrency.
+func (k *sink) slotsElsewhere() int {
+	if k.concurrency == 0 || !k.hasTakeovers() {
+		return 0
+	}
+	if n, known := k.runner.Elsewhere(k.name); known {
+		return n
+	}
+	return k.concurrency
+}
+
+// ticket names the latest attempt at a call. Its key would not do, because other events and a restored cluster can have the
+// same one. The time tells attempts apart whose count a full ledger has forgotten.
+func (c *pendingCall) ticket(e *connectors.Event) string {
+	b := appendTexts(make([]byte, 0, 192), c.state.GetClusterId(), e.Tenant, e.ID, e.Sink, e.Key)
+	b = binary.AppendUvarint(b, e.SenderEpoch)
+	b = binary.AppendUvarint(b, uint64(c.call.GetAttempts()))
+	return uuid(binary.AppendVarint(b, c.call.GetLastAt()))
+}
+
+// newCustody returns the custody of the call's latest attempt, or nil if that runs in no worker.
+func (c *pendingCall) newCustody(e *connectors.Event) *remote.Custody {
+	switch {
+	case c.sink.hasTakeovers():
+		return &remote.Custody{Ticket: c.ticket(e)}
+	case c.sink.runner != nil:
+		return &remote.Custody{}
+	}
+	return nil
+}
+
+// isUnanswered reports whether a call's latest attempt has been recorded, but not its result.
+func isUnanswered(call *sinkv1.Call) bool {
+	return call.GetState() == sinkv1.Call_OPEN && call.GetReason() == noReplyRecorded
+}
+
+// takeOver returns the step that continues an attempt of an earlier leader, if a worker may have it.
+func (c *pendingCall) takeOver() (_ Step, tries bool) {
+	k, row := c.sink, c.Rows[0]
+	if !isUnanswered(c.call) || !k.hasTakeovers() || madeBeforeRestore(c.state.GetRestores(), c.call, row) {
+		return Step{}, false
+	}
+	if stored := storedCall(c.Ledger, c.state, k, row); stored != nil && !isUnanswered(stored) { // see isNewer
+		return Step{}, false
+	}
+	c.Turn.Release()
+	e := k.envelope(row)
+	a := &Attempt{
+		set: c.set, sink: k, rows: []*recordv1.Row{row}, events: []connectors.Event{e}, call: c.call, number: int(c.call.GetAttempts()),
+		unwanted: make(chan struct{}), custody: c.newCustody(&e), takesOver: true,
+		ranBefore: max(0, c.cfg.Clock().Sub(time.Unix(0, c.call.GetLastAt()))),
+	}
+	a.turn = &Turn{limiter: k.limiter, tenant: e.Tenant, class: untried, bytes: a.requestBytes()}
+	k.limiter.occupy(a.turn)
+	if IsGivenUp(row) {
+		a.GiveUp()
+	}
+	c.draft.keep(proto.CloneOf(c.call)) // if the ledger is full, the event has the record of its direct attempt
+	return Step{Ledger: c.draft.Ledger, Attempt: a}, true
+}
+
+// adopt reports whether a takeover has succeeded. The ledger's doubt covers this attempt, so only its worker knows
+// whether an earlier one may have taken effect.
+func (a *Attempt) adopt() bool {
+	held := a.custody.Held()
+	if held != nil {
+		a.call.InDoubt = held.InDoubt
+		a.canExpire = a.call.GetDeadline() != 0 && !held.InDoubt
+	}
+	return held != nil
+}
+
+// endFailedTakeover returns the step after which the call is in doubt like any other.
+func (a *Attempt) endFailedTakeover(l *sinkv1.Ledger) Step {
+	if r := a.results[0]; r.Outcome == connectors.Trouble { // the workers have not been asked
+		err := a.sink.cfg.transientError(a.sink.name, 0, a.sink.printable(r.Reason))
+		err.Reason = entity.OutcomeUnknown
+		return Step{Trouble: dueIn(err, time.Second)}
+	}
+	d, row := edit(l), a.rows[0]
+	call := pendingOf(l, a.sink.lineage, a.sink, row)
+	call.Reason = notTakenOver
+	switch {
+	case d.keep(call):
+		return Step{Ledger: d.Ledger}
+	case IsGivenUp(row):
+		return drop(d, call, Mark{Row: row})
+	}
+	return a.sink.full()
+}
+
+// Bind ties an attempt to the leadership that ends with the given channel. Call it before Send. version is that of the
+// entity after the commit that records the attempt. It orders the takeovers of a call, also across splits.
+func (a *Attempt) Bind(deposed <-chan struct{}, version uint64) {
+	if a.custody == nil {
+		return
+	}
+	a.custody.Deposed = deposed
+	if a.takesOver {
+		a.custody.Fence = version
+	}
+}
+
+// Transferable reports whether the next leader can take the attempt over. It may be called from any goroutine.
+func (a *Attempt) Transferable() bool { return a.custody.Transferable() }
+
+// Settle says whether the attempt's result is committed. If it is not, a worker keeps the call for a takeover.
+func (a *Attempt) Settle(committed bool) { a.custody.Settle(committed) }

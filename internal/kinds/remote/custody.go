@@ -1,0 +1,111 @@
+package remote
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"writ/internal/base/workerproto"
+)
+
+// minSkipped is how long a call runs before a handover may skip it. Waiting for a quick one costs less than its takeover.
+const minSkipped = 500 * time.Millisecond
+
+// Custody is a leader's hold on the function of one attempt (decision 0102). The sink sets the fields, passes it to
+// [Pool.Call] in the context, and ends it with Settle. Its methods accept nil, and are safe for concurrent use.
+type Custody struct {
+	// Ticket names the attempt among all that a worker can ever get. Without one, nobody can take the function over.
+	Ticket string
+	// Fence is 0 if the function is to be started. Otherwise it is to be taken over, and Fence exceeds that of each earlier owner.
+	Fence uint64
+	// Aborted is closed once the attempt's result cannot be committed, and Deposed at the end of the leadership.
+	Aborted, Deposed <-chan struct{}
+
+	call      atomic.Pointer[functionCall]
+	searching atomic.Bool
+}
+
+type custodyKey struct{}
+
+// WithCustody returns the context for a [Pool.Call].
+func WithCustody(ctx context.Context, c *Custody) context.Context {
+	return context.WithValue(ctx, custodyKey{}, c)
+}
+
+func custodyOf(ctx context.Context) *Custody {
+	if c, _ := ctx.Value(custodyKey{}).(*Custody); c != nil {
+		return c
+	}
+	return &Custody{}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// withCall runs do under the pool's mutex, if a worker has a call with the ticket.
+func (c *Custody) withCall(do func(*functionCall)) {
+	if c == nil {
+		return
+	}
+	if f := c.call.Load(); f != nil && f.hasTicket() {
+		f.conn.pool.mu.Lock()
+		defer f.conn.pool.mu.Unlock()
+		do(f)
+	}
+}
+
+// Held returns what the worker has said of a call that was taken over, or nil if none was.
+func (c *Custody) Held() (held *workerproto.Held) {
+	c.withCall(func(f *functionCall) { held = f.held })
+	return held
+}
+
+// Transferable reports whether a handover loses nothing if it does not wait for the attempt.
+func (c *Custody) Transferable() (promised bool) {
+	c.withCall(func(f *functionCall) {
+		w := f.conn
+		if !f.sent || time.Since(f.sentAt) < minSkipped {
+			return
+		}
+		if f.held == nil && w.pings == f.pingsBefore && !w.pingDue { // only a later pong covers the call
+			w.pingDue = true
+			w.post(workerproto.Header{Type: workerproto.Ping})
+		}
+		promised = (f.held != nil || w.pongs > f.pingsBefore) && w.status.Keeps && !w.Leaving && !w.late
+	})
+	return promised || c != nil && c.searching.Load()
+}
+
+// Settle lets the worker forget the attempt if its outcome is committed, and otherwise leaves it to the next owner. Only
+// the first call counts.
+func (c *Custody) Settle(committed bool) {
+	c.withCall(func(f *functionCall) { f.settle(committed) })
+}
+
+// settle implements [Custody.Settle]. The caller holds the pool's mutex.
+func (f *functionCall) settle(committed bool) {
+	if f.settled || !f.sent {
+		return
+	}
+	f.settled = true
+	switch {
+	case !committed:
+		f.released = true
+		f.conn.post(workerproto.Header{Type: workerproto.Release, Number: f.call.Number})
+		f.freeReply()
+	case f.returned != nil: // otherwise it is overdue, and conn.returned does this
+		f.forget()
+	}
+}
+
+// forget lets the worker drop the result of a call. The caller holds the pool's mutex.
+func (f *functionCall) forget() {
+	f.conn.done = append(f.conn.done, f.call.Number)
+	f.freeReply()
+}
