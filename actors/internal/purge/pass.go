@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"writ/actors/entity"
@@ -62,6 +63,7 @@ func (p *pass) plan() error {
 		return err
 	}
 	p.more = p.more || len(due) == limit
+	p.preload(due)
 	for _, ref := range due {
 		if p.numClosings()+len(p.drained)+len(p.calls)+len(p.fullPages)*maxPage >= 2*maxPage {
 			p.more = true
@@ -73,6 +75,20 @@ func (p *pass) plan() error {
 		}
 	}
 	return nil
+}
+
+// preload reads entities concurrently, so that planEntity does not wait for the disk once for each.
+func (p *pass) preload(refs []entity.Ref) {
+	const readers = 8
+	var reading sync.WaitGroup
+	for part := range slices.Chunk(refs, max(1, (len(refs)+readers-1)/readers)) {
+		reading.Go(func() {
+			for _, ref := range part {
+				_, _ = p.Store.Entity(ref) // planEntity reports an error
+			}
+		})
+	}
+	reading.Wait()
 }
 
 // planEntity decides whether a due entity is removed, deleted as idle, or checked again later.

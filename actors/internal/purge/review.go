@@ -3,6 +3,7 @@ package purge
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"writ/actors/entity"
@@ -25,9 +26,6 @@ const (
 	reviewTask = "expiry_review"
 	// maxReviewed is the number of entities in one step of the review.
 	maxReviewed = 1024
-	// readCost estimates the CPU time to read an entity in a scan, and changeCost the time to change it.
-	readCost   = time.Microsecond
-	changeCost = 20 * time.Microsecond
 )
 
 // review is the position of the review.
@@ -55,7 +53,6 @@ func (t *term) reviewPage(ctx context.Context, at review) (review, task.Result, 
 	if at.done || t.keepsDueTimes() {
 		return at, task.Result{Rest: task.UntilWoken}, nil
 	}
-	var steps []*recordv1.Purge
 	read, wanted := 0, func(kind string) bool { return removes(t.cfg.Registry.Kind(kind)) }
 	began := time.Now()
 	var suspects []reviewed
@@ -65,22 +62,36 @@ func (t *term) reviewPage(ctx context.Context, at review) (review, task.Result, 
 			suspects = append(suspects, reviewed{ref, rec})
 		}
 	})
-	if err == nil {
-		steps, err = t.corrections(suspects)
+	result := task.Result{Class: task.Scan, Items: read, Took: time.Since(began)}
+	if len(suspects) > 0 || next == "" {
+		result.Class = task.Due
 	}
 	if err == nil {
-		err = t.propose(ctx, steps)
+		err = t.correct(ctx, suspects)
 	}
 	if err != nil {
 		return at, task.Result{}, err
 	}
 	at.next, at.done = next, next == ""
-	result := task.Result{Items: read, Cost: time.Duration(read)*readCost + time.Duration(len(steps))*changeCost}
-	if len(steps) == 0 && !at.done {
-		result.Class = task.Scan
-		result.Took = time.Since(began)
-	}
 	return at, result, nil
+}
+
+// correct stores new due times. That rewrites the entities, so a busy node takes a few at a time.
+func (t *term) correct(ctx context.Context, suspects []reviewed) error {
+	for batch := range slices.Chunk(suspects, t.cfg.Tasks.Batch(reviewTask, maxReviewed)) {
+		began := time.Now()
+		steps, err := t.corrections(batch)
+		if err == nil {
+			err = t.propose(ctx, steps)
+		}
+		if err == nil {
+			err = t.cfg.Tasks.Yield(ctx, reviewTask, task.Result{Class: task.Due, Took: time.Since(began)})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 type reviewed struct {

@@ -20,6 +20,7 @@ import (
 )
 
 const (
+	indexTask     = "indexes"
 	checkInterval = time.Minute
 	// keepRemoved is how long a leader keeps a stored index that its binary does not define. The index is not
 	// dropped at once because it may be new: during a deploy, this leader may still run the old binary.
@@ -47,7 +48,7 @@ func (s *Service) Run(ctx context.Context) {
 	}
 	task.ForEach(ctx, checkInterval, s.poked, led, func(ctx context.Context, shard uint32, wake <-chan struct{}) {
 		task.Run(ctx, s.tasks, task.Task[*builder]{
-			Name: "indexes", Subject: slog.Uint64("shard", uint64(shard)), Wake: wake,
+			Name: indexTask, Subject: slog.Uint64("shard", uint64(shard)), Wake: wake,
 			Step: func(ctx context.Context, b *builder) (*builder, task.Result, error) {
 				r, kinds := s.cfg.Replica(shard), entityext.Of(s.cfg.Registry).Load()
 				if r.Leadership == nil || s.cfg.Format() < format.Catalog {
@@ -168,10 +169,14 @@ func (b *builder) reindexPage(ctx context.Context) (task.Result, error) {
 	if err := b.ensureChangeNumbers(ctx); err != nil {
 		return task.Result{}, err
 	}
+	began := time.Now()
 	w := b.walks[0]
-	records, err := w.next(b.Store, maxPage)
+	records, err := w.next(b.Store, min(maxPage, b.tasks.Batch(indexTask, 4*maxPage)))
 	if err == nil {
 		err = b.propose(ctx, records)
+	}
+	if err == nil { // the estimate below does not cover the disk
+		err = b.tasks.Yield(ctx, indexTask, task.Result{Class: task.Awaited, Took: time.Since(began)})
 	}
 	if err != nil {
 		return task.Result{}, err

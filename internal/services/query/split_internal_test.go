@@ -35,7 +35,7 @@ type splitting struct {
 	stores   sync.Map // *alone by shard
 	versions map[string]uint64
 	state    []byte // what write stores
-	indexed []byte
+	indexed  []byte
 	// beforeCall runs on the way of each call to a shard.
 	beforeCall func(*nodev1.SearchRequest)
 }

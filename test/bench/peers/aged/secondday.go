@@ -45,7 +45,7 @@ func backlogs() []backlog {
 			counter: lanesRemoved, marks: marksRemoved,
 		},
 		{name: "timers", about: "updates while all timers fire", shape: shop, ahead: time.Until(time.Unix(midnight, 0)), counter: "writ_timers_fired_total"},
-		{name: "expiry", about: "new orders while all carts expire", shape: carts, flag: "--cart-idle=1m", counter: "writ_entities_expired_total"},
+		{name: "expiry", about: "new orders while all carts expire", shape: carts, flag: "--cart-idle=10s", counter: "writ_entities_expired_total"},
 		{
 			name: "retention", about: "new orders while all journals are trimmed", shape: carts, flag: "--cart-retention=10s",
 			counter: `writ_background_items_total{task="retention"}`,
