@@ -79,7 +79,8 @@ func (cs *calls) end(c *call, result workerproto.Result, reply []byte) {
 	c.result, c.reply = &result, reply
 	c.idle = time.Now()
 	cs.bytes += len(reply) + workerproto.KeptOverhead
-	to, frame := c.owner.link, cs.offer(c, false)
+	to := c.owner.link // offer may forget it
+	frame := cs.offer(c, false)
 	cs.mu.Unlock()
 	to.post(frame)
 }
