@@ -38,6 +38,7 @@ func allActions() []action {
 		{"move a shard", 1, 3, move},
 		{"compact", 1, 1, compact},
 		{"drain a node", 1, 3, drain},
+		{"hand over long calls", 2, 1, handOverCalls},
 		{"pause delivery", 2, 1, pauseDelivery},
 		{"run a job", 3, 1, runJob},
 		{"back up", 1, 1, backUp},

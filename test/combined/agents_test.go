@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -50,6 +51,7 @@ type prompt struct {
 	*request
 	takes                  time.Duration
 	requestSize, replySize int
+	handedOver             bool          // set if it was begun for a change of leader, in a format with takeovers
 	started                chan struct{} // closed by the first run
 	runs                   []*functionRun
 	stoppedAt              time.Time // when its user or an operator began to stop it
@@ -78,6 +80,41 @@ func (g *agents) calmSince(t time.Time) bool {
 	return !g.w.was(disturbed, since, time.Now()) && !g.w.leaderChanged(since)
 }
 
+// onlyOperatedSince reports whether at most leaders have changed, in an orderly way and while the worker has stayed.
+func (g *agents) onlyOperatedSince(t time.Time) bool {
+	since := t.Add(-recoveryTime)
+	return !g.w.was(anyFault|linksSlow|workersDown|paused|rolledBack, since, time.Now()) && len(g.w.deploysSince(since)) == 1
+}
+
+// handOverCalls begins several long calls, and changes leaders while they run.
+func handOverCalls(w *world, r *rand.Rand) {
+	g := w.application.agents
+	upgraded := w.writ("cluster", "upgrade").status == 0
+	for range len(w.nodes) + 1 {
+		p := g.draw(r)
+		p.takes = between(r, 3*time.Second, listedAfter)
+		p.handedOver = upgraded
+		w.operations.Go(func() { w.submit(p.request, stopTime) })
+	}
+	w.pass(between(r, 0, 3*time.Second))
+	if len(w.nodes) == 1 {
+		split(w, r)
+	} else {
+		pick(r, split, move, drain, restartNode)(w, r)
+	}
+}
+
+// restartNode restarts one of several nodes, as the manual describes.
+func restartNode(w *world, r *rand.Rand) {
+	m := pick(r, w.nodes...)
+	w.describe("%s is restarted", m.name)
+	w.awaitReady(w.nodes...)
+	w.awaitSafeStop(m)
+	w.stopNode(m)
+	w.startNode(m)
+	w.awaitReady(m)
+}
+
 func (*agents) kinds(release) []entity.Definer { return nil }
 
 // addTo adds the kind and its function to an app.
@@ -93,6 +130,9 @@ func (g *agents) addTo(app *worker.App) {
 	})
 	answered.Handle(func(c *entity.Context, d *v1.Desk, reply *v1.Mark) (*entity.Next, error) {
 		p := g.prompt(c.ID())
+		if reply.GetCause() != p.cause {
+			g.w.report(violated("a saga gets the reply to its own call", "%s has got that of %s", p.cause, reply.GetCause()))
+		}
 		g.checkWhole(p, "command", saga.Command(c).GetPadding(), p.requestSize)
 		g.checkWhole(p, "reply", reply.GetPadding(), p.replySize)
 		tally(&d.Approved, c.ID(), 1)
@@ -133,7 +173,7 @@ func (g *agents) think(_ context.Context, call worker.SinkCall, request *v1.Do) 
 	defer g.mu.Unlock()
 	run.ended = time.Now()
 	if !unwanted {
-		return &v1.Mark{Padding: p.padding(p.replySize)}, nil
+		return &v1.Mark{Cause: p.cause, Padding: p.padding(p.replySize)}, nil
 	}
 	if p.stoppedAt.IsZero() && g.calmSince(run.began) {
 		g.w.report(violated("only an unwanted function is told so", "%s, after %v", p.cause, time.Since(run.began)))
@@ -151,6 +191,8 @@ func (g *agents) begin(p *prompt, call worker.SinkCall) *functionRun {
 		close(p.started)
 	case g.calmSince(p.runs[0].began):
 		g.w.report(violated("a long or large call runs once", "%s takes %v, replies with %d bytes, and has attempt %d", p.cause, p.takes, p.replySize, call.Attempt))
+	case p.handedOver && g.onlyOperatedSince(p.issuedAt):
+		g.w.report(violated("a new leader takes a function over", "%s has attempt %d", p.cause, call.Attempt))
 	case !call.InDoubt && call.Attempt >= p.runs[0].attempt && !g.w.was(rolledBack, p.issuedAt, time.Now()):
 		g.w.report(violated("a function that was interrupted has an unknown outcome", "attempt %d at %s is not in doubt", call.Attempt, p.cause))
 	}
@@ -159,17 +201,17 @@ func (g *agents) begin(p *prompt, call worker.SinkCall) *functionRun {
 	return run
 }
 
-func (g *agents) draw(u *user) *prompt {
+func (g *agents) draw(r *rand.Rand) *prompt {
 	cause := g.w.newCause(promptPrefix)
 	sizes := []int{0, 0, 0, 100, 5000, 5000, 5000, 70_000}
 	p := &prompt{
 		request:     newRequest(entity.Ref{Tenant: tenants()[0], Kind: string(agentKind), ID: cause}, cause, nil),
-		takes:       pick(u.Rand, 0, time.Second, 5*time.Second, listedAfter+time.Second, longCall),
-		requestSize: pick(u.Rand, sizes...),
-		replySize:   pick(u.Rand, sizes...),
+		takes:       pick(r, 0, time.Second, 5*time.Second, listedAfter+time.Second, longCall),
+		requestSize: pick(r, sizes...),
+		replySize:   pick(r, sizes...),
 		started:     make(chan struct{}),
 	}
-	switch u.IntN(40) { // the largest messages are rare, because they take much CPU time
+	switch r.IntN(40) { // the largest messages are rare, because they take much CPU time
 	case 0:
 		p.requestSize = largestPadding
 	case 1:
@@ -188,7 +230,7 @@ func (g *agents) clients(*world) []func(*user) { return []func(*user){g.ask, g.a
 
 // ask sends a prompt, and watches or stops its call.
 func (g *agents) ask(u *user) {
-	p := g.draw(u)
+	p := g.draw(u.Rand)
 	g.w.submit(p.request, stopTime)
 	select {
 	case <-u.stop:

@@ -200,6 +200,9 @@ func (l nodeLog) Write(line []byte) (int, error) {
 	if says(`msg="snapshot installed"`) {
 		l.w.count(snapshotInstalled)
 	}
+	if says(`msg="a sink function was taken over"`) {
+		l.w.count(functionTakenOver)
+	}
 	if says(`msg="compacted the shard file"`) {
 		l.w.count(fileRewritten)
 	}

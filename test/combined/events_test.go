@@ -41,6 +41,7 @@ const (
 	largeMessagePassed = "a message of the largest size has arrived"
 	replyTooLarge      = "a reply is too large"
 	functionStopped    = "a function is stopped"
+	functionTakenOver  = "a function is taken over"
 	journalTrimmed     = "retention has removed entries"
 	jobChecked         = "a job's report is checked"
 	appRolledBack      = "an app is rolled back"
@@ -54,7 +55,7 @@ func faultAt(point points.Name) string { return "a fault at " + string(point) }
 
 func rareEvents() []string {
 	events := []string{
-		keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
+		functionTakenOver, keyExpired, keyCancelled, deadlinePassed, entityExpired, entityRepaired, laneParked, laneReopened, sinkLaneChecked, ledgerChecked,
 		callSettled, journalTrimmed, jobChecked, appRolledBack, deployRefused, explainedWaiting, lateWorkListed, recoveryLostEvents,
 		requestHeldBack, orphanReleased,
 		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried, childUndone, sagaKeyRefused, callLeftNoLane,
