@@ -96,7 +96,7 @@ func (u *upkeep) kind(options []entity.KindOption) entity.Definer {
 	entity.Handle(k, func(c *entity.Context, _ *num, cmd *text) (*num, error) {
 		for name := range strings.FieldsSeq(cmd.GetValue()) {
 			d, _ := time.ParseDuration(name)
-			c.SetTimer(name, entity.Timer{After: d, Command: &num{Value: int64(d)}})
+			c.SetTimer(name, entity.Timer{At: c.Time().Add(d), Command: &num{Value: int64(d)}})
 		}
 		return &num{}, nil
 	})
@@ -239,12 +239,14 @@ func TestOldTimelinesLeaveBehindDueTimers(t *testing.T) {
 		u.beginSaga("saga")
 		u.setTimers("timer", "100ms 200ms 300ms 400ms 500ms 600ms 700ms")
 		u.serve(time.Second)
+		u.setTimers("past", "-5m")
 		u.wantPaced("old_timelines")
+		u.wantOnTime("past", 5*time.Minute+time.Second)
 		u.wantOnTime("saga", 20*time.Millisecond)
 		u.wantOnTime("timer", 20*time.Millisecond)
 		pause(10 * time.Second)
 		u.wantCaughtUp()
-		if left, n := u.stores[0].Meta().GetHashes()[recordv1.Bucket_TIMERS-1], u.indexed.Load(); left != 0 || n > 4*sagas {
+		if left, n := u.stores[0].Meta().GetHashes()[recordv1.Bucket_TIMERS-1], u.indexed.Load(); left != 0 || n > 5*sagas {
 			t.Errorf("the timers have the hash %x, after %d entries of their index were read", left, n)
 		}
 	})

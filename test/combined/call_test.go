@@ -143,6 +143,9 @@ func (w *world) checkFailure(q *request, failure *client.Error, began time.Time,
 // checkExpired requires a reason why a request's key may have been forgotten.
 func (w *world) checkExpired(q *request, failure *client.Error) error {
 	window := deskWindow
+	if q.Kind == string(visitKind) {
+		window = visitWindow
+	}
 	if q.kind != nil {
 		window = q.kind.shortestWindow(w, q.issuedAt.Add(-time.Minute))
 	}

@@ -37,6 +37,8 @@ const (
 	requestHeldBack    = "a forgotten request waits for a verdict"
 	orphanReleased     = "a child is released without its parent"
 	sagaRetried        = "a rejected undo is retried"
+	timelineRemoved    = "a timeline is removed"
+	oldTimelineRemoved = "a timeline of the previous format is removed"
 	longCallChecked    = "a long call is not listed"
 	largeMessagePassed = "a message of the largest size has arrived"
 	replyTooLarge      = "a reply is too large"
@@ -60,6 +62,7 @@ func rareEvents() []string {
 		requestHeldBack, orphanReleased,
 		keyReused, snapshotInstalled, requestExpired, sagaCompleted, sagaUndone, sagaContinued, sagaRetried, childUndone, sagaKeyRefused, callLeftNoLane,
 		replicaReturned, replicaReplaced, longCallChecked, largeMessagePassed, replyTooLarge, functionStopped,
+		timelineRemoved, oldTimelineRemoved,
 		"a timer is parked", "a read model is STUCK", "a read model is INCOMPLETE", "a command is unknown", "kills that lose writes",
 	}
 	for _, point := range faults.LeftToCombined() {

@@ -158,14 +158,31 @@ func (w *world) checkAudit(lanes []*nodev1.LaneInfo, listedAt time.Time) error {
 	if json.Unmarshal([]byte(out.stdout), &report) != nil || !strings.Contains(strings.ReplaceAll(out.stdout, " ", ""), `"ok":true`) {
 		return violated("the audit of a settled cluster passes", "%v", out)
 	}
+	// An entity that expires reports the end of its journal in an event, without any handler. That is delivered at once.
+	for left := w.application.expirableJournals(); report.Pending > 0 && report.Pending <= left && len(lanes) == 0; {
+		left -= report.Pending
+		w.pass(time.Second)
+		out = w.application.audit("30s")
+		w.report(json.Unmarshal([]byte(out.stdout), &report))
+	}
 	// The deadline of a reply can still run a handler.
 	emitted := slices.ContainsFunc(w.application.steps[1:], func(s *handlerRun) bool { return !s.at.Before(listedAt) && !isOccurrence(s.message) })
-	// An entity that expires reports the end of its journal in an event, without any handler.
-	expiring := slices.ContainsFunc(w.application.all, func(k *kind) bool { return k.journal && k.expireIdle.of(w.release()) > 0 })
-	if report.Pending == 0 && len(lanes) > 0 || report.Pending > 0 && len(lanes) == 0 && !emitted && !expiring {
+	if report.Pending == 0 && len(lanes) > 0 || report.Pending > 0 && len(lanes) == 0 && !emitted {
 		return violated("an audit counts the waiting events", "the lanes are %v: %v", lanes, out)
 	}
 	return nil
+}
+
+// expirableJournals counts the entities with a journal that have been idle for long enough to expire.
+func (a *application) expirableJournals() (n uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, h := range a.entities {
+		if h.kind.journal && h.latest != nil && a.w.outlived(h.kind.expireIdle, h.latest.at, time.Now()) {
+			n++
+		}
+	}
+	return n
 }
 
 // checkStatus requires that the status of a healthy cluster shows every node as alive, and that the node which

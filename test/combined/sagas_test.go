@@ -307,6 +307,10 @@ func (s *sagas) repair(w *world, lanes []*nodev1.LaneInfo) {
 			w.application.agents.repairSaga(listed)
 			continue
 		}
+		if strings.HasPrefix(listed.Label, visitPrefix) {
+			repairVisit(w, listed)
+			continue
+		}
 		t, action := s.decide(listed)
 		if t.root.endedBefore {
 			action = s.recoveryAction(t, listed, open)

@@ -96,6 +96,9 @@ func fill(n *testNode, r Release) {
 	if r.Format >= format.ChildReports {
 		commands = append(commands, say("outing", "parent", "wait"))
 	}
+	if r.Format >= format.FinishedApart {
+		commands = append(commands, say("chore", "ended", "done"))
+	}
 	n.submit("flushed.jsonl", commands...)
 	n.awaitLines("outbox list", 1)
 	n.awaitLines("lanes list --parked", 1)
