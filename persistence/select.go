@@ -31,6 +31,15 @@ type Selection struct {
 	// Stateless also selects the entities that have no state: deleted ones, and those whose commands were all
 	// rejected. With Index, no entity is read, and the visitor gets only its place.
 	Stateless bool
+	// Steps, if it is above 1, lets one call without an Index read that many times as much. Each call begins with small
+	// reads, so this makes a long scan more sequential.
+	Steps int
+}
+
+// stepFull is like the function of that name, for a call that may take several steps.
+func (sel Selection) stepFull(v *shardfile.View, pairs int) bool {
+	steps := max(1, sel.Steps)
+	return pairs >= steps*maxStepPairs || pairs > 0 && v.BytesRead() >= steps*maxStepBytes
 }
 
 // Place is an entity's position in the listing of a [Selection]. The zero value is the start of the listing.
@@ -131,7 +140,7 @@ func (st *Step) byID(v *shardfile.View, kind string, sel Selection, after string
 		from = codec.PrefixEnd(string(codec.AppendPart([]byte(kind), after)))
 	}
 	st.More = c.Seek(from)
-	for wantsMore := true; st.More && wantsMore && !stepFull(v, st.Looked); st.Looked++ {
+	for wantsMore := true; st.More && wantsMore && !sel.stepFull(v, st.Looked); st.Looked++ {
 		id, subkey, err := codec.CutPart(c.Key()[len(kind):])
 		if err != nil {
 			return err

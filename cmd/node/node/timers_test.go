@@ -128,6 +128,14 @@ func testTimersAreListed(t *testing.T) {
 				}
 			}
 		}
+		counts := map[string]uint64{}
+		groups := list(&nodev1.ListTimersRequest{Count: true})
+		for _, info := range groups {
+			counts[info.GetEntity().GetKind()+">"+info.GetTimer().GetDestination().GetKind()] += info.GetCount()
+		}
+		if got := fmt.Sprint(counts); got != "map[alarm>:30 failing>:1 failing>alarm:1]" || len(groups) > 5 {
+			t.Errorf("%d groups have the counts %s", len(groups), got)
+		}
 		for shard := range uint32(4) { // at most, and the earliest come first
 			stream, err := admin.ListTimers(t.Context(), &nodev1.ListTimersRequest{Shard: shard, Limit: 7})
 			noError(t, err)

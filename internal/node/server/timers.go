@@ -86,10 +86,10 @@ func (l *timerListing) add(position string, ref entity.Ref, name string, t *reco
 	}
 }
 
-// byName reads a page in the order of entities and names. Only one entity's listing includes finished work.
+// byName reads a page in the order of entities and names. Only one entity's listing can include finished work.
 func (l *timerListing) byName() (more bool, err error) {
 	wanted := timerrole.Role.HoldsWork
-	if l.entity() != (entity.Ref{}) {
+	if l.entity() != (entity.Ref{}) && (!l.req.GetWithoutSagas() || l.req.GetAllProblems()) {
 		wanted = nil
 	}
 	l.after.Key, err = l.store.TimersWhere(l.entity(), l.after.Key, pageTimers, wanted, l.add)

@@ -16,6 +16,9 @@ import (
 // countCost estimates the CPU time of each item that a count reads, such as a table entry.
 const countCost = 8 * scanCost
 
+// itemsPerStep is about what a count reads for the entities of one step of Store.Select.
+const itemsPerStep = 768
+
 // scan is one step of a count of a shard's data. It reads about maxScanned entities and table entries.
 type scan struct {
 	store *persistence.Store
@@ -80,7 +83,7 @@ func (s *scan) kind(c counter) (done bool, err error) {
 	for s.scanned < maxScanned {
 		// Count the entities afterwards, because the store is locked while Select runs its callback.
 		var batch []scannedEntity
-		sel := persistence.Selection{Tenant: s.at.Tenant, Kind: s.at.Kind, Deleted: true}
+		sel := persistence.Selection{Tenant: s.at.Tenant, Kind: s.at.Kind, Deleted: true, Steps: (maxScanned - s.scanned) / itemsPerStep}
 		step, err := s.store.Select(sel, persistence.Place{ID: s.at.ID}, func(e persistence.Selected) bool {
 			message, state := e.State()
 			batch = append(batch, scannedEntity{id: e.ID, message: string(message), bytes: len(state), deleted: e.Deleted})
