@@ -153,7 +153,9 @@ func (s *sweep) removeMarks(ctx context.Context, marks []*recordv1.IdleLane) (fa
 			if s.unreachable[shard] {
 				break
 			}
+			began := time.Now()
 			step, err := s.ask(ctx, shard, recordv1.Purge_FIND_REMOVED_LANES, lanes)
+			s.yieldForQuestions(ctx, began)
 			s.unreachable[shard], failed = err != nil, cmp.Or(failed, err)
 			if len(step.GetLanes()) > 0 {
 				steps = append(steps, step)
@@ -167,6 +169,12 @@ func (s *sweep) removeMarks(ctx context.Context, marks []*recordv1.IdleLane) (fa
 		s.spareEntities(step.GetLanes())
 	}
 	return cmp.Or(s.commit(ctx, steps, "destination"), failed)
+}
+
+// yieldForQuestions pauses for questions to other shards. They look their lanes up out of order, so the small share of
+// sequential cleanup would not be enough.
+func (s *sweep) yieldForQuestions(ctx context.Context, began time.Time) {
+	_ = s.cfg.Tasks.Yield(ctx, LanesTask, task.Result{Class: task.Due, Took: time.Since(began)}) // the next call gets the error
 }
 
 // spareEntities tells Apply which marks belong to no sink, so that it does not read their destinations.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
@@ -73,6 +74,10 @@ func (s *sweep) dropUnanswered(ctx context.Context, batches [][]*recordv1.IdleLa
 			calls = append(calls, nameOf(lane))
 		}
 	}
+	if len(calls) == 0 {
+		return nil
+	}
+	defer s.yieldForQuestions(ctx, time.Now())
 	unanswered, err := s.unanswered(ctx, calls, s.unreachable)
 	for i, lanes := range batches {
 		batches[i] = slices.DeleteFunc(lanes, func(lane *recordv1.IdleLane) bool { return unanswered[nameOf(lane)] })
