@@ -12,7 +12,7 @@ async function check() {
   const url = `http://127.0.0.1:${vendor.address().port}/`, dispatcher = Symbol.for("undici.globalDispatcher.1");
   await sendHttp(url);
   const usual = global[dispatcher];
-  global[dispatcher] = { dispatch: (options, handler) => usual.dispatch(options.headersTimeout > 300_000 ? options : { ...options, headersTimeout: 1 }, handler) };
+  global[dispatcher] = { dispatch: (options, handler) => usual.dispatch(options.headersTimeout > 300e3 ? options : { ...options, headersTimeout: 1 }, handler) };
 
   const call = runnerOf(Empty, Empty, () => sendHttp(`${url}slow`))({ timeout: 3600e6, message: {} });
   await once(vendor, "request");

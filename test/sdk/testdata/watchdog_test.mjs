@@ -11,7 +11,7 @@ const cases = {
   blocksBesideShortCall: { timeout: 30e6, handler: () => execSync("sleep 7") },
   loopsBesideLongCall: { timeout: 600e6, handler: () => { for (;;); } },
   functionComputes: { timeout: 600e6, body: () => execSync("sleep 5") },
-  functionBlocksBeyondTimeout: { timeout: 1e6, body: () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60_000), fatal: true },
+  functionBlocksBeyondTimeout: { timeout: 1e6, body: () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 60e3), fatal: true },
 };
 
 async function runWorker({ timeout, handler = () => undefined, body }) {
