@@ -20,7 +20,7 @@ func allFeatures(a *application) []feature {
 		newShipments(a.w), // deadlines of requests, and calls that cannot be repeated
 		newSagas(a.w),     // generated sagas, with requests to entities and to a sink
 		a.agents,          // long calls, large messages and stopped functions
-		newVisits(a.w),    // the removal of finished sagas, and raising the format
+		visits{},          // the removal of finished sagas, and raising the format
 		drafts{},          // refused deploys
 	}
 }

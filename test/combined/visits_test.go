@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"writ/actors/entity"
-	"writ/internal/base/format"
 	v1 "writ/proto/writ/combined/v1"
 	"writ/test/check"
 )
@@ -21,16 +20,9 @@ const (
 	visitMargin = 8 * time.Second
 )
 
-// visits follows short sagas until their timelines and entities are gone, so a run crosses several of their windows. Half
-// of the seeds begin in the previous format, and raise it while its timelines and lanes are stored.
+// visits follows short sagas until their timelines and entities are gone, so a run crosses several of their windows. A
+// long run begins in the previous format, and raises it while its timelines and lanes are stored.
 type visits struct{ defaults }
-
-func newVisits(w *world) visits {
-	if random(w.seed, "first format").IntN(2) == 0 {
-		firstFormat = format.Max - 1
-	}
-	return visits{}
-}
 
 func (visits) kinds(release) []entity.Definer {
 	k := visitKind.Kind(entity.Window(visitWindow), entity.ExpireIdle(visitIdle), entity.PurgeDeleted())
@@ -64,7 +56,7 @@ func repairVisit(w *world, listed listedSaga) {
 }
 
 func visit(w *world, u *user) {
-	if !u.wait(between(u.Rand, 0, visitWindow)) {
+	if !u.wait(between(u.Rand, 0, visitWindow/2)) {
 		return
 	}
 	id := w.newCause(visitPrefix)

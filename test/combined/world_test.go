@@ -17,6 +17,7 @@ import (
 
 	"writ/actors/client"
 	"writ/cmd/node/node"
+	formats "writ/internal/base/format"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding"
 	"writ/test/helpers/virtual"
@@ -90,6 +91,9 @@ func run(ctx context.Context, p plan, dir string) {
 	w.features = allFeatures(w.application)
 	w.simulate()
 	w.drawLimits()
+	if !p.dense {
+		firstFormat = formats.Max - 1 // visits raises it
+	}
 	w.drive(func() {
 		if w.setUp(p.nodes); p.dense {
 			w.runDense(p.steps)
