@@ -22,9 +22,9 @@ BENCHSTAT_VERSION          := v0.0.0-20250813145418-2f7363a06fe1
 IMAGE    ?= writ:dev
 # What "writ version" prints as the commit. It is empty outside a git clone.
 COMMIT   ?= $(shell git describe --always --dirty=-modified --abbrev=12 --exclude='*' 2>/dev/null)
-# Packages for the race detector. Stores and replicas have their turn every night: their
-# libraries alone take minutes to compile for it. Whoever changes them: make race RACE=./persistence/...
-RACE     ?= ./actors ./actors/internal/... ./internal/base/mux ./actors/client ./internal/api/gateway ./internal/api/route ./internal/api/gate ./sharding/cluster ./sharding/membership
+# Packages for the race detector. Of the stores and replicas, only the concurrent tests run, and the others
+# at night, or with: make race RACE=./persistence/...
+RACE     ?= ./actors ./actors/internal/... ./internal/base/mux ./actors/client ./internal/api/gateway ./internal/api/route ./internal/api/gate ./sharding/cluster ./sharding/membership ./internal/base/task ./internal/services/query
 FUZZ     ?= 50000
 COUNT    ?= 10
 BENCH    ?= .
@@ -230,11 +230,15 @@ timing: build tools-test ## "make test-full" with its limits on wall-clock time 
 portable: ## The code paths for macOS, run on Linux
 	go test -tags portable -vet=off -count=1 -timeout=10m -run 'Allocate|Lock|Map|Disk|Counts|Dev' ./internal/base/platform/system ./internal/base/platform/disk ./internal/services/crashloop ./cmd/node/node ./cmd/node/cli
 
+# The tests in which reads, Apply, flushes, merges and copies of a store meet.
+store-races := ReadersBeside|FlushEndsShared|ApplyGoesOn|DiskHoldsUp|ApplyNeverWaits|CompactionBesideFlushes|FlushesWaitForMerges|FirstFailedRead|HalvingEnds|Reclaim|SplitUnderWrites|FilesAreSent|KeepFailing|CannotClose
+
 # Never the long forms, not at night either: they measure, and would measure the detector.
 # Except at night, tests with many seeds run only one or two of them.
 .PHONY: race
 race: ## The concurrent packages under the race detector
 	WRIT_LONG= CGO_ENABLED=1 go test -race $(call cached-link,race) $(if $(WRIT_LONG),,-short -skip '(UnderLateCopies|LanesToASink)/seed[1-7]') -shuffle=on -vet=off -count=1 -parallel=8 -timeout=20m $(RACE)
+	WRIT_LONG= CGO_ENABLED=1 go test -race $(call cached-link,race) -short -vet=off -count=1 -parallel=8 -timeout=20m -run '$(store-races)' ./persistence ./persistence/replica
 
 .PHONY: cover
 cover: ## Test coverage by function, in coverage.out
@@ -333,7 +337,7 @@ combined: ## The generated test of the whole product: fixed seeds, or new ones f
 	$(combined-test) -run '^TestCombined$$'
 
 .PHONY: power-cuts
-power-cuts: ## Cut the power at each step of a split, a snapshot, a compaction and a restore; WRIT_LONG=1 also removes each sync
+power-cuts: ## Cut the power at each step of a split, a snapshot, a merge, a conversion, a compaction and a restore; WRIT_LONG=1 also removes each sync
 	$(combined-test) -v -run '^Test(PowerCuts$(if $(WRIT_LONG),|MissingSyncsAreNoticed))$$' | grep -a --line-buffered -vE '^=== '
 
 .PHONY: faults

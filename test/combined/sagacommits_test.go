@@ -51,7 +51,8 @@ func hasAnswered(s *recordv1.Saga, commit *recordv1.Commit, replies []*recordv1.
 	if len(s.GetKey()) > 0 {
 		return !slices.ContainsFunc(replies, func(t *recordv1.Timer) bool { return t.GetReply().GetSaga() == s.GetId() })
 	}
-	// A child with its own undos has answered when it finished, and owes another answer only if it is undone.
-	return (saga.HasFinished(s) && s.GetFailure() == nil) ||
+	// A child with its own undos has answered when it finished, and owes another answer only if its parent undoes it.
+	byOperator := s.GetFailure().GetMessage() == "an operator has undone the saga"
+	return (saga.HasFinished(s) && (s.GetFailure() == nil || byOperator)) ||
 		slices.ContainsFunc(commit.GetRows(), func(row *recordv1.Row) bool { return row.GetAnswers() != nil })
 }
