@@ -40,6 +40,8 @@ const (
 	// sweepsPerWindow sets how often sweeps for idle lanes begin. The interval is the shortest idempotency
 	// window of any kind, divided by this number.
 	sweepsPerWindow = 4
+	// urgentWithin is how long before the next sweep is due the current one becomes urgent.
+	urgentWithin = 10 * time.Minute
 )
 
 // sweep is the position of a sweep.
@@ -74,7 +76,10 @@ func (t *term) sweepPage(ctx context.Context, s sweep) (sweep, task.Result, erro
 		s = sweep{term: t, began: time.Now(), unreachable: map[uint32]bool{}}
 	}
 	err := s.run(ctx)
-	result := task.Result{Class: task.Scan, Items: s.read - s.removed}
+	result := task.Result{Class: task.Scan, Skipped: s.read - s.removed}
+	if s.isUrgent() {
+		result.Class = task.Cleanup
+	}
 	if s.found && s.removed == 0 {
 		t.reportLag(LanesTask, 1) // it goes on, but is not known to be late
 	}
@@ -88,6 +93,12 @@ func (t *term) sweepPage(ctx context.Context, s sweep) (sweep, task.Result, erro
 		s.marks = true
 	}
 	return s, result, err
+}
+
+// isUrgent reports whether the sweep must also hurry over the lanes that stay. At the pace of a scan, it would reach the
+// idle ones more slowly than clients create them.
+func (s *sweep) isUrgent() bool {
+	return s.found || s.cfg.Tasks.Busy() && s.sweepInterval()-time.Since(s.began) < urgentWithin
 }
 
 func (t *term) sweepInterval() time.Duration {

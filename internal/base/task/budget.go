@@ -61,7 +61,7 @@ func (r *Runner) charge(name string, step Result, maxPause time.Duration) time.D
 	defer r.mu.Unlock()
 	now := time.Now()
 	w := r.work(name)
-	w.Items += uint64(step.Items)
+	w.Items += uint64(step.Items + step.Skipped)
 	w.Worked += step.Took
 	p := step.Class.policy()
 	spent := min(step.Took+step.Cost/r.cpus, cmp.Or(p.maxStep, unlimited))

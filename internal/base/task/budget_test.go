@@ -85,7 +85,7 @@ func TestTasksOfAClassHaveOneShare(t *testing.T) {
 		want  float64
 	}{
 		"cleanup on an idle node":     {task.Cleanup, 10, tasks},
-		"cleanup on a busy node":      {task.Cleanup, 100, 0.1},
+		"cleanup on a busy node":      {task.Cleanup, 100, 0.15},
 		"scans on an idle node":       {task.Scan, 0, 0.03},
 		"scrubs on an idle node":      {task.Scrub, 0, 0.5},
 		"a split under light load":    {task.Split, 100, 0.825},
@@ -112,7 +112,7 @@ func TestAllClassesHaveOneBudget(t *testing.T) {
 		n.run(t.Context())
 		about(t, "all work", n.Worked().Seconds()/runTime.Seconds(), 1)
 		about(t, "the repair", n.share("repair"), 1./3)
-		about(t, "cleanup", n.share("lanes"), 0.1)
+		about(t, "cleanup", n.share("lanes"), 0.15)
 	})
 }
 
@@ -145,6 +145,19 @@ func TestCleanupKeepsPaceWithCreationAtFullLoad(t *testing.T) {
 	}
 }
 
+func TestSkippedItemsHardlyDelayCleanup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(50_000)
+		n.every(time.Second, func() { n.Created("lanes", 2000) })
+		n.every(5*step, func() {
+			_ = n.Yield(t.Context(), "lanes", task.Result{Class: task.Cleanup, Skipped: 8000, Took: 5 * step})
+		})
+		n.run(t.Context())
+		about(t, "the sweep's share", n.share("lanes"), 1)
+	})
+}
+
 func TestSlowShardDoesNotHoldUpOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -152,7 +165,7 @@ func TestSlowShardDoesNotHoldUpOthers(t *testing.T) {
 		n.add(1, "slow", task.Cleanup, 10*time.Second)
 		n.add(1, "healthy", task.Cleanup, step)
 		n.run(t.Context())
-		about(t, "the healthy shard", n.share("healthy"), 0.1)
+		about(t, "the healthy shard", n.share("healthy"), 0.15)
 	})
 }
 

@@ -49,8 +49,8 @@ const (
 func (c Class) policy() policy {
 	return [classes]policy{
 		Build:   {idle: 1, busy: 1, full: 0.03},
-		Due:     {idle: 1, busy: 0.75, full: 0.75, maxStep: 50 * time.Millisecond},
-		Cleanup: {idle: 1, busy: 0.1, full: 0.1, maxStep: 50 * time.Millisecond},
+		Due:     {idle: 1, busy: 0.45, full: 0.45, maxStep: 50 * time.Millisecond},
+		Cleanup: {idle: 1, busy: 0.15, full: 0.15, maxStep: 50 * time.Millisecond},
 		Awaited: {idle: 1, busy: 1. / 3, full: 1. / 3, direct: true, maxPause: maxFilePause},
 		Split:   {idle: 1, busy: 1, full: 0.125, maxPause: maxCallPause},
 		Backup:  {idle: 1, busy: 1, full: 1, direct: true},

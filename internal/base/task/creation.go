@@ -8,6 +8,8 @@ import (
 const (
 	// headroom is how much faster items may always be removed than they are created, so that a backlog shrinks.
 	headroom = 1.25
+	// skipsPerItem is the number of skipped items that count as one removal. A sweep skips about four for each.
+	skipsPerItem = 64
 	// creationMemory is the time constant of the moving average of that rate.
 	creationMemory = 10 * time.Second
 )
@@ -53,7 +55,7 @@ func (c *creation) keepPace(step Result, now, resumes time.Time) time.Time {
 		return resumes
 	}
 	began := now.Add(-step.Took)
-	price := time.Duration(float64(step.Items) / floor * float64(time.Second))
+	price := time.Duration(float64(step.Items+step.Skipped/skipsPerItem) / floor * float64(time.Second))
 	resumes = earlier(resumes, c.after(began, price))
 	c.spend(began, price, resumes)
 	return resumes

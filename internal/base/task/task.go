@@ -51,6 +51,8 @@ type Result struct {
 	Class Class
 	// Items is the number of entities, lanes or shards that the step has handled.
 	Items int
+	// Skipped is the number of further items that a step of cleanup has only read.
+	Skipped int
 	// Took is the time of the step, including its waits for the disk and for commits.
 	Took time.Duration
 	// Cost is an estimate of the CPU time that the step has caused outside Took. It is spread over the node's CPUs.
