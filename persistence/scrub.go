@@ -39,7 +39,7 @@ const maxPinned = 0.25
 // untilPinned returns a Pause that calls the given one until a scan has made the file grow too much.
 func (c *contents) untilPinned(s *scan, pause Pause) Pause {
 	hurry := sync.OnceFunc(func() {
-		c.cfg.Logger.Info("a long read runs at full speed, because the shard file grows until it ends",
+		c.cfg.Logger.Debug("a long read runs at full speed, because the shard file grows until it ends",
 			slog.Uint64("shard", uint64(c.cfg.Shard)))
 	})
 	return func() error {

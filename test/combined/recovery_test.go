@@ -48,6 +48,7 @@ func (s *sagas) drawForRecovery(r *rand.Rand) (roots []*tour) {
 // backUpTreesThatEnd makes a manual backup while trees are open, and waits for their end.
 func (s *sagas) backUpTreesThatEnd(r *rand.Rand) {
 	s.w.endFaults()
+	s.w.insist("cluster", "upgrade") // the manual asks for that before sagas are released
 	roots := s.drawForRecovery(r)
 	var ordering sync.WaitGroup
 	for _, t := range roots {
