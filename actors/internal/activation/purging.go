@@ -3,6 +3,7 @@ package activation
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"time"
 
 	"writ/actors/entity"
@@ -49,7 +50,9 @@ func (p *purging) expireIdle(c *admission.Call, x *purge.IdleExpiry) {
 	// An entity with a timer does not count as idle. Claims are no work, and outlive the deletion.
 	claims, unlisted := a.shard.Store.TimersNamed(a.ref, timerrole.ClaimPrefix, len(timerrole.ClaimPrefix)+timerrole.SagaIDLength)
 	timers, err := a.shard.Store.TimerNames(a.ref, len(claims)+1)
-	if err = cmp.Or(unlisted, err); err != nil || len(timers) > len(claims) || a.current.version != x.Version {
+	// Counting is not enough, because a claim can be removed between the two reads.
+	hasWork := slices.ContainsFunc(timers, func(name string) bool { return timerrole.Of(name, nil) != timerrole.KeyClaim })
+	if err = cmp.Or(unlisted, err); err != nil || hasWork || len(timers) > len(claims) || a.current.version != x.Version {
 		c.Answer(nil, err)
 		return
 	}
