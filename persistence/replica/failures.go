@@ -38,8 +38,8 @@ type failures struct {
 	opened   time.Time
 	down     time.Time // zero while the replica serves
 	relapses int
-	retried  bool   // an attempt to reopen it has failed since it went down
-	index    uint64 // the highest entry that it has reached
+	retried  time.Time // the end of the last failed attempt to reopen it, so that a long check does not count
+	index    uint64    // the highest entry that it has reached
 }
 
 func (f *failures) noteOpen() {
@@ -47,7 +47,6 @@ func (f *failures) noteOpen() {
 	defer f.mu.Unlock()
 	f.opened = time.Now()
 	f.down = time.Time{}
-	f.retried = false
 }
 
 // note records that the replica has failed at an entry, or could not be reopened.
@@ -56,7 +55,7 @@ func (f *failures) note(index uint64) {
 	defer f.mu.Unlock()
 	f.index = max(f.index, index, 1)
 	if !f.down.IsZero() {
-		f.retried = true
+		f.retried = time.Now()
 		return
 	}
 	if time.Since(f.opened) > relapseWithin {
@@ -76,7 +75,7 @@ func (f *failures) isDown() bool {
 func (f *failures) failingIndex() uint64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.down.IsZero() && (f.relapses >= maxRelapses || f.retried && time.Since(f.down) >= outageLimit) {
+	if !f.down.IsZero() && (f.relapses >= maxRelapses || f.retried.Sub(f.down) >= outageLimit) {
 		return f.index
 	}
 	return 0

@@ -42,6 +42,10 @@ func TestOutagesThatPassAreForgotten(t *testing.T) {
 			}
 		}
 		<-time.After(outageLimit)
+		if f.failingIndex() != 0 {
+			t.Error("the time of a check that is still running counts")
+		}
+		f.note(0)
 		if index := f.failingIndex(); index != 7 {
 			t.Errorf("after a long outage, the failing index is %d", index)
 		}
@@ -64,7 +68,7 @@ func testReplicaThatCannotCloseAsksForOneRestart(t *testing.T) {
 			t.Error("the host has not waited for the replica")
 		}
 		<-time.After(outageLimit)
-		if h.NeedsRestart() != want || r.Status().FailingIndex == 0 {
+		if h.Reopen(shardConfig(0, 1, nil)) == nil || h.NeedsRestart() != want || r.Status().FailingIndex == 0 {
 			t.Errorf("restart: %v, want %v; status: %+v", h.NeedsRestart(), want, r.Status())
 		}
 		close(hanging)
