@@ -163,9 +163,11 @@ func (p *localPage) loadEntities() error {
 	loaded := make([]*writv1.Entity, len(places))
 	largest := max(int(p.req.GetMaxBytes())/parallelReads, smallAnswer)
 	var bytes atomic.Uint64
-	err := inParallel(len(places), parallelReads, func(i int) error {
+	var declined atomic.Bool // another reader's errPageFull could hide that error
+	_ = inParallel(len(places), parallelReads, func(i int) error {
 		one := partialResult{states: p.list.GetStates()}
 		if storeOf[places[i]].VisitAt(p.selection, placeOf(placeOfEntity(places[i])), largest, one.take) != nil || len(one.entities) == 0 {
+			declined.Store(true)
 			return errDeclined
 		}
 		loaded[i] = one.entities[0]
@@ -175,7 +177,7 @@ func (p *localPage) loadEntities() error {
 		return nil
 	})
 	missing := slices.Index(loaded, nil)
-	if errors.Is(err, errDeclined) || missing == 0 {
+	if declined.Load() {
 		return errDeclined
 	}
 	if missing > 0 {

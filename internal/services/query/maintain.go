@@ -47,6 +47,8 @@ type backlog struct {
 // leaves that part of the index when its work is done, so reading from the same position usually returns new
 // entities. The position advances only past entities that are stuck or trimmed.
 type progress struct {
+	// rewound is when retention last began again at the start of its backlog.
+	rewound time.Time
 	after   persistence.Place
 	found   time.Time // when the backlog was first seen
 	moved   time.Time
@@ -100,6 +102,11 @@ func (r *round) progressOf(b backlog) *progress {
 
 // nextPage returns up to limit entities. At the end of the backlog, it starts again with those that were stuck.
 func (p *progress) nextPage(b backlog, h tenantShard, limit int) ([]persistence.Place, error) {
+	// A steady load never lets retention reach that end, and a journal that grows too long enters at the start.
+	if b.model == "" && time.Since(p.rewound) >= time.Minute {
+		p.after = persistence.Place{}
+		p.rewound = time.Now()
+	}
 	page, err := b.page(h, p.after, limit)
 	if err != nil || len(page) > 0 || p.after == (persistence.Place{}) {
 		return page, err
