@@ -51,7 +51,9 @@ func (p *Pool) claim(kind *Kind, custody *Custody, lost *conn) *functionCall {
 	defer custody.searching.Store(false)
 	defer s.withdraw()
 	for began := time.Now(); time.Since(began) < maxSearch && !isClosed(custody.Aborted); {
-		if found, waits := s.step(lost == nil); !waits {
+		found, waits := s.step(lost == nil)
+		askedNobody := len(s.claims) == 0 && time.Since(began) < reconnectTime
+		if !waits && !askedNobody {
 			return found
 		}
 		select {

@@ -97,7 +97,7 @@ func TestAHandoverSkipsOnlyPromisedCalls(t *testing.T) {
 			if got := custody.Transferable(); early || got != c.want {
 				t.Errorf("%+v: got %v before the pong, and then %v", c, early, got)
 			}
-			<-result
+			t.Log(<-result)
 		})
 	}
 }
@@ -177,7 +177,7 @@ func TestNodesBeginWithDifferentWorkers(t *testing.T) {
 					sendReply(c, in.Call.Number, 0)
 				}, withFunctions)
 			}
-			<-r.start(nil)
+			t.Log(<-r.start(nil))
 		})
 	}
 	if len(chosen) != len(nodes) {

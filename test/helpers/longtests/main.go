@@ -25,7 +25,7 @@ func main() {
 			log.Fatal(err)
 		}
 		if len(tests) > 0 {
-			fmt.Fprintf(os.Stdout, "%s ^(%s)$\n", dir, strings.Join(tests, "|"))
+			_, _ = fmt.Fprintf(os.Stdout, "%s ^(%s)$\n", dir, strings.Join(tests, "|"))
 		}
 	}
 }
