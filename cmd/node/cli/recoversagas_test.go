@@ -92,6 +92,9 @@ func TestSagasAfterAForcedRecovery(t *testing.T) {
 			continue NEW; wake NEW; is NEW held; settle OLD` + happened + `; is OLD undone; is NEW undone; refunded`,
 		"the grandchild is forgotten": `place OLD wait,OLD2:NEW:charge; backup; wake OLD; recover; wake OLD; continue OLD; is OLD2 stuck;
 			settle OLD2` + happened + `; is OLD completed; paid`,
+		"the parent may still request its child": `place OLD wait,NEW:charge,wait; backup; wake OLD; recover; all; all; is NEW held`,
+		"the root's deadline passes before the verdict": `place OLD wait,OLD2:NEW:end+charge; backup; wake OLD; recover; wake OLD; continue OLD;
+			later; settle OLD2` + happened + `; is OLD undone; refunded`,
 		"the answer is lost": `place OLD NEW:charge+wait; backup; wake NEW; recover; continue OLD; is OLD stuck; later;
 			settle OLD` + happened + `; is OLD completed; paid`,
 		"both are equally old": `place OLD wait,OLD2:charge; backup; wake OLD; recover; wake OLD; continue OLD; is OLD completed; paid`,
@@ -131,6 +134,8 @@ func (r *recoveryRig) do(action, id, rest string) {
 		r.nodes.backUp(r.backups)
 	case "recover":
 		r.recover()
+	case "all":
+		r.writ(0, "sagas continue --all --yes")
 	case "later":
 		<-time.After(planDeadline)
 	case "is":

@@ -46,7 +46,7 @@ func (c *sagasChangeCommand) change(ctx context.Context, std streams, admin node
 		list, err = sagasInFile(std, c.File, list)
 	}
 	if selected := len(list); err == nil && c.Saga == "" {
-		if list, err = adminclient.WithoutFollowers(ctx, admin, action.Action, list); err == nil && len(list) < selected {
+		if list, err = adminclient.WithoutFollowers(ctx, admin, action.Action, list, c.Entity != "" || c.File != ""); err == nil && len(list) < selected {
 			fmt.Fprintf(std.err, "left out %s with a parent: a child follows the decision on its parent\n", count(selected-len(list), "saga"))
 		}
 	}

@@ -108,6 +108,7 @@ func redactMeta(meta *nodev1.MetaState) {
 	}
 	for _, restore := range meta.GetRestores() {
 		hide(&restore.WaitingFor)
+		restore.Losses = nil // its hashes could confirm a guessed id
 	}
 	if meta != nil {
 		meta.AuditLog, meta.KindRecords, meta.SchemaHistory = nil, nil, nil

@@ -78,11 +78,15 @@ func isMaybeLost(call *recordv1.SagaCall) bool {
 
 func isInDoubt(call *recordv1.SagaCall) bool { return IsHeldBack(call) || isMaybeLost(call) }
 
+// isAtDoubt reports whether a recovery has put a request of the saga's latest step in doubt.
+func (m *Machine) isAtDoubt() bool {
+	return m.Restore != nil && slices.ContainsFunc(lastStep(m.Saga).GetRequests(), func(r *recordv1.SagaRequest) bool { return isInDoubt(r.GetCall()) })
+}
+
 // runningDeadline returns the saga's deadline, or 0 while a recovery's doubt suspends it. The old cluster may have
 // finished in time, and this one would undo the saga without knowing the later calls.
 func (m *Machine) runningDeadline() int64 {
-	inDoubt := func(r *recordv1.SagaRequest) bool { return isInDoubt(r.GetCall()) }
-	if m.Restore != nil && slices.ContainsFunc(lastStep(m.Saga).GetRequests(), inDoubt) {
+	if m.isAtDoubt() {
 		return 0
 	}
 	return m.Deadline

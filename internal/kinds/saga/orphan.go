@@ -25,7 +25,8 @@ type Parent struct {
 	Outcome string
 }
 
-func (p *Parent) isOpen() bool { return slices.Contains(OpenStates(), p.State) }
+// IsOpen reports whether the parent has not ended.
+func (p *Parent) IsOpen() bool { return slices.Contains(OpenStates(), p.State) }
 
 // String returns a clause that describes the parent.
 func (p *Parent) String() string {
@@ -63,13 +64,16 @@ func FindParent(child *nodev1.SagaInfo, list func(*nodev1.ListSagasRequest) ([]*
 
 func parentOf(child, parent *nodev1.SagaInfo) *Parent {
 	p := &Parent{State: parent.GetState()}
-	r := requestFor(child, parent.GetSaga())
-	ownUndos := child.GetSaga().GetRequestedBy().GetRequest().GetOwnUndos()
+	r, exact := requestFor(child, parent.GetSaga())
+	request := child.GetSaga().GetRequestedBy().GetRequest()
+	ownUndos := request.GetOwnUndos()
 	switch state := r.GetCall().GetState(); {
 	case IsHeldBack(r.GetCall()): // the verdict depends on how the child ends
-		p.Knows = p.isOpen() && child.GetSaga().GetAwaitsParent()
-	case p.isOpen() && controlsChild(r):
-		p.Knows = true
+		p.Knows = p.IsOpen() && child.GetSaga().GetAwaitsParent()
+	case p.IsOpen() && controlsChild(r):
+		p.Knows = exact
+	case state == recordv1.SagaCall_WITHDRAWN, r == nil && p.State == Undone && !request.GetUndo():
+		p.Outcome = Undone
 	case state == recordv1.SagaCall_REFUSED, ownUndos && (p.State == Undone || r.GetUndo().GetState() == recordv1.SagaCall_DONE):
 		p.Outcome = Undone
 	case state == recordv1.SagaCall_DONE && (!ownUndos || p.State == Completed):
@@ -78,21 +82,21 @@ func parentOf(child, parent *nodev1.SagaInfo) *Parent {
 	return p
 }
 
-// requestFor returns the parent's request that has begun a child, or nil.
-func requestFor(child *nodev1.SagaInfo, parent *recordv1.Saga) *recordv1.SagaRequest {
-	began := func(call *recordv1.SagaCall) bool {
-		return call.GetNumber() == child.GetSaga().GetRequestedBy().GetRequest().GetCall() &&
-			call.GetKind() == child.GetEntity().GetKind() && call.GetId() == child.GetEntity().GetId()
-	}
-	for _, r := range requests(parent) {
-		if began(r.GetCall()) {
-			return r
+// requestFor returns the parent's request that has begun a child, or nil. A request that was held back and then settled
+// may have had another number in the old cluster. Its match is not exact, and the parent's controls miss the child.
+func requestFor(child *nodev1.SagaInfo, parent *recordv1.Saga) (found *recordv1.SagaRequest, exact bool) {
+	for _, stored := range requests(parent) {
+		for _, r := range []*recordv1.SagaRequest{stored, {Call: stored.GetUndo()}} {
+			switch call := r.GetCall(); {
+			case call.GetKind() != child.GetEntity().GetKind() || call.GetId() != child.GetEntity().GetId():
+			case call.GetNumber() == child.GetSaga().GetRequestedBy().GetRequest().GetCall():
+				return r, true
+			case call.GetDoubted() && call.GetSettled():
+				found = r
+			}
 		}
-		if began(r.GetUndo()) {
-			return &recordv1.SagaRequest{Call: r.GetUndo()}
-		}
 	}
-	return nil
+	return found, false
 }
 
 // releaseOrphan completes or undoes a child in place of its parent.
@@ -112,7 +116,7 @@ func (m *Machine) releaseOrphan(undo bool, epoch uint64, parent *Parent) error {
 	switch {
 	case undo && m.AwaitsParent:
 		m.undoFinished("an operator")
-	case m.AwaitsParent || !parent.isOpen():
+	case m.AwaitsParent || !parent.IsOpen():
 		m.leaveParent()
 	default: // it keeps its undos, because a verdict can still make it known to its parent
 		m.Orphaned = m.Format >= format.LaneLosses

@@ -103,7 +103,10 @@ func (m *Machine) Obey(control *recordv1.Row, epoch uint64) *recordv1.Refusal {
 	}
 	switch action {
 	case recordv1.SagaControl_CANCEL:
-		m.Cancel("its parent")
+		// A child in doubt must first come as far as in the old cluster. Its parent waits, and then undoes all of it.
+		if !m.isAtDoubt() || m.RequestedBy.GetRequest().GetDispensable() {
+			m.Cancel("its parent")
+		}
 	case recordv1.SagaControl_UNDO:
 		switch {
 		case m.Irreversible:

@@ -60,8 +60,8 @@ func groupHeldTrees(list []*nodev1.SagaInfo) (grouped []*nodev1.SagaInfo) {
 
 // WithoutFollowers removes from a list the children that get an action from their parents, so that it does not reach
 // them twice, or ahead of the decision on their tree. To continue a child, its parent must be continued, even if the
-// list lacks that.
-func WithoutFollowers(ctx context.Context, admin nodev1.AdminServiceClient, action nodev1.ChangeSagaRequest_Action, list []*nodev1.SagaInfo) ([]*nodev1.SagaInfo, error) {
+// list lacks that. "named" is set if the operator has named each saga.
+func WithoutFollowers(ctx context.Context, admin nodev1.AdminServiceClient, action nodev1.ChangeSagaRequest_Action, list []*nodev1.SagaInfo, named bool) ([]*nodev1.SagaInfo, error) {
 	passedOn := action == nodev1.ChangeSagaRequest_CONTINUE || action == nodev1.ChangeSagaRequest_UNDO || action == nodev1.ChangeSagaRequest_CANCEL
 	if !passedOn || !slices.ContainsFunc(list, func(s *nodev1.SagaInfo) bool { return parentOf(s).id != "" }) {
 		return list, nil
@@ -71,7 +71,7 @@ func WithoutFollowers(ctx context.Context, admin nodev1.AdminServiceClient, acti
 		return list, err
 	}
 	if action == nodev1.ChangeSagaRequest_CONTINUE {
-		return rootsAndOrphans(ctx, admin, list)
+		return rootsAndOrphans(ctx, admin, list, named)
 	}
 	parents := sagasByName(list)
 	return slices.DeleteFunc(list, func(s *nodev1.SagaInfo) bool {
@@ -83,8 +83,9 @@ func WithoutFollowers(ctx context.Context, admin nodev1.AdminServiceClient, acti
 	}), nil
 }
 
-// rootsAndOrphans leaves out the children whose parent is held, or knows them.
-func rootsAndOrphans(ctx context.Context, admin nodev1.AdminServiceClient, list []*nodev1.SagaInfo) (kept []*nodev1.SagaInfo, _ error) {
+// rootsAndOrphans leaves out the children whose parent is held, or knows them. Unless they are named, it also leaves out
+// those that an open parent may still request, because a completed child cannot be undone.
+func rootsAndOrphans(ctx context.Context, admin nodev1.AdminServiceClient, list []*nodev1.SagaInfo, named bool) (kept []*nodev1.SagaInfo, _ error) {
 	listed := sagasByName(list)
 	for _, s := range list {
 		if listed[parentOf(s)] != nil {
@@ -94,7 +95,11 @@ func rootsAndOrphans(ctx context.Context, admin nodev1.AdminServiceClient, list 
 		if err != nil {
 			return nil, err
 		}
-		if parent == nil || (!parent.Knows && parent.State != saga.Held) {
+		switch {
+		case parent == nil:
+			kept = append(kept, s)
+		case parent.Knows, parent.State == saga.Held:
+		case named, !parent.IsOpen(), parent.Outcome != "":
 			kept = append(kept, s)
 		}
 	}
