@@ -14,6 +14,7 @@ import (
 	"writ/actors"
 	"writ/actors/entity"
 	"writ/internal/base/format"
+	"writ/internal/base/timerrole"
 	"writ/internal/base/util/protoref"
 	"writ/persistence"
 	nodev1 "writ/proto/writ/node/v1"
@@ -370,4 +371,26 @@ func TestSinkEntityStaysDueAfterItsLastMark(t *testing.T) {
 	if rec, err := w.stores[0].Entity(outlet); rec.GetDue() == 0 {
 		t.Errorf("the entity has left the queue, and would stay forever: %v, %v", rec, err)
 	}
+}
+
+// vanishingClaim lists a claim that is gone by the next read.
+type vanishingClaim struct{ actors.Store }
+
+func (s vanishingClaim) TimersNamed(of entity.Ref, prefix string, length int) ([]string, error) {
+	if prefix == timerrole.ClaimPrefix {
+		return []string{prefix}, nil
+	}
+	return s.Store.TimersNamed(of, prefix, length)
+}
+
+func TestTimerPreventsExpiryWhileAClaimIsRemoved(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
+		w := newWorld(t, worldConfig{kinds: purgeKinds(entity.ExpireIdle(time.Minute)), wrap: func(s actors.Store) actors.Store { return vanishingClaim{s} }})
+		order := ref("order", "1")
+		w.must(order, "k", &text{})
+		pause(3 * time.Minute)
+		if _, rec := w.stored(order); rec == nil || rec.GetDeleted() {
+			t.Errorf("the record is %v", rec)
+		}
+	})
 }

@@ -94,7 +94,7 @@ func TestSagasAfterAForcedRecovery(t *testing.T) {
 			settle OLD2` + happened + `; is OLD completed; paid`,
 		"the parent may still request its child": `place OLD wait,NEW:charge,wait; backup; wake OLD; recover; all; all; is NEW held`,
 		"the root's deadline passes before the verdict": `place OLD wait,OLD2:NEW:end+charge; backup; wake OLD; recover; wake OLD; continue OLD;
-			later; settle OLD2` + happened + `; is OLD undone; refunded`,
+			later; settle OLD2` + happened + `; refunded; shows OLD2 the child has ended`,
 		"the answer is lost": `place OLD NEW:charge+wait; backup; wake NEW; recover; continue OLD; is OLD stuck; later;
 			settle OLD` + happened + `; is OLD completed; paid`,
 		"both are equally old": `place OLD wait,OLD2:charge; backup; wake OLD; recover; wake OLD; continue OLD; is OLD completed; paid`,
