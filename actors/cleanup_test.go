@@ -207,8 +207,8 @@ func TestWaveOfTimersDelaysNoSaga(t *testing.T) {
 // The load needs more than a backlog's share of the node, and must still recover from one.
 func TestSteadyTimersCatchUp(t *testing.T) {
 	withUpkeep(t, format.Max, func(u *upkeep) {
-		const burst, steady, every = 1200, 7000, 1250 * time.Microsecond
-		var delays [500]string
+		const burst, steady, every = 1200, 14_000, 1250 * time.Microsecond
+		var delays [1000]string
 		for i := range steady {
 			delays[i%len(delays)] += " " + (time.Minute + time.Duration(i)*every).String()
 		}
@@ -219,7 +219,7 @@ func TestSteadyTimersCatchUp(t *testing.T) {
 			u.setTimers(fmt.Sprint(i), own)
 		}
 		u.serve(time.Minute + steady*every + 5*time.Second)
-		u.wantOnTime("499", time.Second)
+		u.wantOnTime("999", time.Second)
 	})
 }
 
