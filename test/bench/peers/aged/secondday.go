@@ -211,7 +211,7 @@ func threeWindows(ctx context.Context, c *cluster, window time.Duration) (figure
 		atEnd, err = w.scrape(ctx)
 		scraped <- err
 	}).Stop()
-	f, err := c.measureOrders(ctx, window, 0, func(t traffic, ctx context.Context) error { //nolint:revive // as a method expression
+	f, err := c.measureOrders(ctx, window, 0, func(t traffic, ctx context.Context) error {
 		err := t.createAny(ctx)
 		if at := time.Since(began); err == nil && at >= warmup && at < window {
 			inFirst.Add(1)
