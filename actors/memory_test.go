@@ -270,14 +270,13 @@ func TestHotEntityWaitsForMemory(t *testing.T) {
 				_, err := w.submit(submitted{ref: document(0), key: fmt.Sprint(i), command: &num{Value: 1}})
 				done <- err
 			}()
-			if i == 0 {
-				synctest.Wait() // a read that finds no activation holds no memory during its barrier
-			}
+			synctest.Wait() // the count below depends on the order in which commands and reads arrive
 			for _, consistency := range []writv1.Consistency{writv1.Consistency_LINEARIZABLE, writv1.Consistency_STALE} {
 				go func() {
 					_, err := w.readWith(document(0), func(r *writv1.ReadRequest) { r.Consistency = consistency })
 					done <- err
 				}()
+				synctest.Wait()
 			}
 		}
 		synctest.Wait()
