@@ -20,7 +20,8 @@ import (
 const (
 	ordersOn    = "orders on "
 	onDBOS      = "DBOS"
-	inWorker    = ", Go worker, sink functions"
+	inGo        = ", Go worker"
+	inPython    = ", Python worker"
 	ofOneClient = ": with one client"
 	ofClients   = ": with 64 clients"
 )
@@ -38,7 +39,9 @@ func orderRows() []row {
 	return []row{
 		{ordersOn + writOne, orders(shopOnWrit(1))},
 		{ordersOn + writThree, orders(shopOnWrit(3))},
-		{ordersOn + writThree + inWorker, orders(shopInWorker)},
+		{ordersOn + writThree + inGo, orders(shopInGo)},
+		{ordersOn + writOne + inPython, orders(shopInPython(1))},
+		{ordersOn + writThree + inPython, orders(shopInPython(3))},
 		{ordersOn + onDBOS, orders(shopOnDBOS)},
 	}
 }
@@ -88,17 +91,31 @@ func shopOnWrit(nodes int) startShop {
 	}
 }
 
-// shopInWorker runs the order on three nodes as the guide does: one worker has its handlers and its sink functions.
-func shopInWorker(ctx context.Context, r *run, vendorURL string) (*load, []string, error) {
-	l, err := ordersOnWrit(ctx, r, 3)
+func shopInGo(ctx context.Context, r *run, vendorURL string) (*load, []string, error) {
+	return shopInWorker(ctx, r, 3, process.Command{Args: []string{r.orderNode, "worker", vendorURL}})
+}
+
+// shopInPython runs the example that the README shows.
+func shopInPython(nodes int) startShop {
+	return func(ctx context.Context, r *run, vendorURL string) (*load, []string, error) {
+		return shopInWorker(ctx, r, nodes, process.Command{
+			Args: []string{"python3", "-B", "examples/sagas/python/order.py"}, Env: []string{"PYTHONPATH=sdk/python", "VENDOR_URL=" + vendorURL},
+		})
+	}
+}
+
+// shopInWorker runs the order as the guide does: one worker has its handlers and its sink functions.
+func shopInWorker(ctx context.Context, r *run, nodes int, worker process.Command) (*load, []string, error) {
+	l, err := ordersOnWrit(ctx, r, nodes)
 	if err != nil {
 		return nil, nil, err
 	}
-	worker := []string{r.orderNode, "worker", vendorURL}
-	if _, err := r.start(process.Command{Args: worker, Env: []string{"WRIT_URL=http://" + strings.Join(r.http, ",http://")}}); err != nil {
+	deploy := process.Command{Args: append([]string{r.server, "deploy", "--addr", r.grpc[0], "--"}, worker.Args...), Env: worker.Env}
+	worker.Env = append(worker.Env, "WRIT_URL=http://"+strings.Join(r.http, ",http://"))
+	if _, err := r.start(worker); err != nil {
 		return nil, nil, err
 	}
-	if _, err := process.Run(ctx, process.Command{Args: append([]string{r.server, "deploy", "--addr", r.grpc[0], "--"}, worker...)}); err != nil {
+	if _, err := process.Run(ctx, deploy); err != nil {
 		return nil, nil, err
 	}
 	return l, r.http, defineShopSinks(ctx, r, "{}")

@@ -64,7 +64,8 @@ func parse(config Config, args []string) (o options, err error) {
 	flags := flag.NewFlagSet("peers aged", flag.ExitOnError)
 	setups := flags.String("setups", defaultSetups, "what to measure in turns, each as SYSTEM/NODES/ORDERS or SYSTEM/NODES/ORDERS+SAGAS, with the numbers\n"+
 		"of stored orders and of finished sagas; the systems are writ, release (Writ's last release) and postgres;\n"+
-		"a further /shop, /sagas or /carts gives the orders the shape that a case of the second day needs")
+		"a further /shop, /sagas or /carts gives the orders the shape that a case of the second day needs,\n"+
+		"and a final @SHARDS fixes the number of shards")
 	cases := flags.String("cases", "loads", describeCases())
 	flags.StringVar(&o.binary, "node", "dist/agednode", "the binary of test/bench/agednode; that of the last release has the suffix -release,\nand that with the build tag faults has -faults")
 	nodeFlags := flags.String("node-flags", "", "further flags of writ serve, for the system writ")

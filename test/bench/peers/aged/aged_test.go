@@ -12,8 +12,8 @@ import (
 )
 
 func TestSetupsAndCases(t *testing.T) {
-	setups, err := parseSetups("writ/3/2M+20k,postgres/1/1500,release/1/0")
-	if got := fmt.Sprint(setups); err != nil || got != "[writ/3/2M+20k postgres/1/1500 release/1/0]" || setups[0].orders != 2_000_000 {
+	setups, err := parseSetups("writ/3/2M+20k,postgres/1/1500,release/1/0@128")
+	if got := fmt.Sprint(setups); err != nil || got != "[writ/3/2M+20k postgres/1/1500 release/1/0@128]" || setups[0].orders != 2_000_000 {
 		t.Fatalf("setups %s, %v", got, err)
 	}
 	cases, err := parseCases("new=3m,read,replace+load,kill", time.Minute)
@@ -33,7 +33,7 @@ func TestSetupsAndCases(t *testing.T) {
 			t.Errorf("%s runs %q, want %q", setups[i], got, want)
 		}
 	}
-	for _, bad := range []string{"", "writ/2/1M", "postgres/3/1M", "postgres/1/1M/shop", "writ/1/1M/other", "new=soon", "new=0s"} {
+	for _, bad := range []string{"", "writ/2/1M", "postgres/3/1M", "postgres/1/1M/shop", "postgres/1/1M@8", "writ/1/1M/other", "new=soon", "new=0s"} {
 		_, setupErr := parseSetups(bad)
 		if _, caseErr := parseCases(bad, time.Minute); setupErr == nil || caseErr == nil {
 			t.Errorf("%q is accepted", bad)

@@ -13,6 +13,8 @@ const (
 	caseLight  = "light"
 	caseRate   = "rate"
 	caseRead   = "read"
+	caseFind   = "find"
+	caseRange  = "range"
 	caseUpdate = "update"
 	caseNew    = "new"
 	caseSaga   = "saga"
@@ -44,6 +46,8 @@ func allCases() []benchCase {
 		{name: caseLight, about: "new orders at the rate -light", load: lightLoad},
 		{name: caseRate, about: "new orders at the rate -rate", load: steadyLoad},
 		{name: caseRead, about: "reads of random stored orders", load: readLoad, needsOrders: true},
+		{name: caseFind, about: "lists of one customer's orders", load: findLoad, needsOrders: true},
+		{name: caseRange, about: "lists of 50 orders, from a customer on", load: rangeLoad, needsOrders: true},
 		{name: caseUpdate, about: "updates of random stored orders", load: updateLoad, needsOrders: true},
 		{name: caseNew, about: "new orders", load: newLoad},
 		{name: caseSaga, about: "the order saga", load: sagaLoad, needsWrit: true},

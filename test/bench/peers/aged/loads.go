@@ -22,6 +22,14 @@ func readLoad(ctx context.Context, c *cluster, duration time.Duration) (figures,
 	return c.measureOrders(ctx, duration, 0, traffic.readAny)
 }
 
+func findLoad(ctx context.Context, c *cluster, duration time.Duration) (figures, error) {
+	return c.measureOrders(ctx, duration, 0, traffic.findAny)
+}
+
+func rangeLoad(ctx context.Context, c *cluster, duration time.Duration) (figures, error) {
+	return c.measureOrders(ctx, duration, 0, traffic.rangeAny)
+}
+
 func updateLoad(ctx context.Context, c *cluster, duration time.Duration) (figures, error) {
 	return c.measureOrders(ctx, duration, 0, traffic.updateAny)
 }

@@ -8,11 +8,16 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 )
 
-// customers is the number of different values in the index.
-const customers = 300_000
+const (
+	// customers is the number of different values in the index.
+	customers = 300_000
+	// rangeSize is the number of orders in a page of the case range.
+	rangeSize = 50
+)
 
 // order is a stored order. Its number determines all of it, so an order can be sent again, and checked.
 type order struct {
@@ -29,13 +34,15 @@ func newOrder(number, size int) order {
 	}
 	return order{
 		id:       orderID(number),
-		customer: uuidOf("customer" + strconv.Itoa(number%customers)),
+		customer: customerOf(number),
 		text:     hex.EncodeToString(noise)[:size],
 		key:      uuidOf("key" + strconv.Itoa(number)),
 	}
 }
 
 func orderID(number int) string { return uuidOf(strconv.Itoa(number)) }
+
+func customerOf(number int) string { return uuidOf("customer" + strconv.Itoa(number%customers)) }
 
 func newKey() string { return uuidOf("key" + strconv.Itoa(rand.Int())) }
 
@@ -53,6 +60,10 @@ type store interface {
 	update(ctx context.Context, id, key string) (changes int64, _ error)
 	// read returns an order's text.
 	read(ctx context.Context, id string) (string, error)
+	// find loads one customer's orders, and returns their ids.
+	find(ctx context.Context, customer string) ([]string, error)
+	// listFrom does the same for the first rangeSize orders from a customer on.
+	listFrom(ctx context.Context, customer string) ([]string, error)
 	// refusals returns the number of attempts that were refused for overload, and repeated.
 	refusals() int64
 	close()
@@ -95,3 +106,17 @@ func (t traffic) readNumber(ctx context.Context, number int) error {
 }
 
 func (t traffic) readAny(ctx context.Context) error { return t.readNumber(ctx, 1+rand.IntN(t.stored)) }
+
+func (t traffic) findAny(ctx context.Context) error { return t.listAny(ctx, t.find) }
+
+func (t traffic) rangeAny(ctx context.Context) error { return t.listAny(ctx, t.listFrom) }
+
+// listAny lists by the customer of a stored order, which only a full page may lack.
+func (t traffic) listAny(ctx context.Context, list func(context.Context, string) ([]string, error)) error {
+	number := 1 + rand.IntN(t.stored)
+	ids, err := list(ctx, customerOf(number))
+	if err == nil && len(ids) < rangeSize && !slices.Contains(ids, orderID(number)) {
+		return fmt.Errorf("%w: the order %s is not listed", errWrong, orderID(number))
+	}
+	return err
+}

@@ -126,6 +126,22 @@ func (s postgresStore) read(ctx context.Context, id string) (text string, err er
 	return text, err
 }
 
+func (s postgresStore) find(ctx context.Context, customer string) ([]string, error) {
+	return s.list(ctx, `customer = $1`, customer)
+}
+
+func (s postgresStore) listFrom(ctx context.Context, customer string) ([]string, error) {
+	return s.list(ctx, `customer >= $1 ORDER BY customer LIMIT `+strconv.Itoa(rangeSize), customer)
+}
+
+func (s postgresStore) list(ctx context.Context, condition, customer string) ([]string, error) {
+	rows, _ := s.pool.Query(ctx, `SELECT id::text, body FROM orders WHERE `+condition, customer) // the rows report an error
+	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (id string, err error) {
+		err = row.Scan(&id, new(string))
+		return id, err
+	})
+}
+
 func (postgresStore) refusals() int64 { return 0 }
 
 func (s postgresStore) close() { s.pool.Close() }

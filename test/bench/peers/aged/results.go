@@ -42,10 +42,12 @@ const (
 	firstWindow  figure = "per second in the first window"
 	cleanupLag   figure = "cleanup's lag, s"
 	diskBlamed   figure = "slow nodes listed"
+
+	readPerChanged figure = "extra bytes read ÷ changed"
 )
 
 func secondDayColumns() []figure {
-	return []figure{controlP50, controlP99, sleepP99, removed, removalRate, goneAfter, readsPerItem, readsPerMark, firstWindow, cleanupLag, diskBlamed}
+	return []figure{controlP50, controlP99, sleepP99, removed, removalRate, goneAfter, readsPerItem, readsPerMark, firstWindow, cleanupLag, diskBlamed, readPerChanged}
 }
 
 func loadColumns() []figure {

@@ -57,7 +57,9 @@ func secondDayCases() (cases []benchCase) {
 	for _, b := range backlogs() {
 		cases = append(cases, benchCase{name: b.name, about: fmt.Sprintf("%s (shape %s)", b.about, b.shape), secondDay: b.measure, needsOrders: true, needsShape: b.shape})
 	}
-	return append(cases, benchCase{name: caseWindows, about: "new sagas for three idempotency windows (shape sagas)", secondDay: threeWindows, needsShape: sagas})
+	return append(cases,
+		benchCase{name: caseWindows, about: "new sagas for three idempotency windows (shape sagas)", secondDay: threeWindows, needsShape: sagas},
+		benchCase{name: caseStream, about: "a change stream that pauses for the duration, under the load rate (shape shop)", secondDay: pausedStream, needsShape: shop})
 }
 
 // measure runs the same load twice, each time after a cold start: with nothing due, and beside the backlog.

@@ -32,19 +32,21 @@ type setup struct {
 	orders int
 	shape  shape
 	sagas  int // finished ones
+	shards int // a fixed number, or 0 for the default and automatic splits
 }
 
 func parseSetups(list string) (setups []setup, _ error) {
 	const number = `(\d{1,9}[kM]?)`
-	form := regexp.MustCompile(`^(writ|release|postgres)/([13])/` + number + `(?:\+` + number + `)?(?:/(shop|sagas|carts))?$`)
+	form := regexp.MustCompile(`^(writ|release|postgres)/([13])/` + number + `(?:\+` + number + `)?(?:/(shop|sagas|carts))?(?:@(\d{1,4}))?$`)
 	for text := range strings.SplitSeq(list, ",") {
 		parts := form.FindStringSubmatch(text)
 		if parts == nil {
-			return nil, fmt.Errorf("the setup %q must look like writ/1/2M, writ/1/1M/shop, release/3/500k+20k or postgres/1/0", text)
+			return nil, fmt.Errorf("the setup %q must look like writ/1/2M, writ/1/1M/shop, writ/1/50k@128, release/3/500k+20k or postgres/1/0", text)
 		}
 		s := setup{system: parts[1], nodes: parseCount(parts[2]), orders: parseCount(parts[3]), sagas: parseCount(parts[4]), shape: shape(parts[5])}
-		if s.system == postgreSQL && (s.nodes > 1 || s.sagas > 0 || s.shape != plain) {
-			return nil, fmt.Errorf("the setup %q: PostgreSQL runs on one node, and without sagas or a shape", text)
+		s.shards = parseCount(parts[6])
+		if s.system == postgreSQL && (s.nodes > 1 || s.shards > 0 || s.sagas > 0 || s.shape != plain) {
+			return nil, fmt.Errorf("the setup %q: PostgreSQL runs on one node, and without shards, sagas or a shape", text)
 		}
 		if !slices.Contains(setups, s) {
 			setups = append(setups, s)
@@ -77,6 +79,9 @@ func (s setup) String() string {
 	if s.shape != plain {
 		text += "/" + string(s.shape)
 	}
+	if s.shards > 0 {
+		text += "@" + strconv.Itoa(s.shards)
+	}
 	return text
 }
 
@@ -88,5 +93,5 @@ func (s setup) on(system string) setup {
 
 // with returns the same system and shape with so many orders, and no sagas.
 func (s setup) with(orders int) setup {
-	return setup{system: s.system, nodes: s.nodes, orders: orders, shape: s.shape}
+	return setup{system: s.system, nodes: s.nodes, orders: orders, shape: s.shape, shards: s.shards}
 }

@@ -44,15 +44,24 @@ func (r results) ratio(a, b setup, name string, f figure) float64 {
 
 func (r results) loadTargets(o options, s setup) []Target {
 	empty := s.with(0)
-	peer := s.with(s.orders).on(postgreSQL)
+	peer := setup{system: postgreSQL, nodes: s.nodes, orders: s.orders}
 	targets := []Target{
 		{"new orders ÷ PostgreSQL", r.ratio(s, peer, caseNew, perSecond), "≥", 1.2},
 		{"disk operations per new order", r.median(s, caseNew, diskOperations), "≤", 0.5},
 		{"updates ÷ PostgreSQL", r.ratio(s, peer, caseUpdate, perSecond), "≥", 2},
 		{"reads ÷ PostgreSQL", r.ratio(s, peer, caseRead, perSecond), "≥", 0.95},
+		{"one customer's orders ÷ PostgreSQL", r.ratio(s, peer, caseFind, perSecond), "≥", 0.9},
+		{"a range of orders ÷ PostgreSQL", r.ratio(s, peer, caseRange, perSecond), "≥", 0.8},
 		{fmt.Sprintf("p99 at %d new orders per second ÷ with none stored", o.rate), r.ratio(s, empty, caseRate, p99), "≤", 3},
 		{"data directory ÷ PostgreSQL", r.ratio(s, peer, caseStart, dataSize), "≤", 1.1},
 		{"new orders ÷ with a fifth as many stored", r.ratio(s, s.with(s.orders/5), caseNew, perSecond), "≥", 0.7},
+	}
+	if s.shards == 128 {
+		few := s
+		few.shards = 8
+		targets = append(targets,
+			Target{"new orders ÷ with 8 shards", r.ratio(s, few, caseNew, perSecond), "≥", 0.75},
+			Target{"one customer's orders ÷ with 8 shards", r.ratio(s, few, caseFind, perSecond), "≥", 0.3})
 	}
 	if s.nodes > 1 {
 		targets = append(targets, Target{"new orders ÷ with none stored", r.ratio(s, empty, caseNew, perSecond), "≥", 0.7})
@@ -98,5 +107,8 @@ func (r results) secondDayTargets(s setup) (targets []Target) {
 			targets = append(targets, Target{b.name + ": disk reads beyond the control, for each", of(readsPerItem), "≤", b.maxReads})
 		}
 	}
-	return append(targets, Target{"sagas in the third window ÷ the first", r.median(s, caseWindows, perSecond) / r.median(s, caseWindows, firstWindow), "≥", 0.85})
+	return append(targets,
+		Target{"a stream has caught up after, s", r.median(s, caseStream, seconds), "≤", 30},
+		Target{"bytes that it reads ÷ bytes that have changed", r.median(s, caseStream, readPerChanged), "≤", 5},
+		Target{"sagas in the third window ÷ the first", r.median(s, caseWindows, perSecond) / r.median(s, caseWindows, firstWindow), "≥", 0.85})
 }

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/client"
+	"writ/actors/entity"
 	"writ/internal/tools/adminclient"
 	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
@@ -54,6 +55,9 @@ func newWrit(c *cluster) *writ {
 	if c.setup.shape == carts {
 		w.kind = "cart"
 		w.flags = append(w.flags, "--cart-idle=720h", "--cart-retention=720h")
+	}
+	if c.setup.shards > 0 {
+		w.flags = append(w.flags, "--shards", strconv.Itoa(c.setup.shards))
 	}
 	if c.setup.system == lastRelease {
 		w.program += "-release"
@@ -236,6 +240,11 @@ func (w *writ) fill(ctx context.Context) error {
 	if err := w.serve(ctx); err != nil {
 		return err
 	}
+	if w.setup.shards > 0 {
+		if err := w.command(ctx, "cluster", "split", "--auto", "off"); err != nil {
+			return err
+		}
+	}
 	if err := w.fillOrders(ctx); err != nil {
 		return err
 	}
@@ -365,6 +374,22 @@ func (s *writStore) read(ctx context.Context, id string) (string, error) {
 	}
 	state, _ := found.State.(*testingv1.Order)
 	return strings.Join(state.GetNotes(), ""), nil
+}
+
+func (s *writStore) find(ctx context.Context, customer string) ([]string, error) {
+	return s.list(ctx, client.ListOptions{Index: "customer", Value: customer, States: true})
+}
+
+func (s *writStore) listFrom(ctx context.Context, customer string) ([]string, error) {
+	return s.list(ctx, client.ListOptions{Index: "customer", From: customer, States: true, PageSize: rangeSize})
+}
+
+func (s *writStore) list(ctx context.Context, options client.ListOptions) (ids []string, _ error) {
+	page, err := client.ListPage(ctx, s.client, entity.Name[*testingv1.Order](s.kind), options)
+	for _, e := range page.Entities {
+		ids = append(ids, e.ID)
+	}
+	return ids, err
 }
 
 func (s *writStore) refusals() int64 { return s.overloaded.Load() }
