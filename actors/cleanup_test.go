@@ -31,6 +31,8 @@ type upkeep struct {
 	mu    sync.Mutex
 	fired []string // "entity name" of timers and sleeps
 	late  map[string]time.Duration
+	// renews makes each timer set another for the next month.
+	renews atomic.Bool
 }
 
 type slowStore struct {
@@ -102,6 +104,9 @@ func (u *upkeep) kind(options []entity.KindOption) entity.Definer {
 	})
 	entity.Handle(k, func(c *entity.Context, _, cmd *num) (*num, error) {
 		note(c, time.Duration(cmd.GetValue()).String(), c.Due())
+		if u.renews.Load() {
+			c.SetTimer(fmt.Sprint(cmd.GetValue()), entity.Timer{After: 720 * time.Hour, Command: cmd})
+		}
 		return &num{}, nil
 	})
 	return k
@@ -220,6 +225,23 @@ func TestSteadyTimersCatchUp(t *testing.T) {
 		}
 		u.serve(time.Minute + steady*every + 5*time.Second)
 		u.wantOnTime("999", time.Second)
+	})
+}
+
+// The timers fall due faster than the node can fire them, and each sets one for the next month.
+func TestRecurringWaveIsPaced(t *testing.T) {
+	withUpkeep(t, format.Max, func(u *upkeep) {
+		const timers, every = 20_000, 500 * time.Microsecond
+		var delays [1000]string
+		for i := range timers {
+			delays[i%len(delays)] += " " + (time.Minute + time.Duration(i)*every).String()
+		}
+		for i, own := range delays {
+			u.setTimers(fmt.Sprint(i), own)
+		}
+		u.renews.Store(true)
+		u.serve(time.Minute + timers*every - time.Second)
+		u.wantPaced("timers")
 	})
 }
 

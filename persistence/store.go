@@ -238,11 +238,11 @@ func (s *Store) Meta() *recordv1.ShardMeta {
 	return proto.CloneOf(s.machine.Header)
 }
 
-// Decided returns the number of commands that the shard has decided.
-func (s *Store) Decided() uint64 {
+// ClientCommands returns the number of clients' commands that the store has applied since it was opened.
+func (s *Store) ClientCommands() uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.machine.Header.GetCounters().GetDecided()
+	return s.machine.ClientCommands
 }
 
 // Format returns the highest format of any applied entry.

@@ -19,9 +19,9 @@ func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
 	r.applying.Store(e.Index)
 	switch e.Kind {
 	case consensus.KindCommand:
-		before := r.store.Decided()
+		before := r.store.ClientCommands()
 		results, err = r.store.Apply(e.Index, e.Term, e.Data)
-		if after := r.store.Decided(); after > before && !r.view().Leads { // a leader has counted the calls themselves
+		if after := r.store.ClientCommands(); after > before && !r.view().Leads { // a leader has counted the calls themselves
 			r.host.config.Tasks.CountCalls(after - before)
 		}
 		r.splitter.noticeSeal()

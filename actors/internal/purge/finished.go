@@ -45,9 +45,12 @@ func (t *term) removeFinished(ctx context.Context, at removal) (removal, task.Re
 	}
 	limit := max(maxFinished, t.cfg.Tasks.Batch(TimelinesTask, finishedRecords*maxFinished))
 	due, _, err := t.Store.DueFinished(at.after, until, limit)
-	if err != nil || len(due) == 0 {
-		t.reportLag(TimelinesTask, 0)
+	if err != nil {
 		return at, result, err
+	}
+	if len(due) == 0 {
+		t.reportLag(TimelinesTask, 0)
+		return at, result, nil
 	}
 	if len(due) == limit {
 		t.reportLag(TimelinesTask, max(1, time.Duration(until-due[0].At)))

@@ -60,6 +60,8 @@ type sweep struct {
 	overdue time.Duration
 	// found is set once the sweep has removed something.
 	found bool
+	// lag is the highest overdue of the pages with a removal. Until the first, it is what the previous sweep has left.
+	lag time.Duration
 	// scanning is the time of the latest page's scan, until the scheduler has been told.
 	scanning time.Duration
 }
@@ -73,25 +75,25 @@ func (t *term) sweepPage(ctx context.Context, s sweep) (sweep, task.Result, erro
 		if since := time.Since(s.began); since < t.sweepInterval() {
 			return s, task.Result{Rest: t.sweepInterval() - since}, nil
 		}
-		s = sweep{term: t, began: time.Now(), unreachable: map[uint32]bool{}}
+		s = sweep{term: t, began: time.Now(), lag: s.lag, unreachable: map[uint32]bool{}}
 	}
 	err := s.run(ctx)
 	result := task.Result{Class: task.Scan, Skipped: s.read - s.removed}
 	if s.isUrgent() {
 		result.Class = task.Cleanup
 	}
-	if s.found && s.removed == 0 {
-		t.reportLag(LanesTask, 1) // it goes on, but is not known to be late
-	}
 	switch {
 	case s.position != "":
 		result.Took = s.scanning
 	case s.marks:
 		s.unreachable = nil
-		t.reportLag(LanesTask, 0)
+		if !s.found || time.Since(s.began) < t.sweepInterval() { // otherwise the next sweep is already late
+			s.lag = 0
+		}
 	default:
 		s.marks = true
 	}
+	t.reportLag(LanesTask, s.lag)
 	return s, result, err
 }
 
@@ -213,8 +215,7 @@ func (t *term) ask(ctx context.Context, shard uint32, step recordv1.Purge_Step, 
 // says which end of the lanes is removed: "source" or "destination".
 func (s *sweep) commit(ctx context.Context, steps []*recordv1.Purge, end string) error {
 	for len(steps) > 0 {
-		s.found = true
-		s.reportLag(LanesTask, max(1, s.overdue))
+		s.noteRemoval()
 		began := time.Now()
 		records, lanes := recordsWithin(steps, max(s.lanesPerRecord(), s.cfg.Tasks.Batch(LanesTask, recordsPerStep*s.lanesPerRecord())))
 		if err := s.await(ctx, records, func(i int, done func(error)) {
@@ -232,6 +233,15 @@ func (s *sweep) commit(ctx context.Context, steps []*recordv1.Purge, end string)
 		}
 	}
 	return nil
+}
+
+func (s *sweep) noteRemoval() {
+	if !s.found {
+		s.found = true
+		s.lag = time.Nanosecond // not late, but at work
+	}
+	s.lag = max(s.lag, s.overdue)
+	s.reportLag(LanesTask, s.lag)
 }
 
 // recordsWithin counts the first records that together have at most limit lanes, but at least one record.

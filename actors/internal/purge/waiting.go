@@ -5,7 +5,10 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"writ/actors/entity"
 	"writ/actors/internal/admission"
@@ -18,6 +21,9 @@ import (
 // sent events holds an answer for it. An answer is emitted in the commit that applies the request. So once a request
 // is acknowledged, its answer is either in the opposite lane, or has changed the entity's version. The checks must
 // run in that order. An answer that a later commit will emit cannot be foreseen.
+
+// askedAtOnce is the number of shards that are asked for such answers concurrently.
+const askedAtOnce = 8
 
 // planExpiry plans to delete an idle entity, unless it has undelivered events.
 func (p *pass) planExpiry(ref entity.Ref, version uint64) error {
@@ -98,18 +104,34 @@ func (t *term) unanswered(ctx context.Context, calls []laneName, unreachable map
 		open[call] = true
 		byShard[shard] = append(byShard[shard], &recordv1.IdleLane{Source: protoref.Of(call.destination), Destination: protoref.Of(call.source)})
 	}
+	maps.DeleteFunc(byShard, func(shard uint32, _ []*recordv1.IdleLane) bool { return unreachable[shard] })
+	var mu sync.Mutex
+	var asking errgroup.Group
+	asking.SetLimit(askedAtOnce)
 	for _, shard := range slices.Sorted(maps.Keys(byShard)) {
-		for lanes := range slices.Chunk(byShard[shard], relay.MaxBatchLanes) {
-			if unreachable[shard] {
-				break
-			}
-			drained, err := t.ask(ctx, shard, recordv1.Purge_FIND_DRAINED_LANES, lanes)
-			unreachable[shard], failed = err != nil, cmp.Or(failed, err)
-			for _, lane := range drained.GetLanes() {
+		asking.Go(func() error {
+			drained, err := t.findDrained(ctx, shard, byShard[shard])
+			mu.Lock()
+			defer mu.Unlock()
+			unreachable[shard] = err != nil
+			for _, lane := range drained {
 				answers := nameOf(lane)
 				delete(open, laneName{answers.destination, answers.source})
 			}
-		}
+			return err
+		})
 	}
-	return open, failed
+	return open, asking.Wait()
+}
+
+// findDrained returns those of a shard's lanes that hold no events, as far as it gets an answer.
+func (t *term) findDrained(ctx context.Context, shard uint32, lanes []*recordv1.IdleLane) (drained []*recordv1.IdleLane, _ error) {
+	for batch := range slices.Chunk(lanes, relay.MaxBatchLanes) {
+		answer, err := t.ask(ctx, shard, recordv1.Purge_FIND_DRAINED_LANES, batch)
+		if err != nil {
+			return drained, err
+		}
+		drained = append(drained, answer.GetLanes()...)
+	}
+	return drained, nil
 }

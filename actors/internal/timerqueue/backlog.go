@@ -17,6 +17,10 @@ const (
 	pacedBatch = 256
 	// maxWaitPerTimer limits how long a step waits for its handlers. A slow worker costs the node nothing meanwhile.
 	maxWaitPerTimer = 500 * time.Microsecond
+	// maxWaitPerByte extends that for large states, which the node itself must read and write.
+	maxWaitPerByte = 20 * time.Nanosecond
+	// A timer belongs to the next wave if a firing one sets it more than waveGap ahead, as in a monthly billing.
+	waveGap = time.Hour
 	// maxSlip is how far a backlog may fall further behind before its load no longer counts as one that fits the node.
 	maxSlip = 3 * time.Second
 )
@@ -24,7 +28,7 @@ const (
 // backlog lets a pass that is paced keep up with a steady load. For each timer that falls due meanwhile, it fires one
 // without a pause. If it falls behind even so, it does that only for as many as are also being set.
 //
-// Only the goroutine that reads the pass's page uses it, except for the field "set".
+// Only the goroutine that reads the pass's page uses it, except for the atomic fields.
 type backlog struct {
 	firstLag int64
 	// counted is the time up to which timers have earned their credit.
@@ -32,6 +36,8 @@ type backlog struct {
 	credit  int
 	// set counts the commits that have set timers, less the credit that they have earned.
 	set atomic.Int64
+	// stateBytes sums the states whose timers have finished since the latest step began to wait.
+	stateBytes atomic.Int64
 }
 
 func newBacklog(now int64, at timerrole.Position) *backlog {
@@ -62,7 +68,7 @@ func (t *Queue) pace(p *page, now int64) {
 	b := p.backlog
 	b.earn(&p.search, now)
 	batch := min(p.limit, t.cfg.Tasks.Batch(p.of.task, pacedBatch))
-	p.step = &step{began: time.Now(), free: b.credit >= batch || !t.cfg.Tasks.Busy()}
+	p.step = &step{of: b, began: time.Now(), free: b.credit >= batch || !t.cfg.Tasks.Busy()}
 	p.limit = min(p.limit, max(batch, b.credit))
 	p.step.ended = make(chan struct{}, p.limit)
 	if p.step.free {
@@ -72,6 +78,7 @@ func (t *Queue) pace(p *page, now int64) {
 
 // step measures one page of a backlog for the scheduler.
 type step struct {
+	of    *backlog
 	began time.Time
 	// free is set if no pause follows.
 	free  bool
@@ -80,21 +87,25 @@ type step struct {
 }
 
 // add counts a timer, and returns the function to call when that has finished. The step may be nil.
-func (s *step) add() func() {
+func (s *step) add() func(stateBytes int) {
 	if s == nil {
-		return func() {}
+		return func(int) {}
 	}
 	s.fired++
-	return func() { task.Signal(s.ended) }
+	return func(stateBytes int) {
+		s.of.stateBytes.Add(int64(stateBytes))
+		task.Signal(s.ended)
+	}
 }
 
 // await waits for the step's timers, and returns what it has cost.
 func (s *step) await() task.Result {
 	result := task.Result{Class: task.Due, Items: s.fired}
+	forStates := time.Duration(s.of.stateBytes.Swap(0)) * maxWaitPerByte
 	if s.free {
 		return result
 	}
-	patience := time.After(time.Duration(s.fired) * maxWaitPerTimer)
+	patience := time.After(time.Duration(s.fired)*maxWaitPerTimer + forStates)
 	for left := s.fired; left > 0; left-- {
 		select {
 		case <-s.ended:

@@ -39,10 +39,10 @@ func byRole(wanted func(timerrole.Role) bool) filter {
 	return func(_ entity.Ref, role timerrole.Role) bool { return wanted(role) }
 }
 
-// timerSet notes that a commit has set a wanted timer.
-func (p *pass) timerSet(at int64) {
+// timerSet notes that a commit has set a wanted timer. One that belongs to the next wave earns no credit.
+func (p *pass) timerSet(at int64, nextWave bool) {
 	p.earliestSet = min(p.earliestSet, at)
-	if p.backlog != nil {
+	if p.backlog != nil && !nextWave {
 		p.backlog.set.Add(1)
 	}
 }

@@ -28,6 +28,8 @@ type Firing struct {
 	Set  uint64
 	// Bytes is the size of the timer's message, which the entity reads.
 	Bytes int64
+	// StateBytes is the size of the entity's state. The entity sets it before it answers.
+	StateBytes int
 }
 
 // EarliestFiring returns the earliest time at which the leader of the given term may fire a timer. If the
@@ -253,9 +255,10 @@ func (t *Queue) timerSet(m *timerSet) {
 		if at == 0 {
 			continue
 		}
+		nextWave := t.fires[m.ref] > 0 && at > t.cfg.Clock().Add(waveGap).UnixNano()
 		for p := range t.passes {
 			if p.wants(m.ref, timerrole.Role(role)) {
-				p.timerSet(at)
+				p.timerSet(at, nextWave)
 			}
 		}
 		t.arm(at)
@@ -366,10 +369,11 @@ func (t *Queue) fire(p *pass, due dueTimer, route func(*admission.Call)) {
 	p.firing++
 	id := due.timerID
 	ended := p.step.add()
+	work := &Firing{Name: due.name, Set: due.timer.GetSet(), Bytes: due.bytes}
 	route(&admission.Call{
-		Ref: due.ref, Work: &Firing{Name: due.name, Set: due.timer.GetSet(), Bytes: due.bytes}, Metrics: t.cfg.Metrics,
+		Ref: due.ref, Work: work, Metrics: t.cfg.Metrics,
 		Done: func(a admission.Answer) {
-			ended()
+			ended(work.StateBytes)
 			t.tell(&timerDone{inTerm{t.Leadership}, id, a.Err})
 		},
 	})

@@ -27,8 +27,10 @@ func testOnlyClientsMakeANodeBusy(t *testing.T) {
 		entries.Keep(k, entity.RetainFor(20*time.Second))
 		entity.Handle(k, func(c *entity.Context, s *testingv1.Sum, m *testingv1.Touch) (*testingv1.Sum, error) {
 			entries.Append(c, m)
+			c.SetTimer("later", entity.Timer{After: 15 * time.Second, Command: &testingv1.Told{}})
 			return s, nil
 		})
+		entity.Handle(k, func(_ *entity.Context, s *testingv1.Sum, _ *testingv1.Told) (*testingv1.Sum, error) { return s, nil })
 		cfg.Kinds = append(cfg.Kinds, k)
 	})
 	c.settle()

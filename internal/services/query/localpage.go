@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"writ/persistence"
@@ -30,6 +31,10 @@ type localPage struct {
 
 	res     *nodev1.SearchResponse
 	scanned atomic.Int64
+
+	// Large records are read one at a time, and only while what the page keeps of them fits into it.
+	largeLoad  sync.Mutex
+	largeBytes int
 }
 
 // searchShards answers a list request for several shards. After any error it declines, so that the request to the
@@ -161,17 +166,16 @@ func (p *localPage) loadEntities() error {
 	}
 	places := p.res.GetEntities()
 	loaded := make([]*writv1.Entity, len(places))
-	largest := max(int(p.req.GetMaxBytes())/parallelReads, smallAnswer)
 	var bytes atomic.Uint64
 	var declined atomic.Bool // another reader's errPageFull could hide that error
 	_ = inParallel(len(places), parallelReads, func(i int) error {
-		one := partialResult{states: p.list.GetStates()}
-		if storeOf[places[i]].VisitAt(p.selection, placeOf(placeOfEntity(places[i])), largest, one.take) != nil || len(one.entities) == 0 {
+		var err error
+		loaded[i], err = p.loadEntity(storeOf[places[i]], placeOf(placeOfEntity(places[i])))
+		if err != nil {
 			declined.Store(true)
 			return errDeclined
 		}
-		loaded[i] = one.entities[0]
-		if bytes.Add(uint64(one.bytes)) > p.req.GetMaxBytes() {
+		if bytes.Add(uint64(sizeOf(loaded[i]))) > p.req.GetMaxBytes() {
 			return errPageFull
 		}
 		return nil
@@ -187,6 +191,22 @@ func (p *localPage) loadEntities() error {
 	p.res.Entities, p.res.Last = merge([]*nodev1.SearchResponse{{Entities: loaded, Last: p.res.GetLast()}}, len(loaded), int(p.req.GetMaxBytes()))
 	p.upgraded(p.selection.Kind, p.res.GetEntities())
 	return nil
+}
+
+// loadEntity reads the entity at a place. It declines if that has moved, or is too large.
+func (p *localPage) loadEntity(store *persistence.Store, at persistence.Place) (*writv1.Entity, error) {
+	one := partialResult{states: p.list.GetStates()}
+	err := store.VisitAt(p.selection, at, max(int(p.req.GetMaxBytes())/parallelReads, smallAnswer), one.take)
+	if err == nil && len(one.entities) == 0 {
+		p.largeLoad.Lock()
+		defer p.largeLoad.Unlock()
+		err = store.VisitAt(p.selection, at, int(p.req.GetMaxBytes())-p.largeBytes, one.take)
+		p.largeBytes += one.bytes
+	}
+	if err != nil || len(one.entities) == 0 {
+		return nil, errDeclined
+	}
+	return one.entities[0], nil
 }
 
 // throttleAll charges the work of all shards at once.

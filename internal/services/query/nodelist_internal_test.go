@@ -82,6 +82,7 @@ func TestListCallsNodesAndFollowsChanges(t *testing.T) {
 	for i := range 100 {
 		s.writeIndexed(fmt.Sprint(i), fmt.Sprint(100+i), 0)
 	}
+	s.writeIndexed("50", "150", s.bytes/4)
 	s.spread(2)
 	var calls atomic.Int64
 	leave := sync.OnceFunc(func() { s.writeIndexed("0", "999", 0) })

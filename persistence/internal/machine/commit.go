@@ -39,6 +39,9 @@ func (sm *Machine) commit(c *logentry.Commit) {
 		n.Decided++
 		n.KeysLive++
 		sm.putKey(c)
+		if !isTimerKey(&c.Key) {
+			sm.ClientCommands++
+		}
 	}
 	sm.putCompleted(c, &v)
 	if c.Tombstone {

@@ -27,6 +27,10 @@ const (
 	timerCommands = "timer "
 )
 
+func isTimerKey(key *logentry.Key) bool {
+	return bytes.HasPrefix(key.CommandType, []byte(timerCommands))
+}
+
 // raiseHorizon records the acceptance time of a new idempotency key, so that the key horizon of the entity's
 // kind advances to that time when the key expires. It must be called before the key is stored.
 func (sm *Machine) raiseHorizon(key *logentry.Key, undated bool) {
@@ -36,7 +40,7 @@ func (sm *Machine) raiseHorizon(key *logentry.Key, undated bool) {
 	if len(sm.Header.KeyHorizons) == 0 {
 		sm.Header.KeyHorizons = append(sm.Header.KeyHorizons, sm.sharedHorizon())
 	}
-	if bytes.HasPrefix(key.CommandType, []byte(timerCommands)) {
+	if isTimerKey(key) {
 		return
 	}
 	allowance := min(maxAllowance, max(0, key.ExpiresAt-sm.Header.LogTime)/4)

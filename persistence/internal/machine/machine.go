@@ -41,7 +41,9 @@ type Hooks struct {
 type Machine struct {
 	// Summary describes the shard after the last applied entry. The store sets it when it opens a file.
 	shardfile.Summary
-	hooks Hooks
+	// ClientCommands counts the commands of clients that this machine has applied. It is not stored.
+	ClientCommands uint64
+	hooks          Hooks
 
 	// The remaining fields are reused for every entry, to avoid allocations.
 	view   *shardfile.View

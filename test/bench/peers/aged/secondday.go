@@ -59,6 +59,7 @@ func secondDayCases() (cases []benchCase) {
 	}
 	return append(cases,
 		benchCase{name: caseWindows, about: "new sagas for three idempotency windows (shape sagas)", secondDay: threeWindows, needsShape: sagas},
+		benchCase{name: "growth", about: "the control of windows: the same load within one long window", secondDay: oneWindow, needsShape: sagas},
 		benchCase{name: caseStream, about: "a change stream that pauses for the duration, under the load rate (shape shop)", secondDay: pausedStream, needsShape: shop})
 }
 
@@ -195,6 +196,16 @@ func (p progress) judge(f figures, control progress, stored int) error {
 // threeWindows runs sagas at full speed on a kind with a short window. Its figures are those of the third window, in
 // which the work of the second is removed.
 func threeWindows(ctx context.Context, c *cluster, window time.Duration) (figures, error) {
+	return rush(ctx, c, window, window)
+}
+
+// oneWindow shows how much of the decline in threeWindows comes from the growth of the data.
+func oneWindow(ctx context.Context, c *cluster, period time.Duration) (figures, error) {
+	return rush(ctx, c, period, 24*time.Hour)
+}
+
+// rush runs sagas for three periods.
+func rush(ctx context.Context, c *cluster, period, window time.Duration) (figures, error) {
 	w := c.writ()
 	w.flags = append(w.flags, "--rush-window="+window.String())
 	if err := c.serve(ctx); err != nil {
@@ -202,20 +213,20 @@ func threeWindows(ctx context.Context, c *cluster, window time.Duration) (figure
 	}
 	w.kind = "rush"
 	// The first window's warm-up is part of it, because its sagas are removed a window later.
-	warmup := min(c.warmup, window/2)
-	c.warmup = 2 * window
+	warmup := min(c.warmup, period/2)
+	c.warmup = 2 * period
 	var inFirst atomic.Int64
 	var atEnd scrapes
 	scraped := make(chan error, 1)
 	began := time.Now()
-	defer time.AfterFunc(3*window-time.Second, func() { // an idle node would catch up
+	defer time.AfterFunc(3*period-time.Second, func() { // an idle node would catch up
 		var err error
 		atEnd, err = w.scrape(ctx)
 		scraped <- err
 	}).Stop()
-	f, err := c.measureOrders(ctx, window, 0, func(t traffic, ctx context.Context) error {
+	f, err := c.measureOrders(ctx, period, 0, func(t traffic, ctx context.Context) error {
 		err := t.createAny(ctx)
-		if at := time.Since(began); err == nil && at >= warmup && at < window {
+		if at := time.Since(began); err == nil && at >= warmup && at < period {
 			inFirst.Add(1)
 		}
 		return err
@@ -224,11 +235,11 @@ func threeWindows(ctx context.Context, c *cluster, window time.Duration) (figure
 		return nil, err
 	}
 	err = errors.Join(err, <-scraped)
-	f[firstWindow] = float64(inFirst.Load()) / (window - warmup).Seconds()
+	f[firstWindow] = float64(inFirst.Load()) / (period - warmup).Seconds()
 	f[removed] = atEnd.sum(timelinesRemoved)
 	f[cleanupLag] = slices.Max(append(atEnd.values("writ_cleanup_lag_seconds"), 0))
 	lanes := min(atEnd.sum(lanesRemoved), atEnd.sum(marksRemoved))
-	if f[cleanupLag] > window.Seconds() || min(f[removed], lanes) < float64(inFirst.Load()) {
+	if f[cleanupLag] > window.Seconds() || window == period && min(f[removed], lanes) < float64(inFirst.Load()) {
 		err = errors.Join(err, fmt.Errorf("the cleanup falls behind by %.0f s: it has removed %.0f timelines and %.0f lanes, and the first window had %d sagas",
 			f[cleanupLag], f[removed], lanes, inFirst.Load()))
 	}
