@@ -162,6 +162,33 @@ func streamed(t *testing.T, s *persistence.Store, from persistence.ChangePlace) 
 	return versions
 }
 
+func TestMergesKeepRecentChangesApart(t *testing.T) {
+	t.Parallel()
+	const batch = 100
+	o := newOrders(t, nil)
+	for round := range 60 {
+		from := o.ChangePlace()
+		o.add(batch)
+		flush(t, o.Store)
+		o.AwaitMerges()
+		from.Then = o.ChangePlace().Next // scan, although the changes are still in memory
+		if looked := scanChanges(t, o.Store, from); looked > 12*batch {
+			t.Fatalf("in round %d, the stream has looked at %d entities for %d changes", round, looked, batch)
+		}
+	}
+}
+
+// scanChanges returns the number of entities that a stream looks at until it has caught up.
+func scanChanges(t *testing.T, s *persistence.Store, from persistence.ChangePlace) (looked int) {
+	t.Helper()
+	for step := (persistence.Step{More: true}); step.More; looked += step.Looked {
+		var err error
+		step, err = s.Changes(ref(""), &from, func(persistence.Selected) bool { return true })
+		noError(t, err)
+	}
+	return looked
+}
+
 func TestStreamsAndLookupsLeaveOldRunsAlone(t *testing.T) {
 	t.Parallel()
 	o := newOrders(t, nil)
@@ -171,13 +198,7 @@ func TestStreamsAndLookupsLeaveOldRunsAlone(t *testing.T) {
 	o.add(1000)
 	noError(t, o.Close())
 	o.reopen()
-	looked := 0
-	for step := (persistence.Step{More: true}); step.More; looked += step.Looked {
-		var err error
-		step, err = o.Changes(ref(""), &from, func(persistence.Selected) bool { return true })
-		noError(t, err)
-	}
-	if looked != 1000 {
+	if looked := scanChanges(t, o.Store, from); looked != 1000 {
 		t.Errorf("the stream has looked at %d entities for 1,000 changes", looked)
 	}
 	if reads := o.volume.count(repeat(500, func() { selectAll(t, o.Store, withValue(o.uuid()[24:])) })); reads > 20 {

@@ -23,7 +23,8 @@ func (f *File) Merge() (layout.Layout, error) {
 	c := f.newChange()
 	t, at := c.next.edit(f.plan.next.tree.id), f.plan.next.first
 	if t.runs[at].inputs == 0 {
-		t.runs = slices.Insert(t.runs, at, &run{id: f.newID(), inputs: len(t.runs) - at, summary: summaryOf(t.runs[at:])})
+		inputs := t.runs[at : len(t.runs)-f.plan.next.spared]
+		t.runs = slices.Insert(t.runs, at, &run{id: f.newID(), inputs: len(inputs), summary: summaryOf(inputs)})
 	}
 	c.mergeStep(t, at)
 	c.next.put(t.tidy())

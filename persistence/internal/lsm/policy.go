@@ -1,6 +1,10 @@
 package lsm
 
-import "slices"
+import (
+	"slices"
+
+	"writ/persistence/internal/codec"
+)
 
 const (
 	// All runs of a tree are merged when more than one part in maxWaste of it is obsolete.
@@ -11,6 +15,8 @@ const (
 	// obsolete. Each run costs a lookup a filter test, and a scan a read.
 	maxRuns       = 40
 	maxWasteBytes = 64 << 20
+	// A merge of states spares the newest runs, up to one part in sparedShare of its bytes.
+	sparedShare = 8
 )
 
 // tiering decides when the newest runs of a tree are merged. A merge combines at least minRuns, and the oldest of
@@ -84,6 +90,8 @@ type step struct {
 	tree *tree
 	// first is the position of the output of a merge in progress, or that of the first input of a new one.
 	first int
+	// spared is the number of the newest runs that a new merge leaves out.
+	spared int
 }
 
 // nextStep returns the tree's next step, if a merge is due. Newer runs go first, so that a long merge of old ones does
@@ -91,18 +99,38 @@ type step struct {
 func (t *tree) nextStep(mergesAll func(*tree) bool) (_ step, due bool) {
 	free := t.firstFreeRun()
 	if free == 0 && mergesAll(t) {
-		return step{t, 0}, true
+		return step{tree: t}, true
 	}
 	if first := free + t.tiering().first(t.runs[free:]); first < len(t.runs) {
-		return step{t, first}, true
+		return step{tree: t, first: first, spared: t.spared(first)}, true
 	}
-	return step{t, t.newestMerge()}, free > 0
+	return step{tree: t, first: t.newestMerge()}, free > 0
+}
+
+// spared returns how many of the newest runs stay out of a merge that begins at a position. Otherwise a stream that is
+// a few seconds behind would have to read the whole output, however large.
+func (t *tree) spared(first int) (count int) {
+	if t.id.bucket != codec.StateBucket {
+		return 0
+	}
+	var left int64
+	for _, r := range t.runs[first:] {
+		left += r.stored / sparedShare
+	}
+	for _, r := range slices.Backward(t.runs[first+t.tiering().minRuns-1:]) {
+		left -= r.stored
+		if left < 0 {
+			break
+		}
+		count++
+	}
+	return count
 }
 
 // dueBytes returns the size of the tables that the tree's merges have yet to read.
 func (t *tree) dueBytes(next step) (bytes int64) {
 	inputs := 0
-	for i, r := range t.runs {
+	for i, r := range t.runs[:len(t.runs)-next.spared] {
 		if inputs > 0 || i >= next.first && t.runs[next.first].inputs == 0 {
 			bytes += r.stored
 		}
