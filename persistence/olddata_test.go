@@ -69,6 +69,20 @@ func (o *orders) add(n int) {
 
 func (o *orders) anyID() string { return o.ids[o.random.IntN(len(o.ids))] }
 
+func (o *orders) reject() {
+	r := o.command(o.anyID())
+	r.GetCommit().Mutations = nil
+	o.must(r)
+}
+
+func (o *orders) addIndexValue() {
+	r := o.command(o.anyID())
+	state := r.GetCommit().GetMutations()[0]
+	other, _ := proto.Marshal(&recordv1.Indexed{Values: []*recordv1.IndexValue{{Name: "j", Value: "paid"}}})
+	state.Indexed = append(state.Indexed, other...)
+	o.must(r)
+}
+
 // load makes the reads with which a leader activates an entity and looks up a new key.
 func (o *orders) load(id string) {
 	_, err := o.Entity(ref(id))
@@ -118,6 +132,8 @@ func TestDiskOperationsPerCommand(t *testing.T) {
 		{"reads to load a new id", float64(repeat(func() { o.load(o.uuid()) })) / tries, 0.02},
 		{"reads to load an old order", float64(repeat(func() { o.load(o.anyID()) })) / tries, 1.05},
 		{"reads to apply an update", float64(repeat(func() { o.must(o.command(o.anyID())) })) / tries, 1.05},
+		{"reads to apply a rejection", float64(repeat(o.reject)) / tries, 1.05},
+		{"reads to apply an update of another index", float64(repeat(o.addIndexValue)) / tries, 1.05},
 	} {
 		t.Logf("%s: %.3f", c.what, c.got)
 		if c.got > c.limit {

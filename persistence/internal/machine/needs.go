@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bytes"
+	"slices"
 
 	"writ/internal/base/format"
 	"writ/persistence/internal/codec"
@@ -21,6 +22,8 @@ type Need struct {
 	value []byte
 	// number is the last event that an acknowledgement deletes, or the time at which an entity becomes due.
 	number uint64
+	// reindexes is set if the record replaces an entity's index values.
+	reindexes bool
 }
 
 type needKind uint8
@@ -70,8 +73,9 @@ func (n *Needs) lane(first, second codec.Name) []byte {
 	return codec.AppendName(n.name("", first), second)
 }
 
-func (n *Needs) entity(name codec.Name, indexed []byte, due int64) {
-	n.add(Need{kind: needEntity, value: indexed, number: uint64(due)}, codec.AppendPart(n.name("", name), ""))
+func (n *Needs) entity(name codec.Name, need Need) {
+	need.kind = needEntity
+	n.add(need, codec.AppendPart(n.name("", name), ""))
 }
 
 func (n *Needs) purgePair(key []byte) { n.add(Need{bucket: codec.PurgeBucket}, key) }
@@ -85,7 +89,7 @@ func (n *Needs) Add(entry *logentry.Entry) {
 		case logentry.BodyLane:
 			n.addLaneUpdate(&r.Lane)
 		case logentry.BodyReindex:
-			n.entity(r.Reindex.Entity, r.Reindex.Indexed, 0)
+			n.entity(r.Reindex.Entity, Need{value: r.Reindex.Indexed, reindexes: true})
 		case logentry.BodyPurge:
 			n.addPurge(&r.Purge, entry.Format)
 		}
@@ -93,7 +97,7 @@ func (n *Needs) Add(entry *logentry.Entry) {
 }
 
 func (n *Needs) addCommit(c *logentry.Commit) {
-	var indexed []byte
+	record := Need{number: uint64(c.ExpireAt), reindexes: c.Tombstone}
 	for i := range c.Mutations {
 		switch m := &c.Mutations[i]; {
 		case m.Bucket == codec.TablesBucket:
@@ -104,12 +108,13 @@ func (n *Needs) addCommit(c *logentry.Commit) {
 		case m.Bucket == codec.TimersBucket:
 			n.add(Need{kind: needTimer, value: m.Value}, codec.AppendPart(n.name("", c.Entity), m.Subkey))
 		case len(m.Subkey) == 0:
-			indexed = m.Indexed
+			record.value = m.Indexed
+			record.reindexes = true
 		default:
 			n.add(Need{bucket: codec.StateBucket}, codec.AppendPart(n.name("", c.Entity), m.Subkey))
 		}
 	}
-	n.entity(c.Entity, indexed, c.ExpireAt)
+	n.entity(c.Entity, record)
 	if c.HasKey {
 		n.addKey(c.Entity, &c.Key)
 	}
@@ -201,7 +206,7 @@ func (n *Needs) addPurge(p *logentry.Purge, f uint32) {
 	if len(p.Lanes)+len(p.Finished) > 0 {
 		return
 	}
-	n.entity(p.Entity, nil, p.Due)
+	n.entity(p.Entity, Need{number: uint64(p.Due)})
 	n.addDrops(p.Entity)
 	n.purgePair(codec.AppendPart(n.name(codec.PurgeRetired, p.Entity), ""))
 	for _, b := range [...]codec.Bucket{codec.LanesBucket, codec.TablesBucket, codec.AppliedBucket} {
@@ -244,16 +249,22 @@ func (sm *Machine) Fetch(v *shardfile.View, n *Need) {
 
 func fetchEntity(v *shardfile.View, n *Need) {
 	old, _ := codec.ParseEntity(v.Load(v.Prepare(codec.StateBucket, n.key)).Value) // Apply reports an error
-	if !bytes.Equal(old.Indexed, n.value) {
-		for _, indexed := range [...][]byte{old.Indexed, n.value} {
-			for _, key := range codec.IndexKeys(n.key, indexed) {
-				v.Fetch(codec.IndexesBucket, key)
-			}
-		}
+	if n.reindexes && !bytes.Equal(old.Indexed, n.value) {
+		from, to := codec.IndexKeys(n.key, old.Indexed), codec.IndexKeys(n.key, n.value)
+		fetchIndexKeys(v, from, to)
+		fetchIndexKeys(v, to, from)
 	}
 	for _, due := range [...]int64{old.Due, int64(n.number)} {
 		if due != 0 {
 			v.Fetch(codec.PurgeBucket, codec.PurgeDueKey(due, n.key))
+		}
+	}
+}
+
+func fetchIndexKeys(v *shardfile.View, keys, except []string) {
+	for _, key := range keys {
+		if !slices.Contains(except, key) {
+			v.Fetch(codec.IndexesBucket, key)
 		}
 	}
 }
