@@ -73,6 +73,17 @@ func (e Selected) State() (message, data []byte) {
 	return wire.BytesField(e.state, 1), wire.BytesField(e.state, 3)
 }
 
+// ValueIn returns the entity's value in an index, or "" if it has none.
+func (e Selected) ValueIn(index Index) string {
+	values, _ := codec.ParseIndexed(e.Indexed) // validated by Apply
+	for _, v := range values {
+		if v.Index == index {
+			return v.Value
+		}
+	}
+	return ""
+}
+
 // Visitor receives an entity and returns whether it wants another. It may block Apply, so it must return
 // quickly. It must copy any bytes that it keeps.
 type Visitor func(Selected) bool

@@ -53,7 +53,10 @@ type progress struct {
 	found   time.Time // when the backlog was first seen
 	moved   time.Time
 	problem string
-	failed  bool // an entity has failed since the first page was last read
+	// wave and lag belong to retention. lag is the time for which the first entity in the index has been due.
+	wave   wave
+	lag    time.Duration
+	failed bool // an entity has failed since the first page was last read
 }
 
 func (r *round) backlogsOf(shard uint32, plan *journal.Plan, n persistence.IndexStats, agreed map[string]bool) (backlogs []backlog) {
@@ -146,7 +149,7 @@ func (r *round) blocks(b backlog) bool {
 func (b backlog) page(h tenantShard, after persistence.Place, limit int) (page []persistence.Place, err error) {
 	sel := persistence.Selection{Tenant: b.tenant, Kind: b.kind, Index: b.index, Stateless: true}
 	if b.model == "" {
-		sel.To = journal.DueValue(h.leadership.LogTime() + 1)
+		sel.To = h.dueBound()
 	}
 	for step := (persistence.Step{More: true, Last: after}); step.More && len(page) < limit && err == nil; {
 		step, err = h.store.Select(sel, step.Last, func(e persistence.Selected) bool {
