@@ -67,7 +67,7 @@ func withUpkeep(t *testing.T, f uint32, test func(*upkeep), options ...entity.Ki
 		t.Helper()
 		u := &upkeep{tasks: task.NewRunner(slog.New(slog.DiscardHandler)), late: map[string]time.Duration{}}
 		u.world = newWorld(t, worldConfig{
-			kinds: []entity.Definer{u.kind(options), kind("counter", hooks{})}, format: f, generation: time.Minute,
+			kinds: []entity.Definer{u.kind(options), lastingKind(), kind("counter", hooks{})}, format: f, generation: time.Minute,
 			change: func(c *actors.Config) { c.Tasks = u.tasks },
 			wrap:   func(s actors.Store) actors.Store { return slowStore{s, u} },
 		})
@@ -184,6 +184,38 @@ func TestRemovalsLeaveEntitiesAlone(t *testing.T) {
 		}
 		u.wantCaughtUp()
 	})
+}
+
+// The marks of the flows lie at counters, whose own window is long, and which the first sweeps find with other marks.
+func TestShortWindowSweepsOnlyItsOwnLanes(t *testing.T) {
+	withUpkeep(t, format.Max, func(u *upkeep) {
+		const lasting = 200
+		for i := range lasting {
+			u.must(ref("lasting", fmt.Sprint(i)), "k", &text{})
+		}
+		pause(flowWindow)
+		read := u.tasks.Statuses()["idle_lanes"].Items
+		pause(flowWindow)
+		if n := u.tasks.Statuses()["idle_lanes"].Items - read; read < 2*lasting || n > 0 {
+			t.Errorf("the sweeps have read %d lanes and marks, and then %d again", read, n)
+		}
+		marks := u.stores[0].Meta().GetHashes()[recordv1.Bucket_APPLIED-1]
+		u.beginSaga("a")
+		pause(flowWindow*3/2 + time.Minute)
+		if u.stores[0].Meta().GetHashes()[recordv1.Bucket_APPLIED-1] != marks {
+			t.Error("the mark has outlived the window of its sender")
+		}
+	})
+}
+
+// lastingKind emits events, and has a long window.
+func lastingKind() entity.Definer {
+	k := entity.NewKind[*num]("lasting", entity.Window(100*flowWindow))
+	entity.Handle(k, func(c *entity.Context, s *num, _ *text) (*num, error) {
+		c.Emit(entity.To("counter", c.ID()), &num{Value: 1})
+		return s, nil
+	})
+	return k
 }
 
 func TestWaveOfTimersDelaysNoSaga(t *testing.T) {

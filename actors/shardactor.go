@@ -206,7 +206,7 @@ func (s *shardActor) begin(leadership Leadership) {
 		Memory: s.rt.shardShare,
 	})
 	s.purger = purge.New(cfg, system, s.rt.sender, purge.Shard{
-		Number: number, Store: store, Leadership: leadership, Actor: self, Failures: &s.shard.purgeFailures,
+		Number: number, Store: store, Leadership: leadership, Actor: self, Failures: &s.shard.purgeFailures, Senders: &s.shard.Senders,
 	})
 	s.rt.log.Info("shard is led", s.attr(), slog.Uint64("epoch", epoch), slog.Uint64("term", term))
 }

@@ -55,7 +55,7 @@ func TestDiskOperationsPerRemoval(t *testing.T) {
 	}
 	sweep := func(step recordv1.Purge_Step) {
 		var lanes []*recordv1.IdleLane
-		_, err := o.ScanIdle(step == recordv1.Purge_REMOVE_IDLE_MARKS, "", stored, func(_, _ entity.Ref, _ int64) bool { return true }, func(l *recordv1.IdleLane) {
+		_, err := o.ScanIdle(step == recordv1.Purge_REMOVE_IDLE_MARKS, "", stored, everyKind, func(_, _ entity.Ref, _ int64) bool { return true }, func(l *recordv1.IdleLane) {
 			l.ToEntity = true
 			lanes = append(lanes, l)
 		})

@@ -39,9 +39,9 @@ func (s *Store) LanesRemovedThrough() (logTime int64, err error) {
 // ScanIdle finds lanes to remove. It passes each active lane that has no waiting events to the callback
 // "idle", and yields the lane if that returns true. If the parameter "marks" is true, it scans the applied
 // marks instead of the lanes. It starts at the key "from" ("" for the beginning), and examines at most limit
-// records. It returns the key at which to continue, or "" at the end.
+// records. It returns the key at which to continue, or "" at the end. It skips the records of kinds that are not wanted.
 func (s *Store) ScanIdle(
-	marks bool, from string, limit int,
+	marks bool, from string, limit int, wanted func(kind string) bool,
 	idle func(source, destination entity.Ref, usedAt int64) bool, yield func(*recordv1.IdleLane),
 ) (next string, err error) {
 	bucket := codec.LanesBucket
@@ -50,9 +50,12 @@ func (s *Store) ScanIdle(
 	}
 	err = s.readDetached(nil, func(v *shardfile.View) error { // one view, so that the cursor reads ahead
 		c := v.Cursor(bucket, "")
-		for ok := c.Seek(from); ok && limit > 0; ok = c.Next() {
-			limit--
+		for ok := c.Seek(from); ok && limit > 0; limit-- {
 			source, destination, _, err := codec.CutLane(c.Key())
+			if err == nil && !wanted(source.Kind) {
+				ok = c.SeekPast(codec.KindKey(source.Tenant, source.Kind))
+				continue
+			}
 			if marks {
 				source, destination = destination, source
 			}
@@ -63,6 +66,7 @@ func (s *Store) ScanIdle(
 			if position != 0 && idle(source, destination, usedAt) {
 				yield(&recordv1.IdleLane{Source: protoref.Of(source), Destination: protoref.Of(destination), Position: position})
 			}
+			ok = c.Next()
 		}
 		next = c.Key()
 		return nil

@@ -49,7 +49,7 @@ func (s *shard) sweep() {
 		for from, more := "", true; more; more = from != "" {
 			var lanes []*recordv1.IdleLane
 			var err error
-			from, err = s.ScanIdle(step == recordv1.Purge_REMOVE_IDLE_MARKS, from, 100,
+			from, err = s.ScanIdle(step == recordv1.Purge_REMOVE_IDLE_MARKS, from, 100, everyKind,
 				func(_, _ entity.Ref, _ int64) bool { return true }, func(l *recordv1.IdleLane) { lanes = append(lanes, l) })
 			noError(s.tb, err)
 			s.removeIdle(step, lanes...)
@@ -237,3 +237,5 @@ func TestSkipsOfRemovedLanesAreCounted(t *testing.T) {
 		}
 	}
 }
+
+func everyKind(string) bool { return true }

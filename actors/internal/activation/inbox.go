@@ -444,6 +444,7 @@ func (in *inbox) committed(commit *recordv1.Commit) {
 		if s.applied == 0 {
 			in.a.cfg.Tasks.Created(purge.LanesTask, 1)
 		}
+		in.a.shard.Senders.Add(ref.Kind, in.a.ref.Kind)
 		s.applied = mark.GetLaneSequence()
 		// Track the latest skipped event with the same rule that the state machine uses for the stored
 		// applied mark.

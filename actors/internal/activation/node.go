@@ -12,6 +12,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
+	"writ/actors/internal/purge"
 	"writ/actors/internal/relay"
 	"writ/actors/internal/timerqueue"
 	"writ/internal/base/util/truncate"
@@ -84,6 +85,7 @@ type Shard struct {
 	// TransientErrors holds the latest transient delivery error of each lane. Relays write it, and it is
 	// shown to operators.
 	TransientErrors relay.TransientErrors
+	Senders         purge.Senders
 
 	waits     admission.SharedGauge // reads that wait for a version
 	sinkCalls sinkGate

@@ -72,6 +72,7 @@ type Shard struct {
 	Actor *actor.PID
 	// Failures receives the reasons why lanes could not be removed.
 	Failures *Failures
+	Senders  *Senders
 }
 
 // term holds what all of a purger's tasks use. It never changes.

@@ -40,7 +40,8 @@ type Store interface {
 	// is true, the items are the shard's applied marks. Otherwise they are its lanes that have no waiting
 	// events. ScanIdle yields each item that the function "idle" accepts. It returns the position of the next page, or ""
 	// at the end.
-	ScanIdle(marks bool, from string, limit int, idle func(source, destination entity.Ref, usedAt int64) bool, yield func(*recordv1.IdleLane)) (string, error)
+	ScanIdle(marks bool, from string, limit int, wanted func(kind string) bool,
+		idle func(source, destination entity.Ref, usedAt int64) bool, yield func(*recordv1.IdleLane)) (string, error)
 
 	// HasFinished reports whether any timeline or claim is stored apart, and DueFinished lists those that are due.
 	HasFinished() bool

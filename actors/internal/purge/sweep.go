@@ -21,7 +21,7 @@ import (
 	"writ/sharding"
 )
 
-// A shard's leader removes idle lanes in periodic scans, called sweeps (decision 0051). A sweep reads all of
+// A shard's leader removes idle lanes in periodic scans, called sweeps (decision 0051). A sweep reads
 // the shard's outgoing lanes, and then the applied marks of all incoming lanes, one page at a time:
 //
 //  1. It removes each outgoing lane that has no waiting events and has been idle for the idempotency window
@@ -48,6 +48,8 @@ const (
 type sweep struct {
 	*term
 	began time.Time
+	// visited holds the start of the latest sweep that has read each section.
+	visited map[section]time.Time
 	// unreachable holds the shards that have failed to answer, for which the rest of the sweep does not wait. It is
 	// nil between two sweeps.
 	unreachable map[uint32]bool
@@ -60,10 +62,18 @@ type sweep struct {
 	overdue time.Duration
 	// found is set once the sweep has removed something.
 	found bool
+	// failed makes the next sweep read all sections.
+	failed bool
 	// lag is the highest overdue of the pages with a removal. Until the first, it is what the previous sweep has left.
 	lag time.Duration
 	// scanning is the time of the latest page's scan, until the scheduler has been told.
 	scanning time.Duration
+}
+
+// section is the lanes or the applied marks that the entities of one kind store.
+type section struct {
+	marks bool
+	kind  string
 }
 
 // sweepPage processes the next page of the current sweep, or starts a new sweep if one is due.
@@ -75,9 +85,13 @@ func (t *term) sweepPage(ctx context.Context, s sweep) (sweep, task.Result, erro
 		if since := time.Since(s.began); since < t.sweepInterval() {
 			return s, task.Result{Rest: t.sweepInterval() - since}, nil
 		}
-		s = sweep{term: t, began: time.Now(), lag: s.lag, unreachable: map[uint32]bool{}}
+		s = sweep{term: t, began: time.Now(), lag: s.lag, visited: s.visited, unreachable: map[uint32]bool{}}
+	}
+	if s.visited == nil {
+		s.visited = map[section]time.Time{}
 	}
 	err := s.run(ctx)
+	s.failed = s.failed || err != nil
 	result := task.Result{Class: task.Scan, Skipped: s.read - s.removed}
 	if s.isUrgent() {
 		result.Class = task.Cleanup
@@ -87,6 +101,9 @@ func (t *term) sweepPage(ctx context.Context, s sweep) (sweep, task.Result, erro
 		result.Took = s.scanning
 	case s.marks:
 		s.unreachable = nil
+		if s.failed {
+			clear(s.visited)
+		}
 		if !s.found || time.Since(s.began) < t.sweepInterval() { // otherwise the next sweep is already late
 			s.lag = 0
 		}
@@ -111,6 +128,32 @@ func (t *term) sweepInterval() time.Duration {
 	return max(shortest/sweepsPerWindow, minPurgeRetry)
 }
 
+// visit reports whether this sweep reads a kind's section. It leaves out those that can wait for the next one, or a single
+// kind with a short window would have all lanes read all the time.
+func (s *sweep) visit(kind string) bool {
+	at := section{s.marks, kind}
+	last, known := s.visited[at]
+	if last.Equal(s.began) {
+		return true
+	}
+	if known && s.began.Sub(last)+s.sweepInterval() <= s.shortestWindow(at)/sweepsPerWindow {
+		return false
+	}
+	s.visited[at] = s.began
+	return true
+}
+
+// shortestWindow returns the least time for which a section's records stay.
+func (t *term) shortestWindow(of section) time.Duration {
+	window := windowOf(t.cfg, t.cfg.Registry.Kind(of.kind))
+	if of.marks {
+		for _, source := range t.Senders.to(of.kind) {
+			window = min(window, windowOf(t.cfg, t.cfg.Registry.Kind(source)))
+		}
+	}
+	return window
+}
+
 // run reads one page of lanes or applied marks from the store, and removes those that are idle.
 func (s *sweep) run(ctx context.Context) (err error) {
 	now, windows := s.Leadership.LogTime(), map[string]time.Duration{}
@@ -118,11 +161,15 @@ func (s *sweep) run(ctx context.Context) (err error) {
 		windows[def.Name()] = s.cfg.WindowOf(def)
 	}
 	otherWindow, toSinks := windowOf(s.cfg, nil), s.cfg.Format() >= format.SinkLanes
-	grace := 2 * s.sweepInterval() // a mark may go one sweep after its lane
 	idle := func(source, destination entity.Ref, usedAt int64) bool {
 		s.read++
 		_, toEntity := windows[destination.Kind]
-		idleFor := time.Duration(now-usedAt) - cmp.Or(windows[source.Kind], otherWindow)
+		if s.marks {
+			s.Senders.Add(source.Kind, destination.Kind)
+		}
+		window := cmp.Or(windows[source.Kind], otherWindow)
+		idleFor := time.Duration(now-usedAt) - window
+		grace := 2 * max(window/sweepsPerWindow, minPurgeRetry) // a mark may go one sweep after its lane
 		s.overdue = max(s.overdue, idleFor-grace)
 		return (toEntity || toSinks) && idleFor >= 0
 	}
@@ -130,7 +177,7 @@ func (s *sweep) run(ctx context.Context) (err error) {
 	s.read, s.removed = 0, 0
 	s.overdue = 0
 	began := time.Now()
-	s.position, err = s.Store.ScanIdle(s.marks, s.position, maxSwept, idle, func(lane *recordv1.IdleLane) { found = append(found, lane) })
+	s.position, err = s.Store.ScanIdle(s.marks, s.position, maxSwept, s.visit, idle, func(lane *recordv1.IdleLane) { found = append(found, lane) })
 	s.scanning = time.Since(began)
 	if err != nil {
 		return err

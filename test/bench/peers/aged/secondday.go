@@ -71,7 +71,7 @@ func (b backlog) measure(ctx context.Context, c *cluster, duration time.Duration
 		w.program += "-faults"
 	}
 	var quiet progress
-	control, err := b.beside(ctx, w, func() (err error) {
+	control, err := b.beside(ctx, w, min(c.warmup, c.control), func() (err error) {
 		quiet, err = w.follow(ctx, b.counter, c.control)
 		return err
 	})
@@ -89,7 +89,7 @@ func (b backlog) measure(ctx context.Context, c *cluster, duration time.Duration
 		w.flags = append(w.flags, b.flag)
 	}
 	var items, marks progress
-	f, err := b.beside(ctx, w, func() (err error) {
+	f, err := b.beside(ctx, w, c.warmup, func() (err error) {
 		items, err = w.follow(ctx, b.counter, duration)
 		if err == nil && b.marks != "" {
 			marks, err = w.follow(ctx, b.marks, duration)
@@ -110,7 +110,7 @@ func (b backlog) measure(ctx context.Context, c *cluster, duration time.Duration
 }
 
 // beside starts the servers, and measures the backlog's load and some sleeping sagas during a function.
-func (b backlog) beside(ctx context.Context, w *writ, during func() error) (figures, error) {
+func (b backlog) beside(ctx context.Context, w *writ, warmup time.Duration, during func() error) (figures, error) {
 	starting, cancel := context.WithTimeout(ctx, w.patience)
 	defer cancel()
 	if err := w.start(starting); err != nil {
@@ -132,7 +132,7 @@ func (b backlog) beside(ctx context.Context, w *writ, during func() error) (figu
 	}
 	load := drive(ctx, min(w.clients, rate), rate, call)
 	sleeps := drive(ctx, 4*sleepsPerSecond, sleepsPerSecond, func(ctx context.Context) error { return s.act(ctx, "sleep") })
-	err = sleep(ctx, w.warmup)
+	err = sleep(ctx, warmup)
 	load.measure()
 	sleeps.measure()
 	err = errors.Join(err, during())
