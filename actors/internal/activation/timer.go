@@ -446,7 +446,7 @@ func (f *firedTimer) plan() error {
 // fired since the timer queue read it.
 func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	a := t.a
-	f.StateBytes = proto.Size(a.committed.state)
+	f.StateBytes = int(a.stateSize)
 	timer, err := t.get(f.Name)
 	if err != nil {
 		c.Refuse(t.errUnread(err))

@@ -18,7 +18,7 @@ import (
 const (
 	// maxFinished is the number of timelines and claims that one record removes.
 	maxFinished = 256
-	// finishedRecords is the number of such records in one step on an idle node.
+	// finishedRecords limits the number of such records in one step.
 	finishedRecords = 8
 	// rewindEvery is how often the removal begins again at the start of the index, where a clock that was set back or a
 	// failed step may have left something.
@@ -43,7 +43,7 @@ func (t *term) removeFinished(ctx context.Context, at removal) (removal, task.Re
 		t.reportLag(TimelinesTask, 0)
 		return at, result, nil
 	}
-	limit := max(maxFinished, t.cfg.Tasks.Batch(TimelinesTask, finishedRecords*maxFinished))
+	limit := max(maxFinished, t.cfg.Tasks.SmallBatch(TimelinesTask, finishedRecords*maxFinished))
 	due, _, err := t.Store.DueFinished(at.after, until, limit)
 	if err != nil {
 		return at, result, err

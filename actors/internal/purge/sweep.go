@@ -35,7 +35,7 @@ import (
 const (
 	// maxSwept is the number of lanes or applied marks that one page of a sweep reads.
 	maxSwept = 8192
-	// recordsPerStep is the number of full records that an idle node proposes at once.
+	// recordsPerStep limits the number of full records that are proposed at once.
 	recordsPerStep = 8
 	// sweepsPerWindow sets how often sweeps for idle lanes begin. The interval is the shortest idempotency
 	// window of any kind, divided by this number.
@@ -58,13 +58,13 @@ type sweep struct {
 	position string // where the next page starts
 	// read and removed count the lanes or marks of the latest page.
 	read, removed int
-	// overdue is for how long the oldest idle one among them should have been gone.
-	overdue time.Duration
+	// overdue says for how long the late ones among them should have been gone.
+	overdue map[laneName]time.Duration
 	// found is set once the sweep has removed something.
 	found bool
 	// failed makes the next sweep read all sections.
 	failed bool
-	// lag is the highest overdue of the pages with a removal. Until the first, it is what the previous sweep has left.
+	// lag is the highest overdue of those that it has removed. Until the first, it is what the previous sweep has left.
 	lag time.Duration
 	// scanning is the time of the latest page's scan, until the scheduler has been told.
 	scanning time.Duration
@@ -170,12 +170,15 @@ func (s *sweep) run(ctx context.Context) (err error) {
 		window := cmp.Or(windows[source.Kind], otherWindow)
 		idleFor := time.Duration(now-usedAt) - window
 		grace := 2 * max(window/sweepsPerWindow, minPurgeRetry) // a mark may go one sweep after its lane
-		s.overdue = max(s.overdue, idleFor-grace)
+		if idleFor > grace {
+			s.overdue[laneName{source, destination}] = idleFor - grace
+		}
 		return (toEntity || toSinks) && idleFor >= 0
 	}
 	var found []*recordv1.IdleLane
 	s.read, s.removed = 0, 0
-	s.overdue = 0
+	s.overdue = map[laneName]time.Duration{}
+	defer func() { s.overdue = nil }()
 	began := time.Now()
 	s.position, err = s.Store.ScanIdle(s.marks, s.position, maxSwept, s.visit, idle, func(lane *recordv1.IdleLane) { found = append(found, lane) })
 	s.scanning = time.Since(began)
@@ -261,10 +264,12 @@ func (t *term) ask(ctx context.Context, shard uint32, step recordv1.Purge_Step, 
 // commit proposes records, a few at a time, and yields to clients in between. The last argument is a metric label that
 // says which end of the lanes is removed: "source" or "destination".
 func (s *sweep) commit(ctx context.Context, steps []*recordv1.Purge, end string) error {
+	for _, step := range steps {
+		s.noteRemoval(step.GetLanes())
+	}
 	for len(steps) > 0 {
-		s.noteRemoval()
 		began := time.Now()
-		records, lanes := recordsWithin(steps, max(s.lanesPerRecord(), s.cfg.Tasks.Batch(LanesTask, recordsPerStep*s.lanesPerRecord())))
+		records, lanes := recordsWithin(steps, max(s.lanesPerRecord(), s.cfg.Tasks.SmallBatch(LanesTask, recordsPerStep*s.lanesPerRecord())))
 		if err := s.await(ctx, records, func(i int, done func(error)) {
 			s.Leadership.Propose(&recordv1.Record{Body: &recordv1.Record_Purge{Purge: steps[i]}}, done)
 		}); err != nil {
@@ -282,12 +287,14 @@ func (s *sweep) commit(ctx context.Context, steps []*recordv1.Purge, end string)
 	return nil
 }
 
-func (s *sweep) noteRemoval() {
+func (s *sweep) noteRemoval(lanes []*recordv1.IdleLane) {
 	if !s.found {
 		s.found = true
 		s.lag = time.Nanosecond // not late, but at work
 	}
-	s.lag = max(s.lag, s.overdue)
+	for _, lane := range lanes {
+		s.lag = max(s.lag, s.overdue[nameOf(lane)])
+	}
 	s.reportLag(LanesTask, s.lag)
 }
 

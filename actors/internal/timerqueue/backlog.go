@@ -18,11 +18,14 @@ const (
 	// maxWaitPerTimer limits how long a step waits for its handlers. A slow worker costs the node nothing meanwhile.
 	maxWaitPerTimer = 500 * time.Microsecond
 	// maxWaitPerByte extends that for large states, which the node itself must read and write.
-	maxWaitPerByte = 20 * time.Nanosecond
+	maxWaitPerByte   = 20 * time.Nanosecond
+	maxWaitForStates = 50 * time.Millisecond
 	// A timer belongs to the next wave if a firing one sets it more than waveGap ahead, as in a monthly billing.
 	waveGap = time.Hour
 	// maxSlip is how far a backlog may fall further behind before its load no longer counts as one that fits the node.
 	maxSlip = 3 * time.Second
+	// slipMemory is the time after which a slip is forgiven, since a stall may have caused it.
+	slipMemory = 5 * time.Minute
 )
 
 // backlog lets a pass that is paced keep up with a steady load. For each timer that falls due meanwhile, it fires one
@@ -30,7 +33,8 @@ const (
 //
 // Only the goroutine that reads the pass's page uses it, except for the atomic fields.
 type backlog struct {
-	firstLag int64
+	// firstLag is the lag at the time "since".
+	firstLag, since int64
 	// counted is the time up to which timers have earned their credit.
 	counted int64
 	credit  int
@@ -41,13 +45,17 @@ type backlog struct {
 }
 
 func newBacklog(now int64, at timerrole.Position) *backlog {
-	return &backlog{firstLag: now - at.At, counted: now}
+	return &backlog{firstLag: now - at.At, since: now, counted: now}
 }
 
 // earn adds the credit for the timers that have fallen due.
 func (b *backlog) earn(s *search, now int64) {
 	earned := s.count(timerrole.Position{At: b.counted + 1}, now)
 	b.counted = now
+	if now-b.since > int64(slipMemory) {
+		b.firstLag = now - s.position.At
+		b.since = now
+	}
 	if now-s.position.At-b.firstLag > int64(maxSlip) {
 		set := min(int(b.set.Swap(0)), waveSize)
 		earned = min(earned, set)
@@ -101,7 +109,7 @@ func (s *step) add() func(stateBytes int) {
 // await waits for the step's timers, and returns what it has cost.
 func (s *step) await() task.Result {
 	result := task.Result{Class: task.Due, Items: s.fired}
-	forStates := time.Duration(s.of.stateBytes.Swap(0)) * maxWaitPerByte
+	forStates := min(time.Duration(s.of.stateBytes.Swap(0))*maxWaitPerByte, maxWaitForStates)
 	if s.free {
 		return result
 	}

@@ -19,6 +19,8 @@ const (
 	quietAfter = 5 * time.Second
 	// maxOverdraft limits how long the steps that do not queue for the budget can hold up those that do.
 	maxOverdraft = 500 * time.Millisecond
+	// minLed keeps the pauses short on a node that leads few of its replicas, as after a start.
+	minLed = 0.2
 	// A job may add commandsShare to the calls of a node under full load, and at least minCommands per second.
 	commandsShare = 0.1
 	minCommands   = 200
@@ -78,6 +80,9 @@ func (r *Runner) charge(name string, step Result, maxPause time.Duration) time.D
 		return 0
 	}
 	began := now.Add(-spent)
+	if step.Class.removes() {
+		share *= r.led
+	}
 	price := time.Duration(float64(spent) / share)
 	turn := later(class.after(began, price), r.budget.after(began, spent))
 	resumes := turn
@@ -85,7 +90,7 @@ func (r *Runner) charge(name string, step Result, maxPause time.Duration) time.D
 		resumes = began.Add(price)
 	}
 	resumes = now.Add(min(resumes.Sub(now), maxPause, cmp.Or(p.maxPause, unlimited)))
-	if step.Class == Due || step.Class == Cleanup {
+	if step.Class.removes() {
 		resumes = w.creation.keepPace(step, now, resumes)
 	}
 	class.spend(began, price, resumes)
@@ -95,6 +100,14 @@ func (r *Runner) charge(name string, step Result, maxPause time.Duration) time.D
 	}
 	r.budget.spend(began, spent, limit)
 	return max(resumes.Sub(now), 0)
+}
+
+// SetLed says how many of its replicas the node leads. Its removals get that part of their share, because it also applies
+// those of the other leaders.
+func (r *Runner) SetLed(led, replicas int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.led = max(float64(led)/float64(max(replicas, 1)), minLed)
 }
 
 // share returns the fraction of the time that a step's class may use now.
@@ -145,13 +158,18 @@ func (r *Runner) Pacer(ctx context.Context, name string, class Class) func() err
 
 // Batch returns the number of items for the named task's next step, which is the given maximum on an idle node.
 func (r *Runner) Batch(name string, most int) int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	now := time.Now()
-	if !r.load.busy(now) {
+	if !r.Busy() {
 		return most
 	}
-	return min(max(1, most/busyBatches, r.work(name).creation.perStep(now)), most)
+	return r.SmallBatch(name, most)
+}
+
+// SmallBatch returns the batch of a busy node. Bookkeeping always uses it: behind large steps in all shards, returning
+// clients would get too few calls through to make the node busy.
+func (r *Runner) SmallBatch(name string, most int) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return min(max(1, most/busyBatches, r.work(name).creation.perStep(time.Now())), most)
 }
 
 // yieldCommands pauses a job that has sent commands. They count as calls, so it measures the load while it waits.

@@ -116,6 +116,19 @@ func TestAllClassesHaveOneBudget(t *testing.T) {
 	})
 }
 
+func TestLeadersDivideTheShareOfRemovals(t *testing.T) {
+	t.Parallel()
+	for calls, want := range map[uint64]float64{0: 1, 100: 0.15} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNode(calls)
+			n.SetLed(4, 12)
+			n.add(1, "timers", task.Due, step)
+			n.run(t.Context())
+			about(t, "timers", n.share("timers"), want)
+		})
+	}
+}
+
 func TestScrubYieldsToOtherWorkOnAnIdleNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

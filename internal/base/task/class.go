@@ -66,3 +66,6 @@ func (c Class) policy() policy {
 
 // finite reports whether the work ends, and may therefore have all of an idle node.
 func (p policy) finite() bool { return p.idle == 1 }
+
+// removes reports whether the work commits the removal of what clients have created.
+func (c Class) removes() bool { return c == Due || c == Cleanup }

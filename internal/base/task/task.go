@@ -88,6 +88,7 @@ type Runner struct {
 
 	mu      sync.Mutex
 	load    load
+	led     float64 // see SetLed
 	budget  allowance
 	classes [classes]allowance
 	quietAt time.Time // see quietAfter
@@ -111,7 +112,7 @@ type failure struct {
 // NewRunner returns a runner. Its node is idle until [Runner.CountCalls] says otherwise.
 func NewRunner(log *slog.Logger) *Runner {
 	return &Runner{
-		log: log, cpus: time.Duration(system.CPUs()), load: load{measured: time.Now(), countedFrom: time.Now()},
+		log: log, led: 1, cpus: time.Duration(system.CPUs()), load: load{measured: time.Now(), countedFrom: time.Now()},
 		works: map[string]*work{}, failing: map[*failure]bool{},
 	}
 }

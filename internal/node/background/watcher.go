@@ -90,6 +90,23 @@ func (w *Watcher) check(now time.Time) {
 	w.checking.Lock()
 	defer w.checking.Unlock()
 	w.last.Store(w.judge.View(w.observe(), now))
+	w.countLeaderships()
+}
+
+// countLeaderships tells the scheduler which part of its replicas the node leads.
+func (w *Watcher) countLeaderships() {
+	p := w.node.Parts()
+	if p == nil {
+		return
+	}
+	replicas := p.Host.Replicas()
+	led := 0
+	for _, r := range replicas {
+		if r.Leadership() != nil {
+			led++
+		}
+	}
+	w.node.Tasks.SetLed(led, len(replicas))
 }
 
 // observe collects the facts from which the preconditions of the exactly-once guarantee are evaluated.
