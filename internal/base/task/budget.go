@@ -80,7 +80,7 @@ func (r *Runner) charge(name string, step Result, maxPause time.Duration) time.D
 		return 0
 	}
 	began := now.Add(-spent)
-	if step.Class.removes() {
+	if p.replicated {
 		share *= r.led
 	}
 	price := time.Duration(float64(spent) / share)
@@ -90,7 +90,7 @@ func (r *Runner) charge(name string, step Result, maxPause time.Duration) time.D
 		resumes = began.Add(price)
 	}
 	resumes = now.Add(min(resumes.Sub(now), maxPause, cmp.Or(p.maxPause, unlimited)))
-	if step.Class.removes() {
+	if step.Class == Due || step.Class == Cleanup {
 		resumes = w.creation.keepPace(step, now, resumes)
 	}
 	class.spend(began, price, resumes)
@@ -102,8 +102,8 @@ func (r *Runner) charge(name string, step Result, maxPause time.Duration) time.D
 	return max(resumes.Sub(now), 0)
 }
 
-// SetLed says how many of its replicas the node leads. Its removals get that part of their share, because it also applies
-// those of the other leaders.
+// SetLed says how many of its replicas the node leads. Replicated work gets that part of its share, because the node also
+// applies the work of the other leaders.
 func (r *Runner) SetLed(led, replicas int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,6 +13,7 @@ const (
 	Build   Class = iota // index builds, rebuilds of read models, and counts
 	Due                  // backlogs that activate entities: timers, expiry, purges and retention
 	Cleanup              // the removal of bookkeeping
+	Reindex              // the reads and commits of an index build
 	Awaited              // requested audits, compactions, and copies of shard files
 	Split                // the copy of a shard that is not sealed yet
 	Backup               // the transfer of a copy, with [Result.Share]
@@ -33,6 +34,8 @@ type policy struct {
 	idle, busy, full float64
 	// direct work pauses only for its own steps. It uses up the node's budget, but does not queue for it.
 	direct bool
+	// replicated work commits records, which the followers apply too (see [Runner.SetLed]).
+	replicated bool
 	// maxStep limits what one step is charged, so that a slow handler or an election does not stop other shards.
 	maxStep time.Duration
 	// maxPause limits the pause of work that holds a file or a call open, or whose result must stay recent.
@@ -49,8 +52,9 @@ const (
 func (c Class) policy() policy {
 	return [classes]policy{
 		Build:   {idle: 1, busy: 1, full: 0.03},
-		Due:     {idle: 1, busy: 0.45, full: 0.45, maxStep: 50 * time.Millisecond},
-		Cleanup: {idle: 1, busy: 0.15, full: 0.15, maxStep: 50 * time.Millisecond},
+		Due:     {idle: 1, busy: 0.45, full: 0.45, maxStep: 50 * time.Millisecond, replicated: true},
+		Cleanup: {idle: 1, busy: 0.15, full: 0.15, maxStep: 50 * time.Millisecond, replicated: true},
+		Reindex: {idle: 1, busy: 1. / 3, full: 1. / 3, maxStep: 50 * time.Millisecond, replicated: true},
 		Awaited: {idle: 1, busy: 1. / 3, full: 1. / 3, direct: true, maxPause: maxFilePause},
 		Split:   {idle: 1, busy: 1, full: 0.125, maxPause: maxCallPause},
 		Backup:  {idle: 1, busy: 1, full: 1, direct: true},
@@ -66,6 +70,3 @@ func (c Class) policy() policy {
 
 // finite reports whether the work ends, and may therefore have all of an idle node.
 func (p policy) finite() bool { return p.idle == 1 }
-
-// removes reports whether the work commits the removal of what clients have created.
-func (c Class) removes() bool { return c == Due || c == Cleanup }

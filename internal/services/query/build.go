@@ -164,6 +164,9 @@ func (b *builder) sample() (map[string]bool, error) {
 	return changed, nil
 }
 
+// reindexBatch gives a busy node steps of 64 entities. On an idle one, a step of the store is the limit.
+const reindexBatch = 1024
+
 // reindexPage advances the first walk by one page, or leaves it unchanged if that fails.
 func (b *builder) reindexPage(ctx context.Context) (task.Result, error) {
 	if err := b.ensureChangeNumbers(ctx); err != nil {
@@ -171,12 +174,12 @@ func (b *builder) reindexPage(ctx context.Context) (task.Result, error) {
 	}
 	began := time.Now()
 	w := b.walks[0]
-	records, err := w.next(b.Store, min(maxPage, b.tasks.Batch(indexTask, 4*maxPage)))
+	records, err := w.next(b.Store, b.tasks.Batch(indexTask, reindexBatch))
 	if err == nil {
 		err = b.propose(ctx, records)
 	}
 	if err == nil { // the estimate below does not cover the disk
-		err = b.tasks.Yield(ctx, indexTask, task.Result{Class: task.Awaited, Took: time.Since(began)})
+		err = b.tasks.Yield(ctx, indexTask, task.Result{Class: task.Reindex, Took: time.Since(began)})
 	}
 	if err != nil {
 		return task.Result{}, err
