@@ -2,6 +2,8 @@ package persistence
 
 import (
 	"encoding/binary"
+	"slices"
+	"strings"
 
 	"writ/actors/entity"
 	"writ/internal/base/timerrole"
@@ -19,6 +21,39 @@ func (s *Store) DueTimers(after timerrole.Position, until int64, limit int) (due
 // DueFinished is like DueTimers, for the timelines and claims that are stored apart.
 func (s *Store) DueFinished(after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error) {
 	return s.readDue(codec.FinishedBucket, after, until, limit)
+}
+
+// DueTimersOf returns the entries of DueTimers for a tenant and a kind, either of which may be "" for all. It seeks to their
+// timers instead of scanning the index, and reports false if it would have to visit more than limit keys.
+func (s *Store) DueTimersOf(tenant, kind string, limit int) (due []timerrole.Due, complete bool, err error) {
+	prefix := ""
+	if tenant != "" {
+		prefix = string(codec.AppendPart(nil, tenant))
+	}
+	err = s.readDetached(nil, func(v *shardfile.View) error {
+		c := v.Cursor(codec.TimersBucket, prefix)
+		more := c.Seek(max(prefix, codec.PrefixEnd(codec.TimerDuePrefix)))
+		for visited := 0; more && visited < limit && v.BytesRead() < maxTimerBytes; visited++ {
+			key := strings.Clone(c.Key())
+			entry, err := parseDue(codec.TimersBucket, codec.DueKey(codec.NextOf(c.Value()), key), nil)
+			if err != nil {
+				return err
+			}
+			if kind != "" && entry.Entity.Kind != kind {
+				otherKind, _ := codec.CutKind(key)
+				more = c.Seek(codec.PrefixEnd(otherKind))
+				continue
+			}
+			if entry.At > 0 {
+				due = append(due, entry)
+			}
+			more = c.Next()
+		}
+		complete = !more
+		return nil
+	}, codec.TimersBucket)
+	slices.SortFunc(due, func(a, b timerrole.Due) int { return a.Compare(b.Position) })
+	return due, complete, err
 }
 
 func (s *Store) readDue(b codec.Bucket, after timerrole.Position, until int64, limit int) (due []timerrole.Due, next int64, err error) {

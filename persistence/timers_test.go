@@ -139,6 +139,46 @@ func TestTimersAfter(t *testing.T) {
 	}
 }
 
+// The timers of a rare kind are found without visiting those of a common one.
+func TestDueTimersOfAKind(t *testing.T) {
+	t.Parallel()
+	s := newShard(t, create(t, merging(t)))
+	set := func(tenant, kind string, next int64) {
+		r, c := s.commit(entity.Ref{Tenant: tenant, Kind: kind, ID: fmt.Sprint(next)})
+		value := timerPayload(t, &recordv1.Timer{Set: 1, Due: 7, Next: next})
+		c.Mutations = append(c.Mutations, &recordv1.Mutation{Bucket: recordv1.Bucket_TIMERS, Subkey: []byte("t"), Value: value})
+		s.must(r)
+	}
+	for next := range int64(50) {
+		set("a", "many", next)
+	}
+	set("a", "rare", 300)
+	flush(t, s.Store)
+	set("a", "rare", 0) // parked
+	set("b", "rare", 200)
+	set("b", "else", 100)
+	const limit = 6
+	for of, want := range map[entity.Ref][]int64{
+		{Kind: "rare"}:              {200, 300},
+		{Kind: "none"}:              nil,
+		{Tenant: "b"}:               {100, 200},
+		{Tenant: "a", Kind: "rare"}: {300},
+	} {
+		entries, complete, err := s.DueTimersOf(of.Tenant, of.Kind, limit)
+		noError(t, err)
+		var got []int64
+		for _, entry := range entries {
+			got = append(got, entry.At)
+		}
+		if !complete || !slices.Equal(got, want) {
+			t.Errorf("%v: got %v, complete %v; want %v", of, got, complete, want)
+		}
+	}
+	if _, complete, err := s.DueTimersOf("", "many", limit); complete || err != nil {
+		t.Errorf("a common kind: complete %v, %v", complete, err)
+	}
+}
+
 func compareDue(t *testing.T, s *persistence.Store, want map[string]int64) {
 	t.Helper()
 	for _, until := range []int64{0, 400, 700, math.MaxInt64} {

@@ -112,6 +112,8 @@ func testTimersAreListed(t *testing.T) {
 		}{
 			"by time":    {&nodev1.ListTimersRequest{}, 31},
 			"kind":       {&nodev1.ListTimersRequest{Kind: "alarm"}, 30},
+			"rare kind":  {&nodev1.ListTimersRequest{Kind: "failing", WithoutSagas: true}, 1},
+			"own tenant": {&nodev1.ListTimersRequest{Tenant: "default", WithoutSagas: true}, 31},
 			"tenant":     {&nodev1.ListTimersRequest{Tenant: "other"}, 0},
 			"entity":     {&nodev1.ListTimersRequest{Tenant: "default", Kind: "failing", Id: "f"}, 2},
 			"late":       {&nodev1.ListTimersRequest{LateOnly: true}, 0}, // parked: it waits for no time

@@ -98,7 +98,7 @@ func (l *timerListing) byName() (more bool, err error) {
 
 // byTime reads a page in the order of due times. It loads only the timers of the selected entities.
 func (l *timerListing) byTime() (more bool, _ error) {
-	entries, err := l.nextDue()
+	entries, more, err := l.nextDue()
 	for i := 0; i < len(entries) && l.left > 0 && err == nil; i++ {
 		due := entries[i]
 		l.after = due.Position
@@ -110,24 +110,31 @@ func (l *timerListing) byTime() (more bool, _ error) {
 			l.add(due.Key, due.Entity, due.Name, timer)
 		}
 	}
-	return len(entries) > 0, err
+	return more, err
 }
 
 // nextDue returns the next entries in the index of timers, and in that of finished work if the request includes sagas.
-func (l *timerListing) nextDue() ([]timerrole.Due, error) {
+func (l *timerListing) nextDue() (_ []timerrole.Due, more bool, _ error) {
 	const limit = 1024 // the store is locked meanwhile
 	until := int64(math.MaxInt64)
 	if l.req.GetLateOnly() {
 		until = l.now
 	}
+	// The few timers of one tenant or kind may be anywhere in a large index.
+	if l.after == (timerrole.Position{}) && l.req.GetWithoutSagas() && l.req.GetTenant()+l.req.GetKind() != "" {
+		entries, complete, err := l.store.DueTimersOf(l.req.GetTenant(), l.req.GetKind(), pageTimers)
+		if complete || err != nil {
+			return slices.DeleteFunc(entries, func(d timerrole.Due) bool { return d.At > until }), false, err
+		}
+	}
 	entries, _, err := l.store.DueTimers(l.after, until, limit)
 	if err != nil || l.req.GetWithoutSagas() {
-		return entries, err
+		return entries, len(entries) > 0, err
 	}
 	finished, _, err := l.store.DueFinished(l.after, until, limit)
 	entries = append(entries, finished...)
 	slices.SortFunc(entries, func(a, b timerrole.Due) int { return a.Compare(b.Position) })
-	return entries[:min(len(entries), limit)], err
+	return entries[:min(len(entries), limit)], len(entries) > 0, err
 }
 
 // timerGroup holds all that decides which handler a timer needs.
