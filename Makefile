@@ -78,7 +78,7 @@ help: ## Show this list
 # $(call install,path of the command,version of its module)
 define install
 	@go version -m bin/$(notdir $(patsubst %/v2,%,$(1))) 2>/dev/null | awk '$$1 == "mod" { print $$3 }' | grep -qxF '$(2)' || \
-	  for try in 1 2 3; do echo 'install $(1)@$(2)'; GOBIN='$(CURDIR)/bin' go install $(1)@$(2) && break; [ $$try != 3 ]; done
+	  for try in 1 2 3; do echo 'install $(1)@$(2)'; GOGC=400 GOBIN='$(CURDIR)/bin' go install -ldflags '-s -w' $(1)@$(2) && break; [ $$try != 3 ]; done
 endef
 
 .PHONY: tools
@@ -222,9 +222,13 @@ test-next: tools-test ## The stores with a format that is newer than this versio
 test-full: build tools-test ## The quick and the slow tests in one run
 	@$(gotestsum) -- $(test-flags) $(test-packages)
 
+# $(call run-found,packages at once,flags) runs the tests that test/helpers/longtests has printed.
+run-found = tr '\n' '\0' | WRIT_NODE='$(CURDIR)/dist/writ' xargs -0 -n 2 -P $(1) go test -v -vet=off -count=1 -timeout=30m $(call cached-link,plain) $(2) -run | \
+  grep -a --line-buffered -vE '^=== '
+
 .PHONY: timing
-timing: build tools-test ## "make test-full" with its limits on wall-clock time enforced; needs an idle machine
-	@WRIT_LONG= COMBINED_SEEDS= WRIT_TIMING=1 $(gotestsum) -- $(test-flags) -p 1 -parallel 4 $(test-packages)
+timing: build ## The tests that judge wall-clock time, with their limits enforced; needs an idle machine
+	@export WRIT_LONG= WRIT_TIMING=1; go run ./test/helpers/longtests -timed $$(go list -f '{{.Dir}}' $(packages)) | $(call run-found,1,-parallel 4)
 
 .PHONY: portable
 portable: ## The code paths for macOS, run on Linux
@@ -254,7 +258,8 @@ FUZZ_HEAVY := FuzzApplyAgainstModel
 
 .PHONY: fuzz
 fuzz: ## Every fuzz test with FUZZ=50000 inputs, heavy ones with a 500th of that
-	@{ grep -rl --include='*_test.go' '^func Fuzz' . || true; } | xargs -r -n1 dirname | sort -u | while read -r dir; do \
+	@{ grep -rl --include='*_test.go' '^func Fuzz' . || true; } | xargs -r -n1 dirname | sort -u | \
+	awk -v night='$(WRIT_NIGHT)' 'night == "" || NR % 7 == night % 7' | while read -r dir; do \
 	  { grep -ho '^func Fuzz[A-Za-z0-9_]*' "$$dir"/*_test.go; } | cut -d' ' -f2 | while read -r name; do \
 	    inputs=$(FUZZ); files=$${TMPDIR:-/tmp}; go=$$files; \
 	    case "$$name" in $(FUZZ_HEAVY)) inputs=$$((inputs / 500)); [ ! -w /dev/shm ] || files=/dev/shm ;; esac; \
@@ -309,16 +314,10 @@ chaos-alone: ## The cases of "make chaos" that measure pauses and throughput; ne
 chaos-long: ## "make chaos" with its full numbers, and on containers
 	@CHAOS_LONG=1 $(MAKE) chaos
 
-# What measures has the machine to itself: one package after the other.
+# The simulation and the combined test have targets of their own.
 .PHONY: long
-long: build ## The long form of every test that reads WRIT_LONG; needs an idle machine
-	@go run ./test/helpers/longtests $$(go list -f '{{.Dir}}' ./... | grep -v /test/combined) | { \
-	  failed=0; \
-	  while read -r dir tests; do \
-	    WRIT_LONG=1 WRIT_NODE='$(CURDIR)/dist/writ' go test -parallel 1 -v -vet=off -count=1 -timeout=1h -run "$$tests" "$$dir" </dev/null | \
-	      grep -a --line-buffered -vE '^=== ' || failed=1; \
-	  done; \
-	  exit $$failed; }
+long: build ## The long form of every test that reads WRIT_LONG
+	@export WRIT_LONG=1; go run ./test/helpers/longtests $$(go list -f '{{.Dir}}' ./... | grep -vE '/test/(combined|sim)$$') | $(call run-found,2)
 	WRIT_LONG=1 go test -vet=off -count=1 -timeout=1h ./test/evolution -seed 0
 
 .PHONY: sim
@@ -438,11 +437,13 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 # - ship: manifests, packages, a whole release, and a new project in containers
 # - portable: the code paths of macOS
 # - race: also the stores, the replicas and the slow tests
-# - timing, chaos-alone, long: limits on latency, pauses and CPU, on an idle machine
+# - long: the long forms of all other tests
+# - timing, chaos-alone: limits on latency, pauses and CPU, on an idle machine
 # - soak-short: a node under load in a small container
-NIGHTLY := +chaos-beside faults mutants -sim -combined -power-cuts -fuzz -model -ship -portable race +timing +chaos-alone +long +soak-short
+NIGHTLY := +chaos-alone +timing +soak-short +chaos-beside faults -combined long -sim -power-cuts mutants -fuzz -model ship portable race
 # What does not fit into one night takes turns. Nights 1 to 6 each run a sixth of the mutants, and 30 seeds of the combined
-# test. Night 7 runs no mutants, but the 200 seeds in which every rare event must occur.
+# test. Night 7 runs no mutants, but the 200 seeds in which every rare event must occur. Each night also runs a seventh of
+# the packages with fuzz tests, of the removed syncs, and of the long tests' fixed seeds.
 NIGHT ?= $(shell date -u +%u)
 nightly-seeds  = $(if $(filter 7,$(NIGHT)),200,30)
 nightly-names  = $(patsubst +%,%,$(patsubst -%,%,$(NIGHTLY)))
@@ -450,11 +451,11 @@ nightly-stages = $(if $(STAGES),$(filter $(foreach s,$(STAGES),$(s) +$(s) -$(s))
 nightly-typos  = $(filter-out $(nightly-names),$(STAGES))
 
 .PHONY: nightly
-nightly: tools $(if $(filter +chaos-beside faults +timing,$(nightly-stages)),tools-servers) build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
+nightly: $(if $(filter +chaos-beside faults,$(nightly-stages)),tools-servers) build ## Full-size runs, new seeds, fuzzing and timing; STAGES='sim fuzz' runs only those stages
 	$(if $(nightly-typos),$(error no nightly stage $(nightly-typos); the stages are: $(nightly-names)))
 	@first=$$(date +%s); seeds=$$first-$$((first + $(nightly-seeds) - 1)); \
 	echo "night $(NIGHT) of 7: 500 seeds of the simulation from $$first, and the seeds $$seeds of the combined test"; \
-	WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$first SEEDS=500 COMBINED_SEEDS=$$seeds MUTANTS_TURN=$(NIGHT) \
+	WRIT_LONG=1 CHAOS_LONG=1 SIM_FIRST=$$first SEEDS=500 COMBINED_SEEDS=$$seeds MUTANTS_TURN=$(NIGHT) WRIT_NIGHT=$(NIGHT) \
 	  RACE='./actors/... ./persistence/... ./sharding/...' scripts/stages 2 $(nightly-stages)
 
 ##@ Packages and releases (docs/internals/releasing.md)

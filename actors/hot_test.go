@@ -3,7 +3,6 @@ package actors_test
 import (
 	"errors"
 	"fmt"
-	"os"
 	"runtime"
 	"slices"
 	"sync"
@@ -15,6 +14,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/internal/base/util/wait"
 	recordv1 "writ/proto/writ/record/v1"
 	writv1 "writ/proto/writ/v1"
 )
@@ -136,11 +136,11 @@ func (l *hotLoad) send(key string) {
 // delay, its queue is bounded, memory stays flat, calls whose caller has left are
 // not begun, and others go on. Others are measured by turns without and with that
 // load, so that what grows meanwhile counts in both, and the median pair of turns
-// counts. It needs a calm machine: "make long" runs it. That others wait for nothing is
+// counts. It needs a calm machine: "make timing" runs it. That others wait for nothing is
 // seen in virtual time, by the test of this name in test/sim.
 func TestHotEntity(t *testing.T) {
-	if os.Getenv("WRIT_LONG") == "" {
-		t.Skip("it measures, on a calm machine: make long")
+	if !wait.Timed() {
+		t.Skip("it measures, on a calm machine: make timing")
 	}
 	const command, turns, turn, most = 2 * time.Millisecond, 120, time.Second, 2.0 // two minutes of the load
 	var ran atomic.Int64

@@ -3,7 +3,6 @@ package actors_test
 import (
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +13,7 @@ import (
 
 	"writ/actors"
 	"writ/actors/entity"
+	"writ/internal/base/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -115,10 +115,10 @@ func (p *poisoned) drain(n int, bad bool) time.Duration {
 // parked, or wait, with their reason, and go on in order when the cause is fixed.
 // Virtual time tells whether the good lanes wait for anything, on any machine.
 //
-// With WRIT_LONG=1 it measures the work as well, on a quiet machine: runs come in pairs,
+// In "make timing" it measures the work as well, on a quiet machine: runs come in pairs,
 // without and with the bad lanes, and the median pair counts.
 func TestPoisonCostsOthersNothing(t *testing.T) {
-	if os.Getenv("WRIT_LONG") != "" {
+	if wait.Timed() {
 		const n, pairs = 100_000, 7
 		newPoisoned(t).drain(n, true) // the first run of all is slower
 		var ratios []float64

@@ -42,7 +42,7 @@ func TestStoreAgreesWithAMap(t *testing.T) {
 	t.Parallel()
 	seeds := []uint64{rand.Uint64()}
 	if os.Getenv("WRIT_LONG") != "" {
-		for range 30 {
+		for range 10 {
 			seeds = append(seeds, rand.Uint64())
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/format"
+	"writ/internal/tools/suite"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 	"writ/sharding"
@@ -95,11 +96,11 @@ func richLog(t *testing.T, seed uint64, entries, older int) log {
 // later records as the parent would have.
 func TestHalvingLaw(t *testing.T) {
 	t.Parallel()
-	seeds := uint64(6)
+	seeds := suite.Seeds(6)
 	if os.Getenv("WRIT_LONG") != "" {
-		seeds = 60
+		seeds = suite.InTurn(t, suite.Seeds(60))
 	}
-	for seed := range seeds {
+	for _, seed := range seeds {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			t.Parallel()
 			const sealAt, entries = 150, 190

@@ -18,6 +18,7 @@ import (
 	"writ/actors/entity"
 	points "writ/internal/base/fault"
 	"writ/internal/base/format"
+	"writ/internal/tools/suite"
 	v1 "writ/proto/writ/combined/v1"
 )
 
@@ -109,7 +110,7 @@ func TestMissingSyncsAreNoticed(t *testing.T) {
 			users[site] = append(users[site], op)
 		}
 	}
-	for _, site := range slices.Sorted(maps.Keys(users)) {
+	for _, site := range suite.InTurn(t, slices.Sorted(maps.Keys(users))) {
 		t.Run(site, func(t *testing.T) {
 			t.Parallel()
 			call, _, _ := strings.Cut(site, ":")

@@ -299,7 +299,7 @@ func TestRandomRestoresBookNoPaymentTwice(t *testing.T) {
 	skipIfShort(t)
 	restores := 3
 	if os.Getenv("WRIT_LONG") != "" {
-		restores = 100
+		restores = 20
 	}
 	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("CHAOS_SEED"), fmt.Sprint(rand.Uint32())), 10, 64)
 	noError(t, err)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +15,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/cmd/node/node"
+	"writ/internal/base/util/wait"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	testingv1 "writ/proto/writ/testing/v1"
@@ -28,12 +28,11 @@ func (c *testCluster) guarantee(ctx context.Context, name string) (*writv1.Guara
 	return writv1.NewGuaranteeServiceClient(c.dial(name)).Get(ctx, &writv1.GetGuaranteeRequest{})
 }
 
-// soon wants what takes 15 s at most within that time in the long form, which has the
-// machine to itself, and within a minute otherwise.
+// soon allows 15 s on an idle machine, and a minute otherwise.
 func soon(t *testing.T, what string, took time.Duration) {
 	t.Helper()
 	limit := time.Minute
-	if os.Getenv("WRIT_LONG") != "" {
+	if wait.Timed() {
 		limit = 15 * time.Second
 	}
 	if took > limit {

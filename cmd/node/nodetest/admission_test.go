@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"writ/internal/tools/suite"
 	"writ/test/helpers/virtual"
 )
 
@@ -79,13 +80,13 @@ func TestQueuesThatMostDeadlinesDoNotCoverRefuseNothing(t *testing.T) {
 // covers. SEED runs one seed, and WRIT_LONG many.
 func TestHealthyLoadsAreNotRefused(t *testing.T) {
 	t.Parallel()
-	first, seeds := uint64(1), uint64(3)
+	seeds := []uint64{1, 2, 3}
 	if seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
-		first, seeds = seed, 1
+		seeds = []uint64{seed}
 	} else if os.Getenv("WRIT_LONG") != "" {
-		seeds = 200
+		seeds = suite.InTurn(t, suite.Seeds(200))
 	}
-	for seed := first; seed < first+seeds; seed++ {
+	for _, seed := range seeds {
 		virtual.Run(t, fmt.Sprint("seed", seed), func(t *testing.T) { offerHealthyLoad(t, rand.New(rand.NewPCG(seed, 0))) })
 	}
 }

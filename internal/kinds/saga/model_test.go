@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"writ/internal/tools/suite"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -39,11 +40,11 @@ func TestModel(t *testing.T) {
 
 // TestModelWithOptions explores sagas whose optional handlers and options are drawn independently of each other.
 func TestModelWithOptions(t *testing.T) {
-	seeds := uint64(120)
+	seeds := suite.Seeds(120)
 	if os.Getenv("WRIT_LONG") != "" {
-		seeds = 20_000
+		seeds = suite.InTurn(t, suite.Seeds(20_000))
 	}
-	for seed := range seeds {
+	for _, seed := range seeds {
 		x := &explorer{t: t, seen: map[node]bool{}, reached: map[string]int{}, design: drawDesign(rand.New(rand.NewPCG(seed, 0)))}
 		x.path = []string{fmt.Sprintf("seed %d: %+v", seed, x.design)}
 		x.begin(truth{steps: len(x.shapes), troubles: 3 - len(x.shapes)})

@@ -1,4 +1,4 @@
-// Package suite keeps the long suites of tests out of a plain "go test ./...".
+// Package suite keeps the long suites of tests out of a plain "go test ./...", and spreads long tests over the nights.
 package suite
 
 import (

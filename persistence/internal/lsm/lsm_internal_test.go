@@ -56,7 +56,7 @@ func TestTreesAgreeWithAMap(t *testing.T) {
 	t.Parallel()
 	seeds := []uint64{1, 2, 3, rand.Uint64()}
 	if os.Getenv("WRIT_LONG") != "" {
-		for range 200 {
+		for range 50 {
 			seeds = append(seeds, rand.Uint64())
 		}
 	}

@@ -1,8 +1,9 @@
-// Longtests finds the tests that have a long form, for "make long". For each of the given directories that has some, it
-// prints the directory and a pattern for -run.
+// Longtests finds the tests that have a long form, for "make long", or with -timed those that judge wall-clock time, for
+// "make timing". For each of the given directories that has some, it prints a pattern for -run and the directory.
 package main
 
 import (
+	"flag"
 	"fmt"
 	"go/ast"
 	"go/build"
@@ -19,19 +20,25 @@ import (
 const variable = `"WRIT_LONG"`
 
 func main() {
-	for _, dir := range os.Args[1:] {
-		tests, err := longTests(dir)
+	timed := flag.Bool("timed", false, "find the tests that use wait.Timed or wait.AtMost")
+	flag.Parse()
+	marks := []string{variable}
+	if *timed {
+		marks = []string{"Timed", "AtMost"}
+	}
+	for _, dir := range flag.Args() {
+		tests, err := testsMentioning(dir, marks...)
 		if err != nil {
 			log.Fatal(err)
 		}
 		if len(tests) > 0 {
-			_, _ = fmt.Fprintf(os.Stdout, "%s ^(%s)$\n", dir, strings.Join(tests, "|"))
+			_, _ = fmt.Fprintf(os.Stdout, "^(%s)$\n%s\n", strings.Join(tests, "|"), dir)
 		}
 	}
 }
 
-// longTests returns the tests that mention the variable, directly or through other declarations of the test files.
-func longTests(dir string) ([]string, error) {
+// testsMentioning returns the tests that mention one of the marks, directly or through other declarations of the test files.
+func testsMentioning(dir string, marks ...string) ([]string, error) {
 	pkg, err := build.ImportDir(dir, 0)
 	if err != nil {
 		return nil, err
@@ -44,7 +51,7 @@ func longTests(dir string) ([]string, error) {
 		}
 		addFile(users, file)
 	}
-	reached := []string{variable}
+	reached := slices.Clone(marks)
 	for i := 0; i < len(reached); i++ {
 		reached = append(reached, users[reached[i]]...)
 		delete(users, reached[i])

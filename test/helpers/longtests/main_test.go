@@ -19,7 +19,7 @@ func TestFormsAreFoundThroughHelpers(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "p_test.go"), []byte(source), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := longTests(dir); err != nil || !slices.Equal(got, []string{"TestDirect", "TestIndirect"}) {
+	if got, err := testsMentioning(dir, variable); err != nil || !slices.Equal(got, []string{"TestDirect", "TestIndirect"}) {
 		t.Errorf("got %v, %v", got, err)
 	}
 }
