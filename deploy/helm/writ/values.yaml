@@ -59,7 +59,8 @@ storage:
   className: ""
   # The claims are named CLAIM-RELEASE-N. Choose a new name for each restore.
   claim: data
-  # The cap on the content of the shard files. The volume must hold twice as much, plus 1 GB.
+  # The cap on the content of the shard files. The volume must hold twice as much, plus 1 GB, or four
+  # times as much if most of the content is constantly updated.
   diskMaxMB: 9216
 
 scheduling:

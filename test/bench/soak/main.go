@@ -79,7 +79,7 @@ func rows() []row {
 		{"idle", "CPU time of three nodes with 256 shards and no clients, over a third of -brief", idle},
 		{"restore", "a restore of a tenth of -restore-mb and of all of it, until three nodes have every shard", restoreTimes},
 		{"lifecycle", "three nodes with -stored orders, under load through a rolling restart, a kill, a lost volume, a split, a backup and a restore", lifecycle},
-		{"upgrade", "the same with data of the last release, which is first upgraded and converted under load", upgradedLifecycle},
+		{"upgrade", "the same with data of the last release, which is first upgraded under load", upgradedLifecycle},
 	}, slowRows()...)
 }
 
