@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"writ/internal/base/format"
+	"writ/internal/base/timerrole"
 	"writ/persistence"
 	recordv1 "writ/proto/writ/record/v1"
 )
@@ -140,6 +141,7 @@ func testCompactionReturnsSpaceAndErases(t *testing.T, f uint32) {
 			r, c := d.commit(ref(fmt.Sprint(i)))
 			c.Mutations[0].Value.Data = slices.Concat(secret, d.bytes(7000+i%2*20_000))
 			c.Mutations = append(c.Mutations, &recordv1.Mutation{Bucket: recordv1.Bucket_TABLES, Subkey: secret, Value: payload("x")})
+			c.Mutations = append(c.Mutations, finished(t, timerrole.EndedSagaPrefix, i, 1, secret))
 			if deleted {
 				c.Mutations, c.Tombstone = nil, true
 			}

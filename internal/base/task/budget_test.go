@@ -129,6 +129,17 @@ func TestLeadersDivideTheShareOfRemovals(t *testing.T) {
 	}
 }
 
+func TestLeadersDivideTheShareOfIndexBuilds(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(100)
+		n.SetLed(4, 12)
+		n.add(1, "indexes", task.Reindex, step)
+		n.run(t.Context())
+		about(t, "the build", n.share("indexes"), 1./9)
+	})
+}
+
 func TestScrubYieldsToOtherWorkOnAnIdleNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
