@@ -114,6 +114,9 @@ func (s *sagas) hotelKind() entity.Definer {
 		case b.fate == "slow" && time.Since(b.holders[0].root.issuedAt) < tourDeadline:
 			return nil, c.NotYet(4*time.Second, "BUSY", "%s", name)
 		}
+		if undo { // a saga can end by its deadline without running a handler of its own
+			s.bookings[name].holders[0].root.touchedAt = time.Now()
+		}
 		tally(counts, name, 1)
 		return &v1.Mark{}, nil
 	}
