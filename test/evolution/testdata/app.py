@@ -3,7 +3,7 @@
 import base64
 import enum
 import json
-from dataclasses import dataclass, is_dataclass
+from dataclasses import dataclass, fields, is_dataclass
 from datetime import date, datetime, timedelta  # noqa: F401
 from decimal import Decimal  # noqa: F401
 from typing import Annotated, Literal  # noqa: F401
@@ -26,7 +26,7 @@ class Seen:
 
 def leaves(value):
     if is_dataclass(value):
-        value = vars(value)
+        value = [getattr(value, f.name) for f in fields(value)]
     if isinstance(value, dict):
         value = list(value.values())
     if value is None or isinstance(value, list):
