@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -83,13 +84,15 @@ func (w *world) until(what string, done func() bool) (peak int) {
 	return peak
 }
 
+var longShards = flag.Uint("shards", 768, "shards in TestLossOfAZone with WRIT_LONG=1; the time grows with their square")
+
 // The real controller, planner, reconcilers and meta commands take a cluster through the loss and
 // the return of a zone. Raft groups and the network are modelled; a round stands for a second.
 func TestLossOfAZone(t *testing.T) {
 	t.Parallel()
 	nodes, shards := 18, uint32(96)
 	if os.Getenv("WRIT_LONG") != "" {
-		nodes, shards = 100, 4096
+		nodes, shards = 100, uint32(*longShards)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		w, c := zoned(t, nodes, shards)

@@ -196,6 +196,7 @@ func simulate(t *testing.T, binary, mutant string, env ...string) (string, error
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
 	cmd := command(ctx, binary, "test/sim", mutant, "-test.run", "^TestSeeds$", "-test.failfast")
+	cmd.Env = append(cmd.Env, "SIM_FIRST=1") // a mutant's number of seeds counts from here, at night too
 	cmd.Env = append(cmd.Env, env...)
 	output, err := cmd.CombinedOutput()
 	return string(output), err
