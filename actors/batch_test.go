@@ -112,7 +112,12 @@ func TestEventsShareARecord(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T) { //nolint:thelper // the test itself
 				w := newWorld(t, worldConfig{kinds: []entity.Definer{kind("b", hooks{event: consumer}), kind("c", hooks{})}, change: tt.change})
 				var records atomic.Int64
-				w.leaderships[0].fail(func(*recordv1.Record) (error, bool) { records.Add(1); return nil, true })
+				w.leaderships[0].fail(func(rec *recordv1.Record) (error, bool) {
+					if rec.GetCommit().GetEntity().GetKind() == "b" { // the relay commits its own records meanwhile
+						records.Add(1)
+					}
+					return nil, true
+				})
 				for range 2 { // the second copy has no effect
 					events := uint64(0)
 					err := w.rt.DeliverBatch(t.Context(), batchTo(t, tt.lanes...), func(i int, answer *nodev1.DeliverResponse, err error) {
@@ -122,6 +127,7 @@ func TestEventsShareARecord(t *testing.T) {
 						}
 						events += answer.GetApplied()
 					})
+					synctest.Wait()
 					value, stored := w.stored(ref("b", "1"))
 					if err != nil || value != tt.value || stored.GetVersion() != events || records.Load() != tt.records {
 						t.Errorf("%v: value %d at version %d after %d events in %d records", err, value, stored.GetVersion(), events, records.Load())

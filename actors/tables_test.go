@@ -384,6 +384,7 @@ func TestLargeEntityIsDeletedInSteps(t *testing.T) {
 				w.do(fillCart(0, 1))
 			}
 			pause(time.Minute)
+			synctest.Wait() // the purger's tick of this instant must not meet the next round's deletion
 			if entries, timers := left(); int64(entries) != recreated || timers != 0 || fired.Load() != recreated {
 				t.Errorf("%d entries and %d timers are left, and %d timers have fired", entries, timers, fired.Load())
 			}
