@@ -291,6 +291,8 @@ func (f *flusher) freeze() (*layout.Batch, position) {
 	}
 	f.frozen, f.active = f.active, memtable.NewLevel()
 	f.state.records, f.state.logged = 0, 0
+	f.state.flushBuffers = min(int64(float64(f.frozen.Bytes())*f.state.flushCost), 2*b.MaxDirty)
+	f.publishFile()
 	select {
 	case <-f.requested: // this flush satisfies the request
 	default:
@@ -309,6 +311,7 @@ func (f *flusher) publish(file *shardfile.File, at position) {
 	// flush writes a few pages, which would inflate the estimate.
 	f.state.flushCost = 2 * float64(f.state.scattered) / float64(max(f.frozen.Bytes(), 1<<20))
 	f.frozen = nil
+	f.state.flushBuffers = 0
 	f.state.flushed = at
 	f.notify()
 	f.mu.Unlock()

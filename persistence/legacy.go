@@ -22,9 +22,8 @@ func (f *flusher) dirtyFloor() int64 {
 // Outdated reports whether the file still has the layout of an older format, although the shard
 // uses a newer one. [Store.Compact] converts it.
 func (s *Store) Outdated() bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.file.Outdated(s.machine.Header.Format)
+	p := s.Progress()
+	return p.file != nil && p.file.Outdated(p.Format)
 }
 
 // rewrittenFactor is the multiple of Config.CacheBytes that may be rewritten before the file is reopened. bbolt's

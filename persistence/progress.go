@@ -13,10 +13,14 @@ type Progress struct {
 	Format uint32
 	// Changes counts the changes to entities so far, and WaitingEvents the events in the outbox.
 	Changes, WaitingEvents uint64
+	// These are the other counters of the shard's header that metrics show.
+	Decided, KeysLive, KeysExpired, Numbered, LanesParked uint64
 
-	index, hash  uint64
-	file         *shardfile.File // nil once the store is closed
-	mergesPaused error
+	index, hash uint64
+	// unflushed is the size of the memtables, and flushBuffers that of a running flush.
+	unflushed, flushBuffers int64
+	file                    *shardfile.File // nil once the store is closed
+	mergesPaused            error
 }
 
 // published holds a Progress behind a lock of its own.
@@ -40,15 +44,23 @@ func (c *contents) publishProgress() {
 	p.Format = header.Format
 	p.Changes = header.Counters.GetChanges()
 	p.WaitingEvents = header.Counters.GetRowsPending()
+	p.Decided = header.Counters.GetDecided()
+	p.KeysLive = header.Counters.GetKeysLive()
+	p.KeysExpired = header.Counters.GetKeysExpired()
+	p.Numbered = header.Counters.GetNumbered()
+	p.LanesParked = header.Counters.GetLanesParked()
+	p.unflushed = c.active.Bytes() + c.frozen.Bytes()
 	p.index = header.Index
 	p.hash = codec.ContentHash(header)
 }
 
-// publishFile must be called when the file has changed. The caller holds mu.
+// publishFile must be called when a flush begins, and when the file has changed. The caller holds mu.
 func (c *contents) publishFile() {
 	p := &c.published
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.unflushed = c.active.Bytes() + c.frozen.Bytes()
+	p.flushBuffers = c.state.flushBuffers
 	p.mergesPaused = c.state.mergesPaused
 	p.file = c.file
 	if c.state.closed {

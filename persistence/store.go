@@ -263,11 +263,7 @@ func (s *Store) FlushedIndex() (index, term uint64) {
 }
 
 // UnflushedBytes estimates the memory of the changes that are applied but not flushed.
-func (s *Store) UnflushedBytes() int64 {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.active.Bytes() + s.frozen.Bytes()
-}
+func (s *Store) UnflushedBytes() int64 { return s.Progress().unflushed }
 
 // Backlogged reports whether the unflushed data has grown well beyond [Config.FlushBytes]. A caller that can
 // delay Apply, for example while it replays the log, should then wait for a flush.
@@ -278,13 +274,10 @@ func (s *Store) Backlogged() bool {
 // MemoryBytes estimates the heap that the store uses: unflushed data, the buffers of a running flush,
 // and the file's filters, indexes and cached blocks.
 func (s *Store) MemoryBytes() int64 {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	n := s.active.Bytes() + s.file.Status().Memory + s.frozen.Bytes()
-	if s.frozen != nil {
-		n += min(int64(float64(s.frozen.Bytes())*s.state.flushCost), 2*s.flusher.maxDirty())
+	if p := s.Progress(); p.file != nil {
+		return p.unflushed + p.flushBuffers + p.file.Status().Memory
 	}
-	return n
+	return 0
 }
 
 // MergeBacklog returns the size of the sorted runs that are due for a merge. The error says why merges are

@@ -4,7 +4,7 @@ package localnode
 func (n *Node) Backlog() (events uint64) {
 	for _, r := range n.Replicas() {
 		if store := r.Store(); store != nil && r.Leadership() != nil {
-			events += store.Meta().GetCounters().GetRowsPending()
+			events += store.Progress().WaitingEvents
 		}
 	}
 	return events

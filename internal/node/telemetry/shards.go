@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"writ/internal/services/verify"
+	"writ/persistence"
 	"writ/persistence/replica"
 )
 
@@ -38,14 +39,7 @@ type shardScrape struct {
 	oldest  time.Time    // when the oldest undelivered event was accepted, or zero
 	now     time.Time    // the node's wall clock
 	// counters are the store's counters. They are nil while the replica has no store.
-	counters interface {
-		GetDecided() uint64
-		GetKeysLive() uint64
-		GetKeysExpired() uint64
-		GetNumbered() uint64
-		GetRowsPending() uint64
-		GetLanesParked() uint64
-	}
+	counters                             *persistence.Progress
 	unflushed, total, live, mergeBacklog int64
 	outdated                             bool
 }
@@ -83,21 +77,21 @@ func shardMetrics() []shardMetric {
 		metric("writ_store_merge_backlog_bytes", "Size of the sorted runs in the shard file that are due for a merge.", gauge, false, stored(func(s *shardScrape) float64 { return float64(s.mergeBacklog) })),
 		metric("writ_store_outdated", "1 if the shard has reached a format whose layout its file does not have yet.", gauge, false, stored(func(s *shardScrape) float64 { return boolToFloat(s.outdated) })),
 		metric("writ_store_upkeep_blocked", "1 if the shard file cannot be merged, copied, or converted to the active format, for example for lack of disk space.", gauge, false, stored(func(s *shardScrape) float64 { return boolToFloat(s.replica.Upkeep() != nil) })),
-		metric("writ_effects_total", "Commands executed or rejected with an idempotency key, as counted by the store of each shard that this node leads.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetDecided()) })),
+		metric("writ_effects_total", "Commands executed or rejected with an idempotency key, as counted by the store of each shard that this node leads.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.Decided) })),
 		metric("writ_idempotency_keys_registered_total", "Idempotency keys registered, live and expired, as counted by the store of each shard that this node leads.", counter, true, stored(func(s *shardScrape) float64 {
-			return float64(s.counters.GetKeysLive() + s.counters.GetKeysExpired())
+			return float64(s.counters.KeysLive + s.counters.KeysExpired)
 		})),
-		metric("writ_idempotency_keys_live", "Idempotency keys currently remembered in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetKeysLive()) })),
+		metric("writ_idempotency_keys_live", "Idempotency keys currently remembered in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.KeysLive) })),
 		metric("writ_effect_per_key_ratio", "Effects per idempotency key in each shard that this node leads; must be 1. Taken from the auditor's last recount, or before that from the store's running totals. Also 1 for a shard without keys.", gauge, true, stored(ratio)),
-		metric("writ_outbox_rows", "Unacknowledged outbox events, including parked ones, in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetRowsPending()) })),
+		metric("writ_outbox_rows", "Unacknowledged outbox events, including parked ones, in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.WaitingEvents) })),
 		metric("writ_outbox_oldest_age_seconds", "Age of the oldest event at the head of a lane that is not parked or paused, counted from the acceptance of its command; 0 if there is none. An event that a sink function postpones counts only after an hour.", gauge, true, stored(func(s *shardScrape) float64 {
 			if s.oldest.IsZero() {
 				return 0
 			}
 			return max(0, s.now.Sub(s.oldest).Seconds())
 		})),
-		metric("writ_outbox_rows_numbered_total", "Events ever emitted in shards that this node leads. Divide writ_rows_sent_total by this to get the sends per event.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetNumbered()) })),
-		metric("writ_lanes_parked", "Parked lanes in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.GetLanesParked()) })),
+		metric("writ_outbox_rows_numbered_total", "Events ever emitted in shards that this node leads. Divide writ_rows_sent_total by this to get the sends per event.", counter, true, stored(func(s *shardScrape) float64 { return float64(s.counters.Numbered) })),
+		metric("writ_lanes_parked", "Parked lanes in shards that this node leads.", gauge, true, stored(func(s *shardScrape) float64 { return float64(s.counters.LanesParked) })),
 		metric("writ_audit_finished_timestamp_seconds", "Unix time at which the auditor last compared the replicas of a shard that this node leads.", gauge, true, func(s *shardScrape) (float64, bool) {
 			if s.audit == nil {
 				return 0, false
@@ -116,7 +110,7 @@ func boolToFloat(b bool) float64 {
 
 // ratio returns a shard's number of effects per idempotency key.
 func ratio(s *shardScrape) float64 {
-	effects, keys := s.counters.GetDecided(), s.counters.GetKeysLive()+s.counters.GetKeysExpired()
+	effects, keys := s.counters.Decided, s.counters.KeysLive+s.counters.KeysExpired
 	if s.audit != nil && !s.audit.Finished.IsZero() {
 		effects, keys = s.audit.Effects, s.audit.Keys
 	}
@@ -153,7 +147,8 @@ func (c shardCollector) Collect(out chan<- prometheus.Metric) {
 	for _, r := range p.Host.Replicas() {
 		s := &shardScrape{replica: r, status: r.Status(), audit: audits[r.Shard()], oldest: oldest[r.Shard()], now: c.node.Clocks.ClusterTime()}
 		if store := r.Store(); store != nil {
-			s.counters, s.unflushed = store.Meta().GetCounters(), store.UnflushedBytes()
+			s.counters = new(store.Progress())
+			s.unflushed = store.UnflushedBytes()
 			s.total, s.live = store.FileBytes()
 			s.mergeBacklog, _ = store.MergeBacklog()
 			s.outdated = store.Outdated()
