@@ -94,6 +94,7 @@ func (r *Replica) openStore() error {
 		config.TestWrite = r.failures.isDown() // otherwise it would rejoin its group only to fail at the first flush
 		if created {
 			config.QuickOpen = 1 // skip the full check: commands are waiting, and the split has just verified the file
+			r.checked.Store(time.Now().UnixNano())
 		}
 		r.store, err = persistence.Open(config)
 		return wrap("open", err)

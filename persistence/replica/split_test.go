@@ -458,3 +458,15 @@ func BenchmarkSplitPause(b *testing.B) {
 	b.ReportMetric(pauses[len(pauses)/2].Seconds()*1000, "median-ms")
 	b.ReportMetric(pauses[len(pauses)-1].Seconds()*1000, "max-ms")
 }
+
+func TestChildIsNotOverdueForItsScrub(t *testing.T) {
+	virtual.Test(t, testChildIsNotOverdueForItsScrub)
+}
+
+func testChildIsNotOverdueForItsScrub(t *testing.T) {
+	s := newSplitting(t, nil)
+	s.split(s.nodes...)
+	if s.host(s.nodes[0]).Replica(1).Checked().IsZero() {
+		t.Error("the child's file counts as never verified")
+	}
+}
