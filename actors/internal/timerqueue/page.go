@@ -2,6 +2,7 @@ package timerqueue
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -11,9 +12,9 @@ import (
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// maxTakenAlong is the number of an entity's timers among which an urgent one looks for earlier ones. If there are more,
-// it overtakes them all.
-const maxTakenAlong = 64
+// maxTakenAlong is the number of an entity's timers among which an urgent one looks for earlier ones. More can be a
+// backlog by themselves, so it overtakes them all.
+const maxTakenAlong = waveSize
 
 // page is the next timers of a pass. A goroutine fills it, and sends it to the queue.
 type page struct {
@@ -26,6 +27,9 @@ type page struct {
 	// These come from the pass, and go back to it.
 	backlog *backlog
 	step    *step
+
+	// clearUntil holds the time before which an entity has no further timer to take along.
+	clearUntil map[entity.Ref]int64
 
 	due  []dueTimer
 	more bool
@@ -40,6 +44,9 @@ func (t *Queue) read(p *page) error {
 	now := t.cfg.Clock().UnixNano()
 	if p.backlog != nil {
 		t.pace(p, now)
+	}
+	if p.overtakes {
+		p.clearUntil = map[entity.Ref]int64{}
 	}
 	found, err := p.find(now, p.limit)
 	p.more = len(found) == p.limit
@@ -67,7 +74,7 @@ func (p *page) load(due timerrole.Due) error {
 	if err != nil || timer.GetNext() != due.At {
 		return err
 	}
-	if p.overtakes {
+	if p.overtakes && due.At >= p.clearUntil[due.Entity] {
 		err = p.loadEarlier(due)
 	}
 	p.due = append(p.due, newDueTimer(due.Entity, due.Name, timer))
@@ -77,16 +84,24 @@ func (p *page) load(due timerrole.Due) error {
 // loadEarlier adds the timers of the same entity that precede an urgent one, so that they keep their order.
 func (p *page) loadEarlier(urgent timerrole.Due) error {
 	var earlier []dueTimer
+	firstLater := int64(math.MaxInt64)
 	skipped := func(role timerrole.Role) bool { return role.HoldsWork() && !role.Urgent() }
 	next, err := p.store.TimersWhere(urgent.Entity, "", maxTakenAlong+1, skipped, func(key string, ref entity.Ref, name string, t *recordv1.Timer) {
-		if at := (timerrole.Position{At: t.GetNext(), Key: key}); at.At != 0 && at.Before(urgent.Position) {
+		switch at := (timerrole.Position{At: t.GetNext(), Key: key}); {
+		case at.At == 0:
+		case at.Before(urgent.Position):
 			earlier = append(earlier, newDueTimer(ref, name, t))
+		default:
+			firstLater = min(firstLater, at.At)
 		}
 	})
-	if next == "" {
-		slices.SortStableFunc(earlier, func(a, b dueTimer) int { return cmp.Compare(a.timer.GetNext(), b.timer.GetNext()) })
-		p.due = append(p.due, earlier...)
+	if next != "" {
+		p.clearUntil[urgent.Entity] = math.MaxInt64
+		return err
 	}
+	p.clearUntil[urgent.Entity] = firstLater
+	slices.SortStableFunc(earlier, func(a, b dueTimer) int { return cmp.Compare(a.timer.GetNext(), b.timer.GetNext()) })
+	p.due = append(p.due, earlier...)
 	return err
 }
 
