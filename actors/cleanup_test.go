@@ -241,6 +241,33 @@ func TestWaveOfTimersDelaysNoSaga(t *testing.T) {
 	})
 }
 
+func TestSagaKeepsTheOrderOfItsEntitysManyTimers(t *testing.T) {
+	withUpkeep(t, format.Max, func(u *upkeep) {
+		for i := range 1000 {
+			u.setTimers(fmt.Sprint(i), "1m0s 1m0.1s 1m0.2s")
+		}
+		var want []string
+		for i := range 200 {
+			delay := time.Minute + 300*time.Millisecond + time.Duration(i)
+			u.setTimers("many", delay.String())
+			want = append(want, "many "+delay.String())
+		}
+		u.serve(time.Minute + 400*time.Millisecond)
+		u.beginSaga("many")
+		u.serve(2 * time.Second)
+		u.wantOnTime("many", time.Second)
+		u.wantPaced("timers")
+		pause(10 * time.Second)
+		u.wantCaughtUp()
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		own := slices.DeleteFunc(u.fired, func(s string) bool { return !strings.HasPrefix(s, "many ") })
+		if !slices.Equal(own, append(want, "many sleep")) {
+			t.Errorf("the timers have fired in this order: %q", own)
+		}
+	})
+}
+
 // The load needs more than a backlog's share of the node, and must still recover from one.
 func TestSteadyTimersCatchUp(t *testing.T) {
 	withUpkeep(t, format.Max, func(u *upkeep) {
@@ -337,6 +364,35 @@ func TestIdleTimeBeginsAtTheRemovalOfATimeline(t *testing.T) {
 			w.t.Fatalf("the entity has not expired: %v", rec)
 		}
 	}, "idle="+idle.String())
+}
+
+func TestTimelinePostponesAnExpiryOnce(t *testing.T) {
+	const idle = flowWindow / 10
+	withUpkeep(t, format.Max, func(u *upkeep) {
+		var rewrites atomic.Int64
+		count := func(rec *recordv1.Record) (error, bool) {
+			if rec.GetPurge().GetStep() == recordv1.Purge_RESCHEDULE {
+				rewrites.Add(1)
+			}
+			return nil, true
+		}
+		u.leaderships[0].fail(count)
+		u.beginSaga("a")
+		pause(flowWindow / 2)
+		u.must(ref("lasting", "a"), "commits the log time", &text{})
+		u.leaderships[0].stop()
+		pause(5 * time.Second)
+		u.lead(0) // which reviews the due times
+		u.leaderships[0].fail(count)
+		pause(flowWindow / 2)
+		if n := rewrites.Load(); n != 1 {
+			t.Errorf("the entity was rewritten %d times", n)
+		}
+		pause(2 * idle)
+		if _, rec := u.stored(ref("flow", "a")); !rec.GetDeleted() {
+			t.Errorf("the entity has not expired: %v", rec)
+		}
+	}, entity.ExpireIdle(idle))
 }
 
 func TestClockJumpRemovesNoTimeline(t *testing.T) {

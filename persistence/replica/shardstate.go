@@ -20,7 +20,11 @@ func (r *Replica) apply(e consensus.Entry) (results []error, err error) {
 	switch e.Kind {
 	case consensus.KindCommand:
 		before := r.store.ClientCommands()
+		changes := r.store.Progress().Changes
 		results, err = r.store.Apply(e.Index, e.Term, e.Data)
+		if after := r.store.Progress().Changes; after > changes {
+			r.host.config.Tasks.CountChanges(after - changes)
+		}
 		if after := r.store.ClientCommands(); after > before && !r.view().Leads { // a leader has counted the calls themselves
 			r.host.config.Tasks.CountCalls(after - before)
 		}

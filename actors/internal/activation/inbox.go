@@ -443,6 +443,7 @@ func (in *inbox) committed(commit *recordv1.Commit) {
 		s := in.sources[ref]
 		if s.applied == 0 {
 			in.a.cfg.Tasks.Created(purge.LanesTask, 1)
+			in.a.cfg.Tasks.Created(purge.QuestionsTask, 2) // the first may come before the lane has gone
 		}
 		in.a.shard.Senders.Add(ref.Kind, in.a.ref.Kind)
 		s.applied = mark.GetLaneSequence()

@@ -108,6 +108,7 @@ func (o *outbox) lastNumber(to entity.Ref) (uint64, error) {
 	}
 	if stored == nil {
 		a.cfg.Tasks.Created(purge.LanesTask, 1)
+		a.cfg.Tasks.Created(purge.QuestionsTask, 1)
 		return o.newLaneBase()
 	}
 	if stored.GetClosing() {

@@ -400,6 +400,9 @@ func (t *timers) announce(p *proposal) {
 		if role.Finished() {
 			t.a.cfg.Tasks.Created(purge.TimelinesTask, 1)
 		}
+		if role == timerrole.EndedSaga && t.a.def != nil && t.a.def.IdleExpiry() > 0 {
+			t.a.cfg.Tasks.Created(purge.EntitiesTask, 1) // the timeline postpones the expiry
+		}
 	}
 	if next != (timerqueue.Earliest{}) {
 		t.a.supervisor.TimerSet(t.a.leadership, next)

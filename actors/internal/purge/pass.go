@@ -101,11 +101,11 @@ func (p *pass) planEntity(ref entity.Ref) error {
 	step := &recordv1.Purge{Step: recordv1.Purge_RESCHEDULE, Entity: protoref.Of(ref), Number: rec.GetVersion(), Due: retryTime(p.cfg, p.Leadership, def)}
 	ledger, _ := sink.LedgerOf(rec) // nil unless the entity's state is a readable ledger of a sink
 	var destinations, sources []entity.Ref
-	var timelineDue int64
+	var hasTimeline bool
 	if def == nil || rec.GetState() == nil {
 		destinations, sources, err = p.Store.Peers(ref, maxPeers)
 	} else {
-		timelineDue, err = p.countTimelinesAsUse(ref, rec)
+		hasTimeline, err = p.countTimelinesAsUse(ref, rec)
 	}
 	switch {
 	case err != nil:
@@ -126,14 +126,9 @@ func (p *pass) planEntity(ref entity.Ref) error {
 	case def == nil:
 		// Keep an entity of an unknown kind, because a node with a newer binary may know the kind.
 	case rec.GetState() != nil && def.IdleExpiry() > 0:
-		if due := p.idleDue(def, rec); due > p.Leadership.LogTime() && !p.keepsDueTimes() { // ExpireIdle was raised
-			step.Due = due
-			break
-		}
-		// Do not leave this check to the entity. The timeline could go first, which does not change its version.
-		if timelineDue != 0 {
-			removal := nanos.Add(p.Leadership.LogTime(), max(0, time.Unix(0, timelineDue).Sub(p.cfg.Clock())))
-			step.Due = min(step.GetDue(), nanos.Expiry(removal, def.IdleExpiry()))
+		// Do not leave the timeline to the entity's check. It could go first, which does not change the version.
+		if due := p.idleDue(def, rec); hasTimeline || due > p.Leadership.LogTime() && !p.keepsDueTimes() {
+			step.Due = due // a timeline has postponed it, or ExpireIdle was raised
 			break
 		}
 		// The RESCHEDULE step sets a time to try again. If the entity is deleted, its version changes, so that

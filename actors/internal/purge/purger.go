@@ -60,6 +60,7 @@ const (
 const (
 	EntitiesTask  = "purge"
 	LanesTask     = "idle_lanes"
+	QuestionsTask = "lane_questions"
 	TimelinesTask = "timelines"
 )
 

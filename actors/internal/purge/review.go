@@ -102,24 +102,32 @@ type reviewed struct {
 // corrections returns the steps for those entities whose due times their timelines do not explain.
 func (t *term) corrections(suspects []reviewed) (steps []*recordv1.Purge, _ error) {
 	for _, e := range suspects {
-		if _, err := t.countTimelinesAsUse(e.ref, e.rec); err != nil {
+		hasTimeline, err := t.countTimelinesAsUse(e.ref, e.rec)
+		if err != nil {
 			return nil, err
 		}
-		if due := t.correctedDue(t.cfg.Registry.Kind(e.ref.Kind), e.rec); due != 0 {
+		def := t.cfg.Registry.Kind(e.ref.Kind)
+		due := t.correctedDue(def, e.rec)
+		// Each election shifts log time against the wall clock, by which a timeline is due.
+		shifted := hasTimeline && time.Duration(e.rec.GetDue()-due).Abs() <= windowOf(t.cfg, def)/nanos.WindowSlices
+		if due != 0 && !shifted {
 			steps = append(steps, &recordv1.Purge{Step: recordv1.Purge_RESCHEDULE, Entity: protoref.Of(e.ref), Number: e.rec.GetVersion(), Due: due})
 		}
 	}
 	return steps, nil
 }
 
-// countTimelinesAsUse advances rec.UsedAt to the removal of the entity's last timeline. It returns when one that is left
-// is due, or 0.
-func (t *term) countTimelinesAsUse(ref entity.Ref, rec *recordv1.EntityRecord) (due int64, _ error) {
+// countTimelinesAsUse advances rec.UsedAt to the removal of the entity's last timeline, or to the expected removal of
+// one that is left. It reports whether one is left.
+func (t *term) countTimelinesAsUse(ref entity.Ref, rec *recordv1.EntityRecord) (left bool, _ error) {
 	due, removedAt, err := t.Store.Timelines(ref)
+	if due != 0 {
+		removedAt = nanos.Add(t.Leadership.LogTime(), max(0, time.Unix(0, due).Sub(t.cfg.Clock())))
+	}
 	if rec.GetUsedAt() != 0 {
 		rec.UsedAt = max(rec.GetUsedAt(), removedAt)
 	}
-	return due, err
+	return due != 0, err
 }
 
 // correctedDue returns the log time at which an entity should expire or be purged under its kind's current

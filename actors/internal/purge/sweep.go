@@ -218,7 +218,7 @@ func (s *sweep) removeMarks(ctx context.Context, marks []*recordv1.IdleLane) (fa
 			}
 			began := time.Now()
 			step, err := s.ask(ctx, shard, recordv1.Purge_FIND_REMOVED_LANES, lanes)
-			s.yieldForQuestions(ctx, began)
+			s.yieldForQuestions(ctx, len(lanes), began)
 			s.unreachable[shard], failed = err != nil, cmp.Or(failed, err)
 			if len(step.GetLanes()) > 0 {
 				steps = append(steps, step)
@@ -236,8 +236,8 @@ func (s *sweep) removeMarks(ctx context.Context, marks []*recordv1.IdleLane) (fa
 
 // yieldForQuestions pauses for questions to other shards. They look their lanes up out of order, so the small share of
 // sequential cleanup would not be enough.
-func (s *sweep) yieldForQuestions(ctx context.Context, began time.Time) {
-	_ = s.cfg.Tasks.Yield(ctx, LanesTask, task.Result{Class: task.Due, Took: time.Since(began)}) // the next call gets the error
+func (s *sweep) yieldForQuestions(ctx context.Context, lanes int, began time.Time) {
+	_ = s.cfg.Tasks.Yield(ctx, QuestionsTask, task.Result{Class: task.Due, Items: lanes, Took: time.Since(began)}) // the next call gets the error
 }
 
 // spareEntities tells Apply which marks belong to no sink, so that it does not read their destinations.

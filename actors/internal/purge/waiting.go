@@ -83,7 +83,7 @@ func (s *sweep) dropUnanswered(ctx context.Context, batches [][]*recordv1.IdleLa
 	if len(calls) == 0 {
 		return nil
 	}
-	defer s.yieldForQuestions(ctx, time.Now())
+	defer s.yieldForQuestions(ctx, len(calls), time.Now())
 	unanswered, err := s.unanswered(ctx, calls, s.unreachable)
 	for i, lanes := range batches {
 		batches[i] = slices.DeleteFunc(lanes, func(lane *recordv1.IdleLane) bool { return unanswered[nameOf(lane)] })

@@ -28,7 +28,7 @@ type backupFlags struct {
 	To             string  `required:"" env:"WRIT_BACKUPS" placeholder:"PLACE" help:"Destination: a local directory, or s3://BUCKET/PREFIX. S3 uses the AWS credential chain: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a profile or a role. Set AWS_REGION and, outside AWS, AWS_ENDPOINT_URL."`
 	KeyFile        *string `env:"WRIT_BACKUP_KEY_FILE" placeholder:"FILE" help:"Encrypt with the first key in this file. The public key is sufficient."`
 	Full           bool    `help:"Copy all shards, even those that are unchanged since an earlier backup."`
-	Share          uint32  `default:"10" help:"Percentage of one CPU that copying may use on a busy node. 100 turns throttling off."`
+	Share          uint32  `default:"10" help:"Percentage of one CPU that copying may use under full load. 100 turns this limit off."`
 	retentionFlags `embed:""`
 	JSON           bool `name:"json" help:"Print one JSON object per backup."`
 }

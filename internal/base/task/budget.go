@@ -95,7 +95,7 @@ func (r *Runner) charge(name string, step Result, maxPause time.Duration) time.D
 	}
 	class.spend(began, price, resumes)
 	limit := resumes
-	if resumes.Before(turn) {
+	if p.direct || resumes.Before(turn) {
 		limit = now.Add(maxOverdraft)
 	}
 	r.budget.spend(began, spent, limit)
@@ -115,7 +115,11 @@ func (r *Runner) share(step Result, now time.Time) float64 {
 	p := step.Class.policy()
 	switch {
 	case r.load.busy(now):
-		return p.busy + (cmp.Or(step.Share, p.full)-p.busy)*min(max(r.load.perSecond, busyCalls)/fullCalls, 1)
+		load := max(r.load.perSecond, busyCalls)
+		if step.Class != Build { // a rebuild would yield to its own changes
+			load = max(load, r.load.changesPerSecond)
+		}
+		return p.busy + (cmp.Or(step.Share, p.full)-p.busy)*min(load/fullCalls, 1)
 	case !p.finite() && now.Before(r.quietAt):
 		return p.busy
 	}

@@ -182,6 +182,53 @@ func TestSkippedItemsHardlyDelayCleanup(t *testing.T) {
 	})
 }
 
+func TestStepsWithoutItemsKeepTheirShare(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(1000)
+		n.every(time.Second, func() { n.Created("purge", 10) })
+		n.every(step, func() { _ = n.Yield(t.Context(), "purge", task.Result{Class: task.Due, Took: step}) })
+		n.run(t.Context())
+		about(t, "their share", n.share("purge"), 0.45)
+	})
+}
+
+func TestChangesAddToTheLoadOfABusyNode(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		class task.Class
+		calls uint64
+		want  float64
+	}{
+		"a split beside sagas":        {task.Split, 100, 0.125},
+		"a split on an idle node":     {task.Split, 0, 1},
+		"a rebuild, which makes them": {task.Build, 100, 0.8},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNode(tt.calls)
+			n.every(step, func() { n.CountChanges(10) })
+			n.add(1, name, tt.class, step)
+			n.run(t.Context())
+			about(t, name, n.share(name), tt.want)
+		})
+	}
+}
+
+func TestLongStepOfABackupStopsNoTimers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := task.NewRunner(nil)
+		r.CountCalls(1000)
+		<-time.After(time.Second)
+		timers := task.Result{Class: task.Due, Items: 1, Took: step}
+		r.Charge("timers", timers)
+		r.Charge("backup", task.Result{Class: task.Backup, Share: 0.1, Took: 10 * time.Second})
+		if owed := r.Charge("timers", timers); owed > time.Second {
+			t.Errorf("the timers pause for %v", owed)
+		}
+	})
+}
+
 func TestSlowShardDoesNotHoldUpOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -49,6 +49,9 @@ func (c *creation) perStep(now time.Time) int {
 
 // keepPace returns when a task resumes after a step: at the given time, or earlier if it would fall below the floor.
 func (c *creation) keepPace(step Result, now, resumes time.Time) time.Time {
+	if step.Items+step.Skipped == 0 { // the floor would let such a step go free
+		return resumes
+	}
 	c.lastStep = step.Took
 	floor := c.floor(now)
 	if floor < 1 {

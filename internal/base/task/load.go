@@ -8,7 +8,7 @@ import (
 const (
 	// busyCalls is the number of clients' calls per second from which a node is busy.
 	busyCalls = 20
-	// fullCalls is the rate from which background work gets its smallest shares.
+	// fullCalls is the rate of calls or changes from which background work gets its smallest shares.
 	fullCalls = 500
 	// measureEvery is the shortest time between two measurements of that rate.
 	measureEvery = 100 * time.Millisecond
@@ -16,10 +16,11 @@ const (
 
 // load measures the calls of clients. Background work makes none, so it never yields to itself.
 type load struct {
-	calls atomic.Uint64 // since the last measurement
+	calls, changes atomic.Uint64 // since the last measurement
 
-	measured  time.Time
-	perSecond float64
+	measured         time.Time
+	perSecond        float64
+	changesPerSecond float64
 	// counted holds the calls since the time countedFrom. It starts again when it reaches busyCalls.
 	counted     uint64
 	countedFrom time.Time
@@ -32,6 +33,7 @@ func (l *load) busy(now time.Time) bool {
 		calls := l.calls.Swap(0)
 		l.measured = now
 		l.perSecond = float64(calls) / since.Seconds()
+		l.changesPerSecond = float64(l.changes.Swap(0)) / since.Seconds()
 		l.counted += calls
 		if period := now.Sub(l.countedFrom); l.counted >= busyCalls || period > time.Second {
 			if float64(l.counted) >= busyCalls*period.Seconds() {
@@ -46,6 +48,10 @@ func (l *load) busy(now time.Time) bool {
 
 // CountCalls counts commands and reads that the node has executed, or commands that it has applied as a follower.
 func (r *Runner) CountCalls(n uint64) { r.load.calls.Add(n) }
+
+// CountChanges counts applied changes to entities. They make no node busy, but show the load of a busy one whose calls
+// each cause much work, as sagas do.
+func (r *Runner) CountChanges(n uint64) { r.load.changes.Add(n) }
 
 // Busy reports whether the node serves clients.
 func (r *Runner) Busy() bool { return r.callsPerSecond() > 0 }
