@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"errors"
 	"slices"
 
 	"writ/actors/entity"
@@ -41,17 +42,25 @@ func (s *Store) SelectPlaces(sel Selection, after Place, limit int) (places []Pl
 	return places, step, err
 }
 
+// ErrTooLarge is the error of [Store.VisitAt] for a record above its limit.
+var ErrTooLarge = errors.New("the entity's record is too large")
+
 // VisitAt passes the entity at a place of a selection's index to a visitor. It does nothing if the entity has left that
-// place, or if its record has more than maxBytes.
-func (s *Store) VisitAt(sel Selection, at Place, maxBytes int, visit Visitor) error {
+// place. The visitor gets the state only if withState is set, and the record may then have at most maxBytes.
+func (s *Store) VisitAt(sel Selection, at Place, withState bool, maxBytes int, visit Visitor) error {
 	key := codec.StateKey(entity.Ref{Tenant: sel.Tenant, Kind: sel.Kind, ID: at.ID})
-	return s.read(func(v *shardfile.View) error {
-		found := v.Probe(codec.StateBucket, key)
-		if found.Size() > int64(maxBytes) {
-			return nil
+	return s.read(func(v *shardfile.View) (err error) {
+		var e Selected
+		switch found := v.Probe(codec.StateBucket, key); {
+		case !withState:
+			head := v.EntityHead(found)
+			e = Selected{Place: at, Version: head.Version, Deleted: head.Deleted, Indexed: head.Indexed, Changed: head.Changed}
+		case found.Size() > int64(maxBytes):
+			return ErrTooLarge
+		default:
+			e, _, err = selected(at, v.Load(found).Value)
 		}
-		e, ok, err := selected(at, v.Load(found).Value)
-		if !ok || e.Deleted {
+		if err != nil || e.Deleted {
 			return err
 		}
 		values, err := codec.ParseIndexed(e.Indexed)

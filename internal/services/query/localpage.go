@@ -1,11 +1,11 @@
 package query
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"writ/persistence"
@@ -31,10 +31,6 @@ type localPage struct {
 
 	res     *nodev1.SearchResponse
 	scanned atomic.Int64
-
-	// Large records are read one at a time, and only while what the page keeps of them fits into it.
-	largeLoad  sync.Mutex
-	largeBytes int
 }
 
 // searchShards answers a list request for several shards. After any error it declines, so that the request to the
@@ -66,7 +62,7 @@ func (p *localPage) read(ctx context.Context) error {
 	p.mergeParts()
 	p.res.PlacesOnly = byIndex && len(p.res.GetEntities()) > int(p.req.GetShards().GetMaxLoads())
 	if byIndex && !p.res.GetPlacesOnly() {
-		if err := p.loadEntities(); err != nil {
+		if err := p.loadEntities(ctx); err != nil {
 			return err
 		}
 	}
@@ -157,7 +153,7 @@ func (p *localPage) mergeParts() {
 
 // loadEntities replaces the places of the page by their entities, until the page has its bytes. It declines if one has
 // moved in the index, because the page could otherwise miss an entity that has matched all the time.
-func (p *localPage) loadEntities() error {
+func (p *localPage) loadEntities(ctx context.Context) error {
 	storeOf := map[*writv1.Entity]*persistence.Store{}
 	for i, part := range p.parts {
 		for _, e := range part.GetEntities() {
@@ -166,45 +162,52 @@ func (p *localPage) loadEntities() error {
 	}
 	places := p.res.GetEntities()
 	loaded := make([]*writv1.Entity, len(places))
-	var bytes atomic.Uint64
-	var declined atomic.Bool // another reader's errPageFull could hide that error
+	load := func(i, maxBytes int) (err error) {
+		loaded[i], err = p.loadEntity(storeOf[places[i]], placeOf(placeOfEntity(places[i])), maxBytes)
+		return cmp.Or(ctx.Err(), err)
+	}
+	room := int(p.req.GetMaxBytes())
+	small := max(room/parallelReads, smallAnswer)
+	var bytes atomic.Int64
+	// Only small records are read in parallel. The loop below reads the others, and repeats any read that has failed.
 	_ = inParallel(len(places), parallelReads, func(i int) error {
-		var err error
-		loaded[i], err = p.loadEntity(storeOf[places[i]], placeOf(placeOfEntity(places[i])))
-		if err != nil {
-			declined.Store(true)
-			return errDeclined
+		size := small
+		if err := load(i, small); err == nil {
+			size = sizeOf(loaded[i])
+		} else if !errors.Is(err, persistence.ErrTooLarge) {
+			return err
 		}
-		if bytes.Add(uint64(sizeOf(loaded[i]))) > p.req.GetMaxBytes() {
+		if bytes.Add(int64(size)) > int64(room) {
 			return errPageFull
 		}
 		return nil
 	})
-	missing := slices.Index(loaded, nil)
-	if declined.Load() {
-		return errDeclined
-	}
-	if missing > 0 {
-		loaded = loaded[:missing]
-		p.res.Last = placeOfEntity(loaded[missing-1])
+	for i := range loaded {
+		var err error
+		if loaded[i] == nil && room >= 0 {
+			err = load(i, room)
+		}
+		if i > 0 && (room < 0 || errors.Is(err, persistence.ErrTooLarge)) {
+			loaded = loaded[:i]
+			p.res.Last = placeOfEntity(loaded[i-1])
+			break
+		}
+		if err != nil {
+			return err
+		}
+		room -= sizeOf(loaded[i])
 	}
 	p.res.Entities, p.res.Last = merge([]*nodev1.SearchResponse{{Entities: loaded, Last: p.res.GetLast()}}, len(loaded), int(p.req.GetMaxBytes()))
 	p.upgraded(p.selection.Kind, p.res.GetEntities())
 	return nil
 }
 
-// loadEntity reads the entity at a place. It declines if that has moved, or is too large.
-func (p *localPage) loadEntity(store *persistence.Store, at persistence.Place) (*writv1.Entity, error) {
+// loadEntity reads the entity at a place. It declines if that has moved.
+func (p *localPage) loadEntity(store *persistence.Store, at persistence.Place, maxBytes int) (*writv1.Entity, error) {
 	one := partialResult{states: p.list.GetStates()}
-	err := store.VisitAt(p.selection, at, max(int(p.req.GetMaxBytes())/parallelReads, smallAnswer), one.take)
-	if err == nil && len(one.entities) == 0 {
-		p.largeLoad.Lock()
-		defer p.largeLoad.Unlock()
-		err = store.VisitAt(p.selection, at, int(p.req.GetMaxBytes())-p.largeBytes, one.take)
-		p.largeBytes += one.bytes
-	}
+	err := store.VisitAt(p.selection, at, one.states, maxBytes, one.take)
 	if err != nil || len(one.entities) == 0 {
-		return nil, errDeclined
+		return nil, cmp.Or(err, errDeclined)
 	}
 	return one.entities[0], nil
 }

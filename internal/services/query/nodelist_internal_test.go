@@ -101,3 +101,28 @@ func TestListCallsNodesAndFollowsChanges(t *testing.T) {
 		t.Errorf("%d calls have found %v, although the first entity has left the page", calls.Load(), found)
 	}
 }
+
+func TestLargeStatesNeedNoCallForEachShard(t *testing.T) {
+	t.Parallel()
+	const entities = 20
+	s := newSplitting(t, 8, 0)
+	for i := range entities {
+		s.writeIndexed(fmt.Sprint(i), "a", s.bytes/6)
+	}
+	s.spread(1)
+	s.beforeCall = func(req *nodev1.SearchRequest) {
+		if req.GetShards() == nil {
+			t.Error("the node has declined a page")
+		}
+	}
+	sel := &writv1.Selection{Kind: "memo", Index: "text", Value: new("a")}
+	want := s.allPages(sel, 1000)
+	for _, e := range want {
+		e.State = nil
+	}
+	page, err := s.List(t.Context(), "t", &writv1.ListRequest{Selection: sel, PageSize: 1000})
+	s.must(err)
+	if len(want) != entities || !slices.EqualFunc(page.GetEntities(), want, func(a, b *writv1.Entity) bool { return proto.Equal(a, b) }) {
+		t.Errorf("with states, it finds %v, and without them %v", want, page.GetEntities())
+	}
+}
