@@ -20,8 +20,8 @@ const (
 	// number that may stay there afterwards.
 	spoolBuffer   = 1 << 17
 	spoolResident = 512
-	// spoolLife is the time after its last use at which a spool is deleted.
-	spoolLife = 15 * time.Minute
+	// spoolLife is the time after an audit's last use of any spool at which the node deletes them.
+	spoolLife = time.Hour
 	// maxSpools is the number of audits for which a shard keeps its spool.
 	maxSpools = 3
 )
@@ -125,12 +125,17 @@ func (a *Auditor) releaseSpool(s *spool) {
 	s.used = time.Now()
 }
 
-// dropSpools deletes the spools that have not been used for some time.
+// dropSpools deletes the spools of the audits that have used none for some time. In a large cluster, filling them all
+// can take longer than that.
 func (a *Auditor) dropSpools(unusedFor time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	running := map[string]bool{}
+	for _, s := range a.spools {
+		running[s.run] = running[s.run] || time.Since(s.used) < unusedFor
+	}
 	maps.DeleteFunc(a.spools, func(_ spoolName, s *spool) bool {
-		drop := !s.inUse && time.Since(s.used) >= unusedFor
+		drop := !s.inUse && !running[s.run]
 		if drop {
 			s.close()
 		}
@@ -186,6 +191,9 @@ func (s *spool) flush(dir string) (err error) {
 
 // read returns the next fingerprints for a shard, after the given number of them.
 func (s *spool) read(shard uint32, skip uint64) (*nodev1.LookupLanesResponse, error) {
+	for split := true; split && !s.shards.Has(shard); { // a newer shard gets those of its ancestor
+		shard, split = s.shards.Tree().Parent(shard)
+	}
 	for _, e := range s.extents[shard] {
 		if skip < e.count {
 			page := make([]uint64, min(e.count-skip, lanesPerPage))
