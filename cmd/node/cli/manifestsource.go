@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"golang.org/x/text/encoding/unicode"
@@ -73,8 +72,10 @@ func manifestOf(ctx context.Context, std streams, argv []string) ([]byte, error)
 // object with the field "kinds". Failing that, it returns the last line that looks like a JSON object, so that
 // the parser can say what is wrong with it.
 func manifestLine(text []byte, where string) (found []byte, _ error) {
-	for _, line := range slices.Backward(bytes.Split(text, []byte("\n"))) {
-		line = bytes.TrimSuffix(line, []byte("\r"))
+	for len(text) > 0 { // a slice of all lines could take many times the text's size
+		newline := bytes.LastIndexByte(text, '\n')
+		line := bytes.TrimSuffix(text[newline+1:], []byte("\r"))
+		text = text[:max(newline, 0)]
 		if !bytes.HasPrefix(line, []byte(`{"`)) {
 			continue
 		}
