@@ -12,6 +12,10 @@ import (
 	testingv1 "writ/proto/writ/testing/v1"
 )
 
+const moveAccounts = "INSERT INTO mirror._cursors TABLE other._cursors; ALTER TABLE other.account SET SCHEMA mirror"
+
+func twoKinds() []entity.Definer { return append(orderKinds(), account.Kinds()...) }
+
 func (w *world) expectOnce(status int, text string, flags ...string) {
 	w.Helper()
 	got, _, errs := w.try(append([]string{"mirror", "--once", "--url", w.db.URL}, flags...)...)
@@ -21,16 +25,16 @@ func (w *world) expectOnce(status int, text string, flags ...string) {
 }
 
 func TestRehearsalLeavesTheTablesOfARunningMirror(t *testing.T) {
-	w := newWorld(t, 1, orderKinds)
+	w := newWorld(t, 1, twoKinds)
 	backups, restored := t.TempDir(), t.TempDir()
 	w.writ("backup", "create", "--to", backups, "--share", "100")
 	w.put("late", &testingv1.Order{})
-	w.startMirror()
+	w.startMirror("--kind", "order")
 	w.await("late", "SELECT id FROM mirror.order")
 
 	w.writ("backup", "restore", "--from", backups, "--id", "n1", "--dir", restored)
 	rehearsal := *w
-	rehearsal.at = nodetest.Start(t, 1, orderKinds, func(c *node.Config) { c.Dir = restored }).Addresses("n1")
+	rehearsal.at = nodetest.Start(t, 1, twoKinds, func(c *node.Config) { c.Dir = restored }).Addresses("n1")
 	rehearsal.expectOnce(1, "another mirror writes", "--timeout", "1s")
 
 	t.Log("the mirror reaches its cluster, but cannot commit")
@@ -38,21 +42,26 @@ func TestRehearsalLeavesTheTablesOfARunningMirror(t *testing.T) {
 	w.await("true", "SELECT (error IS NOT NULL)::text FROM mirror._status WHERE kind = 'order'")
 	rehearsal.expectOnce(1, "another mirror writes", "--timeout", "1s", "--kind", "order")
 	release()
+
+	t.Log("a cluster that has a table already keeps writing it")
+	rehearsal.expectOnce(0, "", "--kind", "account", "--schema", "other")
+	w.db.Query(t, "UPDATE other._cursors SET complete_at = NULL; "+moveAccounts)
+	rehearsal.expectOnce(1, "another mirror writes", "--timeout", "1s")
+	w.expect("t", "SELECT complete_at IS NOT NULL FROM mirror._status WHERE kind = 'account'")
 	w.expect("late", "SELECT id FROM mirror.order")
 }
 
 func TestSchemaBelongsToOneCluster(t *testing.T) {
-	kinds := func() []entity.Definer { return append(orderKinds(), account.Kinds()...) }
-	w := newWorld(t, 1, kinds)
+	w := newWorld(t, 1, twoKinds)
 	w.expectOnce(0, "", "--kind", "order")
 	other := *w
-	other.at = nodetest.Start(t, 1, kinds).Addresses("n1")
+	other.at = nodetest.Start(t, 1, twoKinds).Addresses("n1")
 	other.expectOnce(1, "unrelated cluster", "--kind", "account")
 	w.expect("order", "SELECT kind FROM mirror._cursors")
 
 	t.Log("the clusters share the schema already")
 	other.expectOnce(0, "", "--kind", "account", "--schema", "other")
-	w.db.Query(t, "INSERT INTO mirror._cursors TABLE other._cursors; ALTER TABLE other.account SET SCHEMA mirror")
+	w.db.Query(t, moveAccounts)
 	w.expectOnce(0, "shares the schema")
 	other.expectOnce(0, "shares the schema", "--kind", "account")
 }

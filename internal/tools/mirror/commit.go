@@ -39,8 +39,8 @@ type transaction struct {
 	next progress
 	// added is set once rows have been added to the pending table.
 	added bool
-	// retriesAll is the result of [retries.allDue].
-	retriesAll bool
+	// scope is the result of [retries.scope].
+	scope retryScope
 }
 
 // commit stores a batch together with its cursor. A complete batch also ends a copy, or retries the refused rows.
@@ -63,7 +63,7 @@ func (t *table) commit(ctx context.Context, b batch, states converter) error {
 			if err := t.retries.checkRules(ctx, tx, t.name()); err != nil {
 				return err
 			}
-			c.retriesAll = t.at.copying || t.retries.allDue()
+			c.scope = t.retries.scope()
 		}
 		// A copy that has taken too long is still merged, or it might never be. The next commit then begins another.
 		missed := t.tooLong(c.next.gap)
@@ -91,7 +91,10 @@ func (t *table) commit(ctx context.Context, b batch, states converter) error {
 		return err
 	}
 	if settles && (c.next.copying || c.next.marks.Refused > 0) {
-		t.retries.attempted(began, c.retriesAll)
+		t.retries.attempted(began, c.scope, t.at.copying)
+	}
+	if c.next.marks.Refused < t.at.marks.Refused {
+		t.retries.linkPause = 0
 	}
 	if !c.next.copying {
 		t.retries.refused = c.next.marks.Refused
@@ -184,7 +187,7 @@ func (c *transaction) finish(ctx context.Context, settles bool) (err error) {
 	case settles && c.next.copying:
 		err = c.merge(ctx)
 	case settles:
-		if err = c.pending.retry(ctx, c.retriesAll); err == nil {
+		if err = c.pending.retry(ctx, c.scope); err == nil {
 			c.next.marks.Refused, _, err = c.pending.apply(ctx, c.writer, !c.now.Cascades)
 		}
 	case c.added && !c.next.copying:

@@ -25,8 +25,12 @@ const (
 type database struct {
 	pool   *pgxpool.Pool
 	schema string
-	// abandoned holds, by kind, the activity at which another cluster's table was found abandoned.
+	// watchEvery is the pause between two reads of another cluster's tables.
+	watchEvery time.Duration
+	// abandoned holds, by kind, the [verdict] on another cluster's table.
 	abandoned sync.Map
+	// cursors holds, by kind, the result of [database.lastCursor].
+	cursors sync.Map
 }
 
 // openDatabase does not connect yet. Its errors do not quote the URL.
@@ -51,7 +55,7 @@ func openDatabase(ctx context.Context, url, schema string) (*database, error) {
 		conn.RuntimeParams["application_name"] = "writ mirror"
 	}
 	pool, err := pgxpool.NewWithConfig(ctx, config)
-	return &database{pool: pool, schema: schema}, err
+	return &database{pool: pool, schema: schema, watchEvery: abandonedAfter / watchReads}, err
 }
 
 // name returns the quoted name of a table in the schema.

@@ -61,7 +61,7 @@ func (f *follower) run(ctx context.Context) error {
 			if errors.Is(err, errConflict) {
 				err = f.standBy(ctx, t)
 			} else if errors.Is(err, errOwned) {
-				f.status.note(0, owned(k.origin, t.at.cursor))
+				f.status.note(0, err)
 				err = f.db.awaitAbandoned(ctx, k.origin, []string{f.name})
 			}
 			err = t.explain(ctx, err)

@@ -17,6 +17,12 @@ import (
 // needs maxSilence to give up on a node.
 const abandonedAfter = maxSilence + 5*time.Second
 
+// watchReads is the number of reads that span abandonedAfter. Counting them leaves out the time for which PostgreSQL hangs.
+const watchReads = 40
+
+// verdictLifetime is how long a table counts as abandoned. After that, its mirror may be back, and unable to write.
+const verdictLifetime = abandonedAfter / 2
+
 var errOwned = errors.New("another mirror writes this table")
 
 // ownership says which cluster has written a table last.
@@ -24,16 +30,39 @@ type ownership struct {
 	Kind, Cursor, Lineage string
 	// Activity changes for as long as a mirror of the table reaches that cluster.
 	Activity int64
+	// last is the result of [database.lastCursor].
+	last string
+}
+
+// verdict says when, and at which activity, a table was found abandoned.
+type verdict struct {
+	activity int64
+	at       time.Time
+}
+
+// lastCursor returns a table's cursor or, if that was cleared, the last one that this process has read. Users also clear
+// a cursor to start a copy, so that frees the table only for a process that starts afterwards.
+func (d *database) lastCursor(kind, cursor string) string {
+	if cursor != "" {
+		d.cursors.Store(kind, cursor)
+	} else if last, ok := d.cursors.Load(kind); ok {
+		cursor, _ = last.(string)
+	}
+	return cursor
 }
 
 // activityExpression adds up the commits of a row of _cursors, and the heartbeats between them.
 const activityExpression = "revision + coalesce((layout->>'heartbeats')::bigint, 0)"
 
-// ownerships returns those of all tables in the schema.
+// ownerships returns those of all tables in the schema. It fails while no mirror could show activity, as in a
+// read-only database.
 func (d *database) ownerships(ctx context.Context) (all []ownership, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, statementTimeout)
 	defer cancel()
 	err := d.transact(ctx, func(tx pgx.Tx) error {
+		if _, err := tx.Exec(ctx, "UPDATE "+d.name("_cursors")+" SET revision = revision WHERE false"); err != nil {
+			return err
+		}
 		rows, err := tx.Query(ctx, "SELECT kind, cursor, coalesce(layout->>'lineage', ''), "+activityExpression+" FROM "+d.name("_cursors")+
 			" WHERE fingerprint <> '' ORDER BY kind")
 		if err == nil {
@@ -43,6 +72,9 @@ func (d *database) ownerships(ctx context.Context) (all []ownership, _ error) {
 	})
 	if hasCode(err, undefinedTable) {
 		return nil, nil
+	}
+	for i, o := range all {
+		all[i].last = d.lastCursor(o.Kind, o.Cursor)
 	}
 	return all, err
 }
@@ -54,20 +86,23 @@ func (d *database) admit(ctx context.Context, from origin, kinds []string) (othe
 	if err != nil {
 		return nil, err
 	}
+	ownsSome := slices.ContainsFunc(all, func(o ownership) bool { return query.ClusterOf(o.last) == from.id() })
 	var otherCursor string
 	var related, wanted []string
 	for _, o := range all {
 		switch {
-		case !from.mayWrite(o.Cursor, o.Lineage):
+		case !from.mayWrite(o.Cursor, o.Lineage), ownsSome && !from.mayWrite(o.last, o.Lineage):
 			others = append(others, o.Kind)
 			otherCursor = o.Cursor
 		case slices.Contains(kinds, o.Kind):
 			wanted = append(wanted, o.Kind)
-		case o.Cursor != "":
+		case o.last != "":
 			related = append(related, o.Kind)
 		}
 	}
 	switch {
+	case ownsSome: // its own tables must not wait, and the followers watch the rest
+		return others, nil
 	case len(wanted) > 0:
 		return others, d.awaitAbandoned(ctx, from, wanted)
 	case len(related) == 0 && len(others) > 0:
@@ -80,11 +115,10 @@ func (d *database) admit(ctx context.Context, from origin, kinds []string) (othe
 // still active. It does not rely on the time of the last write, because PostgreSQL may just have returned from an outage.
 func (d *database) awaitAbandoned(ctx context.Context, from origin, kinds []string) error {
 	var first []ownership
-	for began := time.Now(); ; pause.For(ctx, abandonedAfter/40) {
-		waited := time.Since(began)
+	for reads := 0; ; reads++ {
 		now, err := d.ownerships(ctx)
-		now = slices.DeleteFunc(now, func(o ownership) bool { return !slices.Contains(kinds, o.Kind) || !from.isForeign(o.Cursor) })
-		if len(now) == 0 {
+		now = slices.DeleteFunc(now, func(o ownership) bool { return !slices.Contains(kinds, o.Kind) || !from.isForeign(o.last) })
+		if err != nil || len(now) == 0 {
 			return err
 		}
 		if first == nil {
@@ -92,22 +126,24 @@ func (d *database) awaitAbandoned(ctx context.Context, from origin, kinds []stri
 		}
 		for _, o := range now {
 			if !slices.Contains(first, o) {
-				return fmt.Errorf("%s: %w", d.name(shorten(o.Kind)), owned(from, o.Cursor))
+				return fmt.Errorf("%s: %w", d.name(shorten(o.Kind)), owned(from, o.last))
 			}
 		}
-		if waited >= abandonedAfter {
+		if reads == watchReads {
 			for _, o := range now {
-				d.abandoned.Store(o.Kind, o.Activity)
+				d.abandoned.Store(o.Kind, verdict{o.Activity, time.Now()})
 			}
 			return nil
 		}
+		pause.For(ctx, d.watchEvery)
 	}
 }
 
-// isAbandoned reports whether a table is still as awaitAbandoned has found it.
+// isAbandoned reports whether a table is still as awaitAbandoned has recently found it.
 func (d *database) isAbandoned(kind string, activity int64) bool {
 	found, _ := d.abandoned.Load(kind)
-	return found == activity
+	v, ok := found.(verdict)
+	return ok && v.activity == activity && time.Since(v.at) < verdictLifetime
 }
 
 func owned(from origin, cursor string) error {
@@ -119,9 +155,10 @@ func (d *database) heartbeat(ctx context.Context, from origin, kinds []string) e
 	ctx, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
 	all, err := d.ownerships(ctx)
-	var cursors []string
+	var own, cursors []string
 	for _, o := range all {
-		if slices.Contains(kinds, o.Kind) && query.ClusterOf(o.Cursor) == from.id() {
+		if slices.Contains(kinds, o.Kind) && !from.isForeign(o.last) {
+			own = append(own, o.Kind)
 			cursors = append(cursors, o.Cursor)
 		}
 	}
@@ -129,7 +166,7 @@ func (d *database) heartbeat(ctx context.Context, from origin, kinds []string) e
 		return err
 	}
 	_, err = d.pool.Exec(ctx, fmt.Sprintf(`UPDATE %s SET layout = layout || jsonb_build_object('heartbeats', coalesce((layout->>'heartbeats')::bigint, 0) + 1)
-		WHERE kind IN (SELECT kind FROM %[1]s WHERE cursor = ANY ($1) AND cursor_time < clock_timestamp() - $2::interval FOR UPDATE SKIP LOCKED)`,
-		d.name("_cursors")), cursors, takeoverAfter)
+		WHERE kind IN (SELECT kind FROM %[1]s WHERE kind = ANY ($1) AND cursor = ANY ($2) AND cursor_time < clock_timestamp() - $3::interval FOR UPDATE SKIP LOCKED)`,
+		d.name("_cursors")), own, cursors, takeoverAfter)
 	return err
 }

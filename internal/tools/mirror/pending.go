@@ -61,14 +61,9 @@ func (p pending) addDeletions(ctx context.Context, table string) error {
 	return err
 }
 
-// retry makes the refused rows count as untried. Unless "all" is set, it leaves out those that a check, NOT NULL or a
-// type has refused, because other rows have no part in that.
-func (p pending) retry(ctx context.Context, all bool) error {
-	which := `refusal !~ 'SQLSTATE (23514|23502|22...).$'`
-	if all {
-		which = "refusal IS NOT NULL"
-	}
-	_, err := p.tx.Exec(ctx, "SET LOCAL statement_timeout = 0; UPDATE "+p.name+" SET refusal = NULL WHERE "+which)
+// retry makes some refused rows count as untried.
+func (p pending) retry(ctx context.Context, which retryScope) error {
+	_, err := p.tx.Exec(ctx, "SET LOCAL statement_timeout = 0; UPDATE "+p.name+" SET refusal = NULL WHERE "+string(which))
 	return err
 }
 

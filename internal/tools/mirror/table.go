@@ -152,11 +152,12 @@ func (t *table) open(ctx context.Context, unusable string, first func(context.Co
 		if t.at, err = t.read(ctx, tx, "FOR UPDATE"); err != nil {
 			return err
 		}
+		last := t.db.lastCursor(t.kind.name, t.at.cursor)
 		if !t.kind.origin.mayWrite(t.at.cursor, t.at.marks.Lineage) {
 			return t.db.unrelated(t.kind.origin, t.at.cursor, t.kind.name)
 		}
-		if t.kind.origin.isForeign(t.at.cursor) && !t.db.isAbandoned(t.kind.name, t.at.activity) {
-			return errOwned
+		if t.kind.origin.isForeign(last) && !t.db.isAbandoned(t.kind.name, t.at.activity) {
+			return owned(t.kind.origin, last)
 		}
 		now, err := t.inspect(ctx, tx)
 		if err != nil {

@@ -5,6 +5,7 @@ package mirror
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,11 +17,13 @@ import (
 	"github.com/bufbuild/protocompile"
 	"github.com/jackc/pgx/v5/pgconn"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"writ/internal/kinds/stored"
+	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
 	"writ/test/servers"
 )
@@ -174,6 +177,25 @@ func TestTable(t *testing.T) {
 		rows(t, "SELECT left(problem, 19) FROM notes JOIN _problems USING (id)", "the row is outdated")
 	})
 
+	t.Run("a linked table's growth retries only what a foreign key has refused, ever more rarely", func(t *testing.T) {
+		to := opened(t, db, "linked", "int32 n = 1;")
+		server.Query(t, "CREATE TABLE known (n bigint PRIMARY KEY); ALTER TABLE linked ADD FOREIGN KEY (n) REFERENCES known, ADD CHECK (n < 9)")
+		must(t, put(t, to, "check", `{"n": 9}`, "key", `{"n": 8}`))
+		to.retries.eager = false
+		to.retries.lastOfAll = time.Now().Add(time.Hour)
+		for n, retried := range []string{"key", "key", ""} {
+			before := server.Query(t, fmt.Sprintf("INSERT INTO known VALUES (%d) RETURNING xmin", n))[0]
+			server.Query(t, "ANALYZE known")
+			for range 2 { // the first commit notices the growth
+				to.retries.last, to.retries.took = time.Now().Add(-minRetryEvery), 0
+				must(t, put(t, to))
+			}
+			rows(t, "SELECT id FROM _pending_linked WHERE xmin::text::bigint > "+before, retried)
+		}
+	})
+
+	t.Run("ownership", func(t *testing.T) { testOwnership(t, server) })
+
 	t.Run("a constraint does not empty a table", func(t *testing.T) {
 		must(t, put(t, opened(t, db, "kept", "string fax = 1;"), "a", `{"fax": "1"}`, "b", `{"fax": "2"}`))
 		server.Query(t, "ALTER TABLE kept ALTER fax SET NOT NULL, ADD CONSTRAINT given CHECK (fax IS NOT NULL)")
@@ -234,6 +256,96 @@ func TestTable(t *testing.T) {
 		if got := server.Query(t, "SELECT a FROM mine"); got[0] != "5" {
 			t.Errorf("the view has %s", got)
 		}
+	})
+}
+
+// contender is a mirror's process, which finds a table abandoned without pausing.
+type contender struct {
+	*database
+	from origin
+}
+
+// take opens the table of a kind.
+func (c contender) take(ctx context.Context, name string) error {
+	k := &kind{name: name, origin: c.from, state: new(anypb.Any).ProtoReflect().Type(), fingerprint: "any", maxGap: time.Hour}
+	to := &table{db: c.database, kind: k, log: slog.New(slog.DiscardHandler)}
+	return to.open(ctx, "", func(context.Context) (string, error) {
+		cursor, err := proto.Marshal(&nodev1.ChangeCursor{ClusterId: c.from.id()})
+		return base64.RawURLEncoding.EncodeToString(append(cursor, 0, 0, 0, 0)), err // nobody reads the checksum
+	})
+}
+
+func testOwnership(t *testing.T, server *servers.Database) {
+	ctx, both := t.Context(), []string{"x", "y"}
+	start := func(t *testing.T, options string, from ...string) contender {
+		t.Helper()
+		t.Setenv("PGOPTIONS", options)
+		db, err := openDatabase(ctx, server.URL, "owned")
+		must(t, err)
+		t.Cleanup(db.pool.Close)
+		db.watchEvery = 0
+		return contender{db, from}
+	}
+	setUp := func(t *testing.T) (live, restored contender) {
+		t.Helper()
+		server.Query(t, "DROP SCHEMA IF EXISTS owned CASCADE")
+		live = start(t, "", "a")
+		must(t, errors.Join(live.take(ctx, "x"), live.take(ctx, "y")))
+		return live, start(t, "", "a", "b")
+	}
+	refused := func(t *testing.T, c contender, name string) {
+		t.Helper()
+		if err := c.take(ctx, name); !errors.Is(err, errOwned) {
+			t.Fatalf("%s takes %s: %v", c.from, name, err)
+		}
+	}
+
+	t.Run("a cluster with some tables is admitted at once, and watches the rest", func(t *testing.T) {
+		_, restored := setUp(t)
+		must(t, errors.Join(restored.awaitAbandoned(ctx, restored.from, both), restored.take(ctx, "x")))
+		restored = start(t, "", "a", "b")
+		_, err := restored.admit(ctx, restored.from, both)
+		must(t, errors.Join(err, restored.take(ctx, "x")))
+		refused(t, restored, "y")
+		must(t, errors.Join(restored.awaitAbandoned(ctx, restored.from, both), restored.take(ctx, "y")))
+	})
+
+	t.Run("a cleared cursor does not let a waiting mirror in", func(t *testing.T) {
+		live, restored := setUp(t)
+		refused(t, restored, "x")
+		server.Query(t, "UPDATE owned._cursors SET cursor = '', cursor_time = now() - interval '1 minute'")
+		refused(t, restored, "x")
+		must(t, errors.Join(restored.awaitAbandoned(ctx, restored.from, both), live.heartbeat(ctx, live.from, both)))
+		refused(t, restored, "x")
+		must(t, errors.Join(restored.awaitAbandoned(ctx, restored.from, both), restored.take(ctx, "x")))
+	})
+
+	t.Run("a cleared cursor does not move a table of a shared schema", func(t *testing.T) {
+		setUp(t)
+		unrelated := start(t, "", "c")
+		must(t, unrelated.take(ctx, "z"))
+		for range 2 {
+			if others, err := unrelated.admit(ctx, unrelated.from, both); err != nil || !slices.Equal(others, both) {
+				t.Errorf("got %v, %v", others, err)
+			}
+			server.Query(t, "UPDATE owned._cursors SET cursor = ''")
+		}
+	})
+
+	t.Run("nothing is abandoned in a read-only database", func(t *testing.T) {
+		setUp(t)
+		restored := start(t, "-c default_transaction_read_only=on", "a", "b")
+		if err := restored.awaitAbandoned(ctx, restored.from, both); !hasCode(err, "25006") {
+			t.Errorf("got %v", err)
+		}
+	})
+
+	t.Run("a verdict expires", func(t *testing.T) {
+		_, restored := setUp(t)
+		restored.abandoned.Store("x", verdict{activity: 1, at: time.Now().Add(-verdictLifetime)})
+		refused(t, restored, "x")
+		restored.abandoned.Store("x", verdict{activity: 1, at: time.Now()})
+		must(t, restored.take(ctx, "x"))
 	})
 }
 
