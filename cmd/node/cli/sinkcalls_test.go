@@ -147,10 +147,20 @@ func (r *callRig) answer(buyer string) (a callAnswer) {
 	return a
 }
 
-// spreadLeaders gives each of three nodes a shard. Balancing would not, while long calls keep running.
+// spreadLeaders gives each of three nodes a shard. Balancing would not, while long calls keep running. It takes the
+// shards that balancing has chosen, because the cluster undoes a move that leaves it unbalanced.
 func (r *callRig) spreadLeaders() {
-	for n := 1; n <= 3; n++ {
-		r.writ(fmt.Sprintf("cluster move %d --to n%d", n, n), "exit 0")
+	chosen := map[string]uint32{}
+	eventually(r.t, func() bool {
+		clear(chosen)
+		shards := towards("--addr", r.Addresses("n1").GRPC).status(r.t).GetMeta().GetShards()
+		for _, s := range slices.Backward(shards) { // the largest wins, since balancing may still move a split's halves
+			chosen[s.GetPreferred()] = s.GetShard()
+		}
+		return len(chosen) == 3
+	})
+	for _, node := range slices.Sorted(maps.Keys(chosen)) {
+		r.writ(fmt.Sprintf("cluster move %d --to %s", chosen[node], node), "exit 0")
 	}
 }
 
