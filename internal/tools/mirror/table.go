@@ -152,6 +152,9 @@ func (t *table) open(ctx context.Context, unusable string, first func(context.Co
 		if t.at, err = t.read(ctx, tx, "FOR UPDATE"); err != nil {
 			return err
 		}
+		if t.at.fingerprint == "" { // a user has dropped the other cluster's table, if there was one
+			t.db.cursors.Delete(t.kind.name)
+		}
 		last := t.db.lastCursor(t.kind.name, t.at.cursor)
 		if !t.kind.origin.mayWrite(t.at.cursor, t.at.marks.Lineage) {
 			return t.db.unrelated(t.kind.origin, t.at.cursor, t.kind.name)

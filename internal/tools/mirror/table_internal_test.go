@@ -340,6 +340,13 @@ func testOwnership(t *testing.T, server *servers.Database) {
 		}
 	})
 
+	t.Run("a dropped schema has no owner", func(t *testing.T) {
+		_, restored := setUp(t)
+		refused(t, restored, "x")
+		server.Query(t, "DROP SCHEMA owned CASCADE")
+		must(t, restored.take(ctx, "x"))
+	})
+
 	t.Run("a verdict expires", func(t *testing.T) {
 		_, restored := setUp(t)
 		restored.abandoned.Store("x", verdict{activity: 1, at: time.Now().Add(-verdictLifetime)})
