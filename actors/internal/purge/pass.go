@@ -199,7 +199,7 @@ func (p *pass) isOutdated(step *recordv1.Purge) bool {
 }
 
 // removeEntries removes the table entries and timers that deleted entities have left. It proposes one step at a
-// time, so that no log entry delays the shard's commands for long.
+// time, so that no log entry delays the shard's commands for long. It takes turns with a backlog of due entities.
 func (p *pass) removeEntries(ctx context.Context) error {
 	for range maxDropSteps {
 		began := time.Now()
@@ -210,7 +210,7 @@ func (p *pass) removeEntries(ctx context.Context) error {
 		if err := p.propose(ctx, []*recordv1.Purge{{Step: recordv1.Purge_REMOVE_ENTRIES, Entity: protoref.Of(refs[0])}}); err != nil {
 			return err
 		}
-		if err := p.cfg.Tasks.Yield(ctx, EntitiesTask, task.Result{Class: task.Due, Took: time.Since(began)}); err != nil {
+		if err := p.cfg.Tasks.Yield(ctx, EntitiesTask, task.Result{Class: task.Due, Took: time.Since(began)}); err != nil || p.more {
 			return err
 		}
 	}
