@@ -14,7 +14,7 @@ import (
 
 // maxTakenAlong is the number of an entity's timers among which an urgent one looks for earlier ones. More can be a
 // backlog by themselves, so it overtakes them all.
-const maxTakenAlong = waveSize
+const maxTakenAlong = 1024
 
 // page is the next timers of a pass. A goroutine fills it, and sends it to the queue.
 type page struct {
