@@ -201,7 +201,7 @@ linters:
     exhaustive:
       default-signifies-exhaustive: false
       # Enumerations of others are handled by a default.
-      ignore-types: ['^google\.golang\.org/']
+      ignore-enum-types: '^google\.golang\.org/'
     forbidigo:
       analyze-types: true
       forbid:

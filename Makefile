@@ -5,19 +5,7 @@ SHELL       := bash
 .SHELLFLAGS := -euo pipefail -c
 MAKEFLAGS   += --no-builtin-rules
 
-BUF_VERSION                := v1.75.0
-PROTOC_GEN_GO_VERSION      := v1.36.12
-PROTOC_GEN_GO_GRPC_VERSION := v1.6.2
-GOLANGCI_LINT_VERSION      := v2.15.0
-GOTESTSUM_VERSION          := v1.13.0
-VERSITYGW_VERSION          := v1.8.0
-NATS_SERVER_VERSION        := v2.10.29
-HELM_VERSION               := v4.3.2
-GRPCURL_VERSION            := v1.9.3
-GOVULNCHECK_VERSION        := v1.10.0
-# This commit is TypeScript 7.0.2.
-TYPESCRIPT_VERSION         := v0.0.0-20260708042240-2bd066d87f5b
-BENCHSTAT_VERSION          := v0.0.0-20250813145418-2f7363a06fe1
+include scripts/versions
 
 IMAGE    ?= writ:dev
 # What "writ version" prints as the commit. It is empty outside a git clone.
@@ -46,6 +34,10 @@ packages = $$(go list ./... | grep -vE '/test/(chaos|pages|sim|style)')
 compose  = $$(docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose)
 # A user's own .env may lack the project's name, and under another name the volumes would be empty.
 compose += $(if $(COMPOSE_PROJECT_NAME)$(shell grep -s '^COMPOSE_PROJECT_NAME=' .env),,-p writ)
+# Filters the output of "go test -v". scripts/stages does that itself, after it has found the skipped tests.
+results  = $(if $(WRIT_STAGE),cat,grep -a --line-buffered -vE '^=== ')
+# The tests may have no network from here on.
+with-docker = go mod download; scripts/with-docker
 
 ##@ Build
 
@@ -73,42 +65,30 @@ help: ## Show this list
 	    printf "%s", others; \
 	  }' $(MAKEFILE_LIST)
 
-# The tools are pinned, in ./bin. A tool is installed if it is missing or of another version.
-
-# $(call install,path of the command,version of its module)
-define install
-	@go version -m bin/$(notdir $(patsubst %/v2,%,$(1))) 2>/dev/null | awk '$$1 == "mod" { print $$3 }' | grep -qxF '$(2)' || \
-	  for try in 1 2 3; do echo 'install $(1)@$(2)'; GOGC=400 GOBIN='$(CURDIR)/bin' go install -ldflags '-s -w' $(1)@$(2) && break; [ $$try != 3 ]; done
-endef
-
 .PHONY: tools
 tools: tools-generate tools-lint tools-test ## Install the pinned tools into ./bin
 
 .PHONY: tools-generate
 tools-generate:
-	$(call install,github.com/bufbuild/buf/cmd/buf,$(BUF_VERSION))
-	$(call install,google.golang.org/protobuf/cmd/protoc-gen-go,$(PROTOC_GEN_GO_VERSION))
-	$(call install,google.golang.org/grpc/cmd/protoc-gen-go-grpc,$(PROTOC_GEN_GO_GRPC_VERSION))
+	@scripts/install-tool buf protoc-gen-go protoc-gen-go-grpc
 
 .PHONY: tools-lint
 tools-lint:
-	$(call install,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,$(GOLANGCI_LINT_VERSION))
+	@scripts/install-tool golangci-lint
 
 .PHONY: tools-test
 tools-test:
-	$(call install,gotest.tools/gotestsum,$(GOTESTSUM_VERSION))
+	@scripts/install-tool gotestsum
 
 # An S3 server that checks signatures, and the NATS release whose replicated streams acknowledge
 # messages that they have not stored. They take minutes to build.
 .PHONY: tools-servers
 tools-servers:
-	$(call install,github.com/versity/versitygw/cmd/versitygw,$(VERSITYGW_VERSION))
-	$(call install,github.com/nats-io/nats-server/v2,$(NATS_SERVER_VERSION))
+	@scripts/install-tool versitygw nats-server
 
-# Helm takes minutes to build the first time.
 .PHONY: tools-helm
 tools-helm:
-	$(call install,helm.sh/helm/v4/cmd/helm,$(HELM_VERSION))
+	@scripts/install-tool helm
 
 ##@ Generate and check the code
 
@@ -206,12 +186,12 @@ test-rest: build tools-test ## The quick tests of all other packages
 	@$(quick-test) $$(printf '%s\n' $(test-packages) | grep -vxF $(addprefix -e ,$(core-packages)))
 
 .PHONY: test-slow
-test-slow: build tools-test ## The tests that the last "make test test-rest" skipped
-	@skipped=$$(scripts/skipped-tests dist/test.json dist/test-rest.json); $(gotestsum) -- $(test-flags) $(call cached-link,plain) $$skipped
+test-slow: build tools-test ## The tests that the last "make test test-rest" skipped, except those of "make compose"
+	@skipped=$$(scripts/skipped-tests dist/test.json dist/test-rest.json); $(gotestsum) -- $(test-flags) $(call cached-link,plain) -skip '^TestCompose' $$skipped
 
 .PHONY: test-typescript
 test-typescript: build ## The TypeScript library, template and examples with the newest compiler, on the oldest Node.js
-	$(call install,github.com/microsoft/typescript-go/cmd/tsgo,$(TYPESCRIPT_VERSION))
+	@scripts/install-tool tsgo
 	@scripts/test-typescript dist/writ bin/tsgo
 
 .PHONY: test-next
@@ -224,7 +204,7 @@ test-full: build tools-test ## The quick and the slow tests in one run
 
 # $(call run-found,packages at once,flags) runs the tests that test/helpers/longtests has printed.
 run-found = tr '\n' '\0' | WRIT_NODE='$(CURDIR)/dist/writ' xargs -0 -n 2 -P $(1) go test -v -vet=off -count=1 -timeout=30m $(call cached-link,plain) $(2) -run | \
-  grep -a --line-buffered -vE '^=== '
+  $(results)
 
 .PHONY: timing
 timing: build ## The tests that judge wall-clock time, with their limits enforced; needs an idle machine
@@ -271,12 +251,11 @@ fuzz: ## Every fuzz test with FUZZ=50000 inputs, heavy ones with a 500th of that
 .PHONY: console
 console: ## The console, and the site of "make docs", in chromium; CONSOLE_PICTURES=/a/directory keeps a picture of each view
 	go build -o dist/ ./test/helpers/consolenode
-	WRIT_NODE='$(CURDIR)/dist/consolenode' go test -C test/console -v -vet=off -count=1 -timeout=15m . | grep -a --line-buffered -vE '^=== '
+	WRIT_NODE='$(CURDIR)/dist/consolenode' go test -C test/console -v -vet=off -count=1 -timeout=15m . | $(results)
 
 .PHONY: pages
 pages: build ## Run the manual's commands and check its links; PAGE=upgrade for one page
-	@go mod download # the readers' machines have no network
-	WRIT_NODE='$(CURDIR)/dist/writ' go test -v -vet=off -count=1 -parallel=8 -timeout=20m -run '$(if $(PAGE),^TestPages$$/^$(PAGE)$$)' ./test/pages | grep -a --line-buffered -vE '^=== '
+	$(with-docker) env WRIT_NODE='$(CURDIR)/dist/writ' go test -v -vet=off -count=1 -parallel=8 -timeout=20m -run '$(if $(PAGE),^TestPages$$/^$(PAGE)$$)' ./test/pages | $(results)
 
 .PHONY: chart
 chart: tools-helm ## What the Helm chart renders
@@ -284,14 +263,14 @@ chart: tools-helm ## What the Helm chart renders
 
 .PHONY: ship
 ship: build tools-helm ## The Helm chart and its pods in Docker, the systemd unit, packages and released modules
-	$(call install,github.com/fullstorydev/grpcurl/cmd/grpcurl,$(GRPCURL_VERSION))
-	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m . | grep -a --line-buffered -vE '^=== '
+	@scripts/install-tool grpcurl
+	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m . | $(results)
 
 ##@ Fault tests (docs/internals/fault-testing.md)
 
 # -v prints what each case did and measured. The cases that run side by side wait most of
 # the time: six of them keep two cores busy.
-chaos-test = go test -v -vet=off -count=1 -parallel 6 -timeout=30m -run '$(chaos-cases)' ./test/chaos | grep -a --line-buffered -vE '^=== '
+chaos-test = go test -v -vet=off -count=1 -parallel 6 -timeout=30m -run '$(chaos-cases)' ./test/chaos | $(results)
 
 .PHONY: chaos
 chaos: chaos-beside chaos-alone ## Inject random faults into real processes under load, then audit the data
@@ -300,11 +279,16 @@ chaos: chaos-beside chaos-alone ## Inject random faults into real processes unde
 chaos-beside: ## The cases of "make chaos" that run side by side
 	CHAOS_ONLY=beside $(chaos-test)
 
-# These need what the combined test cannot imitate: a kernel, containers, or the binary of another release.
+# These need what the combined test cannot imitate: a kernel, or the binary of another release.
 .PHONY: chaos-quick
-chaos-quick: chaos-cases = ^Test(Compose(FileIsDerived|NeedsNoFlags|TransfersUnderKills)|ReleaseHasNoFaultPoints|KillsInMidRelay|Chaos.*|GRPC.*|Process(Nemesis|FullDisk|Upgrade|UpgradeToNext|Migration|ForcedRecovery))$$
+chaos-quick: chaos-cases = ^Test(ReleaseHasNoFaultPoints|KillsInMidRelay|Chaos.*|GRPC.*|Process(Nemesis|FullDisk|Upgrade|UpgradeToNext|Migration|ForcedRecovery))$$
 chaos-quick: ## The cases of "make chaos" that "make ci" runs
 	$(chaos-test)
+
+.PHONY: compose
+compose: build ## Clusters and new projects under Docker Compose
+	$(with-docker) env WRIT_NODE='$(CURDIR)/dist/writ' go test -v -vet=off -count=1 -parallel 4 -timeout=30m $(call cached-link,plain) -run '^TestCompose' ./test/sdk | $(results)
+	$(with-docker) go test -v -vet=off -count=1 -timeout=30m -run '^TestCompose$(if $(CHAOS_LONG),,(FileIsDerived|NeedsNoFlags|TransfersUnderKills))' ./test/chaos | $(results)
 
 .PHONY: chaos-alone
 chaos-alone: ## The cases of "make chaos" that measure pauses and throughput; needs an idle machine
@@ -337,17 +321,17 @@ combined: ## The generated test of the whole product: fixed seeds, or new ones f
 
 .PHONY: power-cuts
 power-cuts: ## Cut the power at each step of a split, a snapshot, a merge, a conversion, a compaction and a restore; WRIT_LONG=1 also removes each sync
-	$(combined-test) -v -run '^Test(PowerCuts$(if $(WRIT_LONG),|MissingSyncsAreNoticed))$$' | grep -a --line-buffered -vE '^=== '
+	$(combined-test) -v -run '^Test(PowerCuts$(if $(WRIT_LONG),|MissingSyncsAreNoticed))$$' | $(results)
 
 .PHONY: faults
 faults: ## Kill processes at the fault points
-	go test -tags faults -vet=off -count=1 -parallel 6 -timeout=30m -v ./test/faults | grep -a --line-buffered -vE '^=== '
-	go test -tags faults -vet=off -count=1 -timeout=10m -v -run '^TestFault' ./cmd/node/node | grep -a --line-buffered -vE '^=== '
-	go test -tags faults -vet=off -count=1 -timeout=60m -v -run '^TestKilledLeaders$(if $(WRIT_LONG),|^TestContract|^TestNATSReplicatedStream|^TestBucketOfBackups)' ./test/connectors | grep -a --line-buffered -vE '^=== '
+	go test -tags faults -vet=off -count=1 -parallel 6 -timeout=30m -v ./test/faults | $(results)
+	go test -tags faults -vet=off -count=1 -timeout=10m -v -run '^TestFault' ./cmd/node/node | $(results)
+	go test -tags faults -vet=off -count=1 -timeout=60m -v -run '^TestKilledLeaders$(if $(WRIT_LONG),|^TestContract|^TestNATSReplicatedStream|^TestBucketOfBackups)' ./test/connectors | $(results)
 
 .PHONY: mutants
 mutants: ## Switch off one safeguard at a time: a test must notice
-	$(pinned-go) test -tags mutants -vet=off -count=1 -parallel 8 -timeout=$(if $(WRIT_LONG),2h,30m) -v ./test/mutants | grep -a --line-buffered -vE '^=== '
+	$(pinned-go) test -tags mutants -vet=off -count=1 -parallel 8 -timeout=$(if $(WRIT_LONG),2h,30m) -v ./test/mutants | $(results)
 
 .PHONY: model
 model: ## Check the model of the protocol, docs/internals/model, where spin is installed
@@ -363,7 +347,7 @@ bench: ## Go benchmarks, COUNT=10 BENCH=.
 .PHONY: bench-compare
 bench-compare: ## Go benchmarks against REF=, fails if allocations grow by more than GROWTH=5 percent
 	@[ -n '$(REF)' ] || { echo 'say what to compare with: make bench-compare REF=main'; exit 2; }
-	$(call install,golang.org/x/perf/cmd/benchstat,$(BENCHSTAT_VERSION))
+	@scripts/install-tool benchstat
 	@scripts/bench-compare '$(REF)' '$(BENCH)' '$(COUNT)' '$(GROWTH)'
 
 .PHONY: peers
@@ -407,17 +391,22 @@ soak: build wallets ## The steady state against its targets, over an hour on a q
 
 .PHONY: soak-short
 soak-short: build ## Three minutes of load on a million entities in a 512 MiB container: no kill, no refusal
-	go run ./test/bench/soak -rows keys -keys 2000000 -duration 3m -memory-mb 512 -survival -out dist/soak-short
+	@$(with-docker) sh -c 'docker info >/dev/null 2>&1 || { echo "SKIP soak-short: no Docker engine answers"; exit; }; \
+	  go run ./test/bench/soak -rows keys -keys 2000000 -duration 3m -memory-mb 512 -survival -out dist/soak-short'
 
 ##@ Continuous integration
 
 # What "make ci" runs after "make test", two stages at a time; scripts/stages explains + and -.
-# Tests that judge wall-clock time run nightly. These stages need the machine to themselves:
+# Cheap stages run first, and tests that judge wall-clock time run nightly. These stages need the machine to themselves:
 # - test-rest and test-slow have many clusters in one process, which beside dozens of node processes gets too
 #   little CPU time to keep its leaders.
 # - pages runs commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
-ci-stages := +test-rest chaos-quick lint -lint-sdk test-typescript -docs test-next +test-slow faults -sim -combined -check-generate -compat -chart test-release -power-cuts +pages +console +race
+ci-stages := -check-generate -compat -chart -lint-sdk -docs -lint
+ci-stages += +test-rest
+ci-stages += test-typescript test-next -power-cuts -sim test-release
+ci-stages += chaos-quick -combined faults compose
+ci-stages += +test-slow +pages +console +race
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
@@ -440,7 +429,7 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 # - long: the long forms of all other tests
 # - timing, chaos-alone: limits on latency, pauses and CPU, on an idle machine
 # - soak-short: a node under load in a small container
-NIGHTLY := +chaos-alone +timing +soak-short +chaos-beside faults -combined long -sim -power-cuts mutants -fuzz -model ship portable race
+NIGHTLY := +chaos-alone +timing +soak-short +chaos-beside +compose faults -combined long -sim -power-cuts mutants -fuzz -model ship portable race
 # What does not fit into one night takes turns. Nights 1 to 6 each run a sixth of the mutants, and 30 seeds of the combined
 # test. Night 7 runs no mutants, but the 200 seeds in which every rare event must occur. Each night also runs a seventh of
 # the packages with fuzz tests, of the removed syncs, and of the long tests' fixed seeds.
@@ -467,7 +456,7 @@ manifests: tools-helm ## Copy the alert rules into the Helm chart, and generate 
 
 .PHONY: vulncheck
 vulncheck: ## Look for known vulnerabilities in the code that the binary calls; needs the network, or VULNDB=file:///A/COPY
-	$(call install,golang.org/x/vuln/cmd/govulncheck,$(GOVULNCHECK_VERSION))
+	@scripts/install-tool govulncheck
 	bin/govulncheck $(if $(VULNDB),-db '$(VULNDB)') ./cmd/node
 
 .PHONY: package

@@ -15,19 +15,15 @@ jobs:
     container:
       image: golang:1.26-bookworm
       options: --privileged --init --shm-size 8g
-      volumes: [/var/lib/docker]
+      volumes: [/var/tmp] # the private Docker engine cannot keep its layers on the container's own
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the checks of compatibility build the last release
       - run: git config --global --add safe.directory '*'
-      - name: Start Docker
-        run: |
-          apt-get update -qq
-          apt-get install -qq -y docker.io docker-compose
-          # The default socket leads to the runner's engine, which sees neither this container's files nor its ports.
-          umount /var/run/docker.sock && rm /var/run/docker.sock
-          setsid dockerd >/var/log/dockerd.log 2>&1 &
-          timeout 60 sh -c 'until docker info >/dev/null 2>&1; do sleep 1; done'
+      # The default socket leads to the runner's engine, which sees neither this container's files nor its ports.
+      - run: umount /var/run/docker.sock && rm /var/run/docker.sock
+      - run: apt-get update -qq && apt-get install -qq -y bzip2
+      - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run

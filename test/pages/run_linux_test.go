@@ -46,7 +46,10 @@ func TestPages(t *testing.T) {
 				r.block(t, pages.Block{Text: afterTutorial})
 			case "README.md":
 				r.page = afterReadme
-				r.follow(t, blocksOf(t, afterReadme))
+				t.Run("grow", func(t *testing.T) {
+					needContainers(t)
+					r.follow(t, blocksOf(t, afterReadme))
+				})
 			}
 		})
 	})
@@ -90,7 +93,6 @@ type reader struct {
 	first         string   // the machine of blocks that name none
 	servers       []server // those that answer, but need not be ready yet
 	typed         int      // blocks so far
-	noDocker      string   // why blocks that need Docker are skipped
 }
 
 // server is a command that stays in the foreground.
@@ -117,7 +119,6 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		if !r.machines[r.first].do(fmt.Sprintf("mount --bind /writ '%s'; cd '%[1]s'", tree)) {
 			t.Fatalf("a copy of the tree: %s", r.machines[r.first].read("log"))
 		}
-		r.containers(t)
 		r.block(t, pages.Block{Text: "make demo\n"}) // README shows it as text, because it stays in the foreground
 	case slices.ContainsFunc(blocks, func(b pages.Block) bool { return b.Machine != "" }):
 		r.hosts(t, blocks)
@@ -220,9 +221,6 @@ func (r *reader) block(t *testing.T, b pages.Block) {
 	if b.Interrupt && !m.do("pages_interrupt") {
 		t.Fatalf("line %d: Ctrl-C does not end the last command that stays in the foreground", b.Line)
 	}
-	if r.noDocker != "" && docker.MatchString(b.Text) {
-		t.Skip(r.noDocker)
-	}
 	// Its commands stand in the same lines as on the page.
 	write(t, filepath.Join(m.dir, r.page), strings.Repeat("\n", max(0, b.Line-1))+b.Text)
 	r.typed++
@@ -247,11 +245,8 @@ func (r *reader) block(t *testing.T, b pages.Block) {
 	t.Logf("on %s:\n%s%s", name, b.Text, m.read(output))
 }
 
-// docker finds the blocks that need a Docker engine.
-var docker = regexp.MustCompile(`(?m)\bdocker(-compose)? |^make (up|grow|down|image)\b`)
-
-// containers looks whether blocks may use Docker, and removes in the end what they leave.
-func (r *reader) containers(t *testing.T) {
+// needContainers skips the test unless it may use Docker, and finally removes what the test has left there.
+func needContainers(t *testing.T) {
 	t.Helper()
 	left := func() (args []string) {
 		for _, kind := range []string{"container", "volume", "network"} {
@@ -261,8 +256,7 @@ func (r *reader) containers(t *testing.T) {
 			}
 			out, err := exec.Command("docker", list...).Output()
 			if err != nil {
-				r.noDocker = fmt.Sprintf("no Docker engine answers: %v", err)
-				return nil
+				t.Skipf("no Docker engine answers: %v", err)
 			}
 			if names := strings.Fields(string(out)); len(names) > 0 {
 				args = append(args, fmt.Sprintf("docker %s rm --force %s", kind, strings.Join(names, " ")))
@@ -271,10 +265,7 @@ func (r *reader) containers(t *testing.T) {
 		return args
 	}
 	if len(left()) > 0 {
-		r.noDocker = "this machine has containers or volumes of Writ, which the page would remove"
-	}
-	if r.noDocker != "" {
-		return
+		t.Skip("this machine has containers or volumes of Writ, which the page would remove")
 	}
 	t.Cleanup(func() {
 		for _, command := range left() {
