@@ -159,6 +159,8 @@ type Result struct {
 	// Park tells the sink to stop the lane until an operator intervenes, because retrying cannot help. It
 	// applies to the outcomes Refused and Unknown.
 	Park bool
+	// ParkIfRepeated is like Park for the outcome Unknown, but applies only from the call's second such result on.
+	ParkIfRepeated bool
 	// RetryAfter is the delay that the receiver requested. It applies to all lanes of the event's tenant, or
 	// only to the event's own lane if LaneOnly is set.
 	RetryAfter time.Duration

@@ -239,7 +239,7 @@ func (cs *calls) status(l *link, withOrphans bool) *workerproto.Status {
 	}
 	slices.SortFunc(orphans, func(a, b *call) int { return b.idle.Compare(a.idle) })
 	for _, c := range orphans[:min(len(orphans), workerproto.MaxOrphans)] {
-		s.Orphans = append(s.Orphans, workerproto.Lane{Sink: c.Sink, ID: c.ID, Tenant: c.Tenant, Source: c.Source})
+		s.Orphans = append(s.Orphans, workerproto.Orphan{Lane: c.Lane()})
 	}
 	return s
 }

@@ -240,4 +240,7 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.MonitorService_OwnActivity_FullMethodName:    Nodes,
 	nodev1.MonitorService_Application_FullMethodName:    View,
 	nodev1.MonitorService_OwnApplication_FullMethodName: Nodes,
+	nodev1.MonitorService_Failures_FullMethodName:       View,
+	nodev1.MonitorService_OwnFailures_FullMethodName:    Nodes,
+	nodev1.MonitorService_OwnAttempts_FullMethodName:    Nodes,
 }

@@ -44,6 +44,8 @@ const (
 	Gone     FrameType = "gone"
 	Ready    FrameType = "ready"
 	Fetch    FrameType = "fetch"
+	Dismiss  FrameType = "dismiss"
+	Room     FrameType = "room"
 	Leave    FrameType = "leave"
 	Bye      FrameType = "bye"
 )
@@ -83,6 +85,14 @@ type Header struct {
 	// Takeovers is set in the pings of a node that reads Status.
 	Takeovers bool    `json:"takeovers,omitempty"`
 	Status    *Status `json:"status,omitempty"`
+	// Reports is set in the pings of a node that reads Stay, Places and the attempts of orphans.
+	Reports bool `json:"reports,omitempty"`
+	// Stay belongs to Leave. The worker wants no new work, but keeps the connection.
+	Stay bool `json:"stay,omitempty"`
+	// Places belongs to Room. It accounts for the connection's calls up to Number.
+	Places []Places `json:"places,omitempty"`
+	// Forget belongs to Dismiss. It says that not even the orphan's success is needed.
+	Forget bool `json:"forget,omitempty"`
 	// Ticket and Fence belong to Claim, Held to Claimed, and Size to Ready.
 	Ticket string `json:"ticket,omitempty"`
 	Fence  uint64 `json:"fence,omitempty"`
@@ -107,6 +117,38 @@ type FunctionCall struct {
 	Deadline    *int64  `json:"deadline,omitempty"`
 	Traceparent string  `json:"traceparent,omitempty"`
 	Ticket      string  `json:"ticket,omitempty"`
+	// KeyWindow is the sink's "key_window" in microseconds, or 0 if it repeats no call.
+	KeyWindow int64 `json:"key_window,omitempty"`
+	// Stamp is a text that the worker repeats when it lists the call as an [Orphan].
+	Stamp string `json:"stamp,omitempty"`
+}
+
+// Function returns the function that the call is for.
+func (c *FunctionCall) Function() Function {
+	return Function{Kind: c.Source.Kind, Sink: c.Sink, Request: c.Message.Type}
+}
+
+// Lane returns the lane of the call.
+func (c *FunctionCall) Lane() Lane {
+	return Lane{Sink: c.Sink, ID: c.ID, Tenant: c.Tenant, Source: c.Source}
+}
+
+// Function names a sink function.
+type Function struct {
+	Kind    string `json:"kind"`
+	Sink    string `json:"sink"`
+	Request string `json:"request"`
+}
+
+// Places says how many more calls a worker takes for a function that has a limit.
+type Places struct {
+	Function
+	Free int `json:"free"`
+}
+
+// Full returns the result of a call that was not started, because its worker takes no more.
+func Full() Result {
+	return Result{NotYet: &NotYet{Pause: time.Second.Microseconds(), Reason: "WORKER_FULL", Message: "the worker takes no more calls", Full: true}}
 }
 
 // FunctionReturn ends a [FunctionCall]. Its result has one of Reply, Reject, NotYet and Error.
@@ -241,6 +283,10 @@ type Result struct {
 	Signals     []Signal        `json:"signals,omitempty"`
 	// ReplySize is the length of a sink function's whole reply, if that is at least MaxReply.
 	ReplySize int `json:"reply_size,omitempty"`
+	// Stack says where an Error has arisen. It is never stored, or shown to callers.
+	Stack string `json:"stack,omitempty"`
+	// Unencodable marks the Error of a sink function that has returned a reply which does not fit its type.
+	Unencodable bool `json:"unencodable,omitempty"`
 }
 
 // Succeeded reports whether the step's changes take effect.
@@ -272,6 +318,8 @@ type NotYet struct {
 	Message string `json:"message"`
 	// Unreachable says that a sink function could not connect to its receiver. That counts as a failure of the sink.
 	Unreachable bool `json:"unreachable,omitempty"`
+	// Full says that the worker has not started the function.
+	Full bool `json:"full,omitempty"`
 }
 
 // Need is a worker's request for data that a handler needs but that the node did not send with the [Task]. It

@@ -15,8 +15,11 @@ const (
 	KeptOverhead = 4 << 10
 	// LargeReply is the size above which a reply waits at its worker until the owner fetches it.
 	LargeReply = 16 << 10
-	// MaxOrphans limits Status.Orphans.
-	MaxOrphans = 256
+	// MaxOrphans limits Status.Orphans. MaxReportedOrphans takes its place for a node that sets Header.Reports.
+	MaxOrphans         = 256
+	MaxReportedOrphans = 1024
+	// StopTime is how long a stopping worker tries to deliver its results while it has no node.
+	StopTime = 40 * time.Second
 )
 
 // Held describes a call to the node that has claimed it.
@@ -35,8 +38,8 @@ type Status struct {
 	Running int `json:"running,omitempty"`
 	// Elsewhere counts, by sink, those of them that this node has started, and that are within their timeout.
 	Elsewhere map[string]int `json:"elsewhere,omitempty"`
-	// Orphans holds the lanes of the latest orphans. Only a pong has it.
-	Orphans []Lane `json:"orphans,omitempty"`
+	// Orphans holds the latest orphans. Only a pong has it.
+	Orphans []Orphan `json:"orphans,omitempty"`
 }
 
 // Lane names the lane of a call, with the fields of [FunctionCall].
@@ -46,6 +49,26 @@ type Lane struct {
 	Tenant string  `json:"tenant"`
 	Source Address `json:"source"`
 }
+
+// Orphan describes a call without an owner, with the fields of [FunctionCall]. A library of version 0.9.0 names only its lane.
+type Orphan struct {
+	Lane
+	Ticket  string      `json:"ticket,omitempty"`
+	Stamp   string      `json:"stamp,omitempty"`
+	Attempt uint32      `json:"attempt,omitempty"`
+	State   OrphanState `json:"state,omitempty"`
+}
+
+// OrphanState says how far an orphan's function has got.
+type OrphanState string
+
+// These are the states of orphans. Declined covers a rejection and NotYet.
+const (
+	Running  OrphanState = "running"
+	Replied  OrphanState = "replied"
+	Declined OrphanState = "declined"
+	Failed   OrphanState = "failed"
+)
 
 // Stopped returns the result of an unwanted function that has not replied. It may have stopped halfway, after an effect.
 func Stopped() Result { return Result{Error: new("it has stopped, because its call was given up")} }

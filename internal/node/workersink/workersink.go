@@ -126,7 +126,9 @@ func (c *connector) send(ctx context.Context, e *connectors.Event) connectors.Re
 			return connectors.Unfit(fmt.Errorf("kind %s has no function for %s: deploy an app with one, and replay the lane", e.SourceKind, e.Type))
 		}
 	}
-	return outcome(c.node.Workers.Call(ctx, kinds[0], funccall.Of(e), e.Data))
+	call := funccall.Of(e)
+	call.KeyWindow = time.Duration(c.KeyWindow).Microseconds()
+	return outcome(c.node.Workers.Call(ctx, kinds[0], call, e.Data))
 }
 
 // outcome returns what the end of a function's call means to its sink.

@@ -114,6 +114,8 @@ class Call(TypedDict, total=False):
     timeout: int
     traceparent: str
     ticket: str
+    stamp: str
+    key_window: int
     unwanted: object  # the worker adds the call's Notice
 
 
@@ -161,6 +163,7 @@ class Postponement(TypedDict, total=False):
     reason: str
     message: str
     unreachable: bool
+    full: bool
 
 
 class Request(TypedDict, total=False):
@@ -202,6 +205,8 @@ class Result(TypedDict, total=False):
     not_yet: Postponement
     ignore: bool
     error: str
+    stack: str
+    unencodable: bool
     need: dict[str, object]
     state: bytes
     reply: bytes

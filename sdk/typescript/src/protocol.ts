@@ -80,6 +80,8 @@ export interface RawCall {
   timeout: number;
   traceparent?: string;
   ticket?: string;
+  stamp?: string;
+  key_window?: number;
   /** The worker adds this. */
   unwanted?: AbortSignal;
 }
@@ -127,9 +129,11 @@ export interface RawNext {
 export interface Result {
   reject?: Rejection;
   invalid?: { field: string; problem: string }[];
-  not_yet?: { pause: number; reason: string; message: string; unreachable?: boolean };
+  not_yet?: { pause: number; reason: string; message: string; unreachable?: boolean; full?: boolean };
   ignore?: boolean;
   error?: string;
+  stack?: string;
+  unencodable?: boolean;
   need?: { table: string; from: Uint8Array; reverse?: true; to?: Uint8Array } | { pending: true };
   state?: Uint8Array;
   reply?: Uint8Array;

@@ -14,6 +14,7 @@ import (
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+	v1 "writ/proto/writ/record/v1"
 )
 
 const (
@@ -839,11 +840,466 @@ func (x *Series) GetCounts() []float64 {
 	return nil
 }
 
+// FailuresRequest selects failures by their entity. An empty field matches all.
+type FailuresRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailuresRequest) Reset() {
+	*x = FailuresRequest{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailuresRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailuresRequest) ProtoMessage() {}
+
+func (x *FailuresRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailuresRequest.ProtoReflect.Descriptor instead.
+func (*FailuresRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *FailuresRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *FailuresRequest) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *FailuresRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type OwnFailuresRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Request       *FailuresRequest       `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnFailuresRequest) Reset() {
+	*x = OwnFailuresRequest{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnFailuresRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnFailuresRequest) ProtoMessage() {}
+
+func (x *OwnFailuresRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnFailuresRequest.ProtoReflect.Descriptor instead.
+func (*OwnFailuresRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *OwnFailuresRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *OwnFailuresRequest) GetRequest() *FailuresRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+type FailuresResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The latest first.
+	Failures []*CodeFailure `protobuf:"bytes,1,rep,name=failures,proto3" json:"failures,omitempty"`
+	// The nodes that have not answered.
+	MissingNodes  []string `protobuf:"bytes,2,rep,name=missing_nodes,json=missingNodes,proto3" json:"missing_nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailuresResponse) Reset() {
+	*x = FailuresResponse{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailuresResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailuresResponse) ProtoMessage() {}
+
+func (x *FailuresResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailuresResponse.ProtoReflect.Descriptor instead.
+func (*FailuresResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *FailuresResponse) GetFailures() []*CodeFailure {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
+}
+
+func (x *FailuresResponse) GetMissingNodes() []string {
+	if x != nil {
+		return x.MissingNodes
+	}
+	return nil
+}
+
+// CodeFailure describes the latest of a node's failures at one place in user code. It can hold users' data.
+type CodeFailure struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The entity whose handler has failed, or that has called the sink.
+	Entity *v1.Ref `protobuf:"bytes,2,opt,name=entity,proto3" json:"entity,omitempty"`
+	// The full name of the message that the code has handled.
+	Handler string `protobuf:"bytes,3,opt,name=handler,proto3" json:"handler,omitempty"`
+	// Set for a saga's step, and for a sink function.
+	Step    string `protobuf:"bytes,4,opt,name=step,proto3" json:"step,omitempty"`
+	Sink    string `protobuf:"bytes,5,opt,name=sink,proto3" json:"sink,omitempty"`
+	Message string `protobuf:"bytes,6,opt,name=message,proto3" json:"message,omitempty"`
+	// Empty if the code has returned an error, or its library sends no stacks.
+	Stack string `protobuf:"bytes,7,opt,name=stack,proto3" json:"stack,omitempty"`
+	// Unix nanoseconds.
+	FirstAt int64 `protobuf:"varint,8,opt,name=first_at,json=firstAt,proto3" json:"first_at,omitempty"`
+	LastAt  int64 `protobuf:"varint,9,opt,name=last_at,json=lastAt,proto3" json:"last_at,omitempty"`
+	// The failures since first_at. If the request names an id, only that entity's count.
+	Count         uint64 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CodeFailure) Reset() {
+	*x = CodeFailure{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CodeFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CodeFailure) ProtoMessage() {}
+
+func (x *CodeFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CodeFailure.ProtoReflect.Descriptor instead.
+func (*CodeFailure) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *CodeFailure) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *CodeFailure) GetEntity() *v1.Ref {
+	if x != nil {
+		return x.Entity
+	}
+	return nil
+}
+
+func (x *CodeFailure) GetHandler() string {
+	if x != nil {
+		return x.Handler
+	}
+	return ""
+}
+
+func (x *CodeFailure) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *CodeFailure) GetSink() string {
+	if x != nil {
+		return x.Sink
+	}
+	return ""
+}
+
+func (x *CodeFailure) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *CodeFailure) GetStack() string {
+	if x != nil {
+		return x.Stack
+	}
+	return ""
+}
+
+func (x *CodeFailure) GetFirstAt() int64 {
+	if x != nil {
+		return x.FirstAt
+	}
+	return 0
+}
+
+func (x *CodeFailure) GetLastAt() int64 {
+	if x != nil {
+		return x.LastAt
+	}
+	return 0
+}
+
+func (x *CodeFailure) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+type OwnAttemptsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnAttemptsRequest) Reset() {
+	*x = OwnAttemptsRequest{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnAttemptsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnAttemptsRequest) ProtoMessage() {}
+
+func (x *OwnAttemptsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnAttemptsRequest.ProtoReflect.Descriptor instead.
+func (*OwnAttemptsRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *OwnAttemptsRequest) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+type OwnAttemptsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Attempts      []*OpenAttempt         `protobuf:"bytes,1,rep,name=attempts,proto3" json:"attempts,omitempty"`
+	Stopping      bool                   `protobuf:"varint,2,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnAttemptsResponse) Reset() {
+	*x = OwnAttemptsResponse{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnAttemptsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnAttemptsResponse) ProtoMessage() {}
+
+func (x *OwnAttemptsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnAttemptsResponse.ProtoReflect.Descriptor instead.
+func (*OwnAttemptsResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *OwnAttemptsResponse) GetAttempts() []*OpenAttempt {
+	if x != nil {
+		return x.Attempts
+	}
+	return nil
+}
+
+func (x *OwnAttemptsResponse) GetStopping() bool {
+	if x != nil {
+		return x.Stopping
+	}
+	return false
+}
+
+// OpenAttempt names an attempt at a call to a sink.
+type OpenAttempt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        *v1.Ref                `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Destination   *v1.Ref                `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`
+	LaneSequence  uint64                 `protobuf:"varint,3,opt,name=lane_sequence,json=laneSequence,proto3" json:"lane_sequence,omitempty"`
+	Number        uint32                 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OpenAttempt) Reset() {
+	*x = OpenAttempt{}
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OpenAttempt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OpenAttempt) ProtoMessage() {}
+
+func (x *OpenAttempt) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_monitor_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OpenAttempt.ProtoReflect.Descriptor instead.
+func (*OpenAttempt) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_monitor_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *OpenAttempt) GetSource() *v1.Ref {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *OpenAttempt) GetDestination() *v1.Ref {
+	if x != nil {
+		return x.Destination
+	}
+	return nil
+}
+
+func (x *OpenAttempt) GetLaneSequence() uint64 {
+	if x != nil {
+		return x.LaneSequence
+	}
+	return 0
+}
+
+func (x *OpenAttempt) GetNumber() uint32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
 var File_writ_node_v1_monitor_proto protoreflect.FileDescriptor
 
 const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\n" +
-	"\x1awrit/node/v1/monitor.proto\x12\fwrit.node.v1\x1a\x17writ/node/v1/mesh.proto\"0\n" +
+	"\x1awrit/node/v1/monitor.proto\x12\fwrit.node.v1\x1a\x17writ/node/v1/mesh.proto\x1a\x1bwrit/record/v1/record.proto\"0\n" +
 	"\x0fActivityRequest\x12\x1d\n" +
 	"\n" +
 	"links_only\x18\x01 \x01(\bR\tlinksOnly\"D\n" +
@@ -931,12 +1387,49 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\n" +
 	"STEP_TIMES\x10f\x12\x0e\n" +
 	"\n" +
-	"SINK_TIMES\x10g2\xd2\x02\n" +
+	"SINK_TIMES\x10g\"M\n" +
+	"\x0fFailuresRequest\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\"l\n" +
+	"\x12OwnFailuresRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x127\n" +
+	"\arequest\x18\x02 \x01(\v2\x1d.writ.node.v1.FailuresRequestR\arequest\"n\n" +
+	"\x10FailuresResponse\x125\n" +
+	"\bfailures\x18\x01 \x03(\v2\x19.writ.node.v1.CodeFailureR\bfailures\x12#\n" +
+	"\rmissing_nodes\x18\x02 \x03(\tR\fmissingNodes\"\x8a\x02\n" +
+	"\vCodeFailure\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12+\n" +
+	"\x06entity\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x18\n" +
+	"\ahandler\x18\x03 \x01(\tR\ahandler\x12\x12\n" +
+	"\x04step\x18\x04 \x01(\tR\x04step\x12\x12\n" +
+	"\x04sink\x18\x05 \x01(\tR\x04sink\x12\x18\n" +
+	"\amessage\x18\x06 \x01(\tR\amessage\x12\x14\n" +
+	"\x05stack\x18\a \x01(\tR\x05stack\x12\x19\n" +
+	"\bfirst_at\x18\b \x01(\x03R\afirstAt\x12\x17\n" +
+	"\alast_at\x18\t \x01(\x03R\x06lastAt\x12\x14\n" +
+	"\x05count\x18\n" +
+	" \x01(\x04R\x05count\"3\n" +
+	"\x12OwnAttemptsRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\"h\n" +
+	"\x13OwnAttemptsResponse\x125\n" +
+	"\battempts\x18\x01 \x03(\v2\x19.writ.node.v1.OpenAttemptR\battempts\x12\x1a\n" +
+	"\bstopping\x18\x02 \x01(\bR\bstopping\"\xae\x01\n" +
+	"\vOpenAttempt\x12+\n" +
+	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
+	"\vdestination\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12#\n" +
+	"\rlane_sequence\x18\x03 \x01(\x04R\flaneSequence\x12\x16\n" +
+	"\x06number\x18\x04 \x01(\rR\x06number2\xc2\x04\n" +
 	"\x0eMonitorService\x12I\n" +
 	"\bActivity\x12\x1d.writ.node.v1.ActivityRequest\x1a\x1e.writ.node.v1.ActivityResponse\x12K\n" +
 	"\vOwnActivity\x12 .writ.node.v1.OwnActivityRequest\x1a\x1a.writ.node.v1.NodeActivity\x12R\n" +
 	"\vApplication\x12 .writ.node.v1.ApplicationRequest\x1a!.writ.node.v1.ApplicationResponse\x12T\n" +
-	"\x0eOwnApplication\x12#.writ.node.v1.OwnApplicationRequest\x1a\x1d.writ.node.v1.NodeApplicationB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
+	"\x0eOwnApplication\x12#.writ.node.v1.OwnApplicationRequest\x1a\x1d.writ.node.v1.NodeApplication\x12I\n" +
+	"\bFailures\x12\x1d.writ.node.v1.FailuresRequest\x1a\x1e.writ.node.v1.FailuresResponse\x12O\n" +
+	"\vOwnFailures\x12 .writ.node.v1.OwnFailuresRequest\x1a\x1e.writ.node.v1.FailuresResponse\x12R\n" +
+	"\vOwnAttempts\x12 .writ.node.v1.OwnAttemptsRequest\x1a!.writ.node.v1.OwnAttemptsResponseB Z\x1ewrit/proto/writ/node/v1;nodev1b\x06proto3"
 
 var (
 	file_writ_node_v1_monitor_proto_rawDescOnce sync.Once
@@ -951,7 +1444,7 @@ func file_writ_node_v1_monitor_proto_rawDescGZIP() []byte {
 }
 
 var file_writ_node_v1_monitor_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_writ_node_v1_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_writ_node_v1_monitor_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_writ_node_v1_monitor_proto_goTypes = []any{
 	(Series_Metric)(0),            // 0: writ.node.v1.Series.Metric
 	(*ActivityRequest)(nil),       // 1: writ.node.v1.ActivityRequest
@@ -964,29 +1457,49 @@ var file_writ_node_v1_monitor_proto_goTypes = []any{
 	(*OwnApplicationRequest)(nil), // 8: writ.node.v1.OwnApplicationRequest
 	(*NodeApplication)(nil),       // 9: writ.node.v1.NodeApplication
 	(*Series)(nil),                // 10: writ.node.v1.Series
-	(*Link)(nil),                  // 11: writ.node.v1.Link
+	(*FailuresRequest)(nil),       // 11: writ.node.v1.FailuresRequest
+	(*OwnFailuresRequest)(nil),    // 12: writ.node.v1.OwnFailuresRequest
+	(*FailuresResponse)(nil),      // 13: writ.node.v1.FailuresResponse
+	(*CodeFailure)(nil),           // 14: writ.node.v1.CodeFailure
+	(*OwnAttemptsRequest)(nil),    // 15: writ.node.v1.OwnAttemptsRequest
+	(*OwnAttemptsResponse)(nil),   // 16: writ.node.v1.OwnAttemptsResponse
+	(*OpenAttempt)(nil),           // 17: writ.node.v1.OpenAttempt
+	(*Link)(nil),                  // 18: writ.node.v1.Link
+	(*v1.Ref)(nil),                // 19: writ.record.v1.Ref
 }
 var file_writ_node_v1_monitor_proto_depIdxs = []int32{
 	4,  // 0: writ.node.v1.ActivityResponse.nodes:type_name -> writ.node.v1.NodeActivity
 	5,  // 1: writ.node.v1.NodeActivity.samples:type_name -> writ.node.v1.Sample
-	11, // 2: writ.node.v1.NodeActivity.links:type_name -> writ.node.v1.Link
+	18, // 2: writ.node.v1.NodeActivity.links:type_name -> writ.node.v1.Link
 	9,  // 3: writ.node.v1.ApplicationResponse.nodes:type_name -> writ.node.v1.NodeApplication
 	6,  // 4: writ.node.v1.OwnApplicationRequest.request:type_name -> writ.node.v1.ApplicationRequest
 	10, // 5: writ.node.v1.NodeApplication.series:type_name -> writ.node.v1.Series
 	0,  // 6: writ.node.v1.Series.metric:type_name -> writ.node.v1.Series.Metric
-	1,  // 7: writ.node.v1.MonitorService.Activity:input_type -> writ.node.v1.ActivityRequest
-	3,  // 8: writ.node.v1.MonitorService.OwnActivity:input_type -> writ.node.v1.OwnActivityRequest
-	6,  // 9: writ.node.v1.MonitorService.Application:input_type -> writ.node.v1.ApplicationRequest
-	8,  // 10: writ.node.v1.MonitorService.OwnApplication:input_type -> writ.node.v1.OwnApplicationRequest
-	2,  // 11: writ.node.v1.MonitorService.Activity:output_type -> writ.node.v1.ActivityResponse
-	4,  // 12: writ.node.v1.MonitorService.OwnActivity:output_type -> writ.node.v1.NodeActivity
-	7,  // 13: writ.node.v1.MonitorService.Application:output_type -> writ.node.v1.ApplicationResponse
-	9,  // 14: writ.node.v1.MonitorService.OwnApplication:output_type -> writ.node.v1.NodeApplication
-	11, // [11:15] is the sub-list for method output_type
-	7,  // [7:11] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	11, // 7: writ.node.v1.OwnFailuresRequest.request:type_name -> writ.node.v1.FailuresRequest
+	14, // 8: writ.node.v1.FailuresResponse.failures:type_name -> writ.node.v1.CodeFailure
+	19, // 9: writ.node.v1.CodeFailure.entity:type_name -> writ.record.v1.Ref
+	17, // 10: writ.node.v1.OwnAttemptsResponse.attempts:type_name -> writ.node.v1.OpenAttempt
+	19, // 11: writ.node.v1.OpenAttempt.source:type_name -> writ.record.v1.Ref
+	19, // 12: writ.node.v1.OpenAttempt.destination:type_name -> writ.record.v1.Ref
+	1,  // 13: writ.node.v1.MonitorService.Activity:input_type -> writ.node.v1.ActivityRequest
+	3,  // 14: writ.node.v1.MonitorService.OwnActivity:input_type -> writ.node.v1.OwnActivityRequest
+	6,  // 15: writ.node.v1.MonitorService.Application:input_type -> writ.node.v1.ApplicationRequest
+	8,  // 16: writ.node.v1.MonitorService.OwnApplication:input_type -> writ.node.v1.OwnApplicationRequest
+	11, // 17: writ.node.v1.MonitorService.Failures:input_type -> writ.node.v1.FailuresRequest
+	12, // 18: writ.node.v1.MonitorService.OwnFailures:input_type -> writ.node.v1.OwnFailuresRequest
+	15, // 19: writ.node.v1.MonitorService.OwnAttempts:input_type -> writ.node.v1.OwnAttemptsRequest
+	2,  // 20: writ.node.v1.MonitorService.Activity:output_type -> writ.node.v1.ActivityResponse
+	4,  // 21: writ.node.v1.MonitorService.OwnActivity:output_type -> writ.node.v1.NodeActivity
+	7,  // 22: writ.node.v1.MonitorService.Application:output_type -> writ.node.v1.ApplicationResponse
+	9,  // 23: writ.node.v1.MonitorService.OwnApplication:output_type -> writ.node.v1.NodeApplication
+	13, // 24: writ.node.v1.MonitorService.Failures:output_type -> writ.node.v1.FailuresResponse
+	13, // 25: writ.node.v1.MonitorService.OwnFailures:output_type -> writ.node.v1.FailuresResponse
+	16, // 26: writ.node.v1.MonitorService.OwnAttempts:output_type -> writ.node.v1.OwnAttemptsResponse
+	20, // [20:27] is the sub-list for method output_type
+	13, // [13:20] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_monitor_proto_init() }
@@ -1002,7 +1515,7 @@ func file_writ_node_v1_monitor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_monitor_proto_rawDesc), len(file_writ_node_v1_monitor_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   10,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -25,6 +25,9 @@ const (
 	MonitorService_OwnActivity_FullMethodName    = "/writ.node.v1.MonitorService/OwnActivity"
 	MonitorService_Application_FullMethodName    = "/writ.node.v1.MonitorService/Application"
 	MonitorService_OwnApplication_FullMethodName = "/writ.node.v1.MonitorService/OwnApplication"
+	MonitorService_Failures_FullMethodName       = "/writ.node.v1.MonitorService/Failures"
+	MonitorService_OwnFailures_FullMethodName    = "/writ.node.v1.MonitorService/OwnFailures"
+	MonitorService_OwnAttempts_FullMethodName    = "/writ.node.v1.MonitorService/OwnAttempts"
 )
 
 // MonitorServiceClient is the client API for MonitorService service.
@@ -41,6 +44,12 @@ type MonitorServiceClient interface {
 	Application(ctx context.Context, in *ApplicationRequest, opts ...grpc.CallOption) (*ApplicationResponse, error)
 	// OwnApplication reports what the application has done on the node that is called. It is for nodes only.
 	OwnApplication(ctx context.Context, in *OwnApplicationRequest, opts ...grpc.CallOption) (*NodeApplication, error)
+	// Failures collects OwnFailures from all nodes. It is for operators.
+	Failures(ctx context.Context, in *FailuresRequest, opts ...grpc.CallOption) (*FailuresResponse, error)
+	// OwnFailures lists the latest failures of user code on the node that is called. It is for nodes only.
+	OwnFailures(ctx context.Context, in *OwnFailuresRequest, opts ...grpc.CallOption) (*FailuresResponse, error)
+	// OwnAttempts lists the called node's attempts at calls to sinks that have no committed result. It is for nodes only.
+	OwnAttempts(ctx context.Context, in *OwnAttemptsRequest, opts ...grpc.CallOption) (*OwnAttemptsResponse, error)
 }
 
 type monitorServiceClient struct {
@@ -91,6 +100,36 @@ func (c *monitorServiceClient) OwnApplication(ctx context.Context, in *OwnApplic
 	return out, nil
 }
 
+func (c *monitorServiceClient) Failures(ctx context.Context, in *FailuresRequest, opts ...grpc.CallOption) (*FailuresResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FailuresResponse)
+	err := c.cc.Invoke(ctx, MonitorService_Failures_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *monitorServiceClient) OwnFailures(ctx context.Context, in *OwnFailuresRequest, opts ...grpc.CallOption) (*FailuresResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FailuresResponse)
+	err := c.cc.Invoke(ctx, MonitorService_OwnFailures_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *monitorServiceClient) OwnAttempts(ctx context.Context, in *OwnAttemptsRequest, opts ...grpc.CallOption) (*OwnAttemptsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(OwnAttemptsResponse)
+	err := c.cc.Invoke(ctx, MonitorService_OwnAttempts_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // MonitorServiceServer is the server API for MonitorService service.
 // All implementations must embed UnimplementedMonitorServiceServer
 // for forward compatibility.
@@ -105,6 +144,12 @@ type MonitorServiceServer interface {
 	Application(context.Context, *ApplicationRequest) (*ApplicationResponse, error)
 	// OwnApplication reports what the application has done on the node that is called. It is for nodes only.
 	OwnApplication(context.Context, *OwnApplicationRequest) (*NodeApplication, error)
+	// Failures collects OwnFailures from all nodes. It is for operators.
+	Failures(context.Context, *FailuresRequest) (*FailuresResponse, error)
+	// OwnFailures lists the latest failures of user code on the node that is called. It is for nodes only.
+	OwnFailures(context.Context, *OwnFailuresRequest) (*FailuresResponse, error)
+	// OwnAttempts lists the called node's attempts at calls to sinks that have no committed result. It is for nodes only.
+	OwnAttempts(context.Context, *OwnAttemptsRequest) (*OwnAttemptsResponse, error)
 	mustEmbedUnimplementedMonitorServiceServer()
 }
 
@@ -126,6 +171,15 @@ func (UnimplementedMonitorServiceServer) Application(context.Context, *Applicati
 }
 func (UnimplementedMonitorServiceServer) OwnApplication(context.Context, *OwnApplicationRequest) (*NodeApplication, error) {
 	return nil, status.Error(codes.Unimplemented, "method OwnApplication not implemented")
+}
+func (UnimplementedMonitorServiceServer) Failures(context.Context, *FailuresRequest) (*FailuresResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Failures not implemented")
+}
+func (UnimplementedMonitorServiceServer) OwnFailures(context.Context, *OwnFailuresRequest) (*FailuresResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method OwnFailures not implemented")
+}
+func (UnimplementedMonitorServiceServer) OwnAttempts(context.Context, *OwnAttemptsRequest) (*OwnAttemptsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method OwnAttempts not implemented")
 }
 func (UnimplementedMonitorServiceServer) mustEmbedUnimplementedMonitorServiceServer() {}
 func (UnimplementedMonitorServiceServer) testEmbeddedByValue()                        {}
@@ -220,6 +274,60 @@ func _MonitorService_OwnApplication_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _MonitorService_Failures_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FailuresRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MonitorServiceServer).Failures(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MonitorService_Failures_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MonitorServiceServer).Failures(ctx, req.(*FailuresRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MonitorService_OwnFailures_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OwnFailuresRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MonitorServiceServer).OwnFailures(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MonitorService_OwnFailures_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MonitorServiceServer).OwnFailures(ctx, req.(*OwnFailuresRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _MonitorService_OwnAttempts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OwnAttemptsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MonitorServiceServer).OwnAttempts(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: MonitorService_OwnAttempts_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MonitorServiceServer).OwnAttempts(ctx, req.(*OwnAttemptsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // MonitorService_ServiceDesc is the grpc.ServiceDesc for MonitorService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -242,6 +350,18 @@ var MonitorService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "OwnApplication",
 			Handler:    _MonitorService_OwnApplication_Handler,
+		},
+		{
+			MethodName: "Failures",
+			Handler:    _MonitorService_Failures_Handler,
+		},
+		{
+			MethodName: "OwnFailures",
+			Handler:    _MonitorService_OwnFailures_Handler,
+		},
+		{
+			MethodName: "OwnAttempts",
+			Handler:    _MonitorService_OwnAttempts_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
