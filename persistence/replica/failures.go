@@ -3,13 +3,11 @@ package replica
 import (
 	"encoding/binary"
 	"errors"
-	"os"
 	"slices"
 	"sync"
 	"syscall"
 	"time"
 
-	"writ/internal/base/platform/system"
 	"writ/internal/base/util/pause"
 	"writ/persistence"
 	"writ/persistence/replica/internal/raftlog"
@@ -137,12 +135,4 @@ func (r *Replica) askForRestart() {
 // NeedsRestart reports whether the shared log or a replica has failed in a way that only a new process can overcome.
 func (h *Host) NeedsRestart() bool {
 	return h.LogFailed() || slices.ContainsFunc(h.Replicas(), func(r *Replica) bool { return r.wantsRestart.Load() && !r.stopped() })
-}
-
-// evict drops a closed file from the page cache, which may hold pages that a failed write has never stored.
-func evict(path string) {
-	if f, err := os.Open(path); err == nil { // the check that follows reports any error
-		system.NewDisk(f).Evict(0, 0)
-		_ = f.Close()
-	}
 }

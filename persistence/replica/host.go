@@ -59,15 +59,14 @@ type Host struct {
 	transport        *transport.Transport
 	rollbackDetector rollbackDetector
 	killed           atomic.Bool // see Host.Kill
-	// scrubbedBefore holds the time of each file's last scrub before this start. It does not change.
-	scrubbedBefore map[string]int64
 
-	mu       sync.Mutex
-	closed   bool
-	replicas map[uint32]*Replica
-	failures map[raftlog.Key]*failures
-	meta     *Meta
-	kept     []raftlog.Key // the replicas that were on disk before this start
+	mu         sync.Mutex
+	closed     bool
+	replicas   map[uint32]*Replica
+	failures   map[raftlog.Key]*failures
+	meta       *Meta
+	cleanFiles map[string]closedFile // by name; see Host.takeCleanMark
+	kept       []raftlog.Key         // the replicas that were on disk before this start
 }
 
 // NewHost opens the node's Raft log and starts listening. It fails if the log belongs to another node, is
@@ -105,7 +104,7 @@ func NewHost(c Config) (*Host, error) {
 		h.lost = loss
 		h.logger.Error("the shared log is corrupt: all replicas of this node are quarantined", slog.Any("error", err))
 	}
-	h.scrubbedBefore = h.loadScrubs()
+	h.cleanFiles = h.loadCleanMarks()
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	h.loop = &loop{host: h, inbox: make(chan func(), inboxEvents), writes: syncutil.NewQueue[groupWrite](), groups: map[uint32]*group{}}
 	h.transport = newTransport(h)
@@ -247,7 +246,6 @@ func (h *Host) Reopen(c ShardConfig) error {
 	}
 	h.mu.Unlock()
 	h.forget(r)
-	evict(r.path())
 	if err := h.Open(c); err != nil {
 		return err
 	}
@@ -417,7 +415,7 @@ func (h *Host) shut(meta *Meta) error {
 	}
 	closing.Wait()
 	if errors.Join(errs...) == nil && !h.killed.Load() {
-		h.saveScrubs(healthy)
+		h.saveCleanMarks(healthy)
 	}
 	h.cancel()
 	note(ignoreClosed(h.config.Listener.Close()))

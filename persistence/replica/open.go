@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"writ/internal/base/platform/durable"
+	"writ/internal/base/platform/system"
 	"writ/internal/base/util/pause"
 	"writ/persistence"
 	"writ/persistence/consensus"
@@ -51,8 +52,6 @@ func (r *Replica) open() error {
 	}
 	if r.store.Verified() {
 		r.checked.Store(time.Now().UnixNano())
-	} else if at, known := r.host.scrubbedBefore[filepath.Base(r.path())]; known {
-		r.checked.Store(at)
 	}
 	r.opened.Store(r.store) // publish the store before any callback announces a leadership
 	r.splitter.noticeSeal()
@@ -85,6 +84,13 @@ func (r *Replica) openStore() error {
 	case exists && !r.log.Created():
 		return raftlog.Quarantinef("the log of shard file %s is missing, so this replica's votes are lost", config.Path)
 	case exists:
+		mark := r.host.takeCleanMark(config.Path)
+		r.checked.Store(mark.Scrubbed)
+		if !created && !mark.TrustCache {
+			if err := system.DistrustCache(config.Path); err != nil {
+				return err
+			}
+		}
 		// The file's name must be durable before the replica votes or trims its log. A split has just renamed it,
 		// or an earlier process may have ended between a rename and its sync.
 		if err := durable.SyncDir(filepath.Dir(config.Path)); err != nil {

@@ -1,11 +1,7 @@
 package replica
 
 import (
-	"encoding/json"
 	"errors"
-	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -17,8 +13,6 @@ const (
 	// second, so the scrubs and recounts of a busy node fit into their share of a network volume.
 	scrubInterval = 6 * time.Hour
 	scrubBytes    = 64 << 30
-	// scrubsFile carries the times of the scrubs over a clean stop.
-	scrubsFile = "scrubs.json"
 )
 
 // ScrubPeriod returns the time between two full verifications of each file, on a node with the given replicas.
@@ -77,46 +71,4 @@ func (r *Replica) Checked() time.Time {
 		return time.Unix(0, at)
 	}
 	return time.Time{}
-}
-
-// savedScrub describes a shard file at a clean stop. Its times are Unix nanoseconds.
-type savedScrub struct {
-	Scrubbed int64 `json:"scrubbed"`
-	Modified int64 `json:"modified"`
-}
-
-// saveScrubs stores when the files of closed replicas were verified. Losing that only causes earlier scrubs, so it is not
-// synced.
-func (h *Host) saveScrubs(replicas []*Replica) {
-	saved := map[string]savedScrub{}
-	for _, r := range replicas {
-		if info, err := os.Stat(r.path()); err == nil && info.Size() >= h.config.Store.quickOpen {
-			saved[info.Name()] = savedScrub{r.checked.Load(), info.ModTime().UnixNano()}
-		}
-	}
-	if len(saved) == 0 {
-		return
-	}
-	content, _ := json.Marshal(saved) // numbers cannot fail
-	if err := os.WriteFile(filepath.Join(h.config.Dir, scrubsFile), content, 0o600); err != nil {
-		h.logger.Warn("the scrub will begin again at the next start", slog.Any("error", err))
-	}
-}
-
-// loadScrubs returns the saved times of the files that nothing has changed since. It removes them, so that a crash is
-// followed by a scrub of all files.
-func (h *Host) loadScrubs() map[string]int64 {
-	path := filepath.Join(h.config.Dir, scrubsFile)
-	var saved map[string]savedScrub
-	content, err := os.ReadFile(path)
-	if err != nil || os.Remove(path) != nil || json.Unmarshal(content, &saved) != nil {
-		return nil
-	}
-	scrubbed := map[string]int64{}
-	for name, s := range saved {
-		if info, err := os.Stat(filepath.Join(h.config.Dir, shardsDir, name)); err == nil && info.ModTime().UnixNano() == s.Modified {
-			scrubbed[name] = s.Scrubbed
-		}
-	}
-	return scrubbed
 }

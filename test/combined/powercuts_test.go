@@ -86,6 +86,10 @@ func TestPowerCuts(t *testing.T) {
 // redundantSyncs names the calls whose syncs the operations can do without, and the reasons.
 var redundantSyncs = map[string]string{
 	"raftlog.prefillFile.fill>SyncData":            "it writes only zeros, to make later syncs faster",
+	"raftlog.prefillFile.Close>SyncData":           "it only reports a failed write of those zeros",
+	"raftlog.distrustCache>DistrustCache":          "it only lets the kernel drop the cached pages",
+	"replica.Replica.openStore>DistrustCache":      "it only lets the kernel drop the cached pages",
+	"crashloop.Open>SyncAndEvict":                  "it only lets the kernel drop the cached pages",
 	"persistence.contents.copyFile>SyncAndEvict":   "the sender's copy is deleted at the next start",
 	"persistence.contents.copyFile.func1>CopyFile": "it also writes the sender's copy",
 	"lsm.copier.commit>1":                          "it also writes the sender's copy",

@@ -94,6 +94,7 @@ func Open(dir, node string, now time.Time, meta Meta, log *slog.Logger) (*Journa
 	// Close the file, but never unmap it, because a handler may outlive its node and still write to the
 	// mapping.
 	defer func() { _ = f.Close() }()
+	_ = system.SyncAndEvict(f) // as in system.DistrustCache
 	if err := f.Truncate(journalSlots * slotSize); err != nil {
 		return nil, fmt.Errorf("open crash marker: %w", err)
 	}

@@ -56,7 +56,7 @@ func Evict(f *os.File, mapping uintptr, at, size int64) {
 	_ = unix.Fadvise(int(f.Fd()), at, size, unix.FADV_DONTNEED)
 }
 
-// SyncAndEvict makes a file durable and drops it from the page cache.
+// SyncAndEvict makes a file durable and drops it from the page cache, even if the sync fails.
 func SyncAndEvict(f *os.File) error {
 	err := f.Sync()
 	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)

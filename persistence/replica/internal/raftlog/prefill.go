@@ -111,6 +111,9 @@ func (f *prefillFile) Close() error {
 	var err error
 	if f.abandoned.Load() {
 		_, err = f.WriteAt(make([]byte, f.end-f.synced), f.synced)
+	} else if f.filling {
+		// Zeros may have been written since the last sync. If that fails, the file must not be reused.
+		err = f.File.SyncData()
 	}
 	return errors.Join(err, f.File.Close())
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"writ/internal/base/fault"
+	"writ/internal/base/platform/system"
 	"writ/persistence/replica/internal/syncutil"
 )
 
@@ -91,7 +92,7 @@ func Open(dir string, fs vfs.FS, logger *slog.Logger) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errLocked, err)
 	}
-	if err := checkManifest(dir, fs); err != nil {
+	if err := errors.Join(distrustCache(dir), checkManifest(dir, fs)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the shared log: %w", err), lock.Close())
 	}
 	l := &Store{logger: logger, started: time.Now(), lock: lock, failed: make(chan struct{})}
@@ -133,6 +134,21 @@ func Open(dir string, fs vfs.FS, logger *slog.Logger) (*Store, error) {
 	l.db = db
 	l.close = sync.OnceValue(l.closeNow)
 	return l, nil
+}
+
+// distrustCache makes pebble recover from what the disk holds, whatever has happened to the previous process. The log is
+// rarely read, so it needs no warm cache.
+func distrustCache(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, os.ErrNotExist) { // the store is on another FS
+		return nil
+	}
+	for _, e := range entries {
+		if e.Type().IsRegular() && e.Name() != "LOCK" { // closing that file would release its lock
+			err = errors.Join(err, system.DistrustCache(filepath.Join(dir, e.Name())))
+		}
+	}
+	return err
 }
 
 // checkManifest returns an error if pebble's MANIFEST file is empty. pebble would otherwise treat the store
