@@ -10,6 +10,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/relay"
+	"writ/actors/sink"
 	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/saga"
 	journalv1 "writ/proto/writ/journal/v1"
@@ -132,6 +133,14 @@ func (r *Runtime) SinkCalls(number uint32) (open int, long bool) {
 		return s.SinkCalls()
 	}
 	return 0, false
+}
+
+// SinkAttempts names a shard's attempts at calls whose results are not committed.
+func (r *Runtime) SinkAttempts(number uint32) []sink.AttemptName {
+	if s := r.shard(number); s != nil {
+		return s.SinkAttempts()
+	}
+	return nil
 }
 
 // ResumeRunningCall has a lane delivered whose function waits for its takeover, even if a backlog has set the lane aside.

@@ -2,6 +2,7 @@ package sink
 
 import (
 	"encoding/binary"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -9,6 +10,7 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/base/format"
+	"writ/internal/base/util/protoref"
 	"writ/internal/kinds/remote"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -141,3 +143,32 @@ func (a *Attempt) Transferable() bool { return a.custody.Transferable() }
 
 // Settle says whether the attempt's result is committed. If it is not, a worker keeps the call for a takeover.
 func (a *Attempt) Settle(committed bool) { a.custody.Settle(committed) }
+
+// AttemptName identifies an attempt on all nodes.
+type AttemptName struct {
+	Source, Destination entity.Ref
+	Position            uint64 // of its first event in the lane
+	Number              uint32
+}
+
+// Name returns the attempt's name. It may be called from any goroutine.
+func (a *Attempt) Name() AttemptName {
+	row := a.rows[0]
+	return AttemptName{protoref.Entity(row.GetSource()), protoref.Entity(row.GetDestination()), row.GetLaneSequence(), uint32(a.number)}
+}
+
+// callIn returns the pending or ended call that a ledger has for the attempt's event, or nil.
+func (n AttemptName) callIn(l *sinkv1.Ledger) *sinkv1.Call {
+	for _, call := range slices.Concat(l.GetPending(), l.GetEnded()) {
+		if call.GetSourceKind() == n.Source.Kind && call.GetSourceId() == n.Source.ID && call.GetLaneSequence() == n.Position {
+			return call
+		}
+	}
+	return nil
+}
+
+// UnansweredIn reports whether a ledger has the attempt without its result, and whether it has the call at all.
+func (n AttemptName) UnansweredIn(l *sinkv1.Ledger) (unanswered, known bool) {
+	call := n.callIn(l)
+	return isUnanswered(call) && call.GetAttempts() == n.Number, call != nil
+}

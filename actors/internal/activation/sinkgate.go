@@ -106,6 +106,19 @@ func (s *Shard) SinkCalls() (open int, long bool) {
 	return open, slices.ContainsFunc(bound, func(call *openCall) bool { return time.Since(call.began) >= longCall })
 }
 
+// SinkAttempts names the attempts whose results are not committed.
+func (s *Shard) SinkAttempts() (names []sink.AttemptName) {
+	g := &s.sinkCalls
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for call := range g.open {
+		if attempt := call.attempt.Load(); attempt != nil {
+			names = append(names, attempt.Name())
+		}
+	}
+	return names
+}
+
 // HoldSinkCalls prevents the shard from making new calls to sinks until the returned function is called. It waits until
 // the calls that cannot be taken over have finished or ctx ends, and returns how many of them are left.
 func (s *Shard) HoldSinkCalls(ctx context.Context) (open int, release func()) {

@@ -72,11 +72,11 @@ func (n *Node) stopping() string {
 }
 
 // FinishSinkCalls is the first step of [Node.Stop], which must follow. It marks the node as not ready, starts no more
-// calls to sinks, and waits up to 31 seconds for the running ones that no other node can take over. Call it to give that
-// wait a context of its own.
+// calls to sinks, and hands its shards over. It then waits up to 31 seconds until the running calls of all shards in which
+// it votes are committed. Call it to give that wait a context of its own.
 func (n *Node) FinishSinkCalls(ctx context.Context) { n.finishSinkCalls(ctx, false) }
 
-// FinishAllSinkCalls takes the place of [Node.FinishSinkCalls] if the whole cluster stops. It waits for all running calls.
+// FinishAllSinkCalls takes the place of [Node.FinishSinkCalls] if the whole cluster stops. It hands no shard over.
 func (n *Node) FinishAllSinkCalls(ctx context.Context) { n.finishSinkCalls(ctx, true) }
 
 func (n *Node) finishSinkCalls(ctx context.Context, all bool) {
@@ -86,9 +86,13 @@ func (n *Node) finishSinkCalls(ctx context.Context, all bool) {
 	n.local.BeginStop()
 	n.healthDue.Reset(0)
 	n.log.Info("stopping")
+	if !n.sinks.Any() && len(n.local.OwnAttempts().GetAttempts()) == 0 {
+		return
+	}
+	n.workers.RenewPromises()
 	ctx, cancel := context.WithTimeout(ctx, sinkCallsTimeout)
 	defer cancel()
-	n.local.FinishSinkCalls(ctx, all)
+	n.local.FinishSinkCalls(ctx, n.peers.OwnAttempts, !all)
 }
 
 func (n *Node) stop(ctx context.Context) error {

@@ -74,6 +74,16 @@ func (p *Peers) OwnApplication(ctx context.Context, node string, req *nodev1.Own
 	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewMonitorServiceClient, nodev1.MonitorServiceClient.OwnApplication)
 }
 
+// OwnAttempts asks a node for its running calls to sinks.
+func (p *Peers) OwnAttempts(ctx context.Context, node string, req *nodev1.OwnAttemptsRequest) (*nodev1.OwnAttemptsResponse, error) {
+	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewMonitorServiceClient, nodev1.MonitorServiceClient.OwnAttempts)
+}
+
+// OwnFailures asks a node for the latest failures of user code.
+func (p *Peers) OwnFailures(ctx context.Context, node string, req *nodev1.OwnFailuresRequest) (*nodev1.FailuresResponse, error) {
+	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewMonitorServiceClient, nodev1.MonitorServiceClient.OwnFailures)
+}
+
 // NoteOrders asks the leader of the meta group to append admin operations to the audit log.
 func (p *Peers) NoteOrders(ctx context.Context, node string, req *nodev1.NoteOrdersRequest) (*nodev1.NoteOrdersResponse, error) {
 	return invokeOf(ctx, p.pool, node, control, req, nodev1.NewSecurityServiceClient, nodev1.SecurityServiceClient.NoteOrders)

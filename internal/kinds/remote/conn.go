@@ -168,6 +168,14 @@ func (c *conn) post(h workerproto.Header) {
 	c.signal()
 }
 
+// pingSoon has a ping sent before its time. The caller holds the pool's mutex.
+func (c *conn) pingSoon() {
+	if !c.pingDue {
+		c.pingDue = true
+		c.post(workerproto.Header{Type: workerproto.Ping})
+	}
+}
+
 // close stops giving tasks to the worker, and makes [conn.write] return. It returns the reason for closing.
 // If close is called more than once, the reason from the first call is kept.
 func (c *conn) close(why error) error {

@@ -73,13 +73,22 @@ func (c *Custody) Transferable() (promised bool) {
 		if !f.sent || time.Since(f.sentAt) < minSkipped {
 			return
 		}
-		if f.held == nil && w.pings == f.pingsBefore && !w.pingDue { // only a later pong covers the call
-			w.pingDue = true
-			w.post(workerproto.Header{Type: workerproto.Ping})
+		if f.held == nil && w.pings == f.pingsBefore { // only a later pong covers the call
+			w.pingSoon()
 		}
 		promised = (f.held != nil || w.pongs > f.pingsBefore) && w.status.Keeps && !w.Leaving && !w.late
 	})
 	return promised || c != nil && c.searching.Load()
+}
+
+// RenewPromises asks all workers again whether they keep their calls. They may have got the same signal as this node.
+func (p *Pool) RenewPromises() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.conns {
+		c.status.Keeps = false
+		c.pingSoon()
+	}
 }
 
 // Settle lets the worker forget the attempt if its outcome is committed, and otherwise leaves it to the next owner. Only

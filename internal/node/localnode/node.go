@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"writ/actors/entity"
+	"writ/actors/sink"
 	"writ/internal/api/mesh"
 	"writ/internal/base/platform/caps"
 	"writ/internal/base/platform/disk"
@@ -47,6 +48,7 @@ type Node struct {
 
 	inner    atomic.Pointer[Parts]
 	stopping atomic.Bool
+	awaited  atomic.Pointer[[]sink.AttemptName] // the attempts that keep a stopping node from exiting
 	wasReady readyHistory
 	stores   atomic.Int64 // the number of stores at the last MeasureMemory
 }

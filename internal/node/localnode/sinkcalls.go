@@ -3,7 +3,6 @@ package localnode
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"time"
 
 	"writ/actors/entity"
@@ -56,28 +55,6 @@ func (p *Parts) BeforeSeal(ctx context.Context, shard uint32) (release func()) {
 	running, release := p.quiesce(ctx, shard)
 	p.logInterrupted("a split", shard, running)
 	return release
-}
-
-// FinishSinkCalls keeps a stopping node from starting calls, and waits until the running ones or ctx have ended. It
-// skips those that another node can take over, unless all is set.
-func (n *Node) FinishSinkCalls(ctx context.Context, all bool) {
-	p := n.Parts()
-	if p == nil {
-		return
-	}
-	var wg sync.WaitGroup
-	for _, r := range p.Host.Replicas() {
-		wg.Go(func() {
-			running, _ := p.Runtime.HoldSinkCalls(ctx, r.Shard()) // the hold lasts until the node exits
-			p.logInterrupted("the stop", r.Shard(), running)
-			for all || len(r.Status().Voters) < 2 {
-				if open, _ := p.Runtime.SinkCalls(r.Shard()); open == 0 || !pause.For(ctx, briefHold) {
-					break
-				}
-			}
-		})
-	}
-	wg.Wait()
 }
 
 // ResumeRunningCall has a lane delivered whose function waits for its takeover, if this node leads its emitter.

@@ -106,3 +106,11 @@ func (s monitorService) ownApplication(req *nodev1.ApplicationRequest) *nodev1.N
 	report.Node = s.node.ID
 	return report
 }
+
+// OwnAttempts implements MonitorService.
+func (s monitorService) OwnAttempts(_ context.Context, req *nodev1.OwnAttemptsRequest) (*nodev1.OwnAttemptsResponse, error) {
+	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
+		return nil, grpcerr.ToStatus(err)
+	}
+	return s.node.OwnAttempts(), nil
+}
