@@ -68,12 +68,29 @@ func WithCaughtUp(ctx context.Context, notify func()) context.Context {
 	return context.WithValue(ctx, caughtUpKey{}, notify)
 }
 
-// CaughtUp calls the function given to [WithCaughtUp]. A reader calls CaughtUp each time it has read all
-// available records. The source's lag is measured as the time since the latest such call. A restored cluster
+// CaughtUp calls the function given to [WithCaughtUp]. A reader calls CaughtUp each time it has reached an
+// end that the external system reported, never because no record arrives.
+//
+// The source's lag is measured as the time since the latest such call. A restored cluster
 // holds back its timers until the reader of each running source has called CaughtUp.
 func CaughtUp(ctx context.Context) {
 	if notify, ok := ctx.Value(caughtUpKey{}).(func()); ok {
 		notify()
+	}
+}
+
+type remainingKey struct{}
+
+// WithRemaining returns a context for [Reader.Read]. The reader calls report, from any goroutine, with the
+// number of records that it has yet to deliver.
+func WithRemaining(ctx context.Context, report func(records uint64)) context.Context {
+	return context.WithValue(ctx, remainingKey{}, report)
+}
+
+// Remaining calls the function given to [WithRemaining].
+func Remaining(ctx context.Context, records uint64) {
+	if report, ok := ctx.Value(remainingKey{}).(func(uint64)); ok {
+		report(records)
 	}
 }
 

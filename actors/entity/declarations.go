@@ -134,17 +134,20 @@ func addRoutes(settings jsonObject, recordType string, list []jsonObject) error 
 		routes[recordType] = list[0]
 		return nil
 	}
-	var conditional, others []jsonObject
+	var conditional, tombstones, others []jsonObject
 	for _, route := range list {
-		if route["when"] != nil {
+		switch {
+		case route["when"] != nil:
 			conditional = append(conditional, route)
-		} else {
+		case route["tombstone"] == true:
+			tombstones = append(tombstones, route)
+		default:
 			others = append(others, route)
 		}
 	}
 	if len(others) > 1 {
 		return fmt.Errorf(`type %q has %d routes without "when", and only one could apply`, recordType, len(others))
 	}
-	routes[recordType] = append(conditional, others...)
+	routes[recordType] = slices.Concat(conditional, tombstones, others)
 	return nil
 }

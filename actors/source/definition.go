@@ -149,6 +149,10 @@ func (d *definition) addRoutes(recordType string, text []byte, key []location, r
 		switch {
 		case slices.Contains(r.Key, location{}):
 			return errors.New(`"idempotency_key": say where it is, such as "/id" or "header:id"`)
+		case r.Tombstone && d.system != "kafka":
+			return errors.New(`"tombstone": only Kafka has tombstones`)
+		case r.Tombstone && slices.ContainsFunc(r.Key, func(l location) bool { return l.part == inBody }):
+			return errors.New(`a tombstone has no body, where the source's "idempotency_key" is: set that key in the other routes instead`)
 		case d.verifier == nil:
 		case r.ID.text == "":
 			return errors.New(`"id" is missing: where the entity's id is in the body, such as "/data/customer"`)

@@ -61,6 +61,9 @@ func (s *Sources) Health(ctx context.Context, info *nodev1.DefinitionInfo) {
 		info.Problems = append(info.Problems, short(err.Error()))
 		return
 	}
+	if behind := s.backlogOf(name); behind != nil {
+		info.RemainingRecords = behind.remaining.Load()
+	}
 	d, _ := s.definition(state, name)
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()

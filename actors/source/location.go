@@ -74,6 +74,29 @@ type message struct {
 	// webhook is set if the record is a webhook. Its header names are then in lower case.
 	// embedded is set if a JSON string that contains a JSON object should be read as that object.
 	webhook, embedded bool
+	kafka             bool
+}
+
+var (
+	errTombstone = errors.New(`it is a tombstone, a record with an empty value: ignore its type ("": "ignore" if it has none), or add a route with "tombstone": true`)
+	errFramed    = errors.New("it has the prefix of Confluent's Schema Registry, but no JSON follows: Avro and Protobuf are not supported")
+)
+
+func (m *message) tombstone() bool { return m.kafka && len(m.Body) == 0 }
+
+// unframe removes the prefix that Confluent's serializers give a Kafka key or value: a zero byte, and a
+// schema's id of four bytes. It returns other data unchanged.
+func (m *message) unframe(data []byte) ([]byte, error) {
+	const prefix = 5
+	if !m.kafka || len(data) <= prefix || data[0] != 0 {
+		return data, nil
+	}
+	// Accept no bare number, because the bytes of an Avro number can be the digits of a different one.
+	text := bytes.TrimLeft(data[prefix:], " \t\r\n")
+	if bytes.IndexAny(text, `{["`) != 0 || !json.Valid(text) {
+		return nil, errFramed
+	}
+	return text, nil
 }
 
 func (m *message) parseBody(maxSize int) {
@@ -81,9 +104,18 @@ func (m *message) parseBody(maxSize int) {
 		m.badBody = fmt.Errorf("it has %d bytes, and the limit is %d", len(m.Body), maxSize)
 		return
 	}
-	m.body, m.badBody = commandjson.Body(m.Body)
+	if m.tombstone() {
+		m.badBody = errTombstone
+		return
+	}
+	text, err := m.unframe(m.Body)
+	if err != nil {
+		m.badBody = err
+		return
+	}
+	m.body, m.badBody = commandjson.Body(text)
 	if m.badBody != nil && m.embedded {
-		if v, err := commandjson.ParseAny(m.Body); err == nil && v.Embedded().Sort == commandjson.Object {
+		if v, err := commandjson.ParseAny(text); err == nil && v.Embedded().Sort == commandjson.Object {
 			m.body, m.badBody = v.Embedded(), nil
 		}
 	}
@@ -120,7 +152,11 @@ func (m *message) findInKey(l location) (*commandjson.Value, error) {
 		}
 		return textValue(field[2], l)
 	}
-	key, err := commandjson.ParseAny([]byte(m.Key))
+	text, err := m.unframe([]byte(m.Key))
+	if err != nil {
+		return nil, fmt.Errorf("its key %.64q is not JSON: %w", m.Key, err)
+	}
+	key, err := commandjson.ParseAny(text)
 	if err != nil {
 		return nil, fmt.Errorf("its key %.64q is not JSON, so it has nothing at %s", m.Key, l)
 	}

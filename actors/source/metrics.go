@@ -46,8 +46,8 @@ func webhookOutcome(res *writv1.SubmitResponse, err error) string {
 // collector exports the metrics of the intakes that this node leads. The counts come from the intakes' state,
 // so they continue after a change of leader.
 type collector struct {
-	sources                                                    *Sources
-	records, failing, stopped, lastProblem, open, expired, lag *prometheus.Desc
+	sources                                                               *Sources
+	records, failing, stopped, lastProblem, open, expired, lag, remaining *prometheus.Desc
 }
 
 // Collector returns the Prometheus collector for all sources.
@@ -64,12 +64,13 @@ func (s *Sources) Collector() prometheus.Collector {
 		desc("writ_source_open_problems", "Listed records of a source that have had no effect, or whose outcome is unknown."),
 		desc("writ_source_expired_problems_total", "Open problems that were removed by age, or because the list was full."),
 		desc("writ_source_lag_seconds", "Time since the reader of a topic or table last had read everything, or since it started on this node."),
+		desc("writ_source_remaining_records", "Records of a topic or table that the source has yet to read. It is absent while the source does not read."),
 	}
 }
 
 func (c collector) Describe(out chan<- *prometheus.Desc) {
 	c.sources.webhooks.Describe(out)
-	for _, desc := range []*prometheus.Desc{c.records, c.failing, c.stopped, c.lastProblem, c.open, c.expired, c.lag} {
+	for _, desc := range []*prometheus.Desc{c.records, c.failing, c.stopped, c.lastProblem, c.open, c.expired, c.lag, c.remaining} {
 		out <- desc
 	}
 }
@@ -105,8 +106,11 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 			out <- prometheus.MustNewConstMetric(c.records, prometheus.CounterValue, float64(n), name, outcome)
 		}
 		gauge(c.stopped, boolToFloat(failure != "" && storedtext.SourceStopped(in)))
-		if atEnd, reading := s.lag.Load(name); reading && !stored.GetPaused() {
-			gauge(c.lag, atEnd.(*stopwatch).elapsed().Seconds())
+		if behind := s.backlogOf(name); behind != nil && !stored.GetPaused() {
+			gauge(c.lag, behind.lag().Seconds())
+			if records := behind.remaining.Load(); records != nil {
+				gauge(c.remaining, float64(*records))
+			}
 		}
 		gauge(c.lastProblem, float64(in.GetLastProblemAt().GetSeconds()))
 		if list := in.GetList(); list != nil || extended(state) && problemCount(in) == 0 {

@@ -92,11 +92,11 @@ func (s *Sources) Behind(among func(entity.Ref) bool) string {
 // it does not need to know whether its last batch was committed.
 func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name string) {
 	d, broken := s.definition(state, name) // this fails if, for example, a route names a kind that this binary lacks
-	atEnd := &stopwatch{}
-	atEnd.reset()
+	behind := &backlog{}
+	behind.caughtUp()
 	if d.system != "webhook" {
-		s.lag.Store(name, atEnd)
-		defer s.lag.CompareAndDelete(name, atEnd)
+		s.backlogs.Store(name, behind)
+		defer s.backlogs.CompareAndDelete(name, behind)
 	}
 	delays := backoff.ExponentialBackOff{InitialInterval: minBackoff, Multiplier: 2, MaxInterval: maxBackoff}
 	for wait := time.Duration(0); ctx.Err() == nil && pause.For(ctx, wait); {
@@ -128,9 +128,10 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 				// the reader can still reach the end of the others and call this function.
 				if r.failure == "" {
 					s.caughtUp.Store(name, true)
-					atEnd.reset()
+					behind.caughtUp()
 				}
 			})
+			notifying = connectors.WithRemaining(notifying, func(records uint64) { behind.remaining.Store(&records) })
 			err = d.reader.Read(notifying, in.GetPositions(), func(records []connectors.Record) error {
 				err := r.take(ctx, records)
 				if err == nil {
@@ -139,6 +140,7 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 				}
 				return err
 			})
+			behind.remaining.Store(nil)
 		}
 		if _, overtaken := errors.AsType[*entity.Rejection](err); err == nil || overtaken || ctx.Err() != nil {
 			continue
@@ -153,15 +155,28 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 	}
 }
 
-// stopwatch measures the time since its latest reset. It is safe for concurrent use.
-type stopwatch struct{ start atomic.Pointer[time.Time] }
-
-func (w *stopwatch) reset() {
-	now := time.Now()
-	w.start.Store(&now)
+// backlog says how far a running reader is behind. It is safe for concurrent use.
+type backlog struct {
+	since     atomic.Pointer[time.Time]
+	remaining atomic.Pointer[uint64] // nil while it is unknown
 }
 
-func (w *stopwatch) elapsed() time.Duration { return time.Since(*w.start.Load()) }
+func (b *backlog) caughtUp() { b.since.Store(new(time.Now())) }
+
+func (b *backlog) lag() time.Duration { return time.Since(*b.since.Load()) }
+
+// backlogOf returns the backlog of a source, or nil if this node does not read it.
+func (s *Sources) backlogOf(name string) *backlog {
+	stored, _ := s.backlogs.Load(name)
+	b, _ := stored.(*backlog)
+	return b
+}
+
+// Intake returns the entity that keeps a source's position. The leader of its shard reads the source.
+func (s *Sources) Intake(name string) entity.Ref {
+	d, _ := s.definition(s.cfg.Meta(), name)
+	return d.intake
+}
 
 // withRestore returns a context that tells a reader the epoch of the cluster's latest restore from a backup.
 // It returns ctx unchanged if the source was created after that restore.
@@ -214,6 +229,9 @@ func (r *reading) take(ctx context.Context, records []connectors.Record) error {
 	if n := len(records) - 1; n >= 0 && records[n].Name == "" && records[n].Err != nil {
 		stopped = errors.Is(records[n].Err, connectors.ErrStopped)
 		records, failure = records[:n], short(records[n].Err.Error())
+	}
+	if failure != "" && r.failure == "" {
+		r.sources.cfg.Logger.Warn("a part of a source cannot be read", slog.String("source", r.definition.intake.ID), slog.String("error", failure))
 	}
 	for len(records) > 0 || r.failure != failure {
 		batch := r.newBatch(failure, stopped)

@@ -40,14 +40,14 @@ func (s *Sources) Problems(node string, stateIfLed func(entity.Ref) []byte) (lis
 		if err := proto.Unmarshal(stateIfLed(d.intake), in); err != nil {
 			report(clusterproblem.SourceFailing, "", "its stored state cannot be read: "+err.Error())
 		}
-		atEnd, reading := s.lag.Load(name)
+		behind := s.backlogOf(name)
 		switch failure := currentFailure(d, stored, in); {
 		case failure != "" && storedtext.SourceStopped(in):
 			report(clusterproblem.SourceStopped, "", failure)
 		case failure != "":
 			report(clusterproblem.SourceFailing, "", failure)
-		case reading && !stored.GetPaused() && atEnd.(*stopwatch).elapsed() > laggingAfter:
-			report(clusterproblem.SourceLagging, "", "it has not caught up for "+atEnd.(*stopwatch).elapsed().Round(time.Second).String())
+		case behind != nil && !stored.GetPaused() && behind.lag() > laggingAfter:
+			report(clusterproblem.SourceLagging, "", "it has not caught up for "+behind.lag().Round(time.Second).String())
 		}
 		if warning := s.recordsWarning(name, in); warning != "" {
 			report(clusterproblem.SourceRecords, "", warning)

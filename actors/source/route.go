@@ -39,6 +39,8 @@ type route struct {
 	// Constants maps field names to fixed values, which are set in every command that the route builds.
 	Constants map[string]json.RawMessage `json:"constants"`
 	Unknown   string                     `json:"unknown_fields"`
+	// Tombstone makes the route apply to Kafka records without a value, and to no others.
+	Tombstone bool `json:"tombstone"`
 
 	def     *entity.Definition // looked up once, because a deploy may remove the kind at any time
 	message protoreflect.MessageDescriptor
@@ -161,7 +163,7 @@ func parseRoutes(text []byte, registry *entity.Registry, legacy bool) ([]*route,
 		return nil, err
 	}
 	var routes []*route
-	for i, text := range texts {
+	for _, text := range texts {
 		r := &route{Unknown: "ignore", legacy: legacy}
 		if legacy {
 			r.Unknown = "reject"
@@ -169,7 +171,7 @@ func parseRoutes(text []byte, registry *entity.Registry, legacy bool) ([]*route,
 		if err := r.parse(text, registry); err != nil {
 			return nil, err
 		}
-		if r.When == nil && i < len(texts)-1 {
+		if slices.ContainsFunc(routes, func(earlier *route) bool { return earlier.When == nil && earlier.Tombstone == r.Tombstone }) {
 			return nil, errors.New(`only the last route of a list may be without "when": those after it would never apply`)
 		}
 		routes = append(routes, r)
@@ -187,6 +189,11 @@ func (r *route) parse(text []byte, registry *entity.Registry) (err error) {
 	}
 	if r.Command, err = commandjson.FullName(r.Command, r.def.Commands()); err != nil {
 		return fmt.Errorf(`"command": %w`, err)
+	}
+	for _, l := range r.locations() {
+		if r.Tombstone && l.part == inBody && l.text != "" {
+			return fmt.Errorf(`%q: a tombstone has no body: take the value from its key or a header`, l)
+		}
 	}
 	handler := r.def.Command(r.Command)
 	r.message = handler.Type.Descriptor()
@@ -229,7 +236,7 @@ func (r *route) recordMaySupply(v fieldtype.Violation) bool {
 			return true
 		}
 	}
-	return r.Fields.each == nil
+	return r.Fields.each == nil && (!r.Tombstone || r.Fields.all.text != "")
 }
 
 // withCommand finds a route's command even in a registry that is being built, which does not have the message

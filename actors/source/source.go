@@ -71,7 +71,7 @@ type Sources struct {
 	refusals refusals
 	parsed   sync.Map // name → parsed
 	caughtUp sync.Map // set of the names of sources that were read to their end
-	lag      sync.Map // by source name, a *stopwatch with the time since the source was last read to its end
+	backlogs sync.Map // name → *backlog
 }
 
 type parsed struct {

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -34,10 +35,13 @@ func (d *definition) translate(record connectors.Record, limits Limits) (t trans
 	if record.Err != nil {
 		return t, record.Err
 	}
-	m := &message{Record: record, webhook: d.verifier != nil, embedded: !d.legacy}
+	m := &message{Record: record, webhook: d.verifier != nil, kafka: d.system == "kafka", embedded: !d.legacy}
 	m.parseBody(limits.record())
 	if t.route, err = d.choose(m); err != nil || t.route == nil {
 		return t, err
+	}
+	if t.route.Tombstone {
+		m.body, m.badBody = commandjson.Parse([]byte("{}"))
 	}
 	var noID, noKey error
 	t.id, noID = d.entityID(t.route, m, limits.ID)
@@ -66,6 +70,9 @@ func (d *definition) choose(m *message) (*route, error) {
 	if !known && !d.legacy && d.hasNamedRoutes() {
 		// Refuse a record without a type instead of passing it to the route "*". The record could be of any
 		// type, so it is not safe to ignore it or to execute it.
+		if recordType == "" && m.tombstone() {
+			return nil, errTombstone
+		}
 		if strings.TrimSpace(recordType) == "" {
 			return nil, fmt.Errorf(`it has no type at %s: say where the type is with the source's setting "type"`, cmp.Or(d.typeAt.text, "the default location"))
 		}
@@ -79,7 +86,21 @@ func (d *definition) choose(m *message) (*route, error) {
 			return nil, fmt.Errorf("there is no route for its type, %.100q", recordType)
 		}
 	}
+	return firstMatch(routes, m)
+}
+
+// firstMatch returns the first of a type's routes whose condition holds, or nil if the record is ignored.
+func firstMatch(routes []*route, m *message) (*route, error) {
+	// Without a route of its own, a tombstone meets the ordinary ones. They can ignore it, but not execute it.
+	forTombstone := m.tombstone() && slices.ContainsFunc(routes, func(r *route) bool { return r.Tombstone })
+	applies := func(r *route) bool { return r.Tombstone == forTombstone }
+	if len(routes) > 0 && !slices.ContainsFunc(routes, applies) {
+		return nil, errors.New("it has a value, but the routes for its type are only for tombstones")
+	}
 	for _, r := range routes {
+		if !applies(r) {
+			continue
+		}
 		if holds, err := r.When.hold(m); holds || err != nil {
 			return r, err
 		}
@@ -94,6 +115,9 @@ func (d *definition) typeOf(m *message) (string, error) {
 			return m.Type, nil
 		}
 		at.pointer = "/type"
+	}
+	if at.part == inBody && m.tombstone() {
+		return "", nil
 	}
 	v, err := m.find(at)
 	if v == nil || v.Sort != commandjson.Text && v.Sort != commandjson.Number {

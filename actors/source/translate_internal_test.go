@@ -62,6 +62,7 @@ var translations = []struct{ key, typ, body, want, legacy string }{
 	{"a", "plain", "\xff\xfe{\x00}\x00", "a 0 ", ""},
 	{"", "", `{"type": "inner", "to": [7], "data": {"amount_minor" : "5"}}`, "7 5 EUR", ""},
 	{"a", "picked", `{"a/b": 5, "c": "USD", "more": 1}`, "a 5 USD", ""},
+	{"a", "plain", "\x00\x00\x00\x00\x07" + fiveEuros, "a 5 EUR", ""},
 	{"a", "noise", "no JSON", "ignored", ""},
 	{"a", "plain", "", "empty", ""},
 	{"a", "plain", "\xff", "UTF-8", ""},
@@ -131,6 +132,8 @@ func TestTranslate(t *testing.T) {
 func TestLocationsAndConditions(t *testing.T) {
 	t.Parallel()
 	all := func(route string) string { return `"routes": {"*": {` + deposit + `, ` + route + `}}` }
+	const framed = "\x00\x00\x00\x01\xf7"
+	const upsertOrDelete = `"routes": {"*": [{` + deposit + `}, {"kind": "account", "command": "Withdraw", "tombstone": true}]}`
 	const optional = `"fields": {"amount_minor": "/amount_minor", "reference": "/note/text"}, "optional": ["reference"]`
 	const either = `"routes": {"*": [{` + deposit + `, "when": {"/n": [1, 2], "header:ce_type": "paid"}}, {"kind": "account", "command": "Withdraw", "when": {"/n": 3}}]}`
 	for _, tc := range []struct{ settings, key, body, want string }{
@@ -160,6 +163,19 @@ func TestLocationsAndConditions(t *testing.T) {
 		{either, "a", `{"m": 2}`, "nothing at /n"},
 		{all(`"when": {"/refund": null}`), "a", fiveEuros, "a 5 EUR"},
 		{all(`"when": {"/refund": null}`), "a", `{"refund": {}}`, "ignored"},
+		{all(`"id": "key:/id"`), framed + `{"id":7}`, framed + " " + fiveEuros, "7 5 EUR"},
+		{all(`"id": "key:json"`), framed + `"alice"`, framed + fmt.Sprintf("%q", fiveEuros), "alice 5 EUR"},
+		{all(`"id": "key:json"`), framed + "2", fiveEuros, "Avro"}, // this is 25 in Avro
+		{all(`"id": "key"`), "a", framed + "{\x06EUR", "Avro"},
+		{`"type": "/op", "routes": {"c": {` + deposit + `}, "": "ignore"}`, "a", "", "ignored"},
+		{`"type": "/op", "routes": {"c": {` + deposit + `}, "*": "ignore"}`, "a", "", "is a tombstone"},
+		{`"routes": {"": {` + deposit + `, "fields": {}}}`, "a", "", "is a tombstone"},
+		{all(`"fields": {}`), "a", "", "is a tombstone"},
+		{all(`"when": {"header:ce_type": "other"}`), "a", "", "ignored"},
+		{all(`"tombstone": true, "fields": {"reference": "key"}`), "a", "", "a 0 a"},
+		{all(`"tombstone": true`), "a", fiveEuros, "only for tombstones"},
+		{upsertOrDelete, "a", "", "a writ.account.v1.Withdraw"},
+		{upsertOrDelete, "a", fiveEuros, "a 5 EUR"},
 	} {
 		r := connectors.Record{Key: tc.key, Body: []byte(tc.body), Headers: map[string]string{"ce_type": "paid", "id": "e/1"}}
 		if got := resultOf(define(t, format.SafeDefaults, fromKafka+tc.settings), r); !strings.Contains(got, tc.want) {
@@ -205,6 +221,9 @@ func TestWrongDefinitions(t *testing.T) {
 		{fromKafka + route(`"optional": ["reference"]`), `names in "fields"`},
 		{fromKafka + route(`"when": {"/a": {"not": 1}}`), "values they must have"},
 		{fromKafka + route(`"when": {"status": "paid"}`), "JSON pointer"},
+		{fromKafka + route(`"tombstone": true, "id": "/a"`), "no body"},
+		{fromKafka + `"idempotency_key": "/a", ` + route(`"tombstone": true`), "no body"},
+		{fromWebhook + route(`"tombstone": true`), "only Kafka"},
 		{fromWebhook + route(`"id": "key"`), "no key"},
 		{fromWebhook + `"key_window": "1h", ` + route(`"id": "/a"`), "kind's window"},
 		{`"webhook": {"secret": "secret:s", "retry_horizon": "1h", "signature": "hmac", "header": "X-Sig"}, ` + route(`"id": "/a"`), "have no id"},

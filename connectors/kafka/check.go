@@ -5,15 +5,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"writ/connectors"
+	"writ/internal/base/util/advice"
 )
 
 func (p *producer) Check(ctx context.Context) error {
@@ -64,12 +68,16 @@ func checkTopic(ctx context.Context, client *kgo.Client, pattern string) error {
 		if matches, _ := path.Match(pattern, *topic.Topic); matches {
 			problem = writable(topic)
 			if problem == nil {
+				warnOfTimestamps(ctx, client, *topic.Topic)
 				return nil
 			}
 		}
 	}
 	if problem == nil && (len(metadata.Brokers) == 0 || !createsTopics(ctx, client, metadata.Brokers[0].NodeID)) {
 		problem = errNoTopic
+	}
+	if problem == nil {
+		warnOfTimestamps(ctx, client, pattern)
 	}
 	return problem
 }
@@ -95,16 +103,63 @@ func writable(topic kmsg.MetadataResponseTopic) error {
 
 // createsTopics reports whether a broker says that it creates a topic on first use.
 func createsTopics(ctx context.Context, client *kgo.Client, broker int32) bool {
-	const setting = "auto.create.topics.enable"
+	return settingsOf(ctx, client, kmsg.ConfigResourceTypeBroker, fmt.Sprint(broker))["auto.create.topics.enable"] == "true"
+}
+
+// settingsOf returns the configuration of a broker or a topic. It is empty if the brokers do not tell it.
+func settingsOf(ctx context.Context, client *kgo.Client, resource kmsg.ConfigResourceType, name string) map[string]string {
 	request := kmsg.NewPtrDescribeConfigsRequest()
-	request.Resources = []kmsg.DescribeConfigsRequestResource{
-		{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: fmt.Sprint(broker), ConfigNames: []string{setting}},
-	}
+	request.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: resource, ResourceName: name}}
 	response, err := request.RequestWith(ctx, client)
 	if err != nil || len(response.Resources) == 0 {
-		return false
+		return nil
 	}
-	return slices.ContainsFunc(response.Resources[0].Configs, func(c kmsg.DescribeConfigsResponseResourceConfig) bool {
-		return c.Name == setting && c.Value != nil && *c.Value == "true"
-	})
+	settings := map[string]string{}
+	for _, c := range response.Resources[0].Configs {
+		if c.Value != nil {
+			settings[c.Name] = *c.Value
+		}
+	}
+	return settings
+}
+
+const useAppendTime = "set the topic's message.timestamp.type to LogAppendTime"
+
+// warnOfTimestamps tells an operator if a topic would delete or refuse the events of a delayed sink.
+func warnOfTimestamps(ctx context.Context, client *kgo.Client, topic string) {
+	warn := advice.Listener(ctx)
+	if warn == nil {
+		return
+	}
+	if risk := timestampRisk(settingsOf(ctx, client, kmsg.ConfigResourceTypeTopic, topic)); risk != "" {
+		warn(fmt.Sprintf("topic %s %s, because a record has its event's time: %s", topic, risk, useAppendTime))
+	}
+}
+
+// timestampRisk says what a topic with the given settings does to old events, or returns "" if it keeps them.
+func timestampRisk(settings map[string]string) string {
+	const unlimited = time.Duration(math.MaxInt64)
+	limit := func(name string) time.Duration {
+		ms, err := strconv.ParseInt(settings[name], 10, 64)
+		if err != nil || ms < 0 || ms > unlimited.Milliseconds() {
+			return unlimited
+		}
+		return time.Duration(ms) * time.Millisecond
+	}
+	accepted := min(limit("message.timestamp.before.max.ms"), limit("message.timestamp.difference.max.ms"))
+	retained := unlimited
+	if strings.Contains(settings["cleanup.policy"], "delete") {
+		retained = limit("retention.ms")
+	}
+	switch {
+	case len(settings) == 0:
+		return "does not show its settings, and may at once delete events that are delayed for longer than its retention"
+	case settings["message.timestamp.type"] == "LogAppendTime":
+		return ""
+	case retained < accepted:
+		return fmt.Sprintf("may at once delete events that are delayed for longer than its retention of %v", retained)
+	case accepted < unlimited:
+		return fmt.Sprintf("refuses events that are delayed for longer than %v", accepted)
+	}
+	return ""
 }

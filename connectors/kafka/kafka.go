@@ -141,7 +141,15 @@ func produce(ctx context.Context, client *kgo.Client, topic string, e *connector
 	done := make(chan error, 1)
 	client.Produce(ctx, record, func(_ *kgo.Record, err error) {
 		finished()
-		done <- err
+		if !errors.Is(err, kerr.UnknownTopicID) && !errors.Is(err, kerr.UnknownTopicOrPartition) {
+			done <- err
+			return
+		}
+		// Forget the topic, because the client never adopts the id and the partitions of a recreated one.
+		go func() { // this callback must not block
+			client.PurgeTopicsFromClient(topic)
+			done <- err
+		}()
 	})
 	select {
 	case err := <-done:
@@ -161,6 +169,9 @@ func produced(topic string, err error) connectors.Result {
 		outcome = connectors.Refused
 	case kerr.UnknownTopicOrPartition, kerr.TopicAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.SaslAuthenticationFailed:
 		outcome = connectors.Trouble
+	}
+	if errors.Is(err, kerr.InvalidTimestamp) {
+		return outcome.Because("topic %s: %v A record has its event's time: %s", topic, err, useAppendTime)
 	}
 	return outcome.Because("topic %s: %v", topic, err)
 }

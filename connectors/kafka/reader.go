@@ -1,21 +1,17 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"regexp"
-	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"writ/connectors"
 )
-
-// metadataInterval is how often the topic's metadata is fetched. That is needed because fetches retry
-// silently while the brokers are down, and do not discover new partitions.
-const metadataInterval = 5 * time.Second
 
 var topicName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,249}$`)
 
@@ -49,16 +45,33 @@ func (r *reader) Describe() (string, []string) {
 	return "topic " + r.Topic, r.Secrets()
 }
 
-// open connects and looks the topic up. The caller closes the topic's client.
-func (r *reader) open(ctx context.Context) (*topic, error) {
-	client, err := kgo.NewClient(append(r.Options(r.secrets),
+// connect returns a client. It shuffles the brokers, so that one that does not answer cannot fail every attempt.
+func (r *reader) connect(more ...kgo.Opt) (*kgo.Client, error) {
+	cluster := r.Cluster
+	cluster.Brokers = nil
+	for _, i := range rand.Perm(len(r.Brokers)) {
+		cluster.Brokers = append(cluster.Brokers, r.Brokers[i])
+	}
+	return kgo.NewClient(append(cluster.Options(r.secrets), more...)...)
+}
+
+// consume returns a client that fetches records from the given offsets. It is used for nothing else, because
+// any other fetch would queue behind its long polls.
+func (r *reader) consume(offsets map[int32]kgo.Offset) (*kgo.Client, error) {
+	return r.connect(
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{r.Topic: offsets}),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // fail on an invalid offset; a reset would skip or repeat records
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxBytes(4<<20),
 		// Fetch control records (Kafka's transaction markers) too, so that the stored position moves past
 		// them. Otherwise the position could stay just before such a record. When the broker later deleted
 		// that record, it would look as if unread data had been lost.
 		kgo.KeepControlRecords(),
-	)...)
+	)
+}
+
+// open connects and looks the topic up. The caller closes the topic's client.
+func (r *reader) open(ctx context.Context) (*topic, error) {
+	client, err := r.connect()
 	if err != nil {
 		return nil, err
 	}
@@ -77,11 +90,12 @@ func (r *reader) Verify(ctx context.Context, positions map[string]string) error 
 		return err
 	}
 	defer t.client.Close()
-	if _, _, err := r.resume(ctx, t, positions); err != nil {
+	s, err := r.resume(ctx, t, positions)
+	if err != nil {
 		return err
 	}
-	if err := t.unavailable(); err != nil {
-		return err
+	if s.failure != nil {
+		return s.failure
 	}
 	return t.checkPermission(ctx)
 }
@@ -120,136 +134,69 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 		return err
 	}
 	defer t.client.Close()
-	offsets, marks, err := r.resume(ctx, t, positions)
+	s, err := r.resume(ctx, t, positions)
 	if err != nil {
 		return err
 	}
-	if missing := t.unavailable(); missing != nil {
-		// Report the partitions that have no leader, and continue to read the others.
-		inner := take
-		take = func(records []connectors.Record) error {
-			return inner(append(records, connectors.Record{Err: missing}))
-		}
-	}
-	if len(marks) > 0 {
-		if err := take(marks); err != nil {
+	if len(s.marks) > 0 || s.failure != nil {
+		if err := take(s.withFailure(s.marks)); err != nil {
 			return err
 		}
 	}
-	t.client.AddConsumePartitions(map[string]map[int32]kgo.Offset{r.Topic: offsets})
-	for {
-		if err := t.poll(ctx, take); err != nil {
-			return err
-		}
-		if now, err := lookUp(ctx, t.client, r.Topic); err != nil || !now.sameAs(t) {
-			return err
-		}
-		if err := take(nil); err != nil {
-			return err
-		}
+	consumer, err := r.consume(s.offsets)
+	if err != nil {
+		return err
 	}
+	defer consumer.Close()
+	if err := s.run(ctx, consumer, take); !errors.Is(err, errChanged) {
+		return err
+	}
+	return nil
 }
 
-// resume returns the offset at which to continue reading each partition that has a leader. It also returns
-// marks, which are placeholder records that only update a stored position. There is a mark for each partition
-// that is read for the first time. There is also a mark, with an error, for each range of offsets that the
-// broker deleted before they were read.
-func (r *reader) resume(ctx context.Context, t *topic, positions map[string]string) (offsets map[int32]kgo.Offset, marks []connectors.Record, err error) {
+// resume finds out where to continue reading each partition whose leader answers.
+func (r *reader) resume(ctx context.Context, t *topic, positions map[string]string) (_ *session, err error) {
 	// Apply the configured start only when the topic is read for the first time. Partitions that are added
 	// later are read from their beginning.
 	var starts map[int32]int64
 	if positions[t.stream(0)] == "" && r.Start != "earliest" {
 		if starts, err = t.find(ctx, r.start); err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 	}
 	firsts, ends, err := t.bounds(ctx)
-	if err != nil {
-		return nil, nil, err
+	if err != nil && (len(ends) == 0 || starts != nil) { // the configured start is stored for all partitions at once
+		return nil, err
 	}
-	offsets, t.backlog = map[int32]kgo.Offset{}, map[int32]int64{}
+	s := &session{topic: t, offsets: map[int32]kgo.Offset{}, progress: newProgress(), failure: cmp.Or(t.unavailable(), err)}
 	for p := range t.partitions() {
 		next, epoch, err := t.parsePosition(positions[t.stream(p)])
 		if err != nil {
-			return nil, nil, err
+			return nil, err
 		}
 		start, given := starts[p]
-		switch {
-		case t.leaders[p] < 0:
+		switch _, answered := ends[p]; {
+		case !answered:
 			continue
 		case given:
-			marks, next = append(marks, t.mark(p, start, -1)), start
+			s.marks, next = append(s.marks, t.mark(p, start, -1)), start
 		case starts != nil:
-			return nil, nil, t.errNoOffset(p)
+			return nil, t.errNoOffset(p)
 		case next > ends[p]:
-			return nil, nil, connectors.Stop("%s ends at offset %d, but was read up to %d: the brokers have lost records, or were replaced", t.stream(p), ends[p], next)
+			return nil, connectors.Stop("%s ends at offset %d, but was read up to %d: the brokers have lost records, or were replaced", t.stream(p), ends[p], next)
 		case next < firsts[p]:
 			mark := t.mark(p, firsts[p], -1)
 			if next >= 0 {
 				mark.Name = fmt.Sprintf("%s offsets %d to %d", mark.Stream, next, firsts[p]-1)
 				mark.Err = errors.New("the broker deleted them before they were read")
 			}
-			marks, next, epoch = append(marks, mark), firsts[p], -1
+			s.marks, next, epoch = append(s.marks, mark), firsts[p], -1
 		}
-		if next < ends[p] {
-			t.backlog[p] = ends[p]
-		}
-		offsets[p] = kgo.NoResetOffset().At(next).WithEpoch(epoch)
+		s.offsets[p] = kgo.NoResetOffset().At(next).WithEpoch(epoch)
+		s.progress.advance(p, next)
 	}
-	return offsets, marks, nil
-}
-
-// poll fetches records and passes them to the given callback. It returns when it is time to fetch the topic's
-// metadata again.
-func (t *topic) poll(ctx context.Context, take func([]connectors.Record) error) error {
-	ctx, cancel := context.WithTimeout(ctx, metadataInterval)
-	defer cancel()
-	idle := true
-	for ctx.Err() == nil {
-		if len(t.backlog) == 0 {
-			connectors.CaughtUp(ctx)
-		}
-		fetches := t.client.PollFetches(ctx)
-		for _, e := range fetches.Errors() {
-			if loss, ok := errors.AsType[*kgo.ErrDataLoss](e.Err); ok {
-				return connectors.Stop("%s was read up to offset %d, but a new leader has cut it back to %d", t.stream(e.Partition), loss.ConsumedTo, loss.ResetTo)
-			}
-			if errors.Is(e.Err, kerr.OffsetOutOfRange) || errors.Is(e.Err, kerr.UnknownTopicID) {
-				return fmt.Errorf("%s no longer has the position that was read: %w", t.stream(e.Partition), e.Err) // the next call of resume finds out why
-			}
-			if !errors.Is(e.Err, ctx.Err()) {
-				return fmt.Errorf("read %s: %w", t.stream(e.Partition), e.Err)
-			}
-		}
-		if len(t.backlog) == 0 {
-			// The reader had caught up before this fetch. For each partition with new records, note the end
-			// offset that it must reach to count as caught up again.
-			fetches.EachPartition(func(p kgo.FetchTopicPartition) {
-				if len(p.Records) > 0 {
-					t.backlog[p.Partition] = p.LastStableOffset
-				}
-			})
-		}
-		var records []connectors.Record
-		fetches.EachRecord(func(r *kgo.Record) {
-			records, idle = append(records, t.record(r)), false
-			if left := t.backlog[r.Partition] - r.Offset - 1; left <= 0 || left == 1 && r.Attrs.IsTransactional() { // only the transaction's commit marker is left
-				delete(t.backlog, r.Partition)
-			}
-		})
-		if len(records) == 0 {
-			continue
-		}
-		if err := take(records); err != nil {
-			return err
-		}
-	}
-	if idle {
-		// No record arrived during this whole call of poll. The reader has not reached the end offsets in
-		// t.backlog, but there is nothing left to read before them, so count it as caught up.
-		clear(t.backlog)
-	}
-	return nil
+	s.progress.sampled(ends, s.failure == nil)
+	return s, nil
 }
 
 func (t *topic) record(from *kgo.Record) connectors.Record {

@@ -1,12 +1,15 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -33,8 +36,6 @@ type topic struct {
 	name    string
 	id      [16]byte
 	leaders []int32 // by partition; negative for none
-	// backlog maps partitions to the end offsets that the reader must reach before it has caught up.
-	backlog map[int32]int64
 }
 
 func lookUp(ctx context.Context, client *kgo.Client, name string) (*topic, error) {
@@ -109,16 +110,23 @@ func (t *topic) parsePosition(stored string) (next int64, epoch int32, err error
 	return next, epoch, nil
 }
 
-// bounds returns the first offset and the end offset of each partition that has a leader.
+// bounds returns the first offset and the end offset of each partition that has a leader. With an error, ends
+// has the partitions for which both are known.
 func (t *topic) bounds(ctx context.Context) (firsts, ends map[int32]int64, err error) {
-	if firsts, err = t.offsets(ctx, earliest, committed); err == nil {
-		ends, err = t.offsets(ctx, latest, uncommitted)
-	}
-	return firsts, ends, err
+	var noFirsts error
+	var other sync.WaitGroup
+	other.Go(func() { firsts, noFirsts = t.offsets(ctx, earliest, committed) })
+	ends, err = t.offsets(ctx, latest, uncommitted)
+	other.Wait()
+	maps.DeleteFunc(ends, func(p int32, _ int64) bool {
+		_, known := firsts[p]
+		return !known
+	})
+	return firsts, ends, cmp.Or(err, noFirsts)
 }
 
 // offsets asks each partition that has a leader for its first offset at or after the timestamp "at", which
-// may also be one of the constants earliest and latest.
+// may also be one of the constants earliest and latest. With an error, it returns the answers that it got.
 func (t *topic) offsets(ctx context.Context, at int64, isolation int8) (map[int32]int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -131,21 +139,31 @@ func (t *topic) offsets(ctx context.Context, at int64, isolation int8) (map[int3
 			req.Topics[0].Partitions = append(req.Topics[0].Partitions, ask)
 		}
 	}
-	res, err := req.RequestWith(ctx, t.client)
-	if err != nil {
-		return nil, fmt.Errorf("list offsets: %w", err)
-	}
 	offsets := map[int32]int64{}
-	for _, answer := range res.Topics {
-		for _, p := range answer.Partitions {
-			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-				return nil, fmt.Errorf("list offsets of %s: %w", t.stream(p.Partition), err)
+	cause := errors.New("the brokers left them out")
+	for _, shard := range t.client.RequestSharded(ctx, req) {
+		if shard.Err != nil {
+			cause = shard.Err
+			continue
+		}
+		for _, answer := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
+			for _, p := range answer.Partitions {
+				if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+					cause = err
+				} else {
+					offsets[p.Partition] = p.Offset
+				}
 			}
-			offsets[p.Partition] = p.Offset
 		}
 	}
-	if len(offsets) != len(req.Topics[0].Partitions) {
-		return nil, fmt.Errorf("list offsets: the brokers left out partitions of %s", t.name)
+	var missing []string
+	for p := range t.partitions() {
+		if _, answered := offsets[p]; !answered && t.leaders[p] >= 0 {
+			missing = append(missing, fmt.Sprintf("%s at broker %d", t.stream(p), t.leaders[p]))
+		}
+	}
+	if missing != nil {
+		return offsets, fmt.Errorf("cannot get the offsets of %.500s: %w", strings.Join(missing, ", "), cause)
 	}
 	return offsets, nil
 }
@@ -157,23 +175,32 @@ func (t *topic) checkPermission(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ask := kmsg.NewFetchRequestTopicPartition()
-	ask.FetchOffset, ask.PartitionMaxBytes = ends[0], 1
-	req := kmsg.NewPtrFetchRequest()
-	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.name, TopicID: t.id, Partitions: []kmsg.FetchRequestTopicPartition{ask}}}
-	res, err := req.RequestWith(ctx, t.client.Broker(int(t.leaders[0])))
-	if err == nil {
-		err = kerr.ErrorForCode(res.ErrorCode)
-		for _, answer := range res.Topics {
-			for _, p := range answer.Partitions {
-				err = errors.Join(err, kerr.ErrorForCode(p.ErrorCode))
-			}
-		}
-	}
-	if err != nil {
+	if _, err := t.fetch(ctx, 0, ends[0], 0); err != nil {
 		return fmt.Errorf("read %s: %w", t.stream(0), err)
 	}
 	return nil
+}
+
+// fetch asks a partition's leader for a few committed batches from an offset on. It returns nil if the answer
+// says nothing about them, as when the client has exceeded a quota.
+func (t *topic) fetch(ctx context.Context, partition int32, offset int64, wait time.Duration) (*kmsg.FetchResponseTopicPartition, error) {
+	ask := kmsg.NewFetchRequestTopicPartition()
+	ask.Partition, ask.FetchOffset, ask.PartitionMaxBytes = partition, offset, 16<<10
+	req := kmsg.NewPtrFetchRequest()
+	req.IsolationLevel, req.MinBytes, req.MaxWaitMillis = committed, 1, int32(wait.Milliseconds())
+	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.name, TopicID: t.id, Partitions: []kmsg.FetchRequestTopicPartition{ask}}}
+	res, err := req.RequestWith(ctx, t.client.Broker(int(t.leaders[partition])))
+	if err != nil {
+		return nil, err
+	}
+	if res.ErrorCode != 0 || len(res.Topics) != 1 || len(res.Topics[0].Partitions) != 1 {
+		return nil, kerr.ErrorForCode(res.ErrorCode)
+	}
+	answer := &res.Topics[0].Partitions[0]
+	if answer.ErrorCode != 0 || res.ThrottleMillis > 0 {
+		return nil, kerr.ErrorForCode(answer.ErrorCode)
+	}
+	return answer, nil
 }
 
 // place says where to start reading: at a consumer group's offsets, at the given offsets, or at a time.

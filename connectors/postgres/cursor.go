@@ -15,6 +15,9 @@ import (
 const (
 	pollRows  = 500
 	pollBytes = 4 << 20
+	// These constants limit the cost of counting a backlog.
+	maxCounted    = 100_000
+	countInterval = 10 * time.Second
 
 	// rowColumns are the columns of a row that precede its payload in a query.
 	rowColumns = "txid::text::int8, id, coalesce(aggregateid::text, ''), coalesce(type::text, '')"
@@ -51,6 +54,11 @@ type cursor struct {
 	// full is true if the last call of cursor.next stopped early, for example at a full page. The PostgreSQL
 	// snapshot that is being read may then have more rows.
 	full bool
+	// When rows are read by txid, waiting is true while the committed rows of the transaction awaited cannot be
+	// read yet. That transaction stays the same meanwhile, so that the reader of a busy table gets there.
+	waiting bool
+	awaited int64
+	counted time.Time // when the unread rows were last counted
 }
 
 func (c *cursor) close(ctx context.Context) { _ = c.conn.Close(ctx) }
@@ -109,6 +117,32 @@ func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, e
 	return records, held, err
 }
 
+// reportRemaining reports the number of committed rows that follow the position.
+func (c *cursor) reportRemaining(ctx context.Context) error {
+	if !c.full && !c.waiting {
+		connectors.Remaining(ctx, 0)
+		return nil
+	}
+	if time.Since(c.counted) < countInterval {
+		return nil
+	}
+	c.counted = time.Now()
+	unread := fmt.Sprintf("%s and not (%s and id <= %d)", c.at.done.outside(), c.at.reading.inside(), c.at.id)
+	if c.at.byTxid {
+		unread = fmt.Sprintf("(txid, id) > ('%d', %d)", c.at.done.next, c.at.id)
+	}
+	return c.view(ctx, func(ctx context.Context, t *tableState) error {
+		// Keep the limit from the planner, which would otherwise prefer a scan of the table to the index on txid.
+		query := fmt.Sprintf("with unread as materialized (select from %s where %s) select count(*) from (select from unread limit %d) counted", t.quoted, unread, maxCounted)
+		var rows uint64
+		if err := c.conn.QueryRow(ctx, query).Scan(&rows); err != nil {
+			return err
+		}
+		connectors.Remaining(ctx, rows)
+		return nil
+	})
+}
+
 // nextBySnapshot returns the next page of unread rows in the current snapshot, c.at.reading. When none are
 // left, it takes a new snapshot and returns the first page of the rows that were committed since.
 func (c *cursor) nextBySnapshot(ctx context.Context, t *tableState) ([]connectors.Record, error) {
@@ -157,6 +191,10 @@ func (c *cursor) page(ctx context.Context, t *tableState) ([]connectors.Record, 
 // oldest running transaction, because no new row can appear among those.
 func (c *cursor) nextByTxid(ctx context.Context, t *tableState) (records []connectors.Record, held, err error) {
 	records, err = c.fetch(ctx, t, fmt.Sprintf("(txid, id) > ('%d', %d) and txid < '%d' order by o.txid, o.id", c.at.done.next, c.at.id, t.oldest), c.at.moveTo)
+	if !c.waiting {
+		c.awaited = t.newest
+	}
+	c.waiting = c.awaited >= t.oldest && t.newest >= t.oldest
 	if len(records) == 0 && t.newest >= t.oldest {
 		held = fmt.Errorf("rows wait until transaction %d has ended: look for it in pg_stat_activity and pg_prepared_xacts", uint32(t.oldest))
 	}

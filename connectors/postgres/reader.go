@@ -187,13 +187,16 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 			// Report that the reader has caught up only after it has finished reading two transaction
 			// snapshots. One is not enough, because the first may be an old snapshot that was resumed from
 			// the stored position.
-			if !c.full && snapshots > 1 && err == nil {
+			if !c.full && !c.waiting && snapshots > 1 && err == nil {
 				connectors.CaughtUp(ctx)
 			}
 		case time.Since(free) > maxHeld:
 			err = held
 		}
 		if err != nil {
+			return err
+		}
+		if err := c.reportRemaining(ctx); err != nil {
 			return err
 		}
 		if len(records) == 0 && !pause.For(ctx, pollEvery) {

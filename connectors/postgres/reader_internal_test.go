@@ -146,6 +146,7 @@ func TestOutbox(t *testing.T) {
 		"failover": failover, "restored server": restoredServer, "replaced server": replacedServer, "caught up": caughtUp,
 		"failover with equal payloads": equalPayloads, "failover with a lost lower id": lostLowerID, "switched server": switchedServer,
 		"clean-up and restore": cleanUpAndRestore, "migration": migration, "partitions": partitions, "column grants": columnGrants,
+		"long transaction": longTransaction, "held by txid": heldByTxid,
 	} {
 		t.Run(name, func(t *testing.T) { test(newOutbox(t, db)) })
 	}
@@ -383,6 +384,8 @@ func caughtUp(o *outbox) {
 	ctx, stop := context.WithCancel(o.t.Context())
 	defer stop()
 	read, readWhenTold := 0, 0
+	var remaining []uint64
+	ctx = connectors.WithRemaining(ctx, func(rows uint64) { remaining = append(remaining, rows) })
 	_ = o.reader().Read(connectors.WithCaughtUp(ctx, func() {
 		readWhenTold = read
 		stop()
@@ -396,6 +399,58 @@ func caughtUp(o *outbox) {
 	})
 	if readWhenTold < backlog {
 		o.t.Errorf("it has caught up after %d of %d rows", readWhenTold, backlog)
+	}
+	if remaining[0] != backlog-pollRows+1 || remaining[len(remaining)-1] != 0 {
+		o.t.Errorf("it has reported %v remaining rows", remaining)
+	}
+}
+
+// readToTheEnd returns the payloads that were read until the reader caught up. It calls taken after each page with rows.
+func (o *outbox) readToTheEnd(taken func()) (payloads string) {
+	ctx, stop := context.WithTimeout(o.t.Context(), time.Minute)
+	defer stop()
+	err := o.reader().Read(connectors.WithCaughtUp(ctx, stop), o.positions, func(records []connectors.Record) error {
+		for _, r := range records {
+			payloads += string(r.Body)
+		}
+		if len(records) > 0 {
+			taken()
+		}
+		return nil
+	})
+	if !errors.Is(ctx.Err(), context.Canceled) {
+		o.t.Fatalf("it has not caught up: %v", err)
+	}
+	return payloads
+}
+
+func longTransaction(o *outbox) {
+	long := o.session()
+	long("begin;" + insert + "('1')")
+	defer long("rollback")
+	o.add(1, "2")
+	if got := o.readToTheEnd(func() {}); got != "2" {
+		o.t.Errorf("it has caught up after %q", got)
+	}
+}
+
+// Rows keep arriving, while one that was committed from the start still waits for older transactions.
+func heldByTxid(o *outbox) {
+	o.byTxid = true
+	o.add(1, "1")
+	open := []func(string){o.session(), o.session()}
+	for _, session := range open {
+		session("begin;" + insert + "('2')")
+	}
+	o.add(1, "3")
+	got := o.readToTheEnd(func() {
+		if len(open) > 0 {
+			open[0]("commit")
+			open = open[1:]
+		}
+	})
+	if got != "1223" {
+		o.t.Errorf("it has caught up after %q", got)
 	}
 }
 

@@ -104,6 +104,9 @@ func printSource(out io.Writer, res *sourcev1.StatusResponse) error {
 		fmt.Fprintf(out, ", %s", count(int(n), "duplicate"))
 	}
 	fmt.Fprintln(out)
+	if res.RemainingRecords != nil {
+		fmt.Fprintln(out, count(int(res.GetRemainingRecords()), "record"), "remaining")
+	}
 	for _, stream := range slices.Sorted(maps.Keys(in.GetPositions())) {
 		fmt.Fprintf(out, "%s is at %s\n", oneLine(stream), oneLine(in.GetPositions()[stream]))
 	}

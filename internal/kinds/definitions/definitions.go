@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"writ/internal/base/format"
+	"writ/internal/base/util/advice"
 	"writ/internal/base/util/userjson"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -260,7 +261,8 @@ func List(ctx context.Context, s *nodev1.MetaState, class Class, secrets func(st
 func examine(ctx context.Context, class Class, info *nodev1.DefinitionInfo, check bool) {
 	// Run the check before reading the health, because a successful check may clear a known problem.
 	if check {
-		if err := class.Check(ctx, info.GetName()); err != nil {
+		warn := func(text string) { info.Warnings = append(info.Warnings, text) }
+		if err := class.Check(advice.WithListener(ctx, warn), info.GetName()); err != nil {
 			info.Problems = append(info.Problems, strings.ToValidUTF8(err.Error(), "?"))
 		}
 	}

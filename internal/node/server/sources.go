@@ -2,8 +2,10 @@ package server
 
 import (
 	"context"
+	"time"
 
 	"writ/internal/base/grpcerr"
+	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
 )
 
@@ -15,7 +17,23 @@ type sourceService struct {
 // Status implements SourceService.
 func (s *sourceService) Status(ctx context.Context, req *sourcev1.StatusRequest) (*sourcev1.StatusResponse, error) {
 	res, err := s.node.Sources.Status(ctx, req)
+	if err == nil && res.GetType() != "webhook" && !res.GetPaused() {
+		res.RemainingRecords = s.remainingRecords(ctx, req.GetName())
+	}
 	return res, grpcerr.ToStatus(err)
+}
+
+// remainingRecords asks the node that reads a source for its backlog. It returns nil if that is unknown.
+func (s *sourceService) remainingRecords(ctx context.Context, name string) *uint64 {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	reader, _ := s.node.Table.Leader(s.node.Table.Map().Locate(s.node.Sources.Intake(name)))
+	a := &admin{node: s.node}
+	res, err := a.ListDefinitions(ctx, &nodev1.ListDefinitionsRequest{Class: nodev1.Definition_SOURCE, Name: name, Node: reader})
+	if err != nil || len(res.GetDefinitions()) == 0 {
+		return nil
+	}
+	return res.GetDefinitions()[0].RemainingRecords
 }
 
 // Retry implements SourceService.

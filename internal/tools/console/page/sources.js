@@ -31,6 +31,7 @@ export const source = {
       h("div.card", (status.stopped || status.paused || fault) && h("div.line", stateOf(status), status.paused && repairButton("resume", {source})), facts({
         Type: status.type,
         Records: `${count(commands, "command")}, ${number(ignored)} ignored, ${count(duplicates, "duplicate")}`,
+        Remaining: status.remaining_records !== undefined && count(status.remaining_records, "record"),
         Problems: `${number(list?.open)} open, ${number(list?.stored)} listed, ${number(list?.expired)} expired unresolved`,
         Positions: Object.keys(positions).length > 0 && Object.entries(positions).map(([stream, at]) => h("p", `${stream} is at ${at}`)),
       })),

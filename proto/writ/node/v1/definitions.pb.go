@@ -165,6 +165,8 @@ type DefinitionInfo struct {
 	Warnings []string `protobuf:"bytes,8,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// The number of a sink's calls that are running.
 	RunningCalls uint32 `protobuf:"varint,9,opt,name=running_calls,json=runningCalls,proto3" json:"running_calls,omitempty"`
+	// The records that a source has yet to read. Only the node that reads it sets this.
+	RemainingRecords *uint64 `protobuf:"varint,10,opt,name=remaining_records,json=remainingRecords,proto3,oneof" json:"remaining_records,omitempty"`
 	// The node's binary declares it, but no operator has defined it. definition is unset.
 	Missing bool `protobuf:"varint,90,opt,name=missing,proto3" json:"missing,omitempty"`
 	// The definition merged with the binary's declaration. It is empty if no declaration is in effect.
@@ -262,6 +264,13 @@ func (x *DefinitionInfo) GetWarnings() []string {
 func (x *DefinitionInfo) GetRunningCalls() uint32 {
 	if x != nil {
 		return x.RunningCalls
+	}
+	return 0
+}
+
+func (x *DefinitionInfo) GetRemainingRecords() uint64 {
+	if x != nil && x.RemainingRecords != nil {
+		return *x.RemainingRecords
 	}
 	return 0
 }
@@ -1027,7 +1036,7 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\x11CLASS_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04SINK\x10\x01\x12\n" +
 	"\n" +
-	"\x06SOURCE\x10\x02\"\xdc\x02\n" +
+	"\x06SOURCE\x10\x02\"\xa4\x03\n" +
 	"\x0eDefinitionInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x128\n" +
 	"\n" +
@@ -1039,9 +1048,12 @@ const file_writ_node_v1_definitions_proto_rawDesc = "" +
 	"\asecrets\x18\x06 \x03(\tR\asecrets\x12\x1a\n" +
 	"\bproblems\x18\a \x03(\tR\bproblems\x12\x1a\n" +
 	"\bwarnings\x18\b \x03(\tR\bwarnings\x12#\n" +
-	"\rrunning_calls\x18\t \x01(\rR\frunningCalls\x12\x18\n" +
+	"\rrunning_calls\x18\t \x01(\rR\frunningCalls\x120\n" +
+	"\x11remaining_records\x18\n" +
+	" \x01(\x04H\x00R\x10remainingRecords\x88\x01\x01\x12\x18\n" +
 	"\amissing\x18Z \x01(\bR\amissing\x12%\n" +
-	"\x0eeffective_json\x18[ \x01(\tR\reffectiveJson\"\x8c\x01\n" +
+	"\x0eeffective_json\x18[ \x01(\tR\reffectiveJsonB\x14\n" +
+	"\x12_remaining_records\"\x8c\x01\n" +
 	"\x16ListDefinitionsRequest\x124\n" +
 	"\x05class\x18\x01 \x01(\x0e2\x1e.writ.node.v1.Definition.ClassR\x05class\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
@@ -1169,6 +1181,7 @@ func file_writ_node_v1_definitions_proto_init() {
 	if File_writ_node_v1_definitions_proto != nil {
 		return
 	}
+	file_writ_node_v1_definitions_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -205,9 +205,11 @@ type StatusResponse struct {
 	Type   string `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
 	Paused bool   `protobuf:"varint,4,opt,name=paused,proto3" json:"paused,omitempty"`
 	// The source reads nothing until an operator seeks. Intake.failure says why.
-	Stopped       bool `protobuf:"varint,5,opt,name=stopped,proto3" json:"stopped,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Stopped bool `protobuf:"varint,5,opt,name=stopped,proto3" json:"stopped,omitempty"`
+	// The records that the source has yet to read. It is unset while the source does not read.
+	RemainingRecords *uint64 `protobuf:"varint,6,opt,name=remaining_records,json=remainingRecords,proto3,oneof" json:"remaining_records,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -273,6 +275,13 @@ func (x *StatusResponse) GetStopped() bool {
 		return x.Stopped
 	}
 	return false
+}
+
+func (x *StatusResponse) GetRemainingRecords() uint64 {
+	if x != nil && x.RemainingRecords != nil {
+		return *x.RemainingRecords
+	}
+	return 0
 }
 
 type RetryRequest struct {
@@ -1999,13 +2008,15 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\x1bwrit/source/v1/source.proto\x12\x0ewrit.source.v1\x1a\x19google/protobuf/any.proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"7\n" +
 	"\rStatusRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\x04R\x04from\"\xbb\x01\n" +
+	"\x04from\x18\x02 \x01(\x04R\x04from\"\x83\x02\n" +
 	"\x0eStatusResponse\x12.\n" +
 	"\x06intake\x18\x01 \x01(\v2\x16.writ.source.v1.IntakeR\x06intake\x123\n" +
 	"\bproblems\x18\x02 \x03(\v2\x17.writ.source.v1.ProblemR\bproblems\x12\x12\n" +
 	"\x04type\x18\x03 \x01(\tR\x04type\x12\x16\n" +
 	"\x06paused\x18\x04 \x01(\bR\x06paused\x12\x18\n" +
-	"\astopped\x18\x05 \x01(\bR\astopped\"c\n" +
+	"\astopped\x18\x05 \x01(\bR\astopped\x120\n" +
+	"\x11remaining_records\x18\x06 \x01(\x04H\x00R\x10remainingRecords\x88\x01\x01B\x14\n" +
+	"\x12_remaining_records\"c\n" +
 	"\fRetryRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anumbers\x18\x02 \x03(\x04R\anumbers\x12%\n" +
@@ -2281,6 +2292,7 @@ func file_writ_source_v1_source_proto_init() {
 	if File_writ_source_v1_source_proto != nil {
 		return
 	}
+	file_writ_source_v1_source_proto_msgTypes[1].OneofWrappers = []any{}
 	file_writ_source_v1_source_proto_msgTypes[8].OneofWrappers = []any{}
 	file_writ_source_v1_source_proto_msgTypes[11].OneofWrappers = []any{}
 	file_writ_source_v1_source_proto_msgTypes[14].OneofWrappers = []any{}
