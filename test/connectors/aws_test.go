@@ -93,7 +93,7 @@ func TestRoleAndObjectLock(t *testing.T) {
 	session := useRole(t)
 	addr, effects := lockedBucket(t, session)
 	t.Setenv("AWS_ENDPOINT_URL", "http://"+addr)
-	store, err := objectstore.Open("s3://backups/a b+ü", os.Getenv)
+	store, err := objectstore.Open("s3://backups/a b+ü", os.Getenv, nil)
 	must(t, err)
 	c := open(t, "s3", `{"url": "http://`+addr+`/events"}`, nil)
 	equal(t, "format", c.Promise().Format, 4)
@@ -113,7 +113,7 @@ func TestRenewedCredentialsFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "credentials")
 	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", file)
 	t.Setenv("AWS_ENDPOINT_URL", "http://"+addr)
-	store, err := objectstore.Open("s3://backups", os.Getenv)
+	store, err := objectstore.Open("s3://backups", os.Getenv, nil)
 	must(t, err)
 	says(t, putBytes(t, store, 1), "no AWS credentials")
 	for range 2 {

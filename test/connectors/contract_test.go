@@ -38,7 +38,7 @@ func TestContract(t *testing.T) {
 				says(t, send(t, c, "trouble", lane("never", 3)...).Reason, "secret "+r.connector)
 				says(t, c.Check(within(t)), "secret "+r.connector)
 			}
-			if r.secret != "" && name != "s3" {
+			if r.secret != "" {
 				wrong := strings.Repeat("Wrong", 8)
 				if r.db != nil {
 					wrong = r.at("postgres://writ:" + wrong + "@ADDR/postgres")

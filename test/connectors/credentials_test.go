@@ -66,7 +66,7 @@ func TestClientCertificates(t *testing.T) {
 			case "webhook":
 				settings = `"url": "https://` + secure(t, serve(t, mirror)) + `"`
 			case "s3":
-				settings = `"access_key": "writ", "secret_key": "secret:password", "url": "https://` + secure(t, bucketInMemory(t, always).addr) + `/events"`
+				settings = `"access_key": "writ", "secret_key": "secret:password", "url": "https://` + secure(t, servers.MinIO(t, "events")) + `/events"`
 			case "redis":
 				settings = `"tls": true, "stream": "s", "password": "secret:password", "server": "` + secure(t, servers.Redis(t)) + `"`
 			case "mail":

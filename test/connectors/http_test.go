@@ -183,7 +183,10 @@ func TestWebhookSignature(t *testing.T) {
 
 func TestS3KeepsAnotherObject(t *testing.T) {
 	t.Parallel()
-	r := bucketInMemory(t, always)
+	if testing.Short() {
+		t.Skip("starts MinIO")
+	}
+	r := minio(t, always)
 	c := open(t, "s3", r.at(`{"url": "http://ADDR/events", "access_key": "writ", "secret_key": "secret:password", "object": "{date}/{position}"}`), secrets())
 	send(t, c, "taken", lane("a", 1)...)
 	says(t, send(t, c, "refused", lane("b", 1)...).Reason, "2026-01-02/0000000001-00000000000000000001 exists and is not this event's")

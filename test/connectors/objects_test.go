@@ -3,34 +3,91 @@ package connectors_test
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
+	"writ/internal/base/util/wait"
 	"writ/internal/services/backup/objectstore"
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
 	"writ/test/servers"
 )
+
+func openBucket(t *testing.T, addr, place, secret string) objectstore.Store {
+	t.Helper()
+	env := map[string]string{"AWS_ENDPOINT_URL": "http://" + addr, "AWS_ACCESS_KEY_ID": servers.User, "AWS_SECRET_ACCESS_KEY": secret}
+	store, err := objectstore.Open("s3://"+place, func(name string) string { return env[name] }, nil)
+	must(t, err)
+	return store
+}
+
+// The first deposit is in the backup, and the second only in the archived log.
+func TestRestoreFromS3(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("starts MinIO and nodes")
+	}
+	bucket, binary := servers.MinIO(t, "backups"), processtest.Binary(t)
+	addrs, err := processtest.Ports(t).TakeAddrs(process.AddrsPerNode)
+	must(t, err)
+	node := process.Layout("s3", t.TempDir(), addrs)[0]
+	writ := func(args ...string) process.Command {
+		return process.Command{Args: append([]string{binary}, args...), Env: []string{
+			"WRIT_ADDR=" + node.GRPC, "WRIT_BACKUPS=s3://backups/shop",
+			"AWS_ENDPOINT_URL=http://" + bucket, "AWS_ACCESS_KEY_ID=" + servers.User, "AWS_SECRET_ACCESS_KEY=" + servers.Password,
+		}}
+	}
+	serve := func() *process.Process {
+		p := processtest.Start(t, writ(node.Args("--shards", "2")...))
+		must(t, wait.Poll(within(t), "the node", node.Ready))
+		return p
+	}
+	deposit := func(id string) string {
+		return processtest.Run(t, writ("submit", "--json", "--kind", "account", "--id", id, "--key", "k", "--command", "Deposit", "--data", `{"amount_minor": 5, "currency": "EUR"}`))
+	}
+	awaitArchived := func(keys int) {
+		must(t, wait.Poll(within(t), "the archive", func(ctx context.Context) error {
+			out, err := process.Run(ctx, writ("backup", "verify"))
+			if err == nil && !strings.Contains(out, fmt.Sprintf("keys: %d,", keys)) {
+				err = errors.New(out)
+			}
+			return err
+		}))
+	}
+
+	lost := serve()
+	deposit("a")
+	archiving := processtest.Start(t, writ("backup", "run", "--schedule", "1h", "--log-every", "1s"))
+	awaitArchived(1)
+	deposit("b")
+	awaitArchived(2)
+	archiving.Stop(syscall.SIGKILL, wait.Timeout)
+	lost.Stop(syscall.SIGKILL, wait.Timeout)
+
+	node.Dir = filepath.Join(t.TempDir(), "restored")
+	processtest.Run(t, writ("backup", "restore", "--id", node.ID, "--dir", node.Dir))
+	serve()
+	says(t, deposit("a"), `"replayed": true`)
+	says(t, deposit("b"), `"replayed": true`)
+}
 
 // What backups need of a bucket: files of several parts, and lists of several pages.
 func TestBucketOfBackups(t *testing.T) {
 	t.Parallel()
-	const directory = "a b+c/ü"
-	addr, files := servers.S3(t, "backups")
-	env := map[string]string{"AWS_ENDPOINT_URL": "http://" + addr, "AWS_ACCESS_KEY_ID": servers.User, "AWS_SECRET_ACCESS_KEY": servers.Password}
-	open := func() objectstore.Store {
-		store, err := objectstore.Open("s3://backups/"+directory+"/", func(name string) string { return env[name] })
-		if err != nil {
-			t.Fatal(err)
-		}
-		return store
+	if testing.Short() {
+		t.Skip("starts MinIO")
 	}
-	store, ctx := open(), t.Context()
+	const place = "backups/a b+c/ü/"
+	addr := servers.MinIO(t, "backups")
+	store, ctx := openBucket(t, addr, place, servers.Password), t.Context()
 	content := make([]byte, 32<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
 	put := func(name string, size int, failure error) error {
@@ -55,9 +112,7 @@ func TestBucketOfBackups(t *testing.T) {
 		t.Errorf("a file that breaks off: %v", err)
 	}
 	for i := range 1001 {
-		if err := os.WriteFile(filepath.Join(files, directory, "x", fmt.Sprint(i)), []byte("x"), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		must(t, put(fmt.Sprint("x/", i), 1, nil))
 	}
 	if err := cmp.Or(store.Remove(ctx, "x/file"), store.Remove(ctx, "x/never")); err != nil {
 		t.Error(err)
@@ -68,8 +123,7 @@ func TestBucketOfBackups(t *testing.T) {
 	if all, err := store.List(ctx); len(all) != 1001 || all[0].Name != "x/0" || all[0].Size != 1 || all[0].Modified.IsZero() {
 		t.Errorf("%d files are listed: %v", len(all), err)
 	}
-	env["AWS_SECRET_ACCESS_KEY"] = "wrong"
-	if _, err := open().List(ctx); !strings.Contains(fmt.Sprint(err), "SignatureDoesNotMatch") {
+	if _, err := openBucket(t, addr, place, "wrong").List(ctx); !strings.Contains(fmt.Sprint(err), "SignatureDoesNotMatch") {
 		t.Errorf("with a wrong key: %v", err)
 	}
 }

@@ -7,11 +7,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -43,7 +41,7 @@ func (r receiver) at(text string) string { return strings.ReplaceAll(text, "ADDR
 // receivers start the servers, which ask next what to do with each answer.
 var receivers = map[string]func(t *testing.T, next func() answerFault) receiver{
 	"http": processor, "webhook": subscriber, "kafka": broker, "postgres": database,
-	"nats": jetStream, "s3": bucketInMemory, "versitygw": bucketOnDisk, "mail": mailbox, "redis": redisStream,
+	"nats": jetStream, "s3": minio, "versitygw": versitygw, "mail": mailbox, "redis": redisStream,
 }
 
 func serve(tb testing.TB, handler http.HandlerFunc) (addr string) {
@@ -209,41 +207,30 @@ func jetStream(t *testing.T, next func() answerFault) receiver {
 
 const bucketSettings = `{"url": "http://ADDR/events", "access_key": "writ", "secret_key": "secret:s3"}`
 
-// bucketInMemory stands in where versitygw, which takes minutes to build, is not there.
-// It checks no signature.
-func bucketInMemory(t *testing.T, next func() answerFault) receiver {
+func minio(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
-	var j journal
-	ids := map[string]string{"/events/": ""}
-	addr := serve(t, j.handler(func(w http.ResponseWriter, r *http.Request, body string) {
-		switch id, exists := ids[r.URL.Path]; {
-		case r.Method == http.MethodHead && exists:
-			w.Header().Set("x-amz-meta-writ-id", id)
-		case r.Method != http.MethodPut, r.URL.Query().Has("uploadId"):
-			w.WriteHeader(http.StatusNotFound)
-		case exists && r.Header.Get("If-None-Match") == "*":
-			w.WriteHeader(http.StatusPreconditionFailed)
-		default:
-			ids[r.URL.Path], j.bodies = r.Header.Get("x-amz-meta-writ-id"), append(j.bodies, body)
-		}
-	}))
-	return receiver{
-		connector: "s3", addr: proxy(servers.Listen(t), addr, "PUT /", next),
-		settings: bucketSettings, secret: servers.Password, once: true, effects: j.effects,
-	}
+	return bucketAt(t, servers.MinIO(t, "events"), next)
 }
 
-func bucketOnDisk(t *testing.T, next func() answerFault) receiver {
+func versitygw(t *testing.T, next func() answerFault) receiver {
 	t.Helper()
-	addr, dir := servers.S3(t, "events")
+	addr, _ := servers.S3(t, "events")
+	return bucketAt(t, addr, next)
+}
+
+func bucketAt(t *testing.T, addr string, next func() answerFault) receiver {
+	t.Helper()
 	return receiver{
 		connector: "s3", addr: proxy(servers.Listen(t), addr, "PUT /", next),
 		settings: bucketSettings, secret: servers.Password, once: true,
 		effects: func() (bodies []string) {
-			objects, err := fs.Glob(os.DirFS(dir), "default/*/*.json")
+			store := openBucket(t, addr, "events", servers.Password)
+			objects, err := store.List(t.Context()) // in the order of their names
 			must(t, err)
 			for _, object := range objects {
-				body, err := fs.ReadFile(os.DirFS(dir), object)
+				stored, err := store.Get(t.Context(), object.Name)
+				must(t, err)
+				body, err := io.ReadAll(stored)
 				must(t, err)
 				bodies = append(bodies, string(body))
 			}

@@ -2,6 +2,7 @@ package servers
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"os"
@@ -33,6 +34,7 @@ func (d *RestartableDatabase) Restart(t T) {
 }
 
 // Postgres starts PostgreSQL. That takes a processor second: let subtests share it.
+// The variable WRIT_POSTGRES_BIN can name the directory of its programs.
 func Postgres(t T) *Database {
 	t.Helper()
 	return RestartablePostgres(t).Database
@@ -59,7 +61,7 @@ func RestartablePostgres(t T, flags ...string) *RestartableDatabase {
 // postgresTool returns a command of PostgreSQL for the data in dir.
 func postgresTool(t T, dir, name string, args ...string) process.Command {
 	t.Helper()
-	bin := filepath.Dir(program(t, "initdb", "install the package postgresql", "/usr/lib/postgresql/*/bin"))
+	bin := filepath.Dir(program(t, "initdb", "install the package postgresql", cmp.Or(os.Getenv("WRIT_POSTGRES_BIN"), "/usr/lib/postgresql/*/bin")))
 	return process.Command{Args: append([]string{filepath.Join(bin, name), "-D", "data"}, args...), Dir: dir, Unprivileged: true}
 }
 

@@ -1,6 +1,7 @@
 package servers
 
 import (
+	"context"
 	"net"
 	"os"
 	"path/filepath"
@@ -22,6 +23,27 @@ func NATS(t T) string {
 	t.Helper()
 	path, dir := program(t, "nats-server", "install the package nats-server", "/usr/sbin"), directory(t)
 	return serve(t, "Server is ready", path, "-a", "127.0.0.1", "-js", "-sd", dir, "--user", User, "--pass", Password, "-p")
+}
+
+// MinIO starts an S3 server with one bucket, for the key [User] and [Password]. It returns the address.
+func MinIO(t T, bucket string) (addr string) {
+	t.Helper()
+	path, dir := program(t, "minio", `run "make tools-interop"`, "../../bin"), directory(t)
+	data := filepath.Join(dir, "data")
+	must(t, os.MkdirAll(filepath.Join(data, bucket), 0o755))
+	addr = "127.0.0.1:" + freePort(t)
+	p := launch(t, syscall.SIGKILL, process.Command{
+		Args: []string{path, "server", "--quiet", "--address", addr, data},
+		Env:  []string{"HOME=" + dir, "MINIO_ROOT_USER=" + User, "MINIO_ROOT_PASSWORD=" + Password, "MINIO_UPDATE=off", "MINIO_BROWSER=off"},
+		Log:  filepath.Join(dir, "log"),
+	})
+	ctx, cancel := context.WithTimeout(context.Background(), startMax)
+	defer cancel()
+	must(t, p.Await(ctx, 50*time.Millisecond, func(ctx context.Context) error {
+		_, err := process.Get(ctx, process.DirectClient(), "http://"+addr+"/minio/health/cluster")
+		return err
+	}))
+	return addr
 }
 
 // S3 starts versitygw, which checks signatures made with [User] and [Password]. It gives

@@ -84,14 +84,20 @@ func freePort(t T) string {
 	return strconv.Itoa(taken[0])
 }
 
+// launch runs a server until the test ends.
+func launch(t T, signal syscall.Signal, c process.Command) *process.Process {
+	t.Helper()
+	p, err := process.Start(c)
+	must(t, err)
+	t.Cleanup(func() { p.Stop(signal, startMax) })
+	return p
+}
+
 // start runs a server until the test ends, and waits until it prints ready. It returns a function that ends it earlier.
 func start(t T, ready string, signal syscall.Signal, c process.Command) (stop func()) {
 	t.Helper()
 	c.Log = filepath.Join(directory(t), "log")
-	p, err := process.Start(c)
-	must(t, err)
-	stop = func() { p.Stop(signal, startMax) }
-	t.Cleanup(stop)
+	p := launch(t, signal, c)
 	ctx, cancel := context.WithTimeout(context.Background(), startMax)
 	defer cancel()
 	must(t, p.Await(ctx, 10*time.Millisecond, func(context.Context) error {
@@ -100,7 +106,7 @@ func start(t T, ready string, signal syscall.Signal, c process.Command) (stop fu
 		}
 		return nil
 	}))
-	return stop
+	return func() { p.Stop(signal, startMax) }
 }
 
 // serve starts a server whose last argument is a free port, and returns its address.

@@ -36,7 +36,8 @@ type backupFlags struct {
 // with validates the flags, opens the backup archive and connects to the cluster. It then calls the function
 // "do" with the archive and the backup options.
 func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclient.Cluster, do func(*backup.Archive, backup.Options) error) error {
-	place := backup.Place{URL: c.To}
+	progress := newTracker(std.err)
+	place := backup.Place{URL: c.To, Remark: progress.remark}
 	if c.KeyFile != nil {
 		place.KeyFile = *c.KeyFile
 		if place.KeyFile == "" { // an empty value probably comes from an unset shell variable
@@ -58,10 +59,9 @@ func (c *backupFlags) with(ctx context.Context, std streams, cluster *adminclien
 	if err != nil {
 		return err
 	}
-	progress := newTracker(std.err)
 	return do(archive, backup.Options{
 		Cluster: backup.Failover(conns...), Full: c.Full, Retention: rules, Share: c.Share,
-		Progress: progress.follow, Remark: func(text string) { progress.aside(func() { fmt.Fprintln(std.err, oneLine(text)) }) },
+		Progress: progress.follow, Remark: progress.remark,
 	})
 }
 

@@ -22,8 +22,8 @@ type backupPlace struct {
 
 // list opens and lists the archive. It fails if there is no backup at all, because the location may be
 // misspelled.
-func (p *backupPlace) list(ctx context.Context) (*backup.Archive, *backup.Listing, error) {
-	archive, err := backup.Open(ctx, backup.Place{URL: p.From})
+func (p *backupPlace) list(ctx context.Context, std streams) (*backup.Archive, *backup.Listing, error) {
+	archive, err := backup.Open(ctx, backup.Place{URL: p.From, Remark: newTracker(std.err).remark})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -44,7 +44,7 @@ type backupPoint struct {
 
 // open returns the archive and the restore point that --backup or --at selects. It refuses an empty value of
 // either flag, so that an unset shell variable does not select the newest state.
-func (p *backupPoint) open(ctx context.Context) (_ *backup.Archive, point backup.Point, err error) {
+func (p *backupPoint) open(ctx context.Context, progress *tracker) (_ *backup.Archive, point backup.Point, err error) {
 	if p.Backup != nil {
 		point.ID = strings.Trim(*p.Backup, " /")
 		if point.ID == "" {
@@ -56,16 +56,17 @@ func (p *backupPoint) open(ctx context.Context) (_ *backup.Archive, point backup
 			return nil, point, usage("--at %q: give a date, time and zone, e.g. 2026-03-01T14:30:00Z or 2026-03-01T15:30:00+01:00", *p.At)
 		}
 	}
-	archive, err := backup.Open(ctx, backup.Place{URL: p.From, KeyFile: p.KeyFile})
+	archive, err := backup.Open(ctx, backup.Place{URL: p.From, KeyFile: p.KeyFile, Remark: progress.remark})
 	return archive, point, err
 }
 
 func (p *backupPoint) verify(ctx context.Context, std streams, dir string) (*backup.Cut, backup.Content, error) {
-	archive, point, err := p.open(ctx)
+	progress := newTracker(std.err)
+	archive, point, err := p.open(ctx, progress)
 	if err != nil {
 		return nil, backup.Content{}, err
 	}
-	return archive.Verify(ctx, point, dir, newTracker(std.err).follow)
+	return archive.Verify(ctx, point, dir, progress.follow)
 }
 
 type backupVerifyCommand struct {
@@ -108,7 +109,7 @@ type backupListCommand struct {
 
 // Run implements the subcommand.
 func (c *backupListCommand) Run(ctx context.Context, std streams) error {
-	_, l, err := c.list(ctx)
+	_, l, err := c.list(ctx, std)
 	if err != nil {
 		return err
 	}
@@ -162,7 +163,7 @@ func (c *backupPruneCommand) change(ctx context.Context, std streams, _ nodev1.A
 	if err != nil {
 		return nil, err
 	}
-	archive, l, err := c.list(ctx)
+	archive, l, err := c.list(ctx, std)
 	switch {
 	case err != nil:
 		return nil, err

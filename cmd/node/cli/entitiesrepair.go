@@ -171,12 +171,13 @@ func (c *entitiesRepairCommand) readBackup(ctx context.Context, std streams, req
 // unpackBackup unpacks a backup into a temporary directory, and calls the function "read" with the paths of
 // its shard files.
 func unpackBackup(ctx context.Context, std streams, from *backupPoint, scratch string, read func(ctx context.Context, cut *backup.Cut, files []string) error) error {
-	archive, point, err := from.open(ctx)
+	progress := newTracker(std.err)
+	archive, point, err := from.open(ctx, progress)
 	if err != nil {
 		return err
 	}
 	return inScratch(ctx, scratch, "writ-export-", func(ctx context.Context, dir string) error {
-		cut, err := archive.Materialise(ctx, point, dir, newTracker(std.err).follow)
+		cut, err := archive.Materialise(ctx, point, dir, progress.follow)
 		if err != nil {
 			return err
 		}

@@ -69,11 +69,12 @@ func (c *backupRestoreCommand) change(ctx context.Context, std streams, _ nodev1
 
 func (p *backupPoint) salvage(std streams) restore.Source {
 	return func(ctx context.Context, work string) (*restore.Material, error) {
-		archive, point, err := p.open(ctx)
+		progress := newTracker(std.err)
+		archive, point, err := p.open(ctx, progress)
 		if err != nil {
 			return nil, err
 		}
-		found, err := archive.Salvage(ctx, point, work, newTracker(std.err).follow)
+		found, err := archive.Salvage(ctx, point, work, progress.follow)
 		if err != nil {
 			return nil, err
 		}
@@ -87,11 +88,12 @@ func (p *backupPoint) salvage(std streams) restore.Source {
 
 func (p *backupPoint) source(std streams) restore.Source {
 	return func(ctx context.Context, work string) (*restore.Material, error) {
-		archive, point, err := p.open(ctx)
+		progress := newTracker(std.err)
+		archive, point, err := p.open(ctx, progress)
 		if err != nil {
 			return nil, err
 		}
-		cut, err := archive.Materialise(ctx, point, work, newTracker(std.err).follow)
+		cut, err := archive.Materialise(ctx, point, work, progress.follow)
 		if err != nil {
 			return nil, err
 		}

@@ -118,6 +118,11 @@ func (t *tracker) aside(write func()) {
 	write()
 }
 
+// remark prints a line without disturbing the progress.
+func (t *tracker) remark(text string) {
+	t.aside(func() { fmt.Fprintln(t.out, oneLine(text)) })
+}
+
 // end shows nothing more until the next step.
 func (t *tracker) end() {
 	t.aside(func() {

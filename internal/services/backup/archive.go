@@ -24,6 +24,8 @@ type Place struct {
 	URL string
 	// KeyFile names a file with keys in the format of [NewKey]. If it is empty, backups are not encrypted.
 	KeyFile string
+	// Remark, if set, is told of requests that stall. It may be called concurrently.
+	Remark func(string)
 }
 
 // Archive gives access to the backups in one location. Several goroutines and processes may use it at the
@@ -37,7 +39,7 @@ type Archive struct {
 // Open returns the archive at a location, and reads the encryption keys from the key file. It does not access
 // the location itself, which need not exist yet.
 func Open(_ context.Context, p Place) (*Archive, error) {
-	store, err := objectstore.Open(p.URL, os.Getenv)
+	store, err := objectstore.Open(p.URL, os.Getenv, p.Remark)
 	if err != nil {
 		return nil, err
 	}
@@ -87,6 +89,11 @@ func (a *Archive) get(ctx context.Context, f File, read func(io.Reader) error) e
 		return fmt.Errorf("%s: %w", f.Name, err)
 	}
 	defer stored.Close()
+	return a.decode(ctx, f, stored, read)
+}
+
+// decode is like [Archive.get] for a file that is already open.
+func (a *Archive) decode(ctx context.Context, f File, stored io.Reader, read func(io.Reader) error) error {
 	sum := &checksummer{hash: sha256.New()}
 	frames, err := a.keys.decrypt(f.Name, io.TeeReader(stored, sum))
 	if err == nil {

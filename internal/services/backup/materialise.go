@@ -163,20 +163,8 @@ func (r *rebuild) fill(ctx context.Context) error {
 			return err
 		}
 	}
-	for i, l := range r.cut.Logs {
-		wanted := slices.DeleteFunc(slices.Clone(l.Shards), func(shard uint32) bool { return !r.wants(shard) })
-		if len(wanted) == 0 {
-			continue
-		}
-		r.progress(Progress{"applying logs", float64(i), len(r.cut.Logs)})
-		if err := r.archive.get(ctx, l.File, entries(func(e *nodev1.LogEntry) error {
-			if !slices.Contains(wanted, e.GetShard()) {
-				return nil
-			}
-			return r.apply(ctx, e)
-		})); err != nil {
-			return err
-		}
+	if err := r.applyLogs(ctx); err != nil {
+		return err
 	}
 	for _, s := range r.shards {
 		if _, sealed := slices.BinarySearchFunc(r.cut.Sealed, s.Shard, byNumber); sealed != (r.stores[s.Shard] == nil) {
@@ -187,6 +175,23 @@ func (r *rebuild) fill(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (r *rebuild) applyLogs(ctx context.Context) error {
+	logs := slices.DeleteFunc(slices.Clone(r.cut.Logs), func(l Log) bool { return !slices.ContainsFunc(l.Shards, r.wants) })
+	var files []File
+	for _, l := range logs {
+		files = append(files, l.File)
+	}
+	return r.archive.getEach(ctx, files, maxPrefetchBytes, func(i int, plain io.Reader) error {
+		r.progress(Progress{"applying logs", float64(i), len(logs)})
+		return entries(func(e *nodev1.LogEntry) error {
+			if !r.wants(e.GetShard()) || !slices.Contains(logs[i].Shards, e.GetShard()) {
+				return nil
+			}
+			return r.apply(ctx, e)
+		})(plain)
+	})
 }
 
 func (r *rebuild) download(ctx context.Context, s ShardCut) error {

@@ -35,6 +35,9 @@ const (
 	maxAttempts    = 6
 	firstPause     = 200 * time.Millisecond
 	requestTimeout = 5 * time.Minute
+	// firstPatience is how long a request may make no progress. It doubles after each attempt that stalls,
+	// in case the server is only slow.
+	firstPatience = 20 * time.Second
 )
 
 var (
@@ -50,18 +53,19 @@ type bucket struct {
 	static       awsauth.Credentials // the credentials from the environment, if any
 	chain        awsauth.Chain
 	client       http.Client
+	remark       func(string)
 }
 
 // location is where a bucket's requests go.
 type location struct{ region, url string }
 
-func openBucket(place string, env func(string) string) (Store, error) {
+func openBucket(place string, env func(string) string, remark func(string)) (Store, error) {
 	name, prefix, _ := strings.Cut(strings.TrimRight(place, "/"), "/")
 	if !bucketName.MatchString(name) || prefix == "." || prefix != "" && !fs.ValidPath(prefix) {
 		return nil, fmt.Errorf("%q: write s3://BUCKET/PREFIX, the bucket in lower case; the address of an S3 server belongs in AWS_ENDPOINT_URL", "s3://"+place)
 	}
 	b := &bucket{
-		prefix: strings.TrimPrefix(prefix+"/", "/"), name: name,
+		prefix: strings.TrimPrefix(prefix+"/", "/"), name: name, remark: remark,
 		static: awsauth.Credentials{AccessKey: env("AWS_ACCESS_KEY_ID"), SecretKey: env("AWS_SECRET_ACCESS_KEY"), SessionToken: env("AWS_SESSION_TOKEN")},
 	}
 	if (b.static.AccessKey == "") != (b.static.SecretKey == "") {
@@ -105,7 +109,8 @@ type request struct {
 	query        url.Values
 	byteRange    string // the value of the Range header
 	body         []byte
-	answer       any // if set, the XML of the response is decoded into it
+	answer       any           // if set, the XML of the response is decoded into it
+	work         time.Duration // how much longer than usual the server may take to answer
 }
 
 type reply struct {
@@ -136,17 +141,24 @@ func (r *s3Error) final() bool {
 }
 
 func (b *bucket) call(ctx context.Context, r request) (reply, error) {
+	patience := firstPatience + r.work
 	for attempt := 0; ; attempt++ {
 		at := b.at.Load()
-		got, err := b.try(ctx, at, r)
+		got, err := b.try(ctx, at, r, patience)
 		if moved, ok := errors.AsType[*s3Error](err); ok && moved.Region != at.region && regionName.MatchString(moved.Region) &&
 			moved.status <= http.StatusBadRequest && b.locate(ctx, moved.Region) == nil {
-			got, err = b.try(ctx, b.at.Load(), r)
+			got, err = b.try(ctx, b.at.Load(), r, patience)
 		}
 		if refused, ok := errors.AsType[*s3Error](err); ok && awsauth.Rejected(refused.Code) && attempt == 0 {
 			b.chain.Reset() // the credential sources may have newer credentials
 		} else if err == nil || ok && refused.final() || errors.Is(err, errCredentials) || attempt == maxAttempts-1 {
 			return got, err
+		}
+		if errors.Is(err, errStalled) {
+			patience *= 2
+			if b.remark != nil {
+				b.remark(err.Error() + "; retrying")
+			}
 		}
 		select {
 		case <-time.After(firstPause << attempt):
@@ -156,7 +168,7 @@ func (b *bucket) call(ctx context.Context, r request) (reply, error) {
 	}
 }
 
-func (b *bucket) try(ctx context.Context, at *location, r request) (reply, error) {
+func (b *bucket) try(ctx context.Context, at *location, r request, patience time.Duration) (reply, error) {
 	address := at.url
 	if r.name != "" {
 		address += "/" + strings.NewReplacer("+", "%20", "%2F", "/").Replace(url.QueryEscape(b.prefix+r.name))
@@ -179,12 +191,7 @@ func (b *bucket) try(ctx context.Context, at *location, r request) (reply, error
 	if err != nil {
 		return reply{}, fmt.Errorf("%w: %w", errCredentials, err)
 	}
-	res, err := b.client.Do(req)
-	if err != nil {
-		return reply{}, err
-	}
-	defer res.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(res.Body, rangeBytes))
+	res, body, err := exchange(&b.client, req, patience)
 	if err != nil {
 		return reply{}, err
 	}
@@ -277,7 +284,8 @@ func (u *upload) finish() error {
 		Part    []part
 	}{Part: u.parts})
 	if err == nil {
-		_, err = u.call(request{method: http.MethodPost, query: url.Values{"uploadId": {u.id}}, body: body})
+		joining := time.Duration(len(u.parts)) * 2 * time.Second // some servers copy the parts before they answer
+		_, err = u.call(request{method: http.MethodPost, query: url.Values{"uploadId": {u.id}}, body: body, work: joining})
 	}
 	return err
 }

@@ -35,11 +35,11 @@ const Unfinished = durable.TempSuffix
 
 // Open returns the store for a directory path or for s3://BUCKET/PREFIX, without accessing it. For S3, it
 // reads the standard AWS environment variables with the given function. The AWS SDK supplies what they
-// leave open.
-func Open(place string, env func(string) string) (Store, error) {
+// leave open. Unless remark is nil, it is told of each request that stalls and is retried.
+func Open(place string, env func(string) string, remark func(string)) (Store, error) {
 	switch scheme, rest, isURL := strings.Cut(strings.TrimSpace(place), "://"); {
 	case isURL && strings.EqualFold(scheme, "s3"):
-		return openBucket(rest, func(name string) string { return strings.TrimSpace(env(name)) })
+		return openBucket(rest, func(name string) string { return strings.TrimSpace(env(name)) }, remark)
 	case isURL, strings.HasPrefix(strings.ToLower(scheme), "s3:"):
 		return nil, fmt.Errorf("%q is neither a directory nor s3://BUCKET/PREFIX; the address of an S3 server belongs in AWS_ENDPOINT_URL", place)
 	case scheme == "":

@@ -34,7 +34,7 @@ func openWith(t *testing.T, profile string, variables ...string) *bucket {
 		name, value, _ := strings.Cut(v, "=")
 		t.Setenv(name, value)
 	}
-	store, err := Open("s3://backups", os.Getenv)
+	store, err := Open("s3://backups", os.Getenv, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
