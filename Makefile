@@ -80,7 +80,13 @@ tools-lint:
 tools-test:
 	@scripts/install-tool gotestsum
 
-# An S3 server that checks signatures, and the NATS release whose replicated streams acknowledge
+# Without Maven or micromamba, the tests that need these programs are skipped.
+.PHONY: tools-interop
+tools-interop:
+	@if command -v mvn >/dev/null; then scripts/install-tool kafka grpc-java; fi
+	@if command -v micromamba >/dev/null; then scripts/install-tool minio; fi
+
+# A second S3 server, and the NATS release whose replicated streams acknowledge
 # messages that they have not stored. They take minutes to build.
 .PHONY: tools-servers
 tools-servers:
@@ -96,6 +102,7 @@ tools-helm:
 generate: tools-generate ## Generate Go code from proto/
 	bin/buf lint
 	bin/buf generate
+	scripts/jvm-protos sdk/jvm/proto
 	go run ./cmd/protogen internal/tools/scaffold/_project/proto
 	go generate ./examples/billing ./examples/guides ./examples/sagas
 
@@ -122,6 +129,8 @@ check-generate: tools-generate ## Fail if the generated code in git is not what 
 	@fresh=$$(mktemp -d); trap 'rm -rf "$$fresh"' EXIT; \
 	bin/buf generate -o "$$fresh"; \
 	diff -r -x '*.proto' -x google "$$fresh/proto" proto || { echo 'generated code is stale: run "make generate" and commit'; exit 1; }; \
+	scripts/jvm-protos "$$fresh/jvm"; \
+	diff -r "$$fresh/jvm" sdk/jvm/proto || { echo 'the protos for the JVM are stale: run "make generate" and commit'; exit 1; }; \
 	untracked=$$(git ls-files --others --exclude-standard -- proto 2>/dev/null || true); \
 	[ -z "$$untracked" ] || { echo "not in git: $$untracked"; exit 1; }
 
@@ -186,7 +195,7 @@ test-rest: build tools-test ## The quick tests of all other packages
 	@$(quick-test) $$(printf '%s\n' $(test-packages) | grep -vxF $(addprefix -e ,$(core-packages)))
 
 .PHONY: test-slow
-test-slow: build tools-test ## The tests that the last "make test test-rest" skipped, except those of "make compose"
+test-slow: build tools-test tools-interop ## The tests that the last "make test test-rest" skipped, except those of "make compose"
 	@skipped=$$(scripts/skipped-tests dist/test.json dist/test-rest.json); $(gotestsum) -- $(test-flags) $(call cached-link,plain) -skip '^TestCompose' $$skipped
 
 .PHONY: test-typescript
@@ -199,7 +208,7 @@ test-next: tools-test ## The stores with a format that is newer than this versio
 	@$(gotestsum) -- $(test-flags) $(call cached-link,next) -tags next -run 'Format|Newer|Note' ./persistence/...
 
 .PHONY: test-full
-test-full: build tools-test ## The quick and the slow tests in one run
+test-full: build tools-test tools-interop ## The quick and the slow tests in one run
 	@$(gotestsum) -- $(test-flags) $(test-packages)
 
 # $(call run-found,packages at once,flags) runs the tests that test/helpers/longtests has printed.
@@ -209,6 +218,16 @@ run-found = tr '\n' '\0' | WRIT_NODE='$(CURDIR)/dist/writ' xargs -0 -n 2 -P $(1)
 .PHONY: timing
 timing: build ## The tests that judge wall-clock time, with their limits enforced; needs an idle machine
 	@export WRIT_LONG= WRIT_TIMING=1; go run ./test/helpers/longtests -timed $$(go list -f '{{.Dir}}' $(packages)) | $(call run-found,1,-parallel 4)
+
+# Root runs PostgreSQL as another user, who could not read it in root's cache.
+.PHONY: new-postgres
+new-postgres: build ## The source, the sink and the mirror on the newest PostgreSQL
+	@command -v micromamba >/dev/null || { echo 'SKIP new-postgres: micromamba is not installed'; exit 0; }; \
+	tools=$$(mktemp -d); trap 'rm -rf "$$tools" bin/postgres' EXIT; chmod 755 "$$tools"; \
+	WRIT_TOOLS=$$tools scripts/install-tool postgres; bin/postgres --version; \
+	export WRIT_LONG= WRIT_NODE='$(CURDIR)/dist/writ' WRIT_POSTGRES_BIN=$$(dirname "$$(readlink bin/postgres)"); \
+	go test $(test-flags) ./connectors/postgres ./test/mirror; \
+	go test $(test-flags) -run 'Postgres|Test(Contract|Conformance)/postgres' ./test/connectors ./test/sources
 
 .PHONY: portable
 portable: ## The code paths for macOS, run on Linux
@@ -300,7 +319,8 @@ chaos-long: ## "make chaos" with its full numbers, and on containers
 
 # The simulation and the combined test have targets of their own.
 .PHONY: long
-long: build ## The long form of every test that reads WRIT_LONG
+long: build tools-interop ## The long form of every test that reads WRIT_LONG
+	@if command -v mvn >/dev/null; then scripts/install-tool debezium; fi
 	@export WRIT_LONG=1; go run ./test/helpers/longtests $$(go list -f '{{.Dir}}' ./... | grep -vE '/test/(combined|sim)$$') | $(call run-found,2)
 	WRIT_LONG=1 go test -vet=off -count=1 -timeout=1h ./test/evolution -seed 0
 
@@ -324,10 +344,10 @@ power-cuts: ## Cut the power at each step of a split, a snapshot, a merge, a con
 	$(combined-test) -v -run '^Test(PowerCuts$(if $(WRIT_LONG),|MissingSyncsAreNoticed))$$' | $(results)
 
 .PHONY: faults
-faults: ## Kill processes at the fault points
+faults: tools-interop ## Kill processes at the fault points
 	go test -tags faults -vet=off -count=1 -parallel 6 -timeout=30m -v ./test/faults | $(results)
 	go test -tags faults -vet=off -count=1 -timeout=10m -v -run '^TestFault' ./cmd/node/node | $(results)
-	go test -tags faults -vet=off -count=1 -timeout=60m -v -run '^TestKilledLeaders$(if $(WRIT_LONG),|^TestContract|^TestNATSReplicatedStream|^TestBucketOfBackups)' ./test/connectors | $(results)
+	go test -tags faults -vet=off -count=1 -timeout=60m -v -run '^TestKilledLeaders$(if $(WRIT_LONG),|^TestContract|^TestNATSReplicatedStream)' ./test/connectors | $(results)
 
 .PHONY: mutants
 mutants: ## Switch off one safeguard at a time: a test must notice
@@ -424,12 +444,13 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 # - power-cuts: also removes each sync in turn
 # - model: the formal model, which no change to the code affects
 # - ship: manifests, packages, a whole release, and a new project in containers
+# - new-postgres: the tests that use PostgreSQL, on its newest release
 # - portable: the code paths of macOS
 # - race: also the stores, the replicas and the slow tests
-# - long: the long forms of all other tests
+# - long: the long forms of all other tests, three Kafka brokers with kills, and Debezium
 # - timing, chaos-alone: limits on latency, pauses and CPU, on an idle machine
 # - soak-short: a node under load in a small container
-NIGHTLY := +chaos-alone +timing +soak-short +chaos-beside +compose faults -combined long -sim -power-cuts mutants -fuzz -model ship portable race
+NIGHTLY := +chaos-alone +timing +soak-short +chaos-beside +compose faults -combined long -sim -power-cuts mutants -fuzz -model ship new-postgres portable race
 # What does not fit into one night takes turns. Nights 1 to 6 each run a sixth of the mutants, and 30 seeds of the combined
 # test. Night 7 runs no mutants, but the 200 seeds in which every rare event must occur. Each night also runs a seventh of
 # the packages with fuzz tests, of the removed syncs, and of the long tests' fixed seeds.

@@ -13,7 +13,7 @@ LINK = r'\[(?P<text>(?:[^\[\]\n]|\[\])+)\]\((?P<path>[^)\s#]*)(?P<anchor>#[^)\s]
 SPAN = r"`[^`\n]+`"
 SNIPPET = rf"^ *{LINK}\n\n{FENCED}\n*"
 IMAGES = (".png", ".svg")
-LEXERS = {".go": "go", ".py": "python", ".ts": "ts", ".mjs": "js", ".proto": "proto", ".json": "json"}
+LEXERS = {".go": "go", ".py": "python", ".ts": "ts", ".mjs": "js", ".proto": "proto", ".json": "json", ".java": "java"}
 
 Navigation = list[dict[str, "str | Navigation"]]
 

@@ -156,6 +156,7 @@ func (s *suite) killedLeader() {
 	s.deliver(nil, events[pairs:]...)
 	if s.hasPosition {
 		s.expectCounts(2*pairs, 0)
+		s.awaitRemaining("in", 0)
 	}
 	s.Restart(leader)
 	s.running = append(s.running, leader)
