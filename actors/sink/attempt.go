@@ -53,6 +53,10 @@ type Attempt struct {
 	// takesOver is set if an earlier leader has started the attempt, ranBefore ago.
 	takesOver bool
 	ranBefore time.Duration
+	// wasRepeated is set if it is not the call's latest attempt. Only one that has succeeded is taken over then.
+	wasRepeated bool
+	// before is the call without this attempt. It is set if a full worker may refuse the attempt.
+	before *sinkv1.Call
 }
 
 // GiveUp tells the connector that nobody wants the attempt's result. It interrupts nothing, and may be called repeatedly
@@ -101,6 +105,12 @@ func (a *Attempt) Send(ctx context.Context) {
 	}
 	a.results = a.send(ctx)
 	if a.takesOver && !a.adopt() {
+		return
+	}
+	if a.custody.Refused() { // it says nothing about the receiver
+		if k.cfg.CountPostponed != nil {
+			k.cfg.CountPostponed(k.name)
+		}
 		return
 	}
 	if a.custody != nil && a.results[0].Outcome == connectors.Unknown && a.results[0].Late == nil && errors.Is(ctx.Err(), context.Canceled) {
@@ -200,7 +210,9 @@ func (a *Attempt) send(ctx context.Context) (results []connectors.Result) {
 	}()
 	began := time.Now()
 	results = k.out.Send(signtime.With(unwanted.With(ctx, a.unwanted), k.cfg.SigningTime), a.events)
-	k.cfg.AppMetrics.Series(appmetrics.Key{Metric: nodev1.Series_SINK_TIMES, Kind: k.name}).Observe(a.ranBefore + time.Since(began))
+	if !a.custody.Refused() {
+		k.cfg.AppMetrics.Series(appmetrics.Key{Metric: nodev1.Series_SINK_TIMES, Kind: k.name}).Observe(a.ranBefore + time.Since(began))
+	}
 	if err := fault.Point(fault.AfterCall); err != nil {
 		return one(connectors.Unknown, err)
 	}
@@ -217,6 +229,9 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 	if a.takesOver && a.custody.Held() == nil {
 		return a.endFailedTakeover(l)
 	}
+	if a.before != nil && a.custody.Refused() {
+		return a.takeBack(l)
+	}
 	if late := a.set.overdue.reply(a.rows[0], a.call); late != nil && late.Outcome.Done() && !a.results[0].Outcome.Done() {
 		a.results = []connectors.Result{*late}
 	}
@@ -228,6 +243,21 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		a.set.overdue.ended(a.rows[0], a.call.GetState())
 	}
 	return step
+}
+
+// takeBack returns the step after which a call is as it was before an attempt that a full worker has refused. It keeps
+// its earlier doubt, its number of attempts, and so its place in the queue.
+func (a *Attempt) takeBack(l *sinkv1.Ledger) Step {
+	d, call := edit(l), a.before
+	call.GivenUp = pendingOf(l, a.sink.lineage, a.sink, a.rows[0]).GetGivenUp()
+	call.State = cmp.Or(call.GetState(), sinkv1.Call_OPEN)
+	if call.GetAttempts() == 0 && call.GetRestored() == 0 && expendable(call) {
+		d.drop(call)
+	} else {
+		d.keep(call)
+	}
+	a.set.overdue.with(a.rows[0], func(_ callName, c *overdueCall) { c.attempts-- })
+	return Step{Ledger: d.Ledger}
 }
 
 const sameReply = "a repetition would get the same reply"
@@ -252,7 +282,7 @@ func (a *Attempt) end(l *sinkv1.Ledger) Step {
 		switch {
 		case r.Outcome.Done():
 			d.decide(call, sinkv1.Call_TAKEN)
-		case r.Outcome == connectors.Unknown && r.Park && k.promise.OpenMark:
+		case r.Outcome == connectors.Unknown && (r.Park || r.ParkIfRepeated && call.GetUnknownAttempts() > 0) && k.promise.OpenMark:
 			return k.unknown(d, call, sameReply)
 		case r.Outcome != connectors.Refused, a.canExpire && r.Answer == nil: // a parked lane would not notice its deadline
 			step.Trouble = k.postpone(d, call, r)
@@ -310,7 +340,7 @@ func (k *sink) postpone(d draft, call *sinkv1.Call, r connectors.Result) error {
 			call.PostponedAttempts = call.GetAttempts()
 		}
 	}
-	if r.Outcome == connectors.Unknown && k.promise.MaxRepeats > 0 {
+	if r.Outcome == connectors.Unknown && (k.promise.MaxRepeats > 0 || r.ParkIfRepeated) {
 		call.UnknownAttempts++
 		if !k.repeatsExhausted(call) {
 			wait = max(wait, min(k.promise.RepeatAfter, maxRetryAfter))

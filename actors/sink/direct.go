@@ -38,7 +38,8 @@ func (s *Set) Direct(row *recordv1.Row, isLocal func() bool) (*Attempt, *sinkv1.
 	}
 	step := c.fromWaiting()
 	step.Turn.Release()
-	if step.Attempt == nil {
+	if step.Attempt == nil || step.Attempt.before != nil { // only a ledger can take a refused attempt back
+		step.Attempt.Release()
 		return nil, nil
 	}
 	return step.Attempt, step.Ledger.GetPending()[0]

@@ -16,7 +16,7 @@ import (
 
 // An attempt is overdue if it still runs after its timeout. Its call is then in doubt. The node that has made the
 // attempt holds back the repetition, and keeps the late reply until the call's lane takes it. All this is in memory:
-// after a change of leader, the call is in doubt like any other.
+// after a change of leader, only a success counts, which its worker lists as an orphan.
 const (
 	// A repetition waits until the sink has had no late reply for holdTimeouts times its timeout, and at least for
 	// minHold. So a function that hangs is repeated soon, and one in a queue that moves is not. The wait never exceeds
@@ -181,8 +181,21 @@ func (o *overdueCalls) compare(name callName, c *overdueCall) {
 		return
 	}
 	c.listed = true
-	o.contradictions = append(o.contradictions[max(0, len(o.contradictions)+1-maxContradictions):],
-		contradiction{name, c.id, c.reply.Outcome.Done(), time.Now()})
+	o.list(name, c.id, c.reply.Outcome.Done())
+}
+
+// contradict lists an orphan's result that contradicts its call's verdict.
+func (o *overdueCalls) contradict(name callName, id string, taken bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.list(name, id, taken)
+}
+
+// list adds a contradiction, unless its call has one. The caller holds mu.
+func (o *overdueCalls) list(name callName, id string, taken bool) {
+	if !slices.ContainsFunc(o.contradictions, func(c contradiction) bool { return c.name == name }) {
+		o.contradictions = append(o.contradictions[max(0, len(o.contradictions)+1-maxContradictions):], contradiction{name, id, taken, time.Now()})
+	}
 }
 
 // with runs f on the overdue call for an event, if there is one.

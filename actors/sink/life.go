@@ -34,7 +34,7 @@ const (
 // stageOf returns the stage of a call that has no attempt in progress.
 func stageOf(call *sinkv1.Call, row *recordv1.Row, restores []*nodev1.Restore) stage {
 	switch {
-	case call.GetSettled() && (call.GetState() == sinkv1.Call_TAKEN || call.GetState() == sinkv1.Call_REFUSED):
+	case hasVerdict(call):
 		return settled
 	case call.GetState() == sinkv1.Call_UNKNOWN:
 		return unknown
@@ -42,6 +42,11 @@ func stageOf(call *sinkv1.Call, row *recordv1.Row, restores []*nodev1.Restore) s
 		return inDoubt
 	}
 	return waiting
+}
+
+// hasVerdict reports whether an operator has stated an outcome that ends the call.
+func hasVerdict(call *sinkv1.Call) bool {
+	return call.GetSettled() && (call.GetState() == sinkv1.Call_TAKEN || call.GetState() == sinkv1.Call_REFUSED)
 }
 
 // Lane is what [Set.Next] needs to know of a lane.

@@ -25,7 +25,7 @@ const (
 	maxQueuedRetries = 128
 	// firstsPerRetry is the number of first attempts that go before each retry while both wait.
 	firstsPerRetry = 3
-	// elsewherePoll is how often turns ask for slots that are in use elsewhere.
+	// elsewherePoll is how often turns ask for slots that are in use elsewhere, and for places in workers.
 	elsewherePoll = 250 * time.Millisecond
 )
 
@@ -76,7 +76,7 @@ type limiter struct {
 	bytes  int64
 	memory *callMemory
 
-	firsts, retries fair.Queue[*Turn] // by tenant
+	firsts, retries fair.Queue[*Turn] // by tenant and Turn.function
 	queuedSince     time.Time         // when firsts was last empty
 	streak          int               // first attempts since the last retry
 	timer           *time.Timer       // grants the turns that only wait for their time
@@ -119,7 +119,7 @@ func (l *limiter) join(t *Turn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	queue, limit := l.queueOf(t)
-	if queue.Len(t.tenant) >= limit {
+	if queue.Len(t.tenant, t.function) >= limit {
 		return false
 	}
 	if l.firsts.Len() == 0 {
@@ -129,8 +129,8 @@ func (l *limiter) join(t *Turn) bool {
 	// A turn that the throttle has given a time keeps the order of those times.
 	passed := queue.Trailing(func(other *Turn) bool {
 		return t.class.first() && other.accepted > t.accepted && t.notBefore.IsZero() && other.notBefore.IsZero()
-	}, t.tenant)
-	queue.Insert(t, passed, t.tenant)
+	}, t.tenant, t.function)
+	queue.Insert(t, passed, t.tenant, t.function)
 	l.grant()
 	return true
 }
@@ -215,7 +215,14 @@ func (l *limiter) next() (_ *Turn, wait time.Duration) {
 			return false
 		}
 		// Retries leave some slots free, because they may all hang until their timeout.
-		return t.class.first() || l.suspect == 0 || fair.Allows(int64(l.suspect+1), int64(l.suspect+1), int64(l.slots))
+		if !t.class.first() && l.suspect > 0 && !fair.Allows(int64(l.suspect+1), int64(l.suspect+1), int64(l.slots)) {
+			return false
+		}
+		if !t.demand.Reserve() {
+			wait = min(cmp.Or(wait, elsewherePoll), elsewherePoll)
+			return false
+		}
+		return true
 	}
 	order := [...]*fair.Queue[*Turn]{&l.firsts, &l.retries}
 	if l.streak >= firstsPerRetry {
@@ -239,12 +246,15 @@ func (l *limiter) grantAfter(wait time.Duration) {
 	case l.timer != nil:
 		l.timer.Reset(wait)
 	default:
-		l.timer = time.AfterFunc(wait, func() {
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			l.grant()
-		})
+		l.timer = time.AfterFunc(wait, l.poke)
 	}
+}
+
+// poke grants the turns that have waited for something outside the limiter.
+func (l *limiter) poke() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.grant()
 }
 
 // count adds n to the counters that include the turn's slot, if it holds one.
@@ -273,6 +283,9 @@ func (l *limiter) update(t *Turn, change func()) {
 	change()
 	t.holds = t.holds && (t.running || !t.released)
 	l.count(t, 1)
+	if t.released {
+		t.demand.Release()
+	}
 	if t.queued && t.released {
 		queue, _ := l.queueOf(t)
 		queue.DeleteFunc(func(other *Turn) bool { return other == t })

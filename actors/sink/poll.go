@@ -58,14 +58,14 @@ func (s *Set) NextForPoll(lane Lane) Step {
 	switch {
 	case t == nil:
 		return Step{}
-	case t.came() || t.isOutdated(k, lane):
+	case t.came() || t.isOutdated(k, lane) || lane.Turn != nil && len(s.orphansOf(poll)) > 0:
 		t.limiter.keep(laneOf(poll), t, keepTurnForEvent)
 		return Step{}
 	case lane.Turn == nil:
 		return Step{Turn: t}
 	}
 	t.limiter.keep(laneOf(poll), t, keepTurnFor)
-	return Step{Trouble: k.reportQueued(s.cfg.Clock().Sub(time.Unix(0, poll.GetAcceptedAt())))}
+	return Step{Trouble: k.reportQueued(t, s.cfg.Clock().Sub(time.Unix(0, poll.GetAcceptedAt())))}
 }
 
 // isOutdated reports whether something has happened since a turn's event was last seen that may end its wait.

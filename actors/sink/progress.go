@@ -57,8 +57,8 @@ func (k *sink) report(p Progress, text string) *entity.Error {
 }
 
 // reportQueued returns the report on a call that has waited for its turn for the given time.
-func (k *sink) reportQueued(age time.Duration) error {
-	return k.report(Progress{Queued, age}, "the call is queued, because "+k.limiter.whyFull())
+func (k *sink) reportQueued(t *Turn, age time.Duration) error {
+	return k.report(Progress{Queued, age}, "the call is queued, because "+t.whyWaiting())
 }
 
 // Progress returns the report on an attempt that has run for the given time.

@@ -14,12 +14,14 @@ import (
 	"writ/internal/base/appmetrics"
 	"writ/internal/base/entityext"
 	"writ/internal/base/util/longlock"
+	"writ/internal/kinds/remote"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
 )
 
 // Config holds the dependencies of a node's sinks. ClockUnconfirmed, SigningTime, CountExpired,
-// CountPostponed, Redeliver and CallBytes are optional.
+// CountPostponed, Redeliver, Workers, Ledger and CallBytes are optional.
 type Config struct {
 	Node       string
 	Registry   *entity.Registry
@@ -41,8 +43,12 @@ type Config struct {
 	// CountPostponed reports an attempt that was answered with NotYet, in place of Count.
 	CountPostponed func(sink string)
 	// Redeliver asks the emitter of an event to send it again now, even if its lane is parked. It does nothing if the
-	// lane has moved on. A failure needs no report, because the request is repeated.
-	Redeliver func(ctx context.Context, event *recordv1.Row)
+	// lane has certainly moved on, and reports that. A failure needs no report, because the request is repeated.
+	Redeliver func(ctx context.Context, event *recordv1.Row) (ended bool)
+	// Workers lists the orphans of sink functions. [Set.WatchWorkers] needs it, Redeliver and Ledger.
+	Workers *remote.Pool
+	// Ledger returns the committed ledger of a sink's entity, if this node leads it.
+	Ledger func(entity.Ref) (ledger *sinkv1.Ledger, leads bool)
 	// AppMetrics gets the duration of each attempt. It may be nil.
 	AppMetrics *appmetrics.Table
 	// CallBytes returns the memory that the requests and replies of running calls may hold.

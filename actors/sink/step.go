@@ -212,6 +212,9 @@ const noReplyRecorded = "no reply is recorded"
 // start returns the step that begins an attempt, which has its turn.
 func (c *pendingCall) start(a *Attempt, now int64) Step {
 	k, d, call := c.sink, c.draft, c.call
+	if a.turn.demand.IsLimited() {
+		a.before = proto.CloneOf(call)
+	}
 	a.canExpire = call.GetDeadline() != 0 && c.stage() == waiting
 	// A key's age counts from the first attempt that may have taken effect, so NotYet does not use up its window.
 	if call.GetFirstAt() == 0 || call.GetState() == sinkv1.Call_REFUSED && !guarded(call) || call.GetPostponed() && !call.GetInDoubt() {
@@ -228,6 +231,9 @@ func (c *pendingCall) start(a *Attempt, now int64) Step {
 	call.State, call.LastAt, call.Revision, call.Settled, call.RequestSha256 = sinkv1.Call_OPEN, now, k.stored.GetRevision(), false, nil
 	call.Postponed = false
 	a.custody = c.newCustody(&a.events[0])
+	if a.custody != nil {
+		a.custody.Demand = a.turn.demand
+	}
 	if k.promise.OpenMark {
 		call.RequestSha256 = k.digest(&a.events[0])
 	}

@@ -11,6 +11,7 @@ import (
 	"writ/connectors"
 	"writ/internal/base/format"
 	"writ/internal/base/util/protoref"
+	"writ/internal/base/workerproto"
 	"writ/internal/kinds/remote"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -27,6 +28,7 @@ const notTakenOver = noReplyRecorded + ", and no worker has the call"
 type functionRunner interface {
 	// Elsewhere is [remote.Pool.Elsewhere].
 	Elsewhere(sink string) (n int, known bool)
+	Demand(*connectors.Event) *remote.Demand
 }
 
 // hasTakeovers reports whether the sink's attempts can be taken over. The sink may be nil.
@@ -46,20 +48,38 @@ func (k *sink) slotsElsewhere() int {
 	return k.concurrency
 }
 
-// ticket names the latest attempt at a call. Its key would not do, because other events and a restored cluster can have the
-// same one. The time tells attempts apart whose count a full ledger has forgotten.
-func (c *pendingCall) ticket(e *connectors.Event) string {
+// tickets names the attempts at one call. Its key would not do, because other events and a restored cluster can have the
+// same one.
+type tickets struct {
+	call            []byte
+	firstAt, lastAt int64 // the ledger's times, for orphans without a stamp
+}
+
+func (c *pendingCall) tickets(e *connectors.Event) tickets {
 	b := appendTexts(make([]byte, 0, 192), c.state.GetClusterId(), e.Tenant, e.ID, e.Sink, e.Key)
-	b = binary.AppendUvarint(b, e.SenderEpoch)
-	b = binary.AppendUvarint(b, uint64(c.call.GetAttempts()))
-	return uuid(binary.AppendVarint(b, c.call.GetLastAt()))
+	return tickets{slices.Clip(binary.AppendUvarint(b, e.SenderEpoch)), c.call.GetFirstAt(), c.call.GetLastAt()}
+}
+
+// of returns the ticket of an attempt. The time tells attempts apart whose count the ledger has forgotten.
+func (t tickets) of(attempt uint32, began int64) string {
+	return uuid(binary.AppendVarint(binary.AppendUvarint(t.call, uint64(attempt)), began))
+}
+
+// includes reports whether an orphan is an attempt at the call.
+func (t tickets) includes(o workerproto.Orphan) bool {
+	return slices.ContainsFunc([]int64{stampOf(o).began, t.lastAt, t.firstAt}, func(began int64) bool { return t.of(o.Attempt, began) == o.Ticket })
 }
 
 // newCustody returns the custody of the call's latest attempt, or nil if that runs in no worker.
 func (c *pendingCall) newCustody(e *connectors.Event) *remote.Custody {
 	switch {
 	case c.sink.hasTakeovers():
-		return &remote.Custody{Ticket: c.ticket(e)}
+		row, t, attempt := c.Rows[0], c.tickets(e), c.call.GetAttempts()
+		return &remote.Custody{
+			Ticket:  t.of(attempt, t.lastAt),
+			Stamp:   stamp{c.state.GetClusterId(), row.GetEpoch(), row.GetLaneSequence(), t.lastAt}.String(),
+			Repeats: func(o workerproto.Orphan) bool { return o.Attempt < attempt && t.includes(o) },
+		}
 	case c.sink.runner != nil:
 		return &remote.Custody{}
 	}
@@ -71,13 +91,14 @@ func isUnanswered(call *sinkv1.Call) bool {
 	return call.GetState() == sinkv1.Call_OPEN && call.GetReason() == noReplyRecorded
 }
 
-// takeOver returns the step that continues an attempt of an earlier leader, if a worker may have it.
+// takeOver returns the step that continues an orphan, or an attempt of an earlier leader that a worker may have.
 func (c *pendingCall) takeOver() (_ Step, tries bool) {
 	k, row := c.sink, c.Rows[0]
-	if !isUnanswered(c.call) || !k.hasTakeovers() || madeBeforeRestore(c.state.GetRestores(), c.call, row) {
+	if c.call.GetAttempts() == 0 || !k.hasTakeovers() || madeBeforeRestore(c.state.GetRestores(), c.call, row) {
 		return Step{}, false
 	}
-	if stored := storedCall(c.Ledger, c.state, k, row); stored != nil && !isUnanswered(stored) { // see isNewer
+	orphan, listed := c.adoptOrphan()
+	if !listed && !c.awaitsResult() {
 		return Step{}, false
 	}
 	c.Turn.Release()
@@ -86,6 +107,11 @@ func (c *pendingCall) takeOver() (_ Step, tries bool) {
 		set: c.set, sink: k, rows: []*recordv1.Row{row}, events: []connectors.Event{e}, call: c.call, number: int(c.call.GetAttempts()),
 		unwanted: make(chan struct{}), custody: c.newCustody(&e), takesOver: true,
 		ranBefore: max(0, c.cfg.Clock().Sub(time.Unix(0, c.call.GetLastAt()))),
+	}
+	if listed && orphan.Ticket != a.custody.Ticket {
+		a.custody.Ticket = orphan.Ticket
+		a.custody.Repeats = nil
+		a.wasRepeated = true
 	}
 	a.turn = &Turn{limiter: k.limiter, tenant: e.Tenant, class: untried, bytes: a.requestBytes()}
 	k.limiter.occupy(a.turn)
@@ -96,11 +122,17 @@ func (c *pendingCall) takeOver() (_ Step, tries bool) {
 	return Step{Ledger: c.draft.Ledger, Attempt: a}, true
 }
 
+// awaitsResult reports whether the call is unanswered, also in the ledger if its event has a newer record (see isNewer).
+func (c *pendingCall) awaitsResult() bool {
+	stored := storedCall(c.Ledger, c.state, c.sink, c.Rows[0])
+	return isUnanswered(c.call) && (stored == nil || isUnanswered(stored))
+}
+
 // adopt reports whether a takeover has succeeded. The ledger's doubt covers this attempt, so only its worker knows
 // whether an earlier one may have taken effect.
 func (a *Attempt) adopt() bool {
 	held := a.custody.Held()
-	if held != nil {
+	if held != nil && !a.wasRepeated {
 		a.call.InDoubt = held.InDoubt
 		a.canExpire = a.call.GetDeadline() != 0 && !held.InDoubt
 	}

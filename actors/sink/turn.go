@@ -2,8 +2,11 @@ package sink
 
 import (
 	"context"
+	"errors"
 	"time"
 
+	"writ/connectors"
+	"writ/internal/kinds/remote"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
@@ -62,6 +65,9 @@ type Turn struct {
 	patience  time.Duration // how long Wait waits
 	seen      seenCall
 	granted   chan struct{}
+	// demand is nil unless the call runs in a worker. function is set if that has a limit, which must delay no other function.
+	demand   *remote.Demand
+	function string
 	// queueAge is for how long first attempts had been waiting for the sink's limits when the turn came. An event that
 	// is older has waited for something else before, such as the end of a pause.
 	queueAge time.Duration
@@ -116,6 +122,7 @@ func (c *pendingCall) takeTurn(a *Attempt) (*Turn, Step) {
 		if class != failed {
 			t.patience = firstTurnWait
 		}
+		c.addDemand(t, &a.events[0])
 		if wait, why := k.throttle.admit(t); wait > 0 {
 			return later(wait, waitingForReceiver+why)
 		}
@@ -136,15 +143,36 @@ func (c *pendingCall) takeTurn(a *Attempt) (*Turn, Step) {
 			t.patience = Patience(c.Rows[0], t.patience)
 		}
 		return nil, Step{Turn: t}
-	case class == failed || t.limiter.isStalled(k.timeout()):
-		return later(0, t.limiter.whyFull())
+	case class == failed && !errors.Is(t.demand.Obstacle(), remote.ErrFull) || t.limiter.isStalled(k.timeout()):
+		return later(0, t.whyWaiting())
 	case c.Turn != nil:
 		c.keepsTurn = true
-		return nil, Step{Trouble: k.reportQueued(age)}
+		return nil, Step{Trouble: k.reportQueued(t, age)}
 	case class.first() && age >= recentFor:
-		return nil, Step{Trouble: k.report(Progress{Deferred, age}, "the call waits behind a full queue, because "+t.limiter.whyFull())}
+		return nil, Step{Trouble: k.report(Progress{Deferred, age}, "the call waits behind a full queue, because "+t.whyWaiting())}
 	}
-	return later(0, t.limiter.whyFull())
+	return later(0, t.whyWaiting())
+}
+
+// addDemand makes the turn of a sink function wait for a place in a worker.
+func (c *pendingCall) addDemand(t *Turn, e *connectors.Event) {
+	if c.sink.runner == nil {
+		return
+	}
+	t.demand = c.sink.runner.Demand(e)
+	// An attempt that finds no worker would count as the repetition of one that an absent worker still has.
+	t.demand.NeedsWorker = t.class == failed && c.call.GetInDoubt() && c.sink.hasTakeovers()
+	if t.demand.IsLimited() {
+		t.function = e.SourceKind + " " + e.Type
+	}
+}
+
+// whyWaiting names the limit for which the turn waits.
+func (t *Turn) whyWaiting() string {
+	if err := t.demand.Obstacle(); err != nil {
+		return err.Error()
+	}
+	return t.limiter.whyFull()
 }
 
 func (t *Turn) came() bool {

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -21,6 +22,7 @@ type calls struct {
 	byOwner  map[owner]*call
 	bytes    int // of the results
 	links    int
+	stopped  time.Time // when holds was first called
 }
 
 // owner is a connection, and its number for a call.
@@ -29,9 +31,9 @@ type owner struct {
 	number uint64
 }
 
-// call is one run of a function. calls.mu guards the fields after the first group.
+// call is one run of a function. calls.mu guards its Ticket, and the fields after the first group.
 type call struct {
-	*workerproto.FunctionCall
+	workerproto.FunctionCall
 	origin   string // the node that has started it
 	timesOut time.Time
 	notice   chan struct{}
@@ -57,9 +59,21 @@ func (c *call) tellUnwanted() {
 	}
 }
 
+func (c *call) state() workerproto.OrphanState {
+	switch {
+	case c.result == nil:
+		return workerproto.Running
+	case c.result.Reply != nil:
+		return workerproto.Replied
+	case c.result.Error != nil:
+		return workerproto.Failed
+	}
+	return workerproto.Declined
+}
+
 // begin adds a call whose function is about to start.
 func (cs *calls) begin(l *link, in *workerproto.FunctionCall) *call {
-	c := &call{FunctionCall: in, origin: l.node, timesOut: time.Now().Add(time.Duration(in.Timeout) * time.Microsecond), notice: make(chan struct{})}
+	c := &call{FunctionCall: *in, origin: l.node, timesOut: time.Now().Add(time.Duration(in.Timeout) * time.Microsecond), notice: make(chan struct{})}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	cs.all[c] = struct{}{}
@@ -202,6 +216,57 @@ func (cs *calls) committed(l *link, numbers []uint64) {
 	}
 }
 
+// dismiss tells an orphan that it is unwanted, and forgets it if not even its success is needed.
+func (cs *calls) dismiss(f *workerproto.Frame) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	c := cs.byTicket[f.Ticket]
+	if c == nil || c.owner.link != nil {
+		return
+	}
+	if c.result == nil {
+		c.tellUnwanted()
+	}
+	if f.Forget {
+		delete(cs.byTicket, c.Ticket)
+		c.Ticket = ""
+		cs.orphan(c)
+	}
+}
+
+// assumeCommitted forgets a connection's results. A node of version 0.9.0 dismisses a worker before it confirms them.
+func (cs *calls) assumeCommitted(l *link) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for o, c := range cs.byOwner {
+		if o.link == l && c.result != nil {
+			cs.forget(c)
+		}
+	}
+}
+
+// holds reports whether a stopping worker must stay, because a call or a result is still wanted.
+func (cs *calls) holds() bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.stopped = cmp.Or(cs.stopped, time.Now())
+	patient := time.Since(cs.stopped) < workerproto.StopTime
+	for c := range cs.all {
+		switch c.state() {
+		case workerproto.Running:
+			if time.Now().Before(c.timesOut) {
+				return true
+			}
+		case workerproto.Replied, workerproto.Declined:
+			if patient || cs.links > 0 && time.Since(c.idle) < workerproto.OrphanTime {
+				return true
+			}
+		case workerproto.Failed: // its call is in doubt either way
+		}
+	}
+	return false
+}
+
 // attach counts a connection. Call the result when it has ended.
 func (cs *calls) attach(l *link) (detach func()) {
 	cs.mu.Lock()
@@ -238,23 +303,31 @@ func (cs *calls) status(l *link, withOrphans bool) *workerproto.Status {
 		}
 	}
 	slices.SortFunc(orphans, func(a, b *call) int { return b.idle.Compare(a.idle) })
-	for _, c := range orphans[:min(len(orphans), workerproto.MaxOrphans)] {
-		s.Orphans = append(s.Orphans, workerproto.Orphan{Lane: c.Lane()})
+	most := workerproto.MaxOrphans
+	if l.reports {
+		most = workerproto.MaxReportedOrphans
+	}
+	for _, c := range orphans[:min(len(orphans), most)] {
+		s.Orphans = append(s.Orphans, workerproto.Orphan{Lane: c.Lane(), Ticket: c.Ticket, Stamp: c.Stamp, Attempt: uint32(c.Attempt), State: c.state()})
 	}
 	return s
 }
 
-// expire ends the wait of the orphans that nobody takes over. It returns once ctx has ended and no connection is left.
+// expire ends the wait of the orphans that nobody takes over. It returns once ctx has ended, and neither a
+// connection nor a wanted call is left.
 func (cs *calls) expire(ctx context.Context) {
 	for last := false; !last; {
 		<-time.After(superviseInterval)
+		idle := ctx.Err() != nil && !cs.holds()
 		cs.mu.Lock()
-		last = ctx.Err() != nil && cs.links == 0
+		last = idle && cs.links == 0
 		for c := range cs.all {
 			switch {
 			case c.owner.link != nil:
 			case c.result == nil && (last || time.Since(c.idle) >= workerproto.OrphanTime):
 				c.tellUnwanted()
+			case last && c.state() != workerproto.Failed:
+				cs.log.Warn("no node has confirmed a result", slog.String("sink", c.Sink), slog.String("key", c.Key), slog.String("result", string(c.state())))
 			case c.result != nil && time.Since(c.idle) >= workerproto.KeepTime:
 				cs.forget(c)
 			}

@@ -48,11 +48,14 @@ type worker struct {
 	registry  *entity.Registry
 	functions []SinkFunction
 	calls     *calls
-	seeds     []url.URL
-	loops     *sync.WaitGroup
-	stuck     chan struct{}
-	stop      context.CancelFunc
-	running   atomic.Int64 // the sink functions whose results have not been sent
+	limits    *limits
+	// life outlasts the stop for as long as the worker needs its connections.
+	life    context.Context //nolint:containedctx // all loops share it
+	seeds   []url.URL
+	loops   *sync.WaitGroup
+	stuck   chan struct{}
+	stop    context.CancelFunc
+	running atomic.Int64 // the sink functions whose results have not been sent
 
 	mu        sync.Mutex
 	dialing   map[string]bool      // the addresses that have a loop
@@ -84,17 +87,22 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	loops, stuck := &sync.WaitGroup{}, make(chan struct{}, 1)
+	limits := newLimits(app.Functions)
 	start := func(hash string) *worker {
 		ctx, stop := context.WithCancel(ctx)
+		life, finish := context.WithCancel(context.WithoutCancel(ctx))
 		w := &worker{
 			cfg: cfg, app: app.Name, hash: hash, strict: app.Strict, registry: registry, functions: app.Functions, seeds: seeds, loops: loops, stuck: stuck, stop: stop,
-			calls: newCalls(cfg.Logger), dialing: map[string]bool{}, listed: map[string]time.Time{}, connected: map[string]view{},
+			limits: limits, life: life, calls: newCalls(cfg.Logger), dialing: map[string]bool{}, listed: map[string]time.Time{}, connected: map[string]view{},
 		}
 		for _, u := range seeds {
 			w.keepConnected(ctx, u, "")
 		}
 		loops.Go(func() { w.search(ctx) })
-		loops.Go(func() { w.calls.expire(ctx) })
+		loops.Go(func() {
+			defer finish()
+			w.calls.expire(ctx)
+		})
 		return w
 	}
 	main := start(hash)
@@ -138,6 +146,9 @@ func run(ctx context.Context, cfg Config, app App, registry *entity.Registry, ha
 	}
 }
 
+// needsNodes reports whether the worker keeps and renews its connections. ctx ends when it begins to stop.
+func (w *worker) needsNodes(ctx context.Context) bool { return ctx.Err() == nil || w.calls.holds() }
+
 // missing returns the number of connected nodes, and the ids of the live nodes that are not connected.
 func (w *worker) missing() (connected int, ids []string) {
 	w.mu.Lock()
@@ -172,9 +183,9 @@ func (w *worker) ready() bool {
 // search opens further connections to the seeds while a live node is not connected. A seed may be a load
 // balancer, which is then the only way to nodes whose own addresses the worker cannot reach.
 func (w *worker) search(ctx context.Context) {
-	for wait, next := maxPause, 0; pause.For(ctx, wait); {
+	for wait, next := maxPause, 0; pause.For(w.life, wait); {
 		connected, missing := w.missing()
-		if len(missing) == 0 {
+		if len(missing) == 0 || !w.needsNodes(ctx) {
 			wait = maxPause
 			continue
 		}
@@ -201,8 +212,8 @@ func (w *worker) keepConnected(ctx context.Context, u url.URL, origin string) {
 	w.loops.Go(func() {
 		var logged, node string
 		delays := backoff.ExponentialBackOff{InitialInterval: firstPause, Multiplier: 2, MaxInterval: maxPause}
-		for ctx.Err() == nil && (origin == "" || !w.forget(u.Host)) {
-			if !w.isConnected(node) {
+		for w.life.Err() == nil && (origin == "" || !w.forget(u.Host)) {
+			if !w.isConnected(node) && w.needsNodes(ctx) {
 				l := &link{worker: w, url: u}
 				err := l.run(ctx)
 				if _, ok := errors.AsType[x509.HostnameError](err); ok && origin != "" {
@@ -212,14 +223,16 @@ func (w *worker) keepConnected(ctx context.Context, u url.URL, origin string) {
 				}
 				if l.node != "" {
 					node, logged = l.node, ""
-					delays.Reset()
+					if l.reports || ctx.Err() == nil { // version 0.9.0 keeps no stopping worker
+						delays.Reset()
+					}
 				}
 				if ctx.Err() == nil && (l.owner || l.node == "") && err.Error() != logged {
 					logged = err.Error()
 					w.cfg.Logger.Warn("no connection to a node", slog.String("address", u.Host), slog.Any("error", err))
 				}
 			}
-			pause.For(ctx, delays.NextBackOff())
+			pause.For(w.life, delays.NextBackOff())
 		}
 	})
 }
@@ -266,15 +279,18 @@ func (w *worker) disconnected(node string) {
 
 // link is one connection to a node.
 type link struct {
-	worker     *worker
-	url        url.URL
-	serverName string // replaces the URL's host in the check of the node's certificate
-	node       string // known after the first ping
-	owner      bool   // set if the worker uses this connection for its node; false for a duplicate
-	current    bool
-	conn       net.Conn
-	writing    longlock.Mutex
-	takeovers  bool // set if the node reads a status
+	worker           *worker
+	url              url.URL
+	serverName       string // replaces the URL's host in the check of the node's certificate
+	node             string // known after the first ping
+	owner            bool   // set if the worker uses this connection for its node; false for a duplicate
+	current          bool
+	conn             net.Conn
+	writing          longlock.Mutex
+	takeovers        bool // set if the node reads a status
+	reports          bool // set if it also reads the free places, and keeps a stopping worker
+	leaving          bool // set if the worker was stopping when it connected
+	reportDue, ended chan struct{}
 }
 
 // run connects to a node, and answers its frames until the connection ends. It always returns an error.
@@ -284,15 +300,18 @@ func (l *link) run(ctx context.Context) error {
 			l.worker.disconnected(l.node)
 		}
 	}()
-	defer l.worker.calls.attach(l)()
-	in, err := l.connect(ctx)
+	l.leaving = ctx.Err() != nil
+	in, err := l.connect(l.worker.life)
 	if l.conn != nil {
 		defer func() { _ = l.conn.Close() }()
 	}
 	if err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, func() { _ = l.send(workerproto.Leave) })() // after a failed write, reading fails too
+	l.reportDue, l.ended = make(chan struct{}, 1), make(chan struct{})
+	defer close(l.ended)
+	defer l.worker.calls.attach(l)()
+	defer l.worker.limits.attach(l)()
 	for err == nil {
 		_ = l.conn.SetReadDeadline(time.Now().Add(workerproto.SilenceTimeout))
 		var f *workerproto.Frame
@@ -311,10 +330,15 @@ func (l *link) run(ctx context.Context) error {
 			l.worker.calls.claim(l, f)
 		case workerproto.Unwanted, workerproto.Fetch, workerproto.Release:
 			l.obey(f)
+		case workerproto.Dismiss:
+			l.worker.calls.dismiss(f)
 		case workerproto.Bye:
+			if ctx.Err() != nil && !l.reports {
+				l.worker.calls.assumeCommitted(l)
+			}
 			err = errors.New(f.Reason)
 		case workerproto.Pong, workerproto.Started, workerproto.Results, workerproto.Return, workerproto.Claimed, workerproto.Ready,
-			workerproto.Gone, workerproto.Leave: // only workers send these
+			workerproto.Gone, workerproto.Room, workerproto.Leave: // only workers send these
 		}
 	}
 	return err
@@ -324,10 +348,19 @@ func (l *link) run(ctx context.Context) error {
 func (l *link) startCall(ctx context.Context, f *workerproto.Frame) {
 	w := l.worker
 	c := w.calls.begin(l, f.Call)
+	var giveBack func()
+	if !l.leaving {
+		giveBack = w.limits.take(l, f.Call)
+	}
+	if giveBack == nil {
+		w.calls.end(c, workerproto.Full(), nil)
+		return
+	}
 	w.running.Add(1)
 	w.loops.Go(func() {
 		defer w.running.Add(-1)
 		result, reply := w.runCall(unwanted.With(ctx, c.notice), f)
+		giveBack()
 		w.calls.end(c, result, reply)
 	})
 }
@@ -362,7 +395,10 @@ func (l *link) connect(ctx context.Context) (*bufio.Reader, error) {
 		l.conn = tls.Client(conn, config)
 	}
 	_ = l.conn.SetDeadline(time.Now().Add(connectTimeout))
-	query := url.Values{"app": {w.app}, "manifest": {w.hash}, "name": {w.cfg.Name}, "functions": {"1"}, "types": {"1"}, "takeovers": {"1"}}
+	query := url.Values{"app": {w.app}, "manifest": {w.hash}, "name": {w.cfg.Name}, "functions": {"1"}, "types": {"1"}, "takeovers": {"1"}, "reports": {"1"}}
+	if l.leaving {
+		query.Set("leaving", "1")
+	}
 	if w.strict {
 		query.Set("strict", "1")
 	}
@@ -413,6 +449,10 @@ func (l *link) pinged(ctx context.Context, f *workerproto.Frame) error {
 		// just closing it: the node may already have sent tasks on it, and would suspect those tasks of having
 		// crashed the worker.
 		return l.send(workerproto.Leave)
+	}
+	if first {
+		l.reports = f.Reports
+		l.startReports(ctx)
 	}
 	if l.owner && (first || l.current != f.Current) {
 		l.current = f.Current

@@ -18,8 +18,8 @@ func (w *worker) runFrame(in *workerproto.Frame) ([]byte, error) {
 	defer watchdog.Stop()
 	run := func(task *workerproto.Task, out *workerproto.Frame) []workerproto.Result {
 		results := runTask(w.registry, in, task, out, func() { ticks.Store(0) })
-		if failure := results[len(results)-1].Error; failure != nil {
-			w.cfg.Logger.Error("a handler failed", slog.String("kind", task.Kind), slog.String("id", task.ID), slog.String("error", *failure))
+		if failure := results[len(results)-1]; failure.Error != nil {
+			w.cfg.Logger.Error("a handler failed", slog.String("kind", task.Kind), slog.String("id", task.ID), slog.String("error", *failure.Error), slog.String("stack", failure.Stack))
 		}
 		return results
 	}

@@ -38,7 +38,7 @@ type SinkCall struct {
 	Attempt int
 	// Deadline is the request's deadline, or zero. A call in doubt is repeated after it too.
 	Deadline time.Time
-	// Unwanted is closed when nobody wants the result any more: the saga has given the call up, or no node has taken it
+	// Unwanted is closed when nobody wants the result any more: the call was given up or repeated, or no node has taken it
 	// over within 30 seconds of losing its own. The function may then stop by returning an error, which leaves the outcome
 	// unknown. Its context goes on.
 	Unwanted <-chan struct{} `json:"-"`
@@ -48,6 +48,14 @@ type SinkCall struct {
 type SinkFunction sinkfunc.Function
 
 func (f SinkFunction) spec() sinkfunc.Spec { return sinkfunc.Function(f).Spec() }
+
+// Limit returns the function with a limit on the calls that each worker process runs at once. Further calls wait in Writ,
+// where their timeout does not run. The limit must be positive, and is not part of the manifest.
+func (f SinkFunction) Limit(calls int) SinkFunction {
+	spec := f.spec()
+	spec.Limit = &calls
+	return SinkFunction(sinkfunc.New(spec))
+}
 
 // Function declares the function that handles the requests to a sink whose settings name the connector "worker".
 // It runs in a goroutine of its own and may do I/O. Its context ends at the sink's timeout.
@@ -67,13 +75,17 @@ func Function[S, Q, A proto.Message](sink entity.Sink[S, Q, A], fn func(context.
 		if err != nil {
 			return nil, err
 		}
-		return proto.Marshal(reply)
+		encoded, err := proto.Marshal(reply)
+		if err != nil {
+			return nil, &decisionError{err.Error(), workerproto.Result{Error: new(err.Error()), Unencodable: true}}
+		}
+		return encoded, nil
 	})
 	var reply A
 	return SinkFunction(sinkfunc.New(sinkfunc.Spec{ID: id, Reply: reply.ProtoReflect().Type(), Run: body.run}))
 }
 
-// decisionError is a sink function's deliberate decision that a call has no effect.
+// decisionError carries the result of a call that has no reply.
 type decisionError struct {
 	reason string
 	result workerproto.Result
@@ -93,6 +105,11 @@ func NotYet(pause time.Duration, reason, message string) error {
 	return &decisionError{reason, workerproto.Result{NotYet: &workerproto.NotYet{Pause: pause.Microseconds(), Reason: cut(reason), Message: cut(message)}}}
 }
 
+// panicked returns the result of user code that is panicking with the given value.
+func panicked(value any) workerproto.Result {
+	return workerproto.Result{Error: new(fmt.Sprint(value)), Stack: truncate.UTF8(string(debug.Stack()), 2*maxText)}
+}
+
 func cut(text string) string { return truncate.UTF8(text, maxText) }
 
 // checkFunctions returns an error unless the app has exactly the functions that its manifest calls for.
@@ -104,6 +121,9 @@ func (a App) checkFunctions(line []byte) error {
 	missing := described.Functions
 	for _, f := range a.Functions {
 		id := f.spec().ID
+		if limit := f.spec().Limit; limit != nil && *limit < 1 {
+			return fmt.Errorf("the function of sink %s has the limit %d: give a positive number, or leave it out", id.Sink, *limit)
+		}
 		i := slices.Index(missing, id)
 		if i < 0 {
 			return fmt.Errorf(`sink %s has a function for %s that would never run: list it once, and give the sink settings such as {"worker": {"key_window": "24h"}}`, id.Sink, id.Request)
@@ -126,7 +146,7 @@ func (w *worker) runCall(ctx context.Context, in *workerproto.Frame) (workerprot
 			level = slog.LevelInfo // it has probably stopped on purpose
 		default:
 		}
-		w.cfg.Logger.LogAttrs(ctx, level, "a sink function failed", slog.String("sink", in.Call.Sink), slog.String("key", in.Call.Key), slog.String("error", *result.Error))
+		w.cfg.Logger.LogAttrs(ctx, level, "a sink function failed", slog.String("sink", in.Call.Sink), slog.String("key", in.Call.Key), slog.String("error", *result.Error), slog.String("stack", result.Stack))
 		result.Error = new(cut(*result.Error))
 	}
 	return result, reply
@@ -149,7 +169,7 @@ type functionBody func(context.Context, SinkCall, []byte) ([]byte, error)
 func (body functionBody) run(ctx context.Context, c workerproto.FunctionCall, request []byte) (result workerproto.Result, reply []byte) {
 	defer func() {
 		if p := recover(); p != nil {
-			result.Error = new(fmt.Sprintf("%v\n%s", p, debug.Stack()))
+			result = panicked(p)
 		}
 	}()
 	// A worker that stops lets its calls finish, because interrupting them would leave their outcome unknown.

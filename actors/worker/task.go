@@ -3,7 +3,6 @@ package worker
 import (
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -82,7 +81,7 @@ func (r *taskRun) step(s *workerproto.Step) (result workerproto.Result) {
 		} else if c.Failure() != nil {
 			result = failed(c.Failure())
 		} else if p != nil {
-			result = failed(fmt.Errorf("%v\n%s", p, debug.Stack()))
+			result = panicked(p)
 		}
 	}()
 	h, message, err := r.open(s)

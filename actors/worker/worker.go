@@ -78,7 +78,8 @@ type Config struct {
 var ErrStuck = errors.New("a handler has not returned within five seconds")
 
 // Run connects to all nodes and handles their tasks. It reconnects after every failure. When ctx ends, it
-// finishes the tasks and sink functions that it has been given, and returns nil.
+// finishes the tasks and sink functions that it has been given, and returns nil. If no node takes their results, it
+// keeps trying until 40 seconds after that, and then logs their keys.
 func Run(ctx context.Context, cfg Config, app App) error {
 	line, err := app.Manifest()
 	if err != nil {

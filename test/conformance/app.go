@@ -223,11 +223,13 @@ func vendorFunction() worker.SinkFunction {
 			<-call.Unwanted
 			release()
 			return nil, context.Canceled
+		case n == 107:
+			return &v1.Receipt{Id: "half a character: \xf0"}, nil
 		case n == 104:
 			release()
 		}
 		return &v1.Receipt{Id: fmt.Sprint(call.Key, " ", call.Source.Tenant, "/", call.Source.Kind, "/", call.ID)}, nil
-	})
+	}).Limit(vendorLimit)
 }
 
 func onVendorAnswer(_ *entity.Context, b *v1.Box, a entity.Answer[*v1.Charge, *v1.Receipt]) error {

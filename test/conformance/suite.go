@@ -90,6 +90,7 @@ func Run(t *testing.T, w Worker) {
 	t.Run("sink functions", s.functions)
 	t.Run("unwanted calls", func(t *testing.T) { unwantedCalls(t, w) })
 	t.Run("takeovers", func(t *testing.T) { takeovers(t, w) })
+	t.Run("reports", func(t *testing.T) { reports(t, w) })
 	t.Run("deadlines", s.deadlines)
 	t.Run("requests", s.requests)
 	t.Run("sagas", s.sagas)

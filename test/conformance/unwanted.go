@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"testing"
 	"time"
 
@@ -17,24 +18,32 @@ import (
 // scriptedNode is a node's end of a worker's connection. A test sends each frame itself, because a real node would
 // repeat the calls of a lost connection.
 type scriptedNode struct {
-	t    *testing.T
-	conn net.Conn
-	in   *bufio.Reader
+	t     *testing.T
+	conn  net.Conn
+	in    *bufio.Reader
+	query url.Values // of the handshake
 }
 
 func acceptWorker(t *testing.T, listener net.Listener) scriptedNode {
+	t.Helper()
+	n := upgrade(t, listener)
+	n.ping()
+	return n
+}
+
+func upgrade(t *testing.T, listener net.Listener) scriptedNode {
 	t.Helper()
 	conn, err := listener.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := scriptedNode{t, conn, bufio.NewReader(conn)}
+	n := scriptedNode{t: t, conn: conn, in: bufio.NewReader(conn)}
 	n.must(conn.SetDeadline(time.Now().Add(time.Minute)))
-	_, err = http.ReadRequest(n.in)
+	request, err := http.ReadRequest(n.in)
 	n.must(err)
+	n.query = request.URL.Query()
 	_, err = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+workerproto.Upgrade+"\r\n\r\n")
 	n.must(err)
-	n.ping()
 	return n
 }
 

@@ -138,7 +138,11 @@ func operateBesideLongCalls(t *testing.T, dir string) {
 	s.must(json.Unmarshal([]byte(s.writ("", "cluster", "status", "--json")), &leader))
 	s.must(s.nodes.Kill(leader.Shards[0].Leader))
 	s.startNodes([]string{leader.Shards[0].Leader})
-	for _, node := range s.nodes.Nodes() {
+	restarted := s.nodes.Nodes()
+	if os.Getenv("WRIT_LONG") == "" { // each stop waits 31 seconds for the films
+		restarted = restarted[1:2]
+	}
+	for _, node := range restarted {
 		s.writ("", "cluster", "can-stop", node, "--wait", "1m")
 		_, _, err := s.nodes.Stop(t.Context(), node)
 		s.must(err)

@@ -35,6 +35,7 @@ func TestWorkers(t *testing.T) {
 		./python budget_test.py
 		node budget_test.mjs
 		node sendhttp_test.mjs
+		./python locals_test.py
 		./python offline_test.py
 		./python kits_test.py
 		node kits_test.mjs

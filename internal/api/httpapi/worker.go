@@ -45,6 +45,8 @@ func (a *API) admitWorker(w http.ResponseWriter, r *http.Request, p Port) (peer 
 	peer = remote.Peer{App: query.Get("app"), Manifest: query.Get("manifest"), Name: query.Get("name"), Functions: query.Has("functions"), Typed: query.Has("types")}
 	peer.Strict = query.Has("strict")
 	peer.Takeovers = query.Has("takeovers")
+	peer.Reports = query.Has("reports")
+	peer.Leaving = query.Has("leaving")
 	peer.Recheck = func() (func(string) bool, error) {
 		_, id, err := a.cfg.Service.Authenticate(r.Context(), r.Header.Values)
 		if err == nil {

@@ -29,7 +29,7 @@ const (
 	// results to send.
 	controlBytes = 4 << 10
 	// statusBytes takes its place for a worker that lists its orphans, and whose reply can cross a call's release.
-	statusBytes = 2 << 20
+	statusBytes = workerproto.MaxHeader
 	// callGrace is how much longer a late worker stays connected while its sink functions run. Without the connection,
 	// they would all be started a second time.
 	callGrace = 2 * workerproto.SilenceTimeout
@@ -42,6 +42,10 @@ type Peer struct {
 	Functions bool
 	// Takeovers is set if it keeps their calls for other nodes.
 	Takeovers bool
+	// Reports is set if its first pong follows its limits, and names the attempts of its orphans.
+	Reports bool
+	// Leaving is set if it is stopping, and connects only for the calls that it has.
+	Leaving bool
 	// Typed is set if the worker's library reports the types of fields.
 	Typed bool
 	// Strict is set if the app refuses a reply that lacks a required value, or has an undeclared member.
@@ -73,6 +77,12 @@ type conn struct {
 	done         []uint64             // the next frame's Header.Done
 	pings, pongs uint64
 	pingDue      bool // set while a ping is posted
+
+	reports    bool
+	stays      bool // set while a leaving worker wants to keep the connection
+	orphans    map[workerproto.Lane][]workerproto.Orphan
+	places     []workerproto.Places
+	placesUpTo uint64 // the latest call for which places accounts
 
 	clients, background line
 	latest              *line         // the line of the latest frame
@@ -114,6 +124,8 @@ func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
 		clients: line{window: firstWindow}, background: line{window: firstWindow}, transit: frameTrip,
 		due: time.Now().Add(workerproto.PingInterval + workerproto.AnswerTimeout),
 	}
+	c.reports = peer.Reports
+	c.Leaving, c.stays = peer.Leaving, peer.Leaving
 	if err := p.add(c); err != nil {
 		c.sayBye(err)
 		return
@@ -155,9 +167,12 @@ func (c *conn) serves(app, manifest string) bool {
 	return c.App == app && c.pool.runs(&c.Worker, manifest) && !c.Leaving
 }
 
-func (c *conn) signal() {
+func (c *conn) signal() { notify(c.wake) }
+
+// notify wakes the receiver of a channel without waiting for it.
+func notify(c chan<- struct{}) {
 	select {
-	case c.wake <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -284,7 +299,7 @@ func (c *conn) ping(peer Peer) error {
 		c.mayKind = mayKind
 		c.pool.mu.Unlock()
 	}
-	ping := workerproto.Header{Type: workerproto.Ping, Node: cfg.Node, Current: c.pool.IsCurrent(&c.Worker), Takeovers: c.takeovers}
+	ping := workerproto.Header{Type: workerproto.Ping, Node: cfg.Node, Current: c.pool.IsCurrent(&c.Worker), Takeovers: c.takeovers, Reports: c.reports}
 	if cfg.Nodes != nil {
 		ping.Nodes = cfg.Nodes()
 	}
@@ -330,7 +345,7 @@ func (c *conn) nextFrame() (*workerproto.Frame, error) {
 	switch {
 	case c.err != nil:
 		return nil, c.err
-	case c.Leaving && c.Waiting == 0 && !c.awaitsCalls():
+	case c.Leaving && !c.stays && c.Waiting == 0 && !c.awaitsCalls():
 		return nil, errLeft
 	case sent == nil:
 		return c.nextCall(), nil
@@ -429,7 +444,11 @@ func (c *conn) handle(f *workerproto.Frame) error {
 	switch f.Type {
 	case workerproto.Leave:
 		c.Leaving = true
+		c.stays = f.Stay
 		c.signal()
+	case workerproto.Room:
+		c.places, c.placesUpTo = f.Places, f.Number
+		notify(c.pool.roomChanged)
 	case workerproto.Started:
 		if len(c.sent) > 0 && !c.late {
 			c.sent[0].tasks[0].started = time.Now()
@@ -441,10 +460,14 @@ func (c *conn) handle(f *workerproto.Frame) error {
 	case workerproto.Claimed, workerproto.Ready, workerproto.Gone:
 		c.answered(f)
 	case workerproto.Pong:
+		if c.isUnintroduced() {
+			notify(c.pool.roomChanged)
+		}
 		c.pongs++
+		c.listOrphans()
 		c.transit, c.pinged = min(c.transit, time.Since(c.pinged)), time.Time{}
 	case workerproto.Ping, workerproto.Tasks, workerproto.Call, workerproto.Unwanted, workerproto.Claim, workerproto.Release,
-		workerproto.Fetch, workerproto.Bye: // these only show that the worker is alive
+		workerproto.Fetch, workerproto.Dismiss, workerproto.Bye: // these only show that the worker is alive
 	}
 	return nil
 }

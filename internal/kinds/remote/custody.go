@@ -16,6 +16,12 @@ const minSkipped = 500 * time.Millisecond
 type Custody struct {
 	// Ticket names the attempt among all that a worker can ever get. Without one, nobody can take the function over.
 	Ticket string
+	// Stamp is the call's [workerproto.FunctionCall.Stamp].
+	Stamp string
+	// Repeats reports whether an orphan of the same lane is an earlier attempt at the call. It may be nil.
+	Repeats func(workerproto.Orphan) bool
+	// Demand is the call's reserved place, or nil.
+	Demand *Demand
 	// Fence is 0 if the function is to be started. Otherwise it is to be taken over, and Fence exceeds that of each earlier owner.
 	Fence uint64
 	// Aborted is closed once the attempt's result cannot be committed, and Deposed at the end of the leadership.
@@ -23,6 +29,7 @@ type Custody struct {
 
 	call      atomic.Pointer[functionCall]
 	searching atomic.Bool
+	refused   atomic.Bool
 }
 
 type custodyKey struct{}
@@ -66,6 +73,9 @@ func (c *Custody) Held() (held *workerproto.Held) {
 	return held
 }
 
+// Refused reports whether the function was not started, because its worker was full.
+func (c *Custody) Refused() bool { return c != nil && c.refused.Load() }
+
 // Transferable reports whether a handover loses nothing if it does not wait for the attempt.
 func (c *Custody) Transferable() (promised bool) {
 	c.withCall(func(f *functionCall) {
@@ -76,7 +86,7 @@ func (c *Custody) Transferable() (promised bool) {
 		if f.held == nil && w.pings == f.pingsBefore { // only a later pong covers the call
 			w.pingSoon()
 		}
-		promised = (f.held != nil || w.pongs > f.pingsBefore) && w.status.Keeps && !w.Leaving && !w.late
+		promised = (f.held != nil || w.pongs > f.pingsBefore) && w.status.Keeps && (!w.Leaving || w.stays) && !w.late
 	})
 	return promised || c != nil && c.searching.Load()
 }
@@ -105,16 +115,24 @@ func (f *functionCall) settle(committed bool) {
 	f.settled = true
 	switch {
 	case !committed:
-		f.released = true
-		f.conn.post(workerproto.Header{Type: workerproto.Release, Number: f.call.Number})
-		f.freeReply()
+		f.release()
 	case f.returned != nil: // otherwise it is overdue, and conn.returned does this
 		f.forget()
 	}
 }
 
+// release makes a call an orphan. The caller holds the pool's mutex.
+func (f *functionCall) release() {
+	f.released = true
+	f.conn.post(workerproto.Header{Type: workerproto.Release, Number: f.call.Number})
+	f.freeReply()
+}
+
 // forget lets the worker drop the result of a call. The caller holds the pool's mutex.
 func (f *functionCall) forget() {
 	f.conn.done = append(f.conn.done, f.call.Number)
+	if f.conn.stays { // it waits for this
+		f.conn.pingSoon()
+	}
 	f.freeReply()
 }

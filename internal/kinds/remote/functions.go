@@ -62,6 +62,7 @@ func (e *RunningError) Unwrap() error { return e.cause }
 // functionCall is one call of a sink function, or a claim to one. The pool's mutex protects its mutable fields.
 type functionCall struct {
 	conn      *conn
+	custody   *Custody
 	call      workerproto.FunctionCall
 	request   []byte
 	suspect   bool // set while conn.suspects counts it
@@ -73,6 +74,8 @@ type functionCall struct {
 	returned *workerproto.Frame
 	failure  error
 	done     chan struct{}
+	// superseded receives a value if an earlier attempt has succeeded.
+	superseded chan struct{}
 
 	// The other fields matter only for a call with a ticket.
 	sentAt      time.Time
@@ -93,7 +96,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	// A function can kill its worker as a handler can, so its repetitions are confined in the same way. They are
 	// never refused, because the other calls that died with that worker look alike.
 	t := &task{
-		kind: kind, ref: entity.Ref{Tenant: call.Tenant, Kind: kind.Name, ID: call.Source.ID}, function: true,
+		kind: kind, ref: entity.Ref{Tenant: call.Tenant, Kind: kind.Name, ID: call.Source.ID}, function: true, call: &call,
 		steps: []step{{name: "sink " + call.Sink, data: []byte(call.Key)}}, offered: 1,
 	}
 	var record suspect
@@ -104,12 +107,15 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	if custody.Fence == 0 {
 		deadline, _ := ctx.Deadline()
 		call.Timeout = time.Until(deadline).Microseconds()
-		f = &functionCall{call: call, request: request}
-		if err := p.enqueue(t, f, custody); err != nil {
+		f = &functionCall{call: call, request: request, custody: custody}
+		if err := p.enqueue(t, f, custody); errors.Is(err, ErrFull) {
+			custody.refused.Store(true)
+			return new(workerproto.Full()), nil, nil
+		} else if err != nil {
 			return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, err)
 		}
 	} else {
-		f = p.claim(kind, custody, nil)
+		f = p.claim(t, custody, nil)
 		if f == nil {
 			return nil, nil, errNotHeld
 		}
@@ -130,19 +136,20 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 // follow waits for the result of a call, also on its worker's next connection.
 func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Custody) (*workerproto.Result, []byte, error) {
 	for {
-		done := f.await(ctx, custody)
+		cause := f.await(ctx, custody)
 		switch sent := f.abandon(); {
 		case !sent:
 			return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, errUnsent)
 		case f.hasTicket() && isClosed(custody.Aborted):
 			custody.Settle(false)
 			return nil, nil, &RunningError{Ended: f.done, Released: true, cause: errReleased}
-		case !done:
+		case cause != nil:
 			return nil, nil, &RunningError{
-				Ended: f.done, cause: cmp.Or(ctx.Err(), context.Canceled), call: f, task: t, notice: unwanted.Notice(ctx), deposed: custody.Deposed,
+				Ended: f.done, cause: cause, call: f, task: t, notice: unwanted.Notice(ctx), deposed: custody.Deposed,
 			}
 		case !errors.Is(f.failure, errLost):
-			if t.suspect {
+			custody.refused.Store(isRefusal(f.returned))
+			if t.suspect && !custody.Refused() {
 				p.suspects.clear(t)
 			}
 			return f.result()
@@ -151,7 +158,7 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 		if !f.hasTicket() || ctx.Err() != nil {
 			return nil, nil, errLost
 		}
-		f = p.claim(t.kind, custody, f.conn)
+		f = p.claim(t, custody, f.conn)
 		if f == nil {
 			return nil, nil, errLost
 		}
@@ -159,17 +166,19 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 	}
 }
 
-// await waits until a call is done, has timed out or is aborted, and reports whether it is done.
-func (f *functionCall) await(ctx context.Context, custody *Custody) bool {
+// await waits until a call is done, and otherwise returns why it has stopped waiting.
+func (f *functionCall) await(ctx context.Context, custody *Custody) error {
 	for notice, timeout := unwanted.Notice(ctx), ctx.Done(); ; {
 		select {
 		case <-f.done:
-			return true
+			return nil
 		case <-custody.Aborted:
-			return false
+			return cmp.Or(ctx.Err(), context.Canceled)
+		case <-f.superseded:
+			return errSuperseded
 		case <-timeout:
 			if !f.awaitsFetch() {
-				return false
+				return ctx.Err()
 			}
 			timeout = nil
 		case <-notice:
@@ -221,12 +230,14 @@ func (p *Pool) CanCall(kind *Kind) error {
 func (p *Pool) enqueue(t *task, f *functionCall, custody *Custody) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	custody.Demand.release()
 	c, err := p.choose(t)
 	if err != nil {
 		return err
 	}
 	if c.takeovers {
 		f.call.Ticket = custody.Ticket
+		f.call.Stamp = custody.Stamp
 	}
 	if t.suspect {
 		f.suspect = true
@@ -259,6 +270,7 @@ func (c *conn) addCall(f *functionCall) {
 	f.call.Number = c.lastCall
 	f.conn = c
 	f.done = make(chan struct{})
+	f.superseded = make(chan struct{}, 1)
 	c.calls = append(c.calls, f)
 }
 
@@ -346,7 +358,14 @@ func (c *conn) returned(frame *workerproto.Frame) error {
 	}
 	f.returned = frame
 	c.endCall(f)
-	if f.settled && !f.released {
+	if isRefusal(frame) {
+		c.refused(f)
+	}
+	switch {
+	case !f.settled || f.released:
+	case c.reports && frame.Return.Result.Reply != nil && isClosed(f.custody.Deposed): // the next leader needs this late reply
+		f.release()
+	default:
 		f.forget()
 	}
 	return nil

@@ -67,6 +67,9 @@ type Pool struct {
 	rank        int
 	firstWorker time.Time // when it has connected
 	replies     largeReplies
+	// reserved counts the places that are kept for calls which are being recorded.
+	reserved                   map[workerproto.Function]int64
+	roomChanged, orphansListed chan struct{}
 }
 
 // Failure is the key under which a pool counts the messages for which workers gave no usable result. It holds
@@ -100,7 +103,10 @@ type Worker struct {
 // NewPool returns a pool without workers.
 func NewPool(cfg Config) *Pool {
 	cfg.MaxBytes = cmp.Or(cfg.MaxBytes, defaultMaxBytes)
-	return &Pool{cfg: cfg, opened: time.Now(), failures: map[Failure]uint64{}, busy: map[string]*busyRun{}}
+	return &Pool{
+		cfg: cfg, opened: time.Now(), failures: map[Failure]uint64{}, busy: map[string]*busyRun{},
+		reserved: map[workerproto.Function]int64{}, roomChanged: make(chan struct{}, 1), orphansListed: make(chan struct{}, 1),
+	}
 }
 
 // Workers returns the connected workers, oldest first.
@@ -266,6 +272,10 @@ func (p *Pool) choose(t *task) (best *conn, _ error) {
 		}
 		if t.function && c.isFull() {
 			none = errTooManyCalls
+			continue
+		}
+		if t.call != nil && (c.isUnintroduced() || c.room(t.call.Function()) == 0) {
+			none = ErrFull
 			continue
 		}
 		if best == nil || t.suspect || cmp.Or(cmp.Compare(c.suspects, best.suspects), cmp.Compare(c.load(t), best.load(t))) < 0 {

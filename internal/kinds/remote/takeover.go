@@ -30,6 +30,7 @@ var (
 type search struct {
 	pool    *Pool
 	custody *Custody
+	call    workerproto.FunctionCall
 	mayHave func(*conn) bool
 	// expected is the time until which a worker that has lost its connection may return.
 	expected time.Time
@@ -39,8 +40,10 @@ type search struct {
 
 // claim takes over a call from the worker that has it, or returns nil if none does. If lost is set, the call was on that
 // connection.
-func (p *Pool) claim(kind *Kind, custody *Custody, lost *conn) *functionCall {
-	s := &search{pool: p, custody: custody, claims: map[*conn]*functionCall{}, answered: make(chan struct{}, 1)}
+func (p *Pool) claim(t *task, custody *Custody, lost *conn) *functionCall {
+	kind := t.kind
+	s := &search{pool: p, custody: custody, call: *t.call, claims: map[*conn]*functionCall{}, answered: make(chan struct{}, 1)}
+	s.call.Ticket = custody.Ticket
 	s.mayHave = func(c *conn) bool { // its manifest may have been replaced since
 		return c.takeovers && c.App == kind.App && c.mayKind(kind.Name) && (lost == nil || c.Name == lost.Name)
 	}
@@ -73,7 +76,7 @@ func (s *search) step(gathers bool) (found *functionCall, waits bool) {
 	defer p.mu.Unlock()
 	for _, c := range p.conns {
 		if _, asked := s.claims[c]; !asked && s.mayHave(c) {
-			f := &functionCall{call: workerproto.FunctionCall{Ticket: s.custody.Ticket}, sent: true, answered: s.answered}
+			f := &functionCall{call: s.call, custody: s.custody, sent: true, answered: s.answered}
 			s.claims[c] = f
 			c.addCall(f)
 			c.post(workerproto.Header{Type: workerproto.Claim, Number: f.call.Number, Ticket: s.custody.Ticket, Fence: s.custody.Fence})
@@ -140,16 +143,14 @@ func (c *conn) answered(frame *workerproto.Frame) {
 		return
 	case frame.Type == workerproto.Claimed:
 		f.held = frame.Held
+		c.unlist(f.call.Lane(), f.call.Ticket)
 	case frame.Type == workerproto.Ready:
 		c.pool.offerReply(f, frame.Size)
 	default:
 		f.released = true
 		c.endCall(f)
 	}
-	select {
-	case f.answered <- struct{}{}:
-	default:
-	}
+	notify(f.answered)
 }
 
 // resumeOrphans has the lanes delivered whose functions wait for a takeover.
@@ -160,7 +161,7 @@ func (c *conn) resumeOrphans(status *workerproto.Status) {
 	c.pool.mu.Lock()
 	mayKind := c.mayKind
 	c.pool.mu.Unlock()
-	for _, lane := range status.Orphans[:min(len(status.Orphans), workerproto.MaxOrphans)] {
+	for _, lane := range status.Orphans[:min(len(status.Orphans), workerproto.MaxReportedOrphans)] {
 		if mayKind(lane.Source.Kind) {
 			c.pool.cfg.ResumeLane(entity.Ref{Tenant: lane.Tenant, Kind: lane.Source.Kind, ID: lane.Source.ID}, entity.Ref{Tenant: lane.Tenant, Kind: lane.Sink, ID: lane.ID})
 		}

@@ -12,6 +12,8 @@ import (
 
 // task is one entity's request to a worker.
 type task struct {
+	call *workerproto.FunctionCall // set if the task stands for a call of a sink function
+
 	kind   *Kind
 	ref    entity.Ref
 	now    time.Time

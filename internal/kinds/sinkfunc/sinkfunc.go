@@ -16,6 +16,8 @@ type Spec struct {
 	Reply protoreflect.MessageType
 	// Run makes one attempt. The reply counts only if the result has no rejection, postponement or error.
 	Run func(ctx context.Context, call workerproto.FunctionCall, request []byte) (result workerproto.Result, reply []byte)
+	// Limit is the number of calls that a worker runs at once, or nil.
+	Limit *int
 	// Simulated marks a function with which a test plays the external system. It is not given the same call twice.
 	Simulated bool
 }

@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/actors/sink"
 	"writ/internal/base/util/pause"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
+	sinkv1 "writ/proto/writ/sink/v1"
 	"writ/sharding/cluster"
 )
 
@@ -62,6 +64,23 @@ func (n *Node) ResumeRunningCall(source, destination entity.Ref) {
 	if p := n.Parts(); p != nil {
 		p.Runtime.ResumeRunningCall(source, destination)
 	}
+}
+
+// Ledger implements sink.Config.Ledger.
+func (n *Node) Ledger(ref entity.Ref) (_ *sinkv1.Ledger, leads bool) {
+	if !n.Leads(ref) {
+		return nil, false
+	}
+	store := n.Parts().storeOf(ref)
+	if store == nil {
+		return nil, false
+	}
+	rec, err := store.Entity(ref)
+	if err != nil {
+		return nil, false
+	}
+	ledger, err := sink.LedgerOf(rec)
+	return ledger, err == nil
 }
 
 // patientGroup is a shard's Raft group, whose transfers of leadership wait for the shard's calls.

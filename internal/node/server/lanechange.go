@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"writ/actors/entity"
@@ -108,16 +109,21 @@ func (a *admin) changeLane(ctx context.Context, shard uint32, at persistence.Lan
 
 // Redeliver wakes the lane of an event, or replays it if it is parked because of that event's unknown outcome.
 // It implements sink.Config.Redeliver.
-func (s *Server) Redeliver(ctx context.Context, event *recordv1.Row) {
+func (s *Server) Redeliver(ctx context.Context, event *recordv1.Row) (ended bool) {
 	ctx, cancel := context.WithTimeout(ctx, redeliverTimeout)
 	defer cancel()
 	a, lane := &admin{node: s}, &nodev1.LaneName{Source: event.GetSource(), Destination: event.GetDestination()}
 	shown, err := a.ShowLane(ctx, &nodev1.ShowLaneRequest{Lane: lane, Limit: 1})
+	if err != nil {
+		e, ok := errors.AsType[*entity.Error](grpcerr.FromStatus(ctx, err, true))
+		return ok && e.Details[grpcerr.NoLaneDetail] != ""
+	}
 	stored := shown.GetLane().GetLane()
-	if err == nil && stored.GetConfirmed() < event.GetLaneSequence() && (stored.GetStatus() == recordv1.Lane_ACTIVE ||
+	if stored.GetConfirmed() < event.GetLaneSequence() && (stored.GetStatus() == recordv1.Lane_ACTIVE ||
 		(stored.GetParkCode() == recordv1.Park_UNKNOWN_EFFECT && stored.GetConfirmed()+1 == event.GetLaneSequence())) {
 		_, _ = a.ChangeLane(ctx, &nodev1.ChangeLaneRequest{Lane: lane, Verb: nodev1.ChangeLaneRequest_REPLAY}) // the sink asks again
 	}
+	return stored.GetConfirmed() >= event.GetLaneSequence()
 }
 
 // correctReply delivers the answer at which a lane is parked with the request's reply. It returns a warning about that.

@@ -76,6 +76,17 @@ func (*connector) Close() {}
 // Elsewhere returns how many of a sink's slots on this node belong to functions that it has lost to a change of leader.
 func (c *connector) Elsewhere(sink string) (n int, known bool) { return c.node.Workers.Elsewhere(sink) }
 
+// Demand returns an event's need for a place in a worker.
+func (c *connector) Demand(e *connectors.Event) *remote.Demand {
+	function := manifest.Function{Kind: e.SourceKind, Sink: e.Sink, Request: e.Type}
+	return &remote.Demand{Pool: c.node.Workers, Function: workerproto.Function(function), Kind: func() *remote.Kind {
+		if kinds := c.kindsWith(func(f manifest.Function) bool { return f == function }); len(kinds) > 0 {
+			return kinds[0]
+		}
+		return nil
+	}}
+}
+
 // Check is never called, because the connector has CheckSamples.
 func (*connector) Check(context.Context) error { return nil }
 
@@ -139,7 +150,10 @@ func outcome(result *workerproto.Result, reply []byte, err error) connectors.Res
 	case ok:
 		late := make(chan connectors.Result, 1)
 		go func() { late <- outcome(running.Result()) }()
-		reason := err.Error() + `: if calls queue in the worker, lower the sink's "concurrency"`
+		reason := err.Error()
+		if errors.Is(err, context.DeadlineExceeded) {
+			reason += `: if calls queue in the worker, give the function a "limit", or lower the sink's "concurrency"`
+		}
 		return connectors.Result{Outcome: connectors.Unknown, Reason: reason, Running: running.Ended, Late: late}
 	case errors.Is(err, remote.ErrNotCalled):
 		return connectors.Trouble.Because("%v", err)

@@ -4,7 +4,6 @@ import json
 import os
 import ssl
 import time
-import traceback
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from pathlib import Path
@@ -15,7 +14,9 @@ from ._canonical import canonical_entries, sorted_entries
 from ._checks import check_result
 from ._codec import marshal, unmarshal
 from ._context import Changes, Context, Refusal
+from ._functions import failure
 from ._kind import Kind, seconds
+from ._limits import Limits
 from ._mistakes import Unawaited, Unsent
 from ._protos import former_proto_files, proto_files
 from ._retry import Cluster, log
@@ -143,7 +144,9 @@ class App:
             tls = ssl.create_default_context(cafile=os.environ["WRIT_CA"])
         nodes = nodes or os.environ.get("WRIT_URL") or ["http://localhost:7401"]
         cluster = Cluster(nodes, token or os.environ.get("WRIT_TOKEN"), None, tls)
-        return Worker(cluster, self.name, self._manifests(), self._run_task, self._run_call, self._strict)
+        functions = {(name, *key): f for name, kind in self._kinds.items() for key, f in kind._functions.items()}
+        limits = Limits({name: function.limit for name, function in functions.items() if function.limit})
+        return Worker(cluster, self.name, self._manifests(), self._run_task, self._run_call, limits, self._strict)
 
     def _check_functions(self) -> None:
         in_worker = {name for kind in self._kinds.values() for name in kind._worker_sinks}
@@ -175,7 +178,9 @@ class App:
                     raise
                 if begin_step and not c._need:
                     log.exception("writ: the handler of %s failed for %s/%s", step["message"]["type"], c.kind, c.id)
-                result = {"error": traceback.format_exc(limit=-20)[-8000:]}
+                result = failure(error)
+                if not begin_step:  # a test kit shows only the error
+                    result = {"error": result["stack"]}
             result = {"need": c._need} if c._need else result
             results.append(result)
             if wire.succeeded(result) and step["handler"] != "query":

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from . import _protocol as wire
 from ._functions import Notice
+from ._limits import Limits, function_of
 from ._link import Frame, Link, encode_frame
 from ._retry import log
 
@@ -20,7 +21,11 @@ _ORPHAN_TIME, _KEEP_TIME = 29.0, 600.0
 _MAX_KEPT_BYTES, _KEPT_OVERHEAD = 256 << 20, 4 << 10
 # A larger reply waits here until its node fetches it.
 _LARGE_REPLY = 16 << 10
-_MAX_ORPHANS = 256
+# A node of version 0.9.0 reads the first number of orphans, and a later one the second.
+_MAX_ORPHANS, _MAX_REPORTED_ORPHANS = 256, 1024
+_FULL: wire.Result = {
+    "not_yet": {"pause": 1_000_000, "reason": "WORKER_FULL", "message": "the worker takes no more calls", "full": True}
+}
 
 Outgoing = Mapping[str, object]
 Start = Callable[[wire.Call, Callable[[wire.Result], None]], None]
@@ -36,6 +41,8 @@ class _Call:
         self.ticket = raw.get("ticket", "")
         self.sink = raw["sink"]
         self.lane = {"sink": raw["sink"], "id": raw["id"], "tenant": raw["tenant"], "source": raw["source"]}
+        self.key = raw["key"]
+        self.attempt = {"ticket": self.ticket, "stamp": raw.get("stamp", ""), "attempt": raw.get("attempt", 1)}
         self.in_doubt = raw.get("in_doubt", False)
         self.origin = origin  # the node that has started it
         self.times_out = time.monotonic() + raw["timeout"] / 1e6
@@ -47,11 +54,17 @@ class _Call:
         self.result: wire.Result | None = None
         self.size = 0  # of the reply
 
+    def state(self) -> str:
+        if not self.result:
+            return "running"
+        return "replied" if "reply" in self.result else "failed" if "error" in self.result else "declined"
+
 
 class Calls:
     """Any thread may use it. start runs a function in the background, and passes its result to the callback."""
 
-    def __init__(self, start: Start) -> None:
+    def __init__(self, start: Start, limits: Limits) -> None:
+        self.limits = limits
         self._start = start
         self._lock = threading.Lock()  # it is never held while a frame is sent
         self._all: set[_Call] = set()
@@ -67,7 +80,16 @@ class Calls:
             if call.ticket:
                 self._by_ticket[call.ticket] = call
             self._set_owner(call, _Owner(link, raw["number"]))
-        self._start(raw, lambda result: self._end(call, result))
+        name = function_of(raw)
+
+        def end(result: wire.Result) -> None:
+            self.limits.give_back(name)
+            self._end(call, result)
+
+        if link.takes_calls and self.limits.take(link, raw):
+            self._start(raw, end)
+        else:
+            self._end(call, _FULL)
 
     def claim(self, link: Link, frame: Frame) -> None:
         """Gives a call to a node, unless a later leader has claimed it. With an equal fence, its owner is back."""
@@ -113,6 +135,37 @@ class Calls:
                 if (call := self._by_owner.get(_Owner(link, number))) and call.result:
                     self._forget(call)
 
+    def dismiss(self, frame: Frame) -> None:
+        """Tells an orphan that it is unwanted, and forgets it if not even its success is needed."""
+        with self._lock:
+            call = self._by_ticket.get(frame["ticket"])
+            if not call or call.owner:
+                return
+            if not call.result:
+                call.notice.set()
+            if frame.get("forget"):
+                del self._by_ticket[call.ticket]
+                call.ticket = ""
+                self._orphan(call)
+
+    def assume_committed(self, link: Link) -> None:
+        """Forgets a connection's results. A node of version 0.9.0 dismisses a worker before it confirms them."""
+        with self._lock:
+            for call in [call for call in self._all if call.result and call.owner and call.owner.link is link]:
+                self._forget(call)
+
+    def holds(self, patient: bool, connected: bool) -> bool:
+        """Reports whether a stopping worker must stay. patient is true in the first 40 seconds of its stop."""
+        now = time.monotonic()
+
+        def wanted(call: _Call) -> bool:
+            if not call.result:
+                return now < call.times_out and (patient or call.owner is not None or not call.notice.is_set())
+            return call.state() != "failed" and (patient or (connected and now - call.idle < _ORPHAN_TIME))
+
+        with self._lock:
+            return any(map(wanted, self._all))
+
     def detach(self, link: Link) -> None:
         """Is called when a connection has ended."""
         with self._lock:
@@ -130,11 +183,12 @@ class Calls:
             "elsewhere": Counter(c.sink for c in running if c.ticket and c.origin == node and now < c.times_out),
         }
 
-    def orphans(self) -> list[Outgoing]:
-        """Returns the lanes of the latest orphans."""
+    def orphans(self, reports: bool) -> list[Outgoing]:
+        """Describes the latest orphans."""
         with self._lock:
             orphans = [call for call in self._by_ticket.values() if not call.owner]
-        return [call.lane for call in sorted(orphans, key=lambda call: -call.idle)[:_MAX_ORPHANS]]
+        latest = sorted(orphans, key=lambda call: -call.idle)[: _MAX_REPORTED_ORPHANS if reports else _MAX_ORPHANS]
+        return [{**call.lane, **call.attempt, "state": call.state()} for call in latest]
 
     def expire(self, stopped: bool = False) -> None:
         """Ends the wait of the orphans that nobody takes over. Call it often, and when the worker has stopped."""
@@ -145,6 +199,9 @@ class Calls:
                     call.notice.set()
                 elif stopped or now - call.idle >= _KEEP_TIME:
                     self._forget(call)
+                    if stopped and call.state() != "failed":
+                        text = "writ: no node has confirmed the result of the sink %s for the key %s (%s)"
+                        log.warning(text, call.sink, call.key, call.state())
 
     def _end(self, call: _Call, result: wire.Result) -> None:
         with self._lock:

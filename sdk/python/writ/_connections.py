@@ -3,7 +3,7 @@
 import ssl
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from typing import NamedTuple
 from urllib.parse import urlsplit
@@ -14,6 +14,9 @@ from ._retry import Cluster, Node, log
 
 # These limit the search for nodes behind a load balancer: its longest pause, and the connections of one round.
 _MAX_SEARCH_PAUSE, _MAX_SEARCH_DIALS = 8, 8
+# A stopping worker tries for this long to deliver its results while it has no node.
+_STOP_TIME = 40.0
+_TICK = 0.1
 
 
 class _View(NamedTuple):
@@ -29,6 +32,8 @@ class Connections:
     def __init__(self, cluster: Cluster, query: str, work: Callable[[Link, Frame], None], calls: Calls) -> None:
         self._cluster, self._query, self._work, self._calls = cluster, query, work, calls
         self._stopping = threading.Event()
+        self._stopped_at = 0.0
+        self._finished = threading.Event()
         self._lock = threading.Lock()  # guards the next two fields
         self._dialing: set[Node] = set()
         self._views: dict[str, _View] = {}  # by the id of each connected node
@@ -40,7 +45,12 @@ class Connections:
         threading.Thread(target=self._expire_calls, daemon=True).start()
 
     def stop(self) -> None:
+        """Takes no more work. The connections stay, and are renewed, while a call or a result is wanted."""
+        self._stopped_at = self._stopped_at or time.monotonic()
         self._stopping.set()
+
+    def finished(self) -> bool:
+        return self._finished.is_set()
 
     def stopped(self) -> bool:
         return self._stopping.is_set()
@@ -56,6 +66,12 @@ class Connections:
     def ready(self) -> bool:
         return self.connected() and not (self._stopping.is_set() or self.outdated() or self._missing())
 
+    def _needs_nodes(self) -> bool:
+        if not self.stopped():
+            return True
+        patient = time.monotonic() < self._stopped_at + _STOP_TIME
+        return self._calls.holds(patient, self.connected())
+
     def _missing(self) -> set[str]:
         with self._lock:
             return {id for view in self._views.values() for id in view.nodes.values()} - self._views.keys()
@@ -69,31 +85,33 @@ class Connections:
     def _keep(self, node: Node, id: str, origin: str) -> None:
         """Reconnects to a node for as long as it is configured or listed, unless another address reaches it."""
         pause, reported = 0.05, ""
-        while not self._stopping.is_set():
+        while not self.finished():
             with self._lock:
                 listed = any(node in view.nodes for view in self._views.values())
                 if node not in self._cluster.nodes and self._views and not listed:
                     self._dialing.discard(node)
                     return
             try:
-                if id not in self._views:
+                if id not in self._views and self._needs_nodes():
                     with closing(_connect(node, origin)) as link:
                         first = self._greet(link)
                         id, pause, reported = first.get("node", ""), 0.05, ""
                         self._serve_once(node, link, first)
+                        if self.stopped() and not first.get("reports"):  # version 0.9.0 keeps no stopping worker
+                            pause = 1
             except (OSError, ValueError) as error:
                 if str(error) != reported and not self._stopping.is_set():
                     log.warning("writ: no connection to %s, retrying: %s", node.url, reported := str(error))
             except BaseException:  # if the thread ended, the process would stay alive without serving the node
                 log.exception("writ: the connection to %s has failed, reconnecting", node.url)
-            self._stopping.wait(pause)
+            self._finished.wait(pause)
             pause = min(2 * pause, 1)
 
     def _search(self) -> None:
         """Dials the configured addresses again while a node is missing, because one may be a load balancer."""
         pause, dialed = 1, 0
-        while not self._stopping.wait(pause):
-            missing = len(self._missing())
+        while not self._finished.wait(pause):
+            missing = len(self._missing()) if self._needs_nodes() else 0
             pause = min(pause + 1, _MAX_SEARCH_PAUSE) if missing else 1
             for _ in range(missing and min(missing + len(self._views), _MAX_SEARCH_DIALS)):
                 dialed += 1
@@ -101,17 +119,20 @@ class Connections:
                 threading.Thread(target=self._try, args=(node,), daemon=True).start()
 
     def _expire_calls(self) -> None:
-        while not self.stopped() or self.connected():
+        while self._needs_nodes() or self.connected():
             self._calls.expire()
-            time.sleep(0.5)
+            if self._stopping.wait(0.5):
+                time.sleep(_TICK)
         self._calls.expire(stopped=True)
+        self._finished.set()
 
     def _try(self, node: Node) -> None:
         with suppress(OSError, ValueError), closing(Link(node, node.host)) as link:  # _keep reports the missing node
             self._serve_once(node, link, self._greet(link))
 
     def _greet(self, link: Link) -> Frame:
-        link.upgrade(self._query, self._cluster.headers)
+        link.takes_calls = not self.stopped()
+        link.upgrade(self._query + ("" if link.takes_calls else "&leaving=1"), self._cluster.headers)
         return link.receive()
 
     def _serve_once(self, node: Node, link: Link, first: Frame) -> None:
@@ -120,20 +141,47 @@ class Connections:
             duplicate = id in self._views
             self._views.setdefault(id, _view(node, first))
         try:  # the node may already have sent tasks to a duplicate, so that leaves in good order
-            self._serve(node, link, first, None if duplicate else id)
+            with self._calls.limits.attach(link):
+                if duplicate:
+                    link.signal("leave")
+                else:
+                    self._start_reports(link, first.get("reports", False))
+                self._serve(node, link, first, None if duplicate else id)
         finally:
             self._calls.detach(link)
             if not duplicate:
                 with self._lock:
                     del self._views[id]
 
+    def _start_reports(self, link: Link, reads_room: bool) -> None:
+        """Tells a node of the free places and of a stop, now and at each change. A slow node delays no other."""
+        sent: dict[object, Mapping[str, object]] = {}  # by type
+
+        def report() -> None:
+            room = self._calls.limits.frame(link) if reads_room else None
+            leave = {"type": "leave", "stay": self._needs_nodes()} if self.stopped() else None
+            for frame in (room, leave):
+                if frame and sent.get(frame["type"]) != frame:
+                    link.send(encode_frame(frame))
+                    sent[frame["type"]] = frame
+
+        def keep_reporting() -> None:
+            with suppress(OSError, ValueError):  # reading fails too
+                while not link.closed:
+                    link.report_due.wait(_TICK)
+                    link.report_due.clear()
+                    report()
+
+        report()
+        threading.Thread(target=keep_reporting, daemon=True).start()
+
     def _serve(self, node: Node, link: Link, frame: Frame, id: str | None) -> None:
         """Answers a node's frames. id is None for a second connection to the same node."""
-        left, idle = False, 0
+        idle, reports = 0, frame.get("reports", False)
         name, takeovers = frame.get("node", ""), frame.get("takeovers", False)
 
         def status() -> dict[str, object]:
-            return self._calls.status(link, name, reaches_all=not self._missing() and not self._stopping.is_set())
+            return self._calls.status(link, name, reaches_all=not self._missing() and (reports or not self.stopped()))
 
         while frame.get("type") != "bye":
             if frame.get("type") == "ping":
@@ -144,11 +192,12 @@ class Connections:
                     for listed, its_id in view.nodes.items():
                         self._dial(listed, its_id, link.server_name)
                 if takeovers:
-                    link.send(encode_frame({"type": "pong", "status": status() | {"orphans": self._calls.orphans()}}))
+                    orphans = self._calls.orphans(reports)
+                    link.send(encode_frame({"type": "pong", "status": status() | {"orphans": orphans}}))
                 else:
                     link.signal("pong")
                 idle = 0 if frame.get("current") else idle + 1
-                if idle == 2 and not self.quiet:
+                if idle == 2 and not self.quiet and not self.stopped():
                     log.warning(
                         'writ: %s sends no tasks, because this version is not current: run "writ deploy"', node.url
                     )
@@ -163,12 +212,13 @@ class Connections:
             elif frame.get("type") in ("unwanted", "fetch", "release"):
                 if not self._calls.obey(link, frame) and takeovers:
                     link.send(encode_frame({"type": "gone", "number": frame["number"], "status": status()}))
-            if (self._stopping.is_set() or id is None) and not left:  # a ping gets here within two seconds
-                link.signal("leave")
-                left = True
+            elif frame.get("type") == "dismiss":
+                self._calls.dismiss(frame)
             frame = link.receive()
             self._calls.committed(link, frame.get("done", []))
-        if not left:
+        if self.stopped() and not reports:
+            self._calls.assume_committed(link)
+        if id is not None and not self.stopped():
             raise ConnectionError(frame.get("reason", ""))
 
 

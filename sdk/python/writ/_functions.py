@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
+from typing import TypeVar
 
 from . import _protocol as wire
 from ._codec import unmarshal
@@ -82,12 +83,17 @@ class SinkCall:
 
     @property
     def unwanted(self) -> Notice:
-        """Is set when nobody wants the result: the saga has given the call up, or no node has taken it over in 30 s.
+        """Is set when nobody wants the result: the call was given up or repeated, or has had no node for 30 s.
 
         Nothing is interrupted. The function may stop by raising an exception, which leaves the outcome unknown.
         """
         notice: Notice = getattr(self, "_unwanted")
         return notice
+
+
+C = TypeVar("C")
+R = TypeVar("R")
+SinkFunction = Callable[[SinkCall, C], R | Awaitable[R]]
 
 
 @dataclass(frozen=True)
@@ -97,6 +103,7 @@ class Function:
     function: Callable[..., object]
     request: type
     reply: type
+    limit: int | None = None
 
     def run(self, raw: wire.Call, quiet: bool = False) -> wire.Result:
         timeout, in_doubt, trace = raw["timeout"] / 1e6, raw.get("in_doubt", False), raw.get("traceparent", "")
@@ -105,16 +112,19 @@ class Function:
         call = SinkCall(raw["key"], raw["tenant"], source, raw["id"], in_doubt, timeout, trace, attempt, deadline)
         if "unwanted" in raw:
             object.__setattr__(call, "_unwanted", raw["unwanted"])
+        returned = False
         try:
             with watch_redirects() as redirected:
                 reply = self.function(call, unmarshal(self.request, raw["message"].get("data", b"")))
                 if inspect.isawaitable(reply):
                     reply = _loop.run(reply, timeout)
+            returned = True
             if reply is None and not dataclasses.fields(self.reply):
                 return {"reply": b""}
             data = encode_as(self.reply, reply)
             return {"reply": data} if len(data) < _MAX_REPLY else {"reply": data[:_MAX_REPLY], "reply_size": len(data)}
         except (Reject, NotYet) as decision:
+            _drop_tracebacks(decision)
             if isinstance(decision, NotYet) and redirected.is_set():
                 reason = decision.result["not_yet"]["reason"]
                 return {"error": f"{reason} after a redirect, so the first request may have taken effect"}
@@ -122,7 +132,31 @@ class Function:
         except BaseException as error:
             if not quiet and not call.unwanted.is_set():
                 log.exception("writ: the function of the sink %s failed for the key %s", raw["sink"], call.key)
-            return {"error": "".join(traceback.format_exception_only(type(error), error)).strip()[:4096]}
+            result = failure(error)
+            _drop_tracebacks(error)
+            if returned:
+                result["unencodable"] = True
+            return result
+
+
+def failure(error: BaseException) -> wire.Result:
+    """Returns the result of user code that has raised an exception."""
+    message = "".join(traceback.format_exception_only(type(error), error)).strip()
+    parts = traceback.format_exception(type(error), error, error.__traceback__, limit=-20)
+    stack = "".join(part if len(part) < 2000 else part[:2000] + "\n" for part in parts)  # keep room for the frames
+    return {"error": message[:4096], "stack": stack[-8000:]}
+
+
+def _drop_tracebacks(error: BaseException) -> None:
+    """Frees a failed function's locals. Its futures and tracebacks form a cycle, which would wait for a collection."""
+    left: list[object] = [error]
+    seen = set()
+    while left:
+        if isinstance(one := left.pop(), BaseException) and id(one) not in seen:
+            seen.add(id(one))
+            BaseException.with_traceback(one, None)  # an assignment fails for a frozen dataclass
+            group = getattr(one, "exceptions", ())
+            left += [one.__cause__, one.__context__, *(group if isinstance(group, tuple) else ())]
 
 
 class _Loop:

@@ -4,7 +4,7 @@ import base64
 import inspect
 import json
 import typing
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Generic, Literal, NamedTuple, TypeVar, cast
@@ -13,7 +13,7 @@ from . import _protocol as wire
 from ._codec import marshal, unmarshal
 from ._context import Answer, CatchUp, Context, Deadline, Journal, Pending, Rejection, Table, encode_as, rejection_of
 from ._cron import check_calendar
-from ._functions import Function, SinkCall
+from ._functions import Function, SinkFunction
 from ._mistakes import check_reply, check_returned, warn_if_frozen
 from ._schema import fields, full_name, without_none
 from ._steps import (
@@ -568,18 +568,33 @@ class Sink(Callee[C, R], Generic[S, C, R]):
         """
         c.emit(self.name, id, request, key=key, deadline=deadline, new_chain=new_chain)
 
+    @typing.overload
+    def function(self, function: SinkFunction[C, R], *, limit: int | None = None) -> SinkFunction[C, R]:
+        ...
+
+    @typing.overload
+    def function(self, *, limit: int | None = None) -> Callable[[SinkFunction[C, R]], SinkFunction[C, R]]:
+        ...
+
     def function(
-        self, function: Callable[[SinkCall, C], R | Awaitable[R]]
-    ) -> Callable[[SinkCall, C], R | Awaitable[R]]:
+        self, function: SinkFunction[C, R] | None = None, *, limit: int | None = None
+    ) -> SinkFunction[C, R] | Callable[[SinkFunction[C, R]], SinkFunction[C, R]]:
         """Declares the function that handles the requests. It may be async, and may do I/O.
 
-        It returns the reply, or raises Reject or NotYet. Any other exception leaves the outcome unknown.
+        It returns the reply, or raises Reject or NotYet. Any other exception leaves the outcome unknown. With
+        @sink.function(limit=2), each worker process runs at most two calls at once, and the others wait in Writ.
         """
-        key = self.name, self.kind._use(self.request)
-        if key in self.kind._functions:
-            raise ValueError(f"the sink {self.name} already has a function for {key[1]}")
-        self.kind._functions[key] = Function(function, self.request, self.reply)
-        return function
+        if limit is not None and (type(limit) is not int or not 0 < limit < 2**31):
+            raise ValueError(f"the sink {self.name} has the limit {limit!r}: give a positive int, or leave it out")
+
+        def declare(body: SinkFunction[C, R]) -> SinkFunction[C, R]:
+            key = self.name, self.kind._use(self.request)
+            if key in self.kind._functions:
+                raise ValueError(f"the sink {self.name} already has a function for {key[1]}")
+            self.kind._functions[key] = Function(body, self.request, self.reply, limit)
+            return body
+
+        return declare if function is None else declare(function)
 
     def on_answer(self, handler: Callable[[Context, S, Answer[C, R]], object]) -> None:
         """Declares the handler that gets one answer for each request. Without it, a declined request parks."""

@@ -35,6 +35,8 @@ class Frame(TypedDict, total=False):
     fence: int
     done: list[int]
     takeovers: bool
+    reports: bool
+    forget: bool
     announce: bool
     may_skip: bool
     reason: str
@@ -121,6 +123,9 @@ class Link:
 
     def __init__(self, node: Node, server_name: str) -> None:
         self._node, self.server_name = node, server_name
+        self.takes_calls = True  # false if the worker was stopping when it connected
+        self.closed = False
+        self.report_due = threading.Event()  # wakes the thread that reports the worker's state
         self._socket = socket.create_connection((node.host, node.port), timeout=5)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if node.tls:
@@ -132,6 +137,8 @@ class Link:
         )
 
     def close(self) -> None:
+        self.closed = True
+        self.report_due.set()
         self._reader.close()
         with self._lock:
             self._socket.close()

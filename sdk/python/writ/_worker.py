@@ -17,6 +17,7 @@ from . import _protocol as wire
 from ._calls import Calls
 from ._connections import Connections
 from ._exittimer import ExitTimer
+from ._limits import Limits
 from ._link import Frame, Link, encode_results
 from ._retry import Cluster, log
 
@@ -83,12 +84,14 @@ class Worker:
         manifests: list[str],
         run_task: Callable[[wire.Task, Callable[[], None]], list[wire.Result]],
         run_call: Callable[[wire.Call], wire.Result],
+        limits: Limits,
         strict: bool = False,
     ) -> None:
         """Only the library calls this."""
         self._cluster, self._app, self._run_task, self._run_call = cluster, app, run_task, run_call
+        self._limits = limits
         self._manifests = manifests  # its own, and then those of earlier libraries
-        self._options = "&functions=1&types=1&takeovers=1" + ("&strict=1" if strict else "")
+        self._options = "&functions=1&types=1&takeovers=1&reports=1" + ("&strict=1" if strict else "")
         self._connections: list[Connections] = []
         self._supervisor: threading.Thread | None = None
         self._stopping = False
@@ -111,7 +114,7 @@ class Worker:
         return alive and not self._stopping and any(connections.ready() for connections in self._connections)
 
     def stop(self) -> None:
-        """Finishes the tasks and calls that the nodes have sent, and disconnects. That takes two seconds or more."""
+        """Finishes the tasks and calls that the nodes have sent, delivers their results, and disconnects."""
         self._stopping = True
         if self._supervisor:
             self._supervisor.join()
@@ -143,12 +146,12 @@ class Worker:
     def _connect(self, manifest: str) -> Connections:
         name = quote(f"{socket.gethostname()}-{os.getpid()}")[-255:]
         query = urlencode({"app": self._app, "manifest": hashlib.sha256(manifest.encode()).hexdigest(), "name": name})
-        return Connections(self._cluster, query + self._options, self._work, Calls(self._call))
+        return Connections(self._cluster, query + self._options, self._work, Calls(self._call, self._limits))
 
     def _supervise(self, probe: ThreadingHTTPServer | None) -> None:
         seen, ticks = -1, 0
         stuck, lost = round(_STUCK / _TICK), round((_STUCK + _INTERRUPT_TIME) / _TICK)
-        while not self._stopping or any(connections.connected() for connections in self._connections):
+        while not self._stopping or not all(connections.finished() for connections in self._connections):
             if self._stopping:
                 for connections in self._connections:
                     connections.stop()
@@ -166,8 +169,6 @@ class Worker:
             elif thread and ticks >= lost + self._watchdog.grace() / _TICK:
                 _exit(thread)
             time.sleep(_TICK)
-        for connections in self._connections:
-            connections.stop()
         if probe:
             probe.shutdown()
             probe.server_close()
@@ -180,7 +181,7 @@ class Worker:
             self._connections[-1].quiet = True
         elif offered[-1].stopped() or any(connections.ready() for connections in offered[:-1]):
             offered[-1].stop()
-            self._connections = offered if offered[-1].connected() else offered[:-1]
+            self._connections = offered[:-1] if offered[-1].finished() else offered
         offered[0].quiet = any(connections.ready() for connections in offered[1:])
 
     def _work(self, link: Link, frame: Frame) -> None:

@@ -4,7 +4,9 @@ import { Changes } from "./changes.js";
 import { Declared, checkResult } from "./checks.js";
 import { marshal, unmarshal } from "./codec.js";
 import { Context, Turn, refusalOf } from "./context.js";
+import { failure } from "./functions.js";
 import { Definition, Kind, KindOptions } from "./kind.js";
+import { Limits } from "./limits.js";
 import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises, watchRequests } from "./mistakes.js";
 import { EMPTY, Host, RawCall, Result, Task, compare, succeeded } from "./protocol.js";
 import { formerProtoFiles, protoFiles } from "./protos.js";
@@ -86,7 +88,8 @@ export class App {
     const protos = formerProtoFiles(this.types());
     const former = protos ? [this.describe(sorted, protos), this.describe((entries) => [...entries], protos)] : [];
     const manifests = { current: this.manifest(), former: [...new Set(former)] };
-    return Worker.start(this.name, manifests, (task, host) => this.runTask(task, host), (call) => this.runCall(call), options, this.strict);
+    const limits = new Limits([...this.definitions].flatMap(([kind, { limits }]) => limits.map((limit) => ({ kind, ...limit }))));
+    return Worker.start(this.name, manifests, (task, host) => this.runTask(task, host), (call) => this.runCall(call), limits, options, this.strict);
   }
 
   /** Only the library uses this. */
@@ -105,7 +108,8 @@ export class App {
           result = limit ? limit(() => this.runStep(turn)) : this.runStep(turn);
         } catch (error) {
           if (beginStep && !turn.need) console.error(`writ: the handler of ${step.message.type} failed for ${task.kind}/${task.id}:`, error);
-          result = { error: ((error instanceof Error && error.stack) || `the handler threw ${typeof error === "object" ? "an object that is not an Error" : String(error)}`).slice(0, 8000) };
+          const failed = failure(error, `the handler threw ${typeof error === "object" ? "an object that is not an Error" : String(error)}`);
+          result = beginStep ? failed : { error: failed.stack || failed.error }; // a test kit shows only the error
         }
         if (turn.need) result = { need: turn.need };
         if (turn.promises.length > 0) {

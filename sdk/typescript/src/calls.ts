@@ -3,6 +3,7 @@
  * outlives its connection, so that another node can take it over. Until then it is an orphan.
  */
 import type { RunCall } from "./functions.js";
+import type { Limits } from "./limits.js";
 import { Frame, Link, encodeFrame } from "./link.js";
 import type { RawCall, Result } from "./protocol.js";
 
@@ -11,14 +12,21 @@ const ORPHAN_MS = 29_000, KEEP_MS = 600_000;
 const MAX_KEPT_BYTES = 256 << 20, KEPT_OVERHEAD = 4 << 10;
 // A larger reply waits here until its node fetches it.
 const LARGE_REPLY = 16 << 10;
-const MAX_ORPHANS = 256;
+// A node of version 0.9.0 reads the first number of orphans, and a later one the second.
+const MAX_ORPHANS = 256, MAX_REPORTED_ORPHANS = 1024;
+const FULL: Result = { not_yet: { pause: 1e6, reason: "WORKER_FULL", message: "the worker takes no more calls", full: true } };
 
 type Lane = Pick<RawCall, "sink" | "id" | "tenant" | "source">;
+type State = "running" | "replied" | "declined" | "failed";
+type Orphan = Lane & { ticket: string; stamp: string; attempt: number; state: State };
 interface Owner { link: Link; number: number }
 interface Status { keeps: boolean; running: number; elsewhere: Record<string, number> }
 
 interface Call {
-  readonly ticket: string;
+  ticket: string;
+  readonly key: string;
+  readonly stamp: string;
+  readonly attempt: number;
   readonly lane: Lane;
   readonly inDoubt: boolean;
   /** The node that has started it. */
@@ -26,6 +34,8 @@ interface Call {
   readonly timesOutAt: number;
   readonly notice: AbortController;
   fence: number;
+  /** When it has got its result, or lost its owner. */
+  idleSince: number;
   owner?: Owner;
   result?: Result;
   /** Ends the wait of an orphan. */
@@ -36,6 +46,12 @@ function replyBytes({ result }: Call): number {
   return result?.reply?.length ?? 0;
 }
 
+function stateOf({ result }: Call): State {
+  if (!result) return "running";
+  if (result.reply) return "replied";
+  return result.error === undefined ? "declined" : "failed";
+}
+
 export class Calls {
   private readonly running = new Set<Call>();
   private readonly orphans = new Set<Call>(); // the latest is last
@@ -43,16 +59,24 @@ export class Calls {
   private readonly byOwner = new Map<Link, Map<number, Call>>();
   private bytes = 0;
 
-  constructor(private readonly run: RunCall) {}
+  constructor(private readonly run: RunCall, readonly limits: Limits) {}
 
-  begin(link: Link, origin: string, raw: RawCall): void {
-    const { number, sink, id, tenant, source, ticket = "", in_doubt: inDoubt = false } = raw;
+  begin(link: Link, origin: string, raw: RawCall, takesCalls: boolean): void {
+    const { number, sink, id, tenant, source, key, stamp = "", attempt = 1, ticket = "", in_doubt: inDoubt = false } = raw;
     const timesOutAt = performance.now() + raw.timeout / 1000;
-    const call: Call = { ticket, lane: { sink, id, tenant, source }, inDoubt, origin, timesOutAt, notice: new AbortController(), fence: 0 };
+    const call: Call = { ticket, key, stamp, attempt, lane: { sink, id, tenant, source }, inDoubt, origin, timesOutAt, notice: new AbortController(), fence: 0, idleSince: 0 };
     this.running.add(call);
     if (ticket) this.byTicket.set(ticket, call);
     this.setOwner(call, { link, number });
-    void this.run({ ...raw, unwanted: call.notice.signal }).then((result) => this.end(call, result));
+    const giveBack = takesCalls && this.limits.take(link, raw);
+    if (!giveBack) {
+      this.end(call, FULL);
+      return;
+    }
+    void this.run({ ...raw, unwanted: call.notice.signal }).then((result) => {
+      giveBack();
+      this.end(call, result);
+    });
   }
 
   /** Gives a call to a node, unless a later leader has claimed it. With an equal fence, its owner is back. */
@@ -86,15 +110,45 @@ export class Calls {
     }
   }
 
+  /** Tells an orphan that it is unwanted, and forgets it if not even its success is needed. */
+  dismiss({ ticket = "", forget }: Frame): void {
+    const call = this.byTicket.get(ticket);
+    if (!call || call.owner) return;
+    if (!call.result) call.notice.abort();
+    if (!forget) return;
+    this.byTicket.delete(ticket);
+    call.ticket = "";
+    this.orphan(call);
+  }
+
+  /** Forgets a connection's results. A node of version 0.9.0 dismisses a worker before it confirms them. */
+  assumeCommitted(link: Link): void {
+    this.committed(link, [...(this.byOwner.get(link)?.keys() ?? [])]);
+  }
+
+  /** Reports whether a stopping worker must stay. patient is true in the first 40 seconds of its stop. */
+  holds(patient: boolean, connected: boolean): boolean {
+    const now = performance.now();
+    return [...this.running, ...this.byTicket.values()].some((call) => {
+      if (!call.result) return now < call.timesOutAt && (patient || call.owner !== undefined || !call.notice.signal.aborted);
+      return stateOf(call) !== "failed" && (patient || (connected && now - call.idleSince < ORPHAN_MS));
+    });
+  }
+
   /** Is called when a connection has ended. */
   detach(link: Link): void {
     for (const call of this.byOwner.get(link)?.values() ?? []) this.orphan(call);
     this.byOwner.delete(link);
+    this.limits.detach(link);
   }
 
   /** Is called when the worker has stopped. */
   close(): void {
-    for (const call of this.orphans) this.expire(call);
+    for (const call of this.orphans) {
+      const state = stateOf(call);
+      if (call.result && state !== "failed") console.error(`writ: no node has confirmed the result of the sink ${call.lane.sink} for the key ${call.key} (${state})`);
+      this.expire(call);
+    }
   }
 
   /** Describes the calls that a connection does not own. */
@@ -106,14 +160,16 @@ export class Calls {
     return { keeps: reachesAll && this.bytes <= MAX_KEPT_BYTES / 2, running: others.length, elsewhere: Object.fromEntries(elsewhere) };
   }
 
-  /** Returns the lanes of the latest orphans. */
-  orphanedLanes(): Lane[] {
-    return [...this.orphans].slice(-MAX_ORPHANS).map(({ lane }) => lane);
+  /** Describes the latest orphans. */
+  latestOrphans(reports: boolean): Orphan[] {
+    const latest = [...this.orphans].slice(reports ? -MAX_REPORTED_ORPHANS : -MAX_ORPHANS);
+    return latest.map((call) => ({ ...call.lane, ticket: call.ticket, stamp: call.stamp, attempt: call.attempt, state: stateOf(call) }));
   }
 
   private end(call: Call, result: Result): void {
     const stopped = call.ticket && call.notice.signal.aborted && !result.reply; // the next owner does not know of the notice
     call.result = stopped ? { error: "it has stopped, because its call was given up" } : result;
+    call.idleSince = performance.now();
     this.running.delete(call);
     this.bytes += replyBytes(call) + KEPT_OVERHEAD;
     if (call.owner) this.offer(call);
@@ -141,6 +197,7 @@ export class Calls {
       this.forget(call);
     } else {
       this.orphans.add(call);
+      call.idleSince = performance.now();
       call.expiry = setTimeout(() => this.expire(call), call.result ? KEEP_MS : ORPHAN_MS);
       (call.expiry as unknown as { unref?(): void }).unref?.();
     }

@@ -8,6 +8,9 @@ import { load, sleep } from "./node.js";
 const MAX_SILENCE_MS = 15_000, CATCH_UP_MS = 100;
 // These limit the search for nodes behind a load balancer: its longest pause, and the connections of one round.
 const MAX_SEARCH_PAUSE_MS = 8000, MAX_SEARCH_DIALS = 8;
+// A stopping worker tries for this long to deliver its results while it has no node.
+const STOP_MS = 40_000;
+const TICK_MS = 100;
 
 /** A node's connection, and what its latest ping has said. nodes maps URLs to ids. */
 interface View { link: Link; current: boolean; nodes: Map<string, string> }
@@ -16,6 +19,8 @@ export class Connections {
   /** Suppresses the warning that the manifest is not current. */
   quiet = false;
   private stopping = false;
+  private stoppedAt = 0;
+  private finished = false;
   private searchPauseMs = 1000;
   private searchAt = 0;
   private searches = 0;
@@ -38,9 +43,15 @@ export class Connections {
     return this.views.size > 0 && !this.stopping && !this.outdated && this.missing() === 0;
   }
 
+  /** Takes no more work. The connections stay, and are renewed, while a call or a result is wanted. */
   async stop(): Promise<void> {
     this.stopping = true;
-    for (const { link } of this.views.values()) link.leave();
+    this.stoppedAt = performance.now();
+    while (this.needsNodes() || this.views.size > 0) {
+      if (this.needsNodes()) this.search();
+      await sleep(TICK_MS);
+    }
+    this.finished = true;
     await Promise.all(this.loops.values());
     this.calls.close();
   }
@@ -58,31 +69,40 @@ export class Connections {
     }
   }
 
+  private needsNodes(): boolean {
+    return !this.stopping || this.calls.holds(performance.now() < this.stoppedAt + STOP_MS, this.views.size > 0);
+  }
+
   private missing(): number {
     return new Set([...this.views.values()].flatMap(({ nodes }) => [...nodes.values()]).filter((id) => !this.views.has(id))).size;
   }
 
   private spawn(name: string, loop: () => Promise<void>): void {
-    if (!this.loops.has(name) && !this.stopping) this.loops.set(name, loop().finally(() => this.loops.delete(name)));
+    if (!this.loops.has(name) && !this.finished) this.loops.set(name, loop().finally(() => this.loops.delete(name)));
   }
 
   /** Reconnects to a node for as long as it is configured or listed, unless another address reaches it. */
   private async keep(url: string, id: string, seed: string): Promise<void> {
     const wanted = () => this.cluster.nodes.includes(url) || this.views.size === 0 || [...this.views.values()].some(({ nodes }) => nodes.has(url));
-    for (let pauseMs = 50, reported = ""; !this.stopping && wanted(); pauseMs = Math.min(2 * pauseMs, 1000)) {
+    for (let pauseMs = 50, reported = ""; !this.finished && wanted(); pauseMs = Math.min(2 * pauseMs, 1000)) {
       try {
-        if (!this.views.has(id)) await this.serve(url, seed, (node) => ([id, pauseMs, reported] = [node, 50, ""]));
+        if (!this.views.has(id) && this.needsNodes()) {
+          await this.serve(url, seed, ({ node = "", reports }) => {
+            [id, reported] = [node, ""];
+            pauseMs = this.stopping && !reports ? 1000 : 50; // version 0.9.0 keeps no stopping worker
+          });
+        }
       } catch (error) {
         const problem = (error instanceof Error && error.message) || String(error);
         if (problem !== reported && !this.stopping) console.error(`writ: no connection to ${url}, retrying: ${problem}`);
         reported = problem;
       }
-      if (!this.stopping) await sleep(pauseMs);
+      await sleep(this.needsNodes() ? pauseMs : TICK_MS);
     }
   }
 
   /** Connects to a node that was learned of through the configured address seed. */
-  private async connect(url: string, seed: string): Promise<Link> {
+  private async connect(url: string, seed: string, leaving: boolean): Promise<Link> {
     const http = await load(url.startsWith("https:") ? "https" : "http"), tls = url.startsWith("https:") ? await load("tls") : undefined;
     const headers = { ...this.cluster.headers, Connection: "Upgrade", Upgrade: "writ-worker/1" };
     // Nodes behind a load balancer often have a certificate only for its name.
@@ -90,7 +110,7 @@ export class Connections {
       checkServerIdentity: (host: string, certificate: object) => tls.checkServerIdentity(host, certificate) && tls.checkServerIdentity(new URL(seed).hostname, certificate),
     };
     return new Promise((resolve, reject) => {
-      const request = http.request(url + this.path, { headers, agent: false, timeout: 5000, ca: this.ca, ...identity });
+      const request = http.request(url + this.path + (leaving ? "&leaving=1" : ""), { headers, agent: false, timeout: 5000, ca: this.ca, ...identity });
       request.on("error", reject);
       request.on("timeout", () => request.destroy(new Error("the node does not answer")));
       request.on("upgrade", (_, socket, head) => {
@@ -111,39 +131,55 @@ export class Connections {
     });
   }
 
-  private async serve(url: string, seed: string, greeted: (node: string) => void): Promise<void> {
-    const link = await this.connect(url, seed);
-    let id = "", takeovers = false;
+  private async serve(url: string, seed: string, greeted: (ping: Frame) => void): Promise<void> {
+    const takesCalls = !this.stopping, link = await this.connect(url, seed, !takesCalls);
+    let id = "", takeovers = false, reports = false;
     const status = () => this.calls.status(link, id, this.missing() === 0);
+    const report = () => {
+      if (!id) return;
+      const room = reports && this.calls.limits.frame(link);
+      if (room) link.report(room);
+      if (this.views.get(id)?.link !== link) link.report({ type: "leave" });
+      else if (this.stopping) link.report({ type: "leave", stay: this.needsNodes() });
+    };
+    const ticks = setInterval(report, TICK_MS);
+    this.calls.limits.attach(link, report);
     try {
       for (let idle = 0; ; ) {
         const frame = await link.receive();
         if (frame.done) this.calls.committed(link, frame.done);
         if (frame.type === "ping") {
           takeovers = frame.takeovers === true;
-          if (!id) greeted((id = frame.node ?? ""));
+          reports = frame.reports === true;
+          const first = !id;
+          id = frame.node ?? "";
+          if (first) greeted(frame);
           const nodes = new Map((frame.nodes ?? []).filter((node) => node.address).map((node) => [`${new URL(url).protocol}//${node.address}`, node.id]));
-          if (!link.leaving && (this.views.get(id)?.link ?? link) === link) this.views.set(id, { link, current: frame.current === true, nodes });
-          link.send(encodeFrame({ type: "pong", status: takeovers ? { ...status(), orphans: this.calls.orphanedLanes() } : undefined }));
-          if (this.stopping || this.views.get(id)?.link !== link) link.leave();
+          if (first ? !this.views.has(id) : this.views.get(id)?.link === link) this.views.set(id, { link, current: frame.current === true, nodes });
+          report();
+          link.send(encodeFrame({ type: "pong", status: takeovers ? { ...status(), orphans: this.calls.latestOrphans(reports) } : undefined }));
           for (const [address, node] of nodes) this.spawn(address, () => this.keep(address, node, seed));
           idle = frame.current ? 0 : idle + 1;
-          if (idle === 2 && !this.quiet) console.error(`writ: ${url} sends no tasks, because this version is not current: run "writ deploy"`);
+          if (idle === 2 && !this.quiet && !this.stopping) console.error(`writ: ${url} sends no tasks, because this version is not current: run "writ deploy"`);
         } else if (frame.type === "tasks") {
           link.send(await this.work(frame, link));
         } else if (frame.type === "call" && frame.call) {
-          this.calls.begin(link, id, frame.call);
+          this.calls.begin(link, id, frame.call, takesCalls);
         } else if (frame.type === "claim") {
           if (this.views.get(id)?.link === link) this.calls.claim(link, frame);
           else link.send(encodeFrame({ type: "gone", number: frame.number })); // a duplicate is about to close
         } else if (frame.type === "unwanted" || frame.type === "fetch" || frame.type === "release") {
           if (!this.calls.obey(link, frame) && takeovers) link.send(encodeFrame({ type: "gone", number: frame.number, status: status() }));
+        } else if (frame.type === "dismiss") {
+          this.calls.dismiss(frame);
         } else if (frame.type === "bye") {
+          if (this.stopping && !reports) this.calls.assumeCommitted(link);
           if (link.leaving) return;
           throw new Error(frame.reason);
         }
       }
     } finally {
+      clearInterval(ticks);
       if (this.views.get(id)?.link === link) this.views.delete(id);
       link.close();
       this.calls.detach(link);

@@ -22,7 +22,7 @@ export interface SinkCall {
   /** Aborts at the sink's timeout. */
   readonly signal: AbortSignal;
   /**
-   * Aborts when nobody wants the result: the saga has given the call up, or no node has taken it over in 30 s. Nothing
+   * Aborts when nobody wants the result: the call was given up or repeated, or has had no node for 30 s. Nothing
    * is interrupted. The function may stop by throwing, which leaves the outcome unknown. Only a test's own call lacks it.
    */
   readonly unwanted?: AbortSignal;
@@ -48,6 +48,14 @@ export function longestTimeoutMs(): number {
   return Math.max(0, ...timeoutsMs.values());
 }
 
+/** Returns the result of user code that has thrown. otherwise describes a value that is not an Error. */
+export function failure(error: unknown, otherwise: string): { error: string; stack: string } {
+  if (!(error instanceof Error)) return { error: otherwise.slice(0, 4096), stack: "" };
+  const message = String(error.message);
+  const stack = String(error.stack ?? "").replace(message, () => message.slice(0, 2000)); // keep room for the frames
+  return { error: `${error.name}: ${message}`.slice(0, 4096), stack: stack.slice(0, 8000) };
+}
+
 /** Returns the runner of a function. Its promises never fail. */
 export function runnerOf<Q extends object, R extends object>(request: Message<Q>, reply: Message<R>, body: SinkFunction<Q, R, NumberedCall>): RunCall {
   return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline, ...rest }, quiet) => {
@@ -55,16 +63,18 @@ export function runnerOf<Q extends object, R extends object>(request: Message<Q>
     const abort = new AbortController(), timer = setTimeout(() => abort.abort(), timeoutMs);
     timeoutsMs.set(abort, timeoutMs);
     const { unwanted = new AbortController().signal } = rest;
+    let returned = false;
     try {
       const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal, unwanted };
       const value = await body(call, unmarshal(request, message.data ?? EMPTY));
+      returned = true;
       const data = marshal(reply, reply.names.size === 0 ? {} : value);
       return data.length < MAX_REPLY ? { reply: data } : { reply: data.slice(0, MAX_REPLY), reply_size: data.length };
     } catch (error) {
       const decision = refusalOf(error);
-      if (decision?.reject || decision?.not_yet) return decision;
+      if (!returned && (decision?.reject || decision?.not_yet)) return decision;
       if (!quiet && !unwanted.aborted) console.error(`writ: the function of the sink ${sink} failed for the key ${key}:`, error);
-      return { error: error instanceof Error ? `${error.name}: ${error.message}`.slice(0, 4096) : "it threw a value that is not an Error" };
+      return { ...failure(error, "it threw a value that is not an Error"), unencodable: returned };
     } finally {
       clearTimeout(timer);
       timeoutsMs.delete(abort);

@@ -136,6 +136,8 @@ export class Definition {
   readonly requests = new Set<string>();
   /** The sink functions, under the same keys. */
   readonly functions = new Map<string, RunCall>();
+  /** The limits of those that have one. */
+  readonly limits: { sink: string; request: string; free: number }[] = [];
   /** The sinks whose settings name the connector "worker". */
   readonly workerSinks = new Set<string>();
   /** The settings that all sinks get. */
@@ -492,12 +494,18 @@ export class Sink<S, Q extends object, R extends object> {
 
   /**
    * Declares the function that handles the requests. It may be async, and may do I/O. It returns the reply, or throws
-   * Reject or NotYet. Any other error leaves the outcome unknown.
+   * Reject or NotYet. Any other error leaves the outcome unknown. With { limit: 2 }, each worker process runs at most two
+   * calls at once, and the others wait in Writ.
    */
-  function(body: SinkFunction<Q, R, NumberedCall>): void {
+  function(body: SinkFunction<Q, R, NumberedCall>, options: { limit?: number | undefined } = {}): void {
+    const { limit } = options;
+    if (limit !== undefined && !(Number.isSafeInteger(limit) && limit > 0)) {
+      throw new RangeError(`the sink ${this.name} has the limit ${String(limit)} (a ${typeof limit}): give a positive integer, or leave it out`);
+    }
     const key = `${this.name} ${this.request.name}`;
     if (this.definition.functions.has(key)) throw new TypeError(`the sink ${this.name} already has a function for ${this.request.name}`);
     this.definition.functions.set(key, runnerOf(this.request, this.reply, body));
+    if (limit) this.definition.limits.push({ sink: this.name, request: this.request.name, free: limit });
   }
 
   /** Declares the handler that gets one answer for each request. Without it, a declined request parks. */

@@ -14,6 +14,8 @@ export interface Frame {
   fence?: number;
   done?: number[];
   takeovers?: boolean;
+  reports?: boolean;
+  forget?: boolean;
   announce?: boolean;
   may_skip?: boolean;
   reason?: string;
@@ -72,7 +74,7 @@ export function encodeResults(results: Result[][], maySkip = false, milliseconds
 export class Link {
   private chunks: Uint8Array[];
   private size: number;
-  private left = false;
+  private readonly reported = new Map<string, string>(); // by type
   private failure?: Error;
   private wake?: () => void;
 
@@ -91,16 +93,18 @@ export class Link {
   }
 
   get leaving(): boolean {
-    return this.left;
+    return this.reported.has("leave");
   }
 
   close(): void {
     this.output.destroy();
   }
 
-  leave(): void {
-    if (!this.left) this.send(encodeFrame({ type: "leave" }));
-    this.left = true;
+  /** Sends a frame about the worker's state, unless that is unchanged. */
+  report<F extends { type: string }>(frame: F): void {
+    const text = JSON.stringify(frame);
+    if (this.reported.get(frame.type) !== text) this.send(encodeFrame(frame));
+    this.reported.set(frame.type, text);
   }
 
   async receive<F = Frame>(): Promise<F> {

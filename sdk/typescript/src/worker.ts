@@ -3,6 +3,7 @@ import { Calls } from "./calls.js";
 import { Cluster } from "./cluster.js";
 import { Connections } from "./connections.js";
 import type { RunCall } from "./functions.js";
+import type { Limits } from "./limits.js";
 import { Frame, Link, encodeFrame, encodeResults } from "./link.js";
 import { loadPromiseHooks } from "./mistakes.js";
 import { Server, load, process, sleep } from "./node.js";
@@ -52,7 +53,7 @@ export class Worker {
   private constructor(private readonly runTask: RunTask) {}
 
   /** Only the library uses this. */
-  static async start(app: string, manifests: Manifests, runTask: RunTask, runCall: RunCall, options: WorkerOptions, strict = false): Promise<Worker> {
+  static async start(app: string, manifests: Manifests, runTask: RunTask, runCall: RunCall, limits: Limits, options: WorkerOptions, strict = false): Promise<Worker> {
     const { WRIT_PRINT_MANIFEST, WRIT_URL, WRIT_TOKEN, WRIT_CA, WRIT_READY_ADDR } = process.env, worker = new Worker(runTask);
     if (WRIT_PRINT_MANIFEST) {
       await writeManifest(manifests.current);
@@ -63,9 +64,9 @@ export class Worker {
     if (ca && cluster.nodes.some((url) => url.startsWith("http:"))) throw new TypeError("a node's URL would not use TLS: write https://");
     const name = encodeURIComponent(`${(await load("os")).hostname()}-${process.pid}`).slice(-255), { createHash } = await load("crypto");
     const connect = (manifest: string) => {
-      const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1", types: "1", takeovers: "1" });
+      const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1", types: "1", takeovers: "1", reports: "1" });
       if (strict) query.set("strict", "1");
-      return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), new Calls((call) => worker.track(call, runCall)));
+      return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), new Calls((call) => worker.track(call, runCall), limits));
     };
     await loadPromiseHooks();
     worker.limit = await load("vm").then((vm) => {
@@ -81,7 +82,7 @@ export class Worker {
     return !this.stopping && this.connections.some(({ ready }) => ready);
   }
 
-  /** Finishes the tasks and calls that the nodes have sent, and disconnects. */
+  /** Finishes the tasks and calls that the nodes have sent, delivers their results, and disconnects. */
   async stop(): Promise<void> {
     this.stopping = true;
     await this.finished;

@@ -99,9 +99,10 @@ vendor.function(async (call, { n }) => {
   if (n === 102) throw call.inDoubt ? new Reject("EXPIRED", "the card has expired") : new Error("on purpose");
   if (n === 103 && !cancelled) await new Promise((_, fail) => call.signal.addEventListener("abort", () => ((cancelled = true), fail(call.signal.reason))));
   if (n === 106) await new Promise((_, fail) => call.unwanted.addEventListener("abort", () => (release(), fail(new Error("stopped")))));
+  if (n === 107) return { id: "half a character: \ud83d" };
   if (n === 104) release();
   return { id: `${call.key} ${call.tenant}/${call.source.kind}/${call.id}` };
-});
+}, { limit: 16 });
 
 vendor.onAnswer((c, b, a) => b.notes.push(a.expired ? "too late" : a.declined || a.reply.id));
 

@@ -247,7 +247,7 @@ def charge(c: Context, b: Box, cmd: Charge) -> Box:
 released, postponed, cancelled = threading.Event(), threading.Event(), threading.Event()
 
 
-@vendor.function
+@vendor.function(limit=16)
 def sell(call: writ.SinkCall, request: Charge) -> Receipt | Awaitable[Receipt]:
     if request.n == 105:
         raise TimeoutError("on purpose")
@@ -263,6 +263,8 @@ def sell(call: writ.SinkCall, request: Charge) -> Receipt | Awaitable[Receipt]:
     if request.n == 106 and asyncio.run(call.unwanted.wait_async()):
         released.set()
         raise RuntimeError("stopped")
+    if request.n == 107:
+        return Receipt("half a character: \ud83d")
     if request.n == 104:
         released.set()
     receipt = Receipt(f"{call.key} {call.tenant}/{call.source.kind}/{call.id}")

@@ -28,6 +28,10 @@ func Of(e *connectors.Event) workerproto.FunctionCall {
 // Outcome returns what a function's result means to its sink.
 func Outcome(r *workerproto.Result, reply []byte) (result connectors.Result) {
 	switch {
+	case r.Error != nil && r.Unencodable:
+		result = connectors.Unknown.Because("the function failed: its reply cannot be encoded: %s", *r.Error)
+		result.LaneOnly = true
+		result.ParkIfRepeated = true
 	case r.Error != nil:
 		result = connectors.Unknown.Because("the function failed: %s", *r.Error)
 		result.LaneOnly = true

@@ -1,0 +1,140 @@
+package remote
+
+import (
+	"errors"
+	"math"
+	"slices"
+
+	"writ/internal/base/workerproto"
+)
+
+// ErrFull says that workers are connected, but none takes another call of a function now. That is a normal wait.
+var ErrFull = errors.New(`all workers have reached the function's "limit"`)
+
+// Demand is a call's need for a place in a worker. A sink meets it before it records an attempt, so that a call which
+// waits is not in doubt, and its timeout does not run. Its methods accept nil, and are safe for concurrent use.
+type Demand struct {
+	Pool     *Pool
+	Function workerproto.Function
+	// Kind returns the function's kind, or nil. A deploy can change it while the call waits.
+	Kind func() *Kind
+	// NeedsWorker makes the call also wait while there is no worker at all. Otherwise its attempt fails then.
+	NeedsWorker bool
+
+	reserved bool // the pool's mutex protects it
+}
+
+// IsLimited reports whether a worker has a limit for the function.
+func (d *Demand) IsLimited() bool {
+	if d == nil {
+		return false
+	}
+	d.Pool.mu.Lock()
+	defer d.Pool.mu.Unlock()
+	return slices.ContainsFunc(d.Pool.conns, func(c *conn) bool { return c.placesOf(d.Function) != nil })
+}
+
+// Obstacle returns why the call must wait, or nil.
+func (d *Demand) Obstacle() error { return d.check(false) }
+
+// Reserve reports whether the call may start. If so, it keeps a place for it until it is sent or released.
+func (d *Demand) Reserve() bool { return d.check(true) == nil }
+
+func (d *Demand) check(reserves bool) error {
+	if d == nil {
+		return nil
+	}
+	p, kind := d.Pool, d.Kind()
+	if kind == nil { // the attempt reports that
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var room int64
+	busy := false // set if a worker will have room later
+	for _, c := range p.conns {
+		switch {
+		case !c.functions || c.App != kind.App || !p.runs(&c.Worker, kind.Manifest) || !c.mayKind(kind.Name):
+		case c.late || c.Leaving:
+			busy = busy || c.room(d.Function) == 0
+		case c.isUnintroduced():
+			busy = true
+		default:
+			busy = true
+			room += int64(c.room(d.Function))
+		}
+	}
+	switch {
+	case busy && room <= p.reserved[d.Function]:
+		return ErrFull
+	case !busy && d.NeedsWorker:
+		return errNoWorker
+	case reserves:
+		d.reserved = true
+		p.reserved[d.Function]++
+	}
+	return nil
+}
+
+// Release gives up the place of a call that has not been sent.
+func (d *Demand) Release() {
+	if d != nil {
+		d.Pool.mu.Lock()
+		defer d.Pool.mu.Unlock()
+		d.release()
+	}
+}
+
+// release implements Release. The caller holds the pool's mutex.
+func (d *Demand) release() {
+	if d == nil || !d.reserved {
+		return
+	}
+	d.reserved = false
+	d.Pool.reserved[d.Function]--
+	if d.Pool.reserved[d.Function] == 0 {
+		delete(d.Pool.reserved, d.Function)
+	}
+}
+
+// RoomChanged receives a value when a waiting [Demand] may be met.
+func (p *Pool) RoomChanged() <-chan struct{} { return p.roomChanged }
+
+// The callers of the remaining methods hold the pool's mutex.
+
+// isUnintroduced reports whether a new worker has yet to name its limits and its orphans.
+func (c *conn) isUnintroduced() bool { return c.reports && c.pongs == 0 }
+
+// placesOf returns the worker's latest report on a function, or nil if that has no limit.
+func (c *conn) placesOf(function workerproto.Function) *workerproto.Places {
+	if i := slices.IndexFunc(c.places, func(p workerproto.Places) bool { return p.Function == function }); i >= 0 {
+		return &c.places[i]
+	}
+	return nil
+}
+
+// room returns how many more calls of a function the worker takes, unless another node is quicker.
+func (c *conn) room(function workerproto.Function) int {
+	places := c.placesOf(function)
+	if places == nil {
+		return math.MaxInt32
+	}
+	free := min(places.Free, math.MaxInt32)
+	for _, f := range c.calls {
+		if f.call.Number > c.placesUpTo && f.answered == nil && f.call.Function() == function {
+			free--
+		}
+	}
+	return max(0, free)
+}
+
+// refused notes that a worker had no place for a call. Its report may arrive later.
+func (c *conn) refused(f *functionCall) {
+	if places := c.placesOf(f.call.Function()); places != nil && f.call.Number > c.placesUpTo && f.answered == nil {
+		places.Free = 0
+	}
+}
+
+func isRefusal(returned *workerproto.Frame) bool {
+	return returned != nil && returned.Return.Result.NotYet != nil && returned.Return.Result.NotYet.Full
+}
