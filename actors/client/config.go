@@ -36,8 +36,11 @@ type Config struct {
 	// Encoded leaves replies, states and journal entries in an *anypb.Any. It is meant for tools whose own
 	// message types may be of another version than the cluster's. Typed calls then fail with a [TypeError].
 	Encoded bool
-	// TLS secures the connections. If it is nil, they are unencrypted.
+	// TLS secures the connections. Without it and GetTLS, they are unencrypted.
 	TLS *tls.Config
+	// GetTLS takes the place of TLS, and is called for each new connection. With [TLSFromFiles], the client follows a
+	// rotation of its certificates.
+	GetTLS func() *tls.Config
 	// CallTimeout bounds a call whose context has no deadline. The default is
 	// 60 s.
 	CallTimeout time.Duration

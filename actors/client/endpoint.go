@@ -66,7 +66,7 @@ func newEndpoint(address string, nth int, cfg Config, fence *epochFence) (*endpo
 		connect = dial.Nth(nth)
 	}
 	conn, err := grpc.NewClient("passthrough:///"+address, append(fence.dialOptions(), // the dialer resolves names, at each dial
-		monitor.Credentials(cfg.TLS),
+		monitor.Credentials(cfg.TLS, cfg.GetTLS),
 		monitor.Dialer(connect), // bypasses proxies that the environment configures
 		grpc.WithDisableRetry(), // only the client's own retry loop knows which retries are safe
 		grpc.WithDisableServiceConfig(),

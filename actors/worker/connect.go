@@ -390,7 +390,11 @@ func (l *link) connect(ctx context.Context) (*bufio.Reader, error) {
 	conn = resumingConn{conn}
 	l.conn = conn
 	if l.url.Scheme == "https" {
-		config := cmp.Or(w.cfg.TLS, &tls.Config{MinVersion: tls.VersionTLS12}).Clone()
+		config := w.cfg.TLS
+		if w.cfg.GetTLS != nil {
+			config = w.cfg.GetTLS()
+		}
+		config = cmp.Or(config, &tls.Config{MinVersion: tls.VersionTLS12}).Clone()
 		config.ServerName, config.NextProtos = cmp.Or(config.ServerName, l.serverName, l.url.Hostname()), []string{"http/1.1"}
 		l.conn = tls.Client(conn, config)
 	}

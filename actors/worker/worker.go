@@ -11,7 +11,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -23,7 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
-	"writ/internal/base/util/configfile"
+	"writ/internal/base/util/tlsfiles"
 	"writ/internal/kinds/apps/manifest"
 )
 
@@ -64,6 +63,9 @@ type Config struct {
 	Token string
 	// TLS is used for https. If it is nil, the system's certificate authorities are trusted.
 	TLS *tls.Config
+	// GetTLS takes the place of TLS, and is called for each new connection. With client.TLSFromFiles, the worker follows a
+	// rotation of its certificates.
+	GetTLS func() *tls.Config
 	// Name identifies the worker to operators. The default is the host's name and the process id.
 	Name string
 	// Logger defaults to slog.Default().
@@ -128,13 +130,9 @@ func runMain(app App) error {
 	}
 	cfg := Config{URLs: strings.Split(cmp.Or(os.Getenv("WRIT_URL"), defaultURL), ","), Token: os.Getenv("WRIT_TOKEN")}
 	if file := os.Getenv("WRIT_CA"); file != "" {
-		pem, err := configfile.Read(file)
-		if err != nil {
+		var err error
+		if cfg.GetTLS, err = tlsfiles.Follow(file, "", "", slog.Default()); err != nil {
 			return fmt.Errorf("WRIT_CA: %w", err)
-		}
-		cfg.TLS = &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
-		if !cfg.TLS.RootCAs.AppendCertsFromPEM(pem) {
-			return fmt.Errorf("WRIT_CA: %s has no certificate in PEM format", file)
 		}
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

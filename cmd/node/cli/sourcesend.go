@@ -74,11 +74,15 @@ func (c *sourceSendCommand) change(ctx context.Context, std streams, admin nodev
 		fmt.Fprintf(std.out, "would post webhook %s to %s\n", id, req.URL.Redacted())
 		return sendResult{ID: id}, nil
 	}
-	secure, err := c.config()
+	getTLS, err := c.followTLS(std.err)
 	if err != nil {
 		return nil, err
 	}
-	res, err := (&http.Client{Transport: &http.Transport{DialContext: socket.DialHTTP, TLSClientConfig: secure, DisableKeepAlives: true}}).Do(req)
+	transport := &http.Transport{DialContext: socket.DialHTTP, DisableKeepAlives: true}
+	if getTLS != nil {
+		transport.TLSClientConfig = getTLS()
+	}
+	res, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil && !connected.Load() {
 		return nil, fmt.Errorf("the webhook was not sent; check that --http names a node's HTTP or webhook address: %w", err)
 	}

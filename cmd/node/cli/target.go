@@ -39,11 +39,11 @@ func (t *target) AfterApply() error {
 // ProvideCluster returns the connection to the cluster, from which the other clients are made.
 func (t *target) ProvideCluster(std streams) (*adminclient.Cluster, error) {
 	if t.cluster == nil {
-		secure, err := t.config()
+		getTLS, err := t.followTLS(std.err)
 		if err != nil {
 			return nil, err
 		}
-		t.cluster = adminclient.NewCluster(adminclient.Config{Addresses: t.Addr, Token: t.Token, TLS: secure, Notices: std.err})
+		t.cluster = adminclient.NewCluster(adminclient.Config{Addresses: t.Addr, Token: t.Token, GetTLS: getTLS, Notices: std.err})
 	}
 	return t.cluster, nil
 }

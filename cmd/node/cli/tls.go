@@ -1,12 +1,12 @@
 package cli
 
 import (
-	"cmp"
 	"crypto/tls"
-	"crypto/x509"
-	"fmt"
+	"errors"
+	"io"
+	"log/slog"
 
-	"writ/internal/base/util/configfile"
+	"writ/internal/base/util/tlsfiles"
 )
 
 // certFlags configure a node's TLS.
@@ -26,43 +26,17 @@ type tlsFlags struct {
 	CertKey string `name:"cert-key" env:"WRIT_CERT_KEY" type:"path" placeholder:"FILE" help:"PEM private key for --cert, unless it is in the same file."`
 }
 
-// config returns the TLS configuration, or nil if no TLS flag is given.
-func (f tlsFlags) config() (*tls.Config, error) {
-	if !f.TLS && f.CA == "" && f.Cert == "" && f.CertKey == "" {
+// followTLS returns the source of each connection's TLS configuration, or nil if no TLS flag is given.
+func (f tlsFlags) followTLS(warnings io.Writer) (func() *tls.Config, error) {
+	if f == (tlsFlags{}) {
 		return nil, nil
-	}
-	c := &tls.Config{MinVersion: tls.VersionTLS12}
-	if f.CA != "" {
-		text, err := configfile.Read(f.CA)
-		if err != nil {
-			return nil, fmt.Errorf("--ca: %w", err)
-		}
-		c.RootCAs = x509.NewCertPool()
-		if !c.RootCAs.AppendCertsFromPEM(text) {
-			return nil, usage("--ca: %s holds no certificate in PEM (-----BEGIN CERTIFICATE-----)", f.CA)
-		}
 	}
 	if f.CertKey != "" && f.Cert == "" {
 		return nil, usage("--cert-key needs --cert, the certificate that it belongs to")
 	}
-	if f.Cert != "" {
-		certificate, err := f.keyPair()
-		if err != nil {
-			return nil, fmt.Errorf("--cert: %w", err)
-		}
-		c.Certificates = []tls.Certificate{certificate}
+	get, err := tlsfiles.Follow(f.CA, f.Cert, f.CertKey, slog.New(slog.NewTextHandler(warnings, nil)))
+	if errors.Is(err, tlsfiles.ErrNoCertificate) {
+		return nil, usage("--ca: %w", err)
 	}
-	return c, nil
-}
-
-func (f tlsFlags) keyPair() (tls.Certificate, error) {
-	certificate, err := configfile.Read(f.Cert)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	key, err := configfile.Read(cmp.Or(f.CertKey, f.Cert))
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	return tls.X509KeyPair(certificate, key)
+	return get, err
 }

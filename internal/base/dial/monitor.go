@@ -1,6 +1,7 @@
 package dial
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -117,13 +118,17 @@ func (m *Monitor) Dialer(connect func(context.Context, string) (net.Conn, error)
 	})
 }
 
-// Credentials returns the dial option for TLS with config, or for plaintext if config is nil.
-func (m *Monitor) Credentials(config *tls.Config) grpc.DialOption {
+// Credentials returns the dial option for TLS with config, or with what get returns for each connection. If both are nil,
+// connections are plaintext.
+func (m *Monitor) Credentials(config *tls.Config, get func() *tls.Config) grpc.DialOption {
+	if get != nil {
+		config = cmp.Or(get(), &tls.Config{}) // gRPC takes the server's name from it
+	}
 	creds := insecure.NewCredentials()
 	if config != nil {
 		creds = credentials.NewTLS(config)
 	}
-	return grpc.WithTransportCredentials(monitoredCredentials{creds, m, config == nil})
+	return grpc.WithTransportCredentials(monitoredCredentials{creds, m, config == nil, get})
 }
 
 func (m *Monitor) fail(cause Cause, err error) {
@@ -136,6 +141,7 @@ type monitoredCredentials struct {
 	credentials.TransportCredentials
 	monitor   *Monitor
 	plaintext bool
+	getTLS    func() *tls.Config
 }
 
 // Clone implements credentials.TransportCredentials.
@@ -146,7 +152,11 @@ func (c monitoredCredentials) Clone() credentials.TransportCredentials {
 
 // ClientHandshake implements credentials.TransportCredentials.
 func (c monitoredCredentials) ClientHandshake(ctx context.Context, name string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, info, err := c.TransportCredentials.ClientHandshake(ctx, name, raw)
+	creds := c.TransportCredentials
+	if c.getTLS != nil {
+		creds = credentials.NewTLS(c.getTLS())
+	}
+	conn, info, err := creds.ClientHandshake(ctx, name, raw)
 	if err != nil {
 		c.monitor.fail(handshakeCause(err))
 		return nil, nil, err

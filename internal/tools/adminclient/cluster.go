@@ -24,8 +24,9 @@ type Config struct {
 	Token     string
 	// Tenant is the tenant for commands and queries. If it is empty, the token's own tenant is used.
 	Tenant string
-	// TLS is nil for plaintext.
-	TLS *tls.Config
+	// TLS and GetTLS are as in client.Config.
+	TLS    *tls.Config
+	GetTLS func() *tls.Config
 	// Unary sends each command in its own gRPC call.
 	Unary bool
 	// Notices receives one line if the cluster does not answer for a while. It may be nil.
@@ -103,7 +104,7 @@ func (c *Cluster) Admin() nodev1.AdminServiceClient {
 // Client returns a client for commands and queries.
 func (c *Cluster) Client() (*client.Client, error) {
 	cl, err := client.New(client.Config{
-		Addresses: c.Addresses, Token: c.Token, Tenant: c.Tenant, TLS: c.TLS, Unary: c.Unary, Private: c.Private, Encoded: true,
+		Addresses: c.Addresses, Token: c.Token, Tenant: c.Tenant, TLS: c.TLS, GetTLS: c.GetTLS, Unary: c.Unary, Private: c.Private, Encoded: true,
 		Troubled: func(e *client.Error) {
 			c.notice.retrying(Readable(&client.Error{Message: e.Message}))
 			if e.Reason == "" && c.unanswered != nil {

@@ -324,7 +324,7 @@ func (c *Cluster) dial(at endpoint) (*nodeConn, error) {
 	monitor := dial.NewMonitor(at.address)
 	conn, err := grpc.NewClient("passthrough:///"+at.address, // the dialer resolves names, at each dial
 		monitor.Dialer(at.dial),
-		monitor.Credentials(c.TLS),
+		monitor.Credentials(c.TLS, c.GetTLS),
 		// Enable keepalive pings. Admin calls have no deadline, so nothing else would detect a dead machine.
 		route.Pings(false),
 		grpc.WithDefaultServiceConfig(Retries),

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -54,8 +55,25 @@ func openDatabase(ctx context.Context, url, schema string) (*database, error) {
 	if conn.RuntimeParams["application_name"] == "" {
 		conn.RuntimeParams["application_name"] = "writ mirror"
 	}
+	config.BeforeConnect = followCertificates(url, &conn.Config)
 	pool, err := pgxpool.NewWithConfig(ctx, config)
 	return &database{pool: pool, schema: schema, watchEvery: abandonedAfter / watchReads}, err
+}
+
+// followCertificates returns a hook that gives each new connection the last good content of the certificate files.
+// Only the driver knows which files those are, so it parses the URL again.
+func followCertificates(url string, first *pgconn.Config) func(context.Context, *pgx.ConnConfig) error {
+	var latest atomic.Pointer[pgconn.Config]
+	latest.Store(first)
+	return func(_ context.Context, conn *pgx.ConnConfig) error {
+		if parsed, err := pgconn.ParseConfig(url); err == nil {
+			latest.Store(parsed)
+		}
+		good := latest.Load()
+		conn.TLSConfig = good.TLSConfig
+		conn.Fallbacks = good.Fallbacks
+		return nil
+	}
 }
 
 // name returns the quoted name of a table in the schema.
