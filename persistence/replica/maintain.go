@@ -77,7 +77,7 @@ func (r *Replica) compact(ctx context.Context, rule spaceRule) error {
 		return err
 	}
 	defer r.endRewrite(reserved)
-	rest := r.host.config.Tasks.Pacer(ctx, "compaction", task.Awaited)
+	rest := r.host.config.Tasks.Pacer(ctx, "compaction", task.Result{Class: task.Awaited})
 	if err := store.Compact(ctx, func() error {
 		return cmp.Or(rest(), reserved.progress(sizeOf(r.path()+persistence.TempSuffix)))
 	}); err != nil {

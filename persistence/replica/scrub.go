@@ -49,7 +49,7 @@ func (r *Replica) scrub() bool {
 	if store == nil {
 		return true
 	}
-	yield := r.host.config.Tasks.Pacer(r.ctx, "scrub", task.Scrub)
+	yield := r.host.config.Tasks.Pacer(r.ctx, "scrub", task.Result{Class: task.Scrub})
 	active := r.host.ActiveFormat()
 	outdated := store.Outdated()
 	err := store.Scrub(r.ctx, func() error {

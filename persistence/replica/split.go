@@ -330,7 +330,8 @@ func (s *splitter) prepare(children [2]persistence.Child) error {
 	if err != nil {
 		return err
 	}
-	yield := r.host.config.Tasks.Pacer(s.unsealed, "split", task.Split)
+	const share = 0.125 // more than other bulk work, because a split relieves the load
+	yield := r.host.config.Tasks.Pacer(s.unsealed, "split", task.Result{Class: task.Bulk, Share: share})
 	if err := childFiles.Copy(r.ctx, func() error {
 		written := childFiles.Bytes()
 		if err := reserved.progress(written); err != nil && r.store.Seal() == nil {

@@ -34,7 +34,7 @@ type removal struct {
 // removeFinished removes the next timelines and claims that are due (decision 0100).
 func (t *term) removeFinished(ctx context.Context, at removal) (removal, task.Result, error) {
 	began := time.Now()
-	result := task.Result{Class: task.Cleanup, Rest: task.UntilWoken}
+	result := task.Result{Class: task.Bookkeeping, Rest: task.UntilWoken}
 	if began.Sub(at.rewound) >= rewindEvery {
 		at = removal{rewound: began}
 	}

@@ -62,7 +62,7 @@ func (t *term) reviewPage(ctx context.Context, at review) (review, task.Result, 
 			suspects = append(suspects, reviewed{ref, rec})
 		}
 	})
-	result := task.Result{Class: task.Scan, Items: read, Took: time.Since(began)}
+	result := task.Result{Class: task.Periodic, Items: read, Took: time.Since(began)}
 	if len(suspects) > 0 || next == "" {
 		result.Class = task.Due
 	}

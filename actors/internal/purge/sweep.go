@@ -92,9 +92,9 @@ func (t *term) sweepPage(ctx context.Context, s sweep) (sweep, task.Result, erro
 	}
 	err := s.run(ctx)
 	s.failed = s.failed || err != nil
-	result := task.Result{Class: task.Scan, Skipped: s.read - s.removed}
+	result := task.Result{Class: task.Periodic, Skipped: s.read - s.removed}
 	if s.isUrgent() {
-		result.Class = task.Cleanup
+		result.Class = task.Bookkeeping
 	}
 	switch {
 	case s.position != "":
@@ -278,7 +278,7 @@ func (s *sweep) commit(ctx context.Context, steps []*recordv1.Purge, end string)
 		steps = steps[records:]
 		s.removed += lanes
 		s.cfg.Metrics.Add(ports.IdleLanesRemoved, end, lanes)
-		result := task.Result{Class: task.Cleanup, Items: lanes, Took: s.scanning + time.Since(began)}
+		result := task.Result{Class: task.Bookkeeping, Items: lanes, Took: s.scanning + time.Since(began)}
 		s.scanning = 0
 		if err := s.cfg.Tasks.Yield(ctx, LanesTask, result); err != nil {
 			return err

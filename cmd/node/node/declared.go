@@ -77,7 +77,7 @@ func (n *Node) resumeLanes(ctx context.Context, p *localnode.Parts) {
 				reading += n.resumeShard(ctx, p, r.Shard(), store)
 			}
 		}
-		again.Reset(max(retryInterval, n.local.Tasks.Charge("parked_lanes", task.Result{Class: task.Check, Took: reading})))
+		again.Reset(max(retryInterval, n.local.Tasks.Charge("parked_lanes", task.Result{Class: task.Periodic, Took: reading})))
 	}
 }
 

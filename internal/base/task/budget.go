@@ -8,20 +8,24 @@ import (
 	"writ/internal/base/util/pause"
 )
 
-// The budget of a busy node is the time of one worker: on average, at most one step of background work runs at once.
-// A step's time includes its waits for a CPU and for the disk, so the work slows down when either is scarce. Each class
-// may use a share of that time.
+// The budget of a node under full load is the time of one worker: on average, at most one step of background work runs at
+// once. A step's time includes its waits for a CPU and for the disk, so the work slows down when either is scarce. Each
+// class may use a share of that time. The budget and the shares grow as the load falls.
 
 const (
 	// busyBatches is the number of steps into which a busy node divides a batch. Commands wait behind at most one.
 	busyBatches = 16
+	// maxWorkers limits the budget of a busy node, so that few steps are ahead of a command at the disk.
+	maxWorkers = 3
+	// maxCommitStep limits what a step that commits is charged, so that a slow handler or an election stops no other shard.
+	maxCommitStep = 50 * time.Millisecond
 	// quietAfter is how long after the last step of finite work an idle node has time for endless work.
 	quietAfter = 5 * time.Second
-	// maxOverdraft limits how long the steps that do not queue for the budget can hold up those that do.
+	// maxOverdraft limits how long one step, or all that do not queue for the budget, can hold up the others.
 	maxOverdraft = 500 * time.Millisecond
 	// minLed keeps the pauses short on a node that leads few of its replicas, as after a start.
 	minLed = 0.2
-	// A job may add commandsShare to the calls of a node under full load, and at least minCommands per second.
+	// A job may add commandsShare to the commands of a node under full load, and at least minCommands per second.
 	commandsShare = 0.1
 	minCommands   = 200
 )
@@ -66,40 +70,53 @@ func (r *Runner) charge(name string, step Result, maxPause time.Duration) time.D
 	w.Items += uint64(step.Items + step.Skipped)
 	w.Worked += step.Took
 	p := step.Class.policy()
-	spent := min(step.Took+step.Cost/r.cpus, cmp.Or(p.maxStep, unlimited))
+	spent := step.Took + step.Cost/r.cpus
 	if spent <= 0 {
 		return 0
+	}
+	if p.commits {
+		spent = min(spent, maxCommitStep)
 	}
 	if p.finite() {
 		r.quietAt = now.Add(quietAfter)
 	}
-	class := &r.classes[step.Class]
-	share := r.share(step, now)
-	if share >= 1 {
-		*class = allowance{}
+	payer := r.payer(w, step.Class)
+	load := r.load.level(now, step.Class == Due || step.ChangesEntities)
+	if load == 0 && p.finite() {
+		*payer = allowance{}
 		return 0
 	}
 	began := now.Add(-spent)
-	if p.replicated {
-		share *= r.led
-	}
-	price := time.Duration(float64(spent) / share)
-	turn := later(class.after(began, price), r.budget.after(began, spent))
-	resumes := turn
-	if p.direct {
-		resumes = began.Add(price)
+	price := time.Duration(float64(spent) / r.share(step, load, now))
+	used := min(time.Duration(float64(spent)/workers(1, load)), maxOverdraft)
+	resumes := payer.after(began, price)
+	turn := later(resumes, r.budget.after(began, used))
+	if !p.direct {
+		resumes = turn
 	}
 	resumes = now.Add(min(resumes.Sub(now), maxPause, cmp.Or(p.maxPause, unlimited)))
-	if step.Class == Due || step.Class == Cleanup {
+	if p.commits {
 		resumes = w.creation.keepPace(step, now, resumes)
 	}
-	class.spend(began, price, resumes)
+	payer.spend(began, price, resumes)
 	limit := resumes
 	if p.direct || resumes.Before(turn) {
 		limit = now.Add(maxOverdraft)
 	}
-	r.budget.spend(began, spent, limit)
+	r.budget.spend(began, used, limit)
 	return max(resumes.Sub(now), 0)
+}
+
+// payer returns the allowance that a step draws on: its own, that of its task's name, or that of its class.
+func (r *Runner) payer(w *work, class Class) *allowance {
+	switch class {
+	case Awaited:
+		return &allowance{}
+	case Bulk, Periodic:
+		return &w.allowance
+	case Due, Bookkeeping, Scrub, classes:
+	}
+	return &r.classes[class]
 }
 
 // SetLed says how many of its replicas the node leads. Replicated work gets that part of its share, because the node also
@@ -110,21 +127,23 @@ func (r *Runner) SetLed(led, replicas int) {
 	r.led = max(float64(led)/float64(max(replicas, 1)), minLed)
 }
 
-// share returns the fraction of the time that a step's class may use now.
-func (r *Runner) share(step Result, now time.Time) float64 {
+// share returns the fraction of one worker's time that a step's class may use at a level of load.
+func (r *Runner) share(step Result, load float64, now time.Time) float64 {
 	p := step.Class.policy()
+	full := cmp.Or(step.Share, p.full)
 	switch {
-	case r.load.busy(now):
-		load := max(r.load.perSecond, busyCalls)
-		if step.Class != Build { // a rebuild would yield to its own changes
-			load = max(load, r.load.changesPerSecond)
-		}
-		return p.busy + (cmp.Or(step.Share, p.full)-p.busy)*min(load/fullCalls, 1)
-	case !p.finite() && now.Before(r.quietAt):
-		return p.busy
+	case p.commits: // it mostly waits, in many shards at once
+		return workers(full, load) * r.led
+	case p.finite():
+		return 1 - (1-full)*load
+	case load == 0 && !now.Before(r.quietAt):
+		return p.idle
 	}
-	return p.idle
+	return full
 }
+
+// workers scales a share of the full load's budget: half the load leaves twice as much.
+func workers(full, load float64) float64 { return min(full/load, maxWorkers) }
 
 // Yield records a step of the named task, and pauses for it. It returns ctx.Err().
 func (r *Runner) Yield(ctx context.Context, name string, step Result) error {
@@ -146,15 +165,16 @@ func (r *Runner) wait(ctx context.Context, class Class, d time.Duration) error {
 	return ctx.Err()
 }
 
-// Pacer returns a function for long work to call between its steps. It yields for the time since its last call.
-func (r *Runner) Pacer(ctx context.Context, name string, class Class) func() error {
+// Pacer returns a function for long work to call between its steps. It accounts for the time since its last call.
+func (r *Runner) Pacer(ctx context.Context, name string, step Result) func() error {
 	resumed := time.Now()
 	return func() error {
 		took := time.Since(resumed)
 		if took < time.Millisecond { // timers are too coarse for a shorter pause
 			return ctx.Err()
 		}
-		err := r.Yield(ctx, name, Result{Class: class, Took: took})
+		step.Took = took
+		err := r.Account(ctx, name, step)
 		resumed = time.Now()
 		return err
 	}
@@ -176,10 +196,20 @@ func (r *Runner) SmallBatch(name string, most int) int {
 	return min(max(1, most/busyBatches, r.work(name).creation.perStep(time.Now())), most)
 }
 
-// yieldCommands pauses a job that has sent commands. They count as calls, so it measures the load while it waits.
-func (r *Runner) yieldCommands(ctx context.Context, sent int) {
-	for owed := float64(sent); owed > 0 && r.callsPerSecond() >= fullCalls && pause.For(ctx, measureEvery); {
-		owed -= max(commandsShare*r.callsPerSecond(), minCommands) * measureEvery.Seconds()
+// yieldCommands pauses a job that has sent commands in the given time. It leaves clients the fraction of the time that
+// their load calls for. The job's commands count as load too, so it measures again while it waits.
+func (r *Runner) yieldCommands(ctx context.Context, sent int, took time.Duration) {
+	for owed := float64(sent); owed > 0 && ctx.Err() == nil; {
+		commands := r.commandsPerSecond()
+		if commands == 0 {
+			return
+		}
+		perSecond := max(commandsShare*commands, minCommands)
+		if commands < fullCalls {
+			perSecond = max(perSecond, float64(sent)/took.Seconds()*(fullCalls/commands-1))
+		}
+		pause.For(ctx, min(time.Duration(owed/perSecond*float64(time.Second)), measureEvery))
+		owed -= perSecond * measureEvery.Seconds()
 	}
 }
 

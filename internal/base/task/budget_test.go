@@ -84,12 +84,15 @@ func TestTasksOfAClassHaveOneShare(t *testing.T) {
 		calls uint64
 		want  float64
 	}{
-		"cleanup on an idle node":     {task.Cleanup, 10, tasks},
-		"cleanup on a busy node":      {task.Cleanup, 100, 0.15},
-		"scans on an idle node":       {task.Scan, 0, 0.03},
+		"cleanup on an idle node":     {task.Bookkeeping, 10, tasks},
+		"cleanup under light load":    {task.Bookkeeping, 100, 0.75},
+		"cleanup under full load":     {task.Bookkeeping, 5000, 0.15},
+		"timers beside a trickle":     {task.Due, 30, tasks},
+		"timers under half the load":  {task.Due, 250, 0.9},
+		"scans on an idle node":       {task.Periodic, 0, 0.03},
 		"scrubs on an idle node":      {task.Scrub, 0, 0.5},
-		"a split under light load":    {task.Split, 100, 0.825},
-		"a split under full load":     {task.Split, 5000, 0.125},
+		"bulk work under light load":  {task.Bulk, 100, 0.8},
+		"bulk work under full load":   {task.Bulk, 5000, 0.03},
 		"repairs, which do not queue": {task.Awaited, 5000, tasks / 3.},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -104,10 +107,10 @@ func TestTasksOfAClassHaveOneShare(t *testing.T) {
 func TestAllClassesHaveOneBudget(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := newNode(100)
+		n := newNode(1000)
 		n.add(8, "timers", task.Due, step)
-		n.add(8, "lanes", task.Cleanup, step)
-		n.add(2, "split", task.Split, step)
+		n.add(8, "lanes", task.Bookkeeping, step)
+		n.add(1, "audit", task.Awaited, step)
 		n.add(1, "repair", task.Awaited, step)
 		n.run(t.Context())
 		about(t, "all work", n.Worked().Seconds()/runTime.Seconds(), 1)
@@ -118,7 +121,7 @@ func TestAllClassesHaveOneBudget(t *testing.T) {
 
 func TestLeadersDivideTheShareOfRemovals(t *testing.T) {
 	t.Parallel()
-	for calls, want := range map[uint64]float64{0: 1, 100: 0.15} {
+	for calls, want := range map[uint64]float64{0: 1, 1000: 0.15} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newNode(calls)
 			n.SetLed(4, 12)
@@ -127,17 +130,6 @@ func TestLeadersDivideTheShareOfRemovals(t *testing.T) {
 			about(t, "timers", n.share("timers"), want)
 		})
 	}
-}
-
-func TestLeadersDivideTheShareOfIndexBuilds(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		n := newNode(100)
-		n.SetLed(4, 12)
-		n.add(1, "indexes", task.Reindex, step)
-		n.run(t.Context())
-		about(t, "the build", n.share("indexes"), 1./9)
-	})
 }
 
 func TestScrubYieldsToOtherWorkOnAnIdleNode(t *testing.T) {
@@ -158,7 +150,7 @@ func TestCleanupKeepsPaceWithCreationAtFullLoad(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newNode(50_000)
 			n.every(time.Second, func() { n.Created("lanes", 4000) })
-			n.add(shards, "lanes", task.Cleanup, 4*step)
+			n.add(shards, "lanes", task.Bookkeeping, 4*step)
 			n.add(8, "timers", task.Due, step)
 			n.run(t.Context())
 			about(t, "removals per second", n.perSecond("lanes"), 5000)
@@ -175,7 +167,7 @@ func TestSkippedItemsHardlyDelayCleanup(t *testing.T) {
 		n := newNode(50_000)
 		n.every(time.Second, func() { n.Created("lanes", 2000) })
 		n.every(5*step, func() {
-			_ = n.Yield(t.Context(), "lanes", task.Result{Class: task.Cleanup, Skipped: 8000, Took: 5 * step})
+			_ = n.Yield(t.Context(), "lanes", task.Result{Class: task.Bookkeeping, Skipped: 8000, Took: 5 * step})
 		})
 		n.run(t.Context())
 		about(t, "the sweep's share", n.share("lanes"), 1)
@@ -200,9 +192,9 @@ func TestChangesAddToTheLoadOfABusyNode(t *testing.T) {
 		calls uint64
 		want  float64
 	}{
-		"a split beside sagas":        {task.Split, 100, 0.125},
-		"a split on an idle node":     {task.Split, 0, 1},
-		"a rebuild, which makes them": {task.Build, 100, 0.8},
+		"bulk work beside sagas":    {task.Bulk, 100, 0.03},
+		"bulk work on an idle node": {task.Bulk, 0, 1},
+		"timers, which make them":   {task.Due, 100, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newNode(tt.calls)
@@ -222,7 +214,7 @@ func TestLongStepOfABackupStopsNoTimers(t *testing.T) {
 		<-time.After(time.Second)
 		timers := task.Result{Class: task.Due, Items: 1, Took: step}
 		r.Charge("timers", timers)
-		r.Charge("backup", task.Result{Class: task.Backup, Share: 0.1, Took: 10 * time.Second})
+		r.Charge("backup", task.Result{Class: task.Bulk, Share: 0.1, Took: 10 * time.Second})
 		if owed := r.Charge("timers", timers); owed > time.Second {
 			t.Errorf("the timers pause for %v", owed)
 		}
@@ -233,8 +225,8 @@ func TestSlowShardDoesNotHoldUpOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(1000)
-		n.add(1, "slow", task.Cleanup, 10*time.Second)
-		n.add(1, "healthy", task.Cleanup, step)
+		n.add(1, "slow", task.Bookkeeping, 10*time.Second)
+		n.add(1, "healthy", task.Bookkeeping, step)
 		n.run(t.Context())
 		about(t, "the healthy shard", n.share("healthy"), 0.15)
 	})
@@ -246,8 +238,8 @@ func TestPauseEndsWhenTheClientsHaveGone(t *testing.T) {
 		r := task.NewRunner(nil)
 		r.CountCalls(1000)
 		<-time.After(time.Second)
-		about(t, "a backup's pause", r.Charge("backup", task.Result{Class: task.Backup, Share: 0.1, Took: time.Second}).Seconds(), 9)
-		about(t, "its pause with --share 100", r.Charge("backup", task.Result{Class: task.Backup, Share: 1, Took: time.Second}).Seconds(), 0)
+		about(t, "a backup's pause", r.Charge("backup", task.Result{Class: task.Bulk, Share: 0.1, Took: time.Second}).Seconds(), 9)
+		about(t, "its pause with --share 100", r.Charge("other backup", task.Result{Class: task.Bulk, Share: 1, Took: time.Second}).Seconds(), 0)
 		build := task.Result{Cost: 3 * time.Second * time.Duration(system.CPUs())}
 		about(t, "the pause after 3 s of all CPUs", r.Charge("indexes", build).Seconds(), 97)
 		began := time.Now()
@@ -259,9 +251,13 @@ func TestPauseEndsWhenTheClientsHaveGone(t *testing.T) {
 
 func TestCommandsFollowTheLoad(t *testing.T) {
 	t.Parallel()
-	for others, want := range map[uint64]float64{0: 1000 / 0.2, 1000: 200, 10_000: 1000} {
+	type load struct{ commands, reads uint64 }
+	for others, want := range map[load]float64{
+		{}: 5000, {commands: 400}: 1700, {commands: 1000}: 200, {commands: 10_000}: 1000, {reads: 800}: 4600, {reads: 10_000}: 200,
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			n := newNode(others)
+			n := newNode(others.commands)
+			n.every(100*time.Millisecond, func() { n.CountReads(others.reads / 10) })
 			n.workers = append(n.workers, func(ctx context.Context) {
 				pause.For(ctx, step) // between the clients' calls
 				task.Run(ctx, n.Runner, task.Task[int]{Name: "job", Step: func(context.Context, int) (int, task.Result, error) {

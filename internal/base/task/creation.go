@@ -23,7 +23,7 @@ type creation struct {
 	lastStep time.Duration
 }
 
-// Created counts new items that the named task will have to remove. Its steps of the classes Due and Cleanup are never
+// Created counts new items that the named task will have to remove. Its steps of the classes Due and Bookkeeping are never
 // held below that rate.
 func (r *Runner) Created(name string, items int) {
 	r.mu.Lock()

@@ -59,6 +59,8 @@ type Result struct {
 	Cost time.Duration
 	// Share, unless it is 0, replaces the share that the class has under full load.
 	Share float64
+	// ChangesEntities keeps the step from yielding to its own changes. The class Due implies it.
+	ChangesEntities bool
 	// Commands is the number of commands that the step has sent. They are paced by the node's load, not by a Cost.
 	Commands int
 	// Rest is the time until the next step is needed.
@@ -99,8 +101,9 @@ type Runner struct {
 // work is what a runner knows about the tasks of one name.
 type work struct {
 	Status
-	creation creation
-	backlog  backlog
+	allowance allowance
+	creation  creation
+	backlog   backlog
 }
 
 // failure is a series of failed steps of one task.
@@ -135,7 +138,9 @@ func Run[P any](ctx context.Context, r *Runner, t Task[P]) {
 	r.record(failed, nil) // show the task in the metrics
 	defer r.record(failed, nil)
 	for ctx.Err() == nil {
+		began := time.Now()
 		next, result, err := t.Step(ctx, position)
+		took := time.Since(began)
 		position = next
 		if ctx.Err() != nil {
 			return
@@ -155,7 +160,7 @@ func Run[P any](ctx context.Context, r *Runner, t Task[P]) {
 		if result.Done || r.wait(ctx, result.Class, owed) != nil {
 			return
 		}
-		r.yieldCommands(ctx, result.Commands)
+		r.yieldCommands(ctx, result.Commands, took)
 		t.rest(ctx, result.Rest)
 	}
 }

@@ -76,7 +76,7 @@ func (s *oldestSearch) run(ctx context.Context, shards map[uint32]outbox, ignore
 	if !paused {
 		maps.DeleteFunc(s.arrivals, func(_ persistence.LaneName, seen sightings) bool { return seen.last.Before(began) })
 		s.began = began
-		s.next = time.Now().Add(s.tasks.Charge("oldest_event", task.Result{Class: task.Survey, Took: time.Since(began)}))
+		s.next = time.Now().Add(s.tasks.Charge("oldest_event", task.Result{Class: task.Periodic, Took: time.Since(began)}))
 	}
 	return oldest
 }

@@ -35,7 +35,7 @@ func (o *slowOutbox) OldestEvent(_ context.Context, ignore func(persistence.Wait
 func TestSearchForTheOldestEventIsPacedByItsCost(t *testing.T) {
 	t.Parallel()
 	for cost, period := range map[time.Duration]time.Duration{
-		0: watchEvery, time.Second: 20 * time.Second, 2 * time.Minute: 3 * time.Minute,
+		0: watchEvery, 590 * time.Millisecond: 20 * time.Second, 2 * time.Minute: 3 * time.Minute,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			search, store := &oldestSearch{tasks: task.NewRunner(nil)}, &slowOutbox{pending: 1, cost: cost}

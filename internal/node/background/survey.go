@@ -98,7 +98,7 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 		s.problems = append(s.problems, w.node.Problems()...)
 		w.survey.Store(s)
 		scans = next
-		rest = max(watchEvery, w.node.Tasks.Charge("survey", task.Result{Class: task.Survey, Took: time.Since(began)}))
+		rest = max(watchEvery, w.node.Tasks.Charge("survey", task.Result{Class: task.Periodic, Took: time.Since(began)}))
 	}
 }
 

@@ -52,7 +52,11 @@ func (h Executor) Execute(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 	if p == nil {
 		return nil, h.node.ErrNotFormed()
 	}
-	h.node.Tasks.CountCalls(1)
+	if req.GetRead() != nil || req.GetOutcome() != nil {
+		h.node.Tasks.CountReads(1)
+	} else {
+		h.node.Tasks.CountCalls(1)
+	}
 	if read := req.GetRead(); read.GetConsistency() == writv1.Consistency_STALE {
 		if err := h.node.Schemas.Check(read.GetEntity().GetKind()); err != nil {
 			return nil, err

@@ -100,7 +100,7 @@ func (s *Server) CopyShard(ctx context.Context, r copier, share uint32, send fun
 		}
 		sent += int64(n)
 		frame := compress(plain[:n])
-		owed := s.tasks.Charge("backup", task.Result{Class: task.Backup, Share: float64(min(max(share, 1), 100)) / 100, Took: worked + time.Since(began)})
+		owed := s.tasks.Charge("backup", task.Result{Class: task.Bulk, Share: float64(min(max(share, 1), 100)) / 100, Took: worked + time.Since(began)})
 		for ; frame != nil || owed > 0 && s.tasks.Busy(); owed -= maxCopyPause {
 			if err := send(&nodev1.CopyShardResponse{Index: index, Size: size, Sent: sent, Frame: frame}); err != nil {
 				return err

@@ -28,9 +28,7 @@ const (
 	// sampleSize is the number of entities per kind whose index values a new leader recomputes, to detect
 	// index functions that have changed.
 	sampleSize = 32
-	// indexCost estimates the CPU time to run the index functions on one entity, and reindexCost the time to
-	// store their values.
-	indexCost   = 2 * time.Microsecond
+	// reindexCost estimates the CPU time that it later takes to flush and merge the index values of one entity.
 	reindexCost = 20 * time.Microsecond
 )
 
@@ -178,9 +176,6 @@ func (b *builder) reindexPage(ctx context.Context) (task.Result, error) {
 	if err == nil {
 		err = b.propose(ctx, records)
 	}
-	if err == nil { // the estimate below does not cover the disk
-		err = b.tasks.Yield(ctx, indexTask, task.Result{Class: task.Reindex, Took: time.Since(began)})
-	}
 	if err != nil {
 		return task.Result{}, err
 	}
@@ -194,7 +189,7 @@ func (b *builder) reindexPage(ctx context.Context) (task.Result, error) {
 			log.Error("an index is incomplete", slog.Int("entities", w.failed), slog.Any("first", w.failures))
 		}
 	}
-	return task.Result{Items: w.step.Looked, Cost: time.Duration(w.step.Looked)*indexCost + time.Duration(len(records))*reindexCost}, nil
+	return task.Result{Class: task.Bookkeeping, Items: w.step.Looked, Took: time.Since(began), Cost: time.Duration(len(records)) * reindexCost}, nil
 }
 
 // propose commits reindex records. Apply refuses a record if a command has changed its entity in the

@@ -95,7 +95,7 @@ func (r *round) run(ctx context.Context, b backlog, h tenantShard) {
 	if err == nil {
 		commits = r.maintain(ctx, b, p, page)
 	}
-	_ = r.tasks.Account(ctx, readModelsTask, task.Result{Items: commits, Cost: time.Duration(commits) * maintenanceCost}) // the caller checks the context
+	_ = r.tasks.Account(ctx, readModelsTask, task.Result{ChangesEntities: true, Items: commits, Cost: time.Duration(commits) * maintenanceCost}) // the caller checks the context
 	r.record(b, p, commits)
 }
 

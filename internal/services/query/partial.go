@@ -83,18 +83,21 @@ const (
 	// freeCost is the estimated cost up to which the first page of a list is not throttled, so that a short
 	// list does not wait behind long ones. It is about the cost of a call that reads a single entity.
 	freeCost = 50 * time.Microsecond
+	// Under full load, clients' long lists get less of the time than other bulk work. A stream that has fallen behind gets
+	// more, or it might never catch up.
+	listShare, catchUpShare = 0.01, 0.5
 )
 
 func (s *Service) throttle(ctx context.Context, p *partialResult) error {
-	return p.throttle(ctx, s.tasks, task.Listing)
+	return p.throttle(ctx, s.tasks, listShare)
 }
 
-func (p *partialResult) throttle(ctx context.Context, tasks *task.Runner, class task.Class) error {
+func (p *partialResult) throttle(ctx context.Context, tasks *task.Runner, share float64) error {
 	cost := time.Duration(p.scanned)*scanCost + time.Duration(len(p.entities))*entityCost + time.Duration(p.bytes)*byteCost
 	if cost <= freeCost*time.Duration(max(1, p.shards)) && !p.continued {
 		return nil
 	}
-	return tasks.Account(ctx, "lists", task.Result{Class: class, Items: len(p.entities), Cost: cost + partialCost})
+	return tasks.Account(ctx, "lists", task.Result{Class: task.Bulk, Share: share, Items: len(p.entities), Cost: cost + partialCost})
 }
 
 // upgraded converts states of a former message type to the kind's current type. A state that cannot be

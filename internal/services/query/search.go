@@ -195,12 +195,13 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 	}
 	read := func() (persistence.Step, error) { return store.Changes(of, &at, p.take) }
 	await := func(ctx context.Context) { store.AwaitChange(ctx, of, &at) }
-	longest, class := maxWait, task.Listing
+	longest, share := maxWait, listShare
 	if tenant == "" {
 		kind := persistence.TenantKind{Kind: of.Kind, Tenants: req.GetTenants()}
 		read = func() (persistence.Step, error) { return store.TenantChanges(kind, &at, p.takeOf) }
 		await = func(ctx context.Context) { store.AwaitTenantChange(ctx, kind, &at) }
-		longest, class = maxTenantsWait, task.Mirror
+		longest = maxTenantsWait
+		share = 0 // a mirror has the share of its class
 	}
 	more := true
 	var passing time.Duration // the time that a scan has spent on unchanged entities
@@ -231,9 +232,9 @@ func (s *Service) searchChanges(ctx context.Context, store *persistence.Store, t
 	// A stream is not charged for the changes that it delivers, or it might never catch up.
 	switch {
 	case from.GetNext() == 0 && of.ID == "":
-		return res, p.throttle(ctx, s.tasks, class)
+		return res, p.throttle(ctx, s.tasks, share)
 	case passing > 0:
-		return res, s.tasks.Account(ctx, "streams", task.Result{Class: task.CatchUp, Items: p.scanned, Took: passing})
+		return res, s.tasks.Account(ctx, "streams", task.Result{Class: task.Bulk, Share: catchUpShare, Items: p.scanned, Took: passing})
 	}
 	return res, nil
 }

@@ -219,6 +219,8 @@ type round struct {
 	// worked is the time spent reading stores. Time spent waiting for the log or for other nodes is left out,
 	// because frequent leader changes would otherwise cause very long pauses.
 	worked time.Duration
+	// cost is the estimated CPU time of the rest.
+	cost time.Duration
 }
 
 // Run audits in the background until the context ends. The scans of large shards are a task of their own, so that
@@ -244,9 +246,9 @@ func (a *Auditor) runRounds(ctx context.Context, tasks *task.Runner, interval ti
 		default:
 			at = a.newRound()
 		}
-		result, err := a.auditNext(ctx, tasks, &at)
+		result, err := a.auditNext(ctx, &at)
 		if len(at.left) == 0 {
-			result.Rest = max(interval, tasks.Charge(taskName, task.Result{Class: task.Check, Took: at.worked}))
+			result.Rest = max(interval, tasks.Charge(taskName, task.Result{Class: task.Periodic, Took: at.worked, Cost: at.cost}))
 			at = round{due: time.Now().Add(result.Rest)}
 		}
 		return at, result, err
@@ -261,7 +263,7 @@ func (a *Auditor) Lead() { task.Signal(a.leads) }
 // Round runs one round of the background audit, without yielding to clients.
 func (a *Auditor) Round(ctx context.Context) {
 	for at := a.newRound(); len(at.left) > 0; {
-		_, _ = a.auditNext(ctx, nil, &at) // logged there
+		_, _ = a.auditNext(ctx, &at) // logged there
 	}
 }
 
@@ -272,17 +274,18 @@ func (a *Auditor) newRound() round {
 	return round{left: replicas, reports: map[string][]*nodev1.ShardStatus{}}
 }
 
-// auditNext audits a round's next shard, if this node leads it. Without a runner, it does not yield to clients.
-func (a *Auditor) auditNext(ctx context.Context, tasks *task.Runner, at *round) (task.Result, error) {
+// auditNext audits a round's next shard, if this node leads it.
+func (a *Auditor) auditNext(ctx context.Context, at *round) (task.Result, error) {
 	if len(at.left) == 0 {
 		return task.Result{}, nil
 	}
 	r := at.left[0]
 	at.left = at.left[1:]
-	p := &pass{Auditor: a, replica: r, tasks: tasks}
+	p := &pass{Auditor: a, replica: r}
 	err := p.inBackground(ctx, func(ctx context.Context) error { return p.round(ctx, at.reports) })
 	at.worked += p.worked
-	return task.Result{Items: 1, Cost: p.unpaid}, err
+	at.cost += p.cost
+	return task.Result{Items: 1}, err
 }
 
 // AuditNow audits a shard immediately, regardless of earlier results. If the request asks for it, it also

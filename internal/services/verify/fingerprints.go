@@ -86,7 +86,7 @@ func (p *pass) compareAll(ctx context.Context, run string) error {
 }
 
 func (p *pass) walk(ctx context.Context, w *laneWalk, limit int) error {
-	yield := p.Tasks.Pacer(ctx, taskName, task.Awaited)
+	yield := p.Tasks.Pacer(ctx, taskName, task.Result{Class: task.Awaited})
 	for {
 		if err := p.exclusively(ctx, func() error { return p.step(ctx, w, limit) }); err != nil || w.over() {
 			return err

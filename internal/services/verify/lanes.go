@@ -135,10 +135,7 @@ func (p *pass) compare(ctx context.Context, here map[laneEnd]*nodev1.AuditLane) 
 				end := laneEnd{name, q.class}
 				p.recordEnd(end, claimed[name], here[end].GetBase(), there[name])
 			}
-			err = p.yield(ctx, len(names))
-			if err != nil {
-				return err
-			}
+			p.cost += time.Duration(len(names)) * laneCost
 		}
 	}
 	return failed

@@ -11,7 +11,6 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/shardmap"
-	"writ/internal/base/task"
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
@@ -27,19 +26,7 @@ type pass struct {
 	requested  *nodev1.LaneComparison // collects the result of a requested audit; nil in a background audit
 	join       *join                  // nil if every lane is looked up
 	worked     time.Duration          // the time spent reading the store
-	tasks      *task.Runner           // nil if the pass does not yield to clients
-	unpaid     time.Duration          // the cost of the lookups since the pass last yielded
-}
-
-// yield counts lanes that have been looked up, and lets clients go first after every maxLookup of them.
-func (p *pass) yield(ctx context.Context, lanes int) error {
-	p.unpaid += time.Duration(lanes) * laneCost
-	if p.tasks == nil || p.unpaid < maxLookup*laneCost {
-		return nil
-	}
-	step := task.Result{Cost: p.unpaid}
-	p.unpaid = 0
-	return p.tasks.Account(ctx, taskName, step)
+	cost       time.Duration          // the estimated CPU time of its lookups and comparisons
 }
 
 // exclusively waits until no other pass is auditing the same shard, and then calls the function work.
@@ -148,7 +135,7 @@ func (p *pass) compareReplicas(ctx context.Context) (*nodev1.AuditShardResponse,
 	if err := p.leadership.Checkpoint(ctx, checkpoint); err != nil {
 		return nil, err
 	}
-	p.unpaid += compareCost
+	p.cost += compareCost
 	s, st := p.known, p.replica.Status()
 	own := p.hashOf(ctx, p.node, checkpoint)
 	res := &nodev1.AuditShardResponse{Shard: p.replica.Shard(), ReplicasEqual: own.GetError() == ""}

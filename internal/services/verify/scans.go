@@ -70,7 +70,7 @@ func (a *Auditor) scan(ctx context.Context, r *replica.Replica) (result task.Res
 		s.events = events
 		began := time.Now()
 		err := p.step(ctx, &s.walk, lanesPerScanStep)
-		result.Class = task.Scan
+		result.Class = task.Periodic
 		result.Took = time.Since(began)
 		result.Items = 1
 		return err
