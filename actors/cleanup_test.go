@@ -33,6 +33,8 @@ type upkeep struct {
 	late  map[string]time.Duration
 	// renews makes each timer set another for the next month.
 	renews atomic.Bool
+	// refuses says whether the node cannot run a timer's handler, as if it had no worker.
+	refuses atomic.Pointer[func(id, name string) bool]
 }
 
 type slowStore struct {
@@ -103,7 +105,12 @@ func (u *upkeep) kind(options []entity.KindOption) entity.Definer {
 		return &num{}, nil
 	})
 	entity.Handle(k, func(c *entity.Context, _, cmd *num) (*num, error) {
-		note(c, time.Duration(cmd.GetValue()).String(), c.Due())
+		name := time.Duration(cmd.GetValue()).String()
+		if refuses := u.refuses.Load(); refuses != nil && (*refuses)(c.ID(), name) {
+			c.Abort(entity.Errorf(entity.NotExecuted, "no worker"))
+			return &num{}, nil
+		}
+		note(c, name, c.Due())
 		if u.renews.Load() {
 			c.SetTimer(fmt.Sprint(cmd.GetValue()), entity.Timer{After: 720 * time.Hour, Command: cmd})
 		}
@@ -124,7 +131,7 @@ func (u *upkeep) setTimers(id, delays string) {
 func (u *upkeep) serve(d time.Duration) {
 	for range d / (100 * time.Millisecond) {
 		u.tasks.CountCalls(100)
-		u.tasks.Busy()
+		u.tasks.Statuses() // as the node does
 		pause(100 * time.Millisecond)
 	}
 }
@@ -271,13 +278,13 @@ func TestSagaKeepsTheOrderOfItsEntitysManyTimers(t *testing.T) {
 // The load needs more than a backlog's share of the node, and must still recover from one.
 func TestSteadyTimersCatchUp(t *testing.T) {
 	withUpkeep(t, format.Max, func(u *upkeep) {
-		const burst, steady, every = 1200, 14_000, 1250 * time.Microsecond
+		const burst, steady, every = 1200, 19_000, 1600 * time.Microsecond
 		var delays [1000]string
 		for i := range steady {
 			delays[i%len(delays)] += " " + (time.Minute + time.Duration(i)*every).String()
 		}
 		for i := range burst {
-			u.setTimers(fmt.Sprint("burst", i), "1m")
+			u.setTimers(fmt.Sprint("burst", i), "1m18s")
 		}
 		for i, own := range delays {
 			u.setTimers(fmt.Sprint(i), own)

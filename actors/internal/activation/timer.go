@@ -450,6 +450,10 @@ func (f *firedTimer) plan() error {
 func (t *timers) fire(c *admission.Call, f *timerqueue.Firing) {
 	a := t.a
 	f.StateBytes = int(a.stateSize)
+	if f.MustWait() {
+		c.Refuse(entity.Errorf(entity.NotExecuted, timerqueue.WaitsForEarlier))
+		return
+	}
 	timer, err := t.get(f.Name)
 	if err != nil {
 		c.Refuse(t.errUnread(err))
@@ -537,6 +541,9 @@ func (t *timers) postpone(c *admission.Call, fired *firedTimer, reason string) {
 	if fired.timer.GetReason() == reason {
 		c.Refuse(entity.Errorf(entity.NotExecuted, "%s", reason))
 		return
+	}
+	if f, ok := c.Work.(*timerqueue.Firing); ok {
+		f.Leave()
 	}
 	timer := proto.CloneOf(fired.timer)
 	t.setReason(timer, reason, false)
@@ -661,6 +668,9 @@ func (t *timers) attemptsAfter(err error) int {
 // rolling upgrade. The timer waits for this node's upgrade, and is parked once it is late by
 // Config.UpgradePatience.
 func (t *timers) awaitUpgrade(c *admission.Call, fired *firedTimer, reason string) {
+	if f, ok := c.Work.(*timerqueue.Firing); ok {
+		f.StepAside() // the handler may have been removed for good
+	}
 	if fired.late < int64(t.a.cfg.UpgradePatience) {
 		t.postpone(c, fired, reason)
 		return

@@ -28,17 +28,14 @@ const (
 	slipMemory = 5 * time.Minute
 )
 
-// backlog lets a pass that is paced keep up with a steady load. For each timer that falls due meanwhile, it fires one
-// without a pause. If it falls behind even so, it does that only for as many as are also being set.
-//
-// Only the goroutine that reads the pass's page uses it, except for the atomic fields.
+// backlog is the state of a pass that is paced. Only the goroutine that reads the pass's page uses it, except for the
+// atomic fields.
 type backlog struct {
 	// firstLag is the lag at the time "since".
 	firstLag, since int64
-	// counted is the time up to which timers have earned their credit.
+	// counted is the time up to which created has looked at the timers.
 	counted int64
-	credit  int
-	// set counts the commits that have set timers, less the credit that they have earned.
+	// set counts the commits that have set timers, less those that created has reported.
 	set atomic.Int64
 	// stateBytes sums the states whose timers have finished since the latest step began to wait.
 	stateBytes atomic.Int64
@@ -48,9 +45,10 @@ func newBacklog(now int64, at timerrole.Position) *backlog {
 	return &backlog{firstLag: now - at.At, since: now, counted: now}
 }
 
-// earn adds the credit for the timers that have fallen due.
-func (b *backlog) earn(s *search, now int64) {
-	earned := s.count(timerrole.Position{At: b.counted + 1}, now)
+// created returns the steady load since its last call, with which the scheduler keeps pace: the timers that have fallen
+// due. If the pass falls behind even so, they may be a wave, and count only as far as new ones are set in their place.
+func (b *backlog) created(s *search, now int64) int {
+	created := s.count(timerrole.Position{At: b.counted + 1}, now)
 	b.counted = now
 	if now-b.since > int64(slipMemory) {
 		b.firstLag = now - s.position.At
@@ -58,10 +56,10 @@ func (b *backlog) earn(s *search, now int64) {
 	}
 	if now-s.position.At-b.firstLag > int64(maxSlip) {
 		set := min(int(b.set.Swap(0)), waveSize)
-		earned = min(earned, set)
-		b.set.Add(int64(set - earned))
+		created = min(created, set)
+		b.set.Add(int64(set - created))
 	}
-	b.credit = min(b.credit+earned, waveSize)
+	return created
 }
 
 // count returns the number of wanted timers after a position that are due, up to waveSize.
@@ -71,17 +69,11 @@ func (s *search) count(after timerrole.Position, until int64) int {
 	return len(found)
 }
 
-// pace sets the size of a backlog's next page, and makes it a step unless its credit covers it.
+// pace makes a backlog's next page a step, and sets its size.
 func (t *Queue) pace(p *page, now int64) {
-	b := p.backlog
-	b.earn(&p.search, now)
-	batch := min(p.limit, t.cfg.Tasks.Batch(p.of.task, pacedBatch))
-	p.step = &step{of: b, began: time.Now(), free: b.credit >= batch || !t.cfg.Tasks.Busy()}
-	p.limit = min(p.limit, max(batch, b.credit))
-	p.step.ended = make(chan struct{}, p.limit)
-	if p.step.free {
-		b.credit = max(0, b.credit-p.limit)
-	}
+	p.created = p.backlog.created(&p.search, now)
+	p.limit = min(p.limit, t.cfg.Tasks.Batch(p.of.task, pacedBatch))
+	p.step = &step{of: p.backlog, began: time.Now(), free: !t.cfg.Tasks.Busy(), ended: make(chan struct{}, p.limit)}
 }
 
 // step measures one page of a backlog for the scheduler.

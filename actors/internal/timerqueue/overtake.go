@@ -1,6 +1,7 @@
 package timerqueue
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -10,8 +11,9 @@ import (
 
 // Two passes overtake a long main pass, so that a backlog of timers delays only its owner. One fires the timers of sagas,
 // replies and requests. The other fires those of everybody but the crowd that holds the main pass up.
+// A third follows the main pass, and retries what was left behind.
 
-// pollEvery is how often the first of them runs. The second runs every slowTimers.
+// pollEvery is how often the first of them runs. The others run every second.
 const pollEvery = 100 * time.Millisecond
 
 // group is a tenant's kind, or all of a kind or of a tenant if the other field is empty.
@@ -87,6 +89,11 @@ func (t *Queue) overtake() {
 	}
 	if time.Since(t.main.began) >= slowTimers && (t.others == nil || time.Since(t.others.began) >= slowTimers) {
 		t.overtakeCrowd()
+	}
+	if last := cmp.Or(t.retry, t.main); t.leftBehind && time.Since(last.began) >= retryTimer && (t.retry == nil || !t.retry.running) {
+		t.leftBehind = false
+		t.retry = &pass{task: timersTask, wants: t.main.wants, through: new(t.main.position)}
+		t.begin(t.retry)
 	}
 }
 

@@ -2,6 +2,7 @@ package timerqueue
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"writ/actors/entity"
@@ -18,7 +19,10 @@ type pass struct {
 	running  bool
 	began    time.Time
 	position timerrole.Position
-	firing   int
+	// through is the position at which the pass ends, or nil.
+	through *timerrole.Position
+	held    held
+	firing  int
 	// stalled is set while the pass waits for firing timers to finish.
 	stalled   bool
 	stalledAt time.Time
@@ -39,7 +43,7 @@ func byRole(wanted func(timerrole.Role) bool) filter {
 	return func(_ entity.Ref, role timerrole.Role) bool { return wanted(role) }
 }
 
-// timerSet notes that a commit has set a wanted timer. One that belongs to the next wave earns no credit.
+// timerSet notes that a commit has set a wanted timer. One that belongs to the next wave does not count as load.
 func (p *pass) timerSet(at int64, nextWave bool) {
 	p.earliestSet = min(p.earliestSet, at)
 	if p.backlog != nil && !nextWave {
@@ -51,6 +55,7 @@ func (t *Queue) begin(p *pass) {
 	p.running = true
 	p.began = time.Now()
 	p.position = timerrole.Position{}
+	p.held = held{}
 	t.readPage(p)
 }
 
@@ -66,7 +71,7 @@ func (t *Queue) hasRoom(p *pass) bool {
 		return room >= 0
 	}
 	for id, f := range t.firing {
-		if _, slow := t.slow[id.ref]; slow && f.by == p {
+		if t.slow[id.ref] && f.by == p {
 			room++
 		}
 	}
@@ -99,7 +104,7 @@ func (t *Queue) readPage(p *pass) {
 // pageRead fires a page of due timers, and then continues or ends its pass.
 func (t *Queue) pageRead(read *page, route func(*admission.Call)) {
 	p := read.of
-	if p != t.main && p != t.finished && p != t.urgent && p != t.others {
+	if !slices.Contains(slices.Collect(t.passes), p) {
 		return
 	}
 	p.position = read.position
@@ -117,11 +122,12 @@ func (t *Queue) pageRead(read *page, route func(*admission.Call)) {
 	if p == t.main {
 		t.compareSchedules(route)
 		t.remember(read.next)
+		t.cfg.Tasks.Created(timersTask, read.created)
 	}
 	for _, due := range read.due {
 		t.fire(p, due, route)
 	}
-	if !read.more {
+	if !read.more || p.through != nil && !p.position.Before(*p.through) {
 		t.end(p)
 		return
 	}

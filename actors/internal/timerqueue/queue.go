@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -19,18 +20,6 @@ import (
 	"writ/internal/base/timerrole"
 	recordv1 "writ/proto/writ/record/v1"
 )
-
-// Firing is a request to an entity to fire the timer called Name. It is passed in the Work field of an
-// admission.Call. The field Set is the version that the entity had once it had set the timer. If the timer
-// has been set again since that version, the request does nothing.
-type Firing struct {
-	Name string
-	Set  uint64
-	// Bytes is the size of the timer's message, which the entity reads.
-	Bytes int64
-	// StateBytes is the size of the entity's state. The entity sets it before it answers.
-	StateBytes int
-}
 
 // EarliestFiring returns the earliest time at which the leader of the given term may fire a timer. If the
 // timer was set in another term, the result is later by the given skew, because the two leaders' clocks may
@@ -78,20 +67,21 @@ type Queue struct {
 	earliestLeft int64 // the earliest due time of the timers that the main pass has not fired
 	polling      bool  // set while a pollDue is planned
 
-	// main fires all timers that hold work, and finished those that do not (see legacy.go). urgent and others are nil
-	// unless they overtake the main pass.
-	main, finished, urgent, others *pass
-	crowd                          crowd
-	crowdChanged                   bool // since the pass "others" was created
+	// main fires all timers that hold work, and finished those that do not (see legacy.go). The rest are nil unless the
+	// main pass is long.
+	main, finished, urgent, others, retry *pass
+	// leftBehind is set if the pass "retry" has something to do.
+	leftBehind   bool
+	crowd        crowd
+	crowdChanged bool // since the pass "others" was created
 	// sawFinished is set if the pass "finished" has something to do.
 	sawFinished bool
 
 	firing map[timerID]firing
-	// fires counts the firing timers of each entity. The map "slow" holds the entities whose timers are
-	// taking so long that they no longer count against the queue's memory (see relieve). The value in that map
-	// is true if another due timer of the entity has been skipped meanwhile.
-	fires map[entity.Ref]int
-	slow  map[entity.Ref]bool
+	// fires describes the firing timers of each entity.
+	fires map[entity.Ref]line
+	// slow holds the entities whose timers take so long that they no longer count against the queue's memory (see relieve).
+	slow map[entity.Ref]bool
 	// uncompared holds the declared schedules that the queue has not yet compared with their stored timers in
 	// this leader's term.
 	uncompared map[timerID]struct{}
@@ -101,10 +91,20 @@ type Queue struct {
 
 // firing describes a timer that has been passed to its entity.
 type firing struct {
-	by *pass
+	by   *pass
+	set  uint64
+	left *atomic.Bool // see Firing
 	// met is set if a pass has skipped the timer because it was firing. When it finishes, another pass is needed,
 	// because the timer may have been moved or set again meanwhile.
 	met bool
+}
+
+// line describes the firing timers of one entity.
+type line struct {
+	count int
+	// inLine counts those that wait in line, and lastLeft is the flag "left" of the latest of them.
+	inLine   int
+	lastLeft *atomic.Bool
 }
 
 // timerID names a timer.
@@ -183,7 +183,7 @@ func Start(cfg *config.Config, system *actorsystem.System, shard Shard) *Queue {
 	t := &Queue{
 		Shard: shard, cfg: cfg, system: system,
 		main: &pass{task: timersTask, wants: byRole(timerrole.Role.HoldsWork)}, finished: newFinishedPass(),
-		firing: map[timerID]firing{}, fires: map[entity.Ref]int{}, slow: map[entity.Ref]bool{}, kinds: entityext.Of(cfg.Registry).Load(), uncompared: schedules(cfg.Registry),
+		firing: map[timerID]firing{}, fires: map[entity.Ref]line{}, slow: map[entity.Ref]bool{}, kinds: entityext.Of(cfg.Registry).Load(), uncompared: schedules(cfg.Registry),
 	}
 	ctx, stop := context.WithCancel(shard.Leadership.Context())
 	t.stop = stop
@@ -243,7 +243,7 @@ func (t *Queue) attr() slog.Attr { return slog.Uint64("shard", uint64(t.Number))
 
 // passes yields the passes that exist.
 func (t *Queue) passes(yield func(*pass) bool) {
-	for _, p := range [...]*pass{t.main, t.finished, t.urgent, t.others} {
+	for _, p := range [...]*pass{t.main, t.finished, t.urgent, t.others, t.retry} {
 		if p != nil && !yield(p) {
 			return
 		}
@@ -255,10 +255,14 @@ func (t *Queue) timerSet(m *timerSet) {
 		if at == 0 {
 			continue
 		}
-		nextWave := t.fires[m.ref] > 0 && at > t.cfg.Clock().Add(waveGap).UnixNano()
+		nextWave := t.fires[m.ref].count > 0 && at > t.cfg.Clock().Add(waveGap).UnixNano()
 		for p := range t.passes {
-			if p.wants(m.ref, timerrole.Role(role)) {
-				p.timerSet(at, nextWave)
+			if !p.wants(m.ref, timerrole.Role(role)) {
+				continue
+			}
+			p.timerSet(at, nextWave)
+			if at <= p.position.At {
+				t.leave(p, m.ref)
 			}
 		}
 		t.arm(at)
@@ -315,15 +319,15 @@ func (t *Queue) relieve(p *pass, now time.Time) {
 	}
 	var slowest entity.Ref
 	count := 0
-	for ref, n := range t.fires {
-		if _, known := t.slow[ref]; !known && (n > count || n == count && ref.String() < slowest.String()) {
+	for ref, own := range t.fires {
+		if n := own.count; !t.slow[ref] && (n > count || n == count && ref.String() < slowest.String()) {
 			slowest, count = ref, n
 		}
 	}
 	if count == 0 {
 		return
 	}
-	t.slow[slowest] = false
+	t.slow[slowest] = true
 	t.cfg.Logger.Warn("an entity's timers are slow, so the shard's other timers stop waiting for them", t.attr(),
 		slog.String("entity", slowest.String()), slog.Int("firing", count))
 	t.readOn(p)
@@ -341,6 +345,8 @@ func (t *Queue) remember(at int64) {
 func (t *Queue) conclude() {
 	t.urgent = nil
 	t.others = nil
+	t.retry = nil
+	t.leftBehind = false
 	t.crowd = nil
 	t.removeFinished()
 	t.arm(t.earliestLeft)
@@ -349,30 +355,57 @@ func (t *Queue) conclude() {
 	}
 }
 
-// fire sends a due timer to its entity, unless the timer is already firing, its entity is marked as slow (see
-// Queue.relieve), or the time from EarliestFiring has not come yet.
-func (t *Queue) fire(p *pass, due dueTimer, route func(*admission.Call)) {
-	if f, fires := t.firing[due.timerID]; fires {
-		t.firing[due.timerID] = firing{by: f.by, met: true}
-		return
-	}
-	if _, slow := t.slow[due.ref]; slow {
-		t.slow[due.ref] = true
-		return
-	}
-	if at := EarliestFiring(due.timer, t.Leadership.Term(), t.cfg.TimerSkew); at > t.cfg.Clock().UnixNano() {
+// mayFire reports whether a pass may send a due timer to its entity. If not, it sees to it that a later pass does.
+func (t *Queue) mayFire(p *pass, due dueTimer) bool {
+	f, fires := t.firing[due.timerID]
+	at := EarliestFiring(due.timer, t.Leadership.Term(), t.cfg.TimerSkew)
+	switch {
+	case fires:
+		f.met = true
+		t.firing[due.timerID] = f
+		if due.timer == nil || f.set == due.timer.GetSet() { // this occurrence is on its way
+			return false
+		}
+	case t.slow[due.ref]:
+	case at > t.cfg.Clock().UnixNano():
 		t.remember(at)
+	case due.waitsInLine() && p.held.has(due.ref):
+		t.Refusals.note(due.timerID, WaitsForEarlier, time.Now())
+		t.remember(t.cfg.Clock().Add(retryTimer).UnixNano())
+	default:
+		return true
+	}
+	t.leave(p, due.ref)
+	return false
+}
+
+// fire sends a due timer to its entity, if it may.
+func (t *Queue) fire(p *pass, due dueTimer, route func(*admission.Call)) {
+	if !t.mayFire(p, due) {
 		return
 	}
-	t.firing[due.timerID] = firing{by: p}
-	t.fires[due.ref]++
-	p.firing++
 	id := due.timerID
-	ended := p.step.add()
 	work := &Firing{Name: due.name, Set: due.timer.GetSet(), Bytes: due.bytes}
+	own := t.fires[due.ref]
+	own.count++
+	if due.timer != nil && due.waitsInLine() {
+		work.left = new(atomic.Bool)
+		if own.inLine > 0 {
+			work.earlierLeft = own.lastLeft
+		}
+		own.inLine++
+		own.lastLeft = work.left
+	}
+	t.fires[due.ref] = own
+	t.firing[id] = firing{by: p, set: work.Set, left: work.left}
+	p.firing++
+	ended := p.step.add()
 	route(&admission.Call{
 		Ref: due.ref, Work: work, Metrics: t.cfg.Metrics,
 		Done: func(a admission.Answer) {
+			if a.Err != nil {
+				work.Leave()
+			}
 			ended(work.StateBytes)
 			t.tell(&timerDone{inTerm{t.Leadership}, id, a.Err})
 		},
@@ -390,9 +423,20 @@ func (t *Queue) timerDone(m *timerDone) {
 		t.Refusals.forget(m.id)
 	} else {
 		t.refused(m.id, m.err)
+		t.leftBehind = true
 	}
-	t.fires[m.id.ref]--
-	if t.fires[m.id.ref] == 0 {
+	own := t.fires[m.id.ref]
+	if f.left != nil && f.left.Load() {
+		for p := range t.passes {
+			t.leave(p, m.id.ref)
+		}
+	}
+	if f.left != nil {
+		own.inLine--
+	}
+	own.count--
+	t.fires[m.id.ref] = own
+	if own.count == 0 {
 		met = met || t.slow[m.id.ref]
 		delete(t.fires, m.id.ref)
 		delete(t.slow, m.id.ref)
