@@ -5,7 +5,9 @@ package replica
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -13,6 +15,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"writ/internal/base/platform/system"
 )
 
 // plantPage writes a dirty page far behind the end of a file, where nothing reads it. It keeps the file's modification
@@ -46,6 +50,45 @@ func needPageCache(t *testing.T) {
 	if fs.Type != unix.EXT4_SUPER_MAGIC && fs.Type != unix.XFS_SUPER_MAGIC && fs.Type != unix.OVERLAYFS_SUPER_MAGIC {
 		t.Skip("SKIP: the file system of the temporary directory may not drop cached pages")
 	}
+}
+
+// A thin volume runs full, is enlarged, and the node restarts without a remount.
+func TestRestartAfterAFullPool(t *testing.T) {
+	if testing.Short() || os.Geteuid() != 0 {
+		t.Skip("SKIP: a loop device needs root, and is not for the quick tests")
+	}
+	dir := t.TempDir()
+	shell := func(script string) error {
+		cmd := exec.Command("sh", "-ec", script)
+		cmd.Dir = dir
+		out, err := cmd.CombinedOutput()
+		return wrap(string(out), err)
+	}
+	t.Cleanup(func() { _ = shell("umount -l volume pool") }) // they may not be mounted
+	if err := shell(`mkdir pool volume; mount -t tmpfs -o size=200m pool pool; truncate -s 128M pool/image
+		mkfs.ext4 -q -b 4096 -E lazy_itable_init=0,lazy_journal_init=0 pool/image; fallocate -l 128M pool/image
+		mount -o loop pool/image volume; fstrim volume`); err != nil {
+		t.Skip("SKIP: cannot mount a thin volume:", err)
+	}
+	c := newCluster(t, 1, nil)
+	c.dirs["a"] = filepath.Join(dir, "volume", "a")
+	c.startAll(1)
+	value := noise(400 << 10)
+	c.write(0, "before", 0, value)
+	_, l := c.leadership(0, 0)
+	noError(t, shell("sync -f volume; ! cat /dev/zero >pool/filler"))
+	for i := 0; propose(l, commitOf(fmt.Sprint(i), 0, value)) == nil; {
+		i++
+	}
+	_ = c.stop("a") // it repeats the failure
+	noError(t, shell("rm pool/filler"))
+	c.startAll(1)
+	c.write(0, "after", 0, value)
+	path := c.host("a").Replica(0).path()
+	noError(t, errors.Join(c.stop("a"), system.DistrustCache(path)))
+	c.startAll(1)
+	c.wantEverywhere(0, "before", value)
+	c.wantEverywhere(0, "after", value)
 }
 
 // Only some kernels lose the writes to a page whose write has failed, so this test observes the eviction itself.

@@ -89,6 +89,7 @@ var redundantSyncs = map[string]string{
 	"raftlog.prefillFile.Close>SyncData":           "it only reports a failed write of those zeros",
 	"raftlog.distrustCache>DistrustCache":          "it only lets the kernel drop the cached pages",
 	"replica.Replica.openStore>DistrustCache":      "it only lets the kernel drop the cached pages",
+	"raftlog.distrustCache>HasUnreadableBlocks":    "it only collects the errors of earlier writes",
 	"crashloop.Open>SyncAndEvict":                  "it only lets the kernel drop the cached pages",
 	"persistence.contents.copyFile>SyncAndEvict":   "the sender's copy is deleted at the next start",
 	"persistence.contents.copyFile.func1>CopyFile": "it also writes the sender's copy",

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -94,7 +95,13 @@ func Open(dir, node string, now time.Time, meta Meta, log *slog.Logger) (*Journa
 	// Close the file, but never unmap it, because a handler may outlive its node and still write to the
 	// mapping.
 	defer func() { _ = f.Close() }()
-	_ = system.SyncAndEvict(f) // as in system.DistrustCache
+	_ = system.SyncAndEvict(f)                        // as in system.DistrustCache
+	if _, err := io.Copy(io.Discard, f); err != nil { // in the mapping, this error would kill the process
+		log.Warn("the crash marker is unreadable, and is cleared", slog.Any("error", err))
+		if _, err := f.WriteAt(make([]byte, journalSlots*slotSize), 0); err != nil {
+			return nil, fmt.Errorf("clear the crash marker: %w", err)
+		}
+	}
 	if err := f.Truncate(journalSlots * slotSize); err != nil {
 		return nil, fmt.Errorf("open crash marker: %w", err)
 	}

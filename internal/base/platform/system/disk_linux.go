@@ -78,8 +78,7 @@ func (d *Disk) ReadUncached(b []byte, at int64) error {
 func (d *Disk) readDirect(b []byte, at int64) (ok bool) {
 	skip := int(at % directAlignment)
 	size := (skip + len(b) + directAlignment - 1) / directAlignment * directAlignment
-	buffer := make([]byte, size+directAlignment)
-	buffer = buffer[-uintptr(unsafe.Pointer(&buffer[0]))%directAlignment:][:size]
+	buffer := alignedBuffer(size)
 	_ = d.conn.Control(func(fd uintptr) { // ok stays false if the file is closed
 		direct, err := unix.Open("/proc/self/fd/"+strconv.Itoa(int(fd)), unix.O_RDONLY|unix.O_DIRECT|unix.O_CLOEXEC, 0)
 		if err != nil {
@@ -90,6 +89,27 @@ func (d *Disk) readDirect(b []byte, at int64) (ok bool) {
 	})
 	copy(b, buffer[skip:])
 	return ok
+}
+
+func alignedBuffer(size int) []byte {
+	buffer := make([]byte, size+directAlignment)
+	return buffer[-uintptr(unsafe.Pointer(&buffer[0]))%directAlignment:][:size]
+}
+
+// HasUnreadableBlocks reports whether reading a file fails if it bypasses the page cache. Some versions of ext4 refuse to
+// read the blocks of a failed write, until they are written again or the volume is remounted.
+func HasUnreadableBlocks(path string) bool {
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_DIRECT, 0)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }() // nothing was written
+	_ = f.Sync()                     // the reads would otherwise report the errors of earlier writes
+	buffer := alignedBuffer(1 << 20)
+	for err == nil {
+		_, err = f.Read(buffer)
+	}
+	return errors.Is(err, unix.EIO)
 }
 
 // Evict advises the kernel to drop a range of a synced file from the page cache.

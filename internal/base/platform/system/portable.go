@@ -26,6 +26,9 @@ func CoalesceTimers() error { return nil }
 // SyncAndEvict makes a file durable.
 func SyncAndEvict(f *os.File) error { return f.Sync() }
 
+// HasUnreadableBlocks returns false, because there is no portable way to bypass the page cache.
+func HasUnreadableBlocks(string) bool { return false }
+
 // Disk reads a file by offset. There is no portable way to tell or control what is cached, so all of its reads are
 // ordinary ones.
 type Disk struct{ file *os.File }

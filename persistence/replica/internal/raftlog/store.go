@@ -144,8 +144,14 @@ func distrustCache(dir string) error {
 		return nil
 	}
 	for _, e := range entries {
+		path := filepath.Join(dir, e.Name())
+		// Without its cached pages, such a file would keep the node from starting. They do no harm: pebble copies an
+		// earlier process's write-ahead log into new tables before it opens, and never writes to that file again.
+		if filepath.Ext(path) == ".log" && system.HasUnreadableBlocks(path) {
+			continue
+		}
 		if e.Type().IsRegular() && e.Name() != "LOCK" { // closing that file would release its lock
-			err = errors.Join(err, system.DistrustCache(filepath.Join(dir, e.Name())))
+			err = errors.Join(err, system.DistrustCache(path))
 		}
 	}
 	return err
