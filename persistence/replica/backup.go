@@ -24,6 +24,7 @@ func (r *Replica) Copy(ctx context.Context) (file io.ReadCloser, index uint64, s
 		return nil, 0, 0, err
 	}
 	sent.unpin(backupPin)
+	sent.forBackup = true
 	return sent, header.Index, header.Size, nil
 }
 

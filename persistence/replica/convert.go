@@ -52,7 +52,7 @@ func (r *Replica) convertIfDue() {
 	}
 }
 
-// Upkeep returns why the shard file cannot be converted, merged or copied, or nil if nothing is held up. The replica works
+// Upkeep returns why the shard file cannot be converted, merged, copied or received, or nil if nothing is held up. The replica works
 // meanwhile, but more slowly.
 func (r *Replica) Upkeep() error {
 	store := r.Store()
@@ -67,6 +67,9 @@ func (r *Replica) Upkeep() error {
 	}
 	if why := r.copies.lowSpace.why(); why != "" {
 		return fmt.Errorf("it cannot be copied for a backup or another replica: %s", why)
+	}
+	if why := r.lowSpace.why(); why != "" {
+		return fmt.Errorf("it is behind, and cannot receive the leader's snapshot: %s", why)
 	}
 	return nil
 }

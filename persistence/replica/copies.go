@@ -20,8 +20,8 @@ import (
 const (
 	// freshenLimit is the longest wait for the flush that brings a shard file up to date before it is copied.
 	freshenLimit = 5 * time.Second
-	// copyLife is how long a copy of a shard file is reused for other followers, or for a retry after a
-	// failed transfer.
+	// copyLife is how long a copy of a shard file is reused for other readers while it is being sent, or for a
+	// retry after a failed transfer to a follower.
 	copyLife = 30 * time.Second
 	// A follower that receives a copy of a shard file also needs the log entries that follow the copy. Those
 	// entries are therefore pinned, which protects them from trimming.
@@ -48,8 +48,8 @@ type copies struct {
 	latest *fileCopy
 }
 
-// fileCopy is a temporary, reference-counted copy of a shard file. It becomes obsolete when a newer copy
-// replaces it or it is older than copyLife. An obsolete copy is deleted once it has no readers.
+// fileCopy is a temporary, reference-counted copy of a shard file. It becomes obsolete when it has been sent,
+// a newer copy replaces it, or it is older than copyLife. An obsolete copy is deleted once it has no readers.
 type fileCopy struct {
 	path    string
 	header  transport.SnapshotHeader
@@ -76,12 +76,12 @@ func (c *copies) open(ctx context.Context) (transport.SnapshotHeader, *sentFile,
 	}
 	file, err := os.Open(copied.path)
 	if err != nil {
-		c.release(copied)
+		c.release(copied, true)
 		return transport.SnapshotHeader{}, nil, fmt.Errorf("open the copy: %w", err)
 	}
 	return copied.header, &sentFile{
-		Reader: system.NewUncachedReader(file, copied.header.Size),
-		file:   file, copies: c, copied: copied, unpin: c.replica.log.Pin(copied.header.Index),
+		LimitedReader: io.LimitedReader{R: system.NewUncachedReader(file, copied.header.Size), N: copied.header.Size},
+		file:          file, copies: c, copied: copied, unpin: c.replica.log.Pin(copied.header.Index),
 	}, nil
 }
 
@@ -184,11 +184,14 @@ func (c *copies) copyFile(ctx context.Context) (path string, header *recordv1.Sh
 	})
 }
 
-// release removes a reader from a copy.
-func (c *copies) release(copied *fileCopy) {
+// release removes a reader from a copy, and makes the copy obsolete if asked to.
+func (c *copies) release(copied *fileCopy, obsolete bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	copied.readers--
+	if obsolete && copied == c.latest {
+		c.latest = nil
+	}
 	if copied.readers == 0 && copied != c.latest {
 		c.remove(copied)
 	}
@@ -236,12 +239,14 @@ func (c *copies) remove(copied *fileCopy) {
 
 // sentFile is a copy of a shard file that is being sent to a follower or a backup.
 type sentFile struct {
-	io.Reader
+	io.LimitedReader
 	file   *os.File
 	copies *copies
 	copied *fileCopy
 	unpin  func(grace time.Duration)
 	once   sync.Once
+	// forBackup is set if no retry will reuse the copy. The next backup would need its space for another shard.
+	forBackup bool
 }
 
 // Close closes the file and releases the copy.
@@ -249,7 +254,7 @@ func (f *sentFile) Close() (err error) {
 	f.once.Do(func() {
 		f.unpin(pinAfter)
 		err = f.file.Close()
-		f.copies.release(f.copied)
+		f.copies.release(f.copied, f.N == 0 || f.forBackup)
 	})
 	return err
 }

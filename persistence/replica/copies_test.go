@@ -72,7 +72,7 @@ func testClosedReplicaLeavesNoCopy(t *testing.T) {
 	if err := sent.Close(); err != nil {
 		t.Error(err)
 	}
-	want("a copy that was sent", 1)
+	want("a copy whose transfer has failed", 1)
 	drop(0)
 	want("dropped", 0)
 
@@ -93,6 +93,34 @@ func testClosedReplicaLeavesNoCopy(t *testing.T) {
 		t.Errorf("a copy that was finished too late: %v", err)
 	}
 	want("closed while it was made", 0)
+}
+
+func TestSentCopyGoesWithItsLastReader(t *testing.T) {
+	virtual.Test(t, testSentCopyGoesWithItsLastReader)
+}
+
+func testSentCopyGoesWithItsLastReader(t *testing.T) {
+	c := startCluster(t, 1, nil)
+	c.write(0, "e", 0, "x")
+	r := c.host("a").Replica(0)
+	closeAndWant := func(file io.Closer, copies int) {
+		t.Helper()
+		noError(t, file.Close())
+		if names := temporaryFiles(t, c.dirs["a"]); len(names) != copies {
+			t.Errorf("left are %v, want %d", names, copies)
+		}
+	}
+	_, sent, err := r.snapshot()
+	noError(t, err)
+	_, shared, err := r.snapshot()
+	noError(t, err)
+	_, err = io.Copy(io.Discard, sent)
+	noError(t, err)
+	closeAndWant(sent, 1)
+	closeAndWant(shared, 0)
+	interrupted, _, _, err := r.Copy(t.Context())
+	noError(t, err)
+	closeAndWant(interrupted, 0)
 }
 
 // sendTo sends a replica a snapshot as its leader would.

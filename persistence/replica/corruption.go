@@ -53,6 +53,9 @@ func (h *Host) openLog() error {
 		if err != nil {
 			return err
 		}
+		if err := h.checkShardFiles(log); err != nil {
+			return err
+		}
 		if err := h.finishDrops(log); err != nil {
 			return err
 		}

@@ -2,11 +2,13 @@ package replica
 
 import (
 	"errors"
+	"os"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"writ/internal/base/platform/system"
 	"writ/test/helpers/virtual"
 )
 
@@ -76,5 +78,39 @@ func testReplicaThatCannotCloseAsksForOneRestart(t *testing.T) {
 		_ = c.stop("a") // it repeats the failure
 		c.start("a")
 		c.open("a", shardConfig(0, 1, nil))
+	}
+}
+
+func TestReplicaIsFailedUntilItServes(t *testing.T) {
+	virtual.Test(t, testReplicaIsFailedUntilItServes)
+}
+
+func testReplicaIsFailedUntilItServes(t *testing.T) {
+	c := startCluster(t, 1, nil)
+	c.write(0, "e", 0, "x")
+	h := c.host("a")
+	failed := h.Replica(0)
+	failed.fail(syscall.EIO)
+	failed.closeFailed()
+	f, err := os.Open(failed.path())
+	noError(t, err)
+	_, err = system.TryLock(f) // the check waits for this lock, and then gives up
+	noError(t, err)
+	result := make(chan error)
+	go func() { result <- h.Reopen(shardConfig(0, 1, nil)) }()
+	eventually(t, "the check", func() bool { return h.Replica(0) != failed })
+	if s := h.Replica(0).Status(); s.State != Failed || s.Reason != syscall.EIO.Error() {
+		t.Errorf("during the check: %+v", s)
+	}
+	if err := <-result; err == nil || h.Replica(0).Status().State != Failed {
+		t.Errorf("after the check: %v, %+v", err, h.Replica(0).Status())
+	}
+
+	failed = h.Replica(0)
+	go func() { result <- h.Reopen(shardConfig(0, 1, nil)) }()
+	eventually(t, "the next check", func() bool { return h.Replica(0) != failed })
+	noError(t, errors.Join(f.Close(), h.Drop(0), <-result))
+	if h.Replica(0) != nil || !isMissing(failed.path()) {
+		t.Error("the check has brought a dropped replica back")
 	}
 }

@@ -51,6 +51,7 @@ type Host struct {
 	compactSlot      chan struct{} // one file is compacted at a time
 	openedBefore     sync.Map      // the raftlog.Key of every replica that this process has opened; see Host.quickOpen
 	snapshotPace     snapshotPace
+	writeProbe       writeProbe
 	diskSpace        *diskSpace      // reserves space for files that are being copied or received
 	ctx              context.Context //nolint:containedctx // the host's life
 	cancel           context.CancelFunc
@@ -114,24 +115,11 @@ func NewHost(c Config) (*Host, error) {
 		h.goroutine.Go(h.loop.runWriter)
 		h.goroutine.Go(h.watchLog)
 		h.goroutine.Go(h.runProbes)
+		h.goroutine.Go(h.runWriteProbes)
 		h.goroutine.Go(h.expireLogs)
 		h.goroutine.Go(h.runMaintenance)
 	}
 	return h, nil
-}
-
-// clearAdvice is the last part of the error messages about a missing part of a data directory. It tells the
-// operator what to do if the missing data cannot be recovered.
-const clearAdvice = "or clear the whole data directory (never in a cluster of one node) so that the node rejoins and replicates from the others"
-
-// checkHeld returns an error if the data directory has had a log before (Config.HeldLog), but the log is
-// gone. It runs before anything is recreated in the directory, so that an operator can put the log back.
-func (h *Host) checkHeld() error {
-	dir := filepath.Join(h.config.Dir, logDir)
-	if !h.config.HeldLog || raftlog.Exists(dir, h.config.fs) || raftlog.HasFiles(dir) {
-		return nil
-	}
-	return fmt.Errorf("data directory %s has held data, but its log (%s) is gone, and with it this node's votes and acknowledged entries: the disk may not be mounted; bring the directory %s back in its latest state, %s", h.config.Dir, dir, logDir, clearAdvice)
 }
 
 // prepareDir creates the directories and removes leftover temporary files.
@@ -172,6 +160,11 @@ func (h *Host) Open(c ShardConfig) error { return h.open(c, nil) }
 // open implements Open. splitChild is nil, or a shard file that a split has produced. If the replica
 // has never existed, it starts with the data in that file.
 func (h *Host) open(c ShardConfig, splitChild *childFile) error {
+	return h.openInPlaceOf(nil, c, splitChild)
+}
+
+// openInPlaceOf is like open, but takes the place of a failed and closed replica, unless that is nil.
+func (h *Host) openInPlaceOf(failed *Replica, c ShardConfig, splitChild *childFile) error {
 	if err := c.validate(h.server(c.Generation)); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
 	}
@@ -182,7 +175,10 @@ func (h *Host) open(c ShardConfig, splitChild *childFile) error {
 	r.splitter = newSplitter(r)
 	r.copies = &copies{replica: r, dir: h.shardDir(), making: make(chan struct{}, 1)}
 	r.closing = longlock.OnceValue(r.closeNow)
-	if err := h.add(r); err != nil {
+	if failed != nil {
+		_, r.failedBefore = failed.currentState()
+	}
+	if err := h.add(r, failed); err != nil {
 		return fmt.Errorf("open shard %d: %w", c.Shard, err)
 	}
 	err := r.begin()
@@ -212,6 +208,10 @@ func (h *Host) open(c ShardConfig, splitChild *childFile) error {
 		r.fail(err)
 		return nil
 	}
+	if failed != nil { // it stays listed, but a cause such as a wrong permission is no reason to replace it
+		r.setState(Failed, err.Error())
+		return nil
+	}
 	h.forget(r)
 	return fmt.Errorf("open shard %d: %w", c.Shard, err)
 }
@@ -229,24 +229,17 @@ func (h *Host) Reopenable(shard uint32) bool {
 }
 
 // Reopen opens a failed replica again from its file and its log, after a full check. It returns an error
-// if the replica is still unable to open.
+// if the replica is still unable to open. Meanwhile the replica counts as failed, and can be dropped.
 func (h *Host) Reopen(c ShardConfig) error {
 	r := h.Replica(c.Shard)
-	if !h.Reopenable(c.Shard) {
+	if r == nil || r.config.Generation != c.Generation || !h.Reopenable(c.Shard) {
 		return nil
 	}
 	if !r.closeFailed() {
 		r.failures.note(0)
 		return fmt.Errorf("reopen shard %d: the failed replica has not stopped (its disk may be hanging): retrying; if that does not help, restart the process", c.Shard)
 	}
-	h.mu.Lock()
-	if !slices.Contains(h.kept, r.key) {
-		// The replica's group may need it as a voter, so Host.Kept must report it even if reopening fails.
-		h.kept = append(h.kept, r.key)
-	}
-	h.mu.Unlock()
-	h.forget(r)
-	if err := h.Open(c); err != nil {
+	if err := h.openInPlaceOf(r, c, nil); err != nil {
 		return err
 	}
 	r = h.Replica(c.Shard)
@@ -256,13 +249,17 @@ func (h *Host) Reopen(c ShardConfig) error {
 	return nil
 }
 
-func (h *Host) add(r *Replica) error {
+func (h *Host) add(r, replaced *Replica) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.closed {
 		return ErrClosed
 	}
-	if old := h.replicas[r.config.Shard]; old != nil {
+	switch old := h.replicas[r.config.Shard]; old {
+	case replaced:
+	case nil:
+		return ErrDropped
+	default:
 		return fmt.Errorf("%w: %s", ErrHeld, old.self)
 	}
 	h.replicas[r.config.Shard] = r
@@ -328,7 +325,7 @@ func (h *Host) server(generation uint64) Server {
 }
 
 // Kept returns the generation of the newest replica that this node has on disk for a shard and epoch, or 0 if
-// there is none. It considers the replicas that the host found in its log at startup or has tried to reopen,
+// there is none. It considers the replicas that the host found in its log at startup,
 // unless they were dropped since. Such a replica matters because its group may need it as a voter.
 func (h *Host) Kept(shard uint32, epoch uint64) (generation uint64) {
 	h.mu.Lock()
@@ -344,12 +341,14 @@ func (h *Host) Kept(shard uint32, epoch uint64) (generation uint64) {
 // Drop stops this node's replica of a shard, and deletes its shard file, its log entries, and its stored term
 // and vote. That replica generation cannot be opened again. Drop returns nil if there is no replica.
 func (h *Host) Drop(shard uint32) error {
-	r := h.Replica(shard)
+	h.mu.Lock()
+	r := h.replicas[shard]
+	delete(h.replicas, shard)
+	h.mu.Unlock()
 	if r == nil {
 		return nil
 	}
-	h.forget(r)
-	if r.failure.Load() != nil {
+	if state, _ := r.currentState(); state == Failed || r.failure.Load() != nil {
 		r.closeFailed()
 	} else if err := r.close(); err != nil {
 		h.logger.Warn("stop a replica to drop it", slog.Any("shard", shard), slog.Any("error", err))

@@ -42,6 +42,9 @@ func (r *Replica) open() error {
 	if err := r.openStore(); err != nil {
 		return err
 	}
+	if r.ctx.Err() != nil { // it may have been dropped during a long check
+		return ErrClosed
+	}
 	at, err := snapshotOf(r.store.Meta())
 	if err != nil {
 		return err
@@ -74,12 +77,11 @@ func (r *Replica) openStore() error {
 		return err
 	}
 	config := r.storeConfig()
-	_, statErr := os.Stat(config.Path)
-	exists := !errors.Is(statErr, os.ErrNotExist)
+	exists := !isMissing(config.Path)
 	switch {
 	case r.log.Dropped():
 		return ErrDropped
-	case !exists && !r.log.Pristine() && !r.log.OnlySeeded():
+	case !exists && needsFile(r.log):
 		return raftlog.Quarantinef("shard file %s is missing, though its log is there", config.Path)
 	case exists && !r.log.Created():
 		return raftlog.Quarantinef("the log of shard file %s is missing, so this replica's votes are lost", config.Path)

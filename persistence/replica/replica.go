@@ -96,6 +96,7 @@ type Replica struct {
 	closed     atomic.Bool             // set when closeNow returns; the Raft group's goroutines may still be running
 
 	failures     *failures
+	failedBefore string        // the reason of the failure after which it was reopened, or ""
 	applying     atomic.Uint64 // the last entry that the store has been given
 	abandoned    atomic.Bool   // see closeFailed
 	wantsRestart atomic.Bool   // see askForRestart
@@ -138,6 +139,9 @@ func (r *Replica) Status() Status {
 	s.State, s.Reason = r.currentState()
 	if s.State != Serving {
 		s.FailingIndex = r.failures.failingIndex()
+		if _, err := r.host.WriteProbe(); err != nil && s.State == Failed {
+			s.Reason += fmt.Sprintf("; it cannot be replaced on this node, where a new file fails too (%v): repair the disk, or add a node", err)
+		}
 		return s
 	}
 	if why := r.hangs(); why != "" {
@@ -154,6 +158,12 @@ func (r *Replica) Status() Status {
 	s.Format = r.store.Format()
 	s.Voters, s.Learners = r.Members()
 	return s
+}
+
+// OutOfService reports whether the replica ignores its group's messages, and so cannot know the leader.
+func (r *Replica) OutOfService() bool {
+	state, _ := r.currentState()
+	return state != Serving || r.suspended.Load()
 }
 
 // FileBytes returns the size of the shard file, or 0 if there is none.
@@ -196,9 +206,7 @@ func (r *Replica) Ready() (ok bool, reason string) {
 		return false, string(Suspended) + ": " + why
 	}
 	ok, reason = r.caughtUp()
-	if ok {
-		r.lowSpace.over()
-	} else if why := r.lowSpace.why(); why != "" {
+	if why := r.lowSpace.why(); !ok && why != "" {
 		reason += "; " + why
 	}
 	switch {
@@ -271,6 +279,9 @@ func (r *Replica) setState(s State, reason string) (changed bool) {
 func (r *Replica) currentState() (State, string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.state == Opening && r.failedBefore != "" {
+		return Failed, r.failedBefore
+	}
 	return r.state, r.reason
 }
 

@@ -154,6 +154,3 @@ func (s *spaceWarning) why() string {
 	}
 	return ""
 }
-
-// over clears the low-disk-space warning. Call it when the file that did not fit is no longer needed.
-func (s *spaceWarning) over() { s.reason.Store(nil) }

@@ -109,6 +109,9 @@ func testFilesAreSentWhenThereIsSpace(t *testing.T) {
 		return !ok && strings.HasSuffix(reason, "; not enough disk space for a shard file: b is full")
 	})
 	refused(1)
+	if err := learner.Upkeep(); err == nil || !strings.Contains(err.Error(), "b is full") {
+		t.Errorf("the status would say %v", err)
+	}
 	full[1].Store(false)
 	c.wantEverywhere(0, "e99", noise(4<<10))
 	if learner.log.LastInstalled() == 0 {

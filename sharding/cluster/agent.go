@@ -67,6 +67,7 @@ func (a *Agent) Run(ctx context.Context) {
 		group.Go(func() { a.loop(ctx, a.pokes[i], step) })
 	}
 	group.Wait()
+	a.config.Reconciler.checks.Wait()
 }
 
 // Poke makes the agent's loops run their next step now. Call it when the meta state, a leader or the

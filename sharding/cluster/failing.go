@@ -12,13 +12,20 @@ import (
 // several flushes, because a bug may strike them only when they write what they have applied.
 const provenAfter = 15 * time.Second
 
+// failingReplica identifies a replica together with the state of its disk. The wait begins again when the disk returns,
+// so that the replica can return too.
+type failingReplica struct {
+	generation uint64
+	writable   bool
+}
+
 // findFailing marks at most one replica on each node as broken, of those that keep failing. Their data may be intact, so an
 // outage of a volume must not cost all of them: the next one waits until the node's new replicas have their votes.
 func (o *observer) findFailing(state *nodev1.MetaState, seen *observation, grace time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	before := o.dispensable
-	o.dispensable = map[uint64]time.Time{}
+	o.dispensable = map[failingReplica]time.Time{}
 	chosen := map[string]bool{}
 	for _, place := range state.GetShards() {
 		taken := false
@@ -27,13 +34,18 @@ func (o *observer) findFailing(state *nodev1.MetaState, seen *observation, grace
 				continue
 			}
 			node, generation := r.GetNode(), r.GetGeneration()
-			o.dispensable[generation] = cmp.Or(before[generation], time.Now())
-			if taken || chosen[node] || time.Since(o.dispensable[generation]) < provenAfter || seen.mustWait(state, place, r) {
+			key := failingReplica{generation, seen.writable[node]}
+			o.dispensable[key] = cmp.Or(before[key], time.Now())
+			if taken || chosen[node] || time.Since(o.dispensable[key]) < provenAfter || seen.mustWait(state, place, r) {
 				continue
 			}
 			taken = true
 			chosen[node] = true
 			seen.broken[generation] = true
+			// A replacement in place begins by deleting the replica. On another node, it ends with that.
+			if !seen.writable[node] {
+				seen.sick[node] = true
+			}
 			o.note(site{node, place.GetShard()}, generation, grace)
 		}
 	}

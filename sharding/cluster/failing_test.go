@@ -58,6 +58,62 @@ func TestFailingReplicaStaysWithoutAProvenMajority(t *testing.T) {
 	}
 }
 
+func TestFailingReplicaStaysUnlessItsSuccessorCanBeWritten(t *testing.T) {
+	for name, unprobed := range map[string]bool{"the probe fails": false, "no probe is reported": true} {
+		t.Run(name, func(t *testing.T) {
+			withThree(t, func(t *testing.T, w *world) {
+				n := w.nodes["n2"]
+				n.unwritable, n.unprobed = true, unprobed
+				failing := n.replicas[0]
+				failing.keepFailing(failing.applied)
+				w.rounds(60)
+				n.unwritable, n.unprobed = false, false
+				w.rounds(10) // it may return with its disk
+				if !slices.Contains(w.groups[0].voters, failing.server) {
+					t.Fatal("the replica was given up")
+				}
+				w.settle("it is replaced on a disk that works")
+			})
+		})
+	}
+}
+
+func TestFailingDiskIsLeftForASpareNode(t *testing.T) {
+	withThree(t, func(t *testing.T, w *world) {
+		w.growBy("n4")
+		n := w.nodes["n2"]
+		n.unwritable = true
+		for _, r := range n.replicas {
+			r.keepFailing(r.applied)
+		}
+		w.rounds(300)
+		for shard, g := range w.groups {
+			if len(g.voters) != 3 || n.replicas[shard] != nil {
+				t.Errorf("shard %d has the voters %v, and on the failing disk %v", shard, g.voters, n.replicas[shard])
+			}
+		}
+	})
+}
+
+func TestHangingCheckHoldsUpNoOtherShard(t *testing.T) {
+	withThree(t, func(t *testing.T, w *world) {
+		n := w.nodes["n2"]
+		n.checks = make(chan struct{})
+		n.replicas[0].failed = true
+		w.rounds(10)
+		n.low = true
+		w.rounds(30)
+		for shard, g := range w.groups {
+			if g.leader.Node == n.name {
+				t.Errorf("shard %d was not handed over", shard)
+			}
+		}
+		n.low = false
+		close(n.checks)
+		w.settle("the check has ended")
+	})
+}
+
 // If the load stalls whichever node leads, each node is tried once.
 func TestStalledLeaderHandsOverAndWaits(t *testing.T) {
 	withThree(t, func(t *testing.T, w *world) {

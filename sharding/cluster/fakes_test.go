@@ -46,6 +46,9 @@ type fakeNode struct {
 	up         bool
 	reads      uint32                  // newest format
 	low        bool                    // its disk is
+	unwritable bool                    // its probe of the disk fails
+	unprobed   bool                    // it reports no probe
+	checks     chan struct{}           // if set, Reopen waits until it is closed
 	deaf       bool                    // its Raft port is out of reach
 	blocked    []string                // nodes whose gRPC port it cannot reach
 	replicas   map[uint32]*fakeReplica // open
@@ -383,6 +386,9 @@ func (n *fakeNode) Report(ctx context.Context, node string) (*nodev1.ReportRespo
 	}
 	speed := n.w.nodes[node].slowness.Status()
 	report := &nodev1.ReportResponse{Shards: list, Slow: speed.Reason, Busy: speed.Busy}
+	if to := n.w.nodes[node]; !to.unprobed {
+		report.DiskWritable = new(!to.unwritable)
+	}
 	for _, to := range n.w.nodes[node].blocked {
 		report.BrokenLinks = append(report.BrokenLinks, &nodev1.Link{To: to, Port: nodev1.Link_GRPC, State: nodev1.Link_UNREACHABLE})
 	}
@@ -423,10 +429,13 @@ func (n *fakeNode) Open(c ReplicaConfig) error {
 
 // Reopen implements Replicas.
 func (n *fakeNode) Reopen(c ReplicaConfig) (bool, error) {
+	if n.checks != nil {
+		<-n.checks
+	}
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	r := n.replicas[c.Shard]
-	if r.newer {
+	if r == nil || r.newer {
 		return false, nil
 	}
 	r.opened++

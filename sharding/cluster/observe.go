@@ -13,11 +13,12 @@ import (
 
 // observation is a snapshot of the cluster, as the meta group's leader sees it.
 type observation struct {
-	reports map[string][]*nodev1.ShardStatus // by node; nodes that did not answer are missing
-	meta    map[string]metaReport            // by node, like reports
-	dead    map[string]bool                  // nodes that have been unreachable for longer than the grace period
-	broken  map[uint64]bool                  // the replicas that must be replaced, identified by their generation numbers
-	sick    map[string]bool                  // nodes whose replicas are corrupted repeatedly
+	reports  map[string][]*nodev1.ShardStatus // by node; nodes that did not answer are missing
+	meta     map[string]metaReport            // by node, like reports
+	dead     map[string]bool                  // nodes that have been unreachable for longer than the grace period
+	broken   map[uint64]bool                  // the replicas that must be replaced, identified by their generation numbers
+	sick     map[string]bool                  // nodes whose replicas are corrupted repeatedly, or cannot be written
+	writable map[string]bool                  // nodes that have just written a new shard file as a test
 	// unreachable holds the nodes whose gRPC port no other node can reach. They may win elections, but
 	// commands and events would not reach them.
 	unreachable map[string]bool
@@ -46,8 +47,8 @@ type observer struct {
 	seen   map[string]time.Time // by name#incarnation: when last seen
 	broken map[site]corruption
 	meters map[uint32]*meter
-	// dispensable holds, by generation, since when the shard of a failing replica has been healthy without it.
-	dispensable map[uint64]time.Time
+	// dispensable holds since when the shard of a failing replica has been healthy without it.
+	dispensable map[failingReplica]time.Time
 }
 
 type site struct {
@@ -96,13 +97,17 @@ func (o *observer) observe(ctx context.Context, c ControllerConfig, state *nodev
 	})
 	seen := &observation{
 		reports: map[string][]*nodev1.ShardStatus{}, meta: map[string]metaReport{},
-		dead: map[string]bool{}, broken: map[uint64]bool{}, sick: map[string]bool{},
+		dead: map[string]bool{}, broken: map[uint64]bool{}, sick: map[string]bool{}, writable: map[string]bool{},
 	}
 	seen.unreachable = unreachableNodes(nodes, answers)
 	for i, n := range nodes {
 		if answered[i] {
 			seen.reports[n.Name] = answers[i].GetShards()
 			seen.meta[n.Name] = metaReport{answers[i].GetMetaLeader(), answers[i].GetMetaVersion(), int(answers[i].GetCores()), answers[i].GetSlow() != "", answers[i].GetBusy()}
+			seen.writable[n.Name] = answers[i].GetDiskWritable()
+			if answers[i] != nil && answers[i].DiskWritable != nil && !seen.writable[n.Name] {
+				seen.sick[n.Name] = true
+			}
 		}
 		gossip := slices.IndexFunc(members, func(m Member) bool { return m.Name == n.Name && m.Alive })
 		alive := gossip >= 0 && members[gossip].Incarnation == n.Incarnation

@@ -106,7 +106,7 @@ type Replicas interface {
 	// shows it as quarantined. Open returns ErrOutOfDate for a replica that this node has dropped before.
 	Open(c ReplicaConfig) error
 	// Reopen closes a failed replica and opens it again, and reports whether it did. It does nothing if
-	// reopening cannot fix the failure, for example if the data needs a newer binary.
+	// reopening cannot fix the failure, for example if the data needs a newer binary. The replica can be dropped meanwhile.
 	Reopen(c ReplicaConfig) (opened bool, err error)
 	// Kept looks for replicas of the given shard and epoch that were on disk when the node started and have
 	// not been dropped since. It returns the generation number of the newest, or 0 if there is none.

@@ -67,17 +67,22 @@ type Reconciler struct {
 	ownOf   *nodev1.MetaState
 	ownOpen map[uint32]bool
 
-	reconciled atomic.Uint64 // the version of the meta state that the last finished Step used
+	checks     sync.WaitGroup // the running attempts to reopen a replica
+	checkSlots chan struct{}  // a semaphore for those attempts
+	reconciled atomic.Uint64  // the version of the meta state that the last finished Step used
 
-	mu      sync.Mutex           // guards the fields below
-	answers map[string]time.Time // by node: when its current period of being reachable began
-	reopen  map[uint32]reopening // by shard: when a failed replica is reopened next
+	mu      sync.Mutex            // guards the fields below
+	answers map[string]time.Time  // by node: when its current period of being reachable began
+	reopen  map[uint32]*reopening // by shard: when a failed replica is reopened next
 }
 
 // reopening schedules the attempts to reopen a failed replica.
 type reopening struct {
-	next   time.Time
-	delays backoff.ExponentialBackOff
+	generation uint64
+	next       time.Time
+	delays     backoff.ExponentialBackOff
+	running    bool
+	err        error // of the latest attempt
 }
 
 // NewReconciler makes a reconciler.
@@ -94,7 +99,10 @@ func NewReconciler(c ReconcilerConfig) *Reconciler {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Reconciler{config: c, notice: newNotice(c.Logger), answers: map[string]time.Time{}, transfers: newTransfers(c.TransferPause), reopen: map[uint32]reopening{}}
+	return &Reconciler{
+		config: c, notice: newNotice(c.Logger), answers: map[string]time.Time{}, transfers: newTransfers(c.TransferPause),
+		reopen: map[uint32]*reopening{}, checkSlots: make(chan struct{}, shardsAtOnce),
+	}
 }
 
 // State returns the last step's error as text, or "".
@@ -306,47 +314,48 @@ func (p *pass) config(place *nodev1.ShardPlacement, generation uint64) ReplicaCo
 	}
 }
 
-// reopen opens a failed replica again, if that is due.
+// reopen begins to open a failed replica again, if that is due. The check of its file can take any time, so it runs in
+// the background, and a later call returns its error.
 func (p *pass) reopen(place *nodev1.ShardPlacement, here *nodev1.ShardStatus) error {
-	if !p.r.mayReopen(place.GetShard()) {
-		return nil
+	r, c := p.r, p.config(place, here.GetReplicaGeneration())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	s := r.reopen[c.Shard]
+	switch {
+	case s == nil || s.generation != c.Generation || !s.running && time.Since(s.next) > 2*maxReopenPause:
+		s = &reopening{generation: c.Generation}
+		s.delays = backoff.ExponentialBackOff{InitialInterval: reopenPause, Multiplier: 2, MaxInterval: maxReopenPause}
+		s.next = time.Now().Add(s.delays.NextBackOff())
+		r.reopen[c.Shard] = s
+	case !s.running && !time.Now().Before(s.next):
+		s.running = true
+		r.checks.Go(func() { r.attempt(p.ctx, s, c, here.GetReason()) })
+	}
+	return s.err
+}
+
+// attempt reopens a replica, and schedules the next attempt.
+func (r *Reconciler) attempt(ctx context.Context, s *reopening, c ReplicaConfig, reason string) {
+	select {
+	case r.checkSlots <- struct{}{}:
+		defer func() { <-r.checkSlots }()
+	case <-ctx.Done():
+		return
 	}
 	began := time.Now()
-	opened, err := p.r.config.Replicas.Reopen(p.config(place, here.GetReplicaGeneration()))
+	opened, err := r.config.Replicas.Reopen(c)
 	if opened {
-		p.r.config.Logger.Info("reopening a failed replica", slog.Int("shard", int(place.GetShard())), slog.String("reason", here.GetReason()))
-	} else if err != nil {
-		p.r.reopenAfter(place.GetShard(), max(reopenPause, restPerCheck*time.Since(began)))
+		r.config.Logger.Info("reopening a failed replica", slog.Int("shard", int(c.Shard)), slog.String("reason", reason))
 	}
-	return err
-}
-
-// reopenAfter ends a replica's backoff. One that does not even open disturbs nobody, and should return as soon as its disk.
-func (r *Reconciler) reopenAfter(shard uint32, pause time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := r.reopen[shard]
-	s.delays.Reset()
-	s.next = time.Now().Add(pause)
-	r.reopen[shard] = s
-}
-
-// mayReopen says whether it is time to open a failed replica again.
-func (r *Reconciler) mayReopen(shard uint32) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	now := time.Now()
-	s, seen := r.reopen[shard]
-	first := !seen || now.Sub(s.next) > 2*maxReopenPause // also reset the backoff after a long time without failures
-	switch {
-	case first:
-		s.delays = backoff.ExponentialBackOff{InitialInterval: reopenPause, Multiplier: 2, MaxInterval: maxReopenPause}
-	case now.Before(s.next):
-		return false
+	s.running = false
+	s.err = err
+	s.next = began.Add(s.delays.NextBackOff())
+	if !opened && err != nil { // such a replica disturbs nobody, and should return as soon as its disk
+		s.delays.Reset()
+		s.next = time.Now().Add(max(reopenPause, restPerCheck*time.Since(began)))
 	}
-	s.next = now.Add(s.delays.NextBackOff())
-	r.reopen[shard] = s
-	return !first
 }
 
 func servers(place *nodev1.ShardPlacement) []Server {

@@ -115,7 +115,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	ShardDegraded:     {warning, "shards", "writdegradedforlong", public, "{n shard} degraded"},
 	ReplicaBehind:     {warning, "replication", "writreplicabehind", public, "{n replica} on {node} behind"},
 	ReplicaFailed:     {critical, "storage", "writdegradedforlong", public, "{n replica} on {node} out of service"},
-	UpkeepBlocked:     {warning, "storage", "writupkeepblocked", public, "{n replica} on {node} cannot be merged or converted"},
+	UpkeepBlocked:     {warning, "storage", "writupkeepblocked", public, "{n replica} on {node} cannot be merged, converted or copied"},
 	SplitStuck:        {warning, "splits", "writsplitstuck", public, "{n split} stuck"},
 	AuditFinding:      {critical, "audit", "writphantomeffect", private, "The audit has found an inconsistency in {n shard}"},
 	CommandsRefused:   {warning, "commands", "commands_refused", private, "Node {node} refuses calls"},

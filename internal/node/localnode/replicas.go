@@ -1,6 +1,7 @@
 package localnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"writ/actors"
 	"writ/internal/base/platform/system"
+	"writ/internal/base/util/longlock"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
 	"writ/sharding/cluster"
@@ -26,6 +28,7 @@ type Replicas struct {
 	mu          sync.Mutex
 	leaderships map[uint32]*replica.Leadership // the latest leadership that each open shard actor was given
 	unopened    map[uint32]string              // why the latest attempt to open a replica has failed
+	shardLocks  map[uint32]*longlock.Mutex     // see unlessDropped
 	moves       map[uint32]*move
 	// pastMoves holds the version of the meta state up to which an operator's moves do not concern a shard's leadership.
 	pastMoves map[uint32]uint64
@@ -36,7 +39,7 @@ type Replicas struct {
 func NewReplicas(p *Parts, wrap func(l *replica.Leadership, shard uint32) actors.Leadership) *Replicas {
 	return &Replicas{
 		parts: p, wrap: wrap, leaderships: map[uint32]*replica.Leadership{}, unopened: map[uint32]string{},
-		moves: map[uint32]*move{}, pastMoves: map[uint32]uint64{},
+		moves: map[uint32]*move{}, pastMoves: map[uint32]uint64{}, shardLocks: map[uint32]*longlock.Mutex{},
 	}
 }
 
@@ -137,19 +140,37 @@ func (r *Replicas) Unopened(shard uint32) string {
 // Reopen implements cluster.Replicas. It closes the shard actor first, because that actor still uses the
 // failed replica's store.
 func (r *Replicas) Reopen(c cluster.ReplicaConfig) (opened bool, err error) {
-	if !r.parts.Host.Reopenable(c.Shard) {
+	r.unlessDropped(c, func() {
+		opened = r.parts.Host.Reopenable(c.Shard)
+		if opened {
+			r.closeActor(c.Shard)
+		}
+	})
+	if !opened {
 		return false, nil
 	}
-	r.closeActor(c.Shard)
 	if err := r.parts.Host.Reopen(replica.ShardConfig(c)); err != nil {
-		if r.parts.Host.Replica(c.Shard) == nil {
-			// The replica is now closed, so forget which leader it last reported. That information would
-			// never be updated again.
-			r.parts.node.Table.forget(c.Shard)
-		}
 		return false, err
 	}
-	return true, r.openActor(c)
+	r.unlessDropped(c, func() { err = r.openActor(c) })
+	return true, err
+}
+
+// unlessDropped calls a function if the node still has a replica, and keeps that replica from being dropped meanwhile.
+func (r *Replicas) unlessDropped(c cluster.ReplicaConfig, do func()) {
+	defer r.lockShard(c.Shard)()
+	if held := r.parts.Host.Replica(c.Shard); held != nil && held.Status().Generation == c.Generation {
+		do()
+	}
+}
+
+func (r *Replicas) lockShard(shard uint32) (unlock func()) {
+	r.mu.Lock()
+	lock := cmp.Or(r.shardLocks[shard], &longlock.Mutex{})
+	r.shardLocks[shard] = lock
+	r.mu.Unlock()
+	lock.Lock()
+	return lock.Unlock
 }
 
 // openActor opens the shard actor of a replica that has just been opened.
@@ -178,11 +199,22 @@ func (r *Replicas) closeActor(shard uint32) {
 	r.parts.Runtime.Drop(shard)
 }
 
+// outOfService reports whether the local replica of a shard has failed, or is suspended or quarantined.
+func (n *Node) outOfService(shard uint32) bool {
+	p := n.Parts()
+	if p == nil {
+		return false
+	}
+	r := p.Host.Replica(shard)
+	return r != nil && r.OutOfService()
+}
+
 // Kept implements cluster.Replicas.
 func (r *Replicas) Kept(shard uint32, epoch uint64) uint64 { return r.parts.Host.Kept(shard, epoch) }
 
 // Drop implements cluster.Replicas.
 func (r *Replicas) Drop(shard uint32) error {
+	defer r.lockShard(shard)()
 	r.closeActor(shard)
 	err := r.parts.Host.Drop(shard)
 	// Once the replica is closed, forget which leader it last reported, even if Drop failed to delete its
@@ -237,6 +269,9 @@ func (p *Parts) Report() *nodev1.ReportResponse {
 	report := &nodev1.ReportResponse{
 		Shards: shards, MetaLeader: p.Meta.Leader(), MetaVersion: p.Meta.State().GetVersion(), BrokenLinks: p.node.Mesh.Broken(),
 		Cores: uint32(system.CPUs()), Busy: speed.Busy,
+	}
+	if probed, err := p.Host.WriteProbe(); probed {
+		report.DiskWritable = new(err == nil)
 	}
 	if speed.HandsOver {
 		report.Slow = speed.Reason

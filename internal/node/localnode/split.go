@@ -33,6 +33,7 @@ func (r *Replicas) Held() []uint32 { return r.parts.Host.Held() }
 
 // Retire implements cluster.LocalSplits.
 func (r *Replicas) Retire(shard uint32) (gone bool, err error) {
+	defer r.lockShard(shard)()
 	r.closeActor(shard)
 	if gone, err = r.parts.Host.Retire(shard); r.parts.Host.Replica(shard) == nil {
 		r.parts.node.Table.forget(shard)

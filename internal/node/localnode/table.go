@@ -12,11 +12,12 @@ import (
 // Table is this node's routing table. It combines the meta state, the local replicas and gossip. If a local
 // replica and gossip name different leaders, the one with the later epoch and term wins.
 type Table struct {
-	node       string
-	gossip     *membership.Gossip
-	state      func() *nodev1.MetaState
-	sealedHere func(shard uint32) bool
-	log        *slog.Logger
+	node         string
+	gossip       *membership.Gossip
+	state        func() *nodev1.MetaState
+	sealedHere   func(shard uint32) bool
+	outOfService func(shard uint32) bool
+	log          *slog.Logger
 
 	routes atomic.Pointer[routes]
 	mapMu  sync.Mutex      // held to replace routes
@@ -35,7 +36,7 @@ type leaderView struct {
 // NewTable returns the routing table of a node whose gossip has started.
 func NewTable(n *Node) *Table {
 	t := &Table{
-		node: n.ID, gossip: n.Gossip, state: n.MetaState, sealedHere: n.sealedHere, log: n.Log,
+		node: n.ID, gossip: n.Gossip, state: n.MetaState, sealedHere: n.sealedHere, outOfService: n.outOfService, log: n.Log,
 		sealed: map[uint32]bool{}, local: map[uint32]leaderView{},
 	}
 	t.routes.Store(&routes{})
@@ -63,6 +64,9 @@ func (t *Table) Leader(shard uint32) (node string, term uint64) {
 	own := t.local[shard]
 	t.mu.Unlock()
 	hint, ok := t.gossip.Hint(shard)
+	if own.node == "" && hint.Node != t.node && t.outOfService(shard) {
+		own = leaderView{} // it would not hear of a leader
+	}
 	if newer := ok && (hint.Epoch > own.epoch || (hint.Epoch == own.epoch && hint.Term > own.term)); !newer {
 		// Use the leader that the local replica names, even if gossip considers that node dead, because the
 		// replica is in contact with it.

@@ -1768,7 +1768,10 @@ type ReportResponse struct {
 	// Why the node wants no leadership, if it is or has recently been slow compared with its peers.
 	Slow string `protobuf:"bytes,61,opt,name=slow,proto3" json:"slow,omitempty"`
 	// Set if the node has no CPU time to spare.
-	Busy          bool      `protobuf:"varint,62,opt,name=busy,proto3" json:"busy,omitempty"`
+	Busy bool `protobuf:"varint,62,opt,name=busy,proto3" json:"busy,omitempty"`
+	// Whether a new shard file can be written. It is set while a replica is down, and then until the disk works.
+	// Nodes before version 0.10.0 send none.
+	DiskWritable  *bool     `protobuf:"varint,63,opt,name=disk_writable,json=diskWritable,proto3,oneof" json:"disk_writable,omitempty"`
 	Apps          *NodeApps `protobuf:"bytes,150,opt,name=apps,proto3" json:"apps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1849,6 +1852,13 @@ func (x *ReportResponse) GetSlow() string {
 func (x *ReportResponse) GetBusy() bool {
 	if x != nil {
 		return x.Busy
+	}
+	return false
+}
+
+func (x *ReportResponse) GetDiskWritable() bool {
+	if x != nil && x.DiskWritable != nil {
+		return *x.DiskWritable
 	}
 	return false
 }
@@ -9041,7 +9051,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"waitingFor\".\n" +
 	"\rReportRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xa9\x02\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xe5\x02\n" +
 	"\x0eReportResponse\x121\n" +
 	"\x06shards\x18\x01 \x03(\v2\x19.writ.node.v1.ShardStatusR\x06shards\x12\x1f\n" +
 	"\vmeta_leader\x18\x02 \x01(\tR\n" +
@@ -9051,8 +9061,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	" \x03(\v2\x12.writ.node.v1.LinkR\vbrokenLinks\x12\x14\n" +
 	"\x05cores\x18< \x01(\rR\x05cores\x12\x12\n" +
 	"\x04slow\x18= \x01(\tR\x04slow\x12\x12\n" +
-	"\x04busy\x18> \x01(\bR\x04busy\x12+\n" +
-	"\x04apps\x18\x96\x01 \x01(\v2\x16.writ.node.v1.NodeAppsR\x04apps\"\xf3\f\n" +
+	"\x04busy\x18> \x01(\bR\x04busy\x12(\n" +
+	"\rdisk_writable\x18? \x01(\bH\x00R\fdiskWritable\x88\x01\x01\x12+\n" +
+	"\x04apps\x18\x96\x01 \x01(\v2\x16.writ.node.v1.NodeAppsR\x04appsB\x10\n" +
+	"\x0e_disk_writable\"\xf3\f\n" +
 	"\tMetaState\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -10309,6 +10321,7 @@ func file_writ_node_v1_node_proto_init() {
 		(*ForwardResponse_Job)(nil),
 	}
 	file_writ_node_v1_node_proto_msgTypes[14].OneofWrappers = []any{}
+	file_writ_node_v1_node_proto_msgTypes[17].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[49].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[50].OneofWrappers = []any{}
 	file_writ_node_v1_node_proto_msgTypes[65].OneofWrappers = []any{}
