@@ -129,6 +129,7 @@ func (sg *sagas) open(timer *recordv1.Timer, now time.Time) *openSaga {
 	s.Format = a.cfg.Format()
 	if a.causedBeforeRestore(s.CausedAt, s.Epoch) != 0 {
 		s.Restore = a.cfg.Restore()
+		s.InLane = func(call *recordv1.SagaCall) bool { return sg.isInLane(s, call) }
 	}
 	if s.Epoch == a.leadership.Epoch() {
 		s.ReachesSink = s.ReachesSink || a.cfg.Sinks.Any()

@@ -206,10 +206,28 @@ func (sg *sagas) planChange(d *decision, req *saga.ChangeRequest) error {
 
 // mayBeLost reports whether a forced recovery may have lost an open call, or its answer.
 func (sg *sagas) mayBeLost(s *openSaga, call *recordv1.SagaCall) bool {
-	a, r := sg.a, sg.a.cfg.Restore()
-	lane, err := a.shard.Store.Lane(a.ref, entity.Ref{Tenant: a.ref.Tenant, Kind: call.GetKind(), ID: call.GetId()})
+	r := sg.a.cfg.Restore()
 	predates := s.Epoch < r.GetEpoch() && lineage.WasForced(r) && max(call.GetSentAt(), call.GetAnsweredAt()) <= r.GetRestoredAt()
-	return err == nil && lane.GetConfirmed() == lane.GetNumbered() && (predates || call.GetMaybeLost())
+	return (predates || call.GetMaybeLost()) && !sg.isInLane(s, call)
+}
+
+// isInLane reports whether a committed call may still be in its lane.
+func (sg *sagas) isInLane(s *openSaga, call *recordv1.SagaCall) bool {
+	const pageEvents, pageBytes = 64, 1 << 20
+	a := sg.a
+	to := entity.Ref{Tenant: a.ref.Tenant, Kind: call.GetKind(), ID: call.GetId()}
+	for from := uint64(0); ; {
+		rows, err := a.shard.Store.Rows(a.ref, to, from, pageEvents, pageBytes)
+		if len(rows) == 0 {
+			return err != nil
+		}
+		for _, row := range rows {
+			if row.GetRequest().GetSaga() == s.Id && row.GetRequest().GetCall() == call.GetNumber() {
+				return true
+			}
+			from = row.GetLaneSequence() + 1
+		}
+	}
 }
 
 // suppliedReply converts the JSON that an operator has supplied as the reply to a call.

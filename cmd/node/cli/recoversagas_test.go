@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,7 +18,7 @@ import (
 
 const planDeadline = time.Minute
 
-// planKinds declares a saga that follows the words in its command: "wait", "charge", "reject", and "ID:WORD+WORD" for a
+// planKinds declares a saga that follows the words in its command: "wait", "charge[@ID]", "reject", and "ID:WORD+WORD" for a
 // child with its own undos. The command Sum ends a wait.
 func planKinds() []entity.Definer {
 	type (
@@ -34,6 +36,8 @@ func planKinds() []entity.Definer {
 	run := func(c *entity.Context, at state, plan text) (*entity.Next, error) {
 		word := append(strings.Split(plan.GetText(), ","), "end")[at.Orders]
 		at.Orders++
+		word, card, _ := strings.Cut(word, "@")
+		card = cmp.Or(card, "card")
 		switch word {
 		case "end":
 			return saga.Finish(&testingv1.Told{}), nil
@@ -42,7 +46,7 @@ func planKinds() []entity.Definer {
 		case "reject":
 			return nil, c.Reject(entity.FailedPrecondition, "NO", "as planned")
 		case "charge":
-			return vendor.Request("card", plan).Key("charge").Undo(vendor.Request("card", plan).Key("refund")).Then(answered), nil
+			return vendor.Request(card, plan).Key("charge").Undo(vendor.Request(card, plan).Key("refund")).Then(answered), nil
 		}
 		id, words, _ := strings.Cut(word, ":")
 		return place.Request(id, &testingv1.Told{Text: strings.ReplaceAll(words, "+", ",")}).OwnUndos().Then(answered), nil
@@ -62,6 +66,7 @@ func planKinds() []entity.Definer {
 }
 
 // planNames replaces OLD and OLD2 by entities of the shard that is recovered from the backup, and NEW by one of the other.
+// CARD is a sink's id in that other shard.
 func planNames() *strings.Replacer {
 	var ids [2][]string
 	for i := range 20 {
@@ -69,7 +74,11 @@ func planNames() *strings.Replacer {
 		shard := sharding.Locate(2, ref)
 		ids[shard] = append(ids[shard], ref.ID)
 	}
-	return strings.NewReplacer("OLD2", ids[0][1], "OLD", ids[0][0], "NEW", ids[1][0])
+	card := entity.Ref{Tenant: "default", Kind: "vendor", ID: "c"}
+	for sharding.Locate(2, card) == 0 {
+		card.ID += "c"
+	}
+	return strings.NewReplacer("CARD", card.ID, "OLD2", ids[0][1], "OLD", ids[0][0], "NEW", ids[1][0])
 }
 
 func TestSagasAfterAForcedRecovery(t *testing.T) {
@@ -87,7 +96,7 @@ func TestSagasAfterAForcedRecovery(t *testing.T) {
 			wake OLD; continue OLD; is OLD stuck`,
 		"nothing is lost": `place OLD wait,NEW:charge; backup; recover; wake OLD; continue OLD; is OLD completed; paid`,
 		"the verdict sends the request": `place OLD wait,NEW:reject; backup; wake OLD; recover; wake OLD; continue OLD;
-			settle OLD --failed; is OLD undone`,
+			failing OLD SENDS it to plan/NEW; settle OLD --failed; is OLD undone`,
 		"the forgotten child is still open": `place OLD wait,NEW:charge+wait,reject; backup; wake OLD; recover; wake OLD; continue OLD;
 			continue NEW; wake NEW; is NEW held; settle OLD` + happened + `; is OLD undone; is NEW undone; refunded`,
 		"the grandchild is forgotten": `place OLD wait,OLD2:NEW:charge; backup; wake OLD; recover; wake OLD; continue OLD; is OLD2 stuck;
@@ -96,7 +105,12 @@ func TestSagasAfterAForcedRecovery(t *testing.T) {
 		"the root's deadline passes before the verdict": `place OLD wait,OLD2:NEW:end+charge; backup; wake OLD; recover; wake OLD; continue OLD;
 			later; settle OLD2` + happened + `; refunded; shows OLD2 the child has ended`,
 		"the answer is lost": `place OLD NEW:charge+wait; backup; wake NEW; recover; continue OLD; is OLD stuck; later;
+			failing OLD counts as refused;
 			settle OLD` + happened + `; is OLD completed; paid`,
+		"the call stays in its lane": `park; place OLD charge@CARD; is OLD stuck; backup; verdict; is OLD completed; recover; continue OLD;
+			later; shows OLD SAGA_DEADLINE`,
+		"the sink's verdict is forgotten": `park; place OLD charge@CARD; is OLD stuck; backup; verdict; is OLD completed; recover; continue OLD;
+			failing OLD calls-without-a-record; replay; settle OLD` + happened + `; is OLD completed; paid`,
 		"both are equally old": `place OLD wait,OLD2:charge; backup; wake OLD; recover; wake OLD; continue OLD; is OLD completed; paid`,
 	} {
 		virtual.Run(t, name, func(t *testing.T) {
@@ -136,6 +150,15 @@ func (r *recoveryRig) do(action, id, rest string) {
 		r.recover()
 	case "all":
 		r.writ(0, "sagas continue --all --yes")
+	case "replay":
+		r.writ(0, "lanes replay --destination vendor --yes")
+	case "park":
+		r.defineVendor("", `"unknown": "park"`)
+		r.vendor.statuses.Store("charge", http.StatusGatewayTimeout)
+	case "verdict":
+		r.writ(0, "sinks settle vendor charge --happened --reply {}")
+	case "failing":
+		r.await("sagas settle --failed"+of, rest)
 	case "later":
 		<-time.After(planDeadline)
 	case "is":

@@ -173,7 +173,7 @@ type sagasSettleCommand struct {
 	sagaChange `embed:""`
 	Call       uint32  `placeholder:"N" help:"The number of the call, as \"writ sagas show\" prints it. It is needed if several can be settled."`
 	Happened   bool    `xor:"verdict" help:"The call took effect, or you have done its work by hand."`
-	Failed     bool    `xor:"verdict" help:"The call had no effect, and never will."`
+	Failed     bool    `xor:"verdict" help:"The call had no effect. If Writ has held it back after a restore or recovery, this SENDS it. Otherwise the saga treats it as refused, so it must never take effect."`
 	Reply      *string `placeholder:"JSON" help:"With --happened: the reply, which the saga's next step and the undo get."`
 }
 
@@ -197,5 +197,32 @@ func (c *sagasSettleCommand) change(ctx context.Context, std streams, admin node
 	if len(list) > 1 {
 		return nil, usage(`%d sagas match, and each needs its own verdict: add --saga ID from "writ sagas list"`, len(list))
 	}
+	if c.Failed && len(list) == 1 {
+		found, err := c.find(ctx, admin, &nodev1.ListSagasRequest{States: saga.OpenStates(), Timeline: true})
+		if err != nil {
+			return nil, err
+		}
+		for _, s := range found.GetSagas() {
+			if s.GetSaga().GetId() == list[0].GetSaga().GetId() && len(s.GetSaga().GetSteps()) > 0 {
+				action = c.describeFailed(action, s)
+			}
+		}
+	}
 	return c.apply(ctx, std, admin, action, change, list)
+}
+
+// describeFailed makes the preview and the result say what --failed does to a saga. The node refuses the verdict if the
+// saga has changed since, or if it could mean several calls.
+func (c *sagasSettleCommand) describeFailed(action adminclient.SagaAction, s *nodev1.SagaInfo) adminclient.SagaAction {
+	for _, at := range saga.Pending(s.GetSaga()) {
+		if call := at.Call; saga.IsHeldBack(call) && (c.Call == 0 || c.Call == call.GetNumber()) {
+			to := oneLine(call.GetKind() + "/" + call.GetId())
+			action.Follows = fmt.Sprintf("Call %d was held back, so --failed SENDS it to %s, unless the saga no longer needs it. If it has already taken effect, it then does so twice.", call.GetNumber(), to)
+			action.Done = "Writ sends the call to " + to + ", unless the saga no longer needs it: " + action.Done
+			return action
+		}
+	}
+	action.Follows = "The call is not sent again, and counts as refused. " + action.Follows
+	action.Done = "the call counts as refused: " + action.Done
+	return action
 }

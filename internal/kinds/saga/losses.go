@@ -76,11 +76,15 @@ func isMaybeLost(call *recordv1.SagaCall) bool {
 	return call.GetMaybeLost() && call.GetState() == recordv1.SagaCall_OPEN
 }
 
-func isInDoubt(call *recordv1.SagaCall) bool { return IsHeldBack(call) || isMaybeLost(call) }
+// isInDoubt reports whether a recovery has left a call to an operator's verdict. A call that is still in its lane cannot be
+// settled, so its time limits apply. It keeps its mark, because the destination may acknowledge it without an answer.
+func (m *Machine) isInDoubt(call *recordv1.SagaCall) bool {
+	return IsHeldBack(call) || isMaybeLost(call) && (m.InLane == nil || !m.InLane(call))
+}
 
 // isAtDoubt reports whether a recovery has put a request of the saga's latest step in doubt.
 func (m *Machine) isAtDoubt() bool {
-	return m.Restore != nil && slices.ContainsFunc(lastStep(m.Saga).GetRequests(), func(r *recordv1.SagaRequest) bool { return isInDoubt(r.GetCall()) })
+	return m.Restore != nil && slices.ContainsFunc(lastStep(m.Saga).GetRequests(), func(r *recordv1.SagaRequest) bool { return m.isInDoubt(r.GetCall()) })
 }
 
 // runningDeadline returns the saga's deadline, or 0 while a recovery's doubt suspends it. The old cluster may have
@@ -92,9 +96,9 @@ func (m *Machine) runningDeadline() int64 {
 	return m.Deadline
 }
 
-// endDoubt restarts the deadline when a call that has suspended it gets its answer or its verdict.
+// endDoubt restarts the deadline when a call that may have suspended it gets its answer or its verdict.
 func (m *Machine) endDoubt(at Place) {
-	if isInDoubt(at.Call) && m.State == recordv1.Saga_RUNNING {
+	if (IsHeldBack(at.Call) || isMaybeLost(at.Call)) && m.State == recordv1.Saga_RUNNING {
 		m.Deadline = later(m.Now, m.TimeLimit)
 	}
 	at.Call.MaybeLost = false

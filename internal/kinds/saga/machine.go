@@ -38,6 +38,8 @@ type Machine struct {
 	Held bool
 	// Restore is the latest restore if the cluster before it may have run this saga too, and otherwise nil.
 	Restore *nodev1.Restore
+	// InLane reports whether an open call still waits in its lane. It is needed only with Restore.
+	InLane func(*recordv1.SagaCall) bool
 	// Undone and Abandoned name the handlers of those two ends. Each may be empty.
 	Undone, Abandoned string
 	// Begins is set in the saga's first commit. That commit stores the caller's pending reply and cannot also complete

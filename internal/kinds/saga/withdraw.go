@@ -68,7 +68,7 @@ func (m *Machine) tellDestination(at Place) {
 
 // givesUpAt returns when a call is given up at its own timeout, or Never.
 func (m *Machine) givesUpAt(at Place) int64 {
-	if at.Undo || !m.request(at).GetGiveUp() || isDefinite(at.Call) || at.Call.GetState() == recordv1.SagaCall_PLANNED || isInDoubt(at.Call) {
+	if at.Undo || !m.request(at).GetGiveUp() || isDefinite(at.Call) || at.Call.GetState() == recordv1.SagaCall_PLANNED || m.isInDoubt(at.Call) {
 		return Never
 	}
 	return later(at.Call.GetSentAt(), at.Call.GetTimeout())
