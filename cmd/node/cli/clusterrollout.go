@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,26 +21,54 @@ type clusterRolloutCommand struct {
 	StatefulSet   string        `arg:"" name:"statefulset" help:"Name of the StatefulSet, in this pod's namespace."`
 	SpecID        string        `name:"spec-id" help:"Act only while the StatefulSet's annotation writ/spec-id has this value."`
 	OptionalToken string        `placeholder:"FILE" help:"File with a token that has the permission operate. If the file does not exist, go by the pods' readiness instead of asking the nodes."`
+	CheckPods     uint16        `placeholder:"N" help:"Replace no pod. Only fail if N pods would leave out a node that the cluster needs."`
 	Wait          time.Duration `default:"10m" help:"How long to wait for each pod."`
 }
 
 // Run implements the subcommand.
-func (c *clusterRolloutCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	kube, err := rollout.InCluster()
-	if err != nil {
+func (c *clusterRolloutCommand) Run(ctx context.Context, std streams) (err error) {
+	r := rollout.Rollout{StatefulSet: c.StatefulSet, SpecID: c.SpecID, Wait: c.Wait, Out: std.out}
+	if c.CheckPods > 0 {
+		if r.Cluster, err = c.nodes(std); err != nil {
+			fmt.Fprintln(std.err, "warning:", err)
+		}
+		return r.CheckPods(ctx, int(c.CheckPods))
+	}
+	if r.Kube, err = rollout.InCluster(); err != nil {
 		return err
 	}
-	r := rollout.Rollout{Kube: kube, StatefulSet: c.StatefulSet, SpecID: c.SpecID, Wait: c.Wait, Cluster: cluster, Out: std.out}
-	r.Holder, _ = os.Hostname() // the cluster refuses an empty name
-	if c.OptionalToken != "" {
-		token, err := configfile.Read(c.OptionalToken)
-		if errors.Is(err, fs.ErrNotExist) {
-			r.Cluster = nil
-			fmt.Fprintf(std.err, "warning: there is no token in %s, so the nodes are not asked whether one can stop: going by the pods' readiness\n", c.OptionalToken)
-		} else if err != nil {
-			return err
-		}
-		cluster.Token = strings.TrimSpace(string(token))
+	if r.Cluster, err = c.nodes(std); errors.Is(err, errNoRolloutToken) {
+		fmt.Fprintf(std.err, "warning: %v, so the nodes are not asked whether one can stop: going by the pods' readiness\n", err)
+	} else if err != nil {
+		return err
 	}
+	r.Holder, _ = os.Hostname() // the cluster refuses an empty name
 	return r.Run(ctx)
+}
+
+var errNoRolloutToken = errors.New("there is no token")
+
+// nodes returns the connection to the cluster, with the token of --optional-token.
+func (c *clusterRolloutCommand) nodes(std streams) (*adminclient.Cluster, error) {
+	cluster, err := c.ProvideCluster(std)
+	if err != nil || c.OptionalToken == "" {
+		return cluster, err
+	}
+	token, err := configfile.Read(c.OptionalToken)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%w in %s", errNoRolloutToken, c.OptionalToken)
+	} else if err != nil {
+		return nil, err
+	}
+	cluster.Token = strings.TrimSpace(string(token))
+	return cluster, nil
+}
+
+// withGuard turns "writ version" into the check of the Helm chart's guard. The guard must pass with an image that lacks
+// this check, and an image has no shell that could tell.
+func withGuard(args []string) []string {
+	if flags := os.Getenv("WRIT_HELM_GUARD"); flags != "" && slices.Equal(args, []string{"version"}) {
+		return append([]string{"cluster", "rollout"}, strings.Fields(flags)...)
+	}
+	return args
 }

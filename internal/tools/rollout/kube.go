@@ -24,7 +24,7 @@ const (
 	maxObjectBytes = 4 << 20
 )
 
-// Kube makes the three calls to the Kubernetes API that a rollout needs. The official client library would
+// Kube makes the four calls to the Kubernetes API that a rollout needs. The official client library would
 // double the size of every binary that embeds Writ.
 type Kube struct {
 	server, namespace, tokenFile string
@@ -53,15 +53,16 @@ func InCluster() (*Kube, error) {
 // object holds the fields of a StatefulSet or a pod that a rollout reads.
 type object struct {
 	Metadata struct {
-		UID, DeletionTimestamp string
-		Generation             int64
-		Labels, Annotations    map[string]string
+		UID, ResourceVersion, DeletionTimestamp string
+		Generation                              int64
+		Labels, Annotations                     map[string]string
 	}
 	Spec   struct{ Replicas, MinReadySeconds int }
 	Status struct {
 		ObservedGeneration int64
 		UpdateRevision     string
 		Conditions         []condition
+		ContainerStatuses  []container
 	}
 }
 
@@ -77,6 +78,21 @@ func (o object) readiness() condition {
 // ready reports whether a pod is ready and not terminating.
 func (o object) ready() bool {
 	return o.Metadata.DeletionTimestamp == "" && o.readiness().Status == "True"
+}
+
+type container struct {
+	Name  string
+	State struct{ Running *struct{} }
+}
+
+// stopped reports whether a pod exists, but its node does not run. A sidecar may.
+func (o object) stopped() bool {
+	containers := o.Status.ContainerStatuses
+	if i := slices.IndexFunc(containers, func(c container) bool { return c.Name == "writ" }); i >= 0 {
+		containers = containers[i : i+1]
+	}
+	running := slices.ContainsFunc(containers, func(c container) bool { return c.State.Running != nil })
+	return o.Metadata.UID != "" && o.Metadata.DeletionTimestamp == "" && !o.ready() && !running
 }
 
 // apiError is a response of the API server other than success.
@@ -111,6 +127,13 @@ func (k *Kube) pod(ctx context.Context, name string) (object, error) {
 func (k *Kube) evict(ctx context.Context, name, uid string) error {
 	body := fmt.Appendf(nil, `{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": %q}, "deleteOptions": {"preconditions": {"uid": %q}}}`, name, uid)
 	_, err := k.call(ctx, http.MethodPost, "/api/v1/namespaces/"+k.namespace+"/pods/"+name+"/eviction", body)
+	return err
+}
+
+// delete deletes a pod regardless of its disruption budget, unless it has changed since it had the given version.
+func (k *Kube) delete(ctx context.Context, name, version string) error {
+	body := fmt.Appendf(nil, `{"preconditions": {"resourceVersion": %q}}`, version)
+	_, err := k.call(ctx, http.MethodDelete, "/api/v1/namespaces/"+k.namespace+"/pods/"+name, body)
 	return err
 }
 

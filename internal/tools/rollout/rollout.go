@@ -42,6 +42,7 @@ type Rollout struct {
 	Holder  string
 	Out     io.Writer
 
+	replicas int
 	reserved string // the node for which this rollout holds a reservation
 	// minReady is how long the StatefulSet requires a new pod to stay ready.
 	minReady time.Duration
@@ -62,7 +63,7 @@ type pod struct {
 	updated bool
 }
 
-// Run returns nil once all pods have the current spec and are ready.
+// Run returns nil once all pods have the current spec and are ready, and no member of the cluster lacks one.
 func (r *Rollout) Run(ctx context.Context) error {
 	r.seen = map[string]sighting{}
 	deadline, reported := time.Now().Add(r.Wait), ""
@@ -71,10 +72,12 @@ func (r *Rollout) Run(ctx context.Context) error {
 		switch {
 		case evicted:
 			deadline = time.Now().Add(r.Wait)
-		case err == nil || permanent(err):
+		case err == nil:
+			return r.CheckPods(ctx, r.replicas)
+		case permanent(err):
 			return err
 		case time.Now().After(deadline.Add(r.minReady)):
-			return fmt.Errorf("gave up after %v: %w. Fix that and upgrade again, or roll back", r.Wait, err)
+			return fmt.Errorf("gave up after %v: %w. Fix that and upgrade again, or roll back. If the cluster has lost its majority, delete the pods that are not ready", r.Wait, err)
 		case err.Error() != reported:
 			reported = err.Error()
 			_, _ = fmt.Fprintln(r.Out, "waiting:", adminclient.Plain(reported)) // only progress
@@ -91,12 +94,15 @@ func permanent(err error) bool {
 		slices.Contains([]codes.Code{codes.Unauthenticated, codes.PermissionDenied}, status.Code(err))
 }
 
-// step evicts at most one pod. Its error says what the rollout waits for. It returns false and nil when the
+// step stops at most one node. Its error says what the rollout waits for. It returns false and nil when the
 // rollout is complete.
 func (r *Rollout) step(ctx context.Context) (evicted bool, err error) {
 	pods, err := r.pods(ctx)
 	if err != nil {
 		return false, err
+	}
+	if r.repair(ctx, pods) {
+		return true, nil
 	}
 	// An outdated pod that is down comes first: the new spec may repair it, and the others wait for it anyway.
 	next := slices.IndexFunc(pods, func(p pod) bool { return !p.updated && !p.ready() })
@@ -130,6 +136,26 @@ func (r *Rollout) step(ctx context.Context) (evicted bool, err error) {
 	return true, nil
 }
 
+// repair deletes the outdated pods whose node does not run, which costs the cluster nothing, and reports whether there were
+// any. It waits while the new spec does not run either, because an outdated pod may then be the one that returns.
+func (r *Rollout) repair(ctx context.Context, pods []pod) (deleted bool) {
+	if slices.ContainsFunc(pods, func(p pod) bool { return p.updated && p.stopped() }) {
+		return false
+	}
+	for _, p := range pods {
+		if !p.stopped() {
+			continue
+		}
+		if err := r.Kube.delete(ctx, p.name, p.Metadata.ResourceVersion); err != nil {
+			_, _ = fmt.Fprintf(r.Out, "cannot delete %s: %v\n", p.name, err) // the Role of an older chart allows only its eviction
+			continue
+		}
+		_, _ = fmt.Fprintf(r.Out, "deleted %s, whose node does not run\n", p.name) // only progress
+		deleted = true
+	}
+	return deleted
+}
+
 // pods returns the StatefulSet's pods, the highest first.
 func (r *Rollout) pods(ctx context.Context) (pods []pod, err error) {
 	set, err := r.Kube.statefulSet(ctx, r.StatefulSet)
@@ -141,6 +167,7 @@ func (r *Rollout) pods(ctx context.Context) (pods []pod, err error) {
 	case set.Status.ObservedGeneration < set.Metadata.Generation:
 		return nil, errors.New("the StatefulSet's controller has not seen the new spec")
 	}
+	r.replicas = set.Spec.Replicas
 	r.minReady = time.Duration(set.Spec.MinReadySeconds) * time.Second
 	for i := set.Spec.Replicas - 1; i >= 0; i-- {
 		p := pod{name: fmt.Sprintf("%s-%d", r.StatefulSet, i)}
