@@ -127,7 +127,7 @@ func TestPlainManifestsAreCurrent(t *testing.T) {
 
 func TestChartTakesEveryValue(t *testing.T) {
 	t.Parallel()
-	all := render(t, "image.repository=registry.invalid/shop", "image.tag=v2", "image.pullSecrets[0].name=pull", "nodes=6", "clusterName=prod",
+	all := render(t, "image.repository=registry.invalid/shop", "image.tag=v2", "image.pullSecrets[0].name=pull", "nodes=6", "clusterName=prod,noExamples=true",
 		"extraArgs={--shards=24}", "extraEnv[0].name=GOGC,extraEnv[0].value=off", "resources.limits.memory=8Gi", "memoryMaxMB=4096",
 		"storage.size=3Ti,storage.className=fast,storage.claim=restored,storage.diskMaxMB=1048576", "serviceAccountName=role",
 		"scheduling.onePerMachine=false,scheduling.nodeSelector.pool=db,scheduling.tolerations[0].key=db",
@@ -142,6 +142,7 @@ func TestChartTakesEveryValue(t *testing.T) {
 		"3Ti", "storageClassName: fast", "name: restored", "--disk-max-mb=1048576", "serviceAccountName: role", "pool: db", "key: db",
 		"my-tls", "my-keys", "my-connectors", "port: 7401", "--schedule=30 2 * * *", "my-backup", "my-bucket", "name: watch",
 		"owner: ops", "tier: db", "runAsUser: 1234", "priorityClassName: high", "mountPath: /more", "--wait=1h", "my-rollout", "- writ-5", "WRIT_JOIN_ONLY",
+		"WRIT_NO_EXAMPLES", "--check-pods=6",
 	} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("the manifests lack %q", want)
@@ -152,12 +153,12 @@ func TestChartTakesEveryValue(t *testing.T) {
 			t.Errorf("the manifests still have %q", unwanted)
 		}
 	}
-	if n := len(render(t, "backups.enabled=false", "networkPolicy.enabled=false", "rollout.enabled=false")); n != 4 {
+	if n := len(render(t, "backups.enabled=false", "networkPolicy.enabled=false", "rollout.enabled=false,rollout.guard=false")); n != 4 {
 		t.Errorf("without backups, the policy and the rollout there are %d objects, want two Services, the budget and the StatefulSet", n)
 	}
 	// A restore stops the old cluster, and its claim outlives the next upgrade of the release.
 	restore := render(t, "restore.enabled=true", "storage.claim=restored", "networkPolicy.enabled=false")
-	if claim := find[*corev1.PersistentVolumeClaim](t, restore, "restored-writ-0"); len(restore) != 2 || claim.Annotations["helm.sh/resource-policy"] != "keep" ||
+	if claim := find[*corev1.PersistentVolumeClaim](t, restore, "restored-writ-0"); len(restore) != 3 || claim.Annotations["helm.sh/resource-policy"] != "keep" ||
 		!strings.Contains(claim.Annotations["argocd.argoproj.io/sync-options"], "Prune=false") {
 		t.Errorf("a restore has %d objects, and its claim has the annotations %v", len(restore), claim.Annotations)
 	}
@@ -180,7 +181,7 @@ func TestChartTakesTheValuesOfEarlierReleases(t *testing.T) {
 func TestHooksEnd(t *testing.T) {
 	t.Parallel()
 	all := render(t, "rollout.wait=1h09m")
-	for name, want := range map[string]string{"writ-image": "pre-upgrade 300", "writ-rollout": "post-install,post-upgrade,post-rollback 16800"} {
+	for name, want := range map[string]string{"writ-image": "pre-upgrade 300", "writ-guard": "pre-upgrade,pre-rollback 360", "writ-rollout": "post-install,post-upgrade,post-rollback 16800"} {
 		job := find[*batchv1.Job](t, all, name)
 		if got := fmt.Sprint(job.Annotations["helm.sh/hook"], " ", *job.Spec.ActiveDeadlineSeconds); got != want {
 			t.Errorf("%s: %s, want %s", name, got, want)

@@ -11,6 +11,8 @@ image:
 nodes: 3
 # The name that keeps the nodes of different clusters apart. The default is the release name.
 clusterName: ""
+# Leave out the example kinds account and statement, so that your apps can use those names.
+noExamples: false
 # Further flags of "writ serve", such as --shards=16.
 extraArgs: []
 # Further environment variables of the nodes, in the format of a container's "env".
@@ -34,13 +36,16 @@ joinOnly: null
 
 rollout:
   # After each upgrade or rollback, a Job replaces the outdated pods one at a time. It needs a Role
-  # that may evict them, which the chart creates. Without it, run deploy/kubernetes/rollout yourself.
+  # that may delete them, which the chart creates. Without it, run deploy/kubernetes/rollout yourself.
   # After an installation, the Job waits until all pods are ready.
   enabled: true
   # How long the Job waits for each pod.
   wait: 10m
   # Before an upgrade changes anything, another Job must start the new image within this time. 0s turns that off.
   imageWait: 5m
+  # Before an upgrade or rollback, a Job refuses a value of "nodes" that leaves out a member of the
+  # cluster. It needs the token below, but no Role, and runs even if "enabled" is false.
+  guard: true
   # writ-rollout, with rollout.token. If it does not exist, the Job goes by the pods' readiness alone.
   secretName: ""
   resources:
@@ -54,7 +59,8 @@ resources:
 memoryMaxMB: 1024
 
 storage:
-  # Kubernetes does not let you change size, className or claim in an existing StatefulSet.
+  # Kubernetes does not let you change size, className or claim in an existing StatefulSet. For a larger
+  # size, follow "Enlarge the volumes" in the manual.
   size: 20Gi
   className: ""
   # The claims are named CLAIM-RELEASE-N. Choose a new name for each restore.
@@ -124,5 +130,7 @@ monitoring:
 restore:
   # Stop the cluster, and restore a backup into the first claim named by storage.claim.
   enabled: false
-  # Further flags of "writ backup restore", such as --at=2026-03-01T14:30:00Z.
+  # The claims of the surviving nodes, such as [data-writ-2], for a forced recovery in place of a restore.
+  recoverFrom: []
+  # Further flags of "writ backup restore", such as --at=2026-03-01T14:30:00Z, or of "writ cluster recover".
   extraArgs: []

@@ -11,7 +11,7 @@ installed chart. A new value belongs here unless its default is empty. Templates
 {{- include "writ.fill" (list .Values.podSecurityContext $context) }}
 {{- include "writ.fill" (list .Values.rollout (dict "enabled" true "wait" "10m" "resources" (dict "requests" (dict "cpu" "50m" "memory" "64Mi")))) }}
 {{- end }}
-{{- include "writ.fill" (list .Values.rollout (dict "imageWait" "5m")) }}
+{{- include "writ.fill" (list .Values.rollout (dict "imageWait" "5m" "guard" true)) }}
 {{- include "writ.fill" (list .Values.monitoring (dict "alerts" false)) }}
 {{- end }}
 

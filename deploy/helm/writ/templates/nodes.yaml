@@ -110,6 +110,9 @@ spec:
             {{- if kindIs "bool" .Values.joinOnly | ternary .Values.joinOnly (ne .Values.storage.claim "data") }}
             - {name: WRIT_JOIN_ONLY, value: "true"}
             {{- end }}
+            {{- if .Values.noExamples }}
+            - {name: WRIT_NO_EXAMPLES, value: "true"}
+            {{- end }}
             {{- range .Values.extraEnv }}
             - {{ toJson . }}
             {{- end }}
