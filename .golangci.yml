@@ -229,8 +229,8 @@ linters:
       - {path: '_test\.go', linters: [thelper], source: 'with(Rig|Three)\('}
       # So is what runs in virtual time.
       - {path: '_test\.go', linters: [thelper], source: '^func test[A-Z]|virtual\.(Test|Run)\('}
-      # The steps of the pods' test are subtests, not helpers.
-      - {path: '_test\.go', linters: [thelper], source: '^\sstep\('}
+      # The steps of the test on Kubernetes are subtests, not helpers.
+      - {path: '_test\.go', linters: [thelper], source: '^\s+step\('}
       # The test kit sleeps in virtual time.
       - {path: '^(actors/entitytest|cmd/node/testruntime)/', linters: [forbidigo], text: 'synctest'}
       # Commands, events and queries are declared as variables.

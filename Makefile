@@ -281,9 +281,14 @@ chart: tools-helm ## What the Helm chart renders
 	go test -C test/ship -vet=off -count=1 -run 'Chart|Manifests|Hooks|AllPods' .
 
 .PHONY: ship
-ship: build tools-helm ## The Helm chart and its pods in Docker, the systemd unit, packages and released modules
+ship: build tools-helm ## The Helm chart, the systemd unit, packages and released modules
 	@scripts/install-tool grpcurl
-	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m . | $(results)
+	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m -skip '^TestKubernetes$$' . | $(results)
+
+.PHONY: kubernetes
+kubernetes: build tools-helm ## The Helm chart on a private Kubernetes cluster with real kubelets; needs root
+	@test/ship/kubernetes/install
+	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -timeout=45m -exec kubernetes/with-cluster -run '^TestKubernetes$$' . | $(results)
 
 ##@ Fault tests (docs/internals/fault-testing.md)
 
@@ -445,12 +450,13 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 # - model: the formal model, which no change to the code affects
 # - ship: manifests, packages, a whole release, and a new project in containers
 # - new-postgres: the tests that use PostgreSQL, on its newest release
+# - kubernetes: the procedures of the Helm chart, under load
 # - portable: the code paths of macOS
 # - race: also the stores, the replicas and the slow tests
 # - long: the long forms of all other tests, three Kafka brokers with kills, and Debezium
 # - timing, chaos-alone: limits on latency, pauses and CPU, on an idle machine
 # - soak-short: a node under load in a small container
-NIGHTLY := +chaos-alone +timing +soak-short +chaos-beside +compose faults -combined long -sim -power-cuts mutants -fuzz -model ship new-postgres portable race
+NIGHTLY := +chaos-alone +timing +soak-short +chaos-beside +compose faults -combined long -sim -power-cuts mutants -fuzz -model ship new-postgres kubernetes portable race
 # What does not fit into one night takes turns. Nights 1 to 6 each run a sixth of the mutants, and 30 seeds of the combined
 # test. Night 7 runs no mutants, but the 200 seeds in which every rare event must occur. Each night also runs a seventh of
 # the packages with fuzz tests, of the removed syncs, and of the long tests' fixed seeds.
