@@ -53,6 +53,9 @@ func serveHTTP2(t *testing.T, answers <-chan string) *httptest.Server {
 type cloning struct{ http.RoundTripper }
 
 func (c cloning) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.ContentLength > 0 && r.GetBody == nil {
+		return nil, errors.New("the request could not be sent again with a new token")
+	}
 	return c.RoundTripper.RoundTrip(r.Clone(r.Context()))
 }
 
@@ -100,7 +103,9 @@ func TestSendHTTPRepeatsOnlyWhatHTTP2HasNotProcessed(t *testing.T) {
 	} {
 		check(plain, nil, script, want)
 		check(plain, strings.NewReader("{}"), script, want)
-		check(cloning{plain}, strings.NewReader("{}"), script, want)
+	}
+	for _, script := range []string{"goaway", "refused", "protocol", "taken"} {
+		check(cloning{plain}, strings.NewReader("{}"), script, "unknown")
 	}
 	check(cloning{plain}, nil, "protocol", "unknown")
 	check(signing{plain}, strings.NewReader("{}"), "protocol", "unknown")

@@ -17,7 +17,7 @@ import (
 const httpConnectTimeout = 10 * time.Second
 
 // SendHTTP is client.Do for a sink function. If no connection was made, the request has certainly had no effect, and
-// the error is like that of [NotYet]: return it, and the call can still expire at its deadline. Any other error leaves
+// the error is that of [NoConnection]: return it, and the call can still expire at its deadline. Any other error leaves
 // the outcome unknown. Use SendHTTP only for a function's first request that has an effect.
 //
 // Unlike client.Do, it repeats only a request that the server has certainly not processed, as HTTP/2 can prove. It fails
@@ -56,8 +56,13 @@ func SendHTTP(client *http.Client, request *http.Request) (*http.Response, error
 	if withURL, ok := errors.AsType[*url.Error](err); ok { // the URL may contain a secret
 		err = withURL.Err
 	}
-	why := &workerproto.NotYet{
-		Pause: time.Second.Microseconds(), Reason: "NO_CONNECTION", Message: cut(request.URL.Host + ": " + err.Error()), Unreachable: true,
-	}
-	return nil, &decisionError{why.Reason + " " + why.Message, workerproto.Result{NotYet: why}}
+	return nil, NoConnection(request.URL.Host + ": " + err.Error())
+}
+
+// NoConnection returns the error of a sink function that has made no connection to a host, so that this attempt has had
+// no effect. Writ retries with growing pauses until the request's deadline, and reports the sink as failing. Use it only
+// if the client sends each request once: otherwise a refused retry can hide a request that has arrived.
+func NoConnection(host string) error {
+	why := &workerproto.NotYet{Pause: time.Second.Microseconds(), Reason: "NO_CONNECTION", Message: cut(host), Unreachable: true}
+	return &decisionError{why.Reason + " " + why.Message, workerproto.Result{NotYet: why}}
 }

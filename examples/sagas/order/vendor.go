@@ -33,6 +33,11 @@ func Functions(post Vendor) []worker.SinkFunction {
 	}
 }
 
+// client keeps a connection for each concurrent call. http.DefaultClient would keep only two.
+var client = &http.Client{Transport: &http.Transport{
+	Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 256, IdleConnTimeout: 4 * time.Second,
+}}
+
 // VendorAt returns the vendor whose HTTP API has the given URL.
 func VendorAt(base string) Vendor {
 	return func(ctx context.Context, book, key, order string, request proto.Message) (*v1.Receipt, error) {
@@ -45,7 +50,7 @@ func VendorAt(base string) Vendor {
 			return nil, err
 		}
 		req.Header.Set("Idempotency-Key", key)
-		res, err := worker.SendHTTP(http.DefaultClient, req)
+		res, err := worker.SendHTTP(client, req)
 		if err != nil {
 			return nil, err
 		}

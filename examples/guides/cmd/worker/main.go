@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"time"
 
 	"writ/actors/worker"
 	"writ/examples/guides"
@@ -14,6 +15,11 @@ import (
 )
 
 // [START function]
+
+// client keeps a connection for each concurrent call. http.DefaultClient would keep only two.
+var client = &http.Client{Transport: &http.Transport{
+	Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 256, IdleConnTimeout: 4 * time.Second,
+}}
 
 // charge is registered in main, with worker.Function.
 func charge(ctx context.Context, call worker.SinkCall, payment *v1.Payment) (*v1.Receipt, error) {
@@ -27,7 +33,7 @@ func charge(ctx context.Context, call worker.SinkCall, payment *v1.Payment) (*v1
 	}
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("Idempotency-Key", call.Key)
-	response, err := worker.SendHTTP(http.DefaultClient, request)
+	response, err := worker.SendHTTP(client, request)
 	if err != nil {
 		return nil, err
 	}

@@ -24,6 +24,9 @@ var unprocessed = regexp.MustCompile(`^[^"]*(Transport received (Server's gracef
 
 // Transport repeats a request only if the server has certainly not processed it. To learn why a try has failed, it makes
 // the request look to net/http like one that cannot be repeated.
+//
+// A custom Base keeps Request.GetBody, which it may need to sign a request or to renew a token. net/http then starts a
+// repetition without saying why. [Context] stops that, and the outcome is unknown.
 type Transport struct {
 	// Base defaults to http.DefaultTransport.
 	Base http.RoundTripper
@@ -72,11 +75,13 @@ func (t Transport) try(request *http.Request, body io.ReadCloser) (_ *http.Respo
 	once = request.WithContext(ctx)
 	once.Body = body
 	base := cmp.Or(t.Base, http.DefaultTransport)
-	learn := hideGetBody(base, once)
+	_, plain := base.(*http.Transport)
+	if plain {
+		once.GetBody = nil
+	}
 	response, err := base.RoundTrip(once)
 	switch {
 	case err == nil && response != nil:
-		learn(response)
 		if response.Request == once {
 			response.Request = request
 		}
@@ -84,7 +89,7 @@ func (t Transport) try(request *http.Request, body io.ReadCloser) (_ *http.Respo
 	case errors.Is(context.Cause(ctx), ErrLost):
 		err = ErrLost
 	case ctx.Err() == nil && connected.Load() && !answered.Load():
-		_, plain := base.(*http.Transport) // another one may return before it has stopped writing
+		// A custom transport may return before it has stopped writing
 		safe = written.Load() == 0 && plain || written.Load() <= 1 && unprocessed.MatchString(err.Error())
 	}
 	return response, safe, err
