@@ -11,5 +11,6 @@ import tills
 import orders  # importing a module adds its kinds to the app
 from store import app
 
-app.run()
+if __name__ == "__main__":  # multiprocessing imports this file in its processes
+    app.run()
 # [END main]

@@ -34,7 +34,7 @@ from ._functions import Notice, SinkCall
 from ._json import Json, decode
 from ._kind import Command, Kind, Query, Requester, Saga, Sink, Source
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
-from ._sendhttp import send_http
+from ._sendhttp import NoConnection, send_http
 from ._steps import (
     Callee,
     ForeignCommand,
@@ -51,6 +51,7 @@ from ._steps import (
     wait,
 )
 from ._sync import Client
+from ._tls import TlsFiles
 from ._worker import Worker
 
 # protoc writes gRPC stubs into another directory named writ, which this package would otherwise hide.
@@ -83,6 +84,7 @@ __all__ = [
     "KeyOutcome",
     "Kind",
     "Next",
+    "NoConnection",
     "NotExecutedError",
     "NotYet",
     "Notice",
@@ -106,6 +108,7 @@ __all__ = [
     "Source",
     "Step",
     "Table",
+    "TlsFiles",
     "Undo",
     "Worker",
     "WritError",

@@ -1,9 +1,13 @@
 """An app: the kinds that are deployed together, their manifest, and the running of their tasks."""
 
+import asyncio
+import functools
+import inspect
 import json
 import os
 import ssl
 import time
+import traceback
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 from pathlib import Path
@@ -21,7 +25,9 @@ from ._mistakes import Unawaited, Unsent
 from ._protos import former_proto_files, proto_files
 from ._retry import Cluster, log
 from ._schema import declared_types
+from ._startup import warn_of_decimal_context, warn_of_defaults, warn_of_skipped_validators
 from ._steps import ForeignCommand, ForeignQuery
+from ._tls import TlsFiles
 from ._worker import Worker
 
 S = TypeVar("S")
@@ -30,6 +36,9 @@ R = TypeVar("R")
 # A task's remaining steps are left to the node once its states add up to this, or after this many seconds.
 _MAX_TASK_BYTES = 1 << 20
 _MAX_TASK_TIME = 0.25
+
+# Under this name, a process of multiprocessing imports its parent's main program. That must not start a second worker.
+_PARENT_MAIN = "__mp_main__"
 
 
 class App:
@@ -60,7 +69,7 @@ class App:
         expire_idle: timedelta | None = None,
         schema: int = 0,
     ) -> Kind[S]:
-        """Declares a kind, whose state is a dataclass.
+        """Declares a kind, whose state is a dataclass or a BaseModel.
 
         - `window`: The least time for which idempotency keys are remembered.
         - `purge_deleted`: Removes the last records of a deleted entity once its window has passed.
@@ -90,24 +99,41 @@ class App:
 
     def manifest(self) -> str:
         """Returns the line of JSON that "writ deploy" stores. Its hash identifies this version of the app."""
-        return self._manifest(canonical_entries, proto_files(self.name, self._types()))
+        types, inputs = self._types(), [cls for kind in self._kinds.values() for cls in kind._inputs]
+        warn_of_defaults(types.values())
+        warn_of_skipped_validators(declared_types(self.name, inputs).values())
+        return self._manifest(canonical_entries, proto_files(self.name, types))
 
-    def run(self, nodes: Sequence[str] = (), *, token: str | None = None, tls: ssl.SSLContext | None = None) -> None:
+    def run(
+        self, nodes: Sequence[str] = (), *, token: str | None = None, tls: ssl.SSLContext | TlsFiles | None = None
+    ) -> None:
         """Runs the handlers for a cluster until SIGTERM or Ctrl-C. Call it in the main thread.
 
         The defaults are in the environment variables WRIT_URL, WRIT_TOKEN and WRIT_CA.
         """
+        if _PARENT_MAIN in _importing():
+            return
         self._check_functions()
         if not self._write_manifest():
             self._worker(nodes, token, tls)._run()
 
     def start(
-        self, nodes: Sequence[str] = (), *, token: str | None = None, tls: ssl.SSLContext | None = None
+        self,
+        nodes: Sequence[str] = (),
+        *,
+        token: str | None = None,
+        tls: ssl.SSLContext | TlsFiles | None = None,
+        loop: asyncio.AbstractEventLoop | None = None,
     ) -> Worker:
-        """Is like run, but runs the handlers in background threads and leaves signals alone. Call it after a fork."""
+        """Is like run, but runs the handlers in background threads and leaves signals alone. Call it after a fork.
+
+        Async sink functions run on loop, so that they can share clients with the rest of the program. Stop such a
+        worker with stop_async or "async with". By default, they run on a loop of the library.
+        """
         self._check_functions()
-        worker = self._worker(nodes, token, tls)
-        if not self._write_manifest():
+        worker = self._worker(nodes, token, tls, loop)
+        # Another module may mean to start a worker in each process, as in those of a web server.
+        if _importing()[:1] != [_PARENT_MAIN] and not self._write_manifest():
             worker._start()
         return worker
 
@@ -139,14 +165,22 @@ class App:
             print(self.manifest(), flush=True)
         return True
 
-    def _worker(self, nodes: Sequence[str], token: str | None, tls: ssl.SSLContext | None) -> Worker:
+    def _worker(
+        self,
+        nodes: Sequence[str],
+        token: str | None,
+        tls: ssl.SSLContext | TlsFiles | None,
+        loop: asyncio.AbstractEventLoop | None = None,
+    ) -> Worker:
+        warn_of_decimal_context()
         if tls is None and os.environ.get("WRIT_CA"):
-            tls = ssl.create_default_context(cafile=os.environ["WRIT_CA"])
+            tls = TlsFiles(os.environ["WRIT_CA"])
         nodes = nodes or os.environ.get("WRIT_URL") or ["http://localhost:7401"]
         cluster = Cluster(nodes, token or os.environ.get("WRIT_TOKEN"), None, tls)
         functions = {(name, *key): f for name, kind in self._kinds.items() for key, f in kind._functions.items()}
         limits = Limits({name: function.limit for name, function in functions.items() if function.limit})
-        return Worker(cluster, self.name, self._manifests(), self._run_task, self._run_call, limits, self._strict)
+        run_call = functools.partial(self._run_call, loop=loop)
+        return Worker(cluster, self.name, self._manifests(), self._run_task, run_call, limits, self._strict, loop)
 
     def _check_functions(self) -> None:
         in_worker = {name for kind in self._kinds.values() for name in kind._worker_sinks}
@@ -158,8 +192,11 @@ class App:
                     settings = '{"worker": {"key_window": "24h"}}'
                     raise ValueError(f"the function of the sink {sink} would never run: declare it with {settings}")
 
-    def _run_call(self, call: wire.Call, quiet: bool = False) -> wire.Result:
-        return self._kinds[call["source"]["kind"]]._functions[call["sink"], call["message"]["type"]].run(call, quiet)
+    def _run_call(
+        self, call: wire.Call, quiet: bool = False, loop: asyncio.AbstractEventLoop | None = None
+    ) -> wire.Result:
+        function = self._kinds[call["source"]["kind"]]._functions[call["sink"], call["message"]["type"]]
+        return function.run(call, quiet, loop)
 
     def _run_task(self, task: wire.Task, begin_step: Callable[[], None] | None = None) -> list[wire.Result]:
         """Runs a task. A worker passes begin_step, and gets the handlers' exceptions in its log too."""
@@ -217,3 +254,9 @@ class App:
                 result["reply"] = reply
         check_result(result, role, kind, self._names, [*self._kinds, *self._emits_to])
         return result
+
+
+def _importing() -> list[str]:
+    """Returns the modules whose top-level code is running, innermost first."""
+    frames = (frame for frame, _ in traceback.walk_stack(inspect.currentframe()))
+    return [frame.f_globals.get("__name__", "") for frame in frames if frame.f_code.co_name == "<module>"]

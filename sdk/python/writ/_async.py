@@ -15,6 +15,7 @@ from ._kind import Command, Kind, Query
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._retry import MAX_SILENCE, Call, Cluster, Request, Response, TransportError
 from ._streams import Connection, Pools, within
+from ._tls import TlsFiles
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -35,7 +36,7 @@ class AsyncClient:
         *,
         token: str | None = None,
         tenant: str | None = None,
-        tls: ssl.SSLContext | None = None,
+        tls: ssl.SSLContext | TlsFiles | None = None,
         timeout: float = 60,
         traceparent: Callable[[], str | None] | None = None,
     ) -> None:

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 from typing import TypeVar, cast
 
-from ._schema import INTEGERS, Field, Type, build, fields
+from ._classes import build, is_model
+from ._schema import INTEGERS, Field, Type, fields
 
 T = TypeVar("T")
 
@@ -243,7 +244,7 @@ def _message(cls: type, data: bytes, earlier: object, depth: int) -> object:
             raise FieldError(known[number].name, str(error)) from None
     if any(unknown):
         values[_UNKNOWN] = cls, b"".join(unknown)
-        cls = _with_dict(cls) if hasattr(cls, "__slots__") else cls
+        cls = _with_dict(cls) if hasattr(cls, "__slots__") and not is_model(cls) else cls
     return build(cls, values)
 
 

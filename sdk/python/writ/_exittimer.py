@@ -12,6 +12,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import time
 from contextlib import ExitStack, suppress
 
@@ -37,7 +38,7 @@ class ExitTimer:
             return
         with suppress(OSError, ImportError, AttributeError), ExitStack() as opened:
             opened.callback(os.close, proc := os.open("/proc/self", os.O_RDONLY))
-            opened.callback(os.close, memory := os.memfd_create("writ"))
+            opened.callback(os.close, memory := _anonymous_file())
             os.ftruncate(memory, _SHARED_BYTES)
             self._shared = _map(memory)
             _exit_on(signal.SIGRTMAX)
@@ -93,6 +94,13 @@ class ExitTimer:
         elif self._fallback_at:
             self._fallback_at = 0
             faulthandler.cancel_dump_traceback_later()
+
+
+def _anonymous_file() -> int:
+    if hasattr(os, "memfd_create"):  # it needs no writable directory, but some builds of Python lack it
+        return os.memfd_create("writ")
+    with tempfile.TemporaryFile() as file:
+        return os.dup(file.fileno())
 
 
 def _map(memory: int) -> memoryview:

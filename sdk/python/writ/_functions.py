@@ -1,6 +1,7 @@
 """Runs sink functions, each in a thread of its own, so that they do not delay handlers."""
 
 import asyncio
+import concurrent.futures
 import dataclasses
 import functools
 import inspect
@@ -17,7 +18,9 @@ from . import _protocol as wire
 from ._codec import unmarshal
 from ._context import Address, NotYet, Reject, encode_as
 from ._retry import log
-from ._sendhttp import watch_redirects
+from ._schema import fields
+from ._sendhttp import Attempt
+from ._tracing import continue_trace
 
 # A node keeps no more of a reply, and a frame could not hold one of any size.
 _MAX_REPLY = 1 << 20
@@ -105,7 +108,7 @@ class Function:
     reply: type
     limit: int | None = None
 
-    def run(self, raw: wire.Call, quiet: bool = False) -> wire.Result:
+    def run(self, raw: wire.Call, quiet: bool = False, loop: asyncio.AbstractEventLoop | None = None) -> wire.Result:
         timeout, in_doubt, trace = raw["timeout"] / 1e6, raw.get("in_doubt", False), raw.get("traceparent", "")
         source, attempt = Address(**raw["source"]), raw.get("attempt", 1)
         deadline = wire.moment(raw["deadline"]) if "deadline" in raw else None
@@ -114,18 +117,18 @@ class Function:
             object.__setattr__(call, "_unwanted", raw["unwanted"])
         returned = False
         try:
-            with watch_redirects() as redirected:
+            with Attempt(repeatable="key_window" in raw) as running, continue_trace(trace):
                 reply = self.function(call, unmarshal(self.request, raw["message"].get("data", b"")))
                 if inspect.isawaitable(reply):
-                    reply = _loop.run(reply, timeout)
+                    reply = _run_on(loop or _loop.get(), reply, timeout)
             returned = True
-            if reply is None and not dataclasses.fields(self.reply):
+            if reply is None and not fields(self.reply):
                 return {"reply": b""}
             data = encode_as(self.reply, reply)
             return {"reply": data} if len(data) < _MAX_REPLY else {"reply": data[:_MAX_REPLY], "reply_size": len(data)}
         except (Reject, NotYet) as decision:
             _drop_tracebacks(decision)
-            if isinstance(decision, NotYet) and redirected.is_set():
+            if isinstance(decision, NotYet) and running.redirected:
                 reason = decision.result["not_yet"]["reason"]
                 return {"error": f"{reason} after a redirect, so the first request may have taken effect"}
             return decision.result
@@ -160,19 +163,29 @@ def _drop_tracebacks(error: BaseException) -> None:
 
 
 class _Loop:
-    """The event loop of all async functions. They share one, because clients of other libraries are bound to theirs."""
+    """The default event loop. Async functions share one, because clients of other libraries are bound to theirs."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._loops: dict[int, asyncio.AbstractEventLoop] = {}  # by process, because a fork inherits no threads
 
-    def run(self, awaitable: Awaitable[object], timeout: float) -> object:
+    def get(self) -> asyncio.AbstractEventLoop:
         with self._lock:
             if not (loop := self._loops.get(os.getpid())):
                 loop = asyncio.new_event_loop()
                 threading.Thread(target=loop.run_forever, daemon=True).start()
                 self._loops[os.getpid()] = loop
-        return asyncio.run_coroutine_threadsafe(asyncio.wait_for(_contained(awaitable), timeout), loop).result()
+        return loop
+
+
+def _run_on(loop: asyncio.AbstractEventLoop, awaitable: Awaitable[object], timeout: float) -> object:
+    future = asyncio.run_coroutine_threadsafe(asyncio.wait_for(_contained(awaitable), timeout), loop)
+    while not future.done():
+        if loop.is_closed():
+            raise RuntimeError("the event loop was closed while the function ran: await worker.stop_async() first")
+        with suppress(concurrent.futures.TimeoutError):
+            future.exception(1)
+    return future.result()
 
 
 async def _contained(awaitable: Awaitable[object]) -> object:

@@ -1,7 +1,6 @@
 """Converts between Python values and the JSON form of protobuf messages."""
 
 import base64
-import dataclasses
 import enum
 import json
 import re
@@ -13,9 +12,10 @@ from decimal import Decimal
 from typing import TypeVar, Union, cast
 from uuid import UUID
 
+from ._classes import attributes, build, construct, is_pydantic, is_record, names, obstacle, unwrap
 from ._codec import unmarshal, variant_of
 from ._declarations import is_revalidated
-from ._schema import Field, Type, build, fields
+from ._schema import Field, Type, fields
 from ._validation import initialized
 
 Json = Union[None, bool, int, float, str, list["Json"], dict[str, "Json"]]
@@ -30,10 +30,10 @@ def encode(message: object) -> bytes:
 
 
 def _plain(value: object) -> object:
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+    if is_record(value.__class__):
         if _numbered(value.__class__):
             return _numbered_to_json(value)
-        return {f.name: getattr(value, f.name) for f in dataclasses.fields(value)}
+        return {name: getattr(value, name) for name in names(value.__class__)}
     if isinstance(value, Mapping):
         return dict(value)
     if isinstance(value, bytes):
@@ -89,7 +89,7 @@ def parse_time(text: str) -> datetime:
 
 
 def decode(cls: type[T], message: Json) -> T:
-    """Converts a state or a reply to a dataclass whose fields have the message's names.
+    """Converts a state or a reply to a dataclass or a BaseModel whose fields have the message's names.
 
     Fields can have the types of an app's messages, with or without numbers. The message may have more
     fields than the class.
@@ -99,18 +99,18 @@ def decode(cls: type[T], message: Json) -> T:
     return cast(T, _decode(cls, message, cls.__name__))
 
 
-def _decode(hint: object, value: Json, path: str) -> object:
-    hint = getattr(hint, "__supertype__", hint)
+def _decode(hint: object, value: Json, path: str, owner: type = object) -> object:
+    hint, _ = unwrap(hint, owner)
     origin, args = typing.get_origin(hint), typing.get_args(hint)
     if origin in (Union, types.UnionType):
-        (present,) = set(args) - {types.NoneType}
-        return None if value is None else _decode(present, value, path)
+        (present,) = (arg for arg in args if arg not in (types.NoneType,))
+        return None if value is None else _decode(present, value, path, owner)
     if origin is list and isinstance(value, list):
-        return [_decode(args[0], item, f"{path}[{i}]") for i, item in enumerate(value)]
+        return [_decode(args[0], item, f"{path}[{i}]", owner) for i, item in enumerate(value)]
     if origin is dict and isinstance(value, dict):
-        return {_decode(args[0], k, path): _decode(args[1], v, f"{path}[{k!r}]") for k, v in value.items()}
+        return {_decode(args[0], k, path): _decode(args[1], v, f"{path}[{k!r}]", owner) for k, v in value.items()}
     if origin is None and isinstance(hint, type):
-        if dataclasses.is_dataclass(hint) and isinstance(value, dict):
+        if is_record(hint) and isinstance(value, dict):
             return _decode_fields(hint, value, path)
         try:
             return _decode_scalar(hint, value)
@@ -122,17 +122,17 @@ def _decode(hint: object, value: Json, path: str) -> object:
 def _decode_fields(cls: type, message: dict[str, Json], path: str) -> object:
     if _numbered(cls) and (not is_revalidated(cls) or any(_lacks_plain_mapping(f) for f in fields(cls).values())):
         return _numbered_from_json(cls, message, path)
-    hints = typing.get_type_hints(cls)
+    if _numbered(cls) and is_pydantic(cls) and obstacle(cls):
+        return _numbered_from_json(cls, message, path)
     required = {f.name: f for f in fields(cls).values() if f.required} if _numbered(cls) else {}
     values = {}
-    for field in dataclasses.fields(cls):
-        has_default = field.default is not dataclasses.MISSING or field.default_factory is not dataclasses.MISSING
+    for field in attributes(cls):
         if field.name in required and message.get(field.name) is None:  # it was stored before it was required
             values[field.name] = required[field.name].zero()
-        elif field.name in message or not has_default:
-            values[field.name] = _decode(hints[field.name], message.get(field.name), f"{path}.{field.name}")
-    late = {f.name: values.pop(f.name) for f in dataclasses.fields(cls) if not f.init and f.name in values}
-    decoded = cls(**values)
+        elif field.name in message or not field.default:
+            values[field.name] = _decode(field.hint, message.get(field.name), f"{path}.{field.name}", cls)
+    late = {f.name: values.pop(f.name) for f in attributes(cls) if not f.init and f.name in values}
+    decoded: object = construct(cls, values)
     for name, value in late.items():
         object.__setattr__(decoded, name, value)
     return decoded

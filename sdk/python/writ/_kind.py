@@ -86,6 +86,7 @@ class Kind(Generic[S]):
         self.name, self.state = name, state
         self._package, self._strict = package, strict
         self._messages: set[type] = set()
+        self._inputs: list[type] = []  # the commands and queries, whose validators run
         self._handlers: dict[tuple[str, str], Run[S]] = {}
         self._tables: dict[str, str] = {}
         self._lists: dict[str, list[object]] = {}
@@ -166,6 +167,7 @@ class Kind(Generic[S]):
             return encode_as(reply, handler(c, state, validated(message, data, self._strict)))
 
         name = self._handle("query", self._use(message), handler, run)
+        self._inputs.append(message)
         self._add("queries", {"message": name, "reply": self._use(reply)})
         return Query(self, message, reply)
 
@@ -258,6 +260,7 @@ class Kind(Generic[S]):
 
         entry: dict[str, object] = {"reply": self._use(reply), **options}
         entry["message"] = self._handle("command", self._use(message), handler, run)
+        self._inputs.append(message)
         self._add("commands", entry)
         return Command(self, message, reply, entry)
 
@@ -322,6 +325,7 @@ class _SagaDecorator(Generic[S]):
             saga["deadline"] = f"{duration('the deadline', self.deadline) / 1e6:.6f}s"
         entry: dict[str, object] = {"reply": kind._use(reply), "saga": saga, **self.options}
         entry["message"] = kind._handle("command", kind._use(message), handler, run)
+        kind._inputs.append(message)
         kind._add("commands", entry)
         return Saga(kind, message, reply, entry, steps)
 

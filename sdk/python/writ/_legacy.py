@@ -13,10 +13,13 @@ from collections.abc import Iterator
 from types import CodeType, TracebackType
 from typing import NamedTuple, TypeVar
 
+from ._classes import alias_path, construct
+
 _T = TypeVar("_T")
 _Code = list[dis.Instruction]
 _Scope = dict[str, object]
 
+_CONSTANTS = ("LOAD_CONST", "LOAD_COMMON_CONSTANT", "LOAD_SMALL_INT", "RETURN_CONST")
 _DIGEST_LENGTHS = (32, 40, 56, 64, 96, 128)
 
 
@@ -44,7 +47,7 @@ def _excused(cls: type, values: dict[str, object], refusals: list[_Refusal], rep
     for stand_in in _stand_ins(values[name]):
         unmasked = values | {name: stand_in}
         try:
-            return _matches(refusals[0].masks[name], getattr(cls(**unmasked), name))
+            return _matches(refusals[0].masks[name], getattr(construct(cls, unmasked), name))
         except Exception as error:
             later = _refusals(cls, set(values), error)
         if not any(name in r.read for r in later):
@@ -69,7 +72,8 @@ def _refusals(cls: type, names: set[str], error: BaseException) -> list[_Refusal
         return [_refusal(cls, names, error)]
     found = []
     for failure in getattr(error, "errors")():
-        cause, read = failure.get("ctx", {}).get("error"), set(failure["loc"][:1]) & names
+        cause = failure.get("ctx", {}).get("error")
+        read = {name for name in names if {name, alias_path(cls, name)[0]} & set(failure["loc"][:1])}
         if not isinstance(cause, Exception):
             found.append(_Refusal(read, {}))
         elif not read:
@@ -123,7 +127,7 @@ def _masks(code: _Code, cls: type, scope: _Scope, callers: set[object]) -> dict[
         statement.append(last)
         if not last.opname.startswith(("STORE_", "RETURN_", "RAISE_", "POP_TOP")):
             continue
-        loads = [i for i in statement if i.opname.startswith("LOAD_") and i.opname != "LOAD_CONST"]
+        loads = [i for i in statement if i.opname.startswith("LOAD_") and i.opname not in _CONSTANTS]
         words = [word for i in loads for word in (i.argval if isinstance(i.argval, tuple) else [i.argval])]
         patterns = [_pattern(statement), *(variables.get(word, "") for word in words)]
         for word in words:
@@ -154,10 +158,10 @@ def _pattern(statement: _Code) -> str:
     if any(i.argval == "hexdigest" for i in statement):
         lengths = [*_DIGEST_LENGTHS, *(n for n in _constants(statement, int) if n > 0)]
         return "|".join(f"{prefix}[0-9a-f]{{{n}}}" for n in lengths)
-    loaded = [i.argval if i.opname == "LOAD_CONST" else "" for i in statement]
+    loaded = [i.argval if i.opname in _CONSTANTS else "" for i in statement]
     bounds = [*itertools.pairwise(loaded), *((c.start, c.stop) for c in _constants(statement, slice))]
     return "|".join(f"{prefix}.{{{-n}}}" for n, stop in bounds if isinstance(n, int) and n < 0 and stop is None)
 
 
 def _constants(code: _Code, of: type[_T]) -> list[_T]:
-    return [i.argval for i in code if i.opname.endswith(("_CONST", "_SMALL_INT")) and isinstance(i.argval, of)]
+    return [i.argval for i in code if i.opname in _CONSTANTS and isinstance(i.argval, of)]

@@ -13,6 +13,7 @@ from typing import IO, TYPE_CHECKING, Literal, TypedDict, cast
 
 from . import _protocol as wire
 from ._retry import Node, log, parse_object
+from ._tls import context_of
 
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer
@@ -129,7 +130,7 @@ class Link:
         self._socket = socket.create_connection((node.host, node.port), timeout=5)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if node.tls:
-            self._socket = node.tls.wrap_socket(self._socket, server_hostname=server_name)
+            self._socket = context_of(node.tls).wrap_socket(self._socket, server_hostname=server_name)
         self._socket.settimeout(_MAX_SILENCE)
         self._lock = threading.Lock()
         self._reader = (

@@ -8,12 +8,13 @@ from contextlib import suppress
 from types import FrameType
 
 from . import _protocol as wire
+from ._classes import is_frozen, is_model
 from ._codec import marshal, unmarshal
 from ._schema import fields
 
 _IN_PLACE = "change the state in place, as in s.n += 1"
 _AS_VIEW = "If it is only a reply, use command_with(returns_view=True)"
-_COPIERS = ("replace", "_replace", "copy", "deepcopy", "asdict")
+_COPIERS = ("replace", "_replace", "copy", "deepcopy", "asdict", "model_copy", "model_dump")
 
 
 def _report(problem: str, strict: bool) -> None:
@@ -22,24 +23,23 @@ def _report(problem: str, strict: bool) -> None:
     warnings.warn(problem, RuntimeWarning)
 
 
-def _frozen(cls: type) -> bool:
-    return bool(getattr(cls, "__dataclass_params__").frozen)
-
-
 def warn_if_frozen(state: type) -> None:
     """Warns of a frozen state with a field that no handler could assign."""
     scalars = [field.name for field in fields(state).values() if field.shape not in ("repeated", "map")]
-    if scalars and _frozen(state):
+    if scalars and is_frozen(state):
         advice = f"remove frozen=True, and {_IN_PLACE}"
         warnings.warn(f"no handler can change {state.__name__}.{scalars[0]}: {advice}", RuntimeWarning, stacklevel=4)
 
 
 def _differs(value: object, state: object) -> bool:
-    return value is not state and value.__class__ is state.__class__ and value != state
+    if value is state or value.__class__ is not state.__class__:
+        return False
+    # A model's == also compares which of its fields were given.
+    return marshal(value) != marshal(state) if is_model(state.__class__) else value != state
 
 
 def _not_stored(state: object, name: str) -> str:
-    thaw = "remove frozen=True, and " if _frozen(state.__class__) else ""
+    thaw = "remove frozen=True, and " if is_frozen(state.__class__) else ""
     return f"the handler of {name} returned a changed copy of the state, which is not stored: {thaw}{_IN_PLACE}"
 
 

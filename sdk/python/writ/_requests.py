@@ -7,6 +7,7 @@ from datetime import datetime, timezone
 from typing import Literal, TypeVar, cast
 from urllib.parse import quote, urlencode
 
+from ._classes import is_record
 from ._codec import marshal
 from ._json import Json, decode, encode, format_time, parse_time
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
@@ -47,7 +48,7 @@ def typed(request: Request[T], message: object = None) -> Request[T]:
 def _message(message: object, fields: object) -> tuple[str, bytes]:
     if isinstance(message, str):
         return message, encode(fields)
-    if fields is None and dataclasses.is_dataclass(message) and not isinstance(message, type):
+    if fields is None and is_record(message.__class__):
         return name_of(message.__class__), encode(message)
     raise TypeError("give the message as a dataclass instance, or as its name followed by its fields")
 

@@ -14,6 +14,8 @@ from urllib.parse import quote, unquote, urlsplit
 from ._budget import RetryBudget
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._json import Json
+from ._tls import TlsFiles
+from ._tracing import current_traceparent
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -47,7 +49,7 @@ class Node(NamedTuple):
     host: str
     port: int
     prefix: str
-    tls: ssl.SSLContext | None
+    tls: ssl.SSLContext | TlsFiles | None
 
 
 class Cluster:
@@ -58,15 +60,15 @@ class Cluster:
         urls: Sequence[str],
         token: str | None,
         tenant: str | None,
-        tls: ssl.SSLContext | None,
+        tls: ssl.SSLContext | TlsFiles | None,
         traceparent: Callable[[], str | None] | None = None,
     ) -> None:
-        self.traceparent = traceparent
+        self.traceparent = traceparent or current_traceparent
         urls = [u.strip() for u in (urls.split(",") if isinstance(urls, str) else urls) if u.strip()]
         if not urls:
             raise ValueError("give the URL of at least one node, such as http://localhost:7401")
         if tls is None and any(url.startswith("https:") for url in urls):
-            tls = ssl.create_default_context()
+            tls = TlsFiles()
         self.nodes = [_parse_node(url, tls) for url in urls]
         self.preferred = random.randrange(len(self.nodes))
         self.budget, self.outcome_budget = RetryBudget(), RetryBudget()
@@ -77,7 +79,7 @@ class Cluster:
             self.headers["Writ-Tenant"] = quote(printable("the tenant", tenant, ascii_only=False), safe="")
 
 
-def _parse_node(url: str, tls: ssl.SSLContext | None) -> Node:
+def _parse_node(url: str, tls: ssl.SSLContext | TlsFiles | None) -> Node:
     parts = urlsplit(url)
     if parts.scheme not in ("http", "https") or not parts.hostname or parts.query or parts.username:
         raise ValueError(f"{url!r} is not the URL of a node's HTTP port: write it as http://localhost:7401")
@@ -173,7 +175,7 @@ class Call(Generic[T]):
         self._failing_since: float | None = None
         self._needs_token = False
         self._untrusted: set[int] = set()
-        if cluster.traceparent and (traceparent := cluster.traceparent()):
+        if traceparent := cluster.traceparent():
             self.headers["traceparent"] = printable("the traceparent", traceparent)
 
     def begin(self) -> tuple[Node, float]:

@@ -1,9 +1,8 @@
-"""Derives protobuf schemas from dataclasses whose fields carry their numbers."""
+"""Derives protobuf schemas from classes whose fields carry their numbers."""
 
 import dataclasses
 import enum
 import re
-import sys
 import types
 import typing
 from collections.abc import Iterable
@@ -12,6 +11,7 @@ from decimal import Decimal
 from typing import Annotated, Literal, NamedTuple, Union
 from uuid import UUID
 
+from ._classes import attributes, build, is_model, is_record, resolve, unwrap
 from ._declarations import Required, former_names
 
 INTEGERS = {
@@ -23,6 +23,12 @@ INTEGERS = {
 _SCALARS: dict[object, str] = {int: "int64", float: "double", bool: "bool", str: "string", bytes: "bytes"}
 _ZEROS: dict[str, object] = {"double": 0.0, "float": 0.0, "bool": False, "string": "", "bytes": b""}
 _TEXT_ZEROS: dict[object, object] = {Decimal: Decimal(0), date: date.min, UUID: UUID(int=0)}
+_ALTERNATIVES = {
+    **dict.fromkeys(("set", "frozenset", "tuple", "Sequence", "deque"), "use a list"),
+    **dict.fromkeys(("list", "dict"), "name the type of its items, and wrap it in a message to nest it or allow None"),
+    **dict.fromkeys(("AnyUrl", "AnyHttpUrl", "HttpUrl", "Url", "SecretStr"), "use str, with a validator"),
+    "NaiveDatetime": "use datetime, with a time zone",
+}
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
@@ -104,17 +110,6 @@ def new(cls: type[T]) -> T:
     return build(cls, {f.name: f.zero() for f in fields(cls).values()})
 
 
-def build(cls: type[T], values: dict[str, object]) -> T:
-    """Returns an object with the given attributes, without calling its __init__."""
-    message = object.__new__(cls)
-    if hasattr(cls, "__slots__"):
-        for name, value in values.items():
-            object.__setattr__(message, name, value)
-    else:
-        vars(message).update(values)
-    return message
-
-
 def full_name(cls: type, package: str) -> str:
     """Returns the protobuf name of a class. The attribute proto_name places it in another package."""
     return str(vars(cls).get("proto_name") or f"{package}.{cls.__name__}")
@@ -129,16 +124,15 @@ def fields(cls: type) -> dict[int, Field]:
         return _FIELDS[cls]
     if cls in (types.NoneType,):
         raise TypeError("None is not a message: for a reply that says nothing, return writ.Empty()")
-    if not (isinstance(cls, type) and dataclasses.is_dataclass(cls)):
-        raise TypeError(f"{cls!r} is not a message: declare a class with @dataclass, or with pydantic's @dataclass")
-    hints = typing.get_type_hints(cls, include_extras=True)
+    if not is_record(cls):
+        raise TypeError(f"{cls!r} is not a message: declare a class with @dataclass, or a BaseModel of pydantic 2")
+    if is_model(cls) and getattr(cls, "model_config").get("extra") == "allow":
+        raise TypeError(f'{cls.__name__} cannot store extra fields: replace extra="allow" with a field that is a dict')
     found: dict[int, Field] = {}
-    for declared in dataclasses.fields(cls):
+    for declared in attributes(cls):
         try:
-            default = (
-                declared.default if declared.default_factory is dataclasses.MISSING else declared.default_factory()
-            )
-            for field in _fields(declared.name, hints[declared.name], cls):
+            default = declared.default() if declared.default else dataclasses.MISSING
+            for field in _fields(declared.name, declared.hint, cls):
                 if field.number in found:
                     raise TypeError(f"its number {field.number} also belongs to {found[field.number].name}")
                 if field.shape == "plain" and default in field.type.members:
@@ -153,8 +147,9 @@ def fields(cls: type) -> dict[int, Field]:
 
 def _fields(name: str, hint: object, owner: type) -> list[Field]:
     """Returns the variants of a union, or else the one field of an attribute."""
-    hint = _resolve(hint, owner)
-    options = [arg for arg in typing.get_args(hint) if arg not in (types.NoneType,)] if _is_union(hint) else []
+    hint = resolve(hint, owner)
+    all_options = _options(hint, owner)
+    options = [option for option in all_options if option not in (types.NoneType,)]
     if len(options) < 2:
         return [_field(name, hint, owner)]
     variants = []
@@ -163,18 +158,27 @@ def _fields(name: str, hint: object, owner: type) -> list[Field]:
         variants.append(Field(name, number, "variant", _annotated_type(inner, notes, owner), None, _required(notes)))
     if len({variant.type.cls for variant in variants}) < len(variants):
         raise TypeError("the variants of a union need different classes")
-    if types.NoneType not in typing.get_args(hint):
+    if types.NoneType not in all_options:
         raise TypeError("a union can be absent, so add | None")
-    return [variant._replace(required=any(v.required for v in variants)) for variant in variants]
+    required = any(v.required for v in variants) or _required(unwrap(hint, owner)[1])
+    return [variant._replace(required=required) for variant in variants]
+
+
+def _options(hint: object, owner: type) -> list[object]:
+    """Returns the members of a union. It looks through an Annotated without a number, as for a discriminator."""
+    inner, notes = unwrap(hint, owner)
+    if not _is_union(inner) or any(type(note) is int for note in notes):
+        return [hint]
+    return [option for arg in typing.get_args(inner) for option in _options(arg, owner)]
 
 
 def _annotation(name: str, hint: object, owner: type) -> tuple[object, int, list[object]]:
     """Returns the type, the field number and all the notes of an Annotated."""
-    inner, *notes = typing.get_args(hint) if typing.get_origin(hint) is Annotated else (hint,)
+    inner, notes = unwrap(hint, owner)
     number = next((n for n in notes if type(n) is int), 0)
     if not 1 <= number < 2**29 or 19000 <= number <= 19999 or not _NAME.fullmatch(name):
         raise TypeError("give it an ASCII name and a protobuf field number, as in Annotated[int, 1]")
-    return _resolve(inner, owner), number, notes
+    return inner, number, notes + unwrap(without_none(inner), owner)[1]
 
 
 def _required(notes: list[object]) -> bool:
@@ -182,6 +186,8 @@ def _required(notes: list[object]) -> bool:
 
 
 def _annotated_type(hint: object, notes: list[object], owner: type) -> Type:
+    hint, own_notes = unwrap(hint, owner)
+    notes = notes + own_notes
     of = _type(hint, next((n for n in notes if isinstance(n, str)), None), owner)
     return of._replace(former_names=former_names(of.cls, notes, [of.to_text(member) for member in of.members]))
 
@@ -221,18 +227,8 @@ def without_none(hint: object) -> object:
     return None
 
 
-def _resolve(hint: object, owner: type) -> object:
-    """Looks through a NewType, a "type" alias, and a quoted name that Python 3.10 leaves in list["Part"]."""
-    if isinstance(hint, str):
-        hint = owner if hint == owner.__name__ else vars(sys.modules[owner.__module__]).get(hint, hint)
-    for attribute in ("__supertype__", "__value__"):
-        if not isinstance(hint, type) and hasattr(hint, attribute):
-            return _resolve(getattr(hint, attribute), owner)
-    return hint
-
-
 def _type(hint: object, scalar: str | None, owner: type) -> Type:
-    hint = _resolve(hint, owner)
+    hint, _ = unwrap(hint, owner)
     if typing.get_origin(hint) is Literal and all(type(arg) is str for arg in typing.get_args(hint)):
         return Type("text", str, typing.get_args(hint))
     if _is_union(hint):
@@ -248,7 +244,7 @@ def _type(hint: object, scalar: str | None, owner: type) -> Type:
             return Type("text", hint)
         if hint in (datetime, timedelta):
             return Type("timestamp" if hint is datetime else "duration", hint)
-        if dataclasses.is_dataclass(hint):
+        if is_record(hint):
             return Type("message", hint)
         if issubclass(hint, enum.IntEnum):
             if not any(member == 0 for member in hint):
@@ -256,9 +252,11 @@ def _type(hint: object, scalar: str | None, owner: type) -> Type:
             return Type("enum", hint)
         if issubclass(hint, enum.Enum) and {type(member.value) for member in hint} == {str}:
             return Type("text", hint, tuple(hint))
+    if alternative := _ALTERNATIVES.get(getattr(typing.get_origin(hint) or hint, "__name__", "")):
+        raise TypeError(f"{hint} cannot be stored: {alternative}")
     raise TypeError(
         f"{hint} cannot be stored: use int, float, bool, str, bytes, Decimal, UUID, date, datetime, timedelta,"
-        " an enum or a dataclass"
+        " an enum, a dataclass or a BaseModel"
     )
 
 

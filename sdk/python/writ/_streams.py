@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, Awaitable
 from typing import TypeVar
 
 from ._retry import MAX_IDLE, Call, Node, Response, TransportError
+from ._tls import context_of
 
 T = TypeVar("T")
 
@@ -34,7 +35,8 @@ class Connection:
 
     @classmethod
     async def open(cls, node: Node, timeout: float) -> "Connection":
-        reader, writer = await within(timeout, asyncio.open_connection(node.host, node.port, ssl=node.tls), sent=False)
+        tls = context_of(node.tls) if node.tls else None
+        reader, writer = await within(timeout, asyncio.open_connection(node.host, node.port, ssl=tls), sent=False)
         return cls(node, reader, writer)
 
     def close(self) -> None:

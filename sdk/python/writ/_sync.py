@@ -17,6 +17,7 @@ from ._json import decode
 from ._kind import Command, Kind, Query
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._retry import MAX_IDLE, MAX_SILENCE, Call, Cluster, Node, Request, Response, TransportError
+from ._tls import TlsFiles, context_of
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -30,7 +31,8 @@ class Client:
 
     nodes are the URLs of the nodes' HTTP APIs. tenant acts for another tenant than the token's own.
     tls verifies https nodes; the default trusts the system's authorities. timeout is the number of
-    seconds for which a call is retried. traceparent returns the caller's current W3C trace context.
+    seconds for which a call is retried. traceparent returns the caller's current W3C trace context; the
+    default asks OpenTelemetry, if the program uses it.
     """
 
     def __init__(
@@ -39,7 +41,7 @@ class Client:
         *,
         token: str | None = None,
         tenant: str | None = None,
-        tls: ssl.SSLContext | None = None,
+        tls: ssl.SSLContext | TlsFiles | None = None,
         timeout: float = 60,
         traceparent: Callable[[], str | None] | None = None,
     ) -> None:
@@ -308,7 +310,7 @@ def _is_open(connection: http.client.HTTPConnection) -> bool:
 
 def _connect(node: Node, timeout: float) -> http.client.HTTPConnection:
     connection = (
-        http.client.HTTPSConnection(node.host, node.port, timeout=timeout, context=node.tls)
+        http.client.HTTPSConnection(node.host, node.port, timeout=timeout, context=context_of(node.tls))
         if node.tls
         else http.client.HTTPConnection(node.host, node.port, timeout=timeout)
     )

@@ -1,12 +1,11 @@
 """Runs the validators and __post_init__ methods that decoding would skip."""
 
-import dataclasses
 import functools
-import inspect
 import warnings
 from collections.abc import Iterable
 from typing import TypeVar, cast
 
+from ._classes import attributes, construct, initialize, is_pydantic, obstacle
 from ._codec import FieldError, check_required, unmarshal
 from ._context import Invalid
 from ._declarations import is_revalidated
@@ -38,9 +37,9 @@ def initialized(message: T) -> T:
                 if field.type.name == "message" and item.__class__ is field.type.cls:
                     initialized(item)
         if _has_validators(cls):
-            given = {f.name: getattr(message, f.name) for f in dataclasses.fields(cls)}
-            late = {f.name: given.pop(f.name) for f in dataclasses.fields(cls) if not f.init}
-            getattr(message, "__init__")(**given)
+            given = {f.name: getattr(message, f.name) for f in attributes(cls)}
+            late = {f.name: given.pop(f.name) for f in attributes(cls) if not f.init}
+            initialize(message, given)
             for name, value in late.items():
                 object.__setattr__(message, name, value)
     return message
@@ -50,18 +49,14 @@ def _items(value: object) -> Iterable[object]:
     return value.values() if isinstance(value, dict) else value if isinstance(value, list) else [value]
 
 
+def declares_validators(cls: type) -> bool:
+    return hasattr(cls, "__post_init__") or is_pydantic(cls)
+
+
 @functools.cache
 def _has_validators(cls: type) -> bool:
     """Reports whether a class has validators that its fields suffice to run, and that may run again."""
-    if not is_revalidated(cls):
-        return False
-    if not any(hasattr(cls, name) for name in ("__post_init__", "__pydantic_validator__", "__pydantic_model__")):
-        return False
-    try:
-        inspect.signature(cls).bind(**{f.name: None for f in dataclasses.fields(cls) if f.init})
-    except TypeError:  # it needs an InitVar, which no message carries
-        return False
-    return True
+    return is_revalidated(cls) and declares_validators(cls) and not obstacle(cls)
 
 
 @functools.cache
@@ -84,9 +79,9 @@ def _validate(message: object, path: str, strict: bool) -> None:
                 members = ", ".join(map(field.type.to_text, field.type.members))
                 raise FieldError(path + field.name, f"must be one of {members}")
     if _has_validators(cls):
-        values = {f.name: getattr(message, f.name) for f in dataclasses.fields(cls) if f.init}
+        values = {f.name: getattr(message, f.name) for f in attributes(cls) if f.init}
         try:
-            cls(**values)
+            construct(cls, values)
         except Exception as error:
             if not strict and refuses_own_mask(cls, values, error):
                 problem = f"the validator of {cls.__name__} refuses a value that it has masked, which was accepted"

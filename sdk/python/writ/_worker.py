@@ -1,5 +1,6 @@
 """Runs the tasks of all nodes one at a time, and watches over the handlers."""
 
+import asyncio
 import hashlib
 import os
 import signal
@@ -86,6 +87,7 @@ class Worker:
         run_call: Callable[[wire.Call], wire.Result],
         limits: Limits,
         strict: bool = False,
+        loop: asyncio.AbstractEventLoop | None = None,
     ) -> None:
         """Only the library calls this."""
         self._cluster, self._app, self._run_task, self._run_call = cluster, app, run_task, run_call
@@ -94,6 +96,7 @@ class Worker:
         self._options = "&functions=1&types=1&takeovers=1&reports=1" + ("&strict=1" if strict else "")
         self._connections: list[Connections] = []
         self._supervisor: threading.Thread | None = None
+        self._loop = loop  # the program's own, on which its async functions run
         self._stopping = False
         self._handling = threading.Lock()
         self._handler_thread: int | None = None
@@ -107,6 +110,12 @@ class Worker:
     def __exit__(self, *_: object) -> None:
         self.stop()
 
+    async def __aenter__(self) -> "Worker":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop_async()
+
     @property
     def ready(self) -> bool:
         """Whether the worker is connected to all live nodes, and its manifest is the current one."""
@@ -116,8 +125,16 @@ class Worker:
     def stop(self) -> None:
         """Finishes the tasks and calls that the nodes have sent, delivers their results, and disconnects."""
         self._stopping = True
+        if self._loop and self._loop is _running_loop():
+            raise RuntimeError("stop would block the loop that the functions need: await worker.stop_async()")
         if self._supervisor:
             self._supervisor.join()
+
+    async def stop_async(self) -> None:
+        """Is like stop, but does not block the event loop."""
+        self._stopping = True
+        while self._supervisor and self._supervisor.is_alive():  # the functions may need all of the loop's threads
+            await asyncio.sleep(_TICK)
 
     def _run(self) -> None:
         _on_stop_signals(lambda *_: setattr(self, "_stopping", True))
@@ -215,6 +232,12 @@ class Worker:
         self._steps += 1
         self._handler_thread = threading.get_ident()
         self._watchdog.timer.set_handler(threading.current_thread().native_id or 0)
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    with suppress(RuntimeError):
+        return asyncio.get_running_loop()
+    return None
 
 
 def _on_stop_signals(handler: Callable[..., None]) -> None:

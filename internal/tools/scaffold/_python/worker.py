@@ -2,4 +2,5 @@
 
 from tickets import app
 
-app.run()
+if __name__ == "__main__":  # multiprocessing imports this file in its processes
+    app.run()

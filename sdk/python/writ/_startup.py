@@ -1,0 +1,51 @@
+"""Warns, before an app runs, of declarations and settings that would silently have no effect."""
+
+import decimal
+import threading
+import warnings
+from collections.abc import Iterable
+from contextlib import suppress
+
+from ._classes import annotated_default, attributes, has_rules, is_pydantic, is_record, obstacle
+from ._declarations import is_revalidated
+from ._schema import fields
+from ._validation import declares_validators
+
+
+def warn_of_defaults(classes: Iterable[type]) -> None:
+    """Warns of each default inside Annotated that is not zero. Applying it would change a stored zero."""
+    for cls in filter(is_record, classes):
+        zeros = {field.name: field for field in fields(cls).values() if not field.required}
+        for name, hint, _, _ in attributes(cls):
+            default = annotated_default(hint, cls)
+            if default is None or name not in zeros:
+                continue
+            with suppress(Exception):  # a factory may need arguments
+                if default() == zeros[name].zero():
+                    continue
+            problem = f"{cls.__name__}.{name} reads as {zeros[name].zero()!r} if it is omitted, and not as its default"
+            advice = "add writ.Required, or make it optional and apply the default in the handler"
+            warnings.warn(f"{problem}: {advice}", RuntimeWarning)
+
+
+def warn_of_skipped_validators(inputs: Iterable[type]) -> None:
+    for cls in filter(is_revalidated, filter(is_record, inputs)):
+        reason = obstacle(cls) if declares_validators(cls) else None
+        if not is_pydantic(cls) and any(has_rules(attribute.hint) for attribute in attributes(cls)):
+            reason = "a plain dataclass ignores the rules in its annotations: use pydantic's @dataclass or BaseModel"
+        if reason:
+            warnings.warn(f"the validators of {cls.__name__} are skipped, because {reason}", RuntimeWarning)
+
+
+def warn_of_decimal_context() -> None:
+    """Warns if this thread's decimal context differs from that of new threads, in which a worker runs the app."""
+    contexts = [decimal.getcontext()]
+    thread = threading.Thread(target=lambda: contexts.append(decimal.getcontext()))
+    thread.start()
+    thread.join()
+    own, other = contexts
+    settings = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp", "traps")
+    if lost := [name for name in settings if getattr(own, name) != getattr(other, name)]:
+        problem = f"the worker's threads do not get the {' and '.join(lost)} of this thread's decimal context"
+        advice = "set decimal.DefaultContext too, or use decimal.localcontext in the handlers"
+        warnings.warn(f"{problem}, so they calculate differently than tests do: {advice}", RuntimeWarning)
