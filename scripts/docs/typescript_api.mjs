@@ -40,7 +40,7 @@ function signature(name, { typeParameters, parameters, type }) {
 }
 
 function property(node) {
-  const type = node.type ? `${node.questionToken ? "?" : ""}: ${text(node.type)}` : "";
+  const type = node.type ? `${node.questionToken ? "?" : ""}: ${text(node.type)}`.replace(/^(\?.*) \| undefined$/, "$1") : "";
   return `- \`${nameOf(node)}${type}\`${comment(node) && ": "}${comment(node).replace(/\s+/g, " ")}`;
 }
 

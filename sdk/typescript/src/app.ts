@@ -1,18 +1,18 @@
 /** An app: the kinds that are deployed together, their manifest, and the running of their tasks. */
 import { canonical, sorted } from "./canonical.js";
 import { Changes } from "./changes.js";
-import { Declared, checkResult } from "./checks.js";
+import { type Declared, checkResult } from "./checks.js";
 import { marshal, unmarshal } from "./codec.js";
 import { Context, Turn, refusalOf } from "./context.js";
 import { failure } from "./functions.js";
-import { Definition, Kind, KindOptions } from "./kind.js";
+import { Definition, Kind, type KindOptions } from "./kind.js";
 import { Limits } from "./limits.js";
 import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises, watchRequests } from "./mistakes.js";
-import { EMPTY, Host, RawCall, Result, Task, compare, succeeded } from "./protocol.js";
+import { EMPTY, type Host, type RawCall, type Result, type Task, compare, succeeded } from "./protocol.js";
 import { formerProtoFiles, protoFiles } from "./protos.js";
-import { Enum, Fields, Message, RequiredNames, Types, declaredTypes } from "./schema.js";
-import { ForeignCommand, StepQuery, stepQuery } from "./steps.js";
-import { Worker, WorkerOptions } from "./worker.js";
+import { Enum, type Fields, Message, type RequiredNames, type Types, declaredTypes } from "./schema.js";
+import { ForeignCommand, type StepQuery, stepQuery } from "./steps.js";
+import { Worker, type WorkerOptions } from "./worker.js";
 
 // A task's remaining steps are left to the node once its states add up to this, or after this time.
 const MAX_TASK_BYTES = 1 << 20;
@@ -33,7 +33,7 @@ export class App {
    * mistake fail its handler. Otherwise it causes a warning. plainDecimals gives the setting plain_decimals to all declared
    * sinks, so that they send "1000" instead of "1.0E+3".
    */
-  constructor(readonly name: string, private readonly options: { emitsTo?: readonly string[]; strict?: boolean; plainDecimals?: boolean } = {}) {}
+  constructor(readonly name: string, private readonly options: { emitsTo?: readonly string[] | undefined; strict?: boolean | undefined; plainDecimals?: boolean | undefined } = {}) {}
 
   get strict(): boolean {
     return this.options.strict ?? false;

@@ -1,7 +1,7 @@
 import type { RetryBudget } from "./budget.js";
 import { Cluster, printable } from "./cluster.js";
-import { NotExecutedError, OutcomeUnknownError, Problem, RejectedError, WritError } from "./errors.js";
-import { JsonObject, isObject, parseObject } from "./json.js";
+import { NotExecutedError, OutcomeUnknownError, type Problem, RejectedError, WritError } from "./errors.js";
+import { type JsonObject, isObject, parseObject } from "./json.js";
 import type { CallOptions } from "./types.js";
 
 const RETRIED = new Set(["NOT_EXECUTED", "OVERLOADED", "NOT_YET", "OUTCOME_UNKNOWN", "IN_FLIGHT"]);
@@ -28,15 +28,15 @@ const UNTRUSTED = /CERT|^UNABLE_TO_VERIFY_LEAF_SIGNATURE$/;
 export interface Request {
   method: "GET" | "POST";
   path: string;
-  headers?: Record<string, string>;
-  body?: string | Uint8Array;
+  headers?: Record<string, string> | undefined;
+  body?: string | Uint8Array | undefined;
   /** Set only for a command. */
-  key?: string;
-  issuedAt?: Date;
+  key?: string | undefined;
+  issuedAt?: Date | undefined;
   /** What the response must repeat: the entity as kind/id, and the key. */
-  subject?: readonly [string, string];
+  subject?: readonly [string, string] | undefined;
   /** Makes the request and its response carry protobuf. */
-  typed?: true;
+  typed?: true | undefined;
 }
 
 /** One HTTP request. It is aborted when its timer runs out, or when the caller's signal fires. */
@@ -127,7 +127,7 @@ export class Call {
   send({ signal }: Attempt): Promise<Response> {
     const { method, path, body, typed } = this.request;
     const encoding = typed ? `${path.includes("?") ? "&" : "?"}encoding=protobuf` : "";
-    return this.cluster.fetch(this.node() + path + encoding, { method, body: body as BodyInit | undefined, signal, redirect: "manual", headers: this.headers });
+    return this.cluster.fetch(this.node() + path + encoding, { method, body: body as BodyInit, signal, redirect: "manual", headers: this.headers });
   }
 
   /** Converts a response to its declared type. A failure must not pass for a refusal of the command. */

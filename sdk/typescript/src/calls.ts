@@ -4,7 +4,7 @@
  */
 import type { RunCall } from "./functions.js";
 import type { Limits } from "./limits.js";
-import { Frame, Link, encodeFrame } from "./link.js";
+import { type Frame, Link, encodeFrame } from "./link.js";
 import type { RawCall, Result } from "./protocol.js";
 
 // An orphan's function is told that it is unwanted after the first time, and its result is dropped after the second.
@@ -36,7 +36,7 @@ interface Call {
   fence: number;
   /** When it has got its result, or lost its owner. */
   idleSince: number;
-  owner?: Owner;
+  owner?: Owner | undefined;
   result?: Result;
   /** Ends the wait of an orphan. */
   expiry?: ReturnType<typeof setTimeout>;

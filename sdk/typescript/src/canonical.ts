@@ -1,5 +1,5 @@
 /** Removes the orders and spellings that have no meaning from a manifest. */
-import { Json, JsonObject, isObject } from "./json.js";
+import { type Json, type JsonObject, isObject } from "./json.js";
 
 /** Sorts entries by a key, which by default is their JSON. */
 export function sorted<E>(entries: readonly E[], key: (entry: E) => unknown = (entry) => entry): E[] {

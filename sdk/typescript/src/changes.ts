@@ -1,8 +1,8 @@
 /** Changes to tables, in the order of their keys. */
-import { EMPTY, Entry, Packed, compare } from "./protocol.js";
+import { EMPTY, type Entry, type Packed, compare } from "./protocol.js";
 
 /** A change to a table. Without a value, the entry is deleted. */
-export interface Change { table: string; key: Uint8Array; value?: Packed }
+export interface Change { table: string; key: Uint8Array; value?: Packed | undefined }
 
 /** Returns the index of the first entry whose key is not below key. The entries must be sorted. */
 export function search(entries: readonly Entry[], key: Uint8Array): number {

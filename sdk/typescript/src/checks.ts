@@ -1,7 +1,7 @@
 /** The checks that a node applies to a handler's result. Workers and World apply them first, with a stack trace. */
 import { checkCalendar } from "./cron.js";
 import type { Definition } from "./kind.js";
-import { Address, Packed, Rejection, Result, Timer } from "./protocol.js";
+import type { Address, Packed, Rejection, Result, Timer } from "./protocol.js";
 
 /** The names of an app's messages, and of the kinds to which it may send events. */
 export interface Declared { messages: ReadonlySet<string>; destinations: ReadonlySet<string> }

@@ -1,12 +1,12 @@
-import { Call, Request, storedError } from "./call.js";
+import { Call, type Request, storedError } from "./call.js";
 import { Cluster, printable } from "./cluster.js";
 import { marshal } from "./codec.js";
 import type { Journal } from "./context.js";
 import { WritError } from "./errors.js";
 import { MAX_SILENCE_MS, events } from "./events.js";
-import { Json, JsonObject, decode, encode, isObject, parseObject } from "./json.js";
+import { type Json, type JsonObject, decode, encode, isObject, parseObject, withGetters } from "./json.js";
 import type { Command, Query } from "./kind.js";
-import type { Input, Message } from "./schema.js";
+import type { Given, Input, Message } from "./schema.js";
 import type * as T from "./types.js";
 
 /** What a client needs of a kind. A program without the handlers can write this as an object. */
@@ -214,7 +214,7 @@ export class Client {
     const state = String(body.state);
     if (body.executed === "yes") return { state, executed: "yes", outcome: outcomeOf<R>(body, key, call.attempts) };
     const error = body.rejected ? Object.assign(storedError(body), { key }) : undefined;
-    return { state, executed: body.executed === "no" ? "no" : "unknown", error };
+    return { state, executed: body.executed === "no" ? "no" : "unknown", error } as T.KeyOutcome<R>;
   }
 }
 
@@ -228,11 +228,11 @@ function readerOf(kind: AnyKind): { name: string; typed?: Request["typed"]; conv
 }
 
 /** Typed calls carry protobuf, which matches fields by their numbers as workers do. */
-function typedBody<M extends object>(type: Message<M>, fields: Partial<M>): Pick<Request, "body" | "typed"> {
+function typedBody<M extends object>(type: Message<M>, fields: Given<M>): Pick<Request, "body" | "typed"> {
   try {
     return { typed: true, body: marshal(type, fields) };
   } catch { // the node converts a value of another type, such as "5", or refuses it as INVALID
-    return { body: encode(fields) };
+    return { body: encode(withGetters(type, fields) as object) };
   }
 }
 
@@ -277,7 +277,7 @@ function newKey(): string {
 
 function outcomeOf<R>(body: JsonObject, key: string, attempts: number): T.Outcome<R> {
   const acceptedAt = typeof body.accepted_at === "string" ? new Date(body.accepted_at) : undefined;
-  return { reply: body.reply as R, replayed: body.replayed === true, version: Number(body.version ?? 0), acceptedAt, key, attempts };
+  return { reply: body.reply as R, replayed: body.replayed === true, version: Number(body.version ?? 0), acceptedAt, key, attempts } as T.Outcome<R>;
 }
 
 function entitiesOf({ entities }: JsonObject, convert: Convert): T.Entity<unknown>[] {
@@ -287,5 +287,5 @@ function entitiesOf({ entities }: JsonObject, convert: Convert): T.Entity<unknow
     state: convert(e.state),
     deleted: e.deleted === true,
     indexValue: e.index_value?.toString(),
-  }));
+  }) as T.Entity<unknown>);
 }

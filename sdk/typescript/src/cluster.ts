@@ -1,4 +1,6 @@
 import { RetryBudget } from "./budget.js";
+import { fetchWith } from "./tls.js";
+import { currentTraceparent } from "./tracing.js";
 import type { ClientOptions } from "./types.js";
 
 /** The validated addresses and credentials of a client. */
@@ -13,8 +15,8 @@ export class Cluster {
   preferred: number;
   readonly traceparent: ClientOptions["traceparent"];
 
-  constructor({ nodes, token, tenant, timeoutMs, traceparent, fetch: ownFetch }: ClientOptions) {
-    this.traceparent = traceparent;
+  constructor({ nodes, token, tenant, timeoutMs, traceparent, tls, fetch: ownFetch }: ClientOptions) {
+    this.traceparent = traceparent ?? currentTraceparent;
     if (!Array.isArray(nodes) || nodes.length === 0) {
       throw new TypeError("nodes must list the URL of at least one node, such as http://127.0.0.1:7401");
     }
@@ -24,11 +26,13 @@ export class Cluster {
         throw new TypeError(`"${url}" is not the URL of a node's HTTP port: write it as http://127.0.0.1:7401`);
       }
     }
+    if (tls && this.nodes.some((url) => url.startsWith("http:"))) throw new TypeError("a node's URL would not use TLS: write https://");
+    if (tls && ownFetch) throw new TypeError("tls has no effect on your own fetch: give only one of them");
     if (token) this.headers.Authorization = `Bearer ${printable("the token", token.trim())}`;
     if (tenant === "") throw new TypeError("the tenant is empty: name one, or leave it out for the token's own");
     if (tenant !== undefined) this.headers["Writ-Tenant"] = encodeURIComponent(tenant);
     this.timeoutMs = timeoutMs ?? 60_000;
-    this.fetch = (url, init) => (ownFetch ?? fetch)(url, init); // browsers refuse fetch as a method of ours
+    this.fetch = tls ? fetchWith(tls) : (url, init) => (ownFetch ?? fetch)(url, init); // browsers refuse fetch as a method of ours
     this.preferred = Math.floor(Math.random() * this.nodes.length);
   }
 }

@@ -1,6 +1,7 @@
 /** Converts messages to and from the protobuf wire format. Unknown fields survive the round trip. */
-import { Field, Message, ValueType, textOf, zero } from "./schema.js";
+import { Field, type Given, Message, type ValueType, textOf, zero } from "./schema.js";
 import { readText, textProblem } from "./text.js";
+import { fieldOf, isBytes, isDate, isMap } from "./values.js";
 
 const MAX_DEPTH = 100;
 const VARINT = 0, FIXED64 = 1, LENGTH = 2, FIXED32 = 5;
@@ -115,7 +116,7 @@ class Writer {
 }
 
 /** Encodes a message. A value that does not fit its field throws a TypeError, which names the field. */
-export function marshal<T extends object>(type: Message<T>, message: Partial<T>, depth = 0): Uint8Array {
+export function marshal<T extends object>(type: Message<T>, message: Given<T>, depth = 0): Uint8Array {
   if (depth > MAX_DEPTH) throw new TypeError(`the message is nested more than ${MAX_DEPTH} deep`);
   if (typeof message !== "object" || message === null || message instanceof Promise) throw new TypeError(`${String(message)} is not a ${type.name}`);
   const stray = Object.keys(message).find((name) => !type.names.has(name));
@@ -127,8 +128,9 @@ export function marshal<T extends object>(type: Message<T>, message: Partial<T>,
   if (unknownFirst) out.raw(unknown);
   for (const [name, field] of type.fields.values()) {
     try {
-      if (!Object.prototype.hasOwnProperty.call(values, name) || values[name] === undefined) continue;
-      const value = field.traits.variant ? variantValue(type, name, field.traits.variant, values[name]) : values[name];
+      const given = fieldOf(values, name);
+      if (given === undefined) continue;
+      const value = field.traits.variant ? variantValue(type, name, field.traits.variant, given) : given;
       if (value !== undefined) putField(out, field, value, depth);
     } catch (error) {
       throw new TypeError(`${type.name}.${name}: ${error instanceof Error ? error.message : String(error)}`);
@@ -140,14 +142,14 @@ export function marshal<T extends object>(type: Message<T>, message: Partial<T>,
 
 function putField(out: Writer, { number, type, shape, key }: Field<unknown>, value: unknown, depth: number): void {
   if (shape === "plain" || shape === "optional") {
-    const empty = type.name === "bytes" ? value instanceof Uint8Array && value.length === 0
+    const empty = type.name === "bytes" ? isBytes(value) && value.length === 0
       : type.name === "float" || type.name === "double" ? Object.is(value, 0) : value === zero(type) || (type.name === "enum" && value === 0);
     // A member is always written, so that its value does not depend on the default.
     if (shape === "optional" || !empty || textOf(type)?.members) put(out, number, type, value, depth);
   } else if (key) {
-    if (!(value instanceof Map)) throw new TypeError("it is not a Map");
+    if (!isMap(value)) throw new TypeError("it is not a Map");
     if (Object.keys(value).length > 0) throw new TypeError("a Map does not store properties: write map.set(key, value)");
-    for (const [k, v] of [...(value as Map<string | number, unknown>)].sort((a, b) => (a[0] < b[0] ? -1 : 1))) {
+    for (const [k, v] of [...value].sort((a, b) => (a[0] < b[0] ? -1 : 1))) {
       const entry = new Writer();
       put(entry, 1, key, k, depth);
       put(entry, 2, type, v, depth);
@@ -183,11 +185,11 @@ function putValue(out: Writer, type: ValueType, value: unknown, depth: number): 
     if (/\p{Surrogate}/u.test(value)) throw new TypeError("it has half of a surrogate pair, which UTF-8 cannot store");
     readText(type.text, value); // it throws for a value that could not be read back
     out.delimited(encoder.encode(value));
-  } else if (name === "bytes" && value instanceof Uint8Array) {
+  } else if (name === "bytes" && isBytes(value)) {
     out.delimited(value);
   } else if (name === "bool" && typeof value === "boolean") {
     out.varint(Number(value));
-  } else if (name === "timestamp" && value instanceof Date && value.getUTCFullYear() >= 1 && value.getUTCFullYear() <= 9999) {
+  } else if (name === "timestamp" && isDate(value) && value.getUTCFullYear() >= 1 && value.getUTCFullYear() <= 9999) {
     const seconds = Math.floor(value.getTime() / 1000), nanos = (value.getTime() - seconds * 1000) * 1e6;
     const stamp = new Writer();
     if (seconds) put(stamp, 1, { name: "int64" }, seconds, depth);

@@ -2,8 +2,8 @@
 import type { Calls } from "./calls.js";
 import type { Cluster } from "./cluster.js";
 import { parseObject } from "./json.js";
-import { Frame, Link, encodeFrame } from "./link.js";
-import { load, sleep } from "./node.js";
+import { type Frame, Link, encodeFrame } from "./link.js";
+import { load, sleep, type TlsOptions } from "./node.js";
 
 const MAX_SILENCE_MS = 15_000, CATCH_UP_MS = 100;
 // These limit the search for nodes behind a load balancer: its longest pause, and the connections of one round.
@@ -28,7 +28,7 @@ export class Connections {
   private readonly views = new Map<string, View>(); // by node id
 
   constructor(
-    private readonly cluster: Cluster, private readonly path: string, private readonly ca: string | undefined,
+    private readonly cluster: Cluster, private readonly path: string, private readonly tls: () => TlsOptions,
     private readonly work: (frame: Frame, link: Link) => Promise<Uint8Array>, private readonly calls: Calls,
   ) {
     for (const url of cluster.nodes) this.spawn(url, () => this.keep(url, "", url));
@@ -110,7 +110,7 @@ export class Connections {
       checkServerIdentity: (host: string, certificate: object) => tls.checkServerIdentity(host, certificate) && tls.checkServerIdentity(new URL(seed).hostname, certificate),
     };
     return new Promise((resolve, reject) => {
-      const request = http.request(url + this.path + (leaving ? "&leaving=1" : ""), { headers, agent: false, timeout: 5000, ca: this.ca, ...identity });
+      const request = http.request(url + this.path + (leaving ? "&leaving=1" : ""), { headers, agent: false, timeout: 5000, ...this.tls(), ...identity });
       request.on("error", reject);
       request.on("timeout", () => request.destroy(new Error("the node does not answer")));
       request.on("upgrade", (_, socket, head) => {

@@ -1,8 +1,9 @@
 /** What a handler can do: the context, refusals, tables and journals. */
-import { Change, Changes, search } from "./changes.js";
+import { type Change, Changes, search } from "./changes.js";
 import { marshal, unmarshal } from "./codec.js";
-import { Address, Caller, EMPTY, Emission, Entry, Packed, Page, Rejection, Result, Step, Task, Waiting, compare, micros } from "./protocol.js";
-import type { Message } from "./schema.js";
+import { type Address, type Caller, EMPTY, type Emission, type Entry, type Packed, type Page, type Rejection, type Result, type Step, type Task, type Waiting, compare, micros } from "./protocol.js";
+import type { Given, Message } from "./schema.js";
+import { isDate } from "./values.js";
 
 const CODES = { NOT_FOUND: 5, ALREADY_EXISTS: 6, PERMISSION_DENIED: 7, FAILED_PRECONDITION: 9, OUT_OF_RANGE: 11 };
 
@@ -35,7 +36,7 @@ export class Reject extends Refusal {
   /** Only the library uses this. */
   readonly rejection: Rejection;
 
-  constructor(reason: string, message = "", options: { code?: keyof typeof CODES; details?: Record<string, string> } = {}) {
+  constructor(reason: string, message = "", options: { code?: keyof typeof CODES | undefined; details?: Record<string, string> | undefined } = {}) {
     super(reason, {});
     const code = CODES[options.code ?? "FAILED_PRECONDITION"];
     this.rejection = this.result.reject = { code, reason: String(reason), message: cut(message), details: texts(options.details ?? {}) };
@@ -69,26 +70,26 @@ export type Destination = string | { readonly name: string };
 /** When a timer fires. Set at most one of everyMs, cron and months. */
 export interface TimerOptions {
   /** When the timer is due. */
-  at?: Date;
+  at?: Date | undefined;
   /** How long from now the timer is due, if no time is given. */
-  afterMs?: number;
+  afterMs?: number | undefined;
   /** Makes the message an event to this kind and id. Otherwise it is a command to the entity itself. */
-  to?: readonly [Destination, string];
+  to?: readonly [Destination, string] | undefined;
   /** Repeats at this interval. */
-  everyMs?: number;
+  everyMs?: number | undefined;
   /** Repeats at the times of a cron expression, such as "0 9 * * MON". */
-  cron?: string;
+  cron?: string | undefined;
   /** Repeats after this many calendar months. */
-  months?: number;
+  months?: number | undefined;
   /** The time from which the months are counted, if that is not the first occurrence. */
-  anchor?: Date;
+  anchor?: Date | undefined;
   /** The IANA time zone of the calendar. The default is UTC. */
-  zone?: string;
+  zone?: string | undefined;
   /** After missed occurrences, fires for the oldest ("once"), the latest ("skip"), or "all". */
-  catchUp?: "once" | "skip" | "all";
+  catchUp?: "once" | "skip" | "all" | undefined;
 }
 
-export function pack<T extends object>(type: Message<T>, value: Partial<T>): Packed {
+export function pack<T extends object>(type: Message<T>, value: Given<T>): Packed {
   return { type: type.name, data: marshal(type, value) };
 }
 
@@ -206,7 +207,7 @@ export class Context {
   /** The leader's clock. Use it in place of new Date(). */
   readonly time: Date;
   /** The time at which the timer was due, if a timer sent the message. */
-  readonly due?: Date;
+  readonly due?: Date | undefined;
   /** The emitter of the event, or who has answered a request. Its fields are empty in a command. */
   readonly source: Address;
   readonly caller: Caller;
@@ -228,7 +229,7 @@ export class Context {
   }
 
   /** Sends an event to an entity or a sink. A key names the external effect that the event stands for. */
-  emit<E extends object>(to: Destination, id: string, type: Message<E>, event: Partial<E>, keyOrOptions?: string | EmitOptions): void {
+  emit<E extends object>(to: Destination, id: string, type: Message<E>, event: Given<E>, keyOrOptions?: string | EmitOptions): void {
     const { key, deadline, newChain } = emitOptions(keyOrOptions);
     if (deadline && !this.turn.task.deadlines) throw new TypeError("a deadline needs a request to a sink, and nodes of version 0.6.0 or later");
     const emission: Emission = { to: address(to, id), message: pack(type, event), key: key === undefined ? key : text("the key", key) };
@@ -238,7 +239,7 @@ export class Context {
   }
 
   /** Sets a timer, or replaces the one with the same name. */
-  setTimer<M extends object>(name: string, type: Message<M>, message: Partial<M>, options: TimerOptions): void {
+  setTimer<M extends object>(name: string, type: Message<M>, message: Given<M>, options: TimerOptions): void {
     const { at, anchor, afterMs = 0, everyMs = 0, to, cron, months, zone, catchUp } = options;
     const sent = to ? { to: address(...to), event: pack(type, message) } : { command: pack(type, message) };
     const times = { at: at && micros(at), anchor: anchor && micros(anchor), after: micros(afterMs), every: micros(everyMs) };
@@ -294,7 +295,7 @@ export class Table<V extends object> {
   }
 
   /** Adds or replaces an entry. */
-  put(c: Context, key: string, value: Partial<V>): void {
+  put(c: Context, key: string, value: Given<V>): void {
     c.turn.write({ table: this.name, key: keyOf(key), value: pack(this.value, value) });
   }
 
@@ -321,7 +322,7 @@ export class Journal<E extends object> {
   constructor(readonly name: string, readonly event: Message<E>) {}
 
   /** Adds an entry, which commits together with the state. */
-  append(c: Context, event: Partial<E>): void {
+  append(c: Context, event: Given<E>): void {
     (c.turn.result.journal ??= []).push({ journal: this.name, event: pack(this.event, event) });
   }
 
@@ -334,20 +335,20 @@ export class Journal<E extends object> {
 /** The optional properties of a request to a sink. */
 export interface EmitOptions {
   /** Names the external effect that the request stands for. */
-  key?: string;
+  key?: string | undefined;
   /** A request that has certainly had no effect by then is never sent, and its answer is expired. Compute it from Context.time. */
-  deadline?: Date;
+  deadline?: Date | undefined;
   /**
    * Makes the request the first of a new chain of events. A chain is parked with HOP_LIMIT after 64 events, which stops
    * an endless loop. Set it if each answer's handler sends the next request, and the work has an end.
    */
-  newChain?: boolean;
+  newChain?: boolean | undefined;
 }
 
 function emitOptions(given?: string | EmitOptions): EmitOptions {
   if (typeof given !== "object") return { key: given };
   const { key, deadline, newChain, ...others } = given;
-  if (given instanceof Date || Object.keys(others).length > 0) throw new TypeError("give emit a key, or { key, deadline, newChain }");
-  if (deadline !== undefined && !(deadline instanceof Date)) throw new TypeError("the deadline must be a Date, such as new Date(c.time.getTime() + 60_000)");
+  if (isDate(given) || Object.keys(others).length > 0) throw new TypeError("give emit a key, or { key, deadline, newChain }");
+  if (deadline !== undefined && !isDate(deadline)) throw new TypeError("the deadline must be a Date, such as new Date(c.time.getTime() + 60_000)");
   return { key, deadline, newChain };
 }

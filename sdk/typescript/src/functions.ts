@@ -1,8 +1,9 @@
 /** Runs sink functions. Nothing waits for them, so they do not delay handlers. */
 import { marshal, unmarshal } from "./codec.js";
 import { refusalOf } from "./context.js";
-import { Address, EMPTY, RawCall, Result } from "./protocol.js";
-import type { Message } from "./schema.js";
+import { type Address, EMPTY, type RawCall, type Result } from "./protocol.js";
+import type { Given, Message } from "./schema.js";
+import { continueTrace } from "./tracing.js";
 
 // A node keeps no more of a reply, and a frame could not hold one of any size.
 const MAX_REPLY = 1 << 20;
@@ -30,14 +31,14 @@ export interface SinkCall {
   /** The number of this attempt, from 1. Attempts that found no worker count too. Only a test's own call lacks it. */
   readonly attempt?: number;
   /** The request's deadline. A call in doubt is repeated after it too. */
-  readonly deadline?: Date;
+  readonly deadline?: Date | undefined;
 }
 
 /** A call as a worker passes it. */
 export type NumberedCall = SinkCall & { readonly attempt: number; readonly unwanted: AbortSignal };
 
 /** The function that Sink.function takes. */
-export type SinkFunction<Q, R, C = SinkCall> = (call: C, request: Q) => Partial<R> | PromiseLike<Partial<R>>;
+export type SinkFunction<Q, R, C = SinkCall> = (call: C, request: Q) => Given<R> | PromiseLike<Given<R>>;
 export type RunCall = (call: RawCall, quiet?: boolean) => Promise<Result>;
 
 // The timeout of each running function.
@@ -66,7 +67,7 @@ export function runnerOf<Q extends object, R extends object>(request: Message<Q>
     let returned = false;
     try {
       const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal, unwanted };
-      const value = await body(call, unmarshal(request, message.data ?? EMPTY));
+      const value = await continueTrace(traceparent, () => body(call, unmarshal(request, message.data ?? EMPTY)));
       returned = true;
       const data = marshal(reply, reply.names.size === 0 ? {} : value);
       return data.length < MAX_REPLY ? { reply: data } : { reply: data.slice(0, MAX_REPLY), reply_size: data.length };

@@ -1,6 +1,7 @@
 import { unmarshal } from "./codec.js";
-import type { Message, ValueType } from "./schema.js";
+import type { Given, Message, ValueType } from "./schema.js";
 import { readText } from "./text.js";
+import { fieldOf, inheritedGetters, isBytes, isDate, isMap, isSet } from "./values.js";
 
 /** A JSON value. In a message from Writ, a 64-bit integer is a string; BigInt() converts it. */
 export type Json = null | boolean | number | string | Json[] | JsonObject;
@@ -14,18 +15,46 @@ export function encode(fields: object): string {
   return JSON.stringify(fields, function (this: Record<string, unknown>, name: string, value: unknown) {
     const original = this[name]; // before its toJSON method ran
     if (typeof original === "bigint") return original.toString();
-    if (original instanceof Uint8Array) return btoa(Array.from(original, (b) => String.fromCharCode(b)).join(""));
-    if (original instanceof Date) return original.toISOString();
-    if (original instanceof Map) return Object.fromEntries(original);
-    if (original instanceof Set) return [...original];
+    if (isBytes(original)) return btoa(Array.from(original, (b) => String.fromCharCode(b)).join(""));
+    if (isDate(original)) return original.toISOString();
+    if (isMap(original)) return Object.fromEntries(original);
+    if (isSet(original)) return [...original];
     if (typeof value === "number" && !Number.isFinite(value)) {
       throw new RangeError(`field ${name} is ${value}: give a finite number`);
     }
     if (typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER) {
       throw new RangeError(`field ${name} is too large for a number to hold exactly: give a bigint or a string`);
     }
+    if (isObject(value)) warnOfGetters(value);
     return value;
   });
+}
+
+const warned = new WeakSet<object>();
+
+/** Warns once for each class whose getters JSON leaves out. Without a declared message, nothing tells which of them are fields. */
+function warnOfGetters(value: object): void {
+  const names = inheritedGetters(value), parent = Object.getPrototypeOf(value) as object;
+  if (names.length === 0 || warned.has(parent)) return;
+  warned.add(parent);
+  console.warn(`writ: the getter ${names.join(", ")} is not sent: call a declared command, or give the class a toJSON method`);
+}
+
+/** Copies a message, so that the fields that it inherits become its own, which encode sends. */
+export function withGetters(type: Message<object>, message: unknown): unknown {
+  if (!isObject(message) || isMap(message) || "toJSON" in message) return message;
+  const copy: Record<string, unknown> = { ...message };
+  for (const [name, { type: of, key, traits }] of type.fields.values()) {
+    const value = fieldOf(message, name);
+    const convert = (item: unknown) => (of.name === "message" && !traits.variant ? withGetters(of.of(), item) : item);
+    if (key && isObject(value)) {
+      const entries: [unknown, unknown][] = isMap(value) ? [...value] : Object.entries(value);
+      copy[name] = new Map(entries.map(([k, item]) => [k, convert(item)]));
+    } else {
+      copy[name] = Array.isArray(value) ? value.map(convert) : convert(value);
+    }
+  }
+  return copy;
 }
 
 export function isObject(value: unknown): value is JsonObject {
@@ -54,7 +83,7 @@ export function decode<T extends object>(type: Message<T>, json: Json | undefine
       : Array.isArray(given) ? given.map((item) => decodeValue(field.type, item)) : decodeValue(field.type, given);
     if (variant) value[name] = { case: variant, value: value[name] };
   }
-  return type.create(value as Partial<T>);
+  return type.create(value as Given<T>);
 }
 
 function fromBase64(json: Json | undefined): Uint8Array {

@@ -1,69 +1,76 @@
 /** Declares a kind: its state, its handlers and its options. */
-import { invalidField, marshal, needsValidation, unmarshal } from "./codec.js";
-import { Context, EmitOptions, Invalid, Journal, Reject, Table, pack, text } from "./context.js";
+import { marshal, unmarshal } from "./codec.js";
+import { Context, type EmitOptions, Journal, Reject, Table, pack, text } from "./context.js";
 import { checkCalendar } from "./cron.js";
-import { NumberedCall, RunCall, SinkFunction, runnerOf } from "./functions.js";
+import { type NumberedCall, type RunCall, type SinkFunction, runnerOf } from "./functions.js";
 import { checkReply, checkReturned, checkSagaReply } from "./mistakes.js";
-import { EMPTY, Packed, RawAnswer, Rejection } from "./protocol.js";
-import type { Infer, Input, Message } from "./schema.js";
-import { AnyRequest, ForeignCommand, Join, NamedHandler, Next, Recovery, Request, RequestOptions, RequestResult, Step, StepQuery, Undo, recordNext, recordUndo, requestTo, requireSagaTrees, stepQuery } from "./steps.js";
+import { EMPTY, type Packed, type RawAnswer, type Rejection } from "./protocol.js";
+import type { Given, Infer, Input, Message } from "./schema.js";
+import { type AnyRequest, ForeignCommand, type Join, type NamedHandler, Next, type Recovery, type Request, type RequestOptions, type RequestResult, type Step, type StepQuery, type Undo, recordNext, recordUndo, requestTo, requireSagaTrees, stepQuery } from "./steps.js";
+import { type StandardSchema, validating } from "./validation.js";
 
 /** The options of App.kind. */
 export interface KindOptions {
   /** The least time for which idempotency keys are remembered. */
-  windowMs?: number;
+  windowMs?: number | undefined;
   /** Removes the last records of a deleted entity once its window has passed. */
-  purgeDeleted?: boolean;
+  purgeDeleted?: boolean | undefined;
   /** Deletes an entity that has committed nothing for this long. */
-  expireIdleMs?: number;
+  expireIdleMs?: number | undefined;
   /** A version number that is stored beside states and events. It converts nothing. */
-  schema?: number;
+  schema?: number | undefined;
+}
+
+/** The options of Kind.query. */
+export interface QueryOptions {
+  /** Makes a message that it refuses INVALID. It must be synchronous, and its transforms and defaults do not apply. */
+  schema?: StandardSchema | undefined;
 }
 
 /** The options of Kind.command. */
-export interface CommandOptions {
+export interface CommandOptions extends QueryOptions {
   /** Refuses the command from clients. Timers, jobs and the named or routed sources can send it. */
-  private?: boolean;
+  private?: boolean | undefined;
   /** The names of sources that may send a private command without a declared route. */
-  sources?: readonly string[];
+  sources?: readonly string[] | undefined;
   /** The results of Source.route that lead to this command. */
-  routes?: readonly ReturnType<Source["route"]>[];
+  routes?: readonly ReturnType<Source["route"]>[] | undefined;
   /** Turns off deduplication, for a command that is harmless to repeat. */
-  atLeastOnce?: boolean;
+  atLeastOnce?: boolean | undefined;
   /** The earlier full names of the command, oldest first. They share its idempotency keys. */
-  formerNames?: readonly string[];
+  formerNames?: readonly string[] | undefined;
   /** Allows a reply of the state's type that differs from the state, and is not stored. */
-  returnsView?: boolean;
+  returnsView?: boolean | undefined;
   /** Makes the command private, and names the kinds whose entities may request it. */
-  requestedBy?: readonly string[];
+  requestedBy?: readonly string[] | undefined;
 }
 
 /** The options of a saga. Most are those of a command. */
 export interface SagaOptions extends Omit<CommandOptions, "atLeastOnce" | "returnsView"> {
   /** The saga is undone unless it has finished or become irreversible within this time. */
-  deadlineMs?: number;
+  deadlineMs?: number | undefined;
 }
 
 /** The options of a saga's step or undo. */
 export interface StepOptions {
   /** Its earlier names, oldest first, so that running sagas still find it. */
-  formerNames?: readonly string[];
+  formerNames?: readonly string[] | undefined;
 }
 
 /** When a schedule fires. Set either cron or everyMs. */
 export interface ScheduleOptions {
   /** Repeats at the times of a cron expression, such as "0 9 * * MON". */
-  cron?: string;
+  cron?: string | undefined;
   /** The IANA time zone of the calendar. The default is UTC. */
-  zone?: string;
+  zone?: string | undefined;
   /** Repeats at this interval. */
-  everyMs?: number;
+  everyMs?: number | undefined;
   /** Shifts the intervals, which are counted from 1970-01-01 UTC. */
-  afterMs?: number;
+  afterMs?: number | undefined;
   /** After missed occurrences, fires for the oldest ("once"), the latest ("skip"), or "all". */
-  catchUp?: "once" | "skip" | "all";
+  catchUp?: "once" | "skip" | "all" | undefined;
   /** The tenants in which it runs. The default is "default". */
-  tenants?: readonly string[];
+  tenants?: readonly string[] | undefined;
 }
 
 /** A declared query. Clients send it with ask. */
@@ -94,7 +101,7 @@ export interface Answer<Q, R> extends Required<Omit<RawAnswer, "reply" | "declin
 export interface Pending<C, R> {
   readonly command: C;
   /** Completes the command with a reply. */
-  reply(reply: Partial<R>): void;
+  reply(reply: Given<R>): void;
   /** Completes the command with a rejection. It undoes nothing that the command has done. */
   reject(rejection: Reject): void;
 }
@@ -105,16 +112,6 @@ type Entry = Record<string, unknown>;
 const seconds = (ms?: number) => (ms === undefined ? undefined : `${(ms / 1000).toFixed(6)}s`);
 const rejectionOf = (raw?: Partial<Rejection>): Rejection => ({ code: 0, reason: "", message: "", details: {}, ...raw });
 const settingsText = (settings?: object) => (settings ? JSON.stringify(settings) : "");
-
-/** Returns a function that decodes a client's message, and throws Invalid for a missing or bad value. */
-function validating<M extends object>(type: Message<M>): (data: Uint8Array, c: Context) => M {
-  let checked: boolean | undefined; // it is computed late, because a nested message may not be declared yet
-  return (data, c) => {
-    const invalid = (checked ??= needsValidation(type)) && !c.due && invalidField(type, data);
-    if (invalid) throw new Invalid(...invalid);
-    return unmarshal(type, data);
-  };
-}
 
 /** An external system that sends commands. settings is the part of its definition that all clusters share. */
 export class Source {
@@ -195,7 +192,7 @@ export class Definition {
     this.handle(`answer ${from} ${request.name}`, handler, (data, c) => {
       const { reply, declined, rejection, unknown = false, expired = false, settled = false, id = "", status = 0, headers = {}, body = EMPTY } = c.turn.step.answer ?? {};
       const ofEntity = rejection && { rejection: rejectionOf(rejection), unknown };
-      return { request: unmarshal(request, data), reply: unmarshal(replyType, reply?.data ?? EMPTY), declined, expired, settled, id, status, headers, body, ...ofEntity };
+      return { request: unmarshal(request, data), reply: unmarshal(replyType, reply?.data ?? EMPTY), declined, expired, settled, id, status, headers, body, ...ofEntity } as Answer<Q, R>;
     });
   }
 
@@ -215,10 +212,10 @@ export class Kind<S extends object> {
 
   /** Declares a command. The handler changes the state in place, and returns the reply. */
   command<C extends object, R extends object, K = never>(
-    message: Message<C, K>, reply: Message<R>, handler: Handler<S, C, Partial<R> | undefined>, options: CommandOptions = {},
+    message: Message<C, K>, reply: Message<R>, handler: Handler<S, C, Given<R> | undefined>, options: CommandOptions = {},
   ): Command<S, C, R, K> {
     const d = this.definition;
-    d.handle(`command ${message.name}`, handler, validating(message), reply, options);
+    d.handle(`command ${message.name}`, handler, validating(message, options.schema), reply, options);
     return new Command(d, message, reply, d.addCommand(message, reply, options));
   }
 
@@ -239,9 +236,11 @@ export class Kind<S extends object> {
   }
 
   /** Declares a query. The handler must change nothing. */
-  query<Q extends object, R extends object, K = never>(query: Message<Q, K>, reply: Message<R>, handler: Handler<S, Q, Partial<R>>): Query<Q, R, K> & StepQuery<Q, R, K> {
+  query<Q extends object, R extends object, K = never>(
+    query: Message<Q, K>, reply: Message<R>, handler: Handler<S, Q, Given<R>>, options: QueryOptions = {},
+  ): Query<Q, R, K> & StepQuery<Q, R, K> {
     const d = this.definition;
-    d.handle(`query ${query.name}`, handler, validating(query), reply);
+    d.handle(`query ${query.name}`, handler, validating(query, options.schema), reply);
     d.add("queries", { message: d.use(query), reply: d.use(reply) });
     return { kind: this.name, query, reply, ...stepQuery<Q, R, K>(this.name, query) };
   }
@@ -254,7 +253,7 @@ export class Kind<S extends object> {
   }
 
   /** Declares a journal. forMs limits the age of its entries, and last their number. */
-  journal<E extends object>(name: string, event: Message<E>, retain: { forMs?: number; last?: number } = {}): Journal<E> {
+  journal<E extends object>(name: string, event: Message<E>, retain: { forMs?: number | undefined; last?: number | undefined } = {}): Journal<E> {
     this.definition.add("journals", { name, message: this.definition.use(event), retain_for: seconds(retain.forMs), retain_last: retain.last });
     this.definition.journals.set(name, event.name);
     return new Journal(name, event);
@@ -266,7 +265,7 @@ export class Kind<S extends object> {
   }
 
   /** Gives one entity a repeating timer that exists without any command having been sent. */
-  schedule<C extends object>(id: string, name: string, type: Message<C>, command: Partial<C>, options: ScheduleOptions): void {
+  schedule<C extends object>(id: string, name: string, type: Message<C>, command: Given<C>, options: ScheduleOptions): void {
     const { cron, zone, everyMs, afterMs, catchUp, tenants } = options;
     checkCalendar(cron, zone);
     const data = btoa(Array.from(marshal(type, command), (b) => String.fromCharCode(b)).join(""));
@@ -276,7 +275,7 @@ export class Kind<S extends object> {
 
   /** Declares an external system. settings is the part of its definition that all clusters share. */
   sink<Q extends object, R extends object>(
-    name: string, request: Message<Q>, reply: Message<R>, settings?: object, options: { acceptUnknownEnums?: boolean } = {},
+    name: string, request: Message<Q>, reply: Message<R>, settings?: object, options: { acceptUnknownEnums?: boolean | undefined } = {},
   ): Sink<S, Q, R> {
     const d = this.definition, all = d.sinkDefaults ? { ...d.sinkDefaults, ...settings } : settings;
     const entry = { name, settings: settingsText(all), request: d.use(request), reply: d.use(reply) };
@@ -338,23 +337,25 @@ export class Command<S, C extends object, R extends object, K = never> {
  */
 export class Saga<S, C extends object, R extends object, K = never> extends Command<S, C, R, K> {
   private readonly steps: Entry[];
+  private readonly schema: StandardSchema | undefined;
 
   constructor(definition: Definition, message: Message<C, K>, reply: Message<R>, options: SagaOptions) {
     const saga = { deadline: seconds(options.deadlineMs), steps: [] };
     super(definition, message, reply, Object.assign(definition.addCommand(message, reply, options), { saga }));
     this.steps = saga.steps;
+    this.schema = options.schema;
     definition.sagas.push(message.name);
   }
 
   /** Declares the first step, which is the command's handler. If it throws, no saga begins. */
   start(handler: Handler<S, C, Next>): void {
-    this.definition.handle(`command ${this.message.name}`, handler, validating(this.message), recordNext);
+    this.definition.handle(`command ${this.message.name}`, handler, validating(this.message, this.schema), recordNext);
   }
 
   /** Declares a step. If it throws Reject, its changes are dropped and the saga is undone. In a loop of steps, annotate one result as Next. */
   step<M extends object>(name: string, input: Message<M>, handler: Handler<S, M, Next>, options?: StepOptions): Step<M> {
     this.definition.handle(this.key(name), handler, (_, c) => inputsOf(c, [input])[0] as M, recordNext);
-    const signal = (c: Context, message: Partial<M>, label = "") => this.signal(c, label, { step: name, message: pack(input, message) });
+    const signal = (c: Context, message: Given<M>, label = "") => this.signal(c, label, { step: name, message: pack(input, message) });
     return { ...this.declare(name, "STEP", [input], options), signal };
   }
 
@@ -402,16 +403,16 @@ export class Saga<S, C extends object, R extends object, K = never> extends Comm
       return unmarshal(declared, data) as Infer<T[number]>;
     };
     return (c.turn.step.saga?.results ?? []).map(({ reply, refusal, body = EMPTY }) =>
-      ({ reply: reply && replies.length > 0 ? decode(reply) : undefined, refusal: refusal && rejectionOf(refusal), body }));
+      ({ reply: reply && replies.length > 0 ? decode(reply) : undefined, refusal: refusal && rejectionOf(refusal), body }) as RequestResult<Infer<T[number]>>);
   }
 
   /** Ends the saga with its reply. Nothing is undone afterwards, unless its parent has used ownUndos. */
-  finish(reply: Partial<R>): Next {
+  finish(reply: Given<R>): Next {
     return this.replyNow(reply, new Next({ action: "finish" }));
   }
 
   /** Answers the caller now, and continues. Use it in a saga that takes longer than its caller can wait. */
-  replyNow(reply: Partial<R>, next: Next): Next {
+  replyNow(reply: Given<R>, next: Next): Next {
     const handlers = [...next.handlers, { saga: this.message.name, name: "the reply", role: "" }];
     return new Next({ ...next.raw, reply: marshal(this.reply, reply) }, handlers, this.reply.name === this.definition.state.name ? reply : undefined);
   }
@@ -483,12 +484,12 @@ export class Sink<S, Q extends object, R extends object> {
   ) {}
 
   /** Returns a request for a saga's step or undo to return. The id is as in emit. */
-  call(id: string, request: Partial<Q>, options?: RequestOptions<R>): Request<R> {
+  call(id: string, request: Given<Q>, options?: RequestOptions<R>): Request<R> {
     return requestTo(this.name, id, this.request, request, options);
   }
 
   /** Sends a request. Requests with the same id are sent in order. */
-  emit(c: Context, id: string, request: Partial<Q>, keyOrOptions?: string | EmitOptions): void {
+  emit(c: Context, id: string, request: Given<Q>, keyOrOptions?: string | EmitOptions): void {
     c.emit(this.name, id, this.request, request, keyOrOptions);
   }
 

@@ -1,6 +1,6 @@
 /** The frames of the worker protocol. */
 import type { Socket } from "./node.js";
-import { EMPTY, RawCall, Result, Task } from "./protocol.js";
+import { EMPTY, type RawCall, type Result, type Task } from "./protocol.js";
 
 export interface Frame {
   type?: string;
@@ -24,6 +24,22 @@ export interface Frame {
 const MAX_FRAME = 32 << 20, MAX_HEADER = 4 << 20, MAX_COMMAS = 1 << 18;
 const SPANS = new Set(["data", "state", "key", "from", "to", "body"]);
 
+const encoder = new TextEncoder(), decoder = new TextDecoder();
+
+/** Replaces each offset and length in a header with its bytes. A reviver would make JSON.parse several times slower. */
+function resolveSpans(fields: Record<string, unknown>, data: Uint8Array): void {
+  for (const name of Object.keys(fields)) {
+    const value = fields[name];
+    if (typeof value !== "object" || value === null) continue;
+    if (SPANS.has(name) && Array.isArray(value)) {
+      const [offset, length] = value as [number, number];
+      fields[name] = data.subarray(offset, offset + length);
+    } else {
+      resolveSpans(value as Record<string, unknown>, data);
+    }
+  }
+}
+
 function concat(parts: Uint8Array[]): Uint8Array {
   const whole = new Uint8Array(parts.reduce((size, part) => size + part.length, 0));
   let at = 0;
@@ -44,7 +60,7 @@ export function encodeFrame(frame: object): Uint8Array {
     size += value.length;
     return [size - value.length, value.length];
   });
-  const header = new TextEncoder().encode(text);
+  const header = encoder.encode(text);
   if (header.length > MAX_HEADER || header.length + size > MAX_FRAME || (text.length > MAX_COMMAS && text.split(",").length > MAX_COMMAS)) {
     throw new RangeError("it has too many bytes or too many changes for one frame");
   }
@@ -113,11 +129,9 @@ export class Link {
     const headerSize = sizes.getUint32(0), size = headerSize + sizes.getUint32(4);
     if (size > MAX_FRAME) throw new Error("the node sent an oversized frame");
     const frame = await this.read(size);
-    return JSON.parse(new TextDecoder().decode(frame.subarray(0, headerSize)), (name, value: unknown) => {
-      if (!SPANS.has(name) || !Array.isArray(value)) return value;
-      const [offset, length] = value as [number, number];
-      return frame.subarray(headerSize + offset, headerSize + offset + length);
-    }) as F;
+    const header = JSON.parse(decoder.decode(frame.subarray(0, headerSize))) as Record<string, unknown>;
+    resolveSpans(header, frame.subarray(headerSize));
+    return header as F;
   }
 
   send(frame: Uint8Array, flushed?: () => void): void {

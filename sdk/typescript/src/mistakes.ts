@@ -1,8 +1,8 @@
 /** Finds ordinary JavaScript in handlers that would silently have no effect. It warns, or fails if the app is strict. */
 import { marshal, unmarshal } from "./codec.js";
 import { refusalOf } from "./context.js";
-import { PromiseHooks, load, process } from "./node.js";
-import { RawRequest, Result, compare } from "./protocol.js";
+import { type PromiseHooks, load, process } from "./node.js";
+import { type RawRequest, type Result, compare } from "./protocol.js";
 import type { Message } from "./schema.js";
 
 const IN_PLACE = "change the state in place, as in s.n += 1";

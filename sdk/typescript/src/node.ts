@@ -12,8 +12,9 @@ export interface Socket extends Emitter<{ data: (chunk: Uint8Array) => void; err
   destroy(error?: Error): void;
 }
 
-interface Response extends Emitter<{ data: (chunk: Uint8Array) => void; close: () => void }> {
+interface Response extends Emitter<{ data: (chunk: Uint8Array) => void; close: () => void }>, AsyncIterable<Uint8Array> {
   statusCode: number;
+  headers: Record<string, string>;
 }
 
 interface Request extends Emitter<{
@@ -22,12 +23,33 @@ interface Request extends Emitter<{
   error: (error: Error) => void;
   timeout: () => void;
 }> {
-  end(): void;
+  end(body?: BodyInit): void;
   destroy(error?: Error): void;
 }
 
+export interface TlsOptions {
+  ca?: string | undefined;
+  cert?: string | undefined;
+  key?: string | undefined;
+  secureContext?: object | undefined;
+}
+
+export interface Agent {
+  destroy(): void;
+}
+
+interface RequestOptions extends TlsOptions {
+  method?: string | undefined;
+  headers: Record<string, string>;
+  agent: Agent | false;
+  timeout?: number | undefined;
+  signal?: AbortSignal | null | undefined;
+  checkServerIdentity?: IdentityCheck | undefined;
+}
+
 interface Http {
-  request(url: string, options: { headers: Record<string, string>; agent: false; timeout: number; ca?: string; checkServerIdentity?: IdentityCheck }): Request;
+  Agent: new (options: { keepAlive: true; timeout: number }) => Agent;
+  request(url: string, options: RequestOptions): Request;
   createServer(listener: (request: unknown, response: { writeHead(status: number): { end(): void } }) => void): Server;
 }
 
@@ -50,17 +72,25 @@ export interface PromiseHooks {
   promiseHooks: { onInit(created: (promise: Promise<unknown>, parent?: Promise<unknown>) => void): () => void };
 }
 
-interface Modules {
+export interface Modules {
   http: Http;
   https: Http;
-  tls: { checkServerIdentity: IdentityCheck };
+  tls: { checkServerIdentity: IdentityCheck; createSecureContext(options: TlsOptions): object };
   child_process: { spawn(command: string, args: string[]): Child };
-  crypto: { createHash(name: string): { update(text: string): { digest(encoding: "hex"): string } } };
-  fs: { readFileSync(path: string, encoding: "utf8"): string; writeFileSync(path: string, text: string): void };
+  crypto: { createHash(name: string): { update(text: string): { digest(encoding: "hex"): string } }; X509Certificate: new (pem: string) => object };
+  fs: {
+    readFileSync(path: string, encoding: "utf8"): string;
+    writeFileSync(path: string, text: string): void;
+    statSync(path: string): { ino: number; size: number; mtimeMs: number; ctimeMs: number };
+  };
   os: { hostname(): string };
   inspector: { url(): string | undefined };
   v8: PromiseHooks;
-  vm: { runInContext(code: string, context: object, options: { timeout: number; displayErrors: boolean }): unknown; createContext<C>(globals: C): C };
+  vm: {
+    runInThisContext(code: string): unknown;
+    runInContext(code: string, context: object, options: { timeout: number; displayErrors: boolean }): unknown;
+    createContext<C>(globals: C): C;
+  };
   worker_threads: { Worker: new (code: string, options: { eval: true; workerData: Int32Array; execArgv: string[] }) => { unref(): void; terminate(): Promise<number> } };
 }
 
@@ -73,14 +103,20 @@ interface Process {
   uptime(): number;
   listenerCount(signal: string): number;
   kill(pid: number, signal: string): void;
-  getBuiltinModule?(name: "v8"): PromiseHooks;
+  getBuiltinModule?<N extends keyof Modules>(name: N): Modules[N] | undefined;
 }
 
 /** It is undefined in a browser. */
 export const process = (globalThis as unknown as { process: Process }).process;
 
+declare const __non_webpack_require__: (<N extends keyof Modules>(name: N) => Modules[N]) | undefined;
+
 /** Loads a module when it is needed, so that a browser can still import the client. */
 export function load<N extends keyof Modules>(name: N): Promise<Modules[N]> {
+  // In CommonJS, import becomes a require that bundlers cannot resolve. Node.js has getBuiltinModule from 20.16 on.
+  const builtin = process?.getBuiltinModule?.(name);
+  if (builtin) return Promise.resolve(builtin);
+  if (typeof __non_webpack_require__ === "function") return Promise.resolve(name).then(__non_webpack_require__);
   return import(/* webpackIgnore: true */ `node:${name}`) as Promise<Modules[N]>;
 }
 

@@ -2,10 +2,10 @@
 
 export interface Packed { type: string; data?: Uint8Array }
 export interface Address { kind: string; id: string }
-export interface Entry { table?: string; key?: Uint8Array; value?: Packed }
+export interface Entry { table?: string; key?: Uint8Array; value?: Packed | undefined }
 export interface Page { table: string; from?: Uint8Array; to?: Uint8Array; entries?: Entry[] }
 export interface Waiting { name: string; command: Packed }
-export interface Emission { to: Address; message: Packed; key?: string; deadline?: number; new_chain?: true }
+export interface Emission { to: Address; message: Packed; key?: string | undefined; deadline?: number; new_chain?: true }
 
 /** Why a request was refused, or why a saga was undone. */
 export interface Rejection {
@@ -59,7 +59,7 @@ export interface Task {
   id: string;
   time?: number;
   exists?: boolean;
-  state?: Uint8Array;
+  state?: Uint8Array | undefined;
   pages?: Page[];
   steps: Step[];
   deadlines?: boolean;
@@ -87,43 +87,43 @@ export interface RawCall {
 }
 
 export interface Timer {
-  at?: number;
-  anchor?: number;
-  after?: number;
-  every?: number;
-  command?: Packed;
-  event?: Packed;
-  to?: Address;
-  cron?: string;
-  months?: number;
-  zone?: string;
-  catch_up?: string;
+  at?: number | undefined;
+  anchor?: number | undefined;
+  after?: number | undefined;
+  every?: number | undefined;
+  command?: Packed | undefined;
+  event?: Packed | undefined;
+  to?: Address | undefined;
+  cron?: string | undefined;
+  months?: number | undefined;
+  zone?: string | undefined;
+  catch_up?: string | undefined;
 }
 
 export interface RawRequest {
   to: Address;
   message: Packed;
-  key?: string;
-  timeout?: number;
-  undo?: RawRequest;
-  undo_step?: string;
-  harmless?: boolean;
-  irreversible?: boolean;
-  own_undos?: boolean;
-  undo_anyway?: boolean;
-  give_up?: boolean;
-  query?: boolean;
+  key?: string | undefined;
+  timeout?: number | undefined;
+  undo?: RawRequest | undefined;
+  undo_step?: string | undefined;
+  harmless?: boolean | undefined;
+  irreversible?: boolean | undefined;
+  own_undos?: boolean | undefined;
+  undo_anyway?: boolean | undefined;
+  give_up?: boolean | undefined;
+  query?: boolean | undefined;
 }
 
 export interface RawNext {
   action: "request" | "sleep" | "wait" | "finish";
-  requests?: RawRequest[];
-  duration?: number;
-  then?: string;
-  otherwise?: string;
-  reply?: Uint8Array;
-  deadline?: number;
-  label?: string;
+  requests?: RawRequest[] | undefined;
+  duration?: number | undefined;
+  then?: string | undefined;
+  otherwise?: string | undefined;
+  reply?: Uint8Array | undefined;
+  deadline?: number | undefined;
+  label?: string | undefined;
 }
 
 export interface Result {
@@ -134,9 +134,9 @@ export interface Result {
   error?: string;
   stack?: string;
   unencodable?: boolean;
-  need?: { table: string; from: Uint8Array; reverse?: true; to?: Uint8Array } | { pending: true };
-  state?: Uint8Array;
-  reply?: Uint8Array;
+  need?: { table: string; from: Uint8Array; reverse?: true; to?: Uint8Array | undefined } | { pending: true };
+  state?: Uint8Array | undefined;
+  reply?: Uint8Array | undefined;
   reply_size?: number;
   delete?: boolean;
   events?: Emission[];
@@ -146,7 +146,7 @@ export interface Result {
   reply_later?: number;
   completions?: { name: string; reply?: Uint8Array; reject?: Rejection }[];
   next?: RawNext;
-  undo?: RawRequest;
+  undo?: RawRequest | undefined;
   signals?: { saga: string; label: string; step?: string; message?: Packed }[];
   logs?: { level: string; message: string; attrs: Record<string, string> }[];
 }
@@ -154,11 +154,11 @@ export interface Result {
 /** What runs a task. */
 export interface Host {
   /** A worker passes this, and gets the handlers' exceptions in its log too. */
-  beginStep?: () => void;
+  beginStep?: (() => void) | undefined;
   /** Runs a step, and throws if it has to interrupt it. */
-  limit?: (step: () => Result) => Result;
+  limit?: ((step: () => Result) => Result) | undefined;
   /** Gets a promise for each result that is not final until then. Without it, a handler that creates a promise fails. */
-  checks?: Promise<void>[];
+  checks?: Promise<void>[] | undefined;
 }
 
 export const EMPTY: Uint8Array = new Uint8Array();

@@ -2,7 +2,7 @@
  * Writes the .proto files of a manifest. The options of writ.schema.v1 stand in comments that begin with "writ".
  * Version 0.6.0 and later compile their content.
  */
-import { Field, Message, Types, textOf } from "./schema.js";
+import { Field, Message, type Types, textOf } from "./schema.js";
 import { readText } from "./text.js";
 
 const HEADER = '/*writ import "writ/schema/v1/options.proto"; option (.writ.schema.v1.declares_types) = true; */';

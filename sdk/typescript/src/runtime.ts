@@ -2,13 +2,13 @@
 import type { App } from "./app.js";
 import { unmarshal } from "./codec.js";
 import { pack, refusalOf } from "./context.js";
-import { NotExecutedError, OutcomeUnknownError, Problem, RejectedError, WritError } from "./errors.js";
+import { NotExecutedError, OutcomeUnknownError, type Problem, RejectedError, WritError } from "./errors.js";
 import type { Command, Kind, Query, Sink } from "./kind.js";
 import { Link, encodeFrame, encodeResults } from "./link.js";
 import { loadPromiseHooks } from "./mistakes.js";
-import { Child, load, process } from "./node.js";
-import { EMPTY, Packed, RawCall, Result, Task, micros } from "./protocol.js";
-import type { Input, Message } from "./schema.js";
+import { type Child, load, process } from "./node.js";
+import { EMPTY, type Packed, type RawCall, type Result, type Task, micros } from "./protocol.js";
+import type { Given, Input, Message } from "./schema.js";
 import type { Selection } from "./types.js";
 
 interface Frame {
@@ -29,25 +29,25 @@ interface Frame {
 /** The options of Runtime.start. */
 export interface RuntimeOptions {
   /** A seed above 0 injects crashes and delays. */
-  seed?: number;
+  seed?: number | undefined;
   /** The default is WRIT_BINARY, or "writ". */
-  binary?: string;
+  binary?: string | undefined;
   /**
    * Makes sinks behave as on a node. The app's sink functions run, so give them a fake of the external system. Each
    * call that succeeds is repeated with the same key, and must get the same reply. NotYet is retried, a request without
    * a function or a receiver waits, and call waits for a deferred reply for more than a minute.
    */
-  sinkFunctions?: boolean;
+  sinkFunctions?: boolean | undefined;
 }
 
 /** The options of exploreFailures. */
 export interface ExploreOptions {
   /** Runs before begin. Its requests do not fail, and the node does not crash during it. */
-  setup?: (runtime: Runtime) => Promise<unknown>;
+  setup?: ((runtime: Runtime) => Promise<unknown>) | undefined;
   /** Fails the test if no run has finished a saga that begin has started. Otherwise that causes a warning. */
-  mustFinish?: boolean;
+  mustFinish?: boolean | undefined;
   /** The default is WRIT_BINARY, or "writ". */
-  binary?: string;
+  binary?: string | undefined;
 }
 
 /** A command that is committed, and whose reply may still be pending. */
@@ -132,13 +132,13 @@ export class Runtime {
   }
 
   /** Sends a command, and throws what Client.call would. For a deferred reply, it lets time pass. */
-  async call<S, C extends object, R extends object, K = never>(command: Command<S, C, R, K>, id: string, fields: Input<C, K>, options: { key?: string } = {}): Promise<R> {
+  async call<S, C extends object, R extends object, K = never>(command: Command<S, C, R, K>, id: string, fields: Input<C, K>, options: { key?: string | undefined } = {}): Promise<R> {
     const issued = this.sinkFunctions ? micros(this.time) : 0;
     return valueOf(command.reply, await this.request({ type: "call", kind: command.kind, id, message: pack(command.message, fields), idempotency_key: options.key, micros: issued }));
   }
 
   /** Sends a command, and returns as soon as it has an outcome or has deferred its reply, as a saga does. */
-  async start<S, C extends object, R extends object, K = never>(command: Command<S, C, R, K>, id: string, fields: Input<C, K>, options: { key?: string } = {}): Promise<Started<R>> {
+  async start<S, C extends object, R extends object, K = never>(command: Command<S, C, R, K>, id: string, fields: Input<C, K>, options: { key?: string | undefined } = {}): Promise<Started<R>> {
     const call = { type: "call", kind: command.kind, id, message: pack(command.message, fields), idempotency_key: options.key || this.newKey(), micros: micros(this.time) };
     const pending = () => this.request({ ...call, no_wait: true }).then((done) => done.pending === true, (error: unknown) => {
       if (error instanceof RejectedError) return false;
@@ -164,7 +164,7 @@ export class Runtime {
   }
 
   /** Plays the external system behind a sink, in place of its function. The receiver declines a request by throwing Reject. */
-  async answer<S, Q extends object, R extends object>(sink: Sink<S, Q, R>, receiver: (request: Q) => Partial<R>): Promise<void> {
+  async answer<S, Q extends object, R extends object>(sink: Sink<S, Q, R>, receiver: (request: Q) => Given<R>): Promise<void> {
     const known = [...this.receivers.keys()].some((key) => key.startsWith(`${sink.name} `));
     this.receivers.set(`${sink.name} ${sink.request.name}`, (data) => pack(sink.reply, receiver(unmarshal(sink.request, data))));
     if (this.sinkFunctions || !known) await this.request({ type: "answer", kind: sink.name, request: sink.request.name });

@@ -1,5 +1,6 @@
 /** Declares protobuf messages. The TypeScript type of a message follows from its fields. */
 import type { Text } from "./text.js";
+import { fieldOf } from "./values.js";
 
 export type Scalar =
   | "int32" | "sint32" | "sfixed32" | "uint32" | "fixed32"
@@ -72,8 +73,11 @@ export type RequiredField<T> = Field<T> & { readonly traits: { readonly required
 /** The names of the required fields among the declarations F. */
 export type RequiredNames<F> = { [N in keyof F]: F[N] extends RequiredField<unknown> ? N : never }[keyof F];
 
+/** Some fields of a message. One that is undefined counts as absent, also with exactOptionalPropertyTypes. */
+export type Given<T> = { [N in keyof T]?: T[N] | undefined };
+
 /** The fields that a caller gives for a message whose required fields are named K. */
-export type Input<T, K = never> = Partial<T> & Pick<T, K & keyof T>;
+export type Input<T, K = never> = Given<T> & Pick<T, K & keyof T>;
 
 /** The value of a union: one of the variants V with its name. */
 export type Variant<V> = { [N in keyof V]: { case: N; value: NonNullable<V[N]> } }[keyof V];
@@ -124,7 +128,7 @@ export const date = (number: number) => new Field<string>(number, { name: "strin
 
 /** One of some strings. The default is the first, unless the options name another. Former names read as their member. */
 export function literal<N extends string, D extends N = N>(
-  number: number, values: readonly N[], options: { default?: D; formerNames?: Readonly<Record<string, readonly string[]>> } = {},
+  number: number, values: readonly N[], options: { default?: D | undefined; formerNames?: Readonly<Record<string, readonly string[]>> | undefined } = {},
 ): Field<N> {
   const former = Object.entries(options.formerNames ?? {}), first = options.default ?? values[0];
   const members = new Map<string, readonly string[]>([...values.map((value) => [value, []] as const), ...former]);
@@ -200,10 +204,11 @@ export class Message<T extends object, K = never> {
   }
 
   /** Returns a value in which the fields that are not given are empty. */
-  create(given: Partial<T> = {}): T {
+  create(given: Given<T> = {}): T {
     const value: Record<string, unknown> = { ...given };
     for (const [name, { shape, type, traits }] of this.fields.values()) {
-      if (Object.prototype.hasOwnProperty.call(value, name) && value[name] !== undefined) continue;
+      value[name] = fieldOf(given ?? {}, name);
+      if (value[name] !== undefined) continue;
       value[name] = shape === "plain" || (traits.required && !traits.variant) ? zero(type) : shape === "repeated" ? [] : shape === "map" ? new Map() : undefined;
     }
     return value as T;

@@ -1,14 +1,29 @@
 /** Sends the HTTP requests of sink functions, and tells a failure to connect from a lost reply. */
 import { NotYet } from "./context.js";
 import { longestTimeoutMs } from "./functions.js";
+import { process } from "./node.js";
 
-// After this time without a response, the fetch of Node.js gives up.
+// After this time without a response, the fetch of Node.js and Bun gives up.
 const FETCH_TIMEOUT_MS = 300_000;
 
 // Node.js gives these codes only to failures before a request is sent. Some other codes also occur after that.
 const NOT_CONNECTED = /^(ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|UNABLE_TO_VERIFY_LEAF_SIGNATURE)$|^(?!ERR_SSL_).*CERT/;
 
+/**
+ * Says that a sink function has made no connection to a host, so that this attempt has had no effect. Writ retries with
+ * growing pauses until the request's deadline, and reports the sink as failing. Throw it only if the client sends each
+ * request once: otherwise a refused retry can hide a request that has arrived.
+ */
+export class NoConnection extends NotYet {
+  constructor(host: string) {
+    super(1000, "NO_CONNECTION", host);
+    Object.assign(this.result.not_yet ?? {}, { unreachable: true });
+  }
+}
+
 interface Failure {
+  message?: string;
+  cause?: Failure;
   code?: string;
   syscall?: string;
   /** The failure of each address of a host that has several. */
@@ -22,40 +37,81 @@ function isUnsent({ code = "", syscall, errors }: Failure): boolean {
 /** What sends the requests of fetch in Node.js. */
 interface Dispatcher {
   dispatch(options: object, handler: object): boolean;
+  isMockActive?: boolean;
 }
 
-/** Returns the global dispatcher, which exists once fetch has been called. Its version must fit the handler of fetch. */
-function globalDispatcher(handler?: object): Dispatcher {
-  const version = (n: number) => (globalThis as unknown as Record<symbol, Dispatcher | undefined>)[Symbol.for(`undici.globalDispatcher.${n}`)];
-  return ((handler && "onRequestStart" in handler && version(2)) || version(1)) as Dispatcher;
+/** Returns the global dispatcher, if it can be found. Its version must fit the handler of fetch. */
+function globalDispatcher(handler?: object): Dispatcher | undefined {
+  new Headers(); // makes Node.js create it
+  const globals = process?.getBuiltinModule?.("vm")?.runInThisContext("globalThis") ?? globalThis; // Jest has another globalThis
+  const version = (n: number) => (globals as Record<symbol, Dispatcher | undefined>)[Symbol.for(`undici.globalDispatcher.${n}`)];
+  return handler && !("onRequestStart" in handler) ? version(1) : version(2) ?? version(1);
 }
 
 /** Passes requests to the global dispatcher, and extends its limits for the headers and for a silent body. */
-const patient = {
-  dispatch(options: object, handler: object): boolean {
-    const ms = longestTimeoutMs(), limits = ms > FETCH_TIMEOUT_MS ? { headersTimeout: ms, bodyTimeout: ms } : {};
-    return globalDispatcher(handler).dispatch({ ...options, ...limits }, handler);
+const patient = (usual: Dispatcher, ms: number): Dispatcher => ({
+  dispatch: (options, handler) => (globalDispatcher(handler) ?? usual).dispatch({ ...options, headersTimeout: ms, bodyTimeout: ms }, handler),
+  isMockActive: usual.isMockActive === true, // fetch passes another form of the body to a MockAgent
+});
+
+/** What differs between the runtimes' versions of fetch. */
+interface Fetcher {
+  /** Completes the options of a request, so that it is sent once, and can wait for the given time. */
+  options(init: RequestInit, timeoutMs: number): object;
+  /** Returns the cause of an error that proves that no connection was made. */
+  unsent(error: Failure): string | undefined;
+}
+
+const onNode: Fetcher = {
+  options(init, timeoutMs) {
+    const usual = timeoutMs > FETCH_TIMEOUT_MS && globalDispatcher();
+    return usual ? { dispatcher: patient(usual, timeoutMs), ...init } : init;
   },
-  get isMockActive(): boolean | undefined { // fetch passes another form of the body to a MockAgent
-    return (globalDispatcher() as { isMockActive?: boolean } | undefined)?.isMockActive;
-  },
+  unsent: ({ cause }) => (cause && isUnsent(cause) ? String(cause.code) : undefined),
 };
+
+// Bun and Deno repeat a request whose reused connection breaks, so each request gets a new one.
+
+const onBun: Fetcher = {
+  options: (init, timeoutMs) => ({ ...(timeoutMs > FETCH_TIMEOUT_MS && { timeout: false }), ...init, keepalive: false }),
+  unsent: (error) => (isUnsent(error) || /^(ECONNREFUSED|ConnectionRefused|FailedToOpenSocket)$/.test(error.code ?? "") ? error.code : undefined),
+};
+
+/** Moves the code of a broken connection into a cause. Stripe's client repeats a request if it sees that code, even with retries off. */
+function asOnNode(error: Failure): Failure {
+  return error.code === "ECONNRESET" || error.code === "EPIPE" ? Object.assign(new TypeError(error.message), { cause: error }) : error;
+}
+
+const { Bun, Deno } = globalThis as { Bun?: object; Deno?: { createHttpClient(options: { poolMaxIdlePerHost: 0 }): object } };
+let denoClient: object | undefined;
+
+const onDeno: Fetcher = {
+  options: (init) => ({ ...init, client: (denoClient ??= Deno?.createHttpClient({ poolMaxIdlePerHost: 0 })) }),
+  unsent: (error) => /\): client error \(Connect\): (.*)/.exec((error.cause ?? error).message ?? "")?.[1],
+};
+
+/** A client that the caller has made may repeat requests, so its errors prove nothing. */
+const onOwnDenoClient: Fetcher = { options: (init) => init, unsent: () => undefined };
+
+function fetcherFor(init: object): Fetcher {
+  if (Deno) return (init as { client?: object }).client ? onOwnDenoClient : onDeno;
+  return Bun ? onBun : onNode;
+}
 
 /**
  * Works like fetch, for a sink function, but follows no redirects, and waits for the sink's whole timeout.
  * If no connection was made, the request has certainly
- * had no effect, and sendHttp throws NotYet. The call can then still expire at its deadline. Any other error leaves the
+ * had no effect, and sendHttp throws NoConnection. The call can then still expire at its deadline. Any other error leaves the
  * outcome unknown. Use sendHttp only for a function's first request that has an effect.
  */
-export async function sendHttp(url: string | URL, init: Omit<RequestInit, "redirect"> = {}): Promise<Response> {
+export async function sendHttp(url: string | URL | Request, init: Omit<RequestInit, "redirect"> = {}): Promise<Response> {
+  const fetcher = fetcherFor(init), target = typeof url === "object" && "url" in url ? url : String(url);
   try {
     // After a redirect, a refused connection would hide that the first request has arrived.
-    return await fetch(String(url), { dispatcher: patient, ...init, redirect: "manual" } as RequestInit);
+    return await fetch(target, { ...fetcher.options(init, longestTimeoutMs()), redirect: "manual" });
   } catch (error) {
-    const cause = (error as { cause?: Failure } | undefined)?.cause;
-    if (!cause || !isUnsent(cause)) throw error;
-    const unsent = new NotYet(1000, "NO_CONNECTION", `${new URL(String(url)).host}: ${cause.code}`);
-    Object.assign(unsent.result.not_yet ?? {}, { unreachable: true });
-    throw unsent;
+    const failure = (error ?? {}) as Failure, cause = fetcher.unsent(failure);
+    if (cause === undefined) throw Bun ? asOnNode(failure) : error;
+    throw new NoConnection(`${new URL(typeof target === "string" ? target : target.url).host}: ${cause}`);
   }
 }

@@ -1,8 +1,8 @@
 /** The steps of a saga, and what they return. These are only descriptions: the node runs the saga. */
 import { Context, address, pack, text } from "./context.js";
 import { forbidUnsent, noteRequest } from "./mistakes.js";
-import { RawNext, RawRequest, Rejection, micros } from "./protocol.js";
-import type { Input, Message } from "./schema.js";
+import { type RawNext, type RawRequest, type Rejection, micros } from "./protocol.js";
+import type { Given, Input, Message } from "./schema.js";
 
 /** A handler of a saga, by the name under which running sagas refer to it. */
 export interface NamedHandler<Role = string> {
@@ -19,7 +19,7 @@ export interface Step<M> extends NamedHandler<"STEP"> {
    * Passes a message from an ordinary handler to this step, and so ends a wait. An early signal is kept. If the entity
    * runs no such saga, the command being handled is rejected with SAGA_NOT_RUNNING.
    */
-  signal(c: Context, message: Partial<M>, label?: string): void;
+  signal(c: Context, message: Given<M>, label?: string): void;
 }
 
 /** A step that gets the replies of gather. Declare it with Saga.join. */
@@ -40,24 +40,24 @@ export interface Undo<M> extends NamedHandler<"UNDO"> {
 /** The options of a saga's request. A step's request needs exactly one of undo, undoAnyway, ownUndos, harmless and irreversible. */
 export interface RequestOptions<R> {
   /** What Writ sends if the request has taken effect and the saga is undone. */
-  undo?: AnyRequest | Undo<R>;
+  undo?: AnyRequest | Undo<R> | undefined;
   /**
    * An undo that Writ sends without waiting for the request's answer. The receiver must accept it whether or not it has
    * got the request, and must refuse the request if that arrives later.
    */
-  undoAnyway?: AnyRequest;
+  undoAnyway?: AnyRequest | undefined;
   /** The request begins a saga, which is undone with its own undos even after it has finished. */
-  ownUndos?: boolean;
+  ownUndos?: boolean | undefined;
   /** The request needs no undo, and a saga that stops does not wait for its answer. */
-  harmless?: boolean;
+  harmless?: boolean | undefined;
   /** Once the request has taken effect, the saga only goes forward. It must be the only request of its step. */
-  irreversible?: boolean;
+  irreversible?: boolean | undefined;
   /** Replaces the idempotency key that Writ derives for a call to a sink. It belongs to one saga of the entity, so number the attempts. */
-  key?: string;
+  key?: string | undefined;
   /** A request that has certainly had no effect after this time is refused with REQUEST_EXPIRED. */
-  timeoutMs?: number;
+  timeoutMs?: number | undefined;
   /** A harmless request whose outcome is unknown at its timeout is refused with REQUEST_UNANSWERED. */
-  giveUp?: boolean;
+  giveUp?: boolean | undefined;
 }
 
 /** The outcome of one of a step's requests. Saga.results returns it. */
@@ -118,7 +118,7 @@ export interface Request<R> extends AnyRequest<R> {
   next(step: Step<R>): Next;
 }
 
-export function requestTo<C extends object, R>(to: string, id: string, type: Message<C>, fields: Partial<C>, options: RequestOptions<R> = {}): Request<R> {
+export function requestTo<C extends object, R>(to: string, id: string, type: Message<C>, fields: Given<C>, options: RequestOptions<R> = {}): Request<R> {
   const { undoAnyway, undo = undoAnyway, harmless, irreversible, key = "", timeoutMs } = options, handlers: NamedHandler[] = [];
   const raw: RawRequest = { to: address(to, id), message: pack(type, fields), key: text("the key", key), timeout: duration(timeoutMs), harmless, irreversible };
   if (options.ownUndos) raw.own_undos = true;
@@ -180,7 +180,7 @@ export function sleep(ms: number, next: Step<Record<never, never>>): Next {
 }
 
 /** Runs a step once a handler has called its method signal. At the timeout, it is refused with WAIT_TIMEOUT. */
-export function wait<M>(step: Step<M>, options: { timeoutMs?: number } = {}): Next {
+export function wait<M>(step: Step<M>, options: { timeoutMs?: number | undefined } = {}): Next {
   return new Next({ action: "wait", duration: duration(options.timeoutMs), then: nameOf(step, "STEP") }, [step]);
 }
 

@@ -7,8 +7,8 @@ import { Journal, pack, refusalOf } from "./context.js";
 import { NotExecutedError, OutcomeUnknownError, RejectedError, WritError } from "./errors.js";
 import type { Command, Kind, Query, Sink } from "./kind.js";
 import { warn } from "./mistakes.js";
-import { Address, EMPTY, Emission, Packed, RawAnswer, Rejection, Result, Step, Timer, compare, micros, succeeded } from "./protocol.js";
-import type { Input, Message } from "./schema.js";
+import { type Address, EMPTY, type Emission, type Packed, type RawAnswer, type Rejection, type Result, type Step, type Timer, compare, micros, succeeded } from "./protocol.js";
+import type { Given, Input, Message } from "./schema.js";
 
 const MAX_MESSAGES = 100_000;
 
@@ -21,7 +21,7 @@ class Entity {
   readonly tables = new Changes();
   readonly journals = new Map<string, Packed[]>();
   readonly timers = new Map<string, { due: number; timer: Timer; cause: string }>();
-  readonly pending = new Map<string, { due: number; command: Packed; fallback?: Uint8Array }>();
+  readonly pending = new Map<string, { due: number; command: Packed; fallback?: Uint8Array | undefined }>();
 
   constructor(readonly address: Address) {}
 }
@@ -42,13 +42,13 @@ export class World {
   private readonly sinks = new Map<string, (data: Uint8Array) => RawAnswer>();
   private readonly emitted: Emission[] = [];
 
-  constructor(private readonly app: App, now = new Date("2030-01-01T00:00:00Z"), private readonly options: { checkLimits?: boolean } = {}) {
+  constructor(private readonly app: App, now = new Date("2030-01-01T00:00:00Z"), private readonly options: { checkLimits?: boolean | undefined } = {}) {
     app.manifest();
     this.now = micros(now);
   }
 
   /** Sends a command, and throws what Client.call would. For a deferred reply, it lets time pass. */
-  call<S, C extends object, R extends object, K = never>(command: Command<S, C, R, K>, id: string, fields: Input<C, K>, options: { key?: string } = {}): R {
+  call<S, C extends object, R extends object, K = never>(command: Command<S, C, R, K>, id: string, fields: Input<C, K>, options: { key?: string | undefined } = {}): R {
     const message = pack(command.message, fields), data = message.data ?? EMPTY;
     const name = JSON.stringify([command.kind, id, message.type, options.key ?? this.commands.size]);
     if (this.options.checkLimits !== false && !(id && new TextEncoder().encode(id).length <= 255)) throw new NotExecutedError({ reason: "INVALID", detail: "an id has 1 to 255 bytes" });
@@ -87,7 +87,7 @@ export class World {
   }
 
   /** Plays the external system behind a sink. The receiver declines a request by throwing Reject. */
-  answer<S, Q extends object, R extends object>(sink: Sink<S, Q, R>, receiver: (request: Q) => Partial<R>): void {
+  answer<S, Q extends object, R extends object>(sink: Sink<S, Q, R>, receiver: (request: Q) => Given<R>): void {
     this.sinks.set(`answer ${sink.name} ${sink.request.name}`, (data) => {
       try {
         return { status: 200, reply: pack(sink.reply, receiver(unmarshal(sink.request, data))) };

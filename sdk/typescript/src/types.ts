@@ -1,32 +1,35 @@
 import type { OutcomeUnknownError, RejectedError } from "./errors.js";
+import type { TlsFiles } from "./tls.js";
 
 /** How a client reaches the cluster. */
 export interface ClientOptions {
   /** The URLs of the nodes' HTTP APIs, such as http://127.0.0.1:7401. */
   nodes: readonly string[];
-  token?: string;
+  token?: string | undefined;
   /** Acts for this tenant instead of the token's own. */
-  tenant?: string;
+  tenant?: string | undefined;
   /** How long a call is retried. Default: 60,000. */
-  timeoutMs?: number;
-  /** Replaces the global fetch, for example to trust a private certificate authority. */
-  fetch?: typeof fetch;
-  /** Returns the caller's current W3C trace context, which the handlers then see. */
-  traceparent?: () => string | undefined;
+  timeoutMs?: number | undefined;
+  /** Certificate files, for example of a private authority. The client then uses node:https instead of fetch. */
+  tls?: TlsFiles | undefined;
+  /** Replaces the global fetch. */
+  fetch?: typeof fetch | undefined;
+  /** Returns the caller's current W3C trace context, which the handlers then see. Default: that of OpenTelemetry, if it is registered. */
+  traceparent?: (() => string | undefined) | undefined;
 }
 
 /** The options of every call. */
 export interface CallOptions {
   /** How long this call is retried. The default is the client's timeout. */
-  timeoutMs?: number;
+  timeoutMs?: number | undefined;
   /** Ends the call. A command that was already sent then throws OutcomeUnknownError. */
-  signal?: AbortSignal;
+  signal?: AbortSignal | undefined;
 }
 
 /** The options of Client.outcome and Client.cancel. */
 export interface KeyOptions extends CallOptions {
   /** The time of the command's first attempt. */
-  issuedAt?: Date;
+  issuedAt?: Date | undefined;
 }
 
 /** The options for sending a command. */
@@ -35,27 +38,27 @@ export interface SubmitOptions extends KeyOptions {
    * The idempotency key. A missing one is generated, which protects only the retries of this call. To
    * survive a crash of your program, store a key and issuedAt first, and pass both to every call.
    */
-  key?: string;
+  key?: string | undefined;
   /** Executes the command only if the entity has this version. */
-  ifVersion?: number;
+  ifVersion?: number | undefined;
 }
 
 /** The options of a read or a query. */
 export interface ReadOptions extends CallOptions {
   /** Waits until the entity has this version. */
-  minVersion?: number;
+  minVersion?: number | undefined;
   /** Lets any replica answer, so that the result may be out of date. */
-  stale?: boolean;
+  stale?: boolean | undefined;
 }
 
 /** Where to start reading a journal. The default is the oldest entry that is left. */
 export interface JournalOptions extends CallOptions {
   /** Continues after the entry or page that returned it. It is valid on any node. */
-  cursor?: string;
+  cursor?: string | undefined;
   /** The number of the first entry, unless there is a cursor. Use 1 to get an error if the start has been removed. */
-  fromSequence?: number;
+  fromSequence?: number | undefined;
   /** The most entries per request, up to 10,000. */
-  pageSize?: number;
+  pageSize?: number | undefined;
 }
 
 /** An entry of a journal. Store cursor to continue after it. */
@@ -82,32 +85,32 @@ export interface JournalPage<E> {
 
 /** Selects entities of a kind, by the prefix of their id or by an index. */
 export interface Selection extends CallOptions {
-  prefix?: string;
-  index?: string;
-  value?: string;
+  prefix?: string | undefined;
+  index?: string | undefined;
+  value?: string | undefined;
   /** The lowest index value, inclusive. */
-  from?: string;
+  from?: string | undefined;
   /** The highest index value, exclusive. */
-  to?: string;
-  deleted?: boolean;
-  stale?: boolean;
+  to?: string | undefined;
+  deleted?: boolean | undefined;
+  stale?: boolean | undefined;
 }
 
 /** The options of Client.list. */
 export interface ListOptions extends Selection {
   /** Includes the entities' states. Default: true. */
-  states?: boolean;
-  pageSize?: number;
+  states?: boolean | undefined;
+  pageSize?: number | undefined;
 }
 
 /** The options of Client.watch. */
 export interface WatchOptions extends CallOptions {
   /** Watches only this entity. */
-  id?: string;
+  id?: string | undefined;
   /** Continues after the batch that had this cursor. */
-  cursor?: string;
+  cursor?: string | undefined;
   /** Without a cursor: starts with all existing entities. */
-  existing?: boolean;
+  existing?: boolean | undefined;
 }
 
 /** An executed command. */

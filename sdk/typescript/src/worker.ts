@@ -4,20 +4,23 @@ import { Cluster } from "./cluster.js";
 import { Connections } from "./connections.js";
 import type { RunCall } from "./functions.js";
 import type { Limits } from "./limits.js";
-import { Frame, Link, encodeFrame, encodeResults } from "./link.js";
+import { type Frame, Link, encodeFrame, encodeResults } from "./link.js";
 import { loadPromiseHooks } from "./mistakes.js";
-import { Server, load, process, sleep } from "./node.js";
-import { Host, RawCall, Result, Task } from "./protocol.js";
+import { type Server, load, process, sleep } from "./node.js";
+import type { Host, RawCall, Result, Task } from "./protocol.js";
+import { type TlsFiles, followFiles } from "./tls.js";
 import { Watchdog } from "./watchdog.js";
 
 /** How a worker reaches the cluster. */
 export interface WorkerOptions {
   /** The URLs of some nodes' HTTP APIs, or of their load balancer. Default: WRIT_URL, or http://127.0.0.1:7401. */
-  nodes?: readonly string[];
+  nodes?: readonly string[] | undefined;
   /** Default: WRIT_TOKEN. */
-  token?: string;
-  /** The PEM certificate of a private authority. Default: the file named by WRIT_CA. */
-  ca?: string;
+  token?: string | undefined;
+  /** Certificate files, which the worker follows. Default for their ca: WRIT_CA. */
+  tls?: TlsFiles | undefined;
+  /** The PEM text of a private authority, in place of tls. */
+  ca?: string | undefined;
 }
 
 /** former has the manifests that versions 0.5.0 and 0.4.0 wrote for the same code, which the cluster may still hold. */
@@ -60,13 +63,15 @@ export class Worker {
       return worker;
     }
     const cluster = new Cluster({ nodes: options.nodes ?? (WRIT_URL || "http://127.0.0.1:7401").split(","), token: options.token ?? WRIT_TOKEN });
-    const ca = options.ca ?? (WRIT_CA ? (await load("fs")).readFileSync(WRIT_CA, "utf8") : undefined);
-    if (ca && cluster.nodes.some((url) => url.startsWith("http:"))) throw new TypeError("a node's URL would not use TLS: write https://");
+    if (options.tls && options.ca !== undefined) throw new TypeError("give only one of tls and ca");
+    const ca = options.ca ?? options.tls?.ca ?? WRIT_CA, hasFiles = options.tls || (ca && !options.ca);
+    const tls = hasFiles ? await followFiles({ ...options.tls, ca }) : () => ({ ca: options.ca });
+    if ((ca || hasFiles) && cluster.nodes.some((url) => url.startsWith("http:"))) throw new TypeError("a node's URL would not use TLS: write https://");
     const name = encodeURIComponent(`${(await load("os")).hostname()}-${process.pid}`).slice(-255), { createHash } = await load("crypto");
     const connect = (manifest: string) => {
       const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1", types: "1", takeovers: "1", reports: "1" });
       if (strict) query.set("strict", "1");
-      return new Connections(cluster, `/worker?${query}`, ca, (frame, link) => worker.work(frame, link), new Calls((call) => worker.track(call, runCall), limits));
+      return new Connections(cluster, `/worker?${query}`, tls, (frame, link) => worker.work(frame, link), new Calls((call) => worker.track(call, runCall), limits));
     };
     await loadPromiseHooks();
     worker.limit = await load("vm").then((vm) => {

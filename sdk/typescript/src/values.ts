@@ -1,0 +1,24 @@
+/** Reads the values that users give for messages, whichever class or realm they come from. */
+
+// A test runner's sandbox has classes of its own, which instanceof does not find in the results of structuredClone.
+const hasTag = (value: unknown, tag: string) => typeof value === "object" && Object.prototype.toString.call(value) === `[object ${tag}]`;
+
+export const isDate = (value: unknown): value is Date => value instanceof Date || hasTag(value, "Date");
+export const isMap = (value: unknown): value is Map<string | number, unknown> => value instanceof Map || hasTag(value, "Map");
+export const isSet = (value: unknown): value is Set<unknown> => value instanceof Set || hasTag(value, "Set");
+export const isBytes = (value: unknown): value is Uint8Array => value instanceof Uint8Array || hasTag(value, "Uint8Array");
+
+/** Returns a property, also from a getter or a prototype. A method, or what all objects inherit, is no field. */
+export function fieldOf(message: object, name: string): unknown {
+  const value = (message as Record<string, unknown>)[name];
+  if (value === undefined || Object.prototype.hasOwnProperty.call(message, name)) return value;
+  return typeof value === "function" || name in Object.prototype ? undefined : value;
+}
+
+/** Returns the names of the getters that an object inherits from its classes. */
+export function inheritedGetters(value: object): string[] {
+  const parent = Object.getPrototypeOf(value) as object | null;
+  if (!parent || !Object.getPrototypeOf(parent)) return [];
+  const names = Object.entries(Object.getOwnPropertyDescriptors(parent)).filter(([, { get }]) => get).map(([name]) => name);
+  return [...names, ...inheritedGetters(parent)];
+}
