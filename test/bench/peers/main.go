@@ -1,5 +1,5 @@
 // Command peers measures Writ in turns with what one would build instead: a gRPC service
-// on PostgreSQL, Redis, etcd, NATS JetStream or a bare log, and a saga on DBOS. It prints the
+// on PostgreSQL, Redis, etcd, NATS JetStream or a bare log, and a saga on DBOS or Restate. It prints the
 // tables of docs/reference/performance.md. Run it with "make peers", on Linux and on a quiet machine.
 // "peers aged" measures old data instead, and has options of its own.
 //
@@ -49,6 +49,8 @@ type options struct {
 	workers          bool
 	clients          bool
 	transfers        bool
+	restate          bool
+	partitions       int
 	wallet           string
 	orderNode        string
 	plot             string
@@ -92,6 +94,8 @@ func main() {
 	flag.IntVar(&o.rate, "rate", 0, "send this many commands per second, and count latency from when each was due")
 	flag.BoolVar(&o.transfers, "transfers", false, "measure transfers between random entities, in turns with the last release")
 	flag.BoolVar(&o.clients, "clients", false, "measure the Go client, a generated gRPC client and HTTP, in turns with the last release; changes the defaults to -entities 100000 -duration 15s")
+	flag.BoolVar(&o.restate, "restate", false, "measure orders in one worker, in turns with Restate; needs root, and changes the defaults to -warmup 4s -duration 5s")
+	flag.IntVar(&o.partitions, "partitions", 2, "with -restate, its partitions and Writ's shards")
 	flag.StringVar(&o.wallet, "wallet", "dist/wallet", "the binary of test/bench/wallet; that of the last release has the suffix -release")
 	flag.StringVar(&o.orderNode, "ordernode", "dist/ordernode", "the binary of test/bench/ordernode")
 	flag.StringVar(&o.plot, "plot", "", "measure only Writ and its alternatives, and draw the medians in this SVG `file`")
@@ -124,6 +128,10 @@ func main() {
 		o.entities, o.duration, rows = 100_000, 15*time.Second, clientRows()
 		flag.Parse()
 	}
+	if o.restate {
+		o.warmup, o.duration, rows = 4*time.Second, 5*time.Second, restateRows() // Node.js compiles for some seconds
+		flag.Parse()
+	}
 	entities = o.entities
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := compareOnNetwork(ctx, o, rows)
@@ -138,8 +146,14 @@ func compareOnNetwork(ctx context.Context, o options, rows []row) (err error) {
 	switch {
 	case o.delay < 0 || o.rate < 0:
 		return errors.New("-delay and -rate must not be negative")
-	case o.delay > 0 && os.Getenv(isolatedEnv) == "":
+	case o.restate && o.delay > 0:
+		return errors.New("-restate runs one node, so it takes no -delay")
+	case (o.restate || o.delay > 0) && os.Getenv(isolatedEnv) == "":
 		return isolate(ctx)
+	case o.restate:
+		if err := configure(nil, "link set lo up"); err != nil {
+			return err
+		}
 	case o.delay > 0:
 		if o.network, err = newNetwork(o.delay); err != nil {
 			return err
@@ -155,6 +169,8 @@ func child(role string, args []string) error {
 		return serve(args[0], args[1], args[2:])
 	case "dbos":
 		return serveDBOS(args[0], args[1], args[2])
+	case "restate":
+		return serveRestateShop(args[0])
 	case "follower":
 		return follow(args[0], args[1])
 	case "etcd":

@@ -37,7 +37,7 @@ func isolate(ctx context.Context) error {
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it removes its data
 	err := cmd.Run()
 	if errors.Is(err, syscall.EPERM) {
-		return fmt.Errorf("-delay needs root, for network namespaces: %w", err)
+		return fmt.Errorf("-delay and -restate need root, for network namespaces: %w", err)
 	}
 	return err
 }

@@ -42,7 +42,7 @@ type agedShop struct {
 }
 
 func openAgedShop(ctx context.Context, binary string, grpc, web []string) (aged.Shop, error) {
-	s := agedShop{&shopCaller{client: pooledClient(), addresses: web, placed: map[string]order{}}, startVendor()}
+	s := agedShop{&shopCaller{client: pooledClient(), addresses: web, placed: map[string]order{}}, startVendor(false)}
 	sinks := fmt.Sprintf(`{"payments": %s, "carrier": %[1]s}`, fmt.Sprintf(`{"http": {"url": %q, "key_window": "24h"}}`, s.vendor.server.URL))
 	_, err := process.Run(ctx, process.Command{Args: []string{binary, "sinks", "set", "--yes", "--addr", grpc[0], "-f", "-"}, Input: strings.NewReader(sinks)})
 	if err == nil {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"writ/internal/base/util/wait"
 	"writ/internal/tools/process"
 )
 
@@ -52,17 +53,13 @@ type startShop func(ctx context.Context, r *run, vendorURL string) (*load, []str
 // orders measures a system with one client and then with 64, and audits it after each. It has only further figures.
 func orders(start startShop) func(context.Context, *run) (figures, error) {
 	return func(ctx context.Context, r *run) (none figures, _ error) {
-		v := startVendor()
+		v := startVendor(false)
 		defer v.server.Close()
-		l, addresses, err := start(ctx, r, v.server.URL)
+		l, shop, err := openShop(ctx, r, start, writRoutes(), v)
 		if err != nil {
 			return none, err
 		}
-		shop := &shopCaller{client: pooledClient(), addresses: addresses, placed: map[string]order{}}
 		defer shop.client.CloseIdleConnections()
-		if err := shop.fill(ctx); err != nil {
-			return none, err
-		}
 		for _, part := range []struct {
 			suffix  string
 			clients int
@@ -77,6 +74,16 @@ func orders(start startShop) func(context.Context, *run) (figures, error) {
 		}
 		return none, nil
 	}
+}
+
+// openShop starts a system, and stocks its items.
+func openShop(ctx context.Context, r *run, start startShop, api routes, v *vendor) (*load, *shopCaller, error) {
+	l, addresses, err := start(ctx, r, v.server.URL)
+	if err != nil {
+		return nil, nil, err
+	}
+	shop := &shopCaller{routes: api, client: pooledClient(), addresses: addresses, placed: map[string]order{}}
+	return l, shop, wait.Poll(ctx, "stock the items", shop.fill)
 }
 
 // shopOnWrit runs the order compiled into the nodes, with sinks that call the vendor over HTTP.
@@ -169,9 +176,15 @@ type stockResponse struct {
 	State stock `json:"state"`
 }
 
-// shopCaller places orders through Writ's HTTP API, which the server on DBOS imitates. Each request goes to a
-// random address.
+// routes are what differs between the systems' HTTP APIs.
+type routes struct{ prefix, readMethod, readSuffix string }
+
+// writRoutes returns Writ's routes, which the server on DBOS imitates.
+func writRoutes() routes { return routes{"/v1/", http.MethodGet, ""} }
+
+// shopCaller places orders over HTTP. Each request goes to a random address.
 type shopCaller struct {
+	routes
 	client    *http.Client
 	addresses []string
 
@@ -180,7 +193,7 @@ type shopCaller struct {
 }
 
 func (s *shopCaller) url(path string) string {
-	return "http://" + s.addresses[rand.IntN(len(s.addresses))] + "/v1/" + path
+	return "http://" + s.addresses[rand.IntN(len(s.addresses))] + s.prefix + path
 }
 
 // fill stocks every item.
@@ -213,7 +226,7 @@ func (s *shopCaller) execute(ctx context.Context, c command) (tally, error) {
 
 // read returns an item's stock as the count.
 func (s *shopCaller) read(ctx context.Context, item int) (tally, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.url(fmt.Sprint("stock/", item)), nil)
+	req, err := http.NewRequestWithContext(ctx, s.readMethod, s.url(fmt.Sprint("stock/", item, s.readSuffix)), nil)
 	if err != nil {
 		return tally{}, err
 	}

@@ -19,6 +19,7 @@ import (
 type run struct {
 	options
 	server     string // the binary of Writ's nodes
+	nodeFlags  []string
 	log        string // the file with the output of all servers
 	processes  []*process.Process
 	postgres   *process.Process
@@ -63,10 +64,11 @@ func (r *run) start(c process.Command) (*process.Process, error) {
 	return p, err
 }
 
+func ownBinary() string { return fmt.Sprintf("/proc/%d/exe", os.Getpid()) }
+
 // startChild runs one of this program's own servers. The wrapper is nil for one that runs where the clients do.
 func (r *run) startChild(wrapper []string, args ...string) error {
-	self := fmt.Sprintf("/proc/%d/exe", os.Getpid())
-	_, err := r.start(process.Command{Args: slices.Concat(wrapper, []string{self, "child"}, args), Env: []string{entitiesEnv + "=" + strconv.Itoa(r.entities)}})
+	_, err := r.start(process.Command{Args: slices.Concat(wrapper, []string{ownBinary(), "child"}, args), Env: []string{entitiesEnv + "=" + strconv.Itoa(r.entities)}})
 	return err
 }
 

@@ -19,6 +19,8 @@ type target struct {
 // a bare log is hardly faster than Writ.
 func (r results) targets(o options) []target {
 	switch {
+	case o.restate:
+		return r.restateTargets()
 	case o.workers:
 		return r.workerTargets()
 	case o.clients:

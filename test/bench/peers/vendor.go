@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"encoding/pem"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strconv"
 	"sync"
 )
@@ -44,10 +46,23 @@ type vendor struct {
 	books map[string]booking // by idempotency key
 }
 
-func startVendor() *vendor {
+func startVendor(secure bool) *vendor {
 	v := &vendor{books: map[string]booking{}}
-	v.server = httptest.NewServer(v)
+	if secure {
+		v.server = httptest.NewTLSServer(v)
+	} else {
+		v.server = httptest.NewServer(v)
+	}
 	return v
+}
+
+// authorities returns the vendor's certificate after Debian's authorities, which a real worker would load too.
+func (v *vendor) authorities() []byte {
+	all, _ := os.ReadFile("/etc/ssl/certs/ca-certificates.crt") // other systems keep them elsewhere
+	if own := v.server.Certificate(); own != nil {
+		all = append(all, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: own.Raw})...)
+	}
+	return all
 }
 
 // ServeHTTP books a request, once for each idempotency key.
@@ -91,7 +106,7 @@ func pooledClient() *http.Client {
 }
 
 // postJSON sends a value with an idempotency key, and returns the response.
-func postJSON[T order | stock | booking](ctx context.Context, client *http.Client, url, key string, value T) (status int, body []byte, _ error) {
+func postJSON[T order | stock | booking | deployment](ctx context.Context, client *http.Client, url, key string, value T) (status int, body []byte, _ error) {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return 0, nil, err
@@ -100,6 +115,7 @@ func postJSON[T order | stock | booking](ctx context.Context, client *http.Clien
 	if err != nil {
 		return 0, nil, err
 	}
+	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set(keyHeader, key)
 	return send(client, req)
 }

@@ -120,7 +120,7 @@ func startWrit(ctx context.Context, r *run, nodes int, prefix ...string) (addres
 	layout := process.Layout("peers", r.dir, addrs)
 	for i, n := range layout {
 		addresses, r.http = append(addresses, n.GRPC), append(r.http, n.HTTP)
-		if _, err := r.start(process.Command{Args: slices.Concat(r.on(i), []string{r.server}, prefix, n.Args("--http-api", "on"))}); err != nil {
+		if _, err := r.start(process.Command{Args: slices.Concat(r.on(i), []string{r.server}, prefix, n.Args("--http-api", "on"), r.nodeFlags)}); err != nil {
 			return nil, err
 		}
 	}
