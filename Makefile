@@ -76,6 +76,10 @@ tools-generate:
 tools-lint:
 	@scripts/install-tool golangci-lint
 
+.PHONY: tools-libraries
+tools-libraries:
+	@if command -v micromamba >/dev/null && command -v npm >/dev/null; then scripts/install-tool python-oldest python-newest node-newest npm-tests; fi
+
 .PHONY: tools-test
 tools-test:
 	@scripts/install-tool gotestsum
@@ -159,7 +163,7 @@ lint: tools-lint ## Lint, and check the imports between layers
 	bin/golangci-lint config verify
 	bin/golangci-lint run --allow-parallel-runners
 	go test -vet=off -count=1 ./test/style
-	for module in compat ship console bench/peers; do (cd test/$$module && '$(CURDIR)/bin/golangci-lint' run --allow-parallel-runners); done
+	for module in compat ship console bench/peers ../examples/vendors; do (cd test/$$module && '$(CURDIR)/bin/golangci-lint' run --allow-parallel-runners); done
 
 .PHONY: lint-sdk
 lint-sdk: ## Lint and type-check the clients for Python and TypeScript
@@ -195,13 +199,18 @@ test-rest: build tools-test ## The quick tests of all other packages
 	@$(quick-test) $$(printf '%s\n' $(test-packages) | grep -vxF $(addprefix -e ,$(core-packages)))
 
 .PHONY: test-slow
-test-slow: build tools-test tools-interop ## The tests that the last "make test test-rest" skipped, except those of "make compose"
+test-slow: build tools-test tools-interop tools-libraries ## The tests that the last "make test test-rest" skipped, except those of "make compose"
 	@skipped=$$(scripts/skipped-tests dist/test.json dist/test-rest.json); $(gotestsum) -- $(test-flags) $(call cached-link,plain) -skip '^TestCompose' $$skipped
 
 .PHONY: test-typescript
 test-typescript: build ## The TypeScript library, template and examples with the newest compiler, on the oldest Node.js
-	@scripts/install-tool tsgo
-	@scripts/test-typescript dist/writ bin/tsgo
+	@scripts/install-tool tsc-newest
+	@scripts/test-typescript dist/writ bin/tsc-newest
+
+.PHONY: test-ecosystem
+test-ecosystem: build tools-libraries ## The libraries with vendors' clients, Bun, Deno, Jest, webpack, FastAPI and package managers
+	@scripts/install-tool python-ecosystem npm-ecosystem tsc-newest bun deno pnpm uv
+	@scripts/test-ecosystem dist/writ
 
 .PHONY: test-next
 test-next: tools-test ## The stores with a format that is newer than this version's
@@ -376,11 +385,23 @@ bench-compare: ## Go benchmarks against REF=, fails if allocations grow by more 
 	@scripts/bench-compare '$(REF)' '$(BENCH)' '$(COUNT)' '$(GROWTH)'
 
 .PHONY: peers
-peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd, JetStream and DBOS, on a quiet machine; PEERS=-long for the steady state, PEERS=aged for old data, PEERS=-h lists options
+peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd, JetStream, DBOS and Restate, on a quiet machine; PEERS=-long for the steady state, PEERS=aged for old data, PEERS=-h lists options
 	go build -o dist/ ./test/bench/ordernode ./test/bench/agednode
 	go build -tags faults -o dist/agednode-faults ./test/bench/agednode
 	go build -C test/bench/peers -mod=mod -o '$(CURDIR)/dist/peers' .
 	@dist/peers $(PEERS)
+	@$(if $(PEERS),,if [ "$$(id -u)" = 0 ]; then $(MAKE) peers-restate; else echo 'SKIP Restate: its network namespace needs root'; fi)
+
+.PHONY: peers-restate
+peers-restate: build ## The order in Go, Python and TypeScript workers in turns with Restate, on a quiet machine; needs root
+	@scripts/install-tool restate-server python-restate npm-restate node-template tsc-newest
+	rm -rf dist/sagas
+	cp -R examples/sagas/typescript dist/sagas
+	cp -R sdk/typescript/src/. dist/sagas/src/writ
+	bin/tsc-newest -p dist/sagas
+	go build -o dist/sagas/ ./examples/sagas/worker
+	go build -C test/bench/peers -mod=mod -o '$(CURDIR)/dist/peers' .
+	@dist/peers -restate $(PEERS)
 
 .PHONY: peers-workers
 peers-workers: ## Kinds in Go, Python and Node.js workers in turns with compiled ones and PostgreSQL, on a quiet machine
@@ -451,12 +472,13 @@ ci-rest: tools build ## "make ci" without "make test", after that has just run
 # - ship: manifests, packages, a whole release, and a new project in containers
 # - new-postgres: the tests that use PostgreSQL, on its newest release
 # - kubernetes: the procedures of the Helm chart, under load
+# - test-ecosystem: the libraries with other people's packages and runtimes
 # - portable: the code paths of macOS
 # - race: also the stores, the replicas and the slow tests
 # - long: the long forms of all other tests, three Kafka brokers with kills, and Debezium
 # - timing, chaos-alone: limits on latency, pauses and CPU, on an idle machine
 # - soak-short: a node under load in a small container
-NIGHTLY := +chaos-alone +timing +soak-short +chaos-beside +compose faults -combined long -sim -power-cuts mutants -fuzz -model ship new-postgres kubernetes portable race
+NIGHTLY := +chaos-alone +timing +soak-short +chaos-beside +compose faults -combined long -sim -power-cuts mutants -fuzz -model ship new-postgres kubernetes test-ecosystem portable race
 # What does not fit into one night takes turns. Nights 1 to 6 each run a sixth of the mutants, and 30 seeds of the combined
 # test. Night 7 runs no mutants, but the 200 seeds in which every rare event must occur. Each night also runs a seventh of
 # the packages with fuzz tests, of the removed syncs, and of the long tests' fixed seeds.

@@ -54,10 +54,15 @@ func TestHTTPSituations(t *testing.T) {
 		"go":                 goSender(t, func(ctx context.Context) context.Context { return ctx }),
 		"go without context": goSender(t, func(context.Context) context.Context { return t.Context() }),
 		"python":             python("direct"),
+		"python keyed":       python("keyed"),
 		"python async":       python("async"),
 		"python thread":      python("thread"),
 		"typescript":         scriptSender(t, "node", filepath.Join(dir, "send.mjs")),
 		"connector":          connectorSender(t, vendor.URL),
+	}
+	if os.Getenv("WRIT_ECOSYSTEM") != "" {
+		senders["bun"] = scriptSender(t, tool(t, "bun"), filepath.Join(dir, "send.mjs"))
+		senders["deno"] = scriptSender(t, tool(t, "deno"), "-A", "--node-modules-dir=manual", filepath.Join(dir, "send.mjs"))
 	}
 	// A result is the outcome, and the methods of the requests that have arrived. The first column applies to the
 	// senders whose own is empty.

@@ -171,7 +171,8 @@ class SagasTest(unittest.TestCase):
 
 class SendHttpTest(unittest.TestCase):
     def setUp(self):
-        unused = self.enterContext(socket.socket())
+        unused = socket.socket()
+        self.addCleanup(unused.close)
         unused.bind(("127.0.0.1", 0))
         self.down = f"http://127.0.0.1:{unused.getsockname()[1]}"
 

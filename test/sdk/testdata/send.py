@@ -27,8 +27,10 @@ def in_own_thread():
         pool.submit(send).result()
 
 
-way = {"direct": send, "async": lambda: asyncio.to_thread(send), "thread": in_own_thread}[sys.argv[1]]
+way = {"direct": send, "async": lambda: asyncio.to_thread(send), "thread": in_own_thread, "keyed": send}[sys.argv[1]]
 call = {"key": "k", "tenant": "t", "id": "i", "source": {"kind": "k", "id": "i"}, "timeout": 60e6, "message": {}}
+if sys.argv[1] == "keyed":
+    call["key_window"] = 3600e6
 for line in sys.stdin:
     order = json.loads(line)
     result = Function(lambda *_: way(), writ.Empty, writ.Empty).run(call, quiet=True)

@@ -9,10 +9,12 @@ async function check() {
   const waiting = [];
   const vendor = createServer((request, response) => (request.url === "/slow" ? waiting.push(response) : response.end())).listen(0, "127.0.0.1");
   await once(vendor, "listening");
-  const url = `http://127.0.0.1:${vendor.address().port}/`, dispatcher = Symbol.for("undici.globalDispatcher.1");
+  const url = `http://127.0.0.1:${vendor.address().port}/`;
   await sendHttp(url);
-  const usual = global[dispatcher];
-  global[dispatcher] = { dispatch: (options, handler) => usual.dispatch(options.headersTimeout > 300e3 ? options : { ...options, headersTimeout: 1 }, handler) };
+  for (const dispatcher of [1, 2].map((version) => Symbol.for(`undici.globalDispatcher.${version}`))) {
+    const usual = global[dispatcher];
+    if (usual) global[dispatcher] = { dispatch: (options, handler) => usual.dispatch(options.headersTimeout > 300e3 ? options : { ...options, headersTimeout: 1 }, handler) };
+  }
 
   const call = runnerOf(Empty, Empty, () => sendHttp(`${url}slow`))({ timeout: 3600e6, message: {} });
   await once(vendor, "request");

@@ -23,6 +23,7 @@ async function failsInWorker(later, strict) {
 
 async function main() {
   await import("v8"); // before Node.js 20.16, the library sees promises only once this has loaded
+  await new Promise(setImmediate);
   const warnings = [], log = async () => undefined;
   console.warn = console.error = (text) => warnings.push(text);
   for (const [text, handler, pin] of [

@@ -1,0 +1,170 @@
+package sdk
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"writ/actors/entity"
+	"writ/cmd/node/node"
+	"writ/cmd/node/nodetest"
+	"writ/internal/tools/adminclient"
+	"writ/internal/tools/process"
+	"writ/internal/tools/process/processtest"
+	"writ/test/conformance"
+	"writ/test/helpers/certs"
+)
+
+// TestRuntimes runs each library on its oldest and its newest runtime, together with the packages that apps use.
+func TestRuntimes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("SKIP: slow, and needs Python and Node.js")
+	}
+	packages, dir := tool(t, "npm-tests/node_modules"), install(t)
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	processtest.Run(t, process.Command{Args: []string{"bash", "-euc", `
+		cp packages/* ../../examples/sagas/python/{order,vendor}.py "$0"
+		ln -s "$1"/* "$0/node_modules"`, dir, packages}})
+	const python, javaScript = "pydantic startup sendhttp strict types sagas", "schemas objects sendhttp strict types"
+	for _, r := range []struct{ program, extension, tests string }{
+		{"python-oldest/bin/python", ".py", python},
+		{"python-newest/bin/python", ".py", python},
+		{"node18", ".mjs", javaScript},
+		{"node-newest", ".mjs", javaScript},
+	} {
+		t.Run(strings.TrimSuffix(r.program, "/bin/python"), func(t *testing.T) {
+			t.Parallel()
+			program := tool(t, r.program)
+			for name := range strings.FieldsSeq(r.tests) {
+				t.Run(name, func(t *testing.T) {
+					processtest.Run(t, process.Command{Args: []string{program, name + "_test" + r.extension}, Dir: dir, Env: []string{"WRIT_BINARY=" + self}})
+				})
+			}
+			t.Run("embedded", func(t *testing.T) { rotateAuthority(t, program, filepath.Join(dir, "embedded"+r.extension)) })
+		})
+	}
+}
+
+// tool returns the path of something in bin/ or on the PATH, or skips the test.
+func tool(t *testing.T, name string) string {
+	t.Helper()
+	path, err := filepath.Abs(filepath.Join("../../bin", name))
+	if _, missing := os.Stat(path); missing != nil {
+		path, err = exec.LookPath(name)
+	}
+	if err != nil {
+		t.Skipf(`SKIP: %s is not installed; see "make tools-libraries" and scripts/install-node18`, name)
+	}
+	return path
+}
+
+// rotateAuthority runs a program that is a worker and a client. Both must connect again after their CA file has
+// changed, and while it is damaged or missing.
+func rotateAuthority(t *testing.T, program, script string) {
+	t.Helper()
+	cluster := nodetest.Start(t, 1, func() []entity.Definer { return nil }, func(c *node.Config) { c.Web.API = "on" })
+	admin := adminclient.Config{Addresses: []string{cluster.Addresses("n1").GRPC}}
+	deploy(t, admin, conformance.Command(program, script).Manifest(t))
+	cluster.DefineSinks(`{"vendor": {}}`)
+	proxy, file := startTLSProxy(t, cluster.Addresses("n1").HTTP), filepath.Join(t.TempDir(), "ca.crt")
+	trust := func(content string) {
+		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	first, second := certs.NewAuthority(), certs.NewAuthority()
+	trust(first.Cert)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program, script)
+	cmd.Env, cmd.Stderr = append(os.Environ(), "WRIT_URL="+proxy.url, "WRIT_CA="+file), t.Output()
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	order := func(name string, authority certs.Pair) {
+		proxy.restart(authority)
+		_, _ = fmt.Fprintln(in, name)
+		if _, err := fmt.Fscanln(out, new(string)); err != nil {
+			t.Fatalf("with the %s file: %v, %v", name, err, cmd.Wait())
+		}
+	}
+	order("first", first)
+	trust(second.Cert)
+	order("second", second)
+	trust(second.Cert[:100])
+	order("damaged", second)
+	if err := os.Remove(file); err != nil {
+		t.Fatal(err)
+	}
+	order("missing", second)
+	if err := errors.Join(in.Close(), cmd.Wait()); err != nil {
+		t.Error(err)
+	}
+}
+
+// tlsProxy puts TLS in front of a node.
+type tlsProxy struct {
+	url string
+
+	mu     sync.Mutex
+	config *tls.Config
+	open   []net.Conn
+}
+
+func startTLSProxy(t *testing.T, target string) *tlsProxy {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = listener.Close() })
+	p := &tlsProxy{url: "https://" + listener.Addr().String(), config: &tls.Config{}}
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			p.mu.Lock()
+			p.open = append(p.open, conn)
+			go forward(tls.Server(conn, p.config), target)
+			p.mu.Unlock()
+		}
+	}()
+	return p
+}
+
+// restart breaks all connections, and takes a new certificate.
+func (p *tlsProxy) restart(authority certs.Pair) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.config = &tls.Config{Certificates: []tls.Certificate{authority.Issue("writ-node", time.Hour).TLS}}
+	for _, conn := range p.open {
+		_ = conn.Close()
+	}
+}
+
+func forward(front net.Conn, target string) {
+	defer func() { _ = front.Close() }()
+	back, err := net.Dial("tcp", target)
+	if err != nil {
+		return
+	}
+	go func() {
+		_, _ = io.Copy(back, front)
+		_ = back.Close()
+	}()
+	_, _ = io.Copy(front, back)
+}
