@@ -69,6 +69,7 @@ def is_property(node: Function) -> bool:
 
 def describe_class(node: ast.ClassDef) -> Iterator[str]:
     methods = [item for item in node.body if isinstance(item, (ast.FunctionDef, ast.AsyncFunctionDef))]
+    methods = [method for method in methods if "typing.overload" not in map(ast.unparse, method.decorator_list)]
     for method in methods:
         if method.name == "__init__" and not (ast.get_docstring(method) or "").startswith("Only the library"):
             yield signature(method, node.name)
