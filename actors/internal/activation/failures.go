@@ -1,11 +1,14 @@
 package activation
 
 import (
+	"fmt"
+	"runtime/debug"
 	"sync"
 	"time"
 
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
+	"writ/internal/base/codefailure"
 	"writ/internal/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
@@ -34,8 +37,17 @@ type failureRun struct {
 	message, how string
 }
 
-// noteFailure records that the handler of a message has failed. how is as in handlerError.
-func (n *Node) noteFailure(ref entity.Ref, message, how string) {
+// describePanic describes a recovered panic. Call it in the deferred function, where the stack still shows its origin.
+func describePanic(recovered any) codefailure.Cause {
+	if inWorker, ok := recovered.(codefailure.Cause); ok {
+		return inWorker
+	}
+	return codefailure.Cause{Message: fmt.Sprint(recovered), Stack: string(debug.Stack())}
+}
+
+// noteFailure records that a handler has failed. how is as in handlerError.
+func (n *Node) noteFailure(ref entity.Ref, code codefailure.Code, how string, cause codefailure.Cause) {
+	n.cfg.Failures.Add(ref, code, cause)
 	n.cfg.Metrics.Add(ports.HandlerFailures, ref.Kind, 1)
 	f, now := &n.failures, time.Now()
 	f.mu.Lock()
@@ -47,7 +59,7 @@ func (n *Node) noteFailure(ref entity.Ref, message, how string) {
 	if f.byKind == nil {
 		f.byKind = map[string]failureRun{}
 	}
-	f.byKind[ref.Kind] = failureRun{run.first, now, run.count + 1, ref, message, how}
+	f.byKind[ref.Kind] = failureRun{run.first, now, run.count + 1, ref, code.Handler, how}
 }
 
 // FailingHandlers lists the kinds whose handlers keep failing.
@@ -60,7 +72,7 @@ func (n *Node) FailingHandlers() (list []*writv1.Problem) {
 			delete(f.byKind, kind)
 		} else if span := run.last.Sub(run.first); run.count >= manyFailures || run.count >= fewFailures && span >= failingFor {
 			list = append(list, problem.New(problem.HandlersFailing, &writv1.Subject{Node: n.cfg.Node, Kind: kind},
-				"handlers of kind %q have failed %d times in %v. The latest: the handler of %s for %s %s. This node's log has the details",
+				"handlers of kind %q have failed %d times in %v. The latest: the handler of %s for %s %s. The console and \"writ explain\" show why",
 				kind, run.count, max(time.Second, span.Round(time.Second)), run.message, run.ref, run.how))
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime/debug"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -13,6 +12,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/actors/internal/config"
+	"writ/internal/base/codefailure"
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
 	"writ/internal/base/util/truncate"
@@ -72,6 +72,10 @@ func (a *activation) runHandler(d *decision, inv invocation) error {
 	beginTurn(&a.memory.turn, a.memory.pool, a.current.state)
 	state := proto.Clone(a.current.state)
 	a.handlerName = string(inv.message.ProtoReflect().Descriptor().FullName())
+	a.stepName = ""
+	if inv.step != nil {
+		a.stepName = inv.step.Step
+	}
 	leave := a.node.listInFlight(inv.inFlightID, state)
 	running := a.node.running.Begin(a.shard, a.ref, a.handlerName)
 	reply, err := a.call(inv.handler, ctx, state, inv.message)
@@ -210,10 +214,11 @@ func (a *activation) call(
 ) (reply proto.Message, err error) {
 	defer func() {
 		if p := recover(); p != nil && ctx.Failure() == nil {
+			cause := describePanic(p)
 			a.cfg.Logger.Error("a handler panicked", a.attr(),
 				slog.String("message", string(message.ProtoReflect().Descriptor().FullName())),
-				slog.Any("panic", p), slog.String("stack", string(debug.Stack())))
-			a.node.noteFailure(a.ref, a.handlerName, howPanicked)
+				slog.String("panic", cause.Message), slog.String("stack", cause.Stack))
+			a.node.noteFailure(a.ref, a.code(), howPanicked, cause)
 			err = &handlerError{howPanicked, fmt.Sprintf("the handler panicked: %v", p)}
 		}
 	}()
@@ -261,9 +266,14 @@ func (a *activation) handlerFailed(format string, args ...any) error {
 	return a.logFailure(&handlerError{howInvalid, "the handler failed: " + fmt.Sprintf(format, args...)})
 }
 
+// code names the handler that ran last.
+func (a *activation) code() codefailure.Code {
+	return codefailure.Code{Handler: a.handlerName, Step: a.stepName}
+}
+
 func (a *activation) logFailure(f *handlerError) error {
 	a.cfg.Logger.Error("a handler failed", a.attr(), slog.String("message", a.handlerName), slog.Any("error", f))
-	a.node.noteFailure(a.ref, a.handlerName, f.how)
+	a.node.noteFailure(a.ref, a.code(), f.how, codefailure.Cause{Message: f.text})
 	return f
 }
 

@@ -17,6 +17,7 @@ import (
 	"writ/actors/internal/admission"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
+	"writ/internal/base/codefailure"
 	"writ/internal/base/delay"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
@@ -57,6 +58,7 @@ type Query struct {
 	seniority delay.Seniority
 	read      read
 	turn      admission.Turn
+	panicked  *codefailure.Cause // set once the handler has panicked
 }
 
 // OpenRead validates and decodes a read request, and sets up the call c to fetch the entity's state from its
@@ -137,7 +139,11 @@ func (q *Query) respond(s snapshot) (*nodev1.ForwardResponse, error) {
 		}
 		if err != nil {
 			if entity.ReasonOf(err) == entity.HandlerPanic {
-				q.node.noteFailure(q.ref, string(proto.MessageName(q.message)), "failed")
+				cause := codefailure.Cause{Message: err.Error()}
+				if q.panicked != nil {
+					cause = *q.panicked
+				}
+				q.node.noteFailure(q.ref, codefailure.Code{Handler: string(proto.MessageName(q.message))}, "failed", cause)
 			}
 			q.node.cfg.Metrics.Add(ports.Refused, string(entity.ReasonOf(err)), 1)
 			return nil, err
@@ -185,7 +191,8 @@ func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Me
 			}
 		}
 		if p != nil {
-			q.node.cfg.Logger.Error("a query panicked", slog.Any("error", fmt.Errorf("%s: %v", q.ref, p)))
+			q.panicked = new(describePanic(p))
+			q.node.cfg.Logger.Error("a query panicked", slog.Any("error", fmt.Errorf("%s: %v", q.ref, p)), slog.String("stack", q.panicked.Stack))
 			err = entity.Errorf(entity.HandlerPanic, "the query panicked: see the log of node %s", q.node.cfg.Node)
 		}
 	}()

@@ -165,7 +165,7 @@ func (sg *sagas) run(d *decision, s *openSaga, task *saga.Task) error {
 	if declared == nil {
 		return fmt.Errorf("step %q: %w", task.Step, errUnknownStep)
 	}
-	a.handlerName = s.Command
+	a.handlerName, a.stepName = s.Command, task.Step
 	// A worker cannot tell a field that a deploy or a rollback has removed from one that it does not know yet.
 	command, err := a.withoutRemoved(a.def.Command(s.Command), s.timer.GetMessage().GetData(), new(bool))
 	if err != nil {

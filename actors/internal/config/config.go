@@ -13,6 +13,7 @@ import (
 	"writ/actors/internal/ports"
 	"writ/actors/sink"
 	"writ/internal/base/appmetrics"
+	"writ/internal/base/codefailure"
 	"writ/internal/base/format"
 	"writ/internal/base/lineage"
 	"writ/internal/base/shardmap"
@@ -127,6 +128,8 @@ type Config struct {
 	Metrics ports.Metrics
 	// AppMetrics measures the application's messages, sagas and commits. If it is nil, they are not measured.
 	AppMetrics *appmetrics.Table
+	// Failures gets the failures of handlers. It may be nil.
+	Failures *codefailure.Log
 	// Tracer records spans. If it is nil, nothing is traced.
 	Tracer trace.Tracer
 	// Logger receives the runtime's log. If it is nil, nothing is logged.

@@ -20,7 +20,7 @@ type clusterCompactCommand struct {
 	changeFlags `embed:""`
 	Shard       []uint32 `help:"Compact only these shards."`
 	Node        []string `help:"Compact only the replicas on these nodes."`
-	PurgeLog    bool     `help:"Then remove all applied entries from the Raft logs of these nodes, so that no deleted data remains. The next backup copies all shards that have changed."`
+	PurgeLog    bool     `help:"Then remove all applied entries from the Raft logs of these nodes, and the failures of user code from their memory, so that no deleted data remains. The next backup copies all shards that have changed."`
 }
 
 type compactedReplica struct {
@@ -36,6 +36,9 @@ func (c *clusterCompactCommand) change(ctx context.Context, std streams, admin n
 		return nil, err
 	}
 	if err := c.purgeLogs(ctx, std, admin, replicas); err != nil {
+		return nil, err
+	}
+	if err := c.purgeEmptyNodes(ctx, std, admin); err != nil {
 		return nil, err
 	}
 	return map[string][]compactedReplica{"replicas": replicas}, nil
@@ -159,6 +162,32 @@ func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admi
 		}
 		purged[r.Node] = true
 		fmt.Fprintf(std.out, "log of %s: %s\n", r.Node, c.tense("purged", "would be purged"))
+	}
+	return nil
+}
+
+// purgeEmptyNodes purges the nodes without replicas, which remember the failures of user code from before their drain.
+func (c *clusterCompactCommand) purgeEmptyNodes(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
+	if !c.PurgeLog || c.DryRun {
+		return nil
+	}
+	cluster, err := c.cluster.Status(ctx)
+	if err != nil {
+		return err
+	}
+	hasReplicas := map[string]bool{}
+	for _, shard := range cluster.GetMeta().GetShards() {
+		for _, r := range shard.GetReplicas() {
+			hasReplicas[r.GetNode()] = true
+		}
+	}
+	for name, entry := range cluster.GetMeta().GetNodes() {
+		if hasReplicas[name] || entry.GetState() == nodev1.NodeEntry_REMOVED {
+			continue
+		}
+		if _, err := admin.PurgeLog(ctx, &nodev1.PurgeLogRequest{Node: name}); err != nil {
+			fmt.Fprintf(std.err, "warning: if node %s is running, it may still have failures of user code in memory: %v\n", name, err)
+		}
 	}
 	return nil
 }

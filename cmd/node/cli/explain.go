@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 
+	"writ/internal/tools/adminclient"
 	"writ/internal/tools/explain"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -29,10 +30,15 @@ func (c *explainCommand) Run(ctx context.Context, std streams, admin nodev1.Admi
 		return err
 	}
 	found, err := explain.Gather(ctx, admin, explain.Question{About: asked, Key: c.Key, Command: c.Command})
-	if err == nil {
-		found.Print(std.out)
+	if err != nil {
+		return err
 	}
-	return err
+	monitor := nodev1.NewMonitorServiceClient(c.cluster.Conn(adminclient.HasShards))
+	found.AddFailures(ctx, func(ctx context.Context, req *nodev1.FailuresRequest) (*nodev1.FailuresResponse, error) {
+		return monitor.Failures(ctx, req)
+	})
+	found.Print(std.out)
+	return nil
 }
 
 // subject parses the flags into the entity to explain and, for --event, the event's sequence number and

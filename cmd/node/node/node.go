@@ -18,6 +18,7 @@ import (
 	"writ/internal/api/keys"
 	"writ/internal/api/route"
 	"writ/internal/api/tlsnet"
+	"writ/internal/base/codefailure"
 	"writ/internal/base/format"
 	"writ/internal/base/platform/caps"
 	"writ/internal/base/platform/disk"
@@ -56,6 +57,7 @@ type Node struct {
 	listeners listeners
 	pool      *route.Pool
 	peers     *route.Peers
+	failures  *codefailure.Log
 	router    *route.Router
 	server    *gateway.Server
 	entities  *gateway.EntityService
@@ -111,6 +113,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 		return nil, fmt.Errorf("kinds: %w", err)
 	}
 	n := &Node{cfg: cfg, log: cfg.Logger, metrics: telemetry.NewMetrics(), secrets: definitions.Secrets(cfg.Secrets), failed: make(chan error, 1)}
+	n.failures = codefailure.NewLog(cfg.ID, func() time.Time { return n.local.Clocks.ClusterTime() })
 	n.workers = n.newWorkers()
 	n.local = &localnode.Node{
 		ID: cfg.ID, Dir: cfg.Dir, Registry: registry, Log: cfg.Logger,

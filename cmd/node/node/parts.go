@@ -105,7 +105,7 @@ func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) 
 		ClockSuspect: n.local.Clocks.Untrusted, ClockUnsure: n.local.Clocks.Unsure, ClockLag: n.local.Clocks.Lag,
 		Node: n.cfg.ID, Registry: n.local.Registry, Map: n.local.Table.Map, Window: p.Window, Clock: n.local.Clocks.ClusterTime, Transport: n.router, Admit: p.Admit,
 		Limits: n.cfg.Limits.Entities, Freshness: p.Freshness, InFlight: n.crashLog, Sinks: n.sinks, DirectCalls: true, Metrics: n.metrics.Runtime(),
-		AppMetrics: n.metrics.Application, Tracer: n.tracing.Tracer(), Tasks: n.local.Tasks, Logger: n.log,
+		AppMetrics: n.metrics.Application, Failures: n.failures, Tracer: n.tracing.Tracer(), Tasks: n.local.Tasks, Logger: n.log,
 	}); err != nil {
 		return nil, err
 	}

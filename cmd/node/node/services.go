@@ -88,7 +88,7 @@ func (n *Node) openAdmin() {
 		Apps: n.apps, CountWorkers: n.workers.Count,
 		Pool: n.pool, Peers: n.peers, Keys: n.keys, KeyWatch: n.keyWatch, AuditLog: n.auditLog,
 		Journal: n.crashLog, Auditor: n.auditor, Sinks: n.sinks, Sources: n.sources, Secrets: n.secrets, Samples: n.metrics.History().Samples,
-		Application: n.metrics.History().Application,
+		Application: n.metrics.History().Application, Failures: n.failures,
 	})
 	n.metrics.Collect(telemetry.Sources{
 		Node: n.local, Version: Version, Auditor: n.auditor, Journal: n.crashLog, Sinks: n.sinks,

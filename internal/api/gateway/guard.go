@@ -233,8 +233,11 @@ func (g guard) audits(ctx context.Context) bool {
 	return g.audit != nil && (len(metadata.ValueFromIncomingContext(ctx, header.Hop)) == 0 || g.node(ctx) != nil)
 }
 
-// auditRead records an admin call that has read the contents of another tenant's entity.
+// auditRead records an admin call that has read the contents of another tenant's entity, or any failures of user code.
 func (g guard) auditRead(ctx context.Context, id auth.Identity, method string, request, response proto.Message) {
+	if res, _ := response.(*nodev1.FailuresResponse); len(res.GetFailures()) > 0 && g.audits(ctx) {
+		g.audit.Begin(id.Name, origin(ctx), path.Base(method), request)("OK")
+	}
 	if !g.credentials.Required() {
 		return
 	}

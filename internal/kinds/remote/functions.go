@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/codefailure"
 	"writ/internal/base/fault/boundary"
 	"writ/internal/base/util/unwanted"
 	"writ/internal/base/workerproto"
@@ -203,7 +204,7 @@ func (f *functionCall) tellUnwanted() {
 	f.conn.signal()
 }
 
-// result returns the result and the encoded reply of a call that is done.
+// result returns the result and the encoded reply of a call that is done, and records its failure.
 func (f *functionCall) result() (*workerproto.Result, []byte, error) {
 	if f.returned == nil {
 		return nil, nil, f.failure
@@ -211,6 +212,11 @@ func (f *functionCall) result() (*workerproto.Result, []byte, error) {
 	result := &f.returned.Return.Result
 	if result.Reply == nil && f.told {
 		return new(workerproto.Stopped()), nil, nil
+	}
+	if result.Error != nil && *result.Error != *workerproto.Stopped().Error {
+		caller := entity.Ref{Tenant: f.call.Tenant, Kind: f.call.Source.Kind, ID: f.call.Source.ID}
+		code := codefailure.Code{Handler: f.call.Message.Type, Sink: f.call.Sink}
+		f.conn.pool.cfg.Failures.Add(caller, code, codefailure.Cause{Message: *result.Error, Stack: result.Stack})
 	}
 	if result.Reply == nil {
 		return result, nil, nil

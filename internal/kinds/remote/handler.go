@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
+	"writ/internal/base/codefailure"
 	"writ/internal/base/commandjson"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
@@ -277,7 +278,8 @@ func (h *call) refusal(r *workerproto.Result) error {
 	switch {
 	case r.Error != nil:
 		h.pool.count(h.kind.App, Exception)
-		panic(PanicPrefix + truncate.UTF8(*r.Error, maxErrorText)) // the runtime treats it like a compiled handler's panic
+		// The runtime treats it like a compiled handler's panic.
+		panic(codefailure.Cause{Message: PanicPrefix + truncate.UTF8(*r.Error, maxErrorText), Stack: truncate.UTF8(r.Stack, maxErrorText)})
 	case r.Reject != nil && h.role == Query && r.Reject.Reason == "":
 		return errors.New(r.Reject.Message)
 	case r.Reject != nil:

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/base/codefailure"
 	"writ/internal/base/util/fair"
 	"writ/internal/base/workerproto"
 )
@@ -43,6 +44,8 @@ type Config struct {
 	MaxBytes int64
 	// ResumeLane has a lane delivered soon, if this node leads its emitter. It must not block, and may be nil.
 	ResumeLane func(source, destination entity.Ref)
+	// Failures gets the failures of sink functions. It may be nil.
+	Failures *codefailure.Log
 	// Direct answers each frame of tasks in place of a connected worker. Only tests set it.
 	Direct func(tasks *workerproto.Frame) (results *workerproto.Frame, err error)
 }

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"strings"
@@ -305,7 +306,7 @@ func TestOneResultDoesNotEndTheConnection(t *testing.T) {
 		withRig(t, func(t *testing.T, r rig) {
 			r.connect(answering(result, nil))
 			defer func() {
-				if failure, _ := recover().(string); !strings.Contains(failure, want) || len(r.Workers()) != 1 {
+				if failure := fmt.Sprint(recover()); !strings.Contains(failure, want) || len(r.Workers()) != 1 {
 					t.Errorf("the handler failed with %.80q, and %d workers are left", failure, len(r.Workers()))
 				}
 			}()

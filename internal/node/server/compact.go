@@ -103,6 +103,7 @@ func (a *admin) PurgeLog(ctx context.Context, req *nodev1.PurgeLogRequest) (*nod
 	if p == nil {
 		return nil, grpcerr.ToStatus(a.node.ErrNotFormed())
 	}
+	a.node.Failures.Clear()
 	if err := p.Host.PurgeLog(ctx); err != nil {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "node %s: %v", a.node.ID, err))
 	}

@@ -12,6 +12,7 @@ import (
 	"writ/internal/api/keys"
 	"writ/internal/api/route"
 	"writ/internal/base/appmetrics"
+	"writ/internal/base/codefailure"
 	"writ/internal/kinds/apps"
 	"writ/internal/node/localnode"
 	"writ/internal/services/auditlog"
@@ -57,6 +58,8 @@ type Deps struct {
 	Samples func() []*nodev1.Sample
 	// Application holds the last hour of the application's metrics on this node.
 	Application *appmetrics.History
+	// Failures holds the latest failures of user code on this node.
+	Failures *codefailure.Log
 }
 
 // New returns a server that cannot answer calls until Register is called. Construction takes two steps

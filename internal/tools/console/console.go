@@ -70,7 +70,7 @@ func New(cfg Config) http.Handler {
 		"entities": c.entities, "entity": c.entity, "query": c.query, "explain": c.explain, "projections": c.projections,
 		"lanes": c.lanes, "lane": c.lane, "preview": c.preview,
 		"commands": c.commands, "journal": c.journal, "timers": c.timers, "sources": c.sources, "source": c.source, "storage": c.storage, "tenants": c.tenants,
-		"jobs": c.jobs, "job": c.job, "apps": c.apps, "sagas": c.sagas, "saga": c.saga, "application": c.application,
+		"jobs": c.jobs, "job": c.job, "apps": c.apps, "sagas": c.sagas, "saga": c.saga, "application": c.application, "failures": c.failures,
 	} {
 		mux.Handle("GET /console/api/"+name, call(func(ctx context.Context, r *http.Request) (any, error) { return view(ctx, r.URL.Query()) }))
 	}

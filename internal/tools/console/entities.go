@@ -107,5 +107,6 @@ func (c *console) explain(ctx context.Context, q url.Values) (_ any, err error) 
 	if err != nil {
 		return nil, err
 	}
-	return object{"way": found.Trace, "text": found.Summary()}, nil
+	found.AddFailures(ctx, c.askFailures)
+	return object{"way": found.Trace, "text": found.Summary(), "failed": message{&nodev1.FailuresResponse{Failures: found.Failures}}}, nil
 }

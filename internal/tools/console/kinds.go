@@ -30,3 +30,13 @@ func (c *console) application(ctx context.Context, q url.Values) (any, error) {
 	answer["open"], answer["missed"] = adminclient.SagaGroups(counted.GetCounts()), missed
 	return answer, nil
 }
+
+// failures returns the latest failures of user code, in all kinds or in one.
+func (c *console) failures(ctx context.Context, q url.Values) (any, error) {
+	res, err := c.askFailures(ctx, &nodev1.FailuresRequest{Kind: q.Get("kind")})
+	return message{res}, err
+}
+
+func (c *console) askFailures(ctx context.Context, req *nodev1.FailuresRequest) (*nodev1.FailuresResponse, error) {
+	return nodev1.NewMonitorServiceClient(c.Conn).Failures(ctx, req)
+}

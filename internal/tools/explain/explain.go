@@ -73,7 +73,15 @@ func Gather(ctx context.Context, admin nodev1.AdminServiceClient, q Question) (*
 		x.entity(ctx, ref, seen)
 	}
 	first.Sagas = x.sagas
-	return &Explanation{Trace: first, findings: x.found.details}, nil
+	found := &Explanation{Trace: first, findings: x.found.details}
+	found.suspect(ref)
+	for _, call := range seen.GetLedger().GetPending() {
+		found.suspect(&recordv1.Ref{Tenant: ref.GetTenant(), Kind: call.GetSourceKind(), Id: call.GetSourceId()})
+	}
+	for _, s := range x.sagas {
+		found.suspectSaga(s)
+	}
+	return found, nil
 }
 
 // explainDepth limits the length of a chain of events that Gather follows.
@@ -143,7 +151,7 @@ func (x *explainer) key(ctx context.Context, ref *recordv1.Ref, key string, seen
 		} else if through != 0 {
 			x.found.add("Keys accepted up to %s have been forgotten.", ago(through))
 		} else {
-			x.found.add("This shard has not forgotten any key of this kind yet, so no command with this key was committed. It may still be in flight: run \"writ outcome\".")
+			x.found.add("This shard has not forgotten any key of this kind yet, so no command with this key was committed. Its handler may have failed, or it may still be in flight: run \"writ outcome\".")
 		}
 		return
 	}

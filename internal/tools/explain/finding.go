@@ -8,12 +8,17 @@ import (
 
 	"writ/internal/base/util/plural"
 	"writ/internal/base/util/userjson"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // Explanation is all that [Gather] has found.
 type Explanation struct {
-	Trace    *Hop
+	Trace *Hop
+	// Failures is set by [Explanation.AddFailures].
+	Failures []*nodev1.CodeFailure
 	findings []*finding
+	suspects []*recordv1.Ref
 }
 
 // finding is a statement with its details, or else the place of some sagas' timelines. Without a text, it only groups
@@ -35,10 +40,16 @@ func (f *finding) add(format string, args ...any) *finding {
 	return detail
 }
 
-// Print writes the findings as text, with the timelines of sagas.
-func (e *Explanation) Print(out io.Writer) { printer{out, true}.findings(0, e.findings) }
+// Print writes the findings as text, with the timelines of sagas and the failures.
+func (e *Explanation) Print(out io.Writer) {
+	p := printer{out, true}
+	p.findings(0, e.findings)
+	for _, f := range e.Failures {
+		p.failure(f)
+	}
+}
 
-// Summary returns the findings as text. It leaves out the timelines of sagas, which are in [Hop.Sagas].
+// Summary returns the findings as text. It leaves out the failures, and the timelines of sagas, which are in [Hop.Sagas].
 func (e *Explanation) Summary() string {
 	var text strings.Builder
 	printer{&text, false}.findings(0, e.findings)

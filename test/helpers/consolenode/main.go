@@ -19,12 +19,15 @@ import (
 )
 
 // diary returns a kind that keeps each deposit in a journal, and sets a daily timer that is named after its
-// reference. A deposit of 13 defers a reply that never comes.
+// reference. A deposit of 13 defers a reply that never comes, and one of 666 panics with its reference.
 func diary() entity.Definer {
 	diaries := entity.Name[*accountv1.Balance]("diary")
 	k, pages := diaries.Kind(), entity.NewJournal[*accountv1.Deposit](diaries, "pages")
 	pages.Keep(k)
 	entity.Handle(k, func(c *entity.Context, s *accountv1.Balance, d *accountv1.Deposit) (*accountv1.Balance, error) {
+		if d.GetAmountMinor() == 666 {
+			panic(d.GetReference())
+		}
 		s.AmountMinor += d.GetAmountMinor()
 		pages.Append(c, d)
 		if d.GetReference() != "" {

@@ -1,5 +1,6 @@
 // The cluster at a glance, its shards, and the audit log.
 import {get} from "./api.js";
+import {failureNote} from "./failures.js";
 import {repairButton} from "./repair.js";
 import {ranges, splits} from "./splits.js";
 import {badge, capital, count, failure, field, figure, filters, h, heading, href, link, nameOf, note, section, table, when} from "./parts.js";
@@ -12,6 +13,7 @@ export function concerns(list) {
   const details = ({code, subject: s}) => {
     if (laneStates[code]) return open("Show lanes", "effects", s.lane ? {to: s.lane, state: laneStates[code]} : {});
     if (code.startsWith("sagas_")) return open("Show sagas", "sagas", {entity: s?.kind, state: code.slice("sagas_".length)});
+    if (code === "handlers_failing") return open("Show failures", "failures", {kind: s?.kind});
     if (s?.id && s.kind) return open("Show entity", "entity", {tenant: s.tenant, entity: nameOf(s)});
     if (s?.shard !== undefined) return open("Show shards", "shards");
     if (s?.source) return open("Show source", "source", {source: s.source});
@@ -32,9 +34,11 @@ export const overview = {
   top: () => heading("Overview"),
   async body() {
     const plots = get("activity").then(({nodes}) => overviewPlots(nodes), (error) => failure(error.message));
+    const failed = failureNote().catch((error) => failure(error.message));
     const o = await get("overview");
     return [
       o.concerns ? section("Needs attention", concerns(o.concerns)) : h("p.note.good", "Nothing needs attention."),
+      await failed,
       h("div.figures",
         figure("Nodes up", share(o.nodes, (n) => n.state !== "down")),
         figure("Healthy shards", link("shards", {}, share(o.shards, (s) => s.state === "healthy"))),

@@ -1,5 +1,6 @@
 // The way of a key or an event, as a picture. The node has walked it.
 import {get} from "./api.js";
+import {failureCards} from "./failures.js";
 import {badge, count, empty, entityLink, field, filters, h, heading, hidden, href, nameOf, section, tone} from "./parts.js";
 import {timeline} from "./sagas.js";
 
@@ -37,11 +38,11 @@ export const explain = {
   ],
   async body(params) {
     if (!params.entity) return empty("Enter an entity. If you do not know the key, find the entity first: its page lists its commands.");
-    const {way, text} = await get("explain", params);
+    const {way, text, failed: {failures}} = await get("explain", params);
     const trace = h("div.beside",
       section("Causal trace", h("ul.way", draw(way)),
         guessed(way) && h("p.quiet.more", "Dashed: events that name no command, but were accepted at the same time as this one.")),
       section("Explanation", h("div.card.words", words(text))));
-    return [way.sagas?.map(timeline), trace];
+    return [failures.length > 0 && section("Recent failures", failureCards(failures)), way.sagas?.map(timeline), trace];
   },
 };

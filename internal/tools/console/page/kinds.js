@@ -22,7 +22,7 @@ const destinations = (list, minutes) => groups(list, "outcome").map(([{outcome}]
 function reasons(list, whole, n) {
   const others = groups(list.filter((s) => s.outcome !== "executed" && s.outcome !== "undone"), "outcome", "reason");
   return most(others, total, n).map(([{outcome, reason}, found]) =>
-    h("p", outcome === "failed" ? badge(`${number(total(found))} failed`, "bad") : [h("strong", percent(total(found), whole)), " ", reason || outcome]));
+    h("p", outcome === "failed" ? link("failures", {}, badge(`${number(total(found))} failed`, "bad")) : [h("strong", percent(total(found), whole)), " ", reason || outcome]));
 }
 
 const callOutcomes = (attempts) => reasons(attempts, total(attempts), rowsShown);

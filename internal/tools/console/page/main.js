@@ -10,6 +10,7 @@ import {commands} from "./commands.js";
 import {effects, lane} from "./effects.js";
 import {entities, entity} from "./entities.js";
 import {explain} from "./explain.js";
+import {failures} from "./failures.js";
 import {job, jobs} from "./jobs.js";
 import {journal} from "./journals.js";
 import {kind, kinds} from "./kinds.js";
@@ -22,7 +23,7 @@ import {timers} from "./timers.js";
 
 const groups = {
   "": {overview},
-  "Application": {kinds, kind, entities, entity, commands, journal, projections, tenants, apps},
+  "Application": {kinds, kind, failures, entities, entity, commands, journal, projections, tenants, apps},
   "Work": {effects, lane, explain, sagas, saga, timers, sources, source, jobs, job},
   "Cluster": {activity, shards, network, storage, orders},
 };

@@ -1,4 +1,8 @@
 /** Runs the handlers for a cluster. */
-import { app } from "./tickets.js";
+declare const process: { setSourceMapsEnabled?(enabled: boolean): void };
 
-void app.run();
+// Stacks then name the source files. That applies only to modules that are loaded afterwards.
+process.setSourceMapsEnabled?.(true);
+void import("./tickets.js").then(({ app }) => app.run());
+
+export {};

@@ -1,0 +1,65 @@
+package codefailure
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"writ/actors/entity"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+func order(id string) entity.Ref { return entity.Ref{Tenant: "default", Kind: "order", ID: id} }
+
+func TestAFrequentFailureDoesNotPushOutARareOne(t *testing.T) {
+	const floods = 1000
+	padding := strings.Repeat("x", 2000)
+	for name, flood := range map[string]func(i int) (Code, Cause){
+		"Python": func(i int) (Code, Cause) {
+			return Code{}, Cause{padding, fmt.Sprintf("Traceback\n  File \"a.py\", line 7, in pay\nKeyError: %d", i)}
+		},
+		"TypeScript": func(i int) (Code, Cause) {
+			return Code{}, Cause{padding, fmt.Sprintf("Error: %d\n    at pay (a.ts:7:1)", i)}
+		},
+		"Go": func(i int) (Code, Cause) {
+			return Code{}, Cause{padding, fmt.Sprintf("main.pay(0x%x)\n\ta.go:7 +0x1", i)}
+		},
+		"no stack": func(i int) (Code, Cause) { return Code{}, Cause{Message: fmt.Sprintf("order a%x1 %s", i, padding)} },
+		"many places": func(i int) (Code, Cause) {
+			return Code{Step: "other"}, Cause{padding, fmt.Sprintf("\ta.go:%d", i)}
+		},
+	} {
+		l := NewLog("n1", time.Now)
+		for range 2 {
+			l.Add(order("rare"), Code{}, Cause{Message: "seldom"})
+		}
+		for i := range floods {
+			code, cause := flood(i)
+			l.Add(order(fmt.Sprint(i)), code, cause)
+		}
+		if rare := l.List(&nodev1.FailuresRequest{Id: "rare"}); len(rare) != 1 || rare[0].GetCount() != 2 || l.bytes > maxBytes {
+			t.Errorf("%s: %d bytes hold %v", name, l.bytes, rare)
+		}
+		if all := Merge(append(l.List(nil), l.List(nil)...)); name != "many places" && (len(all) != 2 || all[0].GetCount() != 2*floods) {
+			t.Errorf("%s: two nodes list %d places, the first with %d failures", name, len(all), all[0].GetCount())
+		}
+	}
+}
+
+func TestFailuresExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := NewLog("n1", time.Now)
+		l.Add(order("old"), Code{}, Cause{})
+		<-time.After(maxAge / 2)
+		l.Add(order("new"), Code{}, Cause{})
+		for _, want := range []int{overhead, 0} {
+			<-time.After(maxAge/2 + time.Second)
+			synctest.Wait()
+			if len(l.List(&nodev1.FailuresRequest{Id: "old"})) != 0 || l.bytes != want {
+				t.Errorf("%d bytes are left, want %d", l.bytes, want)
+			}
+		}
+	})
+}

@@ -1,0 +1,99 @@
+package explain
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"writ/internal/base/util/plural"
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
+)
+
+// maxSuspects limits the entities whose failures an explanation asks for.
+const maxSuspects = 16
+
+// AskFailures calls MonitorService.Failures.
+type AskFailures func(context.Context, *nodev1.FailuresRequest) (*nodev1.FailuresResponse, error)
+
+// suspect notes an entity whose code may be why something has not happened.
+func (e *Explanation) suspect(ref *recordv1.Ref) {
+	if len(e.suspects) < maxSuspects && !slices.ContainsFunc(e.suspects, func(other *recordv1.Ref) bool { return proto.Equal(other, ref) }) {
+		e.suspects = append(e.suspects, ref)
+	}
+}
+
+// suspectLanes notes both ends of each lane with a waiting event. A sink function's failure belongs to its caller.
+func (e *Explanation) suspectLanes(hop *Hop) {
+	if hop.From != nil && hop.State != adminclient.Confirmed {
+		e.suspect(hop.Entity)
+		e.suspect(hop.From)
+	}
+	for _, next := range hop.Next {
+		e.suspectLanes(next)
+	}
+}
+
+// suspectSaga notes the entities for whose answers a saga waits.
+func (e *Explanation) suspectSaga(s *Saga) {
+	for _, step := range s.Steps {
+		for _, request := range step.Requests {
+			for _, call := range []*SagaCall{&request.SagaCall, request.Undo} {
+				if call != nil && call.Waits != "" && call.To != "" && !call.Sink {
+					kind, id, _ := strings.Cut(call.To, "/")
+					e.suspect(&recordv1.Ref{Tenant: s.Tenant, Kind: kind, Id: id})
+				}
+			}
+		}
+	}
+}
+
+// AddFailures adds the recent failures of user code for the entity in question, and for those that it waits for.
+func (e *Explanation) AddFailures(ctx context.Context, ask AskFailures) {
+	e.suspectLanes(e.Trace)
+	parts, errs := make([]*nodev1.FailuresResponse, len(e.suspects)), make([]error, len(e.suspects))
+	var asking sync.WaitGroup
+	for i, ref := range e.suspects {
+		asking.Go(func() {
+			parts[i], errs[i] = ask(ctx, &nodev1.FailuresRequest{Tenant: ref.GetTenant(), Kind: ref.GetKind(), Id: ref.GetId()})
+		})
+	}
+	asking.Wait()
+	var missing []string
+	for i, part := range parts {
+		if errs[i] != nil && status.Code(errs[i]) != codes.Unimplemented {
+			e.findings = append(e.findings, newFinding("The failures of user code cannot be read: %s.", adminclient.Plain(errs[i].Error())))
+			return
+		}
+		e.Failures = append(e.Failures, part.GetFailures()...)
+		missing = append(missing, part.GetMissingNodes()...)
+	}
+	if len(missing) > 0 {
+		slices.Sort(missing)
+		e.findings = append(e.findings, newFinding("Failures of user code on %s are not known.", strings.Join(slices.Compact(missing), ", ")))
+	}
+}
+
+func (p printer) failure(f *nodev1.CodeFailure) {
+	code := "The handler of " + f.GetHandler()
+	switch {
+	case f.GetSink() != "":
+		code = "The function of sink " + f.GetSink()
+	case f.GetStep() != "":
+		code = fmt.Sprintf("Step %s of %s", f.GetStep(), f.GetHandler())
+	}
+	p.line(0, "%s has failed %s for %s, last on node %s at %s:",
+		code, plural.Count(f.GetCount(), "time"), adminclient.NameOf(f.GetEntity()), f.GetNode(), ago(f.GetLastAt()))
+	for depth, text := range []string{f.GetMessage(), f.GetStack()} {
+		for line := range strings.Lines(text) {
+			p.line(1+depth, "%s", strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "  "))
+		}
+	}
+}
