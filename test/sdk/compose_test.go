@@ -9,6 +9,18 @@ import (
 // TestComposeFilesOfNewProjects follows the README of a new project in containers, and deploys a change. Its long form
 // deploys a second one.
 func TestComposeFilesOfNewProjects(t *testing.T) {
+	t.Parallel()
+	composeNewProjects(t, "", os.Getenv("WRIT_LONG") != "")
+}
+
+// TestComposeRestartLosesNoCall restarts all containers of a new project while calls run that cannot be repeated.
+func TestComposeRestartLosesNoCall(t *testing.T) {
+	t.Parallel()
+	composeNewProjects(t, "restart", os.Getenv("WRIT_LONG") != "")
+}
+
+func composeNewProjects(t *testing.T, scenario string, withGo bool) {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("SKIP: slow, and needs Docker")
 	}
@@ -17,11 +29,11 @@ func TestComposeFilesOfNewProjects(t *testing.T) {
 	}
 	for _, language := range []string{"python", "typescript", "go"} {
 		t.Run(language, func(t *testing.T) {
-			if language == "go" && os.Getenv("WRIT_LONG") == "" {
-				t.Skip("SKIP: it links six binaries, so it runs with WRIT_LONG=1 only")
+			if language == "go" && !withGo {
+				t.Skip("SKIP: it links several binaries, so it runs with WRIT_LONG=1 only")
 			}
 			t.Parallel()
-			if out, err := exec.CommandContext(t.Context(), "bash", "testdata/compose.sh", t.TempDir(), language).CombinedOutput(); err != nil {
+			if out, err := exec.CommandContext(t.Context(), "bash", "testdata/compose.sh", t.TempDir(), language, scenario).CombinedOutput(); err != nil {
 				t.Fatalf("%v\n%s", err, out)
 			}
 		})

@@ -53,8 +53,8 @@ var (
 	frame = regexp.MustCompile(`(?m)^\s+(at .*|File ".*", line \d+|\S.*\.go:\d+)`)
 	// opening matches the first words of a message, which seldom hold its variable parts.
 	opening = regexp.MustCompile(`^(the handler failed: |in a worker: )*([\pL]+\b[ .]?){0,3}`)
-	// recovery matches the frames of a Go stack that precede the one that has panicked.
-	recovery = regexp.MustCompile(`(?s)^goroutine .*\npanic\([^\n]*\n[^\n]*\n`)
+	// ownFrames matches the frames of a Go stack that recover the panic, and those with which Writ has called the code.
+	ownFrames = regexp.MustCompile(`(?s)^goroutine .*\npanic\([^\n]*\n[^\n]*\n|\nwrit/actors/(entity\.\(\*Handler\)\.Call|worker\.functionBody\.run)\(.*`)
 )
 
 // placeOf groups failures by their stacks, because messages often name the entity. A library of version 0.9.0 has the
@@ -109,7 +109,7 @@ func (l *Log) Add(ref entity.Ref, code Code, cause Cause) {
 	now := l.clock().UnixNano()
 	f := &nodev1.CodeFailure{
 		Node: l.node, Entity: protoref.Of(ref), Handler: code.Handler, Step: code.Step, Sink: code.Sink,
-		Message: kept(cause.Message), Stack: kept(recovery.ReplaceAllString(cause.Stack, "")), FirstAt: now, LastAt: now, Count: 1,
+		Message: kept(cause.Message), Stack: kept(ownFrames.ReplaceAllString(cause.Stack, "")), FirstAt: now, LastAt: now, Count: 1,
 	}
 	at := placeOf(f)
 	l.mu.Lock()

@@ -36,6 +36,10 @@ offer() {
 	curl -fsS "$at:7401/v1/show/show$1${2-}" | grep "\"free\":\"$1\""
 }
 
+if [ -n "${3-}" ]; then # a scenario that takes the place of the changes
+	. "$tree/test/sdk/testdata/$3.sh"
+	exit
+fi
 follow 'Run it in containers'
 offer 1
 

@@ -1,0 +1,32 @@
+# compose.sh includes this in a new project. It adds a sink function, and restarts all containers while its calls run.
+# The calls end eight seconds after their worker's SIGTERM. The workers' logs are the vendor's books.
+calls=12
+case $language in
+python) cat "$tree/test/sdk/testdata/till.py.txt" >>$handlers ;;
+typescript) cat "$tree/test/sdk/testdata/till.ts.txt" >>$handlers ;;
+go)
+	sed "s#MODULE#$(go list -m)#" "$tree/test/sdk/testdata/till.go.txt" >worker/till.go
+	sed -i 's/kinds.All()/append(&, till())/; s/SinkFunction{/&worker.Function(payments, pay)/' worker/main.go
+	;;
+esac
+follow 'Run it in containers'
+echo '{"payments": {}}' | writ sinks set -f -
+
+# await polls a command for up to a minute.
+await() {
+	local end=$((SECONDS + 60))
+	until "$@"; do
+		[ $SECONDS -lt $end ] || { echo "waited in vain for: $*" && writ lanes list && exit 1; }
+		sleep 0.2
+	done
+}
+booked() { [ "$(docker-compose logs worker1 worker2 | grep -c "payment begins")" = $calls ]; }
+answered() { curl -fsS "$at:7401/v1/till/$1" | grep -q '"free":"1"'; }
+
+for n in $(seq $calls); do
+	curl -fsS --retry 10 "$at:7401/v1/till/$n/Offer" -H 'Content-Type: application/json' -H 'Idempotency-Key: k' -d '{"seats": 1}'
+done
+await booked
+docker-compose restart
+for n in $(seq $calls); do await answered "$n"; done
+booked || { echo 'calls were repeated' && exit 1; }
