@@ -5,7 +5,8 @@ case $language in
 python) cat "$tree/test/sdk/testdata/till.py.txt" >>$handlers ;;
 typescript) cat "$tree/test/sdk/testdata/till.ts.txt" >>$handlers ;;
 go)
-	sed "s#MODULE#$(go list -m)#" "$tree/test/sdk/testdata/till.go.txt" >worker/till.go
+	handlers=worker/till.go
+	sed "s#MODULE#$(go list -m)#" "$tree/test/sdk/testdata/till.go.txt" >$handlers
 	sed -i 's/kinds.All()/append(&, till())/; s/SinkFunction{/&worker.Function(payments, pay)/' worker/main.go
 	;;
 esac
@@ -30,3 +31,8 @@ await booked
 docker-compose restart
 for n in $(seq $calls); do await answered "$n"; done
 booked || { echo 'calls were repeated' && exit 1; }
+
+# The stack of a handler that fails names its source file.
+writ submit --entity till/broken --key k --command Offer --data '{"seats": 1}' && exit 1
+writ explain --entity till/broken --key k | tee "$work/output"
+grep -q "$handlers" "$work/output"
