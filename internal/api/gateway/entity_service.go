@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/metadata"
@@ -318,17 +319,19 @@ func errMismatchedAnswer() error {
 	return entity.Errorf(entity.OutcomeUnknown, "the leader's answer is of another kind than the call: retry with the same key")
 }
 
-// traceOf returns the call's W3C traceparent, or "" if it is missing or malformed.
+// traceOf returns the call's W3C traceparent, or "" if it is missing or malformed. Of several, which a proxy may
+// have joined with commas, it returns the last: the instrumentation of Node.js's fetch adds its own to that of a client.
 func traceOf(ctx context.Context) string {
 	const maxLength = 128
-	values := metadata.ValueFromIncomingContext(ctx, header.Trace)
-	if len(values) != 1 || len(values[0]) > maxLength {
+	all := strings.Join(metadata.ValueFromIncomingContext(ctx, header.Trace), ",")
+	last := strings.TrimLeft(all[strings.LastIndexByte(all, ',')+1:], " ")
+	if len(last) > maxLength {
 		return ""
 	}
-	for i := range len(values[0]) {
-		if c := values[0][i]; c <= ' ' || c > '~' {
+	for i := range len(last) {
+		if c := last[i]; c <= ' ' || c > '~' {
 			return ""
 		}
 	}
-	return values[0]
+	return last
 }
