@@ -103,7 +103,8 @@ type definers []entity.Definer
 
 // Main runs the subcommand named in the process's arguments, and exits. The exit status is 0 on success, 2 if
 // the arguments do not parse, or another positive number on failure; --help lists the statuses. A node that
-// the subcommand starts hosts the given kinds. SIGINT and SIGTERM stop the subcommand gracefully.
+// the subcommand starts hosts the given kinds, and those of deployed apps. Give none if all your kinds run in
+// workers. SIGINT and SIGTERM stop the subcommand gracefully.
 func Main(kinds ...entity.Definer) { withKinds(kinds).main() }
 
 func (e embedder) main() {
@@ -183,10 +184,13 @@ func parse(parser *kong.Kong, args []string) error {
 	}
 	parsed, err := parser.Parse(args)
 	if err != nil {
-		text := negative.ReplaceAllString(err.Error(), "$1 is $2: it must not be negative")
+		text := negative.ReplaceAllString(suggest(err), "$1 is $2: it must not be negative")
 		text = noDuration.ReplaceAllString(text, "$1 is not a duration: give hours, minutes or seconds with their unit, e.g. 48h, 30m or 90s")
-		if strings.HasPrefix(text, "unexpected argument") && slices.Contains(args, "--json") {
+		if strings.HasPrefix(text, "unexpected argument") && !strings.HasSuffix(text, "?") && slices.Contains(args, "--json") {
 			text += ": put the whole value of --json in single quotation marks"
+		}
+		if strings.HasSuffix(text, "?") {
+			return usage("%s See \"writ %s--help\"", text, actionOf(err))
 		}
 		return usage("%s; see \"writ %s--help\"", text, actionOf(err))
 	}
