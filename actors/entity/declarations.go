@@ -33,10 +33,14 @@ func (r *Registry) Sources() map[string]string { return entityext.Of(r).Load().S
 // declare collects and validates the sink and source declarations of all kinds.
 func (r *Registry) declare() (errs []error) {
 	sinks, sources := declarations{}, declarations{}
+	compiledCallers := map[string]string{}
 	routes := map[[2]string][]jsonObject{} // keyed by source name and record type
 	for _, kind := range slices.Sorted(maps.Keys(r.kinds())) {
 		def := r.kinds()[kind]
 		for _, d := range def.sinks {
+			if entityext.Of(def).App == "" {
+				compiledCallers[d.name] = kind
+			}
 			err := sinks.add(d.declaration)
 			if r.kinds()[d.name] != nil {
 				err = errors.New("a kind has this name: give the sink another one")
@@ -64,6 +68,7 @@ func (r *Registry) declare() (errs []error) {
 	}
 	snapshot := entityext.Of(r).Load()
 	snapshot.Sinks, snapshot.Sources = sinks.texts(), sources.texts()
+	snapshot.CompiledCallers = compiledCallers
 	return errs
 }
 

@@ -9,6 +9,7 @@ import (
 	"writ/actors/entity"
 	"writ/connectors"
 	"writ/internal/base/storedtext"
+	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/definitions"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -22,6 +23,9 @@ func (s *Set) Declarations() definitions.Declarations { return s.cfg.Registry.Si
 func (s *Set) Missing() []string {
 	return s.Declarations().Missing(s.view().state, nodev1.Definition_SINK)
 }
+
+// Unusable returns an error if a declared sink would not work even if it were defined.
+func (s *Set) Unusable(name string) error { return manifest.CheckFunctionCaller(s.cfg.Registry, name) }
 
 // CheckDeclarations validates the sinks that are declared in code, and returns their errors. It ignores
 // anything that an operator can still supply when defining the sink, such as a missing connector.

@@ -7,7 +7,7 @@ import (
 )
 
 // TestComposeFilesOfNewProjects follows the README of a new project in containers, and deploys a change. Its long form
-// deploys a second one.
+// deploys a second one. In Go, that adds a sink function, whose calls must survive a restart of all containers.
 func TestComposeFilesOfNewProjects(t *testing.T) {
 	t.Parallel()
 	composeNewProjects(t, "", os.Getenv("WRIT_LONG") != "")

@@ -24,18 +24,19 @@ import (
 
 // chaosCommand tests an application on a cluster of its own, whose processes it kills.
 type chaosCommand struct {
-	Load        *string        `xor:"load" placeholder:"COMMAND" help:"Shell command that sends commands to the nodes in WRIT_URL (HTTP) or WRIT_ADDR (gRPC), and then exits with 0. Default: built-in transfers between accounts."`
-	File        string         `xor:"load" type:"path" placeholder:"FILE" help:"Send this file of commands as the load. It has one JSON object per line, as for \"writ submit --file\"."`
-	Check       *string        `placeholder:"COMMAND" help:"Shell command that runs after the audit, and exits with 0 if the application's data is right."`
-	Kills       int            `default:"3" help:"Kills at each boundary, from 1 to 100. There are fewer if the load ends first."`
-	Workers     shellCommands  `name:"worker" sep:"none" placeholder:"COMMAND" help:"Shell command that starts the worker of another app. Give it once for each."`
-	Definitions devDefinitions `embed:""`
-	Secrets     string         `type:"path" placeholder:"DIR" help:"Directory of secrets for sinks and sources."`
-	Dir         string         `type:"path" placeholder:"DIR" help:"Keep the logs and the nodes' data in this new or empty directory. Default: a temporary one, which is kept only if the test fails."`
-	Timeout     time.Duration  `default:"10m" help:"Fail if the test takes longer than this."`
-	Strict      bool           `help:"Fail instead of warning, for example if a boundary was never reached."`
-	JSON        bool           `name:"json" help:"Print the result as one JSON object."`
-	Worker      workerCommand  `arg:"" optional:"" help:"The command that starts the app's worker, after \"--\". The app is deployed, and its worker is killed too."`
+	Load         *string        `xor:"load" placeholder:"COMMAND" help:"Shell command that sends commands to the nodes in WRIT_URL (HTTP) or WRIT_ADDR (gRPC), and then exits with 0. Default: built-in transfers between accounts."`
+	File         string         `xor:"load" type:"path" placeholder:"FILE" help:"Send this file of commands as the load. It has one JSON object per line, as for \"writ submit --file\"."`
+	Check        *string        `placeholder:"COMMAND" help:"Shell command that runs after the audit, and exits with 0 if the application's data is right."`
+	Kills        int            `default:"3" help:"Kills at each boundary, from 1 to 100. There are fewer if the load ends first."`
+	Workers      shellCommands  `name:"worker" sep:"none" placeholder:"COMMAND" help:"Shell command that starts the worker of another app. Give it once for each."`
+	Definitions  devDefinitions `embed:""`
+	Secrets      string         `type:"path" placeholder:"DIR" help:"Directory of secrets for sinks and sources."`
+	Dir          string         `type:"path" placeholder:"DIR" help:"Keep the logs and the nodes' data in this new or empty directory. Default: a temporary one, which is kept only if the test fails."`
+	Timeout      time.Duration  `default:"10m" help:"Fail if the test takes longer than this."`
+	Strict       bool           `help:"Fail instead of warning, for example if a boundary was never reached."`
+	JSON         bool           `name:"json" help:"Print the result as one JSON object."`
+	Worker       workerCommand  `arg:"" optional:"" help:"The command that starts the app's worker, after \"--\". The app is deployed, and its worker is killed too."`
+	examplesFlag `embed:""`
 	kong.Plugins
 }
 
@@ -44,6 +45,7 @@ type shellCommands []string
 
 // Run implements the subcommand.
 func (c *chaosCommand) Run(ctx context.Context, kinds definers, std streams) error {
+	kinds = c.hosted(kinds)
 	if chaos.IsNode() {
 		return c.runNode(ctx, kinds, std)
 	}
@@ -89,6 +91,9 @@ func (c *chaosCommand) test(ctx context.Context, std streams) (*chaos.Report, er
 	}
 	if err := c.readApps(ctx, std, &config); err != nil {
 		return nil, err
+	}
+	if c.NoExamples || slices.ContainsFunc(config.Workers, func(w chaos.Worker) bool { return namesExample(w.App) }) {
+		_ = os.Setenv("WRIT_NO_EXAMPLES", "true") // for the nodes; the name is valid
 	}
 	if c.Dir == "" {
 		config.Dir, err = os.MkdirTemp("", "writ-chaos-")

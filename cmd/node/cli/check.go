@@ -21,7 +21,8 @@ import (
 
 // checkCommand compares this binary's kinds with those of a running cluster.
 type checkCommand struct {
-	target `embed:""`
+	target       `embed:""`
+	examplesFlag `embed:""`
 	kong.Plugins
 	SkipCount bool `help:"Do not count the stored states, tables and journals, which takes a scan of all entities. Their types are then not checked."`
 	JSON      bool `name:"json" help:"Print one JSON object with all changes."`
@@ -29,6 +30,7 @@ type checkCommand struct {
 
 // Run implements the subcommand.
 func (c *checkCommand) Run(ctx context.Context, kinds definers, std streams, cluster *adminclient.Cluster) error {
+	kinds = c.hosted(kinds)
 	registry, err := source.NewRegistry(kinds...)
 	if err == nil {
 		err = sink.CheckDeclarations(registry, workersink.Node{}.Connectors())

@@ -53,6 +53,8 @@ func (r *appResult) printUnchanged(std streams) {
 	}
 }
 
+var errNameTaken = errors.New("nothing was deployed, because the name of a kind is taken")
+
 // deployOptions holds the flags of a deploy.
 type deployOptions struct {
 	MinWorkers uint32        `default:"1" help:"Switch when every live node has this many workers of the new version. With 0, switch at once."`
@@ -131,6 +133,9 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 			return nil, err
 		}
 		if printChanges(std, result.Check) > 0 && !o.Force {
+			if slices.ContainsFunc(result.Check.Changes, func(c schema.Change) bool { return c.NameTaken }) {
+				return result, errNameTaken
+			}
 			return result, errors.New("nothing was deployed: undo the breaking changes, or accept them with --force")
 		}
 	}

@@ -39,6 +39,7 @@ type devCommand struct {
 	Worker       workerCommand  `arg:"" optional:"" help:"The command that starts a worker, after \"--\". Its app is deployed, and deployed and restarted again whenever a source file in the current directory changes."`
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
+	examplesFlag `embed:""`
 	logFlags     `embed:""`
 	kong.Plugins
 }
@@ -88,13 +89,18 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	if c.Verbose {
 		level.Set(slog.LevelDebug)
 	}
+	worker := &devWorker{argv: c.Worker, dataDir: c.Dir, std: std}
+	kinds = c.kindsBeside(ctx, worker, kinds)
+	if ctx.Err() != nil {
+		return nil // being interrupted is not a failure
+	}
 	ready, nodes, err := c.start(ctx, kinds, std.err, level)
 	defer func() { err = errors.Join(err, stopAll(nodes)) }()
 	if err != nil {
 		return err
 	}
 	defer onHangUp(nodes...)()
-	worker := &devWorker{argv: c.Worker, dataDir: c.Dir, nodes: ready.Nodes, std: std}
+	worker.nodes = ready.Nodes
 	defer worker.stop()
 	functions := &devFunctions{address: ready.Nodes[0].GRPC, fromFile: wanted[0].GetSet(), log: std.err}
 	defer functions.stop()
@@ -126,6 +132,15 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	case err := <-failed:
 		return err
 	}
+}
+
+// kindsBeside returns the kinds that the nodes host. It omits the examples if the worker's app needs their names.
+func (c *devCommand) kindsBeside(ctx context.Context, worker *devWorker, kinds definers) definers {
+	if len(worker.argv) > 0 && slices.ContainsFunc(c.hosted(kinds), isExample) {
+		app := worker.preview(ctx)
+		c.NoExamples = app != nil && namesExample(app)
+	}
+	return c.hosted(kinds)
 }
 
 // awaitUse prepares the cluster for use. It waits until all shards serve, starts the worker, defines the
@@ -395,6 +410,8 @@ func (c *devCommand) announce(out io.Writer, ready readyFile, kinds definers) er
 	fmt.Fprintf(&guide, "%s %s all shards. In another terminal:\n%s\n", count(len(ready.Nodes), "node"), serve, tokens)
 	if len(c.Worker) > 0 {
 		fmt.Fprintf(&guide, "  %s apps list --addr %s\n\nThe worker is reloaded when a source file changes.\n", program, all)
+	} else if len(kinds) == 0 {
+		fmt.Fprintf(&guide, "  %s apps list --addr %s\n\nThe nodes have no kinds of their own. To run an app, give dev its worker's command, as in: dev -- go run ./worker\n", program, all)
 	} else if kinds.handle("account", "writ.account.v1.Deposit") {
 		fmt.Fprintf(&guide, `  %s submit --addr %s --kind account --id alice --key order-1 --command writ.account.v1.Deposit --data '{"amount_minor":500,"currency":"EUR"}'
   %s read   --addr %s --kind account --id alice

@@ -205,10 +205,6 @@ func TestDevGuidesOwnKinds(t *testing.T) {
 
 func TestDevRefuses(t *testing.T) {
 	t.Parallel()
-	err := run(t.Context(), []string{"dev"}, nil, streams{out: io.Discard, err: io.Discard})
-	if err == nil || err.Error() != "no kinds: pass at least one to cli.Main" {
-		t.Errorf("without kinds: %v", err)
-	}
 	dir := t.TempDir()
 	for _, name := range []string{"n1", "n3"} {
 		noError(t, os.Mkdir(filepath.Join(dir, name), 0o700))

@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -26,12 +28,13 @@ type workerCommand []string
 
 // devWorker runs the worker of "writ dev", and replaces it when a source file changes.
 type devWorker struct {
-	argv    []string
-	dataDir string
-	nodes   []readyNode
-	std     streams
-	hashes  map[fileVersion][sha256.Size]byte
-	seen    string // the sources before the latest manifest was written
+	argv      []string
+	dataDir   string
+	nodes     []readyNode
+	std       streams
+	hashes    map[fileVersion][sha256.Size]byte
+	seen      string // the sources before the latest manifest was written
+	previewed []byte // the manifest for the first deploy, if it has been read
 	// deployed has the hashes of the latest manifests that this process has deployed.
 	deployed []string
 	app      string      // the name in the latest manifest
@@ -102,16 +105,43 @@ func (w *devWorker) stop() {
 	}
 }
 
-// reload deploys the app and replaces the worker process. If the deploy fails, the old process keeps running.
-func (w *devWorker) reload(ctx context.Context) error {
+// preview returns the app before the nodes run. It returns nil after an error, which start then reports unless
+// the command only needed the nodes.
+func (w *devWorker) preview(ctx context.Context) *manifest.App {
+	var output bytes.Buffer
+	line, err := w.readManifest(ctx, streams{out: w.std.out, err: &output})
+	if err != nil {
+		return nil
+	}
+	fmt.Fprint(w.std.err, &output)
+	w.previewed = line
+	app, err := manifest.Parse(line)
+	if err != nil {
+		return nil
+	}
+	return app
+}
+
+// readManifest returns the manifest of the current sources.
+func (w *devWorker) readManifest(ctx context.Context, std streams) ([]byte, error) {
+	if line := w.previewed; line != nil {
+		w.previewed = nil
+		return line, nil
+	}
 	w.seen = w.sources()
-	line, err := manifestOf(ctx, w.std, w.argv)
+	line, err := manifestOf(ctx, std, w.argv)
 	// A build's output looks like an edit during the build. Run the command again now, because a later reload
 	// would stop the new worker at once, and would rebuild its files while it loads them.
 	if now := w.sources(); err == nil && now != w.seen {
 		w.seen = now
-		line, err = manifestOf(ctx, w.std, w.argv)
+		return manifestOf(ctx, std, w.argv)
 	}
+	return line, err
+}
+
+// reload deploys the app and replaces the worker process. If the deploy fails, the old process keeps running.
+func (w *devWorker) reload(ctx context.Context) error {
+	line, err := w.readManifest(ctx, w.std)
 	if err != nil {
 		return err
 	}
@@ -126,7 +156,9 @@ func (w *devWorker) reload(ctx context.Context) error {
 	hash := manifest.Hash(line)
 	// The deploy is quiet, because its report would count the workers before this one has started.
 	options := deployOptions{Force: slices.Contains(w.deployed, hash), quiet: true}
-	if _, err := deployApp(ctx, cluster, w.std, line, options); err != nil {
+	if _, err := deployApp(ctx, cluster, w.std, line, options); errors.Is(err, errNameTaken) {
+		return fmt.Errorf("%w (for a new cluster, give \"writ dev\" another --dir)", err)
+	} else if err != nil {
 		return fmt.Errorf("%w (--force is a flag of \"writ deploy\"; to start without the old data, give another --dir)", adminclient.Readable(err))
 	}
 	w.deployed = append(w.deployed[max(0, len(w.deployed)-maxUndo):], hash)

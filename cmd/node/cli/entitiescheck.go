@@ -67,11 +67,12 @@ func (c *entitiesCheckCommand) version(ctx context.Context, std streams, cluster
 		}
 		return versionOfApp(&apps.Version{App: app, Definitions: app.Kinds(nil)})
 	}
-	if registry, err := source.NewRegistry(kinds...); err == nil && registry.Kind(c.Kind) != nil {
+	res, err := appsAdmin(cluster).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
+	history := schema.Load(res.GetHistory())
+	if registry, err := source.NewRegistry(kinds.reading(history)...); err == nil && registry.Kind(c.Kind) != nil {
 		return schema.Version(registry, schema.Compiled)
 	}
-	res, err := appsAdmin(cluster).GetSchemaHistory(ctx, &nodev1.GetSchemaHistoryRequest{Current: true})
-	_, program := schema.Load(res.GetHistory()).Kind(c.Kind)
+	_, program := history.Kind(c.Kind)
 	if err != nil || program == schema.Compiled {
 		return res.GetHistory().GetPrograms()[program], err
 	}

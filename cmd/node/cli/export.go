@@ -152,6 +152,6 @@ func (c *exportCommand) fromBackup(ctx context.Context, std streams, kinds defin
 			fmt.Fprintln(std.err, "WARNING: the backup holds no schemas, so its fields get the names that this binary gives them")
 		}
 		w.Types = stored.Types{Types: protoregistry.GlobalTypes, History: history}
-		return export.FromBackup(ctx, export.Backup{Files: files, Kinds: kinds}, sel, w)
+		return export.FromBackup(ctx, export.Backup{Files: files, Kinds: kinds.reading(history)}, sel, w)
 	})
 }

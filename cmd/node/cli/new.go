@@ -47,7 +47,7 @@ func (c *newCommand) Run(ctx context.Context, std streams) error {
 		return printJSON(std.out, project)
 	}
 	if steps, isWorker := map[string]string{
-		"python": "python3 -m unittest\n  writ dev -- python3 worker.py", "typescript": "npm test\n  writ dev -- node dist/worker.js",
+		"python": "python3 -m unittest\n  writ dev --no-examples -- python3 worker.py", "typescript": "npm test\n  writ dev --no-examples -- node dist/worker.js",
 	}[c.Lang]; isWorker {
 		_, err = fmt.Fprintf(std.out, "Wrote the project into %q. See its README.md. In that directory, run:\n\n  %s\n", project.Dir, steps)
 		return err
@@ -56,6 +56,6 @@ func (c *newCommand) Run(ctx context.Context, std streams) error {
 	if project.Tidy {
 		fmt.Fprintln(std.out, "  go mod tidy")
 	}
-	_, err = fmt.Fprintln(std.out, "  go test ./...\n  go run . dev")
+	_, err = fmt.Fprintln(std.out, "  go test ./...\n  go run . dev -- go run ./worker")
 	return err
 }

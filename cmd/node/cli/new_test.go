@@ -21,7 +21,7 @@ func TestNewProject(t *testing.T) {
 	}
 	call(t, "new", dir, "--module", "example.org/box", "--writ", "https://example.org/w.git@v0.3.0", "--no-tidy").says(t, 0, "go mod tidy")
 	call(t, "new", dir).says(t, 2, "not empty")
-	for name, want := range map[string]string{"go.mod": "=> example.org/w.git v0.3.0", "main.go": `"example.org/box/kinds"`, "docker-compose.yml": `WRIT_CLUSTER: "box-office"`} {
+	for name, want := range map[string]string{"go.mod": "=> example.org/w.git v0.3.0", "worker/main.go": `"example.org/box/kinds"`, "docker-compose.yml": `WRIT_CLUSTER: "box-office"`} {
 		if text, err := os.ReadFile(filepath.Join(dir, name)); err != nil || !strings.Contains(string(text), want) {
 			t.Errorf("%s lacks %s: %s, %v", name, want, text, err)
 		}

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"reflect"
 
@@ -60,9 +59,6 @@ func (e embedder) definers() (kinds definers, err error) {
 		if kinds, err = e.kinds(); err != nil {
 			return nil, &exitcode.UsageError{Err: err}
 		}
-	}
-	if len(kinds) == 0 {
-		return nil, errors.New("no kinds: pass at least one to cli.Main")
 	}
 	return kinds, nil
 }

@@ -37,6 +37,7 @@ type serveCommand struct {
 	certFlags    `embed:""`
 	browserFlags `embed:""`
 	clusterFlags `embed:""`
+	examplesFlag `embed:""`
 	FreeMinMB    uint64        `name:"free-min-mb" default:"256" env:"WRIT_FREE_MIN_MB" help:"Minimum free disk space, in MiB. Below it, the node refuses commands and transfers its leaderships."`
 	DiskMaxMB    uint32        `name:"disk-max-mb" env:"WRIT_DISK_MAX_MB" help:"Limit on the data in this node's shard files, in MiB. At the limit, the node refuses commands and events. Default: no limit."`
 	DeadGrace    time.Duration `default:"5m" env:"WRIT_DEAD_GRACE" help:"How long a node may be unreachable before its replicas are moved to other nodes."`
@@ -131,7 +132,7 @@ func (c *serveCommand) Run(ctx context.Context, kinds definers, std streams) err
 		Cluster: c.Cluster, TLS: node.TLSConfig(c.certFlags), GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 		FreeMin: min(c.FreeMinMB, math.MaxUint64>>20) << 20, DeadNodeGrace: c.DeadGrace, LogRetention: c.LogRetention, Limits: limits,
 		KeepLeadingWhenSlow: c.KeepLeading,
-		Kinds:               kinds, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: float64(c.TraceRatio),
+		Kinds:               c.hosted(kinds), Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: float64(c.TraceRatio),
 		Logger: log,
 	}
 	config.Caps = node.Caps{Memory: c.limitMemory(log), Disk: uint64(c.DiskMaxMB) << 20}

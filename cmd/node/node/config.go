@@ -52,7 +52,7 @@ type Config struct {
 	// clients may retry with one key. A new cluster stores both as its deduplication settings (its contract).
 	// Once the cluster is formed, the stored values apply and these fields do not.
 	Window, RetryHorizon time.Duration
-	// Kinds are the entity kinds that the node serves. The default is the built-in example, package account.
+	// Kinds are the entity kinds that the node serves. If it is nil, they are the examples of package account.
 	Kinds []entity.Definer
 	// Secrets is the directory that holds the secrets of sinks and sources, one per file.
 	Secrets string

@@ -52,7 +52,7 @@ func (n *Node) openCatalog() {
 }
 
 func (n *Node) openSinks() {
-	workers := workersink.Node{Workers: n.workers, Apps: n.apps, CatchUp: n.admin.CatchUpApps}
+	workers := workersink.Node{Workers: n.workers, Apps: n.apps, Registry: n.local.Registry, CatchUp: n.admin.CatchUpApps}
 	n.sinks = sink.NewSet(sink.Config{
 		Node: n.cfg.ID, Registry: n.local.Registry, Connectors: n.cfg.connectors(workers), Secrets: n.secrets,
 		State: n.local.CurrentMeta, Clock: n.local.Clocks.ClusterTime, ClockUnconfirmed: n.local.Clocks.Unconfirmed, Count: n.metrics.CountSinkCall,
@@ -85,7 +85,7 @@ func (n *Node) openAdmin() {
 	})
 	n.admin.Register(n.server.Registrar(), adminserver.Deps{
 		Version: Version, Open: n.cfg.Tokens == "", Guarantee: n.watcher.View,
-		Apps: n.apps, CountWorkers: n.workers.Count,
+		Apps: n.apps, CountWorkers: n.workers.Count, CountStored: n.catalog.CountStored,
 		Pool: n.pool, Peers: n.peers, Keys: n.keys, KeyWatch: n.keyWatch, AuditLog: n.auditLog,
 		Journal: n.crashLog, Auditor: n.auditor, Sinks: n.sinks, Sources: n.sources, Secrets: n.secrets, Samples: n.metrics.History().Samples,
 		Application: n.metrics.History().Application, Failures: n.failures,

@@ -88,6 +88,8 @@ type Snapshot[D any] struct {
 	// Sinks and Sources hold the settings that kinds declare in code, as one JSON object per sink or source
 	// name.
 	Sinks, Sources map[string]string
+	// CompiledCallers maps each sink that a compiled kind declares to one such kind.
+	CompiledCallers map[string]string
 	// Messages holds the message types of the deployed apps.
 	Messages map[protoreflect.FullName]protoreflect.MessageType
 }

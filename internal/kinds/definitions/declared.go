@@ -113,6 +113,11 @@ func Describe(s *nodev1.MetaState, class Class, of nodev1.Definition_Class, name
 const notInEffect = `the settings that the binary declares take effect after "writ cluster upgrade"`
 
 func describeMissing(s *nodev1.MetaState, class Class, of nodev1.Definition_Class, name string) *nodev1.DefinitionInfo {
+	if sinks, ok := class.(interface{ Unusable(name string) error }); ok {
+		if err := sinks.Unusable(name); err != nil {
+			return &nodev1.DefinitionInfo{Name: name, Missing: true, Problems: []string{err.Error()}}
+		}
+	}
 	effect := "its events wait"
 	if of == nodev1.Definition_SOURCE {
 		effect = "it takes no records"

@@ -28,7 +28,7 @@ type check struct {
 // Judge reports what would change if a program were deployed to the cluster. The program is an app's name, or
 // [Compiled]. The registry has its kinds, and may have those of other programs.
 func (c *Cluster) Judge(program string, registry *entity.Registry) (*Report, error) {
-	run := &check{Cluster: c, program: program, registry: registry, own: kindsOf(registry, program), report: Report{Changes: []Change{}, Partial: c.ListedPerShard > 0}}
+	run := &check{Cluster: new(*c), program: program, registry: registry, own: kindsOf(registry, program), report: Report{Changes: []Change{}, Partial: c.ListedPerShard > 0}}
 	run.takenKinds()
 	run.unchecked()
 	run.waitingMessages()
@@ -40,19 +40,36 @@ func (c *Cluster) Judge(program string, registry *entity.Registry) (*Report, err
 	return &run.report, nil
 }
 
-// takenKinds reports the kinds of an app that another program still has, and leaves them out of the comparison.
+// takenKinds reports the kinds whose names the program cannot have, and leaves them out of the comparison.
 func (c *check) takenKinds() {
-	for name := range c.own {
-		kind, owner := c.History.Kind(name)
-		if c.program == Compiled || owner == c.program || kind == nil || kind.GetRemoved() {
-			continue
+	free := map[string]*nodev1.KindHistory{}
+	for name, def := range c.own {
+		if text := c.taken(def); text != "" {
+			c.report.Add(Change{Breaks: true, NameTaken: true, Subject: "kind " + name, Text: text})
+			delete(c.own, name)
+		} else {
+			free[name] = &nodev1.KindHistory{Schema: Describe(def)}
 		}
-		text := "it is compiled into the nodes; rename it, or remove it from their binary first"
-		if owner != Compiled {
-			text = fmt.Sprintf("it belongs to the app %s; rename it, or remove it from that app first", owner)
-		}
-		c.report.Add(Change{Breaks: true, Subject: "kind " + name, Text: text})
-		delete(c.own, name)
+	}
+	c.History = c.History.yieldExamples(c.program, free)
+}
+
+// taken says why the program cannot have a kind's name, or returns "".
+func (c *check) taken(def *entity.Definition) string {
+	name := def.Name()
+	switch kind, owner := c.History.Kind(name); {
+	case c.program == Compiled && IsExample(def) && c.History.AppInPlaceOf(name) != "":
+		return ExampleDisplaced(owner)
+	case c.program == Compiled || owner == c.program || kind == nil:
+		return ""
+	case c.History.HadExample(name) && !IsExample(def):
+		return ExampleKeepsName(!kind.GetRemoved(), c.Stored[name])
+	case kind.GetRemoved():
+		return ""
+	case owner == Compiled:
+		return "it is compiled into the nodes; rename it, or remove it from their binary first"
+	default:
+		return fmt.Sprintf("it belongs to the app %s; rename it, or remove it from that app first", owner)
 	}
 }
 

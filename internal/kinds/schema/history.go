@@ -112,6 +112,7 @@ func (h *History) With(name string, version *nodev1.ProgramHistory) (*History, e
 	if version.GetFingerprint() == old.GetFingerprint() {
 		return h, nil
 	}
+	h = h.yieldExamples(name, version.GetKinds())
 	latest, err := decodeMessages(version.GetDescriptors())
 	if err != nil {
 		return nil, err

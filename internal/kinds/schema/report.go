@@ -50,6 +50,8 @@ type Change struct {
 	// Misreads names the kinds whose stored data the change alters or makes unreadable, or whose commands it
 	// lets execute twice. A node does not serve such a kind.
 	Misreads []string `json:"-"`
+	// NameTaken is set if another kind has the name of the subject. No operator can accept that.
+	NameTaken bool `json:"-"`
 	// keepsValues is set for a breaking change that a node need not refuse.
 	keepsValues bool
 	// needsReservation is the statement that reserves a removed number in a proto file.

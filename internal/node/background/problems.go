@@ -119,6 +119,10 @@ func metaProblems(state *nodev1.MetaState, now time.Time) []*writv1.Problem {
 // sinkProblems lists the sinks that lack a definition, or whose calls fail.
 func (w *Watcher) sinkProblems(sinks []sink.Status) (list []*writv1.Problem) {
 	for _, name := range w.node.Sinks.Missing() {
+		if err := w.node.Sinks.Unusable(name); err != nil {
+			list = append(list, problem.New(problem.SinkNotReady, &writv1.Subject{Sink: name}, "sink %s: %v", name, err))
+			continue
+		}
 		list = append(list, problem.New(problem.SinkNotReady, &writv1.Subject{Sink: name}, `sink %s is declared, but not defined: see "writ sinks set --help"`, name))
 	}
 	for _, s := range sinks {

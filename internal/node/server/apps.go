@@ -18,6 +18,7 @@ import (
 	"writ/internal/kinds/apps"
 	"writ/internal/node/localnode"
 	"writ/internal/services/guarantee"
+	"writ/internal/services/schemaguard"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -48,9 +49,19 @@ func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.
 		return nil, grpcerr.ToStatus(err)
 	}
 	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Deploy, func(p *localnode.Parts) (*nodev1.DeployResponse, error) {
+		if err := allowApp(id, req.GetVersion()); err != nil {
+			return nil, err
+		}
+		examplesYield, err := schemaguard.CheckExamples(ctx, p.Meta.State(), req.GetVersion(), a.node.CountStored)
+		if err != nil {
+			return nil, err
+		}
 		change := func(s *nodev1.MetaState) error {
+			if err := examplesYield(s); err != nil {
+				return err
+			}
 			app := s.GetApps()[req.GetApp()]
-			if err := allowApp(id, app.GetCurrent(), app.GetNext(), req.GetVersion()); err != nil {
+			if err := allowApp(id, app.GetCurrent(), app.GetNext()); err != nil {
 				return err
 			}
 			if err := a.node.appRules().Change(s, req); err != nil {

@@ -18,6 +18,7 @@ import (
 	"writ/internal/services/auditlog"
 	"writ/internal/services/backup"
 	"writ/internal/services/crashloop"
+	"writ/internal/services/schemaguard"
 	"writ/internal/services/verify"
 	nodev1 "writ/proto/writ/node/v1"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -40,17 +41,18 @@ type Deps struct {
 	// Guarantee returns this node's view of whether the conditions of the cluster's guarantee hold.
 	Guarantee func() *writv1.Guarantee
 
-	Pool     *route.Pool
-	Peers    *route.Peers
-	Keys     *keys.Set
-	KeyWatch *keys.Watch
-	AuditLog *auditlog.Log
-	Journal  *crashloop.Journal
-	Auditor  *verify.Auditor
-	Sinks    *sink.Set
-	Sources  *source.Sources
-	Secrets  connectors.Secrets
-	Apps     *apps.Set
+	Pool        *route.Pool
+	Peers       *route.Peers
+	Keys        *keys.Set
+	KeyWatch    *keys.Watch
+	AuditLog    *auditlog.Log
+	Journal     *crashloop.Journal
+	Auditor     *verify.Auditor
+	Sinks       *sink.Set
+	Sources     *source.Sources
+	Secrets     connectors.Secrets
+	Apps        *apps.Set
+	CountStored schemaguard.Counter
 	// CountWorkers returns the number of this node's workers that can run the kinds of one version of an app.
 	CountWorkers func(app, hash string, kinds ...string) int
 	// Samples returns periodic measurements of this node, such as its throughput and latency, for the last

@@ -9,8 +9,10 @@ import (
 	"slices"
 	"time"
 
+	"writ/actors/entity"
 	"writ/connectors"
 	"writ/connectors/all"
+	"writ/internal/base/entityext"
 	"writ/internal/base/format"
 	"writ/internal/base/workerproto"
 	"writ/internal/kinds/apps"
@@ -21,8 +23,9 @@ import (
 
 // Node is what the connector needs of its node. The zero value is enough to validate settings.
 type Node struct {
-	Workers *remote.Pool
-	Apps    *apps.Set
+	Workers  *remote.Pool
+	Apps     *apps.Set
+	Registry *entity.Registry
 	// CatchUp waits until Apps has every deploy that was finished before the call.
 	CatchUp func() error
 }
@@ -96,6 +99,11 @@ func (c *connector) CheckSamples(_ context.Context, samples []connectors.Event) 
 		return slices.ContainsFunc(samples, func(e connectors.Event) bool { return e.Sink == f.Sink })
 	})
 	if len(kinds) == 0 {
+		for _, e := range samples {
+			if kind := entityext.Of(c.node.Registry).Load().CompiledCallers[e.Sink]; kind != "" {
+				return manifest.CompiledHasNoFunctions(kind)
+			}
+		}
 		return errors.New("no deployed app has a function for this sink")
 	}
 	for _, kind := range kinds {
@@ -134,6 +142,9 @@ func (c *connector) send(ctx context.Context, e *connectors.Event) connectors.Re
 		}
 		kinds = c.kindsWith(wanted)
 		if len(kinds) == 0 {
+			if def := c.node.Registry.Kind(e.SourceKind); def != nil && entityext.Of(def).App == "" {
+				return connectors.Unfit(manifest.CompiledHasNoFunctions(e.SourceKind))
+			}
 			return connectors.Unfit(fmt.Errorf("kind %s has no function for %s: deploy an app with one, and replay the lane", e.SourceKind, e.Type))
 		}
 	}

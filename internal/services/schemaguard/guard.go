@@ -73,6 +73,8 @@ type verdict struct {
 	misreads map[string][]string
 	// uncounted has the kinds whose reasons may go away once their data is counted.
 	uncounted []string
+	// displaced says which example kind has lost its name to an app. Nobody can accept that.
+	displaced string
 }
 
 // New returns a guard that does not let its node serve yet. [Guard.Run] decides when it may.
@@ -126,6 +128,9 @@ func (g *Guard) judge(state *nodev1.MetaState) *verdict {
 			v.misreads = g.misreads(&schema.Cluster{History: v.history, Stored: g.stored}, v.err)
 		}
 	}
+	if !g.Admitted() {
+		v.displaced = displacedExample(state, v.history, g.version)
+	}
 	v.state, g.latest = state, &v
 	return &v
 }
@@ -177,7 +182,7 @@ func (g *Guard) count(ctx context.Context, state *nodev1.MetaState) error {
 func (g *Guard) History() (*schema.History, error) {
 	state, _ := g.cfg.State()
 	v := g.judge(state)
-	if v.err != nil || len(v.misreads) > 0 && !g.Admitted() || state.GetSchemaHistory().GetNodes()[g.cfg.Node] != 0 {
+	if v.err != nil || (len(v.misreads) > 0 || v.displaced != "") && !g.Admitted() || state.GetSchemaHistory().GetNodes()[g.cfg.Node] != 0 {
 		return v.history, v.err
 	}
 	g.mu.Lock()
@@ -217,7 +222,19 @@ func (g *Guard) Changes() []string {
 }
 
 // Reason says why the node refuses to serve and what to do about it, or returns "".
-func (g *Guard) Reason() string { return g.explain(g.Changes()) }
+func (g *Guard) Reason() string { return cmp.Or(g.displaced(), g.explain(g.Changes())) }
+
+// displaced says why an example kind keeps the node from serving, or returns "".
+func (g *Guard) displaced() string {
+	if g.Admitted() {
+		return ""
+	}
+	state, _ := g.cfg.State()
+	if reason := g.judge(state).displaced; reason != "" {
+		return fmt.Sprintf("node %s does not serve: %s", g.cfg.Node, reason)
+	}
+	return ""
+}
 
 func (g *Guard) explain(changes []string) string {
 	if len(changes) == 0 {
@@ -232,6 +249,9 @@ func (g *Guard) explain(changes []string) string {
 
 // Check returns NOT_EXECUTED if this node must not encode or decode the messages of a kind.
 func (g *Guard) Check(kind string) error {
+	if reason := g.displaced(); reason != "" && schema.IsExampleName(kind) {
+		return entity.Errorf(entity.NotExecuted, "%s", reason)
+	}
 	if g.Admitted() || g.cfg.AcceptAll {
 		return nil
 	}
@@ -272,8 +292,8 @@ func (g *Guard) Run(ctx context.Context) {
 			g.admit()
 			next = watchPause
 		case err != nil:
-		case len(changes) > 0 && !g.cfg.AcceptAll && !g.Admitted():
-			if reason := g.explain(changes); reason != logged {
+		case (len(changes) > 0 && !g.cfg.AcceptAll || g.judge(state).displaced != "") && !g.Admitted():
+			if reason := cmp.Or(g.displaced(), g.explain(changes)); reason != logged {
 				logged = reason
 				g.cfg.Logger.Error("this node does not serve", slog.String("reason", reason), slog.Any("changes", changes))
 				g.cfg.Changed()
@@ -363,6 +383,9 @@ func (g *Guard) Accept(ctx context.Context, req *nodev1.AcceptKindsRequest) (*no
 	state, current := g.cfg.State()
 	if !current {
 		return nil, entity.Errorf(entity.NotExecuted, "node %s has not caught up with the meta group yet: retry", g.cfg.Node)
+	}
+	if reason := g.displaced(); reason != "" {
+		return nil, entity.Errorf(entity.Invalid, "%s", reason)
 	}
 	res := &nodev1.AcceptKindsResponse{Changes: g.judge(state).allMisreads()}
 	if len(req.GetChanges()) == 0 || len(res.GetChanges()) == 0 {

@@ -29,6 +29,9 @@ func Apply(state *nodev1.MetaState, req *nodev1.RecordKindsRequest, registry *en
 		if req.GetRevision() != h.Stored().GetRevision() {
 			return nil, entity.Errorf(entity.NotExecuted, "the history of schemas has just changed: retry")
 		}
+		if reason := displacedExample(state, h, v); reason != "" { // a waiting deploy does not change the revision
+			return nil, entity.Errorf(entity.NotExecuted, "%s", reason)
+		}
 		if h, err = h.With(schema.Compiled, v); err != nil {
 			return nil, err
 		}

@@ -51,7 +51,7 @@ if [ "$language" != go ]; then # a restart must not deploy it
 	offer 1 restarted
 fi
 follow 'Deploy a change' | tee "$work/output"
-[ "$language" = go ] || grep 'manifest is unchanged' "$work/output"
+grep 'manifest is unchanged' "$work/output"
 offer 2
 
 # The second also adds a kind.
@@ -60,7 +60,24 @@ sed -i 's/ += 2 \* / += 3 * /' $handlers
 case $language in
 python) printf '\n\n@app.kind("hall", Show).command\ndef build(c: writ.Context, hall: Show, cmd: Offer) -> Show:\n    return hall\n' >>$handlers ;;
 typescript) echo 'app.kind("hall", Show).command(Offer, Show, (_, hall) => hall);' >>$handlers ;;
+go)
+	cp "$tree/test/sdk/testdata/hall.go.txt" kinds/hall.go
+	sed -i 's/show(), /&hall(), /' $handlers
+	sed -i 's/SinkFunction{/&worker.Function(kinds.Builder, kinds.Build)/' worker/main.go
+	;;
 esac
 follow 'Deploy a change'
 offer 3
-[ "$language" = go ] || writ submit --kind hall --id globe --key k --command Offer --data '{"seats": 1}'
+writ submit --kind hall --id globe --key k --command Offer --data '{"seats": 1}'
+
+# Calls that must not be repeated are running while all containers restart. None is lost.
+[ "$language" = go ] || exit 0
+await() { timeout 120 bash -c "until $1; do sleep 0.2; done"; }
+for hall in 1 2 3 4 5; do writ submit --kind hall --id $hall --key k --command Offer --data '{"seats": 1}'; done
+echo '{"builder": {}}' | writ sinks set -f -
+six_calls='[ "$(docker-compose logs worker1 worker2 | grep -c building)" = 6 ]'
+await "$six_calls"
+curl -fsS "$at:7401/v1/hall/5" | grep '"free":"0"'
+docker-compose restart
+for hall in globe 1 2 3 4 5; do await "curl -fs $at:7401/v1/hall/$hall | grep '\"free\":\"1\"'"; done
+await "$six_calls"

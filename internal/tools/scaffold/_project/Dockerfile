@@ -1,13 +1,11 @@
-# Nothing is pulled. Build the program first:
-#
-#	CGO_ENABLED=0 GOOS=linux go build -o dist/PROJECT .
-#
-# For sinks that call by TLS, add CA certificates as /etc/ssl/certs/ca-certificates.crt.
+# The image of the nodes and of the workers. Nothing is pulled. Run "sh build.sh" first.
 FROM scratch AS empty
 WORKDIR /data
 
 FROM scratch
-COPY --chown=65532:65532 dist/PROJECT /writ
+COPY --chown=65532:65532 dist/ca-certificates.crt /etc/ssl/certs/
+COPY --chown=65532:65532 dist/writ /writ
+COPY --chown=65532:65532 dist/worker /worker
 # Gives the volume and /tmp an owner that the node runs as.
 COPY --from=empty --chown=65532:65532 /data /data
 COPY --from=empty --chown=65532:65532 /data /tmp

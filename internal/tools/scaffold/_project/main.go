@@ -1,12 +1,8 @@
-// Command PROJECT is Writ with this project's kinds. It has all subcommands of writ.
+// Command PROJECT is Writ at the version in go.mod, with all its subcommands. The kinds run in ./worker.
 package main
 
-import (
-	"writ/cmd/node/cli"
-
-	"example.com/PROJECT/kinds"
-)
+import "writ/cmd/node/cli"
 
 //go:generate go tool protogen proto
 
-func main() { cli.Main(kinds.All()...) }
+func main() { cli.Main() }

@@ -7,7 +7,7 @@ import (
 	ticketsv1 "example.com/PROJECT/proto/tickets/v1"
 )
 
-// All returns the kinds that the nodes and the tests run.
+// All returns the kinds that the worker and the tests run.
 func All() []entity.Definer { return []entity.Definer{show(), guest()} }
 
 // These are the names of the kinds, with their state types.
@@ -50,7 +50,8 @@ func show() entity.Definer {
 
 func guest() entity.Definer {
 	k := Guests.Kind(entity.PurgeDeleted())
-	// Handlers do no I/O. To call another system, add a sink. A sink function sends its request with worker.SendHTTP.
+	// Handlers do no I/O. To call another system, add a sink, and list its function in worker/main.go.
+	// The function sends its request with worker.SendHTTP.
 	// Give the sink the setting "plain_decimals": true, so that it sends no exponents.
 	Booked.On(k, func(_ *entity.Context, g *ticketsv1.Guest, e *ticketsv1.Booked) error {
 		g.Tickets += int64(e.Seats)
