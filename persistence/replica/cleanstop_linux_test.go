@@ -77,8 +77,10 @@ func TestRestartAfterAFullPool(t *testing.T) {
 	c.write(0, "before", 0, value)
 	_, l := c.leadership(0, 0)
 	noError(t, shell("sync -f volume; ! cat /dev/zero >pool/filler"))
-	for i := 0; propose(l, commitOf(fmt.Sprint(i), 0, value)) == nil; {
-		i++
+	for i := 0; propose(l, commitOf(fmt.Sprint(i), 0, value)) == nil; i++ {
+		if i == 80 {
+			t.Skip("SKIP: the volume is not thin, because it takes 32 MB on a full pool")
+		}
 	}
 	_ = c.stop("a") // it repeats the failure
 	noError(t, shell("rm pool/filler"))

@@ -7,7 +7,7 @@ upgrade() { helm upgrade --install writ "$chart" -f shop.yaml --timeout 10m "$@"
 fails() { ! "$@"; }
 pod_ids() { kubectl get pod -l $nodes -o 'jsonpath={.items[*].metadata.uid} {.items[*].metadata.deletionTimestamp}'; }
 forget_rollback() { kubectl delete secret -l owner=helm,name=writ,status=pending-rollback; }
-bucket() { kubectl patch secret writ-bucket -p "{stringData: {WRIT_BACKUPS: /backups/$1}}"; }
+bucket() { kubectl patch secret writ-bucket -p "stringData: {WRIT_BACKUPS: /backups/$1}"; }
 use_claim() { sed -i "s/claim: .*/claim: $1/" shop.yaml; }
 await_job() { kubectl wait --for=condition=complete --timeout=3m "job/$1" && kubectl logs "job/$1"; }
 
