@@ -191,6 +191,9 @@ def _run_on(loop: asyncio.AbstractEventLoop, awaitable: Awaitable[object], timeo
 async def _contained(awaitable: Awaitable[object]) -> object:
     try:
         return await awaitable
+    except asyncio.CancelledError as error:
+        traceback.clear_frames(error.__traceback__)  # from Python 3.12 on, a timeout would keep the function's locals
+        raise
     except (SystemExit, KeyboardInterrupt) as error:  # these would stop the loop for all functions
         raise RuntimeError("the function tried to exit") from error
 
