@@ -39,7 +39,7 @@ func TestOnlyAStalledRequestIsRetried(t *testing.T) {
 				<-time.After(pause)
 				_, err = io.CopyN(io.Discard, req.Body, 64<<10)
 			}
-			for _, piece := range strings.SplitAfter(text, ".") {
+			for piece := range strings.SplitAfterSeq(text, ".") {
 				_, _ = io.WriteString(conn, piece)
 				<-time.After(pause)
 			}
