@@ -22,7 +22,7 @@ var (
 	fence   = regexp.MustCompile("^( *)(```+|~~~+) *(.*?) *$")
 	machine = regexp.MustCompile(`^host[1-9]$`)
 	// shown matches the languages of blocks that are only displayed, and never run.
-	shown     = regexp.MustCompile(`^(text|json|yaml|go|js|ts|python|proto|sql|mermaid)$`)
+	shown     = regexp.MustCompile(`^(text|json|yaml|go|js|ts|python|java|proto|sql|mermaid)$`)
 	interrupt = regexp.MustCompile(`\b(?:End|Press|Stop)\b[^.]*\bCtrl-C\b`)
 	// server matches a command that starts a node in the foreground. Its only "&" may be in a redirection.
 	server = regexp.MustCompile(`^(?:\S*/)?(?:writ|go run \S+) +(?:serve|dev)\b(?:[^&]|>&)*$`)
@@ -76,7 +76,7 @@ func (b *Block) place(info string) (typed bool, err error) {
 		b.Machine = words[1]
 		return true, nil
 	}
-	return false, fmt.Errorf("line %d: the block's info string is %q: \"sh\" and \"sh host2\" are run; text, json, yaml, go, js, ts, python, proto, sql and mermaid are shown",
+	return false, fmt.Errorf("line %d: the block's info string is %q: \"sh\" and \"sh host2\" are run; text, json, yaml, go, js, ts, python, java, proto, sql and mermaid are shown",
 		b.Line-1, info)
 }
 
