@@ -31,6 +31,8 @@ func (s *Set) Direct(row *recordv1.Row, isLocal func() bool) (*Attempt, *sinkv1.
 		return nil, nil
 	case k.needsOneNode() && !isLocal():
 		return nil, nil
+	case k.runner != nil && k.runner.Demand(new(k.envelope(row))).IsLimited(): // only a ledger can take a refused attempt back
+		return nil, nil
 	}
 	c := &pendingCall{Lane: Lane{Rows: []*recordv1.Row{row}}, set: s, cfg: &s.cfg, state: v.state, sink: k, draft: edit(nil), call: newCall(v.state, k, row)}
 	if c.stage() != waiting || (row.GetDeadline() != 0 && s.cfg.timeLeft(c.call) <= 0) {
@@ -38,7 +40,7 @@ func (s *Set) Direct(row *recordv1.Row, isLocal func() bool) (*Attempt, *sinkv1.
 	}
 	step := c.fromWaiting()
 	step.Turn.Release()
-	if step.Attempt == nil || step.Attempt.before != nil { // only a ledger can take a refused attempt back
+	if step.Attempt == nil || step.Attempt.before != nil { // a worker with a limit may just have connected
 		step.Attempt.Release()
 		return nil, nil
 	}
