@@ -273,12 +273,14 @@ func (p *Pool) choose(t *task) (best *conn, _ error) {
 		if c.late || !c.serves(t.kind.App, t.kind.Manifest) || !c.mayKind(t.kind.Name) || t.function && !c.functions {
 			continue
 		}
-		if t.function && c.isFull() {
-			none = errTooManyCalls
+		if t.call != nil && (c.isUnintroduced() || c.room(t.call.Function()) == 0) {
+			if !errors.Is(none, errTooManyCalls) { // a Demand counts that worker's room, so the sink would retry without a pause
+				none = ErrFull
+			}
 			continue
 		}
-		if t.call != nil && (c.isUnintroduced() || c.room(t.call.Function()) == 0) {
-			none = ErrFull
+		if t.function && c.isFull() {
+			none = errTooManyCalls
 			continue
 		}
 		if best == nil || t.suspect || cmp.Or(cmp.Compare(c.suspects, best.suspects), cmp.Compare(c.load(t), best.load(t))) < 0 {
