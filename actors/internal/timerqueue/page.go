@@ -31,7 +31,7 @@ type page struct {
 	// clearUntil holds the time before which an entity has no further timer to take along.
 	clearUntil map[entity.Ref]int64
 
-	// created is the number of timers that count as steady load.
+	// created is the number of a backlog's timers that count as steady load.
 	created int
 
 	due  []dueTimer
@@ -56,9 +56,6 @@ func (t *Queue) read(p *page) error {
 	if p.more && p.backlog == nil && p.of.task != "" && (p.long || p.count(p.position, now) == waveSize) {
 		p.backlog = newBacklog(now, p.position)
 		t.pace(p, now)
-	}
-	if p.backlog == nil {
-		p.created = len(found)
 	}
 	for i := 0; i < len(found) && err == nil; i++ {
 		if len(p.due) >= p.limit {

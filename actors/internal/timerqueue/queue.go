@@ -421,6 +421,9 @@ func (t *Queue) timerDone(m *timerDone) {
 	if m.err == nil {
 		delete(t.uncompared, m.id)
 		t.Refusals.forget(m.id)
+		if f.by == t.main && t.main.backlog == nil {
+			t.cfg.Tasks.Created(timersTask, 1) // steady load
+		}
 	} else {
 		t.refused(m.id, m.err)
 		t.leftBehind = true
