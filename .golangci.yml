@@ -237,6 +237,13 @@ linters:
       - {path: '^(examples/(piggybank|shop|billing|guides|sagas)|test/conformance)/', linters: [gochecknoglobals]}
       # internal/base/entityext reaches these embedded fields through a generic function.
       - {path: '^actors/entity/', linters: [unused], text: '(kind|handler|registry|context)Part is unused'}
+      - {path: '^(actors/entity|internal/base/entityext)/', linters: [unused], text: '(asUndo|field value|\.part) is unused'}
+      # Tests join only short strings.
+      - {path: '_test\.go', linters: [modernize], text: 'stringsbuilder'}
+      # Later releases of the linter accept these.
+      - {path: '^(internal/base/metachange/diff|persistence/internal/codec/keys)\.go', linters: [modernize], text: 'slicesbackward'}
+      - {path: '^persistence/internal/lsm/version\.go', linters: [nolintlint], text: 'exhaustive'}
+      - {path: '^test/helpers/virtual/network\.go', linters: [unparam], text: 'always nil'}
       # Examples print: their output is what is compared.
       - {path: 'example_test\.go', linters: [forbidigo], text: 'slog'}
       # Clock and randomness are banned only where the bytes must be the same on every replica.
