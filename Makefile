@@ -158,6 +158,9 @@ test-release: build ## The last release's own examples and library tests, agains
 fmt: tools-lint ## Format the Go code
 	bin/golangci-lint fmt
 
+# The linter's cache holds absolute paths, so clones cannot share it.
+export GOLANGCI_LINT_CACHE := $(CURDIR)/dist/lint-cache
+
 .PHONY: lint
 lint: tools-lint ## Lint, and check the imports between layers
 	bin/golangci-lint config verify
