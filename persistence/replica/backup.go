@@ -13,19 +13,28 @@ import (
 // ErrNotInLog means that a requested entry was trimmed from the log, or has not been applied on this replica.
 var ErrNotInLog = errors.New("the log does not have this entry")
 
-// Copy returns a verified copy of the shard file, the index of the last log entry that the copy includes, and
-// its size. Call it only if [Replica.Store] is not nil.
-func (r *Replica) Copy(ctx context.Context) (file io.ReadCloser, index uint64, size int64, err error) {
+// Copy returns a verified copy of the shard file. Call it only if [Replica.Store] is not nil.
+func (r *Replica) Copy(ctx context.Context) (BackupCopy, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.ctx, cancel)()
 	header, sent, err := r.copies.open(ctx)
 	if err != nil {
-		return nil, 0, 0, err
+		return BackupCopy{}, err
 	}
 	sent.unpin(backupPin)
 	sent.forBackup = true
-	return sent, header.Index, header.Size, nil
+	return BackupCopy{ReadCloser: sent, Index: header.Index, Size: header.Size, Took: sent.copied.took}, nil
+}
+
+// BackupCopy is an open copy of a shard file.
+type BackupCopy struct {
+	io.ReadCloser
+	// Index is that of the last log entry that the copy includes.
+	Index uint64
+	Size  int64
+	// Took is the time of copying, with its pauses but without the wait for its turn.
+	Took time.Duration
 }
 
 // Entries returns the applied log entries with indexes from first to last, inclusive. It stops early once

@@ -54,6 +54,7 @@ type fileCopy struct {
 	path    string
 	header  transport.SnapshotHeader
 	made    time.Time
+	took    time.Duration
 	readers int
 }
 
@@ -117,7 +118,7 @@ func (c *copies) make(ctx context.Context) (*fileCopy, error) {
 	if err := store.WaitFlushed(flushing, store.Meta().GetIndex()); err != nil && ctx.Err() != nil {
 		return nil, err
 	}
-	path, header, err := c.copyFile(ctx)
+	path, header, took, err := c.copyFile(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +130,7 @@ func (c *copies) make(ctx context.Context) (*fileCopy, error) {
 	if err != nil {
 		return nil, errors.Join(err, os.Remove(path))
 	}
-	copied := &fileCopy{path: path, made: time.Now(), readers: 1, header: transport.SnapshotHeader{Snapshot: at, Size: info.Size()}}
+	copied := &fileCopy{path: path, made: time.Now(), took: took, readers: 1, header: transport.SnapshotHeader{Snapshot: at, Size: info.Size()}}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -158,12 +159,12 @@ func (c *copies) reserve() (*reservation, error) {
 
 // copyFile copies the shard file. It waits until no other shard of the node is being copied, because several
 // copies together would take the disk bandwidth that commands need.
-func (c *copies) copyFile(ctx context.Context) (path string, header *recordv1.ShardMeta, err error) {
+func (c *copies) copyFile(ctx context.Context) (path string, header *recordv1.ShardMeta, took time.Duration, err error) {
 	slot := c.replica.host.copySlot
 	select {
 	case slot <- struct{}{}:
 	case <-ctx.Done():
-		return "", nil, ctx.Err()
+		return "", nil, 0, ctx.Err()
 	}
 	defer func() { <-slot }()
 	// Reserve disk space only after acquiring the copySlot semaphore, so that waiting copies do not take
@@ -171,17 +172,19 @@ func (c *copies) copyFile(ctx context.Context) (path string, header *recordv1.Sh
 	reserved, err := c.reserve()
 	c.lowSpace.note(c.replica.logger, err)
 	if err != nil {
-		return "", nil, err
+		return "", nil, 0, err
 	}
 	defer reserved.end()
 	index, _ := c.replica.store.FlushedIndex()
 	unpin := c.replica.log.Pin(index)
 	defer unpin(pinAfter)
-	return c.replica.store.CopyFile(ctx, c.dir, func(written int64) error {
+	began := time.Now()
+	path, header, err = c.replica.store.CopyFile(ctx, c.dir, func(written int64) error {
 		err := reserved.progress(written)
 		c.lowSpace.note(c.replica.logger, err)
 		return err
 	})
+	return path, header, time.Since(began), err
 }
 
 // release removes a reader from a copy, and makes the copy obsolete if asked to.

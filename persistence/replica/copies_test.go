@@ -118,7 +118,7 @@ func testSentCopyGoesWithItsLastReader(t *testing.T) {
 	noError(t, err)
 	closeAndWant(sent, 1)
 	closeAndWant(shared, 0)
-	interrupted, _, _, err := r.Copy(t.Context())
+	interrupted, err := r.Copy(t.Context())
 	noError(t, err)
 	closeAndWant(interrupted, 0)
 }
@@ -176,7 +176,7 @@ func testOpenCopyKeepsTheLog(t *testing.T) {
 		return first <= header.Index
 	}
 	r.copies.discard()
-	newer, _, _, err := r.Copy(t.Context())
+	newer, err := r.Copy(t.Context())
 	noError(t, err)
 	noError(t, newer.Close())
 	if !keeps() {
@@ -195,7 +195,8 @@ func testBackupPinEnds(t *testing.T) {
 	c := startCluster(t, 1, fewTrailingLogs)
 	c.write(0, "e", 0, "x")
 	r := c.host("a").Replica(0)
-	sent, index, _, err := r.Copy(t.Context())
+	sent, err := r.Copy(t.Context())
+	index := sent.Index
 	noError(t, err)
 	defer func() { noError(t, sent.Close()) }()
 	for i := range 100 {
@@ -240,11 +241,11 @@ func testOneCopyIsMadeAtATime(t *testing.T) {
 	r := h.Replica(2)
 	impatient, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	if _, _, _, err := r.Copy(impatient); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := r.Copy(impatient); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("a copy whose caller has left: %v", err)
 	}
 	r.cancel(nil) // who waits ends with its replica
-	if _, _, _, err := r.Copy(t.Context()); !errors.Is(err, context.Canceled) {
+	if _, err := r.Copy(t.Context()); !errors.Is(err, context.Canceled) {
 		t.Errorf("a second copy beside one that is being made: %v", err)
 	}
 	<-h.copySlot

@@ -20,8 +20,8 @@ const (
 	quickOpenBytes = 8 << 20
 	// maintainInterval is the time between two checks for shard files that need maintenance.
 	maintainInterval = 5 * time.Second
-	// CopyTask names the work that reads a whole shard file for a copy or a requested audit.
-	CopyTask = "file_reads"
+	// copyTask names the work that reads a whole shard file for a copy or a requested audit.
+	copyTask = "file_reads"
 )
 
 // quickOpen returns the size threshold at or above which a replica's shard file is opened after only a quick

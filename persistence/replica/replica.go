@@ -250,7 +250,7 @@ func (r *Replica) storeConfig() persistence.Config {
 		},
 		CacheMiss: c.Store.CacheMiss,
 		ReadTook:  c.Store.ReadTook,
-		Yield:     func() persistence.Pause { return c.Tasks.Pacer(r.ctx, CopyTask, task.Result{Class: task.Awaited}) },
+		Yield:     func() persistence.Pause { return c.Tasks.Pacer(r.ctx, copyTask, task.Result{Class: task.Awaited}) },
 		Pace:      func() persistence.Pause { return c.Tasks.Pacer(r.ctx, "recount", task.Result{Class: task.Scrub}) },
 		OnFailure: func(err error) { r.fail(fmt.Errorf("shard file: %w", err)) },
 		Logger:    r.logger,

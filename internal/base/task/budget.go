@@ -16,7 +16,7 @@ const (
 	// busyBatches is the number of steps into which a busy node divides a batch. Commands wait behind at most one.
 	busyBatches = 16
 	// maxWorkers limits the budget of a busy node, so that few steps are ahead of a command at the disk.
-	maxWorkers = 3
+	maxWorkers = 2
 	// maxCommitStep limits what a step that commits is charged, so that a slow handler or an election stops no other shard.
 	maxCommitStep = 50 * time.Millisecond
 	// quietAfter is how long after the last step of finite work an idle node has time for endless work.
@@ -144,6 +144,18 @@ func (r *Runner) share(step Result, load float64, now time.Time) float64 {
 
 // workers scales a share of the full load's budget: half the load leaves twice as much.
 func workers(full, load float64) float64 { return min(full/load, maxWorkers) }
+
+// Stretch returns the pause after which Awaited work, which has lasted for the given time with its own pauses, has used no
+// more than a smaller share. It charges nothing.
+func (r *Runner) Stretch(lasted time.Duration, share float64) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	load := r.load.level(now, false)
+	used := r.share(Result{Class: Awaited}, load, now)
+	allowed := r.share(Result{Class: Awaited, Share: share}, load, now)
+	return time.Duration(float64(lasted) * max(used/allowed-1, 0))
+}
 
 // Yield records a step of the named task, and pauses for it. It returns ctx.Err().
 func (r *Runner) Yield(ctx context.Context, name string, step Result) error {

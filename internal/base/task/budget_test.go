@@ -87,7 +87,7 @@ func TestTasksOfAClassHaveOneShare(t *testing.T) {
 		"cleanup on an idle node":     {task.Bookkeeping, 10, tasks},
 		"cleanup under light load":    {task.Bookkeeping, 100, 0.75},
 		"cleanup under full load":     {task.Bookkeeping, 5000, 0.15},
-		"timers beside a trickle":     {task.Due, 30, tasks},
+		"timers beside a trickle":     {task.Due, 30, 2},
 		"timers under half the load":  {task.Due, 250, 0.9},
 		"scans on an idle node":       {task.Periodic, 0, 0.03},
 		"scrubs on an idle node":      {task.Scrub, 0, 0.5},

@@ -72,37 +72,38 @@ func (s *Server) KeepLog(req *nodev1.KeepLogRequest) {
 
 // copier is the part of a [replica.Replica] that CopyShard needs.
 type copier interface {
-	Copy(ctx context.Context) (file io.ReadCloser, index uint64, size int64, err error)
+	Copy(ctx context.Context) (replica.BackupCopy, error)
 	FileBytes() int64
 }
 
 // CopyShard streams a shard's file as compressed frames. On a busy node, it pauses between frames to limit
 // its CPU use. The parameter "share" is that limit, in percent of one CPU.
 func (s *Server) CopyShard(ctx context.Context, r copier, share uint32, send func(*nodev1.CopyShardResponse) error) error {
-	copiedBefore := s.tasks.Statuses()[replica.CopyTask].Worked
-	file, index, size, err := awaitCopy(ctx, r, send)
+	file, err := awaitCopy(ctx, r, send)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
 	// Refuse to copy a file whose applied log index is 0, because the backup process takes an index of 0 to
 	// mean that a copy has not begun.
-	if index == 0 {
+	if file.Index == 0 {
 		return errors.New("nothing has reached the shard file yet")
 	}
 	plain := make([]byte, frameBytes)
-	worked := s.tasks.Statuses()[replica.CopyTask].Worked - copiedBefore
-	for sent := int64(0); sent < size; worked = 0 {
+	fraction := float64(min(max(share, 1), 100)) / 100
+	// The copy ran faster than the share allows, because repairs wait for their turn behind it.
+	owed := s.tasks.Stretch(file.Took, fraction)
+	for sent := int64(0); sent < file.Size; owed = 0 {
 		began := time.Now()
-		n, err := io.ReadFull(file, plain[:min(frameBytes, size-sent)])
+		n, err := io.ReadFull(file, plain[:min(frameBytes, file.Size-sent)])
 		if err != nil {
 			return err
 		}
 		sent += int64(n)
 		frame := compress(plain[:n])
-		owed := s.tasks.Charge("backup", task.Result{Class: task.Bulk, Share: float64(min(max(share, 1), 100)) / 100, Took: worked + time.Since(began)})
+		owed += s.tasks.Charge("backup", task.Result{Class: task.Bulk, Share: fraction, Took: time.Since(began)})
 		for ; frame != nil || owed > 0 && s.tasks.Busy(); owed -= maxCopyPause {
-			if err := send(&nodev1.CopyShardResponse{Index: index, Size: size, Sent: sent, Frame: frame}); err != nil {
+			if err := send(&nodev1.CopyShardResponse{Index: file.Index, Size: file.Size, Sent: sent, Frame: frame}); err != nil {
 				return err
 			}
 			frame = nil
@@ -116,7 +117,7 @@ func (s *Server) CopyShard(ctx context.Context, r copier, share uint32, send fun
 
 // awaitCopy makes a copy of a shard's file. That can take minutes, so it sends empty messages meanwhile. It abandons
 // the copy if one cannot be sent.
-func awaitCopy(ctx context.Context, r copier, send func(*nodev1.CopyShardResponse) error) (file io.ReadCloser, index uint64, size int64, err error) {
+func awaitCopy(ctx context.Context, r copier, send func(*nodev1.CopyShardResponse) error) (replica.BackupCopy, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var sendErr error
 	var heartbeats sync.WaitGroup
@@ -126,13 +127,13 @@ func awaitCopy(ctx context.Context, r copier, send func(*nodev1.CopyShardRespons
 			sendErr = send(&nodev1.CopyShardResponse{Size: max(r.FileBytes(), 1)}) // clients divide by the size
 		}
 	})
-	file, index, size, err = r.Copy(ctx)
+	file, err := r.Copy(ctx)
 	cancel()
 	heartbeats.Wait()
 	if err != nil {
 		err = cmp.Or(sendErr, err)
 	}
-	return file, index, size, err
+	return file, err
 }
 
 // ReadLog returns a frame of log entries. It is not throttled, because the log must be read as fast as it is

@@ -20,11 +20,11 @@ type largeShard struct{}
 
 func (largeShard) FileBytes() int64 { return 4 }
 
-func (s largeShard) Copy(ctx context.Context) (_ io.ReadCloser, index uint64, size int64, _ error) {
+func (s largeShard) Copy(ctx context.Context) (replica.BackupCopy, error) {
 	if !pause.For(ctx, time.Hour) {
-		return nil, 0, 0, ctx.Err()
+		return replica.BackupCopy{}, ctx.Err()
 	}
-	return io.NopCloser(strings.NewReader("file")), 7, s.FileBytes(), nil
+	return replica.BackupCopy{ReadCloser: io.NopCloser(strings.NewReader("file")), Index: 7, Size: s.FileBytes(), Took: time.Hour}, nil
 }
 
 func noReplicas() []*replica.Replica { return nil }
@@ -47,6 +47,38 @@ func TestMessagesArriveWhileACopyIsMade(t *testing.T) {
 			t.Errorf("the last message is {%v}", last)
 		}
 	})
+}
+
+// Under full load, the copy works for a third of its hour.
+func TestShareCoversTheCopy(t *testing.T) {
+	t.Parallel()
+	compress(nil) // the shared encoder must not belong to the bubble
+	for _, c := range []struct {
+		calls uint64
+		share uint32
+		want  time.Duration
+	}{
+		{calls: 0, share: 10, want: time.Hour},
+		{calls: 1000, share: 10, want: 200 * time.Minute},
+		{calls: 1000, share: 100, want: time.Hour},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			tasks := task.NewRunner(nil)
+			go func() {
+				for pause.For(t.Context(), time.Second/4) {
+					tasks.CountCalls(c.calls)
+				}
+			}()
+			began := time.Now()
+			must(t, NewServer(noReplicas, tasks).CopyShard(t.Context(), largeShard{}, c.share, func(*nodev1.CopyShardResponse) error { return nil }))
+			if took := time.Since(began).Round(time.Minute); took != c.want {
+				t.Errorf("%+v: it took %v", c, took)
+			}
+			if worked := tasks.Worked(); worked != 0 {
+				t.Errorf("%+v: the copy was charged again, with %v", c, worked)
+			}
+		})
+	}
 }
 
 func TestCopyEndsWithItsStream(t *testing.T) {
