@@ -842,10 +842,12 @@ func (x *Series) GetCounts() []float64 {
 
 // FailuresRequest selects failures by their entity. An empty field matches all.
 type FailuresRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Kind   string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Id     string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	// Only name all kinds that have failures. That reveals no data of users, so it is not audited.
+	KindsOnly     bool `protobuf:"varint,4,opt,name=kinds_only,json=kindsOnly,proto3" json:"kinds_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -901,10 +903,19 @@ func (x *FailuresRequest) GetId() string {
 	return ""
 }
 
+func (x *FailuresRequest) GetKindsOnly() bool {
+	if x != nil {
+		return x.KindsOnly
+	}
+	return false
+}
+
 type OwnFailuresRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Request       *FailuresRequest       `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Request   *FailuresRequest       `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	// Forget all failures instead of listing them.
+	Clear         bool `protobuf:"varint,3,opt,name=clear,proto3" json:"clear,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -953,12 +964,21 @@ func (x *OwnFailuresRequest) GetRequest() *FailuresRequest {
 	return nil
 }
 
+func (x *OwnFailuresRequest) GetClear() bool {
+	if x != nil {
+		return x.Clear
+	}
+	return false
+}
+
 type FailuresResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The latest first.
 	Failures []*CodeFailure `protobuf:"bytes,1,rep,name=failures,proto3" json:"failures,omitempty"`
 	// The nodes that have not answered.
-	MissingNodes  []string `protobuf:"bytes,2,rep,name=missing_nodes,json=missingNodes,proto3" json:"missing_nodes,omitempty"`
+	MissingNodes []string `protobuf:"bytes,2,rep,name=missing_nodes,json=missingNodes,proto3" json:"missing_nodes,omitempty"`
+	// The answer to kinds_only, sorted.
+	Kinds         []string `protobuf:"bytes,3,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1003,6 +1023,13 @@ func (x *FailuresResponse) GetFailures() []*CodeFailure {
 func (x *FailuresResponse) GetMissingNodes() []string {
 	if x != nil {
 		return x.MissingNodes
+	}
+	return nil
+}
+
+func (x *FailuresResponse) GetKinds() []string {
+	if x != nil {
+		return x.Kinds
 	}
 	return nil
 }
@@ -1387,18 +1414,22 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\n" +
 	"STEP_TIMES\x10f\x12\x0e\n" +
 	"\n" +
-	"SINK_TIMES\x10g\"M\n" +
+	"SINK_TIMES\x10g\"l\n" +
 	"\x0fFailuresRequest\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\tR\x02id\"l\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\x1d\n" +
+	"\n" +
+	"kinds_only\x18\x04 \x01(\bR\tkindsOnly\"\x82\x01\n" +
 	"\x12OwnFailuresRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x127\n" +
-	"\arequest\x18\x02 \x01(\v2\x1d.writ.node.v1.FailuresRequestR\arequest\"n\n" +
+	"\arequest\x18\x02 \x01(\v2\x1d.writ.node.v1.FailuresRequestR\arequest\x12\x14\n" +
+	"\x05clear\x18\x03 \x01(\bR\x05clear\"\x84\x01\n" +
 	"\x10FailuresResponse\x125\n" +
 	"\bfailures\x18\x01 \x03(\v2\x19.writ.node.v1.CodeFailureR\bfailures\x12#\n" +
-	"\rmissing_nodes\x18\x02 \x03(\tR\fmissingNodes\"\x8a\x02\n" +
+	"\rmissing_nodes\x18\x02 \x03(\tR\fmissingNodes\x12\x14\n" +
+	"\x05kinds\x18\x03 \x03(\tR\x05kinds\"\x8a\x02\n" +
 	"\vCodeFailure\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12+\n" +
 	"\x06entity\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x18\n" +

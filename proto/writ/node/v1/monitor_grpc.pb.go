@@ -46,7 +46,7 @@ type MonitorServiceClient interface {
 	OwnApplication(ctx context.Context, in *OwnApplicationRequest, opts ...grpc.CallOption) (*NodeApplication, error)
 	// Failures collects OwnFailures from all nodes. It is for operators.
 	Failures(ctx context.Context, in *FailuresRequest, opts ...grpc.CallOption) (*FailuresResponse, error)
-	// OwnFailures lists the latest failures of user code on the node that is called. It is for nodes only.
+	// OwnFailures lists or clears the latest failures of user code on the node that is called. It is for nodes only.
 	OwnFailures(ctx context.Context, in *OwnFailuresRequest, opts ...grpc.CallOption) (*FailuresResponse, error)
 	// OwnAttempts lists the called node's attempts at calls to sinks that have no committed result. It is for nodes only.
 	OwnAttempts(ctx context.Context, in *OwnAttemptsRequest, opts ...grpc.CallOption) (*OwnAttemptsResponse, error)
@@ -146,7 +146,7 @@ type MonitorServiceServer interface {
 	OwnApplication(context.Context, *OwnApplicationRequest) (*NodeApplication, error)
 	// Failures collects OwnFailures from all nodes. It is for operators.
 	Failures(context.Context, *FailuresRequest) (*FailuresResponse, error)
-	// OwnFailures lists the latest failures of user code on the node that is called. It is for nodes only.
+	// OwnFailures lists or clears the latest failures of user code on the node that is called. It is for nodes only.
 	OwnFailures(context.Context, *OwnFailuresRequest) (*FailuresResponse, error)
 	// OwnAttempts lists the called node's attempts at calls to sinks that have no committed result. It is for nodes only.
 	OwnAttempts(context.Context, *OwnAttemptsRequest) (*OwnAttemptsResponse, error)

@@ -8830,9 +8830,11 @@ func (x *PurgeLogRequest) GetNode() string {
 }
 
 type PurgeLogResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The nodes that have not confirmed that their failures of user code are cleared.
+	UnclearedNodes []string `protobuf:"bytes,1,rep,name=uncleared_nodes,json=unclearedNodes,proto3" json:"uncleared_nodes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PurgeLogResponse) Reset() {
@@ -8863,6 +8865,13 @@ func (x *PurgeLogResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use PurgeLogResponse.ProtoReflect.Descriptor instead.
 func (*PurgeLogResponse) Descriptor() ([]byte, []int) {
 	return file_writ_node_v1_node_proto_rawDescGZIP(), []int{110}
+}
+
+func (x *PurgeLogResponse) GetUnclearedNodes() []string {
+	if x != nil {
+		return x.UnclearedNodes
+	}
+	return nil
 }
 
 // Retention limits a journal. 0 means no limit.
@@ -9758,8 +9767,9 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04lane\x18\x02 \x01(\v2\x14.writ.record.v1.LaneR\x04lane\x12'\n" +
 	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows\"%\n" +
 	"\x0fPurgeLogRequest\x12\x12\n" +
-	"\x04node\x18\x01 \x01(\tR\x04node\"\x12\n" +
-	"\x10PurgeLogResponse2\x9b\x06\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\";\n" +
+	"\x10PurgeLogResponse\x12'\n" +
+	"\x0funcleared_nodes\x18\x01 \x03(\tR\x0eunclearedNodes2\x9b\x06\n" +
 	"\vNodeService\x12F\n" +
 	"\aForward\x12\x1c.writ.node.v1.ForwardRequest\x1a\x1d.writ.node.v1.ForwardResponse\x12W\n" +
 	"\fDeliverBatch\x12!.writ.node.v1.DeliverBatchRequest\x1a\".writ.node.v1.DeliverBatchResponse0\x01\x12F\n" +

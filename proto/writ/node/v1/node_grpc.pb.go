@@ -571,6 +571,7 @@ type AdminServiceClient interface {
 	// CompactReplica rewrites one replica's shard file, and answers when that is done.
 	CompactReplica(ctx context.Context, in *CompactReplicaRequest, opts ...grpc.CallOption) (*CompactReplicaResponse, error)
 	// PurgeLog removes the applied entries of all shards from one node's Raft log and its files.
+	// It also clears the failures of user code on all nodes.
 	PurgeLog(ctx context.Context, in *PurgeLogRequest, opts ...grpc.CallOption) (*PurgeLogResponse, error)
 	// ReserveStop checks whether a node can stop, and if so keeps all other callers from getting that answer.
 	ReserveStop(ctx context.Context, in *ReserveStopRequest, opts ...grpc.CallOption) (*ReserveStopResponse, error)
@@ -1113,6 +1114,7 @@ type AdminServiceServer interface {
 	// CompactReplica rewrites one replica's shard file, and answers when that is done.
 	CompactReplica(context.Context, *CompactReplicaRequest) (*CompactReplicaResponse, error)
 	// PurgeLog removes the applied entries of all shards from one node's Raft log and its files.
+	// It also clears the failures of user code on all nodes.
 	PurgeLog(context.Context, *PurgeLogRequest) (*PurgeLogResponse, error)
 	// ReserveStop checks whether a node can stop, and if so keeps all other callers from getting that answer.
 	ReserveStop(context.Context, *ReserveStopRequest) (*ReserveStopResponse, error)
