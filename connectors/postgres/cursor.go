@@ -18,6 +18,7 @@ const (
 	// These constants limit the cost of counting a backlog.
 	maxCounted    = 100_000
 	countInterval = 10 * time.Second
+	countTimeout  = time.Second
 
 	// rowColumns are the columns of a row that precede its payload in a query.
 	rowColumns = "txid::text::int8, id, coalesce(aggregateid::text, ''), coalesce(type::text, '')"
@@ -117,21 +118,25 @@ func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, e
 	return records, held, err
 }
 
-// reportRemaining reports the number of committed rows that follow the position.
-func (c *cursor) reportRemaining(ctx context.Context) error {
+// reportRemaining reports the number of committed rows that follow the position. It skips a count that is
+// slow or fails, because reading does not depend on it.
+func (c *cursor) reportRemaining(ctx context.Context) {
 	if !c.full && !c.waiting {
 		connectors.Remaining(ctx, 0)
-		return nil
+		return
 	}
 	if time.Since(c.counted) < countInterval {
-		return nil
+		return
 	}
-	c.counted = time.Now()
 	unread := fmt.Sprintf("%s and not (%s and id <= %d)", c.at.done.outside(), c.at.reading.inside(), c.at.id)
 	if c.at.byTxid {
 		unread = fmt.Sprintf("(txid, id) > ('%d', %d)", c.at.done.next, c.at.id)
 	}
-	return c.view(ctx, func(ctx context.Context, t *tableState) error {
+	// The next read reports any error that concerns the connection or the table.
+	_ = c.view(ctx, func(ctx context.Context, t *tableState) error {
+		if _, err := c.conn.Exec(ctx, fmt.Sprintf("set local statement_timeout = %d", countTimeout.Milliseconds())); err != nil {
+			return err
+		}
 		// Keep the limit from the planner, which would otherwise prefer a scan of the table to the index on txid.
 		query := fmt.Sprintf("with unread as materialized (select from %s where %s) select count(*) from (select from unread limit %d) counted", t.quoted, unread, maxCounted)
 		var rows uint64
@@ -141,6 +146,7 @@ func (c *cursor) reportRemaining(ctx context.Context) error {
 		connectors.Remaining(ctx, rows)
 		return nil
 	})
+	c.counted = time.Now()
 }
 
 // nextBySnapshot returns the next page of unread rows in the current snapshot, c.at.reading. When none are

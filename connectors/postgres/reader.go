@@ -196,9 +196,7 @@ func (r *reader) Read(ctx context.Context, positions map[string]string, take fun
 		if err != nil {
 			return err
 		}
-		if err := c.reportRemaining(ctx); err != nil {
-			return err
-		}
+		c.reportRemaining(ctx)
 		if len(records) == 0 && !pause.For(ctx, pollEvery) {
 			return errors.Join(held, ctx.Err())
 		}

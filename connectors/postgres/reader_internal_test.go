@@ -146,7 +146,7 @@ func TestOutbox(t *testing.T) {
 		"failover": failover, "restored server": restoredServer, "replaced server": replacedServer, "caught up": caughtUp,
 		"failover with equal payloads": equalPayloads, "failover with a lost lower id": lostLowerID, "switched server": switchedServer,
 		"clean-up and restore": cleanUpAndRestore, "migration": migration, "partitions": partitions, "column grants": columnGrants,
-		"long transaction": longTransaction, "held by txid": heldByTxid,
+		"long transaction": longTransaction, "held by txid": heldByTxid, "slow count": slowCount,
 	} {
 		t.Run(name, func(t *testing.T) { test(newOutbox(t, db)) })
 	}
@@ -422,6 +422,20 @@ func (o *outbox) readToTheEnd(taken func()) (payloads string) {
 		o.t.Fatalf("it has not caught up: %v", err)
 	}
 	return payloads
+}
+
+// slowCount gives the reader's connections a count(*) that does not end.
+func slowCount(o *outbox) {
+	const backlog = 2 * pollRows
+	o.run(fmt.Sprintf("insert into TABLE (payload) select '1' from generate_series(1, %d)", backlog))
+	o.run(`create schema slow;
+		create function slow.step(int8) returns int8 language sql as 'select $1 from pg_sleep(600)';
+		create aggregate slow.count(*) (sfunc = slow.step, stype = int8);
+		alter role current_user set search_path = slow, pg_catalog, public`)
+	defer o.run("alter role current_user reset search_path")
+	if got := o.readToTheEnd(func() {}); len(got) != backlog {
+		o.t.Errorf("it has caught up after %d of %d rows", len(got), backlog)
+	}
 }
 
 func longTransaction(o *outbox) {
