@@ -179,7 +179,8 @@ func (r *reader) resume(ctx context.Context, t *topic, positions map[string]stri
 		case !answered:
 			continue
 		case given:
-			s.marks, next = append(s.marks, t.mark(p, start, -1)), start
+			s.marks = append(s.marks, t.mark(p, start, -1))
+			next = start
 		case starts != nil:
 			return nil, t.errNoOffset(p)
 		case next > ends[p]:
@@ -190,7 +191,8 @@ func (r *reader) resume(ctx context.Context, t *topic, positions map[string]stri
 				mark.Name = fmt.Sprintf("%s offsets %d to %d", mark.Stream, next, firsts[p]-1)
 				mark.Err = errors.New("the broker deleted them before they were read")
 			}
-			s.marks, next, epoch = append(s.marks, mark), firsts[p], -1
+			s.marks = append(s.marks, mark)
+			next, epoch = firsts[p], -1
 		}
 		s.offsets[p] = kgo.NoResetOffset().At(next).WithEpoch(epoch)
 		s.progress.advance(p, next)

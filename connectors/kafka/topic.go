@@ -185,9 +185,13 @@ func (t *topic) checkPermission(ctx context.Context) error {
 // says nothing about them, as when the client has exceeded a quota.
 func (t *topic) fetch(ctx context.Context, partition int32, offset int64, wait time.Duration) (*kmsg.FetchResponseTopicPartition, error) {
 	ask := kmsg.NewFetchRequestTopicPartition()
-	ask.Partition, ask.FetchOffset, ask.PartitionMaxBytes = partition, offset, 16<<10
+	ask.Partition = partition
+	ask.FetchOffset = offset
+	ask.PartitionMaxBytes = 16 << 10
 	req := kmsg.NewPtrFetchRequest()
-	req.IsolationLevel, req.MinBytes, req.MaxWaitMillis = committed, 1, int32(wait.Milliseconds())
+	req.IsolationLevel = committed
+	req.MinBytes = 1
+	req.MaxWaitMillis = int32(wait.Milliseconds())
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: t.name, TopicID: t.id, Partitions: []kmsg.FetchRequestTopicPartition{ask}}}
 	res, err := req.RequestWith(ctx, t.client.Broker(int(t.leaders[partition])))
 	if err != nil {
