@@ -53,7 +53,9 @@ func TestRuntimes(t *testing.T) {
 					processtest.Run(t, process.Command{Args: []string{program, name + "_test" + r.extension}, Dir: dir, Env: []string{"WRIT_BINARY=" + self}})
 				})
 			}
-			t.Run("embedded", func(t *testing.T) { rotateAuthority(t, program, filepath.Join(dir, "embedded"+r.extension)) })
+			script := filepath.Join(dir, "embedded"+r.extension)
+			t.Run("embedded", func(t *testing.T) { rotateAuthority(t, program, script, tls.NoClientCert) })
+			t.Run("mutual", func(t *testing.T) { rotateAuthority(t, program, script, tls.RequireAndVerifyClientCert) })
 		})
 	}
 }
@@ -71,45 +73,56 @@ func tool(t *testing.T, name string) string {
 	return path
 }
 
-// rotateAuthority runs a program that is a worker and a client. Both must connect again after their CA file has
-// changed, and while it is damaged or missing.
-func rotateAuthority(t *testing.T, program, script string) {
+// rotateAuthority runs a program that is a worker and a client. Both must connect again after their certificate
+// files have changed, and while those are half replaced, damaged or missing.
+func rotateAuthority(t *testing.T, program, script string, auth tls.ClientAuthType) {
 	t.Helper()
 	cluster := nodetest.Start(t, 1, func() []entity.Definer { return nil }, func(c *node.Config) { c.Web.API = "on" })
 	admin := adminclient.Config{Addresses: []string{cluster.Addresses("n1").GRPC}}
 	deploy(t, admin, conformance.Command(program, script).Manifest(t))
 	cluster.DefineSinks(`{"vendor": {}}`)
-	proxy, file := startTLSProxy(t, cluster.Addresses("n1").HTTP), filepath.Join(t.TempDir(), "ca.crt")
-	trust := func(content string) {
-		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
+	proxy, dir := startTLSProxy(t, cluster.Addresses("n1").HTTP), t.TempDir()
+	write := func(name, content string) {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+	rotate := func(authority certs.Pair) {
+		own := authority.Issue("app", time.Hour)
+		write("ca", authority.Cert)
+		write("cert", own.Cert)
+		write("key", own.Key)
+	}
 	first, second := certs.NewAuthority(), certs.NewAuthority()
-	trust(first.Cert)
+	rotate(first)
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, script)
-	cmd.Env, cmd.Stderr = append(os.Environ(), "WRIT_URL="+proxy.url, "WRIT_CA="+file), t.Output()
+	cmd.Env, cmd.Stderr = append(os.Environ(), "WRIT_URL="+proxy.url, "WRIT_CA="+filepath.Join(dir, "ca")), t.Output()
+	if auth != tls.NoClientCert {
+		cmd.Env = append(cmd.Env, "OWN_CERT="+filepath.Join(dir, "cert"), "OWN_KEY="+filepath.Join(dir, "key"))
+	}
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	if err := errors.Join(inErr, outErr, cmd.Start()); err != nil {
 		t.Fatal(err)
 	}
 	order := func(name string, authority certs.Pair) {
-		proxy.restart(authority)
+		proxy.restart(authority, auth)
 		_, _ = fmt.Fprintln(in, name)
 		if _, err := fmt.Fscanln(out, new(string)); err != nil {
 			t.Fatalf("with the %s file: %v, %v", name, err, cmd.Wait())
 		}
 	}
 	order("first", first)
-	trust(second.Cert)
+	write("cert", second.Issue("app", time.Hour).Cert)
+	order("mismatched", first)
+	rotate(second)
 	order("second", second)
-	trust(second.Cert[:100])
+	write("ca", second.Cert[:100])
 	order("damaged", second)
-	if err := os.Remove(file); err != nil {
+	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)
 	}
 	order("missing", second)
@@ -146,11 +159,15 @@ func startTLSProxy(t *testing.T, target string) *tlsProxy {
 	return p
 }
 
-// restart breaks all connections, and takes a new certificate.
-func (p *tlsProxy) restart(authority certs.Pair) {
+// restart breaks all connections, and from then on uses only the given authority.
+func (p *tlsProxy) restart(authority certs.Pair, auth tls.ClientAuthType) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.config = &tls.Config{Certificates: []tls.Certificate{authority.Issue("writ-node", time.Hour).TLS}}
+	p.config = &tls.Config{
+		Certificates: []tls.Certificate{authority.Issue("writ-node", time.Hour).TLS},
+		ClientAuth:   auth,
+		ClientCAs:    certs.Trusting(authority).RootCAs,
+	}
 	for _, conn := range p.open {
 		_ = conn.Close()
 	}

@@ -15,9 +15,10 @@ const done = place.step("done", Seen, (c, s, reply) => place.finish(Object.assig
 place.start((c) => vendor.call(c.id, {}, { harmless: true }).next(done));
 vendor.function(() => ({ trace_id: trace.getActiveSpan()?.spanContext().traceId }));
 
-const worker = await app.start();
+const own = env.OWN_CERT && { cert: env.OWN_CERT, key: env.OWN_KEY };
+const worker = await app.start({ tls: own });
 if (!env.WRIT_PRINT_MANIFEST) {
-  const client = new Client({ nodes: [env.WRIT_URL], tls: { ca: env.WRIT_CA } });
+  const client = new Client({ nodes: [env.WRIT_URL], tls: { ca: env.WRIT_CA, ...own } });
   for await (const id of createInterface({ input: stdin })) {
     await trace.getTracer("shop").startActiveSpan("checkout", async (span) => {
       equal((await client.call(place, id, {})).trace_id, span.spanContext().traceId);

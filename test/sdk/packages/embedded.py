@@ -44,9 +44,11 @@ async def send(call: writ.SinkCall, request: Seen) -> Seen:
 
 
 async def main():
-    url, tls = os.environ["WRIT_URL"], writ.TlsFiles(os.environ["WRIT_CA"])
+    url, cert = os.environ["WRIT_URL"], os.environ.get("OWN_CERT")
+    tls = writ.TlsFiles(os.environ["WRIT_CA"], cert=cert, key=os.environ.get("OWN_KEY"))
     blocking = writ.Client(url, tls=tls)
-    async with app.start(loop=asyncio.get_running_loop()), writ.AsyncClient(url, tls=tls) as client:
+    worker = app.start(tls=tls if cert else None, loop=asyncio.get_running_loop())
+    async with worker, writ.AsyncClient(url, tls=tls) as client:
         while await asyncio.to_thread(sys.stdin.readline):
             with tracer.start_as_current_span("checkout"):
                 assert await client.call(place, "a", Seen()) == seen()
