@@ -54,6 +54,15 @@ def is_frozen(cls: type) -> bool:
     return bool(getattr(cls, "__dataclass_params__").frozen)
 
 
+def keeps_extras(cls: type) -> bool:
+    """Reports whether a class's objects keep an attribute that is not a field."""
+    if is_model(cls):
+        return True
+    # With validate_assignment, each assignment gives a dataclass a new __dict__ that has only the fields.
+    replaces_dict = is_pydantic(cls) and not is_frozen(cls) and inspect.isfunction(cls.__setattr__)
+    return not (replaces_dict or hasattr(cls, "__slots__"))
+
+
 def _declaring(cls: type) -> type:
     return next((base for base in cls.__mro__ if "__dataclass_fields__" in vars(base)), cls)
 
@@ -88,14 +97,25 @@ def unwrap(hint: object, owner: type) -> tuple[object, list[object]]:
     return inner, notes + more
 
 
-def has_rules(hint: object) -> bool:
+def declares_rules(cls: type) -> bool:
+    """Reports whether a class or one of its bases has rules for pydantic, in annotations or in decorated methods."""
+    members = [member for base in cls.__mro__ for member in vars(base).values()]
+    decorators = getattr(cls, "__pydantic_decorators__", None)  # pydantic moves them there when it reads a class
+    return (
+        any(_has_rules(attribute.hint) for attribute in attributes(cls))
+        or any(type(member).__name__ == "PydanticDescriptorProxy" for member in members)
+        or any(getattr(decorators, name, None) for name in ("field_validators", "model_validators"))
+    )
+
+
+def _has_rules(hint: object) -> bool:
     """Reports whether an annotation has a constraint or a validator for pydantic."""
     if _is_field_info(hint):
         return bool(getattr(hint, "metadata", None))
     cls = hint if isinstance(hint, type) else type(hint)
     if _package(cls) in ("pydantic", "annotated_types"):
         return True
-    return any(map(has_rules, typing.get_args(getattr(hint, "__value__", hint))))
+    return any(map(_has_rules, typing.get_args(getattr(hint, "__value__", hint))))
 
 
 def _default(declared: object) -> Default | None:

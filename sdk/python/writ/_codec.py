@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 from typing import TypeVar, cast
 
-from ._classes import build, is_model
+from ._classes import build, keeps_extras
 from ._schema import INTEGERS, Field, Type, fields
 
 T = TypeVar("T")
@@ -68,13 +68,15 @@ def _unknown_fields(message: object) -> bytes:
 
 
 @functools.cache
-def _with_dict(cls: type) -> type:
-    """Returns a subclass that passes for a class with slots, and has a place for unknown fields."""
+def _with_place(cls: type) -> type:
+    """Returns a subclass that passes for its class, and has a place for unknown fields."""
 
     def reduce(message: object) -> tuple[object, ...]:
         return unmarshal, (cls, marshal(message))
 
     names = {"__class__": property(lambda _: cls), "__reduce__": reduce, "__module__": cls.__module__}
+    if not hasattr(cls, "__slots__"):  # otherwise the subclass gets a __dict__
+        names["__slots__"] = (_UNKNOWN,)
     return type(cls.__name__, (cls,), names)
 
 
@@ -244,7 +246,7 @@ def _message(cls: type, data: bytes, earlier: object, depth: int) -> object:
             raise FieldError(known[number].name, str(error)) from None
     if any(unknown):
         values[_UNKNOWN] = cls, b"".join(unknown)
-        cls = _with_dict(cls) if hasattr(cls, "__slots__") and not is_model(cls) else cls
+        cls = cls if keeps_extras(cls) else _with_place(cls)
     return build(cls, values)
 
 

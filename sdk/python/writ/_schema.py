@@ -8,7 +8,7 @@ import typing
 from collections.abc import Iterable
 from datetime import date, datetime, timedelta
 from decimal import Decimal
-from typing import Annotated, Literal, NamedTuple, Union
+from typing import Literal, NamedTuple, Union
 from uuid import UUID
 
 from ._classes import attributes, build, is_model, is_record, resolve, unwrap
@@ -195,7 +195,8 @@ def _annotated_type(hint: object, notes: list[object], owner: type) -> Type:
 def _field(name: str, hint: object, owner: type) -> Field:
     if without_none(hint) is not None:  # Python 3.10 adds Optional to a field whose default is None
         hint = without_none(hint)
-        if typing.get_origin(hint) is Annotated and without_none(typing.get_args(hint)[0]) is None:
+        inner, notes = unwrap(hint, owner)
+        if notes and without_none(inner) is None:
             raise TypeError("put None inside the annotation, as in Annotated[int | None, 1]")
     inner, number, notes = _annotation(name, hint, owner)
     origin, args = typing.get_origin(inner), typing.get_args(inner)

@@ -6,7 +6,7 @@ import warnings
 from collections.abc import Iterable
 from contextlib import suppress
 
-from ._classes import annotated_default, attributes, has_rules, is_pydantic, is_record, obstacle
+from ._classes import annotated_default, attributes, declares_rules, is_pydantic, is_record, obstacle
 from ._declarations import is_revalidated
 from ._schema import fields
 from ._validation import declares_validators
@@ -31,8 +31,8 @@ def warn_of_defaults(classes: Iterable[type]) -> None:
 def warn_of_skipped_validators(inputs: Iterable[type]) -> None:
     for cls in filter(is_revalidated, filter(is_record, inputs)):
         reason = obstacle(cls) if declares_validators(cls) else None
-        if not is_pydantic(cls) and any(has_rules(attribute.hint) for attribute in attributes(cls)):
-            reason = "a plain dataclass ignores the rules in its annotations: use pydantic's @dataclass or BaseModel"
+        if not is_pydantic(cls) and declares_rules(cls):
+            reason = "a plain dataclass ignores pydantic's rules: use pydantic's @dataclass or BaseModel"
         if reason:
             warnings.warn(f"the validators of {cls.__name__} are skipped, because {reason}", RuntimeWarning)
 

@@ -89,6 +89,7 @@ class DataclassTest(unittest.TestCase):
             (list[PositiveInt], Field(), list[int], [1], [0]),
             (dict[pydantic.constr(min_length=1), cents], Field(), dict[str, int], {"a": 1}, {"a": 0}),
             (cents, Field(), int, 1, 0),
+            (TypeAliasType("limit", PositiveInt | None), None, int | None, 1, 0),
             (pydantic.AwareDatetime | None, Field(), datetime | None, now, None),
             (pydantic.PastDatetime | None, None, datetime | None, now, datetime(9000, 1, 1, tzinfo=timezone.utc)),
         ]:
@@ -113,6 +114,18 @@ class DataclassTest(unittest.TestCase):
         for hint, default, advice in [(set[int], Field(), "use a list"), (int, Field(1), "use 0")]:
             cls = self.declare("M", {"v": Annotated[hint, 1]}, {"v": default})
             self.assertRaisesRegex(TypeError, advice, storing, cls)
+
+    def test_unknown_fields_survive_a_validated_assignment(self):
+        cls = self.declare("M", {"n": Annotated[PositiveInt, 1]}, validate_assignment=True)
+        state = writ.unmarshal(cls, b"\x08\x01\x10\x07")
+        state.n += 1
+        self.assertRaises(ValueError, setattr, state, "n", 0)
+        self.assertEqual(state, cls(n=2))
+        self.assertEqual(writ.marshal(state), b"\x08\x02\x10\x07")
+
+    def test_none_outside_an_alias_is_refused(self):
+        cls = self.declare("M", {"v": TypeAliasType("numbered", Annotated[int, 1]) | None})
+        self.assertRaisesRegex(TypeError, "put None inside", storing, cls)
 
     def test_annotated_default_warns_and_does_not_apply(self):
         cls = self.declare("M", {"v": Annotated[uuid.UUID, 1, Field(default_factory=uuid.uuid4)]})
@@ -167,7 +180,12 @@ class ModelTest(DataclassTest):
 
 class SkippedTest(unittest.TestCase):
     def test_warning(self):
+        def checked(declare):
+            return declare("M", {"n": Annotated[int, 1]}, {"check": pydantic.field_validator("n")(lambda n: n)})
+
         for cls in [
+            model("Outer", {"m": Annotated[checked(plain) | None, 1]}),
+            dataclasses.dataclass(type("M", (checked(dataclass),), {})),
             dataclass("M", {"n": Annotated[int, 1], "secret": dataclasses.InitVar[str]}),
             plain("M", {"n": Annotated[PositiveInt | None, 1]}),
             model("M", {"a": Annotated[int, 1, Field(alias="b")], "b": Annotated[int, 2]}),
