@@ -100,7 +100,7 @@ func Reject(reason, message string) error {
 }
 
 // NotYet returns the error with which a sink function asks for a retry after a pause. Return it only if this
-// attempt has had no effect.
+// attempt has had no effect, and the client sends each request once.
 func NotYet(pause time.Duration, reason, message string) error {
 	return &decisionError{reason, workerproto.Result{NotYet: &workerproto.NotYet{Pause: pause.Microseconds(), Reason: cut(reason), Message: cut(message)}}}
 }

@@ -84,7 +84,10 @@ class Invalid(Refusal):
 
 
 class NotYet(Refusal):
-    """Asks for the message to be retried after a pause. Nothing is stored."""
+    """Asks for the message to be retried after a pause. Nothing is stored.
+
+    A sink function may raise it only if this attempt has had no effect, and its client sends each request once.
+    """
 
     def __init__(self, pause: timedelta, reason: str, message: str = "") -> None:
         super().__init__(reason, message)

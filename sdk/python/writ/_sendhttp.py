@@ -41,6 +41,7 @@ _CREDENTIAL = re.compile(
 # A connection is reused for at most this many seconds, so that a new address or certificate takes effect.
 _MAX_CONNECTION_AGE = 60
 
+# A body up to this size is copied, so that one write sends it with its headers.
 _SMALL_BODY = 16 << 10
 
 _PROXY_VARIABLES = ("http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY")
@@ -161,7 +162,8 @@ class _Handler(HTTPHandler, HTTPSHandler):
         return self._send(req, _Secure(req.host, context=context), context)
 
     def _send(self, req: Request, connection: _Plain, context: ssl.SSLContext | None) -> HTTPResponse:
-        attempt, proxied = _own_attempt(), not req.full_url.startswith(f"{req.type}://{req.host}{req.selector}")
+        attempt = _own_attempt()
+        proxied = not req.full_url.startswith(f"{req.type}://{req.host}{req.selector}")
         if not attempt or not attempt.repeatable or proxied or req.has_header("Connection"):
             return self.do_open(lambda *_, **__: connection, req)
         destination = req.host, context, os.getpid(), time.monotonic() // _MAX_CONNECTION_AGE
@@ -176,7 +178,8 @@ def _send_and_keep(req: Request, connection: _Plain, destination: object) -> HTT
     """Is like urllib's do_open, but takes an idle connection, and leaves it open."""
     exchange = _exchange.get()
     if idle := keepalive.take(destination):
-        connection.sock, exchange.connected = idle, True
+        connection.sock = idle
+        exchange.connected = True
         if idle.gettimeout() != exchange.timeout:
             idle.settimeout(exchange.timeout)
     headers = {name.title(): value for name, value in (req.headers | req.unredirected_hdrs).items()}

@@ -50,7 +50,10 @@ export class Invalid extends Refusal {
   }
 }
 
-/** Asks for the message to be retried after a pause. Nothing is stored. */
+/**
+ * Asks for the message to be retried after a pause. Nothing is stored.
+ * A sink function may throw it only if this attempt has had no effect, and its client sends each request once.
+ */
 export class NotYet extends Refusal {
   constructor(pauseMs: number, reason: string, message = "") {
     super(reason, { not_yet: { pause: micros(pauseMs), reason: String(reason), message: cut(message) } });
