@@ -90,7 +90,8 @@ func (t *Queue) overtake() {
 	if time.Since(t.main.began) >= slowTimers && (t.others == nil || time.Since(t.others.began) >= slowTimers) {
 		t.overtakeCrowd()
 	}
-	if last := cmp.Or(t.retry, t.main); t.leftBehind && time.Since(last.began) >= retryTimer && (t.retry == nil || !t.retry.running) {
+	retrying := t.retry != nil && t.retry.running
+	if t.leftBehind && !retrying && time.Since(cmp.Or(t.retry, t.main).began) >= retryTimer {
 		t.leftBehind = false
 		t.retry = &pass{task: timersTask, wants: t.main.wants, through: new(t.main.position)}
 		t.begin(t.retry)

@@ -22,7 +22,7 @@ type pass struct {
 	// through is the position at which the pass ends, or nil.
 	through *timerrole.Position
 	held    held
-	firing  int
+	firing  int // without the timers of slow entities
 	// stalled is set while the pass waits for firing timers to finish.
 	stalled   bool
 	stalledAt time.Time
@@ -64,23 +64,9 @@ func (t *Queue) pageSize() int {
 	return int(max(1, min(t.Memory()/firingShare, maxFiringBytes)/firingBytes/2))
 }
 
-// hasRoom reports whether few enough of a pass's timers are firing. Those of slow entities do not count.
-func (t *Queue) hasRoom(p *pass) bool {
-	room := t.pageSize() - p.firing
-	if room >= 0 || len(t.slow) == 0 {
-		return room >= 0
-	}
-	for id, f := range t.firing {
-		if t.slow[id.ref] && f.by == p {
-			room++
-		}
-	}
-	return room >= 0
-}
-
 // readOn reads a pass's next page in another goroutine. If too many timers are firing, it stalls the pass instead.
 func (t *Queue) readOn(p *pass) {
-	p.stalled = !t.hasRoom(p)
+	p.stalled = p.firing > t.pageSize()
 	if p.stalled {
 		p.stalledAt = time.Now()
 		return
@@ -114,14 +100,14 @@ func (t *Queue) pageRead(read *page, route func(*admission.Call)) {
 	t.sawFinished = t.sawFinished || read.sawFinished
 	if read.err != nil {
 		t.cfg.LogReadError("cannot read timers", read.err, t.attr())
-		t.remember(t.cfg.Clock().Add(retryTimer).UnixNano())
+		t.arm(t.cfg.Clock().Add(retryTimer).UnixNano())
 		t.sawFinished = t.sawFinished || p == t.finished
 		t.end(p)
 		return
 	}
 	if p == t.main {
 		t.compareSchedules(route)
-		t.remember(read.next)
+		t.arm(read.next)
 		t.cfg.Tasks.Created(timersTask, read.created)
 	}
 	for _, due := range read.due {

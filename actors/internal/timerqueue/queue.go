@@ -60,12 +60,11 @@ type Queue struct {
 	// yield pauses a goroutine for a step of a backlog, until the queue stops.
 	yield func(name string, step task.Result) error
 
-	next         int64 // wall-clock time of the next pass in Unix nanoseconds, or 0 if none is planned
-	lastNow      int64 // the previous reading of the clock
-	wake         *time.Timer
-	again        bool  // set if another main pass must follow this one
-	earliestLeft int64 // the earliest due time of the timers that the main pass has not fired
-	polling      bool  // set while a pollDue is planned
+	next    int64 // wall-clock time of the next pass in Unix nanoseconds, or 0 if none is planned
+	lastNow int64 // the previous reading of the clock
+	wake    *time.Timer
+	again   bool // set if another main pass must follow this one
+	polling bool // set while a pollDue is planned
 
 	// main fires all timers that hold work, and finished those that do not (see legacy.go). The rest are nil unless the
 	// main pass is long.
@@ -80,8 +79,6 @@ type Queue struct {
 	firing map[timerID]firing
 	// fires describes the firing timers of each entity.
 	fires map[entity.Ref]line
-	// slow holds the entities whose timers take so long that they no longer count against the queue's memory (see relieve).
-	slow map[entity.Ref]bool
 	// uncompared holds the declared schedules that the queue has not yet compared with their stored timers in
 	// this leader's term.
 	uncompared map[timerID]struct{}
@@ -102,6 +99,8 @@ type firing struct {
 // line describes the firing timers of one entity.
 type line struct {
 	count int
+	// slow is set if they take so long that they no longer count against the queue's memory (see relieve).
+	slow bool
 	// inLine counts those that wait in line, and lastLeft is the flag "left" of the latest of them.
 	inLine   int
 	lastLeft *atomic.Bool
@@ -183,7 +182,8 @@ func Start(cfg *config.Config, system *actorsystem.System, shard Shard) *Queue {
 	t := &Queue{
 		Shard: shard, cfg: cfg, system: system,
 		main: &pass{task: timersTask, wants: byRole(timerrole.Role.HoldsWork)}, finished: newFinishedPass(),
-		firing: map[timerID]firing{}, fires: map[entity.Ref]line{}, slow: map[entity.Ref]bool{}, kinds: entityext.Of(cfg.Registry).Load(), uncompared: schedules(cfg.Registry),
+		firing: map[timerID]firing{}, fires: map[entity.Ref]line{},
+		kinds: entityext.Of(cfg.Registry).Load(), uncompared: schedules(cfg.Registry),
 	}
 	ctx, stop := context.WithCancel(shard.Leadership.Context())
 	t.stop = stop
@@ -269,7 +269,7 @@ func (t *Queue) timerSet(m *timerSet) {
 	}
 }
 
-// arm ensures that a pass over the due timers starts no later than the given time.
+// arm ensures that a pass over the due timers starts by the given time, or else as soon as the running one has ended.
 func (t *Queue) arm(at int64) {
 	if at == 0 || at == math.MaxInt64 || (t.next != 0 && t.next <= at) {
 		return
@@ -305,7 +305,6 @@ func (t *Queue) pass() {
 		return
 	}
 	t.again = false
-	t.earliestLeft = 0
 	t.begin(t.main)
 }
 
@@ -320,28 +319,27 @@ func (t *Queue) relieve(p *pass, now time.Time) {
 	var slowest entity.Ref
 	count := 0
 	for ref, own := range t.fires {
-		if n := own.count; !t.slow[ref] && (n > count || n == count && ref.String() < slowest.String()) {
+		if n := own.count; !own.slow && (n > count || n == count && ref.String() < slowest.String()) {
 			slowest, count = ref, n
 		}
 	}
 	if count == 0 {
 		return
 	}
-	t.slow[slowest] = true
+	own := t.fires[slowest]
+	own.slow = true
+	t.fires[slowest] = own
+	for id, f := range t.firing {
+		if id.ref == slowest {
+			f.by.firing--
+		}
+	}
 	t.cfg.Logger.Warn("an entity's timers are slow, so the shard's other timers stop waiting for them", t.attr(),
 		slog.String("entity", slowest.String()), slog.Int("firing", count))
 	t.readOn(p)
 }
 
-// remember records that another pass over the due timers is needed by the given time. Queue.conclude
-// schedules that pass.
-func (t *Queue) remember(at int64) {
-	if at != 0 && (t.earliestLeft == 0 || at < t.earliestLeft) {
-		t.earliestLeft = at
-	}
-}
-
-// conclude follows the main pass, and schedules the next one.
+// conclude follows the main pass, and begins the next one if that is due.
 func (t *Queue) conclude() {
 	t.urgent = nil
 	t.others = nil
@@ -349,7 +347,6 @@ func (t *Queue) conclude() {
 	t.leftBehind = false
 	t.crowd = nil
 	t.removeFinished()
-	t.arm(t.earliestLeft)
 	if t.again {
 		t.pass()
 	}
@@ -366,12 +363,12 @@ func (t *Queue) mayFire(p *pass, due dueTimer) bool {
 		if due.timer == nil || f.set == due.timer.GetSet() { // this occurrence is on its way
 			return false
 		}
-	case t.slow[due.ref]:
+	case t.fires[due.ref].slow:
 	case at > t.cfg.Clock().UnixNano():
-		t.remember(at)
+		t.arm(at)
 	case due.waitsInLine() && p.held.has(due.ref):
 		t.Refusals.note(due.timerID, WaitsForEarlier, time.Now())
-		t.remember(t.cfg.Clock().Add(retryTimer).UnixNano())
+		t.arm(t.cfg.Clock().Add(retryTimer).UnixNano())
 	default:
 		return true
 	}
@@ -415,9 +412,7 @@ func (t *Queue) fire(p *pass, due dueTimer, route func(*admission.Call)) {
 // timerDone handles the result of an attempt to fire a timer.
 func (t *Queue) timerDone(m *timerDone) {
 	f := t.firing[m.id]
-	met := f.met
 	delete(t.firing, m.id)
-	f.by.firing--
 	if m.err == nil {
 		delete(t.uncompared, m.id)
 		t.Refusals.forget(m.id)
@@ -428,11 +423,14 @@ func (t *Queue) timerDone(m *timerDone) {
 		t.refused(m.id, m.err)
 		t.leftBehind = true
 	}
-	own := t.fires[m.id.ref]
 	if f.left != nil && f.left.Load() {
 		for p := range t.passes {
 			t.leave(p, m.id.ref)
 		}
+	}
+	own := t.fires[m.id.ref]
+	if !own.slow {
+		f.by.firing--
 	}
 	if f.left != nil {
 		own.inLine--
@@ -440,14 +438,12 @@ func (t *Queue) timerDone(m *timerDone) {
 	own.count--
 	t.fires[m.id.ref] = own
 	if own.count == 0 {
-		met = met || t.slow[m.id.ref]
 		delete(t.fires, m.id.ref)
-		delete(t.slow, m.id.ref)
 	}
 	switch now := t.cfg.Clock(); {
 	case m.err != nil:
 		t.arm(now.Add(retryTimer).UnixNano())
-	case met:
+	case f.met, own.slow && own.count == 0:
 		t.arm(now.UnixNano())
 	}
 	if f.by.stalled {
@@ -472,7 +468,7 @@ func (t *Queue) compareSchedules(route func(*admission.Call)) {
 	for id := range t.uncompared {
 		switch owns, known := t.cfg.Owns(t.Number, id.ref); {
 		case !known:
-			t.remember(t.cfg.Clock().Add(retryTimer).UnixNano())
+			t.arm(t.cfg.Clock().Add(retryTimer).UnixNano())
 		case owns:
 			t.fire(t.main, dueTimer{timerID: id}, route)
 		default:
