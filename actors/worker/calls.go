@@ -23,6 +23,7 @@ type calls struct {
 	bytes    int // of the results
 	links    int
 	stopped  time.Time // when holds was first called
+	closed   bool      // set once the worker has given up its nodes
 }
 
 // owner is a connection, and its number for a call.
@@ -118,11 +119,22 @@ func (cs *calls) offer(c *call, fetched bool) *workerproto.Frame {
 
 // keepOrForget decides on a result that only a takeover could still need. The caller holds mu.
 func (cs *calls) keepOrForget(c *call) {
-	if c.Ticket != "" && cs.bytes <= workerproto.MaxKeptBytes {
-		return
-	}
-	if c.Ticket != "" && c.owner.link == nil {
+	switch orphan := c.Ticket != "" && c.owner.link == nil; {
+	case orphan && cs.closed:
+		cs.abandon(c)
+	case c.Ticket != "" && cs.bytes <= workerproto.MaxKeptBytes:
+	case orphan:
 		cs.log.Warn("a result is dropped, because too many wait for a node", slog.String("sink", c.Sink), slog.String("key", c.Key))
+		cs.forget(c)
+	default:
+		cs.forget(c)
+	}
+}
+
+// abandon forgets an orphan's result, and logs what an operator needs to settle its call. The caller holds mu.
+func (cs *calls) abandon(c *call) {
+	if c.state() != workerproto.Failed {
+		cs.log.Warn("no node has confirmed a result", slog.String("sink", c.Sink), slog.String("key", c.Key), slog.String("result", string(c.state())))
 	}
 	cs.forget(c)
 }
@@ -321,15 +333,14 @@ func (cs *calls) expire(ctx context.Context) {
 		idle := ctx.Err() != nil && !cs.holds()
 		cs.mu.Lock()
 		last = idle && cs.links == 0
+		cs.closed = last
 		for c := range cs.all {
 			switch {
 			case c.owner.link != nil:
 			case c.result == nil && (last || time.Since(c.idle) >= workerproto.OrphanTime):
 				c.tellUnwanted()
-			case last && c.state() != workerproto.Failed:
-				cs.log.Warn("no node has confirmed a result", slog.String("sink", c.Sink), slog.String("key", c.Key), slog.String("result", string(c.state())))
-			case c.result != nil && time.Since(c.idle) >= workerproto.KeepTime:
-				cs.forget(c)
+			case c.result != nil && (last || time.Since(c.idle) >= workerproto.KeepTime):
+				cs.abandon(c)
 			}
 		}
 		cs.mu.Unlock()

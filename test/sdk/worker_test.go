@@ -36,6 +36,8 @@ func TestWorkers(t *testing.T) {
 		node budget_test.mjs
 		node sendhttp_test.mjs
 		./python locals_test.py
+		./python unconfirmed_test.py
+		node unconfirmed_test.mjs
 		./python offline_test.py
 		./python kits_test.py
 		node kits_test.mjs

@@ -71,6 +71,7 @@ class Calls:
         self._by_ticket: dict[str, _Call] = {}
         self._by_owner: dict[_Owner | None, _Call] = {}
         self._bytes = 0
+        self._stopped = False
 
     def begin(self, link: Link, node: str, raw: wire.Call) -> None:
         call = _Call(raw, node)
@@ -194,14 +195,12 @@ class Calls:
         """Ends the wait of the orphans that nobody takes over. Call it often, and when the worker has stopped."""
         now = time.monotonic()
         with self._lock:
+            self._stopped = stopped
             for call in [call for call in self._all if not call.owner]:
                 if not call.result and (stopped or now - call.idle >= _ORPHAN_TIME):
                     call.notice.set()
                 elif stopped or now - call.idle >= _KEEP_TIME:
-                    self._forget(call)
-                    if stopped and call.state() != "failed":
-                        text = "writ: no node has confirmed the result of the sink %s for the key %s (%s)"
-                        log.warning(text, call.sink, call.key, call.state())
+                    self._abandon(call)
 
     def _end(self, call: _Call, result: wire.Result) -> None:
         with self._lock:
@@ -230,10 +229,20 @@ class Calls:
 
     def _keep_or_forget(self, call: _Call) -> None:
         """Decides on a result that only a takeover could still need."""
-        if call.ticket and self._bytes <= _MAX_KEPT_BYTES:
-            return
-        if call.ticket and not call.owner:
-            log.warning("writ: a result for the sink %s is dropped, because too many wait for a node", call.sink)
+        orphan = call.ticket and not call.owner
+        if orphan and self._stopped:
+            self._abandon(call)
+        elif not call.ticket or self._bytes > _MAX_KEPT_BYTES:
+            if orphan:
+                text = "writ: a result for the sink %s is dropped, because too many wait for a node (key %s)"
+                log.warning(text, call.sink, call.key)
+            self._forget(call)
+
+    def _abandon(self, call: _Call) -> None:
+        """Forgets an orphan's result, and logs what an operator needs to settle its call."""
+        if call.state() != "failed":
+            text = "writ: no node has confirmed the result of the sink %s for the key %s (%s)"
+            log.warning(text, call.sink, call.key, call.state())
         self._forget(call)
 
     def _forget(self, call: _Call) -> None:

@@ -58,6 +58,7 @@ export class Calls {
   private readonly byTicket = new Map<string, Call>();
   private readonly byOwner = new Map<Link, Map<number, Call>>();
   private bytes = 0;
+  private closed = false;
 
   constructor(private readonly run: RunCall, readonly limits: Limits) {}
 
@@ -144,11 +145,8 @@ export class Calls {
 
   /** Is called when the worker has stopped. */
   close(): void {
-    for (const call of this.orphans) {
-      const state = stateOf(call);
-      if (call.result && state !== "failed") console.error(`writ: no node has confirmed the result of the sink ${call.lane.sink} for the key ${call.key} (${state})`);
-      this.expire(call);
-    }
+    this.closed = true;
+    for (const call of this.orphans) this.expire(call);
   }
 
   /** Describes the calls that a connection does not own. */
@@ -190,10 +188,10 @@ export class Calls {
 
   private orphan(call: Call): void {
     this.setOwner(call, undefined);
-    if (!call.ticket) {
+    if (!call.ticket || this.closed) {
       this.expire(call);
     } else if (call.result && this.bytes > MAX_KEPT_BYTES) {
-      console.error(`writ: a result for the sink ${call.lane.sink} is dropped, because too many wait for a node`);
+      console.error(`writ: a result for the sink ${call.lane.sink} is dropped, because too many wait for a node (key ${call.key})`);
       this.forget(call);
     } else {
       this.orphans.add(call);
@@ -204,6 +202,10 @@ export class Calls {
   }
 
   private expire(call: Call): void {
+    const state = stateOf(call);
+    if (call.ticket && call.result && state !== "failed") {
+      console.error(`writ: no node has confirmed the result of the sink ${call.lane.sink} for the key ${call.key} (${state})`);
+    }
     if (call.result) this.forget(call);
     else call.notice.abort();
   }
