@@ -182,7 +182,7 @@ func (c *pendingCall) prepare() Step {
 	}
 	if left := c.set.overdue.hold(k, rows[0]); left > 0 {
 		wait := min(left, holdPoll)
-		return Step{Trouble: dueIn(c.delay(wait, `its function still runs after its timeout: if calls queue in the worker, lower the sink's "concurrency"`), wait)}
+		return Step{Trouble: dueIn(c.delay(wait, `its function still runs after its timeout: if calls queue in the worker, give the function a "limit", or lower the sink's "concurrency"`), wait)}
 	}
 	if k.records(call) {
 		if !d.hasRoom(call) {

@@ -28,6 +28,7 @@ const notTakenOver = noReplyRecorded + ", and no worker has the call"
 type functionRunner interface {
 	// Elsewhere is [remote.Pool.Elsewhere].
 	Elsewhere(sink string) (n int, known bool)
+	// Demand returns an event's need for a place in a worker.
 	Demand(*connectors.Event) *remote.Demand
 }
 
@@ -74,7 +75,9 @@ func (t tickets) includes(o workerproto.Orphan) bool {
 func (c *pendingCall) newCustody(e *connectors.Event) *remote.Custody {
 	switch {
 	case c.sink.hasTakeovers():
-		row, t, attempt := c.Rows[0], c.tickets(e), c.call.GetAttempts()
+		row := c.Rows[0]
+		t := c.tickets(e)
+		attempt := c.call.GetAttempts()
 		return &remote.Custody{
 			Ticket:  t.of(attempt, t.lastAt),
 			Stamp:   stamp{c.state.GetClusterId(), row.GetEpoch(), row.GetLaneSequence(), t.lastAt}.String(),

@@ -33,13 +33,19 @@ func writ(t *testing.T, c *nodetest.Cluster, args ...string) string {
 	return out.String()
 }
 
+// startForWorkers starts a cluster whose node n1 serves workers on port 7401 of the virtual network, and so on.
+func startForWorkers(t *testing.T, size int) *nodetest.Cluster {
+	t.Helper()
+	return nodetest.Start(t, size, account.Kinds, func(cfg *node.Config) {
+		cfg.Web.API = "on"
+		cfg.HTTP = "127.0.0.1:740" + cfg.ID[1:] // a worker must find it after a restart
+	})
+}
+
 // startApp starts a cluster, and one worker of an app.
 func startApp(t *testing.T, size int, app worker.App) *nodetest.Cluster {
 	t.Helper()
-	c := nodetest.Start(t, size, account.Kinds, func(cfg *node.Config) {
-		cfg.Web.API = "on"
-		cfg.HTTP = "127.0.0.1:740" + cfg.ID[1:] // on the virtual network; the worker must find it after a restart
-	})
+	c := startForWorkers(t, size)
 	ctx, stop := context.WithCancel(t.Context())
 	url, stopped := "http://"+c.Addresses("n1").HTTP, make(chan error, 1)
 	go func() {
@@ -51,6 +57,12 @@ func startApp(t *testing.T, size int, app worker.App) *nodetest.Cluster {
 			t.Error(err)
 		}
 	})
+	deployApp(t, c, app)
+	return c
+}
+
+func deployApp(t *testing.T, c *nodetest.Cluster, app worker.App) {
+	t.Helper()
 	file := filepath.Join(t.TempDir(), "manifest.json")
 	manifest, err := app.Manifest()
 	if err == nil {
@@ -60,7 +72,6 @@ func startApp(t *testing.T, size int, app worker.App) *nodetest.Cluster {
 		t.Fatal(err)
 	}
 	writ(t, c, "deploy", "--file", file, "--wait", "1m")
-	return c
 }
 
 const payer entity.Name[*v1.Sum] = "payer"

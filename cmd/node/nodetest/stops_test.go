@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,11 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"writ/actors/account"
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
-	"writ/cmd/node/node"
 	"writ/cmd/node/nodetest"
 	"writ/internal/tools/suite"
 	v1 "writ/proto/writ/testing/v1"
@@ -50,7 +47,8 @@ func sleeps(_ worker.SinkCall, request string) (string, error) {
 // startMarket starts a cluster without workers. Ids that begin with "quick" use a sink of their own.
 func startMarket(t *testing.T, nodes int, settings string, sell vendor) *market {
 	t.Helper()
-	m, k := &market{t: t, books: map[string][]worker.SinkCall{}}, purchase.Kind()
+	m := &market{t: t, books: map[string][]worker.SinkCall{}}
+	k := purchase.Kind()
 	pay := entity.NewSink[*v1.Told, *v1.Told](purchase, "pay", `{"worker": {`+settings+`}}`)
 	quick := entity.NewSink[*v1.Told, *v1.Told](purchase, "quick", `{"worker": {"unknown": "park"}}`)
 	pay.ForSagas(k)
@@ -76,20 +74,9 @@ func startMarket(t *testing.T, nodes int, settings string, sell vendor) *market 
 		return &v1.Told{Text: reply}, err
 	}
 	m.app = worker.App{Name: "market", Kinds: []entity.Definer{k}, Functions: []worker.SinkFunction{worker.Function(pay, function), worker.Function(quick, function)}}
-	m.Cluster = nodetest.Start(t, nodes, account.Kinds, func(cfg *node.Config) {
-		cfg.Web.API = "on"
-		cfg.HTTP = "127.0.0.1:740" + cfg.ID[1:] // on the virtual network
-	})
-	file := filepath.Join(t.TempDir(), "manifest.json")
-	manifest, err := m.app.Manifest()
-	if err == nil {
-		err = os.WriteFile(file, manifest, 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	m.Cluster = startForWorkers(t, nodes)
 	stop := m.startWorker("first")
-	writ(t, m.Cluster, "deploy", "--file", file, "--wait", "1m")
+	deployApp(t, m.Cluster, m.app)
 	m.DefineSinks(`{"pay": {}, "quick": {}}`)
 	<-time.After(10 * time.Second) // the leaderships are balanced
 	stop()

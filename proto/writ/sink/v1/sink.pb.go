@@ -549,7 +549,7 @@ type Call struct {
 	Settled bool `protobuf:"varint,16,opt,name=settled,proto3" json:"settled,omitempty"`
 	// The epoch of the latest restore that put this call in doubt.
 	Restored uint64 `protobuf:"varint,17,opt,name=restored,proto3" json:"restored,omitempty"`
-	// Attempts of unknown outcome. They are counted only if the sink limits its repetitions.
+	// Attempts of unknown outcome. They count only if the sink limits its repetitions, or their reply was unencodable.
 	UnknownAttempts uint32 `protobuf:"varint,18,opt,name=unknown_attempts,json=unknownAttempts,proto3" json:"unknown_attempts,omitempty"`
 	// As in Answer.
 	IdempotencyKey string `protobuf:"bytes,19,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
