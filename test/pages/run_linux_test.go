@@ -82,9 +82,9 @@ func (r *reader) follow(t *testing.T, blocks []pages.Block) bool {
 }
 
 // afterTutorial holds the tutorial to what it says, and types the calls of its project's README.
-// The tutorial's last file reloads the worker, so curl must retry as the Go client does.
 const afterTutorial = `go run ./rate 2>&1 | grep ' 2 votes'
-grep -E '^(curl|go run ./book)' README.md | sed 's/^curl/& --fail-with-body --retry 6 --retry-all-errors/' | bash -e | grep '99 seats'
+timeout 120 sh -c 'until grep -q "The new worker is ready" /pages/output*; do sleep 0.1; done'
+grep -E '^(curl|go run ./book)' README.md | bash -e | grep '99 seats'
 `
 
 // reader goes through a page.

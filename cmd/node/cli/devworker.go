@@ -62,19 +62,38 @@ func (w *devWorker) start(ctx context.Context) error {
 		return err
 	}
 	w.awaitConnected(ctx)
-	w.running.Go(func() {
-		for last := w.seen; pause.For(ctx, 300*time.Millisecond); {
-			now := w.sources()
-			if now != w.seen && now == last { // reload only once the files have stopped changing
-				fmt.Fprintln(w.std.err, "a source file has changed: reloading the worker")
-				if err := w.reload(ctx); err != nil && ctx.Err() == nil {
-					fmt.Fprintf(w.std.err, "the worker was not reloaded: %v\n", err)
-				}
-			}
-			last = now
-		}
-	})
+	w.running.Go(func() { w.watch(ctx) })
 	return nil
+}
+
+// watch reloads the worker whenever the sources have changed, and says when the new one accepts commands.
+func (w *devWorker) watch(ctx context.Context) {
+	cluster := w.cluster()
+	defer cluster.Close()
+	starting := false
+	for last := w.seen; pause.For(ctx, 300*time.Millisecond); {
+		now := w.sources()
+		switch {
+		case now != w.seen && now == last: // reload only once the files have stopped changing
+			fmt.Fprintln(w.std.err, "a source file has changed: reloading the worker")
+			if err := w.reload(ctx); err == nil {
+				starting = true
+			} else if ctx.Err() == nil {
+				fmt.Fprintf(w.std.err, "the worker was not reloaded: %v\n", err)
+			}
+		case now == w.seen && starting && w.isConnected(ctx, cluster):
+			starting = false
+			fmt.Fprintln(w.std.out, "The new worker is ready.")
+		}
+		last = now
+	}
+}
+
+// isConnected reports whether every node has a worker of the app.
+func (w *devWorker) isConnected(ctx context.Context, cluster *adminclient.Cluster) bool {
+	all, err := listApps(ctx, cluster, false)
+	workers := slices.Collect(maps.Values(all[w.app].GetCurrentWorkers()))
+	return err == nil && len(workers) >= len(w.nodes) && !slices.Contains(workers, 0)
 }
 
 // awaitConnected waits until every node has a worker of the app, because a node refuses commands before that.
@@ -85,9 +104,7 @@ func (w *devWorker) awaitConnected(ctx context.Context) {
 	cluster := w.cluster()
 	defer cluster.Close()
 	for !w.exited.Load() && pause.For(ctx, 50*time.Millisecond) {
-		all, err := listApps(ctx, cluster, false)
-		workers := slices.Collect(maps.Values(all[w.app].GetCurrentWorkers()))
-		if err == nil && len(workers) >= len(w.nodes) && !slices.Contains(workers, 0) {
+		if w.isConnected(ctx, cluster) {
 			return
 		}
 	}
@@ -162,7 +179,7 @@ func (w *devWorker) reload(ctx context.Context) error {
 		return fmt.Errorf("%w (--force is a flag of \"writ deploy\"; to start without the old data, give another --dir)", adminclient.Readable(err))
 	}
 	w.deployed = append(w.deployed[max(0, len(w.deployed)-maxUndo):], hash)
-	w.end()
+	w.end() // the two processes must not overlap, because a worker may listen on a port
 	fmt.Fprintf(w.std.out, "App %s is deployed. Starting its worker.\n", app.Name)
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
