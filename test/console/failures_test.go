@@ -27,7 +27,7 @@ func TestFailures(t *testing.T) {
 
 	b := newTab(t, n)
 	b.enter("Token", "viewer-token")
-	b.look("overview-failures", "Handlers of diary have failed")
+	b.look("overview-failures", "Handlers or sink functions of diary have failed")
 	b.press("Show failures")
 	b.look("failures", "The handler of Deposit", "2 failures", markup, line)
 	b.press("diary/ann")

@@ -20,7 +20,7 @@ type clusterCompactCommand struct {
 	changeFlags `embed:""`
 	Shard       []uint32 `help:"Compact only these shards."`
 	Node        []string `help:"Compact only the replicas on these nodes."`
-	PurgeLog    bool     `help:"Then remove all applied entries from the Raft logs of these nodes, and the failures of user code from their memory, so that no deleted data remains. The next backup copies all shards that have changed."`
+	PurgeLog    bool     `help:"Then remove all applied entries from the Raft logs of these nodes, and the failures of user code from the memory of all nodes, so that no deleted data remains. The next backup copies all shards that have changed."`
 }
 
 type compactedReplica struct {
@@ -36,9 +36,6 @@ func (c *clusterCompactCommand) change(ctx context.Context, std streams, admin n
 		return nil, err
 	}
 	if err := c.purgeLogs(ctx, std, admin, replicas); err != nil {
-		return nil, err
-	}
-	if err := c.purgeEmptyNodes(ctx, std, admin); err != nil {
 		return nil, err
 	}
 	return map[string][]compactedReplica{"replicas": replicas}, nil
@@ -151,42 +148,25 @@ func copiedForSplits(s *nodev1.StatusResponse) (percent uint32) {
 
 func (c *clusterCompactCommand) purgeLogs(ctx context.Context, std streams, admin nodev1.AdminServiceClient, replicas []compactedReplica) error {
 	purged := map[string]bool{}
+	var uncleared []string
 	for _, r := range replicas {
 		if !c.PurgeLog || purged[r.Node] {
 			continue
 		}
 		if !c.DryRun {
-			if _, err := admin.PurgeLog(ctx, &nodev1.PurgeLogRequest{Node: r.Node}); err != nil {
+			res, err := admin.PurgeLog(ctx, &nodev1.PurgeLogRequest{Node: r.Node})
+			if err != nil {
 				return fmt.Errorf("the shard files are compacted, but the logs are not purged: %w", err)
 			}
+			uncleared = append(uncleared, res.GetUnclearedNodes()...)
 		}
 		purged[r.Node] = true
 		fmt.Fprintf(std.out, "log of %s: %s\n", r.Node, c.tense("purged", "would be purged"))
 	}
-	return nil
-}
-
-// purgeEmptyNodes purges the nodes without replicas, which remember the failures of user code from before their drain.
-func (c *clusterCompactCommand) purgeEmptyNodes(ctx context.Context, std streams, admin nodev1.AdminServiceClient) error {
-	if !c.PurgeLog || c.DryRun {
-		return nil
-	}
-	cluster, err := c.cluster.Status(ctx)
-	if err != nil {
-		return err
-	}
-	hasReplicas := map[string]bool{}
-	for _, shard := range cluster.GetMeta().GetShards() {
-		for _, r := range shard.GetReplicas() {
-			hasReplicas[r.GetNode()] = true
-		}
-	}
-	for name, entry := range cluster.GetMeta().GetNodes() {
-		if hasReplicas[name] || entry.GetState() == nodev1.NodeEntry_REMOVED {
-			continue
-		}
-		if _, err := admin.PurgeLog(ctx, &nodev1.PurgeLogRequest{Node: name}); err != nil {
-			fmt.Fprintf(std.err, "warning: if node %s is running, it may still have failures of user code in memory: %v\n", name, err)
+	slices.Sort(uncleared)
+	for _, node := range slices.Compact(uncleared) {
+		if !purged[node] {
+			fmt.Fprintf(std.err, "warning: node %s may still have failures of user code in memory, unless it is stopped or older than 0.10.0: repeat this, or restart it\n", node)
 		}
 	}
 	return nil

@@ -6,9 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
+	"writ/internal/tools/adminclient"
+	nodev1 "writ/proto/writ/node/v1"
 	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
 )
@@ -41,7 +45,11 @@ func TestExplainShowsWhyCodeHasFailed(t *testing.T) {
 			}),
 		}})
 		c.DefineSinks(`{"pay": {}}`)
-		for part, want := range map[string]string{"handler": "The handler of", "step": "Step paid of", "function": "The function of sink pay has failed 1 time"} {
+		cluster := adminclient.NewCluster(adminclient.Config{Addresses: []string{c.Addresses("n1").GRPC}})
+		defer cluster.Close()
+		monitor := nodev1.NewMonitorServiceClient(cluster.Conn(adminclient.HasShards))
+		for _, failing := range [][2]string{{"function", "The function of sink pay has failed 1 time"}, {"handler", "The handler of"}, {"step", "Step paid of"}} {
+			part, want := failing[0], failing[1]
 			if _, err := c.Client().Submit(t.Context(), string(buggy), part, "k", &v1.Told{}, client.SubmitOptions{}); err != nil && strings.Contains(err.Error(), "a bug") {
 				t.Errorf("the caller gets %v", err)
 			}
@@ -51,12 +59,25 @@ func TestExplainShowsWhyCodeHasFailed(t *testing.T) {
 			if !strings.Contains(failure, "a bug in the "+part) || !strings.Contains(failure, inStack) || strings.Contains(stored, ".go:") {
 				t.Errorf("the failure of the %s is explained as:\n%s", part, text)
 			}
+			overview, err := monitor.Failures(t.Context(), &nodev1.FailuresRequest{KindsOnly: true})
+			if !proto.Equal(overview, &nodev1.FailuresResponse{Kinds: []string{"buggy"}}) {
+				t.Errorf("after the failure of the %s, the overview gets %v, %v", part, overview, err)
+			}
 		}
-		writ(t, c, "cluster", "compact", "--purge-log")
+		bystander := "n1"
+		if strings.Contains(writ(t, c, "explain", "--entity", "buggy/handler"), "last on node n1") {
+			bystander = "n2"
+		}
+		writ(t, c, "cluster", "compact", "--purge-log", "--node", bystander)
 		for _, part := range []string{"handler", "function"} {
 			if text := writ(t, c, "explain", "--entity", "buggy/"+part); strings.Contains(text, inStack) {
 				t.Errorf("after a purge:\n%s", text)
 			}
+		}
+		c.Kill("n3")
+		<-time.After(time.Minute)
+		if text := writ(t, c, "cluster", "compact", "--purge-log", "--node", "n1"); !strings.Contains(text, "node n3 may still have failures") {
+			t.Errorf("a purge that cannot reach a node says:\n%s", text)
 		}
 	})
 }

@@ -5,11 +5,13 @@ package codefailure
 import (
 	"cmp"
 	"crypto/sha256"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"google.golang.org/protobuf/proto"
 
@@ -26,6 +28,10 @@ const (
 	maxText = 8 << 10
 	// overhead estimates the memory of an entry besides its texts.
 	overhead = 1 << 10
+	// maxWordings limits the groups with one stack, because a message can vary in ways that wordingOf keeps.
+	maxWordings = 8
+	// maxWords limits the words by which messages are compared.
+	maxWords = 32
 )
 
 // Code names a handler, a saga's step or a sink function. Handler is the type of its message.
@@ -37,34 +43,43 @@ type Cause struct{ Message, Stack string }
 // String leaves the stack out, because the text may be stored.
 func (c Cause) String() string { return c.Message }
 
-// owner is the code of one kind, and place is where in it failures arise.
-type (
-	owner struct {
-		Code
-		kind string
-	}
-	place struct {
-		owner
-		frames [sha256.Size]byte
-	}
-)
+// owner is the code of one kind.
+type owner struct {
+	Code
+	kind string
+}
+
+// place identifies the failures that are counted together.
+type place struct {
+	owner
+	frames, wording [sha256.Size]byte
+}
 
 var (
-	frame = regexp.MustCompile(`(?m)^\s+(at .*|File ".*", line \d+|\S.*\.go:\d+)`)
+	frame = regexp.MustCompile(`(?m)^[\s|]+(at .*|File ".*", line \d+|\S.*\.go:\d+)`)
 	// opening matches the first words of a message, which seldom hold its variable parts.
 	opening = regexp.MustCompile(`^(the handler failed: |in a worker: )*([\pL]+\b[ .]?){0,3}`)
 	// ownFrames matches the frames of a Go stack that recover the panic, and those with which Writ has called the code.
 	ownFrames = regexp.MustCompile(`(?s)^goroutine .*\npanic\([^\n]*\n[^\n]*\n|\nwrit/actors/(entity\.\(\*Handler\)\.Call|worker\.functionBody\.run)\(.*`)
 )
 
-// placeOf groups failures by their stacks, because messages often name the entity. A library of version 0.9.0 has the
-// stack in the message.
+// placeOf groups failures by their stacks and wordings. A library of version 0.9.0 has the stack in the message.
 func placeOf(f *nodev1.CodeFailure) place {
 	frames := strings.Join(frame.FindAllString(cmp.Or(f.GetStack(), f.GetMessage()), -1), "")
 	return place{
 		owner{Code{f.GetHandler(), f.GetStep(), f.GetSink()}, f.GetEntity().GetKind()},
 		sha256.Sum256([]byte(cmp.Or(frames, opening.FindString(f.GetMessage())))),
+		sha256.Sum256([]byte(wordingOf(f))),
 	}
+}
+
+// wordingOf returns a message without the words that look like values: numbers, quotes, addresses and the entity's id.
+func wordingOf(f *nodev1.CodeFailure) string {
+	words := strings.Fields(strings.TrimPrefix(f.GetMessage(), "in a worker: "))
+	words = slices.DeleteFunc(words[:min(len(words), maxWords)], func(word string) bool {
+		return strings.ContainsAny(word, `0123456789"'@/=`) || strings.TrimFunc(word, unicode.IsPunct) == f.GetEntity().GetId()
+	})
+	return strings.Join(words, " ")
 }
 
 // group holds the failures at one place.
@@ -98,7 +113,7 @@ func NewLog(node string, clock func() time.Time) *Log {
 }
 
 func kept(text string) string {
-	return strings.Clone(truncate.UTF8(strings.ToValidUTF8(text, "?"), maxText))
+	return strings.Clone(truncate.UTF8(text, maxText))
 }
 
 // Add records a failure. It does nothing if the log is nil.
@@ -114,6 +129,9 @@ func (l *Log) Add(ref entity.Ref, code Code, cause Cause) {
 	at := placeOf(f)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.groups[at] == nil && l.wordings(at) >= maxWordings {
+		clear(at.wording[:]) // all further wordings share one group
+	}
 	g := l.groups[at]
 	if g == nil {
 		g = &group{firstAt: now}
@@ -135,6 +153,16 @@ func (l *Log) Add(ref entity.Ref, code Code, cause Cause) {
 	if l.expiry == nil {
 		l.expiry = time.AfterFunc(maxAge, l.expire)
 	}
+}
+
+// wordings counts the groups that differ from a place only in their wording. The caller holds mu.
+func (l *Log) wordings(at place) (n int) {
+	for other := range l.groups {
+		if other.frames == at.frames && other.owner == at.owner {
+			n++
+		}
+	}
+	return n
 }
 
 // mostFrequent returns the place that can best spare its oldest entry: the one with the most entities, or else the oldest
@@ -186,6 +214,17 @@ func (l *Log) Clear() {
 	l.bytes = 0
 }
 
+// Kinds returns the kinds that have failures, sorted.
+func (l *Log) Kinds() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	kinds := map[string]bool{}
+	for at := range l.groups {
+		kinds[at.kind] = true
+	}
+	return slices.Sorted(maps.Keys(kinds))
+}
+
 // List returns the latest matching failure at each place.
 func (l *Log) List(req *nodev1.FailuresRequest) (list []*nodev1.CodeFailure) {
 	matches := func(wanted, value string) bool { return wanted == "" || wanted == value }
@@ -211,7 +250,9 @@ func (l *Log) List(req *nodev1.FailuresRequest) (list []*nodev1.CodeFailure) {
 func Merge(all []*nodev1.CodeFailure) (merged []*nodev1.CodeFailure) {
 	latestFirst := func(a, b *nodev1.CodeFailure) int { return cmp.Compare(b.GetLastAt(), a.GetLastAt()) }
 	slices.SortFunc(all, latestFirst)
-	latest, places, rank := map[place]*nodev1.CodeFailure{}, map[owner]int{}, map[*nodev1.CodeFailure]int{}
+	latest := map[place]*nodev1.CodeFailure{}
+	places := map[owner]int{}
+	rank := map[*nodev1.CodeFailure]int{} // among the places of its owner
 	for _, f := range all {
 		at := placeOf(f)
 		if first := latest[at]; first != nil {

@@ -48,6 +48,35 @@ func TestAFrequentFailureDoesNotPushOutARareOne(t *testing.T) {
 	}
 }
 
+func TestAFrequentFailureDoesNotHideASimilarOne(t *testing.T) {
+	const line = `  File "a.py", line 7, in pay`
+	for name, c := range map[string]struct{ rare, frequent Cause }{
+		"wrapped errors": {Cause{Message: "charge: invalid key"}, Cause{Message: "charge: timeout"}},
+		"one line":       {Cause{"KeyError: 'card'", line}, Cause{"TypeError: no number", line}},
+		"task groups":    {Cause{"ExceptionGroup", "  | " + line}, Cause{"ExceptionGroup", `  |   File "b.py", line 9, in ship`}},
+	} {
+		l := NewLog("n1", time.Now)
+		l.Add(order("a"), Code{}, c.rare)
+		l.Add(order("a"), Code{}, c.frequent)
+		if all := Merge(l.List(nil)); len(all) != 2 {
+			t.Errorf("%s: %v", name, all)
+		}
+	}
+}
+
+func TestVaryingMessagesFormFewGroups(t *testing.T) {
+	ownID, otherWord := NewLog("n1", time.Now), NewLog("n1", time.Now)
+	for i := range 100 {
+		word := strings.Repeat("x", 1+i)
+		cause := Cause{Message: fmt.Sprintf("charge: %d cents are too much for %s.", i, word)}
+		ownID.Add(order(word), Code{}, cause)
+		otherWord.Add(order("a"), Code{}, cause)
+	}
+	if len(ownID.List(nil)) != 1 || len(otherWord.List(nil)) != maxWordings+1 {
+		t.Errorf("%d groups for the entity's id, and %d for another word", len(ownID.List(nil)), len(otherWord.List(nil)))
+	}
+}
+
 func TestFailuresExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLog("n1", time.Now)

@@ -94,7 +94,8 @@ func (a *admin) catchUp(ctx context.Context, r *replica.Replica) error {
 	}
 }
 
-// PurgeLog removes old entries from the log of the node that the request names.
+// PurgeLog removes old entries from the log of the node that the request names. It clears the failures of user code
+// on all nodes, because any of them may have led that node's shards.
 func (a *admin) PurgeLog(ctx context.Context, req *nodev1.PurgeLogRequest) (*nodev1.PurgeLogResponse, error) {
 	if req.GetNode() != a.node.ID {
 		return forwardTo(ctx, a, req.GetNode(), "its log", req, nodev1.AdminServiceClient.PurgeLog)
@@ -103,11 +104,14 @@ func (a *admin) PurgeLog(ctx context.Context, req *nodev1.PurgeLogRequest) (*nod
 	if p == nil {
 		return nil, grpcerr.ToStatus(a.node.ErrNotFormed())
 	}
-	a.node.Failures.Clear()
+	cleared, err := a.node.askFailures(ctx, &nodev1.OwnFailuresRequest{ClusterId: a.node.ClusterID(), Clear: true})
+	if err != nil {
+		return nil, err
+	}
 	if err := p.Host.PurgeLog(ctx); err != nil {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "node %s: %v", a.node.ID, err))
 	}
-	return &nodev1.PurgeLogResponse{}, nil
+	return &nodev1.PurgeLogResponse{UnclearedNodes: cleared.GetMissingNodes()}, nil
 }
 
 // withoutHop returns the metadata of the incoming call without hopHeader, which marks a call as already

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"writ/internal/base/codefailure"
 	"writ/internal/base/grpcerr"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -114,32 +113,4 @@ func (s monitorService) OwnAttempts(_ context.Context, req *nodev1.OwnAttemptsRe
 		return nil, grpcerr.ToStatus(err)
 	}
 	return s.node.OwnAttempts(), nil
-}
-
-// Failures implements MonitorService.
-func (s monitorService) Failures(ctx context.Context, req *nodev1.FailuresRequest) (*nodev1.FailuresResponse, error) {
-	parts, err := askNodes(ctx, s.node, func(ctx context.Context, name string) *nodev1.FailuresResponse {
-		if name == s.node.ID {
-			return &nodev1.FailuresResponse{Failures: s.node.Failures.List(req)}
-		}
-		part, err := s.node.Peers.OwnFailures(ctx, name, &nodev1.OwnFailuresRequest{ClusterId: s.node.ClusterID(), Request: req})
-		if err != nil {
-			return &nodev1.FailuresResponse{MissingNodes: []string{name}}
-		}
-		return part
-	})
-	all := &nodev1.FailuresResponse{}
-	for _, part := range parts {
-		proto.Merge(all, part)
-	}
-	all.Failures = codefailure.Merge(all.GetFailures())
-	return all, err
-}
-
-// OwnFailures implements MonitorService.
-func (s monitorService) OwnFailures(_ context.Context, req *nodev1.OwnFailuresRequest) (*nodev1.FailuresResponse, error) {
-	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
-		return nil, grpcerr.ToStatus(err)
-	}
-	return &nodev1.FailuresResponse{Failures: s.node.Failures.List(req.GetRequest())}, nil
 }

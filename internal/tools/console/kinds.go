@@ -33,7 +33,7 @@ func (c *console) application(ctx context.Context, q url.Values) (any, error) {
 
 // failures returns the latest failures of user code, in all kinds or in one.
 func (c *console) failures(ctx context.Context, q url.Values) (any, error) {
-	res, err := c.askFailures(ctx, &nodev1.FailuresRequest{Kind: q.Get("kind")})
+	res, err := c.askFailures(ctx, &nodev1.FailuresRequest{Kind: q.Get("kind"), KindsOnly: q.Has("kinds_only")})
 	return message{res}, err
 }
 

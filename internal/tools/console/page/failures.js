@@ -1,7 +1,6 @@
 // Why handlers, steps and sink functions have failed.
 import {get} from "./api.js";
 import {badge, count, empty, field, filters, h, heading, link, nameOf, note, shortType, when} from "./parts.js";
-import {seriesOf} from "./series.js";
 
 const unfoldedMost = 3;
 
@@ -17,12 +16,10 @@ export const failureCards = (list) => list.map((f, i) => h("div.card.more",
   h("pre", f.message),
   f.stack && h("details.more", {open: i < unfoldedMost}, h("summary", "Stack"), h("pre", f.stack))));
 
-// failureNote uses the metrics, because each reading of the failures themselves is audited.
+// failureNote asks only for the kinds, because each reading of the failures themselves is audited.
 export async function failureNote() {
-  const find = seriesOf((await get("application", {minutes: 15})).metrics.nodes);
-  const failed = ["MESSAGES", "STEPS"].flatMap((metric) => find(metric, {outcome: "failed"}));
-  const kinds = [...new Set(failed.map((s) => s.kind))].sort();
-  return kinds.length > 0 && note(`Handlers of ${kinds.join(", ")} have failed in the last 15 minutes. `, link("failures", {}, "Show failures"));
+  const {kinds} = await get("failures", {kinds_only: true});
+  return kinds.length > 0 && note(`Handlers or sink functions of ${kinds.join(", ")} have failed in the last hour. `, link("failures", {}, "Show failures"));
 }
 
 export const failures = {
