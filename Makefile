@@ -248,11 +248,13 @@ portable: ## The code paths for macOS, run on Linux
 # The tests in which reads, Apply, flushes, merges and copies of a store meet.
 store-races := ReadersBeside|FlushEndsShared|ApplyGoesOn|DiskHoldsUp|ApplyNeverWaits|CompactionBesideFlushes|FlushesWaitForMerges|FirstFailedRead|HalvingEnds|Reclaim|SplitUnderWrites|FilesAreSent|KeepFailing|CannotClose
 
+# These run under the detector only at night: further seeds, and tests that repeat one step thousands of times.
+nightly-races := (UnderLateCopies|LanesToASink|TimersKeepTheirOrder)/seed[1-7]|BacklogPassesFailingLanes|BacklogWaitsOnDisk|SteadyTimersCatchUp|SagaCanPollForLong|EndlessSagaIsParked|SagaLogsBytesInProportion
+
 # Never the long forms, not at night either: they measure, and would measure the detector.
-# Except at night, tests with many seeds run only one or two of them.
 .PHONY: race
 race: ## The concurrent packages under the race detector
-	WRIT_LONG= CGO_ENABLED=1 go test -race $(call cached-link,race) $(if $(WRIT_LONG),,-short -skip '(UnderLateCopies|LanesToASink)/seed[1-7]') -shuffle=on -vet=off -count=1 -parallel=8 -timeout=20m $(RACE)
+	WRIT_LONG= CGO_ENABLED=1 go test -race $(call cached-link,race) $(if $(WRIT_LONG),,-short -skip '$(nightly-races)') -shuffle=on -vet=off -count=1 -parallel=8 -timeout=20m $(RACE)
 	WRIT_LONG= CGO_ENABLED=1 go test -race $(call cached-link,race) -short -vet=off -count=1 -parallel=8 -timeout=20m -run '$(store-races)' ./persistence ./persistence/replica
 
 .PHONY: cover
