@@ -68,7 +68,9 @@ func TestExplainShowsWhyCodeHasFailed(t *testing.T) {
 		if strings.Contains(writ(t, c, "explain", "--entity", "buggy/handler"), "last on node n1") {
 			bystander = "n2"
 		}
-		writ(t, c, "cluster", "compact", "--purge-log", "--node", bystander)
+		if text := writ(t, c, "cluster", "compact", "--purge-log", "--node", bystander); strings.Contains(text, "failures of user code") {
+			t.Errorf("a complete purge says:\n%s", text)
+		}
 		for _, part := range []string{"handler", "function"} {
 			if text := writ(t, c, "explain", "--entity", "buggy/"+part); strings.Contains(text, inStack) {
 				t.Errorf("after a purge:\n%s", text)

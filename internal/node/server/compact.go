@@ -111,7 +111,7 @@ func (a *admin) PurgeLog(ctx context.Context, req *nodev1.PurgeLogRequest) (*nod
 	if err := p.Host.PurgeLog(ctx); err != nil {
 		return nil, grpcerr.ToStatus(entity.Errorf(entity.NotExecuted, "node %s: %v", a.node.ID, err))
 	}
-	return &nodev1.PurgeLogResponse{UnclearedNodes: cleared.GetMissingNodes()}, nil
+	return &nodev1.PurgeLogResponse{UnclearedNodes: cleared.GetMissingNodes(), FailuresCleared: true}, nil
 }
 
 // withoutHop returns the metadata of the incoming call without hopHeader, which marks a call as already

@@ -8833,8 +8833,10 @@ type PurgeLogResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The nodes that have not confirmed that their failures of user code are cleared.
 	UnclearedNodes []string `protobuf:"bytes,1,rep,name=uncleared_nodes,json=unclearedNodes,proto3" json:"uncleared_nodes,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// All other nodes have cleared them. A node before 0.10.0 asks none to do so.
+	FailuresCleared bool `protobuf:"varint,2,opt,name=failures_cleared,json=failuresCleared,proto3" json:"failures_cleared,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *PurgeLogResponse) Reset() {
@@ -8872,6 +8874,13 @@ func (x *PurgeLogResponse) GetUnclearedNodes() []string {
 		return x.UnclearedNodes
 	}
 	return nil
+}
+
+func (x *PurgeLogResponse) GetFailuresCleared() bool {
+	if x != nil {
+		return x.FailuresCleared
+	}
+	return false
 }
 
 // Retention limits a journal. 0 means no limit.
@@ -9767,9 +9776,10 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\x04lane\x18\x02 \x01(\v2\x14.writ.record.v1.LaneR\x04lane\x12'\n" +
 	"\x04rows\x18\x03 \x03(\v2\x13.writ.record.v1.RowR\x04rows\"%\n" +
 	"\x0fPurgeLogRequest\x12\x12\n" +
-	"\x04node\x18\x01 \x01(\tR\x04node\";\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\"f\n" +
 	"\x10PurgeLogResponse\x12'\n" +
-	"\x0funcleared_nodes\x18\x01 \x03(\tR\x0eunclearedNodes2\x9b\x06\n" +
+	"\x0funcleared_nodes\x18\x01 \x03(\tR\x0eunclearedNodes\x12)\n" +
+	"\x10failures_cleared\x18\x02 \x01(\bR\x0ffailuresCleared2\x9b\x06\n" +
 	"\vNodeService\x12F\n" +
 	"\aForward\x12\x1c.writ.node.v1.ForwardRequest\x1a\x1d.writ.node.v1.ForwardResponse\x12W\n" +
 	"\fDeliverBatch\x12!.writ.node.v1.DeliverBatchRequest\x1a\".writ.node.v1.DeliverBatchResponse0\x01\x12F\n" +
