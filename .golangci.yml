@@ -244,6 +244,8 @@ linters:
       - {path: '^(internal/base/metachange/diff|persistence/internal/codec/keys)\.go', linters: [modernize], text: 'slicesbackward'}
       - {path: '^persistence/internal/lsm/version\.go', linters: [nolintlint], text: 'exhaustive'}
       - {path: '^test/helpers/virtual/network\.go', linters: [unparam], text: 'always nil'}
+      # This test checks how a worker reports a recipe's error to its node.
+      - {path: '^examples/vendors/vendors_test\.go', linters: [depguard], text: 'workerproto|sinkfunc'}
       # Examples print: their output is what is compared.
       - {path: 'example_test\.go', linters: [forbidigo], text: 'slog'}
       # Clock and randomness are banned only where the bytes must be the same on every replica.

@@ -166,7 +166,7 @@ lint: tools-lint ## Lint, and check the imports between layers
 	bin/golangci-lint config verify
 	bin/golangci-lint run --allow-parallel-runners
 	go test -vet=off -count=1 ./test/style
-	for module in compat ship console bench/peers; do (cd test/$$module && '$(CURDIR)/bin/golangci-lint' run --allow-parallel-runners); done
+	for module in test/{compat,ship,console,bench/peers} examples/vendors; do (cd $$module && '$(CURDIR)/bin/golangci-lint' run --allow-parallel-runners); done
 
 .PHONY: lint-sdk
 lint-sdk: ## Lint and type-check the clients for Python and TypeScript
