@@ -120,13 +120,24 @@ func (b *bucket) put(ctx context.Context, e *connectors.Event) connectors.Result
 	header.Set(idHeader, e.ID)
 	header.Set("x-amz-meta-writ-type", e.Type)
 	header.Set("x-amz-meta-writ-source", e.Source())
-	switch reply, failure := b.call(ctx, http.MethodPut, key, "", header, e.Body); {
-	case reply == nil:
+	reply, failure := b.call(ctx, http.MethodPut, key, "", header, e.Body)
+	if reply == nil {
 		return failure
+	}
+	result := b.judge(ctx, reply, key, e.ID)
+	if reply.Repeated && result.Outcome == connectors.Trouble { // the first copy may have written the object
+		result.Outcome = connectors.Unknown
+	}
+	return result
+}
+
+// judge returns the result of the PUT of an event's object.
+func (b *bucket) judge(ctx context.Context, reply *web.Reply, key, id string) connectors.Result {
+	switch {
 	case reply.OK():
 		return connectors.Result{Outcome: connectors.Taken}
 	case reply.Status == http.StatusPreconditionFailed:
-		return b.recognize(ctx, key, e.ID)
+		return b.recognize(ctx, key, id)
 	case reply.Status >= 500:
 		result := reply.Failure(connectors.Unknown)
 		result.Throttled = errorCode(reply) == "SlowDown"
@@ -196,6 +207,9 @@ func (b *bucket) call(ctx context.Context, method, key, query string, header htt
 	}
 	request := web.Request{Request: r}
 	if method == http.MethodPut {
+		// Let net/http repeat the request if its connection was stale: MinIO closes one without notice after a failed
+		// precondition. A header without a value is not sent.
+		r.Header["Idempotency-Key"] = nil
 		// Redact the credentials from the reply, because S3's errors for a PUT quote the request.
 		request.Secrets = []string{credentials.SecretKey, credentials.SessionToken}
 		if b.AccessKey.Secret != "" {

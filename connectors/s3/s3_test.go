@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"writ/connectors"
@@ -35,6 +36,31 @@ func TestServerThatIgnoresConditions(t *testing.T) {
 	for i, want := range []connectors.Outcome{connectors.Taken, connectors.Refused, connectors.Replayed} {
 		if got := c.Send(t.Context(), []connectors.Event{{ID: fmt.Sprint("id", i%2)}})[0]; got.Outcome != want {
 			t.Errorf("event %d: %+v, want %v", i, got, want)
+		}
+	}
+}
+
+func TestConnectionThatEndsWithoutNotice(t *testing.T) {
+	for status, want := range map[int]connectors.Outcome{http.StatusOK: connectors.Taken, http.StatusForbidden: connectors.Unknown} {
+		var requests atomic.Int32
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			switch requests.Add(1) {
+			case 2:
+				panic(http.ErrAbortHandler)
+			case 3:
+				w.WriteHeader(status)
+			}
+		}))
+		t.Cleanup(server.Close)
+		settings := fmt.Appendf(nil, `{"url": "%s/bucket", "access_key": "a", "secret_key": "secret:key"}`, server.URL)
+		c, err := s3.Open(settings, func(string) (string, error) { return "password", nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(c.Close)
+		got := c.Send(t.Context(), []connectors.Event{{ID: "opens"}, {ID: "reuses"}})
+		if len(got) != 2 || got[1].Outcome != want || requests.Load() != 3 {
+			t.Errorf("if the repetition gets %d: %+v after %d requests, want %v", status, got, requests.Load(), want)
 		}
 	}
 }

@@ -23,8 +23,9 @@ import (
 	"writ/internal/base/platform/socket"
 )
 
-// Client sends each request once, without retries. It follows no redirects, because they would send the body
-// and the credentials to a URL that no operator has configured.
+// Client has no retries of its own, but net/http repeats an idempotent request if a reused connection ends without a
+// reply. It follows no redirects, because they would send the body and the credentials to a URL that no operator has
+// configured.
 type Client struct {
 	reuse        bool
 	certificates connectors.Certificates
@@ -95,7 +96,8 @@ type Request struct {
 // Reply is a response from which the request's secrets have been removed.
 type Reply struct {
 	connectors.Answer
-	Broken bool // the body broke off
+	Broken   bool // the body broke off
+	Repeated bool // an earlier copy of the request may have arrived too
 }
 
 // Do sends a request and returns the reply. If there is none, the Result tells why: its outcome is
@@ -106,15 +108,15 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	if err != nil {
 		return nil, connectors.Trouble.Because("%v", err)
 	}
-	var connected atomic.Bool
-	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }}
+	var connections atomic.Int32
+	trace := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connections.Add(1) }}
 	response, err := transport.RoundTrip(r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
 	if err != nil {
 		why := connectors.Redact(err.Error(), r.Secrets...)
 		if errors.Is(err, context.DeadlineExceeded) {
 			why = "timed out"
 		}
-		if !connected.Load() || certificateRejected(err) {
+		if used := connections.Load(); used == 0 || used == 1 && certificateRejected(err) {
 			return nil, connectors.Trouble.Because("no connection to %s: %s", r.URL.Host, why)
 		}
 		return nil, connectors.Unknown.Because("no answer from %s: %s", r.URL.Host, why)
@@ -127,7 +129,7 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 	// Read beyond the size limit, so that a secret that spans the limit is still removed.
 	raw, err := io.ReadAll(io.LimitReader(response.Body, entityext.MaxMessage+16<<10))
 	body := connectors.Redact(string(raw), r.Secrets...)
-	reply := &Reply{Broken: err != nil, Answer: connectors.Answer{
+	reply := &Reply{Broken: err != nil, Repeated: connections.Load() > 1, Answer: connectors.Answer{
 		Status:  response.StatusCode,
 		Headers: make(map[string]string, len(response.Header)),
 		Body:    []byte(body[:min(len(body), entityext.MaxMessage)]),
