@@ -523,7 +523,7 @@ fixtures: ## Let a new release in test/releases/releases.txt write the data that
 	WRIT_FIXTURES=write go test -vet=off -count=1 -timeout=30m ./test/releases
 
 .PHONY: release
-release: ## Program, package, archive, module and image of TAG=v0.10.0
+release: ## Program, package, archive, module and image of TAG=v0.11.0
 	@scripts/release '$(TAG)'
 
 ##@ Run a cluster

@@ -189,11 +189,16 @@ const (
 	RunSummaries uint32 = 10
 	// NodeLists is the first format in which one call lists the entities of several shards.
 	NodeLists uint32 = 10
+
+	// JSONFields is the first format in which a field can have the declared type JSON.
+	JSONFields uint32 = 11
+	// ManyApps is the first format whose meta state can hold more than 32 apps, or more than 100 sinks.
+	ManyApps uint32 = 11
 )
 
 const (
 	// current is the format of this version.
-	current uint32 = 10
+	current uint32 = 11
 	// Max is the newest format that this program reads.
 	Max = current + next
 	// Note is the first format with recordv1.Note, a record type that exists only to test upgrades (see the
