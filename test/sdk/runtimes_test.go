@@ -38,7 +38,7 @@ func TestRuntimes(t *testing.T) {
 	processtest.Run(t, process.Command{Args: []string{"bash", "-euc", `
 		cp packages/* ../../examples/sagas/python/{order,vendor}.py "$0"
 		ln -s "$1"/* "$0/node_modules"`, dir, packages}})
-	const python, javaScript = "pydantic locals startup sendhttp strict types sagas", "schemas objects sendhttp strict types"
+	const python, javaScript = "pydantic sagas", "schemas"
 	for _, r := range []struct{ program, extension, tests string }{
 		{"python-oldest/bin/python", ".py", python},
 		{"python-newest/bin/python", ".py", python},
@@ -48,6 +48,10 @@ func TestRuntimes(t *testing.T) {
 		t.Run(strings.TrimSuffix(r.program, "/bin/python"), func(t *testing.T) {
 			t.Parallel()
 			program := tool(t, r.program)
+			t.Run("unit", func(t *testing.T) {
+				t.Parallel() // the watchdog's tests wait most of the time
+				unitTests(t, program, r.extension, dir)
+			})
 			for name := range strings.FieldsSeq(r.tests) {
 				t.Run(name, func(t *testing.T) {
 					processtest.Run(t, process.Command{Args: []string{program, name + "_test" + r.extension}, Dir: dir, Env: []string{"WRIT_BINARY=" + self}})

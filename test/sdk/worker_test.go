@@ -34,17 +34,8 @@ func TestWorkers(t *testing.T) {
 		for name in order vendor worker; do sed 's|./writ/index.js|writ|; s|\.js"|.mjs"|' $name.ts >$name.mts; done
 		./python budget_test.py
 		node budget_test.mjs
-		node sendhttp_test.mjs
-		./python locals_test.py
-		./python unconfirmed_test.py
-		node unconfirmed_test.mjs
-		./python offline_test.py
 		./python kits_test.py
 		node kits_test.mjs
-		./python types_test.py
-		node types_test.mjs
-		./python strict_test.py
-		node strict_test.mjs
 		example() { sed -n '/^## /q; /^'"$2"'[a-z]/,/^'"$2"'$/p' "$OLDPWD/../../docs/reference/$1.md" | grep -v "^$2"; }
 		example python "$1" >example.py
 		example typescript "$1" >example.mts
@@ -54,8 +45,7 @@ func TestWorkers(t *testing.T) {
 		node sagas_test.mjs
 		./python example.py
 		node example.mjs
-		node common.cjs
-		node offline_test.mjs`, dir, "```", self).CombinedOutput(); err != nil {
+		node common.cjs`, dir, "```", self).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	t.Run("hosts", func(t *testing.T) {
@@ -69,11 +59,9 @@ func TestWorkers(t *testing.T) {
 	for language, run := range map[string][2]string{"python": {filepath.Join(dir, "python"), ".py"}, "typescript": {"node", ".mjs"}} {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
-			t.Run("watchdog", func(t *testing.T) {
-				t.Parallel() // it waits most of the time
-				if out, err := exec.CommandContext(t.Context(), run[0], filepath.Join(dir, "watchdog_test"+run[1])).CombinedOutput(); err != nil {
-					t.Errorf("%v\n%s", err, out)
-				}
+			t.Run("unit", func(t *testing.T) {
+				t.Parallel() // the watchdog's tests wait most of the time
+				unitTests(t, run[0], run[1], dir)
 			})
 			t.Run("codec", func(t *testing.T) { compareCodec(t, run[0], filepath.Join(dir, "codec"+run[1])) })
 			t.Run("secure", func(t *testing.T) { secureWorker(t, run[0], filepath.Join(dir, "meter"+run[1])) })
@@ -82,6 +70,22 @@ func TestWorkers(t *testing.T) {
 				conformance.Run(t, conformance.Command(run[0], filepath.Join(dir, "conformance"+run[1])))
 			})
 		})
+	}
+}
+
+// unitTests runs the tests that are beside a library. Those of TypeScript use the package that is installed in dir.
+func unitTests(t *testing.T, program, extension, dir string) {
+	t.Helper()
+	script := `cd ../../sdk/python; "$0" -B -m unittest`
+	if extension == ".mjs" {
+		script = `
+			cp -R ../../sdk/testdata "$1/node_modules/writ" "$2"
+			cp -R ../../sdk/typescript/test "$2/writ"
+			cd "$2/writ"
+			"$0" --test test/*.test.mjs`
+	}
+	if out, err := exec.CommandContext(t.Context(), "bash", "-euc", script, program, dir, t.TempDir()).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
 	}
 }
 

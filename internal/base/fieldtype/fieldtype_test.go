@@ -12,7 +12,7 @@ import (
 // FuzzRead starts from the spellings with which the libraries are tested too.
 func FuzzRead(f *testing.F) {
 	var spellings map[string]map[string]string
-	data, err := os.ReadFile("../../../test/sdk/testdata/spellings.json")
+	data, err := os.ReadFile("../../../sdk/testdata/spellings.json")
 	if err == nil {
 		err = json.Unmarshal(data, &spellings)
 	}

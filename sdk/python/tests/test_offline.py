@@ -102,6 +102,3 @@ class SinkCallTest(unittest.TestCase):
         call.unwanted.set()
         for copy in (writ.SinkCall(**vars(call)), pickle.loads(pickle.dumps(call))):
             self.assertEqual((copy, copy.unwanted.is_set(), call.unwanted.is_set()), (call, False, True))
-
-
-unittest.main()

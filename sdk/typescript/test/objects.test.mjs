@@ -42,7 +42,7 @@ const modules = new Map();
 function load(name) {
   if (!modules.has(name)) {
     modules.set(name, {});
-    compileFunction(readFileSync(`node_modules/writ/dist/cjs/${name}`, "utf8"), ["exports", "require"], { parsingContext: sandbox })(modules.get(name), load);
+    compileFunction(readFileSync(`dist/cjs/${name}`, "utf8"), ["exports", "require"], { parsingContext: sandbox })(modules.get(name), load);
   }
   return modules.get(name);
 }

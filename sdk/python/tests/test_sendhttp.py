@@ -112,6 +112,10 @@ class SendHttpTest(unittest.TestCase):
             self.assertIn("not_yet", self.send(context=writ.TlsFiles(f"{dir}/wrong").context()))
 
 
-if __name__ == "__main__":
-    with patch.dict(os.environ, no_proxy="*"), patch("time.monotonic", return_value=0):  # no connection expires
-        unittest.main()
+def setUpModule():
+    patch.dict(os.environ, no_proxy="*").start()
+    patch("time.monotonic", return_value=0).start()  # no connection expires
+
+
+def tearDownModule():
+    patch.stopall()

@@ -26,7 +26,7 @@ class Price:
 class Types(unittest.TestCase):
     @unittest.skipIf(sys.version_info < (3, 11), "Python 3.10 reads fewer dates")
     def test_spellings_are_read_as_on_a_node(self):
-        spellings = json.loads(Path(__file__).with_name("spellings.json").read_bytes())
+        spellings = json.loads((Path(__file__).parents[2] / "testdata/spellings.json").read_bytes())
         for cls in Decimal, UUID, date:
             for text, wanted in spellings[cls.__name__.upper()].items():
                 data = writ.marshal(holder(Annotated[str, 1])(text))
@@ -69,6 +69,3 @@ class Types(unittest.TestCase):
             return app.manifest()
 
         self.assertEqual(manifest(1), manifest(-1))
-
-
-unittest.main()

@@ -1,7 +1,7 @@
 // Checks that a worker logs the keys of unconfirmed results, also if their functions return after its stop.
 import { deepStrictEqual } from "assert";
-import { Calls } from "./node_modules/writ/dist/calls.js";
-import { Limits } from "./node_modules/writ/dist/limits.js";
+import { Calls } from "../dist/calls.js";
+import { Limits } from "../dist/limits.js";
 
 const logged = [];
 console.error = (text) => logged.push(/for the key (\w+)/.exec(text)[1]);

@@ -228,6 +228,3 @@ class Options(unittest.TestCase):
         child.terminate()
         child.join()
         self.assertEqual(child.exitcode, -signal.SIGTERM)
-
-
-unittest.main()

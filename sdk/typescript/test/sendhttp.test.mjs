@@ -3,7 +3,7 @@ import { equal, rejects } from "assert";
 import { once } from "events";
 import { createServer } from "http";
 import { Empty, sendHttp } from "writ";
-import { runnerOf } from "./node_modules/writ/dist/functions.js";
+import { runnerOf } from "../dist/functions.js";
 
 async function check() {
   const waiting = [];

@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { App, Source, World, date, decimal, int, literal, marshal, oneof, str, unmarshal, uuid } from "writ";
 
 const holder = (value) => new App("a.v1").message("Holder", { value });
-const spellings = JSON.parse(readFileSync("spellings.json", "utf8"));
+const spellings = JSON.parse(readFileSync("../testdata/spellings.json", "utf8"));
 for (const type of [decimal, uuid, date]) {
   for (const [value, wanted] of Object.entries(spellings[type.name.toUpperCase()])) {
     const read = () => unmarshal(holder(type(1)), marshal(holder(str(1)), { value })).value;

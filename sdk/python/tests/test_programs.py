@@ -1,0 +1,28 @@
+"""Runs the tests that need a process of their own."""
+
+import os
+import subprocess
+import sys
+import unittest
+from pathlib import Path
+
+HERE = Path(__file__).parent
+
+
+class Programs(unittest.TestCase):
+    def check(self, name: str) -> None:
+        env = {**os.environ, "PYTHONPATH": str(HERE.parent)}
+        done = subprocess.run([sys.executable, HERE / "programs" / name], env=env, capture_output=True, text=True)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+
+    def test_locals(self) -> None:
+        self.check("locals.py")
+
+    def test_startup(self) -> None:
+        self.check("startup.py")
+
+    def test_unconfirmed(self) -> None:
+        self.check("unconfirmed.py")
+
+    def test_watchdog(self) -> None:
+        self.check("watchdog.py")
