@@ -37,6 +37,9 @@ const (
 	Type_DATE Type = 3
 	// A 64-bit integer whose magnitude is below 2^53, so that a JavaScript number holds it.
 	Type_SAFE_INTEGER Type = 4
+	// A string that holds the text of any JSON value. The JSON form of its message has that value in place of the
+	// string. An empty string stands for null.
+	Type_JSON Type = 5
 )
 
 // Enum value maps for Type.
@@ -47,6 +50,7 @@ var (
 		2: "UUID",
 		3: "DATE",
 		4: "SAFE_INTEGER",
+		5: "JSON",
 	}
 	Type_value = map[string]int32{
 		"PLAIN":        0,
@@ -54,6 +58,7 @@ var (
 		"UUID":         2,
 		"DATE":         3,
 		"SAFE_INTEGER": 4,
+		"JSON":         5,
 	}
 )
 
@@ -281,13 +286,14 @@ const file_writ_schema_v1_options_proto_rawDesc = "" +
 	"\fformer_names\x18\x02 \x03(\tR\vformerNames\x12\x1e\n" +
 	"\n" +
 	"identifier\x18\x03 \x01(\tR\n" +
-	"identifier*D\n" +
+	"identifier*N\n" +
 	"\x04Type\x12\t\n" +
 	"\x05PLAIN\x10\x00\x12\v\n" +
 	"\aDECIMAL\x10\x01\x12\b\n" +
 	"\x04UUID\x10\x02\x12\b\n" +
 	"\x04DATE\x10\x03\x12\x10\n" +
-	"\fSAFE_INTEGER\x10\x04:L\n" +
+	"\fSAFE_INTEGER\x10\x04\x12\b\n" +
+	"\x04JSON\x10\x05:L\n" +
 	"\x05field\x12\x1d.google.protobuf.FieldOptions\x18\xea\xdc\x04 \x01(\v2\x15.writ.schema.v1.FieldR\x05field:E\n" +
 	"\x0edeclares_types\x12\x1c.google.protobuf.FileOptions\x18\xea\xdc\x04 \x01(\bR\rdeclaresTypesB$Z\"writ/proto/writ/schema/v1;schemav1b\x06proto3"
 
