@@ -60,6 +60,7 @@ func (d *database) current(url connectors.Secret, secrets connectors.Secrets) (*
 	if err != nil {
 		return nil, err
 	}
+	config.ConnConfig.OnNotice = noteCanceledWait
 	keep := config.ConnConfig.OnPgError
 	config.ConnConfig.OnPgError = func(conn *pgconn.PgConn, e *pgconn.PgError) bool {
 		if e.Code == readOnlyTransaction {

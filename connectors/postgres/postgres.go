@@ -40,9 +40,11 @@ const (
 		select from latest where epoch > $2`
 
 	// limitsSQL sets timeouts, so that a transaction left open by a stalled shard leader cannot block the
-	// next leader indefinitely. It also makes commits wait until they are on disk.
+	// next leader indefinitely. It also makes commits wait until they are on disk, and warn if their wait
+	// for a standby is canceled.
 	limitsSQL = `select set_config('idle_in_transaction_session_timeout', $1, true),
 		set_config('statement_timeout', $1, true),
+		set_config('client_min_messages', 'warning', true),
 		set_config('synchronous_commit', replace(current_setting('synchronous_commit'), 'off', 'on'), true)`
 
 	undefinedTable        = "42P01"
@@ -57,8 +59,8 @@ type writer struct {
 	Timeout   connectors.Duration `json:"timeout"`
 
 	database
-	secrets             connectors.Secrets
-	create, mark, fence string
+	secrets                       connectors.Secrets
+	create, mark, fence, reinsert string
 }
 
 var processedTableForm = regexp.MustCompile(`^([a-z_][a-z0-9_]{0,62}\.)?[a-z_][a-z0-9_]{0,62}$`)
@@ -74,6 +76,7 @@ func Open(settings []byte, secrets connectors.Secrets) (connectors.Connector, er
 	}
 	table := pgx.Identifier(strings.Split(w.Table, ".")).Sanitize()
 	w.create, w.mark, w.fence = fmt.Sprintf(createSQL, table), fmt.Sprintf(markSQL, table), fmt.Sprintf(fenceSQL, table)
+	w.reinsert = fmt.Sprintf(reinsertSQL, table)
 	return w, nil
 }
 
@@ -132,10 +135,7 @@ func (w *writer) transact(ctx context.Context, conn *pgconn.PgConn, events []con
 	if last := results[len(results)-1:]; !last[0].Outcome.Done() {
 		return last
 	}
-	if err := conn.Exec(ctx, "commit").Close(); err != nil {
-		return []connectors.Result{failure(err, connectors.Unknown)}
-	}
-	return results
+	return w.commit(ctx, conn, &events[0], results)
 }
 
 // begin starts a transaction. It reports whether the cluster that sends e has been replaced by a restored
@@ -173,8 +173,13 @@ func (w *writer) ensureTable(ctx context.Context, conn *pgconn.PgConn) error {
 }
 
 func (w *writer) claim(ctx context.Context, conn *pgconn.PgConn, e *connectors.Event) (fresh bool, err error) {
-	tag, err := conn.ExecParams(ctx, w.mark, [][]byte{[]byte(e.Lane()), []byte(e.Position()), []byte(e.ID)}, nil, nil, nil).Close()
+	tag, err := conn.ExecParams(ctx, w.mark, markOf(e), nil, nil, nil).Close()
 	return tag.RowsAffected() == 1, err
+}
+
+// markOf returns the columns of an event's row in processed_events.
+func markOf(e *connectors.Event) [][]byte {
+	return [][]byte{[]byte(e.Lane()), []byte(e.Position()), []byte(e.ID)}
 }
 
 func rollback(ctx context.Context, conn *pgconn.PgConn) {

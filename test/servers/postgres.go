@@ -46,8 +46,7 @@ func RestartablePostgres(t T, flags ...string) *RestartableDatabase {
 	dir, port := directory(t), freePort(t)
 	// A superuser can run programs, so other users of the machine must not know the password.
 	password := rand.Text()
-	must(t, os.WriteFile(filepath.Join(dir, "password"), []byte(password), 0o644))
-	_, err := process.Run(context.Background(), postgresTool(t, dir, "initdb", "--no-sync", "--no-locale", "-E", "UTF8", "-U", User, "-A", "md5", "--pwfile", "password"))
+	_, err := process.Run(context.Background(), initDB(t, dir, password))
 	must(t, err)
 	addr := "127.0.0.1:" + port
 	d := &RestartableDatabase{
@@ -56,6 +55,13 @@ func RestartablePostgres(t T, flags ...string) *RestartableDatabase {
 	}
 	d.Restart(t)
 	return d
+}
+
+// initDB stores the superuser's password in dir, and returns the command that creates the data there.
+func initDB(t T, dir, password string) process.Command {
+	t.Helper()
+	must(t, os.WriteFile(filepath.Join(dir, "password"), []byte(password), 0o644))
+	return postgresTool(t, dir, "initdb", "--no-sync", "--no-locale", "-E", "UTF8", "-U", User, "-A", "md5", "--pwfile", "password")
 }
 
 // postgresTool returns a command of PostgreSQL for the data in dir.
