@@ -384,7 +384,8 @@ type Registry struct {
 // NewRegistry validates the kinds. Its error lists every problem found.
 func NewRegistry(kinds ...Definer) (*Registry, error) {
 	r := &Registry{}
-	entityext.Of(r).Store(&entityext.Snapshot[*Definition]{Kinds: make(map[string]*Definition, len(kinds))})
+	messages := make(map[string]entityext.Messages, len(kinds))
+	entityext.Of(r).Store(&entityext.Snapshot[*Definition]{Kinds: make(map[string]*Definition, len(kinds)), KindMessages: messages})
 	var errs []error
 	for i, k := range kinds {
 		var d *Definition
@@ -403,6 +404,7 @@ func NewRegistry(kinds ...Definer) (*Registry, error) {
 			errs = append(errs, fmt.Errorf("kind %q is registered twice", d.name))
 		}
 		r.kinds()[d.name] = d
+		messages[d.name] = entityext.Of(d).Messages
 	}
 	errs = append(errs, r.declare()...)
 	for _, name := range r.Kinds() {

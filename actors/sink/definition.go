@@ -124,7 +124,7 @@ func (s *Set) checkNames(d definition) error {
 			return fmt.Errorf(`subscribe: name the events of %s, or write ["*"] for all`, kind)
 		}
 		for _, event := range d.subscribe[kind] {
-			if _, err := entityext.Of(s.cfg.Registry).FindMessageByName(protoreflect.FullName(event)); err != nil && event != every {
+			if _, err := entityext.Of(s.cfg.Registry).Types("").FindMessageByName(protoreflect.FullName(event)); err != nil && event != every {
 				return fmt.Errorf("subscribe: event %.100q is not known: give the full name of its message, such as writ.account.v1.Posted", event)
 			}
 			if def.Command(event) != nil && !s.handled(event) {

@@ -104,7 +104,7 @@ func (k *sink) envelope(row *recordv1.Row) connectors.Event {
 // event converts an event from the outbox to the form that connectors send.
 func (k *sink) event(row *recordv1.Row, caughtUp *bool) (connectors.Event, error) {
 	e := k.envelope(row)
-	t, err := entityext.Of(k.cfg.Registry).FindMessageByName(protoreflect.FullName(e.Type))
+	t, err := entityext.Of(k.cfg.Registry).Types(e.SourceKind).FindMessageByName(protoreflect.FullName(e.Type))
 	if err != nil {
 		return e, err
 	}

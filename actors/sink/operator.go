@@ -103,7 +103,7 @@ func (s *Set) checkReply(req *nodev1.SettleCallRequest) (warning string, _ error
 	if !ok {
 		return "", nil
 	}
-	t, err := entityext.Of(s.cfg.Registry).FindMessageByName(declared)
+	t, err := entityext.Of(s.cfg.Registry).Types(def.Name()).FindMessageByName(declared)
 	if err != nil || t.Descriptor().Fields().Len() == 0 {
 		return "", err
 	}

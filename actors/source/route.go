@@ -211,8 +211,8 @@ func (r *route) parse(text []byte, registry *entity.Registry) (err error) {
 	}
 	// Build a trial command, so that wrong field names and constants are reported now instead of for every
 	// record.
-	r.types = entityext.Of(registry)
-	trial, err := r.build(withCommand{r.types, handler.Type}, unset)
+	r.types = entityext.Of(registry).Types(r.Kind)
+	trial, err := r.build(r.types, unset)
 	if err != nil {
 		return err
 	}
@@ -237,24 +237,6 @@ func (r *route) recordMaySupply(v fieldtype.Violation) bool {
 		}
 	}
 	return r.Fields.each == nil && (!r.Tombstone || r.Fields.all.text != "")
-}
-
-// withCommand finds a route's command even in a registry that is being built, which does not have the message
-// types of apps yet.
-type withCommand struct {
-	commandjson.Types
-	command protoreflect.MessageType
-}
-
-func (w withCommand) FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error) {
-	if name == w.command.Descriptor().FullName() {
-		return w.command, nil
-	}
-	return w.Types.FindMessageByName(name)
-}
-
-func (w withCommand) FindMessageByURL(url string) (protoreflect.MessageType, error) {
-	return w.FindMessageByName(protoreflect.FullName(url[strings.LastIndexByte(url, '/')+1:]))
 }
 
 // locations returns all locations that the route reads.

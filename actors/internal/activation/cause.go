@@ -190,7 +190,8 @@ func (a *activation) setEventCause(event *recordv1.Row, e entity.Emission, nth u
 // is not enough, because a recreated topic or table reuses its positions.
 func (a *activation) setRecordCause(event *recordv1.Row, record *sourcev1.Command) {
 	content := record.GetCommand().GetValue()
-	if command, err := anypb.UnmarshalNew(record.GetCommand(), proto.UnmarshalOptions{Resolver: entityext.Of(a.cfg.Registry)}); err == nil {
+	types := entityext.Of(a.cfg.Registry).Types(record.GetKind())
+	if command, err := anypb.UnmarshalNew(record.GetCommand(), proto.UnmarshalOptions{Resolver: types}); err == nil {
 		// Hash the fingerprint instead of the encoded bytes, because map fields are encoded in no fixed
 		// order.
 		content = entity.Fingerprint(command)

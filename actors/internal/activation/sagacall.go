@@ -108,7 +108,7 @@ func sinkRequest(call *recordv1.SagaCall) entityext.SinkRequest {
 func (sg *sagas) replyType(call *recordv1.SagaCall) protoreflect.MessageType {
 	a := sg.a
 	if call.GetSink() && a.def != nil {
-		t, _ := entityext.Of(a.cfg.Registry).FindMessageByName(entityext.Of(a.def).SinkReplies[sinkRequest(call)])
+		t, _ := entityext.Of(a.cfg.Registry).Types(a.ref.Kind).FindMessageByName(entityext.Of(a.def).SinkReplies[sinkRequest(call)])
 		return t
 	}
 	if to := a.cfg.Registry.Kind(call.GetKind()); to != nil && !call.GetQuery() && to.Command(call.GetMessage().GetType()) != nil {

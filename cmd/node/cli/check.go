@@ -98,7 +98,7 @@ func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster
 		return nil, err
 	}
 	return deploycheck.Retry(ctx, func() (*schema.Report, error) {
-		types := cluster.Types(ctx)
+		types := cluster.Schemas(ctx).Of("writ.intake") // it is compiled into every node
 		deployed.Message = func(name protoreflect.FullName) (protoreflect.MessageDescriptor, error) {
 			if schema.OwnMessage(name) {
 				return nil, nil
@@ -113,6 +113,7 @@ func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster
 			// A waiting event that has lost its handler is reported under its message's name too.
 			return schema.OwnMessage(protoreflect.FullName(c.Subject)) && !c.Breaks
 		})
+		report.Add(schema.DifferingCopies(registry)...)
 		return report, checkDefinitions(ctx, cluster.Admin(), registry, report)
 	})
 }

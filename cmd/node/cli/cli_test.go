@@ -369,7 +369,7 @@ func TestNobodySpeaks(t *testing.T) {
 	start := time.Now()
 	call(t, "health", "--http", l.Addr().String(), "--wait", "200ms").says(t, 1, "no node answers")
 	wait.AtMost(t, "--wait 200ms", time.Since(start), askTimeout*9/10)
-	types := clusterAt(t, l.Addr().String()).Types(t.Context())
+	types := clusterAt(t, l.Addr().String()).Schemas(t.Context()).Of("account")
 	payload := &recordv1.Payload{Type: "nobody.knows.This", Data: []byte("x")}
 	start = time.Now()
 	if got := types.Payload(payload); got != "eA==" {

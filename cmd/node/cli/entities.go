@@ -111,7 +111,7 @@ type entitiesListCommand struct {
 }
 
 // Run implements the subcommand. It prints page by page: a list may be larger than memory.
-func (c *entitiesListCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+func (c *entitiesListCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
 	all, listed := client.Page[proto.Message]{Next: c.PageToken}, uint64(0)
 	for more := true; more; more = all.Next != "" && (c.Limit == 0 || listed < c.Limit) {
 		opts := c.options()
@@ -129,7 +129,7 @@ func (c *entitiesListCommand) Run(ctx context.Context, std streams, cl *client.C
 			}
 			return err
 		}
-		if err := c.print(std.out, entitiesJSON(types, page.Entities), listed == 0); err != nil {
+		if err := c.print(std.out, entitiesJSON(schemas.Of(c.Kind), page.Entities), listed == 0); err != nil {
 			return err
 		}
 		listed += uint64(len(page.Entities))
@@ -238,7 +238,7 @@ func (c *entitiesWatchCommand) resolveEntity() error {
 }
 
 // Run implements the subcommand.
-func (c *entitiesWatchCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+func (c *entitiesWatchCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
 	if c.ID != nil && *c.ID == "" {
 		return usage("--id is empty: leave it out to watch the whole kind")
 	}
@@ -246,7 +246,7 @@ func (c *entitiesWatchCommand) Run(ctx context.Context, std streams, cl *client.
 	cursor := ""
 	for batch, failure := range client.Watch(ctx, cl, anyKind(c.Kind), client.WatchOptions{ID: *cmp.Or(c.ID, new("")), Cursor: c.Cursor, Existing: c.Existing}) {
 		if err = failure; err == nil {
-			err = c.print(std.out, catalogjson.Changes{Entities: entitiesJSON(types, batch.Entities), Cursor: batch.Cursor, CaughtUp: batch.CaughtUp})
+			err = c.print(std.out, catalogjson.Changes{Entities: entitiesJSON(schemas.Of(c.Kind), batch.Entities), Cursor: batch.Cursor, CaughtUp: batch.CaughtUp})
 		}
 		if err != nil {
 			break

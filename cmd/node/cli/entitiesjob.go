@@ -83,7 +83,7 @@ func (c *entitiesSendCommand) change(ctx context.Context, std streams, _ nodev1.
 		return nil, err
 	}
 	one := submitCommand{Kind: c.Kind, ID: "any", Key: "any", Command: c.Command, Data: &c.Data, JSON: jsonFlag{body: c.Data}}
-	command, err := one.resolve(ctx, std, cl, c.cluster.Types(ctx))
+	command, err := one.resolve(ctx, std, cl, c.cluster.Schemas(ctx).Of(c.Kind))
 	if err != nil {
 		return nil, err
 	}

@@ -63,7 +63,7 @@ func (c *entitiesRepairCommand) permit(id auth.Identity) error {
 }
 
 func (c *entitiesRepairCommand) change(ctx context.Context, std streams, admin nodev1.AdminServiceClient) (any, error) {
-	cluster, types := c.cluster, c.cluster.Types(ctx)
+	cluster, types := c.cluster, c.cluster.Schemas(ctx).Of(c.Kind)
 	cl, err := cluster.Client()
 	if err != nil {
 		return nil, err
@@ -130,7 +130,6 @@ func (c *entitiesRepairCommand) parseState(ctx context.Context, admin nodev1.Adm
 		}
 	}
 	resolver := types.Stored()
-	resolver.Kind = c.Kind
 	deployed, err := resolver.FindMessageByName(protoreflect.FullName(name))
 	if err != nil {
 		return nil, err

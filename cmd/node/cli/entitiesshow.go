@@ -31,7 +31,8 @@ type entitiesShowCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+func (c *entitiesShowCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
+	types := schemas.Of(c.Kind)
 	if c.From != "" && c.Table == "" {
 		return usage("--from requires --table")
 	}

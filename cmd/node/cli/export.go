@@ -114,9 +114,9 @@ func (c *exportCommand) fromCluster(ctx context.Context, std streams, cluster *a
 	if err := c.checkTenant(ctx, std, cluster, slices.Sorted(maps.Keys(status.GetSchemas()))...); err != nil {
 		return err
 	}
-	types := cluster.Types(ctx)
-	w.Types = types.Stored()
-	warnOfRemoved(std.err, types.History(), sel)
+	schemas := cluster.Schemas(ctx)
+	w.Types = func(kind string) stored.Types { return schemas.Of(kind).Stored() }
+	warnOfRemoved(std.err, schemas.History(), sel)
 	return export.FromCluster(ctx, export.Cluster{Client: cl, Schemas: status.GetSchemas(), Timeout: c.Timeout}, sel, w)
 }
 
@@ -151,7 +151,9 @@ func (c *exportCommand) fromBackup(ctx context.Context, std streams, kinds defin
 		if len(history.Stored().GetPrograms()) == 0 {
 			fmt.Fprintln(std.err, "WARNING: the backup holds no schemas, so its fields get the names that this binary gives them")
 		}
-		w.Types = stored.Types{Types: protoregistry.GlobalTypes, History: history}
+		w.Types = func(kind string) stored.Types {
+			return stored.Types{Types: protoregistry.GlobalTypes, History: history, Kind: kind}
+		}
 		return export.FromBackup(ctx, export.Backup{Files: files, Kinds: kinds.reading(history)}, sel, w)
 	})
 }

@@ -33,7 +33,7 @@ type journalReadCommand struct {
 }
 
 // Run implements the subcommand. It prints page by page: a journal may be larger than memory.
-func (c *journalReadCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+func (c *journalReadCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
 	journal := entity.NewJournal[proto.Message](anyKind(c.Kind), c.Journal)
 	opts, printed := client.JournalOptions{Cursor: c.Cursor, From: c.From, PageSize: 5000}, uint64(0)
 	for more := true; more; {
@@ -50,7 +50,7 @@ func (c *journalReadCommand) Run(ctx context.Context, std streams, cl *client.Cl
 		if opts.Cursor == "" && opts.From == 0 && page.First > 1 {
 			fmt.Fprintf(std.err, "retention has removed entries 1 to %d\n", page.First-1)
 		}
-		if err := c.print(std.out, types, page.Entries); err != nil {
+		if err := c.print(std.out, schemas.Of(c.Kind), page.Entries); err != nil {
 			return err
 		}
 		printed += uint64(len(page.Entries))

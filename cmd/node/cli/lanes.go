@@ -8,6 +8,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"writ/internal/kinds/stored"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
@@ -168,7 +169,7 @@ type lanesShowCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient, types *adminclient.Types) error {
+func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.AdminServiceClient, schemas *adminclient.Schemas) error {
 	name, err := c.lane()
 	if err != nil {
 		return err
@@ -200,6 +201,7 @@ func (c *lanesShowCommand) Run(ctx context.Context, std streams, admin nodev1.Ad
 	for _, row := range res.GetRows() {
 		fmt.Fprintln(std.out, eventLine(row, uint64(len(row.GetEvent().GetData()))))
 		if c.Payloads && row.GetEvent() != nil {
+			types := schemas.Of(stored.KindOf(name, row.GetEvent()))
 			fmt.Fprintf(std.out, "    %s\n", types.Payload(row.GetEvent()))
 		}
 	}

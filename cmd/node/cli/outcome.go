@@ -112,7 +112,7 @@ type outcomeCommand struct {
 }
 
 // Run implements the subcommand.
-func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	res, err := c.ask(ctx, cl.Outcome)
@@ -120,7 +120,7 @@ func (c *outcomeCommand) Run(ctx context.Context, std streams, cl *client.Client
 		return err
 	}
 	c.doubtTenant(ctx, std, cl, c.Kind, res.Outcome == nil && res.Rejected == nil)
-	return printResult(std, c.JSON, func(std streams) (any, error) { return printKey(std, types, res) })
+	return printResult(std, c.JSON, func(std streams) (any, error) { return printKey(std, schemas.Of(c.Kind), res) })
 }
 
 // cancelCommand is the subcommand that cancels an idempotency key, so that no command with that key can be
@@ -137,7 +137,7 @@ func (c *cancelCommand) change(ctx context.Context, std streams, _ nodev1.AdminS
 	if err != nil {
 		return nil, err
 	}
-	types, call := c.cluster.Types(ctx), cl.Cancel
+	types, call := c.cluster.Schemas(ctx).Of(c.Kind), cl.Cancel
 	if c.DryRun {
 		call = cl.Outcome
 	}

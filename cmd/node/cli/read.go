@@ -38,7 +38,8 @@ type readResult struct {
 }
 
 // Run implements the subcommand.
-func (c *readCommand) Run(ctx context.Context, std streams, cl *client.Client, types *adminclient.Types) error {
+func (c *readCommand) Run(ctx context.Context, std streams, cl *client.Client, schemas *adminclient.Schemas) error {
+	types := schemas.Of(c.Kind)
 	ctx, cancel := c.cluster.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	query, err := c.query(ctx, cl, types)

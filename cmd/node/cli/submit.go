@@ -49,7 +49,8 @@ func (c *submitCommand) permit(id auth.Identity) error {
 }
 
 // Run implements the subcommand.
-func (c *submitCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, cl *client.Client, types *adminclient.Types) error {
+func (c *submitCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster, cl *client.Client, schemas *adminclient.Schemas) error {
+	types := schemas.Of(c.Kind)
 	if c.DryRun && c.File == "" {
 		return usage("--dry-run requires --file")
 	}

@@ -59,10 +59,9 @@ func (*target) ProvideAdmin(c *adminclient.Cluster) nodev1.AdminServiceClient { 
 // ProvideClient returns the client for commands and queries.
 func (*target) ProvideClient(c *adminclient.Cluster) (*client.Client, error) { return c.Client() }
 
-// ProvideTypes returns a resolver of protobuf message types. It asks the cluster about types that this binary
-// lacks.
-func (*target) ProvideTypes(ctx context.Context, c *adminclient.Cluster) *adminclient.Types {
-	return c.Types(ctx)
+// ProvideSchemas returns the message types of the cluster's kinds.
+func (*target) ProvideSchemas(ctx context.Context, c *adminclient.Cluster) *adminclient.Schemas {
+	return c.Schemas(ctx)
 }
 
 // AfterRun closes all clients.

@@ -15,9 +15,6 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/reflection"
-	"google.golang.org/grpc/reflection/grpc_reflection_v1"
-	"google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
 
 	"writ/internal/api/auth"
 	"writ/internal/api/gate"
@@ -25,7 +22,6 @@ import (
 	"writ/internal/api/route"
 	"writ/internal/api/wrongport"
 	"writ/internal/base/apilimits"
-	"writ/internal/base/entityext"
 	"writ/internal/base/lineage"
 	nodev1 "writ/proto/writ/node/v1"
 	writv1 "writ/proto/writ/v1"
@@ -103,11 +99,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	for _, service := range []string{"", writv1.EntityService_ServiceDesc.ServiceName} {
 		s.SetServing(service, false)
 	}
-	// Register both versions of gRPC server reflection. Tools use reflection to find the message types of all
-	// kinds, which they need in order to build a command.
-	described := reflection.ServerOptions{Services: s.grpc, DescriptorResolver: entityext.Of(cfg.Entity.validator.registry)}
-	grpc_reflection_v1.RegisterServerReflectionServer(s.grpc, reflection.NewServerV1(described))
-	grpc_reflection_v1alpha.RegisterServerReflectionServer(s.grpc, reflection.NewServer(described)) // older tools use it
+	registerReflection(s.grpc, cfg.Entity.validator.registry)
 	return s, nil
 }
 

@@ -53,8 +53,8 @@ type reading struct {
 	Version    uint64   `json:"version"`
 }
 
-func (a *API) outcomeOf(as encoding, res *writv1.SubmitResponse) outcome {
-	o := outcome{Executed: "yes", Replayed: res.GetReplayed(), Reply: a.encoded(as, res.GetReply()), Version: res.GetVersion()}
+func (a *API) outcomeOf(kind string, as encoding, res *writv1.SubmitResponse) outcome {
+	o := outcome{Executed: "yes", Replayed: res.GetReplayed(), Reply: a.encoded(kind, as, res.GetReply()), Version: res.GetVersion()}
 	if at := res.GetAcceptedAt(); at != nil {
 		o.AcceptedAt = at.AsTime()
 	}
@@ -67,14 +67,19 @@ func (a *API) outcomeOf(as encoding, res *writv1.SubmitResponse) outcome {
 	return o
 }
 
-// messageJSON returns a message as JSON. If this node cannot decode the message, it returns the raw bytes. It
+// messageJSON returns a kind's message as JSON. If this node cannot decode the message, it returns the raw bytes. It
 // must not fail, because the command has already been executed.
-func (a *API) messageJSON(packed *anypb.Any) any {
+func (a *API) messageJSON(kind string, packed *anypb.Any) any {
 	if packed == nil {
 		return nil
 	}
 	// Use the history only for a removed message. A client of the current version expects no removed fields.
-	for _, types := range []stored.Types{{Types: entityext.Of(a.cfg.Registry)}, a.storedTypes("")} {
+	current := entityext.Of(a.cfg.Registry).Types(kind)
+	candidates := []stored.Types{{Types: current}, stored.TypesOf(a.cfg.Registry, kind)}
+	if name := packed.MessageName(); current.Own(name) == nil && name.Parent() != "google.protobuf" {
+		candidates = candidates[1:]
+	}
+	for _, types := range candidates {
 		if text, err := types.Text(packed, protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}); err == nil {
 			return text
 		}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/types/known/anypb"
+
 	"writ/actors/entity"
 	"writ/internal/base/catalogjson"
 	"writ/internal/base/grpcerr"
@@ -138,10 +140,10 @@ func (s search) selection() *writv1.Selection {
 	return sel
 }
 
-func (a *API) entitiesJSON(as encoding, list []*writv1.Entity) []catalogjson.Entity {
+func (a *API) entitiesJSON(s search, list []*writv1.Entity) []catalogjson.Entity {
 	entities := make([]catalogjson.Entity, len(list))
 	for i, e := range list {
-		entities[i] = catalogjson.Entity{ID: e.GetId(), Version: e.GetVersion(), Deleted: e.GetDeleted(), IndexValue: e.GetIndexValue(), State: a.encoded(as, e.GetState())}
+		entities[i] = catalogjson.Entity{ID: e.GetId(), Version: e.GetVersion(), Deleted: e.GetDeleted(), IndexValue: e.GetIndexValue(), State: a.encoded(s.kind, s.encoding(), e.GetState())}
 	}
 	return entities
 }
@@ -151,7 +153,7 @@ func (a *API) list(w http.ResponseWriter, r *http.Request, s search) error {
 		Selection: s.selection(), Consistency: s.consistency(), States: s.flag("states"), PageSize: s.number("page_size"), PageToken: s.Get("page_token"),
 	})
 	return found(w, r, err, catalogjson.Page{
-		Entities: a.entitiesJSON(s.encoding(), res.GetEntities()), Next: res.GetNextPageToken(), Age: res.GetAge().AsDuration().Seconds(), Unindexed: res.GetUnindexed(),
+		Entities: a.entitiesJSON(s, res.GetEntities()), Next: res.GetNextPageToken(), Age: res.GetAge().AsDuration().Seconds(), Unindexed: res.GetUnindexed(),
 	})
 }
 
@@ -165,8 +167,8 @@ func (a *API) show(w http.ResponseWriter, r *http.Request, s search) error {
 		Entity: &writv1.EntityRef{Kind: s.kind, Id: s.Get("id")}, Consistency: s.consistency(), Limit: s.number("limit"),
 		Table: s.Get("table"), TableFrom: catalogjson.ParseKey(s.Get("table_from")),
 	})
-	h := catalogjson.HistoryOf(res, a.messageJSON(res.GetEntity().GetState()))
-	h.Entries = catalogjson.EntriesOf(res, a.messageJSON)
+	h := catalogjson.HistoryOf(res, a.messageJSON(s.kind, res.GetEntity().GetState()))
+	h.Entries = catalogjson.EntriesOf(res, func(value *anypb.Any) any { return a.messageJSON(s.kind, value) })
 	return found(w, r, err, h)
 }
 

@@ -31,12 +31,12 @@ func checkEncoding(text string) error {
 	return nil
 }
 
-// encoded returns a message for a JSON response.
-func (a *API) encoded(as encoding, packed *anypb.Any) any {
+// encoded returns a kind's message for a JSON response.
+func (a *API) encoded(kind string, as encoding, packed *anypb.Any) any {
 	if as == protobufEncoding && packed != nil {
 		return rawMessage(packed)
 	}
-	return a.messageJSON(packed)
+	return a.messageJSON(kind, packed)
 }
 
 // rawMessage returns a message's type and its bytes, which JSON shows as base64.

@@ -17,7 +17,7 @@ func (a *API) journal(w http.ResponseWriter, r *http.Request, s search) error {
 	page := catalogjson.JournalPage{Entries: []catalogjson.JournalEntry{}, Cursor: res.GetCursor(), First: res.GetFirstSequence(), Last: res.GetLastSequence()}
 	for _, e := range res.GetEntries() {
 		page.Entries = append(page.Entries, catalogjson.JournalEntry{
-			Sequence: e.GetSequence(), Time: e.GetTime().AsTime(), Version: e.GetVersion(), Event: a.encoded(s.encoding(), e.GetEvent()), Cursor: e.GetCursor(),
+			Sequence: e.GetSequence(), Time: e.GetTime().AsTime(), Version: e.GetVersion(), Event: a.encoded(s.kind, s.encoding(), e.GetEvent()), Cursor: e.GetCursor(),
 		})
 	}
 	return found(w, r, err, page)

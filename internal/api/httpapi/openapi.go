@@ -1,19 +1,22 @@
 package httpapi
 
 import (
+	"cmp"
 	"strings"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"writ/actors/entity"
 	"writ/internal/base/commandjson"
+	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
+	"writ/internal/kinds/schema"
 )
 
 // describe builds the OpenAPI description of the node's kinds.
 func (a *API) describe() object {
-	paths, all := object{}, schemas{}
-	all["Problem"] = outcomeSchema(object{
+	paths, all := object{}, schemas{byName: map[string]object{}, first: map[string]protoreflect.MessageDescriptor{}}
+	all.byName["Problem"] = outcomeSchema(object{
 		"title": typed("string"), "status": typed("integer"),
 	})
 	for _, kind := range a.cfg.Registry.Kinds() {
@@ -21,6 +24,7 @@ func (a *API) describe() object {
 		if def == nil { // a deploy has just removed it
 			continue
 		}
+		all.app = entityext.Of(def).App
 		for _, rt := range kindRoutes() {
 			if rt.offered(def) {
 				paths["/v1/"+kind+rt.suffix] = object{"get": all.kindOperation(def, rt)}
@@ -48,7 +52,7 @@ func (a *API) describe() object {
 	}
 	doc := object{
 		"openapi": "3.0.3", "info": object{"title": "Writ", "version": a.cfg.Version}, "paths": paths,
-		"components": object{"schemas": all, "securitySchemes": object{"token": object{"type": "http", "scheme": "bearer"}}},
+		"components": object{"schemas": all.byName, "securitySchemes": object{"token": object{"type": "http", "scheme": "bearer"}}},
 	}
 	if a.cfg.Browsers.Tokens {
 		doc["security"] = []object{{"token": []string{}}}
@@ -61,8 +65,26 @@ func clearName(short, full string, names []string) bool {
 	return err == nil && found == full
 }
 
-// schemas collects the schemas of messages by their full names.
-type schemas map[string]object
+// schemas collects the schemas of messages for an OpenAPI description.
+type schemas struct {
+	byName map[string]object
+	// first holds the definition that is listed under each full name.
+	first map[string]protoreflect.MessageDescriptor
+	// app has the kind that is being described.
+	app string
+}
+
+// name returns a message's full name. It adds the app's name if another app has a different message of that name.
+func (s schemas) name(m protoreflect.MessageDescriptor) string {
+	name := string(m.FullName())
+	if s.first[name] == nil {
+		s.first[name] = m
+	}
+	if schema.Difference(s.first[name], m) != "" {
+		return name + "-" + cmp.Or(s.app, "_compiled")
+	}
+	return name
+}
 
 func (s schemas) operation(def *entity.Definition, rt route, name string, h *entity.Handler) object {
 	parameters := []object{{"name": "id", "in": "path", "required": true, "schema": typed("string")}}
@@ -131,7 +153,6 @@ func outcomeSchema(p object) object {
 
 // message returns the schema of a message in protobuf's JSON mapping.
 func (s schemas) message(m protoreflect.MessageDescriptor) object {
-	name := string(m.FullName())
 	switch strings.TrimPrefix(m.ParentFile().Path(), "google/protobuf") {
 	case "/timestamp.proto":
 		return formatted("string", "date-time")
@@ -142,9 +163,10 @@ func (s schemas) message(m protoreflect.MessageDescriptor) object {
 	case "/any.proto", "/struct.proto":
 		return object{}
 	}
-	if s[name] == nil {
+	name := s.name(m)
+	if s.byName[name] == nil {
 		properties := object{}
-		s[name] = object{"type": "object", "properties": properties} // register it before its fields, because a message may contain itself
+		s.byName[name] = object{"type": "object", "properties": properties} // register it before its fields, because a message may contain itself
 		var required []string
 		for i := range m.Fields().Len() {
 			f := m.Fields().Get(i)
@@ -157,7 +179,7 @@ func (s schemas) message(m protoreflect.MessageDescriptor) object {
 			properties[f.TextName()] = value
 			if fieldtype.Of(f).GetRequired() && !fieldtype.IsVariant(f) {
 				required = append(required, f.TextName())
-				s[name]["required"] = required
+				s.byName[name]["required"] = required
 			}
 		}
 	}

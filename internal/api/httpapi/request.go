@@ -185,16 +185,16 @@ func (a *API) message(r *http.Request, c *call) (*anypb.Any, error) {
 	if err != nil {
 		return nil, entity.Errorf(entity.Invalid, "the body, which must be JSON: %.1000s", err)
 	}
-	types := entityext.Of(a.cfg.Registry)
+	kinds, kind := entityext.Of(a.cfg.Registry), c.entity.GetKind()
 	if c.handler == nil {
-		return a.storedTypes(c.entity.GetKind()).Retry(c.message, fields), nil
+		return stored.TypesOf(a.cfg.Registry, kind).Retry(c.message, fields), nil
 	}
-	packed, err := commandjson.Command(types, c.message, fields)
-	if err != nil && a.deployed(c.entity.GetKind()) {
+	packed, err := commandjson.Command(kinds.Types(kind), c.message, fields)
+	if err != nil && a.deployed(kind) {
 		if err := a.catchUp(); err != nil {
 			return nil, err
 		}
-		packed, err = commandjson.Command(types, c.message, fields)
+		packed, err = commandjson.Command(kinds.Types(kind), c.message, fields)
 	}
 	if err == nil {
 		return packed, nil
@@ -203,16 +203,11 @@ func (a *API) message(r *http.Request, c *call) (*anypb.Any, error) {
 	if c.key == "" || c.handler.AtLeastOnce {
 		return nil, c.refusal
 	}
-	packed = a.storedTypes(c.entity.GetKind()).Retry(c.message, fields)
+	packed = stored.TypesOf(a.cfg.Registry, kind).Retry(c.message, fields)
 	if m := c.handler.Type.New().Interface(); proto.Unmarshal(packed.GetValue(), m) == nil {
 		if _, refused := entity.UnknownField(m); !refused { // such as a removed field with its zero value
 			packed = stored.Unreadable(c.message)
 		}
 	}
 	return packed, nil
-}
-
-func (a *API) storedTypes(kind string) stored.Types {
-	kinds := entityext.Of(a.cfg.Registry)
-	return stored.Types{Types: kinds, History: kinds.History, Kind: kind}
 }

@@ -238,10 +238,10 @@ func (a *API) submit(w http.ResponseWriter, r *http.Request, c *call) error {
 		w.Header().Set(replayedHeader, "true")
 	}
 	if rejection := grpcerr.RejectionOf(res); rejection != nil {
-		writeProblem(w, rejectionStatus(rejection.Code), a.outcomeOf(c.encoding, res))
+		writeProblem(w, rejectionStatus(rejection.Code), a.outcomeOf(c.entity.GetKind(), c.encoding, res))
 		return nil
 	}
-	write(w, http.StatusOK, a.outcomeOf(c.encoding, res))
+	write(w, http.StatusOK, a.outcomeOf(c.entity.GetKind(), c.encoding, res))
 	return nil
 }
 
@@ -259,7 +259,7 @@ func (a *API) read(w http.ResponseWriter, r *http.Request, c *call) (err error) 
 	if err != nil {
 		return grpcerr.FromStatus(r.Context(), err, true)
 	}
-	answer := reading{State: new(a.encoded(c.encoding, res.GetState())), Version: res.GetVersion()}
+	answer := reading{State: new(a.encoded(c.entity.GetKind(), c.encoding, res.GetState())), Version: res.GetVersion()}
 	if c.handler != nil {
 		answer.State, answer.Reply = nil, answer.State
 	}
@@ -292,7 +292,7 @@ func (a *API) ask(ctx context.Context, w http.ResponseWriter, c *call, ask func(
 	case res.GetState() == writv1.OutcomeResponse_CANCELLED:
 		answer.Executed = "no"
 	case res.GetOutcome() != nil:
-		answer = a.outcomeOf(c.encoding, res.GetOutcome())
+		answer = a.outcomeOf(c.entity.GetKind(), c.encoding, res.GetOutcome())
 	}
 	answer.State = res.GetState().String()
 	write(w, http.StatusOK, answer)

@@ -37,7 +37,7 @@ func (a *API) webhook(w http.ResponseWriter, r *http.Request, receive Receiver, 
 	if res != nil {
 		// A rejection also gets status 200, because no retry would change it. The reply and the rejection's
 		// text are left out, since the sender is a third party.
-		whole := a.outcomeOf("", res)
+		whole := a.outcomeOf("", protobufEncoding, res)
 		answer = outcome{Executed: whole.Executed, Replayed: whole.Replayed, Rejected: whole.Rejected, Reason: whole.Reason}
 	}
 	write(w, http.StatusOK, answer)

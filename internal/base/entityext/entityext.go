@@ -25,6 +25,8 @@ func Of[T any](owner interface{ part() *T }) *T { return owner.part() }
 type Kind struct {
 	// App and Hash name the app and the manifest that define the kind. They are empty for a compiled kind.
 	App, Hash string
+	// Messages holds the message types of that manifest. It is nil for a compiled kind.
+	Messages Messages
 	// Portable converts the kind to and from its entry in an app's manifest. It holds a [Portable], but is
 	// declared as "any" because the type argument is in package entity, which this package cannot import.
 	Portable any

@@ -3,12 +3,10 @@ package entityext
 import (
 	"maps"
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
 // Registry holds the internal fields of an entity.Registry. D is *entity.Definition, which this package cannot
@@ -31,7 +29,7 @@ type History interface {
 	// DropRemoved drops the removed fields from a stored message that a kind is about to handle. It reports
 	// whether the kind may handle the rest, which is false if a newer version has written a part of it.
 	DropRemoved(kind string, m proto.Message) bool
-	// Message returns a message of a kind with every field that it has had, or nil.
+	// Message returns a message of a kind with every field that it has had, or nil. The kind "" stands for any.
 	Message(kind string, name protoreflect.FullName) protoreflect.MessageDescriptor
 	// KeyNames maps every command that a kind has had to the name under which its keys are stored, or to "".
 	KeyNames(kind string) map[string]string
@@ -90,48 +88,8 @@ type Snapshot[D any] struct {
 	Sinks, Sources map[string]string
 	// CompiledCallers maps each sink that a compiled kind declares to one such kind.
 	CompiledCallers map[string]string
-	// Messages holds the message types of the deployed apps.
-	Messages map[protoreflect.FullName]protoreflect.MessageType
-}
-
-// FindMessageByName looks for a message type among those of the deployed apps, and then among those that are
-// linked into the binary.
-func (r *Registry[D]) FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error) {
-	if t := r.Load().Messages[name]; t != nil {
-		return t, nil
-	}
-	return protoregistry.GlobalTypes.FindMessageByName(name)
-}
-
-// FindMessageByURL implements protoregistry.MessageTypeResolver.
-func (r *Registry[D]) FindMessageByURL(url string) (protoreflect.MessageType, error) {
-	return r.FindMessageByName(protoreflect.FullName(url[strings.LastIndexByte(url, '/')+1:]))
-}
-
-// FindExtensionByName implements protoregistry.ExtensionTypeResolver. Apps have no extensions.
-func (*Registry[D]) FindExtensionByName(name protoreflect.FullName) (protoreflect.ExtensionType, error) {
-	return protoregistry.GlobalTypes.FindExtensionByName(name)
-}
-
-// FindExtensionByNumber implements protoregistry.ExtensionTypeResolver.
-func (*Registry[D]) FindExtensionByNumber(message protoreflect.FullName, field protoreflect.FieldNumber) (protoreflect.ExtensionType, error) {
-	return protoregistry.GlobalTypes.FindExtensionByNumber(message, field)
-}
-
-// FindDescriptorByName implements protodesc.Resolver, for gRPC server reflection.
-func (r *Registry[D]) FindDescriptorByName(name protoreflect.FullName) (protoreflect.Descriptor, error) {
-	if t := r.Load().Messages[name]; t != nil {
-		return t.Descriptor(), nil
-	}
-	return protoregistry.GlobalFiles.FindDescriptorByName(name)
-}
-
-// FindFileByPath implements protodesc.Resolver.
-func (r *Registry[D]) FindFileByPath(path string) (protoreflect.FileDescriptor, error) {
-	for _, t := range r.Load().Messages {
-		if file := t.Descriptor().ParentFile(); file.Path() == path {
-			return file, nil
-		}
-	}
-	return protoregistry.GlobalFiles.FindFileByPath(path)
+	// KindMessages holds the [Kind.Messages] of every kind, by the kind's name.
+	KindMessages map[string]Messages
+	// Messages holds one definition of each message that the deployed apps have. See [Registry.Types].
+	Messages Messages
 }

@@ -18,6 +18,8 @@ const (
 	Trace = "traceparent"
 	// Tenant names the tenant of a call. It is escaped as in a URL, because metadata must be ASCII.
 	Tenant = "writ-tenant"
+	// Kind asks gRPC reflection for the messages as one kind defines them. It is escaped like Tenant.
+	Kind = "writ-kind"
 	// Hop marks an admin operation that another node has forwarded. The forwarding node has already written
 	// the operation to the audit log, so the receiver does not.
 	Hop = "writ-forwarded"

@@ -82,7 +82,7 @@ func (b Builder) Build(versions ...*Version) (*entity.Registry, error) {
 				kinds = append(kinds, k)
 			}
 		}
-		// Several apps may define the same message type, but JSON conversion and sinks need a single
+		// Several apps may define the same message type, but gRPC reflection needs a single
 		// definition. Use the definition that [manifest.App.Claim] ranks highest.
 		for name, t := range v.Messages {
 			if d, err := protoregistry.GlobalFiles.FindDescriptorByName(name); err == nil && linked[d.ParentFile().Path()] {

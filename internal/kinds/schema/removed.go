@@ -12,17 +12,15 @@ import (
 	"writ/internal/base/fieldtype"
 )
 
-// Message returns a message with every field that it has had, as the program of a kind defines it. If that
-// program lacks the message, or the kind is unknown, another program's definition is returned, or nil.
+// Message returns a message with every field that it has had, as the program of a kind defines it, or nil. If the
+// kind is unknown, any program's definition is returned.
 func (h *History) Message(kind string, name protoreflect.FullName) protoreflect.MessageDescriptor {
-	programs := slices.Sorted(maps.Keys(h.Stored().GetPrograms()))
 	if k, owner := h.Kind(kind); k != nil {
-		if messages, _ := h.program(owner).messages(); messages[name] != nil {
-			return messages[name]
-		}
+		messages, _ := h.program(owner).messages()
+		return messages[name]
 	}
 	var removed protoreflect.MessageDescriptor
-	for _, owner := range programs {
+	for _, owner := range slices.Sorted(maps.Keys(h.Stored().GetPrograms())) {
 		switch messages, _ := h.program(owner).messages(); {
 		case messages[name] == nil:
 		case isCurrent(messages[name]):

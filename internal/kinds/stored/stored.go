@@ -19,8 +19,12 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/actors/entity"
 	"writ/internal/base/commandjson"
+	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
+	nodev1 "writ/proto/writ/node/v1"
+	recordv1 "writ/proto/writ/record/v1"
 )
 
 // History finds a message with every field that it has had. It returns nil for a message that it lacks.
@@ -34,18 +38,40 @@ type Types struct {
 	commandjson.Types
 	// History may be nil.
 	History History
-	// Kind may be empty. It matters only if two apps have had a message of the same name.
+	// Kind stores, handles or has emitted the messages.
 	Kind string
 }
 
-// FindMessageByName implements protoregistry.MessageTypeResolver.
+// TypesOf returns the types of a kind's stored messages on a node.
+func TypesOf(registry *entity.Registry, kind string) Types {
+	kinds := entityext.Of(registry)
+	return Types{Types: kinds.Types(kind), History: kinds.History, Kind: kind}
+}
+
+// KindOf returns the kind that defines the messages in an event of a lane. That is its emitter, unless Writ has
+// wrapped one of the destination's own messages.
+func KindOf(lane *nodev1.LaneName, event *recordv1.Payload) string {
+	if name := event.GetType(); name == "writ.sink.v1.Answer" || name == "writ.source.v1.Command" {
+		return lane.GetDestination().GetKind()
+	}
+	return lane.GetSource().GetKind()
+}
+
+// FindMessageByName implements protoregistry.MessageTypeResolver. The histories of other apps come last.
 func (t Types) FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error) {
-	if t.History != nil {
-		if d := t.History.Message(t.Kind, name); d != nil {
+	if t.History == nil {
+		return t.Types.FindMessageByName(name)
+	}
+	if d := t.History.Message(t.Kind, name); d != nil {
+		return dynamicpb.NewMessageType(d), nil
+	}
+	current, err := t.Types.FindMessageByName(name)
+	if err != nil {
+		if d := t.History.Message("", name); d != nil {
 			return dynamicpb.NewMessageType(d), nil
 		}
 	}
-	return t.Types.FindMessageByName(name)
+	return current, err
 }
 
 // FindMessageByURL implements protoregistry.MessageTypeResolver.

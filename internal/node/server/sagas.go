@@ -201,8 +201,7 @@ func (l *sagaListing) count(kind string, s *recordv1.Saga, status saga.Status) {
 
 // messagesToJSON replaces the data of a saga's messages, as ListSagasRequest.timeline describes.
 func (l *sagaListing) messagesToJSON(kind string, s *recordv1.Saga) {
-	kinds, left := entityext.Of(l.registry), timelineJSONBytes
-	types := stored.Types{Types: kinds, History: kinds.History, Kind: kind}
+	types, left := stored.TypesOf(l.registry, kind), timelineJSONBytes
 	convert := func(p *recordv1.Payload, wanted bool) {
 		if p == nil {
 			return

@@ -6,10 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"strings"
 	"sync"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	reflectionv1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -20,17 +22,29 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/internal/base/header"
 	"writ/internal/kinds/schema"
 	"writ/internal/kinds/stored"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 )
 
-// Types resolves protobuf message types by name. It first looks among the types linked into this binary, and
-// then asks a node through gRPC server reflection. It is not safe for concurrent use.
+// Schemas asks a cluster for the message types of its kinds. It is not safe for concurrent use.
+type Schemas struct {
+	ctx    context.Context //nolint:containedctx // protojson asks without one; it is that of the subcommand
+	conn   *Conn
+	byKind map[string]*Types
+	// unreachable caches the error from connecting, so that later lookups do not wait again.
+	unreachable error
+	// history asks a node for the history of the schemas, once. It returns nil if there is none to be had.
+	history func() *schema.History
+}
+
+// Types resolves the message types of one kind by name. It asks a node through gRPC server reflection, unless the
+// kind is compiled and this binary has the type. It is not safe for concurrent use.
 type Types struct {
-	ctx  context.Context //nolint:containedctx // protojson asks without one; it is that of the subcommand
-	conn *Conn
+	*Schemas
+	kind string
 	// files holds the file descriptors received from nodes, by path. The field "described" holds the types
 	// that were built from them.
 	files     map[string]*descriptorpb.FileDescriptorProto
@@ -38,15 +52,28 @@ type Types struct {
 	// unknown caches the type names that the node did not know. Otherwise an input file that uses such a name
 	// on every line would cause one request per line.
 	unknown map[protoreflect.FullName]bool
-	// unreachable caches the error from connecting, so that later lookups do not wait again.
-	unreachable error
-	// history asks a node for the history of the schemas, once. It returns nil if there is none to be had.
-	history func() *schema.History
 }
 
-// Types returns a resolver that asks the nodes about messages that this binary lacks.
-func (c *Cluster) Types(ctx context.Context) *Types {
-	m := &Types{ctx: ctx, conn: c.Conn(AnswersReflection), files: map[string]*descriptorpb.FileDescriptorProto{}, described: dynamicpb.NewTypes(new(protoregistry.Files)), unknown: map[protoreflect.FullName]bool{}}
+// maxKindName is the length of the longest name that a kind can have.
+const maxKindName = 64
+
+// Of returns the types of the messages that a kind stores, handles or has emitted.
+func (m *Schemas) Of(kind string) *Types {
+	if len(kind) > maxKindName { // it might not fit into a header
+		kind = ""
+	}
+	if m.byKind[kind] == nil {
+		m.byKind[kind] = &Types{
+			Schemas: m, kind: kind, files: map[string]*descriptorpb.FileDescriptorProto{},
+			described: dynamicpb.NewTypes(new(protoregistry.Files)), unknown: map[protoreflect.FullName]bool{},
+		}
+	}
+	return m.byKind[kind]
+}
+
+// Schemas returns the schemas of the cluster's kinds, which are fetched when they are needed.
+func (c *Cluster) Schemas(ctx context.Context) *Schemas {
+	m := &Schemas{ctx: ctx, conn: c.Conn(AnswersReflection), byKind: map[string]*Types{}}
 	m.history = sync.OnceValue(func() *schema.History {
 		if m.connect() != nil {
 			return nil
@@ -62,12 +89,12 @@ func (c *Cluster) Types(ctx context.Context) *Types {
 }
 
 // History returns the history of the cluster's schemas, or nil if the node does not give it.
-func (m *Types) History() *schema.History { return m.history() }
+func (m *Schemas) History() *schema.History { return m.history() }
 
-// Stored returns the types of the cluster's data. They come from its history, otherwise from a node's binary,
+// Stored returns the types of the kind's data. They come from its history, otherwise from a node's binary,
 // and only otherwise from this binary, which may be of any version.
 func (m *Types) Stored() stored.Types {
-	return stored.Types{Types: nodeFirst{m}, History: m.history()}
+	return stored.Types{Types: nodeFirst{m}, History: m.history(), Kind: m.kind}
 }
 
 type nodeFirst struct{ *Types }
@@ -79,7 +106,7 @@ func (m nodeFirst) FindMessageByName(name protoreflect.FullName) (protoreflect.M
 	return m.Types.FindMessageByName(name)
 }
 
-func (m *Types) connect() error {
+func (m *Schemas) connect() error {
 	if m.unreachable == nil {
 		m.unreachable = m.conn.Connect(m.ctx)
 	}
@@ -88,10 +115,19 @@ func (m *Types) connect() error {
 
 // FindMessageByName implements protoregistry.MessageTypeResolver.
 func (m *Types) FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error) {
-	if mt, err := protoregistry.GlobalTypes.FindMessageByName(name); err == nil {
+	if mt, err := protoregistry.GlobalTypes.FindMessageByName(name); err == nil && !m.appDefines(name) {
 		return mt, nil
 	}
 	return m.remote(name)
+}
+
+// appDefines reports whether the kind belongs to an app that has its own copy of one of this binary's messages.
+func (m *Types) appDefines(name protoreflect.FullName) bool {
+	if strings.HasPrefix(string(name), "writ.") || name.Parent() == "google.protobuf" {
+		return false
+	}
+	_, program := m.history().Kind(m.kind)
+	return program != schema.Compiled && m.history().Message(m.kind, name) != nil
 }
 
 // Deployed returns the descriptor of a message type as a node's binary defines it, or nil if that binary
@@ -153,7 +189,11 @@ func (m *Types) ask(name protoreflect.FullName) error {
 	if err := m.connect(); err != nil {
 		return err
 	}
-	files, err := describe(m.ctx, m.conn, name)
+	ctx := m.ctx
+	if m.kind != "" {
+		ctx = metadata.AppendToOutgoingContext(ctx, header.Kind, url.PathEscape(m.kind))
+	}
+	files, err := describe(ctx, m.conn, name)
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func linesIn(t *testing.T, text string) (lines []*commandLine, faults remarks) {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	types := adminclient.NewCluster(adminclient.Config{}).Types(t.Context())
+	types := adminclient.NewCluster(adminclient.Config{}).Schemas(t.Context())
 	f, err := openCommandFile(path)
 	if err != nil {
 		t.Fatal(err)

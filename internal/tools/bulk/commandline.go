@@ -50,7 +50,7 @@ func (l *commandLine) commandType() string {
 // parseLine validates one JSON object of a command file, without regard to the file's other objects. If the
 // only problem is that the current schema refuses the command, it returns the error together with a line that
 // can be sent as a retry.
-func parseLine(m *adminclient.Types, o fileObject) (*commandLine, error) {
+func parseLine(schemas *adminclient.Schemas, o fileObject) (*commandLine, error) {
 	if o.err != nil {
 		return nil, o.err
 	}
@@ -62,6 +62,10 @@ func parseLine(m *adminclient.Types, o fileObject) (*commandLine, error) {
 		return nil, err
 	}
 	l := &commandLine{position: o.position}
+	if kind := v.Get("kind"); kind != nil { // it may follow the command
+		l.kind = kind.Text
+	}
+	m := schemas.Of(l.kind)
 	var refusal error // the command does not fit its schema, but the rest of the line is still checked
 	fields := map[string]*string{"kind": &l.kind, "id": &l.id, "key": &l.key}
 	for i, name := range v.Names {

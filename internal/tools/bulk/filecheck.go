@@ -20,7 +20,7 @@ import (
 
 // fileCheck validates lines against each other and against the cluster, in bounded memory.
 type fileCheck struct {
-	types  *adminclient.Types
+	types  *adminclient.Schemas
 	client *client.Client
 	// private is set if the file is allowed to contain commands declared entity.Private (the flag --private).
 	private bool
@@ -43,7 +43,7 @@ type fileCheck struct {
 	valid func(*commandLine)
 }
 
-func newFileCheck(types *adminclient.Types, cl *client.Client, timeout time.Duration) *fileCheck {
+func newFileCheck(types *adminclient.Schemas, cl *client.Client, timeout time.Duration) *fileCheck {
 	return &fileCheck{types: types, client: cl, timeout: timeout, known: map[[2]string]error{}, accents: map[string]fieldText{}, repeated: map[position]string{}}
 }
 

@@ -107,7 +107,7 @@ func (r *fileRun) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	r.check = newFileCheck(r.cluster.Types(ctx), cl, r.Timeout)
+	r.check = newFileCheck(r.cluster.Schemas(ctx), cl, r.Timeout)
 	r.check.private = r.cluster.Private
 	if r.file.pipe && !r.Check {
 		return r.send(ctx, cl)

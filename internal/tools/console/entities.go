@@ -38,8 +38,8 @@ func ofTenant(ctx context.Context, q url.Values) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, header.Tenant, url.PathEscape(cmp.Or(q.Get("tenant"), auth.DefaultTenant)))
 }
 
-func (c *console) entityJSON(e *writv1.Entity, limit int) object {
-	return object{"id": e.GetId(), "version": e.GetVersion(), "deleted": e.GetDeleted(), "state": c.payload(e.GetState().GetTypeUrl(), e.GetState().GetValue(), limit)}
+func (c *console) entityJSON(kind string, e *writv1.Entity, limit int) object {
+	return object{"id": e.GetId(), "version": e.GetVersion(), "deleted": e.GetDeleted(), "state": c.payload(kind, e.GetState().GetTypeUrl(), e.GetState().GetValue(), limit)}
 }
 
 func (c *console) entities(ctx context.Context, q url.Values) (any, error) {
@@ -63,7 +63,7 @@ func (c *console) entities(ctx context.Context, q url.Values) (any, error) {
 		}
 		list := []object{}
 		for _, e := range res.GetEntities() {
-			list = append(list, c.entityJSON(e, shortBytes))
+			list = append(list, c.entityJSON(kind, e, shortBytes))
 		}
 		found = append(found, object{"kind": kind, "entities": list, "next": res.GetNextPageToken()})
 	}
@@ -81,8 +81,10 @@ func (c *console) entity(ctx context.Context, q url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer := c.entityJSON(res.GetEntity(), wholeBytes)
-	answer["entries"] = catalogjson.EntriesOf(res, func(value *anypb.Any) any { return c.payload(value.GetTypeUrl(), value.GetValue(), shortBytes) })
+	answer := c.entityJSON(ref.GetKind(), res.GetEntity(), wholeBytes)
+	answer["entries"] = catalogjson.EntriesOf(res, func(value *anypb.Any) any {
+		return c.payload(ref.GetKind(), value.GetTypeUrl(), value.GetValue(), shortBytes)
+	})
 	if key := res.GetNextKey(); len(key) > 0 {
 		answer["next"] = catalogjson.KeyText(key)
 	}

@@ -13,7 +13,7 @@ import (
 func (c *console) jobJSON(job *nodev1.Job) object {
 	answer := object{"job": message{job}, "handled": adminclient.JobHandled(job)}
 	if command := job.GetSpec().GetCommand(); command != nil {
-		answer["type"], answer["command"] = command.MessageName(), c.payload(command.GetTypeUrl(), command.GetValue(), shortBytes)
+		answer["type"], answer["command"] = command.MessageName(), c.payload(job.GetSpec().GetKind(), command.GetTypeUrl(), command.GetValue(), shortBytes)
 		job.Spec.Command = nil
 	}
 	return answer

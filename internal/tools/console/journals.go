@@ -55,7 +55,7 @@ func (c *console) journal(ctx context.Context, q url.Values) (any, error) {
 	for _, e := range res.GetEntries() {
 		event := e.GetEvent()
 		entries = append(entries, object{
-			"sequence": e.GetSequence(), "at": e.GetTime().AsTime(), "version": e.GetVersion(), "type": event.MessageName(), "event": c.payload(event.GetTypeUrl(), event.GetValue(), shortBytes),
+			"sequence": e.GetSequence(), "at": e.GetTime().AsTime(), "version": e.GetVersion(), "type": event.MessageName(), "event": c.payload(ref.GetKind(), event.GetTypeUrl(), event.GetValue(), shortBytes),
 		})
 	}
 	return object{"entries": entries, "first": res.GetFirstSequence(), "last": res.GetLastSequence(), "size": entriesShown}, nil

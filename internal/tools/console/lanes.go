@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"writ/internal/kinds/stored"
 	"writ/internal/tools/adminclient"
 	nodev1 "writ/proto/writ/node/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -105,7 +106,7 @@ func (c *console) show(ctx context.Context, q url.Values, rows uint32) (l shownL
 		event := row.GetEvent()
 		l.rows = append(l.rows, object{
 			"row": row.GetLaneSequence(), "event": fmt.Sprint(row.GetEpoch(), ".", row.GetSequence()), "at": time.Unix(0, row.GetAcceptedAt()),
-			"type": event.GetType(), "payload": c.payload(event.GetType(), event.GetData(), shortBytes),
+			"type": event.GetType(), "payload": c.payload(stored.KindOf(name, event), event.GetType(), event.GetData(), shortBytes),
 		})
 	}
 	l.call, l.ended, _ = adminclient.Calls(ctx, c.admin, l.Lane) // ignore errors, so that the lane is shown even if its destination is down

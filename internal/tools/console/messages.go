@@ -16,7 +16,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"writ/internal/base/entityext"
 	"writ/internal/kinds/stored"
 	sinkv1 "writ/proto/writ/sink/v1"
 )
@@ -38,17 +37,17 @@ const (
 	shortBytes = 4 << 10
 )
 
-// payload formats a state or an event for display, truncated to limit bytes.
-func (c *console) payload(typeName string, data []byte, limit int) string {
-	text := c.readable(typeName, data)
+// payload formats a kind's state or event for display, truncated to limit bytes.
+func (c *console) payload(kind, typeName string, data []byte, limit int) string {
+	text := c.readable(kind, typeName, data)
 	if len(text) > limit {
 		return fmt.Sprintf("%s\n… and %d bytes more", strings.ToValidUTF8(text[:limit], ""), len(text)-limit)
 	}
 	return text
 }
 
-func (c *console) readable(typeName string, data []byte) string {
-	packed, kinds := &anypb.Any{TypeUrl: typeName, Value: data}, entityext.Of(c.Registry)
+func (c *console) readable(kind, typeName string, data []byte) string {
+	packed := &anypb.Any{TypeUrl: typeName, Value: data}
 	// Show the body of a sink's request as text, because JSON would encode it in base64.
 	if r := new(sinkv1.Request); packed.UnmarshalTo(r) == nil && utf8.Valid(r.GetBody()) {
 		lines := []string{cmp.Or(r.GetMethod(), http.MethodPost) + " " + r.GetPath()}
@@ -58,7 +57,7 @@ func (c *console) readable(typeName string, data []byte) string {
 		return strings.Join(append(lines, "", string(r.GetBody())), "\n")
 	}
 	var out bytes.Buffer
-	j, err := stored.Types{Types: kinds, History: kinds.History}.JSON(packed, protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true})
+	j, err := stored.TypesOf(c.Registry, kind).JSON(packed, protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true})
 	if err == nil && json.Indent(&out, j.Whole(), "", "  ") == nil {
 		return out.String()
 	}

@@ -35,7 +35,7 @@ func (c *console) query(ctx context.Context, q url.Values) (any, error) {
 	}
 	fields, err := commandjson.Parse([]byte(cmp.Or(q.Get("data"), "{}")))
 	if err == nil {
-		req.Query, err = commandjson.Command(entityext.Of(c.Registry), name, fields)
+		req.Query, err = commandjson.Command(entityext.Of(c.Registry).Types(ref.GetKind()), name, fields)
 	}
 	if err != nil {
 		return nil, invalid("the fields of %s: %v", name, err)
@@ -44,5 +44,5 @@ func (c *console) query(ctx context.Context, q url.Values) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return object{"version": res.GetVersion(), "answer": c.payload(res.GetState().GetTypeUrl(), res.GetState().GetValue(), wholeBytes)}, nil
+	return object{"version": res.GetVersion(), "answer": c.payload(ref.GetKind(), res.GetState().GetTypeUrl(), res.GetState().GetValue(), wholeBytes)}, nil
 }

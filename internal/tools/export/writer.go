@@ -77,8 +77,8 @@ type Writer struct {
 	Summary
 	buffer *bufio.Writer
 	lines  *json.Encoder
-	// Types decodes the messages.
-	Types stored.Types
+	// Types returns the types of a kind's messages.
+	Types func(kind string) stored.Types
 	// Progress gets the number of entities that have been read, and their expected total, or 0 if that is unknown.
 	Progress func(done, total int)
 }
@@ -103,8 +103,7 @@ func (w *Writer) write(l Line, m proto.Message) error {
 	if isPacked {
 		l.Type = string(packed.MessageName())
 	}
-	w.Types.Kind = l.Kind
-	j, err := w.Types.JSON(m, protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true})
+	j, err := w.Types(l.Kind).JSON(m, protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true})
 	l.Value, l.UnknownFields = j.Text, j.Unknown
 	if len(j.Unknown) > 0 {
 		w.Unnamed[l.Type]++

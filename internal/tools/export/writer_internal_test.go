@@ -6,13 +6,15 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"writ/internal/kinds/stored"
 )
 
 func TestMessageWithoutAJSONFormIsKeptAsBytes(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	w := NewWriter(&out)
-	w.Types.Types = protoregistry.GlobalTypes
+	w.Types = func(string) stored.Types { return stored.Types{Types: protoregistry.GlobalTypes} }
 	for _, it := range []item{
 		{message: pack("shop.v1.Unknown", []byte{8, 1})},
 		{message: pack("shop.v1.Unknown", nil)},

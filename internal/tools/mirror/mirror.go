@@ -215,7 +215,7 @@ func (m *Mirror) admit(ctx context.Context, kinds map[string]*kind) error {
 func (m *Mirror) newFollower(ctx context.Context, name string, late bool) *follower {
 	m.followers[name] = &follower{
 		Mirror: m, name: name, log: m.cfg.Logger.With(slog.String("kind", name)),
-		types: m.cfg.Cluster.Types(ctx), status: m.add(name), failures: failures{worked: late},
+		types: m.cfg.Cluster.Schemas(ctx).Of(name), status: m.add(name), failures: failures{worked: late},
 	}
 	return m.followers[name]
 }

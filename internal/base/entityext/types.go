@@ -1,0 +1,61 @@
+package entityext
+
+import (
+	"strings"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+)
+
+// Messages holds message types by their full names.
+type Messages map[protoreflect.FullName]protoreflect.MessageType
+
+// Types resolves message types for the data of one kind, as of one [Snapshot].
+type Types struct {
+	own, shared Messages
+	compiled    bool
+}
+
+// Types returns the types of the messages that a kind stores, handles or has emitted. Apps may define one name
+// differently, so the kind's own definition comes first. If it has none, or the kind is unknown, those of all
+// apps follow, and then those that are linked into the binary.
+func (r *Registry[D]) Types(kind string) Types {
+	s := r.Load()
+	own, known := s.KindMessages[kind]
+	return Types{own: own, shared: s.Messages, compiled: known && own == nil}
+}
+
+// Own returns a message as the kind's app defines it, or the binary if the kind is compiled. It may return nil.
+func (t Types) Own(name protoreflect.FullName) protoreflect.MessageType {
+	if !t.compiled {
+		return t.own[name]
+	}
+	linked, _ := protoregistry.GlobalTypes.FindMessageByName(name)
+	return linked
+}
+
+// FindMessageByName implements protoregistry.MessageTypeResolver.
+func (t Types) FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error) {
+	if own := t.Own(name); own != nil {
+		return own, nil
+	}
+	if shared := t.shared[name]; shared != nil {
+		return shared, nil
+	}
+	return protoregistry.GlobalTypes.FindMessageByName(name)
+}
+
+// FindMessageByURL implements protoregistry.MessageTypeResolver.
+func (t Types) FindMessageByURL(url string) (protoreflect.MessageType, error) {
+	return t.FindMessageByName(protoreflect.FullName(url[strings.LastIndexByte(url, '/')+1:]))
+}
+
+// FindExtensionByName implements protoregistry.ExtensionTypeResolver. Apps have no extensions.
+func (Types) FindExtensionByName(name protoreflect.FullName) (protoreflect.ExtensionType, error) {
+	return protoregistry.GlobalTypes.FindExtensionByName(name)
+}
+
+// FindExtensionByNumber implements protoregistry.ExtensionTypeResolver.
+func (Types) FindExtensionByNumber(message protoreflect.FullName, field protoreflect.FieldNumber) (protoreflect.ExtensionType, error) {
+	return protoregistry.GlobalTypes.FindExtensionByNumber(message, field)
+}
