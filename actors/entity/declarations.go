@@ -41,7 +41,7 @@ func (r *Registry) declare() (errs []error) {
 			if entityext.Of(def).App == "" {
 				compiledCallers[d.name] = kind
 			}
-			err := sinks.add(d.declaration)
+			err := sinks.add("sinks", def, d.declaration)
 			if r.kinds()[d.name] != nil {
 				err = errors.New("a kind has this name: give the sink another one")
 			}
@@ -52,7 +52,7 @@ func (r *Registry) declare() (errs []error) {
 		for _, command := range def.Commands() {
 			for _, declared := range def.Command(command).routes {
 				route, err := declared.to(kind, command)
-				if err = cmp.Or(sources.add(declared.source), err); err != nil {
+				if err = cmp.Or(sources.add("sources", def, declared.source), err); err != nil {
 					errs = append(errs, fmt.Errorf("kind %q: source %q: %w", kind, declared.source.name, err))
 					continue
 				}
@@ -62,7 +62,7 @@ func (r *Registry) declare() (errs []error) {
 		}
 	}
 	for at, list := range routes {
-		if err := addRoutes(sources[at[0]], at[1], list); err != nil {
+		if err := addRoutes(sources[at[0]].settings, at[1], list); err != nil {
 			errs = append(errs, fmt.Errorf("source %q: %w", at[0], err))
 		}
 	}
@@ -73,9 +73,15 @@ func (r *Registry) declare() (errs []error) {
 }
 
 // declarations maps the names of sinks or sources to their settings.
-type declarations map[string]jsonObject
+type declarations map[string]declaredSettings
 
-func (all declarations) add(d declaration) error {
+// declaredSettings holds the settings of a sink or source, and the first kind that declares them.
+type declaredSettings struct {
+	settings jsonObject
+	by       *Definition
+}
+
+func (all declarations) add(subcommand string, by *Definition, d declaration) error {
 	if !validKindName(d.name) || strings.ContainsAny(d.name[:1], "-_.") {
 		return errors.New("the name must be 1 to 64 letters, digits, '-', '_' or '.', and begin with a letter or a digit")
 	}
@@ -83,18 +89,27 @@ func (all declarations) add(d declaration) error {
 	switch known := all[d.name]; {
 	case err != nil:
 		return fmt.Errorf("its settings: %w", err)
-	case len(known) == 0:
-		all[d.name] = settings
-	case len(settings) > 0 && !reflect.DeepEqual(known, settings):
-		return errors.New("it is declared twice with different settings: make them equal, or leave one empty")
+	case len(known.settings) == 0:
+		all[d.name] = declaredSettings{settings, by}
+	case len(settings) > 0 && !reflect.DeepEqual(known.settings, settings):
+		return fmt.Errorf(`it is declared twice with different settings, by %s and by %s: make them equal, or leave one empty; `+
+			`"writ %s set" changes a setting for all of them without a deploy`, known.by.withApp(), by.withApp(), subcommand)
 	}
 	return nil
 }
 
+// withApp names a kind, and its app if it has one.
+func (d *Definition) withApp() string {
+	if app := entityext.Of(d).App; app != "" {
+		return fmt.Sprintf("kind %s of app %s", d.name, app)
+	}
+	return "kind " + d.name
+}
+
 func (all declarations) texts() map[string]string {
 	texts := make(map[string]string, len(all))
-	for name, settings := range all {
-		text, _ := json.Marshal(settings) // it was decoded from JSON
+	for name, d := range all {
+		text, _ := json.Marshal(d.settings) // it was decoded from JSON
 		texts[name] = string(text)
 	}
 	return texts

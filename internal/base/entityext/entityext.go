@@ -27,6 +27,8 @@ type Kind struct {
 	App, Hash string
 	// Messages holds the message types of that manifest. It is nil for a compiled kind.
 	Messages Messages
+	// EmitsTo names the other apps' kinds and the sinks to which that manifest may send messages.
+	EmitsTo []string
 	// Portable converts the kind to and from its entry in an app's manifest. It holds a [Portable], but is
 	// declared as "any" because the type argument is in package entity, which this package cannot import.
 	Portable any
