@@ -203,6 +203,9 @@ func (h logHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
 func (h logHandler) Handle(_ context.Context, r slog.Record) error {
 	words, byHandler := []string{r.Message}, false
 	for _, attr := range slices.Concat(h.attrs, slices.Collect(r.Attrs)) {
+		if attr.Equal(slog.Attr{}) {
+			continue
+		}
 		if attr.Key == "stack" && strings.HasPrefix(words[len(words)-1], "panic="+remote.PanicPrefix) {
 			continue // the node's own stack would bury the worker's traceback
 		}

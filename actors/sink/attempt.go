@@ -122,6 +122,9 @@ func (a *Attempt) Send(ctx context.Context) {
 	for i := range a.results {
 		r := &a.results[i]
 		r.Reason = k.printable(r.Reason)
+		if worker := a.custody.Worker(); worker != "" && r.Answer == nil && !r.NotYet {
+			r.Reason += fmt.Sprintf(" (worker %.100s)", worker)
+		}
 		if a.givenUp.Load() && r.Outcome == connectors.Unknown && r.LaneOnly { // a function that stops has not failed
 			k.cfg.Count(k.name, r.Outcome, a.call.GetInDoubt())
 			continue

@@ -70,6 +70,7 @@ type activation struct {
 	ahead     lookahead
 
 	handlerName string // type of the message whose handler ran last
+	workerName  string // the worker that ran it, if any
 	stepName    string // set if that was a step of a saga, other than its first
 
 	failure error // error of the first record that failed

@@ -9,6 +9,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/internal/ports"
 	"writ/internal/base/codefailure"
+	"writ/internal/base/entityext"
 	"writ/internal/base/problem"
 	writv1 "writ/proto/writ/v1"
 )
@@ -38,17 +39,22 @@ type failureRun struct {
 }
 
 // describePanic describes a recovered panic. Call it in the deferred function, where the stack still shows its origin.
-func describePanic(recovered any) codefailure.Cause {
-	if inWorker, ok := recovered.(codefailure.Cause); ok {
-		return inWorker
+func describePanic(ctx *entity.Context, recovered any) codefailure.Cause {
+	cause, inWorker := recovered.(codefailure.Cause)
+	if !inWorker {
+		cause = codefailure.Cause{Message: fmt.Sprint(recovered), Stack: string(debug.Stack())}
 	}
-	return codefailure.Cause{Message: fmt.Sprint(recovered), Stack: string(debug.Stack())}
+	cause.Worker = entityext.Of(ctx).Worker
+	return cause
 }
 
 // noteFailure records that a handler has failed. how is as in handlerError.
 func (n *Node) noteFailure(ref entity.Ref, code codefailure.Code, how string, cause codefailure.Cause) {
 	n.cfg.Failures.Add(ref, code, cause)
 	n.cfg.Metrics.Add(ports.HandlerFailures, ref.Kind, 1)
+	if cause.Worker != "" {
+		how += " in worker " + cause.Worker
+	}
 	f, now := &n.failures, time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()

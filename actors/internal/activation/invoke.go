@@ -79,6 +79,7 @@ func (a *activation) runHandler(d *decision, inv invocation) error {
 	leave := a.node.listInFlight(inv.inFlightID, state)
 	running := a.node.running.Begin(a.shard, a.ref, a.handlerName)
 	reply, err := a.call(inv.handler, ctx, state, inv.message)
+	a.workerName = entityext.Of(ctx).Worker
 	d.now = ctx.Time() // a worker may have run the handler earlier; this is then the time of that run
 	// Run the index functions before the message is removed from the list of running handlers. They are user
 	// code too, and if they crash the process, that list shows which message was responsible.
@@ -214,8 +215,8 @@ func (a *activation) call(
 ) (reply proto.Message, err error) {
 	defer func() {
 		if p := recover(); p != nil && ctx.Failure() == nil {
-			cause := describePanic(p)
-			a.cfg.Logger.Error("a handler panicked", a.attr(),
+			cause := describePanic(ctx, p)
+			a.cfg.Logger.Error("a handler panicked", a.attr(), cause.WorkerAttr(),
 				slog.String("message", string(message.ProtoReflect().Descriptor().FullName())),
 				slog.String("panic", cause.Message), slog.String("stack", cause.Stack))
 			a.node.noteFailure(a.ref, a.code(), howPanicked, cause)
@@ -272,8 +273,9 @@ func (a *activation) code() codefailure.Code {
 }
 
 func (a *activation) logFailure(f *handlerError) error {
-	a.cfg.Logger.Error("a handler failed", a.attr(), slog.String("message", a.handlerName), slog.Any("error", f))
-	a.node.noteFailure(a.ref, a.code(), f.how, codefailure.Cause{Message: f.text})
+	cause := codefailure.Cause{Message: f.text, Worker: a.workerName}
+	a.cfg.Logger.Error("a handler failed", a.attr(), cause.WorkerAttr(), slog.String("message", a.handlerName), slog.Any("error", f))
+	a.node.noteFailure(a.ref, a.code(), f.how, cause)
 	return f
 }
 

@@ -191,8 +191,8 @@ func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Me
 			}
 		}
 		if p != nil {
-			q.panicked = new(describePanic(p))
-			q.node.cfg.Logger.Error("a query panicked", slog.Any("error", fmt.Errorf("%s: %v", q.ref, p)), slog.String("stack", q.panicked.Stack))
+			q.panicked = new(describePanic(ctx, p))
+			q.node.cfg.Logger.Error("a query panicked", q.panicked.WorkerAttr(), slog.Any("error", fmt.Errorf("%s: %v", q.ref, p)), slog.String("stack", q.panicked.Stack))
 			err = entity.Errorf(entity.HandlerPanic, "the query panicked: see the log of node %s", q.node.cfg.Node)
 		}
 	}()

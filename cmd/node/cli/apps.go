@@ -35,11 +35,12 @@ type appJSON struct {
 	Workers     map[string]uint32 `json:"workers"`
 	NextWorkers map[string]uint32 `json:"next_workers,omitempty"`
 	Problems    map[string]string `json:"problems,omitempty"`
+	Processes   []workerJSON      `json:"worker_processes,omitempty"`
 }
 
 // Run implements the subcommand.
 func (c *appsListCommand) Run(ctx context.Context, std streams, cluster *adminclient.Cluster) error {
-	infos, err := listApps(ctx, cluster, false)
+	infos, err := askForApps(ctx, cluster, &nodev1.ListAppsRequest{Workers: true})
 	if err != nil {
 		return err
 	}
@@ -48,7 +49,7 @@ func (c *appsListCommand) Run(ctx context.Context, std streams, cluster *admincl
 		app := info.GetApp()
 		all[name] = appJSON{
 			info.GetKinds(), app.GetCurrent().GetHash(), app.GetPrevious().GetHash(), app.GetNext().GetHash(), app.GetMinWorkers(),
-			info.GetCurrentWorkers(), info.GetNextWorkers(), info.GetProblems(),
+			info.GetCurrentWorkers(), info.GetNextWorkers(), info.GetProblems(), describeWorkers(info),
 		}
 	}
 	if c.JSON {
@@ -68,6 +69,9 @@ func (c *appsListCommand) Run(ctx context.Context, std streams, cluster *admincl
 		}
 		for _, node := range slices.Sorted(maps.Keys(app.Problems)) {
 			fmt.Fprintf(std.out, "  PROBLEM   %s: %s\n", oneLine(node), oneLine(app.Problems[node]))
+		}
+		if err := printWorkers(std.out, app.Processes); err != nil {
+			return err
 		}
 	}
 	return nil

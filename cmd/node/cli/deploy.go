@@ -247,13 +247,17 @@ func appsAdmin(cluster *adminclient.Cluster) nodev1.AdminServiceClient {
 
 // listApps returns a cluster's apps by name.
 func listApps(ctx context.Context, cluster *adminclient.Cluster, manifests bool) (map[string]*nodev1.AppInfo, error) {
+	return askForApps(ctx, cluster, &nodev1.ListAppsRequest{Manifests: manifests})
+}
+
+func askForApps(ctx context.Context, cluster *adminclient.Cluster, req *nodev1.ListAppsRequest) (map[string]*nodev1.AppInfo, error) {
 	conn := cluster.Conn(adminclient.AnswersReflection)
 	defer func() { _ = conn.Close() }()
 	if err := conn.Connect(ctx); err != nil { // a wrong address is not worth retrying
 		return nil, err
 	}
 	res, err := deploycheck.Retry(ctx, func() (*nodev1.ListAppsResponse, error) {
-		return nodev1.NewAdminServiceClient(conn).ListApps(ctx, &nodev1.ListAppsRequest{Manifests: manifests})
+		return nodev1.NewAdminServiceClient(conn).ListApps(ctx, req)
 	})
 	return res.GetApps(), err
 }

@@ -43,6 +43,7 @@ func (a *API) admitWorker(w http.ResponseWriter, r *http.Request, p Port) (peer 
 	}
 	query := r.URL.Query()
 	peer = remote.Peer{App: query.Get("app"), Manifest: query.Get("manifest"), Name: query.Get("name"), Functions: query.Has("functions"), Typed: query.Has("types")}
+	peer.LibraryVersion = libraryVersion(query.Get("library_version"))
 	peer.Strict = query.Has("strict")
 	peer.Takeovers = query.Has("takeovers")
 	peer.Reports = query.Has("reports")
@@ -61,9 +62,20 @@ func (a *API) admitWorker(w http.ResponseWriter, r *http.Request, p Port) (peer 
 		return peer, invalid(http.StatusBadRequest, "this path is for workers, which send GET with the header Upgrade: %s", workerproto.Upgrade)
 	}
 	for _, value := range []string{peer.App, peer.Manifest, peer.Name} {
-		if value == "" || len(value) > 255 || strings.ContainsFunc(value, func(c rune) bool { return c < ' ' || c > '~' }) {
+		if value == "" || len(value) > 255 || strings.ContainsFunc(value, isUnprintable) {
 			return peer, invalid(http.StatusBadRequest, "the parameters app, manifest and name must each have 1 to 255 printable ASCII characters")
 		}
 	}
 	return peer, nil
+}
+
+func isUnprintable(c rune) bool { return c < ' ' || c > '~' }
+
+// libraryVersion returns what is shown of a worker's version. It is only information, so a bad one refuses no worker.
+func libraryVersion(reported string) string {
+	const maxBytes = 64
+	if strings.ContainsFunc(reported, isUnprintable) {
+		return ""
+	}
+	return strings.Clone(reported[:min(len(reported), maxBytes)])
 }

@@ -5,6 +5,7 @@ package codefailure
 import (
 	"cmp"
 	"crypto/sha256"
+	"log/slog"
 	"maps"
 	"regexp"
 	"slices"
@@ -37,8 +38,16 @@ const (
 // Code names a handler, a saga's step or a sink function. Handler is the type of its message.
 type Code struct{ Handler, Step, Sink string }
 
-// Cause says why code has failed. Stack may be empty.
-type Cause struct{ Message, Stack string }
+// Cause says why code has failed. Stack and Worker may be empty.
+type Cause struct{ Message, Stack, Worker string }
+
+// WorkerAttr names the worker in a log line. It is empty, and so left out, for compiled code.
+func (c Cause) WorkerAttr() slog.Attr {
+	if c.Worker == "" {
+		return slog.Attr{}
+	}
+	return slog.String("worker", c.Worker)
+}
 
 // String leaves the stack out, because the text may be stored.
 func (c Cause) String() string { return c.Message }
@@ -123,7 +132,7 @@ func (l *Log) Add(ref entity.Ref, code Code, cause Cause) {
 	}
 	now := l.clock().UnixNano()
 	f := &nodev1.CodeFailure{
-		Node: l.node, Entity: protoref.Of(ref), Handler: code.Handler, Step: code.Step, Sink: code.Sink,
+		Node: l.node, Entity: protoref.Of(ref), Handler: code.Handler, Step: code.Step, Sink: code.Sink, Worker: cause.Worker,
 		Message: kept(cause.Message), Stack: kept(ownFrames.ReplaceAllString(cause.Stack, "")), FirstAt: now, LastAt: now, Count: 1,
 	}
 	at := placeOf(f)

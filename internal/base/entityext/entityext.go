@@ -78,6 +78,8 @@ type Context[D any] struct {
 	Urgency Urgency
 	// Sagas is nil outside a node.
 	Sagas SagaGuard
+	// Worker names the worker that has run the handler, if one has.
+	Worker string
 	// Undo is set if the message is a saga's undo.
 	Undo     bool
 	caughtUp bool

@@ -115,7 +115,7 @@ func (h *call) answerStep(s step, raw *sinkv1.Answer) (step, error) {
 	if doubt != nil {
 		switch strict, known := h.pool.Strict(h.kind.App, h.kind.Manifest); {
 		case !known:
-			return s, h.abort(h.unavailable(&task{}, errNoWorker))
+			return s, h.abort(h.unavailable(&task{}, ErrNoWorker))
 		case strict:
 			return s, unreadable(sink.misfit(doubt))
 		}

@@ -131,7 +131,7 @@ func (h *call) extend(t *task, ahead entityext.Lookahead, limit int) []entityext
 		s := upcomingStep(t.ref.Tenant, u)
 		data, err := bytesOf(u.Message)
 		s.name, s.data, size = string(proto.MessageName(u.Message)), data, size+len(data)+len(t.state)
-		if _, suspect := h.pool.suspects.find(t, &s); suspect || err != nil || size > chainBytes {
+		if _, suspect := h.pool.suspects.find(t, &s); suspect || err != nil || size > chainBytes || h.pool.retries.find(t.ref, &s) != nil {
 			return upcoming[:i]
 		}
 		t.steps = append(t.steps, s)

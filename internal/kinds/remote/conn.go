@@ -38,6 +38,8 @@ const (
 // Peer is a worker that has been authenticated.
 type Peer struct {
 	App, Manifest, Name string
+	// LibraryVersion is empty if the worker reports none.
+	LibraryVersion string
 	// Functions is set if the worker's library can run sink functions.
 	Functions bool
 	// Takeovers is set if it keeps their calls for other nodes.
@@ -60,10 +62,16 @@ type Peer struct {
 // conn is the connection of one worker. The pool's mutex protects its mutable fields.
 type conn struct {
 	Worker
+	id      uint64 // higher for a newer connection
 	pool    *Pool
 	socket  net.Conn
 	wake    chan struct{}
 	mayKind func(kind string) bool
+
+	history    history
+	restsUntil map[*rotation]uint64 // the turn until which others are preferred
+	refusedAt  time.Time            // when a task was last refused
+	loggedAt   time.Time            // when the failure of a function was last logged
 
 	functions bool
 	calls     []*functionCall // those that have not returned, oldest first
@@ -108,6 +116,7 @@ type sentFrame struct {
 // received is a frame of results.
 type received struct {
 	*workerproto.Frame
+	from *conn // nil with Config.Direct
 	// used counts the payload bytes that have been read from the frame, and must not exceed the size of the
 	// frame's data. Results refer to their payloads as byte ranges in that data. Without the limit, a small
 	// frame with overlapping ranges could make the node copy the same bytes any number of times.
@@ -125,6 +134,7 @@ func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
 		due: time.Now().Add(workerproto.PingInterval + workerproto.AnswerTimeout),
 	}
 	c.reports = peer.Reports
+	c.LibraryVersion = peer.LibraryVersion
 	c.Leaving, c.stays = peer.Leaving, peer.Leaving
 	if err := p.add(c); err != nil {
 		c.sayBye(err)
@@ -158,7 +168,8 @@ func (p *Pool) add(c *conn) error {
 	}
 	p.conns = append(p.conns, c)
 	p.firstWorker = cmp.Or(p.firstWorker, c.Since)
-	p.orderCallees()
+	p.lastConn++
+	c.id = p.lastConn
 	p.served.Add(1)
 	return nil
 }
@@ -199,7 +210,6 @@ func (c *conn) close(why error) error {
 	if c.err == nil {
 		c.err = why
 		c.pool.conns = slices.DeleteFunc(c.pool.conns, func(other *conn) bool { return other == c })
-		c.pool.orderCallees()
 		c.signal()
 	}
 	return c.err
@@ -233,6 +243,8 @@ func (c *conn) failTasks() {
 func (c *conn) dropTasks() {
 	for _, f := range c.sent {
 		for _, t := range f.tasks {
+			c.tally().Tasks++
+			c.tally().Failures++
 			t.done <- errLost
 		}
 		f.tasks = nil
@@ -307,7 +319,6 @@ func (c *conn) ping(peer Peer) error {
 	c.pinged = cmp.Or(c.pinged, time.Now())
 	c.pings++
 	c.pingDue = false
-	c.pool.setRank(ping.Nodes)
 	c.pool.mu.Unlock()
 	return c.send(&workerproto.Frame{Header: ping})
 }
@@ -489,8 +500,9 @@ func (c *conn) deliver(f *workerproto.Frame) error {
 		}
 	}
 	c.sent = slices.Delete(c.sent, 0, 1)
-	frame := &received{Frame: f}
+	frame := &received{Frame: f, from: c}
 	tasks, steps := 0, 0
+	tally := c.tally()
 	for i, t := range sent.tasks {
 		if len(f.Results[i]) == 0 {
 			sent.line.push(t)
@@ -498,6 +510,10 @@ func (c *conn) deliver(f *workerproto.Frame) error {
 		}
 		tasks, steps = tasks+1, steps+len(f.Results[i])
 		t.frame, t.results = frame, f.Results[i]
+		tally.Tasks += uint64(len(t.results))
+		if t.results[len(t.results)-1].Need != nil { // that message runs again
+			tally.Tasks--
+		}
 		t.done <- nil
 	}
 	c.Waiting, c.Steps = c.Waiting-tasks, c.Steps+uint64(steps)

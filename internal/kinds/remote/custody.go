@@ -73,6 +73,14 @@ func (c *Custody) Held() (held *workerproto.Held) {
 	return held
 }
 
+// Worker returns the name of the worker that has got the call, or "".
+func (c *Custody) Worker() string {
+	if c == nil || c.call.Load() == nil {
+		return ""
+	}
+	return c.call.Load().conn.Name
+}
+
 // Refused reports whether the function was not started, because its worker was full.
 func (c *Custody) Refused() bool { return c != nil && c.refused.Load() }
 

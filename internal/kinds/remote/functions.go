@@ -20,6 +20,9 @@ import (
 // they return, so functions that hang cannot use up the worker's threads or memory.
 const maxCalls = 512
 
+// logInterval is the least time between two log lines about the failed functions of one worker.
+const logInterval = 10 * time.Second
+
 // ErrNotCalled marks the errors of [Pool.Call] after which the function has certainly not run.
 var ErrNotCalled = errors.New("the function was not called")
 
@@ -103,6 +106,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	var record suspect
 	record, t.suspect = p.suspects.find(t, &t.steps[0])
 	t.killedAt = record.killedAt
+	t.failedOn = p.retries.find(t.ref, &t.steps[0])
 	var f *functionCall
 	custody := custodyOf(ctx)
 	if custody.Fence == 0 {
@@ -126,12 +130,57 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 		defer cancel()
 	}
 	result, reply, err := p.follow(ctx, t, f, custody)
+	custody.call.Load().conn.noteOutcome(t, result, err)
 	if err == nil && result.Reply != nil && boundary.WorkerKilled(boundary.Function, boundary.Call{
 		App: kind.App, Sink: call.Sink, Request: call.Message.Type, Tenant: call.Tenant, Key: call.Key, Reply: reply,
 	}) {
 		return nil, nil, errLost
 	}
 	return result, reply, err
+}
+
+// noteOutcome counts the end of a call for its worker. After a failure, the call's next attempt prefers another one.
+func (c *conn) noteOutcome(t *task, result *workerproto.Result, err error) {
+	how := howFailed(result, err)
+	if how == "" && (err != nil || result.NotYet != nil && result.NotYet.Full) {
+		return
+	}
+	p := c.pool
+	p.mu.Lock()
+	c.tally().Tasks++
+	logs := how != "" && time.Since(c.loggedAt) >= logInterval
+	if logs {
+		c.loggedAt = time.Now()
+	}
+	p.mu.Unlock()
+	if how == "" {
+		p.retries.clear(t)
+		return
+	}
+	c.countFailure(t)
+	p.retries.add(t.ref, &t.steps[0], c)
+	if logs {
+		p.cfg.Logger.Warn("a sink function failed",
+			slog.String("sink", t.call.Sink), slog.String("entity", t.ref.String()), slog.String("worker", c.Name), slog.String("reason", how))
+	}
+}
+
+// howFailed says how a function has failed, without its own text, which may hold secrets. It returns "" if it has not.
+func howFailed(result *workerproto.Result, err error) string {
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		return "timeout"
+	case err != nil:
+	case hasRaised(result):
+		return Exception
+	case result.NotYet != nil && result.NotYet.Unreachable:
+		return "no connection"
+	}
+	return ""
+}
+
+func hasRaised(r *workerproto.Result) bool {
+	return r.Error != nil && *r.Error != *workerproto.Stopped().Error
 }
 
 // follow waits for the result of a call, also on its worker's next connection.
@@ -213,10 +262,10 @@ func (f *functionCall) result() (*workerproto.Result, []byte, error) {
 	if result.Reply == nil && f.told {
 		return new(workerproto.Stopped()), nil, nil
 	}
-	if result.Error != nil && *result.Error != *workerproto.Stopped().Error {
+	if hasRaised(result) {
 		caller := entity.Ref{Tenant: f.call.Tenant, Kind: f.call.Source.Kind, ID: f.call.Source.ID}
 		code := codefailure.Code{Handler: f.call.Message.Type, Sink: f.call.Sink}
-		f.conn.pool.cfg.Failures.Add(caller, code, codefailure.Cause{Message: *result.Error, Stack: result.Stack})
+		f.conn.pool.cfg.Failures.Add(caller, code, codefailure.Cause{Message: *result.Error, Stack: result.Stack, Worker: f.conn.Name})
 	}
 	if result.Reply == nil {
 		return result, nil, nil
@@ -229,7 +278,7 @@ func (f *functionCall) result() (*workerproto.Result, []byte, error) {
 func (p *Pool) CanCall(kind *Kind) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_, err := p.choose(&task{kind: kind, function: true})
+	_, err := p.appendAble(nil, &task{kind: kind, function: true}, 0)
 	return err
 }
 
@@ -241,6 +290,7 @@ func (p *Pool) enqueue(t *task, f *functionCall, custody *Custody) error {
 	if err != nil {
 		return err
 	}
+	p.assign(t, c)
 	if c.takeovers {
 		f.call.Ticket = custody.Ticket
 		f.call.Stamp = custody.Stamp

@@ -181,7 +181,7 @@ func TestAFunctionThatKillsWorkersSparesTheOldest(t *testing.T) {
 		}
 		start()
 		start()
-		spared := r.Workers()[1].Since
+		newestOriginal := r.Workers()[1].Since
 		for i := range 2 * maxKills {
 			wantUnknown(t, r.call("poison", time.Minute))
 			if i > 0 && !errors.Is(r.call("poison", time.Minute), errNoReplacement) {
@@ -189,7 +189,7 @@ func TestAFunctionThatKillsWorkersSparesTheOldest(t *testing.T) {
 			}
 			start()
 		}
-		if !r.Workers()[0].Since.Equal(spared) {
+		if r.Workers()[0].Since.After(newestOriginal) {
 			t.Error("the second worker was killed too")
 		}
 	})

@@ -107,6 +107,7 @@ type call struct {
 	state   *encoded
 	message proto.Message
 	role    Role
+	task    *task                // nil if the result was prepared
 	frame   *received            // holds the payloads of the result
 	found   []entity.StoredReply // the pending replies that have been looked up
 	// lenient is set when an undo runs again, because the worker has found it invalid.
@@ -128,10 +129,14 @@ func (h *call) run() (proto.Message, error) {
 		if err != nil {
 			return nil, h.abort(err)
 		}
+		h.task = t
 		h.frame, result, stamp = t.frame, &t.results[0], stamps.Add(1)
 		if len(upcoming) > 0 {
 			*ahead.Prepared() = newChain(t, upcoming, h.state.stamp, stamp)
 		}
+	}
+	if worker := h.frame.from; worker != nil {
+		entityext.Of(h.c).Worker = worker.Name
 	}
 	if len(result.Invalid) > 0 && entityext.Of(h.c).Undo && !h.lenient { // a deploy may have tightened a validator
 		h.lenient = true
@@ -142,11 +147,28 @@ func (h *call) run() (proto.Message, error) {
 	}
 	reply, err := h.apply(result)
 	if err != nil {
-		h.pool.count(h.kind.App, Malformed)
+		h.fail(Malformed)
 		return nil, h.abort(err)
 	}
+	h.pool.retries.clear(h.task)
 	h.state.stamp = stamp
 	return reply, nil
+}
+
+// fail counts a failure of the handler against its app and its worker.
+func (h *call) fail(reason string) {
+	h.pool.count(h.kind.App, reason)
+	if worker := h.frame.from; worker != nil {
+		worker.countFailure(h.task)
+	}
+	h.retryElsewhere()
+}
+
+// retryElsewhere makes the message's next attempt prefer another worker.
+func (h *call) retryElsewhere() {
+	if s, err := h.step(); err == nil && h.frame.from != nil {
+		h.pool.retries.add(h.c.Self(), &s, h.frame.from)
+	}
 }
 
 // abort fails the handler by calling Abort on its entity.Context, so that the runtime passes err on with its
@@ -193,6 +215,7 @@ func (h *call) newTask(first step, ahead entityext.Lookahead, chainLimit int) (*
 		t.deadline, t.awaited = urgency.Deadline(), urgency.Background()
 		t.seniority = urgency.Seniority()
 	}
+	t.failedOn = h.pool.retries.find(t.ref, &t.steps[0])
 	t.addSmallTables(h.inner.Tables())
 	if h.role != Query {
 		if err := t.addPending(h.inner.StoredReplies(), false); err != nil {
@@ -257,7 +280,7 @@ const maxSlowReads = 64
 // normally NOT_YET, because NOT_EXECUTED would make the router try other nodes. A message from a timer gets
 // NOT_EXECUTED instead, because NOT_YET would postpone the timer, and that costs a commit.
 func (h *call) unavailable(t *task, why error) error {
-	if errors.Is(why, errNoWorker) || errors.Is(why, errNoReplacement) {
+	if errors.Is(why, ErrNoWorker) || errors.Is(why, errNoReplacement) {
 		h.pool.count(h.kind.App, NoWorker)
 	} else if errors.Is(why, errOverloaded) {
 		h.pool.count(h.kind.App, Overloaded)
@@ -275,9 +298,12 @@ const PanicPrefix = "in a worker: "
 
 // refusal converts a worker's unsuccessful result into the error that the handler returns.
 func (h *call) refusal(r *workerproto.Result) error {
+	if h.role != Command && h.role != Query && (r.Reject != nil || len(r.Invalid) > 0) { // these can park a message too
+		h.retryElsewhere()
+	}
 	switch {
 	case r.Error != nil:
-		h.pool.count(h.kind.App, Exception)
+		h.fail(Exception)
 		// The runtime treats it like a compiled handler's panic.
 		panic(codefailure.Cause{Message: PanicPrefix + truncate.UTF8(*r.Error, maxErrorText), Stack: truncate.UTF8(r.Stack, maxErrorText)})
 	case r.Reject != nil && h.role == Query && r.Reject.Reason == "":

@@ -79,6 +79,7 @@ func (l *line) served(now time.Time, f *sentFrame, tasks, steps int, took, targe
 // usual delay, because its senders back off by themselves. The caller holds the pool's mutex.
 func (c *conn) refuse(now time.Time, t *task) error {
 	c.pool.noteBusy(now, t).refused++
+	c.refusedAt = now
 	if t.awaited == nil {
 		// The caller may have far more time than maxQueued, and its burst must not wait while the worker is idle.
 		t.retryAfter = min(c.clients.bound.Refuse(now, t.work()), maxQueued/2)

@@ -56,6 +56,7 @@ type Pool struct {
 	bytes    atomic.Int64
 	shares   fair.Shares // of bytes
 	suspects suspects
+	retries  retries
 	served   sync.WaitGroup
 	opened   time.Time
 
@@ -65,9 +66,8 @@ type Pool struct {
 	failures map[Failure]uint64
 	busy     map[string]*busyRun // by app
 
-	// callees holds conns in the order in which they get calls if they are equally busy. It depends on the node's rank.
-	callees     []*conn
-	rank        int
+	rotations   map[workType]*rotation
+	lastConn    uint64    // the id of the newest connection
 	firstWorker time.Time // when it has connected
 	replies     largeReplies
 	// reserved counts the places that are kept for calls which are being recorded.
@@ -92,6 +92,7 @@ const (
 // Worker describes a connected worker.
 type Worker struct {
 	App, Manifest, Name, Address string
+	LibraryVersion               string
 	Since                        time.Time
 	typed                        bool // see Peer.Typed
 	strict                       bool
@@ -101,6 +102,8 @@ type Worker struct {
 	// is the total number of messages for which the worker has run a handler.
 	Waiting int
 	Steps   uint64
+	// Recent is what the worker has done in the last five minutes.
+	Recent Tally
 }
 
 // NewPool returns a pool without workers.
@@ -117,7 +120,9 @@ func (p *Pool) Workers() (list []Worker) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.conns {
-		list = append(list, c.Worker)
+		w := c.Worker
+		w.Recent = c.history.sum(time.Since(c.Since))
+		list = append(list, w)
 	}
 	return list
 }
@@ -196,10 +201,12 @@ func (p *Pool) Close() {
 	p.served.Wait()
 }
 
+// ErrNoWorker says that a handler or a sink function has no worker at all.
+var ErrNoWorker = errors.New("no worker with the app's current manifest and a token for this kind is connected")
+
 var (
 	errStopping      = errors.New("the node is stopping")
 	errLeft          = errors.New("the worker has left")
-	errNoWorker      = errors.New("no worker with the app's current manifest and a token for this kind is connected")
 	errNoReplacement = errors.New("a worker died while it ran the message, which now waits for that worker's replacement")
 	errOverloaded    = errors.New("too many messages wait for workers")
 	errLost          = errors.New("the worker was lost before it answered")
@@ -235,6 +242,7 @@ func (p *Pool) run(t *task) error {
 		p.mu.Unlock()
 		return err
 	}
+	p.assign(t, best)
 	if t.awaited == nil {
 		best.clients.push(t)
 	} else {
@@ -258,83 +266,6 @@ func (p *Pool) run(t *task) error {
 		p.mu.Unlock()
 	}
 	return err
-}
-
-// choose returns the worker for a task. Suspects go to the newest worker, which is usually the replacement of
-// the one that was lost, so that the others keep serving. Other tasks go to the least busy worker, and avoid one
-// that holds a suspect. The caller holds the pool's mutex.
-func (p *Pool) choose(t *task) (best *conn, _ error) {
-	none := errNoWorker
-	conns := p.conns // oldest first
-	if t.function && !t.suspect {
-		conns = p.callees
-	}
-	for _, c := range conns {
-		if c.late || !c.serves(t.kind.App, t.kind.Manifest) || !c.mayKind(t.kind.Name) || t.function && !c.functions {
-			continue
-		}
-		if t.call != nil && (c.isUnintroduced() || c.room(t.call.Function()) == 0) {
-			if !errors.Is(none, errTooManyCalls) { // a Demand counts that worker's room, so the sink would retry without a pause
-				none = ErrFull
-			}
-			continue
-		}
-		if t.function && c.isFull() {
-			none = errTooManyCalls
-			continue
-		}
-		if best == nil || t.suspect || cmp.Or(cmp.Compare(c.suspects, best.suspects), cmp.Compare(c.load(t), best.load(t))) < 0 {
-			best = c
-		}
-	}
-	switch {
-	case best == nil:
-		return nil, none
-	case !best.Since.After(t.killedAt) && time.Since(t.killedAt) < replacementTime:
-		return nil, errNoReplacement
-	}
-	return best, nil
-}
-
-// setRank notes this node's place among the live ones. The caller holds mu.
-func (p *Pool) setRank(nodes []workerproto.Node) {
-	rank := 0
-	for _, node := range nodes {
-		if node.ID < p.cfg.Node {
-			rank++
-		}
-	}
-	if rank != p.rank {
-		p.rank = rank
-		p.orderCallees()
-	}
-}
-
-// orderCallees makes each node begin with another worker of a manifest. Nodes that start calls at the same moment do
-// not know of each other's yet. The caller holds mu.
-func (p *Pool) orderCallees() {
-	rest := slices.SortedStableFunc(slices.Values(p.conns), func(a, b *conn) int {
-		return cmp.Or(cmp.Compare(a.Manifest, b.Manifest), cmp.Compare(a.Name, b.Name))
-	})
-	for p.callees = nil; len(rest) > 0; {
-		n := 1
-		for n < len(rest) && rest[n].Manifest == rest[0].Manifest {
-			n++
-		}
-		p.callees = slices.Concat(p.callees, rest[p.rank%n:n], rest[:p.rank%n])
-		rest = rest[n:]
-	}
-}
-
-// load returns how much work of the same sort as t the worker has. The caller holds the pool's mutex.
-func (c *conn) load(t *task) int {
-	if t.function {
-		return len(c.calls) + c.status.Running
-	}
-	if t.awaited == nil {
-		return c.Waiting - c.background.tasks.Len()
-	}
-	return c.Waiting
 }
 
 func (p *Pool) runDirect(t *task) error {

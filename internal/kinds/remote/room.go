@@ -68,7 +68,7 @@ func (d *Demand) check(reserves bool) error {
 	case busy && room <= p.reserved[d.Function]:
 		return ErrFull
 	case !busy && d.NeedsWorker:
-		return errNoWorker
+		return ErrNoWorker
 	case reserves:
 		d.reserved = true
 		p.reserved[d.Function]++

@@ -17,9 +17,9 @@ func TestNoCallIsRefusedWhileItsDemandIsMet(t *testing.T) {
 				r.connect(func(net.Conn, *workerproto.Frame) {}, withFunctions)
 			}
 			r.mu.Lock()
-			r.callees[atLimit].places = []workerproto.Places{{}}
+			r.conns[atLimit].places = []workerproto.Places{{}}
 			for range maxCalls {
-				r.callees[1-atLimit].addCall(&functionCall{sent: true})
+				r.conns[1-atLimit].addCall(&functionCall{sent: true})
 			}
 			r.mu.Unlock()
 			demand := &Demand{Pool: r.Pool, Kind: func() *Kind { return r.kind }}

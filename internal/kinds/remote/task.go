@@ -38,6 +38,11 @@ type task struct {
 	awaited   <-chan struct{}
 	deadline  time.Time
 	seniority delay.Seniority
+	// failedOn holds the connections on which the first message has failed, the latest last.
+	failedOn []uint64
+	// These are set once a worker has been chosen.
+	rotation *rotation
+	worker   *conn
 
 	// The worker's connection owns the following fields from the time that Pool.run queues the task until the
 	// connection sends on the channel "done".

@@ -124,7 +124,7 @@ func (a *admin) ListApps(ctx context.Context, req *nodev1.ListAppsRequest) (*nod
 	if len(state.GetApps()) == 0 {
 		return res, nil
 	}
-	reports := a.node.appReports(ctx, state)
+	reports := a.node.appReports(ctx, state, req.GetWorkers())
 	for name, app := range state.GetApps() {
 		if allowApp(id, app.GetCurrent()) != nil {
 			continue
@@ -152,6 +152,7 @@ func (a *admin) ListApps(ctx context.Context, req *nodev1.ListAppsRequest) (*nod
 				info.Problems[a.node.ID] = "the next version cannot become current: " + err.Error()
 			}
 		}
+		info.Workers = workersOf(name, app, reports)
 		res.Apps[name] = info
 	}
 	return res, nil
@@ -171,13 +172,14 @@ func (s *Server) ownApps(p *localnode.Parts) *nodev1.NodeApps {
 	s.SyncApps(p)
 	report := &nodev1.NodeApps{Workers: map[string]uint32{}, Problems: s.Apps.Problems()}
 	for _, v := range s.Apps.Versions() {
-		report.Workers[v.Hash] = uint32(s.CountWorkers(v.Name, v.Hash, v.KindNames()...))
+		report.Workers[v.Hash] = uint32(s.Workers.Count(v.Name, v.Hash, v.KindNames()...))
 	}
 	return report
 }
 
 // appReports asks all live nodes about their workers. The report of a node that does not answer is nil.
-func (s *Server) appReports(ctx context.Context, state *nodev1.MetaState) map[string]*nodev1.NodeApps {
+func (s *Server) appReports(ctx context.Context, state *nodev1.MetaState, eachWorker bool) map[string]*nodev1.NodeApps {
+	req := &nodev1.ReportRequest{ClusterId: s.ClusterID(), Workers: eachWorker}
 	ctx, cancel := context.WithTimeout(ctx, appsTimeout)
 	defer cancel()
 	reports := map[string]*nodev1.NodeApps{}
@@ -186,7 +188,7 @@ func (s *Server) appReports(ctx context.Context, state *nodev1.MetaState) map[st
 	for name, entry := range state.GetNodes() {
 		if entry.GetState() != nodev1.NodeEntry_REMOVED && s.Alive(name) {
 			wg.Go(func() {
-				report, _ := reporter{s}.Report(ctx, name)
+				report, _ := ask(ctx, s, name, req, control.Report, s.Peers.Report)
 				mu.Lock()
 				defer mu.Unlock()
 				reports[name] = report.GetApps()
@@ -204,7 +206,7 @@ func (s *Server) SwitchApps(ctx context.Context, p *localnode.Parts) {
 	for pause.For(ctx, switchPoll) {
 		state := p.Meta.State()
 		for name, app := range state.GetApps() {
-			if app.GetNext() != nil && p.Meta.IsLeader() && hasWorkers(app, s.appReports(ctx, state)) {
+			if app.GetNext() != nil && p.Meta.IsLeader() && hasWorkers(app, s.appReports(ctx, state, false)) {
 				s.switchApp(ctx, p, name, app.GetNext().GetHash())
 			}
 		}

@@ -55,13 +55,16 @@ func (c control) Register(ctx context.Context, req *nodev1.RegisterRequest) (*no
 }
 
 // Report implements gateway.Control.
-func (c control) Report(context.Context, *nodev1.ReportRequest) (*nodev1.ReportResponse, error) {
+func (c control) Report(_ context.Context, req *nodev1.ReportRequest) (*nodev1.ReportResponse, error) {
 	p := c.node.Parts()
 	if p == nil {
 		return nil, c.node.ErrNotFormed()
 	}
 	report := p.Report()
 	report.Apps = c.node.ownApps(p)
+	if req.GetWorkers() {
+		report.Apps.Connections = c.node.ownWorkers()
+	}
 	return report, nil
 }
 

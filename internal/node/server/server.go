@@ -14,6 +14,7 @@ import (
 	"writ/internal/base/appmetrics"
 	"writ/internal/base/codefailure"
 	"writ/internal/kinds/apps"
+	"writ/internal/kinds/remote"
 	"writ/internal/node/localnode"
 	"writ/internal/services/auditlog"
 	"writ/internal/services/backup"
@@ -53,8 +54,7 @@ type Deps struct {
 	Secrets     connectors.Secrets
 	Apps        *apps.Set
 	CountStored schemaguard.Counter
-	// CountWorkers returns the number of this node's workers that can run the kinds of one version of an app.
-	CountWorkers func(app, hash string, kinds ...string) int
+	Workers     *remote.Pool
 	// Samples returns periodic measurements of this node, such as its throughput and latency, for the last
 	// hour.
 	Samples func() []*nodev1.Sample

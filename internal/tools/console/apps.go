@@ -9,6 +9,6 @@ import (
 
 // apps lists the apps with their versions, and their workers on each node.
 func (c *console) apps(ctx context.Context, _ url.Values) (any, error) {
-	res, err := c.admin.ListApps(ctx, &nodev1.ListAppsRequest{})
+	res, err := c.admin.ListApps(ctx, &nodev1.ListAppsRequest{Workers: true})
 	return message{res}, err
 }

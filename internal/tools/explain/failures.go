@@ -89,8 +89,12 @@ func (p printer) failure(f *nodev1.CodeFailure) {
 	case f.GetStep() != "":
 		code = fmt.Sprintf("Step %s of %s", f.GetStep(), f.GetHandler())
 	}
-	p.line(0, "%s has failed %s for %s, last on node %s at %s:",
-		code, plural.Count(f.GetCount(), "time"), adminclient.NameOf(f.GetEntity()), f.GetNode(), ago(f.GetLastAt()))
+	where := "on node " + f.GetNode()
+	if f.GetWorker() != "" {
+		where += " in worker " + f.GetWorker()
+	}
+	p.line(0, "%s has failed %s for %s, last %s at %s:",
+		code, plural.Count(f.GetCount(), "time"), adminclient.NameOf(f.GetEntity()), where, ago(f.GetLastAt()))
 	for depth, text := range []string{f.GetMessage(), f.GetStack()} {
 		for line := range strings.Lines(text) {
 			p.line(1+depth, "%s", strings.ReplaceAll(strings.TrimRight(line, "\r\n"), "\t", "  "))

@@ -12,7 +12,7 @@ function code({sink, step, handler}) {
 export const failureCards = (list) => list.map((f, i) => h("div.card.more",
   h("p", h("strong", code(f)), " ", badge(count(f.count, "failure"), "bad")),
   h("p.quiet", "Last for ", link("explain", {tenant: f.entity.tenant, entity: nameOf(f.entity)}, nameOf(f.entity)),
-    ` of tenant ${f.entity.tenant}, on node ${f.node} at `, when(f.last_at), f.count > 1 && [". First at ", when(f.first_at)], "."),
+    ` of tenant ${f.entity.tenant}, on node ${f.node}`, f.worker && ` in worker ${f.worker}`, " at ", when(f.last_at), f.count > 1 && [". First at ", when(f.first_at)], "."),
   h("pre", f.message),
   f.stack && h("details.more", {open: i < unfoldedMost}, h("summary", "Stack"), h("pre", f.stack))));
 

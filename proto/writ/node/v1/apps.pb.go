@@ -339,7 +339,9 @@ func (x *DeployResponse) GetBehind() []string {
 type ListAppsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Include the manifests.
-	Manifests     bool `protobuf:"varint,1,opt,name=manifests,proto3" json:"manifests,omitempty"`
+	Manifests bool `protobuf:"varint,1,opt,name=manifests,proto3" json:"manifests,omitempty"`
+	// Describe each worker.
+	Workers       bool `protobuf:"varint,2,opt,name=workers,proto3" json:"workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -377,6 +379,13 @@ func (*ListAppsRequest) Descriptor() ([]byte, []int) {
 func (x *ListAppsRequest) GetManifests() bool {
 	if x != nil {
 		return x.Manifests
+	}
+	return false
+}
+
+func (x *ListAppsRequest) GetWorkers() bool {
+	if x != nil {
+		return x.Workers
 	}
 	return false
 }
@@ -436,7 +445,9 @@ type AppInfo struct {
 	CurrentWorkers map[string]uint32 `protobuf:"bytes,3,rep,name=current_workers,json=currentWorkers,proto3" json:"current_workers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	NextWorkers    map[string]uint32 `protobuf:"bytes,4,rep,name=next_workers,json=nextWorkers,proto3" json:"next_workers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Why a node does not serve the current version, by node.
-	Problems      map[string]string `protobuf:"bytes,5,rep,name=problems,proto3" json:"problems,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Problems map[string]string `protobuf:"bytes,5,rep,name=problems,proto3" json:"problems,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The connected workers by their names, if the request asks for them. Nodes of version 0.10.0 report none.
+	Workers       []*WorkerInfo `protobuf:"bytes,10,rep,name=workers,proto3" json:"workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -506,20 +517,134 @@ func (x *AppInfo) GetProblems() map[string]string {
 	return nil
 }
 
+func (x *AppInfo) GetWorkers() []*WorkerInfo {
+	if x != nil {
+		return x.Workers
+	}
+	return nil
+}
+
+// WorkerInfo describes a worker process.
+type WorkerInfo struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	App   string                 `protobuf:"bytes,1,opt,name=app,proto3" json:"app,omitempty"`
+	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// The hash of the app's version that it runs.
+	Manifest string `protobuf:"bytes,3,opt,name=manifest,proto3" json:"manifest,omitempty"`
+	// The version of Writ's library in the worker, or empty if it reports none.
+	LibraryVersion string `protobuf:"bytes,4,opt,name=library_version,json=libraryVersion,proto3" json:"library_version,omitempty"`
+	// The nodes to which it is connected.
+	Nodes    []string `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Stopping bool     `protobuf:"varint,6,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	// The runs of handlers and sink functions in the last five minutes, and how many of them have failed.
+	RecentTasks    uint64 `protobuf:"varint,7,opt,name=recent_tasks,json=recentTasks,proto3" json:"recent_tasks,omitempty"`
+	RecentFailures uint64 `protobuf:"varint,8,opt,name=recent_failures,json=recentFailures,proto3" json:"recent_failures,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *WorkerInfo) Reset() {
+	*x = WorkerInfo{}
+	mi := &file_writ_node_v1_apps_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerInfo) ProtoMessage() {}
+
+func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_apps_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerInfo.ProtoReflect.Descriptor instead.
+func (*WorkerInfo) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *WorkerInfo) GetApp() string {
+	if x != nil {
+		return x.App
+	}
+	return ""
+}
+
+func (x *WorkerInfo) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *WorkerInfo) GetManifest() string {
+	if x != nil {
+		return x.Manifest
+	}
+	return ""
+}
+
+func (x *WorkerInfo) GetLibraryVersion() string {
+	if x != nil {
+		return x.LibraryVersion
+	}
+	return ""
+}
+
+func (x *WorkerInfo) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *WorkerInfo) GetStopping() bool {
+	if x != nil {
+		return x.Stopping
+	}
+	return false
+}
+
+func (x *WorkerInfo) GetRecentTasks() uint64 {
+	if x != nil {
+		return x.RecentTasks
+	}
+	return 0
+}
+
+func (x *WorkerInfo) GetRecentFailures() uint64 {
+	if x != nil {
+		return x.RecentFailures
+	}
+	return 0
+}
+
 // NodeApps is what one node reports about apps.
 type NodeApps struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The number of workers by the hash of their manifest.
 	Workers map[string]uint32 `protobuf:"bytes,1,rep,name=workers,proto3" json:"workers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Why the node does not serve an app, by the app's name.
-	Problems      map[string]string `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Problems map[string]string `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// One entry for each connection of a worker, if the request asks for them.
+	Connections   []*WorkerInfo `protobuf:"bytes,10,rep,name=connections,proto3" json:"connections,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeApps) Reset() {
 	*x = NodeApps{}
-	mi := &file_writ_node_v1_apps_proto_msgTypes[7]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -531,7 +656,7 @@ func (x *NodeApps) String() string {
 func (*NodeApps) ProtoMessage() {}
 
 func (x *NodeApps) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_apps_proto_msgTypes[7]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -544,7 +669,7 @@ func (x *NodeApps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeApps.ProtoReflect.Descriptor instead.
 func (*NodeApps) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{7}
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NodeApps) GetWorkers() map[string]uint32 {
@@ -557,6 +682,13 @@ func (x *NodeApps) GetWorkers() map[string]uint32 {
 func (x *NodeApps) GetProblems() map[string]string {
 	if x != nil {
 		return x.Problems
+	}
+	return nil
+}
+
+func (x *NodeApps) GetConnections() []*WorkerInfo {
+	if x != nil {
+		return x.Connections
 	}
 	return nil
 }
@@ -588,20 +720,23 @@ const file_writ_node_v1_apps_proto_rawDesc = "" +
 	"\adry_run\x18\x06 \x01(\bR\x06dryRunB\b\n" +
 	"\x06change\"(\n" +
 	"\x0eDeployResponse\x12\x16\n" +
-	"\x06behind\x18\x01 \x03(\tR\x06behind\"/\n" +
+	"\x06behind\x18\x01 \x03(\tR\x06behind\"I\n" +
 	"\x0fListAppsRequest\x12\x1c\n" +
-	"\tmanifests\x18\x01 \x01(\bR\tmanifests\"\xa0\x01\n" +
+	"\tmanifests\x18\x01 \x01(\bR\tmanifests\x12\x18\n" +
+	"\aworkers\x18\x02 \x01(\bR\aworkers\"\xa0\x01\n" +
 	"\x10ListAppsResponse\x12<\n" +
 	"\x04apps\x18\x01 \x03(\v2(.writ.node.v1.ListAppsResponse.AppsEntryR\x04apps\x1aN\n" +
 	"\tAppsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.writ.node.v1.AppInfoR\x05value:\x028\x01\"\xe4\x03\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.writ.node.v1.AppInfoR\x05value:\x028\x01\"\x98\x04\n" +
 	"\aAppInfo\x12#\n" +
 	"\x03app\x18\x01 \x01(\v2\x11.writ.node.v1.AppR\x03app\x12\x14\n" +
 	"\x05kinds\x18\x02 \x03(\tR\x05kinds\x12R\n" +
 	"\x0fcurrent_workers\x18\x03 \x03(\v2).writ.node.v1.AppInfo.CurrentWorkersEntryR\x0ecurrentWorkers\x12I\n" +
 	"\fnext_workers\x18\x04 \x03(\v2&.writ.node.v1.AppInfo.NextWorkersEntryR\vnextWorkers\x12?\n" +
-	"\bproblems\x18\x05 \x03(\v2#.writ.node.v1.AppInfo.ProblemsEntryR\bproblems\x1aA\n" +
+	"\bproblems\x18\x05 \x03(\v2#.writ.node.v1.AppInfo.ProblemsEntryR\bproblems\x122\n" +
+	"\aworkers\x18\n" +
+	" \x03(\v2\x18.writ.node.v1.WorkerInfoR\aworkers\x1aA\n" +
 	"\x13CurrentWorkersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a>\n" +
@@ -610,10 +745,22 @@ const file_writ_node_v1_apps_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a;\n" +
 	"\rProblemsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x84\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf5\x01\n" +
+	"\n" +
+	"WorkerInfo\x12\x10\n" +
+	"\x03app\x18\x01 \x01(\tR\x03app\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
+	"\bmanifest\x18\x03 \x01(\tR\bmanifest\x12'\n" +
+	"\x0flibrary_version\x18\x04 \x01(\tR\x0elibraryVersion\x12\x14\n" +
+	"\x05nodes\x18\x05 \x03(\tR\x05nodes\x12\x1a\n" +
+	"\bstopping\x18\x06 \x01(\bR\bstopping\x12!\n" +
+	"\frecent_tasks\x18\a \x01(\x04R\vrecentTasks\x12'\n" +
+	"\x0frecent_failures\x18\b \x01(\x04R\x0erecentFailures\"\xc0\x02\n" +
 	"\bNodeApps\x12=\n" +
 	"\aworkers\x18\x01 \x03(\v2#.writ.node.v1.NodeApps.WorkersEntryR\aworkers\x12@\n" +
-	"\bproblems\x18\x02 \x03(\v2$.writ.node.v1.NodeApps.ProblemsEntryR\bproblems\x1a:\n" +
+	"\bproblems\x18\x02 \x03(\v2$.writ.node.v1.NodeApps.ProblemsEntryR\bproblems\x12:\n" +
+	"\vconnections\x18\n" +
+	" \x03(\v2\x18.writ.node.v1.WorkerInfoR\vconnections\x1a:\n" +
 	"\fWorkersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a;\n" +
@@ -633,7 +780,7 @@ func file_writ_node_v1_apps_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_apps_proto_rawDescData
 }
 
-var file_writ_node_v1_apps_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_writ_node_v1_apps_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_writ_node_v1_apps_proto_goTypes = []any{
 	(*App)(nil),              // 0: writ.node.v1.App
 	(*AppVersion)(nil),       // 1: writ.node.v1.AppVersion
@@ -642,32 +789,35 @@ var file_writ_node_v1_apps_proto_goTypes = []any{
 	(*ListAppsRequest)(nil),  // 4: writ.node.v1.ListAppsRequest
 	(*ListAppsResponse)(nil), // 5: writ.node.v1.ListAppsResponse
 	(*AppInfo)(nil),          // 6: writ.node.v1.AppInfo
-	(*NodeApps)(nil),         // 7: writ.node.v1.NodeApps
-	nil,                      // 8: writ.node.v1.ListAppsResponse.AppsEntry
-	nil,                      // 9: writ.node.v1.AppInfo.CurrentWorkersEntry
-	nil,                      // 10: writ.node.v1.AppInfo.NextWorkersEntry
-	nil,                      // 11: writ.node.v1.AppInfo.ProblemsEntry
-	nil,                      // 12: writ.node.v1.NodeApps.WorkersEntry
-	nil,                      // 13: writ.node.v1.NodeApps.ProblemsEntry
+	(*WorkerInfo)(nil),       // 7: writ.node.v1.WorkerInfo
+	(*NodeApps)(nil),         // 8: writ.node.v1.NodeApps
+	nil,                      // 9: writ.node.v1.ListAppsResponse.AppsEntry
+	nil,                      // 10: writ.node.v1.AppInfo.CurrentWorkersEntry
+	nil,                      // 11: writ.node.v1.AppInfo.NextWorkersEntry
+	nil,                      // 12: writ.node.v1.AppInfo.ProblemsEntry
+	nil,                      // 13: writ.node.v1.NodeApps.WorkersEntry
+	nil,                      // 14: writ.node.v1.NodeApps.ProblemsEntry
 }
 var file_writ_node_v1_apps_proto_depIdxs = []int32{
 	1,  // 0: writ.node.v1.App.previous:type_name -> writ.node.v1.AppVersion
 	1,  // 1: writ.node.v1.App.current:type_name -> writ.node.v1.AppVersion
 	1,  // 2: writ.node.v1.App.next:type_name -> writ.node.v1.AppVersion
 	1,  // 3: writ.node.v1.DeployRequest.version:type_name -> writ.node.v1.AppVersion
-	8,  // 4: writ.node.v1.ListAppsResponse.apps:type_name -> writ.node.v1.ListAppsResponse.AppsEntry
+	9,  // 4: writ.node.v1.ListAppsResponse.apps:type_name -> writ.node.v1.ListAppsResponse.AppsEntry
 	0,  // 5: writ.node.v1.AppInfo.app:type_name -> writ.node.v1.App
-	9,  // 6: writ.node.v1.AppInfo.current_workers:type_name -> writ.node.v1.AppInfo.CurrentWorkersEntry
-	10, // 7: writ.node.v1.AppInfo.next_workers:type_name -> writ.node.v1.AppInfo.NextWorkersEntry
-	11, // 8: writ.node.v1.AppInfo.problems:type_name -> writ.node.v1.AppInfo.ProblemsEntry
-	12, // 9: writ.node.v1.NodeApps.workers:type_name -> writ.node.v1.NodeApps.WorkersEntry
-	13, // 10: writ.node.v1.NodeApps.problems:type_name -> writ.node.v1.NodeApps.ProblemsEntry
-	6,  // 11: writ.node.v1.ListAppsResponse.AppsEntry.value:type_name -> writ.node.v1.AppInfo
-	12, // [12:12] is the sub-list for method output_type
-	12, // [12:12] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	10, // 6: writ.node.v1.AppInfo.current_workers:type_name -> writ.node.v1.AppInfo.CurrentWorkersEntry
+	11, // 7: writ.node.v1.AppInfo.next_workers:type_name -> writ.node.v1.AppInfo.NextWorkersEntry
+	12, // 8: writ.node.v1.AppInfo.problems:type_name -> writ.node.v1.AppInfo.ProblemsEntry
+	7,  // 9: writ.node.v1.AppInfo.workers:type_name -> writ.node.v1.WorkerInfo
+	13, // 10: writ.node.v1.NodeApps.workers:type_name -> writ.node.v1.NodeApps.WorkersEntry
+	14, // 11: writ.node.v1.NodeApps.problems:type_name -> writ.node.v1.NodeApps.ProblemsEntry
+	7,  // 12: writ.node.v1.NodeApps.connections:type_name -> writ.node.v1.WorkerInfo
+	6,  // 13: writ.node.v1.ListAppsResponse.AppsEntry.value:type_name -> writ.node.v1.AppInfo
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_apps_proto_init() }
@@ -685,7 +835,7 @@ func file_writ_node_v1_apps_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_apps_proto_rawDesc), len(file_writ_node_v1_apps_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1052,7 +1052,9 @@ type CodeFailure struct {
 	FirstAt int64 `protobuf:"varint,8,opt,name=first_at,json=firstAt,proto3" json:"first_at,omitempty"`
 	LastAt  int64 `protobuf:"varint,9,opt,name=last_at,json=lastAt,proto3" json:"last_at,omitempty"`
 	// The failures since first_at. If the request names an id, only that entity's count.
-	Count         uint64 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"`
+	Count uint64 `protobuf:"varint,10,opt,name=count,proto3" json:"count,omitempty"`
+	// The worker in which the code has last failed. It is empty for a compiled kind.
+	Worker        string `protobuf:"bytes,11,opt,name=worker,proto3" json:"worker,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1157,9 +1159,18 @@ func (x *CodeFailure) GetCount() uint64 {
 	return 0
 }
 
+func (x *CodeFailure) GetWorker() string {
+	if x != nil {
+		return x.Worker
+	}
+	return ""
+}
+
 type OwnAttemptsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// The caller, if it is stopping. The called node then starts no call in a shard whose quorum depends on it.
+	StoppingNode  string `protobuf:"bytes,2,opt,name=stopping_node,json=stoppingNode,proto3" json:"stopping_node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1201,10 +1212,21 @@ func (x *OwnAttemptsRequest) GetClusterId() string {
 	return ""
 }
 
+func (x *OwnAttemptsRequest) GetStoppingNode() string {
+	if x != nil {
+		return x.StoppingNode
+	}
+	return ""
+}
+
 type OwnAttemptsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Attempts      []*OpenAttempt         `protobuf:"bytes,1,rep,name=attempts,proto3" json:"attempts,omitempty"`
-	Stopping      bool                   `protobuf:"varint,2,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Attempts []*OpenAttempt         `protobuf:"bytes,1,rep,name=attempts,proto3" json:"attempts,omitempty"`
+	Stopping bool                   `protobuf:"varint,2,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	// Unset in the answer of version 0.10.0, which holds no calls for a stopping node.
+	CanHold bool `protobuf:"varint,3,opt,name=can_hold,json=canHold,proto3" json:"can_hold,omitempty"`
+	// The shards that lose their quorum to stopping nodes. No attempt starts in them after those that are listed.
+	HeldShards    []uint32 `protobuf:"varint,4,rep,packed,name=held_shards,json=heldShards,proto3" json:"held_shards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1251,6 +1273,20 @@ func (x *OwnAttemptsResponse) GetStopping() bool {
 		return x.Stopping
 	}
 	return false
+}
+
+func (x *OwnAttemptsResponse) GetCanHold() bool {
+	if x != nil {
+		return x.CanHold
+	}
+	return false
+}
+
+func (x *OwnAttemptsResponse) GetHeldShards() []uint32 {
+	if x != nil {
+		return x.HeldShards
+	}
+	return nil
 }
 
 // OpenAttempt names an attempt at a call to a sink.
@@ -1429,7 +1465,7 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\x10FailuresResponse\x125\n" +
 	"\bfailures\x18\x01 \x03(\v2\x19.writ.node.v1.CodeFailureR\bfailures\x12#\n" +
 	"\rmissing_nodes\x18\x02 \x03(\tR\fmissingNodes\x12\x14\n" +
-	"\x05kinds\x18\x03 \x03(\tR\x05kinds\"\x8a\x02\n" +
+	"\x05kinds\x18\x03 \x03(\tR\x05kinds\"\xa2\x02\n" +
 	"\vCodeFailure\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12+\n" +
 	"\x06entity\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\x06entity\x12\x18\n" +
@@ -1441,13 +1477,18 @@ const file_writ_node_v1_monitor_proto_rawDesc = "" +
 	"\bfirst_at\x18\b \x01(\x03R\afirstAt\x12\x17\n" +
 	"\alast_at\x18\t \x01(\x03R\x06lastAt\x12\x14\n" +
 	"\x05count\x18\n" +
-	" \x01(\x04R\x05count\"3\n" +
+	" \x01(\x04R\x05count\x12\x16\n" +
+	"\x06worker\x18\v \x01(\tR\x06worker\"X\n" +
 	"\x12OwnAttemptsRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"h\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12#\n" +
+	"\rstopping_node\x18\x02 \x01(\tR\fstoppingNode\"\xa4\x01\n" +
 	"\x13OwnAttemptsResponse\x125\n" +
 	"\battempts\x18\x01 \x03(\v2\x19.writ.node.v1.OpenAttemptR\battempts\x12\x1a\n" +
-	"\bstopping\x18\x02 \x01(\bR\bstopping\"\xae\x01\n" +
+	"\bstopping\x18\x02 \x01(\bR\bstopping\x12\x19\n" +
+	"\bcan_hold\x18\x03 \x01(\bR\acanHold\x12\x1f\n" +
+	"\vheld_shards\x18\x04 \x03(\rR\n" +
+	"heldShards\"\xae\x01\n" +
 	"\vOpenAttempt\x12+\n" +
 	"\x06source\x18\x01 \x01(\v2\x13.writ.record.v1.RefR\x06source\x125\n" +
 	"\vdestination\x18\x02 \x01(\v2\x13.writ.record.v1.RefR\vdestination\x12#\n" +

@@ -1710,8 +1710,10 @@ func (x *ReplicaStatusResponse) GetWaitingFor() string {
 
 // ReportRequest asks a node about its replicas of shards and of the meta group.
 type ReportRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// Fill in NodeApps.connections.
+	Workers       bool `protobuf:"varint,2,opt,name=workers,proto3" json:"workers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1751,6 +1753,13 @@ func (x *ReportRequest) GetClusterId() string {
 		return x.ClusterId
 	}
 	return ""
+}
+
+func (x *ReportRequest) GetWorkers() bool {
+	if x != nil {
+		return x.Workers
+	}
+	return false
 }
 
 // ReportResponse describes all replicas of one node.
@@ -9066,10 +9075,11 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	" \x01(\x04R\x0fcheckpointIndex\x12\x12\n" +
 	"\x04hash\x18\v \x01(\fR\x04hash\x12\x1f\n" +
 	"\vwaiting_for\x18\f \x01(\tR\n" +
-	"waitingFor\".\n" +
+	"waitingFor\"H\n" +
 	"\rReportRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\tR\tclusterId\"\xe5\x02\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
+	"\aworkers\x18\x02 \x01(\bR\aworkers\"\xe5\x02\n" +
 	"\x0eReportResponse\x121\n" +
 	"\x06shards\x18\x01 \x03(\v2\x19.writ.node.v1.ShardStatusR\x06shards\x12\x1f\n" +
 	"\vmeta_leader\x18\x02 \x01(\tR\n" +
