@@ -277,20 +277,84 @@ func TestSagaKeepsTheOrderOfItsEntitysManyTimers(t *testing.T) {
 
 // The load needs more than a backlog's share of the node, and must still recover from one.
 func TestSteadyTimersCatchUp(t *testing.T) {
+	for name, tt := range map[string]struct {
+		burst, steady  int
+		every, burstAt time.Duration
+	}{
+		"burst at the start":       {1200, 14_000, 1250 * time.Microsecond, time.Minute},
+		"burst after a while":      {1200, 19_000, 1600 * time.Microsecond, time.Minute + 18*time.Second},
+		"burst of several seconds": {3500, 19_000, 1600 * time.Microsecond, time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withUpkeep(t, format.Max, func(u *upkeep) {
+				var delays [1000]string
+				for i := range tt.steady {
+					delays[i%len(delays)] += " " + (time.Minute + time.Duration(i)*tt.every).String()
+				}
+				for i := range tt.burst {
+					u.setTimers(fmt.Sprint("burst", i), tt.burstAt.String())
+				}
+				for i, own := range delays {
+					u.setTimers(fmt.Sprint(i), own)
+				}
+				u.serve(time.Minute + time.Duration(tt.steady)*tt.every + 5*time.Second)
+				u.wantOnTime("999", time.Second)
+				u.wantCaughtUp()
+			})
+		})
+	}
+}
+
+func TestNewLeaderLeavesRoomForItsFirstCommands(t *testing.T) {
 	withUpkeep(t, format.Max, func(u *upkeep) {
-		const burst, steady, every = 1200, 19_000, 1600 * time.Microsecond
-		var delays [1000]string
-		for i := range steady {
-			delays[i%len(delays)] += " " + (time.Minute + time.Duration(i)*every).String()
+		for i := range 1000 {
+			u.setTimers(fmt.Sprint(i), "61s 62s 63s 64s")
 		}
-		for i := range burst {
-			u.setTimers(fmt.Sprint("burst", i), "1m18s")
+		u.leaderships[0].stop()
+		pause(2 * time.Minute)
+		u.lead(0)
+		var fired [4]int
+		for second := range fired {
+			pause(time.Second)
+			u.mu.Lock()
+			fired[second] = len(u.fired)
+			u.fired = nil
+			u.mu.Unlock()
 		}
-		for i, own := range delays {
-			u.setTimers(fmt.Sprint(i), own)
+		if fired[0] == 0 || fired[0] > 500 || fired[3] < 850 {
+			t.Errorf("without clients, these numbers of timers have fired in each second: %v", fired)
 		}
-		u.serve(time.Minute + steady*every + 5*time.Second)
-		u.wantOnTime("999", time.Second)
+	})
+}
+
+func TestWaitForASagaIsNoLoad(t *testing.T) {
+	withUpkeep(t, format.Max, func(u *upkeep) {
+		var client sync.WaitGroup
+		defer client.Wait()
+		client.Go(func() { u.must(ref("flow", "a"), "saga", &told{}) })
+		for range 8 {
+			if pause(100 * time.Millisecond); u.tasks.Busy() {
+				t.Error("a sleeping saga has made the node busy")
+			}
+		}
+	})
+}
+
+func TestStalledCommandIsLoad(t *testing.T) {
+	withUpkeep(t, format.Max, func(u *upkeep) {
+		var busy atomic.Bool
+		u.refuses.Store(new(func(string, string) bool { // the handler calls this
+			for range 3 {
+				<-time.After(100 * time.Millisecond)
+				busy.Store(u.tasks.Busy())
+			}
+			return false
+		}))
+		u.must(ref("flow", "a"), "k", &num{})
+		pause(2 * time.Second)
+		if !busy.Load() || u.tasks.Busy() {
+			t.Errorf("busy during the command: %t, and after it: %t", busy.Load(), u.tasks.Busy())
+		}
 	})
 }
 

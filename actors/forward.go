@@ -53,6 +53,8 @@ func (r *Runtime) Forward(ctx context.Context, req *nodev1.ForwardRequest) (*nod
 		return answer, err
 	}
 	c.Size = int64(proto.Size(req))
+	c.EnterLoad(r.cfg.Tasks)
+	defer c.LeaveLoad()
 	value, err := r.enter(ctx, req.GetShard(), c)
 	if err != nil {
 		return nil, err

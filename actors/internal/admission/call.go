@@ -2,12 +2,14 @@ package admission
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"writ/actors/entity"
 	"writ/actors/internal/config"
 	"writ/actors/internal/ports"
 	"writ/internal/base/delay"
+	"writ/internal/base/task"
 )
 
 // Call is one request to an entity, such as a command, a read or a delivery of events. It passes from the
@@ -39,6 +41,7 @@ type Call struct {
 	shard  *SharedGauge
 	entity *Gauge
 	queue  *Queue
+	load   atomic.Pointer[task.Runner]
 	// queued is when the call has joined its entity's queue. started is when it has left it, if that is measured.
 	queued, started time.Time
 	inShares        bool // set if shard counts the call for its owner
@@ -147,7 +150,21 @@ func (c *Call) EnterWait(g *SharedGauge, items Bound, limits *config.Limits) (fu
 		}
 	}
 	c.leaveEntity()
+	c.LeaveLoad()
 	return nil
+}
+
+// EnterLoad counts a client's call as load to which background work yields, until LeaveLoad or EnterWait.
+func (c *Call) EnterLoad(tasks *task.Runner) {
+	tasks.AddWaiting(1)
+	c.load.Store(tasks)
+}
+
+// LeaveLoad undoes EnterLoad. Any goroutine may call it, more than once.
+func (c *Call) LeaveLoad() {
+	if tasks := c.load.Swap(nil); tasks != nil {
+		tasks.AddWaiting(-1)
+	}
 }
 
 // EntityCalls returns the limit on the number of calls in progress for one entity.

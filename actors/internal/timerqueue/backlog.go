@@ -28,13 +28,15 @@ const (
 	slipMemory = 5 * time.Minute
 )
 
-// backlog is the state of a pass that is paced. Only the goroutine that reads the pass's page uses it, except for the
+// backlog is the state of a pass that is paced. Only the goroutine that holds the pass's page uses it, except for the
 // atomic fields.
 type backlog struct {
 	// firstLag is the lag at the time "since".
 	firstLag, since int64
 	// counted is the time up to which created has looked at the timers.
 	counted int64
+	// growth is the number of timers by which the backlog has grown since it was smallest.
+	growth int
 	// set counts the commits that have set timers, less those that created has reported.
 	set atomic.Int64
 	// stateBytes sums the states whose timers have finished since the latest step began to wait.
@@ -47,20 +49,26 @@ func newBacklog(now int64, at timerrole.Position) *backlog {
 
 // created returns the steady load since its last call, with which the scheduler keeps pace: the timers that have fallen
 // due. If the pass falls behind even so, they may be a wave, and count only as far as new ones are set in their place.
+// The lag alone cannot show that, because it also grows while the pass works through timers that were due at one time.
 func (b *backlog) created(s *search, now int64) int {
 	created := s.count(timerrole.Position{At: b.counted + 1}, now)
 	b.counted = now
+	grown := b.hasGrown()
+	b.growth += created
 	if now-b.since > int64(slipMemory) {
 		b.firstLag = now - s.position.At
 		b.since = now
+		b.growth = 0
 	}
-	if now-s.position.At-b.firstLag > int64(maxSlip) {
+	if grown && now-s.position.At-b.firstLag > int64(maxSlip) {
 		set := min(int(b.set.Swap(0)), waveSize)
 		created = min(created, set)
 		b.set.Add(int64(set - created))
 	}
 	return created
 }
+
+func (b *backlog) hasGrown() bool { return b.growth > waveSize }
 
 // count returns the number of wanted timers after a position that are due, up to waveSize.
 func (s *search) count(after timerrole.Position, until int64) int {
@@ -101,6 +109,7 @@ func (s *step) add() func(stateBytes int) {
 // await waits for the step's timers, and returns what it has cost.
 func (s *step) await() task.Result {
 	result := task.Result{Class: task.Due, Items: s.fired}
+	s.of.growth = max(s.of.growth-s.fired, 0)
 	forStates := min(time.Duration(s.of.stateBytes.Swap(0))*maxWaitPerByte, maxWaitForStates)
 	if s.free {
 		return result

@@ -54,6 +54,7 @@ func (t *Queue) read(p *page) error {
 	found, err := p.find(now, p.limit)
 	p.more = len(found) == p.limit
 	if p.more && p.backlog == nil && p.of.task != "" && (p.long || p.count(p.position, now) == waveSize) {
+		t.cfg.Tasks.ExpectCalls(t.began)
 		p.backlog = newBacklog(now, p.position)
 		t.pace(p, now)
 	}

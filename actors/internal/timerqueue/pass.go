@@ -108,7 +108,10 @@ func (t *Queue) pageRead(read *page, route func(*admission.Call)) {
 	if p == t.main {
 		t.compareSchedules(route)
 		t.arm(read.next)
-		t.cfg.Tasks.Created(timersTask, read.created)
+		t.cfg.Tasks.FellDue(timersTask, read.created)
+		if read.backlog != nil && !read.backlog.hasGrown() { // a wave must not leave a high rate behind
+			t.cfg.Tasks.Created(timersTask, read.created)
+		}
 	}
 	for _, due := range read.due {
 		t.fire(p, due, route)

@@ -57,6 +57,7 @@ type Queue struct {
 	cfg    *config.Config
 	system *actorsystem.System
 	stop   context.CancelFunc
+	began  time.Time
 	// yield pauses a goroutine for a step of a backlog, until the queue stops.
 	yield func(name string, step task.Result) error
 
@@ -180,7 +181,7 @@ func TimerSet(leadership ports.Leadership, ref entity.Ref, next Earliest) Messag
 // Start returns the timer queue of a new term, and starts its first pass over the due timers.
 func Start(cfg *config.Config, system *actorsystem.System, shard Shard) *Queue {
 	t := &Queue{
-		Shard: shard, cfg: cfg, system: system,
+		Shard: shard, cfg: cfg, system: system, began: time.Now(),
 		main: &pass{task: timersTask, wants: byRole(timerrole.Role.HoldsWork)}, finished: newFinishedPass(),
 		firing: map[timerID]firing{}, fires: map[entity.Ref]line{},
 		kinds: entityext.Of(cfg.Registry).Load(), uncompared: schedules(cfg.Registry),

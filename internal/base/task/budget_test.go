@@ -104,6 +104,24 @@ func TestTasksOfAClassHaveOneShare(t *testing.T) {
 	}
 }
 
+func TestSlowingClientsRaisesNoShare(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		waitingLater int64
+		want         float64
+	}{"all still wait": {4, 0.45}, "most have left": {1, 2}, "all have left": {0, 3}} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNode(10)
+			n.AddWaiting(4)
+			n.CountCalls(100)
+			time.AfterFunc(time.Second, func() { n.AddWaiting(tt.waitingLater - 4) })
+			n.add(3, name, task.Due, step)
+			n.run(t.Context())
+			about(t, name, n.share(name), tt.want)
+		})
+	}
+}
+
 func TestAllClassesHaveOneBudget(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -12,13 +12,31 @@ const (
 	skipsPerItem = 64
 	// creationMemory is the time constant of the moving average of that rate.
 	creationMemory = 10 * time.Second
+	// dueMemory is that of the items that fall due behind a backlog. It is short, so that the backlog does not grow while
+	// the average rises.
+	dueMemory = 250 * time.Millisecond
 )
 
-// creation measures how fast clients create the items that a task removes. That rate overrides the budget.
-type creation struct {
+// movingRate is an exponential moving average of items per second.
+type movingRate struct {
 	items     int // since the last measurement
 	measured  time.Time
 	perSecond float64
+}
+
+func (m *movingRate) at(now time.Time, memory time.Duration) float64 {
+	if since := now.Sub(m.measured); since >= memory/10 {
+		weight := 1 - math.Exp(-since.Seconds()/memory.Seconds())
+		m.perSecond += weight * (float64(m.items)/since.Seconds() - m.perSecond)
+		m.items = 0
+		m.measured = now
+	}
+	return m.perSecond
+}
+
+// creation measures how fast clients create the items that a task removes. That rate overrides the budget.
+type creation struct {
+	created, due movingRate
 	allowance
 	lastStep time.Duration
 }
@@ -28,18 +46,19 @@ type creation struct {
 func (r *Runner) Created(name string, items int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.work(name).creation.items += items
+	r.work(name).creation.created.items += items
+}
+
+// FellDue is like [Runner.Created], but its effect begins at once, and ends as quickly. The higher of the two rates applies.
+func (r *Runner) FellDue(name string, items int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.work(name).creation.due.items += items
 }
 
 // floor returns the number of items per second that the task may always remove.
 func (c *creation) floor(now time.Time) float64 {
-	if since := now.Sub(c.measured).Seconds(); since >= 1 {
-		weight := 1 - math.Exp(-since/creationMemory.Seconds())
-		c.perSecond += weight * (float64(c.items)/since - c.perSecond)
-		c.items = 0
-		c.measured = now
-	}
-	return headroom * c.perSecond
+	return headroom * max(c.created.at(now, creationMemory), c.due.at(now, dueMemory))
 }
 
 // perStep returns how many items a step must remove to reach the floor.

@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// busyCalls is the number of clients' calls per second from which a node is busy.
+	// busyCalls is the number of clients' calls per second from which a node is busy. A waiting call counts as much.
 	busyCalls = 20
 	// fullCalls is the rate of calls or changes from which background work gets its smallest shares.
 	fullCalls = 500
@@ -15,11 +15,14 @@ const (
 	measureEvery = 100 * time.Millisecond
 	// readCost is the part of a command that a read counts for, beside a job.
 	readCost = 0.1
+	// clientsReturnWithin is the time that clients need to find a node that has begun to lead.
+	clientsReturnWithin = 2 * time.Second
 )
 
 // load measures the calls of clients. Background work makes none, so it never yields to itself.
 type load struct {
 	calls, reads, changes atomic.Uint64 // since the last measurement
+	waiting               atomic.Int64
 
 	measured time.Time
 	// commandsPerSecond is the latest rate of calls, with reads at readCost.
@@ -30,34 +33,64 @@ type load struct {
 	counted     uint64
 	countedFrom time.Time
 	busyUntil   time.Time
+	// These are the waiting calls at the latest measurement, and when callsPerSecond last rose.
+	lastWaiting, waitingAtPeak int64
+	// expectedUntil is the time until which the load counts as full. See [Runner.ExpectCalls].
+	expectedUntil time.Time
 }
 
-// busy measures the load if that is due. A node stays busy for a second, so a stall of its clients is no idleness.
+// busy measures the load if that is due. A node stays busy for a second after its last sign of load.
 func (l *load) busy(now time.Time) bool {
-	if since := now.Sub(l.measured); since >= measureEvery {
-		commands, reads := l.calls.Swap(0), l.reads.Swap(0)
-		calls := commands + reads
-		decay := math.Exp(-since.Seconds())
-		l.measured = now
-		l.commandsPerSecond = (float64(commands) + readCost*float64(reads)) / since.Seconds()
-		l.callsPerSecond = max(float64(calls)/since.Seconds(), decay*l.callsPerSecond)
-		l.changesPerSecond = max(float64(l.changes.Swap(0))/since.Seconds(), decay*l.changesPerSecond)
-		l.counted += calls
-		if period := now.Sub(l.countedFrom); l.counted >= busyCalls || period > time.Second {
-			if float64(l.counted) >= busyCalls*period.Seconds() {
-				l.busyUntil = now.Add(time.Second)
-			}
-			l.counted = 0
-			l.countedFrom = now
-		}
+	if now.Sub(l.measured) >= measureEvery {
+		l.measure(now)
 	}
-	return now.Before(l.busyUntil)
+	return now.Before(l.busyUntil) || now.Before(l.expectedUntil)
+}
+
+func (l *load) measure(now time.Time) {
+	since := now.Sub(l.measured).Seconds()
+	l.measured = now
+	commands := l.calls.Swap(0)
+	reads := l.reads.Swap(0)
+	l.commandsPerSecond = (float64(commands) + readCost*float64(reads)) / since
+
+	// A call that only one measurement has seen may have been quick.
+	waiting := l.waiting.Load()
+	stalled := min(waiting, l.lastWaiting)
+	l.lastWaiting = waiting
+	if stalled > 0 {
+		l.busyUntil = now.Add(time.Second)
+	}
+
+	// If as many calls wait as at the peak, the clients have not left, but have been slowed.
+	decay := math.Exp(-since)
+	if stalled > 0 && waiting >= l.waitingAtPeak {
+		decay = 1
+	}
+	l.callsPerSecond *= decay
+	if rate := max(float64(commands+reads)/since, float64(stalled*busyCalls)); rate > l.callsPerSecond {
+		l.callsPerSecond = rate
+		l.waitingAtPeak = waiting
+	}
+	l.changesPerSecond = max(float64(l.changes.Swap(0))/since, decay*l.changesPerSecond)
+
+	l.counted += commands + reads
+	if period := now.Sub(l.countedFrom); l.counted >= busyCalls || period > time.Second {
+		if float64(l.counted) >= busyCalls*period.Seconds() {
+			l.busyUntil = now.Add(time.Second)
+		}
+		l.counted = 0
+		l.countedFrom = now
+	}
 }
 
 // level returns the load, from 0 on an idle node to 1 at fullCalls.
 func (l *load) level(now time.Time, ignoreChanges bool) float64 {
 	if !l.busy(now) {
 		return 0
+	}
+	if now.Before(l.expectedUntil) {
+		return 1
 	}
 	perSecond := max(l.callsPerSecond, busyCalls)
 	if !ignoreChanges {
@@ -71,6 +104,18 @@ func (r *Runner) CountReads(n uint64) { r.load.reads.Add(n) }
 
 // CountCalls counts the other calls that the node has executed, or commands that it has applied as a follower.
 func (r *Runner) CountCalls(n uint64) { r.load.calls.Add(n) }
+
+// AddWaiting changes the number of clients' calls that the node has yet to execute. They count as load, because a client
+// that waits makes no further call.
+func (r *Runner) AddWaiting(n int64) { r.load.waiting.Add(n) }
+
+// ExpectCalls makes the load count as full for a moment after the node has begun to lead a shard. Until its clients
+// have found it, a lack of calls does not mean that it is idle.
+func (r *Runner) ExpectCalls(leadsSince time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.load.expectedUntil = later(r.load.expectedUntil, leadsSince.Add(clientsReturnWithin))
+}
 
 // CountChanges counts applied changes to entities. They make no node busy, but show the load of a busy one whose calls
 // each cause much work, as sagas do.

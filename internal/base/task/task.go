@@ -124,7 +124,8 @@ func NewRunner(log *slog.Logger) *Runner {
 func (r *Runner) work(name string) *work {
 	w := r.works[name]
 	if w == nil {
-		w = &work{creation: creation{measured: time.Now()}, backlog: backlog{due: map[uint32]time.Time{}}}
+		none := movingRate{measured: time.Now()}
+		w = &work{creation: creation{created: none, due: none}, backlog: backlog{due: map[uint32]time.Time{}}}
 		r.works[name] = w
 	}
 	return w
