@@ -82,7 +82,7 @@ func (id Identity) AllowMethod(method string, request proto.Message) error {
 	if id.May(Operate) && operateMethods[method] || id.May(Pause) && onlyPauses(request) {
 		return nil
 	}
-	if id.May(Deploy) && method == nodev1.AdminService_ListApps_FullMethodName {
+	if id.May(Deploy) && (method == nodev1.AdminService_ListApps_FullMethodName || method == nodev1.AdminService_CheckApp_FullMethodName) {
 		return nil
 	}
 	// A deploy checks the stored values of its kinds.
@@ -177,6 +177,7 @@ var permissions = map[string]Permission{ //nolint:gochecknoglobals // a constant
 	nodev1.AdminService_Upgrade_FullMethodName:           ManageCluster,
 	nodev1.AdminService_Resume_FullMethodName:            ManageCluster,
 	nodev1.AdminService_Deploy_FullMethodName:            Deploy,
+	nodev1.AdminService_CheckApp_FullMethodName:          View,
 	nodev1.AdminService_ListApps_FullMethodName:          View,
 	nodev1.AdminService_SetContract_FullMethodName:       ManageContract,
 	nodev1.AdminService_ForgetCrashes_FullMethodName:     ManageCrashes,

@@ -335,6 +335,105 @@ func (x *DeployResponse) GetBehind() []string {
 	return nil
 }
 
+// CheckAppRequest describes a change of one app.
+type CheckAppRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	App   string                 `protobuf:"bytes,1,opt,name=app,proto3" json:"app,omitempty"`
+	// The next version, or unset for a removal.
+	Version       *AppVersion `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckAppRequest) Reset() {
+	*x = CheckAppRequest{}
+	mi := &file_writ_node_v1_apps_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckAppRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckAppRequest) ProtoMessage() {}
+
+func (x *CheckAppRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_apps_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckAppRequest.ProtoReflect.Descriptor instead.
+func (*CheckAppRequest) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *CheckAppRequest) GetApp() string {
+	if x != nil {
+		return x.App
+	}
+	return ""
+}
+
+func (x *CheckAppRequest) GetVersion() *AppVersion {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
+// CheckAppResponse is empty for a change that Deploy refuses in any case.
+type CheckAppResponse struct {
+	state         protoimpl.MessageState      `protogen:"open.v1"`
+	Findings      []*CheckAppResponse_Finding `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckAppResponse) Reset() {
+	*x = CheckAppResponse{}
+	mi := &file_writ_node_v1_apps_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckAppResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckAppResponse) ProtoMessage() {}
+
+func (x *CheckAppResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_apps_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckAppResponse.ProtoReflect.Descriptor instead.
+func (*CheckAppResponse) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *CheckAppResponse) GetFindings() []*CheckAppResponse_Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
 // ListAppsRequest asks for the apps that the caller's token covers.
 type ListAppsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -348,7 +447,7 @@ type ListAppsRequest struct {
 
 func (x *ListAppsRequest) Reset() {
 	*x = ListAppsRequest{}
-	mi := &file_writ_node_v1_apps_proto_msgTypes[4]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -360,7 +459,7 @@ func (x *ListAppsRequest) String() string {
 func (*ListAppsRequest) ProtoMessage() {}
 
 func (x *ListAppsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_apps_proto_msgTypes[4]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -373,7 +472,7 @@ func (x *ListAppsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAppsRequest.ProtoReflect.Descriptor instead.
 func (*ListAppsRequest) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{4}
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListAppsRequest) GetManifests() bool {
@@ -400,7 +499,7 @@ type ListAppsResponse struct {
 
 func (x *ListAppsResponse) Reset() {
 	*x = ListAppsResponse{}
-	mi := &file_writ_node_v1_apps_proto_msgTypes[5]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -412,7 +511,7 @@ func (x *ListAppsResponse) String() string {
 func (*ListAppsResponse) ProtoMessage() {}
 
 func (x *ListAppsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_apps_proto_msgTypes[5]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -425,7 +524,7 @@ func (x *ListAppsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAppsResponse.ProtoReflect.Descriptor instead.
 func (*ListAppsResponse) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{5}
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListAppsResponse) GetApps() map[string]*AppInfo {
@@ -454,7 +553,7 @@ type AppInfo struct {
 
 func (x *AppInfo) Reset() {
 	*x = AppInfo{}
-	mi := &file_writ_node_v1_apps_proto_msgTypes[6]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -466,7 +565,7 @@ func (x *AppInfo) String() string {
 func (*AppInfo) ProtoMessage() {}
 
 func (x *AppInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_apps_proto_msgTypes[6]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -479,7 +578,7 @@ func (x *AppInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppInfo.ProtoReflect.Descriptor instead.
 func (*AppInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{6}
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AppInfo) GetApp() *App {
@@ -545,7 +644,7 @@ type WorkerInfo struct {
 
 func (x *WorkerInfo) Reset() {
 	*x = WorkerInfo{}
-	mi := &file_writ_node_v1_apps_proto_msgTypes[7]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -557,7 +656,7 @@ func (x *WorkerInfo) String() string {
 func (*WorkerInfo) ProtoMessage() {}
 
 func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_apps_proto_msgTypes[7]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -570,7 +669,7 @@ func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerInfo.ProtoReflect.Descriptor instead.
 func (*WorkerInfo) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{7}
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *WorkerInfo) GetApp() string {
@@ -644,7 +743,7 @@ type NodeApps struct {
 
 func (x *NodeApps) Reset() {
 	*x = NodeApps{}
-	mi := &file_writ_node_v1_apps_proto_msgTypes[8]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -656,7 +755,7 @@ func (x *NodeApps) String() string {
 func (*NodeApps) ProtoMessage() {}
 
 func (x *NodeApps) ProtoReflect() protoreflect.Message {
-	mi := &file_writ_node_v1_apps_proto_msgTypes[8]
+	mi := &file_writ_node_v1_apps_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -669,7 +768,7 @@ func (x *NodeApps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeApps.ProtoReflect.Descriptor instead.
 func (*NodeApps) Descriptor() ([]byte, []int) {
-	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{8}
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *NodeApps) GetWorkers() map[string]uint32 {
@@ -691,6 +790,66 @@ func (x *NodeApps) GetConnections() []*WorkerInfo {
 		return x.Connections
 	}
 	return nil
+}
+
+type CheckAppResponse_Finding struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Breaks        bool                   `protobuf:"varint,1,opt,name=breaks,proto3" json:"breaks,omitempty"`
+	Subject       string                 `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	Text          string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckAppResponse_Finding) Reset() {
+	*x = CheckAppResponse_Finding{}
+	mi := &file_writ_node_v1_apps_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckAppResponse_Finding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckAppResponse_Finding) ProtoMessage() {}
+
+func (x *CheckAppResponse_Finding) ProtoReflect() protoreflect.Message {
+	mi := &file_writ_node_v1_apps_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckAppResponse_Finding.ProtoReflect.Descriptor instead.
+func (*CheckAppResponse_Finding) Descriptor() ([]byte, []int) {
+	return file_writ_node_v1_apps_proto_rawDescGZIP(), []int{5, 0}
+}
+
+func (x *CheckAppResponse_Finding) GetBreaks() bool {
+	if x != nil {
+		return x.Breaks
+	}
+	return false
+}
+
+func (x *CheckAppResponse_Finding) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *CheckAppResponse_Finding) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
 }
 
 var File_writ_node_v1_apps_proto protoreflect.FileDescriptor
@@ -720,7 +879,16 @@ const file_writ_node_v1_apps_proto_rawDesc = "" +
 	"\adry_run\x18\x06 \x01(\bR\x06dryRunB\b\n" +
 	"\x06change\"(\n" +
 	"\x0eDeployResponse\x12\x16\n" +
-	"\x06behind\x18\x01 \x03(\tR\x06behind\"I\n" +
+	"\x06behind\x18\x01 \x03(\tR\x06behind\"W\n" +
+	"\x0fCheckAppRequest\x12\x10\n" +
+	"\x03app\x18\x01 \x01(\tR\x03app\x122\n" +
+	"\aversion\x18\x02 \x01(\v2\x18.writ.node.v1.AppVersionR\aversion\"\xa7\x01\n" +
+	"\x10CheckAppResponse\x12B\n" +
+	"\bfindings\x18\x01 \x03(\v2&.writ.node.v1.CheckAppResponse.FindingR\bfindings\x1aO\n" +
+	"\aFinding\x12\x16\n" +
+	"\x06breaks\x18\x01 \x01(\bR\x06breaks\x12\x18\n" +
+	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\"I\n" +
 	"\x0fListAppsRequest\x12\x1c\n" +
 	"\tmanifests\x18\x01 \x01(\bR\tmanifests\x12\x18\n" +
 	"\aworkers\x18\x02 \x01(\bR\aworkers\"\xa0\x01\n" +
@@ -780,44 +948,49 @@ func file_writ_node_v1_apps_proto_rawDescGZIP() []byte {
 	return file_writ_node_v1_apps_proto_rawDescData
 }
 
-var file_writ_node_v1_apps_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_writ_node_v1_apps_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_writ_node_v1_apps_proto_goTypes = []any{
-	(*App)(nil),              // 0: writ.node.v1.App
-	(*AppVersion)(nil),       // 1: writ.node.v1.AppVersion
-	(*DeployRequest)(nil),    // 2: writ.node.v1.DeployRequest
-	(*DeployResponse)(nil),   // 3: writ.node.v1.DeployResponse
-	(*ListAppsRequest)(nil),  // 4: writ.node.v1.ListAppsRequest
-	(*ListAppsResponse)(nil), // 5: writ.node.v1.ListAppsResponse
-	(*AppInfo)(nil),          // 6: writ.node.v1.AppInfo
-	(*WorkerInfo)(nil),       // 7: writ.node.v1.WorkerInfo
-	(*NodeApps)(nil),         // 8: writ.node.v1.NodeApps
-	nil,                      // 9: writ.node.v1.ListAppsResponse.AppsEntry
-	nil,                      // 10: writ.node.v1.AppInfo.CurrentWorkersEntry
-	nil,                      // 11: writ.node.v1.AppInfo.NextWorkersEntry
-	nil,                      // 12: writ.node.v1.AppInfo.ProblemsEntry
-	nil,                      // 13: writ.node.v1.NodeApps.WorkersEntry
-	nil,                      // 14: writ.node.v1.NodeApps.ProblemsEntry
+	(*App)(nil),                      // 0: writ.node.v1.App
+	(*AppVersion)(nil),               // 1: writ.node.v1.AppVersion
+	(*DeployRequest)(nil),            // 2: writ.node.v1.DeployRequest
+	(*DeployResponse)(nil),           // 3: writ.node.v1.DeployResponse
+	(*CheckAppRequest)(nil),          // 4: writ.node.v1.CheckAppRequest
+	(*CheckAppResponse)(nil),         // 5: writ.node.v1.CheckAppResponse
+	(*ListAppsRequest)(nil),          // 6: writ.node.v1.ListAppsRequest
+	(*ListAppsResponse)(nil),         // 7: writ.node.v1.ListAppsResponse
+	(*AppInfo)(nil),                  // 8: writ.node.v1.AppInfo
+	(*WorkerInfo)(nil),               // 9: writ.node.v1.WorkerInfo
+	(*NodeApps)(nil),                 // 10: writ.node.v1.NodeApps
+	(*CheckAppResponse_Finding)(nil), // 11: writ.node.v1.CheckAppResponse.Finding
+	nil,                              // 12: writ.node.v1.ListAppsResponse.AppsEntry
+	nil,                              // 13: writ.node.v1.AppInfo.CurrentWorkersEntry
+	nil,                              // 14: writ.node.v1.AppInfo.NextWorkersEntry
+	nil,                              // 15: writ.node.v1.AppInfo.ProblemsEntry
+	nil,                              // 16: writ.node.v1.NodeApps.WorkersEntry
+	nil,                              // 17: writ.node.v1.NodeApps.ProblemsEntry
 }
 var file_writ_node_v1_apps_proto_depIdxs = []int32{
 	1,  // 0: writ.node.v1.App.previous:type_name -> writ.node.v1.AppVersion
 	1,  // 1: writ.node.v1.App.current:type_name -> writ.node.v1.AppVersion
 	1,  // 2: writ.node.v1.App.next:type_name -> writ.node.v1.AppVersion
 	1,  // 3: writ.node.v1.DeployRequest.version:type_name -> writ.node.v1.AppVersion
-	9,  // 4: writ.node.v1.ListAppsResponse.apps:type_name -> writ.node.v1.ListAppsResponse.AppsEntry
-	0,  // 5: writ.node.v1.AppInfo.app:type_name -> writ.node.v1.App
-	10, // 6: writ.node.v1.AppInfo.current_workers:type_name -> writ.node.v1.AppInfo.CurrentWorkersEntry
-	11, // 7: writ.node.v1.AppInfo.next_workers:type_name -> writ.node.v1.AppInfo.NextWorkersEntry
-	12, // 8: writ.node.v1.AppInfo.problems:type_name -> writ.node.v1.AppInfo.ProblemsEntry
-	7,  // 9: writ.node.v1.AppInfo.workers:type_name -> writ.node.v1.WorkerInfo
-	13, // 10: writ.node.v1.NodeApps.workers:type_name -> writ.node.v1.NodeApps.WorkersEntry
-	14, // 11: writ.node.v1.NodeApps.problems:type_name -> writ.node.v1.NodeApps.ProblemsEntry
-	7,  // 12: writ.node.v1.NodeApps.connections:type_name -> writ.node.v1.WorkerInfo
-	6,  // 13: writ.node.v1.ListAppsResponse.AppsEntry.value:type_name -> writ.node.v1.AppInfo
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	1,  // 4: writ.node.v1.CheckAppRequest.version:type_name -> writ.node.v1.AppVersion
+	11, // 5: writ.node.v1.CheckAppResponse.findings:type_name -> writ.node.v1.CheckAppResponse.Finding
+	12, // 6: writ.node.v1.ListAppsResponse.apps:type_name -> writ.node.v1.ListAppsResponse.AppsEntry
+	0,  // 7: writ.node.v1.AppInfo.app:type_name -> writ.node.v1.App
+	13, // 8: writ.node.v1.AppInfo.current_workers:type_name -> writ.node.v1.AppInfo.CurrentWorkersEntry
+	14, // 9: writ.node.v1.AppInfo.next_workers:type_name -> writ.node.v1.AppInfo.NextWorkersEntry
+	15, // 10: writ.node.v1.AppInfo.problems:type_name -> writ.node.v1.AppInfo.ProblemsEntry
+	9,  // 11: writ.node.v1.AppInfo.workers:type_name -> writ.node.v1.WorkerInfo
+	16, // 12: writ.node.v1.NodeApps.workers:type_name -> writ.node.v1.NodeApps.WorkersEntry
+	17, // 13: writ.node.v1.NodeApps.problems:type_name -> writ.node.v1.NodeApps.ProblemsEntry
+	9,  // 14: writ.node.v1.NodeApps.connections:type_name -> writ.node.v1.WorkerInfo
+	8,  // 15: writ.node.v1.ListAppsResponse.AppsEntry.value:type_name -> writ.node.v1.AppInfo
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_writ_node_v1_apps_proto_init() }
@@ -835,7 +1008,7 @@ func file_writ_node_v1_apps_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_writ_node_v1_apps_proto_rawDesc), len(file_writ_node_v1_apps_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -9800,7 +9800,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"\vLookupLanes\x12 .writ.node.v1.LookupLanesRequest\x1a!.writ.node.v1.LookupLanesResponse\x12R\n" +
 	"\vNoteCrashes\x12 .writ.node.v1.NoteCrashesRequest\x1a!.writ.node.v1.NoteCrashesResponse\x12L\n" +
 	"\tGuarantee\x12\x1e.writ.node.v1.GuaranteeRequest\x1a\x1f.writ.node.v1.GuaranteeResponse\x12C\n" +
-	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xdf\x19\n" +
+	"\x06Search\x12\x1b.writ.node.v1.SearchRequest\x1a\x1c.writ.node.v1.SearchResponse2\xaa\x1a\n" +
 	"\fAdminService\x12C\n" +
 	"\x06Status\x12\x1b.writ.node.v1.StatusRequest\x1a\x1c.writ.node.v1.StatusResponse\x12O\n" +
 	"\n" +
@@ -9842,6 +9842,7 @@ const file_writ_node_v1_node_proto_rawDesc = "" +
 	"ListOutbox\x12\x1f.writ.node.v1.ListOutboxRequest\x1a\x17.writ.node.v1.OutboxRow0\x01\x12F\n" +
 	"\aInspect\x12\x1c.writ.node.v1.InspectRequest\x1a\x1d.writ.node.v1.InspectResponse\x12C\n" +
 	"\x06Deploy\x12\x1b.writ.node.v1.DeployRequest\x1a\x1c.writ.node.v1.DeployResponse\x12I\n" +
+	"\bCheckApp\x12\x1d.writ.node.v1.CheckAppRequest\x1a\x1e.writ.node.v1.CheckAppResponse\x12I\n" +
 	"\bListApps\x12\x1d.writ.node.v1.ListAppsRequest\x1a\x1e.writ.node.v1.ListAppsResponse\x12^\n" +
 	"\x0fListDefinitions\x12$.writ.node.v1.ListDefinitionsRequest\x1a%.writ.node.v1.ListDefinitionsResponse\x12d\n" +
 	"\x11ChangeDefinitions\x12&.writ.node.v1.ChangeDefinitionsRequest\x1a'.writ.node.v1.ChangeDefinitionsResponse\x12O\n" +
@@ -10050,25 +10051,27 @@ var file_writ_node_v1_node_proto_goTypes = []any{
 	(*ChangeSagaRequest)(nil),         // 181: writ.node.v1.ChangeSagaRequest
 	(*RepairEntityRequest)(nil),       // 182: writ.node.v1.RepairEntityRequest
 	(*DeployRequest)(nil),             // 183: writ.node.v1.DeployRequest
-	(*ListAppsRequest)(nil),           // 184: writ.node.v1.ListAppsRequest
-	(*ListDefinitionsRequest)(nil),    // 185: writ.node.v1.ListDefinitionsRequest
-	(*ChangeDefinitionsRequest)(nil),  // 186: writ.node.v1.ChangeDefinitionsRequest
-	(*SettleCallRequest)(nil),         // 187: writ.node.v1.SettleCallRequest
-	(*CountCallsRequest)(nil),         // 188: writ.node.v1.CountCallsRequest
-	(*EraseCallReasonsRequest)(nil),   // 189: writ.node.v1.EraseCallReasonsRequest
-	(*SearchResponse)(nil),            // 190: writ.node.v1.SearchResponse
-	(*SplitResponse)(nil),             // 191: writ.node.v1.SplitResponse
-	(*ResumeResponse)(nil),            // 192: writ.node.v1.ResumeResponse
-	(*ListSagasResponse)(nil),         // 193: writ.node.v1.ListSagasResponse
-	(*ChangeSagaResponse)(nil),        // 194: writ.node.v1.ChangeSagaResponse
-	(*RepairEntityResponse)(nil),      // 195: writ.node.v1.RepairEntityResponse
-	(*DeployResponse)(nil),            // 196: writ.node.v1.DeployResponse
-	(*ListAppsResponse)(nil),          // 197: writ.node.v1.ListAppsResponse
-	(*ListDefinitionsResponse)(nil),   // 198: writ.node.v1.ListDefinitionsResponse
-	(*ChangeDefinitionsResponse)(nil), // 199: writ.node.v1.ChangeDefinitionsResponse
-	(*SettleCallResponse)(nil),        // 200: writ.node.v1.SettleCallResponse
-	(*CountCallsResponse)(nil),        // 201: writ.node.v1.CountCallsResponse
-	(*EraseCallReasonsResponse)(nil),  // 202: writ.node.v1.EraseCallReasonsResponse
+	(*CheckAppRequest)(nil),           // 184: writ.node.v1.CheckAppRequest
+	(*ListAppsRequest)(nil),           // 185: writ.node.v1.ListAppsRequest
+	(*ListDefinitionsRequest)(nil),    // 186: writ.node.v1.ListDefinitionsRequest
+	(*ChangeDefinitionsRequest)(nil),  // 187: writ.node.v1.ChangeDefinitionsRequest
+	(*SettleCallRequest)(nil),         // 188: writ.node.v1.SettleCallRequest
+	(*CountCallsRequest)(nil),         // 189: writ.node.v1.CountCallsRequest
+	(*EraseCallReasonsRequest)(nil),   // 190: writ.node.v1.EraseCallReasonsRequest
+	(*SearchResponse)(nil),            // 191: writ.node.v1.SearchResponse
+	(*SplitResponse)(nil),             // 192: writ.node.v1.SplitResponse
+	(*ResumeResponse)(nil),            // 193: writ.node.v1.ResumeResponse
+	(*ListSagasResponse)(nil),         // 194: writ.node.v1.ListSagasResponse
+	(*ChangeSagaResponse)(nil),        // 195: writ.node.v1.ChangeSagaResponse
+	(*RepairEntityResponse)(nil),      // 196: writ.node.v1.RepairEntityResponse
+	(*DeployResponse)(nil),            // 197: writ.node.v1.DeployResponse
+	(*CheckAppResponse)(nil),          // 198: writ.node.v1.CheckAppResponse
+	(*ListAppsResponse)(nil),          // 199: writ.node.v1.ListAppsResponse
+	(*ListDefinitionsResponse)(nil),   // 200: writ.node.v1.ListDefinitionsResponse
+	(*ChangeDefinitionsResponse)(nil), // 201: writ.node.v1.ChangeDefinitionsResponse
+	(*SettleCallResponse)(nil),        // 202: writ.node.v1.SettleCallResponse
+	(*CountCallsResponse)(nil),        // 203: writ.node.v1.CountCallsResponse
+	(*EraseCallReasonsResponse)(nil),  // 204: writ.node.v1.EraseCallReasonsResponse
 }
 var file_writ_node_v1_node_proto_depIdxs = []int32{
 	7,   // 0: writ.node.v1.ForwardRequest.job:type_name -> writ.node.v1.JobCall
@@ -10261,64 +10264,66 @@ var file_writ_node_v1_node_proto_depIdxs = []int32{
 	73,  // 187: writ.node.v1.AdminService.ListOutbox:input_type -> writ.node.v1.ListOutboxRequest
 	111, // 188: writ.node.v1.AdminService.Inspect:input_type -> writ.node.v1.InspectRequest
 	183, // 189: writ.node.v1.AdminService.Deploy:input_type -> writ.node.v1.DeployRequest
-	184, // 190: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
-	185, // 191: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
-	186, // 192: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
-	187, // 193: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
-	188, // 194: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
-	189, // 195: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
-	6,   // 196: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
-	12,  // 197: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
-	16,  // 198: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
-	18,  // 199: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
-	20,  // 200: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
-	22,  // 201: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
-	102, // 202: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
-	104, // 203: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
-	106, // 204: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
-	190, // 205: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
-	53,  // 206: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
-	57,  // 207: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
-	61,  // 208: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
-	65,  // 209: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
-	68,  // 210: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
-	90,  // 211: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
-	92,  // 212: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
-	191, // 213: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
-	64,  // 214: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
-	115, // 215: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
-	40,  // 216: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
-	94,  // 217: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
-	192, // 218: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
-	96,  // 219: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
-	108, // 220: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
-	110, // 221: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
-	70,  // 222: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
-	72,  // 223: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
-	98,  // 224: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
-	80,  // 225: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
-	77,  // 226: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
-	193, // 227: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
-	194, // 228: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
-	79,  // 229: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
-	195, // 230: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
-	52,  // 231: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
-	50,  // 232: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
-	47,  // 233: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
-	86,  // 234: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
-	82,  // 235: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
-	88,  // 236: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
-	74,  // 237: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
-	112, // 238: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
-	196, // 239: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
-	197, // 240: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
-	198, // 241: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
-	199, // 242: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
-	200, // 243: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
-	201, // 244: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
-	202, // 245: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
-	196, // [196:246] is the sub-list for method output_type
-	146, // [146:196] is the sub-list for method input_type
+	184, // 190: writ.node.v1.AdminService.CheckApp:input_type -> writ.node.v1.CheckAppRequest
+	185, // 191: writ.node.v1.AdminService.ListApps:input_type -> writ.node.v1.ListAppsRequest
+	186, // 192: writ.node.v1.AdminService.ListDefinitions:input_type -> writ.node.v1.ListDefinitionsRequest
+	187, // 193: writ.node.v1.AdminService.ChangeDefinitions:input_type -> writ.node.v1.ChangeDefinitionsRequest
+	188, // 194: writ.node.v1.AdminService.SettleCall:input_type -> writ.node.v1.SettleCallRequest
+	189, // 195: writ.node.v1.AdminService.CountCalls:input_type -> writ.node.v1.CountCallsRequest
+	190, // 196: writ.node.v1.AdminService.EraseCallReasons:input_type -> writ.node.v1.EraseCallReasonsRequest
+	6,   // 197: writ.node.v1.NodeService.Forward:output_type -> writ.node.v1.ForwardResponse
+	12,  // 198: writ.node.v1.NodeService.DeliverBatch:output_type -> writ.node.v1.DeliverBatchResponse
+	16,  // 199: writ.node.v1.NodeService.Promise:output_type -> writ.node.v1.PromiseResponse
+	18,  // 200: writ.node.v1.NodeService.Register:output_type -> writ.node.v1.RegisterResponse
+	20,  // 201: writ.node.v1.NodeService.ReplicaStatus:output_type -> writ.node.v1.ReplicaStatusResponse
+	22,  // 202: writ.node.v1.NodeService.Report:output_type -> writ.node.v1.ReportResponse
+	102, // 203: writ.node.v1.NodeService.LookupLanes:output_type -> writ.node.v1.LookupLanesResponse
+	104, // 204: writ.node.v1.NodeService.NoteCrashes:output_type -> writ.node.v1.NoteCrashesResponse
+	106, // 205: writ.node.v1.NodeService.Guarantee:output_type -> writ.node.v1.GuaranteeResponse
+	191, // 206: writ.node.v1.NodeService.Search:output_type -> writ.node.v1.SearchResponse
+	53,  // 207: writ.node.v1.AdminService.Status:output_type -> writ.node.v1.StatusResponse
+	57,  // 208: writ.node.v1.AdminService.AuditShard:output_type -> writ.node.v1.AuditShardResponse
+	61,  // 209: writ.node.v1.AdminService.AuditLanes:output_type -> writ.node.v1.AuditLane
+	65,  // 210: writ.node.v1.AdminService.DiskProbe:output_type -> writ.node.v1.DiskProbeResponse
+	68,  // 211: writ.node.v1.AdminService.ListLanes:output_type -> writ.node.v1.LaneInfo
+	90,  // 212: writ.node.v1.AdminService.SetNodeState:output_type -> writ.node.v1.SetNodeStateResponse
+	92,  // 213: writ.node.v1.AdminService.MoveShard:output_type -> writ.node.v1.MoveShardResponse
+	192, // 214: writ.node.v1.AdminService.Split:output_type -> writ.node.v1.SplitResponse
+	64,  // 215: writ.node.v1.AdminService.CompactReplica:output_type -> writ.node.v1.CompactReplicaResponse
+	115, // 216: writ.node.v1.AdminService.PurgeLog:output_type -> writ.node.v1.PurgeLogResponse
+	40,  // 217: writ.node.v1.AdminService.ReserveStop:output_type -> writ.node.v1.ReserveStopResponse
+	94,  // 218: writ.node.v1.AdminService.Upgrade:output_type -> writ.node.v1.UpgradeResponse
+	193, // 219: writ.node.v1.AdminService.Resume:output_type -> writ.node.v1.ResumeResponse
+	96,  // 220: writ.node.v1.AdminService.SetContract:output_type -> writ.node.v1.SetContractResponse
+	108, // 221: writ.node.v1.AdminService.AuditFindings:output_type -> writ.node.v1.AuditFindingsResponse
+	110, // 222: writ.node.v1.AdminService.CountEvents:output_type -> writ.node.v1.CountEventsResponse
+	70,  // 223: writ.node.v1.AdminService.ShowLane:output_type -> writ.node.v1.ShowLaneResponse
+	72,  // 224: writ.node.v1.AdminService.ChangeLane:output_type -> writ.node.v1.ChangeLaneResponse
+	98,  // 225: writ.node.v1.AdminService.PauseDestination:output_type -> writ.node.v1.PauseDestinationResponse
+	80,  // 226: writ.node.v1.AdminService.ListTimers:output_type -> writ.node.v1.TimerInfo
+	77,  // 227: writ.node.v1.AdminService.ChangeTimer:output_type -> writ.node.v1.ChangeTimerResponse
+	194, // 228: writ.node.v1.AdminService.ListSagas:output_type -> writ.node.v1.ListSagasResponse
+	195, // 229: writ.node.v1.AdminService.ChangeSaga:output_type -> writ.node.v1.ChangeSagaResponse
+	79,  // 230: writ.node.v1.AdminService.DeleteEntities:output_type -> writ.node.v1.DeleteEntitiesResponse
+	196, // 231: writ.node.v1.AdminService.RepairEntity:output_type -> writ.node.v1.RepairEntityResponse
+	52,  // 232: writ.node.v1.AdminService.AcceptKinds:output_type -> writ.node.v1.AcceptKindsResponse
+	50,  // 233: writ.node.v1.AdminService.RecordKinds:output_type -> writ.node.v1.RecordKindsResponse
+	47,  // 234: writ.node.v1.AdminService.GetSchemaHistory:output_type -> writ.node.v1.GetSchemaHistoryResponse
+	86,  // 235: writ.node.v1.AdminService.ListCrashes:output_type -> writ.node.v1.ListCrashesResponse
+	82,  // 236: writ.node.v1.AdminService.ListBusiest:output_type -> writ.node.v1.ListBusiestResponse
+	88,  // 237: writ.node.v1.AdminService.ForgetCrashes:output_type -> writ.node.v1.ForgetCrashesResponse
+	74,  // 238: writ.node.v1.AdminService.ListOutbox:output_type -> writ.node.v1.OutboxRow
+	112, // 239: writ.node.v1.AdminService.Inspect:output_type -> writ.node.v1.InspectResponse
+	197, // 240: writ.node.v1.AdminService.Deploy:output_type -> writ.node.v1.DeployResponse
+	198, // 241: writ.node.v1.AdminService.CheckApp:output_type -> writ.node.v1.CheckAppResponse
+	199, // 242: writ.node.v1.AdminService.ListApps:output_type -> writ.node.v1.ListAppsResponse
+	200, // 243: writ.node.v1.AdminService.ListDefinitions:output_type -> writ.node.v1.ListDefinitionsResponse
+	201, // 244: writ.node.v1.AdminService.ChangeDefinitions:output_type -> writ.node.v1.ChangeDefinitionsResponse
+	202, // 245: writ.node.v1.AdminService.SettleCall:output_type -> writ.node.v1.SettleCallResponse
+	203, // 246: writ.node.v1.AdminService.CountCalls:output_type -> writ.node.v1.CountCallsResponse
+	204, // 247: writ.node.v1.AdminService.EraseCallReasons:output_type -> writ.node.v1.EraseCallReasonsResponse
+	197, // [197:248] is the sub-list for method output_type
+	146, // [146:197] is the sub-list for method input_type
 	146, // [146:146] is the sub-list for extension type_name
 	146, // [146:146] is the sub-list for extension extendee
 	0,   // [0:146] is the sub-list for field type_name

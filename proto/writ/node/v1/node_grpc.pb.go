@@ -536,6 +536,7 @@ const (
 	AdminService_ListOutbox_FullMethodName        = "/writ.node.v1.AdminService/ListOutbox"
 	AdminService_Inspect_FullMethodName           = "/writ.node.v1.AdminService/Inspect"
 	AdminService_Deploy_FullMethodName            = "/writ.node.v1.AdminService/Deploy"
+	AdminService_CheckApp_FullMethodName          = "/writ.node.v1.AdminService/CheckApp"
 	AdminService_ListApps_FullMethodName          = "/writ.node.v1.AdminService/ListApps"
 	AdminService_ListDefinitions_FullMethodName   = "/writ.node.v1.AdminService/ListDefinitions"
 	AdminService_ChangeDefinitions_FullMethodName = "/writ.node.v1.AdminService/ChangeDefinitions"
@@ -626,6 +627,8 @@ type AdminServiceClient interface {
 	Inspect(ctx context.Context, in *InspectRequest, opts ...grpc.CallOption) (*InspectResponse, error)
 	// Deploy stores a version of an app, or removes the app.
 	Deploy(ctx context.Context, in *DeployRequest, opts ...grpc.CallOption) (*DeployResponse, error)
+	// CheckApp says what a deploy or a removal would do to sinks, sources and other apps. It changes nothing.
+	CheckApp(ctx context.Context, in *CheckAppRequest, opts ...grpc.CallOption) (*CheckAppResponse, error)
 	// ListApps describes the apps and counts their workers.
 	ListApps(ctx context.Context, in *ListAppsRequest, opts ...grpc.CallOption) (*ListAppsResponse, error)
 	// ListDefinitions describes sinks or sources as one node sees them.
@@ -1027,6 +1030,16 @@ func (c *adminServiceClient) Deploy(ctx context.Context, in *DeployRequest, opts
 	return out, nil
 }
 
+func (c *adminServiceClient) CheckApp(ctx context.Context, in *CheckAppRequest, opts ...grpc.CallOption) (*CheckAppResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckAppResponse)
+	err := c.cc.Invoke(ctx, AdminService_CheckApp_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminServiceClient) ListApps(ctx context.Context, in *ListAppsRequest, opts ...grpc.CallOption) (*ListAppsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListAppsResponse)
@@ -1169,6 +1182,8 @@ type AdminServiceServer interface {
 	Inspect(context.Context, *InspectRequest) (*InspectResponse, error)
 	// Deploy stores a version of an app, or removes the app.
 	Deploy(context.Context, *DeployRequest) (*DeployResponse, error)
+	// CheckApp says what a deploy or a removal would do to sinks, sources and other apps. It changes nothing.
+	CheckApp(context.Context, *CheckAppRequest) (*CheckAppResponse, error)
 	// ListApps describes the apps and counts their workers.
 	ListApps(context.Context, *ListAppsRequest) (*ListAppsResponse, error)
 	// ListDefinitions describes sinks or sources as one node sees them.
@@ -1295,6 +1310,9 @@ func (UnimplementedAdminServiceServer) Inspect(context.Context, *InspectRequest)
 }
 func (UnimplementedAdminServiceServer) Deploy(context.Context, *DeployRequest) (*DeployResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Deploy not implemented")
+}
+func (UnimplementedAdminServiceServer) CheckApp(context.Context, *CheckAppRequest) (*CheckAppResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckApp not implemented")
 }
 func (UnimplementedAdminServiceServer) ListApps(context.Context, *ListAppsRequest) (*ListAppsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListApps not implemented")
@@ -1919,6 +1937,24 @@ func _AdminService_Deploy_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _AdminService_CheckApp_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckAppRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).CheckApp(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_CheckApp_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).CheckApp(ctx, req.(*CheckAppRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _AdminService_ListApps_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListAppsRequest)
 	if err := dec(in); err != nil {
@@ -2153,6 +2189,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Deploy",
 			Handler:    _AdminService_Deploy_Handler,
+		},
+		{
+			MethodName: "CheckApp",
+			Handler:    _AdminService_CheckApp_Handler,
 		},
 		{
 			MethodName: "ListApps",
