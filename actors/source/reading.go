@@ -124,12 +124,8 @@ func (s *Sources) serve(ctx context.Context, state *nodev1.MetaState, name strin
 		r := &reading{sources: s, definition: d, extended: extended(state), batches: in.GetBatches(), failure: in.GetFailure()}
 		if err = broken; err == nil {
 			notifying := connectors.WithCaughtUp(withRestore(ctx, state, in), func() {
-				// Count the source as caught up only if it has no failure. If one partition cannot be read,
-				// the reader can still reach the end of the others and call this function.
-				if r.failure == "" {
-					s.caughtUp.Store(name, true)
-					behind.caughtUp()
-				}
+				s.caughtUp.Store(name, true)
+				behind.caughtUp()
 			})
 			notifying = connectors.WithRemaining(notifying, func(records uint64) { behind.remaining.Store(&records) })
 			err = d.reader.Read(notifying, in.GetPositions(), func(records []connectors.Record) error {

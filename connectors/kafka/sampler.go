@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -20,8 +19,6 @@ import (
 
 const (
 	sampleInterval = 2 * time.Second
-	// maxHeld is how long an open transaction may hold up a partition before the source reports a failure.
-	maxHeld = time.Minute
 	// probePause follows a probe that has found records, so that a slow reader does not fetch much twice.
 	probePause = 15 * time.Second
 )
@@ -41,7 +38,6 @@ type sampler struct {
 // stall describes a partition whose position is below its high watermark.
 type stall struct {
 	at         int64
-	since      time.Time
 	probeAfter time.Time
 }
 
@@ -92,7 +88,8 @@ func (s *sampler) take(ctx context.Context) sample {
 	}
 	failure := cmp.Or(s.topic.unavailable(), err)
 	s.progress.sampled(ends, failure == nil && noMetadata == nil)
-	return sample{failure: cmp.Or(failure, s.examine(ctx, s.stalled(ends)))}
+	s.skipGaps(ctx, s.stalled(ends))
+	return sample{failure: failure}
 }
 
 // stalled returns the partitions that were behind at the previous sample, and have not moved since.
@@ -105,26 +102,23 @@ func (s *sampler) stalled(ends map[int32]int64) (partitions []int32) {
 		case known && before.at == next:
 			partitions = append(partitions, p)
 		default:
-			s.stalls[p] = stall{at: next, since: time.Now(), probeAfter: before.probeAfter}
+			s.stalls[p] = stall{at: next, probeAfter: before.probeAfter}
 		}
 	}
 	return partitions
 }
 
-// examine finds out why partitions have stalled. It returns an error if a transaction has held one up for too long.
-func (s *sampler) examine(ctx context.Context, partitions []int32) (held error) {
+// skipGaps advances the stalled partitions that have nothing to read. One that waits for an open transaction stays behind.
+func (s *sampler) skipGaps(ctx context.Context, partitions []int32) {
 	if len(partitions) == 0 {
-		return nil
+		return
 	}
 	stable, _ := s.topic.offsets(ctx, latest, committed) // a partition without an answer stays behind
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for _, p := range partitions {
 		st := s.stalls[p]
-		switch end, known := stable[p]; {
-		case known && end <= st.at && time.Since(st.since) > maxHeld:
-			held = fmt.Errorf(`%s waits for a transaction that is open since offset %d: look for it with "kafka-transactions.sh describe-producers"`, s.topic.stream(p), end)
-		case end > st.at && time.Now().After(st.probeAfter) && ctx.Err() == nil:
+		if end := stable[p]; end > st.at && time.Now().After(st.probeAfter) && ctx.Err() == nil {
 			next := s.topic.skipGap(ctx, p, st.at, end)
 			s.progress.advance(p, next)
 			if next == st.at {
@@ -133,7 +127,6 @@ func (s *sampler) examine(ctx context.Context, partitions []int32) (held error) 
 			}
 		}
 	}
-	return held
 }
 
 // skipGap returns the offset up to which the leader shows that a partition has nothing to read, starting at

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -139,7 +140,9 @@ func transactions(k kafkaRig) {
 	k.awaitStatus(topic, "commands=2 ")
 	k.awaitRemaining(topic, 3)
 	if os.Getenv("WRIT_LONG") != "" {
-		k.awaitStatus(topic, "waits for a transaction that is open since offset 3")
+		overAMinute := regexp.MustCompile(`writ_source_lag_seconds{source="transactions"} ([7-9]\d|\d{3})`)
+		wait.Until(k.t, "the lag shows the transaction", func() bool { return overAMinute.MatchString(k.metrics()) })
+		k.awaitStatus(topic, `failure=""`)
 	}
 	end(kgo.TryAbort)
 	k.awaitRemaining(topic, 0)
