@@ -33,6 +33,20 @@ type Seeker interface {
 	Seek(ctx context.Context, positions map[string]string, to string) (map[string]string, error)
 }
 
+// SeekCounter is an optional interface for a [Seeker] that can tell the effect of a seek.
+type SeekCounter interface {
+	// CountSeek counts the records that a move between the given positions would skip and repeat.
+	CountSeek(ctx context.Context, before, after map[string]string) (SeekCounts, error)
+}
+
+// SeekCounts is the effect of a seek.
+type SeekCounts struct {
+	// Skipped counts the unread records before the new position, and Repeated the records after it that were read.
+	Skipped, Repeated uint64
+	// Estimated is set if the server has changed so that the old position no longer tells exactly what was read.
+	Estimated bool
+}
+
 // ErrStopped marks a reader's failure that must not be retried automatically, for example because the server
 // was replaced. Reading on could skip or repeat records, even if the error no longer occurs.
 var ErrStopped = errors.New("stopped")
@@ -69,7 +83,7 @@ func WithCaughtUp(ctx context.Context, notify func()) context.Context {
 }
 
 // CaughtUp calls the function given to [WithCaughtUp]. A reader calls CaughtUp each time it has reached an
-// end that the external system reported, never because no record arrives.
+// end that the external system reported for all its parts, never because no record arrives.
 //
 // The source's lag is measured as the time since the latest such call. A restored cluster
 // holds back its timers until the reader of each running source has called CaughtUp.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/connectors"
 	"writ/internal/api/auth"
 	"writ/internal/base/format"
 	"writ/internal/base/storedtext"
@@ -280,6 +281,9 @@ func (s *Sources) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev
 	if err := d.reader.Verify(ctx, res.GetAfter()); err != nil {
 		return nil, entity.Errorf(entity.Invalid, "source %s cannot continue at %.100q: %v", name, to, err)
 	}
+	if counter, ok := d.reader.(connectors.SeekCounter); ok && to != "current" {
+		countSeek(ctx, counter, res)
+	}
 	if req.GetConfirmed() {
 		err = s.submit(ctx, d.intake, "", batch, nil)
 	}
@@ -287,4 +291,16 @@ func (s *Sources) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev
 		err = entity.Errorf(entity.NotExecuted, "source %s has moved meanwhile: try again", name)
 	}
 	return res, err
+}
+
+// countSeek adds the effect of a seek to its response. A table that is too large to count does not prevent the seek.
+func countSeek(ctx context.Context, counter connectors.SeekCounter, res *sourcev1.SeekResponse) {
+	counts, err := counter.CountSeek(ctx, res.GetBefore(), res.GetAfter())
+	if err != nil {
+		res.CountFailure = short(err.Error())
+		return
+	}
+	res.SkippedRecords = &counts.Skipped
+	res.RepeatedRecords = &counts.Repeated
+	res.Estimated = counts.Estimated
 }

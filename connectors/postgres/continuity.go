@@ -29,9 +29,14 @@ type tableState struct {
 	oldest   int64
 	// newest is the highest txid in the table, -1 if it is empty.
 	newest int64
-	// The field wal is the current end of the write-ahead log. The field replayed is how far the server had
-	// replayed the log before it became the primary. Each is 0 if the server does not report it.
-	wal, replayed int64
+	// created is the id of the transaction that has created the table on this server.
+	created int64
+	// The field log is the current end of the write-ahead log. The field replayed is how far the server had
+	// replayed the log before it became the primary. Each position is 0 if the server does not report it.
+	log      logMark
+	replayed int64
+	// synchronous is set if commits wait for a standby.
+	synchronous bool
 }
 
 // snapshot returns the server's finished transactions, up to the highest transaction id (txid) in the table.
@@ -85,6 +90,7 @@ func (c *cursor) probe(ctx context.Context) error {
 const inspectTable = `
 select t::text, %s, (select oid::int8 from pg_database where datname = current_database()),
 	extract(epoch from date_trunc('second', pg_postmaster_start_time()))::int8,
+	current_setting('synchronous_standby_names') <> '' and current_setting('synchronous_commit') not in ('off', 'local'),
 	pg_is_in_recovery(), row_security_active(t), pg_current_snapshot()::text,
 	exists (select from pg_attribute join pg_attrdef on adrelid = attrelid and adnum = attnum
 		where attrelid = t and attname = 'txid' and attnotnull and pg_get_expr(adbin, adrelid) = 'pg_current_xact_id()'),
@@ -96,6 +102,16 @@ select t::text, %s, (select oid::int8 from pg_database where datname = current_d
 		where refobjid = t and attname = 'id' and (seqcache > 1 or seqincrement < 0))
 from cast($1::text as regclass) t, lateral (select relkind = 'p' as partitioned from pg_class where oid = t) p`
 
+// inspectRows is the query that returns the table's highest txid, its OID and file number, the next unassigned
+// transaction id, and the transaction that has created the table. The function age counts back from that next id.
+// The catalog's row for the column ctid is written only once.
+const inspectRows = `
+select coalesce((select txid::text::int8 from %s o order by o.txid desc limit 1), -1),
+	t::oid::int8, coalesce(pg_relation_filenode(t)::int8, 0), unassigned,
+	coalesce((select unassigned - age(xmin) from pg_attribute where attrelid = t and attname = 'ctid' and age(xmin) >= 0), 0)
+from cast($1::text as regclass) t,
+	(select x::text::int8 + age(x::xid) as unassigned from pg_snapshot_xmax(pg_current_snapshot()) x) u`
+
 // inspect returns the state of the table. It also checks that the table and the server are safe to read from.
 // The checks that depend on how far the source has read are in cursor.verify.
 func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
@@ -104,8 +120,8 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 	var rowSecurity, hasTxid, hasID, partitioned bool
 	var unordered *string
 	o := &t.origin
-	err := c.conn.QueryRow(ctx, fmt.Sprintf(inspectTable, c.identity), c.table).Scan(&t.quoted, &o.server, &o.timeline, &t.wal, &t.replayed,
-		&o.database, &o.started, &t.standby, &rowSecurity, &current, &hasTxid, &hasID, &partitioned, &unordered)
+	err := c.conn.QueryRow(ctx, fmt.Sprintf(inspectTable, c.identity), c.table).Scan(&t.quoted, &o.server, &o.timeline, &t.log.wal, &t.replayed,
+		&o.database, &o.started, &t.synchronous, &t.standby, &rowSecurity, &current, &hasTxid, &hasID, &partitioned, &unordered)
 	switch {
 	case err != nil:
 		return nil, err
@@ -131,13 +147,16 @@ func (c *cursor) inspect(ctx context.Context) (*tableState, error) {
 	// Read the table's OID and file number in this statement, and no earlier. They change if the table is
 	// truncated or recreated, which is possible until the table is locked. This statement selects from the
 	// table and so locks it, even if the database user may not lock it explicitly.
-	if err := c.conn.QueryRow(ctx, `select coalesce((select txid::text::int8 from `+t.quoted+` o order by o.txid desc limit 1), -1),
-		t::oid::int8, coalesce(pg_relation_filenode(t)::int8, 0) from cast($1::text as regclass) t`, t.quoted).Scan(&t.newest, &o.table, &o.file); err != nil {
+	if err := c.conn.QueryRow(ctx, fmt.Sprintf(inspectRows, t.quoted), t.quoted).Scan(&t.newest, &o.table, &o.file, &t.log.txid, &t.created); err != nil {
 		return nil, err
 	}
 	if t.newest >= 0 && !t.finished.has(t.newest) {
+		var which string
+		if c.at.highest.id != 0 {
+			which = ". The restored rows that were read are those WHERE " + c.at.readSQL()
+		}
 		return nil, connectors.Stop("a row has txid %d, which this server has not committed, so rows were restored from another server: "+
-			"delete those that were already read, and renumber the rest with UPDATE %s SET txid = DEFAULT", t.newest, t.quoted)
+			"delete those that were already read, and renumber the rest with UPDATE %s SET txid = DEFAULT%s", t.newest, t.quoted, which)
 	}
 	return t, nil
 }
@@ -155,7 +174,7 @@ func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	case c.at.blank():
 		c.at.origin = is
 		return nil
-	case changed(was.server, is.server), changed(was.database, is.database):
+	case was.moved(is) && (!t.upgradedSince(&c.at) || c.at.highest.txid == 0):
 		return c.stop("the database is not the one that was read so far: its server was replaced or upgraded, or the URL has changed")
 	case changed(was.table, is.table):
 		return c.stop("the table is not the one that was read so far: it was recreated, or restored from a dump")
@@ -167,33 +186,52 @@ func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	if was.started == 0 { // Writ 0.2.0 stored this position, and recorded only the last row that was read
 		c.at.latest = anchor{id: c.at.id, txid: c.at.done.next}
 	}
-	failover := changed(was.timeline, is.timeline)
+	upgraded := was.moved(is)
+	failover := !upgraded && changed(was.timeline, is.timeline)
 	if failover && c.at.highest.txid == 0 && c.at.highest.id != 0 {
 		return c.stop("the server has failed over, and the rows that were read last are deleted, so it is not known whether commits were lost")
 	}
-	interrupted := failover || changed(was.started, is.started) || c.strict && changed(was.file, is.file)
-	for _, a := range []*anchor{&c.at.highest, &c.at.latest} {
-		if err := c.verifyAnchor(ctx, t, a, interrupted, was.started == 0); err != nil {
-			return err
-		}
+	interrupted := was.restarted(is) || c.strict && changed(was.file, is.file)
+	compare := interrupted && c.strict || upgraded || failover && t.promotedBefore(c.at.wal)
+	if err := c.verifyAnchors(ctx, t, interrupted, compare); err != nil {
+		return err
 	}
 	c.at.origin, c.at.origin.timeline = is, cmp.Or(is.timeline, was.timeline)
 	if was.started == 0 {
 		return c.findAnchors(ctx, t)
 	}
 	if failover {
-		if t.replayed != 0 && t.replayed < c.at.wal {
-			return c.stop("the new primary was promoted before it had replayed the log of the rows that were read last, so it has probably lost commits")
+		if err := c.verifyPromotion(ctx, t); err != nil {
+			return err
 		}
-		c.at.wal = 0 // the log position belongs to the old timeline
 		c.doubts = append(c.doubts, fmt.Errorf("the server has failed over from timeline %d to %d. Writ found no lost commit, but cannot detect all: "+
 			"if replication was asynchronous, compare the last rows with their entities. Then forget this problem", was.timeline, is.timeline))
 	}
+	if upgraded {
+		c.doubts = append(c.doubts, errors.New("the table has moved to another server, as with pg_upgrade. The rows that were read last are unchanged, "+
+			"so the source has kept its position. If you expected that move, forget this problem"))
+	}
+	if failover || upgraded { // these belong to the old server's log
+		c.at.wal, c.at.floor = 0, 0
+	}
+	if interrupted {
+		c.bounded = false // reused transaction ids can add rows to the snapshot that is being read
+		c.lastPoll, c.beforeRows = logMark{}, logMark{}
+	}
+	return c.verifyNoneMissed(ctx, t, interrupted)
+}
+
+// verifyNoneMissed stops the source if the position has passed a row that it cannot have read.
+func (c *cursor) verifyNoneMissed(ctx context.Context, t *tableState, interrupted bool) error {
 	if c.bounded && c.at.id < c.last && !interrupted { // do not scan the rest of a backlog for every page
 		return nil
 	}
+	unread := fmt.Sprintf("id > %d", c.at.highest.id)
+	if interrupted {
+		unread = c.at.beyondSQL()
+	}
 	var missed *int64
-	if err := c.conn.QueryRow(ctx, fmt.Sprintf(`select min(id) from (select id from %s where id > %d and %s offset 0) o`, t.quoted, c.at.highest.id, c.at.passedSQL())).Scan(&missed); err != nil {
+	if err := c.conn.QueryRow(ctx, fmt.Sprintf(`select min(id) from (select id from %s where %s and %s offset 0) o`, t.quoted, unread, c.at.passedSQL())).Scan(&missed); err != nil {
 		return err
 	}
 	if missed != nil {
@@ -202,15 +240,32 @@ func (c *cursor) verify(ctx context.Context, t *tableState) error {
 	return nil
 }
 
+// verifyAnchors calls verifyAnchor once for each distinct anchor.
+func (c *cursor) verifyAnchors(ctx context.Context, t *tableState, interrupted, compare bool) error {
+	verified := map[anchor]anchor{}
+	for _, a := range []*anchor{&c.at.highest, &c.at.latest, &c.at.newest} {
+		before := *a
+		if after, ok := verified[before]; ok {
+			*a = after
+			continue
+		}
+		if err := c.verifyAnchor(ctx, t, a, interrupted, compare); err != nil {
+			return err
+		}
+		verified[before] = *a
+	}
+	return nil
+}
+
 // verifyAnchor checks that an anchor, which is a row that was read earlier, is still in the table. If the row
 // is missing or different after a restart, a failover or a rewrite of the table, commits may have been lost,
 // so verifyAnchor stops the source. Without such an interruption, it assumes that the application deleted the
-// row, and drops the anchor.
-func (c *cursor) verifyAnchor(ctx context.Context, t *tableState, a *anchor, interrupted, unproven bool) error {
+// row, and drops the anchor. The content counts only if "compare" is set.
+func (c *cursor) verifyAnchor(ctx context.Context, t *tableState, a *anchor, interrupted, compare bool) error {
 	if a.txid == 0 {
 		return nil
 	}
-	compare := interrupted && c.strict
+	unproven := c.at.origin.started == 0
 	row, err := c.readAnchor(ctx, t, fmt.Sprintf("id = %d", a.id), compare)
 	switch found := row.txid != 0; {
 	case err != nil:
@@ -224,12 +279,16 @@ func (c *cursor) verifyAnchor(ctx context.Context, t *tableState, a *anchor, int
 	return nil
 }
 
-// findAnchors sets the two anchors of the source's position. An anchor is a row that was already read: as
+// findAnchors sets the anchors of the source's position. An anchor is a row that was already read: as
 // long as it is still in the table, the server has lost no commits. A position has no anchors after a seek,
-// or if Writ 0.2.0 stored it. Both are set to the row with the highest id that the position has passed.
+// or if Writ 0.2.0 stored it. They are set to the rows with the highest id and txid that the position has passed.
 func (c *cursor) findAnchors(ctx context.Context, t *tableState) error {
 	a, err := c.readAnchor(ctx, t, c.at.passedSQL()+" order by o.id desc", true)
+	if err != nil {
+		return err
+	}
 	c.at.highest, c.at.latest = a, a
+	c.at.newest, err = c.readAnchor(ctx, t, c.at.passedSQL()+" order by o.txid desc, o.id desc", true)
 	return err
 }
 

@@ -60,6 +60,9 @@ type cursor struct {
 	waiting bool
 	awaited int64
 	counted time.Time // when the unread rows were last counted
+	// lastPoll is the end of the log at the previous call of cursor.next, and beforeRows its end at the last call that
+	// did not see the rows that are now being read.
+	lastPoll, beforeRows logMark
 }
 
 func (c *cursor) close(ctx context.Context) { _ = c.conn.Close(ctx) }
@@ -83,6 +86,12 @@ func (c *cursor) view(ctx context.Context, fn func(context.Context, *tableState)
 		}
 		return fn(ctx, t)
 	})
+}
+
+// limitStatements sets a timeout for each further statement of the current view.
+func (c *cursor) limitStatements(ctx context.Context, timeout time.Duration) error {
+	_, err := c.conn.Exec(ctx, fmt.Sprintf("set local statement_timeout = %d", timeout.Milliseconds()))
+	return err
 }
 
 // next returns the next page of records. If committed rows cannot be read until an older transaction ends,
@@ -113,6 +122,7 @@ func (c *cursor) next(ctx context.Context) (records []connectors.Record, held, e
 			records, c.stored = []connectors.Record{{Stream: outboxStream, Position: before}}, before
 		}
 		c.sought = false
+		c.lastPoll = t.log
 		return err
 	})
 	return records, held, err
@@ -134,7 +144,7 @@ func (c *cursor) reportRemaining(ctx context.Context) {
 	}
 	// The next read reports any error that concerns the connection or the table.
 	_ = c.view(ctx, func(ctx context.Context, t *tableState) error {
-		if _, err := c.conn.Exec(ctx, fmt.Sprintf("set local statement_timeout = %d", countTimeout.Milliseconds())); err != nil {
+		if err := c.limitStatements(ctx, countTimeout); err != nil {
 			return err
 		}
 		// Keep the limit from the planner, which would otherwise prefer a scan of the table to the index on txid.
@@ -157,6 +167,7 @@ func (c *cursor) nextBySnapshot(ctx context.Context, t *tableState) ([]connector
 	}
 	before := c.at
 	c.at.done, c.at.reading, c.at.id, c.bounded = before.reading, t.snapshot(before.reading.next), math.MinInt64, false
+	c.noteLog(t)
 	records, err := c.page(ctx, t)
 	if len(records) == 0 { // no new rows, so keep the old position
 		c.at, c.last, c.bounded = before, math.MinInt64, true
@@ -196,7 +207,10 @@ func (c *cursor) page(ctx context.Context, t *tableState) ([]connectors.Record, 
 // nextByTxid returns rows in the order of (txid, id). It reads only rows whose txid is lower than that of the
 // oldest running transaction, because no new row can appear among those.
 func (c *cursor) nextByTxid(ctx context.Context, t *tableState) (records []connectors.Record, held, err error) {
-	records, err = c.fetch(ctx, t, fmt.Sprintf("(txid, id) > ('%d', %d) and txid < '%d' order by o.txid, o.id", c.at.done.next, c.at.id, t.oldest), c.at.moveTo)
+	records, err = c.fetch(ctx, t, fmt.Sprintf("(txid, id) > ('%d', %d) and txid < '%d' order by o.txid, o.id", c.at.done.next, c.at.id, t.oldest), func(txid, id int64) {
+		c.at.moveTo(txid, id)
+		c.noteLog(t)
+	})
 	if !c.waiting {
 		c.awaited = t.newest
 	}
@@ -223,33 +237,10 @@ func (c *cursor) fetch(ctx context.Context, t *tableState, selection string, adv
 		}
 		row.sign(r.Key, r.Type, r.Body)
 		advance(row.txid, row.id)
-		c.at.latest, c.at.wal = row, t.wal
-		if row.id >= c.at.highest.id {
-			c.at.highest = row
-		}
+		c.at.anchorAt(row, c.beforeRows.floorOf(row.txid))
 		r.Name, r.Position = fmt.Sprintf("%s id %d", t.quoted, row.id), c.at.String()
 		records, size = append(records, r), size+len(r.Body)+len(r.Position)
 		c.full = len(records) == pollRows || size >= pollBytes
 	}
 	return records, rows.Err()
-}
-
-// seek moves the position to the given place, such as "latest". The committed rows before that place then
-// count as read.
-func (c *cursor) seek(ctx context.Context, to string) error {
-	first, err := firstID(to)
-	if err != nil {
-		return err
-	}
-	return c.view(ctx, func(ctx context.Context, t *tableState) error {
-		c.at, c.sought = position{origin: t.origin, epoch: connectors.RestoreEpoch(ctx)}, true
-		switch to {
-		case "earliest":
-		case "latest":
-			c.at.done, c.at.reading = t.snapshot(0), t.snapshot(0)
-		default:
-			c.at.reading, c.at.id = t.snapshot(0), first-1
-		}
-		return c.findAnchors(ctx, t)
-	})
 }

@@ -74,6 +74,16 @@ type origin struct {
 	timeline, started, file int64
 }
 
+// moved reports whether the table is now in another server or database.
+func (o origin) moved(now origin) bool {
+	return changed(o.server, now.server) || changed(o.database, now.database)
+}
+
+// restarted reports whether another server process now has the table.
+func (o origin) restarted(now origin) bool {
+	return o.moved(now) || changed(o.timeline, now.timeline) || changed(o.started, now.started)
+}
+
 // anchor identifies a row that was read. The reader looks for that row again after a restart or a failover of
 // the server: if it is still there, its commit was not lost.
 type anchor struct {
@@ -103,11 +113,15 @@ type position struct {
 	// highest identifies the row with the highest id that was read. latest identifies the row that was read
 	// last.
 	highest, latest anchor
+	// newest identifies a row with the highest txid that was read, if that is known. A server that still has this row
+	// reuses no transaction id up to it.
+	newest anchor
 	// byTxid is set if rows are read in the order of (txid, id), one transaction at a time. The snapshot "done"
 	// then holds all transactions before the current one, and the snapshot "reading" adds the current one.
 	byTxid bool
-	// wal is the end of the server's write-ahead log when the latest row was read, or 0 if unknown.
-	wal int64
+	// A standby that has replayed the write-ahead log up to wal has all rows that were read. One that has not passed
+	// floor lacks the row "highest". Each is 0 if unknown, and wal also under synchronous replication.
+	wal, floor int64
 	// epoch is the Writ cluster's epoch at the time that checkAfterRestore last looked for missing rows. Each
 	// restore increases the epoch, so storing it makes that check run only once per restore.
 	epoch uint64
@@ -120,10 +134,13 @@ const (
 	basicForm    = "txid %d id %d table %d"
 	originForm   = " server %d database %d timeline %d started %d file %d highest %d/%d/%x latest %d/%d/%x"
 	snapshotForm = " done %s reading %s"
-	// The last part of a stored position begins with extensionMark. Version 0.3.0 ignores this part, and
+	// This part of a stored position begins with extensionMark. Version 0.3.0 ignores this part, and
 	// drops it when it stores a position.
 	extensionMark = " routing "
 	extensionForm = "%x/%x wal %x epoch %d"
+	// Versions up to 0.10.0 ignore and drop this part.
+	newestMark = " newest "
+	newestForm = "%d/%d/%x/%x floor %x"
 )
 
 func parsePosition(text string) (position, error) {
@@ -133,6 +150,11 @@ func parsePosition(text string) (position, error) {
 	o := &p.origin
 	if _, extension, found := strings.Cut(text, extensionMark); found {
 		if _, err := fmt.Sscanf(extension, extensionForm, &p.highest.routing, &p.latest.routing, &p.wal, &p.epoch); err != nil {
+			return p, fmt.Errorf("%.200q is not a position in a table: %w", text, err)
+		}
+	}
+	if _, newest, found := strings.Cut(text, newestMark); found {
+		if _, err := fmt.Sscanf(newest, newestForm, &p.newest.id, &p.newest.txid, &p.newest.payload, &p.newest.routing, &p.floor); err != nil {
 			return p, fmt.Errorf("%.200q is not a position in a table: %w", text, err)
 		}
 	}
@@ -158,6 +180,18 @@ func (p *position) moveTo(txid, id int64) {
 	p.done, p.reading, p.id, p.byTxid = snapshot{next: txid}, snapshot{next: txid + 1}, id, true
 }
 
+// anchorAt updates the anchors with a row that was just read, and whose commit follows the log position floor.
+func (p *position) anchorAt(row anchor, floor int64) {
+	first := p.latest == anchor{}
+	if first || row.txid == p.reading.next-1 || p.newest.txid != 0 && row.txid >= p.newest.txid {
+		p.newest = row
+	}
+	if row.id >= p.highest.id {
+		p.highest, p.floor = row, floor
+	}
+	p.latest = row
+}
+
 func (p *position) String() string {
 	// The stored position begins with a txid, which tells users that they may delete all rows with a lower
 	// txid. The reader still needs the rows p.highest and p.latest, to check that the server has not lost
@@ -174,7 +208,8 @@ func (p *position) String() string {
 	o := p.origin
 	return fmt.Sprintf(basicForm+originForm, txid, p.id, o.table, o.server, o.database, o.timeline, o.started, o.file,
 		p.highest.id, p.highest.txid, p.highest.payload, p.latest.id, p.latest.txid, p.latest.payload) + snapshots +
-		extensionMark + fmt.Sprintf(extensionForm, p.highest.routing, p.latest.routing, p.wal, p.epoch)
+		extensionMark + fmt.Sprintf(extensionForm, p.highest.routing, p.latest.routing, p.wal, p.epoch) +
+		newestMark + fmt.Sprintf(newestForm, p.newest.id, p.newest.txid, p.newest.payload, p.newest.routing, p.floor)
 }
 
 // blank reports whether no row has been read yet, in which case the position fits any table.
@@ -188,4 +223,17 @@ func (p *position) passed(txid, id int64) bool {
 // form of [position.passed].
 func (p *position) passedSQL() string {
 	return fmt.Sprintf("(%s or %s and id <= %d)", p.done.inside(), p.reading.inside(), p.id)
+}
+
+// beyondSQL returns an SQL condition that is true for rows whose id or txid is higher than any that was read.
+func (p *position) beyondSQL() string {
+	if p.newest.txid == 0 {
+		return fmt.Sprintf("(id > %d)", p.highest.id)
+	}
+	return fmt.Sprintf("(id > %d or txid > '%d')", p.highest.id, p.newest.txid)
+}
+
+// readSQL is like [position.passedSQL], but leaves out the rows that have evidently got a reused transaction id.
+func (p *position) readSQL() string {
+	return fmt.Sprintf("(%s and not %s)", p.passedSQL(), p.beyondSQL())
 }

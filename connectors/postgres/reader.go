@@ -93,7 +93,7 @@ func (r *reader) Verify(ctx context.Context, positions map[string]string) error 
 	return err
 }
 
-func (r *reader) Seek(ctx context.Context, _ map[string]string, to string) (map[string]string, error) {
+func (r *reader) Seek(ctx context.Context, positions map[string]string, to string) (map[string]string, error) {
 	if _, err := firstID(to); err != nil {
 		return nil, err
 	}
@@ -105,7 +105,8 @@ func (r *reader) Seek(ctx context.Context, _ map[string]string, to string) (map[
 		return nil, err
 	}
 	defer c.close(ctx)
-	if err := c.seek(ctx, to); err != nil {
+	old, _ := storedPosition(positions) // a seek also replaces a malformed position
+	if err := c.seek(ctx, old, to); err != nil {
 		return nil, err
 	}
 	return map[string]string{outboxStream: c.at.String()}, nil
@@ -155,7 +156,7 @@ func (r *reader) open(ctx context.Context, positions map[string]string) (*cursor
 		c.at, err = parsePosition(c.stored)
 		c.at.byTxid = c.at.byTxid && r.byTxid
 	case r.Start != "earliest":
-		err = c.seek(ctx, r.Start)
+		err = c.seek(ctx, position{}, r.Start)
 	default:
 		c.at.byTxid = r.byTxid
 	}

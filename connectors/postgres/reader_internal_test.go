@@ -147,6 +147,8 @@ func TestOutbox(t *testing.T) {
 		"failover with equal payloads": equalPayloads, "failover with a lost lower id": lostLowerID, "switched server": switchedServer,
 		"clean-up and restore": cleanUpAndRestore, "migration": migration, "partitions": partitions, "column grants": columnGrants,
 		"long transaction": longTransaction, "held by txid": heldByTxid, "slow count": slowCount,
+		"failover with a backlog": failoverWithBacklog, "lookalike rows": lookalikeRows, "reserved id": reservedID, "reused txid in a backlog": reusedInBacklog,
+		"seek after lost commits": seekAfterLoss, "seek without a loss": seekWithoutLoss, "pg_upgrade": upgrade,
 	} {
 		t.Run(name, func(t *testing.T) { test(newOutbox(t, db)) })
 	}
@@ -496,8 +498,7 @@ func lostLowerID(o *outbox) {
 	o.expect("12")
 	o = o.on(standby)
 	standby.Query(o.t, "select pg_promote()")
-	o.expectError(true, "lost commits")
-	o.seek("latest")
+	o.expectProblem("timeline 1 to 2")
 	o.add(1, "3")
 	o.expect("3")
 }

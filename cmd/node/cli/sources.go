@@ -340,4 +340,13 @@ func printSeek(out io.Writer, res *sourcev1.SeekResponse) {
 		fmt.Fprintf(out, "%s\n  from %s\n  to   %s\n", oneLine(stream), oneLine(or(res.GetBefore()[stream], "the start")), oneLine(or(res.GetAfter()[stream], "the start")))
 	}
 	fmt.Fprintln(out, "Records before the new position are skipped. Those after it are executed, even if they were read before, unless their idempotency keys are known.")
+	if res.SkippedRecords != nil {
+		fmt.Fprintf(out, "This skips %s, and repeats %s.\n", count(int(res.GetSkippedRecords()), "unread row"), count(int(res.GetRepeatedRecords()), "row"))
+	}
+	if res.GetEstimated() {
+		fmt.Fprintln(out, "These are estimates, because the server has lost commits or the table was replaced: a new row counts as read if it has the id of one that was.")
+	}
+	if res.GetCountFailure() != "" {
+		fmt.Fprintln(out, "warning: the skipped and repeated rows could not be counted:", oneLine(res.GetCountFailure()))
+	}
 }

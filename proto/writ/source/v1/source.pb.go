@@ -578,10 +578,18 @@ func (x *SeekRequest) GetConfirmed() bool {
 
 // SeekResponse has positions by stream, as in Intake.
 type SeekResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Before        map[string]string      `protobuf:"bytes,1,rep,name=before,proto3" json:"before,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	After         map[string]string      `protobuf:"bytes,2,rep,name=after,proto3" json:"after,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Done          bool                   `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Before map[string]string      `protobuf:"bytes,1,rep,name=before,proto3" json:"before,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	After  map[string]string      `protobuf:"bytes,2,rep,name=after,proto3" json:"after,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Done   bool                   `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`
+	// For a table: the unread rows before the new position.
+	SkippedRecords *uint64 `protobuf:"varint,4,opt,name=skipped_records,json=skippedRecords,proto3,oneof" json:"skipped_records,omitempty"`
+	// For a table: the rows after the new position that were read before.
+	RepeatedRecords *uint64 `protobuf:"varint,5,opt,name=repeated_records,json=repeatedRecords,proto3,oneof" json:"repeated_records,omitempty"`
+	// Set if the server has lost commits or the table was replaced, so that new rows can look like those that were read.
+	Estimated bool `protobuf:"varint,6,opt,name=estimated,proto3" json:"estimated,omitempty"`
+	// Why the rows could not be counted.
+	CountFailure  string `protobuf:"bytes,7,opt,name=count_failure,json=countFailure,proto3" json:"count_failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -635,6 +643,34 @@ func (x *SeekResponse) GetDone() bool {
 		return x.Done
 	}
 	return false
+}
+
+func (x *SeekResponse) GetSkippedRecords() uint64 {
+	if x != nil && x.SkippedRecords != nil {
+		return *x.SkippedRecords
+	}
+	return 0
+}
+
+func (x *SeekResponse) GetRepeatedRecords() uint64 {
+	if x != nil && x.RepeatedRecords != nil {
+		return *x.RepeatedRecords
+	}
+	return 0
+}
+
+func (x *SeekResponse) GetEstimated() bool {
+	if x != nil {
+		return x.Estimated
+	}
+	return false
+}
+
+func (x *SeekResponse) GetCountFailure() string {
+	if x != nil {
+		return x.CountFailure
+	}
+	return ""
 }
 
 // Intake is a source's checkpoint: the state of the entity that represents the
@@ -2034,18 +2070,24 @@ const file_writ_source_v1_source_proto_rawDesc = "" +
 	"\vSeekRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x1c\n" +
-	"\tconfirmed\x18\x03 \x01(\bR\tconfirmed\"\x98\x02\n" +
+	"\tconfirmed\x18\x03 \x01(\bR\tconfirmed\"\xe2\x03\n" +
 	"\fSeekResponse\x12@\n" +
 	"\x06before\x18\x01 \x03(\v2(.writ.source.v1.SeekResponse.BeforeEntryR\x06before\x12=\n" +
 	"\x05after\x18\x02 \x03(\v2'.writ.source.v1.SeekResponse.AfterEntryR\x05after\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\bR\x04done\x1a9\n" +
+	"\x04done\x18\x03 \x01(\bR\x04done\x12,\n" +
+	"\x0fskipped_records\x18\x04 \x01(\x04H\x00R\x0eskippedRecords\x88\x01\x01\x12.\n" +
+	"\x10repeated_records\x18\x05 \x01(\x04H\x01R\x0frepeatedRecords\x88\x01\x01\x12\x1c\n" +
+	"\testimated\x18\x06 \x01(\bR\testimated\x12#\n" +
+	"\rcount_failure\x18\a \x01(\tR\fcountFailure\x1a9\n" +
 	"\vBeforeEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a8\n" +
 	"\n" +
 	"AfterEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x85\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x12\n" +
+	"\x10_skipped_recordsB\x13\n" +
+	"\x11_repeated_records\"\x85\x05\n" +
 	"\x06Intake\x12\x18\n" +
 	"\abatches\x18\x01 \x01(\x04R\abatches\x12C\n" +
 	"\tpositions\x18\x02 \x03(\v2%.writ.source.v1.Intake.PositionsEntryR\tpositions\x12\x1a\n" +
@@ -2293,6 +2335,7 @@ func file_writ_source_v1_source_proto_init() {
 		return
 	}
 	file_writ_source_v1_source_proto_msgTypes[1].OneofWrappers = []any{}
+	file_writ_source_v1_source_proto_msgTypes[7].OneofWrappers = []any{}
 	file_writ_source_v1_source_proto_msgTypes[8].OneofWrappers = []any{}
 	file_writ_source_v1_source_proto_msgTypes[11].OneofWrappers = []any{}
 	file_writ_source_v1_source_proto_msgTypes[14].OneofWrappers = []any{}
