@@ -1,6 +1,7 @@
 """Checks when send_http reuses a connection, and which certificates it trusts."""
 
 import os
+import queue
 import shutil
 import socket
 import ssl
@@ -35,6 +36,10 @@ class Vendor(BaseHTTPRequestHandler):
         self.server.seen.append(self.connection)
         self.wfile.write(b"HTTP/1.1 " + ANSWERS[answer])
 
+    def finish(self):
+        super().finish()
+        self.server.closed.put(self.connection)
+
 
 class SendHttpTest(unittest.TestCase):
     def serve(self, tls=None):
@@ -42,6 +47,7 @@ class SendHttpTest(unittest.TestCase):
         if tls:
             server.socket = tls.wrap_socket(server.socket, server_side=True)
         self.seen = server.seen = []
+        self.closed = server.closed = queue.SimpleQueue()
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}/"
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         self.addCleanup(server.server_close)
@@ -75,6 +81,20 @@ class SendHttpTest(unittest.TestCase):
         self.send()
         self.seen[-1].shutdown(socket.SHUT_RDWR)
         self.assertFalse(self.reuses())
+
+    def test_idle_connection_is_closed(self):
+        self.serve()
+        for _ in range(2):
+            self.send()
+            with patch("time.monotonic", return_value=0.25):
+                self.assertIs(self.closed.get(timeout=60), self.seen[-1])
+
+    def test_unusable_connection_is_closed_first(self):
+        self.serve()
+        with patch("os.getpid", return_value=-1):  # like another TLS context
+            self.send()
+        self.assertFalse(self.reuses())
+        self.assertIs(self.closed.get(timeout=60), self.seen[0])
 
     def test_not_across_a_fork(self):
         self.serve()

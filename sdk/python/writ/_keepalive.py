@@ -11,13 +11,23 @@ import threading
 import time
 from collections.abc import Callable
 from http.client import HTTPResponse
+from queue import SimpleQueue
+from typing import NamedTuple
 
 _MAX_IDLE = 256
-# Many servers close an idle connection after five seconds. A request that crosses that close would be in doubt.
-_IDLE_SECONDS = 4.0
+# An idle connection blocks a server that has one thread, and a request that crosses the server's close is in doubt.
+_IDLE_SECONDS = 0.2
+_SWEEP_PAUSE = 0.02
 
-_idle: dict[socket.socket, tuple[object, float]] = {}  # the destination and the expiry of each, oldest first
-_sweepers: dict[int, threading.Thread] = {}  # by process
+
+class Destination(NamedTuple):
+    host: str
+    settings: object
+    """What else must be equal for two requests to share a connection."""
+
+
+_idle: dict[socket.socket, tuple[Destination, float]] = {}  # with the expiry of each, oldest first
+_wakeups: dict[int, SimpleQueue[None]] = {}  # of the sweeper, by process
 
 
 class Response(HTTPResponse):
@@ -46,23 +56,34 @@ class Response(HTTPResponse):
             release(complete and not self.will_close and self.status >= 200)
 
 
-def take(destination: object) -> socket.socket | None:
-    """Returns an open connection, if there is one."""
-    if os.getpid() not in _sweepers:
-        sweeper = threading.Thread(target=_sweep, daemon=True)
-        if _sweepers.setdefault(os.getpid(), sweeper) is sweeper:
-            sweeper.start()
+def take(destination: Destination) -> socket.socket | None:
+    """Returns an open connection. If none fits, it closes the host's others, because the caller will open one."""
+    if os.getpid() not in _wakeups:
+        wakeups: SimpleQueue[None] = SimpleQueue()
+        if _wakeups.setdefault(os.getpid(), wakeups) is wakeups:
+            threading.Thread(target=_sweep, args=(wakeups,), daemon=True).start()
     for sock, (its_destination, expiry) in reversed(_idle.copy().items()):
         if its_destination == destination and _idle.pop(sock, None) is not None:
             if time.monotonic() < expiry and _is_silent(sock):
                 return sock
             sock.close()
+    close_others(destination)
     return None
 
 
-def put(destination: object, sock: socket.socket, reusable: bool) -> None:
-    if reusable and len(_idle) < _MAX_IDLE:
+def close_others(destination: Destination) -> None:
+    """Closes the idle connections to a host that have other settings."""
+    for sock, (other, _) in _idle.copy().items():
+        if other.host == destination.host and other != destination and _idle.pop(sock, None) is not None:
+            sock.close()
+
+
+def put(destination: Destination, sock: socket.socket, reusable: bool) -> None:
+    wakeups = _wakeups.get(os.getpid())
+    if reusable and wakeups and len(_idle) < _MAX_IDLE:
         _idle[sock] = destination, time.monotonic() + _IDLE_SECONDS
+        if wakeups.empty():
+            wakeups.put(None)
     else:
         sock.close()
 
@@ -84,10 +105,13 @@ def _close_expired(now: float) -> None:
             sock.close()
 
 
-def _sweep() -> None:
+def _sweep(wakeups: SimpleQueue[None]) -> None:
     while True:
-        time.sleep(1)
-        _close_expired(time.monotonic())
+        wakeups.get()
+        time.sleep(_SWEEP_PAUSE)
+        while expiries := [expiry for _, expiry in _idle.copy().values()]:
+            time.sleep(min(max(min(expiries) - time.monotonic(), _SWEEP_PAUSE), _IDLE_SECONDS))
+            _close_expired(time.monotonic())
 
 
 if hasattr(os, "register_at_fork"):

@@ -165,16 +165,17 @@ class _Handler(HTTPHandler, HTTPSHandler):
         attempt = _own_attempt()
         proxied = not req.full_url.startswith(f"{req.type}://{req.host}{req.selector}")
         if not attempt or not attempt.repeatable or proxied or req.has_header("Connection"):
+            keepalive.close_others(keepalive.Destination(req.host, None))
             return self.do_open(lambda *_, **__: connection, req)
-        destination = req.host, context, os.getpid(), time.monotonic() // _MAX_CONNECTION_AGE
+        settings = context, os.getpid(), time.monotonic() // _MAX_CONNECTION_AGE
         try:
-            return _send_and_keep(req, connection, destination)
+            return _send_and_keep(req, connection, keepalive.Destination(req.host, settings))
         except BaseException:
             connection.close()
             raise
 
 
-def _send_and_keep(req: Request, connection: _Plain, destination: object) -> HTTPResponse:
+def _send_and_keep(req: Request, connection: _Plain, destination: keepalive.Destination) -> HTTPResponse:
     """Is like urllib's do_open, but takes an idle connection, and leaves it open."""
     exchange = _exchange.get()
     if idle := keepalive.take(destination):

@@ -1,4 +1,5 @@
 /** Runs sink functions. Nothing waits for them, so they do not delay handlers. */
+import { runAttempt } from "./attempts.js";
 import { marshal, unmarshal } from "./codec.js";
 import { refusalOf } from "./context.js";
 import { type Address, EMPTY, type RawCall, type Result } from "./protocol.js";
@@ -41,14 +42,6 @@ export type NumberedCall = SinkCall & { readonly attempt: number; readonly unwan
 export type SinkFunction<Q, R, C = SinkCall> = (call: C, request: Q) => Given<R> | PromiseLike<Given<R>>;
 export type RunCall = (call: RawCall, quiet?: boolean) => Promise<Result>;
 
-// The timeout of each running function.
-const timeoutsMs = new Map<AbortController, number>();
-
-/** Returns a time that covers the timeout of the calling function, whichever that is. */
-export function longestTimeoutMs(): number {
-  return Math.max(0, ...timeoutsMs.values());
-}
-
 /** Returns the result of user code that has thrown. otherwise describes a value that is not an Error. */
 export function failure(error: unknown, otherwise: string): { error: string; stack: string } {
   if (!(error instanceof Error)) return { error: otherwise.slice(0, 4096), stack: "" };
@@ -62,12 +55,12 @@ export function runnerOf<Q extends object, R extends object>(request: Message<Q>
   return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline, ...rest }, quiet) => {
     const timeoutMs = Math.min(Math.ceil(timeout / 1000), MAX_TIMER_MS);
     const abort = new AbortController(), timer = setTimeout(() => abort.abort(), timeoutMs);
-    timeoutsMs.set(abort, timeoutMs);
     const { unwanted = new AbortController().signal } = rest;
     let returned = false;
     try {
       const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal, unwanted };
-      const value = await continueTrace(traceparent, () => body(call, unmarshal(request, message.data ?? EMPTY)));
+      const run = () => continueTrace(traceparent, () => body(call, unmarshal(request, message.data ?? EMPTY)));
+      const value = await runAttempt({ timeoutMs, repeatable: rest.key_window !== undefined }, run);
       returned = true;
       const data = marshal(reply, reply.names.size === 0 ? {} : value);
       return data.length < MAX_REPLY ? { reply: data } : { reply: data.slice(0, MAX_REPLY), reply_size: data.length };
@@ -78,7 +71,6 @@ export function runnerOf<Q extends object, R extends object>(request: Message<Q>
       return { ...failure(error, "it threw a value that is not an Error"), unencodable: returned };
     } finally {
       clearTimeout(timer);
-      timeoutsMs.delete(abort);
     }
   };
 }

@@ -72,7 +72,13 @@ export interface PromiseHooks {
   promiseHooks: { onInit(created: (promise: Promise<unknown>, parent?: Promise<unknown>) => void): () => void };
 }
 
+export interface AsyncStore<T> {
+  run<R>(value: T, body: () => R): R;
+  getStore(): T | undefined;
+}
+
 export interface Modules {
+  async_hooks: { AsyncLocalStorage: new <T>() => AsyncStore<T> };
   http: Http;
   https: Http;
   tls: { checkServerIdentity: IdentityCheck; createSecureContext(options: TlsOptions): object };

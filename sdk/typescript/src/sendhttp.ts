@@ -1,7 +1,7 @@
 /** Sends the HTTP requests of sink functions, and tells a failure to connect from a lost reply. */
+import { isRepeatable, longestTimeoutMs } from "./attempts.js";
 import { NotYet } from "./context.js";
-import { longestTimeoutMs } from "./functions.js";
-import { process } from "./node.js";
+import { patient, withOwnConnection } from "./dispatchers.js";
 
 // After this time without a response, the fetch of Node.js and Bun gives up.
 const FETCH_TIMEOUT_MS = 300_000;
@@ -34,26 +34,6 @@ function isUnsent({ code = "", syscall, errors }: Failure): boolean {
   return errors?.length ? errors.every(isUnsent) : syscall === "connect" || NOT_CONNECTED.test(code);
 }
 
-/** What sends the requests of fetch in Node.js. */
-interface Dispatcher {
-  dispatch(options: object, handler: object): boolean;
-  isMockActive?: boolean;
-}
-
-/** Returns the global dispatcher, if it can be found. Its version must fit the handler of fetch. */
-function globalDispatcher(handler?: object): Dispatcher | undefined {
-  new Headers(); // makes Node.js create it
-  const globals = process?.getBuiltinModule?.("vm")?.runInThisContext("globalThis") ?? globalThis; // Jest has another globalThis
-  const version = (n: number) => (globals as Record<symbol, Dispatcher | undefined>)[Symbol.for(`undici.globalDispatcher.${n}`)];
-  return handler && !("onRequestStart" in handler) ? version(1) : version(2) ?? version(1);
-}
-
-/** Passes requests to the global dispatcher, and extends its limits for the headers and for a silent body. */
-const patient = (usual: Dispatcher, ms: number): Dispatcher => ({
-  dispatch: (options, handler) => (globalDispatcher(handler) ?? usual).dispatch({ ...options, headersTimeout: ms, bodyTimeout: ms }, handler),
-  isMockActive: usual.isMockActive === true, // fetch passes another form of the body to a MockAgent
-});
-
 /** What differs between the runtimes' versions of fetch. */
 interface Fetcher {
   /** Completes the options of a request, so that it is sent once, and can wait for the given time. */
@@ -64,8 +44,8 @@ interface Fetcher {
 
 const onNode: Fetcher = {
   options(init, timeoutMs) {
-    const usual = timeoutMs > FETCH_TIMEOUT_MS && globalDispatcher();
-    return usual ? { dispatcher: patient(usual, timeoutMs), ...init } : init;
+    const dispatcher = timeoutMs > FETCH_TIMEOUT_MS && patient(timeoutMs);
+    return dispatcher ? { dispatcher, ...init } : init;
   },
   unsent: ({ cause }) => (cause && isUnsent(cause) ? String(cause.code) : undefined),
 };
@@ -106,9 +86,11 @@ function fetcherFor(init: object): Fetcher {
  */
 export async function sendHttp(url: string | URL | Request, init: Omit<RequestInit, "redirect"> = {}): Promise<Response> {
   const fetcher = fetcherFor(init), target = typeof url === "object" && "url" in url ? url : String(url);
+  // After a redirect, a refused connection would hide that the first request has arrived.
+  const start = () => fetch(target, { ...fetcher.options(init, longestTimeoutMs()), redirect: "manual" });
   try {
-    // After a redirect, a refused connection would hide that the first request has arrived.
-    return await fetch(target, { ...fetcher.options(init, longestTimeoutMs()), redirect: "manual" });
+    // A server can close a shared connection at any moment, which leaves its requests in doubt.
+    return await (fetcher === onNode && !isRepeatable() ? withOwnConnection(start) : start());
   } catch (error) {
     const failure = (error ?? {}) as Failure, cause = fetcher.unsent(failure);
     if (cause === undefined) throw Bun ? asOnNode(failure) : error;

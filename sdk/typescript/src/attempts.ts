@@ -1,0 +1,44 @@
+/** Keeps track of the running sink functions, so that sendHttp can fit a request to its sink. */
+import { type AsyncStore, process } from "./node.js";
+
+/** One run of a sink function. */
+export interface Attempt {
+  readonly timeoutMs: number;
+  /** Whether the call is repeated after a lost reply. */
+  readonly repeatable: boolean;
+}
+
+const running = new Set<Attempt>();
+let unrepeatable = 0;
+// It is created only once both kinds of attempt run together, because it slows every promise of older Node.js versions.
+let current: AsyncStore<Attempt> | undefined;
+
+/** Runs a sink function. */
+export async function runAttempt<T>(attempt: Attempt, body: () => T): Promise<Awaited<T>> {
+  if (attempt.repeatable && unrepeatable > 0 && !current) {
+    const hooks = process?.getBuiltinModule?.("async_hooks");
+    current = hooks && new hooks.AsyncLocalStorage();
+  }
+  running.add(attempt);
+  if (!attempt.repeatable) unrepeatable++;
+  try {
+    return await (current ? current.run(attempt, body) : body());
+  } finally {
+    running.delete(attempt);
+    if (!attempt.repeatable) unrepeatable--;
+  }
+}
+
+/** Returns a time that covers the timeout of the calling function, whichever that is. */
+export function longestTimeoutMs(): number {
+  let longest = 0;
+  for (const { timeoutMs } of running) longest = Math.max(longest, timeoutMs);
+  return longest;
+}
+
+/** Reports whether the calling function is known to be repeated after a lost reply. */
+export function isRepeatable(): boolean {
+  if (unrepeatable === 0) return running.size > 0;
+  const own = current?.getStore();
+  return own !== undefined && own.repeatable && running.has(own);
+}
