@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"writ/connectors"
+	"writ/connectors/internal/expiry"
 	"writ/internal/base/util/advice"
 )
 
@@ -28,6 +29,7 @@ func (p *producer) Check(ctx context.Context) error {
 // topic's name may contain a placeholder whose value is not known in advance, such as {date}. Any one
 // writable topic that matches the rest of the name is then enough. CheckSamples creates no topic.
 func (p *producer) CheckSamples(ctx context.Context, samples []connectors.Event) error {
+	expiry.Check(ctx, p.Certificates, p.secrets)
 	client, err := p.ready()
 	if err != nil {
 		return err

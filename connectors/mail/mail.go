@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"writ/connectors"
+	"writ/connectors/internal/expiry"
 	"writ/connectors/internal/oauth"
 )
 
@@ -116,6 +117,7 @@ func (m *mailer) Send(ctx context.Context, events []connectors.Event) (results [
 
 // Check logs in, and tests the sender and the configured recipients. It sends no mail.
 func (m *mailer) Check(ctx context.Context) error {
+	expiry.Check(ctx, m.Certificates, m.secrets)
 	return m.session(ctx, func(c *client) error {
 		if err := c.Mail(path(m.From[0])); err != nil {
 			return fmt.Errorf("sender %s: %w", m.From[0].Address, err)

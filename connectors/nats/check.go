@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"writ/connectors/internal/expiry"
 )
 
 // queryTimeout limits how long Check waits for each answer from the NATS server. It is needed because the
@@ -20,6 +22,7 @@ const queryTimeout = 3 * time.Second
 // nothing to the subject, because subscribers would see it. It skips tests for which the user lacks
 // permission.
 func (p *publisher) Check(ctx context.Context) error {
+	expiry.Check(ctx, p.Certificates, p.secrets)
 	conn, err := p.connect(ctx)
 	if err != nil {
 		return err

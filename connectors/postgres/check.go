@@ -1,12 +1,18 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
+	"os"
+	"regexp"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"writ/connectors/internal/expiry"
 )
 
 // checkSQL asks whether the server is read-only, and whether the user may create a table in
@@ -17,6 +23,7 @@ const checkSQL = `select current_setting('transaction_read_only')::bool,
 // Check tests that the server accepts writes. It also has the server parse and plan the user's statement and
 // the insert into processed_events, without running either.
 func (w *writer) Check(ctx context.Context) error {
+	w.checkExpiry(ctx)
 	held, err := w.acquire(ctx, w.URL, w.secrets)
 	if err != nil {
 		return err
@@ -47,6 +54,22 @@ func (w *writer) Check(ctx context.Context) error {
 		return fmt.Errorf(`"statement": %w`, err)
 	}
 	return nil
+}
+
+// sslcertSetting finds the certificate's file in a URL, or among keywords. The driver does not reveal it.
+var sslcertSetting = regexp.MustCompile(`[?&]sslcert=([^&]+)|(?:^|\s)sslcert\s*=\s*(?:'([^']*)'|(\S+))`)
+
+// checkExpiry warns of the client certificate. It leaves all errors to the attempt to connect.
+func (w *writer) checkExpiry(ctx context.Context) {
+	settings, _ := w.URL.Read(w.secrets)
+	file := os.Getenv("PGSSLCERT")
+	if found := sslcertSetting.FindStringSubmatch(settings); found != nil {
+		inURL, _ := url.PathUnescape(found[1])
+		file = cmp.Or(inURL, found[2], found[3])
+	}
+	if text, err := os.ReadFile(file); err == nil {
+		expiry.CheckPEM(ctx, text, w.URL)
+	}
 }
 
 // plan has the server parse a statement, and uses EXPLAIN to test that the user has permission to run it. It

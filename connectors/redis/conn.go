@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"time"
 )
 
 // conn implements the part of the Redis protocol that commands with one-line replies need.
 type conn struct {
 	net.Conn
 	replies *bufio.Reader
+	opened  time.Time
 }
 
 // serverError is an error reply, which means that Redis did not execute the command.

@@ -10,8 +10,10 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"writ/connectors"
+	"writ/connectors/internal/expiry"
 )
 
 // script is the Lua script that adds an event to a stream, unless the stored position of the event's lane
@@ -56,7 +58,12 @@ if kind and kind ~= 'none' and kind ~= 'stream' then
 end
 return 1`
 
-const maxConnections = 8
+const (
+	maxConnections = 8
+	// maxConnAge makes the sink follow its address to a new primary. The old one accepts entries until it is demoted,
+	// and then discards them.
+	maxConnAge = time.Second
+)
 
 type adder struct {
 	Server    connectors.Address  `json:"server" need:"its address, such as redis:6379"`
@@ -109,7 +116,7 @@ func (a *adder) dial(ctx context.Context) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &conn{socket, bufio.NewReader(socket)}
+	c := &conn{socket, bufio.NewReader(socket), time.Now()}
 	if a.User != "" {
 		_, err = c.do(ctx, "AUTH", a.User, password)
 	} else if password != "" {
@@ -132,6 +139,9 @@ func (a *adder) Send(ctx context.Context, events []connectors.Event) []connector
 		defer func() { a.idle <- c }()
 	case <-ctx.Done():
 		return []connectors.Result{connectors.Trouble.Because("all %d connections are busy", maxConnections)}
+	}
+	if c != nil && time.Since(c.opened) > maxConnAge {
+		_, c = c.Close(), nil
 	}
 	if c != nil {
 		// Test the connection first. Otherwise, after a restart of Redis, each dead connection in the pool
@@ -185,6 +195,7 @@ func lanesKey(stream string) string { return "writ:lanes:{" + stream + "}" }
 
 // Check logs in and tests the commands that Send needs.
 func (a *adder) Check(ctx context.Context) error {
+	expiry.Check(ctx, a.Certificates, a.secrets)
 	c, err := a.dial(ctx)
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"writ/connectors"
+	"writ/connectors/internal/expiry"
 	"writ/connectors/internal/web"
 	"writ/internal/base/format"
 	"writ/internal/base/util/awsauth"
@@ -230,6 +231,7 @@ func (b *bucket) Check(ctx context.Context) error {
 // CheckSamples tests that the bucket exists and accepts uploads. To test s3:PutObject without storing
 // anything, it uploads a part of a multipart upload that does not exist.
 func (b *bucket) CheckSamples(ctx context.Context, samples []connectors.Event) error {
+	expiry.Check(ctx, b.Certificates, b.secrets)
 	switch reply, failure := b.call(ctx, http.MethodHead, "", "", http.Header{}, nil); {
 	case reply == nil:
 		return errors.New(failure.Reason)

@@ -29,9 +29,14 @@ import (
 // selfSigned is a certificate for 127.0.0.1 that the system does not trust, with its key.
 func selfSigned(t *testing.T) string {
 	t.Helper()
+	return validFor(t, time.Hour)
+}
+
+func validFor(t *testing.T, lifetime time.Duration) string {
+	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(t, err)
-	self := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
+	self := &x509.Certificate{NotAfter: time.Now().Add(lifetime), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
 	certificate, err := x509.CreateCertificate(rand.Reader, self, self, key.Public(), key)
 	must(t, err)
 	private, err := x509.MarshalPKCS8PrivateKey(key)

@@ -23,6 +23,9 @@ import (
 	"writ/internal/base/platform/socket"
 )
 
+// idleTimeout is shorter than that of any usual server, because a request that crosses the server's close is in doubt.
+const idleTimeout = 500 * time.Millisecond
+
 // Client has no retries of its own, but net/http repeats an idempotent request if a reused connection ends without a
 // reply. It follows no redirects, because they would send the body and the credentials to a URL that no operator has
 // configured.
@@ -67,7 +70,7 @@ func (c *Client) current() (*http.Transport, error) {
 		TLSHandshakeTimeout:    10 * time.Second,
 		DisableKeepAlives:      !c.reuse,
 		MaxIdleConnsPerHost:    256,
-		IdleConnTimeout:        30 * time.Second,
+		IdleConnTimeout:        idleTimeout,
 		MaxResponseHeaderBytes: 64 << 10,
 	}
 	return c.transport, nil
@@ -128,6 +131,13 @@ func (c *Client) Do(r Request) (*Reply, connectors.Result) {
 
 	// Read beyond the size limit, so that a secret that spans the limit is still removed.
 	raw, err := io.ReadAll(io.LimitReader(response.Body, entityext.MaxMessage+16<<10))
+	if mistake := tlsMistake(response.StatusCode, raw); mistake != "" {
+		outcome := connectors.Trouble
+		if connections.Load() > 1 { // an earlier copy may have arrived
+			outcome = connectors.Unknown
+		}
+		return nil, outcome.Because(`no connection to %s: its TLS server says %q: check "url" and "client_cert"`, r.URL.Host, mistake)
+	}
 	body := connectors.Redact(string(raw), r.Secrets...)
 	reply := &Reply{Broken: err != nil, Repeated: connections.Load() > 1, Answer: connectors.Answer{
 		Status:  response.StatusCode,

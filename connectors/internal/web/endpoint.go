@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"writ/connectors"
+	"writ/connectors/internal/expiry"
 	"writ/connectors/internal/oauth"
 )
 
@@ -226,6 +227,7 @@ func extend(u *url.URL, reference string) error {
 // response counts as success. The request omits the URL's path, because some receivers act on every request
 // to that path.
 func (p *Endpoint) Check(ctx context.Context, secrets connectors.Secrets, client *Client) error {
+	expiry.Check(ctx, p.Certificates, secrets)
 	r, err := p.Request(ctx, secrets, nil)
 	if err != nil {
 		return err
