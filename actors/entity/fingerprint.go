@@ -15,6 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"writ/internal/base/fieldtype"
 )
 
 // FingerprintAlgorithm is the algorithm version stored with every fingerprint. Any change to the computation
@@ -35,7 +37,7 @@ const anyName protoreflect.FullName = "google.protobuf.Any"
 // Fields are hashed in order of their numbers, and map entries in order of their keys. A zero value is hashed
 // only if its field has explicit presence. A message in an Any is hashed by content if its type is linked
 // into the binary, and by its bytes otherwise. Unknown fields are ignored, so refuse them first with
-// [UnknownField].
+// [UnknownField]. In a JSON field, white space and the order of keys do not count.
 //
 // Deprecated: Only Writ's runtime uses this.
 func Fingerprint(command proto.Message) []byte { return new(walker).command(command) }
@@ -168,16 +170,17 @@ func (w *walker) entries(fd protoreflect.FieldDescriptor, m protoreflect.Map, de
 	w.number(uint64(len(keys)))
 	for _, k := range keys {
 		w.value(fd.MapKey(), k.Value(), depth)
-		w.value(fd.MapValue(), m.Get(k), depth)
+		w.value(fd, m.Get(k), depth)
 	}
 }
 
+// value hashes a field's value, or one element of its list or map.
 func (w *walker) value(fd protoreflect.FieldDescriptor, v protoreflect.Value, depth int) {
-	switch fd.Kind() {
+	switch fieldtype.Element(fd).Kind() {
 	case protoreflect.MessageKind, protoreflect.GroupKind:
 		w.message(v.Message(), depth)
 	case protoreflect.StringKind:
-		w.text(v.String())
+		w.text(hashedText(fd, v.String()))
 	case protoreflect.BytesKind:
 		w.text(string(v.Bytes()))
 	case protoreflect.BoolKind:
@@ -196,6 +199,19 @@ func (w *walker) value(fd protoreflect.FieldDescriptor, v protoreflect.Value, de
 		protoreflect.Sfixed32Kind, protoreflect.Sfixed64Kind:
 		w.number(uint64(v.Int()))
 	}
+}
+
+// hashedText returns the canonical text of a JSON field, and any other string as it is.
+func hashedText(fd protoreflect.FieldDescriptor, text string) string {
+	// Most strings cannot be JSON with another spelling, which saves looking their type up.
+	if text == "" || !strings.ContainsAny(text[:1], "{[\" \t\r\n") && text[len(text)-1] > ' ' || !fieldtype.Of(fd).IsJSON() {
+		return text
+	}
+	canonical, err := fieldtype.CanonicalJSON(text)
+	if err != nil {
+		return text
+	}
+	return string(canonical)
 }
 
 // float hashes a floating-point number. All NaN values get the same hash.

@@ -36,6 +36,10 @@ func IndexField[S proto.Message](k *Kind[S], name, field string) {
 			k.def.wrong("index %q: the state has no singular field %q", name, field)
 			return
 		}
+		if fieldtype.Of(f).IsJSON() {
+			k.def.wrong("index %q: the field %q holds JSON, which cannot be indexed: copy the value to a field of its own", name, part)
+			return
+		}
 		path, numbers, in = append(path, f), protowire.AppendVarint(numbers, uint64(f.Number())), f.Message()
 	}
 	last := path[len(path)-1]

@@ -7,6 +7,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"writ/internal/base/fieldtype"
 )
 
 const (
@@ -98,7 +100,7 @@ func (j Journal[S, E]) Append(c *Context, event E) {
 	if any(event) == nil || !event.ProtoReflect().IsValid() {
 		c.fail(fmt.Errorf("journal %s: the event is nil", j.name))
 	}
-	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(event)
+	data, err := fieldtype.Marshal(event)
 	if err != nil {
 		c.fail(fmt.Errorf("journal %s: %w", j.name, err))
 	}

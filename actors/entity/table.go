@@ -67,7 +67,7 @@ func (t Table[V]) Put(c *Context, key string, value V) {
 	if any(value) == nil || !value.ProtoReflect().IsValid() {
 		c.fail(fmt.Errorf("table %s: the value is nil: to remove an entry, call Delete", t))
 	}
-	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(value)
+	data, err := fieldtype.Marshal(value)
 	if err != nil {
 		c.fail(fmt.Errorf("table %s: %w", t, err))
 	}

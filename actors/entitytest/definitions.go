@@ -17,6 +17,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/source"
 	"writ/connectors"
+	"writ/internal/base/commandjson"
 	"writ/internal/base/format"
 	"writ/internal/base/grpcerr"
 	"writ/internal/kinds/definitions"
@@ -35,7 +36,7 @@ func Serve[S, Q, A proto.Message](w *World, sink entity.Sink[S, Q, A], answer fu
 		request := zero.ProtoReflect().New().Interface().(Q)
 		if raw, ok := any(request).(*sinkv1.Request); ok {
 			raw.Method, raw.Path, raw.Headers, raw.Body = e.Method, e.Path, e.Headers, e.Body
-		} else if e.Type != string(proto.MessageName(zero)) || protojson.Unmarshal(e.Body, request) != nil {
+		} else if e.Type != string(proto.MessageName(zero)) || commandjson.Unmarshal(protojson.UnmarshalOptions{}, e.Body, request) != nil {
 			w.t.Errorf("sink %s got a %s, not a %s: to serve several types of request, use World.Sink", sink.Name(), e.Type, proto.MessageName(zero))
 			return nil
 		}
@@ -45,7 +46,7 @@ func Serve[S, Q, A proto.Message](w *World, sink entity.Sink[S, Q, A], answer fu
 		}
 		a := &sinkv1.Answer{Taken: status/100 == 2, Status: uint32(status)}
 		if reply.ProtoReflect().IsValid() {
-			a.Body, _ = protojson.MarshalOptions{UseProtoNames: true}.Marshal(reply) // on failure the body is empty, which the test will notice
+			a.Body, _ = commandjson.Marshal(protojson.MarshalOptions{UseProtoNames: true}, reply) // on failure the body is empty, which the test will notice
 		}
 		return a
 	})

@@ -14,6 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/worker"
 	"writ/connectors"
+	"writ/internal/base/commandjson"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/sinkfunc"
 	"writ/internal/node/workersink/funccall"
@@ -189,7 +190,7 @@ func attempt(ctx context.Context, spec sinkfunc.Spec, e connectors.Event) connec
 	err := proto.Unmarshal(data, reply)
 	if err == nil {
 		result.Answer.Headers = nil
-		result.Answer.Body, err = protojson.MarshalOptions{UseProtoNames: true}.Marshal(reply)
+		result.Answer.Body, err = commandjson.Marshal(protojson.MarshalOptions{UseProtoNames: true}, reply)
 	}
 	if err != nil {
 		return connectors.Unknown.Because("the function's reply cannot be read: %v", err)

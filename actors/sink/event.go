@@ -17,6 +17,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/base/commandjson"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
 	"writ/internal/base/format"
@@ -129,7 +130,7 @@ func (k *sink) event(row *recordv1.Row, caughtUp *bool) (connectors.Event, error
 	if k.plainDecimals {
 		fieldtype.PlainDecimals(message.ProtoReflect())
 	}
-	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(message)
+	text, err := commandjson.Marshal(protojson.MarshalOptions{UseProtoNames: true}, message)
 	if err != nil {
 		return e, err
 	}

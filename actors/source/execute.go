@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/actors/entity"
+	"writ/internal/base/commandjson"
 	"writ/internal/base/entityext"
 	"writ/internal/base/fieldtype"
 	sourcev1 "writ/proto/writ/source/v1"
@@ -92,7 +93,7 @@ func rejected(c *sourcev1.Command, rejection *entity.Rejection) *sourcev1.Proble
 
 // refusal describes a command that was not executed, as an entry for the source's list of problems.
 func refusal(c *sourcev1.Command, why error) *sourcev1.Problem {
-	content, _ := protojson.MarshalOptions{UseProtoNames: true}.Marshal(c.GetCommand()) // cannot fail: the command was parsed from JSON
+	content, _ := commandjson.Marshal(protojson.MarshalOptions{UseProtoNames: true}, c.GetCommand()) // cannot fail: the command was parsed from JSON
 	p := problem(c.GetRecord(), content, fmt.Errorf("%s/%s: %w", c.GetKind(), c.GetId(), why))
 	p.Number, p.Original, p.Key, p.Identity = c.GetProblem(), c.GetOriginal(), c.GetKey(), c.GetIdentity()
 	return p

@@ -75,7 +75,7 @@ func Function[S, Q, A proto.Message](sink entity.Sink[S, Q, A], fn func(context.
 		if err != nil {
 			return nil, err
 		}
-		encoded, err := proto.Marshal(reply)
+		encoded, err := fieldtype.Marshal(reply)
 		if err != nil {
 			return nil, &decisionError{err.Error(), workerproto.Result{Error: new(err.Error()), Unencodable: true}}
 		}

@@ -11,6 +11,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/workerproto"
 )
 
@@ -24,7 +25,7 @@ func (e *encoder) span(m proto.Message) *workerproto.Span {
 	if m == nil {
 		return nil
 	}
-	data, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	data, err := fieldtype.Marshal(m)
 	if e.err == nil {
 		e.err = err
 	}

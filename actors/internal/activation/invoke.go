@@ -14,6 +14,7 @@ import (
 	"writ/actors/internal/config"
 	"writ/internal/base/codefailure"
 	"writ/internal/base/entityext"
+	"writ/internal/base/fieldtype"
 	"writ/internal/base/format"
 	"writ/internal/base/util/truncate"
 	recordv1 "writ/proto/writ/record/v1"
@@ -290,7 +291,7 @@ func (a *activation) encode(m proto.Message) (*recordv1.Payload, error) {
 
 func (a *activation) encodeInto(p *recordv1.Payload, m proto.Message) (err error) {
 	p.Type, p.Schema = string(m.ProtoReflect().Descriptor().FullName()), a.def.Schema()
-	p.Data, err = proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	p.Data, err = fieldtype.Marshal(m)
 	return err
 }
 

@@ -34,7 +34,7 @@ func (t currentTables) Upcoming(limit int) (list []entityext.Upcoming) {
 				if m := h.Type.New().Interface(); proto.Unmarshal(event.GetEvent().GetData(), m) == nil {
 					list = append(list, entityext.Upcoming{
 						Message: m, EmitterKind: event.GetSource().GetKind(), EmitterID: event.GetSource().GetId(), Traceparent: event.GetTrace(),
-						Requested: event.GetRequest().GetCommand(),
+						Requested: event.GetRequest().GetCommand(), Undo: event.GetRequest().GetUndo(),
 					})
 				}
 			}

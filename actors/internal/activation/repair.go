@@ -158,7 +158,8 @@ func (r *repair) plan(a *activation, d *decision) (*nodev1.RepairEntityResponse,
 	res := &nodev1.RepairEntityResponse{Version: a.current.version}
 	changed, err := r.changedEntries(a, res)
 	if err == nil && !a.purging.stateless {
-		res.StateBefore, err = a.encode(a.current.state)
+		res.StateBefore = &recordv1.Payload{Type: string(proto.MessageName(a.current.state)), Schema: a.def.Schema()}
+		res.StateBefore.Data, err = proto.MarshalOptions{Deterministic: true}.Marshal(a.current.state) // encode would refuse bad JSON
 	}
 	if err != nil {
 		return nil, err

@@ -34,6 +34,7 @@ import (
 	"writ/actors/entity"
 	"writ/actors/entitytest"
 	"writ/connectors"
+	"writ/internal/base/commandjson"
 	"writ/internal/base/workerproto"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/apps/manifest"
@@ -331,7 +332,7 @@ func (s *session) callSink(e connectors.Event) (*sinkv1.Answer, error) {
 	if raw, ok := request.(*sinkv1.Request); ok {
 		raw.Method, raw.Path, raw.Headers, raw.Body = e.Method, e.Path, e.Headers, e.Body
 	} else {
-		err = protojson.Unmarshal(e.Body, request)
+		err = commandjson.Unmarshal(protojson.UnmarshalOptions{}, e.Body, request)
 	}
 	call := &frame{header: header{Header: workerproto.Header{Type: "sink"}, Kind: e.Sink}}
 	if err := cmp.Or(err, call.setMessage(request)); err != nil {
@@ -344,7 +345,7 @@ func (s *session) callSink(e connectors.Event) (*sinkv1.Answer, error) {
 	answer := &sinkv1.Answer{Taken: res.Status/100 == 2, Status: res.Status}
 	reply, err := s.message(res)
 	if reply != nil && err == nil {
-		answer.Body, err = protojson.MarshalOptions{UseProtoNames: true}.Marshal(reply)
+		answer.Body, err = commandjson.Marshal(protojson.MarshalOptions{UseProtoNames: true}, reply)
 	}
 	return answer, err
 }

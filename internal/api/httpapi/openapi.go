@@ -189,6 +189,9 @@ func (s schemas) message(m protoreflect.MessageDescriptor) object {
 // withDeclaration adds a field's declared format, members and default to the schema of its values.
 func withDeclaration(value object, f protoreflect.FieldDescriptor) object {
 	declared := fieldtype.Of(f)
+	if declared.IsJSON() {
+		return object{"description": "Any JSON value."}
+	}
 	if declared.IsEnum() {
 		value["enum"] = declared.Values()
 	} else if declared.IsText() {

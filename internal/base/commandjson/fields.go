@@ -87,7 +87,7 @@ func Command(m Types, typeName string, v *Value) (*anypb.Any, error) {
 	read := protojson.UnmarshalOptions{Resolver: m, DiscardUnknown: ignoreUnknown}
 	packed := &anypb.Any{}
 	if url != nil {
-		err = Unmarshal(read, v.Raw, packed)
+		err = unmarshal(read, v.Raw, packed, mt.Descriptor())
 		packed.TypeUrl = "type.googleapis.com/" + string(mt.Descriptor().FullName())
 	} else {
 		command := mt.New().Interface()
@@ -171,7 +171,11 @@ func checkField(m Types, v *Value, field protoreflect.FieldDescriptor) error {
 		if v.Sort == Number && fieldtype.Of(field).IsDecimal() {
 			return nil
 		}
-		return checkValue(m, v, fieldtype.Element(field))
+		err := checkValue(m, v, fieldtype.Element(field))
+		if err != nil && fieldtype.Of(field).IsJSON() {
+			return nil
+		}
+		return err
 	}
 	switch {
 	case v.Sort == Null:

@@ -21,8 +21,8 @@ type Upcoming struct {
 	Message proto.Message
 	// Client and Source name the sender of a command.
 	Client, Source string
-	// Requested is set for a command that the emitter has requested.
-	Requested bool
+	// Requested is set for a command that the emitter has requested, and Undo if that is a saga's undo.
+	Requested, Undo bool
 	// EmitterKind and EmitterID name the emitter of an event. They are empty for a client's command.
 	EmitterKind, EmitterID string
 	Traceparent            string

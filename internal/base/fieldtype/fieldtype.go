@@ -1,5 +1,5 @@
 // Package fieldtype interprets the options of writ.schema.v1, with which an application declares decimals, UUIDs,
-// dates, string enums, defaults and required fields. It reads values as the worker libraries do.
+// dates, JSON, string enums, defaults and required fields. It reads values as the worker libraries do.
 package fieldtype
 
 import (
@@ -45,6 +45,8 @@ func (t Type) Noun() string {
 		return "a date"
 	case schemav1.Type_SAFE_INTEGER:
 		return "an integer below 2^53"
+	case schemav1.Type_JSON:
+		return "JSON"
 	case schemav1.Type_PLAIN:
 	}
 	if t.IsEnum() {
@@ -111,6 +113,8 @@ func (t Type) validate(f protoreflect.FieldDescriptor) error {
 		return fmt.Errorf("%s is stored as a string, not as %v", t.Noun(), kind)
 	case t.GetType() == schemav1.Type_SAFE_INTEGER && !slices.Contains(wide, kind):
 		return errors.New("SAFE_INTEGER needs a 64-bit integer")
+	case t.IsJSON() && (t.GetDefault() != "" || t.GetDefaultIfUnset()):
+		return errors.New("a JSON field has no default: apply one in the handler")
 	case t.GetDefault() != "" && !t.IsText():
 		return errors.New("only a string with a type or members can have a default")
 	case err != nil:
@@ -176,10 +180,12 @@ type field struct {
 	rewrites bool
 }
 
-// analyzed holds the result of [fieldsOf] for one version of a message.
+// analyzed holds what is derived from one version of a message.
 type analyzed struct {
 	message protoreflect.MessageDescriptor
 	fields  []field
+	// hasJSON and hasAny say what the message can contain.
+	hasJSON, hasAny bool
 }
 
 // cachedVersions limits the versions of one message in the cache, because each deploy brings new descriptors.
@@ -189,21 +195,26 @@ const cachedVersions = 8
 var cache sync.Map //nolint:gochecknoglobals // descriptors have no place for derived data
 
 // fieldsOf returns the fields that a walk must visit. For most messages there are none.
-func fieldsOf(m protoreflect.MessageDescriptor) (fields []field) {
+func fieldsOf(m protoreflect.MessageDescriptor) []field { return analyze(m).fields }
+
+func analyze(m protoreflect.MessageDescriptor) analyzed {
 	found, _ := cache.Load(m.FullName())
 	versions, _ := found.([]analyzed)
 	for _, v := range versions {
 		if v.message == m {
-			return v.fields
+			return v
 		}
 	}
-	rewrites := func(f protoreflect.FieldDescriptor) bool { return Of(f).IsText() || Of(f).GetDefaultIfUnset() }
+	a := analyzed{message: m, hasJSON: FirstJSON(m) != "", hasAny: hasAny(m, map[protoreflect.FullName]bool{})}
+	rewrites := func(f protoreflect.FieldDescriptor) bool {
+		return Of(f).IsText() && !Of(f).IsJSON() || Of(f).GetDefaultIfUnset()
+	}
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
 		if within := Declared(f.Message()); len(within) > 0 || Of(f).Field != nil {
-			fields = append(fields, field{Of(f), f, rewrites(f) || slices.ContainsFunc(within, rewrites)})
+			a.fields = append(a.fields, field{Of(f), f, rewrites(f) || slices.ContainsFunc(within, rewrites)})
 		}
 	}
-	cache.Store(m.FullName(), append([]analyzed{{m, fields}}, versions[:min(len(versions), cachedVersions-1)]...))
-	return fields
+	cache.Store(m.FullName(), append([]analyzed{a}, versions[:min(len(versions), cachedVersions-1)]...))
+	return a
 }

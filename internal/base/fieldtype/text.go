@@ -37,6 +37,9 @@ func (t Type) Read(text string) (string, error) {
 		value, want = readUUID(text), `a UUID such as "123e4567-e89b-12d3-a456-426614174000"`
 	case schemav1.Type_DATE:
 		value, want = readDate(text), `a date such as "2026-01-05"`
+	case schemav1.Type_JSON:
+		_, err := CanonicalJSON(text)
+		return text, err
 	case schemav1.Type_PLAIN, schemav1.Type_SAFE_INTEGER:
 		if !t.IsEnum() {
 			return text, nil

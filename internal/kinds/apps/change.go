@@ -14,6 +14,7 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
+	"writ/internal/kinds/schema"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -90,6 +91,7 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 
 // CheckFormat returns an error if the version uses something that needs a newer format than the active one.
 func (v *Version) CheckFormat(active uint32) (err error) {
+	err = schema.RequireJSON(active, v.JSONField())
 	require := func(feature uint32, what string) { err = cmp.Or(err, format.Require(active, feature, what)) }
 	if v.stored.GetTyped() || len(v.stored.GetEquivalentHashes()) > 0 {
 		require(format.FieldTypes, "an app with typed fields")

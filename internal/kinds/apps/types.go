@@ -95,6 +95,9 @@ func indexChange(name string, field protoreflect.FieldDescriptor) string {
 
 // storedIn returns the version in a form that all nodes of a cluster read alike.
 func (v *Version) storedIn(active uint32) (*nodev1.AppVersion, error) {
+	if err := schema.RequireJSON(active, v.JSONField()); err != nil { // encodeIn may drop the types
+		return nil, err
+	}
 	stored, err := encodeIn(active, *v.App)
 	if err != nil {
 		return nil, err

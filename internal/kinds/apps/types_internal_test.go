@@ -30,6 +30,8 @@ func TestWrongDeclarations(t *testing.T) {
 	for fields, want := range map[string]string{
 		`int64 f = 1 <type: DECIMAL>;`:                             "stored as a string",
 		`string f = 1 <type: DATE, default: "today">;`:             "its default must be a date",
+		`bytes f = 1 <type: JSON>;`:                                "stored as a string",
+		`string f = 1 <type: JSON, default: "{}">;`:                "has no default",
 		`string f = 1 <default: "a">;`:                             "can have a default",
 		`string f = 1 <members: {value: "a", former_names: "a"}>;`: "occurs twice",
 		`S f = 1 <default_if_unset: true>;`:                        "contain itself",

@@ -61,7 +61,7 @@ func withJSONBody(raw *sinkv1.Answer, of protoreflect.MessageDescriptor) (_ *sin
 	}
 	raw = proto.CloneOf(raw)
 	raw.Headers = nil
-	raw.Body, err = protojson.MarshalOptions{UseProtoNames: true}.Marshal(reply)
+	raw.Body, err = commandjson.Marshal(protojson.MarshalOptions{UseProtoNames: true}, reply)
 	return raw, err
 }
 

@@ -30,6 +30,7 @@ type check struct {
 func (c *Cluster) Judge(program string, registry *entity.Registry) (*Report, error) {
 	run := &check{Cluster: new(*c), program: program, registry: registry, own: kindsOf(registry, program), report: Report{Changes: []Change{}, Partial: c.ListedPerShard > 0}}
 	run.takenKinds()
+	run.jsonFields()
 	run.unchecked()
 	run.waitingMessages()
 	run.kinds()

@@ -8,7 +8,9 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"writ/actors/entity"
 	"writ/internal/base/fieldtype"
+	"writ/internal/base/format"
 	"writ/internal/base/util/plural"
 	nodev1 "writ/proto/writ/node/v1"
 	schemav1 "writ/proto/writ/schema/v1"
@@ -19,6 +21,10 @@ func (d *diff) compareDeclared(was, is protoreflect.FieldDescriptor) {
 	from, to, first := fieldtype.Of(was), fieldtype.Of(is), len(d.changes)
 	switch {
 	case encoding(was) != encoding(is): // compareType has reported it
+		return
+	case from.IsJSON() != to.IsJSON():
+		d.field(true, was, "changes from %s to %s", cmp.Or(from.Noun(), fieldType(was)), cmp.Or(to.Noun(), fieldType(is))).
+			which("reads stored values and retries differently").advise(convert)
 		return
 	case from.Noun() == to.Noun():
 		d.compareMembers(was, is)
@@ -190,6 +196,30 @@ func (c *check) badValues() (*nodev1.BadValues, error) {
 	}
 	c.bad = cmp.Or(c.bad, &nodev1.BadValues{})
 	return c.bad, nil
+}
+
+// JSONField returns the name of a JSON field in a program's messages, or "".
+func JSONField(registry *entity.Registry, program string) protoreflect.FullName {
+	_, messages := describeKinds(registry, program)
+	return fieldtype.FirstJSON(slices.Collect(maps.Values(messages))...)
+}
+
+// RequireJSON returns an error if a JSON field is named, and the active format has none.
+func RequireJSON(active uint32, field protoreflect.FullName) error {
+	if field == "" {
+		return nil
+	}
+	return format.Require(active, format.JSONFields, "the JSON field "+string(field))
+}
+
+// jsonFields reports a compiled kind's JSON field that would keep its nodes from serving.
+func (c *check) jsonFields() {
+	if c.program != Compiled || c.Format == 0 { // the format is not known
+		return
+	}
+	if err := RequireJSON(c.Format, JSONField(c.registry, c.program)); err != nil {
+		c.report.Add(Change{Breaks: true, Subject: "cluster", Text: err.Error()})
+	}
 }
 
 // Messages returns the messages in the descriptors of a [Version] or of a history, by name.

@@ -137,7 +137,7 @@ func (t Types) format(m proto.Message, o protojson.MarshalOptions) (unpacked pro
 		fieldtype.NormalizeExcept(m.ProtoReflect(), isRemovedField)
 	}
 	o.Resolver, o.AllowPartial = t, true
-	text, err = o.Marshal(withoutUnsetRemoved{m.ProtoReflect()})
+	text, err = commandjson.Marshal(o, withoutUnsetRemoved{m.ProtoReflect()})
 	return m, text, err
 }
 

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"writ/internal/base/commandjson"
 	"writ/internal/base/header"
 	"writ/internal/kinds/schema"
 	"writ/internal/kinds/stored"
@@ -279,7 +280,7 @@ func MessageJSON(m proto.Message) json.RawMessage {
 	if m == nil {
 		return nil
 	}
-	text, err := protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}.Marshal(m)
+	text, err := commandjson.Marshal(protojson.MarshalOptions{UseProtoNames: true, EmitUnpopulated: true}, m)
 	if packed, ok := m.(*anypb.Any); err != nil && ok {
 		// The type is unknown, so show its name and bytes.
 		text, err = json.Marshal(map[string]any{"@type": packed.GetTypeUrl(), "value": packed.GetValue()})

@@ -62,6 +62,11 @@ func (r *csvReader) cellJSON(cell string, f csvField) (json.RawMessage, error) {
 		return r.minorUnits(text, f.decimals)
 	case !repeated && isInteger(field):
 		return r.integer(text)
+	case !repeated && fieldtype.Of(field).IsJSON():
+		if !json.Valid([]byte(text)) {
+			return nil, errors.New(`it must be JSON, such as {"a": 1}, or "text" with its quotation marks`)
+		}
+		return json.RawMessage(text), nil
 	case !repeated && fieldtype.Of(field).IsText():
 		text, err = r.typedText(text, fieldtype.Of(field))
 	case (repeated || field.Message() != nil) && strings.IndexAny(text, "{[") == 0:

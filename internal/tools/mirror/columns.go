@@ -77,7 +77,7 @@ func columnsOf(state protoreflect.MessageDescriptor) (columns []column) {
 }
 
 func typeOf(f protoreflect.FieldDescriptor) sqlType {
-	if f.Cardinality() == protoreflect.Repeated {
+	if f.Cardinality() == protoreflect.Repeated || fieldtype.Of(f).IsJSON() {
 		return typeJSON
 	}
 	switch f.Kind() {

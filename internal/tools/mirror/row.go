@@ -136,6 +136,9 @@ func valueOf(value json.RawMessage, to sqlType) (_ pgtype.Text, err error) {
 		if strings.Contains(text, `\u0000`) && strings.Contains(strings.ReplaceAll(text, `\\`, ""), `\u0000`) {
 			return pgtype.Text{}, errNUL
 		}
+		if err := checkNumbers(text); err != nil {
+			return pgtype.Text{}, err
+		}
 		return pgtype.Text{String: text, Valid: true}, nil
 	case text[0] == '"' && !bytes.ContainsRune(value, '\\'):
 		text = text[1 : len(text)-1]
@@ -177,6 +180,31 @@ func read(declared schemav1.Type, text string) (string, error) {
 // These are the numbers of digits that the type numeric holds before and after the decimal point.
 const maxWholeDigits, maxFractionDigits = 131072, 16383
 
+// checkNumbers returns an error if valid JSON has a number that the type jsonb cannot hold.
+func checkNumbers(text string) error {
+	quoted := false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			quoted = !quoted
+		case !quoted && '0' <= c && c <= '9':
+			number := text[i : len(text)-len(strings.TrimLeft(text[i:], "0123456789.eE+-"))]
+			i += len(number) - 1
+			if len(number) <= maxFractionDigits && !strings.ContainsAny(number, "eE") {
+				continue
+			}
+			if _, err := readDecimal(number); err != nil {
+				return errDigits
+			}
+		}
+	}
+	return nil
+}
+
+var errDigits = errors.New("has more digits than PostgreSQL's numeric")
+
 func readDecimal(text string) (string, error) {
 	text, err := read(schemav1.Type_DECIMAL, text)
 	if err != nil {
@@ -186,7 +214,7 @@ func readDecimal(text string) (string, error) {
 	whole, fraction, _ := strings.Cut(strings.TrimPrefix(digits, "-"), ".")
 	shift, _ := strconv.ParseInt(exponent, 10, 64) // it is empty, or has at most 17 significant digits
 	if int64(len(whole))+shift > maxWholeDigits || int64(len(fraction))-shift > maxFractionDigits {
-		return "", errors.New("has more digits than PostgreSQL's numeric")
+		return "", errDigits
 	}
 	return text, nil
 }

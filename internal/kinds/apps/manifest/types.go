@@ -45,6 +45,9 @@ func (a *App) descriptors() (all []protoreflect.MessageDescriptor) {
 // HasTypes reports whether any of the app's fields has an option of writ.schema.v1.
 func (a *App) HasTypes() bool { return len(fieldtype.Declared(a.descriptors()...)) > 0 }
 
+// JSONField returns the name of one of the app's JSON fields, or "".
+func (a *App) JSONField() protoreflect.FullName { return fieldtype.FirstJSON(a.descriptors()...) }
+
 // LibraryDeclaresTypes reports whether the manifest comes from a library that derives those options from the code.
 func (a *App) LibraryDeclaresTypes() bool {
 	return slices.ContainsFunc(a.descriptors(), func(d protoreflect.MessageDescriptor) bool {

@@ -18,12 +18,18 @@ export function query(params) {
   return text && "?" + text.replaceAll("%2F", "/");
 }
 
+// Keeps the digits of long numbers for JSON.stringify. A saga's timeline needs that for the JSON fields of its messages.
+function parseExactly(text) {
+  const isRounded = (value, source) => typeof value === "number" && source && (source.length > 15 || !isFinite(value)) && String(value) !== source;
+  return JSON.parse(text, (_, value, context) => isRounded(value, context?.source) ? JSON.rawJSON(context.source) : value);
+}
+
 async function request(path, options) {
   const headers = {"Writ-Console": "1"};
   if (token.get()) headers.Authorization = "Bearer " + token.get();
   const response = await fetch("api/" + path, {...options, headers, signal: AbortSignal.timeout(40_000)}).catch(() => null);
   if (!response) throw new Error("This node does not respond. Try the console on another node.");
-  const body = await response.json().catch(() => null);
+  const body = await response.text().then(path.startsWith("saga?") ? parseExactly : JSON.parse).catch(() => null);
   if (response.ok && body) return body;
   throw Object.assign(new Error(body?.detail ?? `The response cannot be read (status ${response.status}).`), {status: response.status});
 }
