@@ -28,7 +28,7 @@ from ._context import (
     Table,
 )
 from ._cron import check_calendar
-from ._declarations import Empty, FormerNames, Required, skip_revalidation
+from ._declarations import AsJson, Empty, FormerNames, Required, skip_revalidation
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._functions import Notice, SinkCall
 from ._json import Json, decode
@@ -61,6 +61,7 @@ __all__ = [
     "Address",
     "Answer",
     "App",
+    "AsJson",
     "AsyncClient",
     "Callee",
     "Caller",

@@ -16,16 +16,24 @@ from typing import TypeVar, cast
 from . import _protocol as wire
 from ._canonical import canonical_entries, sorted_entries
 from ._checks import check_result
-from ._codec import marshal, unmarshal
+from ._codec import check_replacement, marshal, unmarshal
 from ._context import Changes, Context, Refusal
 from ._functions import failure
+from ._json import READ_AS_STORED
+from ._jsonfield import step as json_step
 from ._kind import Kind, seconds
 from ._limits import Limits
 from ._mistakes import Unawaited, Unsent
 from ._protos import former_proto_files, proto_files
 from ._retry import Cluster, log
 from ._schema import declared_types
-from ._startup import warn_of_decimal_context, warn_of_defaults, warn_of_skipped_validators
+from ._startup import (
+    warn_of_decimal_context,
+    warn_of_defaults,
+    warn_of_enums,
+    warn_of_exclusions,
+    warn_of_skipped_validators,
+)
 from ._steps import ForeignCommand, ForeignQuery
 from ._tls import TlsFiles
 from ._worker import Worker
@@ -47,13 +55,21 @@ class App:
     emits_to names the destinations of events other than the app's own kinds and declared sinks.
     strict makes a likely mistake fail its handler. Otherwise it causes a RuntimeWarning.
     plain_decimals gives that setting to all declared sinks, so that they send "1000" instead of "1.0E+3".
+    apply_validators gives handlers the values that validators return, and lets typed clients read fields as stored.
     """
 
     def __init__(
-        self, name: str, *, emits_to: Sequence[str] = (), strict: bool = False, plain_decimals: bool = False
+        self,
+        name: str,
+        *,
+        emits_to: Sequence[str] = (),
+        strict: bool = False,
+        plain_decimals: bool = False,
+        apply_validators: bool = False,
     ) -> None:
         self.name, self._strict = name, strict
         self._plain_decimals = plain_decimals
+        self._apply_validators = apply_validators
         self._emits_to = sorted([emits_to] if isinstance(emits_to, str) else emits_to)
         self._kinds: dict[str, Kind[object]] = {}
         self._messages: set[type] = set()
@@ -79,7 +95,8 @@ class App:
         if name in self._kinds:
             raise ValueError(f"the app already has a kind {name}")
         times = {k: seconds(v) for k, v in (("window", window), ("expire_idle", expire_idle)) if v is not None}
-        kind = Kind(self.name, name, state, {"purge_deleted": purge_deleted, "schema": schema, **times}, self._strict)
+        options: dict[str, object] = {"purge_deleted": purge_deleted, "schema": schema, **times}
+        kind = Kind(self.name, name, state, options, self._strict, self._apply_validators)
         kind._sink_defaults = {"plain_decimals": True} if self._plain_decimals else {}
         self._kinds[name] = cast(Kind[object], kind)
         return kind
@@ -87,6 +104,8 @@ class App:
     def message(self, cls: type[S]) -> type[S]:
         """Declares a message that no handler names, such as an event for a kind of another app."""
         self._messages.add(cls)
+        if self._apply_validators:
+            READ_AS_STORED.add(cls)
         return cls
 
     def foreign_command(self, kind: str, message: type[S], reply: type[R]) -> ForeignCommand[S, R]:
@@ -101,7 +120,10 @@ class App:
         """Returns the line of JSON that "writ deploy" stores. Its hash identifies this version of the app."""
         types, inputs = self._types(), [cls for kind in self._kinds.values() for cls in kind._inputs]
         warn_of_defaults(types.values())
-        warn_of_skipped_validators(declared_types(self.name, inputs).values())
+        warn_of_exclusions(types.values())
+        validated = declared_types(self.name, inputs).values()
+        warn_of_skipped_validators(validated)
+        warn_of_enums(validated)
         return self._manifest(canonical_entries, proto_files(self.name, types))
 
     def run(
@@ -208,6 +230,7 @@ class App:
             if begin_step:
                 begin_step()
             c = Context(self.name, task, step, state, exists, changes)
+            json_step.lossy = []
             try:
                 result = self._run_step(c)
             except BaseException as error:
@@ -218,6 +241,8 @@ class App:
                 result = failure(error)
                 if not begin_step:  # a test kit shows only the error
                     result = {"error": result["stack"]}
+            finally:
+                json_step.lossy = None
             result = {"need": c._need} if c._need else result
             results.append(result)
             if wire.succeeded(result) and step["handler"] != "query":
@@ -249,6 +274,8 @@ class App:
                 if result:
                     raise RuntimeError(f"a query must change nothing, but this one has {', '.join(result)}")
             elif (changed := marshal(state)) != c._stored:
+                if json_step.lossy:
+                    check_replacement(kind.state, c._stored, changed)
                 result["state"] = changed
             if reply is not None:
                 result["reply"] = reply

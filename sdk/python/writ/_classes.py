@@ -10,14 +10,17 @@ import inspect
 import itertools
 import sys
 import typing
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from datetime import date, datetime
+from types import MemberDescriptorType
 from typing import Annotated, NamedTuple, TypeVar, cast
 
 T = TypeVar("T")
 Default = Callable[[], object]
 _Path = list[str | int]
 _Schema = Mapping[str, object]
+
+_MODEL_SLOTS = ("__pydantic_fields_set__", "__pydantic_private__")
 
 # These classes of pydantic only add a rule to another type.
 _MARKERS: dict[str, type] = {
@@ -71,7 +74,7 @@ def _package(cls: type) -> str:
     return cls.__module__.partition(".")[0]
 
 
-def _is_field_info(value: object) -> bool:
+def is_field_info(value: object) -> bool:
     return any(base.__name__ == "FieldInfo" and _package(base) == "pydantic" for base in type(value).__mro__)
 
 
@@ -97,12 +100,12 @@ def unwrap(hint: object, owner: type) -> tuple[object, list[object]]:
     return inner, notes + more
 
 
-def declares_rules(cls: type) -> bool:
+def declares_rules(cls: type, ignored: Container[str]) -> bool:
     """Reports whether a class or one of its bases has rules for pydantic, in annotations or in decorated methods."""
     members = [member for base in cls.__mro__ for member in vars(base).values()]
     decorators = getattr(cls, "__pydantic_decorators__", None)  # pydantic moves them there when it reads a class
     return (
-        any(_has_rules(attribute.hint) for attribute in attributes(cls))
+        any(_has_rules(attribute.hint) for attribute in attributes(cls) if attribute.name not in ignored)
         or any(type(member).__name__ == "PydanticDescriptorProxy" for member in members)
         or any(getattr(decorators, name, None) for name in ("field_validators", "model_validators"))
     )
@@ -110,7 +113,7 @@ def declares_rules(cls: type) -> bool:
 
 def _has_rules(hint: object) -> bool:
     """Reports whether an annotation has a constraint or a validator for pydantic."""
-    if _is_field_info(hint):
+    if is_field_info(hint):
         return bool(getattr(hint, "metadata", None))
     cls = hint if isinstance(hint, type) else type(hint)
     if _package(cls) in ("pydantic", "annotated_types"):
@@ -130,7 +133,7 @@ def _default(declared: object) -> Default | None:
 
 def annotated_default(hint: object, owner: type) -> Default | None:
     """Returns the default of a pydantic.Field inside Annotated."""
-    defaults = [_default(note) for note in unwrap(hint, owner)[1] if _is_field_info(note)]
+    defaults = [_default(note) for note in unwrap(hint, owner)[1] if is_field_info(note)]
     return next(filter(None, reversed(defaults)), None)
 
 
@@ -140,7 +143,7 @@ def attributes(cls: type) -> list[Attribute]:
         return list(_model_attributes(cls))
     hints, found = typing.get_type_hints(cls, include_extras=True), []
     for field in dataclasses.fields(cls):
-        declared = field.default if _is_field_info(field.default) and is_pydantic(cls) else field
+        declared = field.default if is_field_info(field.default) and is_pydantic(cls) else field
         init = getattr(declared, "init", None) is not False
         found.append(Attribute(field.name, hints[field.name], _default(declared), init))
     return found
@@ -155,6 +158,12 @@ def _model_attributes(cls: type) -> Iterator[Attribute]:
     for name, info in getattr(cls, "model_fields").items():
         hint = hints.get(name) or info.rebuild_annotation()
         yield Attribute(name, hint, None if annotated_default(hint, cls) else _default(info), True)
+
+
+def excluded(cls: type) -> list[str]:
+    """Returns the attributes that pydantic leaves out when it serializes an object."""
+    infos = getattr(cls, "model_fields" if is_model(cls) else "__pydantic_fields__", {})
+    return [name for name, info in infos.items() if info.exclude is True]
 
 
 def names(cls: type) -> list[str]:
@@ -187,6 +196,26 @@ def _model_slots(cls: type, values: dict[str, object]) -> dict[str, object]:
 
 def _own_copy(value: object) -> object:
     return copy.deepcopy(value) if type(value).__hash__ is None else value
+
+
+def shallow_copy(message: T) -> T:
+    """Is like copy.copy, but is faster, and runs none of the class's own code."""
+    cls: type = type(message)
+    clone = object.__new__(type(message))
+    if hasattr(message, "__dict__"):
+        vars(clone).update(vars(message))
+    for slot in _slots(cls):
+        try:
+            value = slot.__get__(message, cls)
+        except AttributeError:
+            continue
+        slot.__set__(clone, value.copy() if value is not None and slot.__name__ in _MODEL_SLOTS else value)
+    return clone
+
+
+@functools.cache
+def _slots(cls: type) -> list[MemberDescriptorType]:
+    return [member for base in cls.__mro__ for member in vars(base).values() if type(member) is MemberDescriptorType]
 
 
 def construct(cls: type[T], values: Mapping[str, object]) -> T:

@@ -8,6 +8,8 @@ from datetime import datetime, timedelta, timezone
 from typing import TypeVar, cast
 
 from ._classes import build, keeps_extras
+from ._jsonfield import JsonField, Original, Use, check_keys, kept_text, step
+from ._jsontext import JsonError
 from ._schema import INTEGERS, Field, Type, fields
 
 T = TypeVar("T")
@@ -28,6 +30,8 @@ _MASK = 2**64 - 1
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MAX_DURATION = 315_576_000_000
 _UNKNOWN = "_writ_unknown"
+_ORIGINALS = "_writ_originals"
+_NO_ORIGINALS: dict[str, Original] = {}
 
 
 def marshal(message: object, depth: int = 0) -> bytes:
@@ -37,17 +41,72 @@ def marshal(message: object, depth: int = 0) -> bytes:
     out, cls, has_union = bytearray(), message.__class__, False
     for field in fields(cls).values():
         try:
-            value = getattr(message, field.name)
+            value = json_text(message, field) if field.json else getattr(message, field.name)
             if field.shape != "variant":
                 _put_field(out, field, value, depth)
             else:
                 has_union = True
                 if value is not None and variant_of(cls, field.name, value) is field:
                     _put(out, field.number, field.type, value, depth)
+        except FieldError as error:
+            path = error.field if field.json else f"{field.name}.{error.field}"
+            raise FieldError(path if depth else f"{cls.__name__}.{path}", error.problem) from None
         except (ValueError, OverflowError) as error:
             raise ValueError(f"{cls.__name__}.{field.name}: {error}") from None
     # The last variant of a union wins, so one that only a newer version knows must come first.
     return bytes(_unknown_fields(message) + out if has_union else out + _unknown_fields(message))
+
+
+def json_text(message: object, field: Field) -> str | None:
+    """Returns the text of a JSON field, or None if it is unset."""
+    json = cast(JsonField, field.json)
+    origin, originals = getattr(message, _ORIGINALS, (None, _NO_ORIGINALS))
+    original = originals.get(field.name) if origin is message.__class__ else None
+    try:
+        return json.write(json.value_in(message, field.name), original, field.required)
+    except JsonError as error:
+        raise FieldError(error.within(field.name), error.problem) from None
+
+
+def fits(cls: type, name: str, value: object) -> bool:
+    """Reports whether a value can be encoded as an attribute of a class."""
+    field = next(f for f in fields(cls).values() if f.name == name)
+    try:
+        if field.json:
+            field.json.write(value, None, field.required)
+        elif field.shape != "variant":
+            _put_field(bytearray(), field, value, 0)
+        elif value is not None:
+            _put_value(bytearray(), variant_of(cls, name, value).type, value, 0)
+    except (ValueError, OverflowError, AttributeError):
+        return False
+    return value is not None or not field.required
+
+
+def check_replacement(cls: type, old: bytes, new: bytes, path: str = "") -> None:
+    """Raises FieldError if a handler has rebuilt a message without the unknown keys in its JSON fields."""
+    known, replaced = fields(cls), {number: raw for number, _, raw, _, _ in _records(old)}
+    for number, _, after, _, _ in _records(new):
+        field, before = known.get(number), replaced.get(number)
+        if not (field and isinstance(before, bytes) and isinstance(after, bytes)) or before == after:
+            continue
+        name = f"{path or cls.__name__}.{field.name}"
+        if field.json:
+            read = [r.original for r in step.lossy or () if r.field is field.json]
+            lost = [o for o in read if o.text == before.decode() and kept_text(o) != after.decode()]
+            try:
+                check_keys(lost, after.decode())
+            except JsonError as error:
+                raise FieldError(error.within(name), error.problem) from None
+        elif field.type.name == "message" and field.shape not in ("repeated", "map"):
+            check_replacement(field.type.cls, before, after, name)
+
+
+def copy_hidden(source: object, target: object) -> None:
+    """Copies what a message holds beside its fields. pydantic's constructor drops that."""
+    for name, value in getattr(source, "__dict__", {}).items():
+        if name in (_UNKNOWN, _ORIGINALS):
+            object.__setattr__(target, name, value)
 
 
 def variant_of(cls: type, union: str, value: object) -> Field:
@@ -76,7 +135,7 @@ def _with_place(cls: type) -> type:
 
     names = {"__class__": property(lambda _: cls), "__reduce__": reduce, "__module__": cls.__module__}
     if not hasattr(cls, "__slots__"):  # otherwise the subclass gets a __dict__
-        names["__slots__"] = (_UNKNOWN,)
+        names["__slots__"] = (_UNKNOWN, _ORIGINALS)
     return type(cls.__name__, (cls,), names)
 
 
@@ -188,14 +247,24 @@ class FieldError(ValueError):
 
 def unmarshal(cls: type[T], data: bytes) -> T:
     """Decodes a message. Malformed data raises ValueError."""
-    return cast(T, _message(cls, data, None, 0))
+    return cast(T, _message(cls, data, None, 0, "stored"))
+
+
+def received(cls: type[T], data: bytes) -> T:
+    """Is like unmarshal for a message to a handler, whose JSON fields keep only what their types know."""
+    return cast(T, _message(cls, data, None, 0, "received"))
+
+
+def decode_input(cls: type[T], data: bytes) -> T:
+    """Is like received, but also refuses a number in a JSON field that its type would round."""
+    return cast(T, _message(cls, data, None, 0, "input"))
 
 
 def check_required(cls: type, data: bytes, path: str = "") -> None:
     """Raises FieldError if an encoded message lacks a required field."""
     known, given = fields(cls), set()
     for number, _, raw, _, _ in _records(data):
-        if not (field := known.get(number)):
+        if not (field := known.get(number)) or field.json and raw == b"":
             continue
         if raw != b"" or field.type.name != "text" or "" in map(field.type.to_text, field.type.members):
             given.add(field.name)
@@ -204,11 +273,11 @@ def check_required(cls: type, data: bytes, path: str = "") -> None:
                 raw = b"".join(part for n, _, part, _, _ in _records(raw) if n == 2 and isinstance(part, bytes))
             check_required(field.type.cls, raw, f"{path}{field.name}.")
     for field in known.values():
-        if field.required and field.name not in given:
+        if (field.required or field.json and field.json.needs_value) and field.name not in given:
             raise FieldError(path + field.name, "is required")
 
 
-def _message(cls: type, data: bytes, earlier: object, depth: int) -> object:
+def _message(cls: type, data: bytes, earlier: object, depth: int, use: Use) -> object:
     """Decodes a message. If it has occurred before, the two are merged."""
     if depth > MAX_DEPTH:
         raise ValueError(f"the message is nested more than {MAX_DEPTH} deep")
@@ -216,7 +285,9 @@ def _message(cls: type, data: bytes, earlier: object, depth: int) -> object:
     if earlier.__class__ is cls:
         values, unknown = {f.name: getattr(earlier, f.name) for f in known.values()}, [_unknown_fields(earlier)]
     else:
-        values, unknown = {f.name: f.zero() for f in known.values()}, []
+        values, unknown = {f.name: None if f.json else f.zero() for f in known.values()}, []
+    if json_fields := _json_fields(cls):
+        values.update({f.name: json_text(earlier, f) for f in json_fields if earlier.__class__ is cls})
     for number, wire, raw, start, end in _records(data):
         field = known.get(number)
         try:
@@ -224,20 +295,20 @@ def _message(cls: type, data: bytes, earlier: object, depth: int) -> object:
                 key, item = field.key.zero(), field.type.zero()
                 for part, part_wire, part_raw, _, _ in _records(cast(bytes, raw)):
                     if part == 1 and part_wire == _WIRE[field.key.name]:
-                        key = _value(field.key, part_raw, None, depth)
+                        key = _value(field.key, part_raw, None, depth, use)
                     elif part == 2 and part_wire == _WIRE[field.type.name]:
-                        item = _value(field.type, part_raw, item, depth)
+                        item = _value(field.type, part_raw, item, depth, use)
                 values[field.name][key] = item
             elif field and not field.key and wire == _WIRE[field.type.name]:
                 if field.shape == "repeated":
-                    values[field.name].append(_value(field.type, raw, None, depth))
+                    values[field.name].append(_value(field.type, raw, None, depth, use))
                 else:
-                    values[field.name] = _value(field.type, raw, values[field.name], depth)
+                    values[field.name] = _value(field.type, raw, values[field.name], depth, use)
             elif field and field.shape == "repeated" and wire == _LENGTH:
                 packed, at = cast(bytes, raw), 0
                 while at < len(packed):
                     raw, at = _raw(packed, at, _WIRE[field.type.name])
-                    values[field.name].append(_value(field.type, raw, None, depth))
+                    values[field.name].append(_value(field.type, raw, None, depth, use))
             else:
                 unknown.append(data[start:end])
         except FieldError as error:
@@ -246,11 +317,36 @@ def _message(cls: type, data: bytes, earlier: object, depth: int) -> object:
             raise FieldError(known[number].name, str(error)) from None
     if any(unknown):
         values[_UNKNOWN] = cls, b"".join(unknown)
-        cls = cls if keeps_extras(cls) else _with_place(cls)
-    return build(cls, values)
+    elif not json_fields:
+        return build(cls, values)
+    return assemble(cls, values, use)
 
 
-def _value(of: Type, raw: int | bytes, earlier: object, depth: int) -> object:
+@functools.cache
+def _json_fields(cls: type) -> list[Field]:
+    return [field for field in fields(cls).values() if field.json]
+
+
+def assemble(cls: type, values: dict[str, object], use: Use) -> object:
+    """Builds a message from values in which each JSON field is still a text, or None."""
+    originals: dict[str, Original] = {}
+    for field in _json_fields(cls):
+        json, text = cast(JsonField, field.json), values[field.name]
+        try:
+            values[field.name], original = json.read(str(text), use, field.required) if text else (json.absent(), None)
+        except JsonError as error:
+            raise FieldError(error.within(field.name), error.problem) from None
+        except Exception as error:
+            raise RuntimeError(f"the model of {cls.__name__}.{field.name} has failed: {error!r}") from error
+        if original:
+            originals[field.name] = original
+    if originals:
+        values[_ORIGINALS] = cls, originals
+    needs_place = (originals or _UNKNOWN in values) and not keeps_extras(cls)
+    return build(_with_place(cls) if needs_place else cls, values)
+
+
+def _value(of: Type, raw: int | bytes, earlier: object, depth: int, use: Use) -> object:
     name = of.name
     if isinstance(raw, int):
         if name == "bool":
@@ -270,7 +366,7 @@ def _value(of: Type, raw: int | bytes, earlier: object, depth: int) -> object:
     if name == "bytes":
         return raw
     if name == "message":
-        return _message(of.cls, raw, earlier, depth + 1)
+        return _message(of.cls, raw, earlier, depth + 1, use)
     if name == "text":
         return of.from_text(raw.decode())
     if name in ("timestamp", "duration"):

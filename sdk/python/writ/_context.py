@@ -8,7 +8,8 @@ from datetime import datetime, timedelta
 from typing import Generic, Literal, NamedTuple, NoReturn, Protocol, TypeVar
 
 from . import _protocol as wire
-from ._codec import marshal, unmarshal
+from ._codec import check_replacement, marshal, unmarshal
+from ._jsonfield import step as json_step
 from ._schema import full_name
 
 C = TypeVar("C")
@@ -391,7 +392,10 @@ class Table(Generic[V]):
 
     def put(self, c: Context, key: str, value: V) -> None:
         """Adds or replaces an entry."""
-        c._write(self.name, key.encode(), pack(value, c._package))
+        packed = pack(value, c._package)
+        if json_step.lossy and (old := c._first(self.name, key.encode(), key.encode() + b"\0")):
+            check_replacement(self.value, old[1].get("data", b""), packed["data"])
+        c._write(self.name, key.encode(), packed)
 
     def delete(self, c: Context, key: str) -> None:
         """Removes an entry, if it exists."""

@@ -20,6 +20,19 @@ class Required:
     """Refuses a command or query without the field, as in Annotated[Decimal, 1, writ.Required]. Zero is a value."""
 
 
+class AsJson:
+    """Stores a field as JSON, as in Annotated[ChatCompletion | None, 1, writ.AsJson].
+
+    The type is any that pydantic can serialize. Without pydantic, it consists of dict, list and JSON's scalars.
+
+    A write fails if it would lose stored keys that the type does not know. To drop such keys, name them as in
+    `AsJson(removed_keys=["fax", "lines.*.note"])`, where `*` stands for any index or key.
+    """
+
+    def __init__(self, *, removed_keys: Sequence[str] = ()) -> None:
+        self._removed_keys = [removed_keys] if isinstance(removed_keys, str) else list(removed_keys)
+
+
 def skip_revalidation(cls: E) -> E:
     """Decorates a class whose validators refuse their own output, so that decoding does not run them again.
 

@@ -15,7 +15,7 @@ from datetime import datetime
 from typing import TypeVar
 
 from . import _protocol as wire
-from ._codec import unmarshal
+from ._codec import received
 from ._context import Address, NotYet, Reject, encode_as
 from ._retry import log
 from ._schema import fields
@@ -118,7 +118,7 @@ class Function:
         returned = False
         try:
             with Attempt(repeatable="key_window" in raw) as running, continue_trace(trace):
-                reply = self.function(call, unmarshal(self.request, raw["message"].get("data", b"")))
+                reply = self.function(call, received(self.request, raw["message"].get("data", b"")))
                 if inspect.isawaitable(reply):
                     reply = _run_on(loop or _loop.get(), reply, timeout)
             returned = True

@@ -12,16 +12,21 @@ from decimal import Decimal
 from typing import TypeVar, Union, cast
 from uuid import UUID
 
-from ._classes import attributes, build, construct, is_pydantic, is_record, names, obstacle, unwrap
-from ._codec import unmarshal, variant_of
+from ._classes import attributes, construct, is_pydantic, is_record, names, obstacle, unwrap
+from ._codec import assemble, json_text, unmarshal, variant_of
 from ._declarations import is_revalidated
 from ._schema import Field, Type, fields
-from ._validation import initialized
+from ._validation import as_stored, copy_containers, declares_validators, initialized, warn_if_read_differently
 
 Json = Union[None, bool, int, float, str, list["Json"], dict[str, "Json"]]
 """A JSON value. In a message from Writ, a 64-bit integer is a string; decode() converts it."""
 
+if not typing.TYPE_CHECKING:  # the name in quotes could not be resolved in the annotation of a JSON field
+    Json = Union[None, bool, int, float, str, list, dict]  # noqa: F811
+
 T = TypeVar("T")
+
+READ_AS_STORED: set[type] = set()  # the messages of the apps that have the option apply_validators
 
 
 def encode(message: object) -> bytes:
@@ -62,6 +67,10 @@ def _numbered_to_json(message: object) -> dict[str, object]:
 
     out: dict[str, object] = {}
     for f in fields(message.__class__).values():
+        if f.json:
+            if (text := json_text(message, f)) is not None:
+                out[f.name] = json.loads(text)
+            continue
         value = getattr(message, f.name)
         if value is None or f.shape == "variant" and variant_of(message.__class__, f.name, value) is not f:
             continue
@@ -94,8 +103,16 @@ def decode(cls: type[T], message: Json) -> T:
     Fields can have the types of an app's messages, with or without numbers. The message may have more
     fields than the class.
     """
+    return decode_as(cls, message, cls in READ_AS_STORED)
+
+
+def decode_as(cls: type[T], message: Json, stored: bool) -> T:
+    """Is like decode. With stored, the validators can neither change nor refuse numbered fields."""
     if isinstance(message, dict) and message.keys() == {"@type", "value"}:  # the node has sent protobuf
-        return initialized(unmarshal(cls, base64.b64decode(str(message["value"] or ""))))
+        value = unmarshal(cls, base64.b64decode(str(message["value"] or "")))
+        return as_stored(value) if stored else initialized(value)
+    if stored and isinstance(message, dict):
+        return as_stored(cast(T, _numbered_from_json(cls, message, cls.__name__, raw=True)))
     return cast(T, _decode(cls, message, cls.__name__))
 
 
@@ -132,18 +149,25 @@ def _decode_fields(cls: type, message: dict[str, Json], path: str) -> object:
         elif field.name in message or not field.default:
             values[field.name] = _decode(field.hint, message.get(field.name), f"{path}.{field.name}", cls)
     late = {f.name: values.pop(f.name) for f in attributes(cls) if not f.init and f.name in values}
+    stored = copy_containers(values) if declares_validators(cls) and _numbered(cls) else None
     decoded: object = construct(cls, values)
     for name, value in late.items():
         object.__setattr__(decoded, name, value)
+    if stored:
+        warn_if_read_differently(stored, decoded)
     return decoded
 
 
 def _lacks_plain_mapping(f: Field) -> bool:
-    return f.shape == "variant" or f.type.name in ("text", "duration")
+    return f.json is not None or f.shape == "variant" or f.type.name in ("text", "duration")
 
 
-def _numbered_from_json(cls: type, message: dict[str, Json], path: str) -> object:
+def _numbered_from_json(cls: type, message: dict[str, Json], path: str, raw: bool = False) -> object:
+    """Builds a message without its constructor. With raw, the nested messages are built like that too."""
+
     def convert(f: Field, value: Json) -> object:
+        if raw and f.type.name == "message" and isinstance(value, dict):
+            return _numbered_from_json(f.type.cls, value, f"{path}.{f.name}", raw)
         if f.type.name == "text" and isinstance(value, str):
             return f.type.from_text(value)
         return _decode(f.type.cls, value, f"{path}.{f.name}")
@@ -151,13 +175,15 @@ def _numbered_from_json(cls: type, message: dict[str, Json], path: str) -> objec
     values = {f.name: f.zero() for f in fields(cls).values()}
     for f in fields(cls).values():
         value = message.get(f.proto_name())
-        if f.key and isinstance(value, dict):
+        if f.json:
+            values[f.name] = json.dumps(value, ensure_ascii=False, separators=(",", ":")) if f.name in message else None
+        elif f.key and isinstance(value, dict):
             values[f.name] = {_decode(f.key.cls, key, path): convert(f, item) for key, item in value.items()}
         elif isinstance(value, list):
             values[f.name] = [convert(f, item) for item in value]
         elif value is not None:
             values[f.name] = convert(f, value)
-    return build(cls, values)
+    return assemble(cls, values, "stored")
 
 
 def _decode_scalar(cls: type, value: Json) -> object:

@@ -10,10 +10,11 @@ from datetime import timedelta
 from typing import Generic, Literal, NamedTuple, TypeVar, cast
 
 from . import _protocol as wire
-from ._codec import marshal, unmarshal
+from ._codec import marshal, received
 from ._context import Answer, CatchUp, Context, Deadline, Journal, Pending, Rejection, Table, encode_as, rejection_of
 from ._cron import check_calendar
 from ._functions import Function, SinkFunction
+from ._json import READ_AS_STORED, Json, decode_as
 from ._mistakes import check_reply, check_returned, warn_if_frozen
 from ._schema import fields, full_name, without_none
 from ._steps import (
@@ -34,7 +35,7 @@ from ._steps import (
     record_undo,
     require_saga_trees,
 )
-from ._validation import validated
+from ._validation import reapproved, validated
 
 S = TypeVar("S")
 C = TypeVar("C")
@@ -80,11 +81,18 @@ class Kind(Generic[S]):
     """A type of entity whose state is S. Create it with App.kind."""
 
     def __init__(
-        self, package: str, name: str, state: type[S], options: dict[str, object], strict: bool = False
+        self,
+        package: str,
+        name: str,
+        state: type[S],
+        options: dict[str, object],
+        strict: bool = False,
+        apply: bool = False,
     ) -> None:
         """Only the library calls this."""
         self.name, self.state = name, state
         self._package, self._strict = package, strict
+        self._apply_validators = apply
         self._messages: set[type] = set()
         self._inputs: list[type] = []  # the commands and queries, whose validators run
         self._handlers: dict[tuple[str, str], Run[S]] = {}
@@ -153,7 +161,7 @@ class Kind(Generic[S]):
         message, _ = _signature(handler)
 
         def run(c: Context, state: S, data: bytes) -> None:
-            check_returned(handler(c, state, unmarshal(message, data)), state, message.__name__, self._strict)
+            check_returned(handler(c, state, received(message, data)), state, message.__name__, self._strict)
 
         self._add("events", self._handle("event", self._use(message), handler, run))
         return handler
@@ -164,7 +172,7 @@ class Kind(Generic[S]):
         reply = cast(type[R], hint)
 
         def run(c: Context, state: S, data: bytes) -> bytes:
-            return encode_as(reply, handler(c, state, validated(message, data, self._strict)))
+            return encode_as(reply, handler(c, state, self._input(c, message, data)))
 
         name = self._handle("query", self._use(message), handler, run)
         self._inputs.append(message)
@@ -250,10 +258,10 @@ class Kind(Generic[S]):
         reply = cast(type[R], hint)
 
         def rerun(c: Context, state: object, data: bytes) -> object:
-            return handler(c._afresh(), cast(S, state), unmarshal(message, data))
+            return handler(c._afresh(), cast(S, state), self._input(c, message, data))
 
         def run(c: Context, state: S, data: bytes) -> bytes | None:
-            value = handler(c, state, unmarshal(message, data) if c.due else validated(message, data, self._strict))
+            value = handler(c, state, self._input(c, message, data))
             if not returns_view and c._result.keys().isdisjoint(("delete", "reply_later")):
                 check_reply(value, state, c._stored, message.__name__, self._strict, lambda s: rerun(c, s, data))
             return None if value is None and "reply_later" in c._result else encode_as(reply, value)
@@ -264,10 +272,21 @@ class Kind(Generic[S]):
         self._add("commands", entry)
         return Command(self, message, reply, entry)
 
+    def _input(self, c: Context, message: type[C], data: bytes) -> C:
+        """Decodes a command or query. Validators change neither a timer's command nor an undo."""
+        if c.due:
+            return received(message, data)
+        value = validated(message, data, self._strict, self._apply_validators)
+        return received(message, data) if self._apply_validators and c._step.get("undo") else value
+
+    def _decode(self, cls: type[M], message: Json) -> M:
+        """Converts a state or a reply for a typed client."""
+        return decode_as(cls, message, self._apply_validators)
+
     def _on_answer(self, to: ForeignCommand[C, R], handler: Callable[[Context, S, Answer[C, R]], object]) -> None:
         def run(c: Context, state: S, data: bytes) -> None:
             a = c._step.get("answer", {})
-            request, reply = unmarshal(to.message, data), unmarshal(to.reply, a.get("reply", {}).get("data", b""))
+            request, reply = received(to.message, data), received(to.reply, a.get("reply", {}).get("data", b""))
             raw = a.get("id", ""), a.get("status", 0), a.get("headers", {}), a.get("body", b"")
             rejection = rejection_of(a["rejection"]) if "rejection" in a else None
             why = a.get("expired", False), rejection, a.get("unknown", False)
@@ -287,6 +306,8 @@ class Kind(Generic[S]):
     def _use(self, message: type) -> str:
         fields(message)
         self._messages.add(message)
+        if self._apply_validators:
+            READ_AS_STORED.add(message)
         return full_name(message, self._package)
 
     def _add(self, section: str, entry: object) -> None:
@@ -316,7 +337,7 @@ class _SagaDecorator(Generic[S]):
         reply: type[R] = typing.get_args(hint)[0]
 
         def run(c: Context, state: S, data: bytes) -> None:
-            command = unmarshal(message, data) if c.due else validated(message, data, kind._strict)
+            command = kind._input(c, message, data)
             record_next(c, state, handler(c, state, command))
 
         steps: list[object] = []
@@ -377,9 +398,14 @@ class Command(Callee[C, R], Generic[S, C, R]):
     def _destination(self) -> ForeignCommand[C, R]:
         return ForeignCommand(self.kind.name, self.message, self.reply, self.kind._package)
 
+    def _accepted(self, command: wire.Packed) -> C:
+        """Decodes a running command as its first handler got it."""
+        value = received(self.message, command.get("data", b""))
+        return reapproved(value, self.kind._strict) if self.kind._apply_validators else value
+
     def _find(self, c: Context, which: Literal["pending", "all_pending"]) -> list[Pending[C, R]]:
         own = (w for w in c._waiting(which) if w["command"]["type"] == self._entry["message"])
-        return [Pending(c, w["name"], unmarshal(self.message, w["command"].get("data", b"")), self.reply) for w in own]
+        return [Pending(c, w["name"], self._accepted(w["command"]), self.reply) for w in own]
 
 
 @dataclass(frozen=True)
@@ -447,7 +473,7 @@ class Saga(Command[S, C, R]):
         def decode(reply: wire.Packed) -> M:
             if not (cls := classes.get(reply["type"].rpartition(".")[2]) if reply["type"] else replies[0]):
                 raise TypeError(f"a request has the reply {reply['type']}: pass that class to results")
-            return unmarshal(cls, reply.get("data", b""))
+            return received(cls, reply.get("data", b""))
 
         return [
             Result(
@@ -471,7 +497,7 @@ class Saga(Command[S, C, R]):
         """Returns the command that began the saga. Only the saga's own handlers can call it."""
         if c._step["message"]["type"] != self._name:
             raise TypeError(f"only the handlers of the saga {self._name} can ask for its command")
-        return unmarshal(self.message, c._step["message"].get("data", b""))
+        return self._accepted(c._step["message"])
 
     def cancel(self, c: Context, *, label: str = "") -> None:
         """Undoes the entity's open saga, from an ordinary handler.
@@ -495,7 +521,7 @@ class Saga(Command[S, C, R]):
         def decode(message: wire.Packed) -> M:
             if message["type"] not in classes:
                 raise TypeError(f"{step._name} got a {message['type']}: add that class to its annotation")
-            return unmarshal(classes[message["type"]], message.get("data", b""))
+            return received(classes[message["type"]], message.get("data", b""))
 
         return lambda c: [decode(message) for message in c._step["saga"].get("inputs", [])]
 

@@ -79,6 +79,7 @@ class Step(TypedDict, total=False):
     caller: dict[str, str]
     source: Address
     due: int
+    undo: bool
     traceparent: str
     pending: list[Waiting]
     all_pending: list[Waiting]

@@ -15,7 +15,7 @@ _HEADER = '/*writ import "writ/schema/v1/options.proto"; option (.writ.schema.v1
 def former_proto_files(package: str, classes: dict[str, type]) -> dict[str, str] | None:
     """Returns the files that libraries before 0.6.0 wrote, or None if they could not run these declarations."""
     declared = (f for cls in classes.values() if not issubclass(cls, enum.IntEnum) for f in fields(cls).values())
-    if any(f.required or f.type.former_names or f.type.default for f in declared):
+    if any(f.required or f.json or f.type.former_names or f.type.default for f in declared):
         return None
     return {path: re.sub(r"/\*writ [^*]*\*/", "", text) for path, text in proto_files(package, classes).items()}
 
@@ -82,7 +82,9 @@ def _declaration(name: str, cls: type, package: str, used: set[str]) -> str:
 
 def _options(f: Field) -> str:
     parts: list[str] = []
-    if f.type.members:
+    if f.json:
+        parts.append("type: JSON")
+    elif f.type.members:
         parts += (_member(f.type, member) for member in sorted(f.type.members, key=f.type.to_text))
     elif f.type.name == "text":
         parts.append(f"type: {f.type.cls.__name__.upper()}")

@@ -8,7 +8,7 @@ from typing import Literal, TypeVar, cast
 from urllib.parse import quote, urlencode
 
 from ._classes import is_record
-from ._codec import marshal
+from ._codec import FieldError, marshal
 from ._json import Json, decode, encode, format_time, parse_time
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._retry import Body, Call, Cluster, Request, Response, integer, parse_object, printable, stored_error
@@ -41,6 +41,8 @@ def typed(request: Request[T], message: object = None) -> Request[T]:
     path = request.path + ("&" if "?" in request.path else "?") + "encoding=protobuf"
     try:
         return dataclasses.replace(request, path=path, body=None if message is None else marshal(message))
+    except FieldError:  # the value of a JSON field would be changed
+        raise
     except ValueError:  # the node converts a value of another type, such as "5", or refuses it as INVALID
         return dataclasses.replace(request, body=encode(message))
 

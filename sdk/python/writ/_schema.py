@@ -5,14 +5,15 @@ import enum
 import re
 import types
 import typing
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Literal, NamedTuple, Union
 from uuid import UUID
 
-from ._classes import attributes, build, is_model, is_record, resolve, unwrap
-from ._declarations import Required, former_names
+from ._classes import Attribute, annotated_default, attributes, build, is_model, is_record, resolve, unwrap
+from ._declarations import AsJson, Required, former_names
+from ._jsonfield import JsonField
 
 INTEGERS = {
     **dict.fromkeys(("int32", "sint32", "sfixed32"), range(-(2**31), 2**31)),
@@ -29,6 +30,7 @@ _ALTERNATIVES = {
     **dict.fromkeys(("AnyUrl", "AnyHttpUrl", "HttpUrl", "Url", "SecretStr"), "use str, with a validator"),
     "NaiveDatetime": "use datetime, with a time zone",
 }
+_USE_JSON = "or store it in a JSON field, as in Annotated[T | None, 1, writ.AsJson]"
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
@@ -90,10 +92,13 @@ class Field(NamedTuple):
     type: Type
     key: Type | None = None
     required: bool = False
+    json: JsonField | None = None  # it converts the attribute to the field's string
 
     def zero(self) -> object:
         if self.shape == "plain":
             return self.type.zero()
+        if self.json:
+            return self.json.absent()
         return [] if self.shape == "repeated" else {} if self.shape == "map" else None
 
     def proto_name(self) -> str:
@@ -125,24 +130,54 @@ def fields(cls: type) -> dict[int, Field]:
     if cls in (types.NoneType,):
         raise TypeError("None is not a message: for a reply that says nothing, return writ.Empty()")
     if not is_record(cls):
-        raise TypeError(f"{cls!r} is not a message: declare a class with @dataclass, or a BaseModel of pydantic 2")
+        advice = "declare a class with @dataclass, or a BaseModel of pydantic 2"
+        raise TypeError(f"{cls!r} is not a message: {advice}; {_USE_JSON}")
     if is_model(cls) and getattr(cls, "model_config").get("extra") == "allow":
-        raise TypeError(f'{cls.__name__} cannot store extra fields: replace extra="allow" with a field that is a dict')
+        advice = 'replace extra="allow" with a field that is a dict'
+        raise TypeError(f"{cls.__name__} cannot store extra fields: {advice}; {_USE_JSON}")
     found: dict[int, Field] = {}
     for declared in attributes(cls):
         try:
-            default = declared.default() if declared.default else dataclasses.MISSING
-            for field in _fields(declared.name, declared.hint, cls):
+            for field in _json_field(declared, cls) or _mapped_fields(declared, cls):
                 if field.number in found:
                     raise TypeError(f"its number {field.number} also belongs to {found[field.number].name}")
-                if field.shape == "plain" and default in field.type.members:
-                    field = field._replace(type=field.type._replace(default=field.type.members.index(default)))
-                if default is not dataclasses.MISSING and default != field.zero():
-                    raise TypeError(f"a stored message cannot keep the default {default!r}: use {field.zero()!r}")
                 found[field.number] = field
         except TypeError as error:
             raise TypeError(f"{cls.__name__}.{declared.name}: {error}") from None
     return _FIELDS.setdefault(cls, dict(sorted(found.items())))
+
+
+def _marks_json(note: object) -> bool:
+    return note is AsJson or isinstance(note, AsJson)
+
+
+def _json_field(declared: Attribute, owner: type) -> list[Field]:
+    """Returns an attribute's one field if it is marked with AsJson, and otherwise none."""
+    outer = resolve(declared.hint, owner)
+    hint = resolve(without_none(outer) or outer, owner)
+    inner, *notes = typing.get_args(hint) if typing.get_origin(hint) is typing.Annotated else [hint]
+    if not (marks := list(filter(_marks_json, notes))):
+        return []
+    _, number, _ = _annotation(declared.name, hint, owner)
+    rules = [note for note in notes if not (type(note) is int or _marks_json(note) or _required([note]))]
+    inner = typing.Optional[inner] if without_none(outer) else inner
+    default = declared.default or annotated_default(hint, owner)
+    json = JsonField(inner, rules, default, getattr(marks[-1], "_removed_keys", ()))
+    return [Field(declared.name, number, "optional", Type("string", str), None, _required(notes), json)]
+
+
+def _mapped_fields(declared: Attribute, owner: type) -> Iterator[Field]:
+    """Yields the fields of an attribute whose type has a counterpart in protobuf."""
+    try:
+        default = declared.default() if declared.default else dataclasses.MISSING
+        for field in _fields(declared.name, declared.hint, owner):
+            if field.shape == "plain" and default in field.type.members:
+                field = field._replace(type=field.type._replace(default=field.type.members.index(default)))
+            if default is not dataclasses.MISSING and default != field.zero():
+                raise TypeError(f"a stored message cannot keep the default {default!r}: use {field.zero()!r}")
+            yield field
+    except TypeError as error:
+        raise TypeError(f"{str(error).removesuffix('; ' + _USE_JSON)}; {_USE_JSON}") from None
 
 
 def _fields(name: str, hint: object, owner: type) -> list[Field]:
@@ -188,6 +223,8 @@ def _required(notes: list[object]) -> bool:
 def _annotated_type(hint: object, notes: list[object], owner: type) -> Type:
     hint, own_notes = unwrap(hint, owner)
     notes = notes + own_notes
+    if any(map(_marks_json, notes)):
+        raise TypeError("writ.AsJson belongs to a whole attribute: remove it from this part")
     of = _type(hint, next((n for n in notes if isinstance(n, str)), None), owner)
     return of._replace(former_names=former_names(of.cls, notes, [of.to_text(member) for member in of.members]))
 

@@ -13,7 +13,6 @@ from uuid import UUID
 
 from . import _requests as requests
 from ._context import Journal
-from ._json import decode
 from ._kind import Command, Kind, Query
 from ._results import Changes, Entity, JournalEntry, JournalPage, KeyOutcome, Outcome, Reply, Selection
 from ._retry import MAX_IDLE, MAX_SILENCE, Call, Cluster, Node, Request, Response, TransportError
@@ -97,12 +96,14 @@ class Client:
         request = requests.typed(
             requests.submit(command.kind.name, id, name, None, key, issued_at, if_version), message
         )
-        return self._run_as(request, lambda outcome: decode(command.reply, outcome.reply), timeout)
+        return self._run_as(request, lambda outcome: command.kind._decode(command.reply, outcome.reply), timeout)
 
     def ask(self, query: Query[S, C, T], id: str, message: C, *, stale: bool = False) -> T:
         """Runs a query that an App declares, and returns its typed reply."""
         request = requests.query(query.kind.name, id, requests.name_of(message.__class__), None, None, stale)
-        return self._run_as(requests.typed(request, message), lambda reply: decode(query.reply, reply.value))
+        return self._run_as(
+            requests.typed(request, message), lambda reply: query.kind._decode(query.reply, reply.value)
+        )
 
     def get(self, kind: Kind[S], id: str, *, stale: bool = False) -> S:
         """Returns the typed state of an entity whose kind an App declares."""
@@ -111,7 +112,7 @@ class Client:
     def get_versioned(self, kind: Kind[S], id: str, *, stale: bool = False) -> tuple[S, int]:
         """Is like get, and also returns the version, for if_version."""
         request = requests.typed(requests.read(kind.name, id, None, stale))
-        return self._run_as(request, lambda reply: (decode(kind.state, reply.value), reply.version))
+        return self._run_as(request, lambda reply: (kind._decode(kind.state, reply.value), reply.version))
 
     def states(self, kind: Kind[S], where: Selection = Selection()) -> Iterator[tuple[str, S]]:
         """Is like list for a kind that an App declares, and yields each entity's id and typed state."""
@@ -119,7 +120,8 @@ class Client:
         while token != "":
             request = requests.typed(requests.page(kind.name, where, True, 1000, token))
             found, token = self._run_as(
-                request, lambda page: ([(e.id, decode(kind.state, e.state)) for e in page[0] if not e.deleted], page[1])
+                request,
+                lambda page: ([(e.id, kind._decode(kind.state, e.state)) for e in page[0] if not e.deleted], page[1]),
             )
             for pair in found:
                 yield pair

@@ -12,6 +12,7 @@ from ._checks import exceeded_limit
 from ._codec import unmarshal
 from ._context import Journal, Reject, pack
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
+from ._jsonfield import step as json_step
 from ._kind import Command, Kind, Query, Sink
 from ._runtime import Runtime, Started, explore_failures
 from ._schema import full_name
@@ -195,10 +196,11 @@ class World:
             }
             for table in self._app._kinds[m.kind]._tables
         ]
+        json_step.generated = False
         (result,), (again,) = self._app._run_task(task), self._app._run_task(task)
         if "error" in result or "need" in result:
             raise AssertionError(f"the handler of {name} failed: {result.get('error', 'it uses a foreign table')}")
-        if result != again:
+        if result != again and not json_step.generated:
             raise AssertionError(f"the handler of {name} depends on more than its arguments: {result}, then {again}")
         if self._check_limits and (problem := exceeded_limit(result)):
             raise NotExecutedError("TOO_LARGE", problem)

@@ -1,0 +1,144 @@
+"""Tests JSON fields and apply_validators without pydantic."""
+
+import html
+import json
+import unittest
+import warnings
+from dataclasses import dataclass, field, make_dataclass
+from datetime import date, timedelta
+from typing import Annotated, Any, Literal
+
+import writ
+from writ._validation import validated
+from writ.testing import World
+
+
+@dataclass
+class Text:
+    data: Annotated[str, 1] = ""
+
+
+@dataclass(slots=True)
+class Doc:
+    data: Annotated[dict[str, Any], 1, writ.AsJson] = field(default_factory=dict)
+
+
+def holder(hint: object, *notes: object) -> type:
+    return make_dataclass("Holder", [("data", Annotated[(hint, 1, *notes)])])
+
+
+def wire(text: str) -> bytes:
+    return writ.marshal(Text(text))
+
+
+class JsonFields(unittest.TestCase):
+    def test_values_come_back(self) -> None:
+        cls = holder(writ.Json, writ.AsJson)
+        for value in None, False, 0, "", [], {"b": 2**70, "a": [0.1, None, "é\0"]}:
+            self.assertEqual(repr(writ.unmarshal(cls, writ.marshal(cls(value))).data), repr(value))
+            self.assertEqual(writ.decode(cls, json.loads(writ._json.encode(cls(value)))).data, value)
+
+    def test_only_a_change_rewrites_the_text(self) -> None:
+        stored = wire('{ "b": 1.50, "a": [] }')
+        doc = writ.unmarshal(Doc, stored)
+        self.assertEqual(writ.marshal(doc), stored)
+        doc.data["a"].append(1)
+        self.assertEqual(writ.marshal(doc), wire('{"b":1.5,"a":[1]}'))
+
+    def test_changed_values_are_refused(self) -> None:
+        for value in (1, 2), {1: 2}, {3}, date.min, float("nan"):
+            self.assertRaisesRegex(ValueError, r"Doc\.data\.a\.0", writ.marshal, Doc({"a": [value]}))
+
+    def test_limits(self) -> None:
+        deepest = json.loads("[" * 63 + "]" * 63)
+        writ.marshal(Doc({"a": deepest}))
+        self.assertRaisesRegex(ValueError, "64 deep", writ.marshal, Doc({"a": [deepest]}))
+        self.assertRaisesRegex(ValueError, "bytes of JSON", writ.marshal, Doc({"a": "é" * 2**21}))
+
+    def test_numbers_are_not_rounded(self) -> None:
+        for digits in "0.12345678901234567890123", "9007199254740993.0", "1e400", "1e-400":
+            stored = wire(f'{{"n":{digits}}}')
+            self.assertRaises(writ.Invalid, validated, Doc, stored, True)
+            doc = writ.unmarshal(Doc, stored)
+            self.assertEqual(writ.marshal(doc), stored)
+            doc.data["other"] = 1
+            self.assertRaisesRegex(ValueError, r"data\.n:", writ.marshal, doc)
+            doc.data["n"] = digits
+            writ.marshal(doc)
+        self.assertEqual(validated(Doc, wire('{"n":0.10000000000000001}'), True).data, {"n": 0.1})
+
+    def test_bad_input_has_a_path(self) -> None:
+        cls = holder(dict[str, list[int]] | None, writ.AsJson, writ.Required)
+        for text, path in ('{"a":[1,true]}', "data.a.1"), ("5", "data"), ("{", "data"), ("", "data"):
+            with self.assertRaises(writ.Invalid) as caught:
+                validated(cls, wire(text), True)
+            self.assertIn(repr(path), str(caught.exception.result))
+        self.assertEqual(validated(Doc, wire("null"), True), Doc())
+
+    def test_refusals_name_the_way_out(self) -> None:
+        for hint in set[int], Any, int | str, list[int] | None, list[Annotated[dict, writ.AsJson]]:
+            self.assertRaisesRegex(TypeError, "writ.AsJson", writ.unmarshal, holder(hint), b"")
+
+
+def offers(apply: bool) -> tuple[writ.App, writ.Command, type]:
+    @dataclass
+    class Offer:
+        percent: Annotated[int, 1] = 0
+        title: Annotated[str, 2] = ""
+        later: Annotated[bool, 3] = False
+
+        def __post_init__(self) -> None:
+            self.percent, self.title = min(self.percent, 50), html.escape(self.title)
+
+    app = writ.App("offers.v1", strict=True, apply_validators=apply)
+
+    @app.kind("offer", Text).command
+    def put(c: writ.Context, s: Text, cmd: Offer) -> Text:
+        s.data = f"{cmd.percent} {cmd.title}"
+        if cmd.later:
+            c.set_timer("again", unchecked(Offer, percent=800), after=timedelta(seconds=1))
+        return s
+
+    return app, put, Offer
+
+
+def unchecked(cls: type, **values: object) -> object:
+    message = writ.unmarshal(cls, b"")
+    vars(message).update(values)
+    return message
+
+
+class Validators(unittest.TestCase):
+    def test_results_apply_field_by_field_and_the_rest_warn_once(self) -> None:
+        for apply, seen, dropped in (True, "50 R&D", "title"), (False, "900 R&D", "percent"):
+            app, put, cls = offers(apply)
+            with warnings.catch_warnings(record=True) as caught:
+                warnings.simplefilter("always")
+                for _ in range(2):
+                    self.assertEqual(World(app).call(put, "a", unchecked(cls, percent=900, title="R&D")).data, seen)
+            self.assertEqual([f"change {dropped}" in str(warning.message) for warning in caught], [True])
+
+    def test_a_timer_keeps_its_values(self) -> None:
+        app, put, cls = offers(True)
+        world = World(app)
+        world.call(put, "a", cls(later=True))
+        world.advance(timedelta(seconds=2))
+        self.assertEqual(world.get(put.kind, "a").data, "800 ")
+
+    def test_reading(self) -> None:
+        for stored in {"percent": "900"}, {"@type": "Offer", "value": "CIQH"}:
+            self.assertEqual(writ.decode(offers(True)[2], stored).percent, 900)
+            with self.assertWarnsRegex(RuntimeWarning, "change percent when a client reads"):
+                self.assertEqual(writ.decode(offers(False)[2], stored).percent, 50)
+
+    def test_the_option_is_not_in_the_manifest(self) -> None:
+        self.assertEqual(offers(True)[0].manifest(), offers(False)[0].manifest())
+
+    def test_an_enum_without_a_default_warns(self) -> None:
+        app, cls = writ.App("roles.v1"), holder(Literal["admin", "member"])
+
+        @app.kind("user", Text).command
+        def invite(c: writ.Context, s: Text, cmd: cls) -> Text:
+            return s
+
+        self.assertWarnsRegex(RuntimeWarning, "reads as 'admin'", app.manifest)

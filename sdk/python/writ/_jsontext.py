@@ -1,0 +1,116 @@
+"""Reads, writes and compares JSON texts without changing their numbers."""
+
+import json
+import math
+from collections.abc import Iterator
+from contextlib import suppress
+from decimal import Decimal
+from typing import NamedTuple
+
+MAX_BYTES = 4 << 20
+MAX_DEPTH = 64
+
+# Some programs print every float with this many digits, which identify it.
+_FLOAT_DIGITS = 17
+
+Path = tuple[str | int, ...]
+
+
+class JsonError(ValueError):
+    """A value inside a JSON field cannot be read or written."""
+
+    def __init__(self, path: Path, problem: str) -> None:
+        super().__init__(path, problem)
+        self.path, self.problem = path, problem
+
+    def within(self, field: str) -> str:
+        return ".".join([field, *(str(part)[:64] for part in self.path)])
+
+
+class Number(NamedTuple):
+    """A number as it was written."""
+
+    digits: str
+
+
+class Loss(NamedTuple):
+    """A key that reading has dropped, or a number that it has rounded."""
+
+    path: Path
+    rounded: float | None = None
+
+
+def refuse_constant(name: str) -> object:
+    raise JsonError((), f"has the number {name}, which JSON cannot hold")
+
+
+def parse(text: str) -> object:
+    """Returns a text's tree, which consists of dict, list, str, bool, None and Number."""
+    return json.loads(text, parse_int=Number, parse_float=Number, parse_constant=str)
+
+
+def render(tree: object) -> str:
+    if isinstance(tree, dict):
+        return "{" + ",".join(f"{render(key)}:{render(item)}" for key, item in tree.items()) + "}"
+    if isinstance(tree, list):
+        return "[" + ",".join(map(render, tree)) + "]"
+    return tree.digits if isinstance(tree, Number) else json.dumps(tree, ensure_ascii=False)
+
+
+def check_limits(text: str) -> None:
+    """Raises JsonError for a text that a node would refuse."""
+    if (size := len(text.encode())) > MAX_BYTES:
+        raise JsonError((), f"has {size} bytes of JSON, and the limit is {MAX_BYTES}")
+    values = [json.loads(text, parse_constant=refuse_constant)]
+    for _ in range(MAX_DEPTH + 1):
+        containers = [v.values() if isinstance(v, dict) else v for v in values if isinstance(v, (dict, list))]
+        if not containers:
+            return
+        values = [item for container in containers for item in container]
+    raise JsonError((), f"is nested more than {MAX_DEPTH} deep")
+
+
+def losses(given: object, read: object, path: Path = ()) -> Iterator[Loss]:
+    """Yields what a tree has lost by being read and written again."""
+    if isinstance(given, dict) and isinstance(read, dict):
+        for key, item in given.items():
+            yield from losses(item, read[key], (*path, key)) if key in read else [Loss((*path, key))]
+    elif isinstance(given, list) and isinstance(read, list):
+        for index, (item, read_item) in enumerate(zip(given, read)):
+            yield from losses(item, read_item, (*path, index))
+    elif isinstance(given, Number) and given != read and _is_rounded(given.digits, read):
+        yield Loss(path, float(given.digits))
+
+
+def _is_rounded(digits: str, read: object) -> bool:
+    nearest = float(digits)
+    try:
+        exact = Decimal(digits)
+        result = Decimal(read.digits if isinstance(read, Number) else str(read))  # a Decimal is written as a string
+    except ArithmeticError:
+        return math.isinf(nearest)
+    if exact == result or result.is_nan() or float(result) != nearest:
+        return False
+    return exact == exact.to_integral_value() or exact != Decimal(f"{nearest:.{_FLOAT_DIGITS}g}")
+
+
+def numbers(tree: object, path: Path = ()) -> Iterator[tuple[Path, float]]:
+    """Yields the numbers that may come from a float, also those in strings, because a Decimal is written as one."""
+    if isinstance(tree, (Number, str)):
+        digits = tree.digits if isinstance(tree, Number) else tree
+        with suppress(ValueError, ArithmeticError):
+            if Decimal(digits) == Decimal(repr(float(digits))):
+                yield path, float(digits)
+    elif isinstance(tree, (dict, list)):
+        for key in tree if isinstance(tree, dict) else range(len(tree)):
+            yield from numbers(tree[key], (*path, key))
+
+
+def with_defaults(given: object, read: object) -> object:
+    """Returns a tree with the keys that reading has added, except those whose values are empty."""
+    if isinstance(given, dict) and isinstance(read, dict):
+        added = {key: item for key, item in read.items() if key not in given and item and item != Number("0")}
+        return {key: with_defaults(item, read.get(key)) for key, item in given.items()} | added
+    if isinstance(given, list) and isinstance(read, list) and len(given) == len(read):
+        return list(map(with_defaults, given, read))
+    return given
