@@ -2,9 +2,10 @@
 import { canonical, sorted } from "./canonical.js";
 import { Changes } from "./changes.js";
 import { type Declared, checkResult } from "./checks.js";
-import { marshal, unmarshal } from "./codec.js";
+import { checkReplacement, marshal, unmarshal } from "./codec.js";
 import { Context, Turn, refusalOf } from "./context.js";
-import { failure } from "./functions.js";
+import { failure } from "./failure.js";
+import { step as jsonStep } from "./jsonfield.js";
 import { Definition, Kind, type KindOptions } from "./kind.js";
 import { Limits } from "./limits.js";
 import { STRAY_PROMISE, isLoose, misbehave, warn, watchPromises, watchRequests } from "./mistakes.js";
@@ -31,9 +32,9 @@ export class App {
   /**
    * emitsTo names the destinations of events other than the app's own kinds and declared sinks. strict makes a likely
    * mistake fail its handler. Otherwise it causes a warning. plainDecimals gives the setting plain_decimals to all declared
-   * sinks, so that they send "1000" instead of "1.0E+3".
+   * sinks, so that they send "1000" instead of "1.0E+3". applyValidators gives handlers the values that their schemas return.
    */
-  constructor(readonly name: string, private readonly options: { emitsTo?: readonly string[] | undefined; strict?: boolean | undefined; plainDecimals?: boolean | undefined } = {}) {}
+  constructor(readonly name: string, private readonly options: { emitsTo?: readonly string[] | undefined; strict?: boolean | undefined; plainDecimals?: boolean | undefined; applyValidators?: boolean | undefined } = {}) {}
 
   get strict(): boolean {
     return this.options.strict ?? false;
@@ -54,7 +55,7 @@ export class App {
   /** Declares a kind, whose state is a message. */
   kind<S extends object>(name: string, state: Message<S>, options: KindOptions = {}): Kind<S> {
     if (this.definitions.has(name)) throw new TypeError(`the app already has a kind ${name}`);
-    const definition = new Definition(name, state, options, this.strict);
+    const definition = new Definition(name, state, options, this.strict, this.options.applyValidators);
     if (this.options.plainDecimals) definition.sinkDefaults = { plain_decimals: true };
     this.definitions.set(name, definition);
     return new Kind(name, state, definition);
@@ -103,6 +104,8 @@ export class App {
       for (const step of task.steps) {
         beginStep?.();
         turn = new Turn(task, step, state, exists, changes);
+        jsonStep.lossy = [];
+        jsonStep.completed = undefined;
         let result: Result;
         try {
           result = limit ? limit(() => this.runStep(turn)) : this.runStep(turn);
@@ -131,6 +134,7 @@ export class App {
         if (size > MAX_TASK_BYTES || result.delete || result.need || result.error || (beginStep && performance.now() > end)) break;
       }
     } finally {
+      jsonStep.lossy = jsonStep.completed = undefined;
       stopWatching();
     }
     return results;
@@ -171,6 +175,7 @@ export class App {
         result = { reply };
       } else {
         const next = marshal(kind.state, state);
+        if (jsonStep.lossy?.length) checkReplacement(kind.state, stored, next);
         result = { ...result, reply, state: compare(next, stored) === 0 ? undefined : next };
       }
     } catch (error) {

@@ -127,7 +127,7 @@ export class Call {
   send({ signal }: Attempt): Promise<Response> {
     const { method, path, body, typed } = this.request;
     const encoding = typed ? `${path.includes("?") ? "&" : "?"}encoding=protobuf` : "";
-    return this.cluster.fetch(this.node() + path + encoding, { method, body: body as BodyInit, signal, redirect: "manual", headers: this.headers });
+    return this.cluster.fetch(this.node() + path + encoding, { method, body: body as NonNullable<RequestInit["body"]>, signal, redirect: "manual", headers: this.headers });
   }
 
   /** Converts a response to its declared type. A failure must not pass for a refusal of the command. */

@@ -1,10 +1,11 @@
 import { Call, type Request, storedError } from "./call.js";
 import { Cluster, printable } from "./cluster.js";
-import { marshal } from "./codec.js";
+import { marshalInput } from "./codec.js";
 import type { Journal } from "./context.js";
 import { WritError } from "./errors.js";
 import { MAX_SILENCE_MS, events } from "./events.js";
 import { type Json, type JsonObject, decode, encode, isObject, parseObject, withGetters } from "./json.js";
+import { JsonError } from "./jsontext.js";
 import type { Command, Query } from "./kind.js";
 import type { Given, Input, Message } from "./schema.js";
 import type * as T from "./types.js";
@@ -230,8 +231,10 @@ function readerOf(kind: AnyKind): { name: string; typed?: Request["typed"]; conv
 /** Typed calls carry protobuf, which matches fields by their numbers as workers do. */
 function typedBody<M extends object>(type: Message<M>, fields: Given<M>): Pick<Request, "body" | "typed"> {
   try {
-    return { typed: true, body: marshal(type, fields) };
-  } catch { // the node converts a value of another type, such as "5", or refuses it as INVALID
+    return { typed: true, body: marshalInput(type, fields) };
+  } catch (error) {
+    if (error instanceof JsonError) throw error;
+    // The node converts a value of another type, such as "5", or refuses it as INVALID.
     return { body: encode(withGetters(type, fields) as object) };
   }
 }

@@ -1,5 +1,7 @@
 /** Converts messages to and from the protobuf wire format. Unknown fields survive the round trip. */
-import { Field, type Given, Message, type ValueType, textOf, zero } from "./schema.js";
+import { type JsonField, type Original, type Use, checkKeys, step } from "./jsonfield.js";
+import { JsonError } from "./jsontext.js";
+import { Field, type Given, Message, type ValueType, jsonOf, textOf, zero } from "./schema.js";
 import { readText, textProblem } from "./text.js";
 import { fieldOf, isBytes, isDate, isMap } from "./values.js";
 
@@ -10,7 +12,9 @@ const ZERO = BigInt(0), ONE = BigInt(1), SEVEN = BigInt(7);
 // The key of a value's unknown fields. A spread copies it, also into a value of another message, so the fields are
 // stored with the name of the message that they belong to. JSON leaves it out.
 const UNKNOWN = Symbol.for("writ.unknownFields");
-type Values = Record<string, unknown> & { [UNKNOWN]?: { of: string; data: Uint8Array } };
+// The key of the stored texts of a value's JSON fields.
+const ORIGINALS = Symbol.for("writ.originalTexts");
+type Values = Record<string, unknown> & { [UNKNOWN]?: { of: string; data: Uint8Array }; [ORIGINALS]?: Map<JsonField, Original> };
 
 function unknownFields(type: Message<object>, values: Values): Uint8Array | undefined {
   const unknown = values[UNKNOWN];
@@ -38,7 +42,7 @@ export function invalidField(type: Message<object>, data: Uint8Array): [string, 
       const found = inner && invalidField(inner, raw), problem = !inner && text && textProblem(text, decoder.decode(raw));
       if (found) return [`${name}.${found[0]}`, found[1]];
       if (problem) return [name, problem];
-      if (text && raw.length === 0 && !text.members?.has("")) continue;
+      if ((text || jsonOf(field.type)) && raw.length === 0 && !text?.members?.has("")) continue;
     }
     given.add(name);
   }
@@ -117,6 +121,15 @@ class Writer {
 
 /** Encodes a message. A value that does not fit its field throws a TypeError, which names the field. */
 export function marshal<T extends object>(type: Message<T>, message: Given<T>, depth = 0): Uint8Array {
+  return encode(type, message, depth, "stored");
+}
+
+/** Is like marshal for a client's command or query, whose JSON fields the worker judges. */
+export function marshalInput<T extends object>(type: Message<T>, message: Given<T>): Uint8Array {
+  return encode(type, message, 0, "input");
+}
+
+function encode(type: Message<object>, message: object, depth: number, use: Use): Uint8Array {
   if (depth > MAX_DEPTH) throw new TypeError(`the message is nested more than ${MAX_DEPTH} deep`);
   if (typeof message !== "object" || message === null || message instanceof Promise) throw new TypeError(`${String(message)} is not a ${type.name}`);
   const stray = Object.keys(message).find((name) => !type.names.has(name));
@@ -131,8 +144,11 @@ export function marshal<T extends object>(type: Message<T>, message: Given<T>, d
       const given = fieldOf(values, name);
       if (given === undefined) continue;
       const value = field.traits.variant ? variantValue(type, name, field.traits.variant, given) : given;
-      if (value !== undefined) putField(out, field, value, depth);
+      const json = jsonOf(field.type);
+      if (json) put(out, field.number, field.type, json.write(value, values[ORIGINALS]?.get(json), use), depth, use);
+      else if (value !== undefined) putField(out, field, value, depth, use);
     } catch (error) {
+      if (error instanceof JsonError) throw depth > 0 ? error.within(name) : error.within(type.name, name);
       throw new TypeError(`${type.name}.${name}: ${error instanceof Error ? error.message : String(error)}`);
     }
   }
@@ -140,43 +156,43 @@ export function marshal<T extends object>(type: Message<T>, message: Given<T>, d
   return out.bytes();
 }
 
-function putField(out: Writer, { number, type, shape, key }: Field<unknown>, value: unknown, depth: number): void {
+function putField(out: Writer, { number, type, shape, key }: Field<unknown>, value: unknown, depth: number, use: Use): void {
   if (shape === "plain" || shape === "optional") {
     const empty = type.name === "bytes" ? isBytes(value) && value.length === 0
       : type.name === "float" || type.name === "double" ? Object.is(value, 0) : value === zero(type) || (type.name === "enum" && value === 0);
     // A member is always written, so that its value does not depend on the default.
-    if (shape === "optional" || !empty || textOf(type)?.members) put(out, number, type, value, depth);
+    if (shape === "optional" || !empty || textOf(type)?.members) put(out, number, type, value, depth, use);
   } else if (key) {
     if (!isMap(value)) throw new TypeError("it is not a Map");
     if (Object.keys(value).length > 0) throw new TypeError("a Map does not store properties: write map.set(key, value)");
     for (const [k, v] of [...value].sort((a, b) => (a[0] < b[0] ? -1 : 1))) {
       const entry = new Writer();
-      put(entry, 1, key, k, depth);
-      put(entry, 2, type, v, depth);
+      put(entry, 1, key, k, depth, use);
+      put(entry, 2, type, v, depth, use);
       out.varint(number * 8 + LENGTH);
       out.delimited(entry.bytes());
     }
   } else if (!Array.isArray(value)) {
     throw new TypeError("it is not an array");
   } else if (wireOf(type) === LENGTH) {
-    for (const item of value as unknown[]) put(out, number, type, item, depth);
+    for (const item of value as unknown[]) put(out, number, type, item, depth, use);
   } else if (value.length > 0) {
     const packed = new Writer();
-    for (const item of value as unknown[]) putValue(packed, type, item, depth);
+    for (const item of value as unknown[]) putValue(packed, type, item, depth, use);
     out.varint(number * 8 + LENGTH);
     out.delimited(packed.bytes());
   }
 }
 
-function put(out: Writer, number: number, type: ValueType, value: unknown, depth: number): void {
+function put(out: Writer, number: number, type: ValueType, value: unknown, depth: number, use: Use): void {
   out.varint(number * 8 + wireOf(type));
-  putValue(out, type, value, depth);
+  putValue(out, type, value, depth, use);
 }
 
-function putValue(out: Writer, type: ValueType, value: unknown, depth: number): void {
+function putValue(out: Writer, type: ValueType, value: unknown, depth: number, use: Use): void {
   const { name } = type;
   if (type.name === "message") {
-    out.delimited(marshal(type.of(), value as object, depth + 1));
+    out.delimited(encode(type.of(), value as object, depth + 1, use));
   } else if (type.name === "enum") {
     const number = typeof value === "string" ? type.of.numbers.get(value) : value;
     if (typeof number !== "number" || number !== (number | 0)) throw new TypeError(`${String(value)} is not a member of ${type.of.name}`);
@@ -192,8 +208,8 @@ function putValue(out: Writer, type: ValueType, value: unknown, depth: number): 
   } else if (name === "timestamp" && isDate(value) && value.getUTCFullYear() >= 1 && value.getUTCFullYear() <= 9999) {
     const seconds = Math.floor(value.getTime() / 1000), nanos = (value.getTime() - seconds * 1000) * 1e6;
     const stamp = new Writer();
-    if (seconds) put(stamp, 1, { name: "int64" }, seconds, depth);
-    if (nanos) put(stamp, 2, { name: "int32" }, nanos, depth);
+    if (seconds) put(stamp, 1, { name: "int64" }, seconds, depth, use);
+    if (nanos) put(stamp, 2, { name: "int32" }, nanos, depth, use);
     out.delimited(stamp.bytes());
   } else if ((name === "double" || name === "float") && typeof value === "number") {
     if (name === "float" && Number.isFinite(value) && !Number.isFinite(Math.fround(value))) throw new TypeError(`${value} is outside the range of float`);
@@ -250,10 +266,57 @@ class Reader {
 
 /** Decodes a message. Malformed data throws a RangeError or a TypeError. */
 export function unmarshal<T extends object>(type: Message<T>, data: Uint8Array): T {
-  return merge(type, type.create() as Values, data, 0) as T;
+  return decodeFor("stored", type, data);
 }
 
-function merge(message: Message<object>, values: Values, data: Uint8Array, depth: number): Values {
+/** Is like unmarshal for a message to a handler, whose JSON fields keep only what their schemas return. */
+export function received<T extends object>(type: Message<T>, data: Uint8Array): T {
+  return decodeFor("received", type, data);
+}
+
+export function decodeFor<T extends object>(use: Use, type: Message<T>, data: Uint8Array): T {
+  return merge(type, type.create() as Values, data, 0, use) as T;
+}
+
+/** Sets a JSON field from its text. */
+export function readJson(message: object, name: string, { type, traits }: Field<unknown>, text: string, use: Use): void {
+  const values = message as Values, json = jsonOf(type) as JsonField, { value, original } = json.read(text, use, traits.required);
+  values[name] = value;
+  if (!original) return;
+  const originals = new Map(values[ORIGINALS]).set(json, original);
+  // A spread must copy a text that holds more than its value. Any other must not disturb a test's comparison.
+  const enumerable = [...originals.values()].some(({ lostKey, rewritten, rounded }) => lostKey || !rewritten || rounded.length > 0);
+  Object.defineProperty(values, ORIGINALS, { value: originals, enumerable, writable: true, configurable: true });
+}
+
+/** Throws if a handler has rebuilt a message without the unknown keys in its JSON fields. */
+export function checkReplacement(message: Message<object>, old: Uint8Array, next: Uint8Array, path = [message.name]): void {
+  const replaced = delimitedFields(old);
+  for (const [number, after] of delimitedFields(next)) {
+    const [name = "", field] = message.fields.get(number) ?? [], before = replaced.get(number);
+    if (!before || field?.shape !== "optional") continue;
+    if (field.type.name === "message") checkReplacement(field.type.of(), before, after, [...path, name]);
+    if (!jsonOf(field.type)) continue;
+    const was = decoder.decode(before), is = decoder.decode(after);
+    const read = (step.lossy ?? []).filter((reading) => reading.field === jsonOf(field.type) && reading.original.text === was).map(({ original }) => original);
+    try {
+      if (!read.some(({ kept }) => kept === is)) checkKeys(read, is);
+    } catch (error) {
+      throw (error as JsonError).within(...path, name);
+    }
+  }
+}
+
+function delimitedFields(data: Uint8Array): Map<number, Uint8Array> {
+  const found = new Map<number, Uint8Array>();
+  for (const reader = new Reader(data); reader.more(); ) {
+    const [number, wire] = reader.tag(), raw = reader.raw(wire);
+    if (wire === LENGTH) found.set(number, raw as Uint8Array);
+  }
+  return found;
+}
+
+function merge(message: Message<object>, values: Values, data: Uint8Array, depth: number, use: Use): Values {
   if (depth > MAX_DEPTH) throw new RangeError(`the message is nested more than ${MAX_DEPTH} deep`);
   let unknown: Writer | undefined;
   for (const reader = new Reader(data); reader.more(); ) {
@@ -261,37 +324,50 @@ function merge(message: Message<object>, values: Values, data: Uint8Array, depth
     const [number, wire] = reader.tag();
     const raw = reader.raw(wire);
     const [name = "", field] = message.fields.get(number) ?? [];
-    if (field?.key && wire === LENGTH) {
-      let key = zero(field.key), item = zero(field.type);
-      for (const entry = new Reader(raw as Uint8Array); entry.more(); ) {
-        const [part, partWire] = entry.tag();
-        const partRaw = entry.raw(partWire);
-        if (part === 1 && partWire === wireOf(field.key)) key = valueOf(field.key, partRaw, undefined, depth);
-        if (part === 2 && partWire === wireOf(field.type)) item = valueOf(field.type, partRaw, item, depth);
-      }
-      (values[name] as Map<unknown, unknown>).set(key, item);
-    } else if (field?.traits.variant && wire === wireOf(field.type)) {
-      const earlier = values[name] as { case: string; value: unknown } | undefined;
-      values[name] = { case: field.traits.variant, value: valueOf(field.type, raw, earlier?.case === field.traits.variant ? earlier.value : undefined, depth) };
-    } else if (field && !field.key && wire === wireOf(field.type)) {
-      if (field.shape === "repeated") (values[name] as unknown[]).push(valueOf(field.type, raw, undefined, depth));
-      else values[name] = valueOf(field.type, raw, values[name], depth);
-    } else if (field?.shape === "repeated" && wire === LENGTH) {
-      for (const packed = new Reader(raw as Uint8Array); packed.more(); ) {
-        (values[name] as unknown[]).push(valueOf(field.type, packed.raw(wireOf(field.type)), undefined, depth));
-      }
-    } else {
-      if (!unknown) (unknown = new Writer()).raw(unknownFields(message, values) ?? new Uint8Array());
-      unknown.raw(data.subarray(start, reader.at));
+    try {
+      if (field && mergeField(values, name, field, wire, raw, depth, use)) continue;
+    } catch (error) {
+      throw error instanceof JsonError ? error.within(name) : error;
     }
+    if (!unknown) (unknown = new Writer()).raw(unknownFields(message, values) ?? new Uint8Array());
+    unknown.raw(data.subarray(start, reader.at));
   }
   if (unknown) values[UNKNOWN] = { of: message.name, data: unknown.bytes() };
   return values;
 }
 
+/** Adds one occurrence of a field to a message. It returns false if the wire type does not fit the field. */
+function mergeField(values: Values, name: string, field: Field<unknown>, wire: number, raw: bigint | Uint8Array, depth: number, use: Use): boolean {
+  if (jsonOf(field.type) && wire === LENGTH) {
+    readJson(values, name, field, decoder.decode(raw as Uint8Array), use);
+  } else if (field.key && wire === LENGTH) {
+    let key = zero(field.key), item = zero(field.type);
+    for (const entry = new Reader(raw as Uint8Array); entry.more(); ) {
+      const [part, partWire] = entry.tag();
+      const partRaw = entry.raw(partWire);
+      if (part === 1 && partWire === wireOf(field.key)) key = valueOf(field.key, partRaw, undefined, depth, use);
+      if (part === 2 && partWire === wireOf(field.type)) item = valueOf(field.type, partRaw, item, depth, use);
+    }
+    (values[name] as Map<unknown, unknown>).set(key, item);
+  } else if (field.traits.variant && wire === wireOf(field.type)) {
+    const earlier = values[name] as { case: string; value: unknown } | undefined;
+    values[name] = { case: field.traits.variant, value: valueOf(field.type, raw, earlier?.case === field.traits.variant ? earlier.value : undefined, depth, use) };
+  } else if (!field.key && wire === wireOf(field.type)) {
+    if (field.shape === "repeated") (values[name] as unknown[]).push(valueOf(field.type, raw, undefined, depth, use));
+    else values[name] = valueOf(field.type, raw, values[name], depth, use);
+  } else if (field.shape === "repeated" && wire === LENGTH) {
+    for (const packed = new Reader(raw as Uint8Array); packed.more(); ) {
+      (values[name] as unknown[]).push(valueOf(field.type, packed.raw(wireOf(field.type)), undefined, depth, use));
+    }
+  } else {
+    return false;
+  }
+  return true;
+}
+
 /** Converts one value. A message that occurs twice is merged into the earlier one. */
-function valueOf(type: ValueType, raw: bigint | Uint8Array, earlier: unknown, depth: number): unknown {
-  if (type.name === "message") return merge(type.of(), (earlier ?? type.of().create()) as Values, raw as Uint8Array, depth + 1);
+function valueOf(type: ValueType, raw: bigint | Uint8Array, earlier: unknown, depth: number, use: Use): unknown {
+  if (type.name === "message") return merge(type.of(), (earlier ?? type.of().create()) as Values, raw as Uint8Array, depth + 1, use);
   if (type.name === "enum") {
     const number = Number(wrap("int32", raw as bigint));
     return type.of.names.get(number) ?? number;

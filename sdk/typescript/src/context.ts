@@ -1,6 +1,7 @@
 /** What a handler can do: the context, refusals, tables and journals. */
 import { type Change, Changes, search } from "./changes.js";
-import { marshal, unmarshal } from "./codec.js";
+import { checkReplacement, marshal, marshalInput, unmarshal } from "./codec.js";
+import { step as jsonStep } from "./jsonfield.js";
 import { type Address, type Caller, EMPTY, type Emission, type Entry, type Packed, type Page, type Rejection, type Result, type Step, type Task, type Waiting, compare, micros } from "./protocol.js";
 import type { Given, Message } from "./schema.js";
 import { isDate } from "./values.js";
@@ -94,6 +95,11 @@ export interface TimerOptions {
 
 export function pack<T extends object>(type: Message<T>, value: Given<T>): Packed {
   return { type: type.name, data: marshal(type, value) };
+}
+
+/** Is like pack for a client's command or query. */
+export function packInput<T extends object>(type: Message<T>, value: Given<T>): Packed {
+  return { type: type.name, data: marshalInput(type, value) };
 }
 
 // The node would replace half of a surrogate pair, so that two ids could become one.
@@ -299,7 +305,10 @@ export class Table<V extends object> {
 
   /** Adds or replaces an entry. */
   put(c: Context, key: string, value: Given<V>): void {
-    c.turn.write({ table: this.name, key: keyOf(key), value: pack(this.value, value) });
+    const from = keyOf(key), packed = pack(this.value, value);
+    const old = jsonStep.lossy?.length ? c.turn.first(this.name, from, following(from)) : undefined;
+    if (old) checkReplacement(this.value, old.value.data ?? EMPTY, packed.data ?? EMPTY);
+    c.turn.write({ table: this.name, key: from, value: packed });
   }
 
   /** Removes an entry, if it exists. */

@@ -1,7 +1,8 @@
 /** Runs sink functions. Nothing waits for them, so they do not delay handlers. */
 import { runAttempt } from "./attempts.js";
-import { marshal, unmarshal } from "./codec.js";
+import { marshal, received } from "./codec.js";
 import { refusalOf } from "./context.js";
+import { failure } from "./failure.js";
 import { type Address, EMPTY, type RawCall, type Result } from "./protocol.js";
 import type { Given, Message } from "./schema.js";
 import { continueTrace } from "./tracing.js";
@@ -42,14 +43,6 @@ export type NumberedCall = SinkCall & { readonly attempt: number; readonly unwan
 export type SinkFunction<Q, R, C = SinkCall> = (call: C, request: Q) => Given<R> | PromiseLike<Given<R>>;
 export type RunCall = (call: RawCall, quiet?: boolean) => Promise<Result>;
 
-/** Returns the result of user code that has thrown. otherwise describes a value that is not an Error. */
-export function failure(error: unknown, otherwise: string): { error: string; stack: string } {
-  if (!(error instanceof Error)) return { error: otherwise.slice(0, 4096), stack: "" };
-  const message = String(error.message);
-  const stack = String(error.stack ?? "").replace(message, () => message.slice(0, 2000)); // keep room for the frames
-  return { error: `${error.name}: ${message}`.slice(0, 4096), stack: stack.slice(0, 8000) };
-}
-
 /** Returns the runner of a function. Its promises never fail. */
 export function runnerOf<Q extends object, R extends object>(request: Message<Q>, reply: Message<R>, body: SinkFunction<Q, R, NumberedCall>): RunCall {
   return async ({ sink, key, tenant, source, id, message, timeout, in_doubt: inDoubt = false, traceparent = "", attempt = 1, deadline, ...rest }, quiet) => {
@@ -59,7 +52,7 @@ export function runnerOf<Q extends object, R extends object>(request: Message<Q>
     let returned = false;
     try {
       const call = { key, tenant, source, id, inDoubt, traceparent, attempt, deadline: deadline ? new Date(deadline / 1000) : undefined, signal: abort.signal, unwanted };
-      const run = () => continueTrace(traceparent, () => body(call, unmarshal(request, message.data ?? EMPTY)));
+      const run = () => continueTrace(traceparent, () => body(call, received(request, message.data ?? EMPTY)));
       const value = await runAttempt({ timeoutMs, repeatable: rest.key_window !== undefined }, run);
       returned = true;
       const data = marshal(reply, reply.names.size === 0 ? {} : value);

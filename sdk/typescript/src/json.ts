@@ -1,5 +1,6 @@
-import { unmarshal } from "./codec.js";
-import type { Given, Message, ValueType } from "./schema.js";
+import { readJson, unmarshal } from "./codec.js";
+import { JsonError, isInteger, isRounded, parse, stringify } from "./jsontext.js";
+import { type Given, type Message, type ValueType, jsonOf } from "./schema.js";
 import { readText } from "./text.js";
 import { fieldOf, inheritedGetters, isBytes, isDate, isMap, isSet } from "./values.js";
 
@@ -47,7 +48,9 @@ export function withGetters(type: Message<object>, message: unknown): unknown {
   for (const [name, { type: of, key, traits }] of type.fields.values()) {
     const value = fieldOf(message, name);
     const convert = (item: unknown) => (of.name === "message" && !traits.variant ? withGetters(of.of(), item) : item);
-    if (key && isObject(value)) {
+    if (jsonOf(of) && value !== undefined) {
+      copy[name] = JSON.parse(jsonOf(of)?.write(value, undefined, "input") ?? "");
+    } else if (key && isObject(value)) {
       const entries: [unknown, unknown][] = isMap(value) ? [...value] : Object.entries(value);
       copy[name] = new Map(entries.map(([k, item]) => [k, convert(item)]));
     } else {
@@ -61,10 +64,10 @@ export function isObject(value: unknown): value is JsonObject {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-/** Parses a JSON object, and returns undefined for any other text. */
+/** Parses a JSON object, and returns undefined for any other text. An integer that a number would round becomes a bigint. */
 export function parseObject(text: string): JsonObject | undefined {
   try {
-    const value: unknown = JSON.parse(text);
+    const value = parse(text, (digits) => (isInteger(digits) && isRounded(digits) ? BigInt(digits) : Number(digits)));
     return isObject(value) ? value : undefined;
   } catch {
     return undefined;
@@ -78,7 +81,14 @@ export function decode<T extends object>(type: Message<T>, json: Json | undefine
   for (const [name, field] of type.fields.values()) {
     const { key, traits: { variant } } = field;
     const given = isObject(json) ? json[variant ?? name] : undefined;
-    if (given === undefined || given === null) continue;
+    if (jsonOf(field.type) && given !== undefined) {
+      try {
+        readJson(value, name, field, stringify(given), "stored");
+      } catch (error) {
+        throw error instanceof JsonError ? error.within(name) : error;
+      }
+    }
+    if (given === undefined || given === null || jsonOf(field.type)) continue;
     value[name] = key && isObject(given) ? new Map(Object.entries(given).map(([k, v]) => [decodeValue(key, k), decodeValue(field.type, v)]))
       : Array.isArray(given) ? given.map((item) => decodeValue(field.type, item)) : decodeValue(field.type, given);
     if (variant) value[name] = { case: variant, value: value[name] };

@@ -1,13 +1,14 @@
 /** Declares a kind: its state, its handlers and its options. */
-import { marshal, unmarshal } from "./codec.js";
+import { marshal, received } from "./codec.js";
 import { Context, type EmitOptions, Journal, Reject, Table, pack, text } from "./context.js";
 import { checkCalendar } from "./cron.js";
 import { type NumberedCall, type RunCall, type SinkFunction, runnerOf } from "./functions.js";
 import { checkReply, checkReturned, checkSagaReply } from "./mistakes.js";
 import { EMPTY, type Packed, type RawAnswer, type Rejection } from "./protocol.js";
 import type { Given, Infer, Input, Message } from "./schema.js";
+import type { StandardSchema } from "./standardschema.js";
 import { type AnyRequest, ForeignCommand, type Join, type NamedHandler, Next, type Recovery, type Request, type RequestOptions, type RequestResult, type Step, type StepQuery, type Undo, recordNext, recordUndo, requestTo, requireSagaTrees, stepQuery } from "./steps.js";
-import { type StandardSchema, validating } from "./validation.js";
+import { Validator } from "./validation.js";
 
 /** The options of App.kind. */
 export interface KindOptions {
@@ -141,9 +142,11 @@ export class Definition {
   sinkDefaults?: object;
   /** The commands of the sagas. */
   readonly sagas: string[] = [];
+  /** The validators of the commands, by the names of their messages. */
+  private readonly validators = new Map<string, Validator<object>>();
   private readonly lists: Record<string, unknown[]> = {};
 
-  constructor(readonly name: string, readonly state: Message<object>, private readonly options: KindOptions, private readonly strict = false) {
+  constructor(readonly name: string, readonly state: Message<object>, private readonly options: KindOptions, private readonly strict = false, private readonly applyValidators = false) {
     this.use(state);
   }
 
@@ -182,6 +185,18 @@ export class Definition {
     });
   }
 
+  /** Returns the function that decodes and validates a command or query. */
+  input<M extends object>(role: "command" | "query", message: Message<M>, schema: StandardSchema | undefined): (data: Uint8Array, c: Context) => M {
+    const validator = new Validator(message, schema, this.applyValidators);
+    if (role === "command") this.validators.set(message.name, validator);
+    return validator.input;
+  }
+
+  /** Decodes a running command as its first handler got it. */
+  accepted<M extends object>(message: Message<M>, data: Uint8Array): M {
+    return this.validators.get(message.name)?.accepted(data) as M;
+  }
+
   addCommand(message: Message<object>, reply: Message<object>, options: CommandOptions): Entry {
     const { sources, routes, atLeastOnce, formerNames, requestedBy } = options;
     const settings = { private: requestedBy?.length ? true : options.private, sources, routes, at_least_once: atLeastOnce, former_names: formerNames, requested_by: requestedBy };
@@ -192,7 +207,7 @@ export class Definition {
     this.handle(`answer ${from} ${request.name}`, handler, (data, c) => {
       const { reply, declined, rejection, unknown = false, expired = false, settled = false, id = "", status = 0, headers = {}, body = EMPTY } = c.turn.step.answer ?? {};
       const ofEntity = rejection && { rejection: rejectionOf(rejection), unknown };
-      return { request: unmarshal(request, data), reply: unmarshal(replyType, reply?.data ?? EMPTY), declined, expired, settled, id, status, headers, body, ...ofEntity } as Answer<Q, R>;
+      return { request: received(request, data), reply: received(replyType, reply?.data ?? EMPTY), declined, expired, settled, id, status, headers, body, ...ofEntity } as Answer<Q, R>;
     });
   }
 
@@ -215,7 +230,7 @@ export class Kind<S extends object> {
     message: Message<C, K>, reply: Message<R>, handler: Handler<S, C, Given<R> | undefined>, options: CommandOptions = {},
   ): Command<S, C, R, K> {
     const d = this.definition;
-    d.handle(`command ${message.name}`, handler, validating(message, options.schema), reply, options);
+    d.handle(`command ${message.name}`, handler, d.input("command", message, options.schema), reply, options);
     return new Command(d, message, reply, d.addCommand(message, reply, options));
   }
 
@@ -231,7 +246,7 @@ export class Kind<S extends object> {
 
   /** Declares an event that other entities emit to this kind. The handler changes the state in place. */
   event<E extends object>(message: Message<E>, handler: Handler<S, E>): void {
-    this.definition.handle(`event ${message.name}`, handler, (data) => unmarshal(message, data));
+    this.definition.handle(`event ${message.name}`, handler, (data) => received(message, data));
     this.definition.add("events", this.definition.use(message));
   }
 
@@ -240,7 +255,7 @@ export class Kind<S extends object> {
     query: Message<Q, K>, reply: Message<R>, handler: Handler<S, Q, Given<R>>, options: QueryOptions = {},
   ): Query<Q, R, K> & StepQuery<Q, R, K> {
     const d = this.definition;
-    d.handle(`query ${query.name}`, handler, validating(query, options.schema), reply);
+    d.handle(`query ${query.name}`, handler, d.input("query", query, options.schema), reply);
     d.add("queries", { message: d.use(query), reply: d.use(reply) });
     return { kind: this.name, query, reply, ...stepQuery<Q, R, K>(this.name, query) };
   }
@@ -322,7 +337,7 @@ export class Command<S, C extends object, R extends object, K = never> {
         turn.completed.add(name);
       };
       return {
-        command: unmarshal(this.message, command.data ?? EMPTY),
+        command: this.definition.accepted(this.message, command.data ?? EMPTY),
         reply: (reply) => complete({ reply: marshal(this.reply, reply) }),
         reject: ({ rejection }) => complete({ reject: rejection }),
       };
@@ -349,7 +364,7 @@ export class Saga<S, C extends object, R extends object, K = never> extends Comm
 
   /** Declares the first step, which is the command's handler. If it throws, no saga begins. */
   start(handler: Handler<S, C, Next>): void {
-    this.definition.handle(`command ${this.message.name}`, handler, validating(this.message, this.schema), recordNext);
+    this.definition.handle(`command ${this.message.name}`, handler, this.definition.input("command", this.message, this.schema), recordNext);
   }
 
   /** Declares a step. If it throws Reject, its changes are dropped and the saga is undone. In a loop of steps, annotate one result as Next. */
@@ -400,7 +415,7 @@ export class Saga<S, C extends object, R extends object, K = never> extends Comm
     const decode = ({ type, data = EMPTY }: Packed) => {
       const declared = replies.find(({ name }) => !type || name.split(".").pop() === type.split(".").pop());
       if (!declared) throw new TypeError(`a request has the reply ${type}: pass that message to results`);
-      return unmarshal(declared, data) as Infer<T[number]>;
+      return received(declared, data) as Infer<T[number]>;
     };
     return (c.turn.step.saga?.results ?? []).map(({ reply, refusal, body = EMPTY }) =>
       ({ reply: reply && replies.length > 0 ? decode(reply) : undefined, refusal: refusal && rejectionOf(refusal), body }) as RequestResult<Infer<T[number]>>);
@@ -421,7 +436,7 @@ export class Saga<S, C extends object, R extends object, K = never> extends Comm
   command(c: Context): C {
     const { type, data = EMPTY } = c.turn.step.message;
     if (type !== this.message.name) throw new TypeError(`only the handlers of the saga ${this.message.name} can ask for its command`);
-    return unmarshal(this.message, data);
+    return this.definition.accepted(this.message, data);
   }
 
   /**
@@ -452,7 +467,7 @@ function inputsOf({ turn }: Context, types: readonly Message<object>[]): object[
   return (turn.step.saga?.inputs ?? []).map(({ type, data = EMPTY }) => {
     const declared = types.find(({ name }) => name === type);
     if (!declared) throw new TypeError(`the step ${turn.step.saga?.step} got a ${type}: add that message to its inputs`);
-    return unmarshal(declared, data);
+    return received(declared, data);
   });
 }
 

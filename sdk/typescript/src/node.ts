@@ -23,7 +23,7 @@ interface Request extends Emitter<{
   error: (error: Error) => void;
   timeout: () => void;
 }> {
-  end(body?: BodyInit): void;
+  end(body?: RequestInit["body"]): void;
   destroy(error?: Error): void;
 }
 

@@ -39,6 +39,7 @@ export interface Step {
   caller?: Caller;
   source?: Address;
   due?: number;
+  undo?: boolean;
   traceparent?: string;
   pending?: Waiting[];
   all_pending?: Waiting[];

@@ -2,7 +2,7 @@
  * Writes the .proto files of a manifest. The options of writ.schema.v1 stand in comments that begin with "writ".
  * Version 0.6.0 and later compile their content.
  */
-import { Field, Message, type Types, textOf } from "./schema.js";
+import { Field, Message, type Types, jsonOf, textOf } from "./schema.js";
 import { readText } from "./text.js";
 
 const HEADER = '/*writ import "writ/schema/v1/options.proto"; option (.writ.schema.v1.declares_types) = true; */';
@@ -17,7 +17,7 @@ function fileOf(name: string): string {
 /** Returns the files that libraries before 0.6.0 wrote, or undefined if they could not run these declarations. */
 export function formerProtoFiles(types: Types): Record<string, string> | undefined {
   const fields = [...types.values()].flatMap((type) => ("fields" in type ? [...type.fields.values()] : []));
-  if (fields.some(([, { type, traits }]) => textOf(type) || (traits.required && traits.variant))) return undefined;
+  if (fields.some(([, { type, traits }]) => textOf(type) || jsonOf(type) || (traits.required && traits.variant))) return undefined;
   return Object.fromEntries(Object.entries(protoFiles(types)).map(([path, text]) => [path, text.replace(/\/\*writ [^*]*\*\//g, "")]));
 }
 
@@ -59,6 +59,7 @@ function typeText({ type, shape, key, traits }: Field<unknown>, imports: Set<str
 
 function options(field: Field<unknown>): string {
   const { type, traits } = field, text = textOf(type), parts: string[] = [];
+  if (jsonOf(type)) parts.push("type: JSON");
   if (text?.type) parts.push(`type: ${text.type}`);
   if (type.name.endsWith("64") && !("exact" in type && type.exact)) parts.push("type: SAFE_INTEGER");
   for (const [value, former] of [...(text?.members ?? [])].sort(([a], [b]) => (a < b ? -1 : 1))) {
@@ -66,7 +67,7 @@ function options(field: Field<unknown>): string {
   }
   if (text) parts.push(`default: ${quoted(text.default)}`);
   if (traits.required) parts.push("required: true");
-  if ((traits.required && !traits.variant) || emptyIsNoDefault(field)) parts.push("default_if_unset: true");
+  if ((traits.required && !traits.variant && !jsonOf(type)) || emptyIsNoDefault(field)) parts.push("default_if_unset: true");
   return parts.length > 0 ? `/*writ [(.writ.schema.v1.field) = {${parts.join(", ")}}] */` : "";
 }
 

@@ -1,7 +1,7 @@
 /** Drives the real runtime, which the writ binary runs in virtual time. */
 import type { App } from "./app.js";
 import { unmarshal } from "./codec.js";
-import { pack, refusalOf } from "./context.js";
+import { pack, packInput, refusalOf } from "./context.js";
 import { NotExecutedError, OutcomeUnknownError, type Problem, RejectedError, WritError } from "./errors.js";
 import type { Command, Kind, Query, Sink } from "./kind.js";
 import { Link, encodeFrame, encodeResults } from "./link.js";
@@ -134,12 +134,12 @@ export class Runtime {
   /** Sends a command, and throws what Client.call would. For a deferred reply, it lets time pass. */
   async call<S, C extends object, R extends object, K = never>(command: Command<S, C, R, K>, id: string, fields: Input<C, K>, options: { key?: string | undefined } = {}): Promise<R> {
     const issued = this.sinkFunctions ? micros(this.time) : 0;
-    return valueOf(command.reply, await this.request({ type: "call", kind: command.kind, id, message: pack(command.message, fields), idempotency_key: options.key, micros: issued }));
+    return valueOf(command.reply, await this.request({ type: "call", kind: command.kind, id, message: packInput(command.message, fields), idempotency_key: options.key, micros: issued }));
   }
 
   /** Sends a command, and returns as soon as it has an outcome or has deferred its reply, as a saga does. */
   async start<S, C extends object, R extends object, K = never>(command: Command<S, C, R, K>, id: string, fields: Input<C, K>, options: { key?: string | undefined } = {}): Promise<Started<R>> {
-    const call = { type: "call", kind: command.kind, id, message: pack(command.message, fields), idempotency_key: options.key || this.newKey(), micros: micros(this.time) };
+    const call = { type: "call", kind: command.kind, id, message: packInput(command.message, fields), idempotency_key: options.key || this.newKey(), micros: micros(this.time) };
     const pending = () => this.request({ ...call, no_wait: true }).then((done) => done.pending === true, (error: unknown) => {
       if (error instanceof RejectedError) return false;
       throw error;
@@ -150,7 +150,7 @@ export class Runtime {
 
   /** Runs a query, and returns its reply. */
   async ask<Q extends object, R extends object, K = never>(query: Query<Q, R, K>, id: string, fields: Input<Q, K>): Promise<R> {
-    return valueOf(query.reply, await this.request({ type: "read", kind: query.kind, id, message: pack(query.query, fields) }));
+    return valueOf(query.reply, await this.request({ type: "read", kind: query.kind, id, message: packInput(query.query, fields) }));
   }
 
   /** Returns an entity's state. */

@@ -1,4 +1,6 @@
 /** Declares protobuf messages. The TypeScript type of a message follows from its fields. */
+import { JsonField } from "./jsonfield.js";
+import { type StandardSchema, validatorOf } from "./standardschema.js";
 import type { Text } from "./text.js";
 import { fieldOf } from "./values.js";
 
@@ -9,11 +11,14 @@ export type Scalar =
 
 /** The type of one value. Exact integers are bigints. */
 export type ValueType =
-  | { readonly name: Scalar | "timestamp"; readonly exact?: boolean; readonly text?: Text }
+  | { readonly name: Scalar | "timestamp"; readonly exact?: boolean; readonly text?: Text; readonly json?: JsonField }
   | { readonly name: "enum"; readonly of: Enum<string> }
   | { readonly name: "message"; readonly of: () => Message<object> };
 
 export const textOf = (type: ValueType) => (type.name === "string" ? type.text : undefined);
+export const jsonOf = (type: ValueType) => (type.name === "string" ? type.json : undefined);
+
+const USE_JSON = "or store it in a JSON field, as in json(1, schema)";
 
 /** A field whose value has the type T. */
 export class Field<T> {
@@ -61,8 +66,9 @@ export class Field<T> {
 
   private reshaped<U>(shape: Field<U>["shape"], key?: ValueType): Field<U> {
     if (this.shape === "repeated" || this.shape === "map") {
-      throw new TypeError(`field ${this.number} is already a list or a map: wrap it in a message`);
+      throw new TypeError(`field ${this.number} is already a list or a map: wrap it in a message, ${USE_JSON}`);
     }
+    if (jsonOf(this.type) && shape !== "optional") throw new TypeError(`field ${this.number} holds JSON: declare the list or map in its schema`);
     return new Field(this.number, this.type, shape, key);
   }
 }
@@ -97,7 +103,8 @@ class Union<T> extends Field<T> {
 export function oneof<V extends object>(variants: Fields<V>): Field<Variant<V> | undefined> {
   return new Union(Object.entries<Field<unknown>>(variants).map(([variant, { number, type, shape }]) => {
     checkName(variant, SHORT_NAME);
-    if (shape === "repeated" || shape === "map") throw new TypeError(`the variant ${variant} is a list, a map or a union: wrap it in a message`);
+    if (shape === "repeated" || shape === "map") throw new TypeError(`the variant ${variant} is a list, a map or a union: wrap it in a message, ${USE_JSON}`);
+    if (jsonOf(type)) throw new TypeError(`the variant ${variant} holds JSON: wrap it in a message, or declare the union in its schema`);
     return new Field(number, type, "optional", undefined, { variant });
   }));
 }
@@ -126,6 +133,23 @@ export const uuid = (number: number) => new Field<string>(number, { name: "strin
 /** A date as a string, such as "2026-01-05". */
 export const date = (number: number) => new Field<string>(number, { name: "string", text: { type: "DATE", default: "0001-01-01" } });
 
+/** The value of a JSON field without a schema. An integer beyond 2⁵³ is a bigint. */
+export type JsonValue = null | boolean | number | bigint | string | JsonValue[] | { [key: string]: JsonValue | undefined };
+
+/**
+ * Any JSON value. A schema checks it whenever it is read or written, and gives it its type. An unset field has the
+ * schema's default, or is undefined.
+ *
+ * A write fails if it would lose stored keys that the schema drops. To remove such keys, name them as in
+ * `{ removedKeys: ["fax", "lines.*.note"] }`, where `*` stands for any index or key.
+ */
+export function json<O = JsonValue, I = never>(
+  number: number, schema?: StandardSchema<I, O>, options: { removedKeys?: readonly string[] | undefined } = {},
+): Field<unknown extends I ? O | undefined : undefined extends I ? O : O | undefined> {
+  const validate = schema === undefined ? undefined : validatorOf(schema, `the JSON field ${number}`);
+  return new Field(number, { name: "string", json: new JsonField(validate, options.removedKeys) }, "optional");
+}
+
 /** One of some strings. The default is the first, unless the options name another. Former names read as their member. */
 export function literal<N extends string, D extends N = N>(
   number: number, values: readonly N[], options: { default?: D | undefined; formerNames?: Readonly<Record<string, readonly string[]>> | undefined } = {},
@@ -152,7 +176,7 @@ export function choice<N extends string>(number: number, of: Enum<N>): Field<N |
 }
 
 function checkName(name: string, pattern = /^[A-Za-z_]\w*(\.[A-Za-z_]\w*)+$/): void {
-  if (!pattern.test(name) || name === "__proto__") throw new TypeError(`"${name}" is not a valid protobuf name`);
+  if (!pattern.test(name) || name === "__proto__") throw new TypeError(`"${name}" is not a valid protobuf name${pattern === SHORT_NAME ? `: rename it, ${USE_JSON}` : ""}`);
 }
 
 const SHORT_NAME = /^[A-Za-z_]\w*$/;
@@ -194,6 +218,9 @@ export class Message<T extends object, K = never> {
   constructor(readonly name: string, fields: Fields<T>) {
     checkName(name);
     this.names = new Set(Object.keys(fields));
+    for (const [own, field] of Object.entries<Partial<Field<unknown>> | undefined>(fields)) {
+      if (typeof field?.number !== "number") throw new TypeError(`${name}.${own} is not a field: declare it as in str(1), ${USE_JSON}`);
+    }
     const entries = Object.entries<Field<unknown>>(fields).flatMap(([own, field]) => (field instanceof Union ? field.variants : [field]).map((f) => [own, f] as const));
     for (const entry of entries.sort((a, b) => a[1].number - b[1].number)) {
       const [own, { number }] = entry;
@@ -209,7 +236,7 @@ export class Message<T extends object, K = never> {
     for (const [name, { shape, type, traits }] of this.fields.values()) {
       value[name] = fieldOf(given ?? {}, name);
       if (value[name] !== undefined) continue;
-      value[name] = shape === "plain" || (traits.required && !traits.variant) ? zero(type) : shape === "repeated" ? [] : shape === "map" ? new Map() : undefined;
+      value[name] = shape === "plain" || jsonOf(type) || (traits.required && !traits.variant) ? zero(type) : shape === "repeated" ? [] : shape === "map" ? new Map() : undefined;
     }
     return value as T;
   }
@@ -220,7 +247,7 @@ export function zero(type: ValueType): unknown {
     case "message": return type.of().create();
     case "enum": return type.of.names.get(0);
     case "timestamp": return new Date(0);
-    case "string": return type.text?.default ?? "";
+    case "string": return type.json ? type.json.absent() : type.text?.default ?? "";
     case "bytes": return new Uint8Array();
     case "bool": return false;
     default: return type.exact ? BigInt(0) : 0;

@@ -3,8 +3,9 @@ import type { App } from "./app.js";
 import { Changes } from "./changes.js";
 import { exceededLimit } from "./checks.js";
 import { unmarshal } from "./codec.js";
-import { Journal, pack, refusalOf } from "./context.js";
+import { Journal, pack, packInput, refusalOf } from "./context.js";
 import { NotExecutedError, OutcomeUnknownError, RejectedError, WritError } from "./errors.js";
+import { step as jsonStep } from "./jsonfield.js";
 import type { Command, Kind, Query, Sink } from "./kind.js";
 import { warn } from "./mistakes.js";
 import { type Address, EMPTY, type Emission, type Packed, type RawAnswer, type Rejection, type Result, type Step, type Timer, compare, micros, succeeded } from "./protocol.js";
@@ -49,7 +50,7 @@ export class World {
 
   /** Sends a command, and throws what Client.call would. For a deferred reply, it lets time pass. */
   call<S, C extends object, R extends object, K = never>(command: Command<S, C, R, K>, id: string, fields: Input<C, K>, options: { key?: string | undefined } = {}): R {
-    const message = pack(command.message, fields), data = message.data ?? EMPTY;
+    const message = packInput(command.message, fields), data = message.data ?? EMPTY;
     const name = JSON.stringify([command.kind, id, message.type, options.key ?? this.commands.size]);
     if (this.options.checkLimits !== false && !(id && new TextEncoder().encode(id).length <= 255)) throw new NotExecutedError({ reason: "INVALID", detail: "an id has 1 to 255 bytes" });
     if (command.private) throw new NotExecutedError({ reason: "DENIED", detail: `${message.type} is private` });
@@ -66,7 +67,7 @@ export class World {
 
   /** Runs a query, and returns its reply. */
   ask<Q extends object, R extends object, K = never>(query: Query<Q, R, K>, id: string, fields: Input<Q, K>): R {
-    const result = answered(this.run({ to: { kind: query.kind, id }, step: { handler: "query", message: pack(query.query, fields) }, cause: "" }));
+    const result = answered(this.run({ to: { kind: query.kind, id }, step: { handler: "query", message: packInput(query.query, fields) }, cause: "" }));
     if (result.reject) throw new WritError({ reason: "INVALID", detail: `${result.reject.reason}: ${result.reject.message}` });
     return replyOf(query.reply, result.reply);
   }
@@ -170,9 +171,10 @@ export class World {
     step.pending = step.all_pending.filter(({ name }) => name === cause);
     const pages = [...(this.app.definitions.get(to.kind)?.tables.keys() ?? [])].map((table) => ({ table, entries: entity.tables.of(table).filter((e) => e.value) }));
     const task = { tenant: "default", ...to, time: this.now, exists: entity.state !== undefined, state: entity.state, pages, steps: [step], deadlines: true, saga_trees: true };
+    jsonStep.generated = false;
     const [result = {}] = this.app.runTask(task), [again] = onAnotherDay(() => this.app.runTask(task));
     if (result.error || result.need) throw new Error(`the handler of ${step.message.type} failed: ${result.error ?? "it uses a foreign table"}`);
-    if (textOf(result) !== textOf(again)) {
+    if (textOf(result) !== textOf(again) && !jsonStep.generated) {
       if (this.app.strict || textOf(result) !== textOf(this.app.runTask(task)[0])) throw new Error(`the handler of ${step.message.type} depends on more than its arguments`);
       warn(step.message.type, "reads the clock: use c.time");
     }

@@ -8,11 +8,30 @@ export const isMap = (value: unknown): value is Map<string | number, unknown> =>
 export const isSet = (value: unknown): value is Set<unknown> => value instanceof Set || hasTag(value, "Set");
 export const isBytes = (value: unknown): value is Uint8Array => value instanceof Uint8Array || hasTag(value, "Uint8Array");
 
-/** Returns a property, also from a getter or a prototype. A method, or what all objects inherit, is no field. */
+/** Reports whether a value is an object that belongs to no class. */
+export function isPlain(value: unknown): value is Record<string, unknown> {
+  if (!hasTag(value, "Object")) return false;
+  const parent: unknown = Object.getPrototypeOf(value);
+  return parent === null || Object.getPrototypeOf(parent) === null;
+}
+
+/** Returns the result of a function, or undefined if it throws. */
+export function orUndefined<T>(run: () => T): T | undefined {
+  try {
+    return run();
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Returns a property, also from a getter or a prototype. A method, or what all objects inherit, is no field. Neither is
+ * an inherited null, with which protobuf.js marks an absent field.
+ */
 export function fieldOf(message: object, name: string): unknown {
   const value = (message as Record<string, unknown>)[name];
   if (value === undefined || Object.prototype.hasOwnProperty.call(message, name)) return value;
-  return typeof value === "function" || name in Object.prototype ? undefined : value;
+  return value === null || typeof value === "function" || name in Object.prototype ? undefined : value;
 }
 
 /** Returns the names of the getters that an object inherits from its classes. */
@@ -21,4 +40,12 @@ export function inheritedGetters(value: object): string[] {
   if (!parent || !Object.getPrototypeOf(parent)) return [];
   const names = Object.entries(Object.getOwnPropertyDescriptors(parent)).filter(([, { get }]) => get).map(([name]) => name);
   return [...names, ...inheritedGetters(parent)];
+}
+
+/** Copies arrays, plain objects, dates and bytes, at any depth. */
+export function copyOf(value: unknown): unknown {
+  if (typeof value !== "object") return value;
+  if (Array.isArray(value)) return value.map(copyOf);
+  if (isPlain(value)) return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, copyOf(item)]));
+  return isDate(value) ? new Date(value) : isBytes(value) ? value.slice() : value;
 }

@@ -1,0 +1,174 @@
+/** Reads and writes a JSON field, and refuses a write that would lose something. */
+import {
+  Digits, JsonError, type Path, ROUNDED, addDefaults, change, changedObject, isEmpty, isInteger, isRounded, lostKeys, parse, parseNumbers, partOf, sharesParts, stringify,
+} from "./jsontext.js";
+import { type Issue, type Verdict, expectations, pathOf } from "./standardschema.js";
+import { copyOf, orUndefined } from "./values.js";
+
+/** What a message is. Only a stored one keeps the keys that its schema drops. Input is a client's command or query. */
+export type Use = "stored" | "received" | "input";
+
+/** A stored text that differs from the text of its value. */
+export interface Original {
+  readonly text: string;
+  /** The same with the defaults that reading has generated. */
+  readonly kept: string;
+  /** The text of the value, if it has one. */
+  readonly rewritten: string | undefined;
+  readonly lostKey: Path | undefined;
+  readonly rounded: readonly number[];
+}
+
+/** What the running handler has read and written, because it can move a value into another message. */
+export const step: {
+  /** The values that lack something of the texts from which they were read. It is undefined outside handlers. */
+  lossy?: { field: JsonField; value: unknown; original: Original }[] | undefined;
+  /** The values to which writing has added defaults, so that a reply and the state get the same ones. */
+  completed?: Map<unknown, { given: string; text: string }> | undefined;
+  /** Whether a default was filled in, so that another run may have another result. */
+  generated?: boolean;
+} = {};
+
+const CHANGED = "would come back changed: give the value as its schema reads it";
+
+export class JsonField {
+  private hasDefault = true; // until the schema has shown that it has none
+
+  constructor(private readonly validate: (value: unknown) => Verdict = (value) => ({ value }), private readonly removed: readonly string[] = []) {}
+
+  /** Returns the value of a field that is not set. */
+  absent(): unknown {
+    const verdict = this.hasDefault ? orUndefined(() => this.validate(undefined)) : undefined;
+    this.hasDefault = !verdict?.issues && verdict?.value !== undefined;
+    if (!this.hasDefault) return undefined;
+    const text = stringify(verdict?.value);
+    step.generated ||= !isEmpty(text);
+    return copyOf(orUndefined(() => this.load(text)) ?? verdict?.value); // loading adds the defaults within it
+  }
+
+  read(text: string, use: Use, required = false): { value: unknown; original?: Original } {
+    if (text === "") return { value: this.absent() };
+    const rounded: number[] = [];
+    let value: unknown;
+    try {
+      value = this.load(text, rounded);
+    } catch (error) {
+      if (text.trim() !== "null" || (required && use === "input")) throw error;
+      return { value: this.absent() }; // as for any other field
+    }
+    if (use === "input" && rounded.length > 0) stringify(value, new Set(rounded)); // it throws if the value has one of them
+    const rewritten = orUndefined(() => stringify(value));
+    if (rewritten === text) return { value };
+    value = copyOf(value); // it may have a default, which entities must not share
+    const tree = parseNumbers(text, (digits) => new Digits(digits));
+    const lostKey = use === "stored" ? [...lostKeys(tree, value)].find((path) => !this.isRemoved(path)) : undefined;
+    const completed = rewritten !== undefined && addDefaults(tree, value);
+    const original = { text, kept: completed ? stringify(tree) : text, rewritten, lostKey, rounded };
+    step.generated ||= completed;
+    if (lostKey || rounded.length > 0) step.lossy?.push({ field: this, value: use === "stored" ? value : undefined, original });
+    return use === "stored" ? { value, original } : { value };
+  }
+
+  write(value: unknown, own: Original | undefined, use: Use): string {
+    const lossy = step.lossy ?? [];
+    const originals = [...(own ? [own] : []), ...lossy.filter((read) => sharesParts(read.value, value)).map((read) => read.original)];
+    const unchanged = originals.find((original) => this.isUnchanged(value, original));
+    if (unchanged) {
+      checkKeys(originals.filter(({ text }) => text !== unchanged.text), unchanged.kept);
+      return unchanged.kept;
+    }
+    const given = stringify(value, new Set([...originals, ...lossy.map((read) => read.original)].flatMap((original) => original.rounded)));
+    checkKeys(originals, given);
+    // The worker judges a client's input, and generates its defaults, so that a retry sends the same text.
+    if (use === "input") return this.checkInput(value, given);
+    const earlier = step.completed?.get(value);
+    const read = this.readBack(value, earlier?.given === given ? earlier.text : given), text = stringify(read);
+    if (text.length === given.length) return text; // nothing was added
+    this.readBack(read, text);
+    if (step.lossy) (step.completed ??= new Map()).set(value, { given, text });
+    step.generated = true;
+    return text;
+  }
+
+  /** Returns the text of a client's input, unless the schema would turn a Date or a similar object into something else. */
+  private checkInput(value: unknown, text: string): string {
+    const path = changedObject(value, orUndefined(() => this.load(text)));
+    if (path) throw new JsonError(path, CHANGED);
+    return text;
+  }
+
+  private isUnchanged(value: unknown, { kept, rewritten }: Original): boolean {
+    return orUndefined(() => stringify(value)) === rewritten && orUndefined(() => {
+      const read = this.load(kept);
+      return !change(value, read) && !change(read, value);
+    }) === true;
+  }
+
+  private readBack(value: unknown, text: string): unknown {
+    let read: unknown;
+    try {
+      read = this.load(text);
+    } catch (error) {
+      throw error instanceof JsonError ? new JsonError(error.path, `could not be read again: ${error.problem}`) : error;
+    }
+    const path = change(value, read);
+    if (path) throw new JsonError(path, CHANGED);
+    return read;
+  }
+
+  /** Returns the value of a text, and adds the numbers that it has rounded to a list. */
+  private load(text: string, rounded: number[] = []): unknown {
+    const root = [parseExact(text, rounded)];
+    let verdict = this.validate(root[0]);
+    if (verdict.issues && convertExpected(root, verdict.issues)) verdict = this.validate(root[0]);
+    if (!verdict.issues) return verdict.value;
+    const [first] = verdict.issues, path = pathOf(first);
+    const isLarge = typeof path.reduce(partOf, root[0]) === "bigint" && (first as { expected?: unknown }).expected === "number";
+    throw new JsonError(path, isLarge ? ROUNDED : first?.message || "is not valid");
+  }
+
+  private isRemoved(path: Path): boolean {
+    const matches = (parts: string[]) => parts.length === path.length && parts.every((part, i) => part === "*" || part === String(path[i]));
+    return this.removed.some((pattern) => matches(pattern.split(".")));
+  }
+}
+
+/** Parses a text. An integer beyond 2⁵³ becomes a bigint. The numbers that are not exact are added to a list. */
+function parseExact(text: string, rounded: number[] = []): unknown {
+  try {
+    return parse(text, (digits) => {
+      const number = Number(digits);
+      if (isRounded(digits)) rounded.push(number); // a schema may convert a bigint
+      return isInteger(digits) && !Number.isSafeInteger(number) ? BigInt(digits) : number;
+    });
+  } catch (error) {
+    throw new JsonError([], `is not JSON: ${String(error)}`);
+  }
+}
+
+/** Gives a schema the dates, bigints and large numbers that it has expected. It reports whether it has converted any. */
+function convertExpected(root: unknown[], issues: readonly Issue[]): boolean {
+  let any = false;
+  for (const [path, expected] of expectations(issues, [0])) {
+    const value = converted(path.reduce<unknown>(partOf, root), expected);
+    if (value === undefined) continue;
+    Object.defineProperty(path.slice(0, -1).reduce<unknown>(partOf, root), path[path.length - 1] ?? 0, { value });
+    any = true;
+  }
+  return any;
+}
+
+function converted(value: unknown, expected: string): unknown {
+  if (expected === "bigint" && Number.isSafeInteger(value)) return BigInt(value as number);
+  if (expected === "number" && typeof value === "bigint" && !isRounded(String(value))) return Number(value);
+  const isTime = typeof value === "string" && /^\d{4}-\d\d-\d\dT[\d:.]+(Z|[-+][\d:]+)$/.test(value);
+  return expected === "date" && isTime ? new Date(value) : undefined;
+}
+
+/** Throws if a new text replaces one with unknown keys. Clearing a field is no accident. */
+export function checkKeys(originals: readonly Original[], text: string): void {
+  const path = originals.find(({ lostKey }) => lostKey)?.lostKey;
+  if (!path || text === "null" || text === "[]") return;
+  const pattern = JSON.stringify(path.map((key) => (typeof key === "number" ? "*" : key.slice(0, 64))).join("."));
+  throw new JsonError(path, `is stored, but the schema does not know it, so this write would lose it: declare the key, or remove it with { removedKeys: [${pattern}] }`);
+}

@@ -1,0 +1,173 @@
+/** Reads, writes and compares JSON texts without changing their numbers. */
+import { isBytes, isDate, isMap, isPlain, isSet } from "./values.js";
+
+const MAX_BYTES = 4 << 20;
+const MAX_DEPTH = 64;
+// Some programs print every float with this many digits, which identify it.
+const FLOAT_DIGITS = 17;
+
+export type Path = readonly (string | number)[];
+
+/** A value inside a JSON field cannot be read or written. */
+export class JsonError extends TypeError {
+  readonly field: string;
+
+  constructor(readonly path: Path, readonly problem: string) {
+    super();
+    this.field = path.map((part) => String(part).slice(0, 64)).join(".");
+    this.message = `${this.field}: ${problem}`;
+  }
+
+  within(...outer: Path): JsonError {
+    return new JsonError([...outer, ...this.path], this.problem);
+  }
+}
+
+/** A number as it was written. */
+export class Digits {
+  constructor(readonly text: string) {}
+}
+
+const LONG_NUMBER = /(?:^|[:,[])\s*-?(?:[\d.]{16}|[\d.]+[eE])/;
+
+/** Is like JSON.parse, but lets a function convert each number, if any has many digits or an exponent. */
+export function parse(text: string, convert: (digits: string) => unknown): unknown {
+  const value: unknown = JSON.parse(text);
+  return LONG_NUMBER.test(text) ? parseNumbers(text, convert) : value;
+}
+
+/** Parses a valid text, and lets a function convert each number. */
+export function parseNumbers(text: string, convert: (digits: string) => unknown): unknown {
+  const numbers: unknown[] = [];
+  let inString = false;
+  const indexed = text.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
+    if (token === '"') inString = !inString;
+    return inString || token === '"' ? token : String(numbers.push(convert(token)) - 1);
+  });
+  return JSON.parse(indexed, (_, value: unknown) => (typeof value === "number" ? numbers[value] : value));
+}
+
+export const isInteger = (digits: string) => /^-?\d+$/.test(digits);
+
+/** Reports whether a number would be written with another value than it was read from. */
+export function isRounded(digits: string): boolean {
+  const nearest = Number(digits), exact = magnitude(digits);
+  if (!Number.isFinite(nearest)) return true;
+  return exact !== magnitude(String(nearest)) && (Number.isInteger(nearest) || exact !== magnitude(nearest.toPrecision(FLOAT_DIGITS)));
+}
+
+/** Returns the same text for all spellings of a number, without its sign. */
+function magnitude(digits: string): string {
+  const [, whole = "", fraction = "", exponent = "0"] = /^-?(\d+)\.?(\d*)(?:e(.*))?$/i.exec(digits) ?? [];
+  const significant = (whole + fraction).replace(/^0+/, "");
+  return significant && `${significant.replace(/(?<!0)0+$/, "")}e${Number(exponent) + significant.length - fraction.length}`;
+}
+
+/** Is like JSON.stringify, but writes a bigint as a number, and throws for what JSON or a node cannot hold. */
+export function stringify(value: unknown, rounded?: ReadonlySet<number>): string {
+  const path: (string | number)[] = [];
+  const refusal = (problem: string) => new JsonError([...path], problem);
+  const member = (key: string | number, item: unknown): string => {
+    path.push(key);
+    const text = write(item);
+    path.pop();
+    return text;
+  };
+  const write = (item: unknown): string => {
+    if (item === null || typeof item === "boolean" || typeof item === "bigint") return String(item);
+    if (typeof item === "string") {
+      if (/\p{Surrogate}/u.test(item)) throw refusal("has half of a surrogate pair, which UTF-8 cannot store");
+      return JSON.stringify(item);
+    }
+    if (typeof item === "number") {
+      if (rounded?.has(item)) throw refusal(ROUNDED);
+      if (!Number.isFinite(item)) throw refusal(`is ${item}, which JSON cannot hold`);
+      return Math.abs(item) > Number.MAX_SAFE_INTEGER ? item.toExponential() : String(item); // plain digits are read as a bigint
+    }
+    if (item instanceof Digits) return item.text;
+    if (hasToJson(item)) return write(item.toJSON());
+    if (!Array.isArray(item) && !isRecord(item)) throw refusal(`is ${describe(item)}, which JSON cannot hold: convert it`);
+    if (path.length >= MAX_DEPTH) throw new JsonError([], `is nested more than ${MAX_DEPTH} deep`);
+    if (Array.isArray(item)) return `[${Array.from(item, (element, index) => member(index, element)).join()}]`;
+    return `{${entriesOf(item).map(([key, element]) => `${write(key)}:${member(key, element)}`).join()}}`;
+  };
+  const text = write(value), size = text.length > MAX_BYTES / 3 ? new TextEncoder().encode(text).length : 0;
+  if (size > MAX_BYTES) throw refusal(`has ${size} bytes of JSON, and the limit is ${MAX_BYTES}`);
+  return text;
+}
+
+export const ROUNDED = "is a number that would be rounded: write it as a string, or with fewer digits";
+
+const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8, -1);
+const describe = (value: unknown) => (value === undefined ? "undefined" : `a ${tagOf(value)}`);
+const isRecord = (value: unknown): value is Record<string, unknown> => tagOf(value) === "Object" && !(value instanceof Digits);
+const hasToJson = (value: unknown): value is { toJSON(): unknown } => typeof (value as { toJSON?: unknown } | undefined)?.toJSON === "function";
+
+/** Returns the elements of an array, or the defined properties of an object. */
+function entriesOf(value: unknown): [string | number, unknown][] {
+  if (Array.isArray(value)) return [...value.entries()];
+  return isRecord(value) ? Object.entries(value).filter(([, item]) => item !== undefined) : [];
+}
+
+/** Returns an own property or an element. */
+export function partOf(value: unknown, key: string | number): unknown {
+  const has = typeof value === "object" && value !== null && Object.prototype.hasOwnProperty.call(value, key);
+  return has ? (value as Record<string | number, unknown>)[key] : undefined;
+}
+
+/** Returns the first place in which a value has come back changed. It may have gained properties. */
+export function change(given: unknown, read: unknown): Path | undefined {
+  if (typeof given !== "object" || typeof read !== "object" || !given || !read) return given === read ? undefined : [];
+  const sameClass = isPlain(given) ? isPlain(read) : Array.isArray(given) || isDate(given) || given.constructor === read.constructor;
+  if (!sameClass || tagOf(given) !== tagOf(read) || (Array.isArray(given) && given.length !== (read as unknown[]).length)) return [];
+  if (isMap(given) || isSet(given) || isBytes(given)) return change([...given], [...(read as Iterable<unknown>)]) && [];
+  if (hasToJson(given) && hasToJson(read)) return change(given.toJSON(), read.toJSON());
+  for (const [key, item] of entriesOf(given)) {
+    const path = change(item, partOf(read, key));
+    if (path) return [key, ...path];
+  }
+  return undefined;
+}
+
+/** Returns the place of an object that is not JSON, such as a Date, and that has come back changed. */
+export function changedObject(given: unknown, read: unknown): Path | undefined {
+  if (typeof given !== "object" || !given || read === undefined) return undefined;
+  if (!isPlain(given) && !Array.isArray(given)) return change(given, read);
+  for (const [key, item] of entriesOf(given)) {
+    const path = changedObject(item, partOf(read, key));
+    if (path) return [key, ...path];
+  }
+  return undefined;
+}
+
+/** Yields the keys that reading has dropped. */
+export function* lostKeys(given: unknown, read: unknown, path: Path = []): Generator<Path> {
+  for (const [key, item] of tagOf(given) === tagOf(read) ? entriesOf(given) : []) {
+    if (partOf(read, key) === undefined && typeof key === "string") yield [...path, key];
+    else if (typeof item === "object") yield* lostKeys(item, partOf(read, key), [...path, key]);
+  }
+}
+
+/** Adds the keys that reading has added, except those whose values are empty. It reports whether there were any. */
+export function addDefaults(given: unknown, read: unknown): boolean {
+  const alike = Array.isArray(given) ? Array.isArray(read) && given.length === read.length : isRecord(given) && isRecord(read);
+  let added = false;
+  for (const [key, item] of alike ? entriesOf(read) : []) {
+    if (partOf(given, key) !== undefined) {
+      added = addDefaults(partOf(given, key), item) || added;
+    } else if (!isEmpty(stringify(item))) {
+      Object.defineProperty(given, key, { value: item, enumerable: true });
+      added = true;
+    }
+  }
+  return added;
+}
+
+export const isEmpty = (text: string) => ["null", "false", "0", '""', "[]", "{}"].includes(text);
+
+/** Reports whether an object or array is another, or may be a shallow copy of it. */
+export function sharesParts(a: unknown, b: unknown): boolean {
+  const parts = (value: unknown) => [value, ...entriesOf(value).map(([, item]) => item)].filter((part) => typeof part === "object" && part);
+  const own = new Set(parts(a));
+  return parts(b).some((part) => own.has(part));
+}

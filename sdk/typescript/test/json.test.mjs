@@ -1,0 +1,61 @@
+// JSON fields without a schema.
+import { deepStrictEqual as equal, throws } from "node:assert";
+import { test } from "node:test";
+import { App, decode, json, marshal, oneof, str, unmarshal } from "writ";
+import { parseObject } from "../dist/json.js";
+import { parseNumbers } from "../dist/jsontext.js";
+
+const app = new App("docs.v1"), Doc = app.message("Doc", { data: json(1) }), Text = app.message("Text", { data: str(1) });
+const read = (data) => unmarshal(Doc, marshal(Text, { data })), textOf = (doc) => unmarshal(Text, marshal(Doc, doc)).data;
+
+test("values come back", () => {
+  for (const data of [undefined, null, false, 0, "", [], 1e20, { b: 2n ** 70n, a: [0.1, 'é\0\\"12'] }, JSON.parse('{"__proto__":{"n":1e30}}')]) {
+    equal(unmarshal(Doc, marshal(Doc, { data })), { data });
+  }
+  equal(decode(Doc, parseObject('{"data":[9007199254740993,9007199254740994]}')).data.map(BigInt), [9007199254740993n, 9007199254740994n]);
+});
+
+test("only a change rewrites the text", () => {
+  const text = '{ "b": 1.50, "a": [] }', doc = read(text);
+  equal([textOf(doc), doc], [text, { data: { b: 1.5, a: [] } }]);
+  doc.data.a.push(1);
+  equal(textOf(doc), '{"b":1.5,"a":[1]}');
+});
+
+test("a value that would change is refused", () => {
+  for (const value of [undefined, NaN, 5n, new Date(), new Map(), new (class Price {})(), () => 1, "\ud800", Uint8Array.of(1)]) {
+    throws(() => textOf({ data: { a: [value] } }), /Doc\.data\.a\.0:/);
+  }
+});
+
+test("size and nesting are limited", () => {
+  const deepest = JSON.parse("[".repeat(64) + "]".repeat(64));
+  textOf({ data: deepest });
+  throws(() => textOf({ data: [deepest] }), /64 deep/);
+  throws(() => textOf({ data: "é".repeat(2 ** 21) }), /bytes of JSON/);
+});
+
+test("numbers are not rounded", () => {
+  for (const digits of ["0.12345678901234567890123", "9007199254740993.0", "1e400", "1e-400"]) {
+    const doc = read(`{"n":${digits}}`);
+    equal(textOf({ ...doc }), `{"n":${digits}}`);
+    doc.data.other = 1;
+    throws(() => textOf(doc), /data\.n: .*rounded/);
+  }
+  equal(textOf(Object.assign(read("[0.10000000000000001]"), { data: [0.1, 1] })), "[0.1,1]");
+});
+
+test("numbers are found in random texts", (t) => {
+  let seed = 1;
+  t.diagnostic(`seed ${seed}`);
+  const random = (n) => (seed = (seed * 48271) % 2147483647) % n, some = (make) => Array.from({ length: random(4) }, make);
+  const text = () => some(() => '\\"1-e,\n\0\u2028'[random(9)]).join(""), number = () => (random(99) - 49) * 10 ** (random(60) - 30);
+  const value = () => [text, number, () => true, () => some(value), () => Object.fromEntries(some(() => [text(), value()]))][random(5)]();
+  for (const sample of Array.from({ length: 3000 }, value)) equal(parseNumbers(JSON.stringify(sample, null, random(2)), Number), sample);
+});
+
+test("refusals name the way out", () => {
+  for (const fields of [() => ({ "a-b": str(1) }), () => ({ a: str(1).repeated().optional() }), () => ({ a: {} }), () => ({ a: oneof({ b: str(1).repeated() }) })]) {
+    throws(() => app.message("M", fields()), /JSON field/);
+  }
+});
