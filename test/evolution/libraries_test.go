@@ -206,11 +206,17 @@ func buildGo(t *testing.T, dir string, kinds []kind) []string {
 		})
 		main += fmt.Sprintf("define[*S%d, *Put%[1]d](\"k%[1]d\", %#v),\n", n, k.indexes)
 	}
+	return compileGo(t, dir, source, main+"}})}\n")
+}
+
+// compileGo builds a worker from the sources of its proto file and its program, and returns its command.
+func compileGo(t *testing.T, dir, source, main string) []string {
+	t.Helper()
 	write(t, dir, "go.mod", "module example.com/main\n")
 	write(t, dir, "app.proto", source)
 	run(t, "go", "run", "writ/cmd/protogen", dir)
 	binary := filepath.Join(t.TempDir(), "app")
-	run(t, "go", "build", "-gcflags=-N -l", "-ldflags=-s -w", "-o", binary, write(t, dir, "main.go", main+"}})}\n"), filepath.Join(dir, "app.pb.go"))
+	run(t, "go", "build", "-gcflags=-N -l", "-ldflags=-s -w", "-o", binary, write(t, dir, "main.go", main), filepath.Join(dir, "app.pb.go"))
 	return []string{binary}
 }
 
