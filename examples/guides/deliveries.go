@@ -15,7 +15,7 @@ func deliveries() entity.Definer {
 	k := Deliveries.Kind()
 	// [START rename]
 	Arrange.Handle(k, func(_ *entity.Context, s, cmd *v1.Delivery) (*v1.Delivery, error) {
-		s.Fee, s.DeliverOn, s.Status = cmd.Fee, cmd.DeliverOn, cmd.Status
+		s.Fee, s.DeliverOn, s.Status, s.Label = cmd.Fee, cmd.DeliverOn, cmd.Status, cmd.Label
 		return s, nil
 	}, entity.FormerName("store.v1.Shipment"))
 	// [END rename]

@@ -21,6 +21,7 @@ class Delivery:
     fee: Annotated[Decimal, 1, writ.Required]
     deliver_on: Annotated[date | None, 2] = None
     status: Annotated[Status, 3] = Status.OPEN
+    label: Annotated[writ.Json, 4, writ.AsJson] = None
 
 
 # [END types]
@@ -31,7 +32,7 @@ deliveries = app.kind("delivery", Delivery)
 # [START rename]
 @deliveries.command_with(former_names=["store.v1.Shipment"])
 def arrange(c: writ.Context, s: Delivery, cmd: Delivery) -> Delivery:
-    s.fee, s.deliver_on, s.status = cmd.fee, cmd.deliver_on, cmd.status
+    s.fee, s.deliver_on, s.status, s.label = cmd.fee, cmd.deliver_on, cmd.status, cmd.label
     return s
 
 

@@ -29,6 +29,7 @@ type Delivery struct {
 	Fee           string                 `protobuf:"bytes,1,opt,name=fee,proto3" json:"fee,omitempty"`
 	DeliverOn     *string                `protobuf:"bytes,2,opt,name=deliver_on,json=deliverOn,proto3,oneof" json:"deliver_on,omitempty"`
 	Status        string                 `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
+	Label         *string                `protobuf:"bytes,4,opt,name=label,proto3,oneof" json:"label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -80,6 +81,13 @@ func (x *Delivery) GetDeliverOn() string {
 func (x *Delivery) GetStatus() string {
 	if x != nil {
 		return x.Status
+	}
+	return ""
+}
+
+func (x *Delivery) GetLabel() string {
+	if x != nil && x.Label != nil {
+		return *x.Label
 	}
 	return ""
 }
@@ -1808,15 +1816,17 @@ var File_store_v1_store_proto protoreflect.FileDescriptor
 
 const file_store_v1_store_proto_rawDesc = "" +
 	"\n" +
-	"\x14store/v1/store.proto\x12\bstore.v1\x1a\x1cwrit/schema/v1/options.proto\"\x9a\x01\n" +
+	"\x14store/v1/store.proto\x12\bstore.v1\x1a\x1cwrit/schema/v1/options.proto\"\xc7\x01\n" +
 	"\bDelivery\x12\x1a\n" +
 	"\x03fee\x18\x01 \x01(\tB\b\xd2\xe6%\x04\b\x01 \x01R\x03fee\x12*\n" +
 	"\n" +
 	"deliver_on\x18\x02 \x01(\tB\x06\xd2\xe6%\x02\b\x03H\x00R\tdeliverOn\x88\x01\x01\x127\n" +
 	"\x06status\x18\x03 \x01(\tB\x1f\xd2\xe6%\x1b\x12\x06\n" +
 	"\x04open\x12\v\n" +
-	"\tcancelled\x1a\x04openR\x06statusB\r\n" +
-	"\v_deliver_on\"\x1c\n" +
+	"\tcancelled\x1a\x04openR\x06status\x12!\n" +
+	"\x05label\x18\x04 \x01(\tB\x06\xd2\xe6%\x02\b\x05H\x01R\x05label\x88\x01\x01B\r\n" +
+	"\v_deliver_onB\b\n" +
+	"\x06_label\"\x1c\n" +
 	"\x04Cart\x12\x14\n" +
 	"\x05items\x18\x01 \x01(\x03R\x05items\"\x1b\n" +
 	"\x03Add\x12\x14\n" +
