@@ -55,7 +55,7 @@ type Attempt struct {
 	ranBefore time.Duration
 	// wasRepeated is set if it is not the call's latest attempt. Only one that has succeeded is taken over then.
 	wasRepeated bool
-	// before is the call without this attempt. It is set if a full worker may refuse the attempt.
+	// before is the call without this attempt. It is set if the attempt is taken back when no worker starts it.
 	before *sinkv1.Call
 }
 
@@ -243,12 +243,12 @@ func (a *Attempt) End(l *sinkv1.Ledger) Step {
 		step.Trouble = dueIn(err, firstBackoff)
 	}
 	if len(step.Marks) > 0 {
-		a.set.overdue.ended(a.rows[0], a.call.GetState())
+		a.set.overdue.ended(a.rows[0], a.call)
 	}
 	return step
 }
 
-// takeBack returns the step after which a call is as it was before an attempt that a full worker has refused. It keeps
+// takeBack returns the step after which a call is as it was before an attempt that no worker has started. It keeps
 // its earlier doubt, its number of attempts, and so its place in the queue.
 func (a *Attempt) takeBack(l *sinkv1.Ledger) Step {
 	d, call := edit(l), a.before

@@ -31,16 +31,18 @@ func (s *Set) Direct(row *recordv1.Row, isLocal func() bool) (*Attempt, *sinkv1.
 		return nil, nil
 	case k.needsOneNode() && !isLocal():
 		return nil, nil
-	case k.runner != nil && k.runner.Demand(new(k.envelope(row))).IsLimited(): // only a ledger can take a refused attempt back
-		return nil, nil
 	}
 	c := &pendingCall{Lane: Lane{Rows: []*recordv1.Row{row}}, set: s, cfg: &s.cfg, state: v.state, sink: k, draft: edit(nil), call: newCall(v.state, k, row)}
+	c.direct = true
+	if demand := c.demand(); demand.IsLimited() || demand.Obstacle() != nil {
+		return nil, nil
+	}
 	if c.stage() != waiting || (row.GetDeadline() != 0 && s.cfg.timeLeft(c.call) <= 0) {
 		return nil, nil
 	}
 	step := c.fromWaiting()
 	step.Turn.Release()
-	if step.Attempt == nil || step.Attempt.before != nil { // a worker with a limit may just have connected
+	if step.Attempt == nil || step.Attempt.turn.demand.IsLimited() { // a worker with a limit may just have connected
 		step.Attempt.Release()
 		return nil, nil
 	}

@@ -2,12 +2,12 @@ package sink
 
 import (
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"time"
 
 	"writ/connectors"
-	"writ/internal/base/problem"
 	"writ/internal/base/util/pause"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -18,21 +18,10 @@ import (
 // attempt holds back the repetition, and keeps the late reply until the call's lane takes it. All this is in memory:
 // after a change of leader, only a success counts, which its worker lists as an orphan.
 const (
-	// A repetition waits until the sink has had no late reply for holdTimeouts times its timeout, and at least for
-	// minHold. So a function that hangs is repeated soon, and one in a queue that moves is not. The wait never exceeds
-	// maxHold, or half of the key's window.
-	holdTimeouts = 4
-	minHold      = time.Minute
-	maxHold      = time.Hour
-	// holdPoll is the longest time for which a lane sleeps while its repetition waits.
-	holdPoll = 5 * time.Second
 	// keepLate is how long a late reply waits for its lane, and maxLateBytes limits the size of all that do.
 	keepLate     = 10 * time.Minute
 	maxLateBytes = 32 << 20
 	lateOverhead = 1 << 10
-	// A contradiction is listed for listContradiction, and a node lists the latest maxContradictions.
-	listContradiction = 24 * time.Hour
-	maxContradictions = 100
 )
 
 // callName identifies the call for one event.
@@ -48,23 +37,17 @@ func callOf(row *recordv1.Row) callName {
 
 // overdueCall is a call that has an overdue attempt, or a late reply.
 type overdueCall struct {
-	id       string
-	running  []*Attempt // the overdue attempts
-	since    time.Time  // the timeout of the latest of them
-	attempts uint32     // the call's attempts since the first overdue one, which counts too
-	reply    *connectors.Result
-	// verdict is TAKEN or REFUSED once an operator, or the answer to the emitter, has said whether the call has
-	// taken effect.
-	verdict       sinkv1.Call_State
-	ended, listed bool
-}
-
-// contradiction is a late reply that disagrees with a verdict.
-type contradiction struct {
-	name  callName
-	id    string
-	taken bool
-	at    time.Time
+	id           string
+	running      []*Attempt // the overdue attempts
+	first, since time.Time  // the timeouts of the first and the latest of them
+	attempts     uint32     // the call's attempts since the first overdue one, which counts too
+	reply        *connectors.Result
+	replier      uint32 // the number of the attempt that has given the reply
+	// An operator, or the answer to the emitter, has said that the attempts up to denied have had no effect. confirmed is
+	// set if an operator has said that the call has had one.
+	denied           uint32
+	confirmed, ended bool
+	skipped          bool // set if an operator has dropped the call without a verdict
 }
 
 // overdueCalls holds the overdue calls of all sinks on a node. It is safe for concurrent use.
@@ -73,7 +56,7 @@ type overdueCalls struct {
 	calls          map[callName]*overdueCall
 	bytes          int
 	replied        map[string]time.Time // the latest late reply, by sink
-	contradictions []contradiction
+	contradictions contradictions
 }
 
 func lateBytes(r *connectors.Result) int {
@@ -85,7 +68,7 @@ func lateBytes(r *connectors.Result) int {
 
 // watch notes that an attempt is overdue, and waits for its reply in the background.
 func (s *Set) watch(a *Attempt, reply <-chan connectors.Result) {
-	o, row, name := &s.overdue, a.rows[0], callOf(a.rows[0])
+	o, name := &s.overdue, callOf(a.rows[0])
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.calls == nil {
@@ -93,7 +76,7 @@ func (s *Set) watch(a *Attempt, reply <-chan connectors.Result) {
 	}
 	c := o.calls[name]
 	if c == nil {
-		c = &overdueCall{id: a.call.GetEventId(), attempts: 1}
+		c = &overdueCall{id: a.call.GetEventId(), attempts: 1, first: time.Now()}
 		o.calls[name] = c
 	}
 	c.running = append(c.running, a)
@@ -108,7 +91,7 @@ func (s *Set) watch(a *Attempt, reply <-chan connectors.Result) {
 				a.sink.health.called(name.lane, a.turn.class, r)
 			}
 			if o.arrived(a, c, &r, first) {
-				s.remind(row, c)
+				s.remind(a, c)
 			}
 		case <-s.life.Done():
 		}
@@ -124,14 +107,18 @@ func (o *overdueCalls) arrived(a *Attempt, c *overdueCall, r *connectors.Result,
 	c.running = slices.DeleteFunc(c.running, func(other *Attempt) bool { return other == a })
 	o.replied[name.sink] = time.Now()
 	rejected := r.Outcome == connectors.Refused && r.Answer != nil && first && c.attempts == 1
-	if c.reply == nil && (r.Outcome.Done() || rejected) {
-		c.reply = r
+	decides := r.Outcome.Done() || rejected
+	if decides {
+		o.compare(name, c, r, uint32(a.number))
+	}
+	switch {
+	case !decides || c.ended && !c.skipped || c.reply != nil:
+	case c.skipped || o.bytes+lateBytes(r) > maxLateBytes:
+		o.discard(a, c, r)
+	default:
+		c.reply, c.replier = r, uint32(a.number)
 		o.bytes += lateBytes(r)
-		o.compare(name, c)
-		kept = !c.ended && o.bytes <= maxLateBytes
-		if !kept {
-			o.dropReply(c)
-		}
+		kept = true
 	}
 	o.forget(name, c)
 	return kept
@@ -139,8 +126,8 @@ func (o *overdueCalls) arrived(a *Attempt, c *overdueCall, r *connectors.Result,
 
 // remind has a late reply's lane delivered again until it has taken the reply. One reminder is not enough, because
 // the lane may be about to park.
-func (s *Set) remind(row *recordv1.Row, c *overdueCall) {
-	o, name := &s.overdue, callOf(row)
+func (s *Set) remind(a *Attempt, c *overdueCall) {
+	o, row, name := &s.overdue, a.rows[0], callOf(a.rows[0])
 	ctx, cancel := context.WithTimeout(s.life, keepLate)
 	defer cancel()
 	waits := func() bool {
@@ -149,15 +136,29 @@ func (s *Set) remind(row *recordv1.Row, c *overdueCall) {
 		return c.reply != nil
 	}
 	for n := 1; waits() && ctx.Err() == nil; n++ {
-		if s.cfg.Redeliver != nil {
-			s.cfg.Redeliver(ctx, row)
+		if s.cfg.Ledger != nil { // a paused lane does not act on its verdict
+			ledger, _ := s.cfg.Ledger(a.Name().Destination)
+			o.reply(row, a.Name().callIn(ledger, c.id))
+		}
+		if s.cfg.Redeliver != nil && s.cfg.Redeliver(ctx, row) {
+			break
 		}
 		pause.For(ctx, pause.Nth(n, time.Second, time.Minute))
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if c.reply != nil {
+		o.discard(a, c, c.reply)
+	}
 	o.dropReply(c)
 	o.forget(name, c)
+}
+
+// discard reports a late success that its call has not taken, unless its worker keeps it for the next leader.
+func (o *overdueCalls) discard(a *Attempt, c *overdueCall, r *connectors.Result) {
+	if r.Outcome.Done() && !a.custody.Released() {
+		o.contradictions.warnUnjudged(callOf(a.rows[0]), c.id)
+	}
 }
 
 // dropReply frees a call's reply. The caller holds mu.
@@ -175,26 +176,10 @@ func (o *overdueCalls) forget(name callName, c *overdueCall) {
 	}
 }
 
-// compare lists a reply that contradicts its call's verdict. The caller holds mu.
-func (o *overdueCalls) compare(name callName, c *overdueCall) {
-	if c.reply == nil || c.listed || c.verdict == sinkv1.Call_STATE_UNSPECIFIED || c.reply.Outcome.Done() == (c.verdict == sinkv1.Call_TAKEN) {
-		return
-	}
-	c.listed = true
-	o.list(name, c.id, c.reply.Outcome.Done())
-}
-
-// contradict lists an orphan's result that contradicts its call's verdict.
-func (o *overdueCalls) contradict(name callName, id string, taken bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.list(name, id, taken)
-}
-
-// list adds a contradiction, unless its call has one. The caller holds mu.
-func (o *overdueCalls) list(name callName, id string, taken bool) {
-	if !slices.ContainsFunc(o.contradictions, func(c contradiction) bool { return c.name == name }) {
-		o.contradictions = append(o.contradictions[max(0, len(o.contradictions)+1-maxContradictions):], contradiction{name, id, taken, time.Now()})
+// compare lists an attempt's reply if it contradicts its call's verdict. The reply may be nil. The caller holds mu.
+func (o *overdueCalls) compare(name callName, c *overdueCall, r *connectors.Result, attempt uint32) {
+	if r != nil && (r.Outcome.Done() && attempt <= c.denied || !r.Outcome.Done() && c.confirmed) {
+		o.contradictions.add(name, c.id, r.Outcome.Done())
 	}
 }
 
@@ -210,13 +195,12 @@ func (o *overdueCalls) with(row *recordv1.Row, f func(callName, *overdueCall)) {
 // reply returns the late reply that decides a call, or nil. It also notes the verdict that the ledger has for it.
 func (o *overdueCalls) reply(row *recordv1.Row, call *sinkv1.Call) (r *connectors.Result) {
 	o.with(row, func(name callName, c *overdueCall) {
-		if call.GetSettled() && c.verdict == sinkv1.Call_STATE_UNSPECIFIED {
-			c.verdict = sinkv1.Call_REFUSED
-			if call.GetState() == sinkv1.Call_TAKEN {
-				c.verdict = sinkv1.Call_TAKEN
-			}
-			o.compare(name, c)
+		if call.GetSettled() && call.GetState() == sinkv1.Call_TAKEN {
+			c.confirmed = true
+		} else if call.GetSettled() {
+			c.denied = call.GetAttempts()
 		}
+		o.compare(name, c, c.reply, c.replier)
 		r = c.reply
 	})
 	return r
@@ -227,55 +211,30 @@ func (o *overdueCalls) repeated(row *recordv1.Row) {
 	o.with(row, func(_ callName, c *overdueCall) { c.attempts++ })
 }
 
-// ended notes that the call for an event has ended in the given state.
-func (o *overdueCalls) ended(row *recordv1.Row, state sinkv1.Call_State) {
+// ended notes that the call for an event has ended. Its overdue attempts are unwanted if another one has ended it. After
+// an operator's verdict they run on, because their results may contradict it.
+func (o *overdueCalls) ended(row *recordv1.Row, call *sinkv1.Call) {
 	o.with(row, func(name callName, c *overdueCall) {
-		if state == sinkv1.Call_REFUSED {
-			c.verdict = state
+		if call.GetState() == sinkv1.Call_REFUSED {
+			c.denied = math.MaxUint32
 		}
-		if IsGivenUp(row) {
+		if IsGivenUp(row) || !call.GetSettled() && call.GetState() != sinkv1.Call_DROPPED {
 			for _, a := range c.running {
 				a.GiveUp()
 			}
 		}
 		c.ended = true
-		o.compare(name, c)
+		c.skipped = call.GetState() == sinkv1.Call_DROPPED && !call.GetSaga()
+		o.compare(name, c, c.reply, c.replier)
 		o.dropReply(c)
 		o.forget(name, c)
 	})
 }
 
-// hold returns how much longer the repetition of a call waits for an overdue attempt.
-func (o *overdueCalls) hold(k *sink, row *recordv1.Row) (left time.Duration) {
-	o.with(row, func(name callName, c *overdueCall) {
-		if len(c.running) == 0 {
-			return
-		}
-		limit := maxHold
-		if k.promise.KeyWindow > 0 {
-			limit = min(limit, k.promise.KeyWindow/2-k.timeout())
-		}
-		quiet := min(time.Since(c.since), time.Since(o.replied[name.sink]))
-		left = min(limit-time.Since(c.since), max(minHold, holdTimeouts*k.timeout())-quiet)
-	})
-	return left
-}
-
-// Problems lists the late replies that have contradicted a verdict.
-func (s *Set) Problems() (list []*writv1.Problem) {
+// Problems lists the functions that hang, and the results that have contradicted a verdict.
+func (s *Set) Problems() []*writv1.Problem {
 	o := &s.overdue
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.contradictions = slices.DeleteFunc(o.contradictions, func(c contradiction) bool { return time.Since(c.at) >= listContradiction })
-	for _, c := range o.contradictions {
-		verdict, reply := "has taken effect", "rejected it"
-		if c.taken {
-			verdict, reply = "has had no effect", "reported its success"
-		}
-		subject := &writv1.Subject{Node: s.cfg.Node, Sink: c.name.sink, Tenant: c.name.lane.source.Tenant, Id: c.id}
-		list = append(list, problem.New(problem.ReplyContradicts, subject,
-			"the verdict on call %s from %v to %s/%s was that it %s, but its function %s at %s: compare the entity with the receiver's records",
-			c.id, c.name.lane.source, c.name.sink, c.name.lane.key, verdict, reply, c.at.UTC().Format(time.RFC3339)))
-	}
-	return list
+	return append(o.hung(s.cfg.Node), o.contradictions.problems(s.cfg.Node)...)
 }

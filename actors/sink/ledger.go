@@ -17,7 +17,9 @@ import (
 // matters because every commit contains the whole ledger.
 const (
 	maxPending = 128
+	// Ended calls that an operator has settled have a limit of their own, because a late result may contradict them.
 	maxEnded   = 4
+	maxSettled = 32
 )
 
 // LedgerOf returns the ledger in an entity's record, or nil if the state has another type. It omits the
@@ -135,7 +137,7 @@ func needsProof(call *sinkv1.Call) bool { return call.GetDeadline() != 0 || call
 // its count of attempts.
 func expendable(call *sinkv1.Call) bool {
 	awaitsOrHasVerdict := call.GetState() == sinkv1.Call_UNKNOWN || call.GetSettled() && call.GetState() != sinkv1.Call_OPEN
-	return !keepsDoubt(call) && !call.GetGivenUp() && call.GetUnknownAttempts() == 0 && !awaitsOrHasVerdict
+	return !keepsDoubt(call) && !call.GetGivenUp() && call.GetUnknownAttempts() == 0 && !awaitsOrHasVerdict && !call.GetRepeated()
 }
 
 func sameEmitter(a, b *sinkv1.Call) bool {
@@ -176,7 +178,25 @@ func (d draft) end(call *sinkv1.Call, state sinkv1.Call_State) {
 	call.State, call.NotBefore, call.Revision, call.Body = state, 0, 0, nil
 	call.Reason = lastingReason(call)
 	call.Reply = nil
-	d.Ended = append(d.Ended[max(0, len(d.Ended)+1-maxEnded):], call)
+	limit := maxEnded
+	if wasSettled(call) {
+		limit = maxSettled
+	}
+	d.Ended = append(d.Ended, call)
+	for i, other := range slices.Backward(d.Ended) {
+		if wasSettled(other) != wasSettled(call) {
+			continue
+		}
+		limit--
+		if limit < 0 {
+			d.Ended = slices.Delete(d.Ended, i, i+1)
+		}
+	}
+}
+
+// wasSettled reports whether an operator has stated the outcome of an attempt at a call.
+func wasSettled(call *sinkv1.Call) bool {
+	return call.GetRepeated() || call.GetSettled() && call.GetAttempts() > 0
 }
 
 // lastingReason returns the part of an expired call's last error that certainly has no personal data.

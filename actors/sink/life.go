@@ -7,6 +7,7 @@ import (
 
 	"writ/actors/entity"
 	"writ/connectors"
+	"writ/internal/kinds/remote"
 	nodev1 "writ/proto/writ/node/v1"
 	recordv1 "writ/proto/writ/record/v1"
 	sinkv1 "writ/proto/writ/sink/v1"
@@ -56,7 +57,7 @@ type Lane struct {
 	Rows []*recordv1.Row
 	// Turn is the turn for which the previous step has made the lane wait, or nil. Next takes it over.
 	Turn *Turn
-	// Held is set while the shard starts no calls, because it is being handed over.
+	// Held is set while the shard starts no calls, because it is being handed over or stopped.
 	Held bool
 }
 
@@ -84,7 +85,7 @@ func (s *Set) Next(lane Lane) (step Step) {
 	}
 	step = c.cfg.answerUnknown(c.next(), c.call, row)
 	if len(step.Marks) > 0 {
-		s.overdue.ended(row, c.call.GetState())
+		s.overdue.ended(row, c.call)
 	}
 	if k != nil && (len(step.Marks) > 0 || c.call.GetGivenUp()) {
 		k.health.ended(laneOf(row))
@@ -103,6 +104,8 @@ type pendingCall struct {
 	call  *sinkv1.Call
 	// resumed is set if Turn was kept for this delivery, and keepsTurn if it is to be kept for the next one.
 	resumed, keepsTurn bool
+	// direct is set for a direct attempt, which has no ledger that could take it back.
+	direct bool
 }
 
 func (c *pendingCall) stage() stage { return stageOf(c.call, c.Rows[0], c.state.GetRestores()) }
@@ -160,6 +163,9 @@ func (c *pendingCall) fromWaiting() Step {
 		return Step{Trouble: c.delay(time.Second, "its deadline cannot be checked until the node trusts its clock")}
 	case c.cfg.timeLeft(c.call) <= 0:
 		c.call.Expired, c.call.Settled = true, false
+		if err := c.demand().Obstacle(); errors.Is(err, remote.ErrNoWorker) {
+			c.call.Reason = err.Error()
+		}
 		if c.cfg.CountExpired != nil {
 			c.cfg.CountExpired(c.Rows[0].GetDestination().GetKind())
 		}

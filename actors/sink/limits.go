@@ -3,6 +3,7 @@ package sink
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -10,6 +11,7 @@ import (
 
 	"writ/internal/base/util/fair"
 	"writ/internal/base/util/pause"
+	"writ/internal/kinds/remote"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -78,9 +80,11 @@ type limiter struct {
 
 	firsts, retries fair.Queue[*Turn] // by tenant and Turn.function
 	queuedSince     time.Time         // when firsts was last empty
-	streak          int               // first attempts since the last retry
-	timer           *time.Timer       // grants the turns that only wait for their time
-	moved           time.Time         // when a turn last came
+	// unservedAt is when each function has last lacked a worker since then. That wait says nothing about the sink's load.
+	unservedAt map[string]time.Time
+	streak     int         // first attempts since the last retry
+	timer      *time.Timer // grants the turns that only wait for their time
+	moved      time.Time   // when a turn last came
 	// kept holds the turns of lanes that are between two deliveries.
 	kept map[laneName]*Turn
 	// The rate is enforced when a turn is granted, and again when its call is sent. Otherwise attempts would pile up
@@ -124,6 +128,7 @@ func (l *limiter) join(t *Turn) bool {
 	}
 	if l.firsts.Len() == 0 {
 		l.queuedSince = time.Now()
+		l.unservedAt = nil
 	}
 	t.queued, t.granted = true, make(chan struct{})
 	// A turn that the throttle has given a time keeps the order of those times.
@@ -191,7 +196,7 @@ func (l *limiter) grant() {
 			l.admitted.reserve(t.events, l.rate)
 		}
 		if t.notBefore.IsZero() { // otherwise it has waited for its receiver
-			t.queueAge = time.Since(l.queuedSince)
+			t.queueAge = min(time.Since(l.queuedSince), time.Since(l.unservedAt[t.function]))
 		}
 		t.queued, t.holds = false, true
 		l.moved = time.Now()
@@ -209,6 +214,7 @@ func (l *limiter) next() (_ *Turn, wait time.Duration) {
 	if l.elsewhere != nil && l.used+l.elsewhere() >= l.slots {
 		return nil, elsewherePoll
 	}
+	var blocked []string // the functions without a place, for which thousands of tenants may wait
 	ready := func(t *Turn) bool {
 		if early := time.Until(t.notBefore); early > 0 {
 			wait = min(cmp.Or(wait, early), early)
@@ -218,7 +224,11 @@ func (l *limiter) next() (_ *Turn, wait time.Duration) {
 		if !t.class.first() && l.suspect > 0 && !fair.Allows(int64(l.suspect+1), int64(l.suspect+1), int64(l.slots)) {
 			return false
 		}
-		if !t.demand.Reserve() {
+		if slices.Contains(blocked, t.function) || l.followsAnother(t) {
+			return false
+		}
+		if !l.reserve(t) {
+			blocked = append(blocked, t.function)
 			wait = min(cmp.Or(wait, elsewherePoll), elsewherePoll)
 			return false
 		}
@@ -238,6 +248,32 @@ func (l *limiter) next() (_ *Turn, wait time.Duration) {
 		}
 	}
 	return nil, wait
+}
+
+// followsAnother reports whether an older first attempt of the tenant's other functions could start. Functions without a
+// limit thus share one order, in which only those without a worker are passed.
+func (l *limiter) followsAnother(t *Turn) bool {
+	if t.demand == nil || !t.class.first() {
+		return false
+	}
+	for other := range l.firsts.OldestOf(t.tenant) {
+		if other.accepted < t.accepted && other.notBefore.IsZero() && other.demand.Obstacle() == nil && !other.demand.IsLimited() {
+			return !t.demand.IsLimited()
+		}
+	}
+	return false
+}
+
+// reserve reports whether a turn has got its place in a worker, or needs none.
+func (l *limiter) reserve(t *Turn) bool {
+	err := t.demand.Reserve()
+	if errors.Is(err, remote.ErrNoWorker) {
+		if l.unservedAt == nil {
+			l.unservedAt = map[string]time.Time{}
+		}
+		l.unservedAt[t.function] = time.Now()
+	}
+	return err == nil
 }
 
 func (l *limiter) grantAfter(wait time.Duration) {
@@ -338,14 +374,21 @@ func (l *limiter) running() int {
 	return l.used
 }
 
-// problem describes a sink whose slots are all held by overdue calls, and is otherwise empty.
+// problem describes a sink whose slots are all held by overdue calls, or whose calls lack a worker. It is otherwise empty.
 func (l *limiter) problem() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.overdue < l.slots {
-		return ""
+	if l.overdue >= l.slots {
+		return `its "concurrency" is used up by functions that still run after their timeout: give their I/O a timeout, and restart the workers`
 	}
-	return `its "concurrency" is used up by functions that still run after their timeout: give their I/O a timeout, and restart the workers`
+	for _, queue := range []*fair.Queue[*Turn]{&l.firsts, &l.retries} {
+		for t := range queue.Oldest {
+			if t.lacksWorker() {
+				return fmt.Sprintf("calls of kind %s wait: %v", t.demand.Function.Kind, remote.ErrNoWorker)
+			}
+		}
+	}
+	return ""
 }
 
 // whyFull names the limit for which turns wait.

@@ -1,8 +1,8 @@
 package sink
 
 import (
+	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 
@@ -19,25 +19,98 @@ import (
 // maxReviews limits the orphans whose lanes are being looked up at once.
 const maxReviews = 32
 
-// stamp travels with an attempt. It has what the ledger forgets when the call is repeated or ends.
-type stamp struct {
-	cluster         string
-	epoch, position uint64 // of the event
-	began           int64
-}
+// standing is what the ledger says of an orphan's call.
+type standing int
 
-const stampLayout = "%s %d %d %d"
+const (
+	foreign       standing = iota // it belongs to the cluster before a restore
+	unrecorded                    // the ledger lacks it, and its lane may still have it
+	forgotten                     // it has ended, and its outcome is not known
+	taken                         // an attempt has succeeded
+	confirmed                     // an operator has said that this very attempt has taken effect
+	accepted                      // an operator has said that one of several has
+	denied                        // it has ended, and this attempt is said to have had no effect
+	deniedButOpen                 // an operator has said so, and has had the call repeated
+	ahead                         // the attempt is newer than this copy of the ledger
+	superseded                    // a later attempt has begun, or this one's outcome is recorded
+	awaited                       // the attempt has no recorded result
+	doubted                       // it is the latest attempt, and is recorded as in doubt
+	abandoned                     // likewise, and an operator has given the call up
+	standings
+)
 
-func (s stamp) String() string {
-	return fmt.Sprintf(stampLayout, s.cluster, s.epoch, s.position, s.began)
-}
+// treatment says what is done about an orphan.
+type treatment int
 
-// stampOf returns an orphan's stamp. It is zero if a node of version 0.9.0 has started the attempt.
-func stampOf(o workerproto.Orphan) (s stamp) {
-	if _, err := fmt.Sscanf(o.Stamp, stampLayout, &s.cluster, &s.epoch, &s.position, &s.began); err != nil {
-		return stamp{}
+const (
+	leave  treatment = 0
+	adopt  treatment = 1 << iota // its lane is woken, even if it is parked, and takes it over
+	stop                         // it is told that it is unwanted
+	forget                       // likewise, and its worker drops its result
+	report                       // it is listed as a contradiction
+	warn                         // its key is logged
+)
+
+// treat decides about an orphan. A success always counts. Any other result says nothing about a repetition, so it counts
+// only for the latest attempt. A running orphan is forgotten only if its result could contradict nothing.
+func treat(state workerproto.OrphanState, call standing) treatment {
+	row := [standings]struct{ running, replied, declined, failed treatment }{
+		foreign:       {leave, warn, leave, leave},
+		unrecorded:    {adopt, adopt, adopt, adopt},
+		forgotten:     {stop, warn | forget, forget, forget},
+		taken:         {forget, forget, forget, forget},
+		confirmed:     {stop, forget, report | forget, forget},
+		accepted:      {stop, forget, forget, forget},
+		denied:        {stop, report | forget, forget, forget},
+		deniedButOpen: {leave, report | adopt, forget, forget},
+		ahead:         {leave, adopt, leave, leave},
+		superseded:    {leave, adopt, forget, forget},
+		awaited:       {adopt, adopt, adopt, adopt},
+		doubted:       {adopt, adopt, adopt, forget},
+		abandoned:     {leave, adopt, adopt, forget},
+	}[call]
+	switch state {
+	case workerproto.Running:
+		return row.running
+	case workerproto.Replied:
+		return row.replied
+	case workerproto.Declined:
+		return row.declined
+	case workerproto.Failed:
+		return row.failed
 	}
-	return s
+	return leave
+}
+
+// standingOf compares an orphan with its call, which may be nil. A verdict counts before the call's lane has acted on it.
+func standingOf(o workerproto.Orphan, call *sinkv1.Call, ended bool) standing {
+	at := stampOf(o)
+	latest := o.Attempt == call.GetAttempts() && at.began == call.GetLastAt()
+	switch closed := ended || hasVerdict(call); {
+	case call == nil:
+		return unrecorded
+	case !closed && o.Attempt > call.GetAttempts():
+		return ahead
+	case !closed && at.precedesVerdict(call):
+		return deniedButOpen
+	case at.precedesVerdict(call), closed && call.GetState() == sinkv1.Call_REFUSED:
+		return denied
+	case closed && call.GetState() != sinkv1.Call_TAKEN:
+		return forgotten
+	case closed && !call.GetSettled():
+		return taken
+	case closed && latest && at.alone:
+		return confirmed
+	case closed:
+		return accepted
+	case latest && isUnanswered(call):
+		return awaited
+	case !latest || !call.GetInDoubt() || call.GetPostponed() || call.GetState() == sinkv1.Call_REFUSED:
+		return superseded
+	case call.GetGivenUp():
+		return abandoned
+	}
+	return doubted
 }
 
 // orphansOf returns the orphans in an event's lane.
@@ -48,23 +121,11 @@ func (s *Set) orphansOf(row *recordv1.Row) []workerproto.Orphan {
 	})
 }
 
-// counts reports whether an orphan is to be taken over for its pending call. A success always is. Anything else says
-// nothing about a repetition, so it counts only as the latest attempt, whose outcome is still open.
-func counts(o workerproto.Orphan, call *sinkv1.Call) bool {
-	began := stampOf(o).began
-	switch {
-	case hasVerdict(call):
-		return false
-	case o.State == workerproto.Replied:
-		return true
-	case o.Attempt != call.GetAttempts() || began != 0 && began != call.GetLastAt():
-		return false
-	case isUnanswered(call):
-		return true
-	case o.State == workerproto.Failed, o.State == workerproto.Running && call.GetGivenUp():
-		return false
-	}
-	return call.GetInDoubt() && !call.GetPostponed() && call.GetState() != sinkv1.Call_REFUSED
+// orphans returns those that are attempts at the call.
+func (c *pendingCall) orphans() []workerproto.Orphan {
+	return slices.DeleteFunc(c.set.orphansOf(c.Rows[0]), func(o workerproto.Orphan) bool {
+		return !c.tickets(new(c.sink.envelope(c.Rows[0]))).includes(o)
+	})
 }
 
 // adoptOrphan returns the orphan that the call is to take over, if there is one. It makes the call unanswered again.
@@ -73,8 +134,12 @@ func (c *pendingCall) adoptOrphan() (chosen workerproto.Orphan, found bool) {
 	if row.GetDirect().GetAnswer() != nil {
 		return chosen, false
 	}
-	for _, o := range c.set.orphansOf(row) {
-		if chosen.State != workerproto.Replied && counts(o, call) && c.tickets(new(c.sink.envelope(row))).includes(o) {
+	for _, o := range c.orphans() {
+		how := treat(o.State, standingOf(o, call, false))
+		if how&report != 0 {
+			c.set.overdue.contradictions.add(callOf(row), call.GetEventId(), o.State == workerproto.Replied)
+		}
+		if how&adopt != 0 && chosen.State != workerproto.Replied {
 			chosen, found = o, true
 		}
 	}
@@ -82,9 +147,6 @@ func (c *pendingCall) adoptOrphan() (chosen workerproto.Orphan, found bool) {
 		return chosen, false
 	}
 	c.cfg.Workers.Unlist(chosen)
-	if began := stampOf(chosen).began; call.GetRepeated() && began != 0 && (call.GetFirstAt() == 0 || began < call.GetFirstAt()) {
-		c.set.overdue.contradict(callOf(row), call.GetEventId(), true)
-	}
 	call.State, call.Reason = sinkv1.Call_OPEN, noReplyRecorded
 	call.InDoubt = true
 	call.Settled, call.Postponed = false, false
@@ -129,8 +191,7 @@ func (s *Set) reviewOrphans(ctx context.Context) {
 	reviewing.Wait()
 }
 
-// review wakes the lane of an orphan that counts, even if it is parked, and dismisses one that no longer does. Only the
-// node that has the call's ledger acts.
+// review treats an orphan, if this node has its call's ledger.
 func (s *Set) review(ctx context.Context, o workerproto.Orphan) {
 	at := stampOf(o)
 	name := AttemptName{
@@ -142,36 +203,25 @@ func (s *Set) review(ctx context.Context, o workerproto.Orphan) {
 		return
 	}
 	row := &recordv1.Row{Source: protoref.Of(name.Source), Destination: protoref.Of(name.Destination), Epoch: at.epoch, LaneSequence: at.position}
-	if o.Stamp == "" {
-		s.reviewUnstamped(ctx, o, ledger, row)
-		return
+	var call *sinkv1.Call
+	how := treat(o.State, foreign)
+	if at.cluster == s.cfg.State().GetClusterId() {
+		call = name.callIn(ledger, at.key)
+		how = treat(o.State, standingOf(o, call, slices.Contains(ledger.GetEnded(), call)))
 	}
-	if at.cluster != s.cfg.State().GetClusterId() {
-		return
+	key := cmp.Or(call.GetEventId(), at.key)
+	if how&report != 0 {
+		s.overdue.contradictions.add(callOf(row), key, o.State == workerproto.Replied)
 	}
-	call, finished := name.callIn(ledger), o.State != workerproto.Running
-	switch {
-	case slices.Contains(ledger.GetEnded(), call):
-		taken := call.GetState() == sinkv1.Call_TAKEN
-		if o.State == workerproto.Replied && call.GetState() == sinkv1.Call_REFUSED || o.State == workerproto.Declined && taken && call.GetSettled() && call.GetAttempts() == 1 {
-			s.overdue.contradict(callOf(row), call.GetEventId(), !taken)
-		}
-		s.cfg.Workers.Dismiss(o, finished || taken && !call.GetSettled())
-	case call == nil || counts(o, call): // the ledger lacks direct attempts, and most calls that have ended
+	if how&adopt != 0 {
 		if ended := s.cfg.Redeliver(ctx, row); ended && call == nil {
-			s.cfg.Workers.Dismiss(o, finished)
+			how = treat(o.State, forgotten)
 		}
-	case finished && !hasVerdict(call) && o.Attempt <= call.GetAttempts():
-		s.cfg.Workers.Dismiss(o, true)
 	}
-}
-
-// reviewUnstamped wakes the lane of an attempt by version 0.9.0. It dismisses nothing, because the event is not known.
-func (s *Set) reviewUnstamped(ctx context.Context, o workerproto.Orphan, ledger *sinkv1.Ledger, row *recordv1.Row) {
-	for _, call := range ledger.GetPending() {
-		if call.GetSourceKind() == o.Source.Kind && call.GetSourceId() == o.Source.ID && counts(o, call) {
-			row.LaneSequence = call.GetLaneSequence()
-			s.cfg.Redeliver(ctx, row)
-		}
+	if how&warn != 0 {
+		s.overdue.contradictions.warnUnjudged(callOf(row), key)
+	}
+	if how&(stop|forget) != 0 {
+		s.cfg.Workers.Dismiss(o, how&forget != 0)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"writ/actors/entity"
+	"writ/internal/kinds/remote"
 )
 
 // A call can outlast many deliveries. Its sink answers each of them in time with a transient error that reports the
@@ -58,7 +59,23 @@ func (k *sink) report(p Progress, text string) *entity.Error {
 
 // reportQueued returns the report on a call that has waited for its turn for the given time.
 func (k *sink) reportQueued(t *Turn, age time.Duration) error {
-	return k.report(Progress{Queued, age}, "the call is queued, because "+t.whyWaiting())
+	return k.reportWait(t, Progress{Queued, age}, "the call is queued")
+}
+
+// reportWait returns the report on a call that waits for its turn, with the reason.
+func (k *sink) reportWait(t *Turn, p Progress, text string) error {
+	err := k.report(p, text+", because "+t.whyWaiting())
+	if !t.lacksWorker() {
+		return err
+	}
+	t.demand.CountNoWorker()
+	return err.With(entity.WaitsFor, remote.WaitsForWorker).With(dueDetail, maxLaneSleep.String()).With(postponedDetail, "")
+}
+
+// LacksWorker reports whether a report is about a call that has no worker. It keeps its place, but is not healthy.
+func LacksWorker(report error) bool {
+	e, ok := errors.AsType[*entity.Error](report)
+	return ok && e.Details[entity.WaitsFor] == remote.WaitsForWorker
 }
 
 // Progress returns the report on an attempt that has run for the given time.

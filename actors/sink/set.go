@@ -1,7 +1,9 @@
 package sink
 
 import (
+	"cmp"
 	"context"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -20,10 +22,11 @@ import (
 	sinkv1 "writ/proto/writ/sink/v1"
 )
 
-// Config holds the dependencies of a node's sinks. ClockUnconfirmed, SigningTime, CountExpired,
+// Config holds the dependencies of a node's sinks. Logger, ClockUnconfirmed, SigningTime, CountExpired,
 // CountPostponed, Redeliver, Workers, Ledger and CallBytes are optional.
 type Config struct {
 	Node       string
+	Logger     *slog.Logger
 	Registry   *entity.Registry
 	Connectors map[string]connectors.Open
 	Secrets    connectors.Secrets
@@ -104,6 +107,7 @@ type sink struct {
 // NewSet returns a set that opens its connectors on first use. The caller must call Close.
 func NewSet(cfg Config) *Set {
 	s := &Set{cfg: cfg, memory: callMemory{limit: cfg.CallBytes}}
+	s.overdue.contradictions.log = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s.life, s.cancel = context.WithCancel(context.Background())
 	s.latest.Store(&view{})
 	return s

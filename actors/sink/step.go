@@ -180,9 +180,9 @@ func (c *pendingCall) prepare() Step {
 	if wait := time.Duration(call.GetNotBefore() - now); wait > 0 && !wrongClock && call.GetRevision() == k.stored.GetRevision() {
 		return Step{Trouble: k.retry(wait, call)}
 	}
-	if left := c.set.overdue.hold(k, rows[0]); left > 0 {
-		wait := min(left, holdPoll)
-		return Step{Trouble: dueIn(c.delay(wait, `its function still runs after its timeout: if calls queue in the worker, give the function a "limit", or lower the sink's "concurrency"`), wait)}
+	running := c.stillRunning()
+	if err := c.holdRepetition(running); err != nil {
+		return Step{Trouble: err}
 	}
 	if k.records(call) {
 		if !d.hasRoom(call) {
@@ -194,6 +194,9 @@ func (c *pendingCall) prepare() Step {
 	turn, wait := c.takeTurn(a)
 	if turn == nil {
 		return wait
+	}
+	if turn.demand != nil {
+		turn.demand.SparesLast = running > 0 && turn.demand.IsLimited()
 	}
 	a.turn, a.rows = turn, a.rows[:min(len(a.rows), turn.events)]
 	if len(a.rows) < cap(a.rows) { // a long call must not keep the later events in memory
@@ -212,7 +215,7 @@ const noReplyRecorded = "no reply is recorded"
 // start returns the step that begins an attempt, which has its turn.
 func (c *pendingCall) start(a *Attempt, now int64) Step {
 	k, d, call := c.sink, c.draft, c.call
-	if a.turn.demand.IsLimited() {
+	if a.turn.demand != nil && !c.direct {
 		a.before = proto.CloneOf(call)
 	}
 	a.canExpire = call.GetDeadline() != 0 && c.stage() == waiting

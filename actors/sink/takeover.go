@@ -51,36 +51,32 @@ func (k *sink) slotsElsewhere() int {
 
 // tickets names the attempts at one call. Its key would not do, because other events and a restored cluster can have the
 // same one.
-type tickets struct {
-	call            []byte
-	firstAt, lastAt int64 // the ledger's times, for orphans without a stamp
-}
+type tickets []byte
 
 func (c *pendingCall) tickets(e *connectors.Event) tickets {
 	b := appendTexts(make([]byte, 0, 192), c.state.GetClusterId(), e.Tenant, e.ID, e.Sink, e.Key)
-	return tickets{slices.Clip(binary.AppendUvarint(b, e.SenderEpoch)), c.call.GetFirstAt(), c.call.GetLastAt()}
+	return slices.Clip(binary.AppendUvarint(b, e.SenderEpoch))
 }
 
 // of returns the ticket of an attempt. The time tells attempts apart whose count the ledger has forgotten.
 func (t tickets) of(attempt uint32, began int64) string {
-	return uuid(binary.AppendVarint(binary.AppendUvarint(t.call, uint64(attempt)), began))
+	return uuid(binary.AppendVarint(binary.AppendUvarint(t, uint64(attempt)), began))
 }
 
 // includes reports whether an orphan is an attempt at the call.
 func (t tickets) includes(o workerproto.Orphan) bool {
-	return slices.ContainsFunc([]int64{stampOf(o).began, t.lastAt, t.firstAt}, func(began int64) bool { return t.of(o.Attempt, began) == o.Ticket })
+	return t.of(o.Attempt, stampOf(o).began) == o.Ticket
 }
 
 // newCustody returns the custody of the call's latest attempt, or nil if that runs in no worker.
 func (c *pendingCall) newCustody(e *connectors.Event) *remote.Custody {
 	switch {
 	case c.sink.hasTakeovers():
-		row := c.Rows[0]
 		t := c.tickets(e)
 		attempt := c.call.GetAttempts()
 		return &remote.Custody{
-			Ticket:  t.of(attempt, t.lastAt),
-			Stamp:   stamp{c.state.GetClusterId(), row.GetEpoch(), row.GetLaneSequence(), t.lastAt}.String(),
+			Ticket:  t.of(attempt, c.call.GetLastAt()),
+			Stamp:   c.stamp().String(),
 			Repeats: func(o workerproto.Orphan) bool { return o.Attempt < attempt && t.includes(o) },
 		}
 	case c.sink.runner != nil:
@@ -101,7 +97,7 @@ func (c *pendingCall) takeOver() (_ Step, tries bool) {
 		return Step{}, false
 	}
 	orphan, listed := c.adoptOrphan()
-	if !listed && !c.awaitsResult() {
+	if !listed && !c.awaitsResult() && !c.mayHangElsewhere() {
 		return Step{}, false
 	}
 	c.Turn.Release()
@@ -116,7 +112,7 @@ func (c *pendingCall) takeOver() (_ Step, tries bool) {
 		a.custody.Repeats = nil
 		a.wasRepeated = true
 	}
-	a.turn = &Turn{limiter: k.limiter, tenant: e.Tenant, class: untried, bytes: a.requestBytes()}
+	a.turn = &Turn{limiter: k.limiter, tenant: e.Tenant, demand: c.demand(), class: untried, bytes: a.requestBytes()}
 	k.limiter.occupy(a.turn)
 	if IsGivenUp(row) {
 		a.GiveUp()
@@ -192,10 +188,12 @@ func (a *Attempt) Name() AttemptName {
 	return AttemptName{protoref.Entity(row.GetSource()), protoref.Entity(row.GetDestination()), row.GetLaneSequence(), uint32(a.number)}
 }
 
-// callIn returns the pending or ended call that a ledger has for the attempt's event, or nil.
-func (n AttemptName) callIn(l *sinkv1.Ledger) *sinkv1.Call {
-	for _, call := range slices.Concat(l.GetPending(), l.GetEnded()) {
-		if call.GetSourceKind() == n.Source.Kind && call.GetSourceId() == n.Source.ID && call.GetLaneSequence() == n.Position {
+// callIn returns the latest pending or ended call that a ledger has for the attempt's event, or nil. A lane that was purged
+// reuses its positions, so the call's key must match too, unless it is "".
+func (n AttemptName) callIn(l *sinkv1.Ledger, key string) *sinkv1.Call {
+	for _, call := range slices.Backward(slices.Concat(l.GetEnded(), l.GetPending())) {
+		samePlace := call.GetSourceKind() == n.Source.Kind && call.GetSourceId() == n.Source.ID && call.GetLaneSequence() == n.Position
+		if samePlace && (key == "" || key == call.GetEventId()) {
 			return call
 		}
 	}
@@ -204,6 +202,6 @@ func (n AttemptName) callIn(l *sinkv1.Ledger) *sinkv1.Call {
 
 // UnansweredIn reports whether a ledger has the attempt without its result, and whether it has the call at all.
 func (n AttemptName) UnansweredIn(l *sinkv1.Ledger) (unanswered, known bool) {
-	call := n.callIn(l)
+	call := n.callIn(l, "")
 	return isUnanswered(call) && call.GetAttempts() == n.Number, call != nil
 }

@@ -65,7 +65,7 @@ type Turn struct {
 	patience  time.Duration // how long Wait waits
 	seen      seenCall
 	granted   chan struct{}
-	// demand is nil unless the call runs in a worker. function is set if that has a limit, which must delay no other function.
+	// demand is nil unless the call runs in a worker. function names its queue, so that its wait delays no other function.
 	demand   *remote.Demand
 	function string
 	// queueAge is for how long first attempts had been waiting for the sink's limits when the turn came. An event that
@@ -112,7 +112,7 @@ func (c *pendingCall) takeTurn(a *Attempt) (*Turn, Step) {
 		return nil, Step{Trouble: err}
 	}
 	if c.Held {
-		return later(0, "its shard starts no calls while it is being handed over or split")
+		return later(0, "its shard starts no calls while it is being handed over or split, or its nodes are stopping")
 	}
 	if t == nil {
 		t = &Turn{
@@ -122,7 +122,9 @@ func (c *pendingCall) takeTurn(a *Attempt) (*Turn, Step) {
 		if class != failed {
 			t.patience = firstTurnWait
 		}
-		c.addDemand(t, &a.events[0])
+		if t.demand = c.demand(); t.demand != nil {
+			t.function = t.demand.Function.Kind + " " + t.demand.Function.Request
+		}
 		if wait, why := k.throttle.admit(t); wait > 0 {
 			return later(wait, waitingForReceiver+why)
 		}
@@ -139,33 +141,37 @@ func (c *pendingCall) takeTurn(a *Attempt) (*Turn, Step) {
 	t.seen = c.seen()
 	switch {
 	case queued:
+		if c.Turn == nil && t.lacksWorker() { // its relay must soon know that this queue does not move
+			t.patience = minPatience
+		}
 		if class != failed && takesPolls(c.state) {
 			t.patience = Patience(c.Rows[0], t.patience)
 		}
 		return nil, Step{Turn: t}
-	case class == failed && !errors.Is(t.demand.Obstacle(), remote.ErrFull) || t.limiter.isStalled(k.timeout()):
+	case class == failed && t.demand.Obstacle() == nil || t.limiter.isStalled(k.timeout()):
 		return later(0, t.whyWaiting())
 	case c.Turn != nil:
 		c.keepsTurn = true
 		return nil, Step{Trouble: k.reportQueued(t, age)}
 	case class.first() && age >= recentFor:
-		return nil, Step{Trouble: k.report(Progress{Deferred, age}, "the call waits behind a full queue, because "+t.whyWaiting())}
+		return nil, Step{Trouble: k.reportWait(t, Progress{Deferred, age}, "the call waits behind a full queue")}
 	}
 	return later(0, t.whyWaiting())
 }
 
-// addDemand makes the turn of a sink function wait for a place in a worker.
-func (c *pendingCall) addDemand(t *Turn, e *connectors.Event) {
-	if c.sink.runner == nil {
-		return
+// demand returns the call's need for a place in a worker, or nil if it runs in none.
+func (c *pendingCall) demand() *remote.Demand {
+	switch {
+	case c.sink == nil || c.sink.runner == nil:
+		return nil
+	case c.Turn != nil && c.Turn.demand != nil:
+		return c.Turn.demand
 	}
-	t.demand = c.sink.runner.Demand(e)
-	// An attempt that finds no worker would count as the repetition of one that an absent worker still has.
-	t.demand.NeedsWorker = t.class == failed && c.call.GetInDoubt() && c.sink.hasTakeovers()
-	if t.demand.IsLimited() {
-		t.function = e.SourceKind + " " + e.Type
-	}
+	row := c.Rows[0]
+	return c.sink.runner.Demand(&connectors.Event{Sink: c.sink.name, SourceKind: row.GetSource().GetKind(), Type: row.GetEvent().GetType()})
 }
+
+func (t *Turn) lacksWorker() bool { return errors.Is(t.demand.Obstacle(), remote.ErrNoWorker) }
 
 // whyWaiting names the limit for which the turn waits.
 func (t *Turn) whyWaiting() string {

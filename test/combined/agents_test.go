@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"writ/actors/entity"
@@ -143,7 +144,23 @@ func (g *agents) addTo(app *worker.App) {
 		return cmd, nil
 	})
 	app.Kinds = append(app.Kinds, k)
-	app.Functions = append(app.Functions, worker.Function(model, g.think))
+	app.Functions = append(app.Functions, g.function(model))
+}
+
+// function returns the sink's function for one worker. With half of the seeds it has a limit, for which the nodes compete.
+func (g *agents) function(model entity.Sink[*v1.Desk, *v1.Do, *v1.Mark]) worker.SinkFunction {
+	limit := pick(random(g.w.seed, "limit"), 0, 0, 1, 2)
+	if limit == 0 {
+		return worker.Function(model, g.think)
+	}
+	var running atomic.Int32
+	return worker.Function(model, func(ctx context.Context, call worker.SinkCall, request *v1.Do) (*v1.Mark, error) {
+		defer running.Add(-1)
+		if n := int(running.Add(1)); n > limit {
+			g.w.report(violated("a worker keeps a function's limit", "%d calls run at once, and the limit is %d", n, limit))
+		}
+		return g.think(ctx, call, request)
+	}).Limit(limit)
 }
 
 func (g *agents) checkWhole(p *prompt, what string, got []byte, size int) {

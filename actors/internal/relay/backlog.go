@@ -189,6 +189,15 @@ func (b *Backlog) noteProgress(l *Lane) {
 	}
 }
 
+// hasRoomBeside reports whether a quarter of the memory for a lane's destination is free. Lanes that wait for a missing
+// worker leave it to the sink's other functions, and otherwise back off as if they had failed.
+func (b *Backlog) hasRoomBeside(l *Lane) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	d := l.counted
+	return d == nil || b.room(d, 0) > d.sending/3
+}
+
 // ExtendsQueue reports whether lanes to a sink wait on disk behind healthy calls, or have just left it.
 func (b *Backlog) ExtendsQueue(sink string) bool {
 	b.mu.Lock()

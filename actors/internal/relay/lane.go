@@ -224,10 +224,12 @@ func (r *relay) sent(j *job) {
 		if l.state.acked < j.from && l.state.numbered > 0 {
 			r.decide(l, &verdict{sequence: j.from, park: true, reason: errEventGone.Error()})
 		}
-	case progress.Phase == sink.Running || progress.Phase == sink.Queued:
+	case progress.Phase == sink.Running || progress.Phase == sink.Queued && (!sink.LacksWorker(j.err) || r.Backlog.hasRoomBeside(l)):
 		l.phase, l.reported = progress.Phase, true
 		l.polls, l.asked = progress.WantsPoll(j.events[0]), false
-		r.Backlog.noteProgress(l)
+		if !sink.LacksWorker(j.err) {
+			r.Backlog.noteProgress(l)
+		}
 		r.Errors.note(r, l, j.err)
 	case j.err != nil:
 		if before == sink.Running && !sink.DueOf(j.err).Postponed {
@@ -301,7 +303,8 @@ func (r *relay) failedTransiently(l *Lane, err error) {
 	p := r.pauseFor(l, wait)
 	p.transient = true
 	if due.In > 0 {
-		p.alarm = &alarm{lane: LaneName{r.Ref, l.to}, at: time.Now().Add(due.In), postponed: due.Postponed, queued: sink.ProgressOf(err).Phase == sink.Deferred}
+		p.alarm = &alarm{lane: LaneName{r.Ref, l.to}, at: time.Now().Add(due.In), postponed: due.Postponed}
+		p.alarm.queued = sink.ProgressOf(err).Phase == sink.Deferred && !sink.LacksWorker(err)
 	}
 }
 

@@ -58,7 +58,7 @@ func (t *TransientErrors) note(r *relay, l *Lane, err error) {
 	inProgress := due.In == 0 && (reason == "" || reason == entity.OutcomeUnknown) // the next attempt outlasts its delivery
 	latest := transientError{relay: r, text: truncate.UTF8(err.Error(), r.cfg.Limits.Text), reason: reason}
 	switch progress := sink.ProgressOf(err); {
-	case progress.Phase == "":
+	case progress.Phase == "" || sink.LacksWorker(err):
 		latest.postponed = due.Postponed || (inProgress && t.by[at].postponed)
 	case l.failedRuns >= maxFailedRuns:
 		latest.text = fmt.Sprintf("%d long attempts have failed: %s", l.failedRuns, latest.text)

@@ -38,6 +38,7 @@ const (
 	LanesParked       = "lanes_parked"
 	LanesPaused       = "lanes_paused"
 	CallsUnknown      = "calls_unknown"
+	FunctionsHung     = "functions_hung"
 	ReplyContradicts  = "reply_contradicts"
 	DestinationPaused = "destination_paused"
 	RestorePaused     = "restore_paused"
@@ -130,6 +131,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	LanesParked:       {critical, "events", "writlaneparked", private, "{n lane} to {lane} parked"},
 	LanesPaused:       {warning, "events", "lanes_paused", private, "{n lane} to {lane} paused"},
 	CallsUnknown:      {critical, "events", "writsinkcallunknown", private, "{n call} to {lane} of unknown outcome"},
+	FunctionsHung:     {warning, "sinks", "writsinkfunctionshung", private, "Functions of sink {sink} run long after their timeout"},
 	ReplyContradicts:  {warning, "sinks", "writsinkreplycontradicts", private, "Late replies of sink {sink} contradict a verdict"},
 	DestinationPaused: {warning, "events", "lanes_paused", private, "Events to {lane} are paused"},
 	RestorePaused:     {critical, "events", "writtimersheld", public, "All events are paused after a restore"},

@@ -45,6 +45,7 @@ const (
 	Ready    FrameType = "ready"
 	Fetch    FrameType = "fetch"
 	Dismiss  FrameType = "dismiss"
+	Confirm  FrameType = "confirm"
 	Room     FrameType = "room"
 	Leave    FrameType = "leave"
 	Bye      FrameType = "bye"

@@ -83,6 +83,7 @@ type conn struct {
 	status       workerproto.Status
 	posted       []workerproto.Header // the frames about calls that wait to be sent
 	done         []uint64             // the next frame's Header.Done
+	confirmDue   bool                 // set while a timer will send done
 	pings, pongs uint64
 	pingDue      bool // set while a ping is posted
 
@@ -478,7 +479,7 @@ func (c *conn) handle(f *workerproto.Frame) error {
 		c.listOrphans()
 		c.transit, c.pinged = min(c.transit, time.Since(c.pinged)), time.Time{}
 	case workerproto.Ping, workerproto.Tasks, workerproto.Call, workerproto.Unwanted, workerproto.Claim, workerproto.Release,
-		workerproto.Fetch, workerproto.Dismiss, workerproto.Bye: // these only show that the worker is alive
+		workerproto.Fetch, workerproto.Dismiss, workerproto.Confirm, workerproto.Bye: // these only show that the worker is alive
 	}
 	return nil
 }

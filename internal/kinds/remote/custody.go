@@ -11,6 +11,9 @@ import (
 // minSkipped is how long a call runs before a handover may skip it. Waiting for a quick one costs less than its takeover.
 const minSkipped = 500 * time.Millisecond
 
+// confirmDelay is how long the confirmation of a result waits for another frame to carry it.
+const confirmDelay = 20 * time.Millisecond
+
 // Custody is a leader's hold on the function of one attempt (decision 0102). The sink sets the fields, passes it to
 // [Pool.Call] in the context, and ends it with Settle. Its methods accept nil, and are safe for concurrent use.
 type Custody struct {
@@ -81,8 +84,14 @@ func (c *Custody) Worker() string {
 	return c.call.Load().conn.Name
 }
 
-// Refused reports whether the function was not started, because its worker was full.
+// Refused reports whether the function was not started, because its worker was full or has left.
 func (c *Custody) Refused() bool { return c != nil && c.refused.Load() }
+
+// Released reports whether the worker keeps the attempt for another owner.
+func (c *Custody) Released() (released bool) {
+	c.withCall(func(f *functionCall) { released = f.released })
+	return released
+}
 
 // Transferable reports whether a handover loses nothing if it does not wait for the attempt.
 func (c *Custody) Transferable() (promised bool) {
@@ -138,9 +147,21 @@ func (f *functionCall) release() {
 
 // forget lets the worker drop the result of a call. The caller holds the pool's mutex.
 func (f *functionCall) forget() {
-	f.conn.done = append(f.conn.done, f.call.Number)
-	if f.conn.stays { // it waits for this
-		f.conn.pingSoon()
+	c := f.conn
+	c.done = append(c.done, f.call.Number)
+	if !c.confirmDue {
+		c.confirmDue = true
+		time.AfterFunc(confirmDelay, c.confirm)
 	}
 	f.freeReply()
+}
+
+// confirm sends the confirmations that no other frame has carried.
+func (c *conn) confirm() {
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
+	c.confirmDue = false
+	if len(c.done) > 0 {
+		c.post(workerproto.Header{Type: workerproto.Confirm})
+	}
 }

@@ -31,6 +31,9 @@ var errTooManyCalls = fmt.Errorf("each worker has %d calls that have not returne
 // minTimeLeft is how long a node waits for a call that it has taken over after its timeout. The result may be there already.
 const minTimeLeft = time.Second
 
+// NotReturned begins the text of a [RunningError].
+const NotReturned = "the function has not returned: "
+
 // RunningError is the error of a [Pool.Call] whose context has ended while the function was running.
 type RunningError struct {
 	// Ended is closed when the function has returned, or this node no longer has it.
@@ -50,8 +53,8 @@ func (e *RunningError) Result() (*workerproto.Result, []byte, error) {
 	case <-e.Ended:
 	case <-e.notice:
 		e.call.tellUnwanted()
-	case <-e.deposed: // nobody takes it over, and no Stop would reach it
-		e.call.tellUnwanted()
+	case <-e.deposed:
+		e.call.leaveOverdue()
 	}
 	<-e.Ended
 	if errors.Is(e.call.failure, errLost) {
@@ -60,7 +63,7 @@ func (e *RunningError) Result() (*workerproto.Result, []byte, error) {
 	return e.call.result()
 }
 
-func (e *RunningError) Error() string { return "the function has not returned: " + e.cause.Error() }
+func (e *RunningError) Error() string { return NotReturned + e.cause.Error() }
 func (e *RunningError) Unwrap() error { return e.cause }
 
 // functionCall is one call of a sink function, or a claim to one. The pool's mutex protects its mutable fields.
@@ -72,6 +75,7 @@ type functionCall struct {
 	suspect   bool // set while conn.suspects counts it
 	sent      bool
 	abandoned bool
+	refused   bool // see Custody.Refused
 	// unwanted is set once the function is to get that notice, and told once it has been sent.
 	unwanted, told bool
 	// One of returned and failure is set when done is closed.
@@ -117,6 +121,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 			custody.refused.Store(true)
 			return new(workerproto.Full()), nil, nil
 		} else if err != nil {
+			custody.refused.Store(errors.Is(err, ErrNoWorker))
 			return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, err)
 		}
 	} else {
@@ -189,6 +194,7 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 		cause := f.await(ctx, custody)
 		switch sent := f.abandon(); {
 		case !sent:
+			custody.refused.Store(cause == nil)
 			return nil, nil, fmt.Errorf("%w: %w", ErrNotCalled, errUnsent)
 		case f.hasTicket() && isClosed(custody.Aborted):
 			custody.Settle(false)
@@ -198,7 +204,7 @@ func (p *Pool) follow(ctx context.Context, t *task, f *functionCall, custody *Cu
 				Ended: f.done, cause: cause, call: f, task: t, notice: unwanted.Notice(ctx), deposed: custody.Deposed,
 			}
 		case !errors.Is(f.failure, errLost):
-			custody.refused.Store(isRefusal(f.returned))
+			custody.refused.Store(f.refused)
 			if t.suspect && !custody.Refused() {
 				p.suspects.clear(t)
 			}
@@ -253,6 +259,23 @@ func (f *functionCall) tellUnwanted() {
 	f.conn.signal()
 }
 
+// leaveOverdue tells an overdue function that it is unwanted, because its leadership has ended and no Stop would reach
+// it. One with a limit also becomes an orphan, so that the next leader knows of its place.
+func (f *functionCall) leaveOverdue() {
+	c := f.conn
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
+	if isClosed(f.done) || f.released {
+		return
+	}
+	f.unwanted, f.told = true, true
+	c.post(workerproto.Header{Type: workerproto.Unwanted, Number: f.call.Number})
+	if f.hasTicket() && c.placesOf(f.call.Function()) != nil {
+		f.settled = true
+		f.release()
+	}
+}
+
 // result returns the result and the encoded reply of a call that is done, and records its failure.
 func (f *functionCall) result() (*workerproto.Result, []byte, error) {
 	if f.returned == nil {
@@ -286,6 +309,9 @@ func (p *Pool) enqueue(t *task, f *functionCall, custody *Custody) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	custody.Demand.release()
+	if d := custody.Demand; d != nil && d.SparesLast && !d.hasSpare(t.kind) {
+		return ErrFull
+	}
 	c, err := p.choose(t)
 	if err != nil {
 		return err
@@ -413,10 +439,10 @@ func (c *conn) returned(frame *workerproto.Frame) error {
 		c.replied = time.Now()
 	}
 	f.returned = frame
-	c.endCall(f)
 	if isRefusal(frame) {
 		c.refused(f)
 	}
+	c.endCall(f)
 	switch {
 	case !f.settled || f.released:
 	case c.reports && frame.Return.Result.Reply != nil && isClosed(f.custody.Deposed): // the next leader needs this late reply

@@ -2,7 +2,6 @@ package remote
 
 import (
 	"errors"
-	"log/slog"
 	"slices"
 
 	"writ/internal/base/workerproto"
@@ -49,10 +48,6 @@ func (p *Pool) Unlist(o workerproto.Orphan) {
 
 // Dismiss tells an orphan that it is unwanted. If forget is set, its worker also drops its result.
 func (p *Pool) Dismiss(o workerproto.Orphan, forget bool) {
-	if o.State == workerproto.Replied {
-		p.cfg.Logger.Info("a worker has the reply to a call that has ended",
-			slog.String("sink", o.Sink), slog.String("entity", o.Tenant+"/"+o.Source.Kind+"/"+o.Source.ID), slog.Uint64("attempt", uint64(o.Attempt)))
-	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range p.conns {

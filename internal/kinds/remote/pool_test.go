@@ -69,6 +69,9 @@ func (r rig) connect(answer func(net.Conn, *workerproto.Frame), changes ...func(
 	}()
 	go func() {
 		for f := range frames {
+			if f.Type == workerproto.Confirm {
+				continue
+			}
 			if f.Type != workerproto.Ping && f.Type != workerproto.Bye {
 				answer(worker, f)
 			} else {

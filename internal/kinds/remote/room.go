@@ -18,8 +18,9 @@ type Demand struct {
 	Function workerproto.Function
 	// Kind returns the function's kind, or nil. A deploy can change it while the call waits.
 	Kind func() *Kind
-	// NeedsWorker makes the call also wait while there is no worker at all. Otherwise its attempt fails then.
-	NeedsWorker bool
+	// SparesLast keeps the call out of the last free place. Such a call does not wait for that in a queue, where it would
+	// block others: see [Demand.HasSpare].
+	SparesLast bool
 
 	reserved bool // the pool's mutex protects it
 }
@@ -34,11 +35,32 @@ func (d *Demand) IsLimited() bool {
 	return slices.ContainsFunc(d.Pool.conns, func(c *conn) bool { return c.placesOf(d.Function) != nil })
 }
 
+// HasSpare reports whether a place would still be free beside the call's own.
+func (d *Demand) HasSpare() bool {
+	kind := d.Kind()
+	d.Pool.mu.Lock()
+	defer d.Pool.mu.Unlock()
+	return kind == nil || d.hasSpare(kind)
+}
+
+// hasSpare implements HasSpare. The caller holds the pool's mutex.
+func (d *Demand) hasSpare(kind *Kind) bool {
+	free, _ := d.free(kind)
+	return free > 1
+}
+
+// CountNoWorker counts a wait for a missing worker like that of a handler.
+func (d *Demand) CountNoWorker() {
+	if kind := d.Kind(); kind != nil {
+		d.Pool.count(kind.App, NoWorker)
+	}
+}
+
 // Obstacle returns why the call must wait, or nil.
 func (d *Demand) Obstacle() error { return d.check(false) }
 
-// Reserve reports whether the call may start. If so, it keeps a place for it until it is sent or released.
-func (d *Demand) Reserve() bool { return d.check(true) == nil }
+// Reserve is like Obstacle. If the call may start, it also keeps a place for it until it is sent or released.
+func (d *Demand) Reserve() error { return d.check(true) }
 
 func (d *Demand) check(reserves bool) error {
 	if d == nil {
@@ -50,30 +72,38 @@ func (d *Demand) check(reserves bool) error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var room int64
-	busy := false // set if a worker will have room later
-	for _, c := range p.conns {
-		switch {
-		case !c.functions || c.App != kind.App || !p.runs(&c.Worker, kind.Manifest) || !c.mayKind(kind.Name):
-		case c.late || c.Leaving:
-			busy = busy || c.room(d.Function) == 0
-		case c.isUnintroduced():
-			busy = true
-		default:
-			busy = true
-			room += int64(c.room(d.Function))
-		}
-	}
-	switch {
-	case busy && room <= p.reserved[d.Function]:
-		return ErrFull
-	case !busy && d.NeedsWorker:
+	switch free, served := d.free(kind); {
+	case !served:
 		return ErrNoWorker
+	case free <= 0:
+		return ErrFull
 	case reserves:
 		d.reserved = true
 		p.reserved[d.Function]++
 	}
 	return nil
+}
+
+// free returns the places that no other call has taken or reserved, and whether a worker has room or will have it. The
+// caller holds the pool's mutex.
+func (d *Demand) free(kind *Kind) (room int64, served bool) {
+	p := d.Pool
+	for _, c := range p.conns {
+		switch {
+		case !c.functions || c.App != kind.App || !p.runs(&c.Worker, kind.Manifest) || !c.mayKind(kind.Name):
+		case c.late || c.Leaving:
+			served = served || c.room(d.Function) == 0
+		case c.isUnintroduced():
+			served = true
+		default:
+			served = true
+			room += int64(c.room(d.Function))
+		}
+	}
+	if d.reserved {
+		room++
+	}
+	return room - p.reserved[d.Function], served
 }
 
 // Release gives up the place of a call that has not been sent.
@@ -130,9 +160,12 @@ func (c *conn) room(function workerproto.Function) int {
 
 // refused notes that a worker had no place for a call. Its report may arrive later.
 func (c *conn) refused(f *functionCall) {
-	if places := c.placesOf(f.call.Function()); places != nil && f.call.Number > c.placesUpTo && f.answered == nil {
+	places := c.placesOf(f.call.Function())
+	if places != nil && f.call.Number > c.placesUpTo && f.answered == nil {
 		places.Free = 0
 	}
+	// Otherwise the Demand would be met again at once, so the refusal counts as any NotYet.
+	f.refused = places != nil || c.Leaving
 }
 
 func isRefusal(returned *workerproto.Frame) bool {

@@ -4,6 +4,7 @@ package fair
 
 import (
 	"container/list"
+	"iter"
 	"slices"
 )
 
@@ -152,6 +153,15 @@ func (q *Queue[T]) Oldest(yield func(T) bool) {
 			if !yield(item) {
 				return
 			}
+		}
+	}
+}
+
+// OldestOf yields the oldest item of each owner whose path begins with a name.
+func (q *Queue[T]) OldestOf(name string) iter.Seq[T] {
+	return func(yield func(T) bool) {
+		if owner := q.owners[name]; owner != nil {
+			owner.Oldest(yield)
 		}
 	}
 }
