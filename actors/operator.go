@@ -135,6 +135,13 @@ func (r *Runtime) SinkCalls(number uint32) (open int, long bool) {
 	return 0, false
 }
 
+// AwaitSinkDecisions waits until SinkAttempts lists all of a shard's attempts that an earlier hold has not prevented.
+func (r *Runtime) AwaitSinkDecisions(ctx context.Context, number uint32) {
+	if s := r.shard(number); s != nil {
+		s.AwaitSinkDecisions(ctx)
+	}
+}
+
 // SinkAttempts names a shard's attempts at calls whose results are not committed.
 func (r *Runtime) SinkAttempts(number uint32) []sink.AttemptName {
 	if s := r.shard(number); s != nil {

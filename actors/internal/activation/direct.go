@@ -66,7 +66,7 @@ func (ds *directCalls) begin(d *decision, p *proposal) {
 		if row.GetRequest().GetSaga() == "" || row.GetRequest().GetCommand() || !ds.hasLaneAlone(d, row) {
 			continue
 		}
-		open, held := a.shard.sinkCalls.enter(row.GetDestination().GetKind())
+		open, held := a.enterCall(row.GetDestination().GetKind())
 		dc := &directCall{owner: a, row: row, open: open}
 		if held {
 			dc.release()

@@ -208,6 +208,9 @@ func (sg *sagas) begin(d *decision, from origin) error {
 	if err := sg.stepped(s, entityext.FirstStep, next, s.declared.GetDeadline().AsDuration()); err != nil {
 		return sg.invalid(entityext.FirstStep, err)
 	}
+	if err := sg.checkStop(s, from); err != nil {
+		return err
+	}
 	if err := sg.checkLoad(s); err != nil {
 		return err
 	}

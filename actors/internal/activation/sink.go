@@ -237,7 +237,7 @@ func (sc *sinkCaller) advance(c *admission.Call, d *Delivery, turn *sink.Turn) {
 		c.Refuse(err)
 		return
 	}
-	open, held := a.shard.sinkCalls.enter(a.ref.Kind)
+	open, held := a.enterCall(a.ref.Kind)
 	defer a.shard.sinkCalls.leave(open)
 	// Take no more events than one commit may emit, because each event may produce an answer event.
 	events := d.events[first:min(len(d.events), first+a.cfg.Limits.Rows)]

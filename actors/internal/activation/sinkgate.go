@@ -2,6 +2,7 @@ package activation
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -27,7 +28,7 @@ type sinkGate struct {
 	handovers atomic.Int32 // the length of holds
 
 	mu    sync.Mutex
-	open  map[*openCall]struct{}
+	open  map[*openCall]bool
 	holds []*sinkHold
 }
 
@@ -49,11 +50,17 @@ func (g *sinkGate) enter(name string) (_ *openCall, held bool) {
 	call := &openCall{sink: name, began: time.Now()}
 	g.mu.Lock()
 	if g.open == nil {
-		g.open = map[*openCall]struct{}{}
+		g.open = map[*openCall]bool{}
 	}
-	g.open[call] = struct{}{}
+	g.open[call] = true
 	g.mu.Unlock()
 	return call, g.isHeld(name)
+}
+
+// enterCall is like sinkGate.enter, and also reports the hold of a stop. That covers shards which appear during the stop.
+func (a *activation) enterCall(sink string) (_ *openCall, held bool) {
+	call, held := a.shard.sinkCalls.enter(sink)
+	return call, held || a.cfg.HeldByStop != nil && a.cfg.HeldByStop(a.shard.Number)
 }
 
 func (g *sinkGate) leave(call *openCall) {
@@ -104,6 +111,21 @@ func (g *sinkGate) calls() (open int, bound []*openCall) {
 func (s *Shard) SinkCalls() (open int, long bool) {
 	open, bound := s.sinkCalls.calls()
 	return open, slices.ContainsFunc(bound, func(call *openCall) bool { return time.Since(call.began) >= longCall })
+}
+
+// AwaitSinkDecisions waits until each call that has looked for a hold has become an attempt, or has not. SinkAttempts then
+// lists all that an earlier hold has not prevented.
+func (s *Shard) AwaitSinkDecisions(ctx context.Context) {
+	g := &s.sinkCalls
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, call := range slices.Collect(maps.Keys(g.open)) {
+		for ctx.Err() == nil && call.attempt.Load() == nil && g.open[call] {
+			g.mu.Unlock()
+			pause.For(ctx, sinkGatePoll)
+			g.mu.Lock()
+		}
+	}
 }
 
 // SinkAttempts names the attempts whose results are not committed.

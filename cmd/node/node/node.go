@@ -145,6 +145,7 @@ func Start(_ context.Context, cfg Config) (*Node, error) {
 	n.wg.Go(func() { n.syncHealth(ctx) })
 	n.wg.Go(func() { n.watcher.Run(ctx, n.checkStart) })
 	n.wg.Go(func() { n.sinks.WatchWorkers(ctx) })
+	n.wg.Go(func() { n.local.WatchDepartures(ctx, n.peers.OwnAttempts) })
 	n.wg.Go(func() { n.sources.Run(ctx) })
 	n.wg.Go(func() { n.jobs.Run(ctx) })
 	n.wg.Go(func() { n.catalog.Run(ctx) })

@@ -100,6 +100,7 @@ var _ actors.Bundler = (*route.Router)(nil)
 func (n *Node) openParts(formed cluster.Formed) (p *localnode.Parts, err error) {
 	p = n.local.NewParts()
 	if p.Runtime, err = actors.New(actors.Config{
+		HeldByStop: p.HeldByStop, Stranded: p.Stranded,
 		HoldBack: p.HoldBack, Restore: p.Restore, Capped: p.Capped, DiskCapped: p.DiskCapped, Format: n.local.ActiveFormat,
 		Shed: n.local.Memory.Exhausted, IdleBytes: n.local.Memory.IdleBytes, WorkBytes: n.local.Memory.WorkBytes, Journals: n.journals,
 		ClockSuspect: n.local.Clocks.Untrusted, ClockUnsure: n.local.Clocks.Unsure, ClockLag: n.local.Clocks.Lag,

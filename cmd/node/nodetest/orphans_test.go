@@ -269,3 +269,40 @@ func TestAReplyThatCannotBeEncodedParksItsCall(t *testing.T) {
 		m.want("a", "paid", 4)
 	})
 }
+
+func TestAnOrphanThatHasPaidTwiceIsListed(t *testing.T) {
+	for name, c := range map[string]struct{ first, repetition string }{
+		"after the repetition":   {"3s", "1s"},
+		"beside the repetition":  {"3s", "12s"},
+		"still running at first": {"18s", "1s"},
+	} {
+		virtual.Run(t, name, func(t *testing.T) {
+			m := startMarket(t, 1, parks, func(call worker.SinkCall, _ string) (string, error) {
+				return sleeps(call, []string{c.first, c.repetition}[call.Attempt-1])
+			})
+			m.orphan()
+			m.startWorker("rival")
+			<-time.After(4 * time.Second)
+			writ(t, m.Cluster, "sinks", "settle", "pay", m.runs("a")[0].Key, "--not-happened")
+			<-time.After(4 * time.Second)
+			m.wantStatus(problem.ReplyContradicts, false)
+			m.startBalancer()
+			<-time.After(20 * time.Second)
+			m.want("a", "paid", 2)
+			m.wantStatus(problem.ReplyContradicts, true)
+		})
+	}
+}
+
+func TestASlowRepetitionContradictsNoVerdict(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		m := startMarket(t, 1, `"unknown": "park", "timeout": "2s"`, hangsOnce("3s"))
+		m.startWorker("w1")
+		m.buy("a", "")
+		<-time.After(5 * time.Second)
+		writ(t, m.Cluster, "sinks", "settle", "pay", m.runs("a")[0].Key, "--not-happened")
+		<-time.After(75 * time.Second)
+		m.want("a", "paid", 2)
+		m.wantStatus(problem.ReplyContradicts, false)
+	})
+}

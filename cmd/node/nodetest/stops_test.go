@@ -3,6 +3,7 @@ package nodetest_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"math/rand/v2"
 	"os"
@@ -16,7 +17,9 @@ import (
 	"writ/actors/client"
 	"writ/actors/entity"
 	"writ/actors/worker"
+	"writ/cmd/node/cli"
 	"writ/cmd/node/nodetest"
+	"writ/internal/base/util/pause"
 	"writ/internal/tools/suite"
 	v1 "writ/proto/writ/testing/v1"
 	"writ/test/helpers/virtual"
@@ -121,6 +124,61 @@ func (m *market) buy(id, request string) {
 	}
 }
 
+// tryBuy is like buy, but gives up after a second.
+func (m *market) tryBuy(id, request string) error {
+	ctx, cancel := context.WithTimeout(m.t.Context(), time.Second)
+	defer cancel()
+	_, err := m.Client().Submit(ctx, string(purchase), id, "k", &v1.Told{Text: request}, client.SubmitOptions{})
+	return err
+}
+
+// keepBuying begins quick purchases until end is called, which returns those that were accepted.
+func (m *market) keepBuying(interval time.Duration) (end func() []string) {
+	ctx, cancel := context.WithCancel(m.t.Context())
+	var buying sync.WaitGroup
+	var accepted []string
+	buying.Go(func() {
+		for n := 0; pause.For(ctx, interval); n++ {
+			buying.Go(func() {
+				if id := fmt.Sprint("quick", n); m.tryBuy(id, "50ms") == nil {
+					m.mu.Lock()
+					defer m.mu.Unlock()
+					accepted = append(accepted, id)
+				}
+			})
+		}
+	})
+	return func() []string {
+		cancel()
+		buying.Wait()
+		return accepted
+	}
+}
+
+// beginSplit starts to split the first shard, and does not wait for it.
+func (m *market) beginSplit() {
+	args := []string{"cluster", "split", "0", "--addr", m.Addresses("n1").GRPC}
+	var running sync.WaitGroup
+	running.Go(func() { cli.Run(m.t.Context(), args, io.Discard, io.Discard) }) // the stops may make it fail
+	m.t.Cleanup(running.Wait)
+}
+
+func (m *market) wantStatus(code string, listed bool) {
+	m.t.Helper()
+	if status := writ(m.t, m.Cluster, "cluster", "status", "--json"); strings.Contains(status, code) != listed {
+		m.t.Errorf("want %s listed: %t, but the status is %s", code, listed, status)
+	}
+}
+
+func (m *market) wantNoDoubt() {
+	m.t.Helper()
+	for _, sink := range []string{"pay", "quick"} {
+		if listed := writ(m.t, m.Cluster, "sinks", "settle", sink, "--json"); strings.Contains(listed, "UNKNOWN") {
+			m.t.Errorf("calls are in doubt: %s", listed)
+		}
+	}
+}
+
 func (m *market) runs(id string) []worker.SinkCall {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -135,7 +193,8 @@ func (m *market) want(id, reply string, runs int) {
 	}
 }
 
-// TestRandomStopsLoseNoCall stops nodes and workers in random order. SEED repeats one case.
+// TestRandomStopsLoseNoCall stops nodes and workers in random order, while calls keep arriving. Every fourth case
+// does so during a split. SEED repeats one case.
 func TestRandomStopsLoseNoCall(t *testing.T) {
 	seeds := suite.Seeds(4)
 	if seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
@@ -144,11 +203,11 @@ func TestRandomStopsLoseNoCall(t *testing.T) {
 		seeds = suite.InTurn(t, suite.Seeds(280))
 	}
 	for _, seed := range seeds {
-		virtual.Run(t, fmt.Sprint("seed", seed), func(t *testing.T) { stopAtRandom(t, rand.New(rand.NewPCG(seed, 0))) })
+		virtual.Run(t, fmt.Sprint("seed", seed), func(t *testing.T) { stopAtRandom(t, rand.New(rand.NewPCG(seed, 0)), seed%4 == 0) })
 	}
 }
 
-func stopAtRandom(t *testing.T, r *rand.Rand) {
+func stopAtRandom(t *testing.T, r *rand.Rand, splits bool) {
 	t.Helper()
 	const longest = 25 * time.Second
 	upTo := func(most time.Duration) time.Duration { return time.Duration(r.Int64N(int64(most))) }
@@ -163,6 +222,7 @@ func stopAtRandom(t *testing.T, r *rand.Rand) {
 	apart := []time.Duration{time.Millisecond, time.Second, 10 * time.Second}[r.IntN(3)]
 	t.Logf("%v stop up to %v apart, in a cluster of %d", names, apart, nodes)
 
+	endTraffic := m.keepBuying(400 * time.Millisecond)
 	bought := 0
 	var stopping sync.WaitGroup
 	var stopped []string
@@ -175,6 +235,10 @@ func stopAtRandom(t *testing.T, r *rand.Rand) {
 			<-time.After(200 * time.Millisecond)
 		}
 		<-time.After(upTo(apart))
+		if splits && i == 0 {
+			m.beginSplit()
+			<-time.After(upTo(2 * time.Second))
+		}
 		if stop := workers[name]; stop != nil {
 			delete(workers, name)
 			stopping.Go(stop)
@@ -184,9 +248,14 @@ func stopAtRandom(t *testing.T, r *rand.Rand) {
 		}
 	}
 	stopping.Wait()
+	accepted := endTraffic()
 	m.Restart(stopped...)
 	m.startWorker("w3")
 	<-time.After(longest + 20*time.Second)
+	m.wantNoDoubt()
+	for _, id := range accepted {
+		m.want(id, "paid", 1)
+	}
 	for id := range bought {
 		m.want(fmt.Sprint(id), "paid", 1)
 	}
@@ -222,5 +291,94 @@ func TestARollingRestartBesideLongCallsDelaysNoOrder(t *testing.T) {
 		for i := range films {
 			m.want(fmt.Sprint(i), "paid", 1)
 		}
+	})
+}
+
+func TestNodesThatStopInTurnLeaveNoDoubt(t *testing.T) {
+	for name, first := range map[string]func(*market, string){"stop": (*market).terminate, "crash": (*market).Kill} {
+		virtual.Run(t, "after a "+name, func(t *testing.T) {
+			m := startMarket(t, 3, parks, sleeps)
+			m.startWorker("w1")
+			first(m, "n3")
+			endTraffic := m.keepBuying(100 * time.Millisecond)
+			for _, name := range []string{"n2", "n1"} {
+				<-time.After(3 * time.Second)
+				began := time.Now()
+				m.terminate(name)
+				if took := time.Since(began); took > 10*time.Second {
+					t.Errorf("the stop of %s took %v", name, took)
+				}
+			}
+			accepted := endTraffic()
+			m.Restart("n1", "n2", "n3")
+			<-time.After(20 * time.Second)
+			m.wantNoDoubt()
+			for _, id := range accepted {
+				m.want(id, "paid", 1)
+			}
+		})
+	}
+}
+
+func TestTheHoldOfAStopEndsWhenAReplicaReturns(t *testing.T) {
+	for _, returns := range []string{"n2", "n3"} {
+		virtual.Run(t, returns, func(t *testing.T) {
+			m := startMarket(t, 3, parks, sleeps)
+			m.startWorker("w1")
+			m.terminate("n3")
+			m.terminate("n2")
+			m.Restart(returns)
+			<-time.After(5 * time.Second)
+			for i := range 8 {
+				if err := m.tryBuy(fmt.Sprint(i), "10ms"); err != nil {
+					t.Error(err)
+				}
+			}
+			<-time.After(time.Second)
+			for i := range 8 {
+				m.want(fmt.Sprint(i), "paid", 1)
+			}
+		})
+	}
+}
+
+func TestAStoppingShardRefusesOnlyNewSagas(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		m := startMarket(t, 1, parks, sleeps)
+		m.startWorker("w1")
+		m.buy("long", "10s")
+		var stopping sync.WaitGroup
+		stopping.Go(func() { m.terminate("n1") })
+		<-time.After(time.Second)
+		if err := m.tryBuy("new", "1ms"); err == nil || !strings.Contains(err.Error(), "nodes are stopping") {
+			t.Errorf("a new saga got %v", err)
+		}
+		if err := m.tryBuy("long", "10s"); err != nil {
+			t.Errorf("the retry of a saga got %v", err)
+		}
+		writ(t, m.Cluster, "submit", "--kind", "account", "--id", "a", "--key", "k", "--command", "Deposit", "--data", `{"amount_minor": 5, "currency": "EUR"}`)
+		stopping.Wait()
+		m.Restart("n1")
+		m.buy("new", "2ms") // a stored key would refuse this payload
+		<-time.After(time.Second)
+		m.want("new", "paid", 1)
+	})
+}
+
+func TestAWorkerNeedsNoNodeToStopAfterACommit(t *testing.T) {
+	virtual.Test(t, func(t *testing.T) {
+		m := startMarket(t, 1, parks, sleeps)
+		stop := m.startWorker("w1", "http://"+balancerAddress)
+		cut := m.startBalancer()
+		<-time.After(2 * time.Second)
+		m.buy("a", "100ms")
+		<-time.After(150 * time.Millisecond)
+		cut()
+		began := time.Now()
+		stop()
+		if took := time.Since(began); took > 5*time.Second {
+			t.Errorf("the worker has waited for %v", took)
+		}
+		m.want("a", "paid", 1)
 	})
 }

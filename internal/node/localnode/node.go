@@ -46,11 +46,12 @@ type Node struct {
 	DiskLoad           disk.Load
 	Tasks              *task.Runner
 
-	inner    atomic.Pointer[Parts]
-	stopping atomic.Bool
-	awaited  atomic.Pointer[[]sink.AttemptName] // the attempts that keep a stopping node from exiting
-	wasReady readyHistory
-	stores   atomic.Int64 // the number of stores at the last MeasureMemory
+	inner      atomic.Pointer[Parts]
+	stopping   atomic.Bool
+	awaited    atomic.Pointer[[]sink.AttemptName] // the attempts that keep a stopping node from exiting
+	departures departures
+	wasReady   readyHistory
+	stores     atomic.Int64 // the number of stores at the last MeasureMemory
 }
 
 // Parts returns the components that exist only once the node belongs to a cluster, such as its replicas and

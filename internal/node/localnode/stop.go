@@ -16,6 +16,7 @@ import (
 	"writ/persistence"
 	"writ/persistence/replica"
 	nodev1 "writ/proto/writ/node/v1"
+	"writ/sharding"
 )
 
 // A stopping node hands its shards over early, but keeps its votes until their running calls are committed. It cannot know
@@ -79,7 +80,16 @@ func (p *Parts) replicaOf(ref entity.Ref) *replica.Replica {
 	if shards.Len() == 0 {
 		return nil
 	}
-	return p.Host.Replica(shards.Locate(ref))
+	if r := p.Host.Replica(shards.Locate(ref)); r != nil {
+		return r
+	}
+	hash := sharding.Hash(ref)
+	for _, r := range p.Host.Replicas() { // during a split, the map can be ahead of the replicas or behind them
+		if store := r.Store(); store != nil && store.Range().Contains(hash) {
+			return r
+		}
+	}
+	return nil
 }
 
 // storeOf returns the store of that replica, or nil.
@@ -127,11 +137,13 @@ type stopPeer struct {
 	*nodev1.OwnAttemptsResponse
 	answers int
 	heard   time.Time
-	silent  bool // set if it has not answered the latest question
+	// If the latest question has failed, it has either timed out, or found the node gone.
+	silent, gone bool
 }
 
 // FinishSinkCalls keeps a stopping node from starting calls. It waits until ctx ends, or until the calls that run in the
-// shards of its replicas are committed, whoever leads those. If handsOver is set, it transfers its leaderships meanwhile.
+// shards of its replicas are committed, whoever leads those, and no more begin where it takes the quorum.
+// If handsOver is set, it transfers its leaderships meanwhile.
 func (n *Node) FinishSinkCalls(ctx context.Context, ask AskAttempts, handsOver bool) {
 	p := n.Parts()
 	if p == nil {
@@ -144,7 +156,7 @@ func (n *Node) FinishSinkCalls(ctx context.Context, ask AskAttempts, handsOver b
 	for round := 0; ctx.Err() == nil; round++ {
 		s.askPeers(ctx)
 		left := s.unfinished()
-		if bound := s.leaveShards(ctx, handsOver); left == 0 && bound == 0 && !s.expectsAnswer() {
+		if bound := s.leaveShards(ctx, handsOver); left == 0 && bound == 0 && !s.expectsAnswer() && !s.expectsHold() {
 			return
 		}
 		if round == 0 && left > 0 {
@@ -161,7 +173,7 @@ func (n *Node) FinishSinkCalls(ctx context.Context, ask AskAttempts, handsOver b
 func (s *stopWait) askPeers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	req := &nodev1.OwnAttemptsRequest{ClusterId: s.node.ClusterID()}
+	req := &nodev1.OwnAttemptsRequest{ClusterId: s.node.ClusterID(), StoppingNode: s.node.ID}
 	live := map[string]*stopPeer{}
 	var asking sync.WaitGroup
 	for _, member := range s.node.LivePeers() {
@@ -175,8 +187,8 @@ func (s *stopWait) askPeers(ctx context.Context) {
 		live[member.Name] = peer
 		asking.Go(func() {
 			res, err := s.ask(ctx, member.Name, req)
-			// A prompt error comes from a node that has exited, or has version 0.9.0.
 			peer.silent = err != nil && ctx.Err() != nil
+			peer.gone = err != nil && !peer.silent
 			if err != nil {
 				peer.OwnAttemptsResponse = &nodev1.OwnAttemptsResponse{Stopping: peer.GetStopping()}
 				return
@@ -200,8 +212,23 @@ func (s *stopWait) expectsAnswer() bool {
 	return false
 }
 
-// unfinished returns the number of attempts that the node must still wait for. One that has begun after the stop counts
-// only if its shard would lose its quorum.
+// expectsHold reports whether a shard loses its quorum, and its leader may still start calls.
+func (s *stopWait) expectsHold() bool {
+	return slices.ContainsFunc(s.Host.Replicas(), func(r *replica.Replica) bool {
+		leader := s.peers[r.Status().Leader]
+		switch {
+		case leader == nil || leader.GetStopping() || !s.losesQuorum(r):
+			return false
+		case leader.silent || leader.gone:
+			return true
+		}
+		sealed := r.Store() != nil && r.Store().Seal() != nil
+		return leader.GetCanHold() && !sealed && !slices.Contains(leader.GetHeldShards(), r.Shard())
+	})
+}
+
+// unfinished returns the number of attempts that the node must still wait for: those that ran when its stop began, and all
+// in the shards that lose their quorum.
 func (s *stopWait) unfinished() int {
 	open := s.openAttempts()
 	maps.Copy(s.awaited, open)
@@ -228,10 +255,10 @@ func (s *stopWait) unfinished() int {
 }
 
 // inShardThat reports whether a condition holds for this node's replica at either end of an attempt's lane.
-func (s *stopWait) inShardThat(condition func(replica.Status) bool, a sink.AttemptName) bool {
+func (s *stopWait) inShardThat(condition func(*replica.Replica) bool, a sink.AttemptName) bool {
 	return slices.ContainsFunc([]entity.Ref{a.Source, a.Destination}, func(ref entity.Ref) bool {
 		r := s.replicaOf(ref)
-		return r != nil && condition(r.Status())
+		return r != nil && condition(r)
 	})
 }
 
@@ -249,12 +276,21 @@ func (s *stopWait) otherVoters(shard replica.Status) (staying, stopping []string
 	return staying, stopping
 }
 
-func (s *stopWait) losesQuorum(shard replica.Status) bool {
+// losesQuorum reports whether this node or another finds that a shard's staying voters are no quorum.
+func (s *stopWait) losesQuorum(r *replica.Replica) bool {
+	for _, peer := range s.peers {
+		if slices.Contains(peer.GetHeldShards(), r.Shard()) {
+			return true
+		}
+	}
+	shard := r.Status()
 	staying, _ := s.otherVoters(shard)
+	staying = slices.DeleteFunc(staying, func(voter string) bool { return s.peers[voter].gone || s.peers[voter].silent })
 	return len(staying) <= len(shard.Voters)/2
 }
 
-func (s *stopWait) canCommit(shard replica.Status) bool {
+func (s *stopWait) canCommit(r *replica.Replica) bool {
+	shard := r.Status()
 	staying, stopping := s.otherVoters(shard)
 	return shard.Leader != "" || 1+len(staying)+len(stopping) > len(shard.Voters)/2
 }

@@ -108,9 +108,9 @@ func (s monitorService) ownApplication(req *nodev1.ApplicationRequest) *nodev1.N
 }
 
 // OwnAttempts implements MonitorService.
-func (s monitorService) OwnAttempts(_ context.Context, req *nodev1.OwnAttemptsRequest) (*nodev1.OwnAttemptsResponse, error) {
+func (s monitorService) OwnAttempts(ctx context.Context, req *nodev1.OwnAttemptsRequest) (*nodev1.OwnAttemptsResponse, error) {
 	if err := (security{node: s.node}).checkCluster(req.GetClusterId()); err != nil {
 		return nil, grpcerr.ToStatus(err)
 	}
-	return s.node.OwnAttempts(), nil
+	return s.node.HoldForStop(ctx, req.GetStoppingNode())
 }
