@@ -62,11 +62,12 @@ var sslcertSetting = regexp.MustCompile(`[?&]sslcert=([^&]+)|(?:^|\s)sslcert\s*=
 // checkExpiry warns of the client certificate. It leaves all errors to the attempt to connect.
 func (w *writer) checkExpiry(ctx context.Context) {
 	settings, _ := w.URL.Read(w.secrets)
-	file := os.Getenv("PGSSLCERT")
-	if found := sslcertSetting.FindStringSubmatch(settings); found != nil {
-		inURL, _ := url.PathUnescape(found[1])
-		file = cmp.Or(inURL, found[2], found[3])
+	found := sslcertSetting.FindStringSubmatch(settings)
+	if found == nil {
+		return
 	}
+	inURL, _ := url.PathUnescape(found[1])
+	file := cmp.Or(inURL, found[2], found[3])
 	if text, err := os.ReadFile(file); err == nil {
 		expiry.CheckPEM(ctx, text, w.URL)
 	}
