@@ -122,3 +122,16 @@ func RestoreEpoch(ctx context.Context) uint64 {
 	epoch, _ := ctx.Value(restoreKey{}).(uint64)
 	return epoch
 }
+
+type stoppedKey struct{}
+
+// WithStopped returns a context that tells [Seeker.Seek] whether the source has stopped at its stored positions.
+func WithStopped(ctx context.Context, stopped bool) context.Context {
+	return context.WithValue(ctx, stoppedKey{}, stopped)
+}
+
+// Stopped returns the value given to [WithStopped], or false.
+func Stopped(ctx context.Context) bool {
+	stopped, _ := ctx.Value(stoppedKey{}).(bool)
+	return stopped
+}

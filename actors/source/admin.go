@@ -271,7 +271,8 @@ func (s *Sources) Seek(ctx context.Context, req *sourcev1.SeekRequest) (*sourcev
 	res := &sourcev1.SeekResponse{Before: in.GetPositions(), After: map[string]string{}, Done: req.GetConfirmed()}
 	batch := &sourcev1.Batch{After: in.GetBatches()}
 	if to != "current" {
-		if batch.Positions, err = d.reader.Seek(withRestore(ctx, state, in), in.GetPositions(), to); err != nil {
+		seeking := connectors.WithStopped(withRestore(ctx, state, in), storedtext.SourceStopped(in))
+		if batch.Positions, err = d.reader.Seek(seeking, in.GetPositions(), to); err != nil {
 			return nil, entity.Errorf(entity.Invalid, "source %s cannot continue at %.100q: %v", name, to, err)
 		}
 	}

@@ -17,7 +17,6 @@ const (
 	logMessageSQL = `select pg_logical_emit_message(true, 'writ', ''::text)`
 	reinsertSQL   = `insert into %s (lane, position, id) values ($1::text, $2::text, $3::uuid)`
 
-	uniqueViolation = "23505"
 	// waitCanceled is a key in a connection's custom data.
 	waitCanceled = "wait canceled"
 )

@@ -146,6 +146,26 @@ func seekAfterLoss(o *outbox) {
 	backlog.expectSeek("latest", connectors.SeekCounts{Skipped: 3, Estimated: true}, "")
 }
 
+// The cause of the stop goes away before the operator seeks.
+func seekAfterSymptom(o *outbox) {
+	page := o.addPage()
+	o.add(1, "2")
+	standby := o.db.Copy(o.t, true)
+	o.add(1, "0")
+	o.expect(page)
+	o = o.promote(standby)
+	o.expectError(true, "lost transactions")
+	o.add(5, "3")
+	o.expectSeek("502", connectors.SeekCounts{}, "233333")
+
+	at, err := storedPosition(o.positions)
+	o.must(err)
+	at.wal = 0 // as on a server that withholds it
+	o.positions[outboxStream] = at.String()
+	o.stopped = true
+	o.expectSeek("502", connectors.SeekCounts{}, "233333")
+}
+
 func seekWithoutLoss(o *outbox) {
 	o.run(insert + "('1'), ('2')")
 	o.expect("12")

@@ -50,6 +50,7 @@ const (
 	undefinedTable        = "42P01"
 	insufficientPrivilege = "42501"
 	readOnlyTransaction   = "25006"
+	uniqueViolation       = "23505"
 )
 
 type writer struct {

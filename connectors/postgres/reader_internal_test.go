@@ -26,6 +26,7 @@ type outbox struct {
 	byTxid    bool
 	positions map[string]string
 	epoch     uint64 // of Writ's latest restore
+	stopped   bool   // what a seek is told
 	problems  []string
 }
 
@@ -122,7 +123,7 @@ func (o *outbox) expectProblem(want string) {
 func (o *outbox) seek(to string) {
 	o.t.Helper()
 	var err error
-	o.positions, err = o.reader().Seek(o.t.Context(), o.positions, to)
+	o.positions, err = o.reader().Seek(connectors.WithStopped(o.t.Context(), o.stopped), o.positions, to)
 	o.must(err)
 }
 
@@ -148,7 +149,7 @@ func TestOutbox(t *testing.T) {
 		"clean-up and restore": cleanUpAndRestore, "migration": migration, "partitions": partitions, "column grants": columnGrants,
 		"long transaction": longTransaction, "held by txid": heldByTxid, "slow count": slowCount,
 		"failover with a backlog": failoverWithBacklog, "lookalike rows": lookalikeRows, "reserved id": reservedID, "reused txid in a backlog": reusedInBacklog,
-		"seek after lost commits": seekAfterLoss, "seek without a loss": seekWithoutLoss, "pg_upgrade": upgrade,
+		"seek after lost commits": seekAfterLoss, "seek without a loss": seekWithoutLoss, "seek after the symptom": seekAfterSymptom, "pg_upgrade": upgrade,
 	} {
 		t.Run(name, func(t *testing.T) { test(newOutbox(t, db)) })
 	}

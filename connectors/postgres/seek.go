@@ -46,10 +46,13 @@ func (c *cursor) seek(ctx context.Context, old position, to string) error {
 }
 
 func (c *cursor) seekID(ctx context.Context, t *tableState, old position, first int64) error {
+	// If only unread rows were lost, the position fits again once the server has reused their transaction ids. That
+	// must not change the meaning of a seek, perhaps between its preview and its confirmation.
+	lostEarlier := old.origin.restarted(t.origin) && (connectors.Stopped(ctx) || t.promotedBefore(old.wal))
 	switch state, err := c.validityOf(ctx, t, old); {
 	case err != nil:
 		return err
-	case state == lostCommits:
+	case state == lostCommits, state == intact && lostEarlier:
 		return c.keepSurvivors(ctx, t, old, first)
 	}
 	c.at.reading, c.at.id = t.snapshot(0), first-1

@@ -64,31 +64,30 @@ func (f *failovers) round(synchronous bool) {
 	standby := f.primary.Standby(t, synchronous)
 	stopWriters := f.startWriters()
 	defer stopWriters()
-	f.witness.Await(t, fmt.Sprintf("select from postings where amount > %d limit 1", before))
-	f.must(f.insert(t.Context(), f.connectTo(f.primary.Database), 600+f.dice.IntN(900))) // a backlog
-	f.linger()
-	standby.Disconnect(t)
+	f.awaitEffectAbove(before)
 	if synchronous {
-		// End the sink's waits, as its timeout would.
-		for range 3 {
-			f.linger()
-			f.primary.Query(t, "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep' and application_name = 'writ'")
-		}
-	} else if f.dice.IntN(3) > 0 {
-		f.witness.Await(t, fmt.Sprintf("select from postings where amount > %d limit 1", f.amount.Load()))
+		f.cutSynchronous(standby.Database)
+	} else {
+		f.cutAsynchronous(standby.Database)
 	}
-	f.linger()
 	f.primary.Crash()
 	stopWriters()
 
 	f.primary = standby
 	standby.Query(t, "select pg_promote()")
 	first := standby.Query(t, "select coalesce(max(id), 0) + 1 from outbox")[0]
+	if f.dice.IntN(2) == 0 { // the source arrives before any transaction id is reused
+		f.setSecret("primary", standby.URL)
+		f.awaitFailover()
+	}
 	stopNewWriters := f.startWriters()
 	defer stopNewWriters()
-	f.linger() // they reuse transaction ids before the source arrives
+	f.linger()
 	f.setSecret("primary", standby.URL)
-	stopped := f.resume(first)
+	stopped := f.awaitFailover()
+	if stopped {
+		f.followManual(first)
+	}
 	stopNewWriters()
 	t.Logf("synchronous: %t, stopped: %t, rows so far: %d", synchronous, stopped, f.amount.Load())
 	if synchronous && stopped {
@@ -99,6 +98,41 @@ func (f *failovers) round(synchronous bool) {
 	if synchronous {
 		f.expectOnce("the new primary", standby.Database, before)
 	}
+}
+
+// cutSynchronous ends the sink's waits for the standby, as its timeout would.
+func (f *failovers) cutSynchronous(standby *servers.Database) {
+	f.addBacklog()
+	standby.Disconnect(f.t)
+	for range 3 {
+		f.linger()
+		f.primary.Query(f.t, "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep' and application_name = 'writ'")
+	}
+	f.linger()
+}
+
+// cutAsynchronous lets the source read into, or beyond, a backlog whose end the standby lacks.
+func (f *failovers) cutAsynchronous(standby *servers.Database) {
+	f.change(&nodev1.ChangeDefinitionsRequest{Pause: []string{"in"}})
+	f.linger()
+	goal := f.amount.Load()
+	f.addBacklog()
+	standby.Disconnect(f.t)
+	f.linger()
+	if f.dice.IntN(3) == 0 {
+		goal = f.amount.Load()
+	}
+	f.change(&nodev1.ChangeDefinitionsRequest{Resume: []string{"in"}})
+	f.awaitEffectAbove(goal)
+}
+
+func (f *failovers) addBacklog() {
+	f.must(f.insert(f.t.Context(), f.connectTo(f.primary.Database), 600+f.dice.IntN(900)))
+	f.linger()
+}
+
+func (f *failovers) awaitEffectAbove(amount int64) {
+	f.witness.Await(f.t, fmt.Sprintf("select from postings where amount > %d limit 1", amount))
 }
 
 // linger lets the workload run for a random time.
@@ -161,8 +195,8 @@ func (f *failovers) transact(conn *pgx.Conn, dice *rand.Rand) error {
 	return err
 }
 
-// resume waits until the source has met the new primary, and follows the manual if it has stopped.
-func (f *failovers) resume(first string) (stopped bool) {
+// awaitFailover waits until the source has met the new primary.
+func (f *failovers) awaitFailover() (stopped bool) {
 	f.await(func(ctx context.Context) error {
 		res, err := f.sources.Status(ctx, &sourcev1.StatusRequest{Name: "in"})
 		stopped = res.GetStopped()
@@ -171,14 +205,16 @@ func (f *failovers) resume(first string) (stopped bool) {
 		}
 		return err
 	})
-	ctx := f.t.Context()
-	if stopped {
-		if _, refused := f.sources.Seek(ctx, &sourcev1.SeekRequest{Name: "in", To: "current", Confirmed: true}); refused != nil {
-			_, err := f.sources.Seek(ctx, &sourcev1.SeekRequest{Name: "in", To: first, Confirmed: true})
-			f.must(err)
-		}
-	}
 	return stopped
+}
+
+// followManual ends a stop. The id "first" is that of the first row of the new primary.
+func (f *failovers) followManual(first string) {
+	_, err := f.sources.Seek(f.t.Context(), &sourcev1.SeekRequest{Name: "in", To: "current", Confirmed: true})
+	if err != nil {
+		_, err = f.sources.Seek(f.t.Context(), &sourcev1.SeekRequest{Name: "in", To: first, Confirmed: true})
+	}
+	f.must(err)
 }
 
 // drain waits until the source and the sinks have done all their work, and forgets the problems.
