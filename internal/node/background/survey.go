@@ -34,7 +34,9 @@ type Survey struct {
 	// EventDelay is the age of the oldest of those events at the time of the survey.
 	EventDelay time.Duration
 	Timers     map[uint32]TimerCounts
-	problems   []*writv1.Problem
+	// Waiting counts the events in active lanes, by the sink that they lead to.
+	Waiting  map[string]uint64
+	problems []*writv1.Problem
 }
 
 // ParkedLanes counts the parked lanes to a sink: those at a call of unknown outcome, and the others.
@@ -54,6 +56,7 @@ func (s *Survey) ParkedLanes(sink string) (unknown, refused uint64) {
 // runSurveys surveys the shards once per second until ctx ends, or less often if that takes long.
 func (w *Watcher) runSurveys(ctx context.Context) {
 	oldest := oldestSearch{tasks: w.node.Tasks}
+	backlogs := backlogScans{}
 	var scans map[uint32]*timerScan
 	for rest := watchEvery; pause.For(ctx, rest); {
 		p := w.node.Parts()
@@ -94,6 +97,9 @@ func (w *Watcher) runSurveys(ctx context.Context) {
 				next[shard], s.Timers[shard] = scan, scan.counts()
 				s.problems = append(s.problems, scan.problems()...)
 			}
+		}
+		if w.node.Sinks.Any() {
+			s.Waiting = backlogs.advance(stores, w.node.Sinks.MayBe)
 		}
 		s.problems = append(s.problems, w.node.Problems()...)
 		w.survey.Store(s)

@@ -12,6 +12,7 @@ type sinkMetrics struct {
 	calls, expired, postponed   *prometheus.CounterVec
 	replays, duplicates         prometheus.Counter
 	open, ready, paused, parked *prometheus.Desc
+	waiting                     *prometheus.Desc
 }
 
 func newSinkMetrics() *sinkMetrics {
@@ -35,10 +36,11 @@ func newSinkMetrics() *sinkMetrics {
 			Name: "writ_external_call_duplicate_total",
 			Help: "Sink calls that were repeated after a recorded attempt of unknown outcome, and that the receiver accepted as new. Each may be a duplicate.",
 		}),
-		open:   desc("writ_sink_open_calls", "Sink calls in progress on this node."),
-		ready:  desc("writ_sink_ready", "1 if this node has the sink's connector and secrets, and its latest calls and check have not failed."),
-		paused: desc("writ_sink_paused", "1 if an operator has paused the sink."),
-		parked: desc("writ_sink_parked_lanes", "Parked lanes to a sink from shards that this node leads, by cause: unknown or refused. At most 10,000 are counted per shard.", "cause"),
+		open:    desc("writ_sink_open_calls", "Sink calls in progress on this node."),
+		waiting: desc("writ_sink_waiting_calls", "Calls to a sink that have not ended, from shards that this node leads. Running calls count, and those in parked or paused lanes do not."),
+		ready:   desc("writ_sink_ready", "1 if this node has the sink's connector and secrets, and its latest calls and check have not failed."),
+		paused:  desc("writ_sink_paused", "1 if an operator has paused the sink."),
+		parked:  desc("writ_sink_parked_lanes", "Parked lanes to a sink from shards that this node leads, by cause: unknown or refused. At most 10,000 are counted per shard.", "cause"),
 	}
 }
 
@@ -62,7 +64,7 @@ func (m *sinkMetrics) Describe(out chan<- *prometheus.Desc) {
 	m.calls.Describe(out)
 	m.expired.Describe(out)
 	m.postponed.Describe(out)
-	for _, d := range []*prometheus.Desc{m.open, m.ready, m.paused, m.parked} {
+	for _, d := range []*prometheus.Desc{m.open, m.waiting, m.ready, m.paused, m.parked} {
 		out <- d
 	}
 }
@@ -74,6 +76,7 @@ func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 	for _, name := range m.node.Sinks.Missing() {
 		m.expired.WithLabelValues(name)
 		out <- prometheus.MustNewConstMetric(m.ready, prometheus.GaugeValue, 0, name)
+		out <- prometheus.MustNewConstMetric(m.waiting, prometheus.GaugeValue, 0, name) // its lanes park
 	}
 	sinks := m.node.Sinks.Statuses()
 	if len(sinks) == 0 {
@@ -88,6 +91,7 @@ func (m *sinkMetrics) Collect(out chan<- prometheus.Metric) {
 		m.expired.WithLabelValues(name)
 		m.postponed.WithLabelValues(name)
 		gauge(m.open, float64(s.Calls), name)
+		gauge(m.waiting, float64(m.node.Survey().Waiting[name]), name)
 		gauge(m.ready, boolToFloat(len(s.GetProblems()) == 0 && s.Failure == ""), name)
 		gauge(m.paused, boolToFloat(s.GetDefinition().GetPaused()), name)
 		gauge(m.parked, float64(unknown), name, "unknown")

@@ -3,21 +3,23 @@ package telemetry
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"writ/internal/kinds/apps"
 	workers "writ/internal/kinds/remote"
 )
 
 // workerCollector reports a node's workers.
 type workerCollector struct {
 	pool                *workers.Pool
+	apps                *apps.Set
 	connected, failures *prometheus.Desc
 }
 
 // CollectWorkers registers the metrics of a node's workers. Call it once.
-func (m *Metrics) CollectWorkers(pool *workers.Pool) {
+func (m *Metrics) CollectWorkers(pool *workers.Pool, deployed *apps.Set) {
 	m.Registry.MustRegister(workerCollector{
-		pool: pool,
+		pool: pool, apps: deployed,
 		connected: prometheus.NewDesc("writ_workers",
-			"Workers that are connected to this node, by app and by whether they have its current manifest.", []string{"app", "current"}, nil),
+			"Workers that are connected to this node, by app and by whether they have its current manifest. It is 0 for a deployed app without workers.", []string{"app", "current"}, nil),
 		failures: prometheus.NewDesc("writ_worker_failures_total",
 			"Attempts to run a message in a worker that failed, by app and reason: no_worker, overloaded, lost, poison, malformed or exception.", []string{"app", "reason"}, nil),
 	})
@@ -33,6 +35,9 @@ func (c workerCollector) Describe(to chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c workerCollector) Collect(to chan<- prometheus.Metric) {
 	counts := map[[2]string]float64{}
+	for v := range c.apps.Served() { // an autoscaler must tell "no workers" from "no data"
+		counts[[2]string{v.Name, "true"}] = 0
+	}
 	for _, w := range c.pool.Workers() {
 		current := "false"
 		if c.pool.IsCurrent(&w) {
