@@ -902,6 +902,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'writ_problem{code="entity_busy",subject="node n1, kind a"}', values: 1x10}
+      - {series: 'writ_problem{code="limit_reached",subject="node n1"}', values: 1x10}
       - {series: 'writ_problem{code="workers_busy",subject="node n1, app a"}', values: 1x10}
       - {series: 'writ_problem{code="sagas_refused",subject="node n1, kind a"}', values: 1x10}
       - {series: 'writ_problem{code="reply_contradicts",subject="node n1, sink a"}', values: 1x10}
@@ -930,6 +931,13 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writsagasrefused
               summary: New sagas are refused, so that the open ones can finish (node n1, kind a)
+      - eval_time: 10m
+        alertname: WritLimitReached
+        exp_alerts:
+          - exp_labels: {severity: ticket}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writlimitreached
+              summary: A limit of the cluster refuses workers, apps, sinks or sources
       - eval_time: 10m
         alertname: WritWorkersBusy
         exp_alerts:

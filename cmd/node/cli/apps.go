@@ -2,13 +2,16 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"writ/internal/kinds/apps"
+	"writ/internal/kinds/schema"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/deploycheck"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
@@ -81,7 +84,7 @@ type appsRemoveCommand struct {
 	target      `embed:""`
 	App         string `arg:"" help:"The app's name."`
 	Yes         bool   `help:"Remove it. Without this flag, only say what would happen."`
-	Force       bool   `help:"Remove it even if open sagas need its kinds."`
+	Force       bool   `help:"Remove it even if open sagas need its kinds, or other kinds need the settings that it declares."`
 	changeFlags `embed:""`
 }
 
@@ -93,16 +96,28 @@ func (c *appsRemoveCommand) change(ctx context.Context, std streams, _ nodev1.Ad
 	if err := c.checkSagas(ctx, c.cluster, app); err != nil {
 		return nil, err
 	}
+	effects, err := deploycheck.ImpactOfApp(ctx, c.cluster, c.App, nil)
+	if err != nil {
+		return nil, err
+	}
+	var check *schema.Report
+	if len(effects) > 0 {
+		check = &schema.Report{}
+		check.Add(effects...)
+		if printChanges(std, check) > 0 && !c.Force {
+			return appResult{App: c.App, State: "refused", Check: check}, errors.New("nothing was removed: follow the advice above, or accept the breaking changes with --force")
+		}
+	}
 	req := &nodev1.DeployRequest{App: c.App, Change: &nodev1.DeployRequest_Remove{Remove: true}, Replaces: app.GetCurrent().GetHash()}
 	if !c.Yes {
 		previewApp(ctx, c.cluster, std, req)
-		return appResult{App: c.App, State: "preview"}, unconfirmed("without app %s, commands to its kinds are refused and events to them are parked; its entities stay stored: add --yes to remove it", c.App)
+		return appResult{App: c.App, State: "preview", Check: check}, unconfirmed("without app %s, commands to its kinds are refused and events to them are parked; its entities stay stored: add --yes to remove it", c.App)
 	}
 	if err := changeApp(ctx, c.cluster, std, req); err != nil {
 		return nil, err
 	}
 	_, err = fmt.Fprintf(std.out, "App %s is removed.\n", c.App)
-	return appResult{App: c.App, State: "removed"}, err
+	return appResult{App: c.App, State: "removed", Check: check}, err
 }
 
 // checkSagas returns an error if open sagas need the app.

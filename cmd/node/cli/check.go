@@ -113,7 +113,8 @@ func (c *checkCommand) compare(ctx context.Context, cluster *adminclient.Cluster
 			// A waiting event that has lost its handler is reported under its message's name too.
 			return schema.OwnMessage(protoreflect.FullName(c.Subject)) && !c.Breaks
 		})
-		report.Add(schema.DifferingCopies(registry)...)
-		return report, checkDefinitions(ctx, cluster.Admin(), registry, report)
+		effects, err := deploycheck.ImpactOfBinary(ctx, cluster.Admin(), deployed.History, registry)
+		report.Add(effects...)
+		return report, err
 	})
 }

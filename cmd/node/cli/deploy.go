@@ -62,6 +62,9 @@ type deployOptions struct {
 	Force      bool          `help:"Deploy even if the check finds breaking changes."`
 	SkipCount  bool          `help:"Do not count the stored states, tables and journals, which takes a scan of all entities. Their types are then not checked."`
 
+	// definitionsFollow is set if the sinks and sources are set after the deploy, which may then invalidate them.
+	definitionsFollow bool
+
 	dryRun bool
 	quiet  bool // if set, do not report that the version has become current
 }
@@ -127,7 +130,7 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 	result.Unchanged = replaces == next.Hash && deployed.GetNext() == nil && !next.Replaces(deployed.GetCurrent())
 	if next.Replaces(deployed.GetCurrent()) {
 		end := showWait(std.err, checkingStored)
-		result.Check, version, err = checkApp(ctx, cluster, deployed, next, o.SkipCount)
+		result.Check, version, err = checkApp(ctx, cluster, deployed, next, o)
 		end()
 		if err != nil {
 			return nil, err
@@ -153,18 +156,27 @@ func deployVersion(ctx context.Context, cluster *adminclient.Cluster, std stream
 	return result, awaitSwitch(ctx, cluster, std, next, o, result)
 }
 
-// checkApp judges the next version of an app, which may not be deployed yet, against the cluster's history. It
-// also returns the version as the cluster can store it.
-func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev1.App, next *apps.Version, skipCount bool) (*schema.Report, *nodev1.AppVersion, error) {
+// checkApp judges the next version of an app, which may not be deployed yet, against the cluster's history and
+// its other apps. It also returns the version as the cluster can store it.
+func checkApp(ctx context.Context, cluster *adminclient.Cluster, deployed *nodev1.App, next *apps.Version, o deployOptions) (*schema.Report, *nodev1.AppVersion, error) {
 	registry, err := apps.Builder{NewRegistry: source.NewRegistry}.Build(next)
 	if err != nil {
 		return nil, nil, err
 	}
-	c, err := deploycheck.Read(ctx, cluster, skipCount)
+	c, err := deploycheck.Read(ctx, cluster, o.SkipCount)
 	if err != nil {
 		return nil, nil, err
 	}
-	return next.Judge(*c, registry, deployed.GetCurrent())
+	report, version, err := next.Judge(*c, registry, deployed.GetCurrent())
+	if err != nil {
+		return nil, nil, err
+	}
+	effects, err := deploycheck.ImpactOfApp(ctx, cluster, next.Name, version)
+	for _, change := range effects {
+		change.Breaks = change.Breaks && !o.definitionsFollow
+		report.Add(change)
+	}
+	return report, version, err
 }
 
 // previewApp warns if the cluster would refuse a change of an app.

@@ -21,7 +21,7 @@ const (
 
 // problems collects the problems of the components that background.Watcher does not observe itself.
 func (n *Node) problems() []*writv1.Problem {
-	list := slices.Concat(n.entities.Problems(n.cfg.ID), n.sources.Problems(n.cfg.ID, n.ledState), n.jobs.Problems(), n.appProblems())
+	list := slices.Concat(n.entities.Problems(n.cfg.ID), n.sources.Problems(n.cfg.ID, n.ledState), n.jobs.Problems(), n.appProblems(), n.admin.Refusals.Problems())
 	if p := n.local.Parts(); p != nil {
 		workers := n.workers.Problems()
 		list = slices.Concat(list, n.withoutWaitsFor(workers, p.Runtime.Problems()), workers, n.sinks.Problems())

@@ -85,7 +85,7 @@ func (n *Node) openAdmin() {
 	})
 	n.admin.Register(n.server.Registrar(), adminserver.Deps{
 		Version: Version, Open: n.cfg.Tokens == "", Guarantee: n.watcher.View,
-		Apps: n.apps, Workers: n.workers, CountStored: n.catalog.CountStored,
+		Connectors: n.cfg.connectors(workersink.Node{}), Apps: n.apps, Workers: n.workers, CountStored: n.catalog.CountStored,
 		Pool: n.pool, Peers: n.peers, Keys: n.keys, KeyWatch: n.keyWatch, AuditLog: n.auditLog,
 		Journal: n.crashLog, Auditor: n.auditor, Sinks: n.sinks, Sources: n.sources, Secrets: n.secrets, Samples: n.metrics.History().Samples,
 		Application: n.metrics.History().Application, Failures: n.failures,

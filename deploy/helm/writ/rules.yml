@@ -596,6 +596,13 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writsagasrefused
           summary: New sagas are refused, so that the open ones can finish ({{ $labels.subject }})
+      - alert: WritLimitReached
+        expr: max by (job, namespace, cluster) (writ_problem{code="limit_reached"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writlimitreached
+          summary: A limit of the cluster refuses workers, apps, sinks or sources
       - alert: WritWorkersBusy
         expr: max by (job, namespace, cluster, subject) (writ_problem{code="workers_busy"}) > 0
         for: 5m

@@ -62,6 +62,7 @@ const (
 	WebhooksRefused   = "webhooks_refused"
 	AppNoWorkers      = "app_no_workers"
 	AppNotLoaded      = "app_not_loaded"
+	LimitReached      = "limit_reached"
 	JobStalled        = "job_stalled"
 	TaskFailing       = "task_failing"
 	CleanupBehind     = "cleanup_behind"
@@ -155,6 +156,7 @@ var catalog = map[string]class{ //nolint:gochecknoglobals // a constant table
 	WebhooksRefused:   {warning, "sources", "writwebhooksrefused", public, "The source {source} refuses webhooks on {node}"},
 	AppNoWorkers:      {critical, "workers", "writworkersunavailable", public, "App {app} has no worker on {node}"},
 	AppNotLoaded:      {critical, "workers", "app_not_loaded", public, "Node {node} cannot load app {app}"},
+	LimitReached:      {warning, "limits", "writlimitreached", public, "A limit of the cluster is reached"},
 	JobStalled:        {warning, "jobs", "writjobstuck", private, "Job {job} makes no progress"},
 	TaskFailing:       {warning, "background", "writtaskfailing", public, "Background work on {node} keeps failing"},
 	CleanupBehind:     {warning, "background", "writcleanupbehind", public, "Cleanup on {node} keeps falling behind"},

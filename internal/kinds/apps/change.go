@@ -14,15 +14,17 @@ import (
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
+	"writ/internal/base/problem"
 	"writ/internal/kinds/schema"
 	appv1 "writ/proto/writ/app/v1"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
-// These limits keep the meta state small, because it holds all manifests.
+// These limits keep the meta state small, because it holds all manifests. A backup reads all of that
+// state in one response.
 const (
-	maxApps  = 32
-	maxBytes = 2 << 20
+	maxApps  = 500
+	maxBytes = 4 << 20
 )
 
 // Rules decides which changes to the apps in a meta state are allowed.
@@ -77,9 +79,8 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 		s.Apps[name] = app
 	}
 	app.Next, app.MinWorkers = version, req.GetMinWorkers()
-	size := proto.Size(&nodev1.MetaState{Apps: s.GetApps()})
-	if len(s.GetApps()) > maxApps || size > maxBytes {
-		return fmt.Errorf("there would be %d apps with %d bytes of manifests, and the limits are %d and %d: remove an app", len(s.GetApps()), size, maxApps, maxBytes)
+	if err := checkLimits(s); err != nil {
+		return err
 	}
 	// Switch to the new version at once if the app is new, and so has no running version to take over from. Do
 	// the same if the request does not ask to wait for workers (MinWorkers is 0), or if they stay the same.
@@ -88,6 +89,17 @@ func (r Rules) Change(s *nodev1.MetaState, req *nodev1.DeployRequest) error {
 	}
 	return r.CheckSwitch(s, name)
 }
+
+// checkLimits returns an error if a meta state has too many apps, or if their manifests are too large.
+func checkLimits(s *nodev1.MetaState) error {
+	count, size := len(s.GetApps()), proto.Size(&nodev1.MetaState{Apps: s.GetApps()})
+	if count > maxApps || size > maxBytes {
+		return problem.OverLimit(overLimits, count, size, maxApps, maxBytes)
+	}
+	return checkFormerLimits(s.GetActiveFormat(), count, size)
+}
+
+const overLimits = "there would be %d apps with %d bytes of manifests, and the limits are %d and %d: remove an app"
 
 // CheckFormat returns an error if the version uses something that needs a newer format than the active one.
 func (v *Version) CheckFormat(active uint32) (err error) {
@@ -140,7 +152,7 @@ func (r Rules) checkNames(s *nodev1.MetaState, name string, v *Version) error {
 			if other == name || stored == nil {
 				continue
 			}
-			theirs, err := Load(stored, nil)
+			theirs, err := r.Load(stored)
 			if err != nil {
 				return fmt.Errorf("app %s: %w", other, err)
 			}

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"writ/internal/base/format"
+	"writ/internal/base/problem"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/kinds/schema"
 	nodev1 "writ/proto/writ/node/v1"
@@ -50,4 +51,13 @@ func WithApps(h *schema.History, all map[string]*nodev1.App) *schema.History {
 		}
 	}
 	return h
+}
+
+// checkFormerLimits applies the limits of the formats before [format.ManyApps].
+func checkFormerLimits(active uint32, count, size int) error {
+	const formerApps, formerBytes = 32, 2 << 20
+	if active >= format.ManyApps || count <= formerApps && size <= formerBytes {
+		return nil
+	}
+	return problem.OverLimit(overLimits+`, or raise the limits with "writ cluster upgrade" to format %d`, count, size, formerApps, formerBytes, format.ManyApps)
 }

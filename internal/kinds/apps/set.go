@@ -27,6 +27,19 @@ type Builder struct {
 	Compiled []entity.Definer
 	// NewRegistry builds a registry from the given kinds, which it validates, and from Writ's internal kinds.
 	NewRegistry func(...entity.Definer) (*entity.Registry, error)
+	// loaded returns the versions that a node has loaded, by their hashes. It is nil outside a node.
+	loaded func() map[string]*Version
+}
+
+// Load is like the function [Load], but reuses a version that the node has loaded, so that a change to one app
+// does not decode the manifests of all. Do not call the handlers of the result.
+func (b Builder) Load(stored *nodev1.AppVersion) (*Version, error) {
+	if b.loaded != nil {
+		if v := b.loaded()[stored.GetHash()]; v != nil && proto.Equal(v.stored, stored) {
+			return v, nil
+		}
+	}
+	return Load(stored, nil)
 }
 
 // Version is one version of an app with the definitions of its kinds.
@@ -101,12 +114,11 @@ func (b Builder) Build(versions ...*Version) (*entity.Registry, error) {
 	return registry, nil
 }
 
-// BuildCurrent is like Build, for the current version of each app. The registry is not connected to any
-// workers, so the handlers of the apps' kinds fail if they are called.
+// BuildCurrent is like Build, for the current version of each app. Do not call the handlers of the apps' kinds.
 func (b Builder) BuildCurrent(all map[string]*nodev1.App) (*entity.Registry, error) {
 	var versions []*Version
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		v, err := Load(all[name].GetCurrent(), nil)
+		v, err := b.Load(all[name].GetCurrent())
 		if err != nil {
 			return nil, fmt.Errorf("app %s: %w", name, err)
 		}
@@ -148,6 +160,7 @@ type view struct {
 	metaVersion   uint64
 	hashes        map[string][2]versionID // the current and the next version of each app, even if they cannot be loaded
 	current, next map[string]*Version
+	byHash        map[string]*Version // both current and next
 	problems      map[string]string
 	// lacking is nil unless this node has failed to load an app. It is the error to return when a request
 	// names an unknown kind, because the kind may belong to that app, and other nodes may serve it.
@@ -169,6 +182,7 @@ func idOf(v *nodev1.AppVersion) versionID {
 func NewSet(builder Builder, registry *entity.Registry, runner manifest.Runner) *Set {
 	s := &Set{Builder: builder, registry: registry, runner: runner}
 	s.view.Store(&view{})
+	s.loaded = func() map[string]*Version { return s.view.Load().byHash }
 	return s
 }
 
@@ -192,38 +206,61 @@ func (s *Set) Sync(state *nodev1.MetaState) (changed bool) {
 	if maps.Equal(hashes, old.hashes) {
 		return false
 	}
-	v = view{metaVersion: state.GetVersion(), hashes: hashes, current: map[string]*Version{}, next: map[string]*Version{}, problems: map[string]string{}}
-	var served []*Version
-	registry, _ := s.Build() // cannot fail: the node has started with these kinds
+	v = view{
+		metaVersion: state.GetVersion(), hashes: hashes, problems: map[string]string{},
+		current: map[string]*Version{}, next: map[string]*Version{}, byHash: map[string]*Version{},
+	}
 	for _, name := range slices.Sorted(maps.Keys(hashes)) {
 		app := state.GetApps()[name]
 		if app.GetNext() != nil {
 			if next, err := s.load(old, name, app.GetNext()); err == nil {
-				v.next[name] = next
+				v.next[name], v.byHash[next.Hash] = next, next
 			} else {
 				v.problems[name] = "cannot load the next version: " + err.Error()
 			}
 		}
 		current, err := s.load(old, name, app.GetCurrent())
-		var with *entity.Registry
-		if err == nil {
-			with, err = s.Build(append(slices.Clip(served), current)...)
-		}
 		if err != nil {
-			v.problems[name] = err.Error()
-			v.lacking = entity.Errorf(entity.NotExecuted, `this node cannot load the app %s, so it does not know all kinds: see "writ apps list"`, name)
+			v.leaveOut(name, err)
 			continue
 		}
-		registry, served, v.current[name] = with, append(served, current), current
+		v.current[name], v.byHash[current.Hash] = current, current
 		if i := slices.IndexFunc(current.KindNames(), s.compiles); i >= 0 {
 			v.problems[name] = fmt.Sprintf("the node's binary has the kind %s too, and runs it instead of the workers", current.KindNames()[i])
 		}
 	}
+	registry := s.buildView(&v)
 	if maps.Equal(v.current, old.current) {
 		return false
 	}
 	entityext.Of(s.registry).Store(entityext.Of(registry).Load())
 	return true
+}
+
+// buildView builds the registry of a view's current versions. If they do not fit together, it adds them one by
+// one, and leaves out each that fails.
+func (s *Set) buildView(v *view) *entity.Registry {
+	all := slices.SortedFunc(maps.Values(v.current), func(a, b *Version) int { return strings.Compare(a.Name, b.Name) })
+	if registry, err := s.Build(all...); err == nil {
+		return registry
+	}
+	var served []*Version
+	registry, _ := s.Build() // cannot fail: the node has started with these kinds
+	for _, current := range all {
+		if with, err := s.Build(append(slices.Clip(served), current)...); err == nil {
+			registry, served = with, append(served, current)
+		} else {
+			v.leaveOut(current.Name, err)
+		}
+	}
+	return registry
+}
+
+// leaveOut records that the node cannot serve an app.
+func (v *view) leaveOut(app string, why error) {
+	delete(v.current, app)
+	v.problems[app] = why.Error()
+	v.lacking = entity.Errorf(entity.NotExecuted, `this node cannot load the app %s, so it does not know all kinds: see "writ apps list"`, app)
 }
 
 func (s *Set) load(old *view, name string, stored *nodev1.AppVersion) (*Version, error) {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"writ/actors/entity"
 	"writ/internal/base/entityext"
 	"writ/internal/base/format"
@@ -90,5 +92,29 @@ func TestHugeManifestIsNotDecoded(t *testing.T) {
 	undecodable := make([]byte, manifest.MaxLine+1)
 	if _, err := apps.Load(&nodev1.AppVersion{Manifest: undecodable}, nil); !strings.Contains(fmt.Sprint(err), "the limit is") {
 		t.Errorf("got %v, want a refusal of its size", err)
+	}
+}
+
+func TestLimitsFollowTheFormat(t *testing.T) {
+	t.Parallel()
+	registry, _ := entity.NewRegistry() // no kinds are valid
+	set, state := apps.NewSet(apps.Builder{NewRegistry: entity.NewRegistry}, registry, nil), &nodev1.MetaState{Apps: map[string]*nodev1.App{}}
+	rules := apps.Rules{Builder: set.Builder, Check: func(*nodev1.MetaState, *entity.Registry) error { return nil }}
+	for _, c := range []struct {
+		format   uint32
+		deployed int
+		refusal  string
+	}{{format.ManyApps - 1, 31, ""}, {format.ManyApps - 1, 32, "writ cluster upgrade"}, {format.ManyApps, 499, ""}, {format.ManyApps, 500, "501 apps"}} {
+		for i := len(state.GetApps()); i < c.deployed; i++ {
+			name := fmt.Sprint("app", i)
+			state.Apps[name] = &nodev1.App{Current: request(t, name, name, 1, "").GetVersion()}
+		}
+		state.ActiveFormat, state.SchemaHistory = c.format, &nodev1.SchemaHistory{}
+		state.Version++
+		set.Sync(state)
+		err := rules.Change(proto.CloneOf(state), request(t, "new", "new", 1, ""))
+		if len(registry.Kinds()) != c.deployed || (err == nil) != (c.refusal == "") || !strings.Contains(fmt.Sprint(err), c.refusal) {
+			t.Errorf("%+v: %d kinds, %v", c, len(registry.Kinds()), err)
+		}
 	}
 }

@@ -154,3 +154,30 @@ func Changed(old, next string) (names []string) {
 	slices.Sort(names)
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return reflect.DeepEqual(was[name], is[name]) })
 }
+
+// WithDropped adds the settings that only the old definition has to the next one, and also returns their names.
+// It skips the top-level settings in except.
+func WithDropped(old, next string, except ...string) (restored string, dropped []string) {
+	var was, is map[string]any
+	if decode([]byte(old), &was) != nil || decode([]byte(next), &is) != nil {
+		return next, nil
+	}
+	for _, name := range except {
+		delete(was, name)
+	}
+	overlay(was, is, "")
+	restored, _ = encode(was) // cannot fail: it was decoded from JSON
+	if dropped = Changed(restored, next); len(dropped) > 0 {
+		return restored, dropped
+	}
+	// Only a connector without settings can have been dropped.
+	return restored, slices.DeleteFunc(slices.Sorted(maps.Keys(was)), func(name string) bool { return is[name] != nil })
+}
+
+// DescribeStored describes all sinks or sources that an operator has defined, in no particular order.
+func DescribeStored(s *nodev1.MetaState, class Class, of nodev1.Definition_Class) (list []*nodev1.DefinitionInfo) {
+	for name := range *stored(s, of) {
+		list = append(list, Describe(s, class, of, name))
+	}
+	return list
+}

@@ -37,12 +37,6 @@ type Monitor interface {
 	Health(ctx context.Context, info *nodev1.DefinitionInfo)
 }
 
-// These limits keep the meta group's state small, because it contains all definitions.
-const (
-	maxDefinitions = 100
-	maxText        = 16 << 10
-)
-
 const checkTimeout = 10 * time.Second
 
 // validName matches names that are also valid as a kind, a file name and a segment of a URL.
@@ -187,9 +181,7 @@ func Change(s *nodev1.MetaState, class Class, req *nodev1.ChangeDefinitionsReque
 	for _, name := range req.GetRemove() {
 		put(name, "removed", "", false)
 	}
-	if len(next) > maxDefinitions {
-		errs = append(errs, fmt.Errorf("there would be %d %ss, and the limit is %d", len(next), noun, maxDefinitions))
-	}
+	errs = append(errs, checkLimits(s, req.GetClass(), next))
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}

@@ -56,3 +56,14 @@ func TestSizeIsCheckedBeforeDecoding(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestLimitOfSinksFollowsTheFormat(t *testing.T) {
+	t.Parallel()
+	for active, limit := range map[uint32]int{format.ManyApps - 1: 100, format.ManyApps: 2000} {
+		s := &nodev1.MetaState{ActiveFormat: active}
+		at, over := definitions.CheckCount(s, nodev1.Definition_SINK, limit), definitions.CheckCount(s, nodev1.Definition_SINK, limit+1)
+		if at != nil || over == nil || strings.Contains(over.Error(), "writ cluster upgrade") != (active < format.ManyApps) {
+			t.Errorf("format %d: %v at the limit, and %v above it", active, at, over)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package definitions
 
 import (
 	"writ/internal/base/format"
+	"writ/internal/base/problem"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -18,4 +19,13 @@ func createdFormat(s *nodev1.MetaState, existing *nodev1.Definition) uint32 {
 		return existing.GetCreatedFormat()
 	}
 	return s.GetActiveFormat()
+}
+
+// checkFormerCount applies the limit of the formats before [format.ManyApps].
+func checkFormerCount(s *nodev1.MetaState, class nodev1.Definition_Class, count int) error {
+	const limit = 100
+	if s.GetActiveFormat() >= format.ManyApps || count <= limit {
+		return nil
+	}
+	return problem.OverLimit(tooMany+`, or raise the limit with "writ cluster upgrade" to format %d`, count, Noun(class), limit, format.ManyApps)
 }

@@ -17,10 +17,12 @@ import (
 type effect int
 
 const (
-	harmless effect = iota // only its JSON form or its validation differs
-	unknown                // the reader lacks a field or a value
-	absent                 // the writer lacks a field that the reader requires
-	misread                // the reader gives a number another meaning
+	harmless      effect = iota // only its JSON form or its validation differs
+	reservedField               // the reader has removed a field, and drops it
+	unknownField                // the reader lacks a field
+	unknownValue                // the reader lacks a value of an enum
+	absent                      // the writer lacks a field that the reader requires
+	misread                     // the reader gives a number another meaning
 )
 
 // mismatch is one difference between two copies of a message.
@@ -60,9 +62,9 @@ func (c *copyWalk) message(written, read protoreflect.MessageDescriptor) {
 		case read.Fields().ByName(w.Name()) != nil:
 			c.add(misread, "", w)
 		case read.ReservedRanges().Has(w.Number()):
-			c.add(harmless, "", w)
+			c.add(reservedField, "", w)
 		default:
-			c.add(unknown, "", w)
+			c.add(unknownField, "", w)
 		}
 	}
 	for i := range read.Fields().Len() {
@@ -76,7 +78,7 @@ func (c *copyWalk) message(written, read protoreflect.MessageDescriptor) {
 func (c *copyWalk) field(w, r protoreflect.FieldDescriptor) {
 	was, is := fieldtype.Of(w), fieldtype.Of(r)
 	switch {
-	case w.JSONName() != r.JSONName() && w.Name() != r.Name(), encoding(w) != encoding(r), w.IsList() != r.IsList(),
+	case w.JSONName() != r.JSONName() && w.Name() != r.Name(), encoding(w) != encoding(r), w.IsList() != r.IsList(), was.IsJSON() != is.IsJSON(),
 		was.IsText() && is.IsText() && was.GetType() != is.GetType():
 		c.add(misread, "", w)
 		return
@@ -89,7 +91,7 @@ func (c *copyWalk) field(w, r protoreflect.FieldDescriptor) {
 	}
 	for _, value := range was.Values() {
 		if is.IsEnum() && !slices.Contains(is.Values(), value) {
-			c.add(unknown, fmt.Sprintf("the value %q in ", value), w)
+			c.add(unknownValue, fmt.Sprintf("the value %q in ", value), w)
 		}
 	}
 	for i := 0; w.Enum() != nil && r.Enum() != nil && i < w.Enum().Values().Len(); i++ {
@@ -97,7 +99,7 @@ func (c *copyWalk) field(w, r protoreflect.FieldDescriptor) {
 		prefix := fmt.Sprintf("the value %s in ", value.Name())
 		switch named := r.Enum().Values().ByName(value.Name()); {
 		case named == nil && r.Enum().Values().ByNumber(value.Number()) == nil:
-			c.add(unknown, prefix, w)
+			c.add(unknownValue, prefix, w)
 		case named == nil || named.Number() != value.Number():
 			c.add(misread, prefix, w)
 		}

@@ -49,7 +49,7 @@ func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.
 		return nil, grpcerr.ToStatus(err)
 	}
 	return atMetaLeader(ctx, a, req, nodev1.AdminServiceClient.Deploy, func(p *localnode.Parts) (*nodev1.DeployResponse, error) {
-		if err := allowApp(id, req.GetVersion()); err != nil {
+		if err := a.allowApp(id, req.GetVersion()); err != nil {
 			return nil, err
 		}
 		examplesYield, err := schemaguard.CheckExamples(ctx, p.Meta.State(), req.GetVersion(), a.node.CountStored)
@@ -61,10 +61,14 @@ func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.
 				return err
 			}
 			app := s.GetApps()[req.GetApp()]
-			if err := allowApp(id, app.GetCurrent(), app.GetNext()); err != nil {
+			if err := a.allowApp(id, app.GetCurrent(), app.GetNext()); err != nil {
 				return err
 			}
-			if err := a.node.appRules().Change(s, req); err != nil {
+			err := a.node.appRules().Change(s, req)
+			if !req.GetDryRun() {
+				a.node.Refusals.Note("app", err)
+			}
+			if err != nil {
 				return entity.Errorf(entity.Invalid, "%v", err)
 			}
 			return nil
@@ -82,12 +86,12 @@ func (a *admin) Deploy(ctx context.Context, req *nodev1.DeployRequest) (*nodev1.
 // allowApp checks that a token may deploy the given app versions. It returns DENIED if they define or use a
 // kind, sink or source that the token does not cover. Without this check, the token's holder could deploy an
 // app to reach kinds that the token excludes.
-func allowApp(id auth.Identity, versions ...*nodev1.AppVersion) error {
+func (a *admin) allowApp(id auth.Identity, versions ...*nodev1.AppVersion) error {
 	for _, stored := range versions {
 		if stored == nil || id.Kinds == nil {
 			continue
 		}
-		v, err := apps.Load(stored, nil)
+		v, err := a.node.Apps.Load(stored)
 		if err != nil {
 			return entity.Errorf(entity.Invalid, "%v", err)
 		}
@@ -126,14 +130,14 @@ func (a *admin) ListApps(ctx context.Context, req *nodev1.ListAppsRequest) (*nod
 	}
 	reports := a.node.appReports(ctx, state, req.GetWorkers())
 	for name, app := range state.GetApps() {
-		if allowApp(id, app.GetCurrent()) != nil {
+		if a.allowApp(id, app.GetCurrent()) != nil {
 			continue
 		}
 		info := &nodev1.AppInfo{App: app, CurrentWorkers: map[string]uint32{}, NextWorkers: map[string]uint32{}, Problems: map[string]string{}}
 		if !req.GetManifests() {
 			info.App = &nodev1.App{Previous: hashOf(app.GetPrevious()), Current: hashOf(app.GetCurrent()), Next: hashOf(app.GetNext()), MinWorkers: app.GetMinWorkers()}
 		}
-		if v, err := apps.Load(app.GetCurrent(), nil); err == nil {
+		if v, err := a.node.Apps.Load(app.GetCurrent()); err == nil {
 			info.Kinds = v.KindNames()
 		}
 		for node, report := range reports {
@@ -205,8 +209,9 @@ func (s *Server) appReports(ctx context.Context, state *nodev1.MetaState, eachWo
 func (s *Server) SwitchApps(ctx context.Context, p *localnode.Parts) {
 	for pause.For(ctx, switchPoll) {
 		state := p.Meta.State()
+		reports := sync.OnceValue(func() map[string]*nodev1.NodeApps { return s.appReports(ctx, state, false) })
 		for name, app := range state.GetApps() {
-			if app.GetNext() != nil && p.Meta.IsLeader() && hasWorkers(app, s.appReports(ctx, state, false)) {
+			if app.GetNext() != nil && p.Meta.IsLeader() && hasWorkers(app, reports()) {
 				s.switchApp(ctx, p, name, app.GetNext().GetHash())
 			}
 		}

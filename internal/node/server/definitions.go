@@ -58,7 +58,11 @@ func (a *admin) ChangeDefinitions(ctx context.Context, req *nodev1.ChangeDefinit
 		return forwardToNode(ctx, a, p.Meta.Leader(), req, nodev1.AdminServiceClient.ChangeDefinitions)
 	}
 	if err := p.Meta.Update(ctx, func(s *nodev1.MetaState) (err error) {
-		if res, err = definitions.Change(s, class, req); err != nil {
+		res, err = definitions.Change(s, class, req)
+		if !req.GetDryRun() {
+			a.node.Refusals.Note(definitions.Noun(req.GetClass()), err)
+		}
+		if err != nil {
 			return entity.Errorf(entity.Invalid, "%v", err)
 		}
 		return nil

@@ -13,6 +13,7 @@ import (
 	"writ/internal/api/route"
 	"writ/internal/base/appmetrics"
 	"writ/internal/base/codefailure"
+	"writ/internal/base/problem"
 	"writ/internal/kinds/apps"
 	"writ/internal/kinds/remote"
 	"writ/internal/node/localnode"
@@ -32,6 +33,8 @@ type Server struct {
 	*localnode.Node
 	Deps
 	catchUps catchUps
+	// Refusals holds the limits of apps and definitions that have refused a change on this node.
+	Refusals problem.Refusals
 }
 
 // Deps are the components that the services use besides the local node.
@@ -52,6 +55,7 @@ type Deps struct {
 	Sinks       *sink.Set
 	Sources     *source.Sources
 	Secrets     connectors.Secrets
+	Connectors  map[string]connectors.Open
 	Apps        *apps.Set
 	CountStored schemaguard.Counter
 	Workers     *remote.Pool

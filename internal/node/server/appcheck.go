@@ -1,0 +1,58 @@
+package server
+
+import (
+	"context"
+	"maps"
+
+	"writ/actors/entity"
+	"writ/internal/api/auth"
+	"writ/internal/base/grpcerr"
+	"writ/internal/kinds/definitions"
+	"writ/internal/services/impact"
+	nodev1 "writ/proto/writ/node/v1"
+)
+
+// CheckApp implements AdminService. The check runs on a node, because only a node knows the compiled kinds, and
+// because the token of one team may not read the manifests and definitions of others.
+func (a *admin) CheckApp(ctx context.Context, req *nodev1.CheckAppRequest) (*nodev1.CheckAppResponse, error) {
+	id, err := a.node.Keys.Credentials.Authenticate(ctx)
+	if err == nil {
+		err = a.node.catchUp()
+	}
+	state := a.node.MetaState()
+	if err == nil && !id.May(auth.View) {
+		err = a.allowApp(id, req.GetVersion(), state.GetApps()[req.GetApp()].GetCurrent())
+	}
+	if err == nil && req.GetApp() == "" {
+		err = entity.Errorf(entity.Invalid, "the request must name an app")
+	}
+	if err != nil {
+		return nil, grpcerr.ToStatus(err)
+	}
+	history, err := a.node.Schemas.History()
+	if err != nil {
+		return nil, grpcerr.ToStatus(err)
+	}
+	all := map[string]*nodev1.App{}
+	maps.Copy(all, state.GetApps())
+	all[req.GetApp()] = &nodev1.App{Current: req.GetVersion()}
+	if req.GetVersion() == nil {
+		delete(all, req.GetApp())
+	}
+	res := &nodev1.CheckAppResponse{}
+	next, err := a.node.Apps.BuildCurrent(all)
+	if err != nil {
+		return res, nil //nolint:nilerr // Deploy reports it
+	}
+	cluster := impact.Cluster{
+		State: state, History: history, Connectors: a.node.Connectors, Kinds: a.node.Registry,
+		Definitions: map[nodev1.Definition_Class][]*nodev1.DefinitionInfo{
+			nodev1.Definition_SINK:   definitions.DescribeStored(state, a.node.Sinks, nodev1.Definition_SINK),
+			nodev1.Definition_SOURCE: definitions.DescribeStored(state, a.node.Sources, nodev1.Definition_SOURCE),
+		},
+	}
+	for _, change := range cluster.Check(req.GetApp(), next) {
+		res.Findings = append(res.Findings, &nodev1.CheckAppResponse_Finding{Breaks: change.Breaks, Subject: change.Subject, Text: change.Text})
+	}
+	return res, nil
+}
