@@ -33,7 +33,7 @@ func (p *Pool) noteBusy(now time.Time, t *task) *busyRun {
 	return run
 }
 
-// Problems lists the apps whose workers do not keep up with this node's messages.
+// Problems lists the apps whose workers do not keep up with this node's messages, and the limit of workers.
 func (p *Pool) Problems() (list []*writv1.Problem) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -52,5 +52,5 @@ func (p *Pool) Problems() (list []*writv1.Problem) {
 				app, workers, span.Round(time.Second), run.kind, run.refused, clients, background))
 		}
 	}
-	return list
+	return append(list, p.limitProblems()...)
 }

@@ -161,11 +161,11 @@ func (p *Pool) Serve(socket net.Conn, in io.Reader, peer Peer) {
 func (p *Pool) add(c *conn) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch {
-	case p.closed:
+	if p.closed {
 		return errStopping
-	case len(p.conns) >= MaxWorkers:
-		return fmt.Errorf("the node has %d workers, which is the limit", MaxWorkers)
+	}
+	if err := p.makePlace(c); err != nil {
+		return err
 	}
 	p.conns = append(p.conns, c)
 	p.firstWorker = cmp.Or(p.firstWorker, c.Since)
@@ -208,12 +208,17 @@ func (c *conn) pingSoon() {
 func (c *conn) close(why error) error {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
+	c.end(why)
+	return c.err
+}
+
+// end is like close, for a caller that holds the pool's mutex.
+func (c *conn) end(why error) {
 	if c.err == nil {
 		c.err = why
 		c.pool.conns = slices.DeleteFunc(c.pool.conns, func(other *conn) bool { return other == c })
 		c.signal()
 	}
-	return c.err
 }
 
 func (c *conn) sayBye(why error) {

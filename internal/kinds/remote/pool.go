@@ -20,8 +20,6 @@ import (
 )
 
 const (
-	// MaxWorkers is the maximum number of workers that are connected to one node.
-	MaxWorkers = 256
 	// defaultMaxBytes is the default of Config.MaxBytes.
 	defaultMaxBytes = 64 << 20
 	// taskOverhead estimates the memory of a waiting task besides its payloads. Most of it is the stack of the
@@ -42,6 +40,8 @@ type Config struct {
 	// MaxBytes limits the memory of the tasks that wait for workers, and of the results that are being received.
 	// The large replies that wait for their commits have as much again.
 	MaxBytes int64
+	// MaxWorkers limits the connected workers. The default is the constant of that name.
+	MaxWorkers int
 	// ResumeLane has a lane delivered soon, if this node leads its emitter. It must not block, and may be nil.
 	ResumeLane func(source, destination entity.Ref)
 	// Failures gets the failures of sink functions. It may be nil.
@@ -65,6 +65,8 @@ type Pool struct {
 	closed   bool
 	failures map[Failure]uint64
 	busy     map[string]*busyRun // by app
+	full     error               // why the limit of workers has last refused one, at fullAt
+	fullAt   time.Time
 
 	rotations   map[workType]*rotation
 	lastConn    uint64    // the id of the newest connection
@@ -109,6 +111,7 @@ type Worker struct {
 // NewPool returns a pool without workers.
 func NewPool(cfg Config) *Pool {
 	cfg.MaxBytes = cmp.Or(cfg.MaxBytes, defaultMaxBytes)
+	cfg.MaxWorkers = cmp.Or(cfg.MaxWorkers, MaxWorkers)
 	return &Pool{
 		cfg: cfg, opened: time.Now(), failures: map[Failure]uint64{}, busy: map[string]*busyRun{},
 		reserved: map[workerproto.Function]int64{}, roomChanged: make(chan struct{}, 1), orphansListed: make(chan struct{}, 1),
