@@ -400,6 +400,7 @@ func (l *link) connect(ctx context.Context) (*bufio.Reader, error) {
 	}
 	_ = l.conn.SetDeadline(time.Now().Add(connectTimeout))
 	query := url.Values{"app": {w.app}, "manifest": {w.hash}, "name": {w.cfg.Name}, "functions": {"1"}, "types": {"1"}, "takeovers": {"1"}, "reports": {"1"}}
+	query.Set("library_version", libraryVersion)
 	if l.leaving {
 		query.Set("leaving", "1")
 	}

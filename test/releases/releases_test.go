@@ -180,9 +180,12 @@ func TestVersionsAgree(t *testing.T) {
 		return string(text)
 	}
 	for file, pattern := range map[string]string{
-		"deploy/helm/writ/Chart.yaml": "\nversion: %[1]s\nappVersion: %[1]s\n",
-		"sdk/python/pyproject.toml":   "\nversion = %q\n",
-		"sdk/typescript/package.json": `"version": %q`,
+		"deploy/helm/writ/Chart.yaml":   "\nversion: %[1]s\nappVersion: %[1]s\n",
+		"sdk/python/pyproject.toml":     "\nversion = %q\n",
+		"sdk/typescript/package.json":   `"version": %q`,
+		"sdk/python/writ/_version.py":   "__version__ = %q",
+		"sdk/typescript/src/version.ts": "VERSION = %q",
+		"actors/worker/version.go":      "libraryVersion = %q",
 	} {
 		if want := fmt.Sprintf(pattern, node.Version); !strings.Contains(read(file), want) {
 			t.Errorf("%s lacks %q", file, want)

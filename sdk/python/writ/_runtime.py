@@ -2,7 +2,9 @@
 
 import os
 import re
+import shutil
 import subprocess
+import sys
 import tempfile
 import uuid
 import warnings
@@ -29,6 +31,12 @@ R = TypeVar("R")
 _USE_START = "\nIf a failure may cause this rejection, send the command with runtime.start instead of runtime.call."
 _ERRORS = {"rejected": RejectedError, "not_executed": NotExecutedError, "unknown": OutcomeUnknownError}
 _Error = TypedDict("_Error", {"class": str, "reason": str, "detail": str, "metadata": dict[str, str]})
+
+
+def find_binary() -> str:
+    """Returns the writ binary for tests: WRIT_BINARY, the one in this virtual environment, or "writ" for the PATH."""
+    installed = shutil.which(os.path.join(sys.prefix, "bin", "writ")) if sys.prefix != sys.base_prefix else None
+    return os.environ.get("WRIT_BINARY") or installed or "writ"
 
 
 class _Frame(TypedDict, total=False):
@@ -68,7 +76,7 @@ class Runtime:
     """Runs an app on the runtime and the store of a real node. The handlers run in this thread.
 
     The clock starts on 1 January 2000. A seed above 0 injects crashes and delays. The binary's default is
-    WRIT_BINARY, or "writ". Closing fails if a handler has failed, or if a duplicate had an effect.
+    that of find_binary. Closing fails if a handler has failed, or if a duplicate had an effect.
 
     With sink_functions, sinks behave as on a node. The app's sink functions run, so give them a fake of the external
     system. Each call that succeeds is repeated with the same key, and must get the same reply. NotYet is retried, a
@@ -85,7 +93,7 @@ class Runtime:
         self._app, manifest = app, app.manifest()
         self._receivers: dict[tuple[str, str], Callable[[bytes], wire.Packed]] = {}
         self._report = tempfile.TemporaryFile()
-        argv = [binary or os.environ.get("WRIT_BINARY") or "writ", "test-runtime", "--seed", str(seed)]
+        argv = [binary or find_binary(), "test-runtime", "--seed", str(seed)]
         try:
             self._process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._report)
         except FileNotFoundError:

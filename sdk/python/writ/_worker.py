@@ -21,6 +21,7 @@ from ._exittimer import ExitTimer
 from ._limits import Limits
 from ._link import Frame, Link, encode_results
 from ._retry import Cluster, log
+from ._version import __version__
 
 # A node waits this long for an answer. A handler that takes longer is interrupted.
 _STUCK = 5.0
@@ -94,6 +95,7 @@ class Worker:
         self._limits = limits
         self._manifests = manifests  # its own, and then those of earlier libraries
         self._options = "&functions=1&types=1&takeovers=1&reports=1" + ("&strict=1" if strict else "")
+        self._options += "&library_version=" + quote(__version__)
         self._connections: list[Connections] = []
         self._supervisor: threading.Thread | None = None
         self._loop = loop  # the program's own, on which its async functions run

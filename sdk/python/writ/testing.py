@@ -14,10 +14,10 @@ from ._context import Journal, Reject, pack
 from ._errors import NotExecutedError, OutcomeUnknownError, RejectedError, WritError
 from ._jsonfield import step as json_step
 from ._kind import Command, Kind, Query, Sink
-from ._runtime import Runtime, Started, explore_failures
+from ._runtime import Runtime, Started, explore_failures, find_binary
 from ._schema import full_name
 
-__all__ = ["Runtime", "Started", "World", "explore_failures"]
+__all__ = ["Runtime", "Started", "World", "explore_failures", "find_binary"]
 
 S = TypeVar("S")
 C = TypeVar("C")

@@ -9,6 +9,7 @@ import { loadPromiseHooks } from "./mistakes.js";
 import { type Server, load, process, sleep } from "./node.js";
 import type { Host, RawCall, Result, Task } from "./protocol.js";
 import { type TlsFiles, followFiles } from "./tls.js";
+import { VERSION } from "./version.js";
 import { Watchdog } from "./watchdog.js";
 
 /** How a worker reaches the cluster. */
@@ -70,6 +71,7 @@ export class Worker {
     const name = encodeURIComponent(`${(await load("os")).hostname()}-${process.pid}`).slice(-255), { createHash } = await load("crypto");
     const connect = (manifest: string) => {
       const query = new URLSearchParams({ app, manifest: createHash("sha256").update(manifest).digest("hex"), name, functions: "1", types: "1", takeovers: "1", reports: "1" });
+      query.set("library_version", VERSION);
       if (strict) query.set("strict", "1");
       return new Connections(cluster, `/worker?${query}`, tls, (frame, link) => worker.work(frame, link), new Calls((call) => worker.track(call, runCall), limits));
     };

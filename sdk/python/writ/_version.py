@@ -1,0 +1,3 @@
+"""The version of this copy of the library."""
+
+__version__ = "0.11.0"
