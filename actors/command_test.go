@@ -258,7 +258,7 @@ func TestHandlerFails(t *testing.T) {
 		for range 2 { // nothing is stored under the key
 			_, err := w.submit(submitted{ref: e, key: "k", command: &text{Value: what}})
 			wantReason(t, err, entity.HandlerPanic)
-			if want := cmp.Or(how[what], "invalid result"); !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "see the log of node") {
+			if want := cmp.Or(how[what], "invalid result"); !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), `"writ explain" for this entity, or see the log of node`) {
 				t.Errorf("%s: %v does not say %q", what, err, want)
 			}
 		}

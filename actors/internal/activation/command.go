@@ -475,12 +475,12 @@ func (cmds *commands) finish(c *admission.Call, s *submit, key *recordv1.Key, re
 
 // undecided answers a command that produced no record, because its handler refused it, failed, or exceeded a
 // limit. If the handler failed, undecided also stops the activation, and tells the caller only the type of
-// failure. The details may be confidential, so they appear only in the node's log.
+// failure. The details may be confidential, so only operators can see them.
 func (cmds *commands) undecided(c *admission.Call, err error, span trace.Span) {
 	endSpan(span, err)
 	if failed, ok := errors.AsType[*handlerError](err); ok {
 		cmds.a.stopAccepting()
-		err = entity.Errorf(entity.HandlerPanic, "the command's handler %s: nothing was stored; see the log of node %s",
+		err = entity.Errorf(entity.HandlerPanic, `the command's handler %s: nothing was stored; run "writ explain" for this entity, or see the log of node %s`,
 			failed.how, cmds.a.cfg.Node)
 	}
 	cmds.a.refuseFinally(c, err)

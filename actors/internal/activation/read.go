@@ -193,7 +193,7 @@ func (q *Query) run(state proto.Message, tables entity.Entries) (result proto.Me
 		if p != nil {
 			q.panicked = new(describePanic(ctx, p))
 			q.node.cfg.Logger.Error("a query panicked", q.panicked.WorkerAttr(), slog.Any("error", fmt.Errorf("%s: %v", q.ref, p)), slog.String("stack", q.panicked.Stack))
-			err = entity.Errorf(entity.HandlerPanic, "the query panicked: see the log of node %s", q.node.cfg.Node)
+			err = entity.Errorf(entity.HandlerPanic, `the query panicked: run "writ explain" for this entity, or see the log of node %s`, q.node.cfg.Node)
 		}
 	}()
 	result, err = q.handler.Call(ctx, state, proto.Clone(q.message)) // cloned because the query may run twice
