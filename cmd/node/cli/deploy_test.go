@@ -322,7 +322,7 @@ func TestDevTakesABuildForNoEdit(t *testing.T) {
 	t.Chdir(t.TempDir())
 	noError(t, w.reload(t.Context()))
 	w.end()
-	if w.seen != w.sources() {
+	if w.seen != w.sources.fingerprint() {
 		t.Errorf("a reload would follow, because the sources were %q", w.seen)
 	}
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/base64"
@@ -24,7 +25,10 @@ import (
 	"writ/cmd/node/node"
 	"writ/internal/base/platform/durable"
 	"writ/internal/base/shardmap"
+	"writ/internal/base/util/pause"
+	"writ/internal/services/schemaguard"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/process"
 	nodev1 "writ/proto/writ/node/v1"
 )
 
@@ -32,7 +36,7 @@ import (
 type devCommand struct {
 	Dir          string         `default:"data/dev" type:"path" help:"Data directory. Each node uses a subdirectory."`
 	Nodes        int            `default:"3" help:"Number of nodes: 1, 3 or 5."`
-	BasePort     int            `default:"7400" help:"First port. The first node uses it for gRPC, and the next three for HTTP, gossip and Raft. Each further node's ports are 10 higher."`
+	BasePort     int            `default:"7400" help:"First port. The first node uses it for gRPC, and the next three for HTTP, gossip and Raft. Each further node's ports are 10 higher. With 0, free ports are chosen, and --ready-file reports them."`
 	Public       bool           `help:"Listen for gRPC and HTTP on all interfaces, not only on loopback. Needed to publish ports from a container."`
 	ReadyFile    string         `type:"path" help:"Write the nodes' addresses to this JSON file once all shards are ready."`
 	Definitions  devDefinitions `embed:""`
@@ -63,7 +67,7 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	if c.Nodes != 1 && c.Nodes != 3 && c.Nodes != 5 {
 		return usage("--nodes is %d: give 1, 3 or 5, so that a majority is clear", c.Nodes)
 	}
-	if c.BasePort < 1 || c.BasePort+10*c.Nodes > 65535 {
+	if c.BasePort < 0 || c.BasePort+10*c.Nodes > 65535 {
 		return usage("--base-port is %d: the ports up to %d must be valid", c.BasePort, c.BasePort+10*c.Nodes)
 	}
 	if err := c.checkDir(); err != nil {
@@ -89,22 +93,65 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	if c.Verbose {
 		level.Set(slog.LevelDebug)
 	}
-	worker := &devWorker{argv: c.Worker, dataDir: c.Dir, std: std}
-	kinds = c.kindsBeside(ctx, worker, kinds)
-	if ctx.Err() != nil {
-		return nil // being interrupted is not a failure
+	var ports process.Ports
+	defer func() { err = errors.Join(err, ports.Release()) }()
+	ready, err := c.addresses(&ports)
+	if err != nil {
+		return err
 	}
-	ready, nodes, err := c.start(ctx, kinds, std.err, level)
+	ctx, stop := untilTerminalCloses(ctx)
+	defer stop()
+	worker := &devWorker{argv: c.Worker, sources: devSources{root: ".", dataDir: c.Dir}, nodes: ready.Nodes, std: std}
+	err = c.serve(ctx, c.hosted(kinds), worker, wanted, level, std)
+	if !errors.Is(err, errExampleName) {
+		return err
+	}
+	fmt.Fprintf(std.err, "%v: restarting with --no-examples\n", errExampleName)
+	c.NoExamples = true
+	return c.serve(ctx, c.hosted(kinds), worker, wanted, level, std)
+}
+
+// errExampleName means that the nodes must restart without the example kinds. That is not known before they start,
+// because the worker's command may need them even to print its manifest.
+var errExampleName = errors.New("the app uses the name of an example kind")
+
+// addresses chooses the addresses of the nodes. It reserves free ports in held, so that clusters can start at the
+// same time.
+func (c *devCommand) addresses(held *process.Ports) (ready readyFile, err error) {
+	for i := range c.Nodes {
+		first := c.BasePort + 10*i
+		if c.BasePort == 0 {
+			if first, err = held.TakeRow(4); err != nil {
+				return ready, fmt.Errorf("--base-port 0: %w", err)
+			}
+		}
+		at := func(offset int) string { return fmt.Sprintf("127.0.0.1:%d", first+offset) }
+		ready.Nodes = append(ready.Nodes, readyNode{ID: fmt.Sprintf("n%d", i+1), GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3), PID: os.Getpid()})
+	}
+	return ready, nil
+}
+
+// serve runs the nodes and the worker until ctx ends, or a node fails.
+func (c *devCommand) serve(ctx context.Context, kinds definers, worker *devWorker, wanted []*nodev1.ChangeDefinitionsRequest, level *slog.LevelVar, std streams) (err error) {
+	ready := readyFile{Nodes: worker.nodes}
+	nodes, err := c.start(ctx, ready, kinds, std.err, level)
 	defer func() { err = errors.Join(err, stopAll(nodes)) }()
 	if err != nil {
 		return err
 	}
 	defer onHangUp(nodes...)()
-	worker.nodes = ready.Nodes
 	defer worker.stop()
 	functions := &devFunctions{address: ready.Nodes[0].GRPC, fromFile: wanted[0].GetSet(), log: std.err}
 	defer functions.stop()
-	if err := c.awaitUse(ctx, nodes, worker, functions, ready, wanted, std); err != nil {
+	if len(c.Worker) > 0 && slices.ContainsFunc(kinds, isExample) {
+		err = awaitReadyWithExamples(ctx, nodes, worker)
+	} else {
+		err = awaitReady(ctx, nodes, std.err)
+	}
+	if err == nil {
+		err = c.awaitUse(ctx, worker, functions, ready, wanted, std)
+	}
+	if err != nil {
 		if ctx.Err() != nil {
 			return nil // being interrupted is not a failure
 		}
@@ -134,21 +181,36 @@ func (c *devCommand) Run(ctx context.Context, kinds definers, std streams) (err 
 	}
 }
 
-// kindsBeside returns the kinds that the nodes host. It omits the examples if the worker's app needs their names.
-func (c *devCommand) kindsBeside(ctx context.Context, worker *devWorker, kinds definers) definers {
-	if len(worker.argv) > 0 && slices.ContainsFunc(c.hosted(kinds), isExample) {
-		app := worker.preview(ctx)
-		c.NoExamples = app != nil && namesExample(app)
+// awaitReadyWithExamples is like [awaitReady], but returns [errExampleName] if the worker's app, or one that was
+// deployed earlier, has a kind with the name of an example.
+func awaitReadyWithExamples(ctx context.Context, nodes []*node.Node, worker *devWorker) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	watching.Go(func() {
+		for pause.For(ctx, 50*time.Millisecond) {
+			if strings.Contains(nodes[0].Readiness().Reasons["kinds"], "--no-examples") {
+				cancel(errExampleName)
+			}
+		}
+	})
+	if err := awaitReady(ctx, nodes, worker.std.err); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
 	}
-	return c.hosted(kinds)
+	app, err := worker.preview(ctx)
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	if namesExample(app) {
+		return errExampleName
+	}
+	return nil
 }
 
-// awaitUse prepares the cluster for use. It waits until all shards serve, starts the worker, defines the
-// sinks and sources, writes the ready file, and waits until each shard is led by its preferred node.
-func (c *devCommand) awaitUse(ctx context.Context, nodes []*node.Node, worker *devWorker, functions *devFunctions, ready readyFile, wanted []*nodev1.ChangeDefinitionsRequest, std streams) error {
-	if err := awaitReady(ctx, nodes, std.err); err != nil {
-		return err
-	}
+// awaitUse prepares the cluster for use. It starts the worker, defines the sinks and sources, writes the ready
+// file, and waits until each shard is led by its preferred node.
+func (c *devCommand) awaitUse(ctx context.Context, worker *devWorker, functions *devFunctions, ready readyFile, wanted []*nodev1.ChangeDefinitionsRequest, std streams) error {
 	if err := worker.start(ctx); err != nil {
 		return err
 	}
@@ -252,27 +314,24 @@ func unready(r node.Readiness) string {
 
 // start starts all nodes without waiting for any of them to become ready, because no node can form the
 // cluster without the others.
-func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, level slog.Leveler) (readyFile, []*node.Node, error) {
+func (c *devCommand) start(ctx context.Context, ready readyFile, kinds definers, logs io.Writer, level slog.Leveler) ([]*node.Node, error) {
 	if c.Tokens != "" && c.GossipKey == "" && c.GossipKeyFile == "" { // all nodes run in this process, so a random key will do
 		c.GossipKey = base64.StdEncoding.EncodeToString([]byte(rand.Text())[:16])
 	}
 	var (
-		ready   readyFile
 		configs []node.Config
 		names   []string
 		join    []string
 	)
 	caps := node.Caps{Memory: c.limitMemory(c.logger(logs, "dev", level))} // the nodes share one heap
-	for i := range c.Nodes {
-		at := func(offset int) string { return fmt.Sprintf("127.0.0.1:%d", c.BasePort+10*i+offset) }
-		id := fmt.Sprintf("n%d", i+1)
-		names, join = append(names, id), append(join, at(2))
-		ready.Nodes = append(ready.Nodes, readyNode{ID: id, GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3), PID: os.Getpid()})
+	for _, n := range ready.Nodes {
+		names = append(names, n.ID)
+		join = append(join, n.Gossip)
 		configs = append(configs, node.Config{
-			ID: id, Dir: filepath.Join(c.Dir, id), GRPC: at(0), HTTP: at(1), Gossip: at(2), Raft: at(3), Web: c.web(webFlags{API: "on"}),
+			ID: n.ID, Dir: filepath.Join(c.Dir, n.ID), GRPC: n.GRPC, HTTP: n.HTTP, Gossip: n.Gossip, Raft: n.Raft, Web: c.web(webFlags{API: "on"}),
 			Cluster: c.Cluster, GossipKey: c.GossipKey, GossipKeyFile: c.GossipKeyFile, Tokens: c.Tokens, Shards: c.Shards, Window: c.Window, RetryHorizon: c.RetryFor,
 			Caps: caps, Kinds: kinds, AcceptChanges: true, Secrets: c.Secrets, TraceEndpoint: c.TraceEndpoint, TraceRatio: float64(c.TraceRatio),
-			Logger: c.logger(logs, id, level),
+			Logger: c.logger(logs, n.ID, level),
 		})
 	}
 	var nodes []*node.Node
@@ -286,11 +345,11 @@ func (c *devCommand) start(ctx context.Context, kinds definers, logs io.Writer, 
 			if errors.Is(err, syscall.EADDRINUSE) {
 				err = fmt.Errorf("%w (--base-port chooses other ports)", err)
 			}
-			return ready, nodes, err
+			return nodes, err
 		}
 		nodes = append(nodes, n)
 	}
-	return ready, nodes, nil
+	return nodes, nil
 }
 
 func (c *devCommand) writeReadyFile(ready readyFile) error {
@@ -323,6 +382,9 @@ type withoutRaft struct{ slog.Handler }
 // Handle implements slog.Handler.
 func (h withoutRaft) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level < slog.LevelError && strings.HasPrefix(r.Message, "raft: ") {
+		return nil
+	}
+	if r.Message == schemaguard.NotServing { // dev either restarts the node, or prints the reason itself
 		return nil
 	}
 	return h.Handler.Handle(ctx, r)

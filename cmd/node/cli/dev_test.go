@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net"
@@ -27,6 +28,34 @@ func freePorts(t *testing.T) string {
 	first, err := processtest.Ports(t).TakeRow(4)
 	noError(t, err)
 	return strconv.Itoa(first)
+}
+
+// startDev runs one node on free ports, and waits for the ready file. The function stops it and returns its log.
+func startDev(t *testing.T, dir string, worker ...string) (readyNode, func() string) {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "ready.json")
+	args := append([]string{"dev", "--nodes", "1", "--shards", "1", "--dir", dir, "--base-port", "0", "--ready-file", file, "--"}, worker...)
+	ctx, cancel := context.WithCancel(t.Context())
+	var log locked
+	var running sync.WaitGroup
+	running.Go(func() {
+		defer cancel()
+		if err := run(ctx, args, account.Kinds(), streams{out: io.Discard, err: &log}); err != nil {
+			t.Errorf("%v:\n%s", err, log.String())
+		}
+	})
+	t.Cleanup(running.Wait)
+	var ready readyFile
+	eventually(t, func() bool {
+		noError(t, ctx.Err())
+		text, err := os.ReadFile(file)
+		return err == nil && json.Unmarshal(text, &ready) == nil
+	})
+	return ready.Nodes[0], func() string {
+		cancel()
+		running.Wait()
+		return log.String()
+	}
 }
 
 // TestDevSaysWhatToDo: the first thing that a newcomer sees is what to type, and it

@@ -1,25 +1,23 @@
 package cli
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"writ/cmd/node/node"
 	"writ/internal/base/util/pause"
 	"writ/internal/kinds/apps/manifest"
 	"writ/internal/tools/adminclient"
+	"writ/internal/tools/scaffold"
+	nodev1 "writ/proto/writ/node/v1"
 )
 
 // workerCommand is a program with its arguments. It has its own type because the command-line parser would
@@ -29,10 +27,9 @@ type workerCommand []string
 // devWorker runs the worker of "writ dev", and replaces it when a source file changes.
 type devWorker struct {
 	argv      []string
-	dataDir   string
 	nodes     []readyNode
 	std       streams
-	hashes    map[fileVersion][sha256.Size]byte
+	sources   devSources
 	seen      string // the sources before the latest manifest was written
 	previewed []byte // the manifest for the first deploy, if it has been read
 	// deployed has the hashes of the latest manifests that this process has deployed.
@@ -72,7 +69,7 @@ func (w *devWorker) watch(ctx context.Context) {
 	defer cluster.Close()
 	starting := false
 	for last := w.seen; pause.For(ctx, 300*time.Millisecond); {
-		now := w.sources()
+		now := w.sources.fingerprint()
 		switch {
 		case now != w.seen && now == last: // reload only once the files have stopped changing
 			fmt.Fprintln(w.std.err, "a source file has changed: reloading the worker")
@@ -84,6 +81,7 @@ func (w *devWorker) watch(ctx context.Context) {
 		case now == w.seen && starting && w.isConnected(ctx, cluster):
 			starting = false
 			fmt.Fprintln(w.std.out, "The new worker is ready.")
+			w.warnOfOldLibrary(ctx, cluster)
 		}
 		last = now
 	}
@@ -105,10 +103,27 @@ func (w *devWorker) awaitConnected(ctx context.Context) {
 	defer cluster.Close()
 	for !w.exited.Load() && pause.For(ctx, 50*time.Millisecond) {
 		if w.isConnected(ctx, cluster) {
+			w.warnOfOldLibrary(ctx, cluster)
 			return
 		}
 	}
 	fmt.Fprintln(w.std.err, "the worker has not connected yet: its commands are refused until it does")
+}
+
+// warnOfOldLibrary warns if the worker's library is older than this binary. A project's copy of the library hides
+// an installed package, so an upgrade can otherwise seem to have happened.
+func (w *devWorker) warnOfOldLibrary(ctx context.Context, cluster *adminclient.Cluster) {
+	res, err := cluster.Admin().ListApps(ctx, &nodev1.ListAppsRequest{Workers: true})
+	if err != nil {
+		return // the next reload checks again
+	}
+	for _, worker := range res.GetApps()[w.app].GetWorkers() {
+		if version := worker.GetLibraryVersion(); scaffold.IsOlder(version, node.Version) {
+			fmt.Fprintf(w.std.err, "warning: the version of the worker's library is %s, so it may lack the fixes of %s: "+
+				"run \"writ new --update\" if the project has a copy of the library, or else upgrade its package\n", or(version, "unknown"), node.Version)
+			return
+		}
+	}
 }
 
 func (w *devWorker) cluster() *adminclient.Cluster {
@@ -122,43 +137,39 @@ func (w *devWorker) stop() {
 	}
 }
 
-// preview returns the app before the nodes run. It returns nil after an error, which start then reports unless
-// the command only needed the nodes.
-func (w *devWorker) preview(ctx context.Context) *manifest.App {
-	var output bytes.Buffer
-	line, err := w.readManifest(ctx, streams{out: w.std.out, err: &output})
+// preview returns the app that start will deploy.
+func (w *devWorker) preview(ctx context.Context) (*manifest.App, error) {
+	line, err := w.readManifest(ctx)
 	if err != nil {
-		return nil
+		return nil, err
 	}
-	fmt.Fprint(w.std.err, &output)
 	w.previewed = line
-	app, err := manifest.Parse(line)
-	if err != nil {
-		return nil
-	}
-	return app
+	return manifest.Parse(line)
 }
 
+// urlVariable returns the environment variable by which the worker's command finds the nodes.
+func (w *devWorker) urlVariable() string { return "WRIT_URL=http://" + w.nodes[0].HTTP }
+
 // readManifest returns the manifest of the current sources.
-func (w *devWorker) readManifest(ctx context.Context, std streams) ([]byte, error) {
+func (w *devWorker) readManifest(ctx context.Context) ([]byte, error) {
 	if line := w.previewed; line != nil {
 		w.previewed = nil
 		return line, nil
 	}
-	w.seen = w.sources()
-	line, err := manifestOf(ctx, std, w.argv)
+	w.seen = w.sources.fingerprint()
+	line, err := manifestOf(ctx, w.std, w.argv, w.urlVariable())
 	// A build's output looks like an edit during the build. Run the command again now, because a later reload
 	// would stop the new worker at once, and would rebuild its files while it loads them.
-	if now := w.sources(); err == nil && now != w.seen {
+	if now := w.sources.fingerprint(); err == nil && now != w.seen {
 		w.seen = now
-		return manifestOf(ctx, std, w.argv)
+		return manifestOf(ctx, w.std, w.argv, w.urlVariable())
 	}
 	return line, err
 }
 
 // reload deploys the app and replaces the worker process. If the deploy fails, the old process keeps running.
 func (w *devWorker) reload(ctx context.Context) error {
-	line, err := w.readManifest(ctx, w.std)
+	line, err := w.readManifest(ctx)
 	if err != nil {
 		return err
 	}
@@ -195,7 +206,7 @@ func (w *devWorker) reload(ctx context.Context) error {
 func (w *devWorker) supervise(ctx context.Context) {
 	for pause.For(ctx, time.Millisecond) {
 		cmd := exec.CommandContext(ctx, w.argv[0], w.argv[1:]...)
-		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "WRIT_URL=http://"+w.nodes[0].HTTP), w.std.out, w.std.err
+		cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), w.urlVariable()), w.std.out, w.std.err
 		cmd.WaitDelay = 5 * time.Second
 		err := runGroup(ctx, cmd)
 		w.exited.Store(true)
@@ -203,39 +214,4 @@ func (w *devWorker) supervise(ctx context.Context) {
 			fmt.Fprintf(w.std.err, "the worker has exited (%v): restarting it\n", err)
 		}
 	}
-}
-
-// fileVersion identifies a file's content without reading it.
-type fileVersion struct {
-	path           string
-	size, modified int64
-}
-
-// sources returns the path and the hash of each source file below the current directory. The caller compares
-// two results to detect a change. Times would not do, because the worker's command may rebuild its files.
-func (w *devWorker) sources() string {
-	var text strings.Builder
-	known := w.hashes
-	w.hashes = map[fileVersion][sha256.Size]byte{}
-	root, _ := os.Getwd() // if this fails, the walk finds nothing
-	_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
-		switch {
-		case err != nil || path == root: // files come and go during the walk
-		case e.IsDir() && (path == w.dataDir || e.Name()[0] == '.' || slices.Contains([]string{"node_modules", "venv"}, e.Name())):
-			return fs.SkipDir
-		case slices.Contains([]string{".py", ".ts", ".mts", ".js", ".mjs", ".cjs", ".go"}, filepath.Ext(path)):
-			if info, err := e.Info(); err == nil {
-				version := fileVersion{path, info.Size(), info.ModTime().UnixNano()}
-				hash, ok := known[version]
-				if !ok {
-					content, _ := os.ReadFile(path) // an unreadable file counts as empty
-					hash = sha256.Sum256(content)
-				}
-				w.hashes[version] = hash
-				fmt.Fprintf(&text, "%s %x\n", path, hash)
-			}
-		}
-		return nil
-	})
-	return text.String()
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -106,13 +105,26 @@ func TestExampleEntitiesNeverPassToAnApp(t *testing.T) {
 	})
 }
 
+// The second start finds the app in the data directory.
 func TestDevOmitsTheExamplesForTheirNames(t *testing.T) {
 	t.Parallel()
-	for kind, want := range map[string]int{"account": 0, "statement": 0, "piggy": 2} {
-		worker := &devWorker{argv: []string{"cat", manifestFile(t, bankManifest(kind, ""))}, std: streams{io.Discard, io.Discard}}
-		if got := new(devCommand).kindsBeside(t.Context(), worker, account.Kinds()); got == nil || len(got) != want {
-			t.Errorf("beside the kind %s, the nodes have %#v", kind, got)
-		}
+	for kind, omitted := range map[string]bool{"account": true, "statement": true, "piggy": false} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			for range 2 {
+				first, stop := startDev(t, dir, "cat", manifestFile(t, bankManifest(kind, "")))
+				call(t, "read", "--kind", kind, "--id", "a", "--addr", first.GRPC).says(t, 0)
+				res := call(t, "submit", "--kind", "account", "--id", "a", "--key", "k", "--command", "writ.account.v1.Deposit",
+					"--data", `{"amount_minor": 5, "currency": "EUR"}`, "--timeout", "10s", "--addr", first.GRPC)
+				if (res.status != 0) != omitted {
+					t.Errorf("the example's command: %v", res)
+				}
+				if log := stop(); strings.Contains(log, "restarting with --no-examples") != omitted || strings.Contains(log, "does not serve") {
+					t.Error(log)
+				}
+			}
+		})
 	}
 }
 

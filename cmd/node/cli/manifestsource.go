@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/text/encoding/unicode"
@@ -22,8 +23,8 @@ import (
 
 // manifestOf runs the app's program, given by argv, with environment variables that make it write its
 // manifest, which is one line of JSON. A program that goes on running afterwards, such as a web server, is
-// stopped.
-func manifestOf(ctx context.Context, std streams, argv []string) ([]byte, error) {
+// stopped. It also gets the variables in env.
+func manifestOf(ctx context.Context, std streams, argv []string, env ...string) ([]byte, error) {
 	const (
 		patience = 5 * time.Minute // "go run" may have to compile first
 		exitTime = 2 * time.Second
@@ -60,7 +61,7 @@ func manifestOf(ctx context.Context, std streams, argv []string) ([]byte, error)
 		}
 	}()
 	cmd := exec.CommandContext(running, argv[0], argv[1:]...)
-	cmd.Env = append(os.Environ(), manifest.PrintEnv+"=1", manifest.FileEnv+"="+file)
+	cmd.Env = append(slices.Concat(os.Environ(), env), manifest.PrintEnv+"=1", manifest.FileEnv+"="+file)
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = output, std.err, time.Second
 	if err := runGroup(running, cmd); err != nil && (running.Err() == nil || ctx.Err() != nil) && !errors.Is(err, exec.ErrWaitDelay) {
 		return nil, fmt.Errorf("%s must print its manifest and exit when %s is set: %w", argv[0], manifest.PrintEnv, cmp.Or(ctx.Err(), err))

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -8,12 +9,13 @@ import (
 	"writ/internal/tools/scaffold"
 )
 
-// newCommand creates a starter project.
+// newCommand creates a starter project, or updates a project's copy of the library.
 type newCommand struct {
-	Name   string `arg:"" type:"path" help:"Directory for the project, new or empty. Its last element is the project's name."`
+	Name   string `arg:"" optional:"" type:"path" help:"Directory for the project, new or empty. Its last element is the project's name. With --update, the default is the current directory."`
+	Update bool   `help:"Replace an existing project's copy of Writ's library with this version, and move the old copy into .writ-backup. A Go project gets it from the clone or git URL that --writ names."`
 	Lang   string `default:"go" enum:"go,python,typescript" help:"Language of the project: go, python or typescript."`
 	Module string `type:"word" placeholder:"PATH" help:"Path of the Go module. Default: example.com/NAME."`
-	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, [https://]HOST/PATH@VERSION, or a file://, ssh:// or git@ URL with an optional @VERSION, from which the project gets a copy. Default: the release that this binary was installed from, or the clone that contains it or the current directory."`
+	Writ   string `type:"word" placeholder:"SOURCE" help:"Where the project imports Writ from: the directory of a clone, [https://]HOST/PATH@VERSION, or a file://, ssh:// or git@ URL with an optional @VERSION, from which the project gets a copy. Default: the release that this binary was installed from, or a copy of the clone that contains it or the current directory."`
 	NoTidy bool   `help:"Do not run \"go mod tidy\". It is needed only if Writ comes from a host, and downloads the project's dependencies."`
 	JSON   bool   `name:"json" help:"Print one JSON object."`
 }
@@ -30,6 +32,12 @@ func (c *newCommand) plan(ctx context.Context) (*scaffold.Project, error) {
 
 // Run implements the subcommand.
 func (c *newCommand) Run(ctx context.Context, std streams) error {
+	if c.Update {
+		return c.update(ctx, std)
+	}
+	if c.Name == "" {
+		return usage("give the project's directory, as in: writ new shop")
+	}
 	project, err := c.plan(ctx)
 	if err != nil {
 		return &exitcode.UsageError{Err: err}
@@ -47,7 +55,7 @@ func (c *newCommand) Run(ctx context.Context, std streams) error {
 		return printJSON(std.out, project)
 	}
 	if steps, isWorker := map[string]string{
-		"python": "python3 -m unittest\n  writ dev --no-examples -- python3 worker.py", "typescript": "npm test\n  writ dev --no-examples -- node dist/worker.js",
+		"python": "python3 -m unittest\n  writ dev --no-examples -- python3 worker.py", "typescript": "npm install\n  npm test\n  writ dev --no-examples -- node dist/worker.js",
 	}[c.Lang]; isWorker {
 		_, err = fmt.Fprintf(std.out, "Wrote the project into %q. See its README.md. In that directory, run:\n\n  %s\n", project.Dir, steps)
 		return err
@@ -57,5 +65,30 @@ func (c *newCommand) Run(ctx context.Context, std streams) error {
 		fmt.Fprintln(std.out, "  go mod tidy")
 	}
 	_, err = fmt.Fprintln(std.out, "  go test ./...\n  go run . dev -- go run ./worker")
+	return err
+}
+
+func (c *newCommand) update(ctx context.Context, std streams) error {
+	if c.Module != "" {
+		return usage("--update does not rename a module: omit --module")
+	}
+	update, err := scaffold.PlanUpdate(ctx, cmp.Or(c.Name, "."), c.Writ)
+	if err != nil {
+		return &exitcode.UsageError{Err: err}
+	}
+	if err := update.Apply(); err != nil {
+		return err
+	}
+	if c.JSON {
+		return printJSON(std.out, update)
+	}
+	if update.Backup == "" {
+		_, err = fmt.Fprintf(std.out, "%q already has version %s of the library. Nothing was changed.\n", update.Dir, update.To)
+		return err
+	}
+	test := map[string]string{"go": "go mod tidy && go test ./...", "python": "python3 -m unittest", "typescript": "npm test"}[update.Language]
+	_, err = fmt.Fprintf(std.out, `%q now has version %s of the library. The old copy, with any changes of yours, is in %q.
+Run %q, and commit the result. Workers keep the old library until you rebuild and restart them.
+`, update.Dir, update.To, update.Backup, test)
 	return err
 }

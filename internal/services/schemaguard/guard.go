@@ -221,6 +221,9 @@ func (g *Guard) Changes() []string {
 	return g.judge(state).allMisreads()
 }
 
+// NotServing is the message with which a node logs its [Guard.Reason].
+const NotServing = "this node does not serve"
+
 // Reason says why the node refuses to serve and what to do about it, or returns "".
 func (g *Guard) Reason() string { return cmp.Or(g.displaced(), g.explain(g.Changes())) }
 
@@ -295,7 +298,7 @@ func (g *Guard) Run(ctx context.Context) {
 		case (len(changes) > 0 && !g.cfg.AcceptAll || g.judge(state).displaced != "") && !g.Admitted():
 			if reason := cmp.Or(g.displaced(), g.explain(changes)); reason != logged {
 				logged = reason
-				g.cfg.Logger.Error("this node does not serve", slog.String("reason", reason), slog.Any("changes", changes))
+				g.cfg.Logger.Error(NotServing, slog.String("reason", reason), slog.Any("changes", changes))
 				g.cfg.Changed()
 			}
 		case g.leavesRecords(state, recordedIn, changes):

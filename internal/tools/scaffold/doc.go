@@ -1,3 +1,3 @@
-// Package scaffold writes the project that "writ new" creates: the files in the directory _project, and a
-// go.mod that says where Writ comes from. It needs neither Go nor the network.
+// Package scaffold writes the projects that "writ new" creates, from the templates in _project, _python and
+// _typescript, and updates their copies of Writ's library. It needs neither Go nor the network.
 package scaffold

@@ -12,9 +12,6 @@ import (
 	"strings"
 )
 
-// copyDir is where a project keeps its copy of Writ.
-const copyDir = "third_party/writ"
-
 // gitURL matches the URLs that git can fetch but go.mod cannot name, and an optional revision after them.
 var gitURL = regexp.MustCompile(`^((?:file://|ssh://[^/]+/|\w[\w.-]*@[\w.-]+:).+?)(?:@(\w[\w.+-]*))?$`)
 
@@ -38,11 +35,10 @@ func fetch(ctx context.Context, url, revision string) (source, error) {
 	if err != nil {
 		return source{}, err
 	}
-	s, ok := sourceIn(files, "./"+copyDir)
+	s, ok := sourceIn(files)
 	if !ok {
 		return source{}, fmt.Errorf("--writ: %q is not a repository of Writ", url)
 	}
-	s.files = files
 	return s, nil
 }
 

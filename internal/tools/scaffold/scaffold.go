@@ -33,8 +33,8 @@ type Project struct {
 	// Tidy says that "go mod tidy" must fetch Writ before the project builds.
 	Tidy bool `json:"needs_tidy"`
 
-	texts map[string]string
-	writ  fs.FS // the source to copy into copyDir, or nil
+	texts tree
+	writ  tree // the content of copyDir, or nil
 }
 
 // Plan validates the arguments and prepares a project without writing anything. The project is named after
@@ -54,11 +54,17 @@ func Plan(ctx context.Context, dir, module, writ string) (*Project, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.Tidy, p.writ = from.sums == "", from.files
-	p.texts = map[string]string{"go.mod": from.goMod(p.Module), "go.sum": from.sums}
+	p.Tidy = from.sums == ""
+	if from.files != nil && !from.inPlace {
+		if p.writ, err = goLibrary(from.files); err != nil {
+			return nil, err
+		}
+	}
+	p.texts = tree{"go.mod": from.goMod(p.Module), "go.sum": from.sums}
 	const protoImport = `"writ/schema/` // it does not depend on the module's path
 	fill := strings.NewReplacer("example.com/PROJECT", p.Module, "PROJECT", name, protoImport, protoImport, `"`+ownModule()+"/", `"`+from.module+"/")
-	err = p.add(template, "_project", "", fill)
+	err = p.texts.add(template, "_project", "", fill)
+	p.Files = p.texts.names()
 	return p, err
 }
 
@@ -84,19 +90,10 @@ func newProject(dir string) (*Project, string, error) {
 
 // Write writes the files.
 func (p *Project) Write() error {
-	for _, name := range p.Files {
-		path := filepath.Join(p.Dir, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			return err
-		}
-		if err := os.WriteFile(path, []byte(p.texts[name]), 0o644); err != nil {
-			return fmt.Errorf("%w; the project is not complete: empty its directory before you try again", err)
-		}
+	if err := errors.Join(p.texts.write(p.Dir), p.writ.write(filepath.Join(p.Dir, copyDir))); err != nil {
+		return fmt.Errorf("%w; the project is not complete: empty its directory before you try again", err)
 	}
-	if p.writ == nil {
-		return nil
-	}
-	return os.CopyFS(filepath.Join(p.Dir, copyDir), p.writ)
+	return nil
 }
 
 // RunTidy runs "go mod tidy" in the project, which must have been written, and sends the output to the given

@@ -28,8 +28,10 @@ type source struct {
 	// These fields hold the go.mod (without its module line) and the go.sum of a clone of Writ. With them, a
 	// new project builds immediately, using the dependency versions that Writ is tested with.
 	requirements, sums string
-	// files is the source to copy into the project, or nil.
+	// files is the source tree, or nil for a module.
 	files fs.FS
+	// inPlace means that the project uses the tree where it is, instead of a copy.
+	inPlace bool
 }
 
 // ownModule returns the path of Writ's own Go module: "writ", or the path under which it was released.
@@ -39,8 +41,11 @@ func findSource(ctx context.Context, location string) (source, error) {
 	if location == "" {
 		return ownSource()
 	}
-	if s, ok := clone(location); ok {
-		return s, nil
+	if s, ok := sourceIn(os.DirFS(location)); ok {
+		dir, err := filepath.Abs(location)
+		s.replacement = strconv.Quote(dir)
+		s.inPlace = true
+		return s, err
 	}
 	if url := gitURL.FindStringSubmatch(location); url != nil {
 		return fetch(ctx, url[1], url[2])
@@ -61,7 +66,7 @@ func remote(path, version string) source {
 }
 
 // ownSource returns where a new project should get Writ from. That is the release from which this binary was
-// installed, or else the clone of Writ that contains the current directory or the binary.
+// installed, or else a copy of the clone of Writ that contains the current directory or the binary.
 func ownSource() (source, error) {
 	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Path == ownModule() && info.Main.Sum != "" {
 		return remote(info.Main.Path, info.Main.Version), nil
@@ -71,24 +76,16 @@ func ownSource() (source, error) {
 	program, _ := os.Executable()
 	for _, dir := range []string{here, program} {
 		for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-			if s, ok := clone(dir); ok {
+			if s, ok := sourceIn(os.DirFS(dir)); ok {
 				return s, nil
 			}
 		}
 	}
-	return source{}, errors.New("say where the project gets Writ from: --writ DIRECTORY for a clone, or --writ HOST/PATH@VERSION")
+	return source{}, errors.New("say where the project gets Writ from: run this in a clone of Writ, or give --writ with a git URL, the DIRECTORY of a clone, or HOST/PATH@VERSION")
 }
 
-func clone(dir string) (s source, ok bool) {
-	dir, err := filepath.Abs(dir)
-	if err != nil {
-		return source{}, false
-	}
-	return sourceIn(os.DirFS(dir), dir)
-}
-
-// sourceIn reads Writ's source, which a project will find in dir. It returns false if the files are something else.
-func sourceIn(files fs.FS, dir string) (s source, ok bool) {
+// sourceIn reads Writ's source. It returns false if the files are something else.
+func sourceIn(files fs.FS) (s source, ok bool) {
 	_, errOwn := fs.Stat(files, strings.TrimPrefix(ownPackage, "/"))
 	mod, errMod := fs.ReadFile(files, "go.mod")
 	sums, errSums := fs.ReadFile(files, "go.sum")
@@ -97,7 +94,7 @@ func sourceIn(files fs.FS, dir string) (s source, ok bool) {
 		return source{}, false
 	}
 	return source{
-		module: string(name[1]), version: "v0.0.0", replacement: strconv.Quote(dir),
+		module: string(name[1]), version: "v0.0.0", replacement: strconv.Quote("./" + copyDir), files: files,
 		requirements: moduleLine.ReplaceAllString(string(mod), ""), sums: string(sums),
 	}, true
 }
