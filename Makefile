@@ -29,6 +29,8 @@ export AWS_EC2_METADATA_DISABLED := true
 # A plain "go test ./..." leaves out the long suites. Here, each target chooses its packages.
 export WRIT_SUITES := 1
 
+ldflags = -s -w -X writ/cmd/node/cli.commit=$(COMMIT)
+
 # Unit, transcript and in-process cluster tests: everything but what runs the program from outside.
 packages = $$(go list ./... | grep -vE '/test/(chaos|pages|sim|style)')
 compose  = $$(docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose)
@@ -47,8 +49,12 @@ all: build lint test ## Build, lint and test
 .PHONY: build
 build: ## Build the static binary dist/writ, also under its former name dist/node
 	@[ -e dist/writ ] || echo 'Building Writ. The first time this takes a minute or two.'
-	go build -ldflags '-s -w -X writ/cmd/node/cli.commit=$(COMMIT)' -o dist/ ./cmd/node ./examples/transfers
+	go build -ldflags '$(ldflags)' -o dist/ ./cmd/node ./examples/transfers
 	@ln -f dist/node dist/writ
+
+.PHONY: install
+install: ## Install the binary like "go install", but reuse what other targets have compiled
+	go install -ldflags '$(ldflags)' ./cmd/writ
 
 .PHONY: help
 help: ## Show this list
@@ -219,6 +225,10 @@ test-ecosystem: build tools-libraries ## The libraries with vendors' clients, Bu
 test-next: tools-test ## The stores with a format that is newer than this version's
 	@$(gotestsum) -- $(test-flags) $(call cached-link,next) -tags next -run 'Format|Newer|Note' ./persistence/...
 
+.PHONY: test-peers
+test-peers: ## The tests of the benchmark program
+	go test -C test/bench/peers -v -vet=off -count=1 ./... | $(results)
+
 .PHONY: test-full
 test-full: build tools-test tools-interop ## The quick and the slow tests in one run
 	@$(gotestsum) -- $(test-flags) $(test-packages)
@@ -238,8 +248,8 @@ new-postgres: build ## The source, the sink and the mirror on the newest Postgre
 	tools=$$(mktemp -d); trap 'rm -rf "$$tools" bin/postgres' EXIT; chmod 755 "$$tools"; \
 	WRIT_TOOLS=$$tools scripts/install-tool postgres; bin/postgres --version; \
 	export WRIT_LONG= WRIT_NODE='$(CURDIR)/dist/writ' WRIT_POSTGRES_BIN=$$(dirname "$$(readlink bin/postgres)"); \
-	go test $(test-flags) ./connectors/postgres ./test/mirror; \
-	go test $(test-flags) -run 'Postgres|Test(Contract|Conformance)/postgres' ./test/connectors ./test/sources
+	go test -v $(test-flags) ./connectors/postgres ./test/mirror | $(results); \
+	go test -v $(test-flags) -run 'Postgres|Test(Contract|Conformance)/postgres' ./test/connectors ./test/sources | $(results)
 
 .PHONY: portable
 portable: ## The code paths for macOS, run on Linux
@@ -292,12 +302,18 @@ pages: build ## Run the manual's commands and check its links; PAGE=upgrade for 
 
 .PHONY: chart
 chart: tools-helm ## What the Helm chart renders
-	go test -C test/ship -vet=off -count=1 -run 'Chart|Manifests|Hooks|AllPods' .
+	go test -C test/ship -v -vet=off -count=1 -run 'Chart|Manifests|Hooks|AllPods' . | $(results)
+
+.PHONY: projects
+projects: build ## New projects as a teammate installs them, on the runtimes that they ship with, and "writ dev" in a terminal
+	@scripts/install-tool python-template node-template python-newest
+	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -timeout=30m -run '^Test(Project|Dev)' . | $(results)
 
 .PHONY: ship
 ship: build tools-helm ## The Helm chart, the systemd unit, packages and released modules
 	@scripts/install-tool grpcurl
-	WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m -skip '^TestKubernetes$$' . | $(results)
+	go mod download -C test/ship
+	$(with-docker) env WRIT_NODE='$(CURDIR)/dist/writ' go test -C test/ship -v -vet=off -count=1 -parallel=4 -timeout=30m -skip '^Test(Kubernetes$$|Project|Dev)' . | $(results)
 
 .PHONY: kubernetes
 kubernetes: build tools-helm ## The Helm chart on a private Kubernetes cluster with real kubelets; needs root
@@ -451,13 +467,12 @@ soak-short: build ## Three minutes of load on a million entities in a 512 MiB co
 # Cheap stages run first, and tests that judge wall-clock time run nightly. These stages need the machine to themselves:
 # - test-rest and test-slow have many clusters in one process, which beside dozens of node processes gets too
 #   little CPU time to keep its leaders.
-# - pages runs commands with their default timeouts.
+# - pages and projects run commands with their default timeouts.
 # - console: Chromium cancels its requests whenever Docker adds or removes a network interface.
-ci-stages := -check-generate -compat -chart -lint-sdk -docs -lint
-ci-stages += +test-rest
-ci-stages += test-typescript test-next -power-cuts -sim test-release
-ci-stages += chaos-quick -combined faults compose
-ci-stages += +test-slow +pages +console +race
+static-stages := -check-generate -compat -chart -lint-sdk -docs -lint
+mixed-stages  := test-typescript test-next test-peers -power-cuts -sim test-release chaos-quick -combined faults compose
+final-stages  := +pages +projects +console +race
+ci-stages     := $(static-stages) +test-rest $(mixed-stages) +test-slow $(final-stages)
 
 .PHONY: ci
 ci: tools build ## Everything that must pass for each change
@@ -466,6 +481,14 @@ ci: tools build ## Everything that must pass for each change
 .PHONY: ci-rest
 ci-rest: tools build ## "make ci" without "make test", after that has just run
 	@CI=1 scripts/stages 2 $(ci-stages)
+
+.PHONY: ci-tests ci-faults ci-checks
+ci-tests: tools-test build ## A third of "make ci": the quick and the slow tests
+	@CI=1 scripts/stages 2 +test +test-rest +test-slow
+ci-faults: tools-test build ## A third of "make ci": the fault tests, and those of other versions
+	@CI=1 scripts/stages 2 $(mixed-stages)
+ci-checks: tools build ## A third of "make ci": linters, the manual, projects, the console and the race detector
+	@CI=1 scripts/stages 2 $(static-stages) $(final-stages)
 
 # The nightly run repeats tests at full size and with new random inputs, and judges wall-clock time:
 # - chaos-beside: all cases, with more rounds and longer faults; they need both cores
@@ -514,16 +537,16 @@ vulncheck: ## Look for known vulnerabilities in the code that the binary calls; 
 	bin/govulncheck $(if $(VULNDB),-db '$(VULNDB)') ./cmd/node
 
 .PHONY: package
-package: build ## A Debian package, an archive, a Python wheel and an npm archive of the working tree, in dist/
+package: build ## A Debian package, an archive, and wheels and npm archives with and without the binary, of the working tree, in dist/
 	@scripts/package dist/writ dist
-	@scripts/package-sdk dist
+	@scripts/package-sdk dist dist/writ
 
 .PHONY: fixtures
 fixtures: ## Let a new release in test/releases/releases.txt write the data that test/releases opens
 	WRIT_FIXTURES=write go test -vet=off -count=1 -timeout=30m ./test/releases
 
 .PHONY: release
-release: ## Program, package, archive, module and image of TAG=v0.11.0
+release: ## Binary, packages, archives, module and image of TAG=v0.11.0
 	@scripts/release '$(TAG)'
 
 ##@ Run a cluster

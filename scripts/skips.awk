@@ -10,12 +10,12 @@ function report(name, reason) {
 
 # "go test -v" prints a test's messages before its result, and gotestsum's summary after it.
 /^=== (RUN|CONT|NAME) / { current = $3 }
-/^=== SKIP: / { current = $3 " " $4; skipped[++count] = current }
-/^ *--- SKIP: / { skipped[++count] = $3 }
+/^=== SKIP: / { summary = 1; current = $3 " " $4; skipped[++count] = current }
+/^ *--- SKIP: / && !summary { skipped[++count] = $3 }
 /^ +[^ ]+\.go:[0-9]+: / { said[current] = $0 }
 /^=== FAIL: / { current = "" }
 
 END {
 	for (i = 1; i <= count; i++)
-		if (skipped[i] in said) report(skipped[i], said[skipped[i]])
+		report(skipped[i], (skipped[i] in said) ? said[skipped[i]] : "no reason given")
 }

@@ -62,6 +62,34 @@ func TestCIRunsWhatTheReaderRuns(t *testing.T) {
 	if without := slices.DeleteFunc(slices.Clone(all), func(s string) bool { return s == "+test" }); len(without) == len(all) || !slices.Equal(without, rest) {
 		t.Errorf("make ci runs %q, .ci/run runs make test and %q", all, rest)
 	}
+	set := func(words []string) []string { return slices.Compact(slices.Sorted(slices.Values(words))) }
+	if jobs := slices.Concat(stages("ci-tests"), stages("ci-faults"), stages("ci-checks")); !slices.Equal(set(jobs), set(all)) {
+		t.Errorf("make ci runs %q, the hosted jobs run %q", all, jobs)
+	}
+}
+
+func TestOnlyListedSkipsPass(t *testing.T) {
+	tool(t, "make")
+	makefile := filepath.Join(t.TempDir(), "Makefile")
+	if err := os.WriteFile(makefile, []byte(`sample: ; @echo "$$OUTPUT"`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for output, passes := range map[string]bool{
+		"ok":                                true,
+		"SKIP kubelets: they need root":     true,
+		"SKIP model: spin is not installed": false,
+		"=== RUN TestA\n a_test.go:1: only with WRIT_LONG=1\n--- SKIP: TestA":  true,
+		"=== RUN TestA\n a_test.go:1: npm is not installed\n--- SKIP: TestA":   false,
+		"=== RUN TestA\n--- SKIP: TestA":                                       false,
+		"=== SKIP: a TestA/b\n a_test.go:1: it needs root\n --- SKIP: TestA/b": true,
+		"=== SKIP: a TestA\n a_test.go:1: Kafka did not start":                 false,
+	} {
+		cmd := exec.Command(filepath.Join(root, "scripts/stages"), "1", "sample")
+		cmd.Env = append(os.Environ(), "MAKEFILES="+makefile, "OUTPUT="+output)
+		if out, err := cmd.CombinedOutput(); (err == nil) != passes {
+			t.Errorf("%v:\n%s", err, out)
+		}
+	}
 }
 
 // A node that is killed before the sender has begun shows the reader nothing.

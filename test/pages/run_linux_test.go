@@ -129,9 +129,7 @@ func (r *reader) prepare(t *testing.T, blocks []pages.Block) {
 		case "docs/operate/nodes.md", "docs/operate/upgrade.md", "docs/operate/recover.md":
 			r.startCluster(t)
 		}
-	case r.page == tutorial: // it begins with nothing
-		r.clone(t, place{alone: true})
-	case r.page == "docs/start/python.md", r.page == "docs/start/typescript.md": // they install the binary, but only on their machine
+	case r.page == tutorial, r.page == "docs/start/python.md", r.page == "docs/start/typescript.md": // they install the binary, but only on their machine
 		r.clone(t, place{alone: true})
 		if !r.machines[r.first].do(`unset GOBIN; mkdir -p "$(go env GOPATH)/bin"; mount -t tmpfs bin "$(go env GOPATH)/bin"`) {
 			t.Fatalf("a directory for binaries: %s", r.machines[r.first].read("log"))

@@ -75,7 +75,7 @@ func TestWholeRelease(t *testing.T) {
 			if docker info >/dev/null 2>&1; then
 				trap 'docker rmi $REPOSITORY:${TAG#v}' EXIT
 				[ "$(docker run --rm $REPOSITORY:${TAG#v} version)" = "$(./writ version)" ]
-			fi`, "writ: OK", ".tar.gz: OK")
+			fi`, "writ: OK", ".tar.gz: OK", ".whl: OK", ".tgz: OK")
 	})
 	t.Run("compose", func(t *testing.T) {
 		if exec.Command("docker", "info").Run() != nil {
@@ -84,10 +84,11 @@ func TestWholeRelease(t *testing.T) {
 		newShell(t).run(t, `name=writ-ship-$$; "$PROGRAM" new $name --writ "$TREE"; cd $name
 			compose=$(docker compose version >/dev/null 2>&1 && echo docker compose || echo docker-compose)
 			at=`+ownAddress()+`; sed -i s/127.0.0.1/$at/g docker-compose.yml
-			eval "$(grep ^CGO_ENABLED README.md)"
+			sh build.sh
 			trap '$compose down --volumes --rmi local' EXIT; $compose up -d --build
 			"$PROGRAM" health --wait 90s --http $at:7401
-			eval "$(grep '^curl.*Offer' README.md | sed s/localhost/$at/) --retry 5"
+			"$PROGRAM" deploy --addr $at:7400 -- dist/worker
+			eval "$(grep '^curl.*Offer' README.md | sed s/localhost/$at/) --fail --retry 30 --retry-delay 1 --retry-all-errors"
 			$compose kill n1; WRIT_ADDR=$at:7400,$at:7410 go run ./book hamlet alice k`, "99 seats")
 	})
 	t.Run("install", func(t *testing.T) {

@@ -113,11 +113,11 @@ func (w *devWorker) awaitConnected(ctx context.Context) {
 // warnOfOldLibrary warns if the worker's library is older than this binary. A project's copy of the library hides
 // an installed package, so an upgrade can otherwise seem to have happened.
 func (w *devWorker) warnOfOldLibrary(ctx context.Context, cluster *adminclient.Cluster) {
-	res, err := cluster.Admin().ListApps(ctx, &nodev1.ListAppsRequest{Workers: true})
+	all, err := askForApps(ctx, cluster, &nodev1.ListAppsRequest{Workers: true})
 	if err != nil {
 		return // the next reload checks again
 	}
-	for _, worker := range res.GetApps()[w.app].GetWorkers() {
+	for _, worker := range all[w.app].GetWorkers() {
 		if version := worker.GetLibraryVersion(); scaffold.IsOlder(version, node.Version) {
 			fmt.Fprintf(w.std.err, "warning: the version of the worker's library is %s, so it may lack the fixes of %s: "+
 				"run \"writ new --update\" if the project has a copy of the library, or else upgrade its package\n", or(version, "unknown"), node.Version)

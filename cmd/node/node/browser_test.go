@@ -21,8 +21,11 @@ import (
 // not even by a request for which a browser does not ask first.
 func TestBrowser(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("chromium"); err != nil || os.Getenv("WRIT_LONG") == "" {
-		t.Skip("it needs WRIT_LONG=1 and chromium")
+	if os.Getenv("WRIT_LONG") == "" {
+		t.Skip("only with WRIT_LONG=1")
+	}
+	if _, err := exec.LookPath("chromium"); err != nil {
+		t.Skip("chromium is not installed")
 	}
 	manual, err := os.ReadFile("../../../docs/guides/http.md")
 	noError(t, err)
