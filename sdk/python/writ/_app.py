@@ -16,7 +16,7 @@ from typing import TypeVar, cast
 from . import _protocol as wire
 from ._canonical import canonical_entries, sorted_entries
 from ._checks import check_result
-from ._codec import check_replacement, marshal, unmarshal
+from ._codec import marshal, marshal_over, unmarshal
 from ._context import Changes, Context, Refusal
 from ._functions import failure
 from ._json import READ_AS_STORED
@@ -273,9 +273,7 @@ class App:
                 result.pop("logs", None)
                 if result:
                     raise RuntimeError(f"a query must change nothing, but this one has {', '.join(result)}")
-            elif (changed := marshal(state)) != c._stored:
-                if json_step.lossy:
-                    check_replacement(kind.state, c._stored, changed)
+            elif (changed := marshal_over(state, c._stored) if json_step.lossy else marshal(state)) != c._stored:
                 result["state"] = changed
             if reply is not None:
                 result["reply"] = reply

@@ -83,7 +83,18 @@ def fits(cls: type, name: str, value: object) -> bool:
     return value is not None or not field.required
 
 
-def check_replacement(cls: type, old: bytes, new: bytes, path: str = "") -> None:
+def marshal_over(message: object, old: bytes) -> bytes:
+    """Is like marshal for a state or table entry, which must keep the unknown keys that the handler has read."""
+    step.storing = True
+    try:
+        new = marshal(message)
+    finally:
+        step.storing = False
+    _check_replacement(message.__class__, old, new)
+    return new
+
+
+def _check_replacement(cls: type, old: bytes, new: bytes, path: str = "") -> None:
     """Raises FieldError if a handler has rebuilt a message without the unknown keys in its JSON fields."""
     known, replaced = fields(cls), {number: raw for number, _, raw, _, _ in _records(old)}
     for number, _, after, _, _ in _records(new):
@@ -99,7 +110,7 @@ def check_replacement(cls: type, old: bytes, new: bytes, path: str = "") -> None
             except JsonError as error:
                 raise FieldError(error.within(name), error.problem) from None
         elif field.type.name == "message" and field.shape not in ("repeated", "map"):
-            check_replacement(field.type.cls, before, after, name)
+            _check_replacement(field.type.cls, before, after, name)
 
 
 def copy_hidden(source: object, target: object) -> None:

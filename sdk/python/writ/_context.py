@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from typing import Generic, Literal, NamedTuple, NoReturn, Protocol, TypeVar
 
 from . import _protocol as wire
-from ._codec import check_replacement, marshal, unmarshal
+from ._codec import marshal, marshal_over, unmarshal
 from ._jsonfield import step as json_step
 from ._schema import full_name
 
@@ -393,8 +393,9 @@ class Table(Generic[V]):
     def put(self, c: Context, key: str, value: V) -> None:
         """Adds or replaces an entry."""
         packed = pack(value, c._package)
-        if json_step.lossy and (old := c._first(self.name, key.encode(), key.encode() + b"\0")):
-            check_replacement(self.value, old[1].get("data", b""), packed["data"])
+        if json_step.lossy:
+            old = c._first(self.name, key.encode(), key.encode() + b"\0")
+            packed["data"] = marshal_over(value, old[1].get("data", b"") if old else b"")
         c._write(self.name, key.encode(), packed)
 
     def delete(self, c: Context, key: str) -> None:

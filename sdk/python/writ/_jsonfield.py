@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 from ._classes import Default
 from ._jsontext import JsonError, Loss, Path, check_limits, losses, numbers, parse, render, with_defaults
 from ._jsontypes import converter
-from ._values import difference, shares_parts
+from ._values import containers, difference
 
 Use = Literal["stored", "received", "input"]
 """Why a message is read. Only a stored one keeps the keys that its model drops. A caller can correct its input."""
@@ -31,7 +31,7 @@ class Reading(NamedTuple):
     """A value that lacks something of the text from which it was read."""
 
     field: "JsonField"
-    value: object
+    containers: dict[int, object]
     original: Original
 
 
@@ -39,6 +39,7 @@ class _Step(threading.local):
     """What the running handler has read, because it can move a value into another message."""
 
     lossy: list[Reading] | None = None
+    storing = False  # the state or a table entry is being written, and not a reply or an event
     generated = False  # a default was filled in, so another run may have another result
 
 
@@ -94,7 +95,7 @@ class JsonField:
         lost_key = next((loss.path for loss in lost if use == "stored" and self._must_keep(loss)), None)
         original = Original(text, rewritten, lost_key, frozenset(rounded))
         if (lost_key or rounded) and step.lossy is not None:
-            step.lossy.append(Reading(self, value if use == "stored" else None, original))
+            step.lossy.append(Reading(self, containers(value) if use == "stored" else {}, original))
         return value, original if use == "stored" else None
 
     def _rewrite(self, value: object, text: str) -> str:
@@ -116,17 +117,20 @@ class JsonField:
         if value is None and not original and self.absent() is None:
             return "null" if required and self._accepts("null") else None
         lossy = step.lossy or []
-        moved = [r.original for r in lossy if r.field._hint == self._hint and shares_parts(r.value, value)]
-        originals = [original, *moved] if original else moved
+        own, ids = [original] if original else [], set(containers(value) if lossy else ())
+        originals = own + [
+            r.original for r in lossy if not ids.isdisjoint(r.containers) and r.field._hint == self._hint
+        ]
+        replaced = originals if step.storing or step.lossy is None else []
         for candidate in originals:
             if text := self._unchanged(value, candidate):
-                check_keys([other for other in originals if other.text != candidate.text], text)
+                check_keys([other for other in replaced if other.text != candidate.text], text)
                 return text
         if value is None and self.absent() is None:
             return None
         text = self._converter.dump(value)
         check_limits(text)
-        check_keys(originals, text)
+        check_keys(replaced, text)
         if rounded := {number for read in (*originals, *(r.original for r in lossy)) for number in read.rounded}:
             for path, number in numbers(parse(text)):
                 if number in rounded:

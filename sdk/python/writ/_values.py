@@ -29,10 +29,9 @@ def parts(value: object) -> Mapping[str | int, object]:
     return declared | (getattr(value, "__pydantic_extra__", None) or {})
 
 
-def shares_parts(a: object, b: object) -> bool:
-    """Reports whether a container or model is another, or may be a shallow copy of it."""
-    own = {id(part) for part in (a, *parts(a).values()) if parts(part)}
-    return any(id(part) in own for part in (b, *parts(b).values()))
+def containers(value: object) -> dict[int, object]:
+    """Returns a container or model, and those directly in it, by their ids. A shallow copy has some of the same."""
+    return {id(part): part for part in (value, *parts(value).values()) if _family(part) and part != ()}
 
 
 def _family(value: object) -> object:

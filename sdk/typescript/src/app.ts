@@ -2,7 +2,7 @@
 import { canonical, sorted } from "./canonical.js";
 import { Changes } from "./changes.js";
 import { type Declared, checkResult } from "./checks.js";
-import { checkReplacement, marshal, unmarshal } from "./codec.js";
+import { marshal, marshalOver, unmarshal } from "./codec.js";
 import { Context, Turn, refusalOf } from "./context.js";
 import { failure } from "./failure.js";
 import { step as jsonStep } from "./jsonfield.js";
@@ -174,8 +174,7 @@ export class App {
         if (changed.length > 0) throw new Error(`a query must change nothing, but this one has ${changed.join(", ")}`);
         result = { reply };
       } else {
-        const next = marshal(kind.state, state);
-        if (jsonStep.lossy?.length) checkReplacement(kind.state, stored, next);
+        const next = marshalOver(kind.state, state, () => stored);
         result = { ...result, reply, state: compare(next, stored) === 0 ? undefined : next };
       }
     } catch (error) {

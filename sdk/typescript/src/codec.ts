@@ -289,8 +289,21 @@ export function readJson(message: object, name: string, { type, traits }: Field<
   Object.defineProperty(values, ORIGINALS, { value: originals, enumerable, writable: true, configurable: true });
 }
 
+/** Is like marshal for a state or table entry, which must keep the unknown keys that the handler has read. */
+export function marshalOver<T extends object>(type: Message<T>, message: Given<T>, old: () => Uint8Array): Uint8Array {
+  if (!step.lossy?.length) return marshal(type, message);
+  step.storing = true;
+  try {
+    const next = marshal(type, message);
+    checkReplacement(type, old(), next);
+    return next;
+  } finally {
+    step.storing = false;
+  }
+}
+
 /** Throws if a handler has rebuilt a message without the unknown keys in its JSON fields. */
-export function checkReplacement(message: Message<object>, old: Uint8Array, next: Uint8Array, path = [message.name]): void {
+function checkReplacement(message: Message<object>, old: Uint8Array, next: Uint8Array, path = [message.name]): void {
   const replaced = delimitedFields(old);
   for (const [number, after] of delimitedFields(next)) {
     const [name = "", field] = message.fields.get(number) ?? [], before = replaced.get(number);

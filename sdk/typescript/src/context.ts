@@ -1,7 +1,6 @@
 /** What a handler can do: the context, refusals, tables and journals. */
 import { type Change, Changes, search } from "./changes.js";
-import { checkReplacement, marshal, marshalInput, unmarshal } from "./codec.js";
-import { step as jsonStep } from "./jsonfield.js";
+import { marshal, marshalInput, marshalOver, unmarshal } from "./codec.js";
 import { type Address, type Caller, EMPTY, type Emission, type Entry, type Packed, type Page, type Rejection, type Result, type Step, type Task, type Waiting, compare, micros } from "./protocol.js";
 import type { Given, Message } from "./schema.js";
 import { isDate } from "./values.js";
@@ -305,10 +304,8 @@ export class Table<V extends object> {
 
   /** Adds or replaces an entry. */
   put(c: Context, key: string, value: Given<V>): void {
-    const from = keyOf(key), packed = pack(this.value, value);
-    const old = jsonStep.lossy?.length ? c.turn.first(this.name, from, following(from)) : undefined;
-    if (old) checkReplacement(this.value, old.value.data ?? EMPTY, packed.data ?? EMPTY);
-    c.turn.write({ table: this.name, key: from, value: packed });
+    const from = keyOf(key), data = marshalOver(this.value, value, () => c.turn.first(this.name, from, following(from))?.value.data ?? EMPTY);
+    c.turn.write({ table: this.name, key: from, value: { type: this.value.name, data } });
   }
 
   /** Removes an entry, if it exists. */

@@ -1,8 +1,8 @@
 /** Reads and writes a JSON field, and refuses a write that would lose something. */
 import {
-  Digits, JsonError, type Path, ROUNDED, addDefaults, change, changedObject, isEmpty, isInteger, isRounded, lostKeys, parse, parseNumbers, partOf, sharesParts, stringify,
+  Digits, JsonError, type Path, ROUNDED, addDefaults, change, changedObject, containers, isEmpty, isInteger, isRounded, lostKeys, parse, parseNumbers, partOf, stringify,
 } from "./jsontext.js";
-import { type Issue, type Verdict, expectations, pathOf } from "./standardschema.js";
+import { type Issue, type StandardSchema, type Verdict, expectations, pathOf, validatorOf } from "./standardschema.js";
 import { copyOf, orUndefined } from "./values.js";
 
 /** What a message is. Only a stored one keeps the keys that its schema drops. Input is a client's command or query. */
@@ -22,7 +22,9 @@ export interface Original {
 /** What the running handler has read and written, because it can move a value into another message. */
 export const step: {
   /** The values that lack something of the texts from which they were read. It is undefined outside handlers. */
-  lossy?: { field: JsonField; value: unknown; original: Original }[] | undefined;
+  lossy?: { field: JsonField; containers: unknown[]; original: Original }[] | undefined;
+  /** Whether the state or a table entry is being written, and not a reply or an event. */
+  storing?: boolean;
   /** The values to which writing has added defaults, so that a reply and the state get the same ones. */
   completed?: Map<unknown, { given: string; text: string }> | undefined;
   /** Whether a default was filled in, so that another run may have another result. */
@@ -33,8 +35,11 @@ const CHANGED = "would come back changed: give the value as its schema reads it"
 
 export class JsonField {
   private hasDefault = true; // until the schema has shown that it has none
+  private readonly validate: (value: unknown) => Verdict;
 
-  constructor(private readonly validate: (value: unknown) => Verdict = (value) => ({ value }), private readonly removed: readonly string[] = []) {}
+  constructor(number: number, private readonly schema: StandardSchema | undefined, private readonly removed: readonly string[] = []) {
+    this.validate = schema === undefined ? (value) => ({ value }) : validatorOf(schema, `the JSON field ${number}`);
+  }
 
   /** Returns the value of a field that is not set. */
   absent(): unknown {
@@ -65,20 +70,22 @@ export class JsonField {
     const completed = rewritten !== undefined && addDefaults(tree, value);
     const original = { text, kept: completed ? stringify(tree) : text, rewritten, lostKey, rounded };
     step.generated ||= completed;
-    if (lostKey || rounded.length > 0) step.lossy?.push({ field: this, value: use === "stored" ? value : undefined, original });
+    if (lostKey || rounded.length > 0) step.lossy?.push({ field: this, containers: use === "stored" ? containers(value) : [], original });
     return use === "stored" ? { value, original } : { value };
   }
 
   write(value: unknown, own: Original | undefined, use: Use): string {
     const lossy = step.lossy ?? [];
-    const originals = [...(own ? [own] : []), ...lossy.filter((read) => sharesParts(read.value, value)).map((read) => read.original)];
+    const parts = new Set(lossy.length > 0 ? containers(value) : []);
+    const moved = lossy.filter((read) => read.containers[0] === value || (read.field.schema === this.schema && read.containers.some((part) => parts.has(part))));
+    const originals = [...(own ? [own] : []), ...moved.map((read) => read.original)], replaced = step.storing || !step.lossy ? originals : [];
     const unchanged = originals.find((original) => this.isUnchanged(value, original));
     if (unchanged) {
-      checkKeys(originals.filter(({ text }) => text !== unchanged.text), unchanged.kept);
+      checkKeys(replaced.filter(({ text }) => text !== unchanged.text), unchanged.kept);
       return unchanged.kept;
     }
     const given = stringify(value, new Set([...originals, ...lossy.map((read) => read.original)].flatMap((original) => original.rounded)));
-    checkKeys(originals, given);
+    checkKeys(replaced, given);
     // The worker judges a client's input, and generates its defaults, so that a retry sends the same text.
     if (use === "input") return this.checkInput(value, given);
     const earlier = step.completed?.get(value);

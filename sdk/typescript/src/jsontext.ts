@@ -165,9 +165,7 @@ export function addDefaults(given: unknown, read: unknown): boolean {
 
 export const isEmpty = (text: string) => ["null", "false", "0", '""', "[]", "{}"].includes(text);
 
-/** Reports whether an object or array is another, or may be a shallow copy of it. */
-export function sharesParts(a: unknown, b: unknown): boolean {
-  const parts = (value: unknown) => [value, ...entriesOf(value).map(([, item]) => item)].filter((part) => typeof part === "object" && part);
-  const own = new Set(parts(a));
-  return parts(b).some((part) => own.has(part));
+/** Returns an object or array, and those directly in it. A shallow copy has some of the same. */
+export function containers(value: unknown): unknown[] {
+  return [value, ...entriesOf(value).map(([, item]) => item)].filter((part) => typeof part === "object" && part);
 }

@@ -1,6 +1,6 @@
 /** Declares protobuf messages. The TypeScript type of a message follows from its fields. */
 import { JsonField } from "./jsonfield.js";
-import { type StandardSchema, validatorOf } from "./standardschema.js";
+import type { StandardSchema } from "./standardschema.js";
 import type { Text } from "./text.js";
 import { fieldOf } from "./values.js";
 
@@ -146,8 +146,7 @@ export type JsonValue = null | boolean | number | bigint | string | JsonValue[] 
 export function json<O = JsonValue, I = never>(
   number: number, schema?: StandardSchema<I, O>, options: { removedKeys?: readonly string[] | undefined } = {},
 ): Field<unknown extends I ? O | undefined : undefined extends I ? O : O | undefined> {
-  const validate = schema === undefined ? undefined : validatorOf(schema, `the JSON field ${number}`);
-  return new Field(number, { name: "string", json: new JsonField(validate, options.removedKeys) }, "optional");
+  return new Field(number, { name: "string", json: new JsonField(number, schema, options.removedKeys) }, "optional");
 }
 
 /** One of some strings. The default is the first, unless the options name another. Former names read as their member. */

@@ -82,6 +82,15 @@ test("unknown keys are kept unless they are removed", () => {
   match(rebuild(() => data).error, /Holder\.data\.0\.fax/);
 });
 
+test("a state with unknown keys can be read, but not changed", () => {
+  const app = newApp(), type = holder(z.array(z.object({ city: z.string().optional() })));
+  app.kind("box", type).command(Text, type, (_, s, cmd) => ((s.data[0].city = cmd.data), { data: s.data.slice(-1) }), { returnsView: true });
+  const state = marshal(Text, { data: '[{"city":"Bonn","fax":1},{}]' });
+  const run = (data) => app.runTask({ kind: "box", id: "a", state, steps: [{ handler: "command", message: { type: Text.name, data: marshal(Text, { data }) } }] })[0];
+  deepEqual(run("Bonn"), { reply: marshal(Text, { data: "[{}]" }), state: undefined });
+  match(run("Ulm").error, /Holder\.data\.0\.fax/);
+});
+
 test("results apply field by field, and the rest warn once", () => {
   const line = z.object({ percent, title: escaped }), sent = { percent: 900, title: "R&D" }, got = { percent: 50, title: "R&D" };
   const fields = { list: nested(1, Line).repeated(), map: nested(2, Line).byInt(), one: oneof({ line: nested(3, Line) }), card: str(4), n: int(5), other: int(6) };

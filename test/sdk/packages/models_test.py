@@ -149,6 +149,22 @@ class JsonFields(unittest.TestCase):
             self.assertEqual(text_of(message), "")
         self.assertEqual(text_of(validated(holder(list[Profile]), wire(stored), True)), '[{"city":"Bonn"}]')
 
+    def test_a_state_with_unknown_keys_can_be_read_but_not_changed(self) -> None:
+        cls, app = holder(list[Profile]), writ.App("a.v1")
+
+        @app.kind("box", cls).command_with(returns_view=True)
+        def last(c: writ.Context, s: cls, cmd: Text) -> cls:
+            s.data[0].city = cmd.data
+            return cls(data=s.data[-1:])
+
+        def run(city: str) -> dict:
+            steps = [{"handler": "command", "message": {"type": "a.v1.Text", "data": wire(city)}}]
+            state = wire('[{"city":"Bonn","fax":1},{}]')
+            return app._run_task(dict(tenant="t", kind="box", id="a", time=0, state=state, steps=steps))[0]
+
+        self.assertEqual(run("Bonn"), {"reply": wire("[{}]")})
+        self.assertIn("Holder.data.0.fax", run("Ulm")["error"])
+
     def test_a_rebuilt_entry_loses_no_keys(self) -> None:
         cls, stored = holder(Profile), wire('{"fax":1}')
 
