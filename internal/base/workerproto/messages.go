@@ -222,6 +222,7 @@ type Step struct {
 	Caller      Caller      `json:"caller,omitzero"`
 	Source      Address     `json:"source,omitzero"`
 	Due         int64       `json:"due,omitempty"`
+	Undo        bool        `json:"undo,omitempty"`
 	Traceparent string      `json:"traceparent,omitempty"`
 	Pending     []Pending   `json:"pending,omitzero"`
 	AllPending  []Pending   `json:"all_pending,omitzero"`

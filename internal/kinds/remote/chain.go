@@ -107,12 +107,12 @@ func (h *call) takePrepared(ahead entityext.Lookahead) (result *workerproto.Resu
 func (h *call) is(u entityext.Upcoming) bool {
 	s := upcomingStep(h.c.Tenant(), u)
 	return s.role == h.role && s.caller == h.c.Caller() && s.source == h.c.Source() && h.c.Due().IsZero() && !h.skipsValidation() &&
-		(u.Message == h.message || proto.Equal(u.Message, h.message))
+		s.undo == h.isUndo() && (u.Message == h.message || proto.Equal(u.Message, h.message))
 }
 
 func upcomingStep(tenant string, u entityext.Upcoming) step {
 	if u.Requested {
-		return step{role: Command, caller: entity.Caller{Entity: entity.To(u.EmitterKind, u.EmitterID)}, traceparent: u.Traceparent}
+		return step{role: Command, caller: entity.Caller{Entity: entity.To(u.EmitterKind, u.EmitterID)}, undo: u.Undo, traceparent: u.Traceparent}
 	}
 	if u.EmitterKind != "" {
 		return step{role: Event, source: entity.Ref{Tenant: tenant, Kind: u.EmitterKind, ID: u.EmitterID}, traceparent: u.Traceparent}

@@ -185,6 +185,7 @@ func (h *call) step() (s step, err error) {
 	if raw, ok := h.message.(*sinkv1.Answer); ok && h.role == Answer {
 		return h.answerStep(s, raw)
 	}
+	s.undo = h.isUndo()
 	if h.skipsValidation() { // workers of every version validate a command unless it looks like a timer's
 		s.due = h.c.Time()
 	}
@@ -196,6 +197,9 @@ func (h *call) step() (s step, err error) {
 	s.data, err = bytesOf(h.message)
 	return s, err
 }
+
+// isUndo reports whether the message is a command with which a saga undoes a request.
+func (h *call) isUndo() bool { return h.role == Command && entityext.Of(h.c).Undo }
 
 // skipsValidation reports whether the message is a saga's request that may be older than a validator or a required field.
 func (h *call) skipsValidation() bool {

@@ -63,6 +63,7 @@ type step struct {
 	caller      entity.Caller
 	source      entity.Ref
 	due         time.Time
+	undo        bool
 	answer      *sinkAnswer
 	saga        *entityext.StepInput
 	traceparent string
@@ -105,7 +106,7 @@ func (t *task) encode(f *workerproto.Frame) workerproto.Task {
 	}
 	for i, s := range t.steps[:t.offered] {
 		out.Steps[i] = workerproto.Step{
-			Handler: s.role, Message: f.AddMessage(s.name, s.data), Saga: encodeSagaInput(f, s.saga),
+			Handler: s.role, Message: f.AddMessage(s.name, s.data), Saga: encodeSagaInput(f, s.saga), Undo: s.undo,
 			Caller:    workerproto.Caller{Client: s.caller.Client, Source: s.caller.Source, Timer: s.caller.Timer, Job: s.caller.Job},
 			Requester: workerproto.Address(s.caller.Entity),
 			Source:    workerproto.Address{Kind: s.source.Kind, ID: s.source.ID}, Answer: s.answer.encode(f), Traceparent: s.traceparent,
