@@ -86,12 +86,32 @@ func upgraded() entity.Definer {
 // withFields returns a kind whose state and command have the given fields.
 func withFields(t *testing.T, fields string) entity.Definer {
 	t.Helper()
-	app, err := manifest.Parse([]byte(`{"app":"a","protos":{"a.proto":"syntax = 'proto3'; package a; message M { ` + fields + ` }"},
+	app, err := manifest.Parse([]byte(`{"app":"a","protos":{"a.proto":"syntax = 'proto3'; package a; import 'writ/schema/v1/options.proto'; message M { ` + fields + ` }"},
 		"kinds":[{"name":"k","state":"a.M","commands":[{"message":"a.M"}]}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return app.Kinds(nil)[0]
+}
+
+func TestCompiledJSONFieldWaitsForTheFormat(t *testing.T) {
+	kind := withFields(t, "string data = 1 [(writ.schema.v1.field).type = JSON];")
+	synctest.Test(t, func(t *testing.T) {
+		for _, active := range []uint32{format.KindRecords - 1, format.JSONFields - 1} {
+			state := newState(active)
+			g := start(t, state, true, kind)
+			if g.Admitted() || !strings.Contains(g.Reason(), "the JSON field a.M.data") || !proto.Equal(state, newState(active)) {
+				t.Errorf("format %d: reason %q, state %v", active, g.Reason(), state)
+			}
+			state.ActiveFormat = format.JSONFields
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			g.Run(ctx)
+			cancel()
+			if !g.Admitted() {
+				t.Errorf("after the upgrade: %s", g.Reason())
+			}
+		}
+	})
 }
 
 // The history must not depend on the format in which a version was deployed.
