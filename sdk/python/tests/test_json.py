@@ -75,6 +75,17 @@ class JsonFields(unittest.TestCase):
             self.assertIn(repr(path), str(caught.exception.result))
         self.assertEqual(validated(Doc, wire("null"), True), Doc())
 
+    def test_an_unreadable_timer_or_undo_fails_so_that_the_node_parks_it(self) -> None:
+        app = writ.App("a.v1")
+
+        @app.kind("box", Text).command
+        def put(c: writ.Context, s: Text, cmd: Doc) -> Text:
+            return s
+
+        steps = [{"handler": "command", "message": {"type": "a.v1.Doc", "data": wire("5")}, "due": 1}]
+        (result,) = app._run_task(dict(tenant="t", kind="box", id="a", time=0, steps=steps))
+        self.assertIn("data: must be", result["error"])
+
     def test_refusals_name_the_way_out(self) -> None:
         for hint in set[int], Any, int | str, list[int] | None, list[Annotated[dict, writ.AsJson]]:
             self.assertRaisesRegex(TypeError, "writ.AsJson", writ.unmarshal, holder(hint), b"")

@@ -275,7 +275,11 @@ export function received<T extends object>(type: Message<T>, data: Uint8Array): 
 }
 
 export function decodeFor<T extends object>(use: Use, type: Message<T>, data: Uint8Array): T {
-  return merge(type, type.create() as Values, data, 0, use) as T;
+  try {
+    return merge(type, type.create() as Values, data, 0, use) as T;
+  } catch (error) {
+    throw error instanceof JsonError && use !== "input" ? new JsonError([type.name, ...error.path], `cannot be read: ${error.problem}`) : error;
+  }
 }
 
 /** Sets a JSON field from its text. */

@@ -15,7 +15,7 @@ export { Source } from "./kind.js";
 export type { Answer, Command, CommandOptions, Kind, KindOptions, Pending, Query, QueryOptions, Requester, Saga, SagaOptions, ScheduleOptions, Sink, StepOptions } from "./kind.js";
 export type { Rejection } from "./protocol.js";
 export { bigint, bool, bytes, choice, date, decimal, float, int, json, literal, nested, oneof, str, time, uuid } from "./schema.js";
-export type { Enum, Field, Given, Infer, Input, JsonValue, Message, RequiredField, Variant } from "./schema.js";
+export type { Enum, Field, Given, Infer, Input, JsonValue, Message, NullableField, RequiredField, Variant } from "./schema.js";
 export { Runtime, exploreFailures } from "./runtime.js";
 export type { ExploreOptions, RuntimeOptions, Started } from "./runtime.js";
 export { NoConnection, sendHttp } from "./sendhttp.js";

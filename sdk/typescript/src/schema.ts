@@ -133,6 +133,9 @@ export const uuid = (number: number) => new Field<string>(number, { name: "strin
 /** A date as a string, such as "2026-01-05". */
 export const date = (number: number) => new Field<string>(number, { name: "string", text: { type: "DATE", default: "0001-01-01" } });
 
+/** A field for which null is a value, also if it is required. */
+export type NullableField<T> = { required(): RequiredField<Exclude<T, undefined>> } & Field<T>;
+
 /** The value of a JSON field without a schema. An integer beyond 2⁵³ is a bigint. */
 export type JsonValue = null | boolean | number | bigint | string | JsonValue[] | { [key: string]: JsonValue | undefined };
 
@@ -145,8 +148,8 @@ export type JsonValue = null | boolean | number | bigint | string | JsonValue[] 
  */
 export function json<O = JsonValue, I = never>(
   number: number, schema?: StandardSchema<I, O>, options: { removedKeys?: readonly string[] | undefined } = {},
-): Field<unknown extends I ? O | undefined : undefined extends I ? O : O | undefined> {
-  return new Field(number, { name: "string", json: new JsonField(number, schema, options.removedKeys) }, "optional");
+): NullableField<unknown extends I ? O | undefined : undefined extends I ? O : O | undefined> {
+  return new Field(number, { name: "string", json: new JsonField(number, schema, options.removedKeys) }, "optional") as NullableField<never>;
 }
 
 /** One of some strings. The default is the first, unless the options name another. Former names read as their member. */

@@ -91,6 +91,12 @@ test("a state with unknown keys can be read, but not changed", () => {
   match(run("Ulm").error, /Holder\.data\.0\.fax/);
 });
 
+test("an unreadable timer or undo fails, so that the node parks it", () => {
+  const app = newApp(), type = holder(z.object({ n: z.number() })), message = { type: type.name, data: marshal(Text, { data: "{}" }) };
+  app.kind("box", Empty).command(type, Empty, () => ({}));
+  match(app.runTask({ kind: "box", id: "a", steps: [{ handler: "command", message, due: 1 }] })[0].error, /Holder\.data\.n: cannot be read/);
+});
+
 test("results apply field by field, and the rest warn once", () => {
   const line = z.object({ percent, title: escaped }), sent = { percent: 900, title: "R&D" }, got = { percent: 50, title: "R&D" };
   const fields = { list: nested(1, Line).repeated(), map: nested(2, Line).byInt(), one: oneof({ line: nested(3, Line) }), card: str(4), n: int(5), other: int(6) };
