@@ -83,6 +83,10 @@ func (s *Set) Next(lane Lane) (step Step) {
 		c.Turn = k.limiter.resume(laneOf(row))
 		c.resumed = c.Turn != nil
 	}
+	if c.Turn != nil && k != nil && (c.Turn.demand == nil) != (k.runner == nil) { // the sink has got another connector
+		c.Turn.Release()
+		c.Turn, c.resumed = nil, false
+	}
 	step = c.cfg.answerUnknown(c.next(), c.call, row)
 	if len(step.Marks) > 0 {
 		s.overdue.ended(row, c.call)

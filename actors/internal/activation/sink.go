@@ -135,7 +135,7 @@ func (sc *sinkCaller) deliver(c *admission.Call, d *Delivery) {
 		if sink.IsGivenUp(d.events[0]) && out.attempt.Sends(d.events[0]) {
 			out.attempt.GiveUp()
 		}
-	} else if isWithdrawn(d.events[0]) {
+	} else if skipped := d.events[0].GetEvent() == nil; skipped || isWithdrawn(d.events[0]) {
 		out.cancel() // end the wait, so that the lane acts on it
 	}
 }

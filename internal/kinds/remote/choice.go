@@ -79,7 +79,7 @@ func (p *Pool) choose(t *task) (*conn, error) {
 	if idlest.penalty(t) == 0 {
 		return idlest, nil
 	}
-	able = slices.DeleteFunc(able, func(c *conn) bool { return c != idlest && (c.suspects > idlest.suspects || c.isBehind()) })
+	able = slices.DeleteFunc(able, func(c *conn) bool { return c != idlest && (c.suspects > idlest.suspects || c.isBehind(t)) })
 	return slices.MinFunc(able, func(a, b *conn) int { return cmp.Or(a.penalty(t)-b.penalty(t), a.load(t)-b.load(t)) }), nil
 }
 
@@ -126,9 +126,10 @@ func (c *conn) load(t *task) int {
 	return c.Waiting
 }
 
-// isBehind reports whether a further task would probably wait long, or be refused.
-func (c *conn) isBehind() bool {
-	return time.Since(c.refusedAt) < longWait || len(c.sent) > 0 && time.Since(c.sent[0].at) >= longWait
+// isBehind reports whether a task would probably wait long, or be refused.
+func (c *conn) isBehind(t *task) bool {
+	refuses := !t.function && time.Since(c.lineOf(t).refused) < longWait
+	return refuses || len(c.sent) > 0 && time.Since(c.sent[0].at) >= longWait
 }
 
 // penalty is highest for the worker in which a task has failed last. It is 1 for one that rests, and otherwise 0.

@@ -144,7 +144,7 @@ func (p *Pool) Call(ctx context.Context, kind *Kind, call workerproto.FunctionCa
 	return result, reply, err
 }
 
-// noteOutcome counts the end of a call for its worker. After a failure, the call's next attempt prefers another one.
+// noteOutcome counts the end of a call for its worker. After a failure or NotYet, the call's next attempt prefers another one.
 func (c *conn) noteOutcome(t *task, result *workerproto.Result, err error) {
 	how := howFailed(result, err)
 	if how == "" && (err != nil || result.NotYet != nil && result.NotYet.Full) {
@@ -158,12 +158,14 @@ func (c *conn) noteOutcome(t *task, result *workerproto.Result, err error) {
 		c.loggedAt = time.Now()
 	}
 	p.mu.Unlock()
-	if how == "" {
+	if how == "" && result.NotYet == nil {
 		p.retries.clear(t)
 		return
 	}
-	c.countFailure(t)
 	p.retries.add(t.ref, &t.steps[0], c)
+	if how != "" {
+		c.countFailure(t)
+	}
 	if logs {
 		p.cfg.Logger.Warn("a sink function failed",
 			slog.String("sink", t.call.Sink), slog.String("entity", t.ref.String()), slog.String("worker", c.Name), slog.String("reason", how))

@@ -30,6 +30,14 @@ type line struct {
 	// window limits the steps (handler calls) in one frame.
 	window   int
 	answered time.Time // when the worker has last answered a frame of this line
+	refused  time.Time // when one of its tasks was last refused
+}
+
+func (c *conn) lineOf(t *task) *line {
+	if t.awaited == nil {
+		return &c.clients
+	}
+	return &c.background
 }
 
 func (l *line) push(t *task) { l.tasks.Insert(t, l.younger(t), t.ref.Kind, t.ref.Tenant) }
@@ -79,7 +87,7 @@ func (l *line) served(now time.Time, f *sentFrame, tasks, steps int, took, targe
 // usual delay, because its senders back off by themselves. The caller holds the pool's mutex.
 func (c *conn) refuse(now time.Time, t *task) error {
 	c.pool.noteBusy(now, t).refused++
-	c.refusedAt = now
+	c.lineOf(t).refused = now
 	if t.awaited == nil {
 		// The caller may have far more time than maxQueued, and its burst must not wait while the worker is idle.
 		t.retryAfter = min(c.clients.bound.Refuse(now, t.work()), maxQueued/2)
