@@ -332,6 +332,7 @@ func (l *link) run(ctx context.Context) error {
 			l.obey(f)
 		case workerproto.Dismiss:
 			l.worker.calls.dismiss(f)
+		case workerproto.Confirm: // it only carries Done
 		case workerproto.Bye:
 			if ctx.Err() != nil && !l.reports {
 				l.worker.calls.assumeCommitted(l)

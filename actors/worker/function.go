@@ -34,7 +34,7 @@ type SinkCall struct {
 	InDoubt bool
 	// Traceparent is the W3C trace context of the request, or "".
 	Traceparent string
-	// Attempt is the number of this attempt, from 1. Attempts that found no worker count too.
+	// Attempt is the number of this attempt, from 1. An earlier one may have reached no worker.
 	Attempt int
 	// Deadline is the request's deadline, or zero. A call in doubt is repeated after it too.
 	Deadline time.Time

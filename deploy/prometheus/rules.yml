@@ -400,6 +400,13 @@ groups:
         annotations:
           runbook: docs/operate/alerts.md#writsinkreplycontradicts
           summary: A late reply contradicts the verdict on its call ({{ $labels.subject }})
+      - alert: WritSinkFunctionsHung
+        expr: max by (job, namespace, cluster, subject) (writ_problem{code="functions_hung"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          runbook: docs/operate/alerts.md#writsinkfunctionshung
+          summary: Functions keep places of their limit long after their timeout ({{ $labels.subject }})
       - alert: WritSinkRefuses
         expr: sum by (job, namespace, cluster, sink) (writ_sink_parked_lanes{cause="refused"}) > 0
         for: 1m

@@ -905,6 +905,7 @@ tests:
       - {series: 'writ_problem{code="limit_reached",subject="node n1"}', values: 1x10}
       - {series: 'writ_problem{code="workers_busy",subject="node n1, app a"}', values: 1x10}
       - {series: 'writ_problem{code="sagas_refused",subject="node n1, kind a"}', values: 1x10}
+      - {series: 'writ_problem{code="functions_hung",subject="node n1, sink a"}', values: 1x10}
       - {series: 'writ_problem{code="reply_contradicts",subject="node n1, sink a"}', values: 1x10}
       - {series: 'writ_problem{code="handlers_failing",subject="node n1, kind a"}', values: 1x10}
       - {series: 'writ_problem{code="handlers_hung",subject="node n1, kind a"}', values: 1x10}
@@ -917,6 +918,13 @@ tests:
             exp_annotations:
               runbook: docs/operate/alerts.md#writentitybusy
               summary: An entity cannot keep up (node n1, kind a)
+      - eval_time: 10m
+        alertname: WritSinkFunctionsHung
+        exp_alerts:
+          - exp_labels: {severity: ticket, subject: "node n1, sink a"}
+            exp_annotations:
+              runbook: docs/operate/alerts.md#writsinkfunctionshung
+              summary: Functions keep places of their limit long after their timeout (node n1, sink a)
       - eval_time: 10m
         alertname: WritSinkReplyContradicts
         exp_alerts:

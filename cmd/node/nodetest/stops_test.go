@@ -159,7 +159,11 @@ func (m *market) keepBuying(interval time.Duration) (end func() []string) {
 func (m *market) beginSplit() {
 	args := []string{"cluster", "split", "0", "--addr", m.Addresses("n1").GRPC}
 	var running sync.WaitGroup
-	running.Go(func() { cli.Run(m.t.Context(), args, io.Discard, io.Discard) }) // the stops may make it fail
+	running.Go(func() {
+		began := time.Now()
+		status := cli.Run(m.t.Context(), args, io.Discard, io.Discard) // the stops may make it fail
+		m.t.Logf("the split has exited with status %d after %v", status, time.Since(began))
+	})
 	m.t.Cleanup(running.Wait)
 }
 
@@ -237,7 +241,7 @@ func stopAtRandom(t *testing.T, r *rand.Rand, splits bool) {
 		<-time.After(upTo(apart))
 		if splits && i == 0 {
 			m.beginSplit()
-			<-time.After(upTo(2 * time.Second))
+			<-time.After(upTo(300 * time.Millisecond))
 		}
 		if stop := workers[name]; stop != nil {
 			delete(workers, name)

@@ -70,7 +70,6 @@ type conn struct {
 
 	history    history
 	restsUntil map[*rotation]uint64 // the turn until which others are preferred
-	refusedAt  time.Time            // when a task was last refused
 	loggedAt   time.Time            // when the failure of a function was last logged
 
 	functions bool

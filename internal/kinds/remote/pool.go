@@ -246,11 +246,7 @@ func (p *Pool) run(t *task) error {
 		return err
 	}
 	p.assign(t, best)
-	if t.awaited == nil {
-		best.clients.push(t)
-	} else {
-		best.background.push(t)
-	}
+	best.lineOf(t).push(t)
 	best.Waiting++
 	if t.suspect {
 		best.suspects++

@@ -73,7 +73,7 @@ class SinkCall:
     """The seconds for which the node waits. An async function is cancelled then."""
     traceparent: str = ""
     attempt: int = 1
-    """The number of this attempt. Attempts that found no worker count too."""
+    """The number of this attempt. An earlier one may have reached no worker."""
     deadline: datetime | None = None
     """The request's deadline. A call in doubt is repeated after it too."""
 

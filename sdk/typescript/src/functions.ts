@@ -30,7 +30,7 @@ export interface SinkCall {
    */
   readonly unwanted?: AbortSignal;
   readonly traceparent: string;
-  /** The number of this attempt, from 1. Attempts that found no worker count too. Only a test's own call lacks it. */
+  /** The number of this attempt, from 1. An earlier one may have reached no worker. Only a test's own call lacks it. */
   readonly attempt?: number;
   /** The request's deadline. A call in doubt is repeated after it too. */
   readonly deadline?: Date | undefined;
