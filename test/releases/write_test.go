@@ -106,6 +106,10 @@ func fill(n *testNode, r Release) {
 		n.writ(`entities send --kind shelf --command writ.account.v1.Deposit --data {"reference":"stocked"} --name stock`)
 	}
 
+	if r.Format >= format.JSONFields {
+		storeJSON(n)
+	}
+
 	n.writ("lanes pause --destination account/frozen --yes")
 	if r.Format >= format.Edge {
 		n.writ("sinks pause hook")
@@ -119,6 +123,16 @@ func fill(n *testNode, r Release) {
 		n.writ("cluster split 0")
 	}
 	n.awaitLines("outbox list", waiting)
+}
+
+// storeJSON deploys an app, because a sample kind with a JSON field could not open the fixtures of earlier formats.
+func storeJSON(n *testNode) {
+	const source = `syntax = "proto3"; package docs; import "writ/schema/v1/options.proto";
+		message Doc { string data = 1 [(writ.schema.v1.field).type = JSON]; }`
+	manifest := fmt.Sprintf(`{"app":"docs","protos":{"docs.proto":%q},"kinds":[{"name":"doc","state":"docs.Doc","events":["docs.Doc"]}]}`, source)
+	_, err := n.run(append(n.args("deploy"), "--", "printf", `%s\n`, manifest)...)
+	must(n.t, err)
+	n.writ(`entities repair --entity doc/a --if-version 0 --state {"data":{"b":[null,1.5],"a":"Zoë"}}`)
 }
 
 // queries returns the subcommands that show what fill has stored.
@@ -137,6 +151,9 @@ func queries(r Release) []string {
 	}
 	if r.Format >= format.Jobs {
 		all = append(all, "jobs show stock")
+	}
+	if r.Format >= format.JSONFields {
+		all = append(all, "read --kind doc --id a")
 	}
 	return all
 }
