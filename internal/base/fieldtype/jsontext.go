@@ -117,7 +117,11 @@ func (c *canonicalizer) sort(members []member) error {
 func (c *canonicalizer) text() error {
 	const named, letters = "\"\\\b\f\n\r\t", `"\bfnrt`
 	c.copy(1)
-	for c.copy(bytes.IndexAny(c.rest, `"\`)); c.rest[0] != '"'; c.copy(bytes.IndexAny(c.rest, `"\`)) {
+	for c.rest[0] != '"' {
+		if c.rest[0] != '\\' {
+			c.copy(bytes.IndexAny(c.rest, `"\`))
+			continue
+		}
 		if c.rest[1] == '/' {
 			c.rest = c.rest[1:]
 			continue
@@ -128,7 +132,8 @@ func (c *canonicalizer) text() error {
 		}
 		r := c.codeUnit()
 		if utf16.IsSurrogate(r) {
-			if r = utf16.DecodeRune(r, c.codeUnit()); r == utf8.RuneError {
+			r = utf16.DecodeRune(r, c.codeUnit())
+			if r == utf8.RuneError {
 				return errHalfCharacter
 			}
 		}

@@ -107,7 +107,8 @@ func (h *call) takePrepared(ahead entityext.Lookahead) (result *workerproto.Resu
 func (h *call) is(u entityext.Upcoming) bool {
 	s := upcomingStep(h.c.Tenant(), u)
 	return s.role == h.role && s.caller == h.c.Caller() && s.source == h.c.Source() && h.c.Due().IsZero() && !h.skipsValidation() &&
-		s.undo == h.isUndo() && (u.Message == h.message || proto.Equal(u.Message, h.message))
+		s.undo == h.isUndo() &&
+		(u.Message == h.message || proto.Equal(u.Message, h.message))
 }
 
 func upcomingStep(tenant string, u entityext.Upcoming) step {
