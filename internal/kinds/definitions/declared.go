@@ -167,7 +167,8 @@ func WithDropped(old, next string, except ...string) (restored string, dropped [
 	}
 	overlay(was, is, "")
 	restored, _ = encode(was) // cannot fail: it was decoded from JSON
-	if dropped = Changed(restored, next); len(dropped) > 0 {
+	dropped = Changed(restored, next)
+	if len(dropped) > 0 {
 		return restored, dropped
 	}
 	// Only a connector without settings can have been dropped.

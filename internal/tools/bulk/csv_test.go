@@ -28,7 +28,7 @@ func layoutFor(command proto.Message) CSV {
 // readCSV returns "LINE ID KEY COMMAND" for each row, or its error.
 func readCSV(tb testing.TB, layout CSV, text string) string {
 	tb.Helper()
-	types := adminclient.NewCluster(adminclient.Config{}).Types(tb.Context())
+	types := adminclient.NewCluster(adminclient.Config{}).Schemas(tb.Context())
 	r, err := (&csvLayout{CSV: layout, log: io.Discard}).open(bufio.NewReader(strings.NewReader(text)))
 	var rows []string
 	for err == nil {
