@@ -171,7 +171,7 @@ func TestLifeOfACallFollowsTheManual(t *testing.T) {
 	payer := entity.NewKind[*sinkv1.Counts]("account")
 	entity.On(payer, func(*entity.Context, *sinkv1.Counts, *sinkv1.Answer) error { return nil })
 	registry, err := entity.NewRegistry(payer)
-	page, unread := os.ReadFile("../../docs/concepts/calls.md")
+	page, unread := os.ReadFile("../../docs/internals/calls.md")
 	if err := errors.Join(err, unread); err != nil {
 		t.Fatal(err)
 	}
