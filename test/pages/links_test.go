@@ -65,11 +65,11 @@ func anchors(t *testing.T, path string) map[string]bool {
 
 var sourcePath = regexp.MustCompile("`((?:actors|cmd|connectors|deploy|examples|internal|persistence|scripts|sharding|test)/[\\w./-]*\\w)`")
 
-// Release notes are exempt, because they name the paths of earlier versions.
+// The changelog is exempt, because it names the paths of earlier versions.
 func TestPagesNamePathsThatExist(t *testing.T) {
 	walkPages(t, func(page, text string) {
 		for _, m := range sourcePath.FindAllStringSubmatch(text, -1) {
-			if _, err := os.Stat(filepath.Join(root, m[1])); err != nil && page != "CHANGELOG.md" && !strings.HasPrefix(page, "docs/releases/") {
+			if _, err := os.Stat(filepath.Join(root, m[1])); err != nil && page != "CHANGELOG.md" {
 				t.Errorf("%s names %s, which is not in the tree", page, m[1])
 			}
 		}

@@ -125,7 +125,7 @@ func TestReference(t *testing.T) {
 
 	names := slices.Collect(maps.Keys(seriesNames(metrics)))
 	err := filepath.WalkDir(filepath.Join(treeRoot, "docs"), func(path string, _ fs.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(path, ".md") || filepath.Base(filepath.Dir(path)) == "releases" { // those describe the past
+		if err != nil || !strings.HasSuffix(path, ".md") {
 			return err
 		}
 		text, err := os.ReadFile(path)
