@@ -122,7 +122,8 @@ func (c *pendingCall) takeTurn(a *Attempt) (*Turn, Step) {
 		if class != failed {
 			t.patience = firstTurnWait
 		}
-		if t.demand = c.demand(); t.demand != nil {
+		t.demand = c.demand()
+		if t.demand != nil {
 			t.function = t.demand.Function.Kind + " " + t.demand.Function.Request
 		}
 		if wait, why := k.throttle.admit(t); wait > 0 {

@@ -18,17 +18,17 @@ func TestAFrequentFailureDoesNotPushOutARareOne(t *testing.T) {
 	padding := strings.Repeat("x", 2000)
 	for name, flood := range map[string]func(i int) (Code, Cause){
 		"Python": func(i int) (Code, Cause) {
-			return Code{}, Cause{padding, fmt.Sprintf("Traceback\n  File \"a.py\", line 7, in pay\nKeyError: %d", i)}
+			return Code{}, Cause{Message: padding, Stack: fmt.Sprintf("Traceback\n  File \"a.py\", line 7, in pay\nKeyError: %d", i)}
 		},
 		"TypeScript": func(i int) (Code, Cause) {
-			return Code{}, Cause{padding, fmt.Sprintf("Error: %d\n    at pay (a.ts:7:1)", i)}
+			return Code{}, Cause{Message: padding, Stack: fmt.Sprintf("Error: %d\n    at pay (a.ts:7:1)", i)}
 		},
 		"Go": func(i int) (Code, Cause) {
-			return Code{}, Cause{padding, fmt.Sprintf("main.pay(0x%x)\n\ta.go:7 +0x1", i)}
+			return Code{}, Cause{Message: padding, Stack: fmt.Sprintf("main.pay(0x%x)\n\ta.go:7 +0x1", i)}
 		},
 		"no stack": func(i int) (Code, Cause) { return Code{}, Cause{Message: fmt.Sprintf("order a%x1 %s", i, padding)} },
 		"many places": func(i int) (Code, Cause) {
-			return Code{Step: "other"}, Cause{padding, fmt.Sprintf("\ta.go:%d", i)}
+			return Code{Step: "other"}, Cause{Message: padding, Stack: fmt.Sprintf("\ta.go:%d", i)}
 		},
 	} {
 		l := NewLog("n1", time.Now)
@@ -52,8 +52,8 @@ func TestAFrequentFailureDoesNotHideASimilarOne(t *testing.T) {
 	const line = `  File "a.py", line 7, in pay`
 	for name, c := range map[string]struct{ rare, frequent Cause }{
 		"wrapped errors": {Cause{Message: "charge: invalid key"}, Cause{Message: "charge: timeout"}},
-		"one line":       {Cause{"KeyError: 'card'", line}, Cause{"TypeError: no number", line}},
-		"task groups":    {Cause{"ExceptionGroup", "  | " + line}, Cause{"ExceptionGroup", `  |   File "b.py", line 9, in ship`}},
+		"one line":       {Cause{Message: "KeyError: 'card'", Stack: line}, Cause{Message: "TypeError: no number", Stack: line}},
+		"task groups":    {Cause{Message: "ExceptionGroup", Stack: "  | " + line}, Cause{Message: "ExceptionGroup", Stack: `  |   File "b.py", line 9, in ship`}},
 	} {
 		l := NewLog("n1", time.Now)
 		l.Add(order("a"), Code{}, c.rare)
