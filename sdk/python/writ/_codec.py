@@ -68,19 +68,21 @@ def json_text(message: object, field: Field) -> str | None:
         raise FieldError(error.within(field.name), error.problem) from None
 
 
-def fits(cls: type, name: str, value: object) -> bool:
-    """Reports whether a value can be encoded as an attribute of a class."""
+def encode_attribute(cls: type, name: str, value: object) -> bytes | None:
+    """Encodes a value as an attribute of a class. It returns None if the value does not fit."""
+    out = bytearray()
     field = next(f for f in fields(cls).values() if f.name == name)
     try:
         if field.json:
-            field.json.write(value, None, field.required)
+            _put_field(out, field, field.json.write(value, None, field.required), 0)
         elif field.shape != "variant":
-            _put_field(bytearray(), field, value, 0)
+            _put_field(out, field, value, 0)
         elif value is not None:
-            _put_value(bytearray(), variant_of(cls, name, value).type, value, 0)
+            variant = variant_of(cls, name, value)
+            _put(out, variant.number, variant.type, value, 0)
     except (ValueError, OverflowError, AttributeError):
-        return False
-    return value is not None or not field.required
+        return None
+    return None if value is None and field.required else bytes(out)
 
 
 def marshal_over(message: object, old: bytes) -> bytes:

@@ -67,6 +67,10 @@ class JsonField:
             object.__setattr__(message, name, reusable)
         return reusable
 
+    def argument(self, value: object) -> object:
+        """Returns what to give pydantic's constructor of the message, which validates a value again."""
+        return self._converter.argument(value)
+
     def absent(self) -> object:
         """Returns the value of a field that is not set."""
         if self._default:

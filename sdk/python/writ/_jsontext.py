@@ -38,6 +38,7 @@ class Loss(NamedTuple):
 
     path: Path
     rounded: float | None = None
+    dropped: object = None  # the key's value
 
 
 def refuse_constant(name: str) -> object:
@@ -74,7 +75,7 @@ def losses(given: object, read: object, path: Path = ()) -> Iterator[Loss]:
     """Yields what a tree has lost by being read and written again."""
     if isinstance(given, dict) and isinstance(read, dict):
         for key, item in given.items():
-            yield from losses(item, read[key], (*path, key)) if key in read else [Loss((*path, key))]
+            yield from losses(item, read[key], (*path, key)) if key in read else [Loss((*path, key), dropped=item)]
     elif isinstance(given, list) and isinstance(read, list):
         for index, (item, read_item) in enumerate(zip(given, read)):
             yield from losses(item, read_item, (*path, index))
@@ -107,10 +108,15 @@ def numbers(tree: object, path: Path = ()) -> Iterator[tuple[Path, float]]:
 
 
 def with_defaults(given: object, read: object) -> object:
-    """Returns a tree with the keys that reading has added, except those whose values are empty."""
+    """Returns a tree with the keys that reading has added, except those whose values are empty or have only moved."""
+    return _with_added(given, read, {render(loss.dropped) for loss in losses(given, read)})
+
+
+def _with_added(given: object, read: object, moved: set[str]) -> object:
     if isinstance(given, dict) and isinstance(read, dict):
         added = {key: item for key, item in read.items() if key not in given and item and item != Number("0")}
-        return {key: with_defaults(item, read.get(key)) for key, item in given.items()} | added
+        defaults = {key: item for key, item in added.items() if render(item) not in moved}
+        return {key: _with_added(item, read.get(key), moved) for key, item in given.items()} | defaults
     if isinstance(given, list) and isinstance(read, list) and len(given) == len(read):
-        return list(map(with_defaults, given, read))
+        return [_with_added(item, read_item, moved) for item, read_item in zip(given, read)]
     return given

@@ -1,5 +1,6 @@
 """Converts the values of a JSON field's type: plain ones with the standard library, and all others with pydantic."""
 
+import copy
 import importlib
 import json
 import math
@@ -28,6 +29,9 @@ class Converter(Protocol):
 
     def reusable(self, value: object) -> object:
         """Returns a value without pydantic's iterators, which can be read only once."""
+
+    def argument(self, value: object) -> object:
+        """Returns an input from which validation makes the value. Some types, such as Base64Bytes, decode theirs."""
 
 
 def converter(hint: object, notes: list[object]) -> Converter:
@@ -82,6 +86,9 @@ class _Plain:
     def reusable(self, value: object) -> object:
         return value
 
+    def argument(self, value: object) -> object:
+        return value
+
 
 def _check_plain(value: object, path: Path) -> None:
     if len(path) > MAX_DEPTH:
@@ -134,6 +141,7 @@ class _Pydantic:
         used = _schema_types(self._adapter.core_schema)
         self._has_sets = not used.isdisjoint(("set", "frozenset"))
         self._has_iterables = "generator" in used
+        self._has_decoders = any(name == "json" or name.startswith("function-") for name in used)
 
     def load(self, text: str) -> object:
         try:
@@ -144,6 +152,19 @@ class _Pydantic:
 
     def reusable(self, value: object) -> object:
         return _without_iterators(value) if self._has_iterables else value
+
+    def argument(self, value: object) -> object:
+        if self._has_decoders and not is_model(type(value)) and not self._validates_to(value, value):
+            with suppress(JsonError):
+                plain = json.loads(self.draft(value))
+                if self._validates_to(plain, value):
+                    return plain
+        return value
+
+    def _validates_to(self, given: object, value: object) -> bool:
+        with suppress(Exception):  # validators may expect another type
+            return difference(value, self.reusable(self._adapter.validate_python(copy.deepcopy(given)))) is None
+        return False
 
     def dump(self, value: object) -> str:
         errors = []

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import NamedTuple, TypeVar, cast
 
 from ._classes import annotated_default, attributes, construct, initialize, is_pydantic, obstacle, shallow_copy
-from ._codec import FieldError, check_required, copy_hidden, decode_input, fits
+from ._codec import FieldError, check_required, copy_hidden, decode_input, encode_attribute
 from ._context import Invalid
 from ._declarations import is_revalidated
 from ._jsonfield import JsonField
@@ -140,7 +140,7 @@ def _fitting(message: object, name: str, value: object) -> object:
         return _with(value, {n: _fitting(sent, n, getattr(value, n, getattr(sent, n))) for n in names})
     with suppress(FieldError):
         _check_members(_with(message, {name: value}), "")
-        if fits(message.__class__, name, value):
+        if encode_attribute(message.__class__, name, value) is not None:
             return value
     return sent
 
@@ -154,7 +154,11 @@ def _stable(message: object, name: str, once: object, twice: object) -> object:
     if _is_nested(message, name, once, twice):
         names = _layout(sent.__class__).names
         return _with(once, {n: _stable(sent, n, getattr(once, n), getattr(twice, n, None)) for n in names})
-    return once if same(once, twice) else sent
+    if not _differs(once, twice):
+        return once
+    # pydantic converts a result to the declared type only when it validates it again, such as "buy" to its enum.
+    cls: type = message.__class__
+    return once if encode_attribute(cls, name, once) == encode_attribute(cls, name, twice) else sent
 
 
 def _revalidated(message: object, values: dict[str, object]) -> object:
@@ -222,7 +226,8 @@ def initialized(message: T) -> T:
         _replace_nested(message, lambda _, item: initialized(item))
     if _has_validators(cls):
         values = _arguments(message)
-        stored, hidden = copy_containers(values), shallow_copy(message) if _layout(cls).json else None
+        stored = copy_containers({name: getattr(message, name) for name in values})
+        hidden = shallow_copy(message) if _layout(cls).json else None
         late = {f.name: getattr(message, f.name) for f in attributes(cls) if not f.init}
         initialize(message, values)
         for name, value in late.items():
@@ -266,7 +271,11 @@ def _differs(a: object, b: object) -> bool:
 
 def _arguments(message: object) -> dict[str, object]:
     cls: type = message.__class__
-    return {f.name: getattr(message, f.name) for f in attributes(cls) if f.init}
+    values = {f.name: getattr(message, f.name) for f in attributes(cls) if f.init}
+    for name, json in _layout(cls).json.items():
+        if name in values and is_pydantic(cls):
+            values[name] = json.argument(values[name])
+    return values
 
 
 def _with(message: T, values: dict[str, object]) -> T:

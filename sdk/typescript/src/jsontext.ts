@@ -5,6 +5,7 @@ const MAX_BYTES = 4 << 20;
 const MAX_DEPTH = 64;
 // Some programs print every float with this many digits, which identify it.
 const FLOAT_DIGITS = 17;
+const EMPTY_TEXTS = ["null", "false", "0", '""', "[]", "{}"];
 
 export type Path = readonly (string | number)[];
 
@@ -148,14 +149,19 @@ export function* lostKeys(given: unknown, read: unknown, path: Path = []): Gener
   }
 }
 
-/** Adds the keys that reading has added, except those whose values are empty. It reports whether there were any. */
+/** Adds the keys that reading has added, except those whose values are empty or have only moved. It reports whether there were any. */
 export function addDefaults(given: unknown, read: unknown): boolean {
+  const moved = Array.from(lostKeys(given, read), (path) => stringify(path.reduce(partOf, given)));
+  return addKeys(given, read, new Set([...EMPTY_TEXTS, ...moved]));
+}
+
+function addKeys(given: unknown, read: unknown, except: ReadonlySet<string>): boolean {
   const alike = Array.isArray(given) ? Array.isArray(read) && given.length === read.length : isRecord(given) && isRecord(read);
   let added = false;
   for (const [key, item] of alike ? entriesOf(read) : []) {
     if (partOf(given, key) !== undefined) {
-      added = addDefaults(partOf(given, key), item) || added;
-    } else if (!isEmpty(stringify(item))) {
+      added = addKeys(partOf(given, key), item, except) || added;
+    } else if (!except.has(stringify(item))) {
       Object.defineProperty(given, key, { value: item, enumerable: true });
       added = true;
     }
@@ -163,7 +169,7 @@ export function addDefaults(given: unknown, read: unknown): boolean {
   return added;
 }
 
-export const isEmpty = (text: string) => ["null", "false", "0", '""', "[]", "{}"].includes(text);
+export const isEmpty = (text: string) => EMPTY_TEXTS.includes(text);
 
 /** Returns an object or array, and those directly in it. A shallow copy has some of the same. */
 export function containers(value: unknown): unknown[] {

@@ -58,6 +58,14 @@ test("generated defaults are stored", () => {
   deepEqual(world.call(put, "a", {}), world.get(boxes, "a"));
 });
 
+test("a key that reading renames or moves is no default", () => {
+  const reversed = z.array(z.object({ note: z.string().optional() })).transform((list) => list.reverse());
+  for (const [schema, stored] of [[z.record(z.string().toLowerCase(), z.number()), '{"A": 1}'], [reversed, '[{}, {"note": "a"}]']]) {
+    const type = holder(schema);
+    equal(textOf(type, read(type, stored)), stored);
+  }
+});
+
 test("values do not share a default", () => {
   const cart = z.object({ items: z.array(z.string()) }).default({ items: [] });
   read(holder(cart), "").data.items.push("a");

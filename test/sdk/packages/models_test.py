@@ -135,6 +135,26 @@ class JsonFields(unittest.TestCase):
         world = World(app)
         self.assertEqual(world.call(touch, "a", Text()), world.call(touch, "a", Text()))
 
+    def test_a_key_that_reading_renames_or_moves_is_no_default(self) -> None:
+        class Renamed(BaseModel, populate_by_name=True):
+            first_name: str = Field(alias="firstName")
+
+        by_city = Annotated[list[Profile], AfterValidator(lambda found: sorted(found, key=lambda p: p.city or ""))]
+        for hint, stored in (Renamed, '{"first_name": "a"}'), (by_city, '[{"city": "Ulm"}, {}]'):
+            self.assertEqual(text_of(writ.unmarshal(holder(hint), wire(stored))), stored)
+
+    def test_input_is_decoded_once(self) -> None:
+        for hint, text, value in [
+            (pydantic.Json[list[int]], '"[1]"', [1]),
+            (list[pydantic.Base64Bytes], '["YQ=="]', [b"a"]),
+            (pydantic.Base64Str, '"WVE9PQ=="', "YQ=="),
+        ]:
+            with self.subTest(hint=hint), warnings.catch_warnings():
+                warnings.simplefilter("error")
+                for apply in False, True:
+                    self.assertEqual(validated(holder(hint), wire(text), True, apply).data, value)
+                self.assertEqual(writ.decode(holder(hint), {"data": json.loads(text)}).data, value)
+
     def test_unknown_keys_are_kept_unless_removed(self) -> None:
         stored = '[{ "city": "Bonn", "fax": 1 }]'
         for mark in writ.AsJson, writ.AsJson(removed_keys=["*.fax"]):
@@ -223,6 +243,12 @@ class Validators(unittest.TestCase):
         self.assertEqual(vars(second), dict(percent=50, title="R&D", side="buy", card="12345678", count=2))
         self.assertEqual((first._double, second._double), (2, 100))
         self.assertEqual(first.model_fields_set, {"percent", "title", "side", "count"})
+
+    def test_a_result_may_have_a_simpler_type(self) -> None:
+        for hint, sent, result in (float, 900.0, 50), (Decimal, Decimal(900), 50), (Side, Side.BUY, "sell"):
+            correct = AfterValidator(lambda value: result if value == sent else value)
+            cls = create_model("Limited", v=(Annotated[hint, 1, correct], ...))
+            self.assertEqual(validated(cls, writ.marshal(build(cls, {"v": sent})), True, True).v, result)
 
     def test_a_client_reads_what_is_stored(self) -> None:
         writ.App("a.v1", apply_validators=True).kind("line", Line)
