@@ -107,14 +107,19 @@ func TestTasksOfAClassHaveOneShare(t *testing.T) {
 func TestSlowingClientsRaisesNoShare(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		waitingLater int64
-		want         float64
-	}{"all still wait": {4, 0.45}, "most have left": {1, 2}, "all have left": {0, 3}} {
+		waitingAtPeak, waitingLater int64
+		want                        float64
+	}{
+		"all still wait": {4, 4, 0.45},
+		"most have left": {4, 1, 2},
+		"all have left":  {4, 0, 3},
+		"a slow client after another leader's peak": {0, 1, 2},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newNode(10)
-			n.AddWaiting(4)
+			n.AddWaiting(tt.waitingAtPeak)
 			n.CountCalls(100)
-			time.AfterFunc(time.Second, func() { n.AddWaiting(tt.waitingLater - 4) })
+			time.AfterFunc(time.Second, func() { n.AddWaiting(tt.waitingLater - tt.waitingAtPeak) })
 			n.add(3, name, task.Due, step)
 			n.run(t.Context())
 			about(t, name, n.share(name), tt.want)

@@ -62,9 +62,10 @@ func (l *load) measure(now time.Time) {
 		l.busyUntil = now.Add(time.Second)
 	}
 
-	// If as many calls wait as at the peak, the clients have not left, but have been slowed.
+	// If as many calls wait as at the peak, the clients have not left, but have been slowed. A peak at which none waited,
+	// such as that of a follower, came from other clients.
 	decay := math.Exp(-since)
-	if stalled > 0 && waiting >= l.waitingAtPeak {
+	if stalled > 0 && l.waitingAtPeak > 0 && waiting >= l.waitingAtPeak {
 		decay = 1
 	}
 	l.callsPerSecond *= decay
