@@ -432,7 +432,7 @@ peers-workers: ## Kinds in Go, Python and Node.js workers in turns with compiled
 	@PYTHONPATH=sdk/python PYTHONDONTWRITEBYTECODE=1 dist/peers -workers -writ dist/workerbench $(PEERS)
 
 # The binaries of the last release, which the benchmarks compare with.
-dist/writ-$(RELEASE) dist/wallet-$(RELEASE) dist/load-$(RELEASE) dist/agednode-$(RELEASE) &: test/bench/wallet/main.go test/bench/agednode/main.go $(wildcard test/bench/load/*.go test/bench/load/*/*.go)
+dist/writ-$(RELEASE) dist/wallet-$(RELEASE) dist/load-$(RELEASE) dist/agednode-$(RELEASE) dist/agednode-$(RELEASE)-faults &: test/bench/wallet/main.go test/bench/agednode/main.go $(wildcard test/bench/load/*.go test/bench/load/*/*.go)
 	@git cat-file -e '$(RELEASE)^{commit}' || { echo 'this clone lacks the last release: run "git fetch --unshallow"'; exit 1; }
 	@release=$$(mktemp -d); trap 'rm -rf "$$release"' EXIT; \
 	git archive $(RELEASE) | tar -x -C "$$release"; \
@@ -441,6 +441,7 @@ dist/writ-$(RELEASE) dist/wallet-$(RELEASE) dist/load-$(RELEASE) dist/agednode-$
 	go build -C "$$release" -o '$(CURDIR)/dist/writ-$(RELEASE)' ./cmd/node; \
 	go build -C "$$release" -o '$(CURDIR)/dist/load-$(RELEASE)' ./test/bench/load; \
 	go build -C "$$release" -o '$(CURDIR)/dist/agednode-$(RELEASE)' ./test/bench/agednode; \
+	go build -C "$$release" -tags faults -o '$(CURDIR)/dist/agednode-$(RELEASE)-faults' ./test/bench/agednode; \
 	go build -C "$$release" -o '$(CURDIR)/dist/wallet-$(RELEASE)' ./test/bench/wallet
 
 .PHONY: wallets
@@ -449,6 +450,7 @@ wallets: dist/wallet-$(RELEASE)
 	@ln -f dist/wallet-$(RELEASE) dist/wallet-release
 	@ln -f dist/writ-$(RELEASE) dist/writ-release
 	@ln -f dist/agednode-$(RELEASE) dist/agednode-release
+	@ln -f dist/agednode-$(RELEASE)-faults dist/agednode-release-faults
 
 .PHONY: soak
 soak: build wallets ## The steady state against its targets, over an hour on a quiet machine with Docker; SOAK='-rows steady', SOAK=-h lists options

@@ -1,10 +1,12 @@
 // Command agednode is the node with which old data is measured. Its kind "sale" is an order with an index by
-// customer. It also runs the order saga of examples/sagas, and the example accounts.
+// customer. It also runs the order saga of examples/sagas, and the example accounts. "agednode worker VENDOR" is
+// that saga's worker.
 //
 // It uses only the public API, so that it can also be built with the last release.
 package main
 
 import (
+	"os"
 	"slices"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 
 	"writ/actors/account"
 	"writ/actors/entity"
+	"writ/actors/worker"
 	"writ/cmd/node/cli"
 	"writ/examples/sagas/order"
 	ordersv1 "writ/examples/sagas/proto/orders/v1"
@@ -19,11 +22,15 @@ import (
 )
 
 func main() {
+	if len(os.Args) == 3 && os.Args[1] == "worker" {
+		worker.Main(worker.App{Name: "orders.v1", Kinds: order.Kinds(), Functions: order.Functions(order.VendorAt(os.Args[2]))})
+		return
+	}
 	// The example's sinks call a worker. These declare no connector, so that the benchmark can choose http.
 	order.Charges = entity.NewSink[*ordersv1.Charge, *ordersv1.Receipt](order.Orders, "payments", "")
 	order.Shipments = entity.NewSink[*ordersv1.Ship, *ordersv1.Receipt](order.Orders, "carrier", "")
 	var s settings
-	cli.MainWith(&s, func() ([]entity.Definer, error) { return slices.Concat(order.Kinds(), account.Kinds(), s.kinds()), nil })
+	cli.MainWith(&s, func() ([]entity.Definer, error) { return slices.Concat(account.Kinds(), s.kinds()), nil })
 }
 
 // settings let the benchmark make stored data due for removal.
@@ -32,6 +39,7 @@ type settings struct {
 	RushWindow    time.Duration `help:"Adds the kind rush, which is a sale with this window."`
 	CartIdle      time.Duration `help:"Adds the kind cart, which is a sale that expires after this time."`
 	CartRetention time.Duration `help:"The retention of a cart's journal."`
+	OrderInWorker bool          `help:"Leaves the kinds of the order saga to a worker."`
 }
 
 func (s settings) kinds() []entity.Definer {
@@ -40,6 +48,9 @@ func (s settings) kinds() []entity.Definer {
 		options = append(options, entity.Window(s.SaleWindow))
 	}
 	kinds := sales("sale", 0, options...)
+	if !s.OrderInWorker {
+		kinds = append(kinds, order.Kinds()...)
+	}
 	if s.RushWindow > 0 {
 		kinds = append(kinds, sales("rush", 0, entity.Window(s.RushWindow))...)
 	}

@@ -11,7 +11,9 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 
+	"writ/internal/base/util/wait"
 	"writ/internal/tools/process"
 	"writ/test/bench/peers/aged"
 	"writ/test/bench/peers/volume"
@@ -39,14 +41,27 @@ func onOldData(args []string) error {
 type agedShop struct {
 	caller *shopCaller
 	vendor *vendor
+	worker *process.Process // or nil
 }
 
-func openAgedShop(ctx context.Context, binary string, grpc, web []string) (aged.Shop, error) {
-	s := agedShop{&shopCaller{client: pooledClient(), addresses: web, placed: map[string]order{}}, startVendor(false)}
-	sinks := fmt.Sprintf(`{"payments": %s, "carrier": %[1]s}`, fmt.Sprintf(`{"http": {"url": %q, "key_window": "24h"}}`, s.vendor.server.URL))
-	_, err := process.Run(ctx, process.Command{Args: []string{binary, "sinks", "set", "--yes", "--addr", grpc[0], "-f", "-"}, Input: strings.NewReader(sinks)})
+func openAgedShop(ctx context.Context, binary string, grpc, web []string, inWorker bool) (_ aged.Shop, err error) {
+	s := &agedShop{
+		caller: &shopCaller{routes: writRoutes(), client: pooledClient(), addresses: web, placed: map[string]order{}},
+		vendor: startVendor(false),
+	}
+	sink := fmt.Sprintf(`{"http": {"url": %q, "key_window": "24h"}}`, s.vendor.server.URL)
+	if inWorker {
+		sink = "{}"
+		err = s.deployWorker(ctx, binary, grpc[0])
+	}
 	if err == nil {
-		err = s.restock(ctx)
+		sinks := strings.NewReader(fmt.Sprintf(`{"payments": %s, "carrier": %[1]s}`, sink))
+		_, err = process.Run(ctx, process.Command{Args: []string{binary, "sinks", "set", "--yes", "--addr", grpc[0], "-f", "-"}, Input: sinks})
+	}
+	if err == nil {
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		err = wait.Poll(ctx, "stock the items", s.restock)
 	}
 	if err != nil {
 		s.Close()
@@ -55,8 +70,18 @@ func openAgedShop(ctx context.Context, binary string, grpc, web []string) (aged.
 	return s, nil
 }
 
+func (s *agedShop) deployWorker(ctx context.Context, binary, address string) (err error) {
+	args := []string{binary, "worker", s.vendor.server.URL}
+	env := []string{"WRIT_URL=http://" + strings.Join(s.caller.addresses, ",http://")}
+	if s.worker, err = process.Start(process.Command{Args: args, Env: env, Log: os.DevNull}); err != nil {
+		return err
+	}
+	_, err = process.Run(ctx, process.Command{Args: append([]string{binary, "deploy", "--addr", address, "--"}, args...)})
+	return err
+}
+
 // restock brings every item back to the initial stock, which the audit expects.
-func (s agedShop) restock(ctx context.Context) error {
+func (s *agedShop) restock(ctx context.Context) error {
 	for item := range items {
 		url := s.caller.url(fmt.Sprint("stock/", item, "/Stock"))
 		add := func(count int64) error {
@@ -80,16 +105,17 @@ func (s agedShop) restock(ctx context.Context) error {
 	return nil
 }
 
-func (s agedShop) Place(ctx context.Context) error {
+func (s *agedShop) Place(ctx context.Context) error {
 	c := make(command, commandHead)
 	rand.Read(c)
 	_, err := s.caller.execute(ctx, c)
 	return err
 }
 
-func (s agedShop) Audit(ctx context.Context) error { return s.caller.audit(ctx, s.vendor) }
+func (s *agedShop) Audit(ctx context.Context) error { return s.caller.audit(ctx, s.vendor) }
 
-func (s agedShop) Close() {
+func (s *agedShop) Close() {
+	s.worker.Kill()
 	s.caller.client.CloseIdleConnections()
 	s.vendor.server.Close()
 }

@@ -28,7 +28,7 @@ type Shop interface {
 }
 
 // OpenShop prepares a cluster for sagas. It gets the nodes' binary, and the addresses of their APIs.
-type OpenShop func(ctx context.Context, binary string, grpc, http []string) (Shop, error)
+type OpenShop func(ctx context.Context, binary string, grpc, http []string, inWorker bool) (Shop, error)
 
 // Config is what the program provides.
 type Config struct {
@@ -64,10 +64,10 @@ func parse(config Config, args []string) (o options, err error) {
 	flags := flag.NewFlagSet("peers aged", flag.ExitOnError)
 	setups := flags.String("setups", defaultSetups, "what to measure in turns, each as SYSTEM/NODES/ORDERS or SYSTEM/NODES/ORDERS+SAGAS, with the numbers\n"+
 		"of stored orders and of finished sagas; the systems are writ, release (Writ's last release) and postgres;\n"+
-		"a further /shop, /sagas or /carts gives the orders the shape that a case of the second day needs,\n"+
+		"a further /shop, /sagas, /carts or /worker gives the orders the shape that a case of the second day needs,\n"+
 		"and a final @SHARDS fixes the number of shards")
 	cases := flags.String("cases", "loads", describeCases())
-	flags.StringVar(&o.binary, "node", "dist/agednode", "the binary of test/bench/agednode; that of the last release has the suffix -release,\nand that with the build tag faults has -faults")
+	flags.StringVar(&o.binary, "node", "dist/agednode", "the binary of test/bench/agednode; that of the last release has the suffix -release,\nand those with the build tag faults end in -faults")
 	nodeFlags := flags.String("node-flags", "", "further flags of writ serve, for the system writ")
 	flags.StringVar(&o.images, "images", "/var/tmp/aged", "the `directory` that keeps the filled images, and the servers' logs")
 	flags.StringVar(&o.plot, "plot", "", "draw the medians of the loads in this SVG `file`")

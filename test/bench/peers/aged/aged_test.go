@@ -82,6 +82,20 @@ func TestDueMergesLowerTheRate(t *testing.T) {
 	})
 }
 
+func TestStartIsMeasuredDuringTheWarmUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ready := time.Now().Add(time.Second)
+		d := drive(t.Context(), 1, 100, func(ctx context.Context) error { return sleep(ctx, time.Until(ready)) })
+		warmed := sleep(t.Context(), 10*time.Second)
+		d.measure()
+		slept := sleep(t.Context(), time.Second)
+		f, err := d.stop()
+		if early := percentile(d.early, 99); errors.Join(warmed, slept, err) != nil || f[p99] != 0 || early < 950 {
+			t.Errorf("p99 of the start: %v; later: %v, %v", early, f, err)
+		}
+	})
+}
+
 func TestStallCountsAgainstEveryCallThatWasDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stalls := []time.Duration{time.Second}

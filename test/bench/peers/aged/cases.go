@@ -36,8 +36,8 @@ type benchCase struct {
 	withLoad bool
 	duration time.Duration
 
-	needsOrders, needsWrit, needsThree, needsBackup bool
-	needsShape                                      shape
+	needsOrders, needsSagas, needsWrit, needsThree, needsBackup bool
+	needsShape                                                  shape
 }
 
 // allCases returns the cases in the order in which they run. The loads that add much data come last.
@@ -67,7 +67,7 @@ func describeCases() string {
 	b.WriteString("the cases to run, each optionally with its own duration, as in new=3m,read=30s,audit+load:")
 	for _, c := range allCases() {
 		if !c.withLoad {
-			fmt.Fprintf(&b, "\n  %-11s %s", c.name, c.about)
+			fmt.Fprintf(&b, "\n  %-12s %s", c.name, c.about)
 		}
 	}
 	b.WriteString("\nAn operation with the suffix " + loaded + " has the light load beside it, or after it if it begins without a server." +
@@ -113,7 +113,7 @@ func parseCases(list string, duration time.Duration) ([]benchCase, error) {
 }
 
 func (c benchCase) appliesTo(s setup) bool {
-	if c.needsShape != plain && c.needsShape != s.shape || c.secondDay != nil && s.system != thisVersion {
+	if c.needsShape != plain && c.needsShape != s.shape || c.needsSagas && s.sagas == 0 {
 		return false
 	}
 	return (!c.needsOrders || s.orders > 0) && (!c.needsWrit || s.system != postgreSQL) && (!c.needsThree || s.nodes == 3)

@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"writ/internal/tools/process"
 	"writ/test/bench/peers/volume"
 )
@@ -56,6 +58,24 @@ func (h *host) dataBytes() (sum float64) {
 		return nil
 	})
 	return sum
+}
+
+// evictShardFiles drops the shard files of a running node from the page cache.
+func (h *host) evictShardFiles() error {
+	paths, _ := filepath.Glob(filepath.Join(h.dataDir(), "shards", "*.db"))
+	if len(paths) == 0 {
+		return fmt.Errorf("%s has no shard files", h.dataDir())
+	}
+	for _, path := range paths {
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (h *host) close() error {

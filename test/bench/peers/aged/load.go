@@ -10,8 +10,12 @@ import (
 	"time"
 )
 
-// callTimeout is the time after which a call counts as failed.
-const callTimeout = 30 * time.Second
+const (
+	// callTimeout is the time after which a call counts as failed.
+	callTimeout = 30 * time.Second
+	// startPeriod is the first part of a load, whose latency is also kept apart.
+	startPeriod = 3 * time.Second
+)
 
 // driver keeps calling a system until it is stopped.
 type driver struct {
@@ -22,6 +26,7 @@ type driver struct {
 	mu       sync.Mutex
 	from     time.Time // the start of the measurement, or zero during the warm-up
 	ms       []float64 // of each call that has ended since then
+	early    []float64 // the same for each call that was due within startPeriod
 	answered int
 	failed   int
 	failure  error // a wrong answer if there was one, and otherwise the latest error
@@ -71,6 +76,9 @@ func (d *driver) record(due time.Time, err error) {
 	if err != nil && !errors.Is(d.failure, errWrong) {
 		d.failure = err
 	}
+	if due.Sub(d.began) < startPeriod {
+		d.early = append(d.early, ms)
+	}
 	if d.from.IsZero() {
 		return
 	}
@@ -105,11 +113,16 @@ func (d *driver) stop() (figures, error) {
 	case len(d.ms) == 0:
 		return f, nil
 	}
-	slices.Sort(d.ms)
-	f[p50] = d.ms[len(d.ms)/2]
-	f[p99] = d.ms[len(d.ms)*99/100]
+	f[p50] = percentile(d.ms, 50)
+	f[p99] = percentile(d.ms, 99)
 	f[failed] = float64(d.failed)
 	return f, nil
+}
+
+// percentile sorts the values, of which there must be some.
+func percentile(values []float64, percent int) float64 {
+	slices.Sort(values)
+	return values[len(values)*percent/100]
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

@@ -40,7 +40,7 @@ func newLoad(ctx context.Context, c *cluster, duration time.Duration) (figures, 
 
 func sagaLoad(ctx context.Context, c *cluster, duration time.Duration) (figures, error) {
 	w := c.writ()
-	shop, err := c.OpenShop(ctx, w.program, w.grpc, w.http)
+	shop, err := c.OpenShop(ctx, w.program, w.grpc, w.http, w.shape == inWorker)
 	if err != nil {
 		return nil, err
 	}

@@ -43,11 +43,18 @@ const (
 	cleanupLag   figure = "cleanup's lag, s"
 	diskBlamed   figure = "slow nodes listed"
 
-	readPerChanged figure = "extra bytes read ÷ changed"
+	readPerChanged  figure = "extra bytes read ÷ changed"
+	startP99        figure = "p99 of the first 3 s, ms"
+	controlStartP99 figure = "the control's, ms"
+	readsPerOrder   figure = "all nodes' reads per order"
+	readPerOrder    figure = "their kB"
 )
 
 func secondDayColumns() []figure {
-	return []figure{controlP50, controlP99, sleepP99, removed, removalRate, goneAfter, readsPerItem, readsPerMark, firstWindow, cleanupLag, diskBlamed, readPerChanged}
+	return []figure{
+		controlP50, controlP99, startP99, controlStartP99, sleepP99, removed, removalRate, goneAfter, readsPerItem, readsPerMark,
+		readsPerOrder, readPerOrder, firstWindow, cleanupLag, diskBlamed, readPerChanged,
+	}
 }
 
 func loadColumns() []figure {
@@ -97,8 +104,8 @@ type cell struct {
 // results are the runs of each cell.
 type results map[cell][]figures
 
-// median is NaN for a figure that was not measured.
-func (r results) median(s setup, name string, f figure) float64 {
+// sorted returns a figure of each run, or a single NaN if it was not measured.
+func (r results) sorted(s setup, name string, f figure) []float64 {
 	var values []float64
 	for _, run := range r[cell{s, name}] {
 		if value, ok := run[f]; ok {
@@ -106,9 +113,14 @@ func (r results) median(s setup, name string, f figure) float64 {
 		}
 	}
 	if len(values) == 0 {
-		return math.NaN()
+		return []float64{math.NaN()}
 	}
 	slices.Sort(values)
+	return values
+}
+
+func (r results) median(s setup, name string, f figure) float64 {
+	values := r.sorted(s, name, f)
 	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
 

@@ -14,10 +14,13 @@ import (
 )
 
 const (
-	caseWindows = "windows"
+	caseWindows     = "windows"
+	caseGrowth      = "growth"
+	caseTimers      = "timers"
+	caseTimersIdle  = "timers-idle"
+	caseTimersLight = "timers-light"
 	// timePerMillion is the time in which a backlog of up to a million items must be gone.
-	timePerMillion = 20 * time.Minute
-	// sleepsPerSecond is too low to make a node busy.
+	timePerMillion  = 20 * time.Minute
 	sleepsPerSecond = 5
 
 	timelinesRemoved = `writ_background_items_total{task="timelines"}`
@@ -44,7 +47,7 @@ func backlogs() []backlog {
 			name: "lanes", about: "updates while all lanes and marks are removed", shape: shop, flag: "--sale-window=1m", maxReads: 0.03,
 			counter: lanesRemoved, marks: marksRemoved,
 		},
-		{name: "timers", about: "updates while all timers fire", shape: shop, ahead: time.Until(time.Unix(midnight, 0)), counter: "writ_timers_fired_total"},
+		dueTimers(),
 		{name: "expiry", about: "new orders while all carts expire", shape: carts, flag: "--cart-idle=10s", counter: "writ_entities_expired_total"},
 		{
 			name: "retention", about: "new orders while all journals are trimmed", shape: carts, flag: "--cart-retention=10s",
@@ -53,13 +56,32 @@ func backlogs() []backlog {
 	}
 }
 
+func dueTimers() backlog {
+	return backlog{name: caseTimers, about: "updates while all timers fire", shape: shop, ahead: time.Until(time.Unix(midnight, 0)), counter: "writ_timers_fired_total"}
+}
+
+// timersBeside returns the case timers with a fixed rate of updates.
+func timersBeside(name string, rate int) benchCase {
+	measure := func(ctx context.Context, c *cluster, duration time.Duration) (figures, error) {
+		c.beside = rate
+		return dueTimers().measure(ctx, c, duration)
+	}
+	return benchCase{name: name, about: fmt.Sprintf("timers with -beside %d", rate), secondDay: measure, needsOrders: true, needsShape: shop}
+}
+
 func secondDayCases() (cases []benchCase) {
 	for _, b := range backlogs() {
 		cases = append(cases, benchCase{name: b.name, about: fmt.Sprintf("%s (shape %s)", b.about, b.shape), secondDay: b.measure, needsOrders: true, needsShape: b.shape})
 	}
 	return append(cases,
+		timersBeside(caseTimersIdle, 0),
+		timersBeside(caseTimersLight, 30),
+		benchCase{
+			name: caseCold, about: "the disk reads of cleaning up after the stored sagas (three nodes, shape worker)",
+			secondDay: coldCleanup, needsSagas: true, needsThree: true, needsShape: inWorker,
+		},
 		benchCase{name: caseWindows, about: "new sagas for three idempotency windows (shape sagas)", secondDay: threeWindows, needsShape: sagas},
-		benchCase{name: "growth", about: "the control of windows: the same load within one long window", secondDay: oneWindow, needsShape: sagas},
+		benchCase{name: caseGrowth, about: "the control of windows: the same load within one long window", secondDay: oneWindow, needsShape: sagas},
 		benchCase{name: caseStream, about: "a change stream that pauses for the duration, under the load rate (shape shop)", secondDay: pausedStream, needsShape: shop})
 }
 
@@ -102,6 +124,7 @@ func (b backlog) measure(ctx context.Context, c *cluster, duration time.Duration
 	if _, loaded := control[p50]; loaded {
 		f[controlP50] = control[p50]
 		f[controlP99] = control[p99]
+		f[controlStartP99] = control[startP99]
 	}
 	if marks.items > 0 {
 		f[readsPerMark] = marks.readsBeyond(quiet)
@@ -131,7 +154,11 @@ func (b backlog) beside(ctx context.Context, w *writ, warmup time.Duration, duri
 		rate = w.besideSagas
 	}
 	load := drive(ctx, min(w.clients, rate), rate, call)
-	sleeps := drive(ctx, 4*sleepsPerSecond, sleepsPerSecond, func(ctx context.Context) error { return s.act(ctx, "sleep") })
+	sleepers := 4 * sleepsPerSecond
+	if rate == 0 { // a call that waits behind the backlog would make the node busy
+		sleepers = 0
+	}
+	sleeps := drive(ctx, sleepers, sleepsPerSecond, func(ctx context.Context) error { return s.act(ctx, "sleep") })
 	err = sleep(ctx, warmup)
 	load.measure()
 	sleeps.measure()
@@ -145,7 +172,12 @@ func (b backlog) beside(ctx context.Context, w *writ, warmup time.Duration, duri
 	if len(listed) > 0 {
 		log.Printf("listed problems: %q", listed)
 	}
-	f[sleepP99] = slept[p99] / 1e3
+	if len(load.early) > 0 {
+		f[startP99] = percentile(load.early, 99)
+	}
+	if sleepers > 0 {
+		f[sleepP99] = slept[p99] / 1e3
+	}
 	f[failed] += slept[failed]
 	f[diskBlamed] = float64(len(slices.DeleteFunc(listed, func(code string) bool { return code != problem.NodeSlow && code != problem.CommitsSlow })))
 	return f, nil

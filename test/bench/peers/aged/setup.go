@@ -23,6 +23,8 @@ const (
 	shop  shape = "shop"  // an event to its customer, and a timer for the same midnight as all others
 	sagas shape = "sagas" // the finished saga that has made it
 	carts shape = "carts" // a journal with a retention, and an expiry
+	// inWorker runs the order saga and its sink functions in a worker.
+	inWorker shape = "worker"
 )
 
 // setup is a system with its stored data.
@@ -37,7 +39,7 @@ type setup struct {
 
 func parseSetups(list string) (setups []setup, _ error) {
 	const number = `(\d{1,9}[kM]?)`
-	form := regexp.MustCompile(`^(writ|release|postgres)/([13])/` + number + `(?:\+` + number + `)?(?:/(shop|sagas|carts))?(?:@(\d{1,4}))?$`)
+	form := regexp.MustCompile(`^(writ|release|postgres)/([13])/` + number + `(?:\+` + number + `)?(?:/(shop|sagas|carts|worker))?(?:@(\d{1,4}))?$`)
 	for text := range strings.SplitSeq(list, ",") {
 		parts := form.FindStringSubmatch(text)
 		if parts == nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -55,6 +56,9 @@ func newWrit(c *cluster) *writ {
 	if c.setup.shape == carts {
 		w.kind = "cart"
 		w.flags = append(w.flags, "--cart-idle=720h", "--cart-retention=720h")
+	}
+	if c.setup.shape == inWorker {
+		w.flags = append(w.flags, "--order-in-worker")
 	}
 	if c.setup.shards > 0 {
 		w.flags = append(w.flags, "--shards", strconv.Itoa(c.setup.shards))
@@ -283,15 +287,17 @@ func (w *writ) fillSagas(ctx context.Context) error {
 	if w.setup.sagas == 0 {
 		return nil
 	}
-	shop, err := w.OpenShop(ctx, w.program, w.grpc, w.http)
+	shop, err := w.OpenShop(ctx, w.program, w.grpc, w.http, w.shape == inWorker)
 	if err != nil {
 		return err
 	}
 	defer shop.Close()
+	began := time.Now()
 	if err := repeat(ctx, "sagas", w.setup.sagas, w.clients, func(ctx context.Context, _ int) error { return shop.Place(ctx) }); err != nil {
 		return err
 	}
-	return shop.Audit(ctx)
+	took := time.Since(began).Round(time.Second)
+	return errors.Join(shop.Audit(ctx), os.WriteFile(w.fillTimeFile(), []byte(took.String()), 0o600))
 }
 
 // repeat makes a call for each number from 1 to total, and logs every tenth of the way.
