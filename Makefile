@@ -408,7 +408,8 @@ bench-compare: ## Go benchmarks against REF=, fails if allocations grow by more 
 .PHONY: peers
 peers: build wallets ## Writ in turns with PostgreSQL, Redis, etcd, JetStream, DBOS and Restate, on a quiet machine; PEERS=-long for the steady state, PEERS=aged for old data, PEERS=-h lists options
 	go build -o dist/ ./test/bench/ordernode ./test/bench/agednode
-	go build -tags faults -o dist/agednode-faults ./test/bench/agednode
+	scripts/build-agednode faults dist/agednode-faults
+	scripts/build-agednode cold dist/agednode-cold
 	go build -C test/bench/peers -mod=mod -o '$(CURDIR)/dist/peers' .
 	@dist/peers $(PEERS)
 	@$(if $(PEERS),,if [ "$$(id -u)" = 0 ]; then $(MAKE) peers-restate; else echo 'SKIP Restate: its network namespace needs root'; fi)
@@ -441,7 +442,7 @@ dist/writ-$(RELEASE) dist/wallet-$(RELEASE) dist/load-$(RELEASE) dist/agednode-$
 	go build -C "$$release" -o '$(CURDIR)/dist/writ-$(RELEASE)' ./cmd/node; \
 	go build -C "$$release" -o '$(CURDIR)/dist/load-$(RELEASE)' ./test/bench/load; \
 	go build -C "$$release" -o '$(CURDIR)/dist/agednode-$(RELEASE)' ./test/bench/agednode; \
-	go build -C "$$release" -tags faults -o '$(CURDIR)/dist/agednode-$(RELEASE)-faults' ./test/bench/agednode; \
+	(cd "$$release"; '$(CURDIR)/scripts/build-agednode' faults '$(CURDIR)/dist/agednode-$(RELEASE)-faults'); \
 	go build -C "$$release" -o '$(CURDIR)/dist/wallet-$(RELEASE)' ./test/bench/wallet
 
 .PHONY: wallets

@@ -67,7 +67,7 @@ func parse(config Config, args []string) (o options, err error) {
 		"a further /shop, /sagas, /carts or /worker gives the orders the shape that a case of the second day needs,\n"+
 		"and a final @SHARDS fixes the number of shards")
 	cases := flags.String("cases", "loads", describeCases())
-	flags.StringVar(&o.binary, "node", "dist/agednode", "the binary of test/bench/agednode; that of the last release has the suffix -release,\nand those with the build tag faults end in -faults")
+	flags.StringVar(&o.binary, "node", "dist/agednode", "the binary of test/bench/agednode; that of the last release has the suffix -release,\nand those of scripts/build-agednode end in -faults and -cold")
 	nodeFlags := flags.String("node-flags", "", "further flags of writ serve, for the system writ")
 	flags.StringVar(&o.images, "images", "/var/tmp/aged", "the `directory` that keeps the filled images, and the servers' logs")
 	flags.StringVar(&o.plot, "plot", "", "draw the medians of the loads in this SVG `file`")

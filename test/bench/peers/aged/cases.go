@@ -113,7 +113,7 @@ func parseCases(list string, duration time.Duration) ([]benchCase, error) {
 }
 
 func (c benchCase) appliesTo(s setup) bool {
-	if c.needsShape != plain && c.needsShape != s.shape || c.needsSagas && s.sagas == 0 {
+	if c.needsShape != plain && c.needsShape != s.shape || c.needsSagas && s.sagas == 0 || c.name == caseCold && s.system != thisVersion {
 		return false
 	}
 	return (!c.needsOrders || s.orders > 0) && (!c.needsWrit || s.system != postgreSQL) && (!c.needsThree || s.nodes == 3)

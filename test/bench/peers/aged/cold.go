@@ -39,9 +39,9 @@ func coldCleanup(ctx context.Context, c *cluster, _ time.Duration) (figures, err
 		return nil, err
 	}
 	window = max(window, minWindow)
-	w.program += "-faults"
+	w.program += "-cold"
 	w.ahead = 25 * time.Hour                         // timelines and claims go by the clock
-	w.flags = append(w.flags, "--memory-max-mb=128") // the smallest cache of blocks
+	w.flags = append(w.flags, "--memory-max-mb=128") // so that few changes stay in memory
 	began := time.Now()
 	before, err := c.work()
 	if err := errors.Join(err, c.serve(ctx)); err != nil {
